@@ -78,7 +78,7 @@ func TestDocumentedRolesSuffice(t *testing.T) {
 
 	s.lose(0)
 	n.start()
-	as("node", 1, "nothing was changed.*the role operate", "init", s.takingOver(restore...)...)
+	as("node", 1, "the role operate.*nothing was changed", "init", s.takingOver(restore...)...)
 	as("node,operate", 0, `(?s)added +2.*compaction is running`, "init", s.takingOver(restore...)...)
 	as("read", 0, "see: skerry check objects -leftovers", "check objects", scan...)
 	as("read", 1, "2 leftovers .* can be deleted", "check objects -leftovers", scan...)

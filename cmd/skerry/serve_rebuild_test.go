@@ -166,6 +166,11 @@ func TestRebuildReportsDataFromAfterADeletion(t *testing.T) {
 	if got := scanObjects(t, 0, args...); got.Verdicts[rebuild.Tombstoned] != 1 {
 		t.Errorf("with deleted data only: %+v", got.Findings)
 	}
+	// The object has a tombstone by now, so the next one needs another name.
+	if err := folder.Delete(t.Context(), blockobject.Of(block.TenantName(), block.Shard, 1, parseID(t, block)).Name()); err != nil {
+		t.Fatal(err)
+	}
+	block.Shard++
 	block.MaxTime = time.Now().Add(time.Minute).UnixMilli()
 	storeObject(t, folder, block)
 	if got := scanObjects(t, 1, args...); got.Verdicts[rebuild.Refused] != 1 || !strings.Contains(got.Findings[0].Detail, "after its tenant's deletion") {

@@ -23,8 +23,6 @@ const (
 	// tokenLeap is added to the backup's last compaction job token, so that no token is issued twice. It exceeds the number of tokens that the old cluster can
 	// have issued after the backup.
 	tokenLeap = 1 << 40
-	// idMargin is the longest assumed delay between the time in a block's id and the writing of the block's object.
-	idMargin = 48 * time.Hour
 )
 
 // WrittenAt returns the wall-clock time at which a replica's last Raft entry was written: the entry's timestamp (log time), plus the lag of log time behind
@@ -37,33 +35,21 @@ func (b Backup) Restoration(groups []uint64, reason string) *clusterv1.Restorati
 		State: clusterv1.Restoration_STATE_LOADING, BackupId: b.GetId(), Place: b.Store.Place, ClusterId: b.Cluster(),
 		TakenAt: b.GetTakenAt(), GroupIds: groups, Reason: reason,
 	}
-	// A backup made during a recovery may come from replicas that were behind, so it can be uncertain how recent its data is. After
-	// the restore, a catch-up adds the missing blocks from the bucket, guided by r.Since and r.TakenAt. If in doubt, choose an
-	// early r.Since, so that the catch-up reads more of the bucket. But choose a late r.TakenAt. Otherwise the catch-up could
-	// mistake newer data for a source of one of the backup's compacted blocks.
-	earliest := r.TakenAt
+	// A backup made during a recovery may come from replicas that were behind, so it can be uncertain how recent its data is.
+	// If in doubt, choose a late r.TakenAt. Otherwise the catch-up could mistake newer data for a source of one of the backup's
+	// compacted blocks. r.Since stays 0, so that the commands of older releases also catch up with blocks of every age.
 	for _, part := range b.GetParts() {
 		g := part.GetGroup()
 		r.Paused = r.Paused || g.GetPaused()
 		if b.GetKind() == nodev1.Manifest_KIND_REMAINS || b.GetKind() == nodev1.Manifest_KIND_GROUPS {
-			earliest = min(earliest, g.GetMarks().GetLogTime())
 			if !g.GetLagUnknown() {
 				r.TakenAt = min(r.TakenAt, WrittenAt(g))
 			}
 		}
 	}
-	since := time.Unix(0, earliest).UnixMilli()
-	for _, t := range b.Tables() {
-		since = min(since, cmp.Or(int64(t.GetOldestWaiting()), since))
-	}
-	// A backup of only some groups lacks the compaction queues of the other groups. Those other groups may compact blocks of any
-	// age and send the results to a lost group. For such a backup r.Since therefore stays 0, so that the catch-up from the bucket
-	// covers blocks of every age.
-	if len(b.GetMissing()) == 0 && b.GetKind() != nodev1.Manifest_KIND_GROUPS {
-		r.Since = max(0, time.UnixMilli(since).Add(-idMargin).UnixNano())
-	}
 	if last := b.GetMap().GetCluster().GetRestoration(); last.Open() { // include the unfinished work of the previous restoration
-		r.TakenAt, r.Since, r.Paused = min(r.TakenAt, last.GetTakenAt()), min(r.Since, last.GetSince()), last.GetPaused()
+		r.TakenAt = min(r.TakenAt, last.GetTakenAt())
+		r.Paused = last.GetPaused()
 	}
 	return r
 }

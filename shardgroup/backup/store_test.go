@@ -267,7 +267,7 @@ func TestTimesOfARecovery(t *testing.T) {
 		"a stopped node":   {&nodev1.PinnedGroup{Marks: marks, LagUnknown: true}, taken},
 	} {
 		b := Backup{Manifest: &nodev1.Manifest{Kind: nodev1.Manifest_KIND_REMAINS, TakenAt: taken, Parts: []*nodev1.BackupPart{{Group: test.group}}}}
-		if r := b.Restoration(nil, ""); r.GetTakenAt() != test.want || r.GetSince() != marks.LogTime-int64(idMargin) {
+		if r := b.Restoration(nil, ""); r.GetTakenAt() != test.want || r.GetSince() != 0 {
 			t.Errorf("%s: %v", name, r)
 		}
 	}

@@ -35,6 +35,12 @@ func (i *clusterIndex) afterRestore(ctx context.Context, bucket objects.Bucket, 
 	} else {
 		options.MayChange = i.unchanged(m)
 	}
+	if m.GetCluster().Supports(clusterv1.FeatureReplacedBlocks) {
+		options.IgnoreSegment = func(ctx context.Context, shard uint32, id string) error {
+			_, err := i.Forget(ctx, "", shard, []string{id}, true)
+			return err
+		}
+	}
 	r := m.GetCluster().GetRestoration()
 	switch {
 	case err != nil:
@@ -49,11 +55,10 @@ func (i *clusterIndex) afterRestore(ctx context.Context, bucket objects.Bucket, 
 		return nil, usagef("the cluster was just restored: run the first rebuild without -tenant and -doubtful")
 	}
 	i.recoversGroups = r.GetClusterId() == m.GetCluster().GetClusterId()
-	// Start the scan before the time of the backup. A block that was compacted after the backup can have an older id, because its id
-	// has the time of its oldest source block.
-	if since := time.Unix(0, r.GetSince()); options.Since.After(since) {
-		options.Since = since
+	if err := i.decisions.checkRecords(ctx, bucket, r); err != nil {
+		return nil, err
 	}
+	options.Since = time.Time{} // Rewrites, undos and imports change blocks of any age.
 	options.Restored = &rebuild.Restored{Index: i, At: time.Unix(0, r.GetTakenAt()), DropAbsent: dropAbsent}
 	if options.DryRun {
 		return r, nil
@@ -64,7 +69,8 @@ func (i *clusterIndex) afterRestore(ctx context.Context, bucket objects.Bucket, 
 	return r, i.operator.Hold(ctx, r) // a recovery may have failed to pause some groups
 }
 
-// rebuild runs a rebuild. After a restore it first cancels the running compaction jobs, and then reads the tombstones again.
+// rebuild applies the bucket's records, and adds the missing blocks.
+// After a restore it first cancels the running compaction jobs, and then reads the tombstones again.
 func (i *clusterIndex) rebuild(ctx context.Context, bucket objects.Bucket, options rebuild.Options, report *ScanReport) (err error) {
 	if options.Restored != nil && !options.DryRun {
 		if err := i.cancelJobs(ctx); err != nil {
@@ -74,10 +80,26 @@ func (i *clusterIndex) rebuild(ctx context.Context, bucket objects.Bucket, optio
 			return err
 		}
 	}
-	if options.Restored == nil {
-		i.since = options.Since // Without a restore, only indexed blocks from this time on matter.
+	if err := i.applyRecords(ctx, bucket, &options, report); err != nil {
+		return err
 	}
-	report.Counts, err = rebuild.Run(ctx, bucket, i, options)
+	// The index has never had some objects of deleted tenants, so their deletion gave them no tombstones.
+	var deleted LeftoverReport
+	options.Deleted = deleted.note
+	options.Overlapping = i.decisions.Overlapping
+	options.Removals = removalsIn(bucket, i.decisions.LeaveOut)
+	i.since = options.Since
+	if report.Counts, err = rebuild.Run(ctx, bucket, i, options); err != nil {
+		return err
+	}
+	report.advise(i.notRebuilt(), rebuildRemedies)
+	if options.DryRun {
+		return nil
+	}
+	if err = deleted.addTombstones(ctx, i); noOperatorAccess(err) {
+		report.Warnings = append(report.Warnings, "the objects of deleted tenants got no tombstones, because that needs the role operate")
+		return nil
+	}
 	return err
 }
 
@@ -169,12 +191,21 @@ func (i *clusterIndex) checkNoRestore(ctx context.Context, noAccess error) error
 	return nil
 }
 
-// endRestore completes the restore and resumes compaction. It fails instead if the index still has blocks without an object (verdict
-// absent), or blocks that could not be removed yet (verdict busy).
+// endRestore completes the restore and resumes compaction. It fails instead while the index lacks profiles of the bucket,
+// has some twice, or lists absent objects (invariant complete-means-complete).
 func (i *clusterIndex) endRestore(ctx context.Context, r *clusterv1.Restoration, report *ScanReport) (err error) {
-	if err := report.failure(rebuild.Absent, rebuild.Busy); err != nil {
+	if err := report.failure(i.decisions.Overlapping.Unsettled()...); err != nil {
 		return fmt.Errorf("%w; compaction stays paused: make sure that this is the cluster's bucket, and see the report above", err)
 	}
+	i.recordRebuild(ctx, time.Now())
 	report.Restore, err = i.operator.Finish(ctx, r)
 	return err
+}
+
+// recordRebuild clears skerry doctor's warning about unindexed objects from before a time. The call fails with Pyroscope's
+// metastore, with older nodes, and without the role operate. That is harmless, because the cluster also compares its index
+// with the bucket by itself.
+func (i *clusterIndex) recordRebuild(ctx context.Context, before time.Time) {
+	action := &nodev1.OperateRequest_RecordRebuild{RecordRebuild: before.UnixNano()}
+	_, _ = i.operator.Operate(ctx, &nodev1.OperateRequest{Action: action})
 }

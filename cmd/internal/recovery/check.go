@@ -23,7 +23,7 @@ var remedies = map[rebuild.Verdict]string{
 	rebuild.Resized: "put a good copy back, or remove the block: skerry block remove -delete-object -dry-run OBJECT",
 	rebuild.Absent:  "put a copy back, or remove the blocks: skerry check objects -drop-absent -dry-run",
 	rebuild.Doubled: "remove the blocks: skerry check objects -repair -dry-run",
-	rebuild.Overlapping: "if the index lacks the block, add it with skerry rebuild -doubtful -since TIME -tenant TENANT; if it has the block, " +
+	rebuild.Overlapping: "if the index lacks the block, delete its object, or add it with skerry rebuild -overlapping add; if it has the block, " +
 		"accept that some profiles count twice, or give up its other profiles: skerry block remove -dry-run OBJECT",
 	rebuild.Quarantined: "fix what made the replica stop, then: skerry dlq retry KEY",
 	rebuild.Superfluous: "delete the objects: skerry check objects -delete-leftovers -dry-run",
@@ -32,6 +32,7 @@ var remedies = map[rebuild.Verdict]string{
 // CheckObjects compares the index with the bucket, and fails if problems remain.
 func (c *Client) CheckObjects(ctx context.Context, s Scan, o CheckOptions) (*ScanReport, error) {
 	return c.scan(ctx, s, func(index *clusterIndex, options rebuild.Options, report *ScanReport) error {
+		options.Removals = removalsIn(s.Bucket, nil)
 		var repeats []rebuild.Repeat
 		options.Doubled = func(repeat rebuild.Repeat) { repeats = append(repeats, repeat) }
 		absent, folders := []*Removal{}, census{}
@@ -89,12 +90,7 @@ func (c *Client) CheckObjects(ctx context.Context, s Scan, o CheckOptions) (*Sca
 		if o.Leftovers && report.Leftovers.Tombstoned < report.Leftovers.Objects {
 			problems = append(problems, rebuild.Superfluous)
 		}
-		report.Remedies = map[rebuild.Verdict]string{}
-		for _, verdict := range problems {
-			if report.Verdicts[verdict] > 0 {
-				report.Remedies[verdict] = remedies[verdict]
-			}
-		}
+		report.advise(problems, remedies)
 		return report.failure(problems...)
 	})
 }

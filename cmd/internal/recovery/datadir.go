@@ -41,14 +41,14 @@ type DirOptions struct {
 func (c *Client) RestoreDir(ctx context.Context, options DirOptions) error {
 	r := &soleRestore{Client: c, DirOptions: options}
 	if err := r.TakeOver.checkHasBlocks(ctx); err != nil {
-		return err
+		return nothingChanged(err)
 	}
 	b, err := c.Places.Backup(ctx, r.From)
 	if err = cmp.Or(err, b.Whole()); err != nil {
 		return err
 	}
 	if err := r.TakeOver.checkBackup(ctx, b); err != nil {
-		return err
+		return nothingChanged(err)
 	}
 	r.backup = b
 	if err := staged(r.Dir, func(stage string) error { return r.run(ctx, stage) }); err != nil {

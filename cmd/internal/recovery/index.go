@@ -15,9 +15,11 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	"github.com/skerrydb/skerry/cmd/internal/operation"
 	"github.com/skerrydb/skerry/cmd/internal/server/signpost"
+	"github.com/skerrydb/skerry/internal/records"
 	"github.com/skerrydb/skerry/internal/retry"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
@@ -31,7 +33,8 @@ type clusterIndex struct {
 	since   time.Time // restricts Blocks to data from about this time on; zero for all
 	conn    *watchedConn
 	// operator calls the admin API, which may be at another address.
-	operator operator
+	operator  operator
+	decisions Decisions
 	// recoversGroups is true while the index catches up after skerry recover GROUP.
 	recoversGroups bool
 	// importRefused is the error of an import if the admin API is missing or denied. Once it is set, blocks are added with AddBlock.
@@ -94,6 +97,7 @@ func (i *clusterIndex) Lookup(ctx context.Context, tenant string, shard uint32, 
 func (i *clusterIndex) Remove(ctx context.Context, shard uint32, block rebuild.Ref) (bool, error) {
 	answer, err := ask(ctx, i.operator.Client, i.operator.Admin.RemoveBlocks, &adminv1.RemoveBlocksRequest{
 		Blocks: &raftlogv1.RemoveBlocks{Tenant: block.Tenant, Shard: shard, Blocks: []string{block.ID}},
+		Cause:  nodev1.RemovalCause_REMOVAL_CAUSE_DUPLICATE,
 	})
 	return len(answer.GetOutcome().GetRemoved()) > 0, err
 }
@@ -206,6 +210,9 @@ func (i *clusterIndex) tombstones(ctx context.Context) (rebuild.Tombstones, []st
 		}
 		for _, info := range group.GetList().GetTombstones() {
 			all.Note(info.GetTombstone())
+		}
+		for tenant, until := range group.GetList().GetDeletedTenants() {
+			all.NoteDeletion(records.Deletion{Tenant: tenant, Until: until})
 		}
 		for _, s := range group.GetList().GetDeletedServices() {
 			all.Services.Add(s.GetTenant(), s.GetService(), s.GetUntil())

@@ -97,7 +97,7 @@ func (i *initialization) establish(ctx context.Context) error {
 		return err
 	}
 	if err := i.TakeOver.checkAccess(ctx, i.at(nodes[0].address)); err != nil {
-		return err
+		return i.refusal(err)
 	}
 	i.warnUnlessSuperseding(plan)
 	if cause := doctor.ZoneMajority(plan.layout.GetNodes(), plan.layout.GetCluster().GetSettings(), ""); cause != "" {
@@ -123,13 +123,21 @@ func (i *initialization) establish(ctx context.Context) error {
 	return nil
 }
 
+// refusal completes the error of a step that comes before the cluster is created.
+func (i *initialization) refusal(err error) error {
+	if i.backup != nil && i.Restore == "" { // A recovery has made the survivors leave their cluster by now.
+		return fmt.Errorf("%w; the recovery is not complete: repeat this command", err)
+	}
+	return nothingChanged(err)
+}
+
 // greetAll calls Hello on each node to learn its identity.
 func (i *initialization) greetAll(ctx context.Context, peers peers) ([]greeted, error) {
 	nodes := make([]greeted, len(peers))
 	for at, peer := range peers {
 		hello, err := i.hello(ctx, peer)
 		if err != nil {
-			return nil, fmt.Errorf("%w; nothing was changed", err)
+			return nil, i.refusal(err)
 		}
 		nodes[at] = greeted{peer.address, hello}
 		record := nodes[at].hello.GetNode()
@@ -196,7 +204,7 @@ func (i *initialization) found(ctx context.Context, peers peers, plan founding) 
 		var failed *peerError
 		switch refused := errors.As(err, &failed) && failed.status.Code() == codes.FailedPrecondition; {
 		case refused && at == 0 && !plan.again:
-			return fmt.Errorf("%w; nothing was changed", err)
+			return i.refusal(err)
 		case refused:
 			return fmt.Errorf("%w; the cluster is only partly created: fix the cause, and repeat this command", err)
 		case err != nil:

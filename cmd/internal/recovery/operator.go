@@ -182,16 +182,13 @@ func loadedText(b backup.Backup) string {
 
 // restoredText returns the same output line as the function loadedText, followed by instructions for completing the restore.
 func restoredText(b backup.Backup) string {
-	r := b.Restoration(nil, "")
-	since := ""
-	if r.GetSince() > 0 {
-		since = " -since " + time.Unix(0, r.GetTakenAt()).UTC().Format(time.RFC3339)
-	}
+	// The catch-up ignores -since, which only bounds a later repeat of the command.
+	since := time.Unix(0, b.Restoration(nil, "").GetTakenAt()).UTC().Format(time.RFC3339)
 	return fmt.Sprintf(`%s
 Results are incomplete, and compaction is paused, until the index has caught up with the bucket. The next command does
 that, and makes this cluster the bucket's owner: do not run it if this cluster is a copy of one that is still in use.
 Add -addr, and the nodes' -storage settings:
 
-  skerry rebuild%s
+  skerry rebuild -since %s
 `, loadedText(b), since)
 }

@@ -33,7 +33,7 @@ type recovery struct {
 func (c *Client) RecoverGroups(ctx context.Context, lost []uint64, options RecoverOptions) error {
 	r := &recovery{c, options}
 	if err := r.TakeOver.checkHasBlocks(ctx); err != nil {
-		return err
+		return nothingChanged(err)
 	}
 	return c.operating(ctx, func(o operator, m *clusterv1.RangeMap) error {
 		return r.groups(ctx, o, m, slices.Compact(slices.Sorted(slices.Values(lost))))
@@ -129,15 +129,15 @@ func checkSaved(shown *backup.Cut, saved *nodev1.Manifest, exempt map[uint64]boo
 	return nil
 }
 
-var errLess = errors.New("the backup has less data than is shown above, because a node stopped answering; nothing was changed, repeat the command")
+var errLess = errors.New("the backup has less data than is shown above, because a node stopped answering; the cluster was not changed: repeat the command")
 
 // groups replaces lost groups with new ones, or resumes an interrupted replacement.
 func (r *recovery) groups(ctx context.Context, o operator, m *clusterv1.RangeMap, lost []uint64) error {
 	if err := r.TakeOver.checkAccess(ctx, r.Client); err != nil {
-		return err
+		return nothingChanged(err)
 	}
 	if err := r.TakeOver.checkOwner(ctx, m.GetCluster()); err != nil {
-		return err
+		return nothingChanged(err)
 	}
 	begun := m.GetCluster().GetRestoration()
 	if r.TakeOver.wanted() && !r.DryRun && r.Confirm == m.GetCluster().GetClusterId() && r.replaced(ctx, m, lost) {

@@ -12,6 +12,7 @@ import (
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/storage/objects"
 )
@@ -84,7 +85,7 @@ func (c *Client) RemoveBlocks(ctx context.Context, lists []*metastorev1.BlockLis
 // examine sets State and Rebuild. A rebuild needs only the object's footer.
 func (r *Removal) examine(ctx context.Context, bucket objects.Bucket) error {
 	if bucket == nil {
-		r.State, r.Rebuild = "not read: add the -storage settings", "yes, unless the object or its footer is lost"
+		r.State, r.Rebuild = "not read: add the -storage settings", "only with -leave-out, or if the nodes have no bucket"
 		return nil
 	}
 	object, err := bucket.Attributes(ctx, r.Object)
@@ -96,9 +97,9 @@ func (r *Removal) examine(ctx context.Context, bucket objects.Bucket) error {
 	case errors.Is(err, objects.ErrNotFound), errors.Is(err, objects.ErrName):
 		r.State, r.Rebuild = "absent", "no: the bucket does not have the object"
 	case errors.Is(err, blockobject.ErrFooter):
-		r.State, r.Rebuild = size+", damaged footer", "no: the footer is damaged, which scans report until the object is deleted; see -delete-object"
+		r.State, r.Rebuild = size+", damaged footer", "no: the footer is damaged"
 	default:
-		r.State, r.Rebuild = size+", readable footer", "yes: the object has its footer, even if its data is damaged; see -delete-object"
+		r.State, r.Rebuild = size+", readable footer", "only with -leave-out, or if the nodes have no bucket"
 		return err
 	}
 	return nil
@@ -113,7 +114,8 @@ func (i *clusterIndex) takeOut(ctx context.Context, all []*Removal, deleteObject
 	var stayed []string
 	for _, r := range all {
 		blocks := &raftlogv1.RemoveBlocks{Tenant: r.tenant, Shard: r.location.Shard, Blocks: []string{r.location.ID.String()}}
-		answer, err := ask(ctx, i.operator.Client, method, &adminv1.RemoveBlocksRequest{Blocks: blocks})
+		request := &adminv1.RemoveBlocksRequest{Blocks: blocks, Cause: nodev1.RemovalCause_REMOVAL_CAUSE_GIVEN_UP}
+		answer, err := ask(ctx, i.operator.Client, method, request)
 		if err != nil {
 			return err
 		}

@@ -16,7 +16,7 @@ import (
 // cluster is tied to one backup: if that backup turns out to be damaged, the cluster cannot load another one.
 func (i *initialization) open(ctx context.Context) error {
 	if err := i.TakeOver.checkHasBlocks(ctx); err != nil {
-		return err
+		return nothingChanged(err)
 	}
 	b, err := i.Places.Backup(ctx, i.Restore)
 	if err = cmp.Or(err, b.Whole()); err == nil {
@@ -26,7 +26,7 @@ func (i *initialization) open(ctx context.Context) error {
 		return fmt.Errorf("%w; nothing was changed", err)
 	}
 	i.restores(b, i.Actor, i.TakeOver.wanted())
-	return i.TakeOver.checkBackup(ctx, b)
+	return nothingChanged(i.TakeOver.checkBackup(ctx, b))
 }
 
 // restores selects the backup to restore. The numbers of groups and replicas come from the backup, unless options override them.

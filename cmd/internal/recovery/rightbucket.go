@@ -46,7 +46,7 @@ func (r ownerRecord) isOf(c *clusterv1.Cluster) bool {
 func (t *TakeOver) owner(ctx context.Context) (ownerRecord, error) {
 	content, err := t.Bucket.Get(ctx, ownerRecordName, maxOwnerRecordBytes)
 	if err != nil && !errors.Is(err, objects.ErrNotFound) && !errors.Is(err, objects.ErrTooLarge) {
-		return ownerRecord{}, fmt.Errorf("the bucket cannot be read: %w; nothing was changed; see: skerry check bucket", err)
+		return ownerRecord{}, fmt.Errorf("the bucket cannot be read: %w; see: skerry check bucket", err)
 	}
 	var record ownerRecord
 	if json.Unmarshal(content, &record) != nil || record.Released {
@@ -87,7 +87,7 @@ func (i *clusterIndex) takeOver(ctx context.Context, bucket objects.Bucket, reas
 		return err
 	}
 	if id := m.GetCluster().GetClusterId(); record.ClusterID != id && slices.Contains(record.Predecessors, id) {
-		return fmt.Errorf("cluster %.64q has superseded this cluster, %s; nothing was changed: send the command to that cluster; "+
+		return fmt.Errorf("cluster %.64q has superseded this cluster, %s: send the command to that cluster; "+
 			"if it is stopped permanently, first run: skerry dlq take-over", record.ClusterID, id)
 	}
 	return i.operator.TakeOver(ctx, reason)
@@ -103,16 +103,35 @@ func (t *TakeOver) checkOwner(ctx context.Context, c *clusterv1.Cluster) error {
 		return err
 	}
 	if !record.isOf(c) {
-		return fmt.Errorf("%s belongs to cluster %.64q, and this is cluster %s; nothing was changed: check the -storage settings; "+
+		return fmt.Errorf("%s belongs to cluster %.64q, and this is cluster %s: check the -storage settings; "+
 			"if they are right and the other cluster is stopped permanently, first run: skerry dlq take-over", t.Bucket, record.ClusterID, c.GetClusterId())
 	}
 	t.recognised = true
 	return nil
 }
 
-// checkBackup fails if the bucket is not the one that the backup's cluster used.
+// nothingChanged adds to an error that the command has changed nothing. Only the caller of a check knows whether that is true.
+func nothingChanged(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%w; nothing was changed", err)
+}
+
+// checkBackup fails if the backup cannot catch up with the bucket.
 func (t *TakeOver) checkBackup(ctx context.Context, b backup.Backup) error {
-	if !t.wanted() || t.recognised {
+	if !t.wanted() {
+		return nil
+	}
+	if err := t.recognise(ctx, b); err != nil {
+		return err
+	}
+	return t.checkRecords(ctx, t.Bucket, b.Restoration(nil, ""))
+}
+
+// recognise fails if the bucket is not the one that the backup's cluster used.
+func (t *TakeOver) recognise(ctx context.Context, b backup.Backup) error {
+	if t.recognised {
 		return nil
 	}
 	samples, err := b.OldestWaiting(ctx)
@@ -132,7 +151,7 @@ func (t *TakeOver) checkBackup(ctx context.Context, b backup.Backup) error {
 		t.recognised = true
 	case !t.DropAbsent || t.Supersede != record.ClusterID:
 		// With the wrong bucket, the takeover would stop a live cluster. So the operator must name that cluster.
-		return fmt.Errorf("%s belongs to cluster %.64q, but backup %s is of cluster %s; nothing was changed: check the -storage settings; "+
+		return fmt.Errorf("%s belongs to cluster %.64q, but backup %s is of cluster %s: check the -storage settings; "+
 			"if they are right and the owner is stopped permanently, add -drop-absent -supersede %.64q",
 			t.Bucket, record.ClusterID, b.GetId(), b.Cluster(), record.ClusterID)
 	}
@@ -182,7 +201,7 @@ func (t *TakeOver) checkIndex(ctx context.Context, index *clusterIndex) error {
 func (t *TakeOver) checkSamples(ctx context.Context, samples []blockobject.Location, of string) error {
 	known, err := rebuild.Recognises(ctx, t.Bucket, samples)
 	if err != nil {
-		return fmt.Errorf("the bucket cannot be listed: %w; nothing was changed; see: skerry check bucket", err)
+		return fmt.Errorf("the bucket cannot be listed: %w; see: skerry check bucket", err)
 	}
 	if !known {
 		return t.wrongBucket("does not seem to be the bucket of " + of + ": it has neither the expected blocks nor blocks that were compacted from them")
@@ -199,7 +218,7 @@ func (t *TakeOver) checkHasBlocks(ctx context.Context) error {
 	for _, prefix := range []string{blockobject.SegmentPrefix, blockobject.BlockPrefix} {
 		found, err := rebuild.HasAny(ctx, t.Bucket, prefix)
 		if err != nil {
-			return fmt.Errorf("the bucket cannot be listed: %w; nothing was changed; see: skerry check bucket", err)
+			return fmt.Errorf("the bucket cannot be listed: %w; see: skerry check bucket", err)
 		}
 		if found {
 			return nil
@@ -212,5 +231,5 @@ func (t *TakeOver) wrongBucket(why string) error {
 	if t.DropAbsent {
 		return nil
 	}
-	return fmt.Errorf("%s %s; nothing was changed: check the -storage settings; if they are right and the blocks have expired, add -drop-absent", t.Bucket, why)
+	return fmt.Errorf("%s %s: check the -storage settings; if they are right and the blocks have expired, add -drop-absent", t.Bucket, why)
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/operation"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	"github.com/skerrydb/skerry/proto/blockobject"
-	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -86,8 +85,10 @@ type ScanReport struct {
 	// Droppable and DroppableBytes count the absent blocks that check objects -drop-absent would remove or has removed.
 	Droppable      uint64 `json:"droppable,omitempty"`
 	DroppableBytes uint64 `json:"droppable_bytes,omitempty"`
-	// Remedies says what to do about each kind of problem that check objects has found.
+	// Remedies says what to do about each kind of problem that the scan has found.
 	Remedies map[rebuild.Verdict]string `json:"remedies,omitempty"`
+	// Deletions lists the recorded deletions that the index lacked.
+	Deletions []AppliedDeletion `json:"deletions,omitempty"`
 	// Restore is the outcome of the restore that this run completed, if any.
 	Restore string `json:"restore,omitempty"`
 	// Warnings describe what the command could not determine.
@@ -131,9 +132,29 @@ func (r *ScanReport) failure(verdicts ...rebuild.Verdict) error {
 	return fmt.Errorf("%w: %s", ErrProblems, strings.Join(all, ", "))
 }
 
+// advise notes the remedies of those problems that the scan has found.
+func (r *ScanReport) advise(problems []rebuild.Verdict, remedies map[rebuild.Verdict]string) {
+	r.Remedies = map[rebuild.Verdict]string{}
+	for _, verdict := range problems {
+		if r.Verdicts[verdict] > 0 && remedies[verdict] != "" {
+			r.Remedies[verdict] = remedies[verdict]
+		}
+	}
+}
+
+// rebuildRemedies has the advice for the verdicts that make a rebuild or a catch-up fail.
+var rebuildRemedies = map[rebuild.Verdict]string{
+	rebuild.Overlapping: "if the lacking profiles were deleted, lost or have expired, repeat the command with -overlapping skip; " +
+		"to keep them, and have the shared ones count twice, with -overlapping add",
+	rebuild.Refused: "see WHY; to go on without the block, move its object out of the bucket, and repeat the command",
+	rebuild.Damaged: remedies[rebuild.Damaged],
+	rebuild.Resized: remedies[rebuild.Resized],
+}
+
 // RebuildOptions configure Rebuild. See rebuild.Options and rebuild.Restored.
 type RebuildOptions struct {
 	DryRun, Doubtful, DropAbsent bool
+	Decisions
 	// ResumeFile records the finished shards, if it is set.
 	ResumeFile string
 }
@@ -142,6 +163,7 @@ type RebuildOptions struct {
 func (c *Client) Rebuild(ctx context.Context, s Scan, o RebuildOptions) (*ScanReport, error) {
 	return c.scan(ctx, s, func(index *clusterIndex, options rebuild.Options, report *ScanReport) error {
 		options.DryRun, options.Doubtful = o.DryRun, o.Doubtful
+		index.decisions = o.Decisions
 		restored, err := index.afterRestore(ctx, s.Bucket, &options, o.DropAbsent)
 		if err != nil {
 			return err
@@ -164,7 +186,7 @@ func (c *Client) Rebuild(ctx context.Context, s Scan, o RebuildOptions) (*ScanRe
 		}
 		if restored != nil && !o.DryRun {
 			if report.Counts.Objects == 0 && report.Resumed == 0 && report.Verdicts[rebuild.Absent] == 0 {
-				return errors.New("the bucket has no blocks in the scanned time range; compaction stays paused: " +
+				return errors.New("the bucket has no blocks; compaction stays paused: " +
 					"check the -storage settings, or run: skerry restore finish")
 			}
 			if err := index.endRestore(ctx, restored, report); err != nil {
@@ -174,11 +196,8 @@ func (c *Client) Rebuild(ctx context.Context, s Scan, o RebuildOptions) (*ScanRe
 		if err := report.failure(index.notRebuilt()...); err != nil {
 			return err
 		}
-		if !o.DryRun && options.Since.IsZero() && options.Tenant == "" && report.Counts.Objects+uint64(report.Resumed) > 0 {
-			// Record the rebuild, which clears skerry doctor's warning about unindexed blocks. The call fails with Pyroscope's metastore, with
-			// older nodes, and without the role operate. That is harmless, because the cluster also compares its index with the bucket by itself.
-			judged := &nodev1.OperateRequest_RecordRebuild{RecordRebuild: options.Now.Add(-options.MinAge).UnixNano()}
-			_, _ = index.operator.Operate(ctx, &nodev1.OperateRequest{Action: judged})
+		if restored == nil && !o.DryRun && options.Since.IsZero() && options.Tenant == "" && report.Counts.Objects+uint64(report.Resumed) > 0 {
+			index.recordRebuild(ctx, options.Now.Add(-options.MinAge))
 		}
 		return nil
 	})
@@ -187,7 +206,10 @@ func (c *Client) Rebuild(ctx context.Context, s Scan, o RebuildOptions) (*ScanRe
 // notRebuilt returns the verdicts that make a rebuild fail. After the recovery of a group, the verdict "quarantined" is not among
 // them: the recovery deliberately skips a block if adding that block is what stopped the group.
 func (i *clusterIndex) notRebuilt() []rebuild.Verdict {
-	verdicts := []rebuild.Verdict{rebuild.Refused, rebuild.Damaged, rebuild.Resized, rebuild.Overlapping}
+	verdicts := []rebuild.Verdict{rebuild.Refused, rebuild.Damaged, rebuild.Resized}
+	if i.decisions.Overlapping == rebuild.Undecided {
+		verdicts = append(verdicts, rebuild.Overlapping)
+	}
 	if i.recoversGroups {
 		return verdicts
 	}

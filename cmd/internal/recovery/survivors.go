@@ -85,7 +85,7 @@ func (r *recovery) greetAny(ctx context.Context, address string) (*survivor, err
 func (c *Client) RecoverCluster(ctx context.Context, from []string, options RecoverOptions) error {
 	r := &recovery{c, options}
 	if err := r.TakeOver.checkHasBlocks(ctx); err != nil {
-		return err
+		return nothingChanged(err)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -169,7 +169,7 @@ func (r *recovery) saveRemains(ctx context.Context, from []string) (backup.Backu
 		default:
 			r.say("node %s at %s has survived", node.GetNodeId(), p.address)
 			if err := r.TakeOver.checkAccess(ctx, r.at(p.address)); err != nil {
-				return backup.Backup{}, err
+				return backup.Backup{}, nothingChanged(err)
 			}
 			options.Survivors = append(options.Survivors, &clusterv1.Node{NodeId: node.GetNodeId(), ApiAddress: p.address})
 		}

@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,6 +35,7 @@ type TakeOver struct {
 	DropAbsent bool
 	// Supersede is the id of the bucket's present owner. With DropAbsent, it confirms a take-over if neither the bucket nor its owner matches the backup.
 	Supersede string
+	Decisions
 	// recognised is set once a check has confirmed that the bucket is the right one.
 	recognised bool
 }
@@ -59,7 +61,7 @@ func (t *TakeOver) checkAccess(ctx context.Context, c *Client) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("-take-over would not be able to catch up with the bucket, so nothing was changed "+
+	return fmt.Errorf("-take-over would not be able to catch up with the bucket "+
 		"(the caller needs the role operate, and the nodes must run this release): %w", err)
 }
 
@@ -81,11 +83,16 @@ func (t *TakeOver) dialAndRun(ctx context.Context, c *Client) error {
 // error, the restore is complete, and the error only reports individual objects that could not be added.
 func (t *TakeOver) run(ctx context.Context, c *Client, conn *grpc.ClientConn) (complete bool, err error) {
 	index := newClusterIndex(c, conn, "")
+	index.decisions = t.Decisions
 	restoration, err := index.awaitLoaded(ctx)
 	if err != nil {
 		return false, err
 	}
 	if !restoration.Open() {
+		if _, leave, err := readRecords(ctx, t.Bucket, t.LeaveOut); len(t.LeaveOut) > 0 && (err != nil || len(leave) > 0) {
+			return true, cmp.Or(err, errors.New("-leave-out comes too late, because the restore is complete: "+
+				"stop the nodes at once, and restore the backup again into empty data directories"))
+		}
 		if err := index.takeOver(ctx, t.Bucket, "-take-over was repeated"); err != nil {
 			return false, err
 		}
@@ -137,12 +144,10 @@ func (i *clusterIndex) awaitLoaded(ctx context.Context) (restoration *clusterv1.
 	return restoration, err
 }
 
-// catchUp is one pass of skerry rebuild -since.
+// catchUp is one pass of skerry rebuild.
 func (t *TakeOver) catchUp(ctx context.Context, index *clusterIndex) (*ScanReport, error) {
-	now := time.Now()
-	// The scan does not really start at the current time: afterRestore moves options.Since back as far as needed.
-	scan := Scan{Bucket: t.Bucket, Since: now, Listed: DefaultListed}
-	return scan.run(index.client.Progress, now, func(options rebuild.Options, report *ScanReport) error {
+	scan := Scan{Bucket: t.Bucket, Listed: DefaultListed}
+	return scan.run(index.client.Progress, time.Now(), func(options rebuild.Options, report *ScanReport) error {
 		open, err := index.afterRestore(ctx, t.Bucket, &options, t.DropAbsent)
 		if err != nil || open == nil { // Another operator may have completed the restore.
 			return err

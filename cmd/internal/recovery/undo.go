@@ -18,6 +18,8 @@ type UndoOptions struct {
 	// Since is the time of the earliest removal to undo.
 	Since  time.Time
 	DryRun bool
+	// Overlapping is as in a rebuild.
+	Overlapping rebuild.Decision
 	// Cancelled, if it is set, receives the groups' responses before the bucket is scanned.
 	Cancelled func(*adminv1.UndoRetentionResponse) error
 	// Scan opens the bucket. It is called after the deletions are cancelled, so that the objects are saved even if it fails.
@@ -51,7 +53,7 @@ func (c *Client) UndoRetention(ctx context.Context, o UndoOptions) (*ScanReport,
 	if err != nil {
 		return nil, errors.Join(silent, err)
 	}
-	report, err := c.addAgain(ctx, s, oldestUndone(answer))
+	report, err := c.addAgain(ctx, s, oldestUndone(answer), o.Overlapping)
 	if report != nil && report.youngResults {
 		// Retention may have removed a block that compaction had only just made. Wait until its object is older than MinAge, and scan again.
 		c.Progress.Warn(fmt.Sprintf("some objects are younger than -min-age: looking again in %s", s.MinAge))
@@ -59,7 +61,7 @@ func (c *Client) UndoRetention(ctx context.Context, o UndoOptions) (*ScanReport,
 			return report, errors.Join(silent, operation.ErrInterrupted)
 		}
 		added := report.Verdicts[rebuild.Added]
-		if report, err = c.addAgain(ctx, s, oldestUndone(answer)); report != nil && report.Verdicts != nil {
+		if report, err = c.addAgain(ctx, s, oldestUndone(answer), o.Overlapping); report != nil && report.Verdicts != nil {
 			report.Verdicts[rebuild.Added] += added
 			report.Verdicts[rebuild.Indexed] -= min(added, report.Verdicts[rebuild.Indexed])
 		}
@@ -72,11 +74,12 @@ func (c *Client) UndoRetention(ctx context.Context, o UndoOptions) (*ScanReport,
 // It scans the whole bucket, because blocks to add may be older than the oldest partition of this undo: an interrupted undo may have
 // left some, or a new block may have cancelled their tombstone. If the list of tombstones is incomplete, it scans only from that
 // partition on, because it would otherwise also bring back blocks that were removed earlier.
-func (c *Client) addAgain(ctx context.Context, s Scan, oldest time.Time) (*ScanReport, error) {
+func (c *Client) addAgain(ctx context.Context, s Scan, oldest time.Time, overlapping rebuild.Decision) (*ScanReport, error) {
 	return c.scan(ctx, s, func(index *clusterIndex, options rebuild.Options, report *ScanReport) (err error) {
 		if err := index.checkWhole(ctx, &options); err != nil {
 			return fmt.Errorf("%w, and then repeat this command; the objects are kept", err)
 		}
+		index.decisions.Overlapping = overlapping
 		options.Since = time.Time{}
 		if len(report.Warnings) > 0 {
 			options.Since = oldest

@@ -58,6 +58,10 @@ var borders = []border{
 		reason: "nodes, routers and buckets share it, so it must know none of them",
 	},
 	{
+		folder: "internal/records", ours: []string{"storage/objects", "proto"},
+		reason: "nodes write these objects and commands read them, so it must know neither",
+	},
+	{
 		folder: "storage", ours: []string{"storage", "internal"},
 		reason: "a store of bytes that knows nothing of blocks can be tested against another one and replaced",
 	},
@@ -114,7 +118,7 @@ var borders = []border{
 		reason: "it knows both metastores only by their APIs, and the bucket that they share",
 	},
 	{
-		folder: "cmd/internal/migrate/rebuild", ours: []string{"cmd/internal/migrate/rebuild", "internal/once", "storage/objects", "proto"},
+		folder: "cmd/internal/migrate/rebuild", ours: []string{"cmd/internal/migrate/rebuild", "internal/records", "storage/objects", "proto"},
 		reason: "what the bucket holds is judged without the index that may have lost it",
 	},
 }

@@ -2,9 +2,11 @@
 package recoverycli
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -16,6 +18,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/timearg"
 	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
 	"github.com/skerrydb/skerry/shardgroup/backup"
 	"github.com/skerrydb/skerry/storage/objects"
@@ -48,6 +51,7 @@ func TakeOverFlags(set *flag.FlagSet) (func() (recovery.TakeOver, error), backup
 	dropAbsent := set.Bool("drop-absent", false,
 		"with -take-over: remove all blocks whose objects are gone, such as those that expired, and accept a bucket without any of the index's blocks")
 	supersede := set.String("supersede", "", "`ID` with -drop-absent: the cluster that owns the bucket, if that cluster is unrelated to the backup")
+	decisions := DecisionFlags(set)
 	return func() (t recovery.TakeOver, err error) {
 		if *supersede != "" && !*dropAbsent {
 			return t, flags.Usagef("-supersede needs -take-over and -drop-absent")
@@ -55,6 +59,9 @@ func TakeOverFlags(set *flag.FlagSet) (func() (recovery.TakeOver, error), backup
 		if !*wanted {
 			if *dropAbsent {
 				err = flags.Usagef("-drop-absent needs -take-over")
+			}
+			if len(decisions.LeaveOut) > 0 || decisions.Overlapping != rebuild.Undecided {
+				err = flags.Usagef("-leave-out and -overlapping need -take-over")
 			}
 			return t, err
 		}
@@ -66,8 +73,31 @@ func TakeOverFlags(set *flag.FlagSet) (func() (recovery.TakeOver, error), backup
 		if err != nil {
 			return t, fmt.Errorf("-take-over needs the bucket: %w; nothing was changed", err)
 		}
-		return recovery.TakeOver{Bucket: bucket, DropAbsent: *dropAbsent, Supersede: *supersede}, nil
+		return recovery.TakeOver{Bucket: bucket, DropAbsent: *dropAbsent, Supersede: *supersede, Decisions: *decisions}, nil
 	}, config.PlacesOf(set, settings)
+}
+
+// DecisionFlags declares -leave-out and -overlapping.
+func DecisionFlags(set *flag.FlagSet) *recovery.Decisions {
+	d := &recovery.Decisions{}
+	OverlappingFlag(set, &d.Overlapping)
+	set.Func("leave-out", "`ID` do not apply this record of a deletion or removal, now or later; may be repeated", func(ids string) error {
+		d.LeaveOut = append(d.LeaveOut, strings.Split(ids, ",")...)
+		return nil
+	})
+	return d
+}
+
+// OverlappingFlag declares -overlapping.
+func OverlappingFlag(set *flag.FlagSet, into *rebuild.Decision) {
+	const usage = "`WHAT` add overlapping blocks, so that their shared profiles count twice, or skip them and give up their other profiles"
+	set.Func("overlapping", usage, func(text string) error {
+		*into = rebuild.Decision(text)
+		if *into != rebuild.AddOverlapping && *into != rebuild.SkipOverlapping {
+			return errors.New("want add or skip")
+		}
+		return nil
+	})
 }
 
 // Scan holds the flags of a command that scans the objects in the bucket.

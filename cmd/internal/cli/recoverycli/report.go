@@ -81,8 +81,7 @@ func (p printer) Survived(cut *backup.Cut) error {
 	}
 	err := rows.Write(p.std.Out)
 	p.say("")
-	p.say("Writes after each group's LOG ENTRY may be missing. If a tenant was deleted after that entry, delete the tenant again. " +
-		"To restore the missing blocks: skerry rebuild")
+	p.say("Writes after each group's LOG ENTRY may be missing. To restore the missing blocks and deletions: skerry rebuild")
 	if len(cut.Missing) > 0 {
 		p.say("Nothing is left of %s: all their blocks have to come from the bucket.", output.Plural(uint64(len(cut.Missing)), "range"))
 	}
@@ -114,7 +113,7 @@ func writeReport(w io.Writer, r *recovery.ScanReport) error {
 	counts := output.NewGrid("VERDICT", "OBJECTS")
 	for _, verdict := range []rebuild.Verdict{
 		rebuild.Indexed, rebuild.Added, rebuild.Missing, rebuild.Compacted, rebuild.Unfinished, rebuild.Repeated, rebuild.Overlapping,
-		rebuild.Young, rebuild.Gone, rebuild.Tombstoned, rebuild.Damaged, rebuild.Resized, rebuild.Refused, rebuild.Absent,
+		rebuild.Young, rebuild.Gone, rebuild.Tombstoned, rebuild.Excluded, rebuild.Damaged, rebuild.Resized, rebuild.Refused, rebuild.Absent,
 		rebuild.Doubled, rebuild.Removed, rebuild.Replaced, rebuild.Dropped, rebuild.Busy, rebuild.Superfluous, rebuild.Quarantined,
 	} {
 		if n := r.Verdicts[verdict]; n > 0 {
@@ -126,7 +125,7 @@ func writeReport(w io.Writer, r *recovery.ScanReport) error {
 		return cmp.Or(strings.Compare(string(a.Verdict), string(b.Verdict)), strings.Compare(a.Object, b.Object))
 	})
 	for _, finding := range r.Findings {
-		if finding.Unproven || finding.Verdict != rebuild.Added && finding.Verdict != rebuild.Replaced {
+		if finding.Detail != "" || finding.Verdict != rebuild.Added && finding.Verdict != rebuild.Replaced {
 			named.Row(string(finding.Verdict), finding.Object, finding.Detail)
 		}
 	}

@@ -51,9 +51,9 @@ func setUpRestore(set *flag.FlagSet) cli.Action {
 }
 
 const finishHelp = `skerry rebuild completes a restore automatically. Use this command only if the old cluster neither
-added nor compacted blocks after the backup, so that the index need not catch up with the bucket.
-Otherwise compaction will find source blocks whose objects are gone, and newer blocks will stay
-missing.
+added, compacted nor deleted anything after the backup, so that the index need not catch up with
+the bucket. Otherwise compaction will find source blocks whose objects are gone, newer blocks will
+stay missing, and deleted data will be back.
 
 This command does not make the cluster the owner of the bucket. For that, run:
 skerry dlq take-over

@@ -24,7 +24,8 @@ func blockRemoveCommand() cli.Command {
 		Name: "block remove", Args: "BLOCK...", Summary: "take lost or damaged blocks out of the index",
 		Detail: blocksHelp + `
 Queries no longer find the blocks' profiles. A segment holds profiles of many tenants. If the index
-lacks one of the blocks, nothing is changed.
+lacks one of the blocks, nothing is changed. The nodes record each removal in the bucket, so that
+restores and rebuilds leave the block out.
 
 By default the objects are kept, and compaction jobs that use the blocks are cancelled. With the
 nodes' -storage settings or -config.file the command says whether each object exists, has its size

@@ -24,10 +24,10 @@ the bucket shard by shard, and gives each block object a verdict:
   compacted   the index lacks it, but blocks of higher levels were made from it
   unfinished  the index lacks it, but has the blocks that it was made of
   repeated    the index lacks it, but all of its profiles are in other blocks
-  overlapping some of its profiles are also in other blocks, but not all; for a block that
-              the index lacks, most of them must be in other blocks
+  overlapping some of its profiles are also in indexed blocks, but not all
   young       the index lacks it, but its writer may be about to add it (-min-age)
   tombstoned  it awaits deletion
+  excluded    an operator has removed the block, or deleted its tenant
   gone        it was deleted meanwhile
   damaged     it has no footer, or the footer of another block
   resized     the index records a different size
@@ -59,19 +59,19 @@ After a loss of metadata, create an empty cluster and run this command. It adds 
 as Pyroscope would. It skips compacted, unfinished, repeated and overlapping blocks, unless
 -doubtful is given. After an interruption, run it again: it does not read indexed objects again.
 
-Skipping an overlapping block loses the profiles that no other block has. To keep them, add the
-block with -doubtful, -since and -tenant. Then remove the blocks that became redundant with:
-skerry check objects -repair
+The command first applies the bucket's records of deleted tenants and services, and leaves out
+the blocks that operators have removed. It prints the id of each record for -leave-out.
 
-Blocks that a cluster has deleted also count as missing while their objects still exist. If no
-metadata was lost, check with -dry-run first. Blocks that are past their retention period stay
-until their removal is approved; see: skerry retention plan
+An overlapping block makes the command fail, until you decide with -overlapping.
+
+If no metadata was lost, check with -dry-run first. Blocks that are past their retention
+period stay until their removal is approved; see: skerry retention plan
 
 After skerry restore, init -restore or recover, the index also has blocks that were compacted
 after the backup. The command replaces them with the results of that compaction. A block that
-cannot be removed yet is reported as busy. In this mode -since is extended as far back as
-needed, and -min-age is ignored. No object is deleted. The cluster becomes the owner of its
-bucket, and compaction resumes at the end.
+cannot be removed yet is reported as busy. In this mode -since and -min-age are ignored. The
+cluster becomes the owner of its bucket. The restore is complete, and compaction resumes, once no
+block is absent, busy, refused or overlapping.
 
 The command requires the role operate; -dry-run only the role read. To add blocks to Pyroscope's
 own metastore, give its leader in -addr, and -plaintext if the environment turns TLS on.
@@ -113,13 +113,16 @@ func setUpRebuild(set *flag.FlagSet) cli.Action {
 	dryRun := set.Bool("dry-run", false, "only show what would be added")
 	doubtful := set.Bool("doubtful", false, "also add compacted, unfinished, repeated and overlapping blocks; data may then count twice")
 	dropAbsent := set.Bool("drop-absent", false, "after a restore: remove all blocks whose objects are gone, such as those that expired")
+	decisions := recoverycli.DecisionFlags(set)
 	resume := set.String("resume", "", "`FILE` record finished shards in this file, and skip them in the next run; the file is removed at the end")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if *dryRun && *resume != "" {
 			return flags.Usagef("-dry-run cannot be combined with -resume: a dry run finishes no shards")
 		}
 		return s.Run(std, args, func(c *recovery.Client, scan recovery.Scan) (*recovery.ScanReport, error) {
-			return c.Rebuild(ctx, scan, recovery.RebuildOptions{DryRun: *dryRun, Doubtful: *doubtful, DropAbsent: *dropAbsent, ResumeFile: *resume})
+			return c.Rebuild(ctx, scan, recovery.RebuildOptions{
+				DryRun: *dryRun, Doubtful: *doubtful, DropAbsent: *dropAbsent, Decisions: *decisions, ResumeFile: *resume,
+			})
 		})
 	}
 }

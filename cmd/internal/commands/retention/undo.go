@@ -13,6 +13,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli/recoverycli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/timearg"
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 )
@@ -38,6 +39,8 @@ func setUpUndo(set *flag.FlagSet) cli.Action {
 	set.Lookup("since").Usage = "`TIME` undo removals since this time, such as -2h or 2026-01-31T00:00:00Z"
 	set.Lookup("tenant").Usage = "`TENANT` restore only this tenant's blocks and segments; the deletion of objects is still cancelled for all tenants"
 	dryRun := set.Bool("dry-run", false, "only show how many removed shards could be restored")
+	var overlapping rebuild.Decision
+	recoverycli.OverlappingFlag(set, &overlapping)
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		now := time.Now()
 		since, err := timearg.Parse(scan.Since, now)
@@ -48,7 +51,7 @@ func setUpUndo(set *flag.FlagSet) cli.Action {
 			return err
 		}
 		return scan.Show(std, args, func(c *recovery.Client) (*recovery.ScanReport, error) {
-			return c.UndoRetention(ctx, recovery.UndoOptions{Since: since, DryRun: *dryRun, Scan: scan.Open,
+			return c.UndoRetention(ctx, recovery.UndoOptions{Since: since, DryRun: *dryRun, Overlapping: overlapping, Scan: scan.Open,
 				Cancelled: func(answer *adminv1.UndoRetentionResponse) error { return writeUndone(std.Err, answer, *dryRun) }})
 		})
 	}

@@ -26,3 +26,20 @@ func Check(ctx context.Context, bucket objects.Bucket, index Catalog, options Op
 	err = r.all(ctx)
 	return r.counted(), err
 }
+
+// check reports a shard's absent blocks, and corrects the verdicts of doubled blocks and of leftovers.
+func (r *run) check(ctx context.Context, all, absent []*object, found []*judged) error {
+	for _, o := range absent {
+		r.found(Absent, o, "")
+		if r.options.Absent != nil {
+			r.options.Absent(o.block)
+		}
+	}
+	indexed := newCover(filter(all, func(o *object) bool { return o.indexed }))
+	c := &comparison{run: r, cover: indexed, gone: map[*object]bool{}}
+	err := c.findDoubled(ctx, filter(found, func(j *judged) bool { return j.indexed && !r.young(j.object) }))
+	if err != nil || r.options.Leftover == nil {
+		return err
+	}
+	return r.findLeftovers(ctx, indexed, found)
+}

@@ -15,19 +15,8 @@ type suspect struct {
 
 // part is a subset of one block's profiles. All profiles in a part have copies in exactly the same other blocks.
 type part struct {
-	service  datasetKey
 	profiles int
 	in       []*object
-}
-
-// lacksOnlyServices reports whether the given blocks are compaction results that hold all of the suspect's profiles, apart from whole services
-// that none of them has. Such a service must not be in any other block either, because that block may have been dropped in favour of the suspect.
-func (s *suspect) lacksOnlyServices(in []*object) bool {
-	return len(in) > 0 && !slices.ContainsFunc(s.parts, func(p part) bool {
-		held := slices.ContainsFunc(p.in, func(o *object) bool { return slices.Contains(in, o) })
-		return !held && (len(p.in) > 0 || slices.Contains(s.keeps, p.service) ||
-			slices.ContainsFunc(in, func(o *object) bool { return o.block.CompactionLevel == 0 || o.has(p.service) }))
-	})
 }
 
 // madeOfOthers reports whether the suspect appears to be compacted from other blocks: all its profiles are also in other blocks, and

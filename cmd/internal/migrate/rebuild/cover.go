@@ -1,103 +1,88 @@
 package rebuild
 
 import (
-	"iter"
+	"cmp"
 	"slices"
 	"sort"
-	"time"
 
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// cover indexes the datasets of a shard's blocks, to find the blocks that were compacted into others.
-//
-// A compaction job takes consecutive blocks of one level and shard. Its result has the next level, and the result's id has the
-// same timestamp as the id of the oldest source. Each dataset of the result spans the time range of that dataset in the sources.
-// So a block counts as covered if, for each of its datasets, there is a block of a higher level that spans the dataset's time
-// range. The id of that higher block must not be newer than the covered block's id, and at most coverMargin older.
-//
-// A block also looks covered if compaction skipped it but took the blocks around it. Only the profiles can tell the
-// two cases apart.
-type cover struct {
-	spans map[datasetKey][]span
-}
+// cover indexes the datasets of a shard's blocks by service and time. Compaction changes no profile's time, so only
+// datasets whose time ranges overlap can share profiles. That holds for blocks of any age and any length.
+type cover map[datasetKey][]span
 
 type datasetKey struct{ tenant, name string }
 
+// span is a dataset with its block. The spans of a service are sorted by their start.
 type span struct {
-	made     uint64 // time in the block's id, in Unix milliseconds
-	level    uint32
-	from, to int64
-	of       *object
-	dataset  *metastorev1.Dataset
+	of      *object
+	dataset *metastorev1.Dataset
+	// reach is the latest end of this span and of those before it.
+	reach int64
 }
 
-// newCover builds a cover from objects that have metadata, sorted oldest first.
+// newCover builds a cover from objects that have metadata.
 func newCover(all []*object) cover {
-	c := cover{map[datasetKey][]span{}}
+	c := cover{}
 	for _, o := range all {
 		for _, dataset := range o.block.Datasets {
-			key := datasetOf(o.block, dataset)
-			c.spans[key] = append(c.spans[key], span{o.location.ID.Time(), o.block.CompactionLevel, dataset.MinTime, dataset.MaxTime, o, dataset})
+			if key := datasetOf(o.block, dataset); key.name != "" {
+				c[key] = append(c[key], span{o, dataset, dataset.MaxTime})
+			}
+		}
+	}
+	for _, spans := range c {
+		slices.SortStableFunc(spans, func(a, b span) int { return cmp.Compare(a.dataset.MinTime, b.dataset.MinTime) })
+		for i := 1; i < len(spans); i++ {
+			spans[i].reach = max(spans[i].reach, spans[i-1].reach)
 		}
 	}
 	return c
 }
 
-// covers reports whether a block appears to have been compacted. It returns false for a block without datasets.
-func (c cover) covers(o *object) bool {
-	own := profileDatasets(o.block) // This skips the tenant's index dataset, which a result with a deleted service does not show.
-	return len(own) > 0 && !slices.ContainsFunc(own, func(dataset *metastorev1.Dataset) bool { return !c.coversDataset(o, dataset) })
-}
-
-func (c cover) coversDataset(o *object, dataset *metastorev1.Dataset) bool {
-	for range c.over(o, dataset) {
-		return true
-	}
-	return false
-}
-
-// over takes one dataset of a block, and yields the datasets of higher-level blocks that cover it.
-func (c cover) over(o *object, dataset *metastorev1.Dataset) iter.Seq[span] {
-	return func(yield func(span) bool) {
-		made := o.location.ID.Time()
-		spans := c.spans[datasetOf(o.block, dataset)]
-		// Search backwards, from the newest block that is not newer than o.
-		for i := sort.Search(len(spans), func(i int) bool { return spans[i].made > made }) - 1; i >= 0; i-- {
-			s := spans[i]
-			if made-s.made > uint64(coverMargin/time.Millisecond) {
-				return
-			}
-			if s.level > o.block.CompactionLevel && s.from <= dataset.MinTime && s.to >= dataset.MaxTime && !yield(s) {
-				return
-			}
+// beside returns the datasets of other blocks that have the same tenant and name, and overlap this dataset in time. It never
+// pairs two segments, because segments share only what a client has sent twice, and compaction drops that.
+func (c cover) beside(o *object, dataset *metastorev1.Dataset) (found []span) {
+	spans := c[datasetOf(o.block, dataset)]
+	end := sort.Search(len(spans), func(i int) bool { return spans[i].dataset.MinTime > dataset.MaxTime })
+	start := sort.Search(end, func(i int) bool { return spans[i].reach >= dataset.MinTime })
+	for _, s := range spans[start:end] {
+		if s.of != o && s.of.level()+o.level() > 0 && s.dataset.MaxTime >= dataset.MinTime {
+			found = append(found, s)
 		}
 	}
+	return found
 }
 
-// sourcesOf yields the datasets that seem to belong to the oldest source block of a compaction result, each with the result's matching dataset.
-// That source is one level lower, its id has the same timestamp as the result's, and its datasets' time ranges lie within the result's.
-func (c cover) sourcesOf(o *object) iter.Seq2[span, *metastorev1.Dataset] {
-	return func(yield func(span, *metastorev1.Dataset) bool) {
-		made := o.location.ID.Time()
-		for _, dataset := range profileDatasets(o.block) {
-			spans := c.spans[datasetOf(o.block, dataset)]
-			first := sort.Search(len(spans), func(i int) bool { return spans[i].made >= made })
-			for _, s := range spans[first:] {
-				if s.made != made {
-					break
-				}
-				if s.level+1 == o.block.CompactionLevel && s.from >= dataset.MinTime && s.to <= dataset.MaxTime && !yield(s, dataset) {
-					return
-				}
+// around returns the results that may have been made from one tenant's datasets of a block, as far as times can show:
+// they span each of the datasets, and their level is not lower. A block with late data also lies within other blocks.
+func (c cover) around(o *object, datasets []*metastorev1.Dataset) (found []*object) {
+	for i, d := range datasets {
+		var left []*object
+		for _, s := range c.beside(o, d) {
+			spans := s.of.level() >= o.level() && s.dataset.MinTime <= d.MinTime && s.dataset.MaxTime >= d.MaxTime
+			if spans && (i == 0 || slices.Contains(found, s.of)) {
+				left = append(left, s.of)
 			}
 		}
+		if len(left) == 0 {
+			return nil
+		}
+		found = left
 	}
+	return found
 }
 
-// has reports whether a block has a dataset of the given tenant and service.
-func (o *object) has(service datasetKey) bool {
-	return slices.ContainsFunc(o.block.Datasets, func(d *metastorev1.Dataset) bool { return datasetOf(o.block, d) == service })
+// byTenant returns the datasets of a block that have profiles.
+func (o *object) byTenant() map[string][]*metastorev1.Dataset {
+	all := map[string][]*metastorev1.Dataset{}
+	for _, dataset := range o.block.Datasets {
+		if key := datasetOf(o.block, dataset); key.name != "" {
+			all[key.tenant] = append(all[key.tenant], dataset)
+		}
+	}
+	return all
 }
 
 func datasetOf(block *metastorev1.BlockMeta, dataset *metastorev1.Dataset) datasetKey {

@@ -3,7 +3,6 @@ package rebuild
 import (
 	"context"
 	"errors"
-	"time"
 
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -30,9 +29,6 @@ func (r *run) listEntries(ctx context.Context) error {
 			return err
 		}
 		r.update(func(c *Counts) { c.Entries++ })
-		if id.Timestamp().Before(r.earliest()) {
-			continue
-		}
 		if r.entries[block.Shard] == nil {
 			r.entries[block.Shard] = map[blockobject.Location]string{}
 		}
@@ -40,14 +36,6 @@ func (r *run) listEntries(ctx context.Context) error {
 		r.entries[block.Shard][blockobject.Of(tenant, block.Shard, block.CompactionLevel, id)] = tenant
 	}
 	return nil
-}
-
-// earliest returns the time from which compaction results are read. It precedes Options.Since, because a result's id is as old as its oldest source.
-func (r *run) earliest() time.Time {
-	if r.options.Since.IsZero() {
-		return time.Time{}
-	}
-	return r.options.Since.Add(-coverMargin)
 }
 
 // unlisted checks, object by object, the shard's indexed blocks that the bucket's listing has not shown. Listings may lag, and they miss

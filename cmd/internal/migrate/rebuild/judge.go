@@ -1,6 +1,7 @@
 package rebuild
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -15,56 +16,91 @@ type judged struct {
 	detail  string
 }
 
-// judge gives each selected object a verdict, based on its name, its size and whether it was compacted (see succession).
-func (r *run) judge(all []*object) []*judged {
-	var found []*judged
-	for _, o := range all {
-		if !r.asked(o) || !r.ofTenant(o) || o.judged {
-			continue
-		}
-		o.judged = true
-		j := &judged{object: o}
-		found = append(found, j)
-		switch {
-		case !o.indexed && r.options.Tombstones.cover(o.location):
-			j.verdict = Tombstoned
-		case o.pending:
-			j.verdict = Unfinished
-		case o.indexed && !o.intact():
-			j.verdict, j.detail = Resized, fmt.Sprintf("the object has %d bytes, but the index says %d", o.entry.Size, o.block.Size)
-		case o.indexed:
-			j.verdict = Indexed
-		case o.succeeded:
-			j.verdict = Compacted
-		case o.unfinished:
-			j.verdict, j.detail = Repeated, "its profiles are in other blocks"
-		case slices.Contains(r.quarantined, o.location.ID.String()):
-			j.verdict, j.detail = Quarantined, "an earlier attempt to add this block made a replica stop; "+
-				"once the cause is fixed, run: skerry dlq retry "+rejectedKey(o)
-		case r.young(o) && o.block.CompactionLevel == 0:
-			j.verdict = Young
-		default:
-			j.verdict = Missing
-		}
+// byTimes is the text of object.doubt for a verdict that follows from time ranges alone.
+const byTimes = "judged by time ranges alone, because the profiles of this or another block cannot be read"
+
+// judge returns an object's verdict, once the index has the selected blocks.
+func (r *run) judge(o *object) (_ Verdict, detail string) {
+	rivals := filter(o.rivals, isChosen)
+	stays := o.listed && (o.chosen || !o.compared)
+	switch {
+	case o.busy:
+		return Busy, busyText
+	case stays && len(rivals) > 0 && r.options.Restored != nil:
+		return Overlapping, "the index has both this block and " + names(rivals) + ", which share profiles"
+	case stays && !o.intact():
+		return Resized, fmt.Sprintf("the object has %d bytes, but the index says %d", o.entry.Size, o.block.Size)
+	case stays:
+		return Indexed, ""
+	case o.deleted && !r.options.DryRun: // See Options.Deleted.
+		return Tombstoned, o.why
+	case o.expired:
+		return Tombstoned, ""
+	case o.barred != "" && (o.barred == Excluded || o.barred == Gone || len(rivals) == 0 || len(r.lacking(o)) > 0):
+		return o.barred, o.why
+	case !o.chosen:
+		return r.judgeUnchosen(o, rivals)
+	case r.young(o):
+		return Young, ""
+	case len(rivals) > 0:
+		detail = "the profiles that it shares with " + names(rivals) + " count twice"
 	}
-	return found
+	if o.indexed {
+		return Added, detail
+	}
+	return Missing, detail
+}
+
+// judgeUnchosen returns the verdict of a block that stays out of the index because of other blocks.
+func (r *run) judgeUnchosen(o *object, rivals []*object) (_ Verdict, detail string) {
+	if o.unreadable || slices.ContainsFunc(rivals, func(rival *object) bool { return rival.unreadable }) {
+		o.doubt = byTimes
+	}
+	// uncompacted reports whether no chosen result can have taken a lot from this block.
+	uncompacted := func(l *lot) bool {
+		return r.needs(l) && !slices.ContainsFunc(l.keepers, func(result *object) bool {
+			return result.chosen && result.level() > o.level() && result.location.ID.Time() <= o.location.ID.Time()
+		})
+	}
+	switch lacking := r.lacking(o); {
+	case len(lacking) > 0 && r.young(o):
+		return Young, ""
+	case len(lacking) > 0:
+		return Overlapping, overlapText(o, rivals, lacking)
+	case len(rivals) == 0 && o.holds[0].givenUp() != nil:
+		return Excluded, "its profiles are in " + o.holds[0].givenUp().block.Id + "; " + removedText(o.holds[0].givenUp().removal)
+	case o.listed:
+		return Replaced, ""
+	case slices.ContainsFunc(o.rivals, func(rival *object) bool { return rival.listed && rival.chosen && rival.firstSourceOf(o) }):
+		return Unfinished, ""
+	case !slices.ContainsFunc(o.holds, uncompacted):
+		return Compacted, ""
+	}
+	return Repeated, cmp.Or(o.doubt, "its profiles are in "+cmp.Or(names(rivals), "other blocks"))
+}
+
+// overlapText says what adding a block would double, and what is missing without it.
+func overlapText(o *object, rivals []*object, lacking []*lot) string {
+	if o.doubt != "" {
+		return fmt.Sprintf("it may share profiles with %s; %s", names(rivals), o.doubt)
+	}
+	shared, tenants := 0, map[string]bool{}
+	for _, l := range filter(o.holds, (*lot).kept) {
+		shared += l.profiles
+	}
+	for _, l := range lacking {
+		tenants[l.service.tenant] = true
+	}
+	more := ""
+	if len(tenants) > 1 {
+		more = fmt.Sprintf(" (%d tenants in all)", len(tenants))
+	}
+	return fmt.Sprintf("%d of its profiles are in %s, but the index lacks others, such as those of service %q of tenant %q%s",
+		shared, names(rivals), lacking[0].service.name, lacking[0].service.tenant, more)
 }
 
 func (r *run) young(o *object) bool {
 	return r.options.Restored == nil && r.options.Now.Sub(o.entry.Modified) < r.options.MinAge
-}
-
-// ofTenant reports whether an object has data of the tenant that Options.Tenant selects.
-func (r *run) ofTenant(o *object) bool {
-	if r.options.Tenant == "" || o.location.Kind == blockobject.Block {
-		return true
-	}
-	for _, dataset := range o.block.Datasets {
-		if text(o.block, dataset.Tenant) == r.options.Tenant {
-			return true
-		}
-	}
-	return false
 }
 
 // rejectedKey returns the key that the block's dead letter has below dlq-rejected/.

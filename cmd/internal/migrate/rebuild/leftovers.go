@@ -11,7 +11,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// Leftover is an object that can be deleted: it is not indexed, and each of its profiles is in an indexed block.
+// Leftover is an object that can be deleted: it is not indexed, and each of its profiles is deleted or in an indexed block.
 type Leftover struct {
 	Tenant       string // empty for segments
 	Shard, Level uint32
@@ -19,24 +19,28 @@ type Leftover struct {
 	Bytes        uint64
 }
 
+func (o *object) leftover() Leftover {
+	return Leftover{Tenant: blockobject.Tenant(o.block), Shard: o.block.Shard, Level: o.level(), ID: o.block.Id, Bytes: uint64(o.entry.Size)}
+}
+
 // findLeftovers gives the verdict Superfluous to the objects that are proven leftovers, and reports them. The verdicts that the
 // objects already have only select the candidates. Those verdicts are no proof that an object can be deleted, because they rely on
 // time ranges, and on blocks that are not in the index.
-func (r *run) findLeftovers(ctx context.Context, all []*object, found []*judged) error {
-	p := &proof{run: r, indexed: newCover(filter(all, func(o *object) bool { return o.indexed })), keepReasons: map[*object]string{}}
+func (r *run) findLeftovers(ctx context.Context, indexed cover, found []*judged) error {
+	p := &proof{run: r, indexed: indexed, keepReasons: map[*object]string{}}
 	var candidates []*judged
 	// Group the candidates' datasets by tenant and name. Each group is then compared in time order, so that the profiles of each
 	// indexed block are read only once.
 	datasets := map[datasetKey][]span{}
 	for _, j := range found {
-		if j.indexed || j.verdict != Compacted && j.verdict != Unfinished && j.verdict != Repeated {
+		if !j.deleted && j.verdict != Compacted && j.verdict != Unfinished && j.verdict != Repeated {
 			continue
 		}
 		candidates = append(candidates, j)
 		own := profileDatasets(j.block)
 		if r.young(j.object) {
 			p.doubt(j.object, "the object is younger than -min-age")
-		} else if len(own) == 0 {
+		} else if len(own) == 0 && !j.deleted {
 			p.doubt(j.object, "the object has no profiles to compare")
 		}
 		for _, dataset := range own {
@@ -64,9 +68,7 @@ func (r *run) findLeftovers(ctx context.Context, all []*object, found []*judged)
 			continue
 		}
 		j.verdict, j.detail, j.object.doubt = Superfluous, "", ""
-		r.options.Leftover(Leftover{
-			Tenant: blockobject.Tenant(j.block), Shard: j.block.Shard, Level: j.block.CompactionLevel, ID: j.block.Id, Bytes: uint64(j.entry.Size),
-		})
+		r.options.Leftover(j.leftover())
 	}
 	return nil
 }
@@ -100,7 +102,7 @@ func (p *proof) examine(ctx context.Context, datasets []span) error {
 		if p.mustKeep(candidate.of) {
 			continue
 		}
-		holders := (&comparison{cover: p.indexed}).beside(candidate.of, candidate.dataset)
+		holders := p.indexed.beside(candidate.of, candidate.dataset)
 		maps.DeleteFunc(known, func(dataset *metastorev1.Dataset, _ profiles) bool {
 			return !slices.ContainsFunc(holders, func(s span) bool { return s.dataset == dataset })
 		})
@@ -137,7 +139,7 @@ func (p *proof) compare(ctx context.Context, candidate span, holders []span, kno
 			known[holder.dataset] = theirs
 		}
 		// A running or repeated job over the lower-level block may produce a result with exactly this object's name.
-		if holder.level < candidate.of.block.CompactionLevel && slices.ContainsFunc(own, theirs.has) {
+		if holder.of.level() < candidate.of.block.CompactionLevel && slices.ContainsFunc(own, theirs.has) {
 			return fmt.Sprintf("a compaction job may still produce this object from block %s; run the command again once that block is compacted",
 				holder.of.block.Id), nil
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids"
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids/profileidstest"
+	"github.com/skerrydb/skerry/internal/records"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/storage/objects"
 )
@@ -111,11 +112,13 @@ func TestRetryDoesNotMakeASegmentCompacted(t *testing.T) {
 	if found := catchUp(t, bucket, newFakeIndex(first, second, result), false); found[nameOf(first)] != rebuild.Replaced || found[nameOf(second)] != indexed {
 		t.Errorf("the catch-up gives %v", found)
 	}
-	// Without the first segment, the bucket looks the same as after the deletion of the other tenant.
+	// Without the first segment, the bucket looks the same as after the loss of the other tenant's result.
 	if err := bucket.Delete(t.Context(), nameOf(first)); err != nil {
 		t.Fatal(err)
 	}
-	wantUnproven(t, bucket, newFakeIndex(result), second, rebuild.Compacted, "its profiles of b")
+	if found, _ := run(t, bucket, newFakeIndex(result), nil); found[nameOf(second)] != overlapping {
+		t.Errorf("without the first segment the rebuild gives %v", found)
+	}
 }
 
 // Replicas without a label of their own send profiles with the same series and time, of which compaction keeps one.
@@ -165,20 +168,30 @@ func wantUnproven(t *testing.T, bucket objects.Bucket, index *fakeIndex, b *meta
 	}
 }
 
-// A result that was made after a service's deletion lacks that service. It must still replace its source, even if a restored cluster
-// does not know the deletion. Otherwise the other services would count twice, or the result's other sources would be lost.
+// deleting returns the option that all data of a service, or of a tenant, was deleted.
+func deleting(tenant, service string) func(*rebuild.Options) {
+	return func(o *rebuild.Options) {
+		o.Tombstones.NoteDeletion(records.Deletion{Tenant: tenant, Service: service, Until: math.MaxInt64})
+	}
+}
+
+// A result that was made after a service's deletion lacks that service, and must still replace its source. If the deletion
+// is unknown, the operator decides about the service, and the other services count once meanwhile.
 func TestResultWithoutADeletedService(t *testing.T) {
 	for level := range uint32(2) {
 		bucket := folder(t)
 		source := storeRows(t, bucket, level, 2, rows{"a/gone": {profile(1, 1), profile(2, 2)}, "a/kept": {profile(3, 3)}})
 		result := storeRows(t, bucket, level+1, 1, rows{"a/kept": {profile(3, 3), profile(4, 4)}})
-		found, counts := run(t, bucket, newFakeIndex(result), func(o *rebuild.Options) { o.Tombstones.Services.Add("a", "gone", math.MaxUint64) })
+		found, counts := run(t, bucket, newFakeIndex(result), deleting("a", "gone"))
 		if found[nameOf(source)] != rebuild.Compacted || counts.Unproven > 0 {
 			t.Errorf("level %d, with the deletion known: %v, %d unproven", level, found, counts.Unproven)
 		}
-		index := newFakeIndex(source)
-		if found := catchUp(t, bucket, index, false); index.blocks[nameOf(source)] != nil || index.blocks[nameOf(result)] == nil {
-			t.Errorf("level %d: the catch-up gives %v", level, found)
+		for service, want := range map[string]rebuild.Verdict{"gone": rebuild.Replaced, "another": overlapping} {
+			index := newFakeIndex(source)
+			found := catchUp(t, bucket, index, false, deleting("a", service))
+			if found[nameOf(source)] != want || len(index.blocks) != 1 || index.blocks[nameOf(result)] == nil {
+				t.Errorf("level %d, with %s deleted: the catch-up gives %v", level, service, found)
+			}
 		}
 
 		// A complete result in between, which the rewrite has replaced, changes nothing.
@@ -186,15 +199,15 @@ func TestResultWithoutADeletedService(t *testing.T) {
 		first := storeRows(t, chain, level, 2, rows{"a/gone": {profile(1, 1)}, "a/kept": {profile(3, 3)}})
 		storeRows(t, chain, level+1, 1, rows{"a/gone": {profile(1, 1)}, "a/kept": {profile(3, 3), profile(4, 4)}})
 		last := storeRows(t, chain, level+2, 0, rows{"a/kept": {profile(3, 3), profile(4, 4)}})
-		index = newFakeIndex(first)
-		if found := catchUp(t, chain, index, false); len(index.blocks) != 1 || index.blocks[nameOf(last)] == nil {
+		index := newFakeIndex(first)
+		if found := catchUp(t, chain, index, false, deleting("a", "gone")); len(index.blocks) != 1 || index.blocks[nameOf(last)] == nil {
 			t.Errorf("level %d, with a result in between: the catch-up gives %v", level, found)
 		}
 
 		// The result may have been made from this block instead, so the first one is not given up.
 		storeRows(t, bucket, level, 1, rows{"a/kept": {profile(3, 3)}})
-		index = newFakeIndex(source)
-		if found := catchUp(t, bucket, index, false); index.blocks[nameOf(source)] == nil {
+		want := []rebuild.Verdict{indexed, overlapping}[level]
+		if found := catchUp(t, bucket, newFakeIndex(source), false); found[nameOf(source)] != want {
 			t.Errorf("level %d, after a retry: the catch-up gives %v", level, found)
 		}
 	}
@@ -234,15 +247,14 @@ func TestRewrittenBlockStaysOut(t *testing.T) {
 		}
 		for _, index := range []*fakeIndex{newFakeIndex(rewritten), newFakeIndex()} {
 			found, counts := run(t, bucket, index, nil)
-			if found[nameOf(source)] != rebuild.Compacted || counts.Unproven != 1 || index.blocks[nameOf(rewritten)] == nil {
+			if found[nameOf(source)] != overlapping || counts.Unproven != 0 || index.blocks[nameOf(rewritten)] == nil {
 				t.Errorf("level %d: %v, %d unproven", level, found, counts.Unproven)
 			}
 		}
 	}
 }
 
-// Invariant discarded-results-keep-a-copy: the result of b looks like that of a failed job, because the last segment has no result for c.
-// Only then does the result of a show that the job has completed, so that the second segment cannot keep the profile of b.
+// The last segment has no result for c once its service is deleted. The job's other results must be used all the same.
 func TestCompletedJobGetsItsResultsBack(t *testing.T) {
 	for name, restored := range map[string]bool{"catch-up": true, "rebuild": false} {
 		bucket, index := folder(t), newFakeIndex()
@@ -256,6 +268,7 @@ func TestCompletedJobGetsItsResultsBack(t *testing.T) {
 			nameOf(storeRows(t, bucket, 2, 1, rows{"c/kept": {profile(2, 2)}})),
 		}
 		found, _ := run(t, bucket, index, func(o *rebuild.Options) {
+			deleting("c", "gone")(o)
 			if restored {
 				o.Restored = &rebuild.Restored{Index: index, At: epoch}
 			}
@@ -273,11 +286,11 @@ func TestAbandonedResultWithADeletedService(t *testing.T) {
 	storeRows(t, bucket, 1, 2, rows{"a/kept": {profile(3, 3), profile(6, 6)}})
 	storeRows(t, bucket, 2, 3, rows{"a/kept": {profile(4, 4), profile(7, 7)}})
 	index := newFakeIndex()
-	if found := catchUp(t, bucket, index, false); found[nameOf(abandoned)] != rebuild.Repeated || len(index.blocks) != 2 {
+	if found := catchUp(t, bucket, index, false, deleting("a", "gone")); found[nameOf(abandoned)] != rebuild.Repeated || len(index.blocks) != 2 {
 		t.Errorf("the catch-up gives %v", found)
 	}
-	if found, counts := run(t, bucket, index, nil); found[nameOf(abandoned)] != rebuild.Repeated || counts.Unproven != 1 {
-		t.Errorf("a later rebuild gives %v, %d unproven", found, counts.Unproven)
+	if found, counts := run(t, bucket, index, nil); found[nameOf(abandoned)] != overlapping || len(index.blocks) != 2 {
+		t.Errorf("without the deletion a later rebuild gives %v, %d unproven", found, counts.Unproven)
 	}
 
 	// A block that is dropped in favour of the abandoned result must not lose its profiles, whether its segment is left or not.

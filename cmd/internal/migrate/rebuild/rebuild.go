@@ -5,16 +5,18 @@
 //	                          └─► footers of the others ──► verdicts ──► Index.Add
 //
 // Not every unindexed object is a lost block. A compacted block stays in the bucket until a worker deletes it, and adding it
-// again would duplicate its data. Footers do not name a block's sources, so times select the blocks that may have been
-// compacted (see cover), and the profiles prove it (see succession). They also show if two jobs compacted the same segments (see compare).
+// again would duplicate its data. Footers do not name a block's sources. So the package reads which blocks have which profiles
+// (lots.go), and selects blocks that have each profile once (selection.go).
 package rebuild
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/records"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/storage/objects"
@@ -45,9 +47,18 @@ type Options struct {
 	MinAge time.Duration
 	// Doubtful also adds the blocks that would be classified as Compacted, Unfinished, Repeated or Overlapping.
 	Doubtful bool
+	// Overlapping is the operator's decision about blocks with the verdict Overlapping.
+	Overlapping Decision
+	// Removals, if set, returns the operators' removals of blocks, by object name.
+	Removals func(context.Context) (map[string]*records.Removal, error)
+	// Deleted is called for each unindexed object that has only data of a deleted tenant, so that the caller gives it a
+	// tombstone. It may be nil, and is never called concurrently.
+	Deleted func(Leftover)
+	// IgnoreSegment, if set, makes the index ignore later adds of a compacted segment.
+	IgnoreSegment func(ctx context.Context, shard uint32, id string) error
 	// Tombstones holds the cluster's known tombstones.
 	Tombstones Tombstones
-	// Restored is set if the index was restored from a backup. MinAge is then ignored.
+	// Restored is set if the index was restored from a backup. Since and MinAge are then ignored.
 	Restored *Restored
 	// DryRun adds nothing.
 	DryRun bool
@@ -79,6 +90,26 @@ type Options struct {
 	Now time.Time
 }
 
+// Decision says what happens to blocks that have profiles which the index lacks, and others which it has.
+type Decision string
+
+const (
+	// Undecided leaves such blocks out, and counts them as a problem.
+	Undecided Decision = ""
+	// AddOverlapping adds them, so that the shared profiles count twice.
+	AddOverlapping Decision = "add"
+	// SkipOverlapping leaves them out, and gives up their other profiles.
+	SkipOverlapping Decision = "skip"
+)
+
+// Unsettled returns the verdicts that keep a restore open.
+func (d Decision) Unsettled() []Verdict {
+	if d == Undecided {
+		return []Verdict{Absent, Busy, Refused, Overlapping}
+	}
+	return []Verdict{Absent, Busy, Refused}
+}
+
 func (o *Options) validate() error {
 	switch {
 	case o.Concurrency < 1:
@@ -104,8 +135,7 @@ const (
 	// Repeated objects hold only profiles that are also in other indexed or missing blocks, because another job compacted the
 	// same data.
 	Repeated Verdict = "repeated"
-	// Overlapping objects share some of their profiles with other blocks. If an unindexed object shares most of its profiles, it is
-	// not added, and the operator must decide whether to add it.
+	// Overlapping objects share some of their profiles with indexed blocks, but not all. The operator must decide about them.
 	Overlapping Verdict = "overlapping"
 	// Young objects are skipped, because their writers may still add them.
 	Young Verdict = "young"
@@ -113,6 +143,8 @@ const (
 	Gone Verdict = "gone"
 	// Tombstoned objects are due for deletion: the cluster has a tombstone for them, or has ignored the request to add them.
 	Tombstoned Verdict = "tombstoned"
+	// Excluded objects hold a block that an operator has removed, or only data of a deleted tenant.
+	Excluded Verdict = "excluded"
 	// Quarantined objects are skipped, because an earlier attempt to add them made a replica stop.
 	Quarantined Verdict = "quarantined"
 
@@ -203,13 +235,21 @@ func (r *run) all(ctx context.Context) error {
 	if r.quarantined, err = r.directories(ctx, blockobject.QuarantinePrefix); err != nil {
 		return err
 	}
+	// Read the removals after the index. A removal is recorded before it is applied, so its block is in one of the two.
+	if r.options.Removals != nil {
+		if r.removals, err = r.options.Removals(ctx); err != nil {
+			return err
+		}
+	}
 	r.update(func(c *Counts) { c.ShardsAll = len(shards) })
 	for _, shard := range shards {
 		if r.options.Done == nil || !r.options.Done(shard) {
 			if err := r.shard(ctx, shard); err != nil {
 				return fmt.Errorf("shard %d: %w", shard, err)
 			}
-			if left := r.counted().Verdicts; r.options.Finished != nil && left[Absent]+left[Busy] == 0 {
+			left := r.counted().Verdicts
+			unsettled := slices.ContainsFunc(r.options.Overlapping.Unsettled(), func(v Verdict) bool { return left[v] > 0 })
+			if r.options.Finished != nil && !unsettled {
 				if err := r.options.Finished(shard); err != nil {
 					return err
 				}
@@ -219,37 +259,3 @@ func (r *run) all(ctx context.Context) error {
 	}
 	return nil
 }
-
-// object is a block's object in the bucket.
-type object struct {
-	location blockobject.Location
-	entry    objects.Entry
-	// block is the metadata from the index or, for an unindexed object, from its footer, or nil. It omits the datasets of deleted
-	// services. footer is the footer's metadata, including those datasets.
-	block, footer *metastorev1.BlockMeta
-	indexed       bool
-	// expired is set if retention has removed the block, and absent if the object does not exist.
-	expired, absent bool
-	// The type succession sets these fields. holders lists the higher-level blocks that contain profiles of this block. succeeded is
-	// true if they together contain all its profiles, which makes them its successors. For a compaction result, unfinished is true if
-	// its job has failed, and needed is true if it has the only copy of a profile.
-	holders                       []*object
-	succeeded, unfinished, needed bool
-	// reduced is set if a higher-level block has this block's profiles except for a whole service, which was probably deleted.
-	reduced bool
-	// keeps lists the services for which a compaction result was discarded because this block has a copy of its profiles.
-	keeps []datasetKey
-	// pending is set for an unindexed compaction result whose oldest source is still indexed, so that its job may still be running.
-	pending bool
-	// doubt is the reason why the verdict could not be confirmed by comparing profiles. It is empty if the verdict is confirmed.
-	doubt string
-	// judged is set once the object has a verdict.
-	judged bool
-}
-
-// counts reports whether a block is the valid copy of its profiles, so that no other copy may be added. That includes a block that
-// retention has removed, because an undo may bring it back.
-func (o *object) counts() bool { return o.indexed || o.expired }
-
-// leftOut reports whether the run has decided not to add a block.
-func (o *object) leftOut() bool { return o.judged && !o.counts() }

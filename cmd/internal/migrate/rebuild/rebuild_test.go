@@ -220,8 +220,8 @@ func TestVerdicts(t *testing.T) {
 			"of a": block("a", 1, 1, 10, 12, "a/x"), "of b": block("b", 1, 1, 10, 11, "b/y"),
 		}, map[string]rebuild.Verdict{"first": rebuild.Compacted, "second": rebuild.Compacted, "next": rebuild.Added, "of a": rebuild.Added, "of b": rebuild.Added}},
 		{"a source of which one tenant's part was not made", map[string]*metastorev1.BlockMeta{
-			"source": block("", 1, 0, 10, 11, "a/x", "b/y"), "of a": block("a", 1, 1, 10, 11, "a/x"),
-		}, map[string]rebuild.Verdict{"source": rebuild.Added, "of a": rebuild.Added}},
+			"source": block("", 1, 0, 10, 11, "a/x", "b/y"), "!of a": block("a", 1, 1, 10, 11, "a/x"),
+		}, map[string]rebuild.Verdict{"source": rebuild.Overlapping, "!of a": rebuild.Indexed}},
 		{"sources of another shard", map[string]*metastorev1.BlockMeta{
 			"source": block("", 2, 0, 10, 11, "a/x"), "of a": block("a", 1, 1, 10, 11, "a/x"),
 		}, map[string]rebuild.Verdict{"source": rebuild.Added, "of a": rebuild.Added}},
@@ -230,7 +230,7 @@ func TestVerdicts(t *testing.T) {
 		}, map[string]rebuild.Verdict{"source": rebuild.Added, "of a": rebuild.Added}},
 		{"a source that is much younger", map[string]*metastorev1.BlockMeta{
 			"source": block("", 1, 0, 3*24*3600, 3*24*3600+1, "a/x"), "of a": block("a", 1, 1, 10, 4*24*3600, "a/x"),
-		}, map[string]rebuild.Verdict{"source": rebuild.Added, "of a": rebuild.Added}},
+		}, map[string]rebuild.Verdict{"source": rebuild.Compacted, "of a": rebuild.Added}},
 		{"three levels", map[string]*metastorev1.BlockMeta{
 			"segment": block("", 1, 0, 12, 13, "a/x"), "one": block("a", 1, 1, 12, 14, "a/x"), "two": block("a", 1, 2, 10, 20, "a/x"),
 		}, map[string]rebuild.Verdict{"segment": rebuild.Compacted, "one": rebuild.Compacted, "two": rebuild.Added}},
@@ -438,7 +438,8 @@ func TestRate(t *testing.T) {
 }
 
 // This test uses blocks written by a real Pyroscope, including compaction sources. Every block that is classified as compacted
-// must lie within a higher-level block of the same tenant. (Of the 140 blocks, exactly the 26 sources are found.)
+// must lie within a higher-level block of the same tenant. (Of the 140 blocks, exactly the 26 sources are found.) The sample
+// has only some results of other segments, so these overlap, and are added only on request.
 func TestRealBlocks(t *testing.T) {
 	bucket, index := folder(t), newFakeIndex()
 	all := map[string]*metastorev1.BlockMeta{}
@@ -455,7 +456,10 @@ func TestRealBlocks(t *testing.T) {
 			all[nameOf(block)] = store(t, bucket, block)
 		}
 	}
-	found, counts := run(t, bucket, index, nil)
+	if _, counts := run(t, bucket, newFakeIndex(), nil); counts.Verdicts[rebuild.Overlapping] == 0 {
+		t.Errorf("%+v", counts)
+	}
+	found, counts := run(t, bucket, index, func(o *rebuild.Options) { o.Overlapping = rebuild.AddOverlapping })
 	if counts.Verdicts[rebuild.Added] != 114 || counts.Verdicts[rebuild.Compacted] != 26 {
 		t.Errorf("%+v", counts)
 	}

@@ -6,55 +6,28 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sort"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// compare finds blocks whose profiles are also in other blocks. It reads the profiles, because time ranges cannot show this: the
-// results of two jobs that share some segments overlap in time, but so do the results of consecutive jobs.
-//
-// It reads them only where the time ranges make a duplicate possible (see the method suspected). The function choose then
-// decides which duplicates are dropped.
-func (r *run) compare(ctx context.Context, all []*object, found []*judged) error {
-	c := &comparison{run: r, gone: map[*object]bool{}}
-	var indexed, lacking []*judged
-	missing := map[*object]bool{}
-	for _, j := range found {
-		switch {
-		case j.verdict == Missing:
-			lacking = append(lacking, j)
-		case j.indexed && r.checks && !r.young(j.object):
-			indexed = append(indexed, j)
-		}
-		missing[j.object] = j.verdict == Missing
-	}
-	// First compare the indexed blocks with each other. Then compare the missing blocks with all blocks that stay.
-	c.cover = newCover(slices.DeleteFunc(slices.Clone(all), func(o *object) bool { return !o.indexed }))
-	if err := c.judge(ctx, indexed); err != nil {
-		return err
-	}
-	c.cover = newCover(slices.DeleteFunc(slices.Clone(all), func(o *object) bool { return !missing[o] && (!o.counts() || o.unfinished) }))
-	return c.judge(ctx, lacking)
-}
-
 // comparedMax limits the datasets that are compared concurrently, because the digests of a large dataset take about 100 MB.
 const comparedMax = 8
 
-// comparison holds the state of the search for duplicates in one shard.
+// comparison holds the state of the search for doubled blocks among one shard's indexed blocks.
 type comparison struct {
 	*run
 	cover cover
-	// gone marks the blocks that are duplicates, or that the rebuild does not add. They no longer count as holding any profile.
+	// gone marks the blocks that are duplicates, or whose objects are gone. They no longer count as holding any profile.
 	gone map[*object]bool
 }
 
-func (c *comparison) judge(ctx context.Context, candidates []*judged) error {
+// findDoubled finds the blocks whose profiles are also in other blocks. It reads profiles only where the time ranges make
+// that likely (see suspected). The function choose then decides which duplicates are dropped.
+func (c *comparison) findDoubled(ctx context.Context, candidates []*judged) error {
 	var mu sync.Mutex
 	var suspects []*suspect
 	var deleted []*judged
@@ -83,15 +56,12 @@ func (c *comparison) judge(ctx context.Context, candidates []*judged) error {
 	}
 	for _, j := range deleted {
 		c.gone[j.object] = true
-		if !j.indexed {
-			j.verdict = Gone
-		}
 	}
 	slices.SortFunc(suspects, func(a, b *suspect) int {
 		return cmp.Or(cmp.Compare(b.block.CompactionLevel, a.block.CompactionLevel), cmp.Compare(b.entry.Size, a.entry.Size), b.location.ID.Compare(a.location.ID))
 	})
 	for _, s := range suspects {
-		if s.indexed && s.madeOfOthers() {
+		if s.madeOfOthers() {
 			c.gone[s.object] = true
 		}
 	}
@@ -107,42 +77,26 @@ func (c *comparison) judge(ctx context.Context, candidates []*judged) error {
 // conclude sets a block's verdict, based on the profiles that it shares with the remaining blocks.
 func (c *comparison) conclude(ctx context.Context, s *suspect) error {
 	if s.parts == nil {
-		if c.within(s.object) {
+		if slices.ContainsFunc(c.cover.around(s.object, profileDatasets(s.block)), func(o *object) bool { return o.level() == s.level() }) {
 			s.doubt = "another block of the same level covers the same time range; this block's profiles cannot be compared"
-			if !s.indexed {
-				s.verdict, c.gone[s.object] = Repeated, true
-			}
 		}
 		return nil
 	}
-	made := s.indexed && s.madeOfOthers()
+	made := s.madeOfOthers()
 	profiles, elsewhere, in := s.share(c.gone)
-	if !s.indexed && s.block.CompactionLevel > 0 && elsewhere < profiles && s.lacksOnlyServices(in) {
-		s.verdict, c.gone[s.object] = Repeated, true
-		s.doubt = fmt.Sprintf("its profiles are in %s, except for whole services, which are taken for deleted", names(in))
-		return nil
-	}
 	if !made && 2*elsewhere <= profiles {
 		return nil
 	}
 	repeat := repeatOf(s.object, in)
-	if s.indexed {
-		// Check that all these blocks are still indexed. Compaction continued during the scan, so the scan may have seen both a
-		// compaction result and the sources that it replaced.
-		if holds, err := repeat.holds(ctx, c.index); err != nil || !holds {
-			delete(c.gone, s.object)
-			return err
-		}
+	// Check that all these blocks are still indexed. Compaction continued during the scan, so the scan may have seen both a
+	// compaction result and the sources that it replaced.
+	if holds, err := repeat.holds(ctx, c.index); err != nil || !holds {
+		delete(c.gone, s.object)
+		return err
 	}
 	switch {
 	case elsewhere < profiles:
 		s.verdict, s.detail = Overlapping, fmt.Sprintf("%d of its %d profiles are in %s, and the rest are in no other block", elsewhere, profiles, names(in))
-		if !s.indexed {
-			s.detail += "; to add this block anyway, use -doubtful"
-			c.gone[s.object] = true
-		}
-	case !s.indexed:
-		s.verdict, s.detail = Repeated, fmt.Sprintf("its %d profiles are in %s", profiles, names(in))
 	case made:
 		s.verdict, s.detail = Doubled, fmt.Sprintf("its %d profiles are in %s; this block can be removed once those blocks are compacted", profiles, names(in))
 	default:
@@ -168,41 +122,28 @@ func names(of []*object) string {
 //
 // If a block is fully contained in others, each of its datasets has a close neighbour: a dataset in another block that overlaps it
 // by at least half of the shorter of their two time ranges, or that touches its start or end. Consecutive blocks of real tenants had
-// no such neighbours. After a restore, any overlap in time counts as close, because only few blocks are missing and need comparing.
+// no such neighbours.
 //
 // Only the block's largest dataset is tested. If it has a close neighbour, its profiles are read, and decide whether the whole block
-// is compared. That dataset's service may have been deleted from the other blocks. So an unindexed compaction result gets a second
-// test, of its largest dataset that has a close neighbour in a result without that service.
+// is compared.
 func (c *comparison) suspected(ctx context.Context, o *object) (bool, error) {
 	datasets := profileDatasets(o.block)
 	if len(datasets) == 0 {
 		return false, nil
 	}
-	var tested []*metastorev1.Dataset
-	for i, d := range datasets {
-		near := slices.ContainsFunc(c.beside(o, d), func(s span) bool {
-			return (c.options.Restored != nil || closely(s, d)) && (i == 0 || s.level > 0 && !s.of.has(datasetOf(o.block, datasets[0])))
-		})
-		if near {
-			tested = append(tested, d)
-		}
-		if near && i > 0 || o.indexed || o.block.CompactionLevel == 0 {
-			break
-		}
-	}
-	if len(tested) == 0 {
+	if !slices.ContainsFunc(c.cover.beside(o, datasets[0]), func(s span) bool { return closely(s.dataset, datasets[0]) }) {
 		return false, nil
 	}
-	parts, err := c.parts(ctx, o, tested)
+	parts, err := c.parts(ctx, o, datasets[:1])
 	if errors.Is(err, profileids.ErrUnreadable) {
 		return true, nil
 	}
 	return slices.ContainsFunc(parts, func(p part) bool { return len(p.in) > 0 }), err
 }
 
-func closely(s span, d *metastorev1.Dataset) bool {
-	common := min(s.to, d.MaxTime) - max(s.from, d.MinTime)
-	return s.to == d.MinTime || s.from == d.MaxTime || 2*common >= min(s.to-s.from, d.MaxTime-d.MinTime)
+func closely(a, b *metastorev1.Dataset) bool {
+	common := min(a.MaxTime, b.MaxTime) - max(a.MinTime, b.MinTime)
+	return a.MaxTime == b.MinTime || a.MinTime == b.MaxTime || 2*common >= min(a.MaxTime-a.MinTime, b.MaxTime-b.MinTime)
 }
 
 // profileDatasets returns the datasets that have profiles, the largest first.
@@ -210,24 +151,6 @@ func profileDatasets(block *metastorev1.BlockMeta) []*metastorev1.Dataset {
 	all := slices.DeleteFunc(slices.Clone(block.Datasets), func(d *metastorev1.Dataset) bool { return text(block, d.Name) == "" })
 	slices.SortStableFunc(all, func(a, b *metastorev1.Dataset) int { return cmp.Compare(b.Size, a.Size) })
 	return all
-}
-
-// beside returns the datasets of other blocks that have the same tenant and name, and overlap this dataset in time. It never
-// pairs two segments, because segments share only what a client has sent twice, and compaction drops that.
-func (c *comparison) beside(o *object, dataset *metastorev1.Dataset) []span {
-	spans := c.cover.spans[datasetOf(o.block, dataset)]
-	made, margin := o.location.ID.Time(), uint64(coverMargin/time.Millisecond)
-	first := sort.Search(len(spans), func(i int) bool { return spans[i].made+margin >= made })
-	var found []span
-	for _, s := range spans[first:] {
-		if s.made > made+margin {
-			break
-		}
-		if s.of != o && !c.gone[s.of] && s.level+o.block.CompactionLevel > 0 && s.from <= dataset.MaxTime && s.to >= dataset.MinTime {
-			found = append(found, s)
-		}
-	}
-	return found
 }
 
 // parts groups the profiles in the given datasets of a block by the set of other blocks that also hold them.
@@ -242,8 +165,8 @@ func (c *comparison) parts(ctx context.Context, o *object, datasets []*metastore
 		// Each profile is held by some set of other blocks. sets[of[i]] is that set for profile i. There are few distinct sets,
 		// because compaction takes whole segments.
 		sets, of := []part{{}}, make([]int, len(own))
-		for _, s := range c.beside(o, dataset) {
-			if o.indexed && !s.of.intact() {
+		for _, s := range c.cover.beside(o, dataset) {
+			if !s.of.intact() {
 				continue
 			}
 			theirs, err := c.profiles(ctx, s.of, s.dataset)
@@ -269,7 +192,6 @@ func (c *comparison) parts(ctx context.Context, o *object, datasets []*metastore
 			}
 		}
 		for _, set := range of {
-			sets[set].service = datasetOf(o.block, dataset)
 			sets[set].profiles++
 		}
 		mu.Lock()
@@ -278,17 +200,4 @@ func (c *comparison) parts(ctx context.Context, o *object, datasets []*metastore
 		return nil
 	})
 	return all, err
-}
-
-// within is the fallback for a block whose profiles cannot be read. It reports whether each of the block's datasets lies
-// within the time range of another block that has the same level and is not newer.
-func (c *comparison) within(o *object) bool {
-	for _, dataset := range o.block.Datasets {
-		if !slices.ContainsFunc(c.beside(o, dataset), func(s span) bool {
-			return s.level == o.block.CompactionLevel && s.made <= o.location.ID.Time() && s.from <= dataset.MinTime && s.to >= dataset.MaxTime
-		}) {
-			return false
-		}
-	}
-	return true
 }

@@ -132,9 +132,8 @@ func TestJobsThatOverlap(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		all  []made
-		// The field twice lists the segments that unavoidably end up indexed twice, and the field never lists those that end up
-		// missing. Each segment is identified by the second in which it was written.
-		twice, never []int
+		// The field never lists the segments that end up missing, by the second in which each was written.
+		never []int
 	}{
 		{name: "the same segments", all: []made{
 			{1, 1, seconds(1, 20), true, indexed}, {1, 2, seconds(1, 20), false, repeated}}},
@@ -166,7 +165,7 @@ func TestJobsThatOverlap(t *testing.T) {
 		{name: "most is there", all: []made{
 			{1, 1, seconds(1, 16), true, indexed}, {1, 2, seconds(1, 20), false, overlapping}}, never: seconds(17, 20)},
 		{name: "little is there", all: []made{
-			{1, 1, seconds(1, 4), true, indexed}, {1, 2, seconds(1, 20), false, added}}, twice: seconds(1, 4)},
+			{1, 1, seconds(1, 4), true, indexed}, {1, 2, seconds(1, 20), false, overlapping}}, never: seconds(5, 20)},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			bucket, index, want := folder(t), newFakeIndex(), findings{}
@@ -194,9 +193,7 @@ func TestJobsThatOverlap(t *testing.T) {
 			for _, m := range c.all {
 				for _, second := range m.seconds {
 					want := 1
-					if slices.Contains(c.twice, second) {
-						want = 2
-					} else if slices.Contains(c.never, second) {
+					if slices.Contains(c.never, second) {
 						want = 0
 					}
 					if times[second] != want {

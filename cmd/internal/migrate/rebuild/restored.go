@@ -4,12 +4,10 @@ import (
 	"context"
 	"slices"
 	"time"
-
-	"github.com/skerrydb/skerry/proto/blockobject"
 )
 
 // Restored describes an index that was restored from a backup, and whose compaction is paused. Such an index still lists blocks
-// that were compacted after the backup was taken. Each of them is removed only once its compaction results are indexed.
+// that were compacted after the backup was taken.
 type Restored struct {
 	Index interface {
 		Catalog
@@ -25,105 +23,135 @@ type Restored struct {
 	DropAbsent bool
 }
 
-// catchUp brings one shard of a restored index up to date with the bucket. The objects must be sorted oldest first.
+const busyText = "the block could not be removed, because it was just compacted or is in a transfer between groups: repeat the command"
+
+// catchUp brings one shard of a restored index up to date with the bucket.
 func (r *run) catchUp(ctx context.Context, shard uint32, all, absent []*object) error {
-	s := r.newSuccession(all)
-	before := newCover(s.live)
-	// If a compaction result could not be added, repeat the loop for its source blocks.
-	for open := filter(s.live, r.asked); len(open) > 0; open = s.without((*object).leftOut) {
-		if err := s.settle(ctx, open); err != nil {
+	compared, lots, err := r.findLots(ctx, all)
+	if err != nil {
+		return err
+	}
+	// Each round that fails marks a block as barred or busy, so the rounds end.
+	for applied := false; !applied; {
+		r.selectBlocks(compared, lots)
+		if applied, err = r.apply(ctx, shard, compared); err != nil {
 			return err
 		}
-		if err := r.bringBack(ctx, shard, filter(s.live, func(o *object) bool { return !o.succeeded })); err != nil {
+	}
+	// A writer may still repeat the add of a replaced block, or its dead letter may be recovered. The index must ignore
+	// that. But while the shard is unsettled, the next run must be free to choose other blocks.
+	unsettled := func(o *object) bool {
+		verdict, _ := r.judge(o)
+		return slices.Contains(r.options.Overlapping.Unsettled(), verdict)
+	}
+	if !slices.ContainsFunc(compared, unsettled) {
+		replaced := filter(compared, func(o *object) bool {
+			return !o.chosen && o.barred == "" && (o.level() == 0 || o.listed && len(r.lacking(o)) == 0)
+		})
+		if err := r.forget(ctx, shard, replaced, true); err != nil {
 			return err
 		}
 	}
-	for _, o := range all {
-		switch {
-		case o.indexed || o.judged || !r.asked(o):
-		case o.unfinished:
-			r.found(Unfinished, o, "")
-		case o.succeeded:
-			r.found(Compacted, o, "")
-		default:
-			r.found(Tombstoned, o, "")
-		}
-	}
-	// Ignore results that were later rewritten without a deleted service. Otherwise their sources would be kept because that service is missing.
-	for key, spans := range before.spans {
-		before.spans[key] = slices.DeleteFunc(spans, func(s span) bool { return s.of.reduced })
-	}
-	return r.replaceSources(ctx, shard, all, absent, before)
+	return r.settleAbsent(ctx, shard, all, absent)
 }
 
-// batch is the key by which blocks are grouped into calls of Forget.
-type batch struct {
-	tenant  string
-	verdict Verdict
+// apply makes the index have the chosen blocks, and reports whether it does. It removes before it adds, so that an
+// interrupted run leaves no profile twice. The removed blocks keep their objects, so the next run finds them.
+func (r *run) apply(ctx context.Context, shard uint32, compared []*object) (bool, error) {
+	going := filter(compared, func(o *object) bool { return o.indexed && !o.chosen })
+	coming := filter(compared, func(o *object) bool { return !o.indexed && o.chosen })
+	if r.options.DryRun || len(going)+len(coming) == 0 {
+		return true, nil
+	}
+	if err := r.mayChange(ctx); err != nil {
+		return false, err
+	}
+	err := r.forget(ctx, shard, going, false)
+	if err != nil || slices.ContainsFunc(going, func(o *object) bool { return o.busy }) {
+		return false, err
+	}
+	err = r.add(ctx, shard, coming)
+	return !slices.ContainsFunc(coming, func(o *object) bool { return !o.indexed }), err
 }
 
-// replaceSources removes the source blocks whose compaction results are now indexed. It also handles indexed blocks without an object.
-func (r *run) replaceSources(ctx context.Context, shard uint32, all, absent []*object, before cover) error {
-	stays := func(o *object) bool { return o.counts() && !o.succeeded && !o.unfinished }
-	c := newCover(filter(all, stays))
-	held := func(o *object) bool {
-		return slices.ContainsFunc(o.holders, stays) && (c.covers(o) || !before.covers(o) || o.reduced)
+// settleAbsent removes the blocks without an object whose absence has an explanation, and reports the others.
+func (r *run) settleAbsent(ctx context.Context, shard uint32, all, absent []*object) error {
+	if len(absent) == 0 {
+		return nil
 	}
-	going := map[batch][]*object{}
-	// Also mark compacted segments as replaced if they are not in the restored index. A segment may have been written and compacted
-	// after the backup, and its writer may still retry the AddBlock call.
-	for _, o := range all {
-		if !o.indexed && !o.judged && o.succeeded && o.block.CompactionLevel == 0 && held(o) {
-			key := batch{blockobject.Tenant(o.block), Replaced}
-			going[key] = append(going[key], o)
-		}
-	}
-	for _, o := range append(filter(all, func(o *object) bool { return o.indexed && o.succeeded }), absent...) {
-		// If the bucket has compaction results for only some of a segment's tenants, the other tenants were deleted.
-		key, gone := batch{blockobject.Tenant(o.block), Replaced}, !o.succeeded
-		deleted := len(o.block.Datasets) == 0 && r.options.Tombstones.Services.Covers(key.tenant, o.location.ID.Time())
+	results := newCover(filter(all, func(o *object) bool { return len(r.lacking(o)) == 0 }))
+	going := map[Verdict][]*object{}
+	for _, o := range absent {
+		until, deleted := r.options.Tombstones.Tenants[o.block.TenantName()]
 		switch {
-		case gone && (deleted || c.covers(o)), held(o):
-			going[key] = append(going[key], o)
-		case !gone:
-			r.found(Overlapping, o, "the block stays in the index, because not all of its compaction results could be added")
+		case o.removal != nil, r.options.DryRun && deleted && o.location.ID.Time() <= until:
+			going[Excluded] = append(going[Excluded], o)
+		case r.compactedInto(results, o):
+			going[Replaced] = append(going[Replaced], o)
 		case r.options.Restored.DropAbsent:
-			key.verdict = Dropped
-			going[key] = append(going[key], o)
+			going[Dropped] = append(going[Dropped], o)
 		default:
-			r.found(Absent, o, "no compaction result replaces this block; if it expired or its tenant was deleted, remove it with -drop-absent")
+			r.found(Absent, o, "no result and no deletion explains this; if the data has expired or is lost, remove the block with -drop-absent")
 		}
 	}
-	for key, blocks := range going {
-		for some := range slices.Chunk(blocks, LookupMax) {
-			if err := r.forget(ctx, key, shard, some); err != nil {
-				return err
+	for verdict, blocks := range going {
+		if err := r.mayChange(ctx); err != nil {
+			return err
+		}
+		if err := r.forget(ctx, shard, blocks, verdict == Replaced); err != nil {
+			return err
+		}
+		for _, o := range blocks {
+			if o.busy {
+				r.found(Busy, o, busyText)
+			} else {
+				r.found(verdict, o, "")
 			}
 		}
 	}
 	return nil
 }
 
-func (r *run) forget(ctx context.Context, of batch, shard uint32, blocks []*object) (err error) {
-	var ids []string
-	for _, o := range blocks {
-		ids = append(ids, o.block.Id)
+// compactedInto reports whether all of an absent block's data is deleted, or lies within results. Only times can show
+// that, so a result that the backup has long listed beside the block does not count.
+func (r *run) compactedInto(results cover, o *object) bool {
+	mayReplace := func(result *object) bool {
+		return !result.listed || result.level() > o.level() && result.entry.Modified.After(r.options.Restored.At.Add(-clockMargin))
 	}
-	if !r.options.DryRun {
-		if err := r.mayChange(ctx); err != nil {
-			return err
-		}
-		if ids, err = r.options.Restored.Index.Forget(ctx, of.tenant, shard, ids, of.verdict == Replaced); err != nil {
-			return err
+	for _, datasets := range o.byTenant() {
+		if !slices.ContainsFunc(results.around(o, datasets), mayReplace) {
+			return false
 		}
 	}
-	for _, o := range blocks {
-		switch {
-		case !o.indexed: // already reported as compacted
-		case slices.Contains(ids, o.block.Id):
-			r.found(of.verdict, o, "")
-		default:
-			r.found(Busy, o, "the block could not be removed, because it was just compacted or is in a transfer between groups: repeat the command")
+	return len(o.byTenant()) > 0 || len(o.block.Datasets) == 0
+}
+
+// forget removes blocks from the index, and marks those that stay as busy. See Restored.Index.
+func (r *run) forget(ctx context.Context, shard uint32, blocks []*object, replaced bool) error {
+	if r.options.DryRun {
+		return nil
+	}
+	for tenant, owned := range byOwner(blocks) {
+		for some := range slices.Chunk(owned, LookupMax) {
+			var ids []string
+			for _, o := range some {
+				ids = append(ids, o.block.Id)
+			}
+			removed, err := r.options.Restored.Index.Forget(ctx, tenant, shard, ids, replaced)
+			if err != nil {
+				return err
+			}
+			unsure := filter(some, func(o *object) bool { return o.indexed && !slices.Contains(removed, o.block.Id) })
+			for _, o := range some {
+				o.indexed = false
+			}
+			// An attempt whose response was lost may have removed these blocks.
+			if err := r.lookUp(ctx, tenant, shard, unsure); err != nil {
+				return err
+			}
+			for _, o := range unsure {
+				o.busy = o.indexed
+			}
 		}
 	}
 	return nil

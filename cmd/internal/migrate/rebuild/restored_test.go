@@ -179,6 +179,9 @@ func TestRestoredIndexCatchesUp(t *testing.T) {
 		}
 		for run := range 2 {
 			found, counted := catchUp(t, bucket, index, false), map[push]int{}
+			if slices.Contains(slices.Collect(maps.Values(found)), overlapping) {
+				t.Errorf("seed %d, run %d: the catch-up needs an operator: %v", seed, run, found)
+			}
 			for name := range index.blocks {
 				if stored[name] == nil {
 					t.Errorf("seed %d, run %d: %s is %s, and has no object", seed, run, name, found[name])
@@ -204,10 +207,13 @@ func TestRestoredIndexCatchesUp(t *testing.T) {
 	}
 }
 
-func catchUp(t *testing.T, bucket objects.Bucket, index *fakeIndex, dropAbsent bool) findings {
+func catchUp(t *testing.T, bucket objects.Bucket, index *fakeIndex, dropAbsent bool, changes ...func(*rebuild.Options)) findings {
 	found := findings{}
 	o := options(found)
 	o.Restored = &rebuild.Restored{Index: index, At: epoch, DropAbsent: dropAbsent}
+	for _, change := range changes {
+		change(&o)
+	}
 	if _, err := rebuild.Run(t.Context(), bucket, index, o); err != nil {
 		t.Fatal(err)
 	}
@@ -265,7 +271,7 @@ func TestSegmentOfADeletedTenantGivesWay(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if found := catchUp(t, bucket, index, false); found[names[0]] != rebuild.Replaced || found[names[1]] != rebuild.Added {
+	if found := catchUp(t, bucket, index, false, deleting("b", "")); found[names[0]] != rebuild.Replaced || found[names[1]] != rebuild.Added {
 		t.Error(found)
 	}
 }
@@ -275,7 +281,7 @@ func TestResultWithTheOnlyCopyReplacesAllItsSources(t *testing.T) {
 	first, second := push{"a/x", 1, 1}, push{"a/x", 2, 2}
 	index, bucket := newFakeIndex(), folder(t)
 	names := put(t, bucket, &lived{"", 0, 2, 1, []push{second, {"b/x", 2, 2}}}, &lived{"a", 1, 1, 2, []push{first, second}})
-	if found := catchUp(t, bucket, index, false); found[names[0]] != rebuild.Compacted || found[names[1]] != rebuild.Added {
+	if found := catchUp(t, bucket, index, false, deleting("b", "")); found[names[0]] != rebuild.Compacted || found[names[1]] != rebuild.Added {
 		t.Error(found)
 	}
 }
@@ -290,4 +296,44 @@ func put(t *testing.T, bucket objects.Bucket, all ...*lived) (names []string) {
 		}
 	}
 	return names
+}
+
+// A catch-up reads nothing of the blocks that it has no doubt about, even if they overlap each other in time.
+func TestCatchUpReadsOnlyBlocksInDoubt(t *testing.T) {
+	for _, n := range []int{3, 30} {
+		index, bucket := newFakeIndex(), folder(t)
+		for i := range n {
+			b := storeProfiles(t, bucket, made{level: 3, seconds: seconds(20*i, 20*i+19)})
+			index.blocks[nameOf(b)] = b
+		}
+		storeProfiles(t, bucket, made{level: 4, seconds: seconds(20, 39)})
+		_, counts := run(t, bucket, index, func(o *rebuild.Options) { o.Restored = &rebuild.Restored{Index: index, At: epoch} })
+		// The rewrite, its source and the two neighbours have two datasets each.
+		if counts.Footers != 1 || counts.Compared != 8 || counts.Verdicts[rebuild.Replaced] != 1 {
+			t.Errorf("with %d blocks: %+v", n, counts)
+		}
+	}
+}
+
+// If the index refuses a result, its source comes back.
+func TestRefusedResultKeepsItsSource(t *testing.T) {
+	bucket := folder(t)
+	source := storeProfiles(t, bucket, made{level: 1, seconds: seconds(1, 3)})
+	result := storeProfiles(t, bucket, made{level: 2, seconds: seconds(1, 6)})
+	index := newFakeIndex(source)
+	index.refused[nameOf(result)] = true
+	found := catchUp(t, bucket, index, false)
+	if found[nameOf(result)] != rebuild.Refused || index.blocks[nameOf(source)] == nil || len(index.remembered) > 0 {
+		t.Errorf("the catch-up gives %v, and has the index remember %v", found, index.remembered)
+	}
+}
+
+// A scan for one tenant must not add a segment whose other tenant has its result.
+func TestScanOfOneTenantDoublesNoOther(t *testing.T) {
+	bucket := folder(t)
+	segment := storeRows(t, bucket, 0, 1, rows{"a/x": {profile(1, 1)}, "b/x": {profile(2, 2)}})
+	index := newFakeIndex(storeRows(t, bucket, 1, 1, rows{"b/x": {profile(2, 2)}}))
+	if found, _ := run(t, bucket, index, func(o *rebuild.Options) { o.Tenant = "a" }); len(found) != 1 || found[nameOf(segment)] != overlapping {
+		t.Error(found)
+	}
 }

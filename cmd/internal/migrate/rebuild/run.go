@@ -10,8 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/oklog/ulid/v2"
-
+	"github.com/skerrydb/skerry/internal/records"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	"github.com/skerrydb/skerry/storage/objects"
 )
@@ -26,6 +25,8 @@ type run struct {
 	entries map[uint32]map[blockobject.Location]string
 	// quarantined lists the ids of blocks that must not be added.
 	quarantined []string
+	// removals holds the operators' removals of blocks, by object name.
+	removals map[string]*records.Removal
 	// checks is set by Check, which also examines the indexed blocks.
 	checks bool
 
@@ -36,6 +37,9 @@ type run struct {
 func newRun(bucket objects.Bucket, index Index, options Options) (*run, error) {
 	if err := options.validate(); err != nil {
 		return nil, err
+	}
+	if options.Restored != nil {
+		options.Since = time.Time{}
 	}
 	return &run{
 		bucket: bucket, index: index, options: options, pace: newPace(options.Rate),
@@ -116,11 +120,8 @@ func (r *run) directories(ctx context.Context, prefix string) ([]string, error) 
 	return all, nil
 }
 
-// tenants lists the tenants that have blocks in a shard, or only Options.Tenant if that is set.
+// tenants lists the tenants that have blocks in a shard.
 func (r *run) tenants(ctx context.Context, shard uint32) ([]string, error) {
-	if r.options.Tenant != "" {
-		return []string{r.options.Tenant}, nil
-	}
 	return r.directories(ctx, shardPrefix(blockobject.BlockPrefix, shard))
 }
 
@@ -128,24 +129,16 @@ func shardPrefix(prefix string, shard uint32) string {
 	return prefix + strconv.FormatUint(uint64(shard), 10) + "/"
 }
 
-// objects lists the block objects in one directory that were created at or after the given time.
-func (r *run) objects(ctx context.Context, kind blockobject.Kind, shard uint32, directory string, since time.Time) ([]*object, error) {
+// objects lists the block objects in one directory.
+func (r *run) objects(ctx context.Context, kind blockobject.Kind, shard uint32, directory string) ([]*object, error) {
 	prefix := blockobject.BlockPrefix
 	if kind == blockobject.Segment {
 		prefix = blockobject.SegmentPrefix
 	}
 	prefix = shardPrefix(prefix, shard) + directory + "/"
-	list := objects.ListOptions{Prefix: prefix}
-	if !since.IsZero() {
-		// Block ids start with their time and are listed in order, so the listing can skip older objects.
-		var first ulid.ULID
-		if err := first.SetTime(ulid.Timestamp(since)); err == nil {
-			list.After = prefix + first.String()
-		}
-	}
 	var all []*object
 	strays := uint64(0)
-	for entry, err := range r.bucket.List(ctx, list) {
+	for entry, err := range r.bucket.List(ctx, objects.ListOptions{Prefix: prefix}) {
 		if err != nil {
 			return nil, err
 		}
@@ -189,4 +182,14 @@ func each[T any](ctx context.Context, atATime int, all []T, do func(context.Cont
 	close(next)
 	workers.Wait()
 	return context.Cause(ctx)
+}
+
+// filter returns a new slice with the elements that a function selects.
+func filter[T any](all []T, selects func(T) bool) (some []T) {
+	for _, one := range all {
+		if selects(one) {
+			some = append(some, one)
+		}
+	}
+	return some
 }

@@ -1,10 +1,13 @@
 package rebuild
 
 import (
+	"slices"
 	"time"
 
 	"github.com/oklog/ulid/v2"
+	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/internal/records"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -17,6 +20,8 @@ type Tombstones struct {
 	before map[directory]uint64
 	// Services holds the cluster's deleted services. Footers still list them, but compaction results do not have their profiles.
 	Services raftlogv1.ServiceCutoffs
+	// Tenants maps the deleted tenants to their cutoffs, in Unix milliseconds.
+	Tenants map[string]uint64
 }
 
 type directory struct {
@@ -51,4 +56,41 @@ func (t *Tombstones) Note(tombstone *metastorev1.Tombstones) {
 
 func (t *Tombstones) cover(location blockobject.Location) bool {
 	return t.blocks[location] || location.ID.Time() < t.before[directory{location.Kind, location.Shard, location.Directory}]
+}
+
+// NoteDeletion records the deletion of a tenant or a service.
+func (t *Tombstones) NoteDeletion(d records.Deletion) {
+	if d.Service != "" {
+		t.Services.Add(d.Tenant, d.Service, d.Until)
+		return
+	}
+	if t.Tenants == nil {
+		t.Tenants = map[string]uint64{}
+	}
+	t.Tenants[d.Tenant] = max(t.Tenants[d.Tenant], d.Until)
+}
+
+// Knows reports whether the same tenant or service was deleted with the same cutoff, or a later one.
+func (t *Tombstones) Knows(d records.Deletion) bool {
+	if d.Service != "" {
+		return t.Services.Hides(d.Tenant, d.Service, d.Until)
+	}
+	return t.Tenants[d.Tenant] >= d.Until
+}
+
+// visible returns a block without its deleted datasets. A tenant's deletion does not apply to a result that the index
+// lists all the same, because older releases have compacted later data into blocks with older ids.
+func (t *Tombstones) visible(block *metastorev1.BlockMeta, indexed bool) *metastorev1.BlockMeta {
+	block = t.Services.Visible(block)
+	id, err := metastorev1.ParseID(block.Id)
+	deleted := func(d *metastorev1.Dataset) bool {
+		until, found := t.Tenants[text(block, d.Tenant)]
+		return found && id.Time() <= until
+	}
+	if err != nil || indexed && block.CompactionLevel > 0 || !slices.ContainsFunc(block.Datasets, deleted) {
+		return block
+	}
+	block = proto.CloneOf(block)
+	block.Datasets = slices.DeleteFunc(block.Datasets, deleted)
+	return block
 }

@@ -1,0 +1,214 @@
+package recovery
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
+	"github.com/skerrydb/skerry/internal/records"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// This file applies the bucket's records of deletions, removals and restores. Package records has their rules.
+
+// laterDataMargin is how far past a deletion's cutoff data may be dated and still count as deleted, as in the state machine.
+const laterDataMargin = time.Minute
+
+// Decisions hold what only an operator can decide in a catch-up or a rebuild.
+type Decisions struct {
+	// LeaveOut lists the ids of records that are not to apply, now and later.
+	LeaveOut    []string
+	Overlapping rebuild.Decision
+}
+
+// readRecords returns the records that apply, and those that the operator wants left out. It fails if a record is damaged.
+func readRecords(ctx context.Context, bucket objects.Bucket, leaveOut []string) (apply, leave records.Set, err error) {
+	all, err := records.Read(ctx, bucket, nil)
+	if err != nil {
+		return nil, nil, fmt.Errorf("the records of deletions cannot be read: %w; see: skerry check bucket", err)
+	}
+	for _, id := range leaveOut {
+		if _, found := all[id]; !found {
+			return nil, nil, usagef("-leave-out: %s has no record %.80q; skerry rebuild -dry-run shows the ids", bucket, id)
+		}
+	}
+	apply, leave = records.Set{}, records.Set{}
+	for _, id := range slices.Sorted(maps.Keys(all)) {
+		switch record := all[id]; {
+		case record.LeftOut != "":
+		case slices.Contains(leaveOut, id):
+			leave[id] = record
+		case record.Damage != nil:
+			return nil, nil, fmt.Errorf("the record %q is damaged: %w; put a good copy back, or run the restore or skerry rebuild "+
+				"with -leave-out %q, which may bring deleted data back", records.Name(id), record.Damage, id)
+		default:
+			apply[id] = record
+		}
+	}
+	return apply, leave, nil
+}
+
+// removalsIn returns the value of rebuild.Options.Removals.
+func removalsIn(bucket objects.Bucket, leaveOut []string) func(context.Context) (map[string]*records.Removal, error) {
+	return func(ctx context.Context) (map[string]*records.Removal, error) {
+		all, _, err := readRecords(ctx, bucket, leaveOut)
+		removals := map[string]*records.Removal{}
+		for _, record := range all {
+			if record.Removal != nil {
+				removals[record.Removal.Object] = record.Removal
+			}
+		}
+		return removals, err
+	}
+}
+
+// checkRecords fails if a record is damaged, or if the backup of a restore was skipped: an older one was restored after it
+// was made. The bucket has then gone on without it. Its tombstones may name objects that are needed again, and it may know
+// deletions that were left out.
+func (d Decisions) checkRecords(ctx context.Context, bucket objects.Bucket, from *clusterv1.Restoration) error {
+	all, _, err := readRecords(ctx, bucket, d.LeaveOut)
+	made, _ := time.Parse("20060102T150405.000Z", from.GetBackupId()) // An id is the time at which its backup was made.
+	for _, id := range slices.Sorted(maps.Keys(all)) {
+		r := all[id]
+		if r.Restore != nil && r.Cluster != from.GetClusterId() && r.Restore.Backup < from.GetBackupId() && made.Before(r.Written) {
+			return fmt.Errorf("%w: the older backup %s was restored after backup %s was made; restore %q again, or a backup of "+
+				"cluster %.64s, into empty data directories; without one, create a new cluster and run skerry rebuild",
+				ErrSkipped, r.Restore.Backup, from.GetBackupId(), r.Restore.Place+"/"+r.Restore.Backup, r.Cluster)
+		}
+	}
+	return err
+}
+
+// ErrSkipped is wrapped by the refusal of a backup that an earlier restore has skipped.
+var ErrSkipped = errors.New("the backup was skipped, and does not fit the bucket any more")
+
+// applyRecords repeats the recorded deletions in the index, and notes them in the options of the scan.
+func (i *clusterIndex) applyRecords(ctx context.Context, bucket objects.Bucket, options *rebuild.Options, report *ScanReport) error {
+	apply, leave, err := readRecords(ctx, bucket, i.decisions.LeaveOut)
+	if err != nil || len(apply)+len(leave) == 0 {
+		return err
+	}
+	m, err := i.operator.Map(ctx)
+	if noOperatorAccess(err) && len(leave) == 0 {
+		report.Warnings = append(report.Warnings, "the bucket's records of deletions are not applied, because that needs Skerry's admin API")
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if err := i.leaveOut(ctx, bucket, m.GetCluster(), leave, options); err != nil {
+		return err
+	}
+	maps.DeleteFunc(apply, func(_ string, r records.Record) bool { return r.Deletion == nil })
+	oldestFirst := func(a, b records.Record) int { return cmp.Compare(a.Deletion.Until, b.Deletion.Until) }
+	for _, record := range slices.SortedFunc(maps.Values(apply), oldestFirst) {
+		if err := i.applyDeletion(ctx, m.GetCluster(), record, options, report); err != nil {
+			return fmt.Errorf("the deletion of %s cannot be applied: %w", record.Deletion, err)
+		}
+	}
+	return nil
+}
+
+// leaveOut has the records marked that the operator wants left out.
+func (i *clusterIndex) leaveOut(ctx context.Context, bucket objects.Bucket, c *clusterv1.Cluster, leave records.Set,
+	options *rebuild.Options) error {
+	for id, record := range leave {
+		if record.Deletion != nil && options.Tombstones.Knows(*record.Deletion) {
+			return fmt.Errorf("-leave-out %s: this cluster has already deleted %s; restore a backup from before that time into "+
+				"empty data directories, or rebuild a new cluster", id, record.Deletion)
+		}
+	}
+	if options.DryRun || len(leave) == 0 {
+		return nil
+	}
+	if owner, err := (&TakeOver{Bucket: bucket}).owner(ctx); err != nil || owner.ClusterID != c.GetClusterId() {
+		i.client.Progress.Warn("note: -leave-out holds only for this run, because the cluster does not own the bucket yet")
+		return err
+	}
+	for id := range leave {
+		action := &nodev1.OperateRequest_LeaveOutRecord{LeaveOutRecord: id}
+		if _, err := i.operator.operateWithRetry(ctx, &nodev1.OperateRequest{Action: action}); err != nil {
+			return fmt.Errorf("-leave-out %s: %w", id, err)
+		}
+		i.client.Progress.Warn("leaving out " + id + ", also in later restores and rebuilds")
+	}
+	return nil
+}
+
+// applyDeletion applies one record. That some group knows the deletion is not enough, because a backup or an interrupted
+// run may have only a part of it.
+func (i *clusterIndex) applyDeletion(ctx context.Context, c *clusterv1.Cluster, record records.Record, options *rebuild.Options,
+	report *ScanReport) error {
+	d := *record.Deletion
+	known := options.Tombstones.Knows(d)
+	if known && options.Restored == nil && record.Cluster == c.GetClusterId() {
+		return nil
+	}
+	afterBackup := options.Restored != nil && d.Cutoff().After(options.Restored.At)
+	if !afterBackup {
+		block, err := i.contradiction(ctx, d, !known && !record.IsOf(c))
+		if block != "" {
+			report.Warnings = append(report.Warnings, fmt.Sprintf("%s, of %s, is not applied: this index has gone on without it, "+
+				"as block %s shows; if the data must go, delete it with skerry tenants delete", record.ID(), d, block))
+		}
+		if block != "" || err != nil {
+			return err
+		}
+	}
+	if !known || afterBackup {
+		report.Deletions = append(report.Deletions, AppliedDeletion{record.ID(), d})
+		i.client.Progress.Warn(fmt.Sprintf("applies: the deletion of %s; if that was a mistake, start over with -leave-out %s", d, record.ID()))
+	}
+	options.Tombstones.NoteDeletion(d)
+	if options.DryRun {
+		return nil
+	}
+	action := &nodev1.OperateRequest_ApplyRecord{ApplyRecord: record.ID()}
+	response, err := i.operator.operateWithRetry(ctx, &nodev1.OperateRequest{Action: action})
+	if err == nil && !response.GetChanged() {
+		err = errors.New("the router runs an older release: upgrade it")
+	}
+	return err
+}
+
+// AppliedDeletion is a deletion that a scan has applied from its record.
+type AppliedDeletion struct {
+	ID string `json:"id"`
+	records.Deletion
+}
+
+// contradiction returns the id of an indexed block that forbids applying a deletion which is older than the index, or "".
+// That is a block with data from both sides of the cutoff, because the later data would be deleted too. If the deletion
+// is foreign, it is any block that it covers: the index then came from elsewhere, as by a switch after a trial.
+func (i *clusterIndex) contradiction(ctx context.Context, d records.Deletion, foreign bool) (found string, err error) {
+	look := func(block *metastorev1.BlockMeta, failure error) bool {
+		err = failure
+		id, _ := metastorev1.ParseID(block.GetId()) // The index has no block with an invalid id.
+		for _, dataset := range block.GetDatasets() {
+			ofService := d.Service == "" || d.Service == block.StringAt(dataset.GetName())
+			if ofService && id.Time() <= d.Until && (foreign || block.GetCompactionLevel() > 0) {
+				found = block.GetId()
+			}
+		}
+		return found == ""
+	}
+	if foreign {
+		i.blocksOf(ctx, d.Tenant, look)
+		return found, err
+	}
+	later := d.Cutoff().Add(laterDataMargin).UnixMilli()
+	request := &metastorev1.QueryMetadataRequest{TenantId: []string{d.Tenant}, StartTime: later, EndTime: later, Query: "{}"}
+	response, err := ask(ctx, i.client, i.queries.QueryMetadata, request)
+	for _, block := range response.GetBlocks() {
+		look(block, nil)
+	}
+	return found, err
+}
