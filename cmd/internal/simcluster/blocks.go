@@ -24,6 +24,8 @@ const (
 	profileLength = 10 * time.Second
 	// The value of batchLabel changes after every batchSize profiles of a tenant, so that a label query shows which profiles it has seen.
 	batchLabel, batchSize = "batch", 32
+	// This label marks the tenant-wide index of a block, which is a dataset without a name.
+	indexLabel, indexValue = "__tenant_dataset__", "dataset_tsdb_index"
 )
 
 // content holds the profiles of a block, keyed by TENANT/SERVICE.
@@ -32,6 +34,29 @@ type content map[string][]*datum
 func (c content) add(d *datum) {
 	name := d.tenant.name + "/" + d.service
 	c[name] = append(c[name], d)
+}
+
+func contentOf(data []*datum) content {
+	c := content{}
+	for _, d := range data {
+		c.add(d)
+	}
+	return c
+}
+
+func (c content) all() []*datum { return slices.Concat(slices.Collect(maps.Values(c))...) }
+
+// read returns the profiles that Pyroscope reads for a block of a query's response. If it gets only a tenant-wide index,
+// it takes the tenant's datasets from the object's footer, including those that the metastore hides.
+func (c content) read(block *metastorev1.BlockMeta) (data []*datum) {
+	if len(block.Datasets) == 1 && block.StringAt(block.Datasets[0].Name) == "" {
+		tenant := block.StringAt(block.Datasets[0].Tenant)
+		return slices.DeleteFunc(c.all(), func(d *datum) bool { return d.tenant.name != tenant })
+	}
+	for _, dataset := range block.Datasets {
+		data = append(data, c.of(block, dataset)...)
+	}
+	return data
 }
 
 // of returns the profiles of one of a block's datasets.
@@ -81,11 +106,26 @@ func encodeBlock(id ulid.ULID, tenant string, shard, level uint32, data content)
 		block.MinTime, block.MaxTime = min(block.MinTime, dataset.MinTime), max(block.MaxTime, dataset.MaxTime)
 		block.Datasets = append(block.Datasets, dataset)
 	}
+	for _, owner := range tenantsOf(block) {
+		index := &metastorev1.Dataset{
+			Format: 1, Tenant: owner, MinTime: block.MinTime, MaxTime: block.MaxTime,
+			TableOfContents: []uint64{uint64(len(object))}, Labels: []int32{1, intern(indexLabel), intern(indexValue)},
+		}
+		block.Datasets = append(block.Datasets, index)
+	}
 	block.MetadataOffset = uint64(len(object))
 	footer, err := blockobject.Encode(block)
 	object = append(object, footer...)
 	block.Size = uint64(len(object))
 	return block, object, err
+}
+
+// tenantsOf returns the tenants of a block whose datasets are sorted.
+func tenantsOf(block *metastorev1.BlockMeta) (tenants []int32) {
+	for _, dataset := range block.Datasets {
+		tenants = append(tenants, dataset.Tenant)
+	}
+	return slices.Compact(tenants)
 }
 
 // resultID derives the id of a job's nth result from the sources alone, as Pyroscope does. So a repeated job writes the same objects.

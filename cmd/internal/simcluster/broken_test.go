@@ -105,7 +105,7 @@ func TestLostObjectsAreFoundAndRemoved(t *testing.T) {
 		}
 		planned, err := s.remove(c, recovery.RemoveOptions{DryRun: true, Bucket: s.objects}, gone, cut, healthy, healthy)
 		s.must(err)
-		for i, want := range []string{"no: the bucket", "no: the footer", "yes:"} {
+		for i, want := range []string{"no: the bucket", "no: the footer", "only with -leave-out"} {
 			if len(planned) != 3 || planned[i].Removed || planned[i].Bytes == 0 || !strings.HasPrefix(planned[i].Rebuild, want) {
 				s.t.Fatalf("block %d of %d in the dry run is %+v, want %q", i, len(planned), planned[i], want)
 			}
@@ -134,8 +134,14 @@ func TestLostObjectsAreFoundAndRemoved(t *testing.T) {
 		_, err = s.remove(c, recovery.RemoveOptions{}, healthy)
 		s.must(err)
 		report, err = s.commands(c).Rebuild(s.life, recovery.Scan{Bucket: s.objects}, recovery.RebuildOptions{})
+		if err != nil || report.Verdicts[rebuild.Added] != 0 || report.Verdicts[rebuild.Excluded] != 1 {
+			s.t.Fatalf("a rebuild must leave the removed block out: %v, %+v", err, report)
+		}
+		var decisions recovery.Decisions
+		decisions.LeaveOut = s.recordIDs("removal")
+		report, err = s.commands(c).Rebuild(s.life, recovery.Scan{Bucket: s.objects}, recovery.RebuildOptions{Decisions: decisions})
 		if err != nil || report.Verdicts[rebuild.Added] != 1 {
-			s.t.Fatalf("a rebuild must bring back only the block whose object was kept: %v, %+v", err, report)
+			s.t.Fatalf("with -leave-out a rebuild must bring back only the block whose object was kept: %v, %+v", err, report)
 		}
 
 		// A folder that is not mounted shows neither objects nor the owner record.

@@ -30,6 +30,8 @@ type bucketFault struct {
 	lagging      bool
 	// archived names an object that is listed but cannot be read, as in an archive storage class.
 	archived string
+	// denied is a prefix of names that cannot be written, if it is not empty.
+	denied string
 }
 
 // bucket is an objects.Bucket in memory.
@@ -95,6 +97,19 @@ func (b *bucket) has(name string) bool {
 	return found && b.files[i].deleted.IsZero()
 }
 
+// spoil replaces an object's content by what damage makes of it, or deletes the object if damage is nil.
+func (b *bucket) spoil(name string, damage func([]byte) []byte) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	switch i, found := b.search(name); {
+	case !found || !b.files[i].deleted.IsZero():
+	case damage == nil:
+		b.files[i].deleted = time.Now()
+	default:
+		b.files[i].content = damage(slices.Clone(b.files[i].content))
+	}
+}
+
 func (b *bucket) Get(ctx context.Context, name string, limit int64) ([]byte, error) {
 	content, size, err := b.GetRange(ctx, name, 0, limit)
 	if size > limit {
@@ -128,6 +143,9 @@ func (b *bucket) PutIfAbsent(ctx context.Context, name string, content []byte) e
 }
 
 func (b *bucket) put(name string, content []byte, replace bool) error {
+	if denied := b.fault.Load().denied; denied != "" && strings.HasPrefix(name, denied) {
+		return errBucket
+	}
 	written := &file{name: name, content: slices.Clone(content), created: time.Now(), modified: time.Now()}
 	switch i, found := b.search(name); {
 	case !found:

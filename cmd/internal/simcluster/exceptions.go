@@ -1,12 +1,11 @@
 package simcluster
 
 import (
-	"maps"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/skerrydb/skerry/shardgroup/backup"
+	"github.com/skerrydb/skerry/proto/blockobject"
 )
 
 // This file has all exceptions to the model's rules. The manual states each of them, on the page that its comment names.
@@ -59,45 +58,37 @@ func (m *model) mayLoseTombstones(call time.Time) bool {
 	return m.readds.running > 1 || !m.readds.ended.Before(call) || m.restores.since(call)
 }
 
-// mayCountTwice reports whether a query may return a profile twice. That is allowed in three cases. An operator has added a second
-// copy, which stays until a repair and returns with an older backup (objects.md). Or its block was lost or removed, so that it may come
-// back from several older objects (objects.md). Or its service was deleted, and the cluster has forgotten the deletion (backups.md).
-func (d *datum) mayCountTwice() bool {
-	return d.imported || d.givenUp || slices.ContainsFunc(d.tenant.deletions, func(x *deletion) bool {
-		return x.service == d.service && x.forgotten && d.made.Before(x.done)
-	})
-}
+// mayCountTwice reports whether two listed blocks may share a profile. They may if an operator has added one of them as a
+// second copy, which stays until a repair, or if one of them cannot be read anyway (objects.md).
+func mayCountTwice(a, b *object) bool { return a.twin || b.twin || a.lost || b.lost }
 
-// giveUp records that a block's object is lost, or that an operator is about to remove the block. Queries may miss its profiles from
-// then on. With kept, the object gets no tombstone and may stay in the bucket (objects.md).
-func (o *object) giveUp(lost, kept bool) {
-	o.lost, o.kept = o.lost || lost, o.kept || kept
-	for _, d := range slices.Concat(slices.Collect(maps.Values(o.data))...) {
+// giveUp records that an operator is about to remove a block. Queries may miss its profiles from then on, or find them
+// once, in an object that the index did not know (objects.md).
+func (o *object) giveUp() {
+	for _, d := range o.data.all() {
 		d.givenUp = true
 	}
 }
 
-// mayBeListedAgain reports whether a removed block may be in the index again: after a restore, or after a rebuild if its object was kept (objects.md).
-func (m *model) mayBeListedAgain(o *object) bool {
-	return m.restores.since(o.removing) || o.kept && m.readds.since(o.removing)
+// lose records that the bucket has lost or damaged an object (objects.md).
+func (o *object) lose() {
+	o.lost = true
+	o.giveUp()
 }
 
-// forgetBetween records that a restore has lost the pause and the deletions that operators made between two times. It returns the
-// tenants and services that must be deleted again (recovery.md).
-func (m *model) forgetBetween(saved, lost time.Time) (again []target) {
+// addedAgain reports whether a block's removal may have ended, because a job has written its object anew, or its writer has
+// added it again by a dead letter (objects.md).
+func (o *object) addedAgain() bool {
+	return o.written.After(o.removing) || strings.HasPrefix(o.name, blockobject.SegmentPrefix) && o.data.all()[0].lettered
+}
+
+// forgetPause records that a restore has lost a pause that an operator made between two times (recovery.md).
+func (m *model) forgetPause(saved, lost time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.paused.Before(saved) && !m.paused.After(lost) {
 		m.paused = time.Time{}
 	}
-	for _, t := range m.tenants {
-		for _, x := range t.deletions {
-			if !x.done.IsZero() && !x.done.Before(saved) && !x.done.After(lost) {
-				x.forgotten, again = true, append(again, x.target)
-			}
-		}
-	}
-	return slices.Compact(again)
 }
 
 // certainlySaved returns a time up to which a restored state certainly has all changes. After a recent fault that is earlier than
@@ -113,17 +104,10 @@ func (o *operation) certainlySaved(saved, lost time.Time) time.Time {
 	return saved
 }
 
-// withoutSkipped drops the backups that are newer than the restored state but older than the loss. They must not be restored later (recovery.md).
-func withoutSkipped(backups []backup.Backup, saved, lost time.Time) []backup.Backup {
-	return slices.DeleteFunc(slices.Clone(backups), func(b backup.Backup) bool {
-		return b.GetTakenAt() > saved.UnixNano() && b.GetTakenAt() < lost.UnixNano()
-	})
-}
-
-// undoable reports whether an undo of retention since the given time must bring a profile back. It need not after a restore or a
-// switch of metastores, because neither a backup (recovery.md) nor a mirror (switching.md) has the removals that can still be undone.
+// undoable reports whether an undo of retention since the given time must bring a profile back. It need not after a
+// switch of metastores, because a mirror does not copy the removals that can still be undone (switching.md).
 func (m *model) undoable(d *datum, since time.Time) bool {
-	return d.due.After(since) && !m.restores.since(d.due) && !m.switches.since(d.due)
+	return d.due.After(since) && !m.switches.since(d.due)
 }
 
 // mayBeLeftOver reports whether an object may stay in the bucket although the index does not list it. That is allowed if an operator has kept it, or
@@ -143,6 +127,16 @@ func (m *model) abandonIfExpired(o *object) {
 			if m.noteDue(d); !d.due.IsZero() {
 				o.abandon()
 			}
+		}
+	}
+}
+
+// abandonResults lets the results of a block's jobs stay in the bucket once the block may be removed. A removal cancels
+// the block's job, so the cluster ignores the worker's report (objects.md).
+func (o *object) abandonResults() {
+	for _, result := range o.results {
+		if !o.removing.IsZero() {
+			result.abandon()
 		}
 	}
 }

@@ -47,8 +47,6 @@ type datum struct {
 	lettered bool
 	// due is when retention was first allowed to remove the datum, and expired is when a query showed that it had done so.
 	due, expired time.Time
-	// imported is set if an operator has added a second copy.
-	imported bool
 	// givenUp is set if the object of a block with the datum was lost, or an operator has started to remove such a block.
 	givenUp bool
 	objects []*object
@@ -97,10 +95,13 @@ type object struct {
 	assigned time.Time
 	// results holds the blocks that compaction jobs have made from this block.
 	results []*object
-	// lost is set if the bucket has lost the object, and kept if the block is removed without a tombstone.
+	// lost is set if the bucket has lost or damaged the object, and kept if the block is removed without a tombstone.
 	lost, kept bool
-	// removing and removed are the start and end of the command that has removed the block.
-	removing, removed time.Time
+	// twin is set if an operator has added the block as a second copy of another one.
+	twin bool
+	// written is when a client last started to write the object, and removing is when an operator set out to remove the block.
+	// removed is when the operator's command succeeded.
+	written, removing, removed time.Time
 }
 
 // model tracks what the index and the bucket must hold. Clients and operators report to it what they do and see.
@@ -162,6 +163,7 @@ func (m *model) writing(name string, idTime time.Time, data content, why string)
 		m.objects[name] = o
 	}
 	o.data = data
+	o.written = time.Now()
 	o.events = append(o.events, m.log("%s is written: %s", name, why))
 	for _, dataset := range data {
 		for _, d := range dataset {
@@ -237,20 +239,22 @@ func (m *model) judgeBlocks(t *tenant, call time.Time, blocks []*metastorev1.Blo
 	in := make([]*object, len(t.data))
 	for _, block := range blocks {
 		o := m.objects[objectOf(block)]
-		if !o.removed.IsZero() && o.removed.Before(call) && !m.mayBeListedAgain(o) {
+		if !o.removed.IsZero() && o.removed.Before(call) && !o.addedAgain() {
 			m.violate(RuleRemoved, o.name+" was removed, but is listed", t, o)
 		}
 		if !o.lost && !m.bucket.has(o.name) {
 			m.violate(RuleObjectKept, o.name+" is listed, but is not in the bucket", t, o)
 		}
 		o.owe()
-		for _, dataset := range block.Datasets {
-			for _, d := range o.data.of(block, dataset) {
-				if first := in[d.Serial]; first != nil && !d.mayCountTwice() {
-					m.violate(RuleOnce, fmt.Sprintf("%s is in %s and in %s", d, first.name, o.name), t, d.objects...)
-				}
-				in[d.Serial] = o
+		for _, d := range o.data.read(block) {
+			if d.tenant != t {
+				m.violate(RuleAgree, fmt.Sprintf("a query of %s finds %s", t.name, d), t, o)
+				return
 			}
+			if first := in[d.Serial]; first != nil && !mayCountTwice(first, o) {
+				m.violate(RuleOnce, fmt.Sprintf("%s is in %s and in %s", d, first.name, o.name), t, d.objects...)
+			}
+			in[d.Serial] = o
 		}
 	}
 	for _, d := range t.data {

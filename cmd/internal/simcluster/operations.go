@@ -87,6 +87,8 @@ type operators struct {
 	// pausing is when the running pause operation started, or zero if none runs.
 	pausing time.Time
 	former  *remains
+	// lastRestored is the backup of the last complete restore, to which the refusal of a skipped backup points.
+	lastRestored backup.Backup
 }
 
 // operation is one run of a kind of operation.
@@ -98,6 +100,9 @@ type operation struct {
 	focus   Focus
 	tenant  *tenant
 	touched tenantSet
+	// These are the flags that the operator has added after a report; see consider.
+	dropAbsent bool
+	decisions  recovery.Decisions
 
 	began, ended time.Time
 	succeeded    bool
@@ -210,12 +215,13 @@ func (o *operation) record(report *recovery.ScanReport) {
 		return
 	}
 	for _, f := range report.Findings {
-		o.model.touch(f.Object, fmt.Sprintf("is %q for #%d %.150s", f.Verdict, o.number, f.Detail), func(found *object) {
+		o.model.touch(f.Object, fmt.Sprintf("is %q for #%d %.250s", f.Verdict, o.number, f.Detail), func(found *object) {
 			if slices.Contains([]rebuild.Verdict{rebuild.Compacted, rebuild.Unfinished, rebuild.Repeated}, f.Verdict) {
 				o.model.abandonIfExpired(found)
 			}
 		})
 	}
+	o.consider(report)
 }
 
 // groupErrors returns the errors that a response lists for single groups.

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/oklog/ulid/v2"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
@@ -111,7 +113,9 @@ func (o *operation) undo(ctx context.Context) error {
 	defer m.begin(&m.readds)()
 	since := time.Now().Add(-30 * time.Minute)
 	err := o.repeat(ctx, func(c *cluster) error {
-		report, err := o.commands(c).UndoRetention(ctx, recovery.UndoOptions{Since: since, Scan: func() (recovery.Scan, error) { return o.scan(), nil }})
+		report, err := o.commands(c).UndoRetention(ctx, recovery.UndoOptions{
+			Since: since, Overlapping: o.decisions.Overlapping, Scan: func() (recovery.Scan, error) { return o.scan(), nil },
+		})
 		o.record(report)
 		return err
 	})
@@ -139,6 +143,7 @@ func (o *operation) deleteTenant(ctx context.Context) error {
 func (o *operation) delete(ctx context.Context, t target) error {
 	x := &deletion{target: t, started: time.Now().Truncate(time.Millisecond)}
 	o.model.locked(func() { t.deletions = append(t.deletions, x) })
+	mayApply := false
 	return o.repeat(ctx, func(c *cluster) error {
 		call, unknown := time.Now(), false
 		var err error
@@ -148,7 +153,12 @@ func (o *operation) delete(ctx context.Context, t target) error {
 			unknown, err = o.sendServiceDeletion(ctx, c, t)
 		}
 		if err != nil {
+			mayApply = mayApply || status.Code(err) != codes.InvalidArgument // Only a refusal is certain to have deleted nothing.
 			return err
+		}
+		if unknown && !mayApply {
+			o.model.locked(func() { t.deletions = slices.DeleteFunc(t.deletions, func(y *deletion) bool { return y == x }) })
+			return nil
 		}
 		// A deletion during a switch of metastores is certain only once it has been repeated afterwards (switching.md).
 		o.model.locked(func() {
@@ -195,7 +205,7 @@ func (o *operation) rebuild(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		report, err := o.commands(c).Rebuild(ctx, scan, recovery.RebuildOptions{})
+		report, err := o.commands(c).Rebuild(ctx, scan, recovery.RebuildOptions{Decisions: o.decisions})
 		o.record(report)
 		o.forbid(report, RuleRemoved, func(f rebuild.Finding) bool {
 			return f.Verdict == rebuild.Added && expired[f.Object] && !m.mayLoseTombstones(call)
@@ -241,12 +251,10 @@ func (o *operation) repair(ctx context.Context) error {
 	blocks = slices.DeleteFunc(blocks, func(b *metastorev1.BlockMeta) bool { return b.CompactionLevel < level })
 	var twins []string
 	if len(blocks) > 0 && o.random.IntN(2) == 0 {
-		original, data := pick(o.random, blocks), content{}
-		for _, d := range o.model.dataOf(original) {
-			o.model.locked(func() { d.imported = true })
-			data.add(d)
-		}
-		twin, err := o.upload(ctx, resultID([]string{original.Id}, o.number), t.name, original.Shard, level, data, "a copy of "+original.Id)
+		original := pick(o.random, blocks)
+		id := resultID([]string{original.Id}, o.number)
+		twin, err := o.upload(ctx, id, t.name, original.Shard, level, contentOf(o.model.dataOf(original)), "a copy of "+original.Id)
+		o.model.touch(objectOf(twin), "is a twin", func(x *object) { x.twin = true })
 		if err == nil && o.add(ctx, twin) == nil {
 			twins = []string{original.Id, twin.Id}
 			sleep(ctx, minAge)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 	"sync"
@@ -15,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/mirror"
+	"github.com/skerrydb/skerry/internal/records"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/storage/objects"
@@ -69,6 +71,12 @@ func (b ownerless) Put(ctx context.Context, name string, content []byte) error {
 
 func (b ownerless) PutIfAbsent(ctx context.Context, name string, content []byte) error {
 	return b.Bucket.PutIfAbsent(ctx, b.rename(name), content)
+}
+
+// List hides Skerry's records, of which Pyroscope's metastore knows nothing.
+func (b ownerless) List(ctx context.Context, options objects.ListOptions) iter.Seq2[objects.Entry, error] {
+	options.Prefix = strings.Replace(options.Prefix, records.Prefix, "records-"+b.node, 1)
+	return b.Bucket.List(ctx, options)
 }
 
 // install starts an empty cluster, and waits until it serves. A cluster of one node stands in for Pyroscope's metastore.

@@ -1,17 +1,18 @@
 package simcluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/backup"
 	"github.com/skerrydb/skerry/storage/objects"
 )
@@ -70,17 +71,18 @@ func (o *operation) recentBackup(ctx context.Context) (b backup.Backup, err erro
 	return pick(o.random, all[max(0, len(all)-2):]), nil
 }
 
-// catchUp repeats a command that completes a restore. It adds -drop-absent or -supersede once an error advises that, because the bucket is the right one.
+// catchUp repeats a command that completes a restore, with the flags that its reports have called for. It gives up a
+// backup that is refused as skipped.
 func (o *operation) catchUp(ctx context.Context, command func(*recovery.Client, recovery.TakeOver) error) error {
-	takeOver := recovery.TakeOver{Bucket: o.objects}
-	return o.repeat(ctx, func(c *cluster) error {
-		err := command(o.commands(c), takeOver)
-		takeOver.DropAbsent = takeOver.DropAbsent || err != nil && strings.Contains(err.Error(), "absent")
-		if err != nil && strings.Contains(err.Error(), "-supersede") {
-			takeOver.Supersede = o.model.bucket.recordedOwner(false)
+	var last error
+	err := o.repeat(ctx, func(c *cluster) error {
+		last = command(o.commands(c), recovery.TakeOver{Bucket: o.objects, DropAbsent: o.dropAbsent, Decisions: o.decisions})
+		if errors.Is(last, recovery.ErrSkipped) {
+			return nil
 		}
-		return err
+		return last
 	})
+	return cmp.Or(err, last)
 }
 
 // disaster crashes machines of the live cluster, and runs the given restore or recovery. It then takes the steps that the manual lists next.
@@ -112,19 +114,13 @@ func (o *operation) disaster(ctx context.Context, lost *remains, remedy func() e
 		}
 	})
 	saved := time.Unix(0, restored.GetTakenAt())
-	o.model.locked(func() { o.backups = withoutSkipped(o.backups, saved, lostAt) })
-	again := o.model.forgetBetween(o.certainlySaved(saved, lostAt), lostAt)
+	o.model.forgetPause(o.certainlySaved(saved, lostAt), lostAt)
 	end()
 	o.say("is complete, from the state of %s", saved.UTC().Format(time.TimeOnly))
 	if restored.GetPaused() {
 		err = o.resume(ctx)
 	}
-	err = errors.Join(err, o.keep(lost), o.grow(ctx, nodesMin))
-	for _, t := range again {
-		o.linger(ctx, 2*o.scale.query)
-		err = errors.Join(err, o.delete(ctx, t))
-	}
-	return err
+	return errors.Join(err, o.keep(lost), o.grow(ctx, nodesMin))
 }
 
 // restore loses all nodes, and lets a function restore a backup into new ones.
@@ -133,18 +129,35 @@ func (o *operation) restore(ctx context.Context, supersedes bool, fill func(reco
 	if err != nil {
 		return err
 	}
-	old := o.live.Load()
-	return o.disaster(ctx, &remains{nodes: old.members(), whole: true, mustStop: supersedes}, func() error {
-		old.lose(old.router)
-		c, err := o.newCluster(nodesMin)
-		if err != nil {
+	return o.disaster(ctx, &remains{nodes: o.live.Load().members(), whole: true, mustStop: supersedes}, func() error {
+		err := o.restoreInto(b, fill)
+		if !errors.Is(err, recovery.ErrSkipped) {
 			return err
 		}
-		c.start()
-		o.live.Store(c)
-		o.say("restores %s", b.Name())
-		return errors.Join(old.conn.Close(), fill(recovery.InitOptions{Nodes: c.addresses(), Restore: b.Name(), Groups: 2 + o.random.IntN(2)}))
+		o.say("is refused: %v", err)
+		if err := errors.Join(o.live.Load().uninstall(), o.restoreInto(o.lastRestored, fill)); err != nil {
+			return errors.Join(errStuck, err)
+		}
+		return nil
 	})
+}
+
+// restoreInto replaces the live cluster by new machines, and lets a function restore a backup into them.
+func (o *operation) restoreInto(b backup.Backup, fill func(recovery.InitOptions) error) error {
+	old := o.live.Load()
+	old.lose(old.router)
+	c, err := o.newCluster(nodesMin)
+	if err != nil {
+		return err
+	}
+	c.start()
+	o.live.Store(c)
+	o.say("restores %s", b.Name())
+	err = errors.Join(old.conn.Close(), fill(recovery.InitOptions{Nodes: c.addresses(), Restore: b.Name(), Groups: 2 + o.random.IntN(2)}))
+	if err == nil {
+		o.lastRestored = b
+	}
+	return err
 }
 
 func (o *operation) restoreAndTakeOver(ctx context.Context) error {
@@ -164,7 +177,33 @@ func (o *operation) load(ctx context.Context, c *cluster, options recovery.InitO
 	})
 }
 
+// startOver loses all nodes, and rebuilds the index in a new cluster, as if there were no backup.
+func (o *operation) startOver(ctx context.Context) error {
+	old := o.live.Load()
+	return o.disaster(ctx, &remains{nodes: old.members(), whole: true}, func() error {
+		old.lose(old.router)
+		c, err := o.install(ctx, nodesMin, Plan{Format: clusterv1.MaxFormat, Groups: 2})
+		if err != nil {
+			return err
+		}
+		sleep(ctx, minAge)
+		o.live.Store(c)
+		o.say("rebuilds a new cluster")
+		return o.repeat(ctx, func(c *cluster) error {
+			report, err := o.commands(c).Rebuild(ctx, o.scan(), recovery.RebuildOptions{Decisions: o.decisions})
+			if o.record(report); err != nil {
+				return err
+			}
+			_, err = c.operate(ctx, &nodev1.OperateRequest{Action: &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}}})
+			return err
+		})
+	})
+}
+
 func (o *operation) restoreAndRebuild(ctx context.Context) error {
+	if o.random.IntN(3) == 0 {
+		return o.startOver(ctx)
+	}
 	return o.restore(ctx, false, func(options recovery.InitOptions) error {
 		if err := o.load(ctx, o.live.Load(), options); err != nil {
 			return err
@@ -175,9 +214,8 @@ func (o *operation) restoreAndRebuild(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			restored, scan := state.GetMap().GetCluster().GetRestoration(), o.scan()
-			scan.Since = time.Unix(0, restored.GetTakenAt())
-			report, err := commands.Rebuild(ctx, scan, recovery.RebuildOptions{DropAbsent: takeOver.DropAbsent && restored.Open()})
+			open := state.GetMap().GetCluster().GetRestoration().Open()
+			report, err := commands.Rebuild(ctx, o.scan(), recovery.RebuildOptions{DropAbsent: takeOver.DropAbsent && open, Decisions: o.decisions})
 			o.record(report)
 			return err
 		})

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -16,6 +17,8 @@ const (
 	labelQuery   = "QueryMetadataLabels"
 	// From recoveryTime after a fault has ended until the next fault, failuresMax failed calls are a violation.
 	recoveryTime, failuresMax = 15 * time.Second, 3
+	// One segment in burstEvery is added during a burst of queries from burstReaders readers.
+	burstEvery, burstReaders = 12, 6
 )
 
 // call makes a client's call, and checks that such calls do not keep failing without a fault.
@@ -51,10 +54,47 @@ func (s *simulation) read(ctx context.Context, t *tenant) {
 	}
 }
 
+// burst sends concurrent queries while a segment of a tenant is added, so that routers share their calls. Half of the
+// readers query that tenant. Some bursts go to the router in a node, whose replicas may be cut off and lag. So errors
+// are expected.
+func (s *simulation) burst(ctx context.Context, written *tenant) {
+	c := s.metastoreOf(readers)
+	client := c.query
+	if nodes := c.members(); len(nodes) > 0 && rand.N(2) == 0 {
+		conn, err := s.dial(nodes[rand.N(len(nodes))].address)
+		if err != nil {
+			return
+		}
+		defer conn.Close()
+		client = metastorev1.NewMetadataQueryServiceClient(conn)
+	}
+	began := time.Now()
+	var reading sync.WaitGroup
+	defer reading.Wait()
+	for i := range burstReaders {
+		t := written
+		if i%2 == 1 {
+			t = s.model.tenants[rand.N(tenantCount)]
+		}
+		request := s.everything(t)
+		if i%3 == 2 {
+			request.Query = fmt.Sprintf("{%s=%q}", indexLabel, indexValue)
+		}
+		reading.Go(func() {
+			for sleep(ctx, rand.N(2*bucketLatency)) && time.Since(began) < 3*bucketLatency {
+				call := time.Now()
+				if response, err := ask(ctx, client.QueryMetadata, request); err == nil {
+					s.model.judgeBlocks(t, call, response.GetBlocks())
+				}
+			}
+		})
+	}
+}
+
 // everything returns a query for all of a tenant's data.
 func (s *simulation) everything(t *tenant) *metastorev1.QueryMetadataRequest {
 	return &metastorev1.QueryMetadataRequest{
-		TenantId: []string{t.name}, Query: "{}", StartTime: s.model.start.Add(-time.Hour).UnixMilli(), EndTime: time.Now().Add(time.Hour).UnixMilli(),
+		TenantId: []string{t.name}, Query: "{}", StartTime: s.model.start.Add(-pastLength).UnixMilli(), EndTime: time.Now().Add(time.Hour).UnixMilli(),
 	}
 }
 
@@ -82,7 +122,7 @@ func (s *simulation) queryLabels(ctx context.Context, c *cluster, t *tenant) err
 	shown := map[string]bool{}
 	for _, set := range response.GetLabels() {
 		for _, label := range set.GetLabels() {
-			shown[label.GetValue()] = true
+			shown[label.GetValue()] = label.GetValue() != "" // A tenant-wide index lacks the label.
 		}
 	}
 	s.model.judgeSummary(labelQuery, t, call, shown, (*datum).batch)

@@ -115,6 +115,12 @@ func (s *simulation) open() (err error) {
 }
 
 func (s *simulation) run() {
+	if err := s.writePast(s.life); err != nil {
+		s.model.violate(RuleServes, err.Error(), nil)
+		return
+	}
+	s.processes.Go(func() { s.agePast(s.life) })
+	s.processes.Go(func() { s.removeBroken(s.life) })
 	writing, stopWriting := context.WithCancel(s.life)
 	var flushing, faults sync.WaitGroup
 	for shard := range uint32(shards) {

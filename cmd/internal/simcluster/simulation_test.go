@@ -48,8 +48,8 @@ func TestSimulation(t *testing.T) {
 		}
 	}
 	t.Logf("the runs that passed covered %s\n%s", total, total.Table())
-	if *seeds == fixedSeeds && *only == "" && (len(total.Operations) < len(kinds) || total.Deleted == 0) {
-		t.Error("the fixed seeds must run every operation, and have objects deleted")
+	if *seeds == fixedSeeds && *only == "" && (len(total.Operations) < len(kinds) || total.Deleted == 0 || total.Partitions == 0) {
+		t.Error("the fixed seeds must run every operation, and have objects and partitions deleted")
 	}
 }
 
@@ -70,7 +70,7 @@ func simulate(t *testing.T, options Options) (covered Coverage) {
 		}
 	})
 	t.Log(covered)
-	if covered.Queries == 0 || covered.Jobs == 0 || len(covered.Operations) == 0 || options.Length > retentionCycle && covered.Partitions == 0 {
+	if covered.Queries == 0 || covered.Jobs == 0 || len(covered.Operations) == 0 || options.Length > retentionCycle && covered.Partitions <= tenantCount-steadyTenants {
 		t.Fatalf("the run did too little to show anything: see %s", dir)
 	}
 	if *keep {

@@ -3,6 +3,7 @@ package simcluster
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"math/rand/v2"
 	"path"
@@ -102,6 +103,7 @@ func (w *worker) reported(request *metastorev1.PollCompactionJobsRequest) {
 				for _, id := range sources.Blocks {
 					source := w.model.objects[objectName(sources.Tenant, sources.Shard, block.CompactionLevel-1, id)]
 					source.results = append(source.results, o)
+					source.abandonResults()
 					if source.assigned.After(assigned) { // The segment got another job before this one was reported.
 						w.model.abandonCancelled(source, ulid.MustParse(id).Timestamp())
 					}
@@ -163,8 +165,12 @@ func (w *worker) compact(ctx context.Context, j *metastorev1.CompactionJob) (*me
 	result := &metastorev1.CompactedBlocks{SourceBlocks: &metastorev1.BlockList{Tenant: j.Tenant, Shard: j.Shard}}
 	byTenant, seen := map[string]content{}, map[*datum]bool{}
 	for _, source := range sources {
-		if _, err := w.objects.Attributes(ctx, objectOf(source)); err != nil {
+		start, _, err := w.objects.GetRange(ctx, objectOf(source), 0, 1)
+		if err != nil {
 			return nil, err
+		}
+		if start[0] == 0 { // All kinds of damage clear the first byte.
+			return nil, fmt.Errorf("%s is damaged", objectOf(source))
 		}
 		result.SourceBlocks.Blocks = append(result.SourceBlocks.Blocks, source.Id)
 		for _, d := range w.model.dataOf(source) {

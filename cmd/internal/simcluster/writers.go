@@ -29,6 +29,9 @@ func (s *simulation) write(ctx context.Context, shard uint32) {
 		id := ulid.MustNew(ulid.Now(), crypto.Reader)
 		if data := s.model.ingest(id.Timestamp()); len(data) > 0 {
 			flushing.Go(func() { s.flush(s.life, id, shard, data) })
+			if rand.N(burstEvery) == 0 {
+				flushing.Go(func() { s.burst(s.life, data[0].tenant) })
+			}
 		}
 	}
 }
@@ -39,12 +42,28 @@ func (m *model) ingest(made time.Time) (data []*datum) {
 	defer m.mu.Unlock()
 	for _, t := range m.tenants {
 		if made.After(t.silentUntil) && rand.N(2) == 0 {
-			d := &datum{tenant: t, service: fmt.Sprint("service-", rand.N(services)), made: made, oldest: made}
-			d.Lane, d.Serial = t.lane, uint32(len(t.data))
-			t.data, data = append(t.data, d), append(data, d)
+			data = append(data, t.send(rand.N(services), made))
 		}
 	}
 	return data
+}
+
+// send creates a profile. The caller holds the model's lock.
+func (t *tenant) send(service int, made time.Time) *datum {
+	d := &datum{tenant: t, service: fmt.Sprint("service-", service), made: made, oldest: made}
+	d.Datum = history.Datum{Lane: t.lane, Serial: uint32(len(t.data))}
+	t.data = append(t.data, d)
+	return d
+}
+
+// acknowledge records that the cluster has accepted a block with the given profiles.
+func (m *model) acknowledge(block *metastorev1.BlockMeta, data []*datum) {
+	m.touch(objectOf(block), "is acknowledged", func(o *object) {
+		o.owe()
+		for _, d := range data {
+			d.stored = time.Now()
+		}
+	})
 }
 
 // upload writes a block's object, and returns the block's metadata.
@@ -59,10 +78,6 @@ func (s *simulation) upload(ctx context.Context, id ulid.ULID, tenant string, sh
 
 // flush writes a segment and adds it. If the add fails, it leaves a dead letter.
 func (s *simulation) flush(ctx context.Context, id ulid.ULID, shard uint32, data []*datum) {
-	datasets := content{}
-	for _, d := range data {
-		datasets.add(d)
-	}
 	attempt := history.Add{Point: shard, Call: s.model.offset(time.Now()), Return: history.Unknown}
 	defer func() {
 		for _, d := range data {
@@ -70,18 +85,13 @@ func (s *simulation) flush(ctx context.Context, id ulid.ULID, shard uint32, data
 			s.model.steady.Add(attempt)
 		}
 	}()
-	block, err := s.upload(ctx, id, "", shard, 0, datasets, fmt.Sprint(data))
+	block, err := s.upload(ctx, id, "", shard, 0, contentOf(data), fmt.Sprint(data))
 	if err != nil {
 		return
 	}
 	if s.lettersOnly.Load() == 0 && s.add(ctx, block) == nil {
 		attempt.Return = s.model.offset(time.Now())
-		s.model.touch(objectOf(block), "is acknowledged", func(o *object) {
-			o.owe()
-			for _, d := range data {
-				d.stored = time.Now()
-			}
-		})
+		s.model.acknowledge(block, data)
 		if rand.N(30) > 0 { // One add in 30 also leaves a dead letter, as if its response was lost.
 			return
 		}

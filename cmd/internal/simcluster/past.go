@@ -1,0 +1,117 @@
+package simcluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/oklog/ulid/v2"
+
+	"github.com/skerrydb/skerry/internal/history"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	"github.com/skerrydb/skerry/proto/blockobject"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+)
+
+// This file gives a run the weeks of compacted blocks that a real cluster has.
+
+const (
+	day = 24 * time.Hour
+	// firstPeriod is the first retention period of the tenants that are not steady. No data is older than pastLength.
+	firstPeriod, pastLength = 21 * day, 30 * day
+)
+
+// writePast adds the old blocks of all tenants. The oldest ones expire when the run's first partition ends.
+func (s *simulation) writePast(ctx context.Context) (err error) {
+	for _, t := range s.model.tenants {
+		for i, age := range []time.Duration{firstPeriod + 2*time.Hour, firstPeriod + time.Hour, 14 * day, 3 * day} {
+			err = errors.Join(err, s.addPast(ctx, t, 1+uint32(i%shards), s.model.sentBefore(t, age)))
+		}
+		// One block spans five days, and a worker has failed to delete its last source.
+		first := s.model.sentBefore(t, 10*day)
+		last := s.model.sentBefore(t, 5*day)
+		_, failed := s.uploadPast(ctx, t, 1, 2, last)
+		err = errors.Join(err, failed, s.addPast(ctx, t, 1, append(first, last...)))
+		if t.lane >= steadyTenants {
+			s.model.locked(func() {
+				t.period = firstPeriod
+				t.approved = firstPeriod
+			})
+			err = errors.Join(err, s.buryPast(ctx, t))
+		}
+	}
+	return err
+}
+
+// sentBefore creates a profile of each of a tenant's services, with the given age at the start of the run.
+func (m *model) sentBefore(t *tenant, age time.Duration) (data []*datum) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for service := range services {
+		data = append(data, t.send(service, m.start.Add(-age).Truncate(time.Millisecond)))
+	}
+	return data
+}
+
+func (s *simulation) uploadPast(ctx context.Context, t *tenant, shard, level uint32, data []*datum) (*metastorev1.BlockMeta, error) {
+	return s.upload(ctx, ulid.MustNewDefault(data[0].made), t.name, shard, level, contentOf(data), fmt.Sprint(data))
+}
+
+func (s *simulation) addPast(ctx context.Context, t *tenant, shard uint32, data []*datum) error {
+	block, err := s.uploadPast(ctx, t, shard, 3, data)
+	if err != nil {
+		return err
+	}
+	call := s.model.offset(time.Now())
+	if err := await(ctx, time.Minute, func() error { return s.add(ctx, block) }); err != nil {
+		return err
+	}
+	s.model.acknowledge(block, data)
+	for _, d := range data {
+		s.model.steady.Add(history.Add{Datum: d.Datum, Point: shard, Call: call, Return: s.model.offset(time.Now())})
+	}
+	return nil
+}
+
+// buryPast writes a block that expired before the run, and imports its partition's tombstone, which is soon due.
+func (s *simulation) buryPast(ctx context.Context, t *tenant) error {
+	data := s.model.sentBefore(t, firstPeriod+2*day)
+	block, err := s.uploadPast(ctx, t, 1, 3, data)
+	if err != nil {
+		return err
+	}
+	s.model.touch(objectOf(block), "has expired", func(*object) {
+		for _, d := range data {
+			d.due = s.model.start.Add(-day)
+			d.expired = d.due
+		}
+	})
+	request := &adminv1.ImportTombstonesRequest{Tombstones: []*metastorev1.Tombstones{{Shard: &metastorev1.ShardTombstone{
+		Name: "past of " + t.name, Tenant: t.name, Shard: 1,
+		Timestamp: data[0].made.Truncate(partition).UnixNano(), Duration: int64(partition),
+	}}}}
+	_, err = ask(ctx, s.live.Load().admin.ImportTombstones, request)
+	return err
+}
+
+// agePast deletes the objects of weeks-old blocks soon after retention has removed them. Workers would do so only a day
+// later, so no backup of a short run would list a block that has expired and lost its object.
+func (s *simulation) agePast(ctx context.Context) {
+	for sleep(ctx, time.Minute) {
+		call := time.Now()
+		expired, _ := s.live.Load().expired(ctx) // The next round covers the groups that do not respond.
+		for name := range expired {
+			at, _ := blockobject.Parse(name)
+			if time.Since(at.ID.Timestamp()) < firstPeriod {
+				continue
+			}
+			s.model.touch(name, "is due for deletion", func(o *object) {
+				if !s.model.readds.since(call) && !s.model.restores.since(call) {
+					o.lose()
+					s.model.bucket.spoil(name, nil)
+				}
+			})
+		}
+	}
+}

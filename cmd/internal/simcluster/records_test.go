@@ -1,0 +1,258 @@
+package simcluster
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
+	"github.com/skerrydb/skerry/cmd/internal/recovery"
+	"github.com/skerrydb/skerry/internal/records"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/backup"
+)
+
+// reviewTime covers a node's next listing of the records, even of one that was only just written.
+const reviewTime = 150 * time.Second
+
+// recordIDs returns the ids of the valid records of one kind that apply.
+func (s scene) recordIDs(kind string) (ids []string) {
+	all, err := records.Read(s.life, s.objects, nil)
+	s.must(err)
+	for id, record := range all {
+		if strings.HasPrefix(id, kind) && record.LeftOut == "" && record.Damage == nil {
+			ids = append(ids, id)
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+func (s scene) wantRecords(when, kind string, want int) []string {
+	s.t.Helper()
+	ids := s.recordIDs(kind)
+	if len(ids) != want {
+		s.t.Fatalf("%s: the bucket has the records %v, want %d", when, ids, want)
+	}
+	return ids
+}
+
+func (s *mirrorScene) deleteWhole(c *cluster, t *tenant) error {
+	time.Sleep(time.Second)
+	_, err := ask(s.life, c.tenants.DeleteTenant, &metastorev1.DeleteTenantRequest{TenantId: t.name})
+	return err
+}
+
+// repeatRestore runs init -restore -take-over on the scene's nodes.
+func (s *mirrorScene) repeatRestore(b backup.Backup, takeOver recovery.TakeOver) error {
+	takeOver.Bucket = s.objects
+	_, err := s.commands(s.skerry).Init(s.life, recovery.InitOptions{Nodes: s.skerry.addresses(), Restore: b.Name(), TakeOver: takeOver})
+	return err
+}
+
+// startAnew loses all nodes, and creates an empty cluster that owns the bucket.
+func (s *mirrorScene) startAnew() {
+	s.createAnew()
+	s.takeOver(s.skerry, &nodev1.OperateRequest{})
+}
+
+func (s *mirrorScene) createAnew() {
+	s.must(s.skerry.uninstall())
+	c, err := s.newCluster(1)
+	s.must(err, c.bootstrap(s.plan))
+	time.Sleep(minAge)
+	s.skerry = c
+	s.live.Store(c)
+}
+
+func (s *mirrorScene) rebuildAll() *recovery.ScanReport {
+	s.t.Helper()
+	report, err := s.commands(s.skerry).Rebuild(s.life, s.scan(), recovery.RebuildOptions{})
+	s.must(err)
+	return report
+}
+
+func leavingOut(ids ...string) recovery.TakeOver {
+	return recovery.TakeOver{Decisions: recovery.Decisions{LeaveOut: ids}}
+}
+
+// Invariant deletions-outlive-the-cluster. No worker runs before the loss, so all objects are still there.
+func TestDeletionsOutliveTheCluster(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		gone, third := s.model.tenants[3], s.model.tenants[4]
+		old, whole, removed, unsaved := s.aged(fiveDays), s.profiles(gone), s.profiles(third), s.profiles(gone)
+		s.put(s.skerry, s.write(3, old))
+		s.put(s.skerry, s.write(3, whole))
+		s.write(2, removed) // This source of the removed block still awaits its deletion.
+		block := s.put(s.skerry, s.write(3, removed))
+		b := s.saved(s.skerry)
+		unknown := s.put(s.skerry, s.write(3, unsaved))
+		_, err := s.deleteService(&adminv1.DeleteServiceRequest{})
+		s.must(err, s.deleteWhole(s.skerry, gone))
+		_, err = s.remove(s.skerry, recovery.RemoveOptions{}, objectOf(block))
+		s.must(err)
+		later := s.profiles(s.owner, gone)
+		s.put(s.skerry, s.write(0, later))
+		check := func(when string) {
+			s.wantCopies(when, 0, old[0], whole[0], removed[0], unsaved[0])
+			s.wantCopies(when, 1, old[1], later[0], later[1])
+		}
+		s.must(s.loseAndRestore(b))
+		check("after a restore")
+		s.startAnew()
+		time.Sleep(reviewTime)
+		if report := s.rebuildAll(); len(report.Deletions) != 2 {
+			s.t.Errorf("the rebuild reports the deletions %v", report.Deletions)
+		}
+		check("after a rebuild")
+		if s.work(false, 4*time.Minute); s.model.bucket.has(objectOf(unknown)) {
+			s.t.Error("an object of the deleted tenant stays in the bucket")
+		}
+		s.wantRecords("in the end", "deletion", 2)
+	})
+}
+
+func TestMistakenDeletionIsLeftOut(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		data := s.profiles(s.owner)
+		s.put(s.skerry, s.write(3, data))
+		before := s.saved(s.skerry)
+		s.must(s.deleteWhole(s.skerry, s.owner))
+		after, ids := s.saved(s.skerry), s.wantRecords("after the deletion", "deletion", 1)
+		s.loseAll()
+		s.wantError(s.repeatRestore(after, leavingOut(ids...)), "has already deleted")
+		s.loseAll()
+		s.wantError(s.repeatRestore(before, leavingOut("deletion-0")), "has no record")
+		s.must(s.repeatRestore(before, leavingOut(ids...)), s.repeatRestore(before, leavingOut(ids...)))
+		s.wantCopies("with -leave-out", 1, data...)
+
+		if err := s.loseAndRestore(after); !errors.Is(err, recovery.ErrSkipped) || !strings.Contains(err.Error(), before.Name()) {
+			s.t.Fatalf("the restore of the skipped backup returns %v", err)
+		}
+		s.must(s.repeatRestore(before, recovery.TakeOver{}))
+		s.wantCopies("after another restore, without the flag", 1, data...)
+	})
+}
+
+func TestDamagedRecordIsNotTakenAsEmpty(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		data := s.profiles(s.owner)
+		s.put(s.skerry, s.write(3, data))
+		b := s.saved(s.skerry)
+		s.must(s.deleteWhole(s.skerry, s.owner))
+		id := s.wantRecords("after the deletion", "deletion", 1)[0]
+		good, err := s.objects.Get(s.life, records.Name(id), 1<<20)
+		s.must(err, s.objects.Put(s.life, records.Name(id), []byte("{}")))
+		time.Sleep(reviewTime)
+		s.wantRecords("once the running cluster has seen the damage", "deletion", 1)
+		s.loseAll()
+		for _, content := range []string{"", "{}", "null", string(good[:40]), strings.Replace(string(good), `"until": 1`, `"until": 2`, 1)} {
+			s.must(s.objects.Put(s.life, records.Name(id), []byte(content)))
+			s.wantError(s.repeatRestore(b, recovery.TakeOver{}), "is damaged")
+		}
+		s.must(s.repeatRestore(b, leavingOut(id)))
+		s.wantCopies("with -leave-out", 1, data...)
+	})
+}
+
+// Invariant recorded-before-deleted. A deletion from before an upgrade lacks its record in the same way.
+func TestObjectsWaitForTheRecord(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		block, other := s.put(s.skerry, s.write(3, s.profiles(s.owner))), s.put(s.skerry, s.write(3, s.profiles(s.model.tenants[3])))
+		_, allow := s.disturb(bucketFault{denied: records.Prefix})
+		s.wantError(s.deleteWhole(s.skerry, s.owner), "cannot be recorded")
+		_, err := s.remove(s.skerry, recovery.RemoveOptions{}, objectOf(other))
+		s.wantError(err, "cannot be recorded")
+		if s.work(false, 4*time.Minute); !s.model.bucket.has(objectOf(block)) || s.lookUp(s.skerry, other) == nil {
+			s.t.Error("an object was deleted, or a block removed, without a record")
+		}
+		s.wantFinding(s.skerry, "deletion-not-recorded", true, "while writes are denied")
+		allow()
+		if s.work(false, time.Minute); s.model.bucket.has(objectOf(block)) {
+			s.t.Error("the object stays although the record can be written")
+		}
+		s.wantFinding(s.skerry, "deletion-not-recorded", false, "afterwards")
+		s.must(s.objects.Delete(s.life, records.Name(s.wantRecords("afterwards", "deletion", 1)[0])))
+		time.Sleep(reviewTime)
+		s.wantRecords("after a lifecycle rule", "deletion", 1)
+	})
+}
+
+// Invariant only-the-owner-records.
+func TestCopyLeavesNoRecord(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		block := s.put(s.skerry, s.write(3, s.profiles(s.owner)))
+		copied := s.restored(s.saved(s.skerry), recovery.TakeOver{})
+		s.wantError(s.deleteWhole(copied, s.owner), "until its index has caught up")
+		_, err := s.remove(copied, recovery.RemoveOptions{}, objectOf(block))
+		s.wantError(err, "until its index has caught up")
+		_, err = s.commands(copied).FinishRestore(s.life)
+		s.must(err)
+		_, err = s.remove(copied, recovery.RemoveOptions{}, objectOf(block))
+		s.must(err, s.deleteWhole(copied, s.owner))
+		time.Sleep(reviewTime)
+		s.wantRecords("after deletions in a copy", "", 0)
+	})
+}
+
+// Invariant served-data-ends-its-record, for a trial that has deleted a tenant before the real index is imported.
+func TestDeletionOfATrialDoesNotApply(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		data := s.profiles(s.owner)
+		block := s.put(s.skerry, s.write(3, data))
+		s.must(s.deleteWhole(s.skerry, s.owner))
+		s.startAnew()
+		time.Sleep(recoveryTime) // The node's next review is now most of a minute away.
+		s.put(s.skerry, block)
+		if report := s.rebuildAll(); len(report.Warnings) != 1 || !strings.Contains(report.Warnings[0], block.Id) {
+			s.t.Errorf("the rebuild warns %q", report.Warnings)
+		}
+		s.must(s.loseAndRestore(s.saved(s.skerry)))
+		s.wantCopies("after a restore", 1, data...)
+		time.Sleep(reviewTime)
+		s.startAnew()
+		s.rebuildAll()
+		s.wantCopies("after a rebuild from nothing", 1, data...)
+	})
+}
+
+func TestRemovalEndsWhenTheBlockIsAddedAgain(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		added, returned := s.profiles(s.owner), s.profiles(s.owner)
+		segment, block := s.put(s.skerry, s.write(0, added)), s.put(s.skerry, s.write(3, returned))
+		content, err := s.objects.Get(s.life, objectOf(block), 1<<20)
+		s.must(err, s.objects.Delete(s.life, objectOf(block)))
+		_, err = s.remove(s.skerry, recovery.RemoveOptions{}, objectOf(segment), objectOf(block))
+		s.must(err)
+		b := s.saved(s.skerry)
+		s.put(s.skerry, segment)
+		time.Sleep(reviewTime)
+		s.wantRecords("after one block was added again", "removal", 1)
+		s.must(s.objects.Put(s.life, objectOf(block), content), s.loseAndRestore(b))
+		s.wantCopies("after the restore", 1, added[0], returned[0])
+	})
+}
+
+// Invariant complete-means-complete. A client has sent a profile twice, and the copies are in two results.
+func TestRestoreStaysOpenUntilTheOperatorDecides(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		first, retried, last := s.profiles(s.owner), s.profiles(s.owner), s.profiles(s.owner)
+		lost := s.put(s.skerry, s.write(3, s.aged(fiveDays)))
+		b := s.saved(s.skerry)
+		s.write(3, first, retried)
+		s.write(3, retried, last)
+		s.must(s.objects.Delete(s.life, objectOf(lost)))
+		s.wantError(s.loseAndRestore(b), "1 absent, 1 overlapping")
+		for range 2 {
+			s.wantError(s.repeatRestore(b, recovery.TakeOver{DropAbsent: true}), "found: 1 overlapping")
+		}
+		s.wantCopies("while the restore is open", 1, retried...)
+		s.must(s.repeatRestore(b, recovery.TakeOver{Decisions: recovery.Decisions{Overlapping: rebuild.AddOverlapping}}))
+		s.wantCopies("with -overlapping add", 1, first[0], last[0])
+		s.wantCopies("with -overlapping add", 2, retried...)
+	})
+}

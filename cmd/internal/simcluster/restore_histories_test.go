@@ -1,0 +1,313 @@
+package simcluster
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/oklog/ulid/v2"
+
+	"github.com/skerrydb/skerry/cmd/internal/recovery"
+	"github.com/skerrydb/skerry/internal/slowtest"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	"github.com/skerrydb/skerry/proto/blockobject"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/backup"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+const fiveDays = 5 * 24 * time.Hour
+
+// playHistory runs a script on a cluster that already has one recent block of another tenant.
+func playHistory(t *testing.T, script func(*mirrorScene)) {
+	slowtest.Skip(t)
+	play(t, clusterv1.MaxFormat, func(base scene, c *cluster) {
+		s := &mirrorScene{scene: base, skerry: c, owner: base.model.tenants[steadyTenants]}
+		s.put(c, s.write(3, s.profiles(s.model.tenants[0])))
+		script(s)
+	})
+}
+
+// aged returns a profile of service-0 and one of service-1, with the given age.
+func (s *mirrorScene) aged(age time.Duration) []*datum {
+	data := s.profiles(s.owner, s.owner)
+	data[1].service = "service-1"
+	for _, d := range data {
+		d.made = d.made.Add(-age)
+	}
+	return data
+}
+
+// copies counts the listed blocks that have a profile, and whose objects exist.
+func (s *mirrorScene) copies(d *datum) (n int) {
+	request := s.everything(d.tenant)
+	request.StartTime = 1
+	response, err := ask(s.life, s.skerry.query.QueryMetadata, request)
+	s.must(err)
+	for _, block := range response.GetBlocks() {
+		if s.model.bucket.has(objectOf(block)) && slices.Contains(s.model.dataOf(block), d) {
+			n++
+		}
+	}
+	return n
+}
+
+func (s *mirrorScene) wantCopies(when string, want int, data ...*datum) {
+	s.t.Helper()
+	for _, d := range data {
+		if got := s.copies(d); got != want {
+			s.t.Errorf("%s: %s (%s) can be read %d times, want %d", when, d, d.service, got, want)
+		}
+	}
+}
+
+type loggedCatchUp struct {
+	recovery.Log
+	t *testing.T
+}
+
+func (l loggedCatchUp) CaughtUp(r *recovery.ScanReport) error {
+	l.t.Logf("catch-up: %v, %d unproven: %s", r.Verdicts, r.Unproven, r.Restore)
+	return nil
+}
+
+// loseAndRestore loses all nodes, and runs init -restore -take-over once.
+func (s *mirrorScene) loseAndRestore(b backup.Backup) error {
+	return s.loseAndRestoreWith(b, s.objects)
+}
+
+// loseAll replaces all nodes by one that waits with an empty disk.
+func (s *mirrorScene) loseAll() {
+	s.skerry.lose(append(s.skerry.members(), s.skerry.router)...)
+	time.Sleep(reactionTime)
+	c, err := s.newCluster(1)
+	s.must(err)
+	c.start()
+	time.Sleep(5 * time.Second)
+	s.skerry = c
+	s.live.Store(c)
+}
+
+func (s *mirrorScene) loseAndRestoreWith(b backup.Backup, bucket objects.Bucket) error {
+	s.loseAll()
+	c := s.skerry
+	commands := s.commands(c)
+	commands.Progress = loggedCatchUp{func(string) {}, s.t}
+	_, err := commands.Init(s.life, recovery.InitOptions{Nodes: c.addresses(), Restore: b.Name(), TakeOver: recovery.TakeOver{Bucket: bucket}})
+	return err
+}
+
+// A service's deletion rewrites blocks of any age, so the catch-up must cover all ages.
+func TestRestoreHistoryOldBlockIsRewritten(t *testing.T) {
+	for _, name := range []string{"young", "old", "old, and the backup knows the deletion"} {
+		t.Run(name, func(t *testing.T) {
+			playHistory(t, func(s *mirrorScene) {
+				age := fiveDays
+				if name == "young" {
+					age = time.Hour
+				}
+				data := s.aged(age)
+				block := s.put(s.skerry, s.write(3, data))
+				b := s.saved(s.skerry)
+				_, err := s.deleteService(&adminv1.DeleteServiceRequest{})
+				if s.must(err); strings.Contains(name, "knows") {
+					// The block has no rewrite job yet.
+					b = s.saved(s.skerry)
+				}
+				if s.work(false, 4*time.Minute); s.model.bucket.has(objectOf(block)) || s.copies(data[1]) != 1 {
+					s.t.Fatal("no scene: the block was not rewritten")
+				}
+				s.must(s.loseAndRestore(b))
+				s.wantCopies("after the restore", 1, data[1])
+			})
+		})
+	}
+}
+
+// An undo of retention adds old blocks after the backup. So do an import, a rebuild, and the retry of an old dead letter.
+func TestRestoreHistoryRetentionIsUndone(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		data := s.aged(fiveDays)
+		s.put(s.skerry, s.write(3, data))
+		s.model.locked(func() { s.owner.period = time.Hour })
+		for i := 0; s.copies(data[0]) > 0; i++ {
+			approval := &raftlogv1.RetentionApproval{Tenant: s.owner.name, Period: int64(time.Hour), Until: time.Now().Add(-2 * time.Hour).UnixNano()}
+			_, err := ask(s.life, s.skerry.admin.ApproveRetention, &adminv1.ApproveRetentionRequest{Approval: approval})
+			if time.Sleep(15 * time.Second); i == 20 {
+				s.t.Fatalf("no scene: the block does not expire: %v", err)
+			}
+		}
+		b := s.saved(s.skerry)
+		if s.must(s.undo(s.life)); s.copies(data[0]) != 1 {
+			s.t.Fatal("no scene: the undo has not brought the block back")
+		}
+		s.must(s.loseAndRestore(b))
+		s.wantCopies("after the restore", 1, data...)
+	})
+}
+
+// A job writes the result of its first tenant, and dies. A service is deleted. One source is then compacted alone, while the other
+// still fails. The first result now has the only copy of the service, which is no proof that its job has completed.
+func TestRestoreHistoryInterruptedJob(t *testing.T) {
+	for _, name := range []string{"no deletion", "service deleted", "the backup knows the deletion"} {
+		t.Run(name, func(t *testing.T) {
+			playHistory(t, func(s *mirrorScene) {
+				first, second := s.aged(0), s.profiles(s.owner, s.model.tenants[3])
+				second[0].service = "service-1"
+				compacted, stuck := s.put(s.skerry, s.write(0, first)), s.put(s.skerry, s.write(0, second))
+				b := s.saved(s.skerry)
+				s.write(1, first, second[:1]) // the result of the interrupted job
+				if name != "no deletion" {
+					_, err := s.deleteService(&adminv1.DeleteServiceRequest{})
+					s.must(err)
+				}
+				if strings.Contains(name, "knows") {
+					b = s.saved(s.skerry)
+				}
+				w := &worker{simulation: s.simulation, jobs: map[string]*job{}}
+				ctx, cancel := context.WithCancel(s.life)
+				for began := time.Now(); s.model.bucket.has(objectOf(compacted)) && time.Since(began) < 30*time.Minute; time.Sleep(pollInterval) {
+					request := w.reports()
+					response, err := ask(ctx, s.skerry.compaction.PollCompactionJobs, request)
+					s.must(err)
+					w.reported(request)
+					response.CompactionJobs = slices.DeleteFunc(response.CompactionJobs, func(j *metastorev1.CompactionJob) bool {
+						return slices.Contains(j.SourceBlocks, stuck.Id) // The worker dies of this segment.
+					})
+					w.follow(ctx, response, time.Now())
+				}
+				cancel()
+				if w.running.Wait(); s.model.bucket.has(objectOf(compacted)) || s.copies(second[1]) != 1 {
+					s.t.Fatal("no scene: the first segment was not compacted alone")
+				}
+				s.must(s.loseAndRestore(b))
+				s.wantCopies("after the restore", 1, first[1], second[0], second[1])
+			})
+		})
+	}
+}
+
+// The operator restores the older of two backups, and later tries the newer one.
+func TestRestoreHistorySkippedBackup(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		other := s.model.tenants[3]
+		data := s.profiles(s.owner, other)
+		segments := []*metastorev1.BlockMeta{s.put(s.skerry, s.write(0, data))}
+		older := s.saved(s.skerry)
+		_, err := ask(s.life, s.skerry.tenants.DeleteTenant, &metastorev1.DeleteTenantRequest{TenantId: other.name})
+		s.must(err)
+		s.work(false, time.Minute)
+		skipped := s.saved(s.skerry)
+		s.must(s.loseAndRestore(older))
+		for range 3 {
+			segments = append(segments, s.put(s.skerry, s.write(0, s.profiles(s.owner))))
+		}
+		s.work(false, time.Minute)
+		for _, segment := range segments { // Their tombstones become due before level 1 is compacted, as with a backlog.
+			s.must(s.objects.Delete(s.life, objectOf(segment)))
+		}
+		s.wantCopies("after the first restore", 1, data[0])
+		s.wantError(s.loseAndRestore(skipped), "was skipped")
+		s.must(s.repeatRestore(older, recovery.TakeOver{}))
+		s.wantCopies("after the second restore", 1, data[0])
+	})
+}
+
+// A restore repeats a deletion with its original cutoff, so that the tenant keeps what it has sent since.
+func TestRestoreHistoryTenantIsDeleted(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		deleted := s.profiles(s.owner)
+		s.put(s.skerry, s.write(3, deleted))
+		b := s.saved(s.skerry)
+		s.must(s.deleteWhole(s.skerry, s.owner))
+		later := s.profiles(s.owner)
+		s.put(s.skerry, s.write(0, later))
+		s.must(s.loseAndRestore(b))
+		s.wantCopies("after the restore", 0, deleted...)
+		s.wantCopies("after the restore", 1, later...)
+	})
+}
+
+// hookedBucket calls a function before each read of a part of an object.
+type hookedBucket struct {
+	objects.Bucket
+	before func()
+}
+
+func (b hookedBucket) GetRange(ctx context.Context, name string, offset, length int64) ([]byte, int64, error) {
+	b.before()
+	return b.Bucket.GetRange(ctx, name, offset, length)
+}
+
+// A deletion while the catch-up reads footers is refused. It would keep the tenant's result out of the index, so that the
+// segment would stay beside the results of the other tenants.
+func TestRestoreHistoryDeletionDuringCatchUp(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		other := s.model.tenants[3]
+		data := s.profiles(s.owner, other)
+		s.put(s.skerry, s.write(0, data))
+		b := s.saved(s.skerry)
+		s.work(false, time.Minute)
+		var first sync.Once
+		deleted := make(chan struct{})
+		err := s.loseAndRestoreWith(b, hookedBucket{s.objects, func() {
+			first.Do(func() {
+				go func() {
+					defer close(deleted)
+					time.Sleep(5 * time.Second)
+					_, err := ask(s.life, s.skerry.tenants.DeleteTenant, &metastorev1.DeleteTenantRequest{TenantId: other.name})
+					s.wantError(err, "until its index has caught up")
+				}()
+			})
+			<-deleted
+		}})
+		s.must(err)
+		s.wantCopies("after the restore", 1, data...)
+	})
+}
+
+// No restore is needed here. A job writes its result, but one source is removed before the report. The other source is compacted
+// alone. A plain rebuild must not add the unused result, although only half of its profiles are indexed.
+func TestRestoreHistoryRebuildAfterBlockRemove(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		kept, given := s.profiles(s.owner), s.profiles(s.owner)
+		s.put(s.skerry, s.write(2, kept))
+		removed := s.put(s.skerry, s.write(2, given))
+		s.write(3, kept, given) // the result of the cancelled job
+		list := &metastorev1.BlockList{Tenant: s.owner.name, Shard: removed.Shard, Blocks: []string{removed.Id}}
+		_, err := s.commands(s.skerry).RemoveBlocks(s.life, []*metastorev1.BlockList{list}, recovery.RemoveOptions{DeleteObjects: true})
+		s.must(err)
+		s.work(false, 4*time.Minute)
+		s.wantCopies("no scene: before the rebuild", 1, kept...)
+		_, err = s.commands(s.skerry).Rebuild(s.life, s.scan(), recovery.RebuildOptions{})
+		s.wantError(err, "1 overlapping")
+		s.wantCopies("after the rebuild", 1, kept...)
+		s.wantCopies("after the rebuild", 0, given...)
+	})
+}
+
+// A segment was added and compacted, and its writer has also left a dead letter. Then all disks are lost, without a backup.
+func TestRestoreHistoryDeadLetterAfterRebuild(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		data := s.profiles(s.owner)
+		segment := s.write(0, data)
+		s.write(1, data)
+		time.Sleep(recoveryTime) // The old cluster claims the bucket meanwhile.
+		s.createAnew()
+		name := blockobject.DeadLetterOf("", segment.Shard, 0, ulid.MustParse(segment.Id)).Name()
+		letter, err := segment.MarshalVT()
+		s.must(err, s.objects.Put(s.life, name, letter))
+		s.rebuildAll()
+		s.takeOver(s.skerry, &nodev1.OperateRequest{})
+		if time.Sleep(time.Minute); s.model.bucket.has(name) {
+			s.t.Fatal("no scene: the dead letter was not taken")
+		}
+		s.wantCopies("after the takeover", 1, data...)
+	})
+}
