@@ -69,17 +69,19 @@ type Removal struct {
 	Shard  uint32 `json:"shard"`
 	Block  string `json:"block"`
 	Object string `json:"object"`
-	// ObjectWritten is the object's modification time at the removal. It is zero if the bucket lacked the object.
-	ObjectWritten time.Time `json:"object_written,omitzero"`
+	// ObjectBytes is the object's size at the removal. It is 0 if the bucket lacked the object.
+	ObjectBytes int64 `json:"object_bytes"`
 	// ObjectKept is set if the object existed, and got no tombstone.
 	ObjectKept bool `json:"object_kept,omitempty"`
 	// Duplicate is set if the block was removed because other blocks have all its profiles.
 	Duplicate bool `json:"duplicate,omitempty"`
+	// Overlapping is set if blocks that stayed in the index may have some of its profiles.
+	Overlapping bool `json:"overlapping,omitempty"`
 }
 
-// Covers reports whether the removal applies to an object of its name with the given modification time. It does not
-// apply to a good copy that an operator has put back. Some responses of a bucket round that time to seconds.
-func (r Removal) Covers(modified time.Time) bool { return modified.Sub(r.ObjectWritten) < time.Second }
+// Covers reports whether the removal applies to an object of its name with the given size, which is 0 if it is absent. It
+// does not apply to a good copy that has replaced a lost or truncated object. Times would change when a bucket is copied.
+func (r Removal) Covers(bytes int64) bool { return bytes == 0 || bytes == r.ObjectBytes }
 
 // Restore is the completed restore that has created the record's cluster.
 type Restore struct {

@@ -32,8 +32,11 @@ const FixedGroups = "5bc69330e65ddcad49584c9814bbc9575ae664df"
 // ThirdRelease is the commit of the third release. It uses data format 9.
 const ThirdRelease = "e5b222e159f3cf7497478d07c4b215cc8f55f932"
 
+// FourthRelease is the commit of version 0.2.0. It uses data format 10.
+const FourthRelease = "24ed65ea2a074544e070f9501a7a127672d1e415"
+
 // releases lists the old commits that tests run alongside the current build.
-var releases = []string{FirstRelease, SecondFormat, ThirdFormat, FourthFormat, FifthFormat, SixthFormat, FixedGroups, ThirdRelease}
+var releases = []string{FirstRelease, SecondFormat, ThirdFormat, FourthFormat, FifthFormat, SixthFormat, FixedGroups, ThirdRelease, FourthRelease}
 
 // runsToday reports whether a process is running the current build, and not an old release.
 func runsToday(p *Process) bool {

@@ -163,7 +163,7 @@ func TestRollingUpgrade(t *testing.T) {
 
 var allReleases = flag.Bool("releases.all", false, "upgrade from each data format: a release takes a minute or two to build")
 
-// This test covers data formats 2 to 6, and needs -releases.all. The releases (formats 1, 7 and 9) have their own tests, which
+// This test covers data formats 2 to 6, and needs -releases.all. The releases (formats 1, 7, 9 and 10) have their own tests, which
 // always run.
 func TestUpgradeOfOtherFormats(t *testing.T) {
 	if !*allReleases {
@@ -179,6 +179,26 @@ func TestUpgradeOfOtherFormats(t *testing.T) {
 func TestUpgradeOfSeventhFormat(t *testing.T) { upgraded(t, FixedGroups, clusterv1.SeventhFormat) }
 
 func TestUpgradeOfNinthFormat(t *testing.T) { upgraded(t, ThirdRelease, clusterv1.NinthFormat) }
+
+func TestUpgradeOfTenthFormat(t *testing.T) { upgraded(t, FourthRelease, clusterv1.TenthFormat) }
+
+func TestUpgradeRecordsEarlierDeletions(t *testing.T) {
+	if testing.Short() {
+		t.Skip("builds and runs processes")
+	}
+	old, bucket := released(t, FourthRelease), t.TempDir()
+	args := []string{"-storage.filesystem.dir", bucket, "-tenants.allow-delete"}
+	c := startCluster(t, ClusterOptions{Binary: old, Founders: 1, Groups: 1, Args: args})
+	skerry := operator(t, old, c.Public()[1])
+	skerry("tenants delete shop -service secret -force -confirm shop/secret", 0, "")
+	skerry("block add ../../../proto/testdata/blocks/L1.pb -end now", 0, "")
+	skerry("tenants delete tenant-0 -confirm tenant-0", 0, "")
+	again(t, c, c.Nodes[0], binary(t))
+	soon(t, "both deletions to have a record", func() bool {
+		found, _ := filepath.Glob(filepath.Join(bucket, "skerry-record-deletion-*.json")) // The pattern is valid.
+		return len(found) == 2
+	})
+}
 
 // journals counts the nodes whose Raft log has a journal.
 func journals(t *testing.T, c *Cluster) (count int) {

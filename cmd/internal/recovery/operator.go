@@ -46,6 +46,7 @@ func (c *Client) FinishRestore(ctx context.Context) (outcome string, err error) 
 	err = c.operating(ctx, func(o operator, m *clusterv1.RangeMap) error {
 		outcome, err = o.Finish(ctx, m.GetCluster().GetRestoration())
 		if err == nil && m.GetCluster().GetRestoration().Open() {
+			c.Progress.Warn("note: deletions since the backup were not applied, because only a catch-up does that")
 			c.Progress.Warn("note: if this cluster takes the place of the old one, make it the owner of the bucket: skerry dlq take-over")
 		}
 		return err

@@ -29,7 +29,7 @@ type Decisions struct {
 	Overlapping rebuild.Decision
 }
 
-// readRecords returns the records that apply, and those that the operator wants left out. It fails if a record is damaged.
+// readRecords returns the records that apply, and those that are or will be left out. It fails if a record is damaged.
 func readRecords(ctx context.Context, bucket objects.Bucket, leaveOut []string) (apply, leave records.Set, err error) {
 	all, err := records.Read(ctx, bucket, nil)
 	if err != nil {
@@ -43,8 +43,7 @@ func readRecords(ctx context.Context, bucket objects.Bucket, leaveOut []string) 
 	apply, leave = records.Set{}, records.Set{}
 	for _, id := range slices.Sorted(maps.Keys(all)) {
 		switch record := all[id]; {
-		case record.LeftOut != "":
-		case slices.Contains(leaveOut, id):
+		case record.LeftOut != "", slices.Contains(leaveOut, id):
 			leave[id] = record
 		case record.Damage != nil:
 			return nil, nil, fmt.Errorf("the record %q is damaged: %w; put a good copy back, or run the restore or skerry rebuild "+
@@ -55,6 +54,8 @@ func readRecords(ctx context.Context, bucket objects.Bucket, leaveOut []string) 
 	}
 	return apply, leave, nil
 }
+
+func wasLeftOut(_ string, r records.Record) bool { return r.LeftOut != "" }
 
 // removalsIn returns the value of rebuild.Options.Removals.
 func removalsIn(bucket objects.Bucket, leaveOut []string) func(context.Context) (map[string]*records.Removal, error) {
@@ -87,6 +88,20 @@ func (d Decisions) checkRecords(ctx context.Context, bucket objects.Bucket, from
 	return err
 }
 
+// checkNotLate fails if a restore that is already complete has applied a record that the operator wants left out.
+func (d Decisions) checkNotLate(ctx context.Context, bucket objects.Bucket) error {
+	if len(d.LeaveOut) == 0 {
+		return nil
+	}
+	_, leave, err := readRecords(ctx, bucket, d.LeaveOut)
+	maps.DeleteFunc(leave, wasLeftOut)
+	if len(leave) > 0 {
+		return errors.New("-leave-out comes too late, because the restore is complete: " +
+			"stop the nodes at once, and restore the backup again into empty data directories")
+	}
+	return err
+}
+
 // ErrSkipped is wrapped by the refusal of a backup that an earlier restore has skipped.
 var ErrSkipped = errors.New("the backup was skipped, and does not fit the bucket any more")
 
@@ -96,6 +111,12 @@ func (i *clusterIndex) applyRecords(ctx context.Context, bucket objects.Bucket, 
 	if err != nil || len(apply)+len(leave) == 0 {
 		return err
 	}
+	for _, id := range slices.Sorted(maps.Keys(leave)) {
+		if r := leave[id]; r.LeftOut != "" && r.Deletion != nil {
+			report.Warnings = append(report.Warnings, fmt.Sprintf("the deletion of %s was left out: %s", r.Deletion, r.LeftOut))
+		}
+	}
+	maps.DeleteFunc(leave, wasLeftOut)
 	m, err := i.operator.Map(ctx)
 	if noOperatorAccess(err) && len(leave) == 0 {
 		report.Warnings = append(report.Warnings, "the bucket's records of deletions are not applied, because that needs Skerry's admin API")
@@ -154,13 +175,19 @@ func (i *clusterIndex) applyDeletion(ctx context.Context, c *clusterv1.Cluster, 
 	}
 	afterBackup := options.Restored != nil && d.Cutoff().After(options.Restored.At)
 	if !afterBackup {
-		block, err := i.contradiction(ctx, d, !known && !record.IsOf(c))
-		if block != "" {
-			report.Warnings = append(report.Warnings, fmt.Sprintf("%s, of %s, is not applied: this index has gone on without it, "+
-				"as block %s shows; if the data must go, delete it with skerry tenants delete", record.ID(), d, block))
-		}
-		if block != "" || err != nil {
+		foreign := !known && record.Cluster != c.GetClusterId() && (options.Restored == nil || !record.IsOf(c))
+		// A new cluster may have got a segment from before the cutoff, through a dead letter. That is no contradiction.
+		block, err := i.contradiction(ctx, d, foreign, foreign && options.Restored != nil)
+		switch {
+		case err != nil:
 			return err
+		case block != "" && foreign && options.Restored == nil:
+			return fmt.Errorf("this index has gone on without it, and lists %s; to keep such data, run skerry rebuild -leave-out %s; "+
+				"if it must go, use skerry block remove or skerry tenants delete, and repeat this command", block, record.ID())
+		case block != "":
+			report.Warnings = append(report.Warnings, fmt.Sprintf("%s, of %s, is not applied: this index has gone on without it, "+
+				"as %s shows; if the data must go, delete it with skerry tenants delete", record.ID(), d, block))
+			return nil
 		}
 	}
 	if !known || afterBackup {
@@ -185,17 +212,17 @@ type AppliedDeletion struct {
 	records.Deletion
 }
 
-// contradiction returns the id of an indexed block that forbids applying a deletion which is older than the index, or "".
+// contradiction returns the object of an indexed block that forbids applying a deletion which is older than the index, or "".
 // That is a block with data from both sides of the cutoff, because the later data would be deleted too. If the deletion
 // is foreign, it is any block that it covers: the index then came from elsewhere, as by a switch after a trial.
-func (i *clusterIndex) contradiction(ctx context.Context, d records.Deletion, foreign bool) (found string, err error) {
+func (i *clusterIndex) contradiction(ctx context.Context, d records.Deletion, foreign, inSegments bool) (found string, err error) {
 	look := func(block *metastorev1.BlockMeta, failure error) bool {
 		err = failure
 		id, _ := metastorev1.ParseID(block.GetId()) // The index has no block with an invalid id.
 		for _, dataset := range block.GetDatasets() {
 			ofService := d.Service == "" || d.Service == block.StringAt(dataset.GetName())
-			if ofService && id.Time() <= d.Until && (foreign || block.GetCompactionLevel() > 0) {
-				found = block.GetId()
+			if ofService && id.Time() <= d.Until && (inSegments || block.GetCompactionLevel() > 0) {
+				found = newRemoval(block).Object
 			}
 		}
 		return found == ""

@@ -36,13 +36,14 @@ type Removal struct {
 
 	tenant   string
 	location blockobject.Location
+	cause    nodev1.RemovalCause
 }
 
 func newRemoval(block *metastorev1.BlockMeta) *Removal {
 	id, _ := metastorev1.ParseID(block.GetId()) // The index has no block with an invalid id.
 	tenant := blockobject.Tenant(block)
 	at := blockobject.Of(tenant, block.GetShard(), block.GetCompactionLevel(), id)
-	return &Removal{Object: at.Name(), Bytes: block.GetSize(), tenant: tenant, location: at}
+	return &Removal{Object: at.Name(), Bytes: block.GetSize(), tenant: tenant, location: at, cause: nodev1.RemovalCause_REMOVAL_CAUSE_GIVEN_UP}
 }
 
 // RemoveBlocks takes blocks out of the index. It changes nothing unless the index has all of them.
@@ -68,6 +69,9 @@ func (c *Client) RemoveBlocks(ctx context.Context, lists []*metastorev1.BlockLis
 			if err := r.examine(ctx, o.Bucket); err != nil {
 				return nil, fmt.Errorf("%s cannot be read: %w; nothing was changed; see: skerry check bucket", r.Object, err)
 			}
+			if err := index.noteOverlap(ctx, r, found[0]); err != nil {
+				return nil, nothingChanged(err)
+			}
 			if o.DeleteObjects {
 				r.Rebuild = "no: the object gets a tombstone"
 			}
@@ -80,6 +84,30 @@ func (c *Client) RemoveBlocks(ctx context.Context, lists []*metastorev1.BlockLis
 		return all, nil
 	}
 	return all, index.takeOut(ctx, all, o.DeleteObjects)
+}
+
+// noteOverlap changes the cause of a removal if another indexed block lies within the block's times, or around them. It may
+// then have the same profiles, and a later scan must not leave it out as a source of the removed block.
+func (i *clusterIndex) noteOverlap(ctx context.Context, r *Removal, block *metastorev1.BlockMeta) error {
+	if r.tenant == "" {
+		return nil
+	}
+	request := &metastorev1.QueryMetadataRequest{TenantId: []string{r.tenant}, StartTime: block.MinTime, EndTime: block.MaxTime, Query: "{}"}
+	response, err := ask(ctx, i.client, i.queries.QueryMetadata, request)
+	if _, tooLarge := invalidArgument(err); tooLarge { // A block with a wrong date must stay removable.
+		r.cause = nodev1.RemovalCause_REMOVAL_CAUSE_OVERLAPPING
+		return nil
+	}
+	for _, other := range response.GetBlocks() {
+		within := slices.ContainsFunc(other.Datasets, func(d *metastorev1.Dataset) bool {
+			return d.MinTime >= block.MinTime && d.MaxTime <= block.MaxTime
+		})
+		around := other.MinTime <= block.MinTime && other.MaxTime >= block.MaxTime
+		if other.Shard == block.Shard && other.Id != block.Id && (within || around) {
+			r.cause = nodev1.RemovalCause_REMOVAL_CAUSE_OVERLAPPING
+		}
+	}
+	return err
 }
 
 // examine sets State and Rebuild. A rebuild needs only the object's footer.
@@ -114,7 +142,7 @@ func (i *clusterIndex) takeOut(ctx context.Context, all []*Removal, deleteObject
 	var stayed []string
 	for _, r := range all {
 		blocks := &raftlogv1.RemoveBlocks{Tenant: r.tenant, Shard: r.location.Shard, Blocks: []string{r.location.ID.String()}}
-		request := &adminv1.RemoveBlocksRequest{Blocks: blocks, Cause: nodev1.RemovalCause_REMOVAL_CAUSE_GIVEN_UP}
+		request := &adminv1.RemoveBlocksRequest{Blocks: blocks, Cause: r.cause}
 		answer, err := ask(ctx, i.operator.Client, method, request)
 		if err != nil {
 			return err

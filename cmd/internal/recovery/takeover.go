@@ -1,7 +1,6 @@
 package recovery
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -89,9 +88,8 @@ func (t *TakeOver) run(ctx context.Context, c *Client, conn *grpc.ClientConn) (c
 		return false, err
 	}
 	if !restoration.Open() {
-		if _, leave, err := readRecords(ctx, t.Bucket, t.LeaveOut); len(t.LeaveOut) > 0 && (err != nil || len(leave) > 0) {
-			return true, cmp.Or(err, errors.New("-leave-out comes too late, because the restore is complete: "+
-				"stop the nodes at once, and restore the backup again into empty data directories"))
+		if err := t.checkNotLate(ctx, t.Bucket); err != nil {
+			return true, err
 		}
 		if err := index.takeOver(ctx, t.Bucket, "-take-over was repeated"); err != nil {
 			return false, err

@@ -90,6 +90,8 @@ func TestDeletionsOutliveTheCluster(t *testing.T) {
 		s.write(2, removed) // This source of the removed block still awaits its deletion.
 		block := s.put(s.skerry, s.write(3, removed))
 		b := s.saved(s.skerry)
+		lettered := s.profiles(gone)
+		late := s.write(0, lettered)
 		unknown := s.put(s.skerry, s.write(3, unsaved))
 		_, err := s.deleteService(&adminv1.DeleteServiceRequest{})
 		s.must(err, s.deleteWhole(s.skerry, gone))
@@ -98,12 +100,16 @@ func TestDeletionsOutliveTheCluster(t *testing.T) {
 		later := s.profiles(s.owner, gone)
 		s.put(s.skerry, s.write(0, later))
 		check := func(when string) {
-			s.wantCopies(when, 0, old[0], whole[0], removed[0], unsaved[0])
+			s.wantCopies(when, 0, old[0], whole[0], removed[0], unsaved[0], lettered[0])
 			s.wantCopies(when, 1, old[1], later[0], later[1])
 		}
 		s.must(s.loseAndRestore(b))
 		check("after a restore")
 		s.startAnew()
+		// Neither a late segment of the deleted tenant, nor a copy of the bucket with new times, ends a record.
+		s.put(s.skerry, late)
+		content, err := s.objects.Get(s.life, objectOf(block), 1<<20)
+		s.must(err, s.objects.Put(s.life, objectOf(block), content))
 		time.Sleep(reviewTime)
 		if report := s.rebuildAll(); len(report.Deletions) != 2 {
 			s.t.Errorf("the rebuild reports the deletions %v", report.Deletions)
@@ -208,14 +214,15 @@ func TestDeletionOfATrialDoesNotApply(t *testing.T) {
 		s.startAnew()
 		time.Sleep(recoveryTime) // The node's next review is now most of a minute away.
 		s.put(s.skerry, block)
-		if report := s.rebuildAll(); len(report.Warnings) != 1 || !strings.Contains(report.Warnings[0], block.Id) {
-			s.t.Errorf("the rebuild warns %q", report.Warnings)
-		}
+		_, err := s.commands(s.skerry).Rebuild(s.life, s.scan(), recovery.RebuildOptions{})
+		s.wantError(err, "has gone on without it, and lists "+objectOf(block))
 		s.must(s.loseAndRestore(s.saved(s.skerry)))
 		s.wantCopies("after a restore", 1, data...)
 		time.Sleep(reviewTime)
 		s.startAnew()
-		s.rebuildAll()
+		if report := s.rebuildAll(); len(report.Warnings) != 1 {
+			s.t.Errorf("the rebuild warns %q, want the deletion that was left out", report.Warnings)
+		}
 		s.wantCopies("after a rebuild from nothing", 1, data...)
 	})
 }
@@ -254,5 +261,34 @@ func TestRestoreStaysOpenUntilTheOperatorDecides(t *testing.T) {
 		s.must(s.repeatRestore(b, recovery.TakeOver{Decisions: recovery.Decisions{Overlapping: rebuild.AddOverlapping}}))
 		s.wantCopies("with -overlapping add", 1, first[0], last[0])
 		s.wantCopies("with -overlapping add", 2, retried...)
+	})
+}
+
+// The operator removes the larger of two overlapping blocks. The smaller one must not pass for its source.
+func TestRemovalSparesAnOverlappingBlock(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		shared, own := s.profiles(s.owner), s.profiles(s.owner)
+		s.put(s.skerry, s.write(2, shared))
+		_, err := s.remove(s.skerry, recovery.RemoveOptions{}, objectOf(s.put(s.skerry, s.write(3, shared, own))))
+		s.must(err, s.loseAndRestore(s.saved(s.skerry)))
+		s.wantCopies("after the restore", 1, shared...)
+		s.wantCopies("after the restore", 0, own...)
+	})
+}
+
+// A restore without a catch-up has brought a deleted tenant back. A later scan asks before it deletes that data.
+func TestScanDeletesNoServedData(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		data := s.profiles(s.owner)
+		s.put(s.skerry, s.write(3, data))
+		b := s.saved(s.skerry)
+		s.must(s.deleteWhole(s.skerry, s.owner), s.skerry.uninstall())
+		s.skerry = s.restored(b, recovery.TakeOver{})
+		time.Sleep(recoveryTime)
+		_, err := s.commands(s.skerry).FinishRestore(s.life)
+		s.must(err)
+		_, err = s.commands(s.skerry).Rebuild(s.life, s.scan(), recovery.RebuildOptions{})
+		s.wantError(err, "-leave-out deletion-")
+		s.wantCopies("after the rebuild", 1, data...)
 	})
 }

@@ -93,6 +93,8 @@ const (
 	RemovalCause_REMOVAL_CAUSE_GIVEN_UP RemovalCause = 1
 	// Other blocks have all the profiles.
 	RemovalCause_REMOVAL_CAUSE_DUPLICATE RemovalCause = 2
+	// The operator gives up the blocks, but others that stay in the index may have some of their profiles.
+	RemovalCause_REMOVAL_CAUSE_OVERLAPPING RemovalCause = 3
 )
 
 // Enum value maps for RemovalCause.
@@ -101,11 +103,13 @@ var (
 		0: "REMOVAL_CAUSE_UNSPECIFIED",
 		1: "REMOVAL_CAUSE_GIVEN_UP",
 		2: "REMOVAL_CAUSE_DUPLICATE",
+		3: "REMOVAL_CAUSE_OVERLAPPING",
 	}
 	RemovalCause_value = map[string]int32{
 		"REMOVAL_CAUSE_UNSPECIFIED": 0,
 		"REMOVAL_CAUSE_GIVEN_UP":    1,
 		"REMOVAL_CAUSE_DUPLICATE":   2,
+		"REMOVAL_CAUSE_OVERLAPPING": 3,
 	}
 )
 
@@ -11161,11 +11165,12 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x19REPLICA_STATE_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15REPLICA_STATE_RUNNING\x10\x01\x12\x1b\n" +
 	"\x17REPLICA_STATE_SUSPENDED\x10\x02\x12\x18\n" +
-	"\x14REPLICA_STATE_FAILED\x10\x03*f\n" +
+	"\x14REPLICA_STATE_FAILED\x10\x03*\x85\x01\n" +
 	"\fRemovalCause\x12\x1d\n" +
 	"\x19REMOVAL_CAUSE_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16REMOVAL_CAUSE_GIVEN_UP\x10\x01\x12\x1b\n" +
-	"\x17REMOVAL_CAUSE_DUPLICATE\x10\x022\xb9(\n" +
+	"\x17REMOVAL_CAUSE_DUPLICATE\x10\x02\x12\x1d\n" +
+	"\x19REMOVAL_CAUSE_OVERLAPPING\x10\x032\xb9(\n" +
 	"\vNodeService\x12O\n" +
 	"\bAddBlock\x12\x1f.skerry.node.v1.AddBlockRequest\x1a .skerry.node.v1.AddBlockResponse\"\x00\x12R\n" +
 	"\tGetBlocks\x12 .skerry.node.v1.GetBlocksRequest\x1a!.skerry.node.v1.GetBlocksResponse\"\x00\x12R\n" +

@@ -116,8 +116,9 @@ func (r *Recorder) Removing(ctx context.Context, block *metastorev1.BlockMeta, c
 		}
 		return r.create(ctx, store, records.Record{Removal: &records.Removal{
 			Tenant: block.TenantName(), Shard: block.GetShard(), Block: block.GetId(), Object: name,
-			ObjectWritten: object.Modified.UTC(), ObjectKept: keepsObject && err == nil,
-			Duplicate: cause == nodev1.RemovalCause_REMOVAL_CAUSE_DUPLICATE,
+			ObjectBytes: object.Size, ObjectKept: keepsObject && err == nil,
+			Duplicate:   cause == nodev1.RemovalCause_REMOVAL_CAUSE_DUPLICATE,
+			Overlapping: cause == nodev1.RemovalCause_REMOVAL_CAUSE_OVERLAPPING,
 		}})
 	})
 }

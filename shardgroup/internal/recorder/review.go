@@ -159,6 +159,10 @@ func (r *Recorder) review(ctx context.Context, g *raft.Replica) error {
 }
 
 func (r *Recorder) reviewDeletion(ctx context.Context, g *raft.Replica, ranges []*clusterv1.RangeRef, id string, d records.Deletion) error {
+	// An index that still lacks blocks of the bucket may await its rebuild, and have the data only from a dead letter.
+	if !r.options.Bucket.TakenOver() || !r.options.Bucket.Unchecked().Empty() {
+		return nil
+	}
 	query := statemachine.WouldDelete{Context: ctx, Ranges: ranges, Tenant: d.Tenant, Service: d.Service, Until: d.Until}
 	served, err := g.Read(ctx, query)
 	if err != nil || !served.(bool) || r.options.Cluster.Restoring() {

@@ -36,6 +36,8 @@ func (r *run) judge(o *object) (_ Verdict, detail string) {
 		return Tombstoned, o.why
 	case o.expired:
 		return Tombstoned, ""
+	case o.barred == Tombstoned && r.options.Restored != nil && len(r.lacking(o)) > 0: // No other block has its profiles.
+		return Refused, o.why
 	case o.barred != "" && (o.barred == Excluded || o.barred == Gone || len(rivals) == 0 || len(r.lacking(o)) > 0):
 		return o.barred, o.why
 	case !o.chosen:

@@ -205,7 +205,7 @@ func (s *sharing) note(l lot) {
 }
 
 // link enters a lot in its blocks, and makes its holders rivals. If two segments hold the lot, a client has sent it twice.
-// A segment is then no rival of the results, because they may come from the other segment.
+// Each result is then the rival of only one of them: the oldest that is not older than the result's first source.
 func (l *lot) link() {
 	for _, o := range l.keepers {
 		o.keeps = append(o.keeps, l)
@@ -213,13 +213,15 @@ func (l *lot) link() {
 	for _, o := range l.holders {
 		o.holds = append(o.holds, l)
 	}
-	rivals := l.holders
-	if results := filter(l.holders, func(o *object) bool { return o.level() > 0 }); len(l.holders)-len(results) > 1 {
-		rivals = results
-	}
-	for i, a := range rivals {
-		for _, b := range rivals[:i] {
-			oppose(a, b)
+	results := filter(l.holders, func(o *object) bool { return o.level() > 0 })
+	segments := filter(l.holders, func(o *object) bool { return o.level() == 0 })
+	for i, result := range results {
+		for _, other := range results[:i] {
+			oppose(result, other)
+		}
+		if len(segments) > 0 {
+			at := slices.IndexFunc(segments, func(o *object) bool { return o.location.ID.Time() >= result.location.ID.Time() })
+			oppose(result, segments[max(at, 0)])
 		}
 	}
 }

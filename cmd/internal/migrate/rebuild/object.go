@@ -1,6 +1,8 @@
 package rebuild
 
 import (
+	"time"
+
 	"github.com/skerrydb/skerry/internal/records"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -16,6 +18,8 @@ type object struct {
 	block, footer *metastorev1.BlockMeta
 	// listed is set if the run has found the block in the index, and indexed while the block is there.
 	listed, indexed bool
+	// lastUsed is the time of the backup that lists the block, or else the time at which its object was written.
+	lastUsed time.Time
 	// expired is set if retention has removed the block, and absent if the object does not exist.
 	expired, absent bool
 	// removal is set if an operator has removed the block, and deleted if it has only data of a deleted tenant.

@@ -106,7 +106,7 @@ func (r *run) wasIndexed(o *object) bool {
 
 // removalOf returns the operator's removal that applies to an object, or nil.
 func (r *run) removalOf(o *object) *records.Removal {
-	if removal := r.removals[o.entry.Name]; removal != nil && removal.Covers(o.entry.Modified) {
+	if removal := r.removals[o.entry.Name]; removal != nil && removal.Covers(o.entry.Size) {
 		return removal
 	}
 	return nil
@@ -121,6 +121,10 @@ func (r *run) classify(o *object) {
 	tombstones, restored := &r.options.Tombstones, r.options.Restored != nil
 	o.indexed = o.indexed || r.wasIndexed(o)
 	o.listed = o.indexed
+	o.lastUsed = o.entry.Modified
+	if o.listed && restored && o.lastUsed.Before(r.options.Restored.At) {
+		o.lastUsed = r.options.Restored.At
+	}
 	if !o.indexed || restored {
 		o.removal = r.removalOf(o)
 	}

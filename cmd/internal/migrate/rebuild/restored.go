@@ -2,6 +2,7 @@ package rebuild
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 )
@@ -46,9 +47,9 @@ func (r *run) catchUp(ctx context.Context, shard uint32, all, absent []*object) 
 	}
 	if !slices.ContainsFunc(compared, unsettled) {
 		replaced := filter(compared, func(o *object) bool {
-			return !o.chosen && o.barred == "" && (o.level() == 0 || o.listed && len(r.lacking(o)) == 0)
+			return !o.chosen && o.barred == "" && (o.level() == 0 || o.listed) && len(r.lacking(o)) == 0
 		})
-		if err := r.forget(ctx, shard, replaced, true); err != nil {
+		if err := errors.Join(r.forget(ctx, shard, replaced, true), r.ignoreLetters(ctx, shard, compared)); err != nil {
 			return err
 		}
 	}
@@ -116,7 +117,10 @@ func (r *run) settleAbsent(ctx context.Context, shard uint32, all, absent []*obj
 // that, so a result that the backup has long listed beside the block does not count.
 func (r *run) compactedInto(results cover, o *object) bool {
 	mayReplace := func(result *object) bool {
-		return !result.listed || result.level() > o.level() && result.entry.Modified.After(r.options.Restored.At.Add(-clockMargin))
+		if result.level() == o.level() { // Only another job over the same first source gives such a block.
+			return !result.listed && result.location.ID.Time() == o.location.ID.Time()
+		}
+		return !result.listed || result.entry.Modified.After(r.options.Restored.At.Add(-clockMargin))
 	}
 	for _, datasets := range o.byTenant() {
 		if !slices.ContainsFunc(results.around(o, datasets), mayReplace) {

@@ -337,3 +337,49 @@ func TestScanOfOneTenantDoublesNoOther(t *testing.T) {
 		t.Error(found)
 	}
 }
+
+// Each case is a bucket in which the catch-up cannot have every profile once, or must not believe the times.
+func TestCatchUpDoesNotGuess(t *testing.T) {
+	p, q, r := profile(1, 1), profile(2, 2), profile(3, 3)
+	deciding := func(decision rebuild.Decision) func(*rebuild.Options) {
+		return func(o *rebuild.Options) {
+			o.Overlapping = decision
+			o.Restored.At = time.Now().Add(time.Minute)
+		}
+	}
+	t.Run("a block of the backup goes before an older stranger", func(t *testing.T) {
+		bucket := folder(t)
+		listed, stranger := storeRows(t, bucket, 2, 1, rows{"a/x": {p, q}}), storeRows(t, bucket, 3, 2, rows{"a/x": {q, r}})
+		found := catchUp(t, bucket, newFakeIndex(listed), false, deciding(rebuild.SkipOverlapping))
+		if found[nameOf(listed)] != indexed || found[nameOf(stranger)] != overlapping {
+			t.Error(found)
+		}
+	})
+	t.Run("a retried profile gets no third copy", func(t *testing.T) {
+		bucket := folder(t)
+		index := newFakeIndex(storeRows(t, bucket, 0, 1, rows{"a/x": {p}, "b/x": {q}}), storeRows(t, bucket, 0, 2, rows{"a/x": {p}, "b/x": {r}}))
+		storeRows(t, bucket, 1, 1, rows{"a/x": {p}})
+		if found := catchUp(t, bucket, index, false); len(index.blocks) != 2 || len(index.added) > 0 {
+			t.Error(found)
+		}
+	})
+	t.Run("a skipped segment can be added later, or is refused", func(t *testing.T) {
+		bucket := folder(t)
+		segment := storeRows(t, bucket, 0, 1, rows{"a/x": {p}, "b/x": {q}})
+		index := newFakeIndex(storeRows(t, bucket, 1, 1, rows{"a/x": {p, r}}))
+		if catchUp(t, bucket, index, false, deciding(rebuild.SkipOverlapping)); len(index.remembered) > 0 {
+			t.Errorf("the index ignores %v from now on", index.remembered)
+		}
+		index.tombstoned[nameOf(segment)] = true
+		if found := catchUp(t, bucket, index, false, deciding(rebuild.AddOverlapping)); found[nameOf(segment)] != rebuild.Refused {
+			t.Error(found)
+		}
+	})
+	t.Run("a neighbour does not explain an absent block", func(t *testing.T) {
+		bucket, lost := folder(t), block("a", 1, 3, 5, 6, "a/x")
+		storeRows(t, bucket, 3, 1, rows{"a/x": {p}})
+		if found := catchUp(t, bucket, newFakeIndex(lost), false); found[nameOf(lost)] != rebuild.Absent {
+			t.Error(found)
+		}
+	})
+}

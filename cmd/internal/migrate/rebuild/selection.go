@@ -34,7 +34,8 @@ func preferred(a, b *object) int {
 
 // newer orders blocks by how likely the lost index had them. It decides which lots come first if not all can be kept.
 func newer(a, b *object) int {
-	return cmp.Or(falseFirst(a.unreadable, b.unreadable), b.entry.Modified.Compare(a.entry.Modified), byLevel(b, a))
+	return cmp.Or(falseFirst(a.barred != "", b.barred != ""), falseFirst(a.unreadable, b.unreadable),
+		b.lastUsed.Compare(a.lastUsed), byLevel(b, a))
 }
 
 func isChosen(o *object) bool { return o.chosen }
@@ -44,7 +45,7 @@ func (l *lot) kept() bool { return slices.ContainsFunc(l.keepers, isChosen) }
 // givenUp returns a holder whose profiles an operator has given up, or nil.
 func (l *lot) givenUp() *object {
 	for _, o := range l.holders {
-		if o.removal != nil && !o.removal.Duplicate {
+		if o.removal != nil && !o.removal.Duplicate && !o.removal.Overlapping {
 			return o
 		}
 	}

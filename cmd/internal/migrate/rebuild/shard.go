@@ -86,7 +86,7 @@ func (r *run) ignoreLetters(ctx context.Context, shard uint32, all []*object) er
 			compacted[o.location.ID] = true
 		}
 	}
-	if len(compacted) == 0 || r.options.IgnoreSegment == nil || r.options.Tenant != "" {
+	if len(compacted) == 0 || r.options.IgnoreSegment == nil || r.options.Tenant != "" || r.options.DryRun {
 		return nil
 	}
 	for entry, err := range r.bucket.List(ctx, objects.ListOptions{Prefix: shardPrefix(blockobject.DeadLetterPrefix, shard)}) {
