@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -65,6 +67,19 @@ func TestUnselectedSourceProvesNoCompletion(t *testing.T) {
 	bucket := folder(t)
 	names := put(t, bucket, &lived{"", 0, 1, 1, []push{first}}, &lived{"", 0, 2, 2, []push{second, {"b/x", 2, 2}}}, &lived{"a", 1, 1, 3, []push{first, second}})
 	if found, _ := run(t, bucket, newFakeIndex(), func(o *rebuild.Options) { o.Since = epoch.Add(2 * time.Second) }); found[names[1]] != rebuild.Added {
+		t.Error(found)
+	}
+}
+
+// A worker has finished its job after the loss of the cluster, shortly before the rebuild.
+func TestYoungResultDoesNotHideOldData(t *testing.T) {
+	bucket := folder(t)
+	source := storeProfiles(t, bucket, made{level: 1, seconds: seconds(1, 3)})
+	result := storeProfiles(t, bucket, made{level: 2, seconds: seconds(1, 3)})
+	if err := os.Chtimes(filepath.Join(bucket.Path(), nameOf(source)), epoch, epoch); err != nil {
+		t.Fatal(err)
+	}
+	if found, _ := run(t, bucket, newFakeIndex(), func(o *rebuild.Options) { o.MinAge = time.Hour }); found[nameOf(result)] != added {
 		t.Error(found)
 	}
 }

@@ -42,7 +42,7 @@ func (r *run) judge(o *object) (_ Verdict, detail string) {
 		return o.barred, o.why
 	case !o.chosen:
 		return r.judgeUnchosen(o, rivals)
-	case r.young(o):
+	case r.waits(o):
 		return Young, ""
 	case len(rivals) > 0:
 		detail = "the profiles that it shares with " + names(rivals) + " count twice"
@@ -99,6 +99,12 @@ func overlapText(o *object, rivals []*object, lacking []*lot) string {
 	}
 	return fmt.Sprintf("%d of its profiles are in %s, but the index lacks others, such as those of service %q of tenant %q%s",
 		shared, names(rivals), lacking[0].service.name, lacking[0].service.tenant, more)
+}
+
+// waits reports whether a chosen block is left to its writer. A young result of older blocks is not, because these are
+// left out in its favour.
+func (r *run) waits(o *object) bool {
+	return r.young(o) && !slices.ContainsFunc(o.rivals, func(rival *object) bool { return !r.young(rival) })
 }
 
 func (r *run) young(o *object) bool {

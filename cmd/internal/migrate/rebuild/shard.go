@@ -61,7 +61,7 @@ func (r *run) addMissing(ctx context.Context, shard uint32, all, absent []*objec
 		r.selectBlocks(compared, lots)
 	}
 	// Young blocks take part in the selection. Otherwise an older copy of their profiles would be added.
-	missing := filter(all, func(o *object) bool { return o.chosen && !o.counts() && r.selected(o) && !r.young(o) })
+	missing := filter(all, func(o *object) bool { return o.chosen && !o.counts() && r.selected(o) && !r.waits(o) })
 	if r.options.DryRun {
 		return nil
 	}
