@@ -21,7 +21,6 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids"
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids/profileidstest"
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
-	"github.com/skerrydb/skerry/internal/slowtest"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -30,7 +29,7 @@ import (
 )
 
 var (
-	catchUpBlocks  = flag.Int("catchup.blocks", 250, "indexed blocks in TestCatchUpCost")
+	catchUpBlocks  = flag.Int("catchup.blocks", 0, "indexed blocks in TestCatchUpCost")
 	catchUpShards  = flag.Int("catchup.shards", 1, "shards in TestCatchUpCost")
 	catchUpLatency = flag.Duration("catchup.latency", 0, "time of each request to the bucket in TestCatchUpCost")
 )
@@ -157,7 +156,9 @@ func (k *keptReport) CaughtUp(r *recovery.ScanReport) error {
 // TestCatchUpCost restores a backup that is 50 minutes old, and prints the time and the requests of the catch-up. The
 // sources of the last 17 minutes still await their deletion, and each shard's oldest block was rewritten.
 func TestCatchUpCost(t *testing.T) {
-	slowtest.Skip(t)
+	if *catchUpBlocks == 0 {
+		t.Skip("a measurement: takes -catchup.blocks")
+	}
 	check := func(err error) {
 		t.Helper()
 		if err != nil {

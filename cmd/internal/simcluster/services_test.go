@@ -155,3 +155,23 @@ func TestForcedServiceDeletion(t *testing.T) {
 func activation() *nodev1.OperateRequest {
 	return &nodev1.OperateRequest{Action: &nodev1.OperateRequest_ActivateFormat{ActivateFormat: &raftlogv1.ActivateFormat{Format: clusterv1.MaxFormat}}}
 }
+
+// The target of the move is created after the deletion, so it can learn of it only through the move.
+func TestMoveKeepsDeletedServices(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		blocks := []*metastorev1.BlockMeta{s.put(s.skerry, s.mixed(0)), s.put(s.skerry, s.mixed(3))}
+		_, err := s.deleteService(&adminv1.DeleteServiceRequest{})
+		s.must(err)
+		create := &nodev1.OperateRequest_CreateGroups{CreateGroups: &nodev1.CreateGroupsAction{Count: 1}}
+		created, err := s.skerry.operate(s.life, &nodev1.OperateRequest{Action: create})
+		s.must(err)
+		time.Sleep(recoveryTime)
+		for _, block := range blocks {
+			s.must(s.change(s.life, func(m *clusterv1.Map, request *nodev1.OperateRequest) {
+				from := m.Lookup(clusterv1.BlockPoint(block.TenantName(), block.Shard))
+				request.Action = &nodev1.OperateRequest_Move{Move: &nodev1.MoveAction{RangeId: from.GetRangeId(), GroupId: created.GroupIds[0]}}
+			}, operationLeft))
+			s.wantServices(s.skerry, "service-1", "service-1")
+		}
+	})
+}

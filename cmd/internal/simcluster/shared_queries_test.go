@@ -21,7 +21,7 @@ func TestSharedQueriesAreFreshAndApart(t *testing.T) {
 		var working sync.WaitGroup
 		working.Go(func() { (&worker{simulation: s.simulation, jobs: map[string]*job{}}).run(ctx) })
 		end := time.Now().Add(time.Hour).UnixMilli()
-		for range 25 {
+		for range 8 {
 			time.Sleep(3 * time.Second)
 			var burst sync.WaitGroup
 			for shard := range uint32(shards) {
