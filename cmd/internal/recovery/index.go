@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"maps"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -35,6 +37,8 @@ type clusterIndex struct {
 	// operator calls the admin API, which may be at another address.
 	operator  operator
 	decisions Decisions
+	// segments holds the segments of the tenants whose deletions a catch-up applies, because queries may not show them afterwards.
+	segments map[string][]*metastorev1.BlockMeta
 	// recoversGroups is true while the index catches up after skerry recover GROUP.
 	recoversGroups bool
 	// importRefused is the error of an import if the admin API is missing or denied. Once it is set, blocks are added with AddBlock.
@@ -46,6 +50,7 @@ func newClusterIndex(c *Client, conn *grpc.ClientConn, tenant string) *clusterIn
 	return &clusterIndex{
 		client: c, conn: watched, index: metastorev1.NewIndexServiceClient(watched), queries: metastorev1.NewMetadataQueryServiceClient(watched),
 		tenants: metastorev1.NewTenantServiceClient(watched), tenant: tenant, operator: operator{c, adminv1.NewAdminServiceClient(watched)},
+		segments: map[string][]*metastorev1.BlockMeta{},
 	}
 }
 
@@ -105,6 +110,11 @@ func (i *clusterIndex) Remove(ctx context.Context, shard uint32, block rebuild.R
 // Blocks implements rebuild.Catalog. It queries each tenant in consecutive time windows.
 func (i *clusterIndex) Blocks(ctx context.Context) iter.Seq2[*metastorev1.BlockMeta, error] {
 	return func(yield func(*metastorev1.BlockMeta, error) bool) {
+		for _, segment := range slices.Concat(slices.Collect(maps.Values(i.segments))...) {
+			if !yield(segment, nil) {
+				return
+			}
+		}
 		tenants := []string{i.tenant}
 		if i.tenant == "" {
 			answer, err := ask(ctx, i.client, i.tenants.GetTenants, &metastorev1.GetTenantsRequest{})

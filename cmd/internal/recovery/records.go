@@ -198,11 +198,32 @@ func (i *clusterIndex) applyDeletion(ctx context.Context, c *clusterv1.Cluster, 
 	if options.DryRun {
 		return nil
 	}
+	if !known && options.Restored != nil {
+		if err := i.noteSegments(ctx, d.Tenant); err != nil {
+			return err
+		}
+	}
 	action := &nodev1.OperateRequest_ApplyRecord{ApplyRecord: record.ID()}
 	response, err := i.operator.operateWithRetry(ctx, &nodev1.OperateRequest{Action: action})
 	if err == nil && !response.GetChanged() {
 		err = errors.New("the router runs an older release: upgrade it")
 	}
+	return err
+}
+
+// noteSegments keeps the segments of a tenant for Blocks, so that the catch-up finds those whose objects are gone.
+func (i *clusterIndex) noteSegments(ctx context.Context, tenant string) (err error) {
+	if _, noted := i.segments[tenant]; noted {
+		return nil
+	}
+	i.segments[tenant] = nil
+	i.blocksOf(ctx, tenant, func(block *metastorev1.BlockMeta, failure error) bool {
+		err = failure
+		if err == nil && block.TenantName() == "" {
+			i.segments[tenant] = append(i.segments[tenant], block)
+		}
+		return true
+	})
 	return err
 }
 

@@ -6,11 +6,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/google/uuid"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
+	"github.com/skerrydb/skerry/internal/records"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -134,12 +136,19 @@ func (t *TakeOver) recognise(ctx context.Context, b backup.Backup) error {
 	if t.recognised {
 		return nil
 	}
+	// A deletion may have taken all the sampled blocks. Its record then shows that the backup's cluster has owned this bucket.
+	apply, leave, err := readRecords(ctx, t.Bucket, t.LeaveOut)
+	if err != nil {
+		return err
+	}
+	maps.Copy(apply, leave)
+	recorded := slices.ContainsFunc(slices.Collect(maps.Values(apply)), func(r records.Record) bool { return r.Cluster == b.Cluster() })
 	samples, err := b.OldestWaiting(ctx)
 	if err != nil {
 		return err
 	}
 	if len(samples) > 0 {
-		if err := t.checkSamples(ctx, samples, "backup "+b.GetId()); err != nil || t.recognised {
+		if err := t.checkSamples(ctx, samples, "backup "+b.GetId()); err != nil && !recorded || t.recognised {
 			return err
 		}
 	}

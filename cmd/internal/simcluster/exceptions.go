@@ -4,8 +4,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/skerrydb/skerry/proto/blockobject"
 )
 
 // This file has all exceptions to the model's rules. The manual states each of them, on the page that its comment names.
@@ -58,9 +56,11 @@ func (m *model) mayLoseTombstones(call time.Time) bool {
 	return m.readds.running > 1 || !m.readds.ended.Before(call) || m.restores.since(call)
 }
 
-// mayCountTwice reports whether two listed blocks may share a profile. They may if an operator has added one of them as a
-// second copy, which stays until a repair, or if one of them cannot be read anyway (objects.md).
-func mayCountTwice(a, b *object) bool { return a.twin || b.twin || a.lost || b.lost }
+// mayCountTwice reports whether two listed blocks may share a profile. They may if an operator has added a second copy on
+// purpose, or if one of them cannot be read anyway (objects.md).
+func (d *datum) mayCountTwice(a, b *object) bool {
+	return d.askedTwice || a.twin || b.twin || a.lost || b.lost
+}
 
 // giveUp records that an operator is about to remove a block. Queries may miss its profiles from then on, or find them
 // once, in an object that the index did not know (objects.md).
@@ -79,7 +79,7 @@ func (o *object) lose() {
 // addedAgain reports whether a block's removal may have ended, because a job has written its object anew, or its writer has
 // added it again by a dead letter (objects.md).
 func (o *object) addedAgain() bool {
-	return o.written.After(o.removing) || strings.HasPrefix(o.name, blockobject.SegmentPrefix) && o.data.all()[0].lettered
+	return o.written.After(o.removing) || o.level == 0 && o.data.all()[0].lettered
 }
 
 // forgetPause records that a restore has lost a pause that an operator made between two times (recovery.md).

@@ -47,6 +47,8 @@ type datum struct {
 	lettered bool
 	// due is when retention was first allowed to remove the datum, and expired is when a query showed that it had done so.
 	due, expired time.Time
+	// askedTwice is set if an operator has added a block with the datum by -overlapping add.
+	askedTwice bool
 	// givenUp is set if the object of a block with the datum was lost, or an operator has started to remove such a block.
 	givenUp bool
 	objects []*object
@@ -86,8 +88,9 @@ func (x *deletion) removes(d *datum) bool {
 
 // object is what the model knows of a block's object.
 type object struct {
-	name string
-	data content
+	name  string
+	level uint32
+	data  content
 	// owed is when the cluster last showed that it knows the object. From then on it must either list the block, or have the object deleted.
 	owed   time.Time
 	events []event
@@ -154,12 +157,12 @@ func (m *model) begin(a *activity) (end func()) {
 }
 
 // writing records that a client is about to write an object.
-func (m *model) writing(name string, idTime time.Time, data content, why string) {
+func (m *model) writing(name string, level uint32, idTime time.Time, data content, why string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	o := m.objects[name]
 	if o == nil {
-		o = &object{name: name}
+		o = &object{name: name, level: level}
 		m.objects[name] = o
 	}
 	o.data = data
@@ -251,7 +254,7 @@ func (m *model) judgeBlocks(t *tenant, call time.Time, blocks []*metastorev1.Blo
 				m.violate(RuleAgree, fmt.Sprintf("a query of %s finds %s", t.name, d), t, o)
 				return
 			}
-			if first := in[d.Serial]; first != nil && !mayCountTwice(first, o) {
+			if first := in[d.Serial]; first != nil && !d.mayCountTwice(first, o) {
 				m.violate(RuleOnce, fmt.Sprintf("%s is in %s and in %s", d, first.name, o.name), t, d.objects...)
 			}
 			in[d.Serial] = o

@@ -23,27 +23,77 @@ func (m *model) mayLack(d *datum) bool {
 
 // consider decides about the problems of a scan's report, before the operator repeats the command.
 func (o *operation) consider(report *recovery.ScanReport) {
+	if report.Verdicts[rebuild.Overlapping] > 0 {
+		o.considerOverlaps(report)
+	}
 	m := o.model
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	unexplained := map[rebuild.Verdict]bool{}
+	mayDrop := report.Verdicts[rebuild.Absent] > 0
 	for _, f := range report.Findings {
 		found := m.objects[f.Object]
 		explained := found != nil && slices.ContainsFunc(found.data.all(), m.mayLack)
-		unexplained[f.Verdict] = unexplained[f.Verdict] || !explained
+		mayDrop = mayDrop && (explained || f.Verdict != rebuild.Absent)
 		if explained && (f.Verdict == rebuild.Refused || f.Verdict == rebuild.Damaged) {
 			found.events = append(found.events, m.log("%s is moved out of the bucket by #%d", f.Object, o.number))
 			m.bucket.spoil(f.Object, nil)
 		}
 	}
-	if report.Verdicts[rebuild.Absent] > 0 && !unexplained[rebuild.Absent] {
+	if mayDrop {
 		m.log("#%d adds -drop-absent", o.number)
 		o.dropAbsent = true
 	}
-	if report.Verdicts[rebuild.Overlapping] > 0 && !unexplained[rebuild.Overlapping] {
-		m.log("#%d adds -overlapping skip", o.number)
-		o.decisions.Overlapping = rebuild.SkipOverlapping
+}
+
+// considerOverlaps looks at which profiles of the overlapping blocks the index lacks. If none of them is wanted, it skips
+// the blocks. It adds them only if no choice of blocks can have each profile once. Otherwise the command keeps failing.
+func (o *operation) considerOverlaps(report *recovery.ScanReport) {
+	m, listed := o.model, map[*datum]bool{}
+	for _, t := range m.tenants {
+		response, err := ask(o.life, o.live.Load().query.QueryMetadata, o.everything(t))
+		if err != nil {
+			return
+		}
+		for _, block := range response.GetBlocks() {
+			for _, d := range m.dataOf(block) {
+				listed[d] = true
+			}
+		}
 	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	decision := rebuild.SkipOverlapping
+	var all []*datum
+	for _, f := range report.Findings {
+		if f.Verdict != rebuild.Overlapping {
+			continue
+		}
+		data := m.objects[f.Object].data.all()
+		all = append(all, data...)
+		switch {
+		case !slices.ContainsFunc(data, func(d *datum) bool { return d.askedTwice || !listed[d] && !m.mayLack(d) }):
+		case slices.ContainsFunc(data, (*datum).mustOverlap):
+			decision = rebuild.AddOverlapping
+		default:
+			return
+		}
+	}
+	for _, d := range all {
+		d.askedTwice = d.askedTwice || decision == rebuild.AddOverlapping
+	}
+	m.log("#%d adds -overlapping %s", o.number, decision)
+	o.decisions.Overlapping = decision
+}
+
+// mustOverlap reports whether a profile was added twice before, or is in the result of an interrupted job that also has
+// the last copy of a lost segment's profile. The job's other segments are then needed for its missing results.
+func (d *datum) mustOverlap() bool {
+	ofLostSegment := func(other *datum) bool {
+		return other.objects[0].lost && other.objects[0].level == 0
+	}
+	return d.askedTwice || slices.ContainsFunc(d.objects[1:], func(result *object) bool {
+		return !slices.Contains(d.objects[0].results, result) && result.level == 1 && slices.ContainsFunc(result.data.all(), ofLostSegment)
+	})
 }
 
 // removeBroken removes the listed blocks whose objects have been lost or damaged for a while, as skerry doctor advises.

@@ -311,3 +311,35 @@ func TestRestoreHistoryDeadLetterAfterRebuild(t *testing.T) {
 		s.wantCopies("after the takeover", 1, data...)
 	})
 }
+
+// An interrupted job's result has the last copy of a lost segment, and its other segment is needed for a second tenant.
+// No choice of blocks has each profile once, so the operator decides.
+func TestRestoreHistoryInterruptedJobAndLostSegment(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		b := s.saved(s.skerry)
+		first, second := s.profiles(s.owner), s.profiles(s.owner, s.model.tenants[3])
+		lost := objectOf(s.write(0, first))
+		s.write(0, second)
+		s.write(1, first, second[:1])
+		s.model.touch(lost, "is lost", (*object).lose)
+		s.model.bucket.spoil(lost, nil)
+		s.loseAll()
+		s.wantError(s.repeatRestore(b, recovery.TakeOver{}), "1 overlapping")
+		s.wantCopies("while the restore is open", 1, second[0])
+		s.must(s.repeatRestore(b, recovery.TakeOver{Decisions: s.decisions}))
+		s.wantCopies("after the operator's decision", 1, first[0], second[1])
+	})
+}
+
+// No query shows a segment that has only deleted data. If it stayed in the index, workers would get jobs without objects.
+func TestRestoreHistoryDeletedSegmentIsGone(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		segment := s.put(s.skerry, s.write(0, s.profiles(s.owner)))
+		s.put(s.skerry, s.write(0, s.profiles(s.model.tenants[3])))
+		b := s.saved(s.skerry)
+		s.must(s.deleteWhole(s.skerry, s.owner), s.objects.Delete(s.life, objectOf(segment)), s.loseAndRestore(b))
+		if s.lookUp(s.skerry, segment) != nil {
+			s.t.Error("the index lists the segment without its object")
+		}
+	})
+}

@@ -72,7 +72,7 @@ func (s *simulation) upload(ctx context.Context, id ulid.ULID, tenant string, sh
 	if err != nil {
 		return nil, err
 	}
-	s.model.writing(objectOf(block), id.Timestamp(), data, why)
+	s.model.writing(objectOf(block), level, id.Timestamp(), data, why)
 	return block, s.objects.Put(ctx, objectOf(block), object)
 }
 
