@@ -48,9 +48,18 @@ func (o *operation) consider(report *recovery.ScanReport) {
 // considerOverlaps looks at which profiles of the overlapping blocks the index lacks. If none of them is wanted, it skips
 // the blocks. It adds them only if no choice of blocks can have each profile once. Otherwise the command keeps failing.
 func (o *operation) considerOverlaps(report *recovery.ScanReport) {
+	nodes := o.live.Load().addresses() // After recover -from the router does not serve until it is restarted.
+	if len(nodes) == 0 {
+		return
+	}
+	conn, err := o.dial(nodes[0])
+	if err != nil {
+		return
+	}
+	defer conn.Close()
 	m, listed := o.model, map[*datum]bool{}
 	for _, t := range m.tenants {
-		response, err := ask(o.life, o.live.Load().query.QueryMetadata, o.everything(t))
+		response, err := ask(o.life, metastorev1.NewMetadataQueryServiceClient(conn).QueryMetadata, o.everything(t))
 		if err != nil {
 			return
 		}
