@@ -140,13 +140,16 @@ func (s service) Operate(ctx context.Context, request *nodev1.OperateRequest) (*
 	if c == nil {
 		return nil, groups.NotLeader(s.node.groups, clusterv1.DirectoryGroup)
 	}
+	recorder := s.node.features.recorder
+	if !request.GetDryRun() && !s.node.cluster.Restoring() && (request.GetRecordRebuild() > 0 || request.GetTakeOver() != nil) {
+		defer recorder.Origin(ctx) // The record needs both a rebuild and the bucket, which come in either order.
+	}
 	if before := request.GetRecordRebuild(); before > 0 {
 		if !request.GetDryRun() {
-			s.node.bucket.MarkIndexed(time.Unix(0, min(before, time.Now().UnixNano())))
+			s.node.bucket.MarkRebuilt(time.Unix(0, min(before, time.Now().UnixNano())))
 		}
 		return &nodev1.OperateResponse{MapVersion: s.node.cluster.Maps.Version()}, nil
 	}
-	recorder := s.node.features.recorder
 	if id := request.GetApplyRecord(); id != "" {
 		deletion, err := recorder.Deletion(ctx, id)
 		return &nodev1.OperateResponse{RecordedDeletion: deletion}, fault.ToStatus(err, clusterv1.DirectoryGroup)
@@ -157,7 +160,7 @@ func (s service) Operate(ctx context.Context, request *nodev1.OperateRequest) (*
 	}
 	answer, err := c.Operate(ctx, request)
 	if err == nil && request.GetAdvanceRestoration().GetState() == clusterv1.Restoration_STATE_DONE && !request.GetDryRun() {
-		recorder.Restored(ctx)
+		recorder.Origin(ctx)
 	}
 	if err == nil && request.GetTakeOver() != nil {
 		return s.node.bucket.CompleteTakeOver(ctx, request, answer)

@@ -85,7 +85,7 @@ func (r Removal) Covers(bytes int64) bool { return bytes == 0 || bytes == r.Obje
 
 // Restore is the completed restore that has created the record's cluster.
 type Restore struct {
-	// Backup is the backup's id. Ids sort by time.
+	// Backup is the backup's id. Ids sort by time. It is empty if the cluster was rebuilt without a backup.
 	Backup string `json:"backup"`
 	Place  string `json:"place"`
 }

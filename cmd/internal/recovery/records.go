@@ -71,19 +71,24 @@ func removalsIn(bucket objects.Bucket, leaveOut []string) func(context.Context) 
 	}
 }
 
-// checkRecords fails if a record is damaged, or if the backup of a restore was skipped: an older one was restored after it
-// was made. The bucket has then gone on without it. Its tombstones may name objects that are needed again, and it may know
-// deletions that were left out.
+// checkRecords fails if a record is damaged, or if the backup of a restore was skipped: after it was made, an older one was
+// restored, or another cluster was rebuilt. The bucket has then gone on without it. Its tombstones may name objects that
+// are needed again, and it may know deletions that were left out.
 func (d Decisions) checkRecords(ctx context.Context, bucket objects.Bucket, from *clusterv1.Restoration) error {
 	all, _, err := readRecords(ctx, bucket, d.LeaveOut)
 	made, _ := time.Parse("20060102T150405.000Z", from.GetBackupId()) // An id is the time at which its backup was made.
-	for _, id := range slices.Sorted(maps.Keys(all)) {
-		r := all[id]
-		if r.Restore != nil && r.Cluster != from.GetClusterId() && r.Restore.Backup < from.GetBackupId() && made.Before(r.Written) {
-			return fmt.Errorf("%w: the older backup %s was restored after backup %s was made; restore %q again, or a backup of "+
-				"cluster %.64s, into empty data directories; without one, create a new cluster and run skerry rebuild",
-				ErrSkipped, r.Restore.Backup, from.GetBackupId(), r.Restore.Place+"/"+r.Restore.Backup, r.Cluster)
+	newestFirst := func(a, b records.Record) int { return b.Written.Compare(a.Written) }
+	for _, r := range slices.SortedFunc(maps.Values(all), newestFirst) {
+		if r.Restore == nil || r.Cluster == from.GetClusterId() || r.Restore.Backup >= from.GetBackupId() || !made.Before(r.Written) {
+			continue
 		}
+		event, fitting := "an index was rebuilt from the bucket", ""
+		if r.Restore.Backup != "" {
+			event = "the older backup " + r.Restore.Backup + " was restored"
+			fitting = fmt.Sprintf("%q again, or ", r.Restore.Place+"/"+r.Restore.Backup)
+		}
+		return fmt.Errorf("%w: %s after backup %s was made; with empty data directories, restore %sa backup of cluster %.64s; "+
+			"without one, create a new cluster and run skerry rebuild", ErrSkipped, event, from.GetBackupId(), fitting, r.Cluster)
 	}
 	return err
 }

@@ -125,10 +125,12 @@ func (t *TakeOver) checkBackup(ctx context.Context, b backup.Backup) error {
 	if !t.wanted() {
 		return nil
 	}
-	if err := t.recognise(ctx, b); err != nil {
-		return err
+	unknown := t.recognise(ctx, b)
+	unfit := t.checkRecords(ctx, t.Bucket, b.Restoration(nil, ""))
+	if unknown != nil && errors.Is(unfit, ErrSkipped) { // The flags that confirm the bucket would not help.
+		return fmt.Errorf("check the -storage settings; if %s is the right bucket, %w", t.Bucket, unfit)
 	}
-	return t.checkRecords(ctx, t.Bucket, b.Restoration(nil, ""))
+	return cmp.Or(unknown, unfit)
 }
 
 // recognise fails if the bucket is not the one that the backup's cluster used.

@@ -88,7 +88,8 @@ type operators struct {
 	pausing time.Time
 	former  *remains
 	// lastRestored is the backup of the last complete restore, to which the refusal of a skipped backup points.
-	lastRestored backup.Backup
+	// It is nil after the rebuild of a new cluster.
+	lastRestored *backup.Backup
 }
 
 // operation is one run of a kind of operation.

@@ -129,13 +129,22 @@ func (o *operation) restore(ctx context.Context, supersedes bool, fill func(reco
 	if err != nil {
 		return err
 	}
-	return o.disaster(ctx, &remains{nodes: o.live.Load().members(), whole: true, mustStop: supersedes}, func() error {
+	lost := &remains{nodes: o.live.Load().members(), whole: true, mustStop: supersedes}
+	return o.disaster(ctx, lost, func() error {
 		err := o.restoreInto(b, fill)
 		if !errors.Is(err, recovery.ErrSkipped) {
 			return err
 		}
 		o.say("is refused: %v", err)
-		if err := errors.Join(o.live.Load().uninstall(), o.restoreInto(o.lastRestored, fill)); err != nil {
+		if err = o.live.Load().uninstall(); err == nil {
+			if o.lastRestored != nil {
+				err = o.restoreInto(*o.lastRestored, fill)
+			} else {
+				lost.mustStop = false
+				err = o.rebuildAnew(ctx)
+			}
+		}
+		if err != nil {
 			return errors.Join(errStuck, err)
 		}
 		return nil
@@ -155,7 +164,7 @@ func (o *operation) restoreInto(b backup.Backup, fill func(recovery.InitOptions)
 	o.say("restores %s", b.Name())
 	err = errors.Join(old.conn.Close(), fill(recovery.InitOptions{Nodes: c.addresses(), Restore: b.Name(), Groups: 2 + o.random.IntN(2)}))
 	if err == nil {
-		o.lastRestored = b
+		o.lastRestored = &b
 	}
 	return err
 }
@@ -177,26 +186,30 @@ func (o *operation) load(ctx context.Context, c *cluster, options recovery.InitO
 	})
 }
 
-// startOver loses all nodes, and rebuilds the index in a new cluster, as if there were no backup.
+// startOver loses all nodes, and goes on as if there were no backup.
 func (o *operation) startOver(ctx context.Context) error {
+	return o.disaster(ctx, &remains{nodes: o.live.Load().members(), whole: true}, func() error { return o.rebuildAnew(ctx) })
+}
+
+// rebuildAnew replaces the live cluster by an empty one, and rebuilds its index.
+func (o *operation) rebuildAnew(ctx context.Context) error {
 	old := o.live.Load()
-	return o.disaster(ctx, &remains{nodes: old.members(), whole: true}, func() error {
-		old.lose(old.router)
-		c, err := o.install(ctx, nodesMin, Plan{Format: clusterv1.MaxFormat, Groups: 2})
-		if err != nil {
+	old.lose(old.router)
+	c, err := o.install(ctx, nodesMin, Plan{Format: clusterv1.MaxFormat, Groups: 2})
+	if err != nil {
+		return err
+	}
+	sleep(ctx, minAge)
+	o.live.Store(c)
+	o.lastRestored = nil
+	o.say("rebuilds a new cluster")
+	return o.repeat(ctx, func(c *cluster) error {
+		report, err := o.commands(c).Rebuild(ctx, o.scan(), recovery.RebuildOptions{Decisions: o.decisions})
+		if o.record(report); err != nil {
 			return err
 		}
-		sleep(ctx, minAge)
-		o.live.Store(c)
-		o.say("rebuilds a new cluster")
-		return o.repeat(ctx, func(c *cluster) error {
-			report, err := o.commands(c).Rebuild(ctx, o.scan(), recovery.RebuildOptions{Decisions: o.decisions})
-			if o.record(report); err != nil {
-				return err
-			}
-			_, err = c.operate(ctx, &nodev1.OperateRequest{Action: &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}}})
-			return err
-		})
+		_, err = c.operate(ctx, &nodev1.OperateRequest{Action: &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}}})
+		return err
 	})
 }
 

@@ -292,3 +292,20 @@ func TestScanDeletesNoServedData(t *testing.T) {
 		s.wantCopies("after the rebuild", 1, data...)
 	})
 }
+
+// A rebuild may list blocks for which an earlier backup has tombstones. A new cluster that only takes adds lists none.
+func TestRebuildSkipsEarlierBackups(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		data := s.profiles(s.owner)
+		s.put(s.skerry, s.write(3, data))
+		earlier := s.saved(s.skerry)
+		s.createAnew()
+		s.takeOver(s.skerry, &nodev1.OperateRequest{Afresh: true})
+		s.wantRecords("after a takeover without a rebuild", "restore", 0)
+		s.rebuildAll()
+		later := s.saved(s.skerry)
+		s.wantError(s.loseAndRestore(earlier), "an index was rebuilt from the bucket after backup")
+		s.must(s.loseAndRestore(later))
+		s.wantCopies("after the restore of the later backup", 1, data...)
+	})
+}

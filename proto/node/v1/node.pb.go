@@ -3677,8 +3677,10 @@ type OwnerMemory struct {
 	// The comparison of the takeover at this time has found no gap. That says nothing about a later takeover, because the store may
 	// have been empty or not mounted. Unix nanoseconds.
 	ComparedBefore int64 `protobuf:"varint,4,opt,name=compared_before,json=comparedBefore,proto3" json:"compared_before,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// A rebuild has added the bucket's blocks to the index.
+	Rebuilt       bool `protobuf:"varint,5,opt,name=rebuilt,proto3" json:"rebuilt,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *OwnerMemory) Reset() {
@@ -3737,6 +3739,13 @@ func (x *OwnerMemory) GetComparedBefore() int64 {
 		return x.ComparedBefore
 	}
 	return 0
+}
+
+func (x *OwnerMemory) GetRebuilt() bool {
+	if x != nil {
+		return x.Rebuilt
+	}
+	return false
 }
 
 // BucketReport says why a node is not using its bucket: it assigns no deletions, recovers no dead letters and writes no placement rules.
@@ -10611,12 +10620,13 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x13PROBLEM_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0ePROBLEM_ABSENT\x10\x01\x12\x13\n" +
 	"\x0fPROBLEM_RESIZED\x10\x02\x12\x1c\n" +
-	"\x18PROBLEM_FAILS_COMPACTION\x10\x03\"\x8e\x01\n" +
+	"\x18PROBLEM_FAILS_COMPACTION\x10\x03\"\xa8\x01\n" +
 	"\vOwnerMemory\x12\x16\n" +
 	"\x06record\x18\x01 \x01(\fR\x06record\x12\x17\n" +
 	"\aseen_at\x18\x02 \x01(\x03R\x06seenAt\x12%\n" +
 	"\x0eindexed_before\x18\x03 \x01(\x03R\rindexedBefore\x12'\n" +
-	"\x0fcompared_before\x18\x04 \x01(\x03R\x0ecomparedBefore\"\xda\x01\n" +
+	"\x0fcompared_before\x18\x04 \x01(\x03R\x0ecomparedBefore\x12\x18\n" +
+	"\arebuilt\x18\x05 \x01(\bR\arebuilt\"\xda\x01\n" +
 	"\fBucketReport\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\tR\x05owner\x12\x1f\n" +
 	"\vowner_since\x18\x02 \x01(\x03R\n" +

@@ -2940,6 +2940,16 @@ func (m *OwnerMemory) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Rebuilt {
+		i--
+		if m.Rebuilt {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x28
+	}
 	if m.ComparedBefore != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.ComparedBefore))
 		i--
@@ -10110,6 +10120,9 @@ func (m *OwnerMemory) SizeVT() (n int) {
 	}
 	if m.ComparedBefore != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.ComparedBefore))
+	}
+	if m.Rebuilt {
+		n += 2
 	}
 	n += len(m.unknownFields)
 	return n
@@ -19953,6 +19966,26 @@ func (m *OwnerMemory) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
+		case 5:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Rebuilt", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Rebuilt = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

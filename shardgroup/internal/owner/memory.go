@@ -76,6 +76,11 @@ func (m *Memory) MarkIndexed(before time.Time) {
 	m.merge(&nodev1.OwnerMemory{IndexedBefore: before.UnixNano()})
 }
 
+// MarkRebuilt is like MarkIndexed, and also records that the blocks came from a rebuild.
+func (m *Memory) MarkRebuilt(before time.Time) {
+	m.merge(&nodev1.OwnerMemory{IndexedBefore: before.UnixNano(), Rebuilt: true})
+}
+
 // MarkCompared records that the comparison of a period has reached the end of the bucket.
 func (m *Memory) MarkCompared(p Period) {
 	m.merge(&nodev1.OwnerMemory{ComparedBefore: p.Before.UnixNano()})
@@ -103,9 +108,14 @@ func (m *Memory) merge(other *nodev1.OwnerMemory) (changed bool) {
 	if other.GetSeenAt() > state.GetSeenAt() && len(other.GetRecord()) <= maxRecordBytes {
 		newest, changed = other, !bytes.Equal(other.GetRecord(), state.GetRecord())
 	}
-	indexed, compared := max(state.GetIndexedBefore(), other.GetIndexedBefore()), max(state.GetComparedBefore(), other.GetComparedBefore())
-	if newest != state || indexed != state.GetIndexedBefore() || compared != state.GetComparedBefore() {
-		state = &nodev1.OwnerMemory{Record: bytes.Clone(newest.GetRecord()), SeenAt: newest.GetSeenAt(), IndexedBefore: indexed, ComparedBefore: compared}
+	indexed := max(state.GetIndexedBefore(), other.GetIndexedBefore())
+	compared := max(state.GetComparedBefore(), other.GetComparedBefore())
+	rebuilt := state.GetRebuilt() || other.GetRebuilt()
+	if newest != state || indexed != state.GetIndexedBefore() || compared != state.GetComparedBefore() || rebuilt != state.GetRebuilt() {
+		state = &nodev1.OwnerMemory{
+			Record: bytes.Clone(newest.GetRecord()), SeenAt: newest.GetSeenAt(),
+			IndexedBefore: indexed, ComparedBefore: compared, Rebuilt: rebuilt,
+		}
 		m.state.Store(state)
 	}
 	if state == m.saved {

@@ -144,13 +144,17 @@ func (r *Recorder) end(ctx context.Context, id string) error {
 	})
 }
 
-// Restored records the restore that has created the cluster, if there was one. Call it only once that restore is
-// complete. If it fails, a later review writes the record.
-func (r *Recorder) Restored(ctx context.Context) {
+// Origin records the restore or the rebuild that has filled the cluster, if there was one. Call it only once a restore
+// is complete. If it fails, a later review writes the record.
+func (r *Recorder) Origin(ctx context.Context) {
 	c := r.cluster()
 	from := c.GetRestoration()
+	filled := from != nil || r.options.Bucket.State().GetRebuilt()
+	if !filled || from.GetClusterId() == c.GetClusterId() {
+		return
+	}
 	record := records.Record{Cluster: c.GetClusterId(), Restore: &records.Restore{Backup: from.GetBackupId(), Place: from.GetPlace()}}
-	if known, found := r.lookUp(record.ID()); found && known.Damage == nil || from == nil || from.GetClusterId() == c.GetClusterId() {
+	if known, found := r.lookUp(record.ID()); found && known.Damage == nil {
 		return
 	}
 	r.warn(ctx, r.asOwner(ctx, func(ctx context.Context, store objects.Bucket) error { return r.create(ctx, store, record) }))

@@ -73,7 +73,7 @@ func (r *Recorder) Run(ctx context.Context) {
 		r.failure = failure
 		r.mu.Unlock()
 		if due && r.cluster() != nil && !r.options.Cluster.Restoring() {
-			r.Restored(ctx)
+			r.Origin(ctx)
 			for _, g := range r.options.Groups.Led() {
 				r.warn(ctx, r.review(ctx, g))
 			}

@@ -56,27 +56,5 @@ func (r *run) profiles(ctx context.Context, o *object, dataset *metastorev1.Data
 	return all, nil
 }
 
-// match compares two datasets by slot (series and time). It counts the first one's slots in which the second has the same profile,
-// only other profiles, or no profile.
-type match struct{ same, other, lacking int }
-
-func (all profiles) match(theirs profiles) (m match) {
-	for len(all) > 0 {
-		slot, same := all[0].slot, false
-		for ; len(all) > 0 && all[0].slot == slot; all = all[1:] {
-			same = same || theirs.has(all[0])
-		}
-		switch at, _ := slices.BinarySearchFunc(theirs, profile{slot: slot}, compareProfiles); {
-		case same:
-			m.same++
-		case at < len(theirs) && theirs[at].slot == slot:
-			m.other++
-		default:
-			m.lacking++
-		}
-	}
-	return m
-}
-
 // intact reports whether an object has the size that its metadata records. Only an intact copy justifies deleting another copy.
 func (o *object) intact() bool { return o.block.Size == 0 || o.block.Size == uint64(o.entry.Size) }
