@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -27,18 +28,23 @@ const (
 	FrontendPage    = "page-load"
 	// FrontendFirst waits until the target responds, and then sends the first 100 queries of the kind FrontendService.
 	FrontendFirst = "first-100"
+	// pastPrefix turns a kind whose queries end now into one whose queries lie at random times of the last week.
+	pastPrefix = "past-"
 )
 
 // FrontendKinds returns the kinds that are measured by default. FrontendFirst is not among them, because it needs a server that has
 // just started.
 func FrontendKinds() []string {
-	return []string{FrontendService, FrontendLabels, FrontendIndex, FrontendTenant, FrontendPage}
+	return []string{
+		FrontendService, FrontendLabels, FrontendIndex, FrontendTenant, FrontendPage,
+		pastPrefix + FrontendService, pastPrefix + FrontendLabels, pastPrefix + FrontendIndex,
+	}
 }
 
 // FrontendOptions configure Session.Frontend.
 type FrontendOptions struct {
 	Kinds []string
-	// Queries is the number of queries that are drawn for each kind. A page load counts as five.
+	// Queries is the number of queries that are drawn for each kind. A page load or a past query counts as five.
 	Queries int
 	// Repetition selects the random queries. All targets get the same queries in the same repetition.
 	Repetition int
@@ -46,8 +52,12 @@ type FrontendOptions struct {
 	Pace pace.Options
 	// AddRate is the number of segments that are added per second while compaction workers run. 0 means no adds and no workers.
 	AddRate float64
+	// PollInterval, if set, makes four workers poll at this interval, as Pyroscope's do. Otherwise two poll continuously.
+	PollInterval time.Duration
 	// CPU is optional, and returns the CPU seconds that the target has used so far.
 	CPU func() float64
+	// Prepared is optional, and is called once the expected responses are calculated, before the first call.
+	Prepared func()
 	// Restart is optional, and is called before the kind FrontendFirst waits for the target.
 	Restart func() error
 }
@@ -55,6 +65,9 @@ type FrontendOptions struct {
 const (
 	firstQueries, queriesPerPage        = 100, 5
 	liveWriters, liveWorkers, liveSlots = 8, 2, 4
+	// Workers that poll at an interval need enough slots for all jobs of that time. They run on a network with delay,
+	// where the same rate of adds needs more writers.
+	pacedWriters, pacedWorkers, pacedSlots = 63, 4, 16
 	// startTimeout is how long FrontendFirst waits for the target, and startPause is the pause between its attempts.
 	startTimeout, startPause = 5 * time.Minute, 10 * time.Millisecond
 )
@@ -76,10 +89,13 @@ func (s *Session) Frontend(ctx context.Context, o FrontendOptions) (runs []resul
 			return nil, err
 		}
 	}
+	if o.Prepared != nil {
+		o.Prepared()
+	}
 	prefix := ""
 	if o.AddRate > 0 {
 		prefix = "live "
-		stop := s.addAndCompact(ctx, o.AddRate)
+		stop := s.addAndCompact(ctx, o.AddRate, o.PollInterval)
 		defer func() {
 			background, failed := stop()
 			runs, err = append(runs, background...), errors.Join(err, failed)
@@ -112,12 +128,13 @@ type visit [][]frontendCall
 // draw returns random visits of a kind, spread evenly over all tenants and services.
 func (f *frontend) draw(ctx context.Context, kind string, o *FrontendOptions) ([]visit, error) {
 	count, number := o.Queries, slices.Index(append(FrontendKinds(), FrontendFirst), kind)
+	base, past := strings.CutPrefix(kind, pastPrefix)
 	switch {
 	case number < 0 || count < 1:
 		return nil, fmt.Errorf("cannot draw %d queries of the kind %q", count, kind)
 	case kind == FrontendFirst:
 		count = firstQueries
-	case kind == FrontendPage:
+	case kind == FrontendPage, past:
 		count = max(1, count/queriesPerPage)
 	}
 	// Each kind and repetition has its own queries, with and without adds, so that no measurement finds the caches warmed by an earlier one.
@@ -126,15 +143,19 @@ func (f *frontend) draw(ctx context.Context, kind string, o *FrontendOptions) ([
 		stream++
 	}
 	random, visits := rand.New(rand.NewPCG(f.g.Settings().Seed, stream)), make([]visit, count)
+	timeRangeOf := f.untilNow
+	if past {
+		timeRangeOf = func(length int64) timeRange { return f.drawPast(random, length) }
+	}
 	for n := 0; n < count && ctx.Err() == nil; n++ {
 		tenant, service := random.IntN(len(f.g.Tenants())), random.IntN(len(f.g.Services()))
-		switch kind {
+		switch base {
 		case FrontendService, FrontendFirst:
-			visits[n] = visit{{f.serviceQuery(tenant, service, f.drawRange(random, hour))}}
+			visits[n] = visit{{f.serviceQuery(tenant, service, timeRangeOf(hour))}}
 		case FrontendLabels:
-			visits[n] = visit{{f.labelsQuery(tenant, f.drawRange(random, 24*hour))}}
+			visits[n] = visit{{f.labelsQuery(tenant, timeRangeOf(24*hour))}}
 		case FrontendIndex:
-			visits[n] = visit{{f.indexQuery(tenant, f.drawRange(random, 24*hour))}}
+			visits[n] = visit{{f.indexQuery(tenant, timeRangeOf(24*hour))}}
 		case FrontendTenant:
 			visits[n] = visit{{f.getTenant(tenant)}}
 		case FrontendPage:
@@ -171,12 +192,8 @@ func (f *frontend) untilNow(length int64) timeRange {
 	return timeRange{from: min(now-length, historyEnd), to: now, recent: true}
 }
 
-// drawRange returns a random time range. One range in four ends now. The others lie in the last seven days, which is as far as a
-// query-frontend looks back by default.
-func (f *frontend) drawRange(random *rand.Rand, length int64) timeRange {
-	if random.IntN(4) == 0 {
-		return f.untilNow(length)
-	}
+// drawPast returns a random time range in the last seven days, which is as far as a query-frontend looks back by default.
+func (f *frontend) drawPast(random *rand.Rand, length int64) timeRange {
 	_, historyEnd := f.g.History()
 	earliest := max(f.g.Begin(), f.g.Settings().End-7*24*hour)
 	to := historyEnd - 1 - random.Int64N(max(1, historyEnd-earliest-length))
@@ -260,7 +277,7 @@ func (s *Session) awaitStart(ctx context.Context, restart func() error) error {
 
 // addAndCompact adds segments at a fixed rate and runs compaction workers, until the returned function is called. That function
 // returns a run for the adds and one for the polls. The items of a poll are the jobs that it completed.
-func (s *Session) addAndCompact(ctx context.Context, rate float64) (stop func() ([]result.Run, error)) {
+func (s *Session) addAndCompact(ctx context.Context, rate float64, interval time.Duration) (stop func() ([]result.Run, error)) {
 	var (
 		stopped           atomic.Bool
 		running           sync.WaitGroup
@@ -269,12 +286,16 @@ func (s *Session) addAndCompact(ctx context.Context, rate float64) (stop func() 
 		done              Compacted
 		blocks            = s.Added()
 	)
-	running.Go(func() {
-		adds, addsErr = s.Write(ctx, pace.Options{Callers: liveWriters, Rate: rate, Stop: stopped.Load})
-	})
-	running.Go(func() {
-		polls, done, pollsErr = s.Compact(ctx, CompactOptions{Slots: liveSlots}, pace.Options{Callers: liveWorkers, Stop: stopped.Load, Pause: retryPause})
-	})
+	writers := pace.Options{Callers: liveWriters, Rate: rate, Stop: stopped.Load}
+	slots, workers := liveSlots, pace.Options{Callers: liveWorkers, Stop: stopped.Load, Pause: retryPause}
+	if interval > 0 {
+		writers.Callers = pacedWriters
+		slots = pacedSlots
+		workers.Callers = pacedWorkers
+		workers.Rate = pacedWorkers / interval.Seconds()
+	}
+	running.Go(func() { adds, addsErr = s.Write(ctx, writers) })
+	running.Go(func() { polls, done, pollsErr = s.Compact(ctx, CompactOptions{Slots: slots}, workers) })
 	return func() ([]result.Run, error) {
 		stopped.Store(true)
 		running.Wait()
@@ -282,8 +303,8 @@ func (s *Session) addAndCompact(ctx context.Context, rate float64) (stop func() 
 			return nil, err
 		}
 		jobs := float64(done.Jobs) / float64(max(1, polls.Answered()))
-		write, addsErr := result.NewRun(result.Run{Scenario: "live write", Callers: liveWriters, Rate: rate, Blocks: blocks}, adds)
-		poll, pollsErr := result.NewRun(result.Run{Scenario: "live poll", Callers: liveWorkers, Blocks: blocks, ItemsPerAnswer: jobs}, polls)
+		write, addsErr := result.NewRun(result.Run{Scenario: "live write", Callers: writers.Callers, Rate: rate, Blocks: blocks}, adds)
+		poll, pollsErr := result.NewRun(result.Run{Scenario: "live poll", Callers: workers.Callers, Blocks: blocks, ItemsPerAnswer: jobs}, polls)
 		return []result.Run{write, poll}, errors.Join(addsErr, pollsErr)
 	}
 }

@@ -34,7 +34,9 @@ func TestFrontendFindsWrongResponses(t *testing.T) {
 			t.Fatalf("%q: %d runs: %v", b, len(runs), err)
 		}
 		for _, r := range runs {
-			if r.Failed > 0 || r.Wrong > 0 != slices.Contains(want, r.Scenario) {
+			kind, past := strings.CutPrefix(r.Scenario, "past-")
+			ofCompaction := b == forget || b == keep // These bugs leave the past alone.
+			if affected := slices.Contains(want, kind) && !(past && ofCompaction); r.Failed > 0 || r.Wrong > 0 != affected {
 				t.Errorf("%q, %s: %d calls failed, and %d of %d responses are called wrong: %v", b, r.Scenario, r.Failed, r.Wrong, r.Answered, r.WrongExamples)
 			}
 			if r.CPUSecondsPerAnswer != 80/float64(r.Answered) {

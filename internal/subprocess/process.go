@@ -35,6 +35,9 @@ type Process struct {
 	Stdout, Stderr io.Writer
 	// Memory limits the process's memory from the next start on; nil means no limit.
 	Memory MemoryLimit
+	// Thread, if set, calls start on the OS thread that is to be the parent. The process gets the network namespace of
+	// that thread, and ends with it.
+	Thread func(start func() error) error
 	// ReadyURL returns status 200 once the process is ready. It is empty if the process has no such endpoint.
 	ReadyURL string
 	// ReadyPoll is the interval between requests to ReadyURL; 0 means 20 ms.
@@ -84,7 +87,7 @@ func (p *Process) Start() error {
 	}
 	command.Env = append(os.Environ(), p.Env...)
 	command.Stdout, command.Stderr = stdout, stderr
-	if err := startChild(command); err != nil {
+	if err := p.startChild(command); err != nil {
 		return fmt.Errorf("start %s: %w", p.Name, err)
 	}
 	exited := make(chan struct{})

@@ -26,8 +26,11 @@ type start struct {
 }
 
 // startChild starts a command that does not outlive this process, however this process ends.
-func startChild(command *exec.Cmd) error {
+func (p *Process) startChild(command *exec.Cmd) error {
 	command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	if p.Thread != nil {
+		return p.Thread(command.Start)
+	}
 	done := make(chan error)
 	pinned() <- start{command, done}
 	return <-done

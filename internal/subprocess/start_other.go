@@ -5,4 +5,4 @@ package subprocess
 import "os/exec"
 
 // startChild starts a command. Unlike on Linux, the child may outlive this process.
-func startChild(command *exec.Cmd) error { return command.Start() }
+func (*Process) startChild(command *exec.Cmd) error { return command.Start() }

@@ -5,6 +5,7 @@ import (
 	"flag"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/skerrydb/skerry/bench/scenario"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
@@ -23,17 +24,19 @@ func benchFrontendCommand() cli.Command {
 	f := &benchFrontend{benchRun: &benchRun{name: "frontend", inTurn: true}}
 	f.validate = f.checkFrontend
 	return f.command("measure the queries that query-frontends send, on the blocks of a running deployment",
-		`The target needs the blocks of skerry bench load -shape dense or sparse. Queries vary in tenant,
-service and time. With -pid, CPU is the target's CPU time for each query or page load. With
+		`The target needs the blocks of skerry bench load -shape dense or sparse. Queries vary in tenant and
+service, and end now, except those of the kinds past-*.
+With -pid, CPU is the target's CPU time for each query or page load. With
 -write-rate the target gets new blocks, so pass the result of that run to the next one as -data.
 In each repetition, several targets are measured one after the other.
-`, f.declareFrontend, f.measure)
+`+zonesHelp, f.declareFrontend, f.measure)
 }
 
 func (f *benchFrontend) declareFrontend(set *flag.FlagSet) {
+	f.zones.declare(set)
 	set.Var(&f.kinds, "kind", "`NAME` kind of query; repeat the flag or separate several with commas; default "+
 		strings.Join(scenario.FrontendKinds(), ",")+". "+scenario.FrontendFirst+" waits for a starting target, and measures its first 100 queries")
-	set.IntVar(&f.queries, "queries", 1000, "`N` random queries of each kind in each repetition; a page load counts as five")
+	set.IntVar(&f.queries, "queries", 1000, "`N` random queries of each kind in each repetition; a page load or a past query counts as five")
 	set.DurationVar(&f.duration, "duration", 0, "`DURATION` repeat the queries of each kind for this long; 0 sends each query once")
 	set.Float64Var(&f.writeRate, "write-rate", 0,
 		"`N` segments added per second, while workers compact without writing objects; 0 for no adds and no workers")
@@ -65,9 +68,14 @@ func (f *benchFrontend) measure(ctx context.Context, m *benchMeasured) error {
 		return flags.Usagef("the workload has the shape %s: load the target with -shape dense or sparse, and pass that result file as -data", shape)
 	}
 	m.target.Compacted = m.target.Compacted || f.writeRate > 0
+	var pollInterval time.Duration
+	if m.cluster != nil {
+		pollInterval = time.Second
+	}
 	return m.watch("frontend", func() error {
 		runs, err := m.session.Frontend(ctx, scenario.FrontendOptions{
-			Kinds: f.kinds, Queries: f.queries, Repetition: m.repetition, Pace: m.paced(m.progress), AddRate: f.writeRate, CPU: m.pids.cpu(m.target.Name),
+			Kinds: f.kinds, Queries: f.queries, Repetition: m.repetition, Pace: m.paced(m.progress),
+			AddRate: f.writeRate, PollInterval: pollInterval, CPU: m.pids.cpu(m.target.Name), Prepared: m.restartWatch,
 		})
 		m.mu.Lock()
 		defer m.mu.Unlock()

@@ -214,7 +214,7 @@ func writeBench(w io.Writer, f *result.File) error {
 			output.Size(uint64(s.MemoryBytes)), output.Size(uint64(s.PeakMemoryBytes)),
 			output.Size(uint64(s.DiskBytes)), fmt.Sprintf("%.2f s", s.CPUSeconds), strings.Join(details, ", "))
 	}
-	return errors.Join(writeBelow(w, steps), writeRounds(w, f.Rounds))
+	return errors.Join(writeBelow(w, steps), writeRounds(w, f.Rounds), writeZones(w, f))
 }
 
 // writeBelow prints an empty line and then a table. It prints nothing if the table has no rows.

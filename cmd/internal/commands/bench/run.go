@@ -19,6 +19,7 @@ import (
 	"github.com/skerrydb/skerry/bench/scenario"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
+	"github.com/skerrydb/skerry/cmd/internal/commands/bench/zones"
 )
 
 // benchRun is a command that runs one kind of measurement against running targets.
@@ -39,6 +40,7 @@ type benchRun struct {
 	quiet    time.Duration
 	slots    int
 	pids     benchPids
+	zones    benchZones
 	// validate is optional, and checks the flags that are specific to the command.
 	validate func() error
 
@@ -94,11 +96,18 @@ type benchMeasured struct {
 	g        *generate.Generator
 	session  *scenario.Session
 	progress func(pace.Progress)
+	// cluster is nil unless the command has started the target.
+	cluster *zones.Cluster
+	// watched ends the running measurement of resource usage.
+	watched func() *result.Step
 	// repetition is the number of the current repetition.
 	repetition int
 }
 
-func (r *benchRun) run(ctx context.Context, std cli.Streams, measure func(context.Context, *benchMeasured) error) error {
+func (r *benchRun) run(ctx context.Context, std cli.Streams, measure func(context.Context, *benchMeasured) error) (err error) {
+	if err := r.checkZones(); err != nil {
+		return err
+	}
 	settings, earlier, err := r.known()
 	if err != nil {
 		return err
@@ -116,6 +125,10 @@ func (r *benchRun) run(ctx context.Context, std cli.Streams, measure func(contex
 	}
 	r.file = r.benchFlags.file(r.name, settings)
 	show := newBenchProgress(std, &r.benchFlags)
+	defer func() { err = errors.Join(err, r.zones.close()) }()
+	if err := r.zones.start(ctx, r.pids); err != nil {
+		return err
+	}
 	var all []*benchMeasured
 	for _, given := range targets {
 		m, hangUp, err := r.connect(g, given, earlier)
@@ -124,6 +137,9 @@ func (r *benchRun) run(ctx context.Context, std cli.Streams, measure func(contex
 		}
 		defer hangUp()
 		m.progress = show.of(strings.TrimSuffix(r.name+" "+given.name, " "+r.addr))
+		if err := m.loadStarted(ctx); err != nil {
+			return err
+		}
 		all = append(all, m)
 	}
 	for repetition := range max(1, r.repeat) {
@@ -179,11 +195,16 @@ func (r *benchRun) check() error {
 	return r.validate()
 }
 
+// hasFlag reports whether the command line has a flag.
+func (r *benchRun) hasFlag(name string) bool {
+	return slices.ContainsFunc(r.args, func(arg string) bool { return strings.HasPrefix(arg, "-"+name+"=") })
+}
+
 // known returns the workload settings. With -data, it reads the settings from the result file of an earlier run, and also returns
 // that file's content.
 func (r *benchRun) known() (generate.Settings, *result.File, error) {
 	if r.data == "" {
-		if r.deployment() && !slices.ContainsFunc(r.args, func(arg string) bool { return strings.HasPrefix(arg, "-blocks=") }) {
+		if r.deployment() && !r.hasFlag("blocks") {
 			r.blocks = 0
 		}
 		settings, err := r.settings(r.blocks)
@@ -216,7 +237,8 @@ func (r *benchRun) connect(g *generate.Generator, given benchTarget, earlier *re
 	if m.target.Compacted && !slices.Contains([]string{"write", "poll", "frontend"}, r.name) {
 		return nil, nil, flags.Usagef("%s: blocks were compacted, so query responses can no longer be checked", given.name)
 	}
-	conns, hangUp, err := r.dialAll(given.addresses)
+	m.cluster = r.zones.clusters[given.name]
+	conns, hangUp, err := m.dialTarget()
 	if err != nil {
 		return nil, nil, err
 	}
@@ -249,14 +271,22 @@ func (m *benchMeasured) noteStep(step *result.Step) {
 	m.file.Steps = append(m.file.Steps, *step)
 }
 
+// restartWatch drops the resource usage of the running measurement so far.
+func (m *benchMeasured) restartWatch() {
+	m.watched = m.pids.watch(result.Step{Target: m.target.Name})
+	m.takeTraffic()
+}
+
 // watch runs one measurement, and records the resource usage of the target's processes if -pid names them.
 func (m *benchMeasured) watch(step string, measure func() error) error {
 	if !m.pids.has(m.target.Name) {
 		return measure()
 	}
-	watched := m.pids.watch(result.Step{Name: step, Target: m.target.Name})
+	m.restartWatch()
 	err := measure()
-	done := watched()
+	done := m.watched()
+	done.Name = step
+	maps.Copy(done.Details, m.takeTraffic())
 	done.Blocks = m.session.Added()
 	m.noteStep(done)
 	return err

@@ -1,0 +1,211 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"math"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/skerrydb/skerry/bench/result"
+	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
+	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/cmd/internal/commands/bench/zones"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+)
+
+const (
+	zonesHelp = `
+With -start the command runs its targets itself, each as three nodes in three zones, and loads them.
+It delays and counts their packets, for which it needs Linux and root:
+
+  skerry bench frontend -start pyroscope=./pyroscope -start skerry=./skerry -shape sparse -days 0.1 \
+    -write-rate 100 -kind page-load -rate 2 -callers 4 -duration 25s -repeat 3
+`
+	roundTripMax = 200 * time.Millisecond
+	zonesLoaders = 256
+	// These details of a step hold the nodes' traffic.
+	betweenNodes = "between_nodes_bytes"
+	sentByNodes  = "sent_by_nodes_bytes"
+)
+
+// benchZones holds the flags and the clusters of the targets that bench frontend starts itself.
+type benchZones struct {
+	programs flags.List
+	options  zones.Options
+	clusters map[string]*zones.Cluster
+}
+
+func (z *benchZones) declare(set *flag.FlagSet) {
+	set.Var(&z.programs, "start", "`NAME=PROGRAM` start three nodes of this program as a target; "+
+		"it must be Pyroscope if the name starts with pyroscope, and Skerry otherwise; repeat the flag for several")
+	set.DurationVar(&z.options.RoundTrip, "round-trip", 1500*time.Microsecond, "`DURATION` with -start: the round trip between any two processes")
+	set.IntVar(&z.options.StreamGroups, "streams.groups", 0, "`N` with -start: groups that receive segments; 0 for skerry's default, -1 for all")
+}
+
+// checkZones validates the flags, and makes a target of each program.
+func (r *benchRun) checkZones() error {
+	if len(r.zones.programs) == 0 {
+		if r.hasFlag("round-trip") || r.hasFlag("streams.groups") {
+			return flags.Usagef("-round-trip and -streams.groups apply only to the targets of -start")
+		}
+		return nil
+	}
+	if slices.ContainsFunc([]string{"target", "pid", "data", "added"}, r.hasFlag) {
+		return flags.Usagef("-start runs and loads its own targets: leave out -target, -pid, -data and -added")
+	}
+	if !r.deployment() {
+		return flags.Usagef("-start needs -shape dense or sparse")
+	}
+	if trip := r.zones.options.RoundTrip; trip < 0 || trip > roundTripMax {
+		return flags.Usagef("-round-trip is %s: want 0 to %s", trip, roundTripMax)
+	}
+	for _, given := range r.zones.programs {
+		name, program, _ := strings.Cut(given, "=")
+		if _, err := exec.LookPath(program); err != nil || name == "" {
+			return flags.Usagef("-start is %q: want a name and an executable file, such as skerry=./skerry", given)
+		}
+		if err := r.targets.Set(name + "=" + strings.Join(zones.Addresses(), ",")); err != nil {
+			return flags.Usage(err)
+		}
+	}
+	r.added = 0
+	return nil
+}
+
+// start starts the clusters, and enters their processes. The caller must call close, also after an error.
+func (z *benchZones) start(ctx context.Context, pids benchPids) error {
+	z.clusters = map[string]*zones.Cluster{}
+	for _, given := range z.programs {
+		name, program, _ := strings.Cut(given, "=")
+		options := z.options
+		options.Program = program
+		options.Pyroscope = strings.HasPrefix(name, "pyroscope")
+		cluster, err := zones.Start(ctx, options)
+		if err != nil {
+			return fmt.Errorf("-start %s: %w", given, err)
+		}
+		z.clusters[name] = cluster
+		pids[name] = cluster.PIDs()
+	}
+	return nil
+}
+
+func (z *benchZones) close() (err error) {
+	for _, cluster := range z.clusters {
+		err = errors.Join(err, cluster.Close())
+	}
+	return err
+}
+
+// dialTarget connects to all addresses of the target.
+func (m *benchMeasured) dialTarget() (conns []grpc.ClientConnInterface, hangUp func(), err error) {
+	if m.cluster == nil {
+		return m.dialAll(m.target.Addresses)
+	}
+	nodes, hangUp, err := m.dialAll(m.target.Addresses, grpc.WithContextDialer(m.cluster.Dial))
+	for i, node := range nodes {
+		conn := &stickyConn{ClientConnInterface: node, nodes: nodes, repetition: &m.repetition}
+		conn.at.Store(int64(i))
+		conns = append(conns, conn)
+	}
+	return conns, hangUp, err
+}
+
+// stickyConn chooses nodes as Pyroscope's components do. A writer or worker stays with a node until that refuses a call,
+// so all of them end up at the leader of Pyroscope's metastore. The one query-frontend takes another node in each repetition.
+type stickyConn struct {
+	grpc.ClientConnInterface
+	nodes      []grpc.ClientConnInterface
+	at         atomic.Int64
+	repetition *int
+}
+
+func (c *stickyConn) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) (err error) {
+	switch request.(type) {
+	case *metastorev1.QueryMetadataRequest, *metastorev1.QueryMetadataLabelsRequest, *metastorev1.GetTenantRequest:
+		return c.nodes[*c.repetition%zones.Nodes].Invoke(ctx, method, request, response, options...)
+	}
+	for range c.nodes {
+		at := c.at.Load()
+		err = c.nodes[at].Invoke(ctx, method, request, response, options...)
+		if status.Code(err) != codes.Unavailable {
+			break
+		}
+		c.at.CompareAndSwap(at, (at+1)%zones.Nodes)
+	}
+	return err
+}
+
+// loadStarted gives a target that the command has started the blocks of the workload.
+func (m *benchMeasured) loadStarted(ctx context.Context) error {
+	if m.cluster == nil {
+		return nil
+	}
+	o := m.paced(m.progress)
+	o.Callers = zonesLoaders
+	o.Rate = 0
+	_, err := m.session.Load(ctx, m.g.Settings().Blocks, o)
+	return err
+}
+
+// takeTraffic returns what the target's nodes have sent since the last call, as details of a step.
+func (m *benchMeasured) takeTraffic() map[string]uint64 {
+	if m.cluster == nil {
+		return nil
+	}
+	t := m.cluster.TakeTraffic()
+	return map[string]uint64{betweenNodes: t.ToNodes, sentByNodes: t.ToNodes + t.ToClient, "packets": t.Packets, "headers_bytes": t.Headers}
+}
+
+// writeZones prints each target's medians, and the median of its ratios to the first target in the same repetition.
+func writeZones(w io.Writer, f *result.File) error {
+	if len(f.Steps) == 0 || f.Steps[0].Details[sentByNodes] == 0 {
+		return nil
+	}
+	type key struct{ figure, target string }
+	var figures []string
+	samples := map[key][]float64{}
+	note := func(figure, target string, value float64) {
+		if !slices.Contains(figures, figure) {
+			figures = append(figures, figure)
+		}
+		samples[key{figure, target}] = append(samples[key{figure, target}], value)
+	}
+	for _, s := range f.Steps {
+		note("CPU of the nodes, % of one", s.Target, 100*s.CPUSeconds/s.Seconds)
+		note("sent by the nodes, KB/s", s.Target, float64(s.Details[sentByNodes])/1000/s.Seconds)
+		note("of that between nodes, KB/s", s.Target, float64(s.Details[betweenNodes])/1000/s.Seconds)
+	}
+	for _, r := range f.Runs {
+		for _, metric := range result.Metrics() {
+			note(fmt.Sprintf("%s %s, %s", r.Scenario, metric.Name, metric.Unit), r.Target, metric.Of(&r))
+		}
+	}
+	table := output.NewGrid("MEDIAN OF", "TARGET", "VALUE", "RATIO", "LEAST", "MOST")
+	for _, figure := range figures {
+		first := samples[key{figure, f.Targets[0].Name}]
+		for _, target := range f.Targets {
+			values := samples[key{figure, target.Name}]
+			var ratios []float64
+			for i := range min(len(first), len(values)) {
+				ratios = append(ratios, values[i]/first[i])
+			}
+			if len(ratios) > 0 && !slices.ContainsFunc(ratios, math.IsNaN) {
+				table.Row(figure, target.Name, benchNumber(result.Median(values).Estimate), benchNumber(result.Median(ratios).Estimate),
+					benchNumber(slices.Min(ratios)), benchNumber(slices.Max(ratios)))
+			}
+		}
+	}
+	return writeBelow(w, table)
+}
