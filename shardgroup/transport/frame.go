@@ -15,7 +15,7 @@ import (
 // After the handshake, a connection carries frames. Each frame is a header followed by a payload. The header has these fields,
 // with their sizes in bytes:
 //
-//	mark 2, method 1, 0, payload length 4, CRC32C of the payload 4, CRC32C of the header 4
+//	mark 2, method 1, compressed 1, payload length 4, CRC32C of the payload 4, CRC32C of the header 4
 //
 // The checksums are used with TLS too, because they are cheap and also detect corruption between memory and the socket.
 const (
@@ -58,15 +58,19 @@ func (m method) payloadBytesMax() int {
 }
 
 type header struct {
-	method method
-	bytes  int
-	crc    uint32
+	method     method
+	bytes      int
+	crc        uint32
+	compressed bool
 }
 
 // put encodes the header into the first headerBytes of a buffer.
 func (h header) put(to []byte) {
 	binary.BigEndian.PutUint16(to, mark)
 	to[2], to[3] = byte(h.method), 0
+	if h.compressed {
+		to[3] = 1
+	}
 	binary.BigEndian.PutUint32(to[4:], uint32(h.bytes))
 	binary.BigEndian.PutUint32(to[8:], h.crc)
 	binary.BigEndian.PutUint32(to[12:], crc32.Checksum(to[:12], castagnoli))
@@ -80,9 +84,9 @@ func parseHeader(from []byte, only method) (header, error) {
 	if crc32.Checksum(from[:12], castagnoli) != binary.BigEndian.Uint32(from[12:]) {
 		return header{}, fmt.Errorf("%w: its header is damaged", ErrFrame)
 	}
-	h := header{method: method(from[2]), crc: binary.BigEndian.Uint32(from[8:])}
+	h := header{method: method(from[2]), crc: binary.BigEndian.Uint32(from[8:]), compressed: from[3] == 1}
 	switch length := binary.BigEndian.Uint32(from[4:]); {
-	case h.method != only || from[3] != 0:
+	case h.method != only || from[3] > 1:
 		return header{}, fmt.Errorf("%w: its method (%d) is unexpected", ErrFrame, h.method)
 	case uint64(length) > uint64(h.method.payloadBytesMax()):
 		return header{}, fmt.Errorf("%w: its payload has %d bytes, at most %d are allowed", ErrFrame, length, h.method.payloadBytesMax())
@@ -102,6 +106,8 @@ type frameReader struct {
 	idle   time.Duration // timeout between frames; 0 for none
 	piece  time.Duration
 	buffer []byte
+	// decompressor is nil unless both sides have agreed on compression.
+	decompressor *decompressor
 }
 
 func newFrameReader(conn net.Conn, only method, idle, piece time.Duration) *frameReader {
@@ -129,6 +135,9 @@ func (r *frameReader) next() (header, []byte, error) {
 	if err != nil {
 		return header{}, nil, err
 	}
+	if h.compressed && r.decompressor == nil {
+		return header{}, nil, fmt.Errorf("%w: it is compressed, which was not agreed", ErrFrame)
+	}
 	if cap(r.buffer) > keepBytesMax {
 		r.buffer = nil
 	}
@@ -144,7 +153,10 @@ func (r *frameReader) next() (header, []byte, error) {
 	if crc32.Checksum(payload, castagnoli) != h.crc {
 		return header{}, nil, fmt.Errorf("%w: its payload is damaged", ErrFrame)
 	}
-	return h, payload, nil
+	if h.compressed {
+		payload, err = r.decompressor.decompress(payload, h.method.payloadBytesMax())
+	}
+	return h, payload, err
 }
 
 // fill reads one piece of a frame, with a deadline.
@@ -166,6 +178,8 @@ type frameWriter struct {
 	conn   net.Conn
 	piece  time.Duration
 	buffer []byte
+	// compressor is nil unless both sides have agreed on compression.
+	compressor *compressor
 }
 
 // marshaler is a dragonboat message that can encode itself into a buffer.
@@ -191,7 +205,16 @@ func (w *frameWriter) write(method method, message marshaler, sizeMax int) (int,
 		return 0, fmt.Errorf("%w: its payload would have %d bytes, at most %d are allowed", ErrFrame, n, method.payloadBytesMax())
 	}
 	frame = frame[:headerBytes+n]
-	header{method: method, bytes: n, crc: crc32.Checksum(frame[headerBytes:], castagnoli)}.put(frame)
+	h := header{method: method, compressed: w.compressor != nil && n >= compressBytesMin}
+	if h.compressed {
+		var err error
+		if frame, err = w.compressor.compress(frame[headerBytes:]); err != nil {
+			return 0, err
+		}
+	}
+	h.bytes = len(frame) - headerBytes
+	h.crc = crc32.Checksum(frame[headerBytes:], castagnoli)
+	h.put(frame)
 	for piece := range slices.Chunk(frame, pieceBytes) {
 		if err := w.conn.SetWriteDeadline(time.Now().Add(w.piece)); err != nil {
 			return 0, err

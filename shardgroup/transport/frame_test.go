@@ -73,7 +73,7 @@ func FuzzIncoming(f *testing.F) {
 	f.Add(append(bytes.Clone(greeting), frameOf(chunkMethod, payload)...), payload)
 	f.Add(appendAnswer(nil, otherCluster, 1), []byte{0x0a, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f})
 	f.Fuzz(func(t *testing.T, stream, payload []byte) {
-		_ = readAnswer(bytes.NewReader(stream), deployment)
+		_, _ = readAnswer(bytes.NewReader(stream), deployment)
 		from := bytes.NewReader(stream)
 		caller, err := readHello(from)
 		if err == nil {

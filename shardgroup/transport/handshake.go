@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"strings"
 )
 
 // A connection starts with a hello and its answer. Both begin with the magic bytes and the version, and will in all future
@@ -15,13 +16,17 @@ import (
 //	answer  magic 8, version 2, verdict 2, deployment 8, CRC32C 4
 //
 // Numbers are big endian. The deployment id tells clusters apart.
+//
+// A caller offers compression by a suffix of its address. Releases up to 0.2.0 only log the address, so they accept the
+// connection as it is. A new version or kind would make them refuse it, and raise an alert.
 const (
-	magic           = "SkerryRf"
-	formatVersion   = 1
-	prefixBytes     = len(magic) + 2
-	helloRestBytes  = 2 + 8 + 2
-	answerBytes     = prefixBytes + 2 + 8 + 4
-	addressBytesMax = 512
+	compressionOffer = " zstd"
+	magic            = "SkerryRf"
+	formatVersion    = 1
+	prefixBytes      = len(magic) + 2
+	helloRestBytes   = 2 + 8 + 2
+	answerBytes      = prefixBytes + 2 + 8 + 4
+	addressBytesMax  = 512
 )
 
 // Errors of the handshake. Metrics and tests distinguish them.
@@ -56,9 +61,13 @@ type hello struct {
 	kind       kind
 	deployment uint64
 	address    string // the caller's Raft address, for the log
+	compresses bool
 }
 
 func (h hello) append(to []byte) []byte {
+	if h.compresses && len(h.address+compressionOffer) <= addressBytesMax {
+		h.address += compressionOffer
+	}
 	to = appendPrefix(to)
 	to = binary.BigEndian.AppendUint16(to, uint16(h.kind))
 	to = binary.BigEndian.AppendUint64(to, h.deployment)
@@ -116,7 +125,7 @@ func readHello(from io.Reader) (hello, error) {
 	if _, err := io.ReadFull(from, tail); err != nil {
 		return hello{}, err
 	}
-	h.address = string(tail[:length])
+	h.address, h.compresses = strings.CutSuffix(string(tail[:length]), compressionOffer)
 	if crc32.Checksum(append(content, tail[:length]...), castagnoli) != binary.BigEndian.Uint32(tail[length:]) {
 		return hello{}, fmt.Errorf("%w: the caller's hello message is damaged", ErrStranger)
 	}
@@ -133,6 +142,8 @@ const (
 	accepted     verdict = 0
 	otherVersion verdict = 1
 	otherCluster verdict = 2
+	// acceptedCompressed is sent only to a caller that has offered compression.
+	acceptedCompressed verdict = 3
 )
 
 func appendAnswer(to []byte, v verdict, deployment uint64) []byte {
@@ -142,29 +153,31 @@ func appendAnswer(to []byte, v verdict, deployment uint64) []byte {
 	return binary.BigEndian.AppendUint32(to, crc32.Checksum(to, castagnoli))
 }
 
-// readAnswer reads the response to a hello. It returns nil if the listener accepted the connection and has the same deployment
-// id.
-func readAnswer(from io.Reader, deployment uint64) error {
+// readAnswer reads the response to a hello. It fails unless the listener accepted the connection and has the same
+// deployment id.
+func readAnswer(from io.Reader, deployment uint64) (compressed bool, err error) {
 	content, err := readPrefix(from)
 	if err != nil {
-		return err
+		return false, err
 	}
 	content = append(content, make([]byte, answerBytes-prefixBytes)...)
 	rest := content[prefixBytes:]
 	if _, err := io.ReadFull(from, rest); err != nil {
-		return err
+		return false, err
 	}
 	if crc32.Checksum(content[:answerBytes-4], castagnoli) != binary.BigEndian.Uint32(rest[10:]) {
-		return fmt.Errorf("%w: the other side's handshake response is damaged", ErrStranger)
+		return false, fmt.Errorf("%w: the other side's handshake response is damaged", ErrStranger)
 	}
 	theirs := binary.BigEndian.Uint64(rest[2:])
 	switch v := verdict(binary.BigEndian.Uint16(rest)); {
 	case v == otherCluster || theirs != deployment:
-		return fmt.Errorf("%w: the peer's deployment id is %d, but this node's is %d", ErrForeign, theirs, deployment)
+		return false, fmt.Errorf("%w: the peer's deployment id is %d, but this node's is %d", ErrForeign, theirs, deployment)
 	case v == otherVersion:
-		return fmt.Errorf("%w: the peer does not accept this node's version %d", ErrVersion, formatVersion)
+		return false, fmt.Errorf("%w: the peer does not accept this node's version %d", ErrVersion, formatVersion)
+	case v == acceptedCompressed:
+		return true, nil
 	case v != accepted:
-		return fmt.Errorf("%w: the other side's handshake response (%d) is unknown", ErrStranger, v)
+		return false, fmt.Errorf("%w: the other side's handshake response (%d) is unknown", ErrStranger, v)
 	}
-	return nil
+	return false, nil
 }

@@ -24,12 +24,7 @@ func (t *Transport) serve(raw net.Conn) {
 	}
 	log = log.With(zap.String("node", caller.address), zap.Stringer("carries", caller.kind))
 	log.Debug("a Raft connection is established")
-	if caller.kind == messageKind {
-		err = t.receiveMessages(conn)
-	} else {
-		err = t.receiveSnapshot(conn)
-	}
-	switch {
+	switch err := t.receive(conn, caller); {
 	case t.ctx.Err() != nil:
 	case errors.Is(err, ErrFrame):
 		t.metrics.badFrames.Inc()
@@ -74,6 +69,8 @@ func (t *Transport) welcome(raw net.Conn) (net.Conn, hello, error) {
 		answer = otherVersion
 	case err != nil:
 		return nil, hello{}, err
+	case caller.compresses:
+		answer = acceptedCompressed
 	}
 	if _, err := conn.Write(appendAnswer(nil, answer, t.self.deployment)); err != nil {
 		return nil, hello{}, err
@@ -112,9 +109,23 @@ func (t *Transport) refuse(log *zap.Logger, err error) {
 	log.Warn(line, zap.Error(err))
 }
 
-// receiveMessages passes batches to dragonboat until the connection ends, and returns the error that ended it.
-func (t *Transport) receiveMessages(conn net.Conn) error {
+// receive reads the frames of a connection, and returns the error that has ended it.
+func (t *Transport) receive(conn net.Conn, caller hello) (err error) {
 	reader := newFrameReader(conn, messagesMethod, t.timeouts.idle, t.timeouts.piece)
+	if caller.compresses {
+		if reader.decompressor, err = newDecompressor(); err != nil {
+			return err
+		}
+	}
+	if caller.kind == messageKind {
+		return t.receiveMessages(reader)
+	}
+	reader.only = chunkMethod
+	return t.receiveSnapshot(reader)
+}
+
+// receiveMessages passes batches to dragonboat until the connection ends, and returns the error that ended it.
+func (t *Transport) receiveMessages(reader *frameReader) error {
 	for {
 		h, payload, err := reader.next()
 		if err != nil {
@@ -133,9 +144,8 @@ var errSnapshot = errors.New("the snapshot was refused")
 
 // receiveSnapshot passes chunks to dragonboat, and acknowledges the last chunk once dragonboat has accepted it. A refused chunk
 // ends the connection.
-func (t *Transport) receiveSnapshot(conn net.Conn) error {
-	reader := newFrameReader(conn, chunkMethod, t.timeouts.idle, t.timeouts.piece)
-	writer := frameWriter{conn: conn, piece: t.timeouts.piece}
+func (t *Transport) receiveSnapshot(reader *frameReader) error {
+	writer := frameWriter{conn: reader.conn, piece: t.timeouts.piece}
 	for {
 		h, payload, err := reader.next()
 		if err != nil {

@@ -25,8 +25,8 @@ func newMetrics() *metrics {
 	}
 	m := &metrics{
 		Set:            set,
-		sentBytes:      counter("sent_bytes_total", "Bytes of frames sent to other nodes, excluding TLS overhead.", "kind"),
-		receivedBytes:  counter("received_bytes_total", "Bytes of frames received from other nodes, excluding TLS overhead.", "kind"),
+		sentBytes:      counter("sent_bytes_total", "Bytes of frames sent to other nodes, compressed and without TLS overhead.", "kind"),
+		receivedBytes:  counter("received_bytes_total", "Bytes of frames received from other nodes, compressed and without TLS overhead.", "kind"),
 		sentFrames:     counter("sent_frames_total", "Batches of messages and chunks of snapshots sent to other nodes.", "kind"),
 		receivedFrames: counter("received_frames_total", "Batches of messages and chunks of snapshots received from other nodes.", "kind"),
 		connections: set.GaugeVec("skerry_raft_transport_connections",

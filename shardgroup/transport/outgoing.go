@@ -32,7 +32,7 @@ func (t *Transport) GetSnapshotConnection(ctx context.Context, target string) (r
 }
 
 func (t *Transport) connect(ctx context.Context, target string, k kind) (*link, error) {
-	raw, conn, err := t.dial(ctx, target, k)
+	raw, writer, err := t.dial(ctx, target, k)
 	if err != nil {
 		t.metrics.failedDials.Inc()
 		return nil, fmt.Errorf("connect to %s: %w", target, err)
@@ -41,8 +41,7 @@ func (t *Transport) connect(ctx context.Context, target string, k kind) (*link, 
 		return nil, errors.Join(err, raw.Close())
 	}
 	l := &link{
-		transport: t, target: target, kind: k, raw: raw, conn: conn,
-		writer:  frameWriter{conn: conn, piece: t.timeouts.piece},
+		transport: t, target: target, kind: k, raw: raw, conn: writer.conn, writer: *writer,
 		repeats: repeats{within: max(0, t.timeouts.repeat)},
 		acks:    make(chan struct{}, 1), done: make(chan struct{}),
 	}
@@ -56,7 +55,7 @@ func (t *Transport) connect(ctx context.Context, target string, k kind) (*link, 
 
 // dial opens a TCP connection and performs the caller's side of the handshake. The connect and the handshake each have their own
 // timeout. The DNS lookup of the target counts toward neither timeout.
-func (t *Transport) dial(ctx context.Context, target string, k kind) (net.Conn, net.Conn, error) {
+func (t *Transport) dial(ctx context.Context, target string, k kind) (net.Conn, *frameWriter, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(t.ctx, cancel)()
@@ -77,7 +76,7 @@ func (t *Transport) dial(ctx context.Context, target string, k kind) (net.Conn, 
 	defer endHandshake()
 	// Interrupt the handshake when the context ends. The callback may still be running after dial has returned.
 	stop := context.AfterFunc(ctx, func() { _ = raw.SetDeadline(time.Unix(1, 0)) })
-	conn, err := t.present(ctx, raw, target, k)
+	writer, err := t.present(ctx, raw, target, k)
 	if !stop() && err == nil {
 		err = ctx.Err()
 	}
@@ -85,11 +84,11 @@ func (t *Transport) dial(ctx context.Context, target string, k kind) (net.Conn, 
 		_ = raw.Close()
 		return nil, nil, err
 	}
-	return raw, conn, nil
+	return raw, writer, nil
 }
 
 // present performs the caller's side of the handshake: TLS, if configured, and then the hello.
-func (t *Transport) present(ctx context.Context, raw net.Conn, target string, k kind) (net.Conn, error) {
+func (t *Transport) present(ctx context.Context, raw net.Conn, target string, k kind) (*frameWriter, error) {
 	if err := t.tune(raw); err != nil {
 		return nil, err
 	}
@@ -107,10 +106,12 @@ func (t *Transport) present(ctx context.Context, raw net.Conn, target string, k 
 	}
 	self := t.self
 	self.kind = k
+	self.compresses = true
 	if _, err := conn.Write(self.append(nil)); err != nil {
 		return nil, err
 	}
-	if err := readAnswer(conn, self.deployment); errors.Is(err, io.EOF) {
+	compressed, err := readAnswer(conn, self.deployment)
+	if errors.Is(err, io.EOF) {
 		return nil, fmt.Errorf("the peer hung up during the handshake: "+
 			"the peer has too many connections, or only one side uses TLS; see the peer's log: %w", err)
 	} else if err != nil && strings.Contains(err.Error(), "remote error: tls: expired certificate") {
@@ -119,7 +120,11 @@ func (t *Transport) present(ctx context.Context, raw net.Conn, target string, k 
 	} else if err != nil {
 		return nil, fmt.Errorf("handshake: %w", err)
 	}
-	return conn, nil
+	writer := &frameWriter{conn: conn, piece: t.timeouts.piece}
+	if compressed {
+		writer.compressor, err = newCompressor()
+	}
+	return writer, err
 }
 
 // damage calls the injected Fault, if there is one.

@@ -229,8 +229,8 @@ func dialRaw(t testing.TB, address string, first []byte) net.Conn {
 func greeted(t testing.TB, address string, k kind) net.Conn {
 	t.Helper()
 	conn := dialRaw(t, address, hello{kind: k, deployment: deployment, address: "raw"}.append(nil))
-	if err := readAnswer(conn, deployment); err != nil {
-		t.Fatal(err)
+	if compressed, err := readAnswer(conn, deployment); err != nil || compressed {
+		t.Fatalf("a caller that offers no compression gets it: %t: %v", compressed, err)
 	}
 	return conn
 }

@@ -1,8 +1,8 @@
 package transport
 
 import (
-	"bytes"
 	"context"
+	"math/rand/v2"
 	"testing"
 	"time"
 
@@ -181,8 +181,9 @@ func TestCatchUpIsSentOnce(t *testing.T) {
 			if err := late.StopShard(group); err != nil {
 				t.Fatal(err)
 			}
-			command := bytes.Repeat([]byte("0123456789abcdef"), size/16)
+			command, random := make([]byte, size), rand.NewChaCha8([32]byte{})
 			for range entries {
+				_, _ = random.Read(command) // Compression must not hide the repeats.
 				members[0].propose(t, command)
 			}
 			want := members[0].count(t)

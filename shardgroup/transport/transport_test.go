@@ -148,7 +148,7 @@ func TestOtherVersionIsRefused(t *testing.T) {
 	greeting := hello{kind: messageKind, deployment: deployment}.append(nil)
 	greeting[len(magic)+1] = 2
 	conn := dialRaw(t, b.address, greeting)
-	if err := readAnswer(conn, deployment); !errors.Is(err, ErrVersion) {
+	if _, err := readAnswer(conn, deployment); !errors.Is(err, ErrVersion) {
 		t.Errorf("got %v", err)
 	}
 	_ = conn.Close() // the listener waits for this close, or for its timeout
@@ -630,7 +630,7 @@ func TestDialIsGivenUp(t *testing.T) {
 			}
 		}()
 		if _, conn, err := p.dial(ctx, silent.Addr().String(), messageKind); err == nil {
-			_ = conn.Close()
+			_ = conn.conn.Close()
 			t.Fatal("connected to who says nothing")
 		}
 		cancel()
