@@ -46,7 +46,6 @@ type fakeCluster struct {
 	// beforePoll runs before a group handles a poll. If it returns an error, the poll fails with it.
 	beforePoll func(ctx context.Context, group uint64) error
 	noHints    bool
-	aloneIn    []uint64 // see QueryStreams
 	// watchable holds the map streams of the nodes that support WatchMap.
 	watchable map[string]*fakeWatch
 	log       []entry

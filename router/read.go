@@ -10,22 +10,29 @@ import (
 	"google.golang.org/grpc/status"
 
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	typesv1 "github.com/skerrydb/skerry/proto/types/v1"
 	"github.com/skerrydb/skerry/router/internal/fanout"
 	"github.com/skerrydb/skerry/router/internal/merge"
 	"github.com/skerrydb/skerry/router/internal/receive"
-	"github.com/skerrydb/skerry/router/internal/rounds"
 )
 
+// queryResult is the merged response of a query. Identical queries share it, so nobody may change it.
+type queryResult struct {
+	Blocks [][]byte
+	Labels []*typesv1.Labels
+	// Bytes is the memory that the result holds.
+	Bytes int
+}
+
 // query returns the merged result of a query for blocks or for labels.
-func (r *Router) query(ctx context.Context, s *selection, forLabels bool) (*rounds.Result, error) {
+func (r *Router) query(ctx context.Context, s *selection, forLabels bool) (*queryResult, error) {
 	q := r.newReading(s, forLabels)
-	read := func(seat *rounds.Seat) (*rounds.Result, error) { return q.run(ctx, seat) }
-	// A query that is explained or traced does not share calls with other queries, because it must report its own calls and cost.
+	// A query that is explained or traced must report its own calls and cost.
 	watched := receive.HeaderSet(ctx, ExplainHeader) || trace.SpanFromContext(ctx).IsRecording()
-	if watched || len(s.tenants) > 1 || s.tenants[0] == "" || receive.HeaderSet(ctx, StrictHeader) {
-		return read(nil)
+	if watched || receive.HeaderSet(ctx, StrictHeader) {
+		return q.run(ctx)
 	}
-	return r.rounds.Do(ctx, &nodev1.StreamsQuery{Query: s.of(s.tenants), ForLabels: forLabels}, read)
+	return r.identical.run(ctx, q)
 }
 
 func planOf(ctx context.Context, spans []fanout.Span) merge.Plan {
@@ -53,28 +60,16 @@ func (r *Router) newReading(s *selection, forLabels bool) *reading {
 	return q
 }
 
-// run reads the groups that own the selected spans until their responses are consistent with each other, and reports the query's cost. If seat is not nil, the
-// first responses of the groups with streams come from calls shared with other queries; see package rounds.
-func (q *reading) run(whole context.Context, seat *rounds.Seat) (*rounds.Result, error) {
+// run reads the groups that own the selected spans until their responses are consistent with each other, and reports the query's cost.
+func (q *reading) run(whole context.Context) (*queryResult, error) {
 	call, into := fanout.QueryCall, merge.Collected(q.blocks)
 	if q.labels != nil {
 		call, into = fanout.QueryLabelsCall, q.labels
 	}
 	left := q.options.QueryBudget - time.Since(q.began)
 	err := q.build(whole, call, q.selection.tenants[0], left, func(ctx context.Context, call fanout.Call, timeout time.Duration) error {
-		plan, shared := planOf(ctx, q.selection.spans), seat
-		if shared != nil {
-			seat, plan.Spans = nil, plan.Spans[:len(plan.Spans)-1] // a query that starts again reads everything itself
-			plan.Rest = func() ([]fanout.Span, error) {
-				return shared.Collect(ctx, func(p rounds.Part) error { return q.take(whole, nil, p.Group, p.Response, p.Response.SizeVT()) })
-			}
-		}
+		plan := planOf(ctx, q.selection.spans)
 		return q.reader.Read(ctx, call, timeout, plan, q.cost, into, func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
-			if shared != nil {
-				if response := shared.Ask(ctx, node, p, q.selection.ask(p, 0)); response != nil {
-					return func() error { return q.take(whole, nil, p.Group, response, p.Received(response.SizeVT())) }, nil
-				}
-			}
 			response, err := q.ask(ctx, node, p)
 			// Pass the request's context, because the context of a node call is cancelled before the responses are merged.
 			return func() error { return q.take(whole, node, p.Group, response, p.Received(response.SizeVT())) }, err
@@ -85,16 +80,16 @@ func (q *reading) run(whole context.Context, seat *rounds.Seat) (*rounds.Result,
 		return nil, err
 	}
 	if q.labels != nil {
-		return &rounds.Result{Labels: q.labels.Answer(), Bytes: q.size.Used()}, nil
+		return &queryResult{Labels: q.labels.Answer(), Bytes: q.size.Used()}, nil
 	}
 	blocks, err := q.blocks.Answer()
 	if err != nil {
 		return nil, err
 	}
-	return &rounds.Result{Blocks: blocks, Bytes: q.size.Used()}, nil
+	return &queryResult{Blocks: blocks, Bytes: q.size.Used()}, nil
 }
 
-// ask sends the query to one node, in a call that is not shared with other queries.
+// ask sends the query to one node.
 func (q *reading) ask(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (response *nodev1.StreamsResponse, err error) {
 	limit := q.size.Limit(ctx, node)
 	response = &nodev1.StreamsResponse{}
@@ -107,7 +102,7 @@ func (q *reading) ask(ctx context.Context, node nodev1.NodeServiceClient, p fano
 	return response, limit.Explain(err)
 }
 
-// take stores a group's response, which has the given size. The node is nil if the response came in a shared call.
+// take stores a group's response, which has the given size.
 func (q *reading) take(ctx context.Context, node nodev1.NodeServiceClient, group uint64, response *nodev1.StreamsResponse, bytes int) error {
 	q.cost.Answered(group, response.Cost())
 	if q.labels != nil {

@@ -21,7 +21,6 @@ import (
 	"github.com/skerrydb/skerry/router/internal/polls"
 	"github.com/skerrydb/skerry/router/internal/rangemap"
 	"github.com/skerrydb/skerry/router/internal/receive"
-	"github.com/skerrydb/skerry/router/internal/rounds"
 	"github.com/skerrydb/skerry/router/internal/tasks"
 )
 
@@ -30,13 +29,13 @@ const HealthService = "pyroscope.metastore"
 
 // Router serves the public API. Create one with New.
 type Router struct {
-	options Options
-	source  *MapSource
-	watcher *rangemap.Watcher
-	fanout  *fanout.Fanout
-	reader  *merge.Reader
-	rounds  *rounds.Rounds
-	health  *healthService
+	options   Options
+	source    *MapSource
+	watcher   *rangemap.Watcher
+	fanout    *fanout.Fanout
+	reader    *merge.Reader
+	identical *identicalQueries
+	health    *healthService
 	// These services handle the calls of compaction workers and of operators.
 	compaction *polls.Service
 	admin      *admin.Service
@@ -67,7 +66,7 @@ func New(options Options, nodes Nodes, seeds Seeds, log *zap.Logger, registerer 
 	r := &Router{
 		options: options, source: source, watcher: watcher, fanout: fanout, reader: merge.NewReader(fanout, log), health: newHealthService(),
 		compaction: polls.New(fanout, polls.Options{Budget: options.PollBudget, MaxUpdates: options.MaxUpdates, Calls: options.FanOut}, log),
-		rounds:     rounds.New(fanout, background), background: background, log: log, metrics: newQueryMetrics(),
+		background: background, log: log, metrics: newQueryMetrics(), identical: newIdenticalQueries(),
 		requests: receive.NewBudget(options.RequestsMemoryBytes, log),
 	}
 	r.admin = admin.New(fanout, admin.Options{
@@ -79,8 +78,8 @@ func New(options Options, nodes Nodes, seeds Seeds, log *zap.Logger, registerer 
 		return r.addBlock(ctx, block, encoded, false, options.QueryBudget)
 	})
 	if err := register(registerer, slices.Concat(
-		background.Collectors(), watcher.Collectors(), fanout.Collectors(), r.reader.Collectors(), r.rounds.Collectors(),
-		r.compaction.Collectors(), r.metrics.collectors(), r.requests.Collectors(),
+		background.Collectors(), watcher.Collectors(), fanout.Collectors(), r.reader.Collectors(),
+		r.compaction.Collectors(), r.metrics.collectors(), r.requests.Collectors(), []prometheus.Collector{r.identical.shared},
 	)...); err != nil {
 		return nil, err
 	}

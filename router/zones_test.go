@@ -125,18 +125,26 @@ func TestReadsLeaveAReplicaThatIsBusyOrDown(t *testing.T) {
 		c := newZoned(t, "z2")
 		c.setBefore(func(e entry) error { return backoff.Wait(e.ctx, 20*time.Millisecond) })
 		c.read(t)
-		var all sync.WaitGroup
-		for range 46 {
-			all.Go(func() {
-				if err := readOf(t, c.router, 1); err != nil {
-					t.Error(err)
-				}
-			})
-			synctest.Wait()
+		// keepBusy starts a read every 0.4 ms, so that 50 are in flight.
+		keepBusy := func(reads int) map[string]int {
+			var all sync.WaitGroup
+			before := len(c.calls("GetBlocks"))
+			for range reads {
+				all.Go(func() {
+					if err := readOf(t, c.router, 1); err != nil {
+						t.Error(err)
+					}
+				})
+				time.Sleep(400 * time.Microsecond) // in simulated time
+			}
+			all.Wait()
+			return asked(c.calls("GetBlocks")[before+reads-50:])
 		}
-		all.Wait()
-		if got := asked(c.calls("GetBlocks")[300:]); got["n2"] != 26 || got["n1"] != 10 {
-			t.Errorf("46 reads at a time went to %v, want 16 more to n2", got)
+		if got := keepBusy(50); got["n2"] != 50 {
+			t.Errorf("a burst of 50 reads went to %v, want all to n2", got)
+		}
+		if got := keepBusy(1000); got["n2"] < 26 || got["n2"] > 29 || got["n1"] < 10 {
+			t.Errorf("under a lasting load, 50 reads at a time went to %v, want about 16 more to n2", got)
 		}
 		c.setBefore(func(e entry) error {
 			if e.node == "n2" {

@@ -115,7 +115,7 @@ type result struct {
 
 // send calls one replica. If the attempt's timeout (bound) expires, the result holds a lateError.
 func (j *job) send(ctx context.Context, m *clusterv1.Map, p Part, node string, bound time.Duration) (r result) {
-	r.node, p.Node = node, node
+	r.node = node
 	client, err := nodeclient.ByID(j.nodes, m, node)
 	if err != nil {
 		r.err = status.Errorf(codes.Unavailable, "node %s: %v", node, err)

@@ -29,7 +29,6 @@ var (
 	GetBlocksCall       = Call{Name: "GetBlockMetadata", target: hedgedReplica}
 	QueryCall           = Call{Name: "QueryMetadata", target: hedgedReplica}
 	QueryLabelsCall     = Call{Name: "QueryMetadataLabels", target: hedgedReplica}
-	QueryStreamsCall    = Call{Name: "QueryStreams", target: hedgedReplica}
 	GetTenantsCall      = Call{Name: "GetTenants", target: hedgedReplica}
 	GetTenantCall       = Call{Name: "GetTenant", target: hedgedReplica, persists: true}
 	ListTenantStatsCall = Call{Name: "ListTenantStats"}

@@ -63,8 +63,6 @@ func PointSpan(tenant string, shard uint32) Span {
 type Part struct {
 	Group uint64
 	Refs  []*clusterv1.RangeRef
-	// Node is the id of the node that is being called. It is set only for an Ask.
-	Node string
 	// received counts response bytes by zone; see Received.
 	received prometheus.Counter
 }

@@ -59,6 +59,8 @@ type replicas struct {
 // host is the router's view of one node, across all its groups.
 type host struct {
 	calls atomic.Int64 // calls in flight
+	// calmAt is when a read last found fewer than spillCalls in flight.
+	calmAt time.Time
 	// suspect is set when the node fails to respond to a call, and cleared when a health probe succeeds.
 	suspect bool
 	// asked is set while a GroupStatus call to the node is in flight. askedAt is when the last one started.

@@ -20,6 +20,10 @@ const (
 	// A read goes to another zone if the node in the router's zone is much busier than a node there. spillCalls is the required
 	// difference in the number of calls in flight.
 	spillCalls = 16
+	// spillAfter is how long that many calls must have been in flight. The burst of a page is over sooner, and mostly
+	// waits for the network. More than burstCalls do not count as a burst.
+	spillAfter = 250 * time.Millisecond
+	burstCalls = 256
 )
 
 // front tracks the highest log index that any replica of a group has applied.
@@ -64,8 +68,13 @@ func (r *replicas) near(m *clusterv1.Map, group *clusterv1.Group, tried []string
 			r.learn(m, node)
 		}
 		calls := h.calls.Load()
+		if calls < spillCalls {
+			h.calmAt = now
+		}
 		if !own(replica) {
 			calls += spillCalls
+		} else if now.Sub(h.calmAt) < spillAfter && calls < burstCalls {
+			calls = min(calls, spillCalls-1)
 		}
 		if !slices.Contains(tried, node) && r.isUsable(group.GetGroupId(), node) && !behind && (best == "" || calls < least) {
 			best, least = node, calls

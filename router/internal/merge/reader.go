@@ -67,8 +67,7 @@ type agreement struct {
 	into   Collected
 	cost   *fanout.Cost
 	strict bool
-	all    []fanout.Span                 // the spans of a complete read
-	rest   func() ([]fanout.Span, error) // see Plan.Rest; nil once it has been called
+	all    []fanout.Span // the spans of a complete read
 
 	answers  atomic.Int32 // number of responses from groups
 	rereads  int          // rereads since the last complete read
@@ -79,12 +78,6 @@ type agreement struct {
 
 // next returns the spans to read again, or none if the result is complete.
 func (a *agreement) next() ([]fanout.Span, error) {
-	if rest := a.rest; rest != nil {
-		a.rest = nil
-		if spans, err := rest(); len(spans) > 0 || err != nil {
-			return spans, err
-		}
-	}
 	if behind := a.into.stale(); len(behind.streams)+len(behind.tenants) > 0 {
 		return a.reread(behind)
 	}
@@ -149,14 +142,11 @@ type Plan struct {
 	Spans []fanout.Span
 	// Strict asks for one snapshot of all spans.
 	Strict bool
-	// Rest, if set, is called once after Spans have been read. It adds responses that were fetched in another way, such as by a call shared with other
-	// queries, and returns the spans that are still unread. Strict queries must not set it.
-	Rest func() ([]fanout.Span, error)
 }
 
 // Read runs a query until the collected responses are consistent. The cost may be nil.
 func (r *Reader) Read(ctx context.Context, call fanout.Call, budget time.Duration, plan Plan, cost *fanout.Cost, into Collected, ask fanout.Ask) error {
-	a := &agreement{Reader: r, call: call.Name, into: into, cost: cost, all: plan.Spans, strict: plan.Strict, rest: plan.Rest}
+	a := &agreement{Reader: r, call: call.Name, into: into, cost: cost, all: plan.Spans, strict: plan.Strict}
 	err := r.fanout.Rounds(ctx, call, budget, plan.Spans, cost, a.next,
 		func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
 			take, err := ask(ctx, node, p)

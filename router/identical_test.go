@@ -1,0 +1,111 @@
+package router
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/router/internal/backoff"
+)
+
+// busyRouter has a query in progress, and lets further ones wait for a CPU until cpu is closed. Its nodes have one
+// segment, and hold back what they have read until responses is closed.
+type busyRouter struct {
+	*fakeCluster
+	t              *testing.T
+	router         *Router
+	queries        sync.WaitGroup
+	cpu, responses chan struct{}
+}
+
+func withBusyRouter(t *testing.T, test func(*busyRouter)) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, 1, 1, 1)
+		c.add(newBlock("", 0, 1))
+		r := &busyRouter{fakeCluster: c, t: t, cpu: make(chan struct{}), responses: make(chan struct{})}
+		c.after = func(e entry) {
+			if e.call == "QueryBlocks" {
+				<-r.responses
+			}
+		}
+		r.router = c.start(t, Options{})
+		r.router.identical.yield = func() { <-r.cpu }
+		r.ask("other", 1)
+		test(r)
+		close(r.responses)
+		r.queries.Wait()
+	})
+}
+
+// ask runs a query until it waits, and checks later that it finds the given number of blocks.
+func (r *busyRouter) ask(tenant string, want int) {
+	r.queries.Go(func() {
+		if found, err := query(r.t.Context(), r.router, tenant); err != nil || len(found) != want {
+			r.t.Errorf("tenant %s: %d blocks, want %d: %v", tenant, len(found), want, err)
+		}
+	})
+	synctest.Wait()
+}
+
+func TestIdenticalQueriesAreFresh(t *testing.T) {
+	withBusyRouter(t, func(r *busyRouter) {
+		r.ask("a", 2)
+		r.ask("b", 1)
+		r.add(newBlock("a", 1, 100))
+		r.ask("a", 2)
+		close(r.cpu)
+		synctest.Wait()
+		r.add(newBlock("a", 1, 101))
+		r.ask("a", 3) // It is identical to a running query, but must not use what that has read.
+		calls := map[string]int{}
+		for _, e := range r.calls("QueryBlocks") {
+			calls[e.request.(*nodev1.QueryRequest).GetTenants()[0]]++
+		}
+		if calls["b"] == 0 || calls["a"] != 2*calls["b"] {
+			r.t.Errorf("the calls by tenant are %v, want those of two queries for a", calls)
+		}
+	})
+}
+
+func TestIdenticalQueriesOutliveTheFirstCaller(t *testing.T) {
+	withBusyRouter(t, func(r *busyRouter) {
+		r.setBefore(func(e entry) error { return e.ctx.Err() })
+		ctx, cancel := context.WithCancel(r.t.Context())
+		r.queries.Go(func() {
+			if _, err := query(ctx, r.router, "a"); status.Code(err) != codes.Canceled {
+				r.t.Errorf("the caller that left gets %v", err)
+			}
+		})
+		synctest.Wait()
+		r.ask("a", 1)
+		cancel()
+		close(r.cpu)
+	})
+}
+
+func TestNoQueryWaitsForAnother(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const network = 20 * time.Millisecond
+		c := newFakeCluster(t, 4, 3, 1)
+		router := c.start(t, Options{})
+		synctest.Wait()
+		c.setBefore(func(e entry) error { return backoff.Wait(e.ctx, network) })
+		var all sync.WaitGroup
+		for i := range 40 {
+			all.Go(func() {
+				began := time.Now()
+				if _, err := query(t.Context(), router, blockID(i%5)); err != nil || time.Since(began) != network {
+					t.Errorf("query %d takes %s, want %s: %v", i, time.Since(began), network, err)
+				}
+			})
+			time.Sleep(time.Millisecond) // in simulated time
+		}
+		all.Wait()
+	})
+}
