@@ -3,6 +3,8 @@ package raft
 import (
 	"context"
 	"fmt"
+	"runtime"
+	"slices"
 	"sync"
 	"time"
 
@@ -11,25 +13,29 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-// barrier lets concurrent reads share ReadIndex rounds. One round runs at a time, and reads that arrive meanwhile wait for the
-// next round:
+// roundsMax is the number of ReadIndex rounds that a replica runs at a time. It bounds the messages of a busy replica,
+// whose reads then wait for about a quarter of a round.
+const roundsMax = 4
+
+// barrier runs the ReadIndex rounds of a replica. A read starts a round at once, unless the limit of rounds is reached.
+// Reads then share the round that starts as soon as another ends. With a limit of two:
 //
-//	reads     a     b c d        e
-//	rounds    |──1──|──2─────────|──3──|      a: 1   b, c, d: 2   e: 3
-//	                ▲ begins after b, c and d came
+//	reads     a   b  c d e
+//	rounds    |──1────────|──3────────|      a: 1   b: 2   c, d, e: 3
+//	              |──2────────|
 //
 // A read may only join a round that starts after the read arrived. A round that is already running may have fetched a commit index
 // that does not include a write which the reader already knows of.
 type barrier struct {
 	// ask runs one ReadIndex round for the given number of reads. It returns dragonboat's completed request, with which they can query the replica.
-	ask func(reads int) (*dragonboat.RequestState, error)
-	// gate is shared by all groups of the node.
-	gate *gate
+	ask   func(reads int) (*dragonboat.RequestState, error)
+	limit int
 
 	mu      sync.Mutex
-	running bool
+	running int
 	closed  bool
-	next    *round // the round that has not started yet; nil if no read waits
+	next    *round   // the round that has not started yet; nil if no read waits
+	begun   []*round // the rounds without a result, oldest first
 	done    sync.WaitGroup
 }
 
@@ -64,10 +70,10 @@ func (b *barrier) join() *round {
 	}
 	if b.next == nil {
 		b.next = &round{ended: make(chan struct{})}
-		if !b.running {
-			b.running = true
-			b.done.Add(1)
-			go b.run()
+		if b.running < b.limit {
+			b.running++
+			burst := b.running > 1
+			b.done.Go(func() { b.run(burst) })
 		}
 	}
 	b.next.reads++
@@ -75,31 +81,47 @@ func (b *barrier) join() *round {
 }
 
 // run runs rounds until no read is waiting.
-func (b *barrier) run() {
-	defer b.done.Done()
-	for b.goesOn() {
-		b.gate.wait()
-		r, began := b.begin(), time.Now()
-		r.request, r.err = b.ask(r.reads)
-		b.gate.took(time.Since(began))
-		close(r.ended)
+func (b *barrier) run(burst bool) {
+	if burst {
+		runtime.Gosched() // Reads that already wait for a CPU, such as the rest of a burst, can then share the round.
+	}
+	for r := b.begin(); r != nil; r = b.begin() {
+		request, err := b.ask(r.reads)
+		b.end(r, request, err)
 	}
 }
 
-// goesOn reports whether a read is waiting. If none is, the caller must return.
-func (b *barrier) goesOn() bool {
+// end gives a round's result to its reads. A success also serves the rounds that began earlier, because dragonboat
+// never answers a follower's round that was confirmed by the heartbeat of a later one.
+func (b *barrier) end(r *round, request *dragonboat.RequestState, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.running = b.next != nil
-	return b.running
+	first, last := 0, slices.Index(b.begun, r)
+	if last < 0 {
+		return
+	}
+	if err != nil {
+		first = last
+	}
+	for _, served := range b.begun[first : last+1] {
+		served.request = request
+		served.err = err
+		close(served.ended)
+	}
+	b.begun = slices.Delete(b.begun, first, last+1)
 }
 
-// begin takes the next round. Reads that arrive later cannot join it.
+// begin takes the next round. Reads that arrive later cannot join it. If there is none, the caller must return.
 func (b *barrier) begin() *round {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	r := b.next
 	b.next = nil
+	if r == nil {
+		b.running--
+	} else {
+		b.begun = append(b.begun, r)
+	}
 	return r
 }
 
@@ -110,7 +132,7 @@ func (b *barrier) state() (runs bool, waiting int) {
 	if b.next != nil {
 		waiting = b.next.reads
 	}
-	return b.running, waiting
+	return b.running > 0, waiting
 }
 
 // close refuses new reads. Reads that are already waiting still get their round.

@@ -3,6 +3,7 @@ package raft
 import (
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -32,7 +33,7 @@ func (h *heldRounds) ask(reads int) (*dragonboat.RequestState, error) {
 func TestBarrierSharesRounds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := &heldRounds{release: make(chan error)}
-		b := &barrier{ask: h.ask, gate: new(gate)}
+		b := &barrier{ask: h.ask, limit: 1}
 		var finished atomic.Int32
 		read := func() {
 			if _, err := b.wait(t.Context()); err != nil {
@@ -68,10 +69,63 @@ func TestBarrierSharesRounds(t *testing.T) {
 	})
 }
 
+// Below the limit a read waits for no other read's round.
+func TestReadsStartTheirRoundsAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const network = 20 * time.Millisecond
+		b := &barrier{limit: roundsMax, ask: func(int) (*dragonboat.RequestState, error) {
+			time.Sleep(network) // in simulated time
+			return nil, nil
+		}}
+		var reads sync.WaitGroup
+		for i := range roundsMax + 1 {
+			reads.Go(func() {
+				began := time.Now()
+				_, _ = b.wait(t.Context())
+				if took := time.Since(began); took < network || (took > network) != (i == roundsMax) {
+					t.Errorf("read %d takes %s", i, took)
+				}
+			})
+			time.Sleep(time.Millisecond)
+		}
+		reads.Wait()
+	})
+}
+
+func TestRoundServesOnlyEarlierReads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		asked, ended := make(chan chan error), make(chan int, roundsMax)
+		b := &barrier{limit: roundsMax, ask: func(int) (*dragonboat.RequestState, error) {
+			outcome := make(chan error)
+			asked <- outcome
+			return nil, <-outcome
+		}}
+		var rounds []chan error
+		for i := range 4 {
+			go func() {
+				if _, err := b.wait(t.Context()); (err == nil) != (i == 0 || i == 2) {
+					t.Errorf("read %d ends with %v", i, err)
+				}
+				ended <- i
+			}()
+			rounds = append(rounds, <-asked)
+		}
+		rounds[1] <- fault.ErrNotReady
+		<-ended
+		rounds[2] <- nil
+		if synctest.Wait(); len(ended) != 2 {
+			t.Errorf("the third round has served %d reads, want the first and the third", len(ended))
+		}
+		rounds[0] <- fault.ErrNotReady
+		rounds[3] <- fault.ErrNotReady
+		synctest.Wait()
+	})
+}
+
 func TestBarrierReadersLeaveAndFail(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := &heldRounds{release: make(chan error)}
-		b := &barrier{ask: h.ask, gate: new(gate)}
+		b := &barrier{ask: h.ask, limit: 1}
 		failed := make(chan error, 2)
 		ctx, cancel := context.WithCancel(t.Context())
 		go func() { _, err := b.wait(ctx); failed <- err }()
@@ -106,7 +160,7 @@ func TestForgottenRoundEnds(t *testing.T) {
 			GroupID: 1, indexer: forgetful{}, leader: &leadership{}, roundTimeout: readIndexTimeout(50 * time.Millisecond),
 			metrics: NewMetrics().group(1),
 		}
-		g.reads = &barrier{ask: g.readIndex, gate: new(gate)}
+		g.reads = &barrier{ask: g.readIndex, limit: 1}
 		read := make(chan error, 1)
 		go func() { _, err := g.reads.wait(t.Context()); read <- err }()
 		synctest.Wait()

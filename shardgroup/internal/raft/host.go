@@ -69,7 +69,6 @@ type Host struct {
 	refusals *refusals
 	failures failures
 	records  *records
-	gate     gate
 	// life ends when the node closes.
 	life       context.Context
 	background sync.WaitGroup

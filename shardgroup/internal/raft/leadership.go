@@ -167,6 +167,7 @@ func (g *Replica) claim(nodeID string) func(context.Context, uint64) (uint64, er
 		}
 		switch result.GetStatus() {
 		case raftlogv1.Result_STATUS_OK, raftlogv1.Result_STATUS_ALREADY:
+			g.checkSole(ctx)
 			return result.GetLeaderEpoch(), nil
 		default:
 			return 0, fmt.Errorf("%w: %s", fault.ErrRefused, result.GetMessage())

@@ -83,6 +83,7 @@ func (h *Host) recentMembership(ctx context.Context, g *Replica, configID uint64
 // ChangeMembership proposes one change, which applies only if the membership still has the request's config id. After an error
 // the change may still take effect, so the caller must read the membership again before the next change.
 func (g *Replica) ChangeMembership(ctx context.Context, request *nodev1.ChangeMembershipRequest) error {
+	g.sole.possible.Store(false)
 	var state *dragonboat.RequestState
 	var err error
 	replica, config := request.GetReplicaId(), request.GetConfigId()

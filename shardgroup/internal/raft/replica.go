@@ -54,6 +54,7 @@ type Replica struct {
 	Clock   *clock.Group
 	batcher *batcher
 	reads   *barrier
+	sole    sole
 	leader  *leadership
 	metrics *groupMetrics
 	tracing tracing
@@ -104,6 +105,7 @@ func (h *Host) start(record *clusterv1.Group) error {
 		return err
 	}
 	g := h.newReplica(record.GetGroupId(), own.GetReplicaId())
+	g.sole.possible.Store(aloneIn(record, g.ID))
 	if !h.add(g) {
 		return fmt.Errorf("%w: the node is shutting down", fault.ErrNotReady)
 	}
@@ -131,7 +133,7 @@ func (h *Host) newReplica(id, replicaID uint64) *Replica {
 	g.stopped = func() error { return h.Stopped(id, replicaID) }
 	g.damaged = func(err error) { h.noteDamage(g, err) }
 	g.life, g.cancel = context.WithCancel(context.Background())
-	g.reads = &barrier{ask: g.readIndex, gate: &h.gate}
+	g.reads = &barrier{ask: g.readIndex, limit: roundsMax}
 	g.batcher = newBatcher(g.sendEntry, g.Clock.Now, g.metrics, g.tracing)
 	g.leader = &leadership{replicaID: replicaID, claimTerm: g.claim(h.nodeID), metrics: g.metrics, log: h.log.With(zap.Uint64("group", id))}
 	g.leader.duties, g.leader.led = h.options.Listener.Starts(g), g.Clock.Led
@@ -396,10 +398,12 @@ func unreadable(outcome *error) {
 // Rounds reports whether a ReadIndex round is in progress, and how many reads wait for the next one.
 func (g *Replica) Rounds() (runs bool, waiting int) { return g.reads.state() }
 
-// HoldRounds blocks ReadIndex rounds, for tests. It returns two functions: each call of the first lets one round run, and the second
+// HoldRounds blocks ReadIndex rounds, and runs one at a time, for tests. Each call of release lets one round run, and stop
 // lets all rounds run. No reads may be in progress when HoldRounds is called.
 func (g *Replica) HoldRounds() (release func(), stop func()) {
 	ask, gate := g.reads.ask, make(chan struct{})
+	g.sole.possible.Store(false)
+	g.reads.limit = 1
 	g.reads.ask = func(reads int) (*dragonboat.RequestState, error) {
 		<-gate
 		return ask(reads)

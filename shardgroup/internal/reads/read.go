@@ -51,7 +51,7 @@ func (r *Reads) read(ctx context.Context, what reading, query func(context.Conte
 	}
 	defer l.leave(what.who, what.group)
 	// Do the ReadIndex round before waiting for a CPU slot, so that queued reads can share the round.
-	ready, err := g.Await(ctx)
+	ready, err := g.AwaitAcknowledged(ctx)
 	if err != nil {
 		return nil, err
 	}
