@@ -2,6 +2,7 @@ package config
 
 import (
 	"errors"
+	"fmt"
 	"time"
 )
 
@@ -201,11 +202,21 @@ func (n *Node) node() settings {
 		{"object-check.interval", "DURATION", "time between two of the node's bucket requests that check whether an indexed object exists and has its size, " +
 			"10ms to 1h; 0 for never",
 			(*duration)(&n.ObjectCheck), noneOrBetween(&n.ObjectCheck, 10*time.Millisecond, time.Hour)},
-		{"raft.rtt", "DURATION", "round-trip time between nodes, in whole milliseconds; the election timeout and heartbeat interval are multiples of it",
+		{"raft.rtt", "DURATION", "Raft's unit of time, not the network's round trip: an election starts after 12 to 20 units " +
+			"without a leader; the default suits round trips up to 40ms",
 			(*duration)(&n.RaftRTT), wholeMilliseconds(&n.RaftRTT, 10*time.Second)},
 		{"limits.max-reads", "N", "concurrent reads in the node's store, 1 to 65536; up to 16 times as many are queued, and further reads are refused",
 			(*number)(&n.ReadsMax), between(&n.ReadsMax, 1, 1<<16)},
 		{"limits.query-timeout", "DURATION", "how long one query may run in a group's store, not counting time spent waiting; longer queries are refused",
 			(*duration)(&n.QueryTimeout), between(&n.QueryTimeout, time.Millisecond, time.Hour)},
 	}
+}
+
+// RaftDoubt returns a warning if -raft.rtt is so low that a slow sync or a busy CPU starts an election, and "" otherwise.
+func (n Node) RaftDoubt() string {
+	if n.RaftRTT >= 20*time.Millisecond {
+		return ""
+	}
+	return fmt.Sprintf("-raft.rtt is %s, so a leader that pauses for %s can lose its groups: this setting is not the "+
+		"network's round trip, and a low value makes no call faster; remove it, or set at least 20ms", n.RaftRTT, 12*n.RaftRTT)
 }

@@ -93,6 +93,9 @@ func (s *server) nodeOptions() (shardgroup.Options, error) {
 	if doubt := s.settings.Retention.Doubt(); doubt != "" {
 		s.log.Warn(doubt)
 	}
+	if doubt := s.settings.RaftDoubt(); doubt != "" {
+		s.log.Warn(doubt)
+	}
 	objectChecks := s.settings.ObjectCheck
 	if !s.settings.ObjectsChosen() {
 		objectChecks = 0 // Segment-writers do not use the default folder, so every check would fail.

@@ -82,6 +82,9 @@ func (v *view) examine(node config.Node) error {
 	if !node.ObjectsChosen() {
 		v.Notes = append(v.Notes, "no bucket is set, so Skerry cannot find dead letters: set storage.backend, or storage.filesystem.dir")
 	}
+	if doubt := node.RaftDoubt(); doubt != "" {
+		v.Notes = append(v.Notes, doubt)
+	}
 	return v.examineRetention(node.Retention)
 }
 
