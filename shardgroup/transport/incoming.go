@@ -136,6 +136,7 @@ func (t *Transport) receiveMessages(reader *frameReader) error {
 			return err
 		}
 		t.metrics.received(messageKind, headerBytes+h.bytes)
+		t.proposers.note(batch.Requests)
 		t.messages(batch)
 	}
 }

@@ -42,8 +42,8 @@ func (t *Transport) connect(ctx context.Context, target string, k kind) (*link, 
 	}
 	l := &link{
 		transport: t, target: target, kind: k, raw: raw, conn: writer.conn, writer: *writer,
-		repeats: repeats{within: max(0, t.timeouts.repeat)},
-		acks:    make(chan struct{}, 1), done: make(chan struct{}),
+		repeats: repeats{within: max(0, t.timeouts.repeat)}, commits: commits{proposers: &t.proposers},
+		acks: make(chan struct{}, 1), done: make(chan struct{}),
 	}
 	l.gathered.flush = time.AfterFunc(time.Hour, l.flush)
 	l.gathered.flush.Stop()
@@ -142,10 +142,11 @@ type link struct {
 	kind      kind
 	raw, conn net.Conn // raw is the TCP connection, and conn adds TLS if configured
 
-	sending  sync.Mutex // guards the three fields below, which both the sending goroutine and the flush timer use
+	sending  sync.Mutex // guards the four fields below, which both the sending goroutine and the flush timer use
 	writer   frameWriter
 	repeats  repeats // recently sent large messages
 	gathered gathered
+	commits  commits
 
 	ctx    context.Context // ends with the link; its cause says why
 	cancel context.CancelCauseFunc
@@ -203,6 +204,9 @@ func (l *link) Close() {
 func (l *link) SendMessageBatch(batch raftpb.MessageBatch) error {
 	l.sending.Lock()
 	defer l.sending.Unlock()
+	if batch.Requests = l.commits.thin(batch.Requests, time.Now()); len(batch.Requests) == 0 {
+		return nil
+	}
 	if l.ctx.Err() == nil && l.gathered.hold(batch) {
 		return nil
 	}

@@ -32,6 +32,7 @@ type Transport struct {
 	self       hello // this node's hello; kind is set per connection
 	messages   raftio.MessageHandler
 	chunks     raftio.ChunkHandler
+	proposers  proposers
 
 	ctx    context.Context // ends at Close
 	cancel context.CancelFunc
