@@ -5,8 +5,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"io"
-	"math"
 	"os/exec"
 	"slices"
 	"strings"
@@ -17,9 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/skerrydb/skerry/bench/result"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
-	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	"github.com/skerrydb/skerry/cmd/internal/commands/bench/zones"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
@@ -30,7 +26,7 @@ With -start the command runs its targets itself, each as three nodes in three zo
 It delays and counts their packets, for which it needs Linux and root:
 
   skerry bench frontend -start pyroscope=./pyroscope -start skerry=./skerry -shape sparse -days 0.1 \
-    -write-rate 100 -kind page-load -rate 2 -callers 4 -duration 25s -repeat 3
+    -write-rate 100 -kind page-load -rate 2 -callers 4 -duration 6s -repeat 12
 `
 	roundTripMax = 200 * time.Millisecond
 	zonesLoaders = 256
@@ -166,46 +162,4 @@ func (m *benchMeasured) takeTraffic() map[string]uint64 {
 	}
 	t := m.cluster.TakeTraffic()
 	return map[string]uint64{betweenNodes: t.ToNodes, sentByNodes: t.ToNodes + t.ToClient, "packets": t.Packets, "headers_bytes": t.Headers}
-}
-
-// writeZones prints each target's medians, and the median of its ratios to the first target in the same repetition.
-func writeZones(w io.Writer, f *result.File) error {
-	if len(f.Steps) == 0 || f.Steps[0].Details[sentByNodes] == 0 {
-		return nil
-	}
-	type key struct{ figure, target string }
-	var figures []string
-	samples := map[key][]float64{}
-	note := func(figure, target string, value float64) {
-		if !slices.Contains(figures, figure) {
-			figures = append(figures, figure)
-		}
-		samples[key{figure, target}] = append(samples[key{figure, target}], value)
-	}
-	for _, s := range f.Steps {
-		note("CPU of the nodes, % of one", s.Target, 100*s.CPUSeconds/s.Seconds)
-		note("sent by the nodes, KB/s", s.Target, float64(s.Details[sentByNodes])/1000/s.Seconds)
-		note("of that between nodes, KB/s", s.Target, float64(s.Details[betweenNodes])/1000/s.Seconds)
-	}
-	for _, r := range f.Runs {
-		for _, metric := range result.Metrics() {
-			note(fmt.Sprintf("%s %s, %s", r.Scenario, metric.Name, metric.Unit), r.Target, metric.Of(&r))
-		}
-	}
-	table := output.NewGrid("MEDIAN OF", "TARGET", "VALUE", "RATIO", "LEAST", "MOST")
-	for _, figure := range figures {
-		first := samples[key{figure, f.Targets[0].Name}]
-		for _, target := range f.Targets {
-			values := samples[key{figure, target.Name}]
-			var ratios []float64
-			for i := range min(len(first), len(values)) {
-				ratios = append(ratios, values[i]/first[i])
-			}
-			if len(ratios) > 0 && !slices.ContainsFunc(ratios, math.IsNaN) {
-				table.Row(figure, target.Name, benchNumber(result.Median(values).Estimate), benchNumber(result.Median(ratios).Estimate),
-					benchNumber(slices.Min(ratios)), benchNumber(slices.Max(ratios)))
-			}
-		}
-	}
-	return writeBelow(w, table)
 }
