@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skerrydb/skerry/cmd/internal/commands/bench/zones"
 	"github.com/skerrydb/skerry/internal/slowtest"
+	"github.com/skerrydb/skerry/internal/zones"
 )
 
 func TestBenchInThreeZones(t *testing.T) {

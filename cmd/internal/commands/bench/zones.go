@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
-	"github.com/skerrydb/skerry/cmd/internal/commands/bench/zones"
+	"github.com/skerrydb/skerry/internal/zones"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
