@@ -29,7 +29,8 @@ func (r *Router) query(ctx context.Context, s *selection, forLabels bool) (*quer
 	q := r.newReading(s, forLabels)
 	// A query that is explained or traced must report its own calls and cost.
 	watched := receive.HeaderSet(ctx, ExplainHeader) || trace.SpanFromContext(ctx).IsRecording()
-	if watched || receive.HeaderSet(ctx, StrictHeader) {
+	ofPage := len(s.tenants) == 1 && s.tenants[0] != ""
+	if watched || !ofPage || receive.HeaderSet(ctx, StrictHeader) {
 		return q.run(ctx)
 	}
 	return r.identical.run(ctx, q)

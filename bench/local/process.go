@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"regexp"
 	"sync"
 	"time"
 
@@ -102,16 +103,22 @@ func (p *process) kill() error {
 	return err
 }
 
-// tailBuffer keeps the last stderrBytes bytes written to it. It is safe for concurrent use.
+// tailBuffer keeps the last stderrBytes bytes written to it, or the first ones of a crash report, which have its cause.
+// It is safe for concurrent use.
 type tailBuffer struct {
 	mu      sync.Mutex
 	content []byte
 }
 
+var crashStart = regexp.MustCompile(`(?m)^(panic|fatal error|SIG[A-Z]+): `)
+
 func (b *tailBuffer) Write(p []byte) (int, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.content = append(b.content, p...)
+	if crash := crashStart.FindIndex(b.content); crash != nil {
+		b.content = b.content[crash[0]:min(len(b.content), crash[0]+stderrBytes)]
+	}
 	if extra := len(b.content) - stderrBytes; extra > 0 {
 		b.content = bytes.Clone(b.content[extra:])
 	}

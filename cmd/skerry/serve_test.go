@@ -52,7 +52,7 @@ var (
 func serveArgs(t *testing.T, dir string) []string {
 	t.Helper()
 	return []string{"serve", "-data-dir", dir, "-grpc.address", "127.0.0.1:0", "--http.address=127.0.0.1:0",
-		"-node.address", "127.0.0.1:0", "-raft.address", addresstest.Free(t, addresstest.OwnIP()), "-raft.rtt", "5ms", "-store.memtable-bytes", "1MiB"}
+		"-node.address", "127.0.0.1:0", "-raft.address", addresstest.Free(t, addresstest.OwnIP()), "-raft.rtt", "20ms", "-store.memtable-bytes", "1MiB"}
 }
 
 // startServe starts a server, and waits until it reports that it is ready.
