@@ -139,7 +139,13 @@ func (i *intake) remind(next raftio.MessageHandler, batch raftpb.MessageBatch, c
 		return
 	}
 	another, over := g.leader.another(), time.After(ElectionRTT*i.host.options.RTT)
-	go func() {
+	i.host.mu.RLock()
+	defer i.host.mu.RUnlock()
+	if i.host.closed {
+		return
+	}
+	// The host must wait for the repeats, because dragonboat panics on a message after it was closed.
+	i.host.background.Go(func() {
 		for pause := time.Millisecond; ; pause += pause / 2 {
 			select {
 			case <-another:
@@ -148,6 +154,8 @@ func (i *intake) remind(next raftio.MessageHandler, batch raftpb.MessageBatch, c
 				return
 			case <-g.life.Done():
 				return
+			case <-i.host.life.Done():
+				return
 			case <-time.After(pause):
 			}
 			if !i.logLost.Load() {
@@ -155,7 +163,7 @@ func (i *intake) remind(next raftio.MessageHandler, batch raftpb.MessageBatch, c
 				next(batch)
 			}
 		}
-	}()
+	})
 }
 
 // agrees reports whether the log contains the entry at a heartbeat's commit index. It always should, because a leader only sends an

@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -8,6 +9,8 @@ import (
 	"github.com/lni/dragonboat/v4/config"
 	"github.com/lni/dragonboat/v4/raftpb"
 	dbsm "github.com/lni/dragonboat/v4/statemachine"
+
+	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 )
 
 // Starting a replica, which takes long on a slow disk, does not delay the heartbeats of other groups.
@@ -60,4 +63,28 @@ func TestCallsToTakeOverAreRepeated(t *testing.T) {
 		}
 	}
 	t.Error("no call was repeated")
+}
+
+func TestHostOutlivesItsRepeats(t *testing.T) {
+	var returned atomic.Bool
+	t.Run("until the host is closed", func(t *testing.T) {
+		h := openHost(t)
+		g := h.Replicas()[0]
+		var repeated atomic.Bool
+		slow := func(raftpb.MessageBatch) {
+			repeated.Store(true)
+			select {
+			case <-g.life.Done(): // The host has not waited.
+			case <-time.After(time.Second):
+				returned.Store(true)
+			}
+		}
+		wait.For(t, "a repeat", func() bool {
+			newIntake(h).remind(slow, raftpb.MessageBatch{}, raftpb.Message{ShardID: g.GroupID, To: g.ID})
+			return repeated.Load()
+		})
+	})
+	if !returned.Load() {
+		t.Error("the host has closed while a message was delivered")
+	}
 }
