@@ -261,41 +261,44 @@ func TestSumOfSources(t *testing.T) {
 	}
 }
 
-// A byte rate expires if it gets no samples. The number of tracked rates stays within its limits, and dropped samples are counted.
+// The number of rates is limited. A new heavy dataset displaces lighter ones that have been tracked for long, although its
+// moving average starts below theirs.
 func TestStatisticsAreBounded(t *testing.T) {
 	config := Defaults()
 	config.MaxRates = 8
 	s := NewStatistics(config)
 	now := at(1e6)
-	add := func(tenant, name string) { s.Add("a", Key{tenant, name, 1, "w"}, 1, now.Add(-time.Second), now) }
-	for i := range 20 {
-		add("greedy", fmt.Sprint(i))
+	add := func(name string, bytes uint64) {
+		s.Add("a", Key{"acme", name, 1, "w"}, bytes, now.Add(-15*time.Second), now)
+		if s.Len() > 2*config.MaxRates {
+			t.Fatalf("%d rates", s.Len())
+		}
 	}
-	if s.Len() != 3 || s.Dropped() != 17 {
-		t.Errorf("one tenant has %d rates, %d samples were left out", s.Len(), s.Dropped())
-	}
-	for i := range 20 {
-		add(fmt.Sprint(i), "x")
-	}
-	if s.Len() != 8 || s.Dropped() != 32 {
-		t.Errorf("%d rates, %d samples were left out", s.Len(), s.Dropped())
-	}
-	// Once the maximum number of rates is tracked, idle rates are evicted and active ones are kept.
-	now = now.Add(61 * time.Second)
-	add("0", "x")
-	s.Build(now, now)
-	if s.Len() != 1 {
-		t.Errorf("%d rates are left", s.Len())
+	for round := range 100 {
+		now = now.Add(15 * time.Second)
+		if round >= 90 {
+			add("heavy", 4000)
+		}
+		for i := range 40 {
+			add(fmt.Sprint("light-", i), 1000+uint64(i))
+		}
+		built := s.Build(now, now)
+		if len(built.Datasets) != 8 || (built.Datasets[0].Name == "heavy") != (round >= 90) {
+			t.Fatalf("round %d: %v", round, built.Datasets)
+		}
+		if round == 0 && s.Dropped() != 32 {
+			t.Errorf("%d rates were counted as dropped", s.Dropped())
+		}
 	}
 	now = now.Add(15 * time.Minute)
 	s.Build(now, now)
-	if s.Len() != 1 {
+	if s.Len() != 8 {
 		t.Error("forgotten too early")
 	}
 	now++
 	s.Build(now, now)
-	if s.Len() != 0 || len(s.tenants) != 0 {
-		t.Errorf("not forgotten: %d rates, %d tenants", s.Len(), len(s.tenants))
+	if s.Len() != 0 {
+		t.Errorf("not forgotten: %d rates", s.Len())
 	}
 }
 
@@ -443,9 +446,12 @@ func TestRulesAreBounded(t *testing.T) {
 		{[]string{"n"}, "n/x 0 1 1; m/x 0 1 1; ", 0},
 		{[]string{"o", "p"}, "o/x 0 1 1; p/x 0 1 1; n/x 0 1 1; ", 1},
 		{[]string{"a", "b", "o", "p"}, "a/x 0 1 1; o/x 0 1 1; p/x 0 1 1; ", 3},
+		{[]string{"a", "heavy", "o", "p"}, "a/x 0 1 1; heavy/x 0 9 1; p/x 0 1 1; ", 4},
+		{[]string{"a", "o", "p"}, "a/x 0 1 1; p/x 0 1 1; heavy/x 0 9 1; ", 5},
 	} {
 		now = now.Add(time.Second)
-		if got := line(r.Build(statsOf(now, nil, c.tenants...), now, same(DefaultLimits()))); got != c.want || r.Dropped() != c.dropped {
+		usages := map[string][]uint64{"a": {5}, "heavy": {1 << 20}}
+		if got := line(r.Build(statsOf(now, usages, c.tenants...), now, same(DefaultLimits()))); got != c.want || r.Dropped() != c.dropped {
 			t.Errorf("%v: got %q, want %q; %d were dropped, want %d", c.tenants, got, c.want, r.Dropped(), c.dropped)
 		}
 	}

@@ -10,7 +10,7 @@
 // The package keeps a smoothed byte rate for each (tenant, dataset, shard, owner). The sum of a dataset's rates sets its number
 // of shards, which grows quickly and shrinks slowly. The deviation between the rates selects the load balancing strategy.
 //
-// The number of tracked rates is limited. Samples beyond the limit are dropped and counted.
+// The numbers of tracked rates and of rules are limited. The lightest beyond a limit are dropped and counted.
 package adaptive
 
 import (
@@ -40,7 +40,8 @@ type Config struct {
 	// after the dataset last appeared in the statistics.
 	StatsRetention, RulesRetention time.Duration
 	Deviation                      Deviation
-	// MaxRates and MaxRules limit the number of tracked rates and of rules.
+	// MaxRates and MaxRules limit the number of tracked rates and of rules. Between two calls of Statistics.Build there
+	// may be twice as many rates.
 	MaxRates, MaxRules int
 }
 

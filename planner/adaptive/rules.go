@@ -21,6 +21,8 @@ type ruled struct {
 	allocation
 	// updated is when the dataset last appeared in the statistics.
 	updated planner.Time
+	// usage is the dataset's bytes per second at that time.
+	usage uint64
 	// These fields hold the dataset's latest rule, which may come from a previous Ruler.
 	tenantShards, datasetShards uint64
 	balancing                   adaptiveplacement.LoadBalancing
@@ -34,7 +36,7 @@ func NewRuler(config Config, before *adaptiveplacement.PlacementRules, now plann
 	r := &Ruler{config: config, datasets: map[dataset]*ruled{}}
 	created := min(planner.Time(before.GetCreatedAt()), now)
 	for _, rule := range before.GetDatasets() {
-		if int(rule.GetTenant()) >= len(before.GetTenants()) || len(r.datasets) >= config.MaxRules {
+		if int(rule.GetTenant()) >= len(before.GetTenants()) {
 			continue
 		}
 		r.datasets[dataset{before.GetTenants()[rule.GetTenant()].GetTenantId(), rule.GetName()}] = &ruled{
@@ -56,29 +58,21 @@ func (r *Ruler) Build(stats *adaptiveplacement.DistributionStats, now planner.Ti
 		}
 	}
 	b := &rulesBuilder{rules: &adaptiveplacement.PlacementRules{CreatedAt: stats.GetCreatedAt()}, tenants: map[string]uint32{}}
-	// Datasets that already have a rule take priority over new datasets.
-	fresh := r.config.MaxRules
-	for _, d := range stats.GetDatasets() {
-		if r.datasets[nameOf(stats, d)] != nil {
-			fresh--
-		}
-	}
 	seen := map[dataset]bool{}
 	for _, d := range stats.GetDatasets() {
 		name := nameOf(stats, d)
-		own := r.datasets[name]
-		if own == nil {
-			if fresh == 0 {
-				r.dropped++
-				continue
-			}
-			fresh--
-			own = &ruled{}
-			r.datasets[name] = own
+		if r.datasets[name] == nil {
+			r.datasets[name] = &ruled{}
 		}
 		seen[name] = true
-		own.decide(d, now, limits(name.tenant))
-		b.add(name, own)
+		r.datasets[name].decide(d, now, limits(name.tenant))
+	}
+	r.keepHeaviest()
+	for _, d := range stats.GetDatasets() {
+		name := nameOf(stats, d)
+		if own := r.datasets[name]; own != nil {
+			b.add(name, own)
+		}
 	}
 	for _, name := range r.absent(seen) {
 		b.add(name, r.datasets[name])
@@ -93,28 +87,43 @@ func nameOf(stats *adaptiveplacement.DistributionStats, d *adaptiveplacement.Dat
 func (d *ruled) decide(stats *adaptiveplacement.DatasetStats, now planner.Time, limits Limits) {
 	d.updated = now
 	d.tenantShards = limits.TenantShards
-	d.datasetShards = d.observe(total(stats.GetUsage()), now, limits)
+	d.usage = total(stats.GetUsage())
+	d.datasetShards = d.observe(d.usage, now, limits)
 	d.balancing = balance(d.balancing, stats, d.datasetShards, limits)
 }
 
-// absent returns, sorted, the datasets that have a rule but are not in the statistics. If there are more than MaxRules rules, it
-// drops the rules of the datasets that have been absent longest.
+// keepHeaviest drops the rules beyond MaxRules that matter least. A dataset without a rule gets one shard by default, so
+// these are the rules with the fewest shards, and among those the rules of absent and of light datasets.
+func (r *Ruler) keepHeaviest() {
+	excess := len(r.datasets) - r.config.MaxRules
+	if excess <= 0 {
+		return
+	}
+	type named struct {
+		dataset
+		*ruled
+	}
+	all := make([]named, 0, len(r.datasets))
+	for name, d := range r.datasets {
+		all = append(all, named{name, d})
+	}
+	slices.SortFunc(all, func(a, b named) int {
+		return cmp.Or(cmp.Compare(a.datasetShards, b.datasetShards), cmp.Compare(a.updated, b.updated),
+			cmp.Compare(a.usage, b.usage), a.compare(b.dataset))
+	})
+	for _, light := range all[:excess] {
+		delete(r.datasets, light.dataset)
+	}
+	r.dropped += uint64(excess)
+}
+
+// absent returns, sorted, the datasets that have a rule but are not in the statistics.
 func (r *Ruler) absent(seen map[dataset]bool) []dataset {
 	var names []dataset
 	for name := range r.datasets {
 		if !seen[name] {
 			names = append(names, name)
 		}
-	}
-	if room := r.config.MaxRules - len(seen); len(names) > room {
-		slices.SortFunc(names, func(a, b dataset) int {
-			return cmp.Or(cmp.Compare(r.datasets[b].updated, r.datasets[a].updated), a.compare(b))
-		})
-		for _, name := range names[room:] {
-			delete(r.datasets, name)
-			r.dropped++
-		}
-		names = names[:room]
 	}
 	slices.SortFunc(names, dataset.compare)
 	return names

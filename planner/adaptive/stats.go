@@ -2,6 +2,7 @@ package adaptive
 
 import (
 	"cmp"
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -44,34 +45,27 @@ type source struct {
 type followed struct {
 	rate
 	updated planner.Time
+	// latest is the rate of the last sample alone. The moving average of a new dataset takes minutes to reach it.
+	latest float64
 }
 
 // Statistics tracks byte rates. It is not safe for concurrent use.
 type Statistics struct {
-	config Config
-	rates  map[source]*followed
-	// tenants counts the tracked rates of each tenant.
-	tenants    map[string]int
+	config     Config
+	rates      map[source]*followed
 	deviations map[dataset]*rate
 	dropped    uint64
 }
 
-const (
-	// One tenant may use at most 1/tenantShare of MaxRates.
-	tenantShare = 4
-	// When MaxRates is reached, a rate that has had no sample for this long is evicted.
-	evictIdleAfter = time.Minute
-)
-
 // NewStatistics returns empty statistics.
 func NewStatistics(config Config) *Statistics {
-	return &Statistics{config: config, rates: map[source]*followed{}, tenants: map[string]int{}, deviations: map[dataset]*rate{}}
+	return &Statistics{config: config, rates: map[source]*followed{}, deviations: map[dataset]*rate{}}
 }
 
 // Len returns the number of tracked rates.
 func (s *Statistics) Len() int { return len(s.rates) }
 
-// Dropped returns the number of samples that were dropped because there were too many rates.
+// Dropped returns the number of rates that were dropped because of MaxRates.
 func (s *Statistics) Dropped() uint64 { return s.dropped }
 
 // Add records the bytes that the given node counted for a key during a time interval. Shard 0 means "no shard" and is ignored.
@@ -80,27 +74,50 @@ func (s *Statistics) Add(by string, key Key, bytes uint64, from, to planner.Time
 		return
 	}
 	f := s.follow(source{by, key}, to)
-	if f == nil {
-		s.dropped++
-		return
-	}
+	f.latest = float64(bytes) / max(to.Sub(from), resolution).Seconds()
 	// Record all bytes at the start of the interval. Reading the rate at the end of the interval then averages them over its length.
 	f.add(float64(bytes), from, s.config.Window)
 }
 
-// follow returns the tracked rate of a source, and creates it if needed. It returns nil if too many rates are tracked already.
+// follow returns the tracked rate of a source, and creates it if needed.
 func (s *Statistics) follow(of source, now planner.Time) *followed {
 	f := s.rates[of]
 	if f == nil {
-		if len(s.rates) >= s.config.MaxRates || s.tenants[of.Tenant] > s.config.MaxRates/tenantShare {
-			return nil
+		if len(s.rates)/2 >= s.config.MaxRates {
+			s.keepHeaviest(now)
 		}
 		f = &followed{}
 		s.rates[of] = f
-		s.tenants[of.Tenant]++
 	}
 	f.updated = max(f.updated, now)
 	return f
+}
+
+// keepHeaviest drops the lowest rates beyond MaxRates.
+func (s *Statistics) keepHeaviest(now planner.Time) {
+	excess := len(s.rates) - s.config.MaxRates
+	if excess <= 0 {
+		return
+	}
+	type weighed struct {
+		*source
+		weight float64
+	}
+	all := make([]weighed, 0, len(s.rates))
+	for of, f := range s.rates {
+		latest := rate{last: f.updated, mean: f.latest}
+		all = append(all, weighed{&of, max(f.at(now, s.config.Window), latest.at(now, s.config.Window))})
+	}
+	slices.SortFunc(all, func(a, b weighed) int {
+		if a.weight != b.weight {
+			return cmp.Compare(a.weight, b.weight)
+		}
+		return cmp.Or(a.compare(b.Key), strings.Compare(a.by, b.by))
+	})
+	for _, light := range all[:excess] {
+		delete(s.rates, *light.source)
+	}
+	s.dropped += uint64(excess)
 }
 
 // Resume initializes the rates from statistics that a previous manager published. No decay is applied for the time since they
@@ -125,9 +142,7 @@ func (s *Statistics) Resume(stats *adaptiveplacement.DistributionStats, now plan
 				continue
 			}
 			of := source{"", Key{name.tenant, name.name, shard.GetId(), shard.GetOwner()}}
-			if f := s.follow(of, now); f != nil {
-				f.rate = rate{last: now, mean: float64(d.GetUsage()[i])}
-			}
+			s.follow(of, now).rate = rate{last: now, mean: float64(d.GetUsage()[i])}
 		}
 		s.deviations[name] = &rate{last: now, mean: float64(d.GetStdDev())}
 	}
@@ -141,20 +156,10 @@ type Built struct {
 
 // Build drops the rates that have had no sample for too long, and builds statistics from the rest.
 func (s *Statistics) Build(now, created planner.Time) Built {
-	retention := s.config.StatsRetention
-	if len(s.rates) >= s.config.MaxRates {
-		retention = min(retention, evictIdleAfter)
-	}
+	maps.DeleteFunc(s.rates, func(_ source, f *followed) bool { return now.Sub(f.updated) > s.config.StatsRetention })
+	s.keepHeaviest(now)
 	sums := map[Key]float64{}
 	for of, f := range s.rates {
-		if now.Sub(f.updated) > retention {
-			delete(s.rates, of)
-			s.tenants[of.Tenant]--
-			if s.tenants[of.Tenant] == 0 {
-				delete(s.tenants, of.Tenant)
-			}
-			continue
-		}
 		sums[of.Key] += f.at(now, s.config.Window)
 	}
 	keys := make([]Key, 0, len(sums))

@@ -9848,8 +9848,10 @@ type PlacementSamplesResponse struct {
 	// For how long the process has counted, nanoseconds.
 	CountingFor int64 `protobuf:"varint,2,opt,name=counting_for,json=countingFor,proto3" json:"counting_for,omitempty"`
 	// In order of their numbers.
-	Counters      []*PlacementCounter `protobuf:"bytes,3,rep,name=counters,proto3" json:"counters,omitempty"`
-	More          bool                `protobuf:"varint,4,opt,name=more,proto3" json:"more,omitempty"`
+	Counters []*PlacementCounter `protobuf:"bytes,3,rep,name=counters,proto3" json:"counters,omitempty"`
+	More     bool                `protobuf:"varint,4,opt,name=more,proto3" json:"more,omitempty"`
+	// How many counters the process has dropped because of its limits.
+	Dropped       uint64 `protobuf:"varint,5,opt,name=dropped,proto3" json:"dropped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9910,6 +9912,13 @@ func (x *PlacementSamplesResponse) GetMore() bool {
 		return x.More
 	}
 	return false
+}
+
+func (x *PlacementSamplesResponse) GetDropped() uint64 {
+	if x != nil {
+		return x.Dropped
+	}
+	return 0
 }
 
 // PlacementCounter counts the newly added bytes of one dataset, for one shard and segment-writer.
@@ -10080,7 +10089,7 @@ type DescribePlacementResponse struct {
 	WrittenAt int64 `protobuf:"varint,4,opt,name=written_at,json=writtenAt,proto3" json:"written_at,omitempty"`
 	// Why rules are not being computed or written, for display; empty if they are.
 	Error string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
-	// The number of tracked rates, and of samples and rules that this node has dropped because of limits.
+	// The number of tracked rates, and of counters, rates and rules that were dropped because of limits.
 	Rates   uint64 `protobuf:"varint,6,opt,name=rates,proto3" json:"rates,omitempty"`
 	Dropped uint64 `protobuf:"varint,7,opt,name=dropped,proto3" json:"dropped,omitempty"`
 	// The location of the objects, for display.
@@ -11126,13 +11135,14 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x06groups\x18\x01 \x01(\rR\x06groups\"E\n" +
 	"\x17PlacementSamplesRequest\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\x04R\x05after\x12\x14\n" +
-	"\x05limit\x18\x02 \x01(\rR\x05limit\"\xae\x01\n" +
+	"\x05limit\x18\x02 \x01(\rR\x05limit\"\xc8\x01\n" +
 	"\x18PlacementSamplesResponse\x12\x1d\n" +
 	"\n" +
 	"process_id\x18\x01 \x01(\tR\tprocessId\x12!\n" +
 	"\fcounting_for\x18\x02 \x01(\x03R\vcountingFor\x12<\n" +
 	"\bcounters\x18\x03 \x03(\v2 .skerry.node.v1.PlacementCounterR\bcounters\x12\x12\n" +
-	"\x04more\x18\x04 \x01(\bR\x04more\"\x9e\x01\n" +
+	"\x04more\x18\x04 \x01(\bR\x04more\x12\x18\n" +
+	"\adropped\x18\x05 \x01(\x04R\adropped\"\x9e\x01\n" +
 	"\x10PlacementCounter\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x18\n" +

@@ -17,17 +17,16 @@ import (
 )
 
 const (
-	// maxCounters limits the number of counters in a process, and maxTenantCounters the number for one tenant. A full table takes
-	// about 30 MB, not counting the names.
-	maxCounters       = 100_000
-	maxTenantCounters = maxCounters / 4
+	// maxCounters limits the number of counters in a process. A full table takes about 30 MB, not counting the names.
+	maxCounters = 100_000
 	// maxNameBytes limits the combined size of the tenant, dataset and owner names of one counter. maxNamesBytes limits the total size
 	// of these names in all counters. The names that Pyroscope generates are shorter than 1 KiB.
 	maxNameBytes, maxNamesBytes = 2 << 10, 32 << 20
-	// A counter is dropped once it has been idle for forgetAfter, or for the shorter giveWayAfter if there is no room for a new counter.
-	forgetAfter, giveWayAfter = 15 * time.Minute, time.Minute
-	// sweepPause is the minimum time between two searches for idle counters while the table is full.
-	sweepPause = 10 * time.Second
+	// A counter is dropped once it has been idle for forgetAfter.
+	forgetAfter = 15 * time.Minute
+	// A counter's rate is measured over at least shortestWindow, the time between two uploads of a typical client, and
+	// over about longestWindow at most.
+	shortestWindow, longestWindow = 15 * time.Second, 2 * time.Minute
 	// oldAfter is the age beyond which a segment is not counted. Such a segment is being restored, or its writer's clock is wrong, so
 	// it says nothing about the current load.
 	oldAfter = 5 * time.Minute
@@ -43,17 +42,16 @@ type Counters struct {
 	began   time.Time
 	now     func() time.Time
 	metrics *Metrics
-	// max and maxTenant are fields so that tests can lower the limits.
-	max, maxTenant int
+	// max is a field so that tests can lower the limit.
+	max int
 
 	mu       sync.Mutex
 	counters map[adaptive.Key]*counter
 	// order lists the counters, sorted by the sequence number that each got when it was created.
 	order   []*counter
-	tenants map[string]int
 	names   int // total size of all names, in bytes
 	numbers uint64
-	swept   time.Time
+	dropped uint64
 }
 
 type counter struct {
@@ -61,13 +59,21 @@ type counter struct {
 	number  uint64
 	bytes   uint64
 	touched time.Time
+	// recent estimates the bytes that were counted after the time since.
+	recent float64
+	since  time.Time
+}
+
+// rate returns the counter's recent bytes per second.
+func (c *counter) rate(now time.Time) float64 {
+	return c.recent / max(now.Sub(c.since), shortestWindow).Seconds()
 }
 
 // NewCounters returns the counters of a process. The process id must be different after each start.
 func NewCounters(process string, now func() time.Time, metrics *Metrics) *Counters {
 	return &Counters{
-		process: process, began: now(), now: now, metrics: metrics, max: maxCounters, maxTenant: maxTenantCounters,
-		counters: map[adaptive.Key]*counter{}, tenants: map[string]int{},
+		process: process, began: now(), now: now, metrics: metrics, max: maxCounters,
+		counters: map[adaptive.Key]*counter{},
 	}
 }
 
@@ -116,15 +122,17 @@ func (c *Counters) Count(s *Sample) {
 	defer c.mu.Unlock()
 	for _, d := range s.datasets {
 		key := adaptive.Key{Tenant: d.tenant, Dataset: d.name, Shard: s.shard, Owner: s.owner}
+		if nameBytes(key) > maxNameBytes {
+			c.countDropped(1)
+			continue
+		}
 		counter := c.counters[key]
 		if counter == nil {
 			counter = c.begin(key, now)
-			if counter == nil {
-				c.metrics.dropped.WithLabelValues("counter").Inc()
-				continue
-			}
 		}
-		counter.bytes, counter.touched = grown(counter.bytes, d.bytes), now
+		counter.bytes = grown(counter.bytes, d.bytes)
+		counter.recent += float64(d.bytes)
+		counter.touched = now
 	}
 }
 
@@ -136,46 +144,67 @@ func grown(sum, more uint64) uint64 {
 	return sum + more
 }
 
-// begin creates a counter, or returns nil if there is no room.
+// begin creates a counter. It never refuses one, because only counting shows whether a new dataset is heavy.
 func (c *Counters) begin(key adaptive.Key, now time.Time) *counter {
-	if nameBytes(key) > maxNameBytes {
-		return nil
-	}
-	if !c.room(key) && now.Sub(c.swept) >= sweepPause {
-		c.sweep(now, giveWayAfter)
-	}
-	if !c.room(key) {
-		return nil
+	for len(c.order) >= c.max || c.names+nameBytes(key) > maxNamesBytes {
+		c.dropLightest(now)
 	}
 	// Clone the names, because they may be substrings that keep the block's whole metadata in memory.
 	key.Tenant, key.Dataset, key.Owner = strings.Clone(key.Tenant), strings.Clone(key.Dataset), strings.Clone(key.Owner)
 	c.numbers++
 	c.names += nameBytes(key)
-	made := &counter{Key: key, number: c.numbers}
+	made := &counter{Key: key, number: c.numbers, since: now}
 	c.counters[key], c.order = made, append(c.order, made)
-	c.tenants[key.Tenant]++
 	return made
 }
 
 func nameBytes(key adaptive.Key) int { return len(key.Tenant) + len(key.Dataset) + len(key.Owner) }
 
-func (c *Counters) room(key adaptive.Key) bool {
-	return len(c.order) < c.max && c.tenants[key.Tenant] < c.maxTenant && c.names+nameBytes(key) <= maxNamesBytes
+// dropLightest drops the quarter of the counters that have the lowest rates. Dropping many at once spreads the cost of
+// sorting over the new counters that take their place.
+func (c *Counters) dropLightest(now time.Time) {
+	rates := make([]float64, len(c.order))
+	for i, counter := range c.order {
+		rates[i] = counter.rate(now)
+	}
+	slices.Sort(rates)
+	last := len(rates) / 4
+	lighter, _ := slices.BinarySearch(rates, rates[last])
+	ties := last + 1 - lighter
+	c.drop(func(old *counter) bool {
+		rate := old.rate(now)
+		if rate == rates[last] {
+			ties--
+			return ties >= 0
+		}
+		return rate < rates[last]
+	})
+	c.countDropped(last + 1)
 }
 
-// sweep drops the counters that have not been updated within the given duration.
-func (c *Counters) sweep(now time.Time, idle time.Duration) {
-	c.swept = now
+func (c *Counters) countDropped(n int) {
+	c.dropped += uint64(n)
+	c.metrics.dropped.WithLabelValues("counter").Add(float64(n))
+}
+
+// age drops idle counters. It also halves the windows of the others, so that a rate follows the current load.
+func (c *Counters) age(now time.Time) {
+	c.drop(func(old *counter) bool { return now.Sub(old.touched) > forgetAfter })
+	for _, counter := range c.order {
+		if window := now.Sub(counter.since); window > longestWindow {
+			counter.recent /= 2
+			counter.since = now.Add(-window / 2)
+		}
+	}
+}
+
+func (c *Counters) drop(which func(*counter) bool) {
 	c.order = slices.DeleteFunc(c.order, func(old *counter) bool {
-		if now.Sub(old.touched) <= idle {
+		if !which(old) {
 			return false
 		}
 		delete(c.counters, old.Key)
 		c.names -= nameBytes(old.Key)
-		c.tenants[old.Tenant]--
-		if c.tenants[old.Tenant] == 0 {
-			delete(c.tenants, old.Tenant)
-		}
 		return true
 	})
 }
@@ -186,9 +215,9 @@ func (c *Counters) Page(request *nodev1.PlacementSamplesRequest) *nodev1.Placeme
 	defer c.mu.Unlock()
 	now := c.now()
 	if request.GetAfter() == 0 {
-		c.sweep(now, forgetAfter)
+		c.age(now)
 	}
-	response := &nodev1.PlacementSamplesResponse{ProcessId: c.process, CountingFor: int64(now.Sub(c.began))}
+	response := &nodev1.PlacementSamplesResponse{ProcessId: c.process, CountingFor: int64(now.Sub(c.began)), Dropped: c.dropped}
 	limit := pageCounters
 	if asked := int(request.GetLimit()); asked > 0 {
 		limit = min(limit, asked)

@@ -149,43 +149,37 @@ func TestCountersPages(t *testing.T) {
 	}
 }
 
-// However many dataset names arrive, the counters do not exhaust memory, and new services are not locked out forever. A counter that
-// is dropped and created again gets a new sequence number.
-func TestCountersAreBounded(t *testing.T) {
+// A full table keeps the counters that are heavy now, whether they came first or last.
+func TestHeavyCountersDisplaceLightOnes(t *testing.T) {
 	c, clock := newTestCounters("p")
-	c.max, c.maxTenant = 8, 3
-	keep := func() { c.add(segment(clock.t, 1, "w", "good/x=1")) }
-	keep()
-	for i := range 100 {
-		c.add(segment(clock.t, 1, "w", fmt.Sprintf("greedy/%d=1", i)))
+	c.max = 8
+	page := func() *nodev1.PlacementSamplesResponse { return c.Page(&nodev1.PlacementSamplesRequest{}) }
+	send := func(rounds, others, size int, heavy ...string) {
+		for range rounds {
+			clock.t = clock.t.Add(15 * time.Second)
+			c.add(segment(clock.t, 1, "w", heavy...))
+			for i := range others {
+				c.add(segment(clock.t, 1, "w", fmt.Sprintf("acme/%d=%d", i, size)))
+			}
+			if len(page().Counters) > c.max {
+				t.Fatalf("%d counters", c.Len())
+			}
+		}
 	}
-	if c.Len() != 4 {
-		t.Errorf("%d counters, one tenant may have 3", c.Len())
+	send(100, 7, 1000, "acme/first=50")
+	send(100, 7, 10, "acme/first=50")
+	send(10, 100, 10, "acme/first=50", "acme/last=50")
+	got := text(page())
+	if !strings.Contains(got, "acme/first 1 w 10500") || !strings.Contains(got, "acme/last 1 w 500") {
+		t.Errorf("bytes of heavy datasets were lost: %s", got)
 	}
-	for i := range 100 {
-		c.add(segment(clock.t, 1, "w", fmt.Sprintf("tenant-%d/x=1", i)))
-	}
-	c.add(segment(clock.t, 1, "w", strings.Repeat("x", maxNameBytes)+"/x=1"))
-	if c.Len() != 8 {
-		t.Errorf("%d counters, 8 are allowed", c.Len())
-	}
-	if got := series(t, c.metrics)[`skerry_adaptive_placement_dropped_total{what="counter"}`]; got != 97+96+1 {
-		t.Errorf("%v samples were counted as dropped", got)
-	}
-	clock.t = clock.t.Add(50 * time.Second)
-	keep()
-	clock.t = clock.t.Add(11 * time.Second)
-	c.add(segment(clock.t, 1, "w", "late/x=1"))
-	if got, want := text(c.Page(&nodev1.PlacementSamplesRequest{})), "1 good/x 1 w 2; 9 late/x 1 w 1"; got != want {
-		t.Errorf("got %s, want %s", got, want)
+	dropped := series(t, c.metrics)[`skerry_adaptive_placement_dropped_total{what="counter"}`]
+	if want := c.numbers - uint64(c.Len()); page().Dropped != want || dropped != float64(want) {
+		t.Errorf("%d and %v counters were counted as dropped, want %d", page().Dropped, dropped, want)
 	}
 	clock.t = clock.t.Add(forgetAfter + time.Second)
-	if page := c.Page(&nodev1.PlacementSamplesRequest{}); len(page.Counters) != 0 || len(c.counters) != 0 || len(c.tenants) != 0 || c.names != 0 {
-		t.Errorf("not forgotten: %v", page)
-	}
-	keep()
-	if got, want := text(c.Page(&nodev1.PlacementSamplesRequest{})), "10 good/x 1 w 1"; got != want {
-		t.Errorf("got %s, want %s", got, want)
+	if len(page().Counters) != 0 || len(c.counters) != 0 || c.names != 0 {
+		t.Errorf("not forgotten: %v", page())
 	}
 }
 
@@ -193,9 +187,8 @@ func TestCountersAreBounded(t *testing.T) {
 func TestCountersBoundNames(t *testing.T) {
 	c, clock := newTestCounters("p")
 	c.names = maxNamesBytes - 10
-	c.add(segment(clock.t, 1, "w", "0123456789/x=1"))
-	c.add(segment(clock.t, 1, "w", "01234567/x=1"))
-	if got, want := text(c.Page(&nodev1.PlacementSamplesRequest{})), "1 01234567/x 1 w 1"; got != want {
+	c.add(segment(clock.t, 1, "w", "light/x=1", "heavy/x=9", strings.Repeat("x", maxNameBytes)+"/x=1"))
+	if got, want := text(c.Page(&nodev1.PlacementSamplesRequest{})), "2 heavy/x 1 w 9"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }

@@ -22,8 +22,11 @@ type published struct {
 	unit      uint64
 	overrides map[string]adaptive.Override
 
-	once sync.Once
-	rows []row
+	once   sync.Once
+	rows   []row
+	ranked sync.Once
+	// exported holds the datasets that have series in the metrics, heaviest first.
+	exported []row
 }
 
 // row is one dataset that has a placement rule. stats is the dataset's index in the statistics, or -1 if it is not listed there.
@@ -31,6 +34,7 @@ type row struct {
 	tenant, name string
 	rule         *adaptiveplacement.DatasetPlacement
 	stats        int
+	usage        float64
 }
 
 func (r row) compare(tenant, name string) int {
@@ -41,16 +45,29 @@ func (r row) compare(tenant, name string) int {
 func (p *published) sorted() []row {
 	p.once.Do(func() {
 		for _, rule := range p.rules.GetDatasets() {
-			p.rows = append(p.rows, row{p.rules.GetTenants()[rule.GetTenant()].GetTenantId(), rule.GetName(), rule, -1})
+			p.rows = append(p.rows, row{p.rules.GetTenants()[rule.GetTenant()].GetTenantId(), rule.GetName(), rule, -1, 0})
 		}
 		slices.SortFunc(p.rows, func(a, b row) int { return a.compare(b.tenant, b.name) })
 		for i, d := range p.stats.GetDatasets() {
 			if at, found := p.find(p.stats.GetTenants()[d.GetTenant()].GetTenantId(), d.GetName()); found {
 				p.rows[at].stats = i
+				for _, usage := range d.GetUsage() {
+					p.rows[at].usage += float64(usage)
+				}
 			}
 		}
 	})
 	return p.rows
+}
+
+// heaviest returns the datasets with the highest usage, at most maxSeries.
+func (p *published) heaviest() []row {
+	p.ranked.Do(func() {
+		rows := slices.Clone(p.sorted())
+		slices.SortFunc(rows, func(a, b row) int { return cmp.Or(cmp.Compare(b.usage, a.usage), a.compare(b.tenant, b.name)) })
+		p.exported = slices.Clone(rows[:min(len(rows), maxSeries)])
+	})
+	return p.exported
 }
 
 func (p *published) find(tenant, name string) (int, bool) {

@@ -27,12 +27,15 @@ type gathered struct {
 	// first is when the nodes were first queried, or 0 if they have not been yet.
 	first     planner.Time
 	processes map[string]*counted
+	// dropped is the number of counters that the nodes have dropped since they were first queried.
+	dropped uint64
 }
 
 // counted holds the last values read from one process.
 type counted struct {
-	at    planner.Time
-	bytes map[uint64]uint64 // by counter number
+	at      planner.Time
+	bytes   map[uint64]uint64 // by counter number
+	dropped uint64
 }
 
 func newGathered(cluster Cluster, clock func() planner.Time) *gathered {
@@ -45,6 +48,7 @@ type answer struct {
 	at          planner.Time
 	countingFor time.Duration
 	counters    []*nodev1.PlacementCounter
+	dropped     uint64
 }
 
 type addSample func(by string, key adaptive.Key, bytes uint64, from, to planner.Time)
@@ -101,6 +105,7 @@ func (g *gathered) askOne(ctx context.Context, node string) (answer, error) {
 			return answer{}, errors.New("the node restarted between two pages of its response")
 		}
 		all.counters = append(all.counters, page.GetCounters()...)
+		all.dropped = page.GetDropped()
 		if !page.GetMore() {
 			return all, nil
 		}
@@ -118,12 +123,13 @@ func (g *gathered) askOne(ctx context.Context, node string) (answer, error) {
 func (g *gathered) take(a answer, add addSample) {
 	before := g.processes[a.process]
 	if before == nil {
-		before = &counted{at: a.at}
+		before = &counted{at: a.at, dropped: a.dropped}
 		if began := a.at.Add(-a.countingFor); began >= g.first {
 			before = &counted{at: began, bytes: map[uint64]uint64{}}
 		}
 	}
-	now := &counted{at: a.at, bytes: make(map[uint64]uint64, len(a.counters))}
+	g.dropped += a.dropped - before.dropped
+	now := &counted{at: a.at, dropped: a.dropped, bytes: make(map[uint64]uint64, len(a.counters))}
 	for _, c := range a.counters {
 		now.bytes[c.GetNumber()] = c.GetBytes()
 		if seen := before.bytes[c.GetNumber()]; before.bytes != nil && c.GetBytes() > seen {

@@ -56,6 +56,7 @@ type Manager struct {
 	mu        sync.Mutex
 	published *published
 	wrote     planner.Time
+	limited   planner.Time // when a limit last dropped something; 0 for never
 	fault     error
 	idle      bool
 }
@@ -167,13 +168,16 @@ func (m *Manager) update(ctx context.Context) (outcome, error) {
 
 func (m *Manager) publish(p *published) {
 	p.rates = m.stats.Len()
-	p.dropped = m.stats.Dropped() + m.ruler.Dropped()
+	p.dropped = m.gathered.dropped + m.stats.Dropped() + m.ruler.Dropped()
 	for i, dropped := range []uint64{m.stats.Dropped(), m.ruler.Dropped()} {
 		m.metrics.dropped.WithLabelValues([]string{"rate", "rule"}[i]).Add(float64(dropped - m.dropped[i]))
 		m.dropped[i] = dropped
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if m.published != nil && p.dropped > m.published.dropped {
+		m.limited = m.clock()
+	}
 	m.published = p
 }
 

@@ -84,7 +84,7 @@ func (c *fakeCluster) Samples(_ context.Context, node string, request *nodev1.Pl
 	if err := c.faults[node]; err != nil {
 		return nil, err
 	}
-	request.Limit = 2
+	request.Limit = uint32(2 + c.nodes[node].Len()/10)
 	return c.nodes[node].Page(request), nil
 }
 
@@ -675,4 +675,28 @@ func TestDescribe(t *testing.T) {
 func tickingClock() func() planner.Time {
 	now := planner.Time(1e18)
 	return func() planner.Time { now = now.Add(time.Second); return now }
+}
+
+// Beside more services than a node counts, a new busy one gets its rule and its series, and the limit shows.
+func TestBusyServiceInLargeDeployment(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster("a", "b")
+		m := c.takeOver(t, Options{Bucket: newBucket(), ExportLimits: true}, 0)
+		defer m.end()
+		c.write(1)
+		if f := m.Finding(); f != nil {
+			t.Fatal(f)
+		}
+		var light []string
+		for i := range maxCounters + 1000 {
+			light = append(light, fmt.Sprintf("acme/%d=1000", i))
+		}
+		c.add("a", 1, "w1", append(light, fmt.Sprint("zoo/busy=", 100*mib))...)
+		c.write(1)
+		shards := m.count(t, `pyroscope_adaptive_placement_dataset_shard_limit{dataset="busy",load_balancing="1",tenant="zoo"}`)
+		dropped := m.Describe(&nodev1.DescribePlacementRequest{}).Dropped
+		if shards < 3 || dropped != maxCounters/4+1 || m.Finding().GetCode() != "placement-limited" {
+			t.Errorf("%v shards, %d dropped, finding %v", shards, dropped, m.Finding())
+		}
+	})
 }

@@ -51,9 +51,9 @@ func NewMetrics() *Metrics {
 		pulls:  vector("pulls", "Requests to nodes for their per-dataset byte counters. After failures the rules underestimate the usage.", "result"),
 		writes: vector("writes", "Writes of placement rules and statistics. After failures, distributors keep using the old rules.", "object", "result"),
 		dropped: vector("dropped", "Input that adaptive placement dropped: segments that arrived minutes late (old), "+
-			"or data that exceeded the maximum number of counters on a node (counter), of tracked rates (rate) or of rules (rule).", "what"),
+			"or the lightest entries beyond the maximum number of counters on a node (counter), of tracked rates (rate) or of rules (rule).", "what"),
 		limit: prometheus.NewDesc("pyroscope_adaptive_placement_dataset_shard_limit",
-			"Number of shards over which the placement rules spread a dataset.", append(dataset, "load_balancing"), nil),
+			"Number of shards over which the placement rules spread a dataset, for the 20,000 heaviest.", append(dataset, "load_balancing"), nil),
 		usage: prometheus.NewDesc("pyroscope_adaptive_placement_dataset_shard_usage_bytes_per_second",
 			"Bytes per second added to a dataset.", dataset, nil),
 		shardUsage: prometheus.NewDesc("pyroscope_adaptive_placement_dataset_shard_usage_per_shard_bytes_per_second",
@@ -124,26 +124,22 @@ func (s state) Collect(metrics chan<- prometheus.Metric) {
 
 // datasets exports the per-dataset metrics that the options enable, up to maxSeries series each.
 func (s state) datasets(options Options, p *published, gauge func(*prometheus.Desc, float64, ...string)) {
-	limits, usages, shards := 0, 0, 0
-	for _, r := range p.sorted() {
-		if options.ExportLimits && limits < maxSeries {
-			limits++
+	shards := 0
+	for _, r := range p.heaviest() {
+		if options.ExportLimits {
 			gauge(s.limit, float64(r.rule.GetDatasetShardLimit()), r.tenant, r.name, strconv.Itoa(int(r.rule.GetLoadBalancing())))
 		}
-		if r.stats < 0 || !options.ExportUsage && !options.ExportBreakdown {
+		if options.ExportUsage && r.stats >= 0 {
+			gauge(s.usage, r.usage, r.tenant, r.name)
+		}
+		if !options.ExportBreakdown {
 			continue
 		}
-		var sum float64
 		for _, shard := range p.placed(r).GetShards() {
-			sum += float64(shard.GetUsage())
-			if options.ExportBreakdown && shards < maxSeries {
+			if shards < maxSeries {
 				shards++
 				gauge(s.shardUsage, float64(shard.GetUsage()), r.tenant, r.name, strconv.Itoa(int(shard.GetId())), shard.GetOwner())
 			}
-		}
-		if options.ExportUsage && usages < maxSeries {
-			usages++
-			gauge(s.usage, sum, r.tenant, r.name)
 		}
 	}
 }
