@@ -880,7 +880,9 @@ type ListTombstonesRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	GroupIds []uint64               `protobuf:"varint,1,rep,packed,name=group_ids,json=groupIds,proto3" json:"group_ids,omitempty"`
 	// Maximum length of each group's list; 0 means 100.
-	Limit         uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	// As in node.v1.ListTombstonesRequest.
+	From          []byte `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -927,6 +929,13 @@ func (x *ListTombstonesRequest) GetLimit() uint32 {
 		return x.Limit
 	}
 	return 0
+}
+
+func (x *ListTombstonesRequest) GetFrom() []byte {
+	if x != nil {
+		return x.From
+	}
+	return nil
 }
 
 type ListTombstonesResponse struct {
@@ -2771,7 +2780,9 @@ type GetActivityResponse struct {
 	// The failures of the responding router.
 	CallFailures *v11.CallFailures `protobuf:"bytes,3,opt,name=call_failures,json=callFailures,proto3" json:"call_failures,omitempty"`
 	// The number of groups, including the directory. If the nodes lead fewer, their gauges are incomplete.
-	Groups        uint32 `protobuf:"varint,4,opt,name=groups,proto3" json:"groups,omitempty"`
+	Groups uint32 `protobuf:"varint,4,opt,name=groups,proto3" json:"groups,omitempty"`
+	// The sums of the nodes' heaviest tenants.
+	Tenants       *v11.TenantLoads `protobuf:"bytes,5,opt,name=tenants,proto3" json:"tenants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2832,6 +2843,13 @@ func (x *GetActivityResponse) GetGroups() uint32 {
 		return x.Groups
 	}
 	return 0
+}
+
+func (x *GetActivityResponse) GetTenants() *v11.TenantLoads {
+	if x != nil {
+		return x.Tenants
+	}
+	return nil
 }
 
 type NodeActivity struct {
@@ -2947,10 +2965,11 @@ const file_admin_v1_admin_proto_rawDesc = "" +
 	"\x0fGroupCompaction\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12@\n" +
 	"\x06status\x18\x02 \x01(\v2(.skerry.node.v1.CompactionStatusResponseR\x06status\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error\"J\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"^\n" +
 	"\x15ListTombstonesRequest\x12\x1b\n" +
 	"\tgroup_ids\x18\x01 \x03(\x04R\bgroupIds\x12\x14\n" +
-	"\x05limit\x18\x02 \x01(\rR\x05limit\"R\n" +
+	"\x05limit\x18\x02 \x01(\rR\x05limit\x12\x12\n" +
+	"\x04from\x18\x03 \x01(\fR\x04from\"R\n" +
 	"\x16ListTombstonesResponse\x128\n" +
 	"\x06groups\x18\x01 \x03(\v2 .skerry.admin.v1.GroupTombstonesR\x06groups\"~\n" +
 	"\x0fGroupTombstones\x12\x19\n" +
@@ -3058,12 +3077,13 @@ const file_admin_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"tenant_ids\x18\x01 \x03(\tR\ttenantIds\"J\n" +
 	"\x17ListTenantStatsResponse\x12/\n" +
-	"\x05stats\x18\x01 \x03(\v2\x19.metastore.v1.TenantStatsR\x05stats\"\xd7\x01\n" +
+	"\x05stats\x18\x01 \x03(\v2\x19.metastore.v1.TenantStatsR\x05stats\"\x8e\x02\n" +
 	"\x13GetActivityResponse\x123\n" +
 	"\x05nodes\x18\x01 \x03(\v2\x1d.skerry.admin.v1.NodeActivityR\x05nodes\x120\n" +
 	"\aworkers\x18\x02 \x03(\v2\x16.skerry.node.v1.WorkerR\aworkers\x12A\n" +
 	"\rcall_failures\x18\x03 \x01(\v2\x1c.skerry.node.v1.CallFailuresR\fcallFailures\x12\x16\n" +
-	"\x06groups\x18\x04 \x01(\rR\x06groups\"{\n" +
+	"\x06groups\x18\x04 \x01(\rR\x06groups\x125\n" +
+	"\atenants\x18\x05 \x01(\v2\x1b.skerry.node.v1.TenantLoadsR\atenants\"{\n" +
 	"\fNodeActivity\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12<\n" +
 	"\bactivity\x18\x02 \x01(\v2 .skerry.node.v1.ActivityResponseR\bactivity\x12\x14\n" +
@@ -3202,22 +3222,23 @@ var file_admin_v1_admin_proto_goTypes = []any{
 	(*v12.TenantStats)(nil),                  // 85: metastore.v1.TenantStats
 	(*v11.Worker)(nil),                       // 86: skerry.node.v1.Worker
 	(*v11.CallFailures)(nil),                 // 87: skerry.node.v1.CallFailures
-	(*v11.ActivityResponse)(nil),             // 88: skerry.node.v1.ActivityResponse
-	(*v11.PlanRebalanceRequest)(nil),         // 89: skerry.node.v1.PlanRebalanceRequest
-	(*DeleteServiceRequest)(nil),             // 90: skerry.admin.v1.DeleteServiceRequest
-	(*ListServiceDeletionsRequest)(nil),      // 91: skerry.admin.v1.ListServiceDeletionsRequest
-	(*v11.PinRequest)(nil),                   // 92: skerry.node.v1.PinRequest
-	(*v11.ReadTableRequest)(nil),             // 93: skerry.node.v1.ReadTableRequest
-	(*v11.RestoreGroupRequest)(nil),          // 94: skerry.node.v1.RestoreGroupRequest
-	(*v11.ActivityRequest)(nil),              // 95: skerry.node.v1.ActivityRequest
-	(*v11.TenantSizesRequest)(nil),           // 96: skerry.node.v1.TenantSizesRequest
-	(*v11.PlanRebalanceResponse)(nil),        // 97: skerry.node.v1.PlanRebalanceResponse
-	(*v11.ServiceDeletion)(nil),              // 98: skerry.node.v1.ServiceDeletion
-	(*v11.ListServiceDeletionsResponse)(nil), // 99: skerry.node.v1.ListServiceDeletionsResponse
-	(*v11.PinResponse)(nil),                  // 100: skerry.node.v1.PinResponse
-	(*v11.ReadTableResponse)(nil),            // 101: skerry.node.v1.ReadTableResponse
-	(*v11.RestoreGroupResponse)(nil),         // 102: skerry.node.v1.RestoreGroupResponse
-	(*v11.TenantSizesResponse)(nil),          // 103: skerry.node.v1.TenantSizesResponse
+	(*v11.TenantLoads)(nil),                  // 88: skerry.node.v1.TenantLoads
+	(*v11.ActivityResponse)(nil),             // 89: skerry.node.v1.ActivityResponse
+	(*v11.PlanRebalanceRequest)(nil),         // 90: skerry.node.v1.PlanRebalanceRequest
+	(*DeleteServiceRequest)(nil),             // 91: skerry.admin.v1.DeleteServiceRequest
+	(*ListServiceDeletionsRequest)(nil),      // 92: skerry.admin.v1.ListServiceDeletionsRequest
+	(*v11.PinRequest)(nil),                   // 93: skerry.node.v1.PinRequest
+	(*v11.ReadTableRequest)(nil),             // 94: skerry.node.v1.ReadTableRequest
+	(*v11.RestoreGroupRequest)(nil),          // 95: skerry.node.v1.RestoreGroupRequest
+	(*v11.ActivityRequest)(nil),              // 96: skerry.node.v1.ActivityRequest
+	(*v11.TenantSizesRequest)(nil),           // 97: skerry.node.v1.TenantSizesRequest
+	(*v11.PlanRebalanceResponse)(nil),        // 98: skerry.node.v1.PlanRebalanceResponse
+	(*v11.ServiceDeletion)(nil),              // 99: skerry.node.v1.ServiceDeletion
+	(*v11.ListServiceDeletionsResponse)(nil), // 100: skerry.node.v1.ListServiceDeletionsResponse
+	(*v11.PinResponse)(nil),                  // 101: skerry.node.v1.PinResponse
+	(*v11.ReadTableResponse)(nil),            // 102: skerry.node.v1.ReadTableResponse
+	(*v11.RestoreGroupResponse)(nil),         // 103: skerry.node.v1.RestoreGroupResponse
+	(*v11.TenantSizesResponse)(nil),          // 104: skerry.node.v1.TenantSizesResponse
 }
 var file_admin_v1_admin_proto_depIdxs = []int32{
 	54,  // 0: skerry.admin.v1.StatusResponse.map:type_name -> skerry.cluster.v1.RangeMap
@@ -3267,70 +3288,71 @@ var file_admin_v1_admin_proto_depIdxs = []int32{
 	53,  // 44: skerry.admin.v1.GetActivityResponse.nodes:type_name -> skerry.admin.v1.NodeActivity
 	86,  // 45: skerry.admin.v1.GetActivityResponse.workers:type_name -> skerry.node.v1.Worker
 	87,  // 46: skerry.admin.v1.GetActivityResponse.call_failures:type_name -> skerry.node.v1.CallFailures
-	88,  // 47: skerry.admin.v1.NodeActivity.activity:type_name -> skerry.node.v1.ActivityResponse
-	0,   // 48: skerry.admin.v1.AdminService.Status:input_type -> skerry.admin.v1.StatusRequest
-	14,  // 49: skerry.admin.v1.AdminService.CompactionStatus:input_type -> skerry.admin.v1.CompactionStatusRequest
-	17,  // 50: skerry.admin.v1.AdminService.ListTombstones:input_type -> skerry.admin.v1.ListTombstonesRequest
-	20,  // 51: skerry.admin.v1.AdminService.TransferStatus:input_type -> skerry.admin.v1.TransferStatusRequest
-	23,  // 52: skerry.admin.v1.AdminService.PlanRetention:input_type -> skerry.admin.v1.PlanRetentionRequest
-	26,  // 53: skerry.admin.v1.AdminService.ApproveRetention:input_type -> skerry.admin.v1.ApproveRetentionRequest
-	28,  // 54: skerry.admin.v1.AdminService.UndoRetention:input_type -> skerry.admin.v1.UndoRetentionRequest
-	32,  // 55: skerry.admin.v1.AdminService.ControlCompaction:input_type -> skerry.admin.v1.ControlCompactionRequest
-	3,   // 56: skerry.admin.v1.AdminService.ClusterState:input_type -> skerry.admin.v1.ClusterStateRequest
-	35,  // 57: skerry.admin.v1.AdminService.GetDLQStatus:input_type -> skerry.admin.v1.GetDLQStatusRequest
-	38,  // 58: skerry.admin.v1.AdminService.ListDLQ:input_type -> skerry.admin.v1.ListDLQRequest
-	40,  // 59: skerry.admin.v1.AdminService.GetDLQEntry:input_type -> skerry.admin.v1.GetDLQEntryRequest
-	42,  // 60: skerry.admin.v1.AdminService.RetryDLQ:input_type -> skerry.admin.v1.RetryDLQRequest
-	44,  // 61: skerry.admin.v1.AdminService.PurgeDLQ:input_type -> skerry.admin.v1.PurgeDLQRequest
-	89,  // 62: skerry.admin.v1.AdminService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
-	5,   // 63: skerry.admin.v1.AdminService.Operate:input_type -> skerry.admin.v1.OperateRequest
-	7,   // 64: skerry.admin.v1.AdminService.ImportBlocks:input_type -> skerry.admin.v1.ImportBlocksRequest
-	10,  // 65: skerry.admin.v1.AdminService.ImportTombstones:input_type -> skerry.admin.v1.ImportTombstonesRequest
-	12,  // 66: skerry.admin.v1.AdminService.RemoveBlocks:input_type -> skerry.admin.v1.RemoveBlocksRequest
-	12,  // 67: skerry.admin.v1.AdminService.ForgetBlocks:input_type -> skerry.admin.v1.RemoveBlocksRequest
-	90,  // 68: skerry.admin.v1.AdminService.DeleteService:input_type -> skerry.admin.v1.DeleteServiceRequest
-	91,  // 69: skerry.admin.v1.AdminService.ListServiceDeletions:input_type -> skerry.admin.v1.ListServiceDeletionsRequest
-	92,  // 70: skerry.admin.v1.AdminService.Pin:input_type -> skerry.node.v1.PinRequest
-	93,  // 71: skerry.admin.v1.AdminService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
-	94,  // 72: skerry.admin.v1.AdminService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
-	48,  // 73: skerry.admin.v1.AdminService.DescribePlacement:input_type -> skerry.admin.v1.DescribePlacementRequest
-	95,  // 74: skerry.admin.v1.AdminService.GetActivity:input_type -> skerry.node.v1.ActivityRequest
-	96,  // 75: skerry.admin.v1.AdminService.ListTenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
-	50,  // 76: skerry.admin.v1.TenantStatsService.ListTenantStats:input_type -> skerry.admin.v1.ListTenantStatsRequest
-	1,   // 77: skerry.admin.v1.AdminService.Status:output_type -> skerry.admin.v1.StatusResponse
-	15,  // 78: skerry.admin.v1.AdminService.CompactionStatus:output_type -> skerry.admin.v1.CompactionStatusResponse
-	18,  // 79: skerry.admin.v1.AdminService.ListTombstones:output_type -> skerry.admin.v1.ListTombstonesResponse
-	21,  // 80: skerry.admin.v1.AdminService.TransferStatus:output_type -> skerry.admin.v1.TransferStatusResponse
-	24,  // 81: skerry.admin.v1.AdminService.PlanRetention:output_type -> skerry.admin.v1.PlanRetentionResponse
-	27,  // 82: skerry.admin.v1.AdminService.ApproveRetention:output_type -> skerry.admin.v1.ApproveRetentionResponse
-	29,  // 83: skerry.admin.v1.AdminService.UndoRetention:output_type -> skerry.admin.v1.UndoRetentionResponse
-	33,  // 84: skerry.admin.v1.AdminService.ControlCompaction:output_type -> skerry.admin.v1.ControlCompactionResponse
-	4,   // 85: skerry.admin.v1.AdminService.ClusterState:output_type -> skerry.admin.v1.ClusterStateResponse
-	36,  // 86: skerry.admin.v1.AdminService.GetDLQStatus:output_type -> skerry.admin.v1.GetDLQStatusResponse
-	39,  // 87: skerry.admin.v1.AdminService.ListDLQ:output_type -> skerry.admin.v1.ListDLQResponse
-	41,  // 88: skerry.admin.v1.AdminService.GetDLQEntry:output_type -> skerry.admin.v1.GetDLQEntryResponse
-	43,  // 89: skerry.admin.v1.AdminService.RetryDLQ:output_type -> skerry.admin.v1.RetryDLQResponse
-	45,  // 90: skerry.admin.v1.AdminService.PurgeDLQ:output_type -> skerry.admin.v1.PurgeDLQResponse
-	97,  // 91: skerry.admin.v1.AdminService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
-	6,   // 92: skerry.admin.v1.AdminService.Operate:output_type -> skerry.admin.v1.OperateResponse
-	8,   // 93: skerry.admin.v1.AdminService.ImportBlocks:output_type -> skerry.admin.v1.ImportBlocksResponse
-	11,  // 94: skerry.admin.v1.AdminService.ImportTombstones:output_type -> skerry.admin.v1.ImportTombstonesResponse
-	13,  // 95: skerry.admin.v1.AdminService.RemoveBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
-	13,  // 96: skerry.admin.v1.AdminService.ForgetBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
-	98,  // 97: skerry.admin.v1.AdminService.DeleteService:output_type -> skerry.node.v1.ServiceDeletion
-	99,  // 98: skerry.admin.v1.AdminService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
-	100, // 99: skerry.admin.v1.AdminService.Pin:output_type -> skerry.node.v1.PinResponse
-	101, // 100: skerry.admin.v1.AdminService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
-	102, // 101: skerry.admin.v1.AdminService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
-	49,  // 102: skerry.admin.v1.AdminService.DescribePlacement:output_type -> skerry.admin.v1.DescribePlacementResponse
-	52,  // 103: skerry.admin.v1.AdminService.GetActivity:output_type -> skerry.admin.v1.GetActivityResponse
-	103, // 104: skerry.admin.v1.AdminService.ListTenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
-	51,  // 105: skerry.admin.v1.TenantStatsService.ListTenantStats:output_type -> skerry.admin.v1.ListTenantStatsResponse
-	77,  // [77:106] is the sub-list for method output_type
-	48,  // [48:77] is the sub-list for method input_type
-	48,  // [48:48] is the sub-list for extension type_name
-	48,  // [48:48] is the sub-list for extension extendee
-	0,   // [0:48] is the sub-list for field type_name
+	88,  // 47: skerry.admin.v1.GetActivityResponse.tenants:type_name -> skerry.node.v1.TenantLoads
+	89,  // 48: skerry.admin.v1.NodeActivity.activity:type_name -> skerry.node.v1.ActivityResponse
+	0,   // 49: skerry.admin.v1.AdminService.Status:input_type -> skerry.admin.v1.StatusRequest
+	14,  // 50: skerry.admin.v1.AdminService.CompactionStatus:input_type -> skerry.admin.v1.CompactionStatusRequest
+	17,  // 51: skerry.admin.v1.AdminService.ListTombstones:input_type -> skerry.admin.v1.ListTombstonesRequest
+	20,  // 52: skerry.admin.v1.AdminService.TransferStatus:input_type -> skerry.admin.v1.TransferStatusRequest
+	23,  // 53: skerry.admin.v1.AdminService.PlanRetention:input_type -> skerry.admin.v1.PlanRetentionRequest
+	26,  // 54: skerry.admin.v1.AdminService.ApproveRetention:input_type -> skerry.admin.v1.ApproveRetentionRequest
+	28,  // 55: skerry.admin.v1.AdminService.UndoRetention:input_type -> skerry.admin.v1.UndoRetentionRequest
+	32,  // 56: skerry.admin.v1.AdminService.ControlCompaction:input_type -> skerry.admin.v1.ControlCompactionRequest
+	3,   // 57: skerry.admin.v1.AdminService.ClusterState:input_type -> skerry.admin.v1.ClusterStateRequest
+	35,  // 58: skerry.admin.v1.AdminService.GetDLQStatus:input_type -> skerry.admin.v1.GetDLQStatusRequest
+	38,  // 59: skerry.admin.v1.AdminService.ListDLQ:input_type -> skerry.admin.v1.ListDLQRequest
+	40,  // 60: skerry.admin.v1.AdminService.GetDLQEntry:input_type -> skerry.admin.v1.GetDLQEntryRequest
+	42,  // 61: skerry.admin.v1.AdminService.RetryDLQ:input_type -> skerry.admin.v1.RetryDLQRequest
+	44,  // 62: skerry.admin.v1.AdminService.PurgeDLQ:input_type -> skerry.admin.v1.PurgeDLQRequest
+	90,  // 63: skerry.admin.v1.AdminService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
+	5,   // 64: skerry.admin.v1.AdminService.Operate:input_type -> skerry.admin.v1.OperateRequest
+	7,   // 65: skerry.admin.v1.AdminService.ImportBlocks:input_type -> skerry.admin.v1.ImportBlocksRequest
+	10,  // 66: skerry.admin.v1.AdminService.ImportTombstones:input_type -> skerry.admin.v1.ImportTombstonesRequest
+	12,  // 67: skerry.admin.v1.AdminService.RemoveBlocks:input_type -> skerry.admin.v1.RemoveBlocksRequest
+	12,  // 68: skerry.admin.v1.AdminService.ForgetBlocks:input_type -> skerry.admin.v1.RemoveBlocksRequest
+	91,  // 69: skerry.admin.v1.AdminService.DeleteService:input_type -> skerry.admin.v1.DeleteServiceRequest
+	92,  // 70: skerry.admin.v1.AdminService.ListServiceDeletions:input_type -> skerry.admin.v1.ListServiceDeletionsRequest
+	93,  // 71: skerry.admin.v1.AdminService.Pin:input_type -> skerry.node.v1.PinRequest
+	94,  // 72: skerry.admin.v1.AdminService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
+	95,  // 73: skerry.admin.v1.AdminService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
+	48,  // 74: skerry.admin.v1.AdminService.DescribePlacement:input_type -> skerry.admin.v1.DescribePlacementRequest
+	96,  // 75: skerry.admin.v1.AdminService.GetActivity:input_type -> skerry.node.v1.ActivityRequest
+	97,  // 76: skerry.admin.v1.AdminService.ListTenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
+	50,  // 77: skerry.admin.v1.TenantStatsService.ListTenantStats:input_type -> skerry.admin.v1.ListTenantStatsRequest
+	1,   // 78: skerry.admin.v1.AdminService.Status:output_type -> skerry.admin.v1.StatusResponse
+	15,  // 79: skerry.admin.v1.AdminService.CompactionStatus:output_type -> skerry.admin.v1.CompactionStatusResponse
+	18,  // 80: skerry.admin.v1.AdminService.ListTombstones:output_type -> skerry.admin.v1.ListTombstonesResponse
+	21,  // 81: skerry.admin.v1.AdminService.TransferStatus:output_type -> skerry.admin.v1.TransferStatusResponse
+	24,  // 82: skerry.admin.v1.AdminService.PlanRetention:output_type -> skerry.admin.v1.PlanRetentionResponse
+	27,  // 83: skerry.admin.v1.AdminService.ApproveRetention:output_type -> skerry.admin.v1.ApproveRetentionResponse
+	29,  // 84: skerry.admin.v1.AdminService.UndoRetention:output_type -> skerry.admin.v1.UndoRetentionResponse
+	33,  // 85: skerry.admin.v1.AdminService.ControlCompaction:output_type -> skerry.admin.v1.ControlCompactionResponse
+	4,   // 86: skerry.admin.v1.AdminService.ClusterState:output_type -> skerry.admin.v1.ClusterStateResponse
+	36,  // 87: skerry.admin.v1.AdminService.GetDLQStatus:output_type -> skerry.admin.v1.GetDLQStatusResponse
+	39,  // 88: skerry.admin.v1.AdminService.ListDLQ:output_type -> skerry.admin.v1.ListDLQResponse
+	41,  // 89: skerry.admin.v1.AdminService.GetDLQEntry:output_type -> skerry.admin.v1.GetDLQEntryResponse
+	43,  // 90: skerry.admin.v1.AdminService.RetryDLQ:output_type -> skerry.admin.v1.RetryDLQResponse
+	45,  // 91: skerry.admin.v1.AdminService.PurgeDLQ:output_type -> skerry.admin.v1.PurgeDLQResponse
+	98,  // 92: skerry.admin.v1.AdminService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	6,   // 93: skerry.admin.v1.AdminService.Operate:output_type -> skerry.admin.v1.OperateResponse
+	8,   // 94: skerry.admin.v1.AdminService.ImportBlocks:output_type -> skerry.admin.v1.ImportBlocksResponse
+	11,  // 95: skerry.admin.v1.AdminService.ImportTombstones:output_type -> skerry.admin.v1.ImportTombstonesResponse
+	13,  // 96: skerry.admin.v1.AdminService.RemoveBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
+	13,  // 97: skerry.admin.v1.AdminService.ForgetBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
+	99,  // 98: skerry.admin.v1.AdminService.DeleteService:output_type -> skerry.node.v1.ServiceDeletion
+	100, // 99: skerry.admin.v1.AdminService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
+	101, // 100: skerry.admin.v1.AdminService.Pin:output_type -> skerry.node.v1.PinResponse
+	102, // 101: skerry.admin.v1.AdminService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
+	103, // 102: skerry.admin.v1.AdminService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
+	49,  // 103: skerry.admin.v1.AdminService.DescribePlacement:output_type -> skerry.admin.v1.DescribePlacementResponse
+	52,  // 104: skerry.admin.v1.AdminService.GetActivity:output_type -> skerry.admin.v1.GetActivityResponse
+	104, // 105: skerry.admin.v1.AdminService.ListTenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
+	51,  // 106: skerry.admin.v1.TenantStatsService.ListTenantStats:output_type -> skerry.admin.v1.ListTenantStatsResponse
+	78,  // [78:107] is the sub-list for method output_type
+	49,  // [49:78] is the sub-list for method input_type
+	49,  // [49:49] is the sub-list for extension type_name
+	49,  // [49:49] is the sub-list for extension extendee
+	0,   // [0:49] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_admin_proto_init() }

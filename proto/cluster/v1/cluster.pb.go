@@ -1158,7 +1158,9 @@ type Group struct {
 	// The request id of the command that created the group, so that a retry does not create a second one.
 	RequestId []byte `protobuf:"bytes,5,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// The last comparison of the group's replicas. Format 6.
-	Comparison    *Comparison `protobuf:"bytes,6,opt,name=comparison,proto3" json:"comparison,omitempty"`
+	Comparison *Comparison `protobuf:"bytes,6,opt,name=comparison,proto3" json:"comparison,omitempty"`
+	// The tenant for which the group is reserved; empty for a shared group. Format 11.
+	Tenant        string `protobuf:"bytes,7,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1233,6 +1235,13 @@ func (x *Group) GetComparison() *Comparison {
 		return x.Comparison
 	}
 	return nil
+}
+
+func (x *Group) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
 }
 
 // Range is a half-open span of points in one keyspace, owned by one group.
@@ -2080,7 +2089,7 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\x04R\treplicaId\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x122\n" +
-	"\x04role\x18\x03 \x01(\x0e2\x1e.skerry.cluster.v1.ReplicaRoleR\x04role\"\xa5\x02\n" +
+	"\x04role\x18\x03 \x01(\x0e2\x1e.skerry.cluster.v1.ReplicaRoleR\x04role\"\xbd\x02\n" +
 	"\x05Group\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x123\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x1d.skerry.cluster.v1.GroupStateR\x05state\x126\n" +
@@ -2090,7 +2099,8 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"request_id\x18\x05 \x01(\fR\trequestId\x12=\n" +
 	"\n" +
 	"comparison\x18\x06 \x01(\v2\x1d.skerry.cluster.v1.ComparisonR\n" +
-	"comparison\"\xcf\x01\n" +
+	"comparison\x12\x16\n" +
+	"\x06tenant\x18\a \x01(\tR\x06tenant\"\xcf\x01\n" +
 	"\x05Range\x12\x19\n" +
 	"\brange_id\x18\x01 \x01(\x04R\arangeId\x127\n" +
 	"\bkeyspace\x18\x02 \x01(\x0e2\x1b.skerry.cluster.v1.KeyspaceR\bkeyspace\x12\x0e\n" +

@@ -69,6 +69,11 @@ const (
 	FeaturePauseDuringRestore Feature = TenthFormat
 	// FeatureServiceDeletion: one service of a tenant can be deleted, and jobs rewrite the blocks that hold it.
 	FeatureServiceDeletion Feature = TenthFormat
+
+	// FeatureBlockExpiry: retention removes blocks one by one where a block with a far later date keeps a partition.
+	FeatureBlockExpiry Feature = EleventhFormat
+	// FeatureIsolation: a group can be reserved for one tenant.
+	FeatureIsolation Feature = EleventhFormat
 )
 
 // Format returns the first data format that has the feature.

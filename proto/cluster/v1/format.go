@@ -28,15 +28,18 @@ const EighthFormat = 8
 // NinthFormat does not index short-lived blocks, and stores all transfers that result from one compaction job together.
 const NinthFormat = 9
 
-// TenthFormat adds the deletion of single services, and records a pause of compaction during a restore. New clusters start with it.
+// TenthFormat adds the deletion of single services, and records a pause of compaction during a restore.
 const TenthFormat = 10
+
+// EleventhFormat lets single blocks expire, and records isolated tenants. New clusters start with it.
+const EleventhFormat = 11
 
 // MinFormat and MaxFormat are the oldest and newest data format (Cluster.active_version) that this build supports. A release that
 // stores or proposes something new raises MaxFormat, and uses the new behaviour only once that format is active. A release that drops
 // support for an old format raises MinFormat.
 const (
 	MinFormat = FirstFormat
-	MaxFormat = TenthFormat
+	MaxFormat = EleventhFormat
 )
 
 // FormatOrFirst returns the format in use.

@@ -76,7 +76,9 @@ func (Breakdown) EnumDescriptor() ([]byte, []int) {
 type ActivityRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The approximate number of load samples to return; 0 for none.
-	LoadSamples   uint32 `protobuf:"varint,1,opt,name=load_samples,json=loadSamples,proto3" json:"load_samples,omitempty"`
+	LoadSamples uint32 `protobuf:"varint,1,opt,name=load_samples,json=loadSamples,proto3" json:"load_samples,omitempty"`
+	// The number of heaviest tenants to return, at most 1,000.
+	Tenants       uint32 `protobuf:"varint,2,opt,name=tenants,proto3" json:"tenants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -118,6 +120,13 @@ func (x *ActivityRequest) GetLoadSamples() uint32 {
 	return 0
 }
 
+func (x *ActivityRequest) GetTenants() uint32 {
+	if x != nil {
+		return x.Tenants
+	}
+	return 0
+}
+
 // ActivityResponse has counters since the start of the node's process, and gauges of the groups that it leads.
 type ActivityResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -149,6 +158,7 @@ type ActivityResponse struct {
 	Uptime int64 `protobuf:"varint,15,opt,name=uptime,proto3" json:"uptime,omitempty"`
 	// The failures of the router in the node's process.
 	CallFailures  *CallFailures `protobuf:"bytes,16,opt,name=call_failures,json=callFailures,proto3" json:"call_failures,omitempty"`
+	Tenants       *TenantLoads  `protobuf:"bytes,17,opt,name=tenants,proto3" json:"tenants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -291,6 +301,13 @@ func (x *ActivityResponse) GetUptime() int64 {
 func (x *ActivityResponse) GetCallFailures() *CallFailures {
 	if x != nil {
 		return x.CallFailures
+	}
+	return nil
+}
+
+func (x *ActivityResponse) GetTenants() *TenantLoads {
+	if x != nil {
+		return x.Tenants
 	}
 	return nil
 }
@@ -863,13 +880,191 @@ func (x *TenantLimits) GetQueryTimeout() int64 {
 	return 0
 }
 
+// TenantLoads lists the tenants that have cost the most lately, heaviest first.
+type TenantLoads struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Tenants []*TenantLoad          `protobuf:"bytes,1,rep,name=tenants,proto3" json:"tenants,omitempty"`
+	// The time that the counts cover, in nanoseconds.
+	Window int64 `protobuf:"varint,2,opt,name=window,proto3" json:"window,omitempty"`
+	// There are at least this many lighter tenants.
+	More          uint64 `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TenantLoads) Reset() {
+	*x = TenantLoads{}
+	mi := &file_node_v1_activity_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TenantLoads) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TenantLoads) ProtoMessage() {}
+
+func (x *TenantLoads) ProtoReflect() protoreflect.Message {
+	mi := &file_node_v1_activity_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TenantLoads.ProtoReflect.Descriptor instead.
+func (*TenantLoads) Descriptor() ([]byte, []int) {
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *TenantLoads) GetTenants() []*TenantLoad {
+	if x != nil {
+		return x.Tenants
+	}
+	return nil
+}
+
+func (x *TenantLoads) GetWindow() int64 {
+	if x != nil {
+		return x.Window
+	}
+	return 0
+}
+
+func (x *TenantLoads) GetMore() uint64 {
+	if x != nil {
+		return x.More
+	}
+	return 0
+}
+
+// TenantLoad counts the work that nodes have done for a tenant.
+type TenantLoad struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// The estimated CPU time of all the work, by which tenants are ranked.
+	CostSeconds float64 `protobuf:"fixed64,2,opt,name=cost_seconds,json=costSeconds,proto3" json:"cost_seconds,omitempty"`
+	// Queries of blocks and labels, their time in the stores, and the bytes of their responses.
+	Queries      uint64  `protobuf:"varint,3,opt,name=queries,proto3" json:"queries,omitempty"`
+	QuerySeconds float64 `protobuf:"fixed64,4,opt,name=query_seconds,json=querySeconds,proto3" json:"query_seconds,omitempty"`
+	QueryBytes   uint64  `protobuf:"varint,5,opt,name=query_bytes,json=queryBytes,proto3" json:"query_bytes,omitempty"`
+	// Added blocks and segments that have data of the tenant.
+	Blocks uint64 `protobuf:"varint,6,opt,name=blocks,proto3" json:"blocks,omitempty"`
+	// Calls that nodes have refused at a limit. A router may try several nodes for one query.
+	Refused uint64 `protobuf:"varint,7,opt,name=refused,proto3" json:"refused,omitempty"`
+	// The groups that own the tenant's blocks, and whether it has a group of its own. Only routers set these.
+	GroupIds      []uint64 `protobuf:"varint,8,rep,packed,name=group_ids,json=groupIds,proto3" json:"group_ids,omitempty"`
+	Isolated      bool     `protobuf:"varint,9,opt,name=isolated,proto3" json:"isolated,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TenantLoad) Reset() {
+	*x = TenantLoad{}
+	mi := &file_node_v1_activity_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TenantLoad) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TenantLoad) ProtoMessage() {}
+
+func (x *TenantLoad) ProtoReflect() protoreflect.Message {
+	mi := &file_node_v1_activity_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TenantLoad.ProtoReflect.Descriptor instead.
+func (*TenantLoad) Descriptor() ([]byte, []int) {
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *TenantLoad) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *TenantLoad) GetCostSeconds() float64 {
+	if x != nil {
+		return x.CostSeconds
+	}
+	return 0
+}
+
+func (x *TenantLoad) GetQueries() uint64 {
+	if x != nil {
+		return x.Queries
+	}
+	return 0
+}
+
+func (x *TenantLoad) GetQuerySeconds() float64 {
+	if x != nil {
+		return x.QuerySeconds
+	}
+	return 0
+}
+
+func (x *TenantLoad) GetQueryBytes() uint64 {
+	if x != nil {
+		return x.QueryBytes
+	}
+	return 0
+}
+
+func (x *TenantLoad) GetBlocks() uint64 {
+	if x != nil {
+		return x.Blocks
+	}
+	return 0
+}
+
+func (x *TenantLoad) GetRefused() uint64 {
+	if x != nil {
+		return x.Refused
+	}
+	return 0
+}
+
+func (x *TenantLoad) GetGroupIds() []uint64 {
+	if x != nil {
+		return x.GroupIds
+	}
+	return nil
+}
+
+func (x *TenantLoad) GetIsolated() bool {
+	if x != nil {
+		return x.Isolated
+	}
+	return false
+}
+
 var File_node_v1_activity_proto protoreflect.FileDescriptor
 
 const file_node_v1_activity_proto_rawDesc = "" +
 	"\n" +
-	"\x16node/v1/activity.proto\x12\x0eskerry.node.v1\x1a\x17node/v1/rebalance.proto\"4\n" +
+	"\x16node/v1/activity.proto\x12\x0eskerry.node.v1\x1a\x17node/v1/rebalance.proto\"N\n" +
 	"\x0fActivityRequest\x12!\n" +
-	"\fload_samples\x18\x01 \x01(\rR\vloadSamples\"\xe7\x04\n" +
+	"\fload_samples\x18\x01 \x01(\rR\vloadSamples\x12\x18\n" +
+	"\atenants\x18\x02 \x01(\rR\atenants\"\x9e\x05\n" +
 	"\x10ActivityResponse\x12\x1d\n" +
 	"\n" +
 	"process_id\x18\x01 \x01(\tR\tprocessId\x12\x1f\n" +
@@ -890,7 +1085,8 @@ const file_node_v1_activity_proto_rawDesc = "" +
 	"\fmemory_bytes\x18\r \x01(\x04R\vmemoryBytes\x12,\n" +
 	"\x12memory_limit_bytes\x18\x0e \x01(\x04R\x10memoryLimitBytes\x12\x16\n" +
 	"\x06uptime\x18\x0f \x01(\x03R\x06uptime\x12A\n" +
-	"\rcall_failures\x18\x10 \x01(\v2\x1c.skerry.node.v1.CallFailuresR\fcallFailures\"\xb0\x01\n" +
+	"\rcall_failures\x18\x10 \x01(\v2\x1c.skerry.node.v1.CallFailuresR\fcallFailures\x125\n" +
+	"\atenants\x18\x11 \x01(\v2\x1b.skerry.node.v1.TenantLoadsR\atenants\"\xb0\x01\n" +
 	"\fCallFailures\x12\x1b\n" +
 	"\trouter_id\x18\x01 \x01(\tR\brouterId\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\x04R\arefused\x12\x16\n" +
@@ -942,7 +1138,23 @@ const file_node_v1_activity_proto_rawDesc = "" +
 	"\n" +
 	"_max_readsB\x13\n" +
 	"\x11_max_answer_bytesB\x10\n" +
-	"\x0e_query_timeout*K\n" +
+	"\x0e_query_timeout\"o\n" +
+	"\vTenantLoads\x124\n" +
+	"\atenants\x18\x01 \x03(\v2\x1a.skerry.node.v1.TenantLoadR\atenants\x12\x16\n" +
+	"\x06window\x18\x02 \x01(\x03R\x06window\x12\x12\n" +
+	"\x04more\x18\x03 \x01(\x04R\x04more\"\x92\x02\n" +
+	"\n" +
+	"TenantLoad\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12!\n" +
+	"\fcost_seconds\x18\x02 \x01(\x01R\vcostSeconds\x12\x18\n" +
+	"\aqueries\x18\x03 \x01(\x04R\aqueries\x12#\n" +
+	"\rquery_seconds\x18\x04 \x01(\x01R\fquerySeconds\x12\x1f\n" +
+	"\vquery_bytes\x18\x05 \x01(\x04R\n" +
+	"queryBytes\x12\x16\n" +
+	"\x06blocks\x18\x06 \x01(\x04R\x06blocks\x12\x18\n" +
+	"\arefused\x18\a \x01(\x04R\arefused\x12\x1b\n" +
+	"\tgroup_ids\x18\b \x03(\x04R\bgroupIds\x12\x1a\n" +
+	"\bisolated\x18\t \x01(\bR\bisolated*K\n" +
 	"\tBreakdown\x12\x14\n" +
 	"\x10BREAKDOWN_TENANT\x10\x00\x12\x15\n" +
 	"\x11BREAKDOWN_SERVICE\x10\x01\x12\x11\n" +
@@ -961,7 +1173,7 @@ func file_node_v1_activity_proto_rawDescGZIP() []byte {
 }
 
 var file_node_v1_activity_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_node_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_node_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_node_v1_activity_proto_goTypes = []any{
 	(Breakdown)(0),              // 0: skerry.node.v1.Breakdown
 	(*ActivityRequest)(nil),     // 1: skerry.node.v1.ActivityRequest
@@ -973,22 +1185,26 @@ var file_node_v1_activity_proto_goTypes = []any{
 	(*TenantSizesResponse)(nil), // 7: skerry.node.v1.TenantSizesResponse
 	(*TenantSize)(nil),          // 8: skerry.node.v1.TenantSize
 	(*TenantLimits)(nil),        // 9: skerry.node.v1.TenantLimits
-	(*LoadSample)(nil),          // 10: skerry.node.v1.LoadSample
+	(*TenantLoads)(nil),         // 10: skerry.node.v1.TenantLoads
+	(*TenantLoad)(nil),          // 11: skerry.node.v1.TenantLoad
+	(*LoadSample)(nil),          // 12: skerry.node.v1.LoadSample
 }
 var file_node_v1_activity_proto_depIdxs = []int32{
-	10, // 0: skerry.node.v1.ActivityResponse.load:type_name -> skerry.node.v1.LoadSample
+	12, // 0: skerry.node.v1.ActivityResponse.load:type_name -> skerry.node.v1.LoadSample
 	5,  // 1: skerry.node.v1.ActivityResponse.workers:type_name -> skerry.node.v1.Worker
 	4,  // 2: skerry.node.v1.ActivityResponse.job_failures:type_name -> skerry.node.v1.JobFailure
 	3,  // 3: skerry.node.v1.ActivityResponse.call_failures:type_name -> skerry.node.v1.CallFailures
-	0,  // 4: skerry.node.v1.TenantSizesRequest.by:type_name -> skerry.node.v1.Breakdown
-	8,  // 5: skerry.node.v1.TenantSizesResponse.tenants:type_name -> skerry.node.v1.TenantSize
-	9,  // 6: skerry.node.v1.TenantSizesResponse.limits:type_name -> skerry.node.v1.TenantLimits
-	0,  // 7: skerry.node.v1.TenantSizesResponse.by:type_name -> skerry.node.v1.Breakdown
-	8,  // [8:8] is the sub-list for method output_type
-	8,  // [8:8] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	10, // 4: skerry.node.v1.ActivityResponse.tenants:type_name -> skerry.node.v1.TenantLoads
+	0,  // 5: skerry.node.v1.TenantSizesRequest.by:type_name -> skerry.node.v1.Breakdown
+	8,  // 6: skerry.node.v1.TenantSizesResponse.tenants:type_name -> skerry.node.v1.TenantSize
+	9,  // 7: skerry.node.v1.TenantSizesResponse.limits:type_name -> skerry.node.v1.TenantLimits
+	0,  // 8: skerry.node.v1.TenantSizesResponse.by:type_name -> skerry.node.v1.Breakdown
+	11, // 9: skerry.node.v1.TenantLoads.tenants:type_name -> skerry.node.v1.TenantLoad
+	10, // [10:10] is the sub-list for method output_type
+	10, // [10:10] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_activity_proto_init() }
@@ -1004,7 +1220,7 @@ func file_node_v1_activity_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_activity_proto_rawDesc), len(file_node_v1_activity_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   9,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -103,6 +103,8 @@ const (
 	Kind_KIND_DELETE_SERVICE Kind = 33
 	// CompactionJob: creates a job that rewrites one block without its deleted services. Format 10.
 	Kind_KIND_REWRITE_BLOCK Kind = 34
+	// RetentionSweep: like SWEEP_RETENTION, and obeys ExpiredShard.before. Format 11.
+	Kind_KIND_SWEEP_BLOCKS Kind = 35
 )
 
 // Enum value maps for Kind.
@@ -143,6 +145,7 @@ var (
 		32: "KIND_INDEX_BLOCKS",
 		33: "KIND_DELETE_SERVICE",
 		34: "KIND_REWRITE_BLOCK",
+		35: "KIND_SWEEP_BLOCKS",
 	}
 	Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":                   0,
@@ -180,6 +183,7 @@ var (
 		"KIND_INDEX_BLOCKS":                  32,
 		"KIND_DELETE_SERVICE":                33,
 		"KIND_REWRITE_BLOCK":                 34,
+		"KIND_SWEEP_BLOCKS":                  35,
 	}
 )
 
@@ -2345,8 +2349,10 @@ func (x *SetNodeState) GetState() v1.NodeState {
 
 // CreateGroup creates an empty group with a voter on each of the nodes.
 type CreateGroup struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	NodeIds       []string               `protobuf:"bytes,1,rep,name=node_ids,json=nodeIds,proto3" json:"node_ids,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	NodeIds []string               `protobuf:"bytes,1,rep,name=node_ids,json=nodeIds,proto3" json:"node_ids,omitempty"`
+	// See cluster.v1.Group. Format 11.
+	Tenant        string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2386,6 +2392,13 @@ func (x *CreateGroup) GetNodeIds() []string {
 		return x.NodeIds
 	}
 	return nil
+}
+
+func (x *CreateGroup) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
 }
 
 // ActivateGroup makes a CREATING group ACTIVE.
@@ -5693,7 +5706,10 @@ type ExpiredShard struct {
 	// The index shard's revision when the decision was planned.
 	Revision uint64 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
 	// The name of the tombstone to create.
-	Tombstone     string `protobuf:"bytes,5,opt,name=tombstone,proto3" json:"tombstone,omitempty"`
+	Tombstone string `protobuf:"bytes,5,opt,name=tombstone,proto3" json:"tombstone,omitempty"`
+	// If not 0, only the blocks whose data ends before this time are removed, in Unix milliseconds. Their tombstones name
+	// them one by one, and so spare the objects of all other blocks. Format 11.
+	Before        int64 `protobuf:"varint,6,opt,name=before,proto3" json:"before,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5761,6 +5777,13 @@ func (x *ExpiredShard) GetTombstone() string {
 		return x.Tombstone
 	}
 	return ""
+}
+
+func (x *ExpiredShard) GetBefore() int64 {
+	if x != nil {
+		return x.Before
+	}
+	return 0
 }
 
 // RetentionOutcome is the payload of the result of a RetentionDecision.
@@ -6226,9 +6249,10 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x05boots\x18\x02 \x01(\x04R\x05boots\"[\n" +
 	"\fSetNodeState\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x122\n" +
-	"\x05state\x18\x02 \x01(\x0e2\x1c.skerry.cluster.v1.NodeStateR\x05state\"(\n" +
+	"\x05state\x18\x02 \x01(\x0e2\x1c.skerry.cluster.v1.NodeStateR\x05state\"@\n" +
 	"\vCreateGroup\x12\x19\n" +
-	"\bnode_ids\x18\x01 \x03(\tR\anodeIds\"*\n" +
+	"\bnode_ids\x18\x01 \x03(\tR\anodeIds\x12\x16\n" +
+	"\x06tenant\x18\x02 \x01(\tR\x06tenant\"*\n" +
 	"\rActivateGroup\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\"@\n" +
 	"\n" +
@@ -6471,13 +6495,14 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\bservices\x18\x03 \x03(\v2!.skerry.raftlog.v1.DeletedServiceR\bservices\x12\x1f\n" +
 	"\vservices_at\x18\x04 \x01(\x03R\n" +
 	"servicesAt\x12'\n" +
-	"\x0ffutile_rewrites\x18\x05 \x01(\rR\x0efutileRewrites\"\x94\x01\n" +
+	"\x0ffutile_rewrites\x18\x05 \x01(\rR\x0efutileRewrites\"\xac\x01\n" +
 	"\fExpiredShard\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\x04R\tpartition\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05shard\x18\x03 \x01(\rR\x05shard\x12\x1a\n" +
 	"\brevision\x18\x04 \x01(\x04R\brevision\x12\x1c\n" +
-	"\ttombstone\x18\x05 \x01(\tR\ttombstone\"\x7f\n" +
+	"\ttombstone\x18\x05 \x01(\tR\ttombstone\x12\x16\n" +
+	"\x06before\x18\x06 \x01(\x03R\x06before\"\x7f\n" +
 	"\x10RetentionOutcome\x12\x16\n" +
 	"\x06blocks\x18\x01 \x01(\x04R\x06blocks\x12!\n" +
 	"\fobject_bytes\x18\x02 \x01(\x04R\vobjectBytes\x12\x16\n" +
@@ -6503,7 +6528,7 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x05pairs\x18\x01 \x03(\v2\x1e.skerry.raftlog.v1.TenantShardR\x05pairs\";\n" +
 	"\vTenantShard\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
-	"\x05shard\x18\x02 \x01(\rR\x05shard*\xae\a\n" +
+	"\x05shard\x18\x02 \x01(\rR\x05shard*\xc5\a\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fKIND_INIT_GROUP\x10\x01\x12\x19\n" +
@@ -6540,7 +6565,8 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x1fKIND_ACCEPT_UNINDEXED_TRANSFERS\x10\x1f\x12\x15\n" +
 	"\x11KIND_INDEX_BLOCKS\x10 \x12\x17\n" +
 	"\x13KIND_DELETE_SERVICE\x10!\x12\x16\n" +
-	"\x12KIND_REWRITE_BLOCK\x10\"*{\n" +
+	"\x12KIND_REWRITE_BLOCK\x10\"\x12\x15\n" +
+	"\x11KIND_SWEEP_BLOCKS\x10#*{\n" +
 	"\rImportOutcome\x12\x1e\n" +
 	"\x1aIMPORT_OUTCOME_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14IMPORT_OUTCOME_ADDED\x10\x01\x12\x17\n" +
