@@ -125,6 +125,7 @@ func (u *update) fileBlock(key index.ShardKey, id ulid.ULID, block *metastorev1.
 		return false, err
 	}
 	size := block.GetSize()
+	u.arrivals.note(id, u.header.applied)
 	added, err := u.index.Add(key, id, block, u.header.applied)
 	if added && err == nil {
 		u.header.blocks++

@@ -27,6 +27,9 @@ func (u *update) ofDeletedTenant(t *raftlogv1.Tombstone) bool {
 			return false // cannot happen: stored tombstones hold only valid ids
 		}
 		created = oldest.Time()
+		if created > u.lastCutoff {
+			return false
+		}
 		if u.services.Covers(t.GetTenant(), created) {
 			return true
 		}

@@ -59,7 +59,7 @@ func (u *update) delete(span *clusterv1.RangeRef, request *raftlogv1.DeleteTenan
 	}
 	// Advance the group's clock (log time), so that jobs created from now on are strictly later than the deletion.
 	u.header.logTime++
-	if u.deleted, err = deletions.Load(u.tx); err != nil {
+	if err := u.loadDeletions(u.tx, request.GetTenant()); err != nil {
 		return nil, err
 	}
 	u.index.Hide(u.deleted.Hidden())
@@ -316,18 +316,26 @@ const tombstoneBlocks = 1000
 // very old one. Such a tombstone would also delete blocks that arrive in the partition later, and these may hold data from after
 // the deletion (see deleteFirst).
 func (d *deletion) addTombstones(key index.ShardKey, blocks []index.Listed) error {
+	for _, t := range blockTombstones(key, blocks) {
+		if err := d.tombstone(t); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// blockTombstones returns tombstones for blocks of an index shard. The caller sets their names and times.
+func blockTombstones(key index.ShardKey, blocks []index.Listed) (all []*raftlogv1.Tombstone) {
 	byLevel := map[uint32][]string{}
 	for _, block := range blocks {
 		byLevel[block.Level] = append(byLevel[block.Level], block.ID.String())
 	}
 	for _, level := range slices.Sorted(maps.Keys(byLevel)) {
 		for ids := range slices.Chunk(byLevel[level], tombstoneBlocks) {
-			if err := d.tombstone(&raftlogv1.Tombstone{Tenant: key.Tenant, Shard: key.Shard, Level: level, Blocks: ids}); err != nil {
-				return err
-			}
+			all = append(all, &raftlogv1.Tombstone{Tenant: key.Tenant, Shard: key.Shard, Level: level, Blocks: ids})
 		}
 	}
-	return nil
+	return all
 }
 
 // tombstone adds a tombstone under a unique name. The name identifies the command, and has a counter because one command can

@@ -3,6 +3,7 @@ package statemachine
 import (
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -81,6 +82,12 @@ func applyRetention(u *update, decision *raftlogv1.RetentionDecision, kept time.
 			outcome.Skipped++
 			continue
 		}
+		if u.expiresBlocks && expired.GetBefore() != 0 {
+			if err := expireBlocks(u, expired, key, outcome); err != nil {
+				return nil, err
+			}
+			continue
+		}
 		if err := expireShard(u, expired, key, kept, outcome); err != nil {
 			return nil, err
 		}
@@ -124,6 +131,47 @@ func expireShard(u *update, expired *raftlogv1.ExpiredShard, key index.ShardKey,
 	return u.addTombstone(&raftlogv1.Tombstone{
 		Name: expired.GetTombstone(), Tenant: key.Tenant, Shard: key.Shard, Partition: key.Partition, Since: u.header.logTime + int64(kept), Yields: kept > 0,
 	})
+}
+
+// expireBlocks is like expireShard, but removes only the blocks whose data has expired, and names them in its tombstones.
+// A partition's tombstone would also delete the objects of the blocks that stay, here or in an older partition.
+func expireBlocks(u *update, expired *raftlogv1.ExpiredShard, key index.ShardKey, outcome *raftlogv1.RetentionOutcome) error {
+	var blocks []index.Listed
+	whole := true
+	err := index.NewReader(u.tx, u.cache).EachBlock(key, func(block index.BlockInfo) {
+		if block.Max >= expired.GetBefore() {
+			whole = false
+			return
+		}
+		blocks = append(blocks, block.Listed)
+		outcome.Blocks++
+		outcome.ObjectBytes += block.ObjectBytes
+	})
+	if err != nil {
+		return err
+	}
+	gone := map[ulid.ULID]bool{}
+	for _, block := range blocks {
+		if _, err := u.removeBlock(key, block.ID); err != nil {
+			return err
+		}
+		gone[block.ID] = true
+	}
+	if whole {
+		if _, _, err := u.index.Drop(key); err != nil {
+			return err
+		}
+		outcome.Shards++
+	}
+	for _, t := range blockTombstones(key, blocks) {
+		t.Name = fmt.Sprintf("%s %d %s", expired.GetTombstone(), u.header.applied, t.Blocks[0])
+		t.Since = u.header.logTime + int64(RetentionKept)
+		t.Yields = true
+		if err := u.addTombstone(t); err != nil {
+			return err
+		}
+	}
+	return u.tables.queue.Forget(key.Tenant, key.Shard, func(id ulid.ULID) bool { return gone[id] })
 }
 
 // ApprovalsMax is the maximum number of retention approvals that can be active at once.
@@ -249,7 +297,7 @@ func undoRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, er
 	if err != nil {
 		return nil, err
 	}
-	withdrawn, outcome, err := Undoable(tombstones.NewView(u.tx), undo.GetSince(), u.header.logTime)
+	withdrawn, outcome, err := undoable(tombstones.NewView(u.tx), undo.GetSince(), u.header.logTime, undoneMax)
 	if err != nil {
 		return nil, err
 	}
@@ -277,6 +325,10 @@ func undoRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, er
 // and the response that it would give. It considers only tombstones that are still delayed, that is, whose Since field is in the
 // future. Only retention sweeps create such tombstones, and none of them is assigned to a job yet.
 func Undoable(held tombstones.View, since, logTime int64) ([]*raftlogv1.Tombstone, *raftlogv1.RetentionUndone, error) {
+	return undoable(held, since, logTime, math.MaxInt)
+}
+
+func undoable(held tombstones.View, since, logTime int64, most int) ([]*raftlogv1.Tombstone, *raftlogv1.RetentionUndone, error) {
 	kept := int64(RetentionKept)
 	first := max(logTime+1, min(since, logTime)+kept)
 	var withdrawn []*raftlogv1.Tombstone
@@ -285,14 +337,18 @@ func Undoable(held tombstones.View, since, logTime int64) ([]*raftlogv1.Tombston
 		if err != nil {
 			return nil, nil, err
 		}
-		if len(withdrawn) == undoneMax {
+		if len(withdrawn) == most {
 			outcome.More = true
 			break
 		}
 		// A partition's tombstone deletes the objects of all earlier partitions too. So withdrawing t saves its objects only if the
 		// tombstones of all later partitions can be withdrawn as well.
 		late := false
-		for other, err := range held.Taking(t.GetTenant(), t.GetShard(), t.GetPartition()) {
+		partition := t.GetPartition()
+		if ids, _ := parseIDs(t.GetBlocks()); len(ids) > 0 && t.GetYields() { // stored tombstones hold only valid ids
+			partition = index.PartitionOf(ids[0])
+		}
+		for other, err := range held.Taking(t.GetTenant(), t.GetShard(), partition) {
 			if err != nil {
 				return nil, nil, err
 			}
@@ -304,8 +360,8 @@ func Undoable(held tombstones.View, since, logTime int64) ([]*raftlogv1.Tombston
 		}
 		withdrawn = append(withdrawn, t)
 		outcome.IndexShards++
-		if outcome.Oldest == 0 || t.GetPartition() < outcome.Oldest {
-			outcome.Oldest = t.GetPartition()
+		if outcome.Oldest == 0 || partition < outcome.Oldest {
+			outcome.Oldest = partition
 		}
 	}
 	return withdrawn, outcome, nil

@@ -43,7 +43,7 @@ func deleteService(u *update, command *raftlogv1.Command) (*raftlogv1.Result, er
 		return nil, err
 	}
 	u.header.logTime++ // jobs created from now on must count as later than the deletion
-	return results.OK(), u.loadDeletions(u.tx)
+	return results.OK(), u.loadDeletions(u.tx, request.GetTenant())
 }
 
 // refuseLaterData refuses a new block that mixes a service's data from before and after its deletion, as blocks from Pyroscope's metastore can.

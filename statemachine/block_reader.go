@@ -14,6 +14,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/deletions"
 	"github.com/skerrydb/skerry/statemachine/index"
 	"github.com/skerrydb/skerry/statemachine/internal/heads"
+	"github.com/skerrydb/skerry/statemachine/internal/outline"
 	"github.com/skerrydb/skerry/statemachine/internal/points"
 	"github.com/skerrydb/skerry/statemachine/internal/turn"
 	"github.com/skerrydb/skerry/statemachine/outbox"
@@ -27,6 +28,8 @@ type blockReader struct {
 	// The method open sets these fields to the tenants' issued and accepted transfer numbers, and to their lists of unindexed blocks.
 	marks     *nodev1.Watermarks
 	unindexed []*heads.Head
+	// waiting holds the marks of the streams that have transfers to search.
+	waiting []*nodev1.IssuedWatermark
 }
 
 func (v *view) blocks(ctx context.Context, spans ...*clusterv1.RangeRef) *blockReader {
@@ -51,17 +54,17 @@ func (r *blockReader) open(tenants []string) error {
 			if err != nil {
 				return err
 			}
-			r.marks.Issued = append(r.marks.Issued, &nodev1.IssuedWatermark{
-				Stream: mark.Stream, Tenant: tenant, Incarnation: mark.Incarnation, Issued: mark.Issued, Finished: mark.Finished,
-			})
+			issued := outline.Issued(mark)
+			r.marks.Issued = append(r.marks.Issued, issued)
+			if mark.Issued != mark.Finished {
+				r.waiting = append(r.waiting, issued)
+			}
 		}
 		for head, err := range heads.NewView(r.tx).Of(in, tenant) {
 			if err != nil {
 				return err
 			}
-			r.marks.Accepted = append(r.marks.Accepted, &nodev1.AcceptedWatermark{
-				Stream: head.Shard, Tenant: tenant, Incarnation: head.Mark.Incarnation, Accepted: head.Mark.Number,
-			})
+			r.marks.Accepted = append(r.marks.Accepted, outline.Accepted(head))
 			if len(head.Blocks) > 0 {
 				r.unindexed = append(r.unindexed, head)
 			}
@@ -74,6 +77,37 @@ func (r *blockReader) open(tenants []string) error {
 		return cmp.Or(cmp.Compare(a.Stream, b.Stream), cmp.Compare(a.Tenant, b.Tenant))
 	})
 	return nil
+}
+
+// outline returns the outline of a query's only tenant, or nil if there is none.
+func (r *blockReader) outline(tenants []string) (*outline.Reader, error) {
+	if r.outlines == nil || len(tenants) != 1 || len(r.moves) > 0 {
+		return nil, nil
+	}
+	state := outline.State{Applied: r.header.applied, Index: r.index, Heads: heads.NewView(r.tx), Outbox: r.outbox, Spans: r.spans}
+	found, err := r.outlines.Open(r.ctx, tenants[0], state)
+	if found == nil {
+		return nil, err
+	}
+	return found, r.owns(r.spans...)
+}
+
+// considerOutline reports how wide a query's only tenant is, given the sorted index shards that the query has searched.
+func (r *blockReader) considerOutline(tenants []string, searched []index.ShardKey) {
+	if len(tenants) != 1 {
+		return
+	}
+	width := max(len(r.marks.Issued), len(r.marks.Accepted))
+	shards := 0
+	for i, key := range searched {
+		if i == 0 || key.Tenant != searched[i-1].Tenant {
+			shards = 1
+		} else if key.Shard != searched[i-1].Shard {
+			shards++
+		}
+		width = max(width, shards)
+	}
+	r.outlines.Consider(tenants[0], width, r.header.logTime)
 }
 
 // hidden returns the deletions whose data a read must leave out. It covers the given tenants, or all tenants if none is given. The
@@ -92,13 +126,19 @@ func (r *blockReader) hidden(spans []*clusterv1.RangeRef, tenants ...string) (f 
 	return f, err
 }
 
+// hiddenInSegments returns the deletions that affect the given segment or a later one.
+func (r *blockReader) hiddenInSegments(oldest ulid.ULID) (f deletions.Filter, err error) {
+	all, err := r.memory.cutoffsAt(r.tx, r.header.applied)
+	if tenants := all.affecting(oldest.Time()); len(tenants) > 0 && err == nil {
+		err = f.Read(r.tx, ofStreams, tenants...)
+	}
+	return f, err
+}
+
 // eachTransfer calls fn for each of the tenants' transfers that still waits in an outbox and contains its blocks' metadata.
 func (r *blockReader) eachTransfer(fn func(outbox.Entry) error) error {
 	var looked turn.Counter
-	for _, mark := range r.marks.Issued {
-		if mark.Issued == mark.Finished {
-			continue
-		}
+	for _, mark := range r.waiting {
 		for entry, err := range r.outbox.Packed(mark.Stream, mark.Tenant) {
 			if err := looked.Step(r.ctx, transfersPerCheck, err); err != nil {
 				return err
@@ -120,9 +160,9 @@ func (r *blockReader) byID(q GetBlocks, take func([]byte) error) error {
 	var hidden deletions.Filter
 	var err error
 	switch spans := []*clusterv1.RangeRef{q.Range}; {
-	case q.Deleted:
+	case q.Deleted, len(q.IDs) == 0:
 	case q.Tenant == "":
-		hidden, err = r.hidden(spans)
+		hidden, err = r.hiddenInSegments(slices.MinFunc(q.IDs, ulid.ULID.Compare))
 	default:
 		hidden, err = r.hidden(spans, q.Tenant)
 	}
@@ -198,15 +238,28 @@ type previousSearch struct {
 	shards  []index.ShardKey
 }
 
-// openForSearch is like open, but reuses the previous search if it can. It returns the value for index.Query.Shards.
-func (r *blockReader) openForSearch(tenants []string, time index.Bounds) (*[]index.ShardKey, error) {
+// openForSearch is like open, but uses an outline or the previous search if it can. It returns the value for index.Query.Shards.
+func (r *blockReader) openForSearch(q BlockQuery, time index.Bounds) (*[]index.ShardKey, error) {
+	tenants := q.Tenants
+	wide, err := r.outline(tenants)
+	if err != nil {
+		return nil, err
+	}
+	if wide != nil {
+		parts, err := wide.Select(time, q.Matchers)
+		r.marks = parts.Marks
+		r.unindexed = parts.Unindexed
+		r.waiting = parts.Waiting
+		return &parts.Shards, err
+	}
 	p := r.previous
 	if p != nil && p.reader != nil && p.time == time && slices.Equal(p.tenants, tenants) && slices.EqualFunc(p.reader.spans, r.spans, sameSpan) {
 		r.marks, r.unindexed = p.reader.marks, p.reader.unindexed
+		r.waiting = p.reader.waiting
 		return &p.shards, nil
 	}
 	if err := r.open(tenants); err != nil || p == nil {
-		return nil, err
+		return new([]index.ShardKey), err
 	}
 	*p = previousSearch{reader: r, tenants: tenants, time: time}
 	return &p.shards, nil
@@ -219,7 +272,7 @@ func sameSpan(a, b *clusterv1.RangeRef) bool {
 // search starts a search in the index, and adds the other blocks that may overlap the query's time range.
 func search[S blockSink](r *blockReader, q BlockQuery, start func(context.Context, index.Query) (S, error)) (none S, err error) {
 	time := index.Bounds{Min: q.Start, Max: q.End}
-	shards, err := r.openForSearch(q.Tenants, time)
+	shards, err := r.openForSearch(q, time)
 	if err != nil {
 		return none, err
 	}
@@ -234,6 +287,7 @@ func search[S blockSink](r *blockReader, q BlockQuery, start func(context.Contex
 	if err != nil {
 		return none, err
 	}
+	r.considerOutline(q.Tenants, *shards)
 	var ids []ulid.ULID
 	for _, head := range r.unindexed {
 		ids = ids[:0]
@@ -317,9 +371,18 @@ func (r *blockReader) tenants() ([]string, error) {
 
 // stats sets each element of into to the time range of one tenant's data.
 func (r *blockReader) stats(into []*metastorev1.TenantStats, tenants ...string) error {
+	wide, err := r.outline(tenants)
+	if err != nil {
+		return err
+	}
+	if wide != nil {
+		into[0], r.marks, err = wide.Stats()
+		return err
+	}
 	if err := r.open(tenants); err != nil {
 		return err
 	}
+	r.considerOutline(tenants, nil)
 	outside := map[string]index.Bounds{}
 	join := func(tenant string, from, to int64) index.Bounds {
 		if known, found := outside[tenant]; found {
@@ -334,7 +397,7 @@ func (r *blockReader) stats(into []*metastorev1.TenantStats, tenants ...string) 
 		}
 		outside[head.Tenant] = bounds
 	}
-	err := r.eachTransfer(func(e outbox.Entry) error {
+	err = r.eachTransfer(func(e outbox.Entry) error {
 		outside[e.Tenant] = join(e.Tenant, e.MinTime, e.MaxTime)
 		return nil
 	})

@@ -16,6 +16,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/index"
 	"github.com/skerrydb/skerry/statemachine/internal/heads"
 	"github.com/skerrydb/skerry/statemachine/internal/moves"
+	"github.com/skerrydb/skerry/statemachine/internal/outline"
 	"github.com/skerrydb/skerry/statemachine/jobs"
 	"github.com/skerrydb/skerry/statemachine/outbox"
 	"github.com/skerrydb/skerry/statemachine/queue"
@@ -46,6 +47,9 @@ type view struct {
 	outbox       outbox.View
 	// previous is set while several queries share the view, and is nil otherwise.
 	previous *previousSearch
+	memory   *memory
+	// outlines is nil if queries must do without them.
+	outlines *outline.Set
 }
 
 func newView(tx *kv.Tx, known *memory) (*view, error) {
@@ -59,7 +63,7 @@ func newView(tx *kv.Tx, known *memory) (*view, error) {
 	}
 	incarnations, settled := known.ofStreams(table)
 	transfers := outbox.NewView(tx).WithSettled(settled, h.applied)
-	return &view{tx, h, table, under, index.NewReader(tx, known.index), incarnations, transfers, nil}, nil
+	return &view{tx, h, table, under, index.NewReader(tx, known.index), incarnations, transfers, nil, known, nil}, nil
 }
 
 func (v *view) owns(refs ...*clusterv1.RangeRef) error {
@@ -284,10 +288,11 @@ type View struct {
 	// Retention is the progress of retention. It is empty if retention has never run.
 	Retention *raftlogv1.RetentionRecord
 
-	group uint64
-	table ranges.Table
-	heads heads.View
-	tx    *kv.Tx
+	group  uint64
+	table  ranges.Table
+	heads  heads.View
+	tx     *kv.Tx
+	memory *memory
 }
 
 // Owns returns nil if the group owns a position in the hash space and accepts writes for it, and a routing error otherwise.
@@ -318,6 +323,6 @@ func (q Inspect) read(v *view) (any, error) {
 		LogTime: v.header.logTime, LeaderEpoch: v.header.leaderEpoch,
 		LastToken: v.header.lastToken, JobsCount: int(v.header.jobs), Paused: v.header.paused,
 		Ranges: v.ranges.Rows(), Moves: v.moves, Applied: v.header.applied, Retention: retention,
-		group: v.header.groupID, table: v.ranges, heads: heads.NewView(v.tx), tx: v.tx,
+		group: v.header.groupID, table: v.ranges, heads: heads.NewView(v.tx), tx: v.tx, memory: v.memory,
 	})
 }

@@ -49,19 +49,16 @@ func (v View) EachServiceDeletion(fn func(tenant string, record *raftlogv1.Delet
 }
 
 // CutoffsOf returns the sorted cutoff times of a tenant's deleted services. For the empty tenant, it returns those of all deletions in segments.
+// The caller must not change the result.
 func (v View) CutoffsOf(tenant string) (cutoffs []uint64, err error) {
-	keyspace, tenants := ofTenants, []string{tenant}
 	if tenant == "" {
-		keyspace, tenants = ofStreams, nil
+		all, err := v.memory.cutoffsAt(v.tx, v.Applied)
+		return all.times, err
 	}
-	err = deletions.Each(v.tx, keyspace, tenants, func(_ string, record *raftlogv1.Deletion) {
-		if tenant == "" && record.GetUntil() > 0 {
-			cutoffs = append(cutoffs, record.GetUntil())
-		}
-		for _, s := range record.GetServices() {
-			cutoffs = append(cutoffs, s.GetUntil())
-		}
-	})
+	record, err := deletions.Row(v.tx, ofTenants, tenant)
+	for _, s := range record.GetServices() {
+		cutoffs = append(cutoffs, s.GetUntil())
+	}
 	slices.Sort(cutoffs)
 	return cutoffs, err
 }

@@ -10,6 +10,7 @@ import (
 
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/outline"
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
@@ -99,7 +100,11 @@ func (m *Machine) Update(entries []sm.Entry) ([]sm.Entry, error) {
 // number of entries applied. Otherwise it returns 0.
 func (m *Machine) apply(entries []sm.Entry) (marked int, err error) {
 	err = m.memory.update(func(tx *kv.Tx, known *groupState) error {
-		m.follow(tx)
+		var outlines *outline.Update
+		if len(entries) > 0 {
+			outlines = m.memory.outlines.Load().Begin(entries[len(entries)-1].Index, known.header.logTime)
+		}
+		m.follow(tx, outlines)
 		u := m.newUpdate(tx, known)
 		for i := range entries {
 			data, err := u.entry(entries[i])
@@ -112,7 +117,9 @@ func (m *Machine) apply(entries []sm.Entry) (marked int, err error) {
 				break
 			}
 		}
-		return u.finish()
+		err := u.finish()
+		outlines.End(u.index)
+		return err
 	})
 	return marked, err
 }
@@ -138,11 +145,13 @@ func (m *Machine) Lookup(query any) (any, error) {
 		return nil, fmt.Errorf("statemachine: %T is not a query", query)
 	}
 	var answer any
+	outlines := m.memory.outlines.Load() // a set is closed before the state is replaced, so it fits any later snapshot
 	err := m.db.View(func(tx *kv.Tx) error {
 		v, err := newView(tx, m.memory)
 		if err != nil {
 			return err
 		}
+		v.outlines = outlines
 		answer, err = q.read(v)
 		return err
 	})
@@ -191,6 +200,7 @@ func (m *Machine) RecoverFromSnapshot(r io.Reader, stop <-chan struct{}) error {
 func (m *Machine) Close() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	m.memory.outlines.Swap(nil).Close()
 	var errs []error
 	for tx := range m.prepared {
 		errs = append(errs, tx.Rollback())

@@ -11,6 +11,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/index"
 	"github.com/skerrydb/skerry/statemachine/internal/heads"
 	"github.com/skerrydb/skerry/statemachine/internal/moves"
+	"github.com/skerrydb/skerry/statemachine/internal/outline"
 	"github.com/skerrydb/skerry/statemachine/internal/replaced"
 	"github.com/skerrydb/skerry/statemachine/jobs"
 	"github.com/skerrydb/skerry/statemachine/outbox"
@@ -27,6 +28,8 @@ import (
 //	ranges after the last update     readers of that state         all ranges
 //	incarnations of streams          states with the same ranges   1,024 streams
 //	finished transfers of streams    the same, from that state on  1,024 streams
+//	cutoff times in segments         states from their last change all deletions
+//	outlines of wide tenants         the same, for each part       the node's Cache
 //	contents of index shards         all states, by version        the node's Cache
 //
 // The group state stays valid because Update is the only writer, and each update starts where the last one ended. All these
@@ -38,9 +41,13 @@ type memory struct {
 	group  *groupState // nil if it must be loaded from the store
 	blocks *metastorev1.BlockDecoder
 	off    bool
+	wide   int // the number of shards from which a tenant gets an outline
 	// Readers use the following fields concurrently with updates.
-	left    atomic.Pointer[leftRanges]
-	streams atomic.Pointer[streamCaches] // nil if caching is turned off
+	left     atomic.Pointer[leftRanges]
+	streams  atomic.Pointer[streamCaches] // nil if caching is turned off
+	cutoffs  atomic.Pointer[cutoffs]      // nil until the first update
+	outlines atomic.Pointer[outline.Set]  // nil if caching is turned off, and while a snapshot is installed
+	arrivals arrivals
 }
 
 // streamCaches holds what readers have learned about streams while the group had certain ranges. It is valid for no other ranges,
@@ -87,7 +94,10 @@ type groupState struct {
 	deleted  deletions.Known
 	// services holds the deleted services of both keyspaces.
 	services raftlogv1.ServiceCutoffs
-	restored *raftlogv1.RestoreProgress
+	cutoffs  *cutoffs
+	// lastCutoff is the latest cutoff time of any deletion.
+	lastCutoff uint64
+	restored   *raftlogv1.RestoreProgress
 	// made is true once all compaction tables are known to exist.
 	made            bool
 	knownQueue      *queue.Known
@@ -101,8 +111,9 @@ func newMemory(db *kv.DB, cache *Cache) *memory {
 		[]kv.Rows{{Bucket: headerBucket}}, heads.HotRows(), jobs.HotRows(), queue.HotRows(), tombstones.HotRows(), outbox.HotRows(),
 		[]kv.Rows{{Bucket: deletions.Name()}},
 	)...)
-	m := &memory{db: db, index: cache.Group(), blocks: &metastorev1.BlockDecoder{}}
+	m := &memory{db: db, index: cache.Group(), blocks: &metastorev1.BlockDecoder{}, wide: outline.Wide}
 	m.streams.Store(&streamCaches{})
+	m.outlines.Store(outline.NewSet(m.index, m.wide))
 	return m
 }
 
@@ -116,7 +127,10 @@ func (m *memory) turnOff() {
 func (m *memory) forget() {
 	m.group = nil
 	m.left.Store(nil)
+	m.cutoffs.Store(nil)
+	m.outlines.Swap(nil).Close()
 	if m.streams.Load() != nil {
+		m.outlines.Store(outline.NewSet(m.index, m.wide))
 		m.streams.Store(&streamCaches{})
 	}
 	m.index.Clear()
@@ -152,7 +166,11 @@ func (m *memory) update(fn func(*kv.Tx, *groupState) error) error {
 				return err
 			}
 		}
-		return fn(tx, known)
+		err := fn(tx, known)
+		if !m.off {
+			m.cutoffs.Store(known.cutoffs) // before the commit, so that no reader of the new state gets the old cutoffs
+		}
+		return err
 	})
 	committed = err == nil
 	switch {
@@ -170,6 +188,8 @@ func (m *memory) update(fn func(*kv.Tx, *groupState) error) error {
 func (m *memory) replace(fn func() error) error {
 	// Drop the caches afterwards, because concurrent readers can still fill them from the old state while fn runs.
 	defer m.forget()
+	m.cutoffs.Store(nil)
+	m.outlines.Swap(nil).Close()
 	return fn()
 }
 
@@ -190,13 +210,6 @@ func loadGroupState(tx *kv.Tx) (*groupState, error) {
 	}
 	s.moves, s.received, err = loadMoves(tx, &s.header)
 	return s, err
-}
-
-func (s *groupState) loadDeletions(tx *kv.Tx) (err error) {
-	if s.deleted, err = deletions.Load(tx); err == nil {
-		s.services, err = deletions.Services(tx)
-	}
-	return err
 }
 
 // loadMoves reads the group's moves. It skips the read if the group's data format is too old to have moves.

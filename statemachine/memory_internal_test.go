@@ -51,3 +51,9 @@ func TestWhatIsRemembered(t *testing.T) {
 		}
 	}
 }
+
+// OutlineAll gives even the tenants with one shard an outline.
+func (m *Machine) OutlineAll() {
+	m.memory.wide = 1
+	m.memory.forget()
+}

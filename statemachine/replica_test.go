@@ -2,6 +2,7 @@ package statemachine_test
 
 import (
 	"encoding/binary"
+	"hash/crc32"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -61,6 +62,9 @@ func (r *replica) open() {
 		r.t.Fatal(err)
 	}
 	r.machine.Machine = r.make(db, statemachine.NewCache(1<<20))
+	if crc32.ChecksumIEEE([]byte(r.t.Name()))%2 == 0 {
+		r.machine.OutlineAll()
+	}
 	if r.applied, err = r.machine.Open(nil); err != nil {
 		r.t.Fatal(err)
 	}

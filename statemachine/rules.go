@@ -7,11 +7,12 @@ import (
 
 // rules tell a handler that serves several kinds of command, or several data formats, how to apply the current command.
 type rules struct {
-	packs        bool // blocks made from segments are stored inside their transfers, and not in the index
-	bundles      bool // the outbox stores the transfers of one job together, in at most 16 rows
-	remembers    bool // the command records the ids of compacted blocks, so that they stay known after their tombstones are gone
-	yields       bool // an imported tombstone spares the object of a block that arrives later
-	keepsObjects bool // removed blocks get no tombstones
+	packs         bool // blocks made from segments are stored inside their transfers, and not in the index
+	bundles       bool // the outbox stores the transfers of one job together, in at most 16 rows
+	remembers     bool // the command records the ids of compacted blocks, so that they stay known after their tombstones are gone
+	yields        bool // an imported tombstone spares the object of a block that arrives later
+	keepsObjects  bool // removed blocks get no tombstones
+	expiresBlocks bool // a sweep may remove single blocks
 }
 
 // variants lists the rules of the command kinds that share a handler. Old logs must give the same results, so released rules never change.
@@ -29,6 +30,8 @@ var variants = map[raftlogv1.Kind]struct {
 	raftlogv1.Kind_KIND_ADD_TENANT_BLOCK:              {rules: rules{remembers: true}},
 	raftlogv1.Kind_KIND_FORGET_BLOCKS:                 {rules: rules{keepsObjects: true}},
 	raftlogv1.Kind_KIND_FORGET_REPLACED_BLOCKS:        {rules: rules{keepsObjects: true, remembers: true}},
+	raftlogv1.Kind_KIND_SWEEP_RETENTION:               {next: raftlogv1.Kind_KIND_SWEEP_BLOCKS},
+	raftlogv1.Kind_KIND_SWEEP_BLOCKS:                  {rules: rules{expiresBlocks: true}},
 }
 
 // rulesOf returns the rules of a command. Once a group has reached data format 9, commands of older kinds use that format's outbox layout too.

@@ -142,6 +142,7 @@ func withoutWork(answer any) any {
 	clear := func(cost *nodev1.QueryCost) {
 		if cost != nil {
 			cost.BlocksTested, cost.BytesLoaded = 0, 0
+			cost.Shards, cost.ShardsSkipped, cost.BlocksDecoded = 0, 0, 0 // an outline rules out shards and blocks
 		}
 	}
 	switch answer := answer.(type) {

@@ -12,6 +12,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine/internal/moves"
+	"github.com/skerrydb/skerry/statemachine/internal/outline"
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
@@ -48,12 +49,15 @@ func (w *Watch) End() {
 	w.machine.watches = slices.DeleteFunc(w.machine.watches, func(other *Watch) bool { return other == w })
 }
 
-// follow reports each write of a transaction to the active Watch values.
-func (m *Machine) follow(tx *kv.Tx) {
-	if len(m.watches) == 0 {
+// follow reports each write of a transaction to the active Watch values, and to the outlines.
+func (m *Machine) follow(tx *kv.Tx, outlines *outline.Update) {
+	if len(m.watches) == 0 && outlines == nil {
 		return
 	}
 	tx.Follow(func(change kv.Change) {
+		if outlines != nil {
+			outlines.Note(change)
+		}
 		for _, w := range m.watches {
 			w.note(tx, change)
 		}

@@ -31,8 +31,12 @@ func (c *change) createGroup(p *raftlogv1.CreateGroup) (step, error) {
 	if err != nil {
 		return step{}, err
 	}
+	tenant := ""
+	if c.cluster.Supports(clusterv1.FeatureIsolation) {
+		tenant = p.GetTenant()
+	}
 	for _, group := range groups {
-		if bytes.Equal(group.GetRequestId(), c.requestID) {
+		if bytes.Equal(group.GetRequestId(), c.requestID) || group.Reserved() && group.GetTenant() == tenant {
 			c.outcome.GroupId = group.GetGroupId()
 			return step{}, nil
 		}
@@ -48,6 +52,7 @@ func (c *change) createGroup(p *raftlogv1.CreateGroup) (step, error) {
 	return step{apply: func() error {
 		group := &clusterv1.Group{
 			GroupId: allocate(&c.cluster.NextGroupId), State: clusterv1.GroupState_GROUP_STATE_CREATING, RequestId: c.requestID,
+			Tenant: tenant,
 		}
 		for _, id := range ids {
 			group.Replicas = append(group.Replicas, &clusterv1.Replica{ReplicaId: allocate(&c.cluster.NextReplicaId), NodeId: id, Role: voter})

@@ -33,7 +33,7 @@ func (c *change) leaveGroup(p *raftlogv1.LeaveGroup) (step, error) {
 		want = active
 	}
 	switch others := slices.ContainsFunc(groups, func(g *clusterv1.Group) bool {
-		return g != group && g.GetGroupId() != clusterv1.DirectoryGroup && g.GetState() == active
+		return g != group && g.GetGroupId() != clusterv1.DirectoryGroup && g.GetState() == active && !g.Reserved()
 	}); {
 	case group.GetState() == want:
 		return step{}, nil
@@ -41,6 +41,10 @@ func (c *change) leaveGroup(p *raftlogv1.LeaveGroup) (step, error) {
 		return refuse("group %d is the directory, which cannot be removed", group.GetGroupId())
 	case group.GetState() != active && group.GetState() != leavingGroup:
 		return refuse("group %d is %s: wait until it is active", group.GetGroupId(), groupStateName(group))
+	case p.GetStays() && (&clusterv1.RangeMap{Groups: groups}).ReservedFor(group.GetTenant()) != nil:
+		return refuse("the tenant of group %d has another group by now: let this one leave", group.GetGroupId())
+	case !p.GetStays() && !others && slices.ContainsFunc(groups, (*clusterv1.Group).Reserved):
+		return refuse("all other groups are reserved for isolated tenants: first add one with skerry groups create")
 	case !p.GetStays() && !others:
 		return refuse("group %d is the only active data group: first add another with skerry groups create", group.GetGroupId())
 	}

@@ -154,7 +154,14 @@ func (c *change) succeed(old, id uint64, nodes []string) error {
 	if err := c.giveUpOperations(old); err != nil {
 		return err
 	}
+	lost, err := c.w.Group(old)
+	if err != nil {
+		return err
+	}
 	group := &clusterv1.Group{GroupId: id, State: active}
+	if lost.Reserved() {
+		group.Tenant = lost.GetTenant()
+	}
 	for _, node := range nodes {
 		group.Replicas = append(group.Replicas, &clusterv1.Replica{ReplicaId: allocate(&c.cluster.NextReplicaId), NodeId: node, Role: voter})
 	}

@@ -25,8 +25,10 @@ type Cache struct {
 	mu sync.Mutex
 	// bytes is the size of the dictionaries, and writerBytes is the size of the writers' state.
 	bytes, writerBytes int
-	groups             uint64
-	cached             map[cacheKey]*list.Element
+	// reserved is the part of bytes that GroupCache.Reserve has taken.
+	reserved int
+	groups   uint64
+	cached   map[cacheKey]*list.Element
 	// recent and writers are LRU lists of *cachedShard, newest first. writers holds only the shards that have writer state.
 	recent, writers *list.List
 }

@@ -129,35 +129,48 @@ type Listed struct {
 func (w *Writer) List(key ShardKey) ([]Listed, error) { return Reader{tx: w.tx}.List(key) }
 
 // List returns the blocks of a shard, in order of arrival.
-func (r Reader) List(key ShardKey) ([]Listed, error) {
-	bucket := r.tx.BucketAt(rootName(key.Keyspace), key.encode())
-	if bucket == nil {
-		return nil, nil
-	}
-	var found []Listed
-	cursor := bucket.Cursor()
-	for k, v := cursor.Seek(numberedKey(tagBlock, 0)); len(k) > 0 && k[0] == tagBlock; k, v = cursor.Next() {
-		level, id, err := levelOf(v)
-		if err != nil {
-			return nil, wrap(key, err)
-		}
-		found = append(found, Listed{id, level})
-	}
-	return found, nil
+func (r Reader) List(key ShardKey) (found []Listed, err error) {
+	err = r.EachBlock(key, func(block BlockInfo) { found = append(found, block.Listed) })
+	return found, err
 }
 
-func levelOf(stored []byte) (uint32, ulid.ULID, error) {
+// BlockInfo describes a block without its datasets.
+type BlockInfo struct {
+	Listed
+	Bounds
+	ObjectBytes uint64
+}
+
+// EachBlock calls fn for each block of a shard, in order of arrival.
+func (r Reader) EachBlock(key ShardKey, fn func(BlockInfo)) error {
+	bucket := r.tx.BucketAt(rootName(key.Keyspace), key.encode())
+	if bucket == nil {
+		return nil
+	}
+	cursor := bucket.LendingCursor()
+	defer cursor.Release()
+	for k, v := cursor.Seek(numberedKey(tagBlock, 0)); len(k) > 0 && k[0] == tagBlock; k, v = cursor.Next() {
+		block, err := infoOf(v)
+		if err != nil {
+			return wrap(key, err)
+		}
+		fn(block)
+	}
+	return nil
+}
+
+func infoOf(stored []byte) (BlockInfo, error) {
 	h, err := readHead(stored)
 	if err != nil {
-		return 0, h.id, err
+		return BlockInfo{}, err
 	}
 	b, err := readBody(h)
 	if err != nil {
-		return 0, h.id, err
+		return BlockInfo{}, err
 	}
 	var other metastorev1.BlockMeta
 	err = other.UnmarshalVT(b.other)
-	return other.GetCompactionLevel(), h.id, err
+	return BlockInfo{Listed{h.id, other.GetCompactionLevel()}, h.Bounds, other.GetSize()}, err
 }
 
 // Renumbering rebuilds a shard's strings, series and postings from its remaining blocks. It happens when three conditions hold: at

@@ -68,14 +68,13 @@ func (r Reader) Partitions(after ShardKey, fn func(ShardInfo) (bool, error)) err
 	if rows == nil {
 		return nil
 	}
-	cursor := rows.Cursor()
-	row, _ := cursor.First()
-	if after != (ShardKey{}) {
-		first := partitionKey(after)
-		row, _ = cursor.Seek(first)
-		if string(row) == string(first) {
-			row, _ = cursor.Next()
-		}
+	cursor := rows.HeadCursor(nil) // retention deletes the first rows
+	defer cursor.Release()
+	var row []byte
+	if after == (ShardKey{}) {
+		row, _ = cursor.First()
+	} else {
+		row, _ = cursor.Seek(append(partitionKey(after), 0))
 	}
 	for ; row != nil; row, _ = cursor.Next() {
 		key, err := decodePartitionKey(row)
@@ -123,13 +122,19 @@ func (r Reader) TenantsIn(key ShardKey, fn func(tenant string, bounds Bounds) bo
 // OldestLive returns the start of the oldest partition that has blocks of the tenant and data shard, or false if there is
 // none. The empty tenant selects segments.
 func (r Reader) OldestLive(tenant string, shardNumber uint32) (partition uint64, found bool, err error) {
+	return r.FirstLive(tenant, shardNumber, 0)
+}
+
+// FirstLive is like OldestLive, and ignores the partitions that start before the given time, in Unix seconds.
+func (r Reader) FirstLive(tenant string, shardNumber uint32, from uint64) (partition uint64, found bool, err error) {
 	keyspace, point := clusterv1.BlockPoint(tenant, shardNumber)
 	root := r.tx.Bucket(rootName(keyspace))
 	if root == nil {
 		return 0, false, nil
 	}
 	cursor := root.Cursor()
-	for name, _ := cursor.Seek(binary.BigEndian.AppendUint64(nil, point)); name != nil; name, _ = cursor.Next() {
+	defer cursor.Release()
+	for name, _ := cursor.Seek(ShardKey{Point: point, Partition: from}.encode()); name != nil; name, _ = cursor.Next() {
 		key, err := decodeShardKey(keyspace, name)
 		if err != nil || key.Point != point {
 			return 0, false, err

@@ -31,8 +31,8 @@ func (r Reader) HasBelow(key ShardKey, level uint32, id ulid.ULID) (bool, error)
 	cursor := shard.PrefixCursor(append([]byte{tagID}, id[:timeBytes]...))
 	defer cursor.Release()
 	for k, number := cursor.First(); k != nil; k, number = cursor.Next() {
-		found, _, err := levelOf(shard.Get(append([]byte{tagBlock}, number...)))
-		if err != nil || found < level {
+		found, err := infoOf(shard.Get(append([]byte{tagBlock}, number...)))
+		if err != nil || found.Level < level {
 			return err == nil, wrap(key, err)
 		}
 	}

@@ -22,6 +22,11 @@ const blocksPerShard = 2
 // shard's first block. One call visits at most the given number of shards. It returns the position at which to continue, or nil
 // after the last shard. To continue, pass that position as the second argument of the next call.
 func (r Reader) Sizes(of *clusterv1.Range, from []byte, shards int, fn func(point, blocks, bytes uint64)) (next []byte, err error) {
+	return r.SampledSizes(of, from, shards, 1, fn)
+}
+
+// SampledSizes is like Sizes, but reads only every nth partition of each point, and multiplies its size by n.
+func (r Reader) SampledSizes(of *clusterv1.Range, from []byte, shards int, n uint64, fn func(point, blocks, bytes uint64)) ([]byte, error) {
 	root := r.tx.Bucket(rootName(of.GetKeyspace()))
 	if root == nil {
 		return nil, nil
@@ -31,7 +36,7 @@ func (r Reader) Sizes(of *clusterv1.Range, from []byte, shards int, fn func(poin
 	}
 	cursor := root.Cursor()
 	defer cursor.Release()
-	for name, _ := cursor.Seek(from); name != nil; name, _ = cursor.Next() {
+	for name, _ := cursor.Seek(from); name != nil; {
 		key, err := decodeShardKey(of.GetKeyspace(), name)
 		if err != nil || !of.Contains(key.Point) {
 			return nil, err
@@ -40,6 +45,11 @@ func (r Reader) Sizes(of *clusterv1.Range, from []byte, shards int, fn func(poin
 		if shards < 0 {
 			return slices.Clone(name), nil
 		}
+		if past := (key.Partition/PartitionSeconds + key.Point%n) % n; past > 0 {
+			name, _ = cursor.Seek(ShardKey{Point: key.Point, Partition: key.Partition + (n-past)*PartitionSeconds}.encode())
+			continue
+		}
+		name, _ = cursor.Next()
 		shard, err := r.open(key)
 		if err != nil {
 			return nil, err
@@ -51,7 +61,8 @@ func (r Reader) Sizes(of *clusterv1.Range, from []byte, shards int, fn func(poin
 		_, entry := rows.Seek([]byte{tagBlock})
 		rows.Release()
 		record := shard.record
-		fn(key.Point, record.Blocks, record.Blocks*uint64(len(entry)+blockRowsBytes)+uint64(record.Strings+record.Series)*termBytes+shardRowsBytes)
+		bytes := record.Blocks*uint64(len(entry)+blockRowsBytes) + uint64(record.Strings+record.Series)*termBytes + shardRowsBytes
+		fn(key.Point, n*record.Blocks, n*bytes)
 	}
 	return nil, nil
 }

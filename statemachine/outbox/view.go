@@ -261,3 +261,27 @@ func (v View) ProgressAt(in points.Set, tenant string) iter.Seq2[Watermark, erro
 func (v View) AllWatermarks() iter.Seq2[Watermark, error] {
 	return v.WatermarksOfStreams(points.Of([]*clusterv1.RangeRef{{Keyspace: clusterv1.Keyspace_KEYSPACE_STREAM}}))
 }
+
+// Watermark returns the transfer numbers of a stream and tenant. It reports false if they have never had a transfer.
+func (v View) Watermark(shard uint32, tenant string) (mark Watermark, found bool, err error) {
+	var stored []byte
+	if v.rows != nil {
+		stored = v.rows.Get(pairKey(shard, tenant))
+	}
+	stream, err := v.Stream(shard)
+	if stored == nil || err != nil {
+		return mark, false, err
+	}
+	progress, err := v.progressOf(shard, tenant, stored)
+	return Watermark{shard, tenant, stream.Incarnation, progress}, true, err
+}
+
+// StreamOf returns the stream that a row of the table belongs to. For the row with a tenant's transfer numbers, it also
+// returns the tenant.
+func StreamOf(key []byte) (shard uint32, tenant string, err error) {
+	if len(key) > 0 && key[0] == tagOwner {
+		return decodePairKey(key)
+	}
+	shard, _, err = shardOf(key)
+	return shard, "", err
+}

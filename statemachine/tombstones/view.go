@@ -96,12 +96,15 @@ func (v View) Taking(tenant string, shard uint32, partition uint64) iter.Seq2[*r
 }
 
 // All calls fn for every tombstone, in name order, until fn returns false.
-func (v View) All(fn func(*raftlogv1.Tombstone) bool) error {
+func (v View) All(fn func(*raftlogv1.Tombstone) bool) error { return v.From([]byte{0}, fn) }
+
+// From is like All, and starts at the given name.
+func (v View) From(name []byte, fn func(*raftlogv1.Tombstone) bool) error {
 	if v.rows == nil {
 		return nil
 	}
 	cursor := v.rows.Cursor()
-	for k, stored := cursor.First(); k != nil; k, stored = cursor.Next() {
+	for k, stored := cursor.Seek(name); k != nil; k, stored = cursor.Next() {
 		t := &raftlogv1.Tombstone{}
 		if err := t.UnmarshalVT(stored); err != nil {
 			return fmt.Errorf("%w %q: %w", errRow, k, err)

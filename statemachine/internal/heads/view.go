@@ -144,3 +144,6 @@ func (h *Head) IDs() []ulid.ULID {
 	}
 	return ids
 }
+
+// PairOf returns the pair whose head row has the given key.
+func PairOf(key []byte) (Pair, error) { return decodePair(key) }
