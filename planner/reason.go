@@ -141,6 +141,8 @@ const (
 	// ClockJumped means that removing expired data needs approval, because the wall clock jumped ahead. Have is the size of the
 	// jump in nanoseconds, and For is the retention period.
 	ClockJumped
+	// WrongDate means that a block's data ends in the future. Name is the block's id, and At is the end of its data.
+	WrongDate
 )
 
 // String formats the reason as a clause that can be part of a sentence.
@@ -247,6 +249,8 @@ func (r Reason) retention() string {
 		return fmt.Sprintf("too recent: the index shard can be removed from %v on", r.At)
 	case RecentData:
 		return fmt.Sprintf("tenant %q has data up to %v, which is still within its retention period of %v", r.Name, r.At, r.For)
+	case WrongDate:
+		return fmt.Sprintf("block %s claims to have data up to %v", r.Name, r.At)
 	case OlderPartition:
 		return fmt.Sprintf("the partition of %v must be removed first", r.At)
 	case BudgetUsed:

@@ -211,6 +211,9 @@ func (d *review) examineOutboxes(group *adminv1.GroupTransfers, now int64) {
 	if ids := group.GetDestinations(); len(ids) > 0 && ids[0] != 0 {
 		to = fmt.Sprintf("group %d", ids[0])
 	}
+	if group.GetStatus().GetTruncated() {
+		streams = append(streams, "and perhaps others")
+	}
 	noun := "stream"
 	if len(streams) > 1 {
 		noun = "streams"

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/shell"
+	"github.com/skerrydb/skerry/planner"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -24,6 +26,7 @@ func (d *diagnosis) retention() {
 		}
 		d.unanswered(r.GetQuestions())
 		d.undeleted(r.GetUndeleted())
+		d.overdue(n.ID, r)
 		faults := strings.Join(r.GetFaults(), "; ")
 		if more := int(r.GetFaultCount()) - len(r.GetFaults()); more > 0 {
 			faults += fmt.Sprintf("; and %d more", more)
@@ -73,6 +76,28 @@ func (d *diagnosis) unanswered(questions []*nodev1.RetentionQuestion) {
 			fmt.Sprintf("an unexpectedly large amount of data is past its retention period of %s: old data was imported or rebuilt, a clock has jumped, "+
 				"retention has not run for a long time, or the period has become shorter or is less than 6h", days(q.GetPeriod())),
 			"the data is kept until its removal is approved", "to see which data is affected, and how to approve its removal: skerry retention plan")
+	}
+}
+
+// overdue reports the tenants whose data stays well past its period, in the groups that a node leads.
+func (d *diagnosis) overdue(node string, r *nodev1.RetentionReport) {
+	const consequence = "the data can still be queried, and stays in the bucket"
+	for _, data := range r.GetOverdue() {
+		cause := fmt.Sprintf("data should have expired at %v: %s", planner.Time(data.GetDue()), data.GetReason())
+		remedy := "see what holds it, and what needs an approval: skerry retention plan"
+		switch data.GetCause() {
+		case nodev1.OverdueData_CAUSE_WRONG_DATE:
+			remedy = "correct the sender's clock, and remove the block: skerry block remove -dry-run -delete-object " + shell.Quote(data.GetObject())
+		case nodev1.OverdueData_CAUSE_NOT_COMPACTED:
+			remedy = "the data is in segments, which tenants share; find out why they are not compacted: skerry compaction status"
+		case nodev1.OverdueData_CAUSE_NOT_SWEPT:
+			remedy = "remove that cause on node " + node + "; if the data is meant to stay, set a longer retention period, or 0"
+		}
+		d.find(warning, "retention-overdue", fmt.Sprintf("tenant %q", data.GetTenant()), cause, consequence, remedy)
+	}
+	if more := int(r.GetOverdueTenants()) - len(r.GetOverdue()); more > 0 {
+		d.find(warning, "retention-overdue", "node "+node, fmt.Sprintf("data of at least %s should have expired too", count(more, "more tenant")),
+			consequence, "skerry retention plan -limit 10000")
 	}
 }
 

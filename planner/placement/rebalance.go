@@ -57,6 +57,12 @@ func JudgeRanges(p Picture, c Config, operations []*clusterv1.Operation) Ranges 
 		}
 		out.Groups[g.id], out.Busy = judged, out.Busy || judged.Leaving
 	}
+	for _, g := range p.Map.GetGroups() {
+		if judged := out.Groups[g.GetGroupId()]; g.Reserved() {
+			judged.Reserved = true
+			out.Groups[g.GetGroupId()] = judged
+		}
+	}
 	return out
 }
 

@@ -32,6 +32,10 @@ type Config struct {
 	// Leap is the tolerance for removals without an approval. Data that had already been expired for longer than Leap at the last pass
 	// needs an approval. A last pass that is older than Leap is not trusted.
 	Leap time.Duration
+	// ByBlock allows removals of single blocks; see Removal.Before.
+	ByBlock bool
+	// Since, if not nil, lets the sweep skip the partitions in which an earlier pass has left nothing to do.
+	Since *Since
 }
 
 // Defaults returns the default settings. They equal Pyroscope's, where Pyroscope has such a setting.
@@ -85,6 +89,10 @@ type Plan struct {
 	// so such a short period needs an approval only once. The period needs a new approval if it is removed from the settings and
 	// later configured again.
 	Standing []Approval
+	// Revisit lists the partitions that the next pass must read again; see Since.
+	Revisit []planner.Time
+	// Overdue holds the oldest overdue data of each tenant. Data that the sweep keeps comes before data that it removes.
+	Overdue map[string]Overdue
 }
 
 // Removal is an index shard to remove. Its blocks also leave the compaction queue.
@@ -93,6 +101,9 @@ type Removal struct {
 	// Tombstone is the name of the tombstone to add. It covers PartitionDuration from the start of the partition.
 	Tombstone string
 	Reason    planner.Reason
+	// Before, if not 0, limits the removal and its tombstones to the blocks whose data ends before this time, in Unix
+	// milliseconds. The row then describes only these blocks.
+	Before int64
 }
 
 // Kept is an index shard that the sweep does not remove.
@@ -104,6 +115,8 @@ type Kept struct {
 // Make plans a sweep over the index shards that come after the given place; see Plan.Next.
 func Make(view View, config Config, now planner.Time, after Place) (Plan, error) {
 	s := sweep{view: view, config: config, chains: map[chain]progress{}, questions: map[time.Duration]*question{}, Plan: Plan{Now: now}}
+	s.blockView, _ = view.(BlockView)
+	s.shortest = config.Periods.Shortest()
 	if err := s.run(after); err != nil {
 		return Plan{}, err
 	}
@@ -118,31 +131,55 @@ func (s *sweep) run(after Place) error {
 		s.Stopped = planner.Reason{Code: planner.KeptForEver}
 		return nil
 	}
+	s.wanted = s.wantedSpans(last)
+	for {
+		var err error
+		after, err = s.read(after, last)
+		if err != nil || after == (Place{}) {
+			return err
+		}
+	}
+}
+
+// read evaluates consecutive rows. If it meets rows that can be skipped, it returns the place after which to continue.
+func (s *sweep) read(after Place, horizon planner.Time) (Place, error) {
 	for row, err := range s.view.Rows(after) {
 		if err != nil {
-			return fmt.Errorf("read index shards: %w", err)
+			return Place{}, fmt.Errorf("read index shards: %w", err)
 		}
-		if end := s.closes(row.Partition); end >= last {
+		if end := s.closes(row.Partition); end >= horizon {
 			s.Stopped = planner.Reason{Code: planner.PartitionOpen, At: end}
-			return nil
+			break
 		}
 		if s.exhausted(row) {
 			s.Next, s.Stopped = after, planner.Reason{Code: planner.BudgetUsed}
-			return nil
+			break
 		}
 		s.RowsRead++
-		if err := s.judge(row); err != nil {
-			return fmt.Errorf("evaluate retention for tenant %q, shard %d, partition %v: %w", row.Tenant, row.Shard, row.Partition, err)
+		if last, skipped := s.skip(row.Place); skipped {
+			return last, nil
+		}
+		s.revisit(row)
+		judge := s.judge
+		if s.heldByOutlier(row) {
+			judge = s.judgeBlocks
+		}
+		if err := judge(row); err != nil {
+			return Place{}, fmt.Errorf("evaluate retention for tenant %q, shard %d, partition %v: %w", row.Tenant, row.Shard, row.Partition, err)
 		}
 		after = row.Place
 	}
-	return nil
+	return Place{}, nil
 }
 
 type sweep struct {
-	view   View
-	config Config
+	view View
+	// blockView is the same view, or nil if it is no BlockView.
+	blockView BlockView
+	config    Config
 	Plan
+	shortest  time.Duration // the shortest retention period
+	wanted    []span
 	blocks    uint64
 	chains    map[chain]progress
 	questions map[time.Duration]*question
@@ -166,12 +203,14 @@ type progress struct {
 	asks planner.Reason
 	// due is the latest expiry time among the partitions removed so far.
 	due planner.Time
+	// byBlock is set if an outlier stays in the chain, so that no later partition may get a tombstone as a whole.
+	byBlock bool
 }
 
 // horizon returns the most recent cutoff time, which is that of the shortest retention period, or that of Config.EmptyAfter if it is
 // set and shorter. A partition cannot have expired if its end plus Config.Grace is after that time.
 func (s *sweep) horizon() (last planner.Time, some bool) {
-	shortest := s.config.Periods.Shortest()
+	shortest := s.shortest
 	if empty := s.config.EmptyAfter; empty > 0 && (shortest == 0 || empty < shortest) {
 		shortest = empty
 	}
@@ -220,17 +259,27 @@ func (s *sweep) judge(row Row) error {
 		}
 	}
 	if remove {
+		removal := Removal{Row: row, Tombstone: TombstoneName(row.Place), Reason: reason}
+		if s.chains[link].byBlock {
+			removal.Before = s.cutoffMillis(row.Tenant)
+		}
 		s.blocks += row.Blocks
-		s.Remove = append(s.Remove, Removal{Row: row, Tombstone: TombstoneName(row.Place), Reason: reason})
-		return nil
+		s.Remove = append(s.Remove, removal)
+	} else {
+		s.keep(row, reason, asks)
 	}
+	return s.findOverdue(row, reason)
+}
+
+// keep leaves an index shard in place. If it has blocks, the later partitions of its chain must wait.
+func (s *sweep) keep(row Row, reason, asks planner.Reason) {
+	link := chain{row.Tenant, row.Shard}
 	if row.Blocks > 0 && !s.chains[link].stuck {
 		s.chains[link] = progress{stuck: true, at: row.Partition, asks: asks}
 	}
 	if s.config.Explain {
 		s.Keep = append(s.Keep, Kept{Row: row, Reason: reason})
 	}
-	return nil
 }
 
 // before returns the state of a chain (the partitions of one tenant and data shard). The state says whether the given partition
@@ -245,9 +294,9 @@ func (s *sweep) before(link chain, partition planner.Time) (progress, error) {
 	if err != nil {
 		return progress{}, err
 	}
-	state := progress{stuck: found && oldest < partition, at: oldest}
+	state, err := s.passOutliers(link, progress{stuck: found && oldest < partition, at: oldest}, partition)
 	s.chains[link] = state
-	return state, nil
+	return state, err
 }
 
 func (s *sweep) expired(row Row) (bool, planner.Reason, error) {

@@ -16,7 +16,7 @@
 // Segments hold data of many tenants, most of which belong to other groups. A sweep therefore uses the tenants recorded for the
 // segments, not the tenants that this group owns. Segments are kept until the data of every tenant in them has expired.
 //
-// A sweep reads no blocks. It only needs the data time bounds of each index shard.
+// A sweep reads the blocks of an index shard only if its data ends long after its partition; see outliers.go.
 package retention
 
 import (
@@ -39,6 +39,24 @@ type View interface {
 	// OldestLive finds the oldest partition in which a tenant (empty for segments) and
 	// data shard has live blocks.
 	OldestLive(tenant string, shard uint32) (partition planner.Time, found bool, err error)
+}
+
+// BlockView is a View that also lists blocks. Its rows are sorted by partition, tenant and shard, and Rows accepts any
+// place, so a sweep can skip rows.
+type BlockView interface {
+	View
+	// BlocksAt lists the blocks of an index shard.
+	BlocksAt(Place) ([]Block, error)
+	// NextLive is like OldestLive, for the partitions after the given one.
+	NextLive(after Place) (partition planner.Time, found bool, err error)
+}
+
+// Block is the summary of a block.
+type Block struct {
+	ID string
+	// DataEnd is in Unix milliseconds, inclusive.
+	DataEnd int64
+	Bytes   uint64
 }
 
 // Place is the position of an index shard in the order of View.Rows.

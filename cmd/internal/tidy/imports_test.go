@@ -73,7 +73,7 @@ var borders = []border{
 		reason: "replicas stay equal only if the log entry is the only input and the transaction the only output",
 	},
 	{
-		folder: "planner", ours: []string{"planner", "proto"},
+		folder: "planner", ours: []string{"planner", "proto", "internal/shell"},
 		// No external packages are allowed except the standard library.
 		deny: []string{
 			"net", "os", "log", "crypto/rand", "testing",

@@ -11,6 +11,7 @@
 package rebalance
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/skerrydb/skerry/planner"
@@ -51,8 +52,8 @@ type Group struct {
 	// Unfit is the reason why the group can neither give up nor receive ranges. Closed is the reason why it cannot receive
 	// ranges, though it can still give them up. Both are empty for a healthy group.
 	Unfit, Closed string
-	// Leaving is set while the group is being removed.
-	Leaving bool
+	// Leaving is set while the group is being removed, and Reserved while it is set aside for one tenant.
+	Leaving, Reserved bool
 	// Nodes lists the nodes with a replica of the group. Leader is the leader's node, or empty if there is none.
 	Nodes  []string
 	Leader string
@@ -72,6 +73,14 @@ type Survey struct {
 	Samples []*nodev1.LoadSample
 	// Missing lists the groups whose size no node could report.
 	Missing []uint64
+}
+
+// reserved reports whether a group is set aside for one tenant. Plans neither fill, relieve nor count such a group.
+func (c Cluster) reserved(id uint64) bool { return c.Groups[id].Reserved }
+
+// Shared returns the sorted ids of the data groups that are not set aside for one tenant.
+func (c Cluster) Shared() []uint64 {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(c.Groups)), c.reserved)
 }
 
 func (c Cluster) settings() *clusterv1.Settings { return c.Map.GetCluster().GetSettings() }

@@ -65,7 +65,7 @@ func (c Cluster) Plan(survey Survey, goal *clusterv1.RebalanceGoal) Plan {
 	ofStreams, ofTenants := c.atoms(streams, survey, 0), c.atoms(tenants, survey, 0)
 	count := c.countStreamGroups(goal, len(held(ofStreams)), sum(ofStreams).GetAdds())
 	if goal.GetFill() && goal.GetStreamGroups() == 0 {
-		count = count.filling(sum(ofStreams).GetBytes(), sum(ofTenants).GetBytes(), len(c.Groups))
+		count = count.filling(sum(ofStreams).GetBytes(), sum(ofTenants).GetBytes(), len(c.Shared()))
 	}
 	m.surplus = slices.DeleteFunc(c.surplusGroups(count.want), func(id uint64) bool {
 		return c.Groups[id].Unfit != "" || slices.Contains(survey.Missing, id)
@@ -75,7 +75,7 @@ func (c Cluster) Plan(survey Survey, goal *clusterv1.RebalanceGoal) Plan {
 		m.gainLeast = fillGainLeast
 	}
 	if float64(sum(ofTenants).GetBytes()) <= max(countsFrom[bySize], float64(sum(ofStreams).GetBytes())/100) {
-		ofTenants = c.atoms(tenants, survey, 16*(len(c.Groups)-len(m.surplus)))
+		ofTenants = c.atoms(tenants, survey, 16*(len(c.Shared())-len(m.surplus)))
 	}
 	if count.want != count.have && sum(ofStreams).Processors() <= countsFrom[byLoad] {
 		ofStreams = c.shardAtoms(survey, count.want)
@@ -140,7 +140,7 @@ func (m *planning) choose(survey Survey, has map[uint64]vector) {
 		}
 		return mean
 	}
-	all := slices.DeleteFunc(slices.Sorted(maps.Keys(m.Groups)), m.isSurplus)
+	all := slices.DeleteFunc(m.Shared(), m.isSurplus)
 	ofAll, left := mean(all), map[string][]uint64{}
 	for _, id := range all {
 		why, takesPart := "", true
@@ -211,6 +211,8 @@ const notesMost = 20
 func (m *planning) note(format string, args ...any) {
 	if len(m.plan.Notes) < notesMost {
 		m.plan.Notes = append(m.plan.Notes, fmt.Sprintf(format, args...))
+	} else if len(m.plan.Notes) == notesMost {
+		m.plan.Notes = append(m.plan.Notes, "further notes are left out")
 	}
 }
 
@@ -219,8 +221,11 @@ func (m *planning) explain(ofTenants []*atom) {
 	if slices.ContainsFunc(m.Operations, copies) {
 		m.note("some ranges are moving, and are counted in their target groups: see skerry operations")
 	}
-	if len(m.Groups) == 1 {
+	if len(m.Shared()) == 1 {
 		m.note("there is one group; to spread its load: skerry groups create -fill")
+	}
+	if n := len(m.Groups) - len(m.Shared()); n > 0 {
+		m.note("the groups of isolated tenants are left as they are, and do not count: %d", n)
 	}
 	if max(m.reassignments, len(m.plan.Moves)) >= clusterv1.MaxPlannedMoves {
 		m.note("a plan has %d moves at most: make another plan after this one has run", clusterv1.MaxPlannedMoves)
@@ -229,7 +234,7 @@ func (m *planning) explain(ofTenants []*atom) {
 		m.note("group %d: receives no more ranges, because the disk of node %s has no room", id, m.full[id])
 	}
 	for _, a := range ofTenants {
-		if times := vectorOf(a.load).over(m.mean).most(); times > 1+tolerance {
+		if times := vectorOf(a.load).over(m.mean).most(); times > 1+tolerance && !m.reserved(a.home) {
 			m.note("one shard of a tenant, at hash %016x, is %.1f times a group's fair share and cannot be divided: "+
 				"have Pyroscope spread the tenant over more shards", a.lo, times)
 		}
@@ -250,6 +255,10 @@ func (c Cluster) predict(plan *nodev1.RebalancePlan, atoms []*atom) {
 	skew := func(of func(*nodev1.GroupLoad) *nodev1.Load, measure, groups int) float64 {
 		most, all := 0.0, 0.0
 		for _, g := range plan.Groups {
+			if c.reserved(g.GetGroupId()) {
+				groups--
+				continue
+			}
 			most, all = max(most, vectorOf(of(g))[measure]), all+vectorOf(of(g))[measure]
 		}
 		if all <= countsFrom[measure] {

@@ -18,10 +18,10 @@ func (c Cluster) WantedGroups() int {
 	return c.Capacity.Groups
 }
 
-// staying returns the data groups that are not being removed, in order of their ids.
+// staying returns the shared groups that are not being removed, in order of their ids.
 func (c Cluster) staying() []*clusterv1.Group {
 	return slices.DeleteFunc(slices.Clone(c.Map.GetGroups()), func(g *clusterv1.Group) bool {
-		return g.GetGroupId() == clusterv1.DirectoryGroup || g.GetState() == clusterv1.GroupState_GROUP_STATE_LEAVING
+		return g.GetGroupId() == clusterv1.DirectoryGroup || g.GetState() == clusterv1.GroupState_GROUP_STATE_LEAVING || g.Reserved()
 	})
 }
 
@@ -77,6 +77,9 @@ func (c Cluster) createGroup() (step *Step, waits string) {
 	id := c.Map.GetCluster().GetNextGroupId()
 	nodes, needed := c.NewGroup.Nodes, false
 	for _, move := range c.Rebalance.GetMoves() {
+		if c.reserved(move.GetToGroup()) {
+			return nil, "" // isolating a tenant creates no other groups
+		}
 		needed = needed || move.GetToGroup() >= id
 		if move.GetToGroup() == id && move.GetKeyspace() == streams {
 			nodes = c.NewGroup.StreamNodes

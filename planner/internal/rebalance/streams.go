@@ -53,15 +53,15 @@ func (m *planning) evenStreams(atoms []*atom, count streamCount, ofTenants map[u
 	}
 	if slices.ContainsFunc(atoms, func(a *atom) bool { return a.pinned || !slices.Contains(m.groups, a.home) && !m.isSurplus(a.home) }) {
 		m.note("no streams are moved while any stream is part of an operation, or is in a group that the plan leaves out")
-		m.plan.Resizes = min(count.want, len(m.Groups)) != count.have
+		m.plan.Resizes = min(count.want, len(m.Shared())) != count.have
 		return
 	}
 	holders := slices.Sorted(maps.Keys(held(atoms)))
 	groups := m.chooseStreamGroups(held(atoms), count.want, ofTenants)
 	if len(groups) < count.want {
 		m.note("%s, but only %d of the groups can take streams; to create more groups: skerry groups create -fill", count.why, len(groups))
-		if count.overloaded && count.have == len(m.Groups) {
-			m.plan.short = fmt.Sprintf("%s, but the cluster has only %d", count.why, len(m.Groups))
+		if count.overloaded && count.have == len(m.Shared()) {
+			m.plan.short = fmt.Sprintf("%s, but the cluster has only %d", count.why, len(m.Shared()))
 		}
 	}
 	m.vacate(atoms, groups, func(id uint64) bool { return !slices.Contains(groups, id) })
