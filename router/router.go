@@ -72,7 +72,7 @@ func New(options Options, nodes Nodes, seeds Seeds, log *zap.Logger, registerer 
 	r.admin = admin.New(fanout, admin.Options{
 		Version: options.Version, Budget: options.GetBlocksBudget, LongBudget: options.QueryBudget,
 		Calls: options.FanOut, MaxAnswerBytes: options.MaxAnswerBytes, RouterFault: watcher.Fault, Workers: r.Workers,
-		AllowDeletion: options.AllowTenantDeletion, CallFailures: r.CallFailures,
+		AllowDeletion: options.AllowTenantDeletion, CallFailures: r.CallFailures, Tenants: &tenantService{router: r},
 	}, func(ctx context.Context, block *metastorev1.BlockMeta, encoded []byte) (bool, error) {
 		// Imports are not latency-sensitive, so each block gets the long timeout.
 		return r.addBlock(ctx, block, encoded, false, options.QueryBudget)

@@ -33,6 +33,9 @@ func (s service) Activity(_ context.Context, request *nodev1.ActivityRequest) (*
 	if samples := min(request.GetLoadSamples(), maxLoadSamples); samples > 0 {
 		response.Load = n.meter.Samples(time.Now(), int(samples))
 	}
+	if listed := request.GetTenants(); listed > 0 {
+		response.Tenants = n.meter.Tenants.Heaviest(time.Now(), int(listed))
+	}
 	if n.options.Workers != nil {
 		response.Workers = n.options.Workers()
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -26,7 +27,7 @@ func (b Backup) Whole() error {
 	return nil
 }
 
-// Groups returns the number of data groups in the saved cluster, and how many of them owned streams.
+// Groups returns the number of shared data groups in the saved cluster, and how many of them owned streams.
 func (b Backup) Groups() (groups, ofStream int) {
 	streams := map[uint64]bool{}
 	for _, r := range b.GetMap().GetRanges() {
@@ -34,15 +35,22 @@ func (b Backup) Groups() (groups, ofStream int) {
 			streams[r.GetGroupId()] = true
 		}
 	}
-	return len(b.GetMap().GetGroups()) - 1, len(streams)
+	shared := slices.DeleteFunc(slices.Clone(b.GetMap().GetGroups()), (*clusterv1.Group).Reserved)
+	return len(shared) - 1, len(streams)
 }
 
 // Prepare changes the first map of a new cluster so that its groups wait to be filled from the backup. The new cluster inherits the
-// old cluster's settings, except for the replication factor.
+// old cluster's isolated tenants, and its settings except for the replication factor.
 func (b Backup) Prepare(first *clusterv1.RangeMap, reason string) error {
 	cluster, old := first.GetCluster(), b.GetMap().GetCluster()
 	if needed := max(clusterv1.FeatureBackups.Format(), old.FormatOrFirst()); cluster.FormatOrFirst() < needed {
 		return fmt.Errorf("the restore needs data format %d, but some nodes support only up to %d: upgrade them", needed, cluster.FormatOrFirst())
+	}
+	shared := first.GetGroups()[1:]
+	for i, g := range b.GetMap().GetGroups() {
+		if g.Reserved() && first.ReservedFor(g.GetTenant()) == nil {
+			isolate(first, g.GetTenant(), shared[i%len(shared)])
+		}
 	}
 	var groups []uint64
 	for _, g := range first.GetGroups()[1:] {
@@ -52,6 +60,38 @@ func (b Backup) Prepare(first *clusterv1.RangeMap, reason string) error {
 	settings.ReplicationFactor = cluster.GetSettings().GetReplicationFactor()
 	cluster.Settings, cluster.Restoration = settings, b.Restoration(groups, reason)
 	return b.Whole()
+}
+
+// isolate gives a tenant a group in a cluster's first map, on the same nodes as another group.
+func isolate(first *clusterv1.RangeMap, tenant string, beside *clusterv1.Group) {
+	next := func(counter *uint64) uint64 {
+		*counter++
+		return *counter - 1
+	}
+	cluster, own := first.GetCluster(), proto.CloneOf(beside)
+	own.GroupId = next(&cluster.NextGroupId)
+	own.Tenant = tenant
+	for _, replica := range own.Replicas {
+		replica.ReplicaId = next(&cluster.NextReplicaId)
+	}
+	own.Founders = own.Replicas
+	first.Groups = append(first.Groups, own)
+	span := clusterv1.TenantRef(tenant)
+	for _, at := range []uint64{span.Lo, span.Hi} {
+		i := slices.IndexFunc(first.Ranges, func(r *clusterv1.Range) bool { return r.Keyspace == span.Keyspace && r.Contains(at) })
+		if left := first.Ranges[i]; left.Lo != at {
+			right := proto.CloneOf(left)
+			right.RangeId = next(&cluster.NextRangeId)
+			right.Lo = at
+			left.Hi = at
+			first.Ranges = slices.Insert(first.Ranges, i+1, right)
+		}
+	}
+	for _, r := range first.Ranges {
+		if r.Overlaps(span) {
+			r.GroupId = own.GroupId
+		}
+	}
 }
 
 // Advance returns the request that sets the state of a restoration. The id is that of the backup that is being restored.

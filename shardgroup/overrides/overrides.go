@@ -49,9 +49,12 @@ type File struct {
 
 	successful, successAt, inDoubt prometheus.Gauge
 
+	reloading sync.Mutex
+	// seen holds the content that was last read, or nil if the read failed.
+	seen [][]byte
+
 	mu sync.Mutex
-	// seen holds the content that was last read, or nil if the read failed. failed says why the file is unusable, or is nil.
-	seen   [][]byte
+	// failed says why the file is unusable, or is nil.
 	failed error
 	// parsed is the last usable content of the file, or nil if the file has never been usable.
 	parsed *Overrides
@@ -143,15 +146,18 @@ func (f *File) Since() time.Time {
 
 // Reload reads the file now.
 func (f *File) Reload() {
+	f.reloading.Lock()
+	defer f.reloading.Unlock()
 	content, err := readAll(f.paths)
+	changed := err != nil || f.seen == nil || !slices.EqualFunc(content, f.seen, bytes.Equal)
+	f.seen = content
+	var parsed *Overrides
+	if changed && err == nil {
+		parsed, err = parseAll(f.paths, content) // a large file takes a second, and every query needs f.mu
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if err != nil || f.seen == nil || !slices.EqualFunc(content, f.seen, bytes.Equal) {
-		f.seen = content
-		var parsed *Overrides
-		if err == nil {
-			parsed, err = parseAll(f.paths, content)
-		}
+	if changed {
 		f.take(parsed, err)
 	}
 	if f.failed != nil || f.parsed.FaultCount > 0 {

@@ -132,5 +132,7 @@ func (r *reader) unknownLimit(tenant string, e entry) {
 		r.suspendRetention(e.line, text+": correct or remove it; retention is set with retention_period", tenant)
 	case !seen && len(r.parsed.Warnings) < faultsMax:
 		r.parsed.Warnings = append(r.parsed.Warnings, fmt.Sprintf("line %d: warning: %s, which Skerry ignores for all tenants", e.line, text))
+	case !seen && len(r.parsed.Warnings) == faultsMax:
+		r.parsed.Warnings = append(r.parsed.Warnings, "warning: there are more unknown limits")
 	}
 }

@@ -1,14 +1,17 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
@@ -19,6 +22,11 @@ func (s *Service) GetActivity(ctx context.Context, request *nodev1.ActivityReque
 	if err != nil {
 		return nil, err
 	}
+	listed := int(request.GetTenants())
+	if listed > 0 { // A tenant may be heavy in all, and yet not among the very heaviest of each node.
+		request = proto.CloneOf(request)
+		request.Tenants = nodev1.TenantLoadsMax
+	}
 	answers := everyNode(ctx, s, presentNodes(m), "GetActivity", func(ctx context.Context, node nodev1.NodeServiceClient) (*nodev1.ActivityResponse, error) {
 		return node.Activity(ctx, request)
 	})
@@ -26,7 +34,28 @@ func (s *Service) GetActivity(ctx context.Context, request *nodev1.ActivityReque
 	for _, a := range answers {
 		response.Nodes = append(response.Nodes, &adminv1.NodeActivity{NodeId: a.node, Activity: a.answer, Error: a.fault})
 	}
+	if listed > 0 {
+		response.Tenants = heaviestTenants(response.Nodes, m.Proto(), listed)
+	}
 	return response, nil
+}
+
+// heaviestTenants takes the tenants out of the nodes' responses, and returns their sums.
+func heaviestTenants(nodes []*adminv1.NodeActivity, m *clusterv1.RangeMap, listed int) *nodev1.TenantLoads {
+	var parts []*nodev1.TenantLoads
+	for _, node := range nodes {
+		if node.GetActivity().GetTenants() == nil {
+			node.Error = cmp.Or(node.Error, "the node does not count the load of tenants: upgrade it")
+			continue
+		}
+		parts = append(parts, node.Activity.Tenants)
+		node.Activity.Tenants = nil
+	}
+	sums := nodev1.SumTenantLoads(listed, parts...)
+	for _, t := range sums.Tenants {
+		t.GroupIds, t.Isolated = m.GroupsOf(t.Tenant)
+	}
+	return sums
 }
 
 // ListTenantSizes forwards the request to the group that the request names.

@@ -13,6 +13,7 @@ import (
 	"github.com/skerrydb/skerry/planner/doctor"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/router/internal/fanout"
 	"github.com/skerrydb/skerry/router/internal/nodeclient"
@@ -76,6 +77,15 @@ func (s *Service) Operate(ctx context.Context, request *adminv1.OperateRequest) 
 	// The operation's strings will be stored, so they must be valid UTF-8. Our codec does not check that, but proto.Marshal does.
 	if _, err := proto.Marshal(operation); err != nil {
 		return nil, status.Errorf(codes.InvalidArgument, "the operation cannot be encoded: %v", err)
+	}
+	if tenant := operation.GetIsolateTenant(); tenant != "" {
+		known, err := s.options.Tenants.GetTenant(ctx, &metastorev1.GetTenantRequest{TenantId: tenant})
+		if err != nil {
+			return nil, err
+		}
+		if !known.GetStats().GetDataIngested() {
+			return nil, status.Errorf(codes.InvalidArgument, "tenant %.150q has no data, so nothing was changed; see: skerry tenants", tenant)
+		}
 	}
 	outcome := &nodev1.OperateResponse{}
 	err := s.fanout.Directory(ctx, fanout.OperateCall, operateBudget,

@@ -56,7 +56,7 @@ func (s *Service) CompactionStatus(ctx context.Context, request *adminv1.Compact
 func (s *Service) ListTombstones(ctx context.Context, request *adminv1.ListTombstonesRequest) (*adminv1.ListTombstonesResponse, error) {
 	answers, err := askGroups(ctx, s, fanout.ListTombstonesCall, request.GetGroupIds(), request.GetLimit(),
 		func(ctx context.Context, node nodev1.NodeServiceClient, id uint64) (*nodev1.ListTombstonesResponse, error) {
-			return node.ListTombstones(ctx, &nodev1.ListTombstonesRequest{GroupId: id, Limit: request.GetLimit()})
+			return node.ListTombstones(ctx, &nodev1.ListTombstonesRequest{GroupId: id, Limit: request.GetLimit(), From: request.GetFrom()})
 		})
 	if err != nil {
 		return nil, err

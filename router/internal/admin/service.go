@@ -39,8 +39,10 @@ type Options struct {
 	Version string
 	// Budget is the timeout of interactive calls, and LongBudget that of slow calls.
 	Budget, LongBudget time.Duration
-	Calls              int // limit of concurrent calls to nodes
-	MaxAnswerBytes     int
+	// Tenants is the router's own service.
+	Tenants        metastorev1.TenantServiceServer
+	Calls          int // limit of concurrent calls to nodes
+	MaxAnswerBytes int
 	// AllowDeletion enables DeleteService.
 	AllowDeletion bool
 	// RouterFault returns an error if the responding nodes belong to a different cluster than the router. The field may be nil.
@@ -183,7 +185,12 @@ func askGroups[A interface{ SizeVT() int }](
 	if limit > listLimitMax {
 		return nil, status.Errorf(codes.InvalidArgument, "limit is %d, must be at most %d", limit, listLimitMax)
 	}
-	inner, cancel := context.WithTimeout(ctx, s.options.Budget)
+	budget, timeout := s.options.Budget, statusTimeout
+	switch call.Name {
+	case fanout.PlanRetentionCall.Name, fanout.ApproveRetentionCall.Name, fanout.UndoRetentionCall.Name:
+		budget, timeout = s.options.LongBudget, s.options.LongBudget // these calls read all expired data
+	}
+	inner, cancel := context.WithTimeout(ctx, budget)
 	defer cancel()
 	m, err := s.fanout.Source.Await(inner)
 	if err != nil {
@@ -209,7 +216,7 @@ func askGroups[A interface{ SizeVT() int }](
 	for i, id := range ids {
 		answers[i].group = id
 		all.Go(func() {
-			limited, cancel := context.WithTimeout(inner, statusTimeout)
+			limited, cancel := context.WithTimeout(inner, timeout)
 			defer cancel()
 			err := s.fanout.Group(limited, call, id, calls, nil, func(ctx context.Context, node nodev1.NodeServiceClient, _ fanout.Part) (fanout.Take, error) {
 				answer, err := ask(ctx, node, id)

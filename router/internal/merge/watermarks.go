@@ -104,16 +104,17 @@ func (w *watermarks) stale(twiceMatters bool) stale {
 	accepted := w.acceptedByPair()
 	for _, row := range w.issued {
 		pair := transferPair{row.GetStream(), row.GetTenant()}
-		if accepted[pair].less(finishedOf(row)) {
+		at := accepted[pair]
+		if at.less(finishedOf(row)) {
 			tenants[pair.destination()] = true
 		}
+		if !issuedOf(row).less(at) {
+			delete(accepted, pair)
+		}
 	}
-	if twiceMatters && len(accepted) > 0 {
-		issued := w.issuedByPair()
-		for pair, at := range accepted {
-			if issuedOf(issued[pair]).less(at) {
-				streams[pair.source()] = true
-			}
+	for pair, at := range accepted { // what is left was accepted, and not issued
+		if twiceMatters && at != (watermark{}) {
+			streams[pair.source()] = true
 		}
 	}
 	return stale{sortedSpans(streams), sortedSpans(tenants)}

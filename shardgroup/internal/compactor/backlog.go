@@ -9,12 +9,12 @@ import (
 	"github.com/skerrydb/skerry/statemachine/queue"
 )
 
-// maxSilentJobs limits how many jobs with an expired lease are counted for each level.
+// maxSilentJobs limits how many jobs with an expired lease a poll counts for each level.
 const maxSilentJobs = 64
 
 // backlog returns the work that is waiting at a log time, lowest level first, and omits empty levels. It reads the tables' totals, and
-// up to maxSilentJobs jobs with an expired lease, which also count as waiting for a worker.
-func backlog(v statemachine.View, now planner.Time, config compaction.Config) ([]*nodev1.LevelBacklog, error) {
+// up to silentMax jobs with an expired lease, which also count as waiting for a worker.
+func backlog(v statemachine.View, now planner.Time, config compaction.Config, silentMax uint64) ([]*nodev1.LevelBacklog, error) {
 	var levels [queue.Levels + 1]nodev1.LevelBacklog
 	totals, err := v.Jobs.Totals()
 	if err != nil {
@@ -40,7 +40,7 @@ func backlog(v statemachine.View, now planner.Time, config compaction.Config) ([
 		if level.GetJobsWaiting()+level.GetJobsInProgress()+total.Blocks+total.Returned == 0 {
 			continue
 		}
-		if err := addTimes(v, level, now, config); err != nil {
+		if err := addTimes(v, level, now, config, silentMax); err != nil {
 			return nil, err
 		}
 		waiting = append(waiting, level)
@@ -57,7 +57,7 @@ func backlog(v statemachine.View, now planner.Time, config compaction.Config) ([
 
 // addTimes fills in when a compaction level's work became due, and counts the level's jobs with an expired lease as waiting. It does
 // not scan a table if the level's totals show that there is nothing to find.
-func addTimes(v statemachine.View, level *nodev1.LevelBacklog, now planner.Time, config compaction.Config) (err error) {
+func addTimes(v statemachine.View, level *nodev1.LevelBacklog, now planner.Time, config compaction.Config, silentMax uint64) (err error) {
 	n := level.GetLevel()
 	if level.GetJobsWaiting() > 0 {
 		if level.DueSince, err = oldestNewJob(v, n); err != nil {
@@ -65,7 +65,7 @@ func addTimes(v statemachine.View, level *nodev1.LevelBacklog, now planner.Time,
 		}
 	}
 	if level.GetJobsInProgress() > 0 {
-		silent, since, err := silentJobs(v, n, now)
+		silent, since, err := silentJobs(v, n, now, silentMax)
 		if err != nil {
 			return err
 		}
@@ -128,8 +128,8 @@ func oldestNewJob(v statemachine.View, level uint32) (int64, error) {
 	return 0, nil
 }
 
-// silentJobs counts a level's jobs whose lease has expired, up to maxSilentJobs, and returns the earliest expiry.
-func silentJobs(v statemachine.View, level uint32, now planner.Time) (silent uint64, since int64, err error) {
+// silentJobs counts a level's jobs whose lease has expired, up to silentMax, and returns the earliest expiry.
+func silentJobs(v statemachine.View, level uint32, now planner.Time, silentMax uint64) (silent uint64, since int64, err error) {
 	for failures := uint32(0); failures <= schedule.FailuresCap; {
 		class, any := failures, false
 		for state, err := range v.Jobs.List(level, true, failures) {
@@ -145,7 +145,7 @@ func silentJobs(v statemachine.View, level uint32, now planner.Time) (silent uin
 			}
 			since = earlier(since, state.GetLeaseExpiresAt())
 			silent++
-			if silent == maxSilentJobs {
+			if silent == silentMax {
 				return silent, since, nil
 			}
 		}

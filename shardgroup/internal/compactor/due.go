@@ -61,7 +61,7 @@ func (p *polls) addRemainingWork(d decision) {
 func (p *polls) describe(v statemachine.View, request *nodev1.PollCompactionRequest, response *nodev1.PollCompactionResponse) (err error) {
 	config, now := p.rules(), p.group.LogTime(v)
 	if !request.GetCountDue() {
-		response.Backlog, err = backlog(v, now, config.Compaction)
+		response.Backlog, err = backlog(v, now, config.Compaction, maxSilentJobs)
 		return err
 	}
 	config.Paused = config.Paused || v.Paused

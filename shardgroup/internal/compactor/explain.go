@@ -1,6 +1,9 @@
 package compactor
 
 import (
+	"cmp"
+	"math"
+
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/compaction"
 	"github.com/skerrydb/skerry/planner/schedule"
@@ -37,27 +40,24 @@ type describer struct {
 
 func (d *describer) describe() error {
 	var err error
-	if d.out.Levels, err = backlog(d.view.View, d.now, d.config.Compaction); err != nil {
+	if d.out.Levels, err = backlog(d.view.View, d.now, d.config.Compaction, math.MaxUint64); err != nil {
 		return err
 	}
 	d.out.Now = int64(d.now)
 	d.out.Tombstones, d.out.TombstonesWaiting = d.view.View.Tombstones.Totals()
+	// What has failed comes first, so that the limit does not cut it off.
 	for level := range uint32(queue.Levels) {
-		if err := d.keys(level); err != nil {
-			return err
-		}
-		if err := d.batches(level); err != nil {
-			return err
+		err = cmp.Or(err, d.batches(level))
+	}
+	for level := range uint32(queue.Levels) {
+		err = cmp.Or(err, d.keys(level))
+	}
+	for _, failures := range []uint32{1, 0} {
+		for level := range uint32(queue.Levels + 1) { // rewrites come after the last level
+			err = cmp.Or(err, d.jobs(level, schedule.Unassigned, failures), d.jobs(level, schedule.InProgress, failures))
 		}
 	}
-	for level := range uint32(queue.Levels + 1) { // rewrites come after the last level
-		for _, inProgress := range []schedule.Status{schedule.Unassigned, schedule.InProgress} {
-			if err := d.jobs(level, inProgress); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
+	return err
 }
 
 // room reports whether a list has room for another row, and otherwise marks the response as truncated.
@@ -111,9 +111,10 @@ func (d *describer) unlessPaused(reason planner.Reason) string {
 	return reason.String()
 }
 
-func (d *describer) jobs(level uint32, status schedule.Status) error {
-	for state, err := range d.view.View.Jobs.List(level, status == schedule.InProgress, 0) {
-		if err != nil || !d.room(len(d.out.GetJobs())) {
+// jobs lists the jobs that have never failed if failures is 0, and all others if it is 1.
+func (d *describer) jobs(level uint32, status schedule.Status, failures uint32) error {
+	for state, err := range d.view.View.Jobs.List(level, status == schedule.InProgress, failures) {
+		if err != nil || min(state.GetFailures(), 1) != failures || !d.room(len(d.out.GetJobs())) {
 			return err
 		}
 		job := state.GetJob()
@@ -128,17 +129,24 @@ func (d *describer) jobs(level uint32, status schedule.Status) error {
 	return nil
 }
 
-// listTombstones lists the waiting tombstones, oldest first, followed by the tombstones that are attached to jobs.
-func listTombstones(v statemachine.View, limit int) (*nodev1.ListTombstonesResponse, error) {
+// listTombstones lists the waiting tombstones, oldest first, followed by the tombstones that are attached to jobs. Given a
+// name to start from, it lists them by name instead, because that order does not change between two pages.
+func listTombstones(v statemachine.View, from []byte, limit int) (*nodev1.ListTombstonesResponse, error) {
 	response := &nodev1.ListTombstonesResponse{}
 	add := func(t *raftlogv1.Tombstone) bool {
 		if len(response.GetTombstones()) == limit {
 			response.Truncated = true
+			if len(from) > 0 {
+				response.Next = []byte(t.GetName())
+			}
 			return false
 		}
 		info := &nodev1.TombstoneInfo{Tombstone: planview.WorkerTombstone(t), Since: t.GetSince(), Job: t.GetJob(), Reports: t.GetReports()}
 		response.Tombstones = append(response.Tombstones, info)
 		return true
+	}
+	if len(from) > 0 {
+		return response, v.Tombstones.From(from, add)
 	}
 	for t, err := range v.Tombstones.Waiting() {
 		if err != nil {

@@ -1,6 +1,7 @@
 package compactor
 
 import (
+	"math"
 	"strconv"
 	"time"
 
@@ -100,7 +101,7 @@ func (c groupState) add(sum *ledState, g *raft.Replica, v statemachine.View, met
 	if err != nil {
 		return err
 	}
-	levels, err := backlog(v, g.LogTime(v), c.options.Config.Compaction)
+	levels, err := backlog(v, g.LogTime(v), c.options.Config.Compaction, math.MaxUint64)
 	if err != nil {
 		return err
 	}
@@ -147,7 +148,7 @@ func (c *Compactor) SegmentLag() (lag time.Duration) {
 		// A group that cannot be read is stopping, and its next leader reports it.
 		_ = g.Inspect(func(v statemachine.View) error {
 			now := g.LogTime(v)
-			levels, err := backlog(v, now, c.options.Config.Compaction)
+			levels, err := backlog(v, now, c.options.Config.Compaction, maxSilentJobs)
 			for _, level := range levels {
 				if level.GetLevel() == 0 && level.GetBlocksQueued() > 0 {
 					lag = max(lag, now.Sub(planner.Time(level.GetOldest())))

@@ -111,7 +111,7 @@ func TestManyTenantsWithOneBlock(t *testing.T) {
 
 	hint := func(now planner.Time) (levels []*nodev1.LevelBacklog) {
 		if _, err := g.machine.Lookup(statemachine.Inspect{Fn: func(v statemachine.View) (err error) {
-			levels, err = backlog(v, now, schedule.Defaults().Compaction)
+			levels, err = backlog(v, now, schedule.Defaults().Compaction, maxSilentJobs)
 			return err
 		}}); err != nil {
 			t.Fatal(err)

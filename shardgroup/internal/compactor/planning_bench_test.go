@@ -46,7 +46,7 @@ func BenchmarkPlanning(b *testing.B) {
 							if _, err = d.Answer(planview.Of(v).WorkerJob); err != nil {
 								return err
 							}
-							_, err = backlog(v, planner.Time(max(v.LogTime, time.Now().UnixNano())), schedule.Defaults().Compaction)
+							_, err = backlog(v, planner.Time(max(v.LogTime, time.Now().UnixNano())), schedule.Defaults().Compaction, maxSilentJobs)
 							return err
 						}}); err != nil {
 							b.Fatal(err)

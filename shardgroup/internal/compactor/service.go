@@ -44,7 +44,7 @@ func (c *Compactor) CompactionStatus(ctx context.Context, request *nodev1.Compac
 func (c *Compactor) ListTombstones(ctx context.Context, request *nodev1.ListTombstonesRequest) (*nodev1.ListTombstonesResponse, error) {
 	var response *nodev1.ListTombstonesResponse
 	err := c.options.Reads.Inspect(ctx, request.GetGroupId(), func(_ context.Context, v statemachine.View) (err error) {
-		response, err = listTombstones(v, reads.ListLimit(request.GetLimit()))
+		response, err = listTombstones(v, request.GetFrom(), reads.ListLimit(request.GetLimit()))
 		if err == nil {
 			response.DeletedTenants, err = v.Hidden()
 		}

@@ -78,7 +78,7 @@ func (c *Controller) PlanRebalance(ctx context.Context, goal *clusterv1.Rebalanc
 // checkGoal refuses a rebalance goal that would spread the streams over more groups than the cluster will have. The groups that the
 // request adds are included in the count.
 func checkGoal(goal *clusterv1.RebalanceGoal, ranges placement.Ranges, added int) error {
-	groups := max(len(ranges.Groups)+added, ranges.WantedGroups())
+	groups := max(len(ranges.Shared())+added, ranges.WantedGroups())
 	if int(goal.GetStreamGroups()) > groups {
 		return fmt.Errorf("%w: cannot spread streams over %d groups, because there are only %d: ask for fewer groups, or run skerry groups create",
 			fault.ErrBadRequest, goal.GetStreamGroups(), groups)

@@ -29,6 +29,9 @@ func (o *operating) removeGroup(ctx context.Context, want *nodev1.RemoveGroupAct
 				steps = append(steps, fmt.Sprintf("range %d will be moved", r.GetRangeId()))
 			}
 		}
+		if g := o.findGroup(id); g.Reserved() {
+			steps = append(steps, fmt.Sprintf("tenant %q shares a group with others again", g.GetTenant()))
+		}
 		steps = o.besideRebalance(steps)
 	}
 	return o.change(ctx, steps, &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_LeaveGroup{
@@ -99,7 +102,7 @@ func reportedEmpty(picture placement.Picture, id uint64) bool {
 	return r != nil && !r.GetStrays() && len(r.GetRanges())+len(r.GetMoves()) == 0
 }
 
-// lightest returns the active data group with the fewest blocks, among the groups that have a leader. It returns 0 if there is none.
+// lightest returns the active shared group with the fewest blocks, among the groups that have a leader. It returns 0 if there is none.
 func lightest(picture placement.Picture) uint64 {
 	ranges := map[uint64]int{}
 	for _, r := range picture.Map.GetRanges() {
@@ -114,7 +117,8 @@ func lightest(picture placement.Picture) uint64 {
 	var candidates []uint64
 	for _, group := range picture.Map.GetGroups() {
 		id := group.GetGroupId()
-		if id != clusterv1.DirectoryGroup && group.GetState() == clusterv1.GroupState_GROUP_STATE_ACTIVE && leaderOf(picture, id) != "" {
+		shared := id != clusterv1.DirectoryGroup && !group.Reserved()
+		if shared && group.GetState() == clusterv1.GroupState_GROUP_STATE_ACTIVE && leaderOf(picture, id) != "" {
 			candidates = append(candidates, id)
 		}
 	}

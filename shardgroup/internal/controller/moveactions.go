@@ -41,6 +41,9 @@ func (o *operating) moveRange(ctx context.Context, want *nodev1.MoveAction) (*no
 		return nil, fmt.Errorf("%w: range %d is in use by operation %d: wait until that operation has ended", fault.ErrUnwise, r.GetRangeId(), r.GetOperationId())
 	}
 	for _, group := range []uint64{r.GetGroupId(), want.GetGroupId()} {
+		if g := o.findGroup(group); g.Reserved() {
+			return nil, fmt.Errorf("%w: group %d is reserved for tenant %q; to end that: %s", fault.ErrUnwise, group, g.GetTenant(), undoIsolation(g.GetTenant()))
+		}
 		if leaderOf(o.picture, group) == "" {
 			return nil, fmt.Errorf("%w: group %d has no leader", fault.ErrNotReady, group)
 		}

@@ -32,7 +32,7 @@ func (c *Controller) Operate(ctx context.Context, request *nodev1.OperateRequest
 	judges := false // whether the action depends on which nodes are alive
 	switch request.GetAction().(type) {
 	case *nodev1.OperateRequest_SetNodeState, *nodev1.OperateRequest_CreateGroups, *nodev1.OperateRequest_TransferLeader, *nodev1.OperateRequest_ActivateFormat,
-		*nodev1.OperateRequest_Move, *nodev1.OperateRequest_RecoverGroups:
+		*nodev1.OperateRequest_Move, *nodev1.OperateRequest_RecoverGroups, *nodev1.OperateRequest_IsolateTenant:
 		judges = true
 		c.awaitReports(ctx)
 	}
@@ -66,6 +66,8 @@ func (c *Controller) Operate(ctx context.Context, request *nodev1.OperateRequest
 		return o.createGroups(ctx, action.CreateGroups)
 	case *nodev1.OperateRequest_Rebalance:
 		return o.rebalance(ctx, action.Rebalance)
+	case *nodev1.OperateRequest_IsolateTenant:
+		return o.isolate(ctx, action.IsolateTenant)
 	case *nodev1.OperateRequest_Split:
 		return o.split(ctx, action.Split)
 	case *nodev1.OperateRequest_Merge:

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -26,6 +27,9 @@ const (
 	straysAtOnce = 100
 	// strayBlocks limits the blocks in one imported tombstone.
 	strayBlocks = 1000
+	// straysRest is how many times as long as a search the pause after it is. A search also reads the group's own
+	// tombstones of deleted tenants, which may be millions.
+	straysRest = 50
 )
 
 // sendStrays hands stray tombstones, which lie outside the group's ranges, to the groups that own them. It runs until the context
@@ -54,9 +58,11 @@ func (d *Deletions) sendStraysOnce(ctx context.Context, g *raft.Replica, m *clus
 	var first error
 	failed := map[uint64]bool{g.GroupID: true} // skip this group too: the map may already assign ranges to it that it has not received yet
 	for query := (statemachine.ReadStrays{Max: straysAtOnce}); ; {
+		started := time.Now()
 		answer, err := g.ReadStale(query)
 		strays, _ := answer.([]*raftlogv1.Tombstone)
 		if len(strays) == 0 {
+			loops.Pause(ctx, straysRest*time.Since(started))
 			return cmp.Or(first, err)
 		}
 		sent := &raftlogv1.ForgetStrays{}

@@ -26,6 +26,9 @@ const (
 // counted on one node only. So the meters of all nodes add up to the cluster's load, no matter which group owned a point. A Meter is
 // safe for concurrent use.
 type Meter struct {
+	// Tenants counts the same load by name, for operators.
+	Tenants Tenants
+
 	mu    sync.Mutex
 	spans map[span]sums
 	// at is the time of the last Fade, and seconds is the length of the period that the sums covered then. It decays at the same rate as the sums.

@@ -126,7 +126,13 @@ func (c *Checker) note(b block, problem nodev1.BrokenBlock_Problem) {
 			replaced, was = other, failing
 		}
 	}
-	if was == problem || was != none && problem == failing || was == none && len(c.broken) == brokenMax {
+	if was == problem || was != none && problem == failing {
+		return
+	}
+	if was == none && len(c.broken) == brokenMax {
+		if problem != failing { // a failing block is noted at each look, so it would count many times
+			c.found.WithLabelValues(labels[problem]).Inc()
+		}
 		return
 	}
 	delete(c.broken, replaced)

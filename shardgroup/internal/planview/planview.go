@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"iter"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/skerrydb/skerry/planner"
@@ -25,9 +24,7 @@ import (
 // was passed to Inspect.
 type View struct {
 	statemachine.View
-	read    *jobsRead
-	hidden  func() (map[string]uint64, error)
-	cutoffs func() ([]uint64, error)
+	read *jobsRead
 }
 
 // jobsRead caches the jobs that a view has read, because one poll looks up the same job for its report, its plan and its assignment.
@@ -59,13 +56,11 @@ func (v View) jobState(name string) (*raftlogv1.JobState, error) {
 
 // Of wraps a state of the state machine in a View.
 func Of(v statemachine.View) View {
-	hidden := sync.OnceValues(v.Hidden)
-	cutoffs := sync.OnceValues(func() ([]uint64, error) { return v.CutoffsOf("") })
-	return View{v, &jobsRead{states: map[string]*raftlogv1.JobState{}}, hidden, cutoffs}
+	return View{v, &jobsRead{states: map[string]*raftlogv1.JobState{}}}
 }
 
 // Cutoffs returns the sorted times up to which tenants and services were deleted from segments.
-func (v View) Cutoffs() ([]uint64, error) { return v.cutoffs() }
+func (v View) Cutoffs() ([]uint64, error) { return v.CutoffsOf("") }
 
 // ServiceCutoffs returns the sorted times up to which services were deleted from a tenant's blocks.
 func (v View) ServiceCutoffs(tenant string) ([]uint64, error) { return v.CutoffsOf(tenant) }
@@ -73,7 +68,7 @@ func (v View) ServiceCutoffs(tenant string) ([]uint64, error) { return v.Cutoffs
 var (
 	_ schedule.View                = View{}
 	_ schedule.RemovalView         = View{}
-	_ retention.View               = View{}
+	_ retention.BlockView          = View{}
 	_ compaction.SizeView          = View{}
 	_ compaction.CutoffView        = View{}
 	_ compaction.ServiceCutoffView = View{}
@@ -101,6 +96,9 @@ func Settled[T any](v View, list iter.Seq2[T, error], of func(T) (tenant string,
 		return list
 	}
 	return func(yield func(T, error) bool) {
+		if len(v.Ranges) == 0 {
+			return // all rows are moving, and there may be millions
+		}
 		for row, err := range list {
 			if err == nil && !v.Decides(of(row)) {
 				continue
@@ -311,6 +309,20 @@ func (v View) TenantsOf(partition planner.Time, shard uint32) iter.Seq2[retentio
 func (v View) OldestLive(tenant string, shard uint32) (planner.Time, bool, error) {
 	partition, found, err := v.Index.OldestLive(tenant, shard)
 	return partitionStart(partition), found, err
+}
+
+// NextLive returns the first partition after the given place in which its tenant and shard have live blocks.
+func (v View) NextLive(after retention.Place) (planner.Time, bool, error) {
+	partition, found, err := v.Index.FirstLive(after.Tenant, after.Shard, PartitionSeconds(after.Partition)+1)
+	return partitionStart(partition), found, err
+}
+
+// BlocksAt lists the blocks of an index shard.
+func (v View) BlocksAt(at retention.Place) (blocks []retention.Block, err error) {
+	err = v.Index.EachBlock(placeKey(at.Partition, at.Tenant, at.Shard), func(b index.BlockInfo) {
+		blocks = append(blocks, retention.Block{ID: b.ID.String(), DataEnd: b.Max, Bytes: b.ObjectBytes})
+	})
+	return blocks, err
 }
 
 // partitionStart converts the state machine's partition id, in Unix seconds, into a time.

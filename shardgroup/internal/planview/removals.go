@@ -40,18 +40,20 @@ func (v View) losesNewData(state *raftlogv1.JobState, results []*metastorev1.Blo
 	if err != nil {
 		return false, err
 	}
-	hidden, err := v.hidden()
+	last, err := v.LastDeletion()
+	if err != nil || last < state.GetCreatedAt() {
+		return false, err
+	}
 	for _, block := range results {
-		until, deleted := hidden[block.TenantName()]
-		if !deleted || oldest.Time() <= until {
-			continue
-		}
 		deletion, err := v.Deletion(clusterv1.Keyspace_KEYSPACE_STREAM, block.TenantName())
-		if err != nil || state.GetCreatedAt() <= deletion.GetAt() {
-			return err == nil, err
+		if err != nil {
+			return false, err
+		}
+		if deletion != nil && oldest.Time() > deletion.GetUntil() && state.GetCreatedAt() <= deletion.GetAt() {
+			return true, nil
 		}
 	}
-	return false, err
+	return false, nil
 }
 
 // Tombstoned reports whether one of a job's results has a tombstone that cannot be withdrawn. For a job of segments, only tombstones of discarded results

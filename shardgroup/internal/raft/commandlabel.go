@@ -21,7 +21,7 @@ func commandLabel(entries []dbsm.Entry) string {
 			raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION,
 			raftlogv1.Kind_KIND_ACCEPT_TRANSFERS, raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS, raftlogv1.Kind_KIND_ACK_TRANSFERS:
 			label = max(label, "3")
-		case raftlogv1.Kind_KIND_DECIDE_RETENTION, raftlogv1.Kind_KIND_SWEEP_RETENTION:
+		case raftlogv1.Kind_KIND_DECIDE_RETENTION, raftlogv1.Kind_KIND_SWEEP_RETENTION, raftlogv1.Kind_KIND_SWEEP_BLOCKS:
 			label = max(label, "4")
 		}
 	}

@@ -2,9 +2,12 @@ package reads
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/proto/wirecodec"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 	"github.com/skerrydb/skerry/shardgroup/internal/load"
@@ -37,7 +40,9 @@ func read[T any](ctx context.Context, r *Reads, what reading, query func(context
 	return answer.(T), nil
 }
 
-func (r *Reads) read(ctx context.Context, what reading, query func(context.Context, growth) statemachine.Query) (any, error) {
+func (r *Reads) read(ctx context.Context, what reading, query func(context.Context, growth) statemachine.Query) (answer any, err error) {
+	var spent time.Duration
+	defer func() { r.charge(what, spent, answer, err) }()
 	if err := groups.CheckRanges(what.ranges); err != nil {
 		return nil, err
 	}
@@ -58,8 +63,33 @@ func (r *Reads) read(ctx context.Context, what reading, query func(context.Conte
 	return l.within(ctx, what.who, func(ctx context.Context, grown growth) (any, error) {
 		answer, err := g.Lookup(ctx, ready, query(ctx, grown))
 		if turn, timed := ctx.(*turns.Read); timed && what.effort != nil {
-			r.options.Meter.Read(what.ranges, what.effort, turn.Spent())
+			spent = turn.Spent()
+			r.options.Meter.Read(what.ranges, what.effort, spent)
 		}
 		return answer, err
 	})
+}
+
+// charge counts a part of a client's query towards its tenant's load.
+func (r *Reads) charge(what reading, spent time.Duration, answer any, err error) {
+	if what.effort == nil || what.who.tenant == "" {
+		return
+	}
+	load := &nodev1.TenantLoad{QuerySeconds: spent.Seconds()}
+	for _, limit := range []error{fault.ErrOverloaded, fault.ErrTooSlow, statemachine.ErrTooLarge, wirecodec.ErrNoMemory} {
+		if errors.Is(err, limit) {
+			load.Refused = 1
+		}
+	}
+	if response, ok := answer.(interface{ GetCost() *nodev1.QueryCost }); ok && err == nil {
+		load.QueryBytes = response.GetCost().GetBytesReturned()
+		// Of all the groups that a query reads, only one has the tenant's first point.
+		first, _ := clusterv1.TenantSpan(what.who.tenant)
+		for _, ref := range what.ranges {
+			if ref.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_TENANT && ref.Contains(first) {
+				load.Queries = 1
+			}
+		}
+	}
+	r.options.Meter.Tenants.Read(time.Now(), what.who.tenant, load)
 }

@@ -97,6 +97,7 @@ func (c *sharedCall) run(q *nodev1.StreamsQuery) (*nodev1.StreamsResponse, error
 	if err != nil {
 		return nil, err
 	}
+	c.charge(reading{ranges: query.Ranges, who: who, effort: effort}, c.turn.Spent()-began, found, nil)
 	c.options.Meter.Read(query.Ranges, effort, c.turn.Spent()-began)
 	response := &nodev1.StreamsResponse{}
 	response.Blocks, _ = found.(*nodev1.QueryBlocksResponse)

@@ -11,12 +11,13 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"github.com/skerrydb/skerry/internal/heaviest"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
 const (
 	usagePeriod = time.Minute
-	// usageMost is the number of (tenant, query kind) pairs that are tracked per period. Further pairs count only towards the total.
+	// usageMost is the number of (tenant, query kind) pairs that are tracked per period. The lightest count only towards the total.
 	usageMost = 10_000
 	// usageShown is the number of busiest pairs that are exported as metric series.
 	usageShown = 3
@@ -59,9 +60,10 @@ func (u *readUsage) took(k readKind, had time.Duration) {
 	if u.this.of == nil {
 		u.this.of = map[readKind]time.Duration{}
 	}
-	if _, known := u.this.of[k]; known || len(u.this.of) < usageMost {
-		u.this.of[k] += had
+	if _, known := u.this.of[k]; !known && len(u.this.of) == usageMost {
+		heaviest.DropLighterHalf(u.this.of, time.Duration.Nanoseconds)
 	}
+	u.this.of[k] += had
 	u.this.all += had
 }
 

@@ -21,6 +21,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 	"github.com/skerrydb/skerry/shardgroup/internal/owner"
+	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -41,6 +42,8 @@ type Recorder struct {
 	options Options
 	log     *zap.Logger
 	wake    chan struct{}
+	// checked holds the version of each group's deletions that was compared with the last listing. Only Run uses it.
+	checked map[*raft.Replica]uint64
 
 	mu sync.Mutex
 	// known holds the records of the last listing, and those that this node has written since.
@@ -52,7 +55,10 @@ type Recorder struct {
 
 // New returns a Recorder. The caller must run it once the node has a bucket.
 func New(options Options, log *zap.Logger) *Recorder {
-	return &Recorder{options: options, log: log, wake: make(chan struct{}, 1), known: records.Set{}, complete: map[uint64]bool{}}
+	return &Recorder{
+		options: options, log: log, wake: make(chan struct{}, 1),
+		checked: map[*raft.Replica]uint64{}, known: records.Set{}, complete: map[uint64]bool{},
+	}
 }
 
 func (r *Recorder) cluster() *clusterv1.Cluster {

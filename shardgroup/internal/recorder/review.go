@@ -63,6 +63,7 @@ func (r *Recorder) Run(ctx context.Context) {
 		due := time.Since(listed) >= reviewInterval && r.options.Bucket.Allows()
 		if due {
 			listed = time.Now()
+			clear(r.checked)
 			r.warn(ctx, r.list(ctx))
 		}
 		var failure error
@@ -110,6 +111,11 @@ func (r *Recorder) list(ctx context.Context) error {
 func (r *Recorder) writeMissing(ctx context.Context, g *raft.Replica) error {
 	missing := map[records.Deletion]bool{}
 	err := g.Inspect(func(v statemachine.View) error {
+		version, err := v.DeletionsVersion()
+		if known, found := r.checked[g]; err != nil || found && known == version && r.Complete(g.GroupID) {
+			return err
+		}
+		r.checked[g] = version
 		return v.EachDeletion(func(tenant, service string, until uint64) {
 			deletion := records.Deletion{Tenant: tenant, Service: service, Until: until}
 			if record, _ := r.lookUp(records.Record{Deletion: &deletion}.ID()); record.Deletion == nil || record.LeftOut != "" {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 
@@ -27,18 +28,13 @@ func (s *Sweeper) PlanRetention(ctx context.Context, request *nodev1.PlanRetenti
 	return response, err
 }
 
-// explain describes what a sweep from the start of the index would remove, and why.
+// explain describes what a pass would remove, and why.
 func (s *Sweeper) explain(ctx context.Context, v statemachine.View, groupID uint64, limit int) (*nodev1.PlanRetentionResponse, error) {
 	config := s.retentionConfig(v)
 	config.Explain = true
-	plan, err := planRetention(ctx, v, config, s.periods, s.options.Clock.Time, retention.Place{})
+	plan, err := s.planAll(ctx, v, config)
 	if err != nil {
 		return nil, err
-	}
-	if plan.Next != (retention.Place{}) {
-		if plan.Questions, err = s.allAsked(ctx, v, config); err != nil {
-			return nil, err
-		}
 	}
 	response := &nodev1.PlanRetentionResponse{Now: int64(plan.Now), Stopped: plan.Stopped.String(), Questions: questionsOf(groupID, plan.Questions)}
 	if plan.Stopped.Code == planner.Unknown {
@@ -46,6 +42,11 @@ func (s *Sweeper) explain(ctx context.Context, v statemachine.View, groupID uint
 	}
 	for _, r := range plan.Remove[:min(limit, len(plan.Remove))] {
 		response.Remove = append(response.Remove, verdict(r.Row, r.Reason))
+	}
+	for _, r := range plan.Remove[len(response.Remove):] {
+		response.MoreShards++
+		response.MoreBlocks += r.Blocks
+		response.MoreObjectBytes += r.Bytes
 	}
 	for _, k := range plan.Keep[:min(limit, len(plan.Keep))] {
 		response.Keep = append(response.Keep, verdict(k.Row, k.Reason))
@@ -60,8 +61,12 @@ func (s *Sweeper) explain(ctx context.Context, v statemachine.View, groupID uint
 	return response, err
 }
 
-// describePeriods lists the retention periods in effect on this node, for at most the given number of tenants.
+// describePeriods lists the retention periods in effect on this node, for at most the given number of tenants. The highest
+// limit lists all, because imports and mirrors need them. The size of the overrides file bounds that list.
 func (s *Sweeper) describePeriods(limit int) (*nodev1.RetentionPeriods, error) {
+	if limit == reads.ListLimit(math.MaxUint32) {
+		limit = math.MaxInt
+	}
 	periods, err := s.periods()
 	if err != nil {
 		return nil, fmt.Errorf("%w: retention periods are not known: %w", fault.ErrNotReady, err)

@@ -1,6 +1,7 @@
 package sweeper
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -32,6 +33,7 @@ func (s *Sweeper) retentionConfig(v statemachine.View) retention.Config {
 	if !s.options.Cluster.Supports(clusterv1.FeatureRetentionApprovals) && v.Retention.GetRevision() == 0 {
 		return config
 	}
+	config.ByBlock = s.options.Cluster.Supports(clusterv1.FeatureBlockExpiry)
 	mark := v.Retention.GetMark()
 	config.Record = &retention.Record{At: planner.Time(mark.GetAt()), Seen: mark.GetSeen(), Jump: s.options.Clock.JumpSince(mark.GetAt())}
 	for _, a := range mark.GetStanding() {
@@ -71,9 +73,14 @@ func (p *pass) follow(plan retention.Plan, after retention.Place, v sweepBasis) 
 	}
 	p.broken = p.broken || plan.Doubtful || p.record != v.record
 	for _, q := range plan.Questions {
-		if !slices.ContainsFunc(p.questions, func(known retention.Question) bool { return known.Period == q.Period }) {
+		at := slices.IndexFunc(p.questions, func(known retention.Question) bool { return known.Period == q.Period })
+		if at < 0 {
 			p.questions = append(p.questions, q)
+			continue
 		}
+		p.questions[at].Shards += q.Shards
+		p.questions[at].Blocks += q.Blocks
+		p.questions[at].Bytes += q.Bytes
 	}
 	if p.broken || plan.Next != (retention.Place{}) {
 		return nil
@@ -96,6 +103,7 @@ func (p *pass) follow(plan retention.Plan, after retention.Place, v sweepBasis) 
 type sweepBasis struct {
 	// asks is set if the sweep uses the group's retention record, and so may require an operator's approval.
 	asks            bool
+	byBlock         bool // the data format allows removals of single blocks
 	applied, record uint64
 	// seen is the index of the last Raft entry whose data the previous pass covered.
 	seen uint64
@@ -105,8 +113,12 @@ type sweepBasis struct {
 
 // sweepCommand returns the Raft command for a sweep. Data format 1 has no retention record, and uses an older command.
 func sweepCommand(decision *raftlogv1.RetentionDecision, on sweepBasis, mark *raftlogv1.RetentionMark) groups.Command {
+	kind := raftlogv1.Kind_KIND_SWEEP_RETENTION
+	if on.byBlock {
+		kind = raftlogv1.Kind_KIND_SWEEP_BLOCKS
+	}
 	if on.asks {
-		return groups.Command{Kind: raftlogv1.Kind_KIND_SWEEP_RETENTION, Payload: &raftlogv1.RetentionSweep{Decision: decision, Record: on.record, Mark: mark}}
+		return groups.Command{Kind: kind, Payload: &raftlogv1.RetentionSweep{Decision: decision, Record: on.record, Mark: mark}}
 	}
 	return groups.Command{Kind: raftlogv1.Kind_KIND_DECIDE_RETENTION, Payload: decision}
 }
@@ -139,7 +151,7 @@ func (q *questions) set(group uint64, asked []retention.Question) {
 	q.shards.Set(float64(shards))
 }
 
-// first returns a limited number of pending requests for approval, in group order.
+// first returns a limited number of pending requests for approval, the largest first.
 func (q *questions) first(most int) []*nodev1.RetentionQuestion {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -147,7 +159,9 @@ func (q *questions) first(most int) []*nodev1.RetentionQuestion {
 	for _, asked := range q.groups {
 		all = append(all, asked...)
 	}
-	slices.SortStableFunc(all, func(a, b *nodev1.RetentionQuestion) int { return int(a.GetGroupId()) - int(b.GetGroupId()) })
+	slices.SortStableFunc(all, func(a, b *nodev1.RetentionQuestion) int {
+		return cmp.Or(cmp.Compare(b.GetBlocks(), a.GetBlocks()), cmp.Compare(a.GetGroupId(), b.GetGroupId()))
+	})
 	return all[:min(most, len(all))]
 }
 
@@ -170,6 +184,11 @@ func (s *Sweeper) preview(ctx context.Context, v statemachine.View, groupID uint
 	if err != nil || open.Shards == 0 {
 		return nil, err
 	}
+	// Approvals may stay active until all are given, so single tenants must not use up the limit.
+	if active := len(config.Record.Approvals); approval.Tenant != "" && active >= statemachine.ApprovalsMax/2 {
+		return nil, fmt.Errorf("%w: %d approvals are active: give the tenants that must keep their data a longer period, "+
+			"and approve without -tenant", fault.ErrBadRequest, active)
+	}
 	// Allow for clock skew, because the request that the operator is approving may have been computed by another node.
 	if approval.Until > open.Until.Add(clock.Tolerance) {
 		return nil, fmt.Errorf("%w: retention needs approval only for data up to %v, not up to %v", fault.ErrBadRequest, open.Until, approval.Until)
@@ -188,8 +207,8 @@ func (s *Sweeper) preview(ctx context.Context, v statemachine.View, groupID uint
 
 // asked returns the request for approval for one retention period, or a zero value if there is none.
 func (s *Sweeper) asked(ctx context.Context, v statemachine.View, config retention.Config, period time.Duration) (retention.Question, error) {
-	asked, err := s.allAsked(ctx, v, config)
-	for _, q := range asked {
+	plan, err := s.planAll(ctx, v, config)
+	for _, q := range plan.Questions {
 		if q.Period == period {
 			return q, err
 		}
@@ -197,11 +216,9 @@ func (s *Sweeper) asked(ctx context.Context, v statemachine.View, config retenti
 	return retention.Question{}, err
 }
 
-// allAsked returns the requests for approval for all of the group's data, ignoring the limits of a single sweep.
-func (s *Sweeper) allAsked(ctx context.Context, v statemachine.View, config retention.Config) ([]retention.Question, error) {
+// planAll plans a sweep of all of the group's data, ignoring the limits of a single sweep.
+func (s *Sweeper) planAll(ctx context.Context, v statemachine.View, config retention.Config) (retention.Plan, error) {
 	// The limits can be lifted because this plan is never applied.
 	config.RemovalsMax, config.BlocksMax, config.RowsMax = math.MaxInt, math.MaxUint64, math.MaxInt
-	config.Explain = false
-	plan, err := planRetention(ctx, v, config, s.periods, s.options.Clock.Time, retention.Place{})
-	return plan.Questions, err
+	return planRetention(ctx, v, config, s.periods, s.options.Clock.Time, retention.Place{})
 }

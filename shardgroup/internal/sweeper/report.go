@@ -19,6 +19,7 @@ func (s *Sweeper) RetentionReport() *nodev1.RetentionReport {
 	report := &nodev1.RetentionReport{
 		DefaultPeriod: int64(s.options.Retention.Periods.Default), Questions: s.questions.first(reportedQuestionsMax),
 	}
+	s.overdue.report(report)
 	if s.options.Overrides == nil {
 		return report
 	}

@@ -15,6 +15,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/clock"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 	"github.com/skerrydb/skerry/shardgroup/internal/planview"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/shardgroup/internal/turns"
@@ -37,14 +38,23 @@ type groupSweeper struct {
 	metrics  *metrics
 	log      *zap.Logger
 	pass     pass
+	passes   passes
+	// overdue collects the overdue data of the running pass.
+	overdue overdueTenants
+	// indexed describes the last complete search of indexOld, or is nil.
+	indexed *covered
 }
 
 // Lead sweeps a group under a leader epoch, until the context ends.
 func (s *Sweeper) Lead(ctx context.Context, g *raft.Replica, epoch uint64) {
 	defer s.questions.set(g.GroupID, nil)
+	defer s.overdue.set(g.GroupID, nil)
 	log := s.log.With(zap.Uint64("group", g.GroupID))
 	of := &groupSweeper{node: s, group: g, interval: s.options.Interval, clock: s.options.Clock, metrics: s.metrics, log: log}
 	of.run(ctx, epoch, of.sweep)
+	for loops.Pause(ctx, offInterval) {
+		of.findOverdue(ctx, "retention is turned off, because -metastore.index.cleanup-interval is 0")
+	}
 }
 
 // sweepFunc runs one sweep from a position in the index, and returns the position at which the next sweep starts.
@@ -115,13 +125,19 @@ func (s *groupSweeper) run(ctx context.Context, epoch uint64, sweep sweepFunc) {
 
 // sweep removes the expired data that follows a position in the index, up to the limit of work for one sweep. It returns the position
 // at which the next sweep starts.
-func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.Place) (retention.Place, error) {
+func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.Place) (_ retention.Place, err error) {
+	defer func() {
+		if err != nil {
+			s.findOverdue(ctx, "sweeps fail: "+err.Error())
+		}
+	}()
 	held, err := s.held()
 	if err != nil {
 		return after, err
 	}
 	if held {
 		s.metrics.sweeps.WithLabelValues("held").Inc()
+		s.findOverdue(ctx, "retention waits for the end of a restore or a mirror, or for the bucket's owner record")
 		return retention.Place{}, nil
 	}
 	// A majority of nodes must agree with this clock, because a clock that is ahead would expire recent data.
@@ -130,6 +146,7 @@ func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.
 		return after, err
 	}
 	if after == (retention.Place{}) {
+		s.overdue = overdueTenants{}
 		err = s.indexOld(ctx, now)
 		if err != nil {
 			return after, err
@@ -153,10 +170,13 @@ func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.
 			now = again
 		}
 		on = sweepBasis{
-			asks: config.Record != nil, applied: v.Applied, record: v.Retention.GetRevision(),
+			asks: config.Record != nil, byBlock: config.ByBlock, applied: v.Applied, record: v.Retention.GetRevision(),
 			seen: v.Retention.GetMark().GetSeen(), remembersApprovals: s.node.options.Cluster.Supports(clusterv1.FeatureStandingApprovals),
 		}
-		plan, err = planRetention(ctx, v, config, s.node.periods, func() time.Time { return now }, after)
+		if config.Periods, err = validPeriods(s.node.periods); err != nil {
+			return err
+		}
+		plan, err = s.passes.plan(ctx, v, config, planner.Time(now.UnixNano()), after)
 		return err
 	})
 	if err != nil {
@@ -171,9 +191,11 @@ func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.
 			return after, err
 		}
 	}
-	outcome := "complete"
-	if plan.Next != (retention.Place{}) {
-		outcome = "budget"
+	s.overdue.add(plan, "")
+	outcome := "budget"
+	if plan.Next == (retention.Place{}) {
+		outcome = "complete"
+		s.node.overdue.set(s.group.GroupID, s.overdue)
 	}
 	s.metrics.sweeps.WithLabelValues(outcome).Inc()
 	s.metrics.lastSweep.Set(float64(now.UnixMilli()) / 1000)
@@ -201,26 +223,34 @@ func (s *groupSweeper) held() (held bool, err error) {
 func planRetention(ctx context.Context, v statemachine.View, config retention.Config, periods func() (retention.Periods, error), now func() time.Time,
 	after retention.Place) (retention.Plan, error) {
 	var err error
-	if config.Periods, err = periods(); err != nil {
-		return retention.Plan{}, fmt.Errorf("%w: retention periods are not known: %w", fault.ErrNotReady, err)
-	}
-	if err := config.Periods.Validate(); err != nil {
-		return retention.Plan{}, fmt.Errorf("retention periods: %w", err)
+	if config.Periods, err = validPeriods(periods); err != nil {
+		return retention.Plan{}, err
 	}
 	// Use the wall clock, not log time. Otherwise one entry from a node whose clock was ahead would expire data on all nodes.
 	return retention.Make(yieldingView{planview.Of(v), ctx}, config, planner.Time(now().UnixNano()), after)
 }
 
+func validPeriods(current func() (retention.Periods, error)) (retention.Periods, error) {
+	periods, err := current()
+	if err != nil {
+		return periods, fmt.Errorf("%w: retention periods are not known: %w", fault.ErrNotReady, err)
+	}
+	if err := periods.Validate(); err != nil {
+		return periods, fmt.Errorf("retention periods: %w", err)
+	}
+	return periods, nil
+}
+
 // yieldingView is a view that lets other reads run between rows, and stops when its context ends.
 type yieldingView struct {
-	retention.View
+	retention.BlockView
 	ctx context.Context
 }
 
 // Rows implements retention.View.
 func (v yieldingView) Rows(after retention.Place) iter.Seq2[retention.Row, error] {
 	return func(yield func(retention.Row, error) bool) {
-		for row, err := range v.View.Rows(after) {
+		for row, err := range v.BlockView.Rows(after) {
 			if err == nil {
 				err = turns.Await(v.ctx)
 			}
@@ -262,6 +292,7 @@ func retentionDecision(epoch uint64, remove []retention.Removal) *raftlogv1.Rete
 	for _, r := range remove {
 		decision.Shards = append(decision.Shards, &raftlogv1.ExpiredShard{
 			Partition: planview.PartitionSeconds(r.Partition), Tenant: r.Tenant, Shard: r.Shard, Revision: r.Revision, Tombstone: r.Tombstone,
+			Before: r.Before,
 		})
 	}
 	return decision

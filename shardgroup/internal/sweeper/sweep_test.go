@@ -35,15 +35,19 @@ func TestPlansLookAtTheirContext(t *testing.T) {
 }
 
 type endlessView struct {
-	retention.View
+	retention.BlockView
 	read func(row int)
+}
+
+func (endlessView) BlocksAt(retention.Place) ([]retention.Block, error) {
+	return []retention.Block{{DataEnd: math.MaxInt64 / 2}}, nil
 }
 
 func (v endlessView) Rows(retention.Place) iter.Seq2[retention.Row, error] {
 	return func(yield func(retention.Row, error) bool) {
 		for row := 1; ; row++ {
 			v.read(row)
-			if !yield(retention.Row{Place: retention.Place{Tenant: "a", Shard: uint32(row)}, DataEnd: math.MaxInt64 / 2}, nil) {
+			if !yield(retention.Row{Place: retention.Place{Tenant: "a", Shard: uint32(row)}, Blocks: 1, DataEnd: math.MaxInt64 / 2}, nil) {
 				return
 			}
 		}

@@ -38,10 +38,14 @@ type Sweeper struct {
 	metrics   *metrics
 	log       *zap.Logger
 	questions questions
+	overdue   overdue
 }
 
 // New returns the sweeper of a node.
 func New(options Options, log *zap.Logger) *Sweeper {
 	m := newMetrics()
-	return &Sweeper{options: options, metrics: m, log: log, questions: questions{shards: m.asked}}
+	return &Sweeper{
+		options: options, metrics: m, log: log,
+		questions: questions{shards: m.asked}, overdue: overdue{groups: map[uint64]overdueTenants{}},
+	}
 }

@@ -75,6 +75,7 @@ func (w *Writes) AddCheckedBlock(ctx context.Context, request *nodev1.AddBlockRe
 		w.options.Recorder.Listed(ctx, block.TenantName(), block.GetShard(), block.GetId())
 	}
 	w.options.Meter.Added(block.TenantName(), block.GetShard(), 1, len(request.GetBlock()))
+	w.options.Meter.Tenants.Added(began, block, len(request.GetBlock()))
 	if request.GetFromClient() {
 		if !w.serving.Load() { // load first: an atomic store on every add would cause contention between CPUs
 			w.serving.Store(true)
