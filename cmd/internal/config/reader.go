@@ -108,6 +108,8 @@ func (r *yamlReader) fault(node *yaml.Node, format string, args ...any) {
 	}
 	if len(r.faults) < faultsMax {
 		r.faults = append(r.faults, fmt.Errorf("%s: line %d: %w", r.name, node.Line, fmt.Errorf(format, args...)))
+	} else if len(r.faults) == faultsMax {
+		r.faults = append(r.faults, fmt.Errorf("%s has more errors", r.name))
 	}
 }
 

@@ -187,7 +187,7 @@ func (i *clusterIndex) blocksOf(ctx context.Context, tenant string, yield func(*
 	return true
 }
 
-// tombstonesMax is the largest number of tombstones that a group lists.
+// tombstonesMax is the largest number of tombstones that a group lists at once.
 const tombstonesMax = 10_000
 
 // tombstones fetches the cluster's tombstones. Every group must respond, because a rebuild would otherwise add expired blocks. If the list is truncated
@@ -198,7 +198,12 @@ func (i *clusterIndex) tombstones(ctx context.Context) (rebuild.Tombstones, []st
 	warn := func(format string, args ...any) {
 		warnings = append(warnings, "objects that await deletion may be reported as missing: "+fmt.Sprintf(format, args...))
 	}
-	answer, err := ask(ctx, i.operator.Client, i.operator.Admin.ListTombstones, &adminv1.ListTombstonesRequest{Limit: tombstonesMax})
+	list := func(from []byte, groups ...uint64) ([]*adminv1.GroupTombstones, error) {
+		request := &adminv1.ListTombstonesRequest{GroupIds: groups, Limit: tombstonesMax, From: from}
+		response, err := ask(ctx, i.operator.Client, i.operator.Admin.ListTombstones, request)
+		return response.GetGroups(), err
+	}
+	pages, err := list([]byte{0})
 	if noOperatorAccess(err) {
 		warn("%s does not list tombstones (%v)", i.operator.Client.Addr, err)
 		failed, _ := errors.AsType[*operation.Error](err)
@@ -211,12 +216,20 @@ func (i *clusterIndex) tombstones(ctx context.Context) (rebuild.Tombstones, []st
 	if err != nil {
 		return all, nil, err
 	}
-	for _, group := range answer.GetGroups() {
+	for len(pages) > 0 {
+		group := pages[0]
+		pages = pages[1:]
 		if group.GetError() != "" {
 			return all, nil, fmt.Errorf("group %d did not list its tombstones: %s; repeat this command", group.GetGroupId(), group.GetError())
 		}
-		if group.GetList().GetTruncated() {
-			warn("group %d has more than %d tombstones", group.GetGroupId(), tombstonesMax)
+		if next := group.GetList().GetNext(); len(next) > 0 {
+			more, err := list(next, group.GetGroupId())
+			if err != nil {
+				return all, nil, err
+			}
+			pages = append(more, pages...)
+		} else if group.GetList().GetTruncated() {
+			warn("group %d has more than %d tombstones: upgrade the nodes and routers", group.GetGroupId(), tombstonesMax)
 		}
 		for _, info := range group.GetList().GetTombstones() {
 			all.Note(info.GetTombstone())

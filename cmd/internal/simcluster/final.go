@@ -7,6 +7,7 @@ import (
 	"time"
 
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -53,6 +54,15 @@ func (s *simulation) idle() error {
 	for _, op := range state.GetOperations() {
 		if !op.Ended() {
 			return fmt.Errorf("operation %v has not ended", op)
+		}
+	}
+	for _, g := range state.GetMap().GetGroups() {
+		for _, r := range state.GetMap().GetRanges() {
+			span := clusterv1.TenantRef(g.GetTenant())
+			inside := r.Keyspace == span.Keyspace && span.Contains(r.Lo) && span.Contains(r.Hi-1)
+			if g.Reserved() && r.GroupId == g.GroupId && !inside {
+				return &unmet{rule: RuleCommand, detail: fmt.Sprintf("the group of %s has the range %v", g.Tenant, r)}
+			}
 		}
 	}
 	for _, finding := range state.GetFindings() {

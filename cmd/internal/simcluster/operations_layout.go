@@ -123,12 +123,22 @@ func (o *operation) rebalance(ctx context.Context) error {
 	return o.change(ctx, func(_ *clusterv1.Map, request *nodev1.OperateRequest) {
 		goal := &clusterv1.RebalanceGoal{StreamGroups: 1 + o.random.Uint32N(2), Fill: true}
 		request.Action = &nodev1.OperateRequest_Rebalance{Rebalance: &nodev1.RebalanceAction{Action: nodev1.RebalanceAction_ACTION_START, Goal: goal}}
-	}, func(response *nodev1.OperateResponse, state *nodev1.ClusterStateResponse) error {
-		if r := state.GetRebalance().GetRebalance(); r.Open() && r.GetId() == response.GetRebalanceId() {
-			return fmt.Errorf("the rebalance runs: %s", state.GetRebalance().GetWaits())
-		}
-		return nil
-	})
+	}, rebalanceLeft)
+}
+
+func rebalanceLeft(response *nodev1.OperateResponse, state *nodev1.ClusterStateResponse) error {
+	if r := state.GetRebalance().GetRebalance(); r.Open() && r.GetId() == response.GetRebalanceId() {
+		return fmt.Errorf("the rebalance runs: %s", state.GetRebalance().GetWaits())
+	}
+	return nil
+}
+
+// isolate gives the tenant a group of its own. The operation changeGroups may undo that, by removing the group.
+func (o *operation) isolate(ctx context.Context) error {
+	o.touched = 1 << o.tenant.lane
+	return o.change(ctx, func(_ *clusterv1.Map, request *nodev1.OperateRequest) {
+		request.Action = &nodev1.OperateRequest_IsolateTenant{IsolateTenant: o.tenant.name}
+	}, rebalanceLeft)
 }
 
 func (o *operation) finalize(ctx context.Context) error {

@@ -38,7 +38,9 @@ func (s *simulation) writePast(ctx context.Context) (err error) {
 				t.period = firstPeriod
 				t.approved = firstPeriod
 			})
-			err = errors.Join(err, s.buryPast(ctx, t))
+			// One of the oldest blocks also has new data, so that the blocks around it must expire one by one.
+			outlier := append(s.model.sentBefore(t, firstPeriod+3*time.Hour), s.model.sentBefore(t, 2*day)...)
+			err = errors.Join(err, s.buryPast(ctx, t), s.addPast(ctx, t, 2, outlier))
 		}
 	}
 	return err

@@ -2,6 +2,7 @@ package simcluster
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -341,5 +342,28 @@ func TestRestoreHistoryDeletedSegmentIsGone(t *testing.T) {
 		if s.lookUp(s.skerry, segment) != nil {
 			s.t.Error("the index lists the segment without its object")
 		}
+	})
+}
+
+// A rebuild must know every tombstone, or it brings expired blocks back. A large group has more than one list holds.
+func TestRebuildSeesAllTombstones(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		data := s.aged(fiveDays)
+		block := s.write(3, data)
+		request := &adminv1.ImportTombstonesRequest{}
+		for i := range 10_500 {
+			request.Tombstones = append(request.Tombstones, &metastorev1.Tombstones{Shard: &metastorev1.ShardTombstone{
+				Name: fmt.Sprintf("%05d", i), Tenant: s.owner.name, Shard: block.Shard,
+				Timestamp: data[0].made.Truncate(partition).UnixNano() - int64(10_499-i)*int64(partition), Duration: int64(partition),
+			}})
+			if len(request.Tombstones) == 500 {
+				_, err := ask(s.life, s.skerry.admin.ImportTombstones, request)
+				s.must(err)
+				request.Tombstones = nil
+			}
+		}
+		time.Sleep(2 * minAge)
+		s.rebuildAll()
+		s.wantCopies("after the rebuild", 0, data...)
 	})
 }

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/skerrydb/skerry/internal/heaviest"
 	"github.com/skerrydb/skerry/internal/retry"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -36,16 +37,21 @@ type Count struct {
 	Tenant string
 	// By selects the rows: one for each tenant, for each service of a tenant, or for each day.
 	By nodev1.Breakdown
+	// Limit replaces MaxBytes, unless it is 0.
+	Limit int
 
 	// Total is the sum of all sizes, and Groups has each group's part of it.
 	Total  nodev1.TenantSize
 	Groups map[uint64]*nodev1.TenantSize
 	// Limits holds the limits of the tenant that the field Tenant names.
 	Limits *nodev1.TenantLimits
+	// Worked is the total time of the successful calls.
+	Worked time.Duration
 
-	mu    sync.Mutex
-	rows  map[nodev1.SizeKey]*nodev1.TenantSize
-	bytes int
+	mu        sync.Mutex
+	rows      map[nodev1.SizeKey]*nodev1.TenantSize
+	bytes     int
+	truncated bool
 }
 
 // Read reads the sizes from the groups that own the given ranges. It returns an error for each group that failed, and keeps the
@@ -79,6 +85,7 @@ func (c *Count) read(ctx context.Context, ranges []*clusterv1.Range, span *clust
 		// Hi is 0 at the end of the hash space, so compare Hi-1, which wraps around to the last position.
 		rest := &clusterv1.RangeRef{Keyspace: span.Keyspace, Lo: max(span.Lo, r.GetLo()), Hi: min(span.Hi-1, r.GetHi()-1) + 1}
 		for more := r.Overlaps(span); more; {
+			started := time.Now()
 			page, err := c.Admin.ListTenantSizes(ctx, &nodev1.TenantSizesRequest{GroupId: r.GetGroupId(), Lo: rest.Lo, Hi: rest.Hi, By: c.By, LimitsOf: c.Tenant})
 			switch {
 			case err != nil:
@@ -87,7 +94,7 @@ func (c *Count) read(ctx context.Context, ranges []*clusterv1.Range, span *clust
 			case page.GetPartial():
 				err = c.follow(ctx, rest, lookups)
 			default:
-				c.addPage(r.GetGroupId(), page)
+				c.addPage(r.GetGroupId(), page, time.Since(started))
 			}
 			if err != nil {
 				return err
@@ -111,9 +118,10 @@ func (c *Count) follow(ctx context.Context, span *clusterv1.RangeRef, lookups in
 	return c.read(ctx, response.GetState().GetMap().GetRanges(), span, lookups-1)
 }
 
-func (c *Count) addPage(group uint64, page *nodev1.TenantSizesResponse) {
+func (c *Count) addPage(group uint64, page *nodev1.TenantSizesResponse, took time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.Worked += took
 	c.Limits, c.Groups[group] = page.GetLimits(), cmp.Or(c.Groups[group], &nodev1.TenantSize{})
 	for _, part := range page.GetTenants() {
 		if c.Tenant != "" && part.Tenant != c.Tenant {
@@ -139,13 +147,21 @@ func (c *Count) Add(part *nodev1.TenantSize) {
 		return
 	}
 	c.bytes += rowBytes + len(part.Tenant) + len(part.Service)
-	if c.bytes <= MaxBytes {
-		c.rows[key] = part
+	c.rows[key] = part
+	if c.bytes <= cmp.Or(c.Limit, MaxBytes) {
+		return
+	}
+	heaviest.DropLighterHalf(c.rows, (*nodev1.TenantSize).GetObjectBytes)
+	c.truncated = true
+	c.bytes = 0
+	for key := range c.rows {
+		c.bytes += rowBytes + len(key.Tenant) + len(key.Service)
 	}
 }
 
-// Truncated reports whether rows are missing because of MaxBytes. The totals include them.
-func (c *Count) Truncated() bool { return c.bytes > MaxBytes }
+// Truncated reports whether the smallest rows were dropped to save memory. A row that came back later lacks its earlier
+// parts. The totals are complete.
+func (c *Count) Truncated() bool { return c.truncated }
 
 // Of returns a tenant's row in a count by tenant, or nil if there is none.
 func (c *Count) Of(tenant string) *nodev1.TenantSize { return c.rows[nodev1.SizeKey{Tenant: tenant}] }

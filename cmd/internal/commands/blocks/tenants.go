@@ -1,6 +1,7 @@
 package blocks
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -43,7 +44,15 @@ func tenantsCommand() cli.Command {
 func setUpTenants(set *flag.FlagSet) cli.Action {
 	c := client.Flags(set, client.FormatCSV)
 	withStats := set.Bool("stats", false, "show the times of each tenant's oldest and newest profile, and the size of its blocks")
+	byLoad := set.Bool("load", false, "list the tenants that have cost the most in the last minutes")
+	limit := set.Uint("limit", 0, "`N` with -load: number of tenants to list (default 20)")
 	return c.Connected(func(ctx context.Context, std cli.Streams, conn *grpc.ClientConn) error {
+		switch {
+		case *byLoad && *withStats, !*byLoad && *limit != 0:
+			return flags.Usagef("-load excludes -stats, and -limit needs -load")
+		case *byLoad:
+			return showLoad(ctx, std, c, conn, cmp.Or(*limit, 20))
+		}
 		defer c.WarnIfIncomplete(std.Err)
 		answer, err := client.Call(ctx, c, metastorev1.NewTenantServiceClient(conn).GetTenants, &metastorev1.GetTenantsRequest{})
 		if err != nil {

@@ -107,13 +107,14 @@ func (a timedAdmin) ListTenantSizes(ctx context.Context, request *nodev1.TenantS
 
 // readUsage reads the tenants' sizes into a usage.Count. It returns an error if any are missing.
 func readUsage(ctx context.Context, c *client.Client, conn grpc.ClientConnInterface, count *usage.Count) error {
+	count.Limit = 1 << 30 // about four million rows
 	count.Admin = timedAdmin{c, adminv1.NewAdminServiceClient(conn)}
 	response, err := count.Admin.ClusterState(ctx, &adminv1.ClusterStateRequest{})
 	if err == nil {
 		err = cmp.Or(count.Read(ctx, response.GetState().GetMap().GetRanges())...)
 	}
 	if err == nil && count.Truncated() {
-		return fmt.Errorf("the rows take more than %d MiB: count one tenant at a time, with: skerry usage -tenant TENANT", usage.MaxBytes>>20)
+		return fmt.Errorf("the rows take more than %d MiB: count one tenant at a time with -tenant, or not by service", count.Limit>>20)
 	}
 	return err
 }

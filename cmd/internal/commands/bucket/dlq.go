@@ -120,6 +120,8 @@ type dlqView struct {
 	Truncated bool           `json:"truncated"`
 	Nodes     []dlqNodeView  `json:"nodes"`
 	next      string
+	// moreFailures is true if a node has not reported all its failures.
+	moreFailures bool
 }
 
 type dlqEntryView struct {
@@ -163,6 +165,7 @@ func (v *dlqView) nodes(status *adminv1.GetDLQStatusResponse) map[string]*nodev1
 	for _, node := range status.GetNodes() {
 		of := node.GetStatus()
 		v.LeftAlone = v.LeftAlone || of.GetLeftAlone()
+		v.moreFailures = v.moreFailures || of.GetFailuresTruncated()
 		view := dlqNodeView{
 			NodeID: node.GetNodeId(), Error: node.GetError(), Interval: float64(of.GetInterval()) / 1e9,
 			ListedAt: output.Moment(of.GetListedAt()), ListError: of.GetListError(), Groups: []dlqSweepView{},
@@ -219,7 +222,9 @@ func (v *dlqView) write(w io.Writer) error {
 	entries := output.NewGrid(columns...)
 	for _, e := range v.Entries {
 		cells := []any{output.Age(0, e.modified), output.Bytes(max(0, e.Bytes)), e.Key}
-		if !v.Rejected {
+		if !v.Rejected && v.moreFailures && e.Failures == 0 {
+			cells = append(cells, "?", "not known: a node reports only its first failures")
+		} else if !v.Rejected {
 			cells = append(cells, e.Failures, output.OneLine(e.Error))
 		}
 		entries.Row(cells...)

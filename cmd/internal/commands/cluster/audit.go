@@ -57,6 +57,9 @@ func setUpAudit(set *flag.FlagSet) cli.Action {
 			return fmt.Errorf("%s is not an audit log: give the file that -audit.file names; "+
 				"without -audit.file, a process records actions only in its ordinary log, in lines that contain the word audit", args[0])
 		}
+		if len(records) == int(*limit) {
+			fmt.Fprintf(std.Err, "only the last %d lines were read; -limit allows up to %d\n", *limit, auditLimitMax)
+		}
 		if *who != "" {
 			records = ofCaller(records, *who)
 		}

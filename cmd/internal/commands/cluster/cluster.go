@@ -22,6 +22,7 @@ func Commands() []cli.Command {
 		groupsCommand(),
 		groupsCreateCommand(),
 		groupsRemoveCommand(),
+		isolateCommand(),
 		rangesCommand(),
 		rangesSplitCommand(),
 		rangesMergeCommand(),

@@ -46,6 +46,8 @@ type raftGroupView struct {
 	Bytes    uint64             `json:"object_bytes"`
 	Replicas []groupReplicaView `json:"replicas"`
 	Ranges   []rangeView        `json:"ranges"`
+	// Tenant is the isolated tenant for which the group is reserved.
+	Tenant string `json:"tenant,omitempty"`
 }
 
 type groupReplicaView struct {
@@ -71,7 +73,7 @@ func newRaftGroupView(state clusterstate.State, group *clusterv1.Group) raftGrou
 	lead := state.Leader(group.GetGroupId())
 	view := raftGroupView{
 		ID: group.GetGroupId(), State: output.EnumName(group.GetState().String(), "GROUP_STATE_"),
-		Leader: lead.Node, Term: lead.Term, Replicas: []groupReplicaView{}, Ranges: []rangeView{},
+		Leader: lead.Node, Term: lead.Term, Replicas: []groupReplicaView{}, Ranges: []rangeView{}, Tenant: group.GetTenant(),
 	}
 	slowest := uint64(math.MaxUint64)
 	for _, replica := range group.GetReplicas() {
@@ -112,8 +114,12 @@ func writeGroups(w io.Writer, view groupsView, state clusterstate.State) error {
 	}
 	table := output.NewGrid("GROUP", "STATE", "VOTERS", "LEARNERS", "LEAVING", "LEADER", "TERM", "APPLIED", "LAG", "BLOCKS", "SIZE", "RANGES", "ERROR")
 	for _, g := range view.Groups {
+		ranges := owned(g.ID, g.Ranges)
+		if g.Tenant != "" {
+			ranges = fmt.Sprintf("reserved for tenant %q", g.Tenant)
+		}
 		table.Row(g.ID, g.State, g.nodes("voter", shorten), g.nodes("learner", shorten), g.nodes("leaving", shorten), shorten(g.Leader),
-			g.Term, g.Applied, g.Lag, output.Count(g.Blocks), output.Bytes(g.Bytes), owned(g.ID, g.Ranges), g.faults(shorten))
+			g.Term, g.Applied, g.Lag, output.Count(g.Blocks), output.Bytes(g.Bytes), ranges, g.faults(shorten))
 	}
 	return table.Write(w)
 }

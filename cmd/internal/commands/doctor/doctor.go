@@ -140,7 +140,9 @@ func writeDiagnosis(w io.Writer, view doctorView, readable func(string) string) 
 		for _, node := range v.Nodes {
 			part("node", node)
 		}
-		part("tenants", strings.Join(v.Tenants, ", "))
+		if len(v.Tenants) > 0 {
+			part("tenants", strings.Join(v.Tenants, ", ")+", and perhaps others")
+		}
 		part("do", v.Remedy)
 		text.WriteString("\n")
 	}

@@ -95,12 +95,15 @@ func writeRetention(std cli.Streams, c *client.Client, answer *adminv1.PlanReten
 
 func writeRetentionTables(w io.Writer, answer *adminv1.PlanRetentionResponse, silent *client.FailedGroups, limit uint) error {
 	var truncated client.TruncatedGroups
-	var blocks, bytes uint64
+	var shards, blocks, bytes uint64
 	removed, kept := []groupVerdict{}, []groupVerdict{}
 	stops := output.NewGrid("GROUP", "WHY")
 	for _, group := range answer.GetGroups() {
 		plan := group.GetPlan()
 		truncated.Note(group.GetGroupId(), plan.GetTruncated())
+		shards += uint64(len(plan.GetRemove())) + plan.GetMoreShards()
+		blocks += plan.GetMoreBlocks()
+		bytes += plan.GetMoreObjectBytes()
 		for _, v := range plan.GetRemove() {
 			removed = append(removed, groupVerdict{group.GetGroupId(), plan.GetNow(), v})
 			blocks, bytes = blocks+v.GetBlocks(), bytes+v.GetObjectBytes()
@@ -116,7 +119,7 @@ func writeRetentionTables(w io.Writer, answer *adminv1.PlanRetentionResponse, si
 	if len(truncated) > 0 || silent.Err() != nil {
 		atLeast = "at least "
 	}
-	_, err := fmt.Fprintf(w, "would remove %s%s with %s, %s\n", atLeast, output.Plural(uint64(len(removed)), "shard"),
+	_, err := fmt.Fprintf(w, "would remove %s%s with %s, %s\n", atLeast, output.Plural(shards, "shard"),
 		output.Plural(blocks, "block"), output.Size(bytes))
 	if err != nil {
 		return err

@@ -149,6 +149,8 @@ func (i *Import) expiring(ctx context.Context) {
 	}
 	report := &i.report.Expiring
 	for _, group := range answer.GetGroups() {
+		report.Shards += group.GetPlan().GetMoreShards()
+		report.Blocks += group.GetPlan().GetMoreBlocks()
 		for _, verdict := range group.GetPlan().GetRemove() {
 			report.Shards++
 			report.Blocks += verdict.GetBlocks()

@@ -31,7 +31,7 @@ var functions = template.FuncMap{
 	"millis": func(at int64) string { return moment(time.UnixMilli(at)) },
 	"cutoff": func(at uint64) string { return moment(time.UnixMilli(int64(at))) },
 	"moment": moment, "plain": netfault.Plain, "phrases": phrases, "sentence": diagnosis.Sentence,
-	"ago": ago,
+	"ago": ago, "seconds": func(s float64) string { return span(time.Duration(s * float64(time.Second))) },
 }
 
 // zeroUnit matches a last unit whose value is zero, such as the "0h" of "90d0h", so that span can drop it.

@@ -22,8 +22,8 @@ const (
 	restFactor            = 20
 	// countWait is how long a page waits for a new count of the tenants' sizes, before it shows the previous count.
 	countWait = 150 * time.Millisecond
-	// countTimeout limits the time for counting the sizes of all tenants.
-	countTimeout = 10 * time.Minute
+	// countTimeout limits the time for counting the sizes of all tenants. The router also limits each call.
+	countTimeout = 6 * time.Hour
 	// The metric names at most metricTenants tenants. It is scraped all the time, so it reuses a count for longer than a page does.
 	metricTenants, metricFresh, metricRestFactor = 20, time.Minute, 300
 )
@@ -122,11 +122,12 @@ func (p *Pages) count(ctx context.Context) *count {
 		c.largest, c.fastest = c.bySize[0].ObjectBytes, c.byGrowth[0].RecentBytes
 	}
 	if sizes.Truncated() {
-		c.errors = append(c.errors, fmt.Sprintf("Only %d tenants are listed, because the list is limited to %d MiB.", len(c.bySize), usage.MaxBytes>>20))
+		c.errors = append(c.errors, fmt.Sprintf("Only the %d largest tenants are listed, because the list is limited to %d MiB.", len(c.bySize), usage.MaxBytes>>20))
 	}
 	c.at = time.Now()
-	if len(c.errors) == 0 { // A failed count does not delay the next count: it may have been slow only because of timeouts.
-		c.took = c.at.Sub(started)
+	c.took = c.at.Sub(started)
+	if len(c.errors) > 0 { // A failed count may have waited for timeouts, which put no load on the nodes.
+		c.took = min(c.took, sizes.Worked)
 	}
 	return c
 }

@@ -29,14 +29,27 @@ type tenantListView struct {
 	Page, Pages           int
 	Previous, Next        string
 	SizeLink, GrowingLink string
+	// Load is set if the page lists the heaviest tenants instead of the sizes.
+	Load *nodev1.TenantLoads
 }
 
-func (p *Pages) tenantList(_ context.Context, f *frame) tenantListView {
+func (p *Pages) tenantList(ctx context.Context, f *frame) tenantListView {
 	v := tenantListView{ByGrowth: f.Param("order") == "growth", Page: 1}
 	link := func(order string, page int) string {
 		return "tenants?" + url.Values{"search": {f.Param("search")}, "order": {order}, "page": {strconv.Itoa(page)}}.Encode()
 	}
 	v.SizeLink, v.GrowingLink = link("size", 1), link("growth", 1)
+	if f.Param("order") == "load" {
+		response, err := p.admin.GetActivity(ctx, &nodev1.ActivityRequest{Tenants: tenantsPerPage})
+		f.failed("The load of the tenants is not known", err)
+		for _, node := range response.GetNodes() {
+			if node.GetError() != "" {
+				f.Errors = append(f.Errors, "The load on node "+node.GetNodeId()+" is missing.")
+			}
+		}
+		v.Load = cmp.Or(response.GetTenants(), &nodev1.TenantLoads{})
+		return v
+	}
 	c := p.inventory.get(countFresh, restFactor)
 	if c == nil {
 		f.Refresh = 1
@@ -123,6 +136,9 @@ func (p *Pages) tenant(ctx context.Context, f *frame) tenantView {
 		}
 	}
 	if err := <-servicesFailed; v.Total != nil && !f.failed("The tenant's services are not known", err) {
+		if services.Truncated() {
+			f.Errors = append(f.Errors, "The tenant has too many services for this page, so their sizes may be too low.")
+		}
 		all := services.Sorted((*nodev1.TenantSize).GetObjectBytes)
 		v.Services, v.MoreServices = all[:min(len(all), servicesPerPage)], len(all) > servicesPerPage
 	}
