@@ -11,6 +11,8 @@ import (
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/skerrydb/skerry/internal/fsync"
 )
 
 // journalSizes holds the size of the first segment, the maximum size of a segment, and the maximum size of the journal.
@@ -213,7 +215,7 @@ const fillBytes, fillStep = 16 << 10, 512 << 10
 // create makes a durable segment that is filled with zeros. It calls the given function after every fillStep bytes, so that the
 // caller can pause. Like journal.recycle, it does not change the list of segments.
 func (j *journal) create(number uint64, size int, rest func()) (*segment, error) {
-	if err := errors.Join(j.fs.MkdirAll(j.dir, 0o755), j.syncDir(j.fs.PathDir(j.dir))); err != nil {
+	if err := errors.Join(j.fs.MkdirAll(j.dir, 0o755), fsync.Dir(j.fs.OpenDir, j.fs.PathDir(j.dir))); err != nil {
 		return nil, err
 	}
 	s, err := j.openSegment(number)
@@ -228,7 +230,7 @@ func (j *journal) create(number uint64, size int, rest func()) (*segment, error)
 		}
 	}
 	if err == nil {
-		err = errors.Join(s.file.Sync(), j.syncDir(j.dir))
+		err = errors.Join(s.file.Sync(), fsync.Dir(j.fs.OpenDir, j.dir))
 	}
 	if err != nil {
 		return nil, errors.Join(err, s.file.Close(), j.fs.Remove(s.path))
@@ -253,18 +255,10 @@ func (j *journal) recycle(old *segment, number uint64, size int) (*segment, erro
 		}
 		old.path = path
 	}
-	if err := j.syncDir(j.dir); err != nil {
+	if err := fsync.Dir(j.fs.OpenDir, j.dir); err != nil {
 		return nil, err
 	}
 	return &segment{number: number, mark: j.markOf(number), path: old.path, file: old.file, size: old.size}, nil
-}
-
-func (j *journal) syncDir(path string) error {
-	dir, err := j.fs.OpenDir(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
 }
 
 func (j *journal) close() (err error) {

@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/skerrydb/skerry/internal/fsync"
 )
 
 // Names of the entries in an engine's directory.
@@ -180,19 +182,10 @@ func (d *engineDir) writeFormat() error {
 	if err := d.fs.Rename(d.join(fileFormatNew), d.join(fileFormat)); err != nil {
 		return err
 	}
-	if err := syncDir(d.fs, d.path); err != nil {
+	if err := fsync.Dir(d.fs.OpenDir, d.path); err != nil {
 		return err
 	}
-	return syncDir(d.fs, d.fs.PathDir(d.path))
-}
-
-// syncDir makes the names in a directory durable.
-func syncDir(vfsys vfs.FS, path string) error {
-	dir, err := vfsys.OpenDir(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return fsync.Dir(d.fs.OpenDir, d.fs.PathDir(d.path))
 }
 
 // lockFile takes the lock or returns ErrInUse at once.

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"time"
+
+	"github.com/skerrydb/skerry/internal/fsync"
 )
 
 // Options configures a standalone database. A nil *Options means DefaultOptions.
@@ -111,11 +113,7 @@ func goneOrDirectory(path string) bool {
 }
 
 func syncParent(path string) error {
-	dir, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return fsync.Dir(os.Open, filepath.Dir(path))
 }
 
 const (

@@ -6,12 +6,13 @@
 package paced
 
 import (
-	"errors"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/skerrydb/skerry/internal/fsync"
 )
 
 // DelayMin and DelayMax are the bounds of Pace.Delay.
@@ -61,7 +62,7 @@ func (f *FS) Hurry() { close(f.closed) }
 // (cockroachdb/pebble issue 5825).
 func (f *FS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	if strings.HasPrefix(f.PathBase(name), "marker.") {
-		if err := f.syncDir(f.PathDir(name)); err != nil {
+		if err := fsync.Dir(f.OpenDir, f.PathDir(name)); err != nil {
 			return nil, err
 		}
 	}
@@ -74,14 +75,6 @@ func (f *FS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, erro
 		}
 	}
 	return f.FS.Create(name, category)
-}
-
-func (f *FS) syncDir(path string) error {
-	dir, err := f.OpenDir(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
 }
 
 // Unwrap returns the underlying file system.

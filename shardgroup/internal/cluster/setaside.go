@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skerrydb/skerry/shardgroup/internal/durable"
+	"github.com/skerrydb/skerry/internal/fsync"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
@@ -51,14 +51,14 @@ func setAside(dir, stays string) (string, error) {
 	}
 	// Move the identity file last, once the other moves are durable. While it is in place, the directory belongs to the old node.
 	for _, folder := range []string{aside, dir} {
-		if err := durable.SyncDir(folder); err != nil {
+		if err := fsync.Dir(os.Open, folder); err != nil {
 			return "", err
 		}
 	}
 	if err := os.Rename(filepath.Join(dir, identityFile), filepath.Join(aside, identityFile)); err != nil {
 		return "", fmt.Errorf("%w: %w", fault.ErrDataDir, err)
 	}
-	return aside, durable.SyncDir(dir)
+	return aside, fsync.Dir(os.Open, dir)
 }
 
 // foreignTo reports whether a name in a data directory is not part of the node's data: a file system's lost+found, or a folder

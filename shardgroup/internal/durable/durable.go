@@ -6,6 +6,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"github.com/skerrydb/skerry/internal/fsync"
 )
 
 // TemporaryPrefix is the name prefix of files that are still being written.
@@ -25,7 +27,7 @@ func Write(dir, name string, content []byte) error {
 	if err := os.Rename(temporary, filepath.Join(dir, name)); err != nil {
 		return err
 	}
-	return SyncDir(dir)
+	return fsync.Dir(os.Open, dir)
 }
 
 // Remove removes a file if there is one.
@@ -36,14 +38,5 @@ func Remove(dir, name string) error {
 		}
 		return err
 	}
-	return SyncDir(dir)
-}
-
-// SyncDir fsyncs a directory, so that the creation, renaming and removal of its files survive a crash.
-func SyncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
+	return fsync.Dir(os.Open, dir)
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/lni/dragonboat/v4/raftpb"
 
+	"github.com/skerrydb/skerry/internal/fsync"
 	"github.com/skerrydb/skerry/shardgroup/internal/durable"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
@@ -49,7 +50,7 @@ func followHostname(raftDir, hostname string, deployment uint64) error {
 		if err := os.Rename(filepath.Join(raftDir, hosts[0]), filepath.Join(raftDir, hostname)); err != nil {
 			return err
 		}
-		if err := durable.SyncDir(raftDir); err != nil {
+		if err := fsync.Dir(os.Open, raftDir); err != nil {
 			return err
 		}
 	}

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 
 	"go.uber.org/zap"
+
+	"github.com/skerrydb/skerry/internal/fsync"
 )
 
 // rotated returns the name of the i-th rotated file, or of the current file if i is 0.
@@ -32,21 +34,13 @@ func (l *Log) openFile() error {
 	}
 	if err == nil {
 		// Sync the directory too, so that a new file survives a power cut.
-		err = syncFolder(filepath.Dir(l.options.Path))
+		err = fsync.Dir(os.Open, filepath.Dir(l.options.Path))
 	}
 	if err != nil {
 		return errors.Join(err, file.Close())
 	}
 	l.file, l.size, l.torn = file, size, last[0] != '\n'
 	return nil
-}
-
-func syncFolder(path string) error {
-	folder, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(folder.Sync(), folder.Close())
 }
 
 func (l *Log) closeFile() error {
