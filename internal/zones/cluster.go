@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/retry"
 	"github.com/skerrydb/skerry/internal/subprocess"
 )
 
@@ -151,10 +152,8 @@ func (c *Cluster) awaitReady(ctx context.Context, host int) error {
 				return withLog(p, errors.Join(errors.New("the process has exited"), p.End()))
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if !retry.Pause(ctx, 100*time.Millisecond) {
 			return withLog(c.processes[host], context.Cause(ctx))
-		case <-time.After(100 * time.Millisecond):
 		}
 	}
 }

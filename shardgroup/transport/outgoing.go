@@ -13,6 +13,8 @@ import (
 
 	"github.com/lni/dragonboat/v4/raftio"
 	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 )
 
 // GetConnection implements raftio.ITransport. The connection ends with the
@@ -175,10 +177,7 @@ func (l *link) listen() {
 			l.fail(fmt.Errorf("the peer closed the connection: %w", err))
 			return
 		}
-		select {
-		case l.acks <- struct{}{}:
-		default: // one pending acknowledgement is enough
-		}
+		loops.Wake(l.acks) // one pending acknowledgement is enough
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/skerrydb/skerry/internal/dns"
 	"github.com/skerrydb/skerry/internal/unacked"
+	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 )
 
 // ErrClosed means that the transport or the connection was closed.
@@ -184,10 +185,8 @@ func (t *Transport) accept(listener net.Listener) {
 			return
 		case err != nil:
 			t.log.Error("cannot accept Raft connections, will retry", zap.Error(err), zap.Duration("again_in", pause))
-			select {
-			case <-t.ctx.Done():
+			if !loops.Pause(t.ctx, pause) {
 				return
-			case <-time.After(pause):
 			}
 			pause = min(2*pause, pauseMax)
 			continue

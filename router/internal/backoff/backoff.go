@@ -5,6 +5,8 @@ import (
 	"context"
 	"math/rand/v2"
 	"time"
+
+	"github.com/skerrydb/skerry/internal/retry"
 )
 
 // Pace holds the first delay and the maximum delay of a backoff. Each delay is twice the previous one, up to that maximum.
@@ -54,12 +56,6 @@ func (p Pace) Nth(n int) time.Duration {
 
 // Wait sleeps for d. It returns the context's error if the context ends first.
 func Wait(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-timer.C:
-		return ctx.Err()
-	}
+	retry.Pause(ctx, d)
+	return ctx.Err()
 }

@@ -230,13 +230,7 @@ func (c *Controller) gather(m *clusterv1.Map) {
 // awaitReports gives live nodes time to send their first report to a new leader.
 func (c *Controller) awaitReports(ctx context.Context) {
 	timeout := time.Duration(gatherBeats * float64(c.options.HeartbeatInterval))
-	timer := time.NewTimer(time.Until(c.began.Add(timeout)))
-	defer timer.Stop()
-	select {
-	case <-c.gathered:
-	case <-timer.C:
-	case <-ctx.Done():
-	}
+	loops.PauseUnless(ctx, time.Until(c.began.Add(timeout)), c.gathered)
 }
 
 // awaitMembers gives groups that are electing a leader time to report their members. Such elections happen after many nodes start, or

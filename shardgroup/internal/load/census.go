@@ -152,11 +152,7 @@ func (c *Census) want(r *clusterv1.Range, blocks uint64) chan struct{} {
 // Run counts until the context ends.
 func (c *Census) Run(ctx context.Context) {
 	for ctx.Err() == nil {
-		select {
-		case <-ctx.Done():
-		case <-c.wake:
-		case <-time.After(countKept):
-		}
+		loops.PauseUnless(ctx, countKept, c.wake)
 		began := time.Now()
 		c.worked = 0
 		for _, known := range c.takeDue() {

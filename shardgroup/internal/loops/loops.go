@@ -8,11 +8,7 @@ import (
 
 // Pause waits for the given time, or until the context ends. It reports whether the context is still live.
 func Pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-	return ctx.Err() == nil
+	return PauseUnless(ctx, d, nil)
 }
 
 // PauseUnless is like Pause, but also ends when the channel is signalled; see Wake.

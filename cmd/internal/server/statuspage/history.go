@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/retry"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -44,10 +45,8 @@ type history struct {
 func (p *Pages) collectHistory(ctx context.Context) {
 	// Poll more often at first, so that a new process soon has data to show.
 	for pause := time.Second; ; pause = min(pause+time.Second, sampleInterval) {
-		select {
-		case <-ctx.Done():
+		if !retry.Pause(ctx, pause) {
 			return
-		case <-time.After(pause):
 		}
 		limited, cancel := context.WithTimeout(ctx, callTimeout)
 		response, err := p.admin.GetActivity(limited, &nodev1.ActivityRequest{})
