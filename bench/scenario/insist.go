@@ -54,23 +54,8 @@ const (
 // its attempts. Insist also returns the longest gaps between acknowledgements.
 func (s *Session) Insist(ctx context.Context, o pace.Options) (*pace.Measurement, Gaps, error) {
 	watched := newGaps(time.Now())
-	ready := make([]*prepared, o.Callers)
-	m, err := pace.Run(ctx, o, func(ctx context.Context, caller int, _ uint64) (func() error, error) {
-		p := ready[caller]
-		if p == nil {
-			p = s.prepare()
-		}
-		ready[caller] = nil
-		if err := s.insist(ctx, caller, p.request); err != nil {
-			return nil, err
-		}
-		s.ledger.acknowledged(p.index)
-		watched.acknowledged(p.request.GetBlock().GetShard(), time.Now())
-		return func() error {
-			ready[caller] = s.prepare()
-			return nil
-		}, nil
-	})
+	write := s.writer(o.Callers, s.insist, func(shard uint32) { watched.acknowledged(shard, time.Now()) })
+	m, err := pace.Run(ctx, o, write)
 	if err != nil {
 		return nil, Gaps{}, err
 	}

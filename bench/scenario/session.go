@@ -116,15 +116,16 @@ func (s *Session) prepare() *prepared {
 // Write adds new blocks. At the end it retries the adds whose outcome is unknown, without measuring them, so that the set of stored
 // blocks is known.
 func (s *Session) Write(ctx context.Context, o pace.Options) (*pace.Measurement, error) {
-	m, err := pace.Run(ctx, o, s.writer(o.Callers, func(uint32) {}))
+	m, err := pace.Run(ctx, o, s.writer(o.Callers, s.add, func(uint32) {}))
 	if err != nil {
 		return nil, err
 	}
 	return m, errors.Join(ctx.Err(), s.settle(ctx))
 }
 
-// writer returns a Call that adds a new block. After each successful add, the Call passes the block's shard to the given function.
-func (s *Session) writer(callers int, acknowledged func(shard uint32)) pace.Call {
+// writer returns a Call that passes a new block to the function add. After each success, the Call passes the block's shard to the
+// function acknowledged.
+func (s *Session) writer(callers int, add func(context.Context, int, *metastorev1.AddBlockRequest) error, acknowledged func(shard uint32)) pace.Call {
 	ready := make([]*prepared, callers)
 	return func(ctx context.Context, caller int, _ uint64) (func() error, error) {
 		p := ready[caller]
@@ -132,7 +133,7 @@ func (s *Session) writer(callers int, acknowledged func(shard uint32)) pace.Call
 			p = s.prepare()
 		}
 		ready[caller] = nil
-		if err := s.add(ctx, caller, p.request); err != nil {
+		if err := add(ctx, caller, p.request); err != nil {
 			return nil, err
 		}
 		s.ledger.acknowledged(p.index)

@@ -94,7 +94,7 @@ func (s *Session) Steady(ctx context.Context, o SteadyOptions) (SteadyResult, er
 		callersEnd, workersEnd atomic.Bool
 		callers, workers       sync.WaitGroup
 		callersErr, workersErr error
-		write                  = s.writer(o.Callers, func(uint32) { added.Add(1) })
+		write                  = s.writer(o.Callers, s.add, func(uint32) { added.Add(1) })
 	)
 	workers.Go(func() {
 		r.Polls, _, workersErr = s.Compact(ctx, CompactOptions{Slots: o.Slots}, pace.Options{Callers: o.Workers, Stop: workersEnd.Load, Pause: retryPause})

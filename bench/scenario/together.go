@@ -48,7 +48,7 @@ func (s *Session) Together(ctx context.Context, groups []Group) ([]GroupDone, er
 	watched := make([]*gaps, len(groups))
 	for i := range groups {
 		if groups[i].Kind == nil {
-			calls[i] = s.writer(groups[i].Callers, func(shard uint32) {
+			calls[i] = s.writer(groups[i].Callers, s.add, func(shard uint32) {
 				if groups[i].Watched == nil || groups[i].Watched(shard) {
 					watched[i].acknowledged(shard, time.Now())
 				}
