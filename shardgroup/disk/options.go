@@ -1,6 +1,7 @@
 package disk
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -59,9 +60,7 @@ func (o Options) withDefaults() Options {
 		value *time.Duration
 		usual time.Duration
 	}{{&o.Interval, defaultInterval}, {&o.SlowAfter, defaultSlowAfter}, {&o.StallAfter, defaultStallAfter}} {
-		if *d.value == 0 {
-			*d.value = d.usual
-		}
+		*d.value = cmp.Or(*d.value, d.usual)
 	}
 	if o.FS == nil {
 		o.FS = systemFS{}

@@ -126,11 +126,8 @@ func (tx *Tx) OnCommit(fn func()) { tx.onCommit = append(tx.onCommit, fn) }
 // database's settings. After an error, nothing was written.
 func (tx *Tx) Commit() error {
 	tx.refuseManaged("commit")
-	if tx.db == nil {
-		return ErrTxClosed
-	}
-	if !tx.writable {
-		return ErrTxNotWritable
+	if err := tx.checkWritable(); err != nil {
+		return err
 	}
 	if err := tx.apply(); err != nil {
 		tx.end()

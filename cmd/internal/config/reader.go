@@ -2,6 +2,7 @@ package config
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -129,7 +130,7 @@ func (r *yamlReader) section(prefix string, node *yaml.Node, taken map[string]bo
 		return
 	}
 	if node.Kind != yaml.MappingNode {
-		r.fault(node, "%s is not a map of settings", orFile(prefix))
+		r.fault(node, "%s is not a map of settings", cmp.Or(prefix, "the file"))
 		return
 	}
 	var own []string
@@ -152,13 +153,6 @@ func (r *yamlReader) section(prefix string, node *yaml.Node, taken map[string]bo
 	for _, other := range merged {
 		r.section(prefix, resolved(other), taken)
 	}
-}
-
-func orFile(prefix string) string {
-	if prefix == "" {
-		return "the file"
-	}
-	return prefix
 }
 
 func (r *yamlReader) entry(written string, key, value *yaml.Node) {

@@ -55,9 +55,7 @@ type Options struct {
 
 func (o Options) withDefaults() Options {
 	number := func(n *int, def int) {
-		if *n == 0 {
-			*n = def
-		}
+		*n = cmp.Or(*n, def)
 	}
 	number(&o.Tenants, 3)
 	number(&o.Shards, 4)

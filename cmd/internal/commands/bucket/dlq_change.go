@@ -11,6 +11,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/change"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
@@ -137,11 +138,7 @@ func setUpDLQTakeOver(set *flag.FlagSet) cli.Action {
 	ch := change.Flags(set)
 	afresh := set.Bool("afresh", false, "start without the blocks that are in the bucket but not in the index, and end doctor's warning about them")
 	return cli.NoArgs(func(ctx context.Context, std cli.Streams) error {
-		return ch.Run(ctx, std, func(ask *change.Asker) (*change.Plan, error) {
-			state, err := ask.Cluster()
-			if err != nil {
-				return nil, err
-			}
+		return ch.RunOnState(ctx, std, func(state clusterstate.State) (*change.Plan, error) {
 			// A cluster with data format 1 rejects the take-over request, and normally has no need for it. But if the bucket's owner
 			// record keeps such a cluster from using the bucket, send the request anyway, so that the user sees the rejection.
 			held := slices.ContainsFunc(state.GetNodes(), func(n *nodev1.NodeLiveness) bool { return n.GetReport().GetBucket() != nil })
