@@ -2,6 +2,7 @@ package adaptive
 
 import (
 	"cmp"
+	"maps"
 	"math"
 	"slices"
 
@@ -52,11 +53,7 @@ func (r *Ruler) Dropped() uint64 { return r.dropped }
 
 // Build computes rules from statistics. A dataset that is no longer in the statistics keeps its rule until the rule expires.
 func (r *Ruler) Build(stats *adaptiveplacement.DistributionStats, now planner.Time, limits func(tenant string) Limits) *adaptiveplacement.PlacementRules {
-	for name, d := range r.datasets {
-		if now.Sub(d.updated) > r.config.RulesRetention {
-			delete(r.datasets, name)
-		}
-	}
+	maps.DeleteFunc(r.datasets, func(_ dataset, d *ruled) bool { return now.Sub(d.updated) > r.config.RulesRetention })
 	b := &rulesBuilder{rules: &adaptiveplacement.PlacementRules{CreatedAt: stats.GetCreatedAt()}, tenants: map[string]uint32{}}
 	seen := map[dataset]bool{}
 	for _, d := range stats.GetDatasets() {

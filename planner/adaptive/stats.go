@@ -162,11 +162,7 @@ func (s *Statistics) Build(now, created planner.Time) Built {
 	for of, f := range s.rates {
 		sums[of.Key] += f.at(now, s.config.Window)
 	}
-	keys := make([]Key, 0, len(sums))
-	for key := range sums {
-		keys = append(keys, key)
-	}
-	slices.SortFunc(keys, Key.compare)
+	keys := slices.SortedFunc(maps.Keys(sums), Key.compare)
 
 	b := &builder{stats: &adaptiveplacement.DistributionStats{CreatedAt: int64(created)}, shards: map[owned]uint32{}}
 	built := Built{DistributionStats: b.stats}

@@ -1,6 +1,9 @@
 package delivery
 
-import "time"
+import (
+	"maps"
+	"time"
+)
 
 // gathering tracks the transfers that accumulate for a range that recently received a batch.
 //
@@ -53,9 +56,5 @@ func (p *planner) startGathering() {
 		behind := p.plan.More || batch.full(p.config) || batch.Bytes > p.config.BatchBytes/2
 		p.gathering[batch.key()] = &gathering{since: p.now, behind: behind}
 	}
-	for key, g := range p.gathering {
-		if p.now.Sub(g.since) > 2*p.config.GatherMax {
-			delete(p.gathering, key)
-		}
-	}
+	maps.DeleteFunc(p.gathering, func(_ rangeKey, g *gathering) bool { return p.now.Sub(g.since) > 2*p.config.GatherMax })
 }

@@ -3,6 +3,7 @@ package delivery
 import (
 	"errors"
 	"iter"
+	"maps"
 	"slices"
 	"time"
 
@@ -347,9 +348,5 @@ func (p *planner) start(key rangeKey, batch *Batch) {
 
 // forget drops the state of groups that have neither failures nor batches in flight.
 func (l *Loop) forget() {
-	for id, d := range l.groups {
-		if d.failures == 0 && d.inFlight == 0 {
-			delete(l.groups, id)
-		}
-	}
+	maps.DeleteFunc(l.groups, func(_ uint64, d *destination) bool { return d.failures == 0 && d.inFlight == 0 })
 }

@@ -1,6 +1,7 @@
 package dlq
 
 import (
+	"maps"
 	"math/rand/v2"
 	"sync"
 	"time"
@@ -78,11 +79,7 @@ func (t *backoffs) swept(whole bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if whole {
-		for name, row := range t.rows {
-			if row.met != t.sweep {
-				delete(t.rows, name)
-			}
-		}
+		maps.DeleteFunc(t.rows, func(_ string, row *backoff) bool { return row.met != t.sweep })
 	}
 	t.sweep++
 }

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"maps"
 	"time"
 
 	"github.com/lni/dragonboat/v4/raftpb"
@@ -97,11 +98,7 @@ func (r *repeats) note(message raftpb.Message, now time.Time) {
 
 // forget makes room by removing the expired records, or all records if that is not enough.
 func (r *repeats) forget(now time.Time) {
-	for to, message := range r.last {
-		if !now.Before(message.until) {
-			delete(r.last, to)
-		}
-	}
+	maps.DeleteFunc(r.last, func(_ replica, message largeMessage) bool { return !now.Before(message.until) })
 	if len(r.last) >= repeatsMax {
 		clear(r.last)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"sync"
 	"time"
 
@@ -143,9 +144,5 @@ func (g *gathered) take(a answer, add addSample) {
 // forget drops the processes that have not responded within the given time.
 func (g *gathered) forget(after time.Duration) {
 	now := g.clock()
-	for process, c := range g.processes {
-		if now.Sub(c.at) > after {
-			delete(g.processes, process)
-		}
-	}
+	maps.DeleteFunc(g.processes, func(_ string, c *counted) bool { return now.Sub(c.at) > after })
 }

@@ -3,6 +3,7 @@ package load
 import (
 	"context"
 	"errors"
+	"maps"
 	"math"
 	"slices"
 	"sync"
@@ -171,11 +172,7 @@ func (c *Census) Run(ctx context.Context) {
 func (c *Census) takeDue() (due []*counted) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for id, known := range c.ranges {
-		if time.Since(known.asked) > countKept {
-			delete(c.ranges, id)
-		}
-	}
+	maps.DeleteFunc(c.ranges, func(_ uint64, known *counted) bool { return time.Since(known.asked) > countKept })
 	due, c.due = c.due, nil
 	return due
 }

@@ -2,6 +2,7 @@ package raft
 
 import (
 	"fmt"
+	"maps"
 	"strings"
 	"sync"
 
@@ -109,11 +110,7 @@ func (r *registry) Remove(shardID, replicaID uint64) {
 func (r *registry) RemoveShard(shardID uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for replica := range r.replicas {
-		if replica.ShardID == shardID {
-			delete(r.replicas, replica)
-		}
-	}
+	maps.DeleteFunc(r.replicas, func(replica raftio.NodeInfo, _ member) bool { return replica.ShardID == shardID })
 }
 
 // Resolve returns the group's alias of a replica's address, and a key that spreads the groups over the connections to that
