@@ -13,6 +13,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/deletions"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/gaps"
+	"github.com/skerrydb/skerry/shardgroup/internal/merger"
 	"github.com/skerrydb/skerry/shardgroup/internal/moves"
 	"github.com/skerrydb/skerry/shardgroup/internal/objectcheck"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
@@ -36,6 +37,7 @@ type features struct {
 	*deadletters.DeadLetters
 	*backups.Backups
 	recorder *recorder.Recorder
+	merger   *merger.Merger
 	gaps     *gaps.Finder
 	objects  *objectcheck.Checker
 }
@@ -61,13 +63,16 @@ func (n *Node) wireFeatures() {
 	f.Relays = relay.New(relay.Options{
 		Groups: n.groups, Peers: n.peers, Reads: f.Reads, Cluster: n.cluster, Clock: clock, Disk: n.disk, Backups: n.scans, Meter: n.meter,
 	}, n.log)
-	f.Compactor = compactor.New(compactor.Options{
-		Config: o.Compaction,
-		Groups: n.groups, Reads: f.Reads, Cluster: n.cluster, Clock: clock, Bucket: n.bucket, Relays: f.Relays, Deletions: f.Deletions, Meter: n.meter,
-	}, n.log)
 	f.Sweeper = sweeper.New(sweeper.Options{
 		Retention: o.Retention, Interval: o.RetentionInterval, Periods: o.Periods, Overrides: n.overrides,
 		Groups: n.groups, Reads: f.Reads, Cluster: n.cluster, Clock: clock, Bucket: n.bucket,
+	}, n.log)
+	f.merger = merger.New(merger.Options{
+		Groups: n.groups, Cluster: n.cluster, Clock: clock, Bucket: n.bucket, Periods: f.Sweeper.Periods, Interval: 5 * o.HeartbeatInterval,
+	}, n.log.Named("merger"))
+	f.Compactor = compactor.New(compactor.Options{
+		Config: o.Compaction, Merging: f.merger.Status,
+		Groups: n.groups, Reads: f.Reads, Cluster: n.cluster, Clock: clock, Bucket: n.bucket, Relays: f.Relays, Deletions: f.Deletions, Meter: n.meter,
 	}, n.log)
 	f.Moves = moves.New(moves.Options{Groups: n.groups, Peers: n.peers, Cluster: n.cluster, Disk: n.disk, Scans: n.scans, Census: n.census, Brake: &n.brake})
 	f.DeadLetters = deadletters.New(deadletters.Options{
@@ -80,6 +85,7 @@ func (n *Node) wireFeatures() {
 	n.metrics.add(slices.Concat(
 		f.Reads.Collectors(), f.Deletions.Collectors(), f.Relays.Collectors(), f.Compactor.Collectors(), f.Sweeper.Collectors(),
 		f.Moves.Collectors(), f.DeadLetters.Collectors(), n.scans.Collectors(), n.bucket.Collectors(), f.objects.Collectors(),
+		f.merger.Collectors(),
 	)...)
 }
 
@@ -89,6 +95,7 @@ func (f *features) leadData(ctx context.Context, g *raft.Replica, epoch uint64) 
 	leading.Go(func() { f.Relays.Lead(ctx, g) })
 	leading.Go(func() { f.Sweeper.Lead(ctx, g, epoch) })
 	leading.Go(func() { f.Deletions.Lead(ctx, g) })
+	leading.Go(func() { f.merger.Lead(ctx, g) })
 	leading.Go(func() { f.Moves.Lead(ctx, g) })
 	leading.Go(func() { f.DeadLetters.Lead(ctx, g) })
 	leading.Wait()

@@ -81,6 +81,7 @@ var dataHandlers = map[raftlogv1.Kind]versionedHandler{
 	raftlogv1.Kind_KIND_REWRITE_BLOCK:  {clusterv1.FeatureServiceDeletion.Format(), rewriteBlock},
 
 	raftlogv1.Kind_KIND_SWEEP_BLOCKS: {clusterv1.FeatureBlockExpiry.Format(), sweepRetention},
+	raftlogv1.Kind_KIND_MERGE_BLOCKS: {clusterv1.FeatureMerging.Format(), mergeBlocks},
 }
 
 var directoryHandlers = map[raftlogv1.Kind]versionedHandler{
@@ -98,11 +99,11 @@ type update struct {
 	// beforeFormat runs before rows of a data format that is new to the group are written; see Machine.BeforeFormat.
 	beforeFormat func(uint32) error
 	*groupState
-	rules    // how to apply the current command
-	index    *index.Writer
-	heads    *heads.Writer
-	cache    *index.GroupCache
-	arrivals *arrivals
+	rules   // how to apply the current command
+	index   *index.Writer
+	heads   *heads.Writer
+	cache   *index.GroupCache
+	changes *changes
 	// The field blocks decodes the blocks in commands. The decoder can reuse its memory for the next block, because the index keeps
 	// nothing of a decoded block except its strings.
 	blocks *metastorev1.BlockDecoder
@@ -124,7 +125,7 @@ func (m *Machine) newUpdate(tx *kv.Tx, known *groupState) *update {
 	u := &update{
 		tx: tx, handlers: m.handlers, beforeFormat: m.beforeFormat, mark: m.awaited.mark,
 		groupState: known, index: index.NewWriter(tx, m.memory.index), cache: m.memory.index, blocks: m.memory.blocks,
-		heads: heads.NewWriter(tx), arrivals: &m.memory.arrivals,
+		heads: heads.NewWriter(tx), changes: &m.memory.changes,
 	}
 	u.index.Hide(u.deleted.Hidden())
 	return u

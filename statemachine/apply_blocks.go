@@ -103,6 +103,9 @@ func (u *update) removeBlock(key index.ShardKey, id ulid.ULID) (bool, error) {
 		u.header.objectBytes -= entry.ObjectBytes
 		return true, err
 	}
+	if key.Tenant != "" {
+		u.changes.note(key.Partition, u.header.applied)
+	}
 	objectBytes, existed, err := u.index.Remove(key, id, u.header.applied)
 	if existed && err == nil {
 		u.header.blocks--
@@ -125,7 +128,7 @@ func (u *update) fileBlock(key index.ShardKey, id ulid.ULID, block *metastorev1.
 		return false, err
 	}
 	size := block.GetSize()
-	u.arrivals.note(id, u.header.applied)
+	u.changes.note(index.PartitionOf(id), u.header.applied)
 	added, err := u.index.Add(key, id, block, u.header.applied)
 	if added && err == nil {
 		u.header.blocks++

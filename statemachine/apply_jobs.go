@@ -56,7 +56,11 @@ func (d *decided) complete(completion *raftlogv1.JobCompletion) error {
 		return err
 	}
 	if len(left) == len(sources) {
+		before := d.header
 		err = d.replace(completion, state, sources)
+		if job.GetMerge() && len(sources) > 1 && err == nil {
+			err = d.addSavings(before)
+		}
 	} else {
 		err = d.discard(job, left, completion.GetBlocks())
 	}

@@ -115,6 +115,10 @@ func checkRemoval(r *raftlogv1.RemoveBlocks, span *clusterv1.RangeRef) ([]ulid.U
 func (u *update) remove(tenant string, shard uint32, ids []ulid.ULID, withTombstones bool) (*raftlogv1.RemovalOutcome, error) {
 	outcome, removed := &raftlogv1.RemovalOutcome{}, map[ulid.ULID]bool{}
 	d := &deletion{update: u, tenant: tenant}
+	merging, err := u.freeFromMerges(tenant, shard, ids)
+	if err != nil {
+		return nil, err
+	}
 	// The ids are sorted, so the ids of each partition are adjacent.
 	for len(ids) > 0 {
 		key := index.KeyOf(ids[0], tenant, shard)
@@ -132,7 +136,7 @@ func (u *update) remove(tenant string, shard uint32, ids []ulid.ULID, withTombst
 			if err != nil {
 				return nil, err
 			}
-			if busy {
+			if busy || slices.Contains(merging, block.ID.String()) {
 				outcome.Busy = append(outcome.Busy, block.ID.String())
 				continue
 			}
@@ -172,7 +176,7 @@ func listedBlocks(u *update, key index.ShardKey, ids []ulid.ULID) ([]index.Liste
 }
 
 // isBusy reports whether an indexed block is the source of a job. Below the last compaction level, every block is either queued or in
-// a job. A block of the last level can only be in a job that rewrites it without deleted services.
+// a job. For a block of the last level, only a rewrite counts; merges are found by mergesWith.
 func isBusy(u *update, key queue.Key, id ulid.ULID) (bool, error) {
 	if key.Level >= queue.Levels {
 		state, err := u.tables.jobs.Get(metastorev1.JobName([]string{id.String()}, key.Tenant, key.Shard, key.Level))

@@ -123,6 +123,7 @@ func expireShard(u *update, expired *raftlogv1.ExpiredShard, key index.ShardKey,
 	if err != nil {
 		return err
 	}
+	u.changes.note(key.Partition, u.header.applied)
 	u.header.blocks -= blocks
 	u.header.objectBytes -= objectBytes
 	outcome.Shards++

@@ -96,6 +96,9 @@ func rewriteBlock(u *update, command *raftlogv1.Command) (*raftlogv1.Result, err
 	if existing, err := tables.jobs.Get(job.GetName()); existing != nil || err != nil {
 		return results.Already(), err
 	}
+	if merging, err := u.freeFromMerges(job.GetTenant(), job.GetShard(), ids); len(merging) > 0 || err != nil {
+		return results.Already(), err
+	}
 	free, err := u.hasBlock(job.GetTenant(), job.GetShard(), ids[0])
 	if free && job.GetLevel() < queue.Levels {
 		free, err = u.allQueued(keyOf(job), ids)

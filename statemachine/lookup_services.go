@@ -111,6 +111,9 @@ func (q ServiceDeletions) read(v *view) (any, error) {
 		owner = ""
 	}
 	return response, tombstones.NewView(v.tx).All(func(t *raftlogv1.Tombstone) bool {
+		if t.GetSince() > v.header.logTime {
+			return true // retention keeps these objects for a day, so that it can be undone
+		}
 		for i := 0; t.GetTenant() == owner && i < len(t.GetBlocks()); i++ {
 			id, _ := metastorev1.ParseID(t.GetBlocks()[i]) // stored tombstones hold only valid ids
 			for _, d := range response.Deletions {

@@ -47,7 +47,7 @@ type memory struct {
 	streams  atomic.Pointer[streamCaches] // nil if caching is turned off
 	cutoffs  atomic.Pointer[cutoffs]      // nil until the first update
 	outlines atomic.Pointer[outline.Set]  // nil if caching is turned off, and while a snapshot is installed
-	arrivals arrivals
+	changes  changes
 }
 
 // streamCaches holds what readers have learned about streams while the group had certain ranges. It is valid for no other ranges,

@@ -12,21 +12,26 @@ import (
 // jobs with fewer failures come first.
 func (p *poll) assign() error {
 	for level := range p.ranks() {
-		if err := p.assignWaiting(uint32(level)); err != nil {
-			return err
-		}
-		if err := p.assignExpired(uint32(level)); err != nil {
+		if err := p.assignLevel(uint32(level)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// rewriteLevel is the level of the jobs that rewrite a block to drop deleted services. It is stored with the jobs, so it must not depend on the settings.
-const rewriteLevel = 3
+func (p *poll) assignLevel(level uint32) (err error) {
+	defer func(all int) { p.offered = all }(p.offered)
+	if p.offered, err = p.slotsFor(level); err != nil {
+		return err
+	}
+	if err := p.assignWaiting(level); err != nil {
+		return err
+	}
+	return p.assignExpired(level)
+}
 
-// ranks returns the number of levels that jobs can have, including rewriteLevel.
-func (p *poll) ranks() int { return max(len(p.config.Compaction.Levels), rewriteLevel) + 1 }
+// ranks returns the number of levels that jobs can have, including those of rewrites and merges.
+func (p *poll) ranks() int { return max(len(p.config.Compaction.Levels), mergeLevel) + 1 }
 
 func (p *poll) assigned() bool { return len(p.Assign)+p.regrouped >= p.room() }
 

@@ -48,6 +48,8 @@ type Config struct {
 	PollJobsMax int
 	// Paused stops assigning and creating jobs. Workers' reports are still accepted.
 	Paused bool
+	// Spare means that no other group needs the offered slots, so that rewrites and merges may take them.
+	Spare bool
 }
 
 // Defaults returns the default settings. They equal Pyroscope's, where Pyroscope has such a setting.

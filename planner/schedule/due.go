@@ -64,10 +64,7 @@ func (p poll) countExisting(due *compaction.Due, limit int) error {
 			due.Add(1, job.CreatedAt)
 		}
 	}
-	if err := p.assignWaiting(due.Level); err != nil {
-		return err
-	}
-	if err := p.assignExpired(due.Level); err != nil {
+	if err := p.assignLevel(due.Level); err != nil {
 		return err
 	}
 	if due.Jobs > 0 || p.config.FailuresMax == 0 {

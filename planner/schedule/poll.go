@@ -203,7 +203,7 @@ type View interface {
 // Job is the state of a job.
 type Job struct {
 	Name string
-	// Level is the compaction level of the job's source blocks. For a job that rewrites a block it is 3, so that the job is assigned last.
+	// Level is the compaction level of the job's source blocks. It is 3 for a rewrite and 4 for a merge, so that these come last.
 	Level  uint32
 	Status Status
 	// Token is that of the last assignment, or 0 if the job was never assigned.

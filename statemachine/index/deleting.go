@@ -139,6 +139,8 @@ type BlockInfo struct {
 	Listed
 	Bounds
 	ObjectBytes uint64
+	// ProfileBytes is the largest table of profiles in any dataset, and SymbolBytes the largest rest of a dataset.
+	ProfileBytes, SymbolBytes uint64
 }
 
 // EachBlock calls fn for each block of a shard, in order of arrival.
@@ -170,7 +172,15 @@ func infoOf(stored []byte) (BlockInfo, error) {
 	}
 	var other metastorev1.BlockMeta
 	err = other.UnmarshalVT(b.other)
-	return BlockInfo{Listed{h.id, other.GetCompactionLevel()}, h.Bounds, other.GetSize()}, err
+	info := BlockInfo{Listed: Listed{h.id, other.GetCompactionLevel()}, Bounds: h.Bounds, ObjectBytes: other.GetSize()}
+	for len(b.datasets.rest) > 0 && err == nil {
+		var d dataset
+		d, _, err = b.next(h)
+		profiles, symbols := d.sizes()
+		info.ProfileBytes = max(info.ProfileBytes, profiles)
+		info.SymbolBytes = max(info.SymbolBytes, symbols)
+	}
+	return info, err
 }
 
 // Renumbering rebuilds a shard's strings, series and postings from its remaining blocks. It happens when three conditions hold: at

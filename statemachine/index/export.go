@@ -14,6 +14,7 @@ const (
 	blockID, blockTenant, blockMinTime, blockMaxTime = 2, 3, 6, 7
 	blockCreatedBy, blockDatasets, blockStringTable  = 8, 10, 11
 	blockSize, datasetSize                           = 9, 6
+	datasetContents                                  = 5
 	datasetTenant, datasetName                       = 1, 2
 	datasetMinTime, datasetMaxTime, datasetLabels    = 3, 4, 8
 )

@@ -95,6 +95,22 @@ func (r Reader) Partitions(after ShardKey, fn func(ShardInfo) (bool, error)) err
 	return nil
 }
 
+// PartitionStarts lists the partitions that have index shards, with one seek for each.
+func (r Reader) PartitionStarts() (starts []uint64) {
+	rows := r.tx.Bucket(partitionsName)
+	if rows == nil {
+		return nil
+	}
+	cursor := rows.HeadCursor(nil)
+	defer cursor.Release()
+	for row, _ := cursor.First(); len(row) >= 8; {
+		start := binary.BigEndian.Uint64(row)
+		starts = append(starts, start)
+		row, _ = cursor.Seek(binary.BigEndian.AppendUint64(nil, start+1))
+	}
+	return starts
+}
+
 // TenantsIn calls fn with the name and bounds of each tenant that has datasets in a segment shard. It goes in name order, and
 // stops when fn returns false.
 func (r Reader) TenantsIn(key ShardKey, fn func(tenant string, bounds Bounds) bool) error {

@@ -102,6 +102,19 @@ func EncodedServices(key ShardKey, encoded []byte, fn ServiceFunc) error {
 	return nil
 }
 
+// sizes returns the size of a dataset's first section, which holds the profiles, and that of its series and symbols.
+func (d dataset) sizes() (profiles, symbols uint64) {
+	size := varintField(d.other, datasetSize)
+	for r := (fieldReader{reader: reader{rest: d.other}}); r.next(); {
+		if offsets := (reader{rest: r.content}); r.tag>>3 == datasetContents {
+			if start, end := offsets.uvarint(), offsets.uvarint(); !offsets.failed {
+				profiles = min(size, end-start)
+			}
+		}
+	}
+	return profiles, size - profiles
+}
+
 // varintField returns the value of a field in an encoded protobuf message, or 0 if the field is absent.
 func varintField(message []byte, number uint64) uint64 {
 	for r := (fieldReader{reader: reader{rest: message}}); r.next(); {

@@ -23,6 +23,7 @@ import (
 
 	"github.com/oklog/ulid/v2"
 
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine/queue"
 	"github.com/skerrydb/skerry/storage/kv"
@@ -39,8 +40,14 @@ var (
 // HotRows returns the rows that the store should cache. A job is read about six times in its short life.
 func HotRows() []kv.Rows { return []kv.Rows{{Bucket: jobsName}, {Bucket: totalsName}} }
 
+// MergeRank is the rank of the jobs that merge finished blocks. They come last.
+const MergeRank = queue.Levels + 1
+
 // Rank returns the level under which a job is ordered and counted. Jobs that rewrite a block rank after all compaction jobs, whatever the block's level.
 func Rank(job *raftlogv1.CompactionJob) uint32 {
+	if job.GetMerge() {
+		return MergeRank
+	}
 	if job.GetRewrite() {
 		return queue.Levels
 	}
@@ -142,6 +149,24 @@ func (w *Writer) Delete(state *raftlogv1.JobState) error {
 		return err
 	}
 	return w.jobs.Delete([]byte(state.GetJob().GetName()))
+}
+
+// Merges returns the merges of a tenant and shard. It reads the names of all merges, of which leaders keep few.
+func (w *Writer) Merges(tenant string, shard uint32) (merges []*raftlogv1.JobState, err error) {
+	cursor := w.order.PrefixCursor([]byte{MergeRank})
+	defer cursor.Release()
+	for k, _ := cursor.First(); len(k) > orderFixed; k, _ = cursor.Next() {
+		name := string(k[orderFixed:])
+		if itsTenant, itsShard, _, _ := metastorev1.ParseJobName(name); itsTenant != tenant || itsShard != shard {
+			continue
+		}
+		state, err := w.Get(name)
+		if state == nil {
+			return nil, cmp.Or(err, errRow)
+		}
+		merges = append(merges, state)
+	}
+	return merges, nil
 }
 
 // All calls fn for every job, in name order. fn must not change the table.

@@ -204,6 +204,12 @@ func (d *Drawing) node(id string, words []string) error {
 			for group := range strings.SplitSeq(groups, ",") {
 				view.Report.Retention.Questions = append(view.Report.Retention.Questions, &nodev1.RetentionQuestion{GroupId: number(group), Period: int64(span(period))})
 			}
+		case "overdue": // the number of a cause, for one of three tenants; must follow keeps=
+			view.Report.Retention.OverdueTenants = 3
+			view.Report.Retention.Overdue = []*nodev1.OverdueData{{
+				Tenant: "a b", Due: int64(Now.Add(-48 * time.Hour)), Cause: nodev1.OverdueData_Cause(number(value)),
+				Reason: "REASON", Object: "blocks/1/a b/ID/block.bin",
+			}}
 		case "undeleted": // GROUP:OBJECT or GROUP::ERROR; must follow keeps=
 			parts := append(strings.Split(value, ":"), "")
 			r := view.Report.Retention

@@ -766,7 +766,9 @@ type CompactionStatusResponse struct {
 	// Totals over the groups that responded, lowest level first.
 	Levels []*v11.LevelBacklog `protobuf:"bytes,1,rep,name=levels,proto3" json:"levels,omitempty"`
 	// Sorted by group id.
-	Groups        []*GroupCompaction `protobuf:"bytes,2,rep,name=groups,proto3" json:"groups,omitempty"`
+	Groups []*GroupCompaction `protobuf:"bytes,2,rep,name=groups,proto3" json:"groups,omitempty"`
+	// Totals over the groups.
+	Merging       *v11.MergeStatus `protobuf:"bytes,3,opt,name=merging,proto3" json:"merging,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -811,6 +813,13 @@ func (x *CompactionStatusResponse) GetLevels() []*v11.LevelBacklog {
 func (x *CompactionStatusResponse) GetGroups() []*GroupCompaction {
 	if x != nil {
 		return x.Groups
+	}
+	return nil
+}
+
+func (x *CompactionStatusResponse) GetMerging() *v11.MergeStatus {
+	if x != nil {
+		return x.Merging
 	}
 	return nil
 }
@@ -2958,10 +2967,11 @@ const file_admin_v1_admin_proto_rawDesc = "" +
 	"\aoutcome\x18\x01 \x01(\v2!.skerry.raftlog.v1.RemovalOutcomeR\aoutcome\"L\n" +
 	"\x17CompactionStatusRequest\x12\x1b\n" +
 	"\tgroup_ids\x18\x01 \x03(\x04R\bgroupIds\x12\x14\n" +
-	"\x05limit\x18\x02 \x01(\rR\x05limit\"\x8a\x01\n" +
+	"\x05limit\x18\x02 \x01(\rR\x05limit\"\xc1\x01\n" +
 	"\x18CompactionStatusResponse\x124\n" +
 	"\x06levels\x18\x01 \x03(\v2\x1c.skerry.node.v1.LevelBacklogR\x06levels\x128\n" +
-	"\x06groups\x18\x02 \x03(\v2 .skerry.admin.v1.GroupCompactionR\x06groups\"\x84\x01\n" +
+	"\x06groups\x18\x02 \x03(\v2 .skerry.admin.v1.GroupCompactionR\x06groups\x125\n" +
+	"\amerging\x18\x03 \x01(\v2\x1b.skerry.node.v1.MergeStatusR\amerging\"\x84\x01\n" +
 	"\x0fGroupCompaction\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12@\n" +
 	"\x06status\x18\x02 \x01(\v2(.skerry.node.v1.CompactionStatusResponseR\x06status\x12\x14\n" +
@@ -3200,45 +3210,46 @@ var file_admin_v1_admin_proto_goTypes = []any{
 	(v11.RemovalCause)(0),                    // 63: skerry.node.v1.RemovalCause
 	(*v13.RemovalOutcome)(nil),               // 64: skerry.raftlog.v1.RemovalOutcome
 	(*v11.LevelBacklog)(nil),                 // 65: skerry.node.v1.LevelBacklog
-	(*v11.CompactionStatusResponse)(nil),     // 66: skerry.node.v1.CompactionStatusResponse
-	(*v11.ListTombstonesResponse)(nil),       // 67: skerry.node.v1.ListTombstonesResponse
-	(*v11.TransferStatusResponse)(nil),       // 68: skerry.node.v1.TransferStatusResponse
-	(*v11.PlanRetentionResponse)(nil),        // 69: skerry.node.v1.PlanRetentionResponse
-	(*v13.RetentionApproval)(nil),            // 70: skerry.raftlog.v1.RetentionApproval
-	(*v13.RetentionUndone)(nil),              // 71: skerry.raftlog.v1.RetentionUndone
-	(*v11.ApproveRetentionResponse)(nil),     // 72: skerry.node.v1.ApproveRetentionResponse
-	(v11.ControlCompactionRequest_Action)(0), // 73: skerry.node.v1.ControlCompactionRequest.Action
-	(*v11.GetDLQStatusResponse)(nil),         // 74: skerry.node.v1.GetDLQStatusResponse
-	(*v11.ListDLQRequest)(nil),               // 75: skerry.node.v1.ListDLQRequest
-	(*v11.ListDLQResponse)(nil),              // 76: skerry.node.v1.ListDLQResponse
-	(*v11.GetDLQEntryResponse)(nil),          // 77: skerry.node.v1.GetDLQEntryResponse
-	(*v11.RetryDLQRequest)(nil),              // 78: skerry.node.v1.RetryDLQRequest
-	(*v11.RetryDLQResponse)(nil),             // 79: skerry.node.v1.RetryDLQResponse
-	(*v11.PurgeDLQRequest)(nil),              // 80: skerry.node.v1.PurgeDLQRequest
-	(*v11.PurgeDLQResponse)(nil),             // 81: skerry.node.v1.PurgeDLQResponse
-	(*v11.QueryCost)(nil),                    // 82: skerry.node.v1.QueryCost
-	(*v11.DescribePlacementRequest)(nil),     // 83: skerry.node.v1.DescribePlacementRequest
-	(*v11.DescribePlacementResponse)(nil),    // 84: skerry.node.v1.DescribePlacementResponse
-	(*v12.TenantStats)(nil),                  // 85: metastore.v1.TenantStats
-	(*v11.Worker)(nil),                       // 86: skerry.node.v1.Worker
-	(*v11.CallFailures)(nil),                 // 87: skerry.node.v1.CallFailures
-	(*v11.TenantLoads)(nil),                  // 88: skerry.node.v1.TenantLoads
-	(*v11.ActivityResponse)(nil),             // 89: skerry.node.v1.ActivityResponse
-	(*v11.PlanRebalanceRequest)(nil),         // 90: skerry.node.v1.PlanRebalanceRequest
-	(*DeleteServiceRequest)(nil),             // 91: skerry.admin.v1.DeleteServiceRequest
-	(*ListServiceDeletionsRequest)(nil),      // 92: skerry.admin.v1.ListServiceDeletionsRequest
-	(*v11.PinRequest)(nil),                   // 93: skerry.node.v1.PinRequest
-	(*v11.ReadTableRequest)(nil),             // 94: skerry.node.v1.ReadTableRequest
-	(*v11.RestoreGroupRequest)(nil),          // 95: skerry.node.v1.RestoreGroupRequest
-	(*v11.ActivityRequest)(nil),              // 96: skerry.node.v1.ActivityRequest
-	(*v11.TenantSizesRequest)(nil),           // 97: skerry.node.v1.TenantSizesRequest
-	(*v11.PlanRebalanceResponse)(nil),        // 98: skerry.node.v1.PlanRebalanceResponse
-	(*v11.ServiceDeletion)(nil),              // 99: skerry.node.v1.ServiceDeletion
-	(*v11.ListServiceDeletionsResponse)(nil), // 100: skerry.node.v1.ListServiceDeletionsResponse
-	(*v11.PinResponse)(nil),                  // 101: skerry.node.v1.PinResponse
-	(*v11.ReadTableResponse)(nil),            // 102: skerry.node.v1.ReadTableResponse
-	(*v11.RestoreGroupResponse)(nil),         // 103: skerry.node.v1.RestoreGroupResponse
-	(*v11.TenantSizesResponse)(nil),          // 104: skerry.node.v1.TenantSizesResponse
+	(*v11.MergeStatus)(nil),                  // 66: skerry.node.v1.MergeStatus
+	(*v11.CompactionStatusResponse)(nil),     // 67: skerry.node.v1.CompactionStatusResponse
+	(*v11.ListTombstonesResponse)(nil),       // 68: skerry.node.v1.ListTombstonesResponse
+	(*v11.TransferStatusResponse)(nil),       // 69: skerry.node.v1.TransferStatusResponse
+	(*v11.PlanRetentionResponse)(nil),        // 70: skerry.node.v1.PlanRetentionResponse
+	(*v13.RetentionApproval)(nil),            // 71: skerry.raftlog.v1.RetentionApproval
+	(*v13.RetentionUndone)(nil),              // 72: skerry.raftlog.v1.RetentionUndone
+	(*v11.ApproveRetentionResponse)(nil),     // 73: skerry.node.v1.ApproveRetentionResponse
+	(v11.ControlCompactionRequest_Action)(0), // 74: skerry.node.v1.ControlCompactionRequest.Action
+	(*v11.GetDLQStatusResponse)(nil),         // 75: skerry.node.v1.GetDLQStatusResponse
+	(*v11.ListDLQRequest)(nil),               // 76: skerry.node.v1.ListDLQRequest
+	(*v11.ListDLQResponse)(nil),              // 77: skerry.node.v1.ListDLQResponse
+	(*v11.GetDLQEntryResponse)(nil),          // 78: skerry.node.v1.GetDLQEntryResponse
+	(*v11.RetryDLQRequest)(nil),              // 79: skerry.node.v1.RetryDLQRequest
+	(*v11.RetryDLQResponse)(nil),             // 80: skerry.node.v1.RetryDLQResponse
+	(*v11.PurgeDLQRequest)(nil),              // 81: skerry.node.v1.PurgeDLQRequest
+	(*v11.PurgeDLQResponse)(nil),             // 82: skerry.node.v1.PurgeDLQResponse
+	(*v11.QueryCost)(nil),                    // 83: skerry.node.v1.QueryCost
+	(*v11.DescribePlacementRequest)(nil),     // 84: skerry.node.v1.DescribePlacementRequest
+	(*v11.DescribePlacementResponse)(nil),    // 85: skerry.node.v1.DescribePlacementResponse
+	(*v12.TenantStats)(nil),                  // 86: metastore.v1.TenantStats
+	(*v11.Worker)(nil),                       // 87: skerry.node.v1.Worker
+	(*v11.CallFailures)(nil),                 // 88: skerry.node.v1.CallFailures
+	(*v11.TenantLoads)(nil),                  // 89: skerry.node.v1.TenantLoads
+	(*v11.ActivityResponse)(nil),             // 90: skerry.node.v1.ActivityResponse
+	(*v11.PlanRebalanceRequest)(nil),         // 91: skerry.node.v1.PlanRebalanceRequest
+	(*DeleteServiceRequest)(nil),             // 92: skerry.admin.v1.DeleteServiceRequest
+	(*ListServiceDeletionsRequest)(nil),      // 93: skerry.admin.v1.ListServiceDeletionsRequest
+	(*v11.PinRequest)(nil),                   // 94: skerry.node.v1.PinRequest
+	(*v11.ReadTableRequest)(nil),             // 95: skerry.node.v1.ReadTableRequest
+	(*v11.RestoreGroupRequest)(nil),          // 96: skerry.node.v1.RestoreGroupRequest
+	(*v11.ActivityRequest)(nil),              // 97: skerry.node.v1.ActivityRequest
+	(*v11.TenantSizesRequest)(nil),           // 98: skerry.node.v1.TenantSizesRequest
+	(*v11.PlanRebalanceResponse)(nil),        // 99: skerry.node.v1.PlanRebalanceResponse
+	(*v11.ServiceDeletion)(nil),              // 100: skerry.node.v1.ServiceDeletion
+	(*v11.ListServiceDeletionsResponse)(nil), // 101: skerry.node.v1.ListServiceDeletionsResponse
+	(*v11.PinResponse)(nil),                  // 102: skerry.node.v1.PinResponse
+	(*v11.ReadTableResponse)(nil),            // 103: skerry.node.v1.ReadTableResponse
+	(*v11.RestoreGroupResponse)(nil),         // 104: skerry.node.v1.RestoreGroupResponse
+	(*v11.TenantSizesResponse)(nil),          // 105: skerry.node.v1.TenantSizesResponse
 }
 var file_admin_v1_admin_proto_depIdxs = []int32{
 	54,  // 0: skerry.admin.v1.StatusResponse.map:type_name -> skerry.cluster.v1.RangeMap
@@ -3256,103 +3267,104 @@ var file_admin_v1_admin_proto_depIdxs = []int32{
 	64,  // 12: skerry.admin.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
 	65,  // 13: skerry.admin.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
 	16,  // 14: skerry.admin.v1.CompactionStatusResponse.groups:type_name -> skerry.admin.v1.GroupCompaction
-	66,  // 15: skerry.admin.v1.GroupCompaction.status:type_name -> skerry.node.v1.CompactionStatusResponse
-	19,  // 16: skerry.admin.v1.ListTombstonesResponse.groups:type_name -> skerry.admin.v1.GroupTombstones
-	67,  // 17: skerry.admin.v1.GroupTombstones.list:type_name -> skerry.node.v1.ListTombstonesResponse
-	22,  // 18: skerry.admin.v1.TransferStatusResponse.groups:type_name -> skerry.admin.v1.GroupTransfers
-	68,  // 19: skerry.admin.v1.GroupTransfers.status:type_name -> skerry.node.v1.TransferStatusResponse
-	25,  // 20: skerry.admin.v1.PlanRetentionResponse.groups:type_name -> skerry.admin.v1.GroupRetention
-	69,  // 21: skerry.admin.v1.GroupRetention.plan:type_name -> skerry.node.v1.PlanRetentionResponse
-	70,  // 22: skerry.admin.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
-	31,  // 23: skerry.admin.v1.ApproveRetentionResponse.groups:type_name -> skerry.admin.v1.GroupApproval
-	30,  // 24: skerry.admin.v1.UndoRetentionResponse.groups:type_name -> skerry.admin.v1.GroupUndone
-	71,  // 25: skerry.admin.v1.GroupUndone.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
-	72,  // 26: skerry.admin.v1.GroupApproval.outcome:type_name -> skerry.node.v1.ApproveRetentionResponse
-	73,  // 27: skerry.admin.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
-	34,  // 28: skerry.admin.v1.ControlCompactionResponse.groups:type_name -> skerry.admin.v1.GroupControl
-	37,  // 29: skerry.admin.v1.GetDLQStatusResponse.nodes:type_name -> skerry.admin.v1.NodeDLQ
-	74,  // 30: skerry.admin.v1.NodeDLQ.status:type_name -> skerry.node.v1.GetDLQStatusResponse
-	75,  // 31: skerry.admin.v1.ListDLQRequest.list:type_name -> skerry.node.v1.ListDLQRequest
-	76,  // 32: skerry.admin.v1.ListDLQResponse.list:type_name -> skerry.node.v1.ListDLQResponse
-	77,  // 33: skerry.admin.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.GetDLQEntryResponse
-	78,  // 34: skerry.admin.v1.RetryDLQRequest.retry:type_name -> skerry.node.v1.RetryDLQRequest
-	79,  // 35: skerry.admin.v1.RetryDLQResponse.outcome:type_name -> skerry.node.v1.RetryDLQResponse
-	80,  // 36: skerry.admin.v1.PurgeDLQRequest.purge:type_name -> skerry.node.v1.PurgeDLQRequest
-	81,  // 37: skerry.admin.v1.PurgeDLQResponse.outcome:type_name -> skerry.node.v1.PurgeDLQResponse
-	82,  // 38: skerry.admin.v1.QueryExplanation.cost:type_name -> skerry.node.v1.QueryCost
-	47,  // 39: skerry.admin.v1.QueryExplanation.groups:type_name -> skerry.admin.v1.GroupExplanation
-	82,  // 40: skerry.admin.v1.GroupExplanation.cost:type_name -> skerry.node.v1.QueryCost
-	83,  // 41: skerry.admin.v1.DescribePlacementRequest.page:type_name -> skerry.node.v1.DescribePlacementRequest
-	84,  // 42: skerry.admin.v1.DescribePlacementResponse.page:type_name -> skerry.node.v1.DescribePlacementResponse
-	85,  // 43: skerry.admin.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
-	53,  // 44: skerry.admin.v1.GetActivityResponse.nodes:type_name -> skerry.admin.v1.NodeActivity
-	86,  // 45: skerry.admin.v1.GetActivityResponse.workers:type_name -> skerry.node.v1.Worker
-	87,  // 46: skerry.admin.v1.GetActivityResponse.call_failures:type_name -> skerry.node.v1.CallFailures
-	88,  // 47: skerry.admin.v1.GetActivityResponse.tenants:type_name -> skerry.node.v1.TenantLoads
-	89,  // 48: skerry.admin.v1.NodeActivity.activity:type_name -> skerry.node.v1.ActivityResponse
-	0,   // 49: skerry.admin.v1.AdminService.Status:input_type -> skerry.admin.v1.StatusRequest
-	14,  // 50: skerry.admin.v1.AdminService.CompactionStatus:input_type -> skerry.admin.v1.CompactionStatusRequest
-	17,  // 51: skerry.admin.v1.AdminService.ListTombstones:input_type -> skerry.admin.v1.ListTombstonesRequest
-	20,  // 52: skerry.admin.v1.AdminService.TransferStatus:input_type -> skerry.admin.v1.TransferStatusRequest
-	23,  // 53: skerry.admin.v1.AdminService.PlanRetention:input_type -> skerry.admin.v1.PlanRetentionRequest
-	26,  // 54: skerry.admin.v1.AdminService.ApproveRetention:input_type -> skerry.admin.v1.ApproveRetentionRequest
-	28,  // 55: skerry.admin.v1.AdminService.UndoRetention:input_type -> skerry.admin.v1.UndoRetentionRequest
-	32,  // 56: skerry.admin.v1.AdminService.ControlCompaction:input_type -> skerry.admin.v1.ControlCompactionRequest
-	3,   // 57: skerry.admin.v1.AdminService.ClusterState:input_type -> skerry.admin.v1.ClusterStateRequest
-	35,  // 58: skerry.admin.v1.AdminService.GetDLQStatus:input_type -> skerry.admin.v1.GetDLQStatusRequest
-	38,  // 59: skerry.admin.v1.AdminService.ListDLQ:input_type -> skerry.admin.v1.ListDLQRequest
-	40,  // 60: skerry.admin.v1.AdminService.GetDLQEntry:input_type -> skerry.admin.v1.GetDLQEntryRequest
-	42,  // 61: skerry.admin.v1.AdminService.RetryDLQ:input_type -> skerry.admin.v1.RetryDLQRequest
-	44,  // 62: skerry.admin.v1.AdminService.PurgeDLQ:input_type -> skerry.admin.v1.PurgeDLQRequest
-	90,  // 63: skerry.admin.v1.AdminService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
-	5,   // 64: skerry.admin.v1.AdminService.Operate:input_type -> skerry.admin.v1.OperateRequest
-	7,   // 65: skerry.admin.v1.AdminService.ImportBlocks:input_type -> skerry.admin.v1.ImportBlocksRequest
-	10,  // 66: skerry.admin.v1.AdminService.ImportTombstones:input_type -> skerry.admin.v1.ImportTombstonesRequest
-	12,  // 67: skerry.admin.v1.AdminService.RemoveBlocks:input_type -> skerry.admin.v1.RemoveBlocksRequest
-	12,  // 68: skerry.admin.v1.AdminService.ForgetBlocks:input_type -> skerry.admin.v1.RemoveBlocksRequest
-	91,  // 69: skerry.admin.v1.AdminService.DeleteService:input_type -> skerry.admin.v1.DeleteServiceRequest
-	92,  // 70: skerry.admin.v1.AdminService.ListServiceDeletions:input_type -> skerry.admin.v1.ListServiceDeletionsRequest
-	93,  // 71: skerry.admin.v1.AdminService.Pin:input_type -> skerry.node.v1.PinRequest
-	94,  // 72: skerry.admin.v1.AdminService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
-	95,  // 73: skerry.admin.v1.AdminService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
-	48,  // 74: skerry.admin.v1.AdminService.DescribePlacement:input_type -> skerry.admin.v1.DescribePlacementRequest
-	96,  // 75: skerry.admin.v1.AdminService.GetActivity:input_type -> skerry.node.v1.ActivityRequest
-	97,  // 76: skerry.admin.v1.AdminService.ListTenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
-	50,  // 77: skerry.admin.v1.TenantStatsService.ListTenantStats:input_type -> skerry.admin.v1.ListTenantStatsRequest
-	1,   // 78: skerry.admin.v1.AdminService.Status:output_type -> skerry.admin.v1.StatusResponse
-	15,  // 79: skerry.admin.v1.AdminService.CompactionStatus:output_type -> skerry.admin.v1.CompactionStatusResponse
-	18,  // 80: skerry.admin.v1.AdminService.ListTombstones:output_type -> skerry.admin.v1.ListTombstonesResponse
-	21,  // 81: skerry.admin.v1.AdminService.TransferStatus:output_type -> skerry.admin.v1.TransferStatusResponse
-	24,  // 82: skerry.admin.v1.AdminService.PlanRetention:output_type -> skerry.admin.v1.PlanRetentionResponse
-	27,  // 83: skerry.admin.v1.AdminService.ApproveRetention:output_type -> skerry.admin.v1.ApproveRetentionResponse
-	29,  // 84: skerry.admin.v1.AdminService.UndoRetention:output_type -> skerry.admin.v1.UndoRetentionResponse
-	33,  // 85: skerry.admin.v1.AdminService.ControlCompaction:output_type -> skerry.admin.v1.ControlCompactionResponse
-	4,   // 86: skerry.admin.v1.AdminService.ClusterState:output_type -> skerry.admin.v1.ClusterStateResponse
-	36,  // 87: skerry.admin.v1.AdminService.GetDLQStatus:output_type -> skerry.admin.v1.GetDLQStatusResponse
-	39,  // 88: skerry.admin.v1.AdminService.ListDLQ:output_type -> skerry.admin.v1.ListDLQResponse
-	41,  // 89: skerry.admin.v1.AdminService.GetDLQEntry:output_type -> skerry.admin.v1.GetDLQEntryResponse
-	43,  // 90: skerry.admin.v1.AdminService.RetryDLQ:output_type -> skerry.admin.v1.RetryDLQResponse
-	45,  // 91: skerry.admin.v1.AdminService.PurgeDLQ:output_type -> skerry.admin.v1.PurgeDLQResponse
-	98,  // 92: skerry.admin.v1.AdminService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
-	6,   // 93: skerry.admin.v1.AdminService.Operate:output_type -> skerry.admin.v1.OperateResponse
-	8,   // 94: skerry.admin.v1.AdminService.ImportBlocks:output_type -> skerry.admin.v1.ImportBlocksResponse
-	11,  // 95: skerry.admin.v1.AdminService.ImportTombstones:output_type -> skerry.admin.v1.ImportTombstonesResponse
-	13,  // 96: skerry.admin.v1.AdminService.RemoveBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
-	13,  // 97: skerry.admin.v1.AdminService.ForgetBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
-	99,  // 98: skerry.admin.v1.AdminService.DeleteService:output_type -> skerry.node.v1.ServiceDeletion
-	100, // 99: skerry.admin.v1.AdminService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
-	101, // 100: skerry.admin.v1.AdminService.Pin:output_type -> skerry.node.v1.PinResponse
-	102, // 101: skerry.admin.v1.AdminService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
-	103, // 102: skerry.admin.v1.AdminService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
-	49,  // 103: skerry.admin.v1.AdminService.DescribePlacement:output_type -> skerry.admin.v1.DescribePlacementResponse
-	52,  // 104: skerry.admin.v1.AdminService.GetActivity:output_type -> skerry.admin.v1.GetActivityResponse
-	104, // 105: skerry.admin.v1.AdminService.ListTenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
-	51,  // 106: skerry.admin.v1.TenantStatsService.ListTenantStats:output_type -> skerry.admin.v1.ListTenantStatsResponse
-	78,  // [78:107] is the sub-list for method output_type
-	49,  // [49:78] is the sub-list for method input_type
-	49,  // [49:49] is the sub-list for extension type_name
-	49,  // [49:49] is the sub-list for extension extendee
-	0,   // [0:49] is the sub-list for field type_name
+	66,  // 15: skerry.admin.v1.CompactionStatusResponse.merging:type_name -> skerry.node.v1.MergeStatus
+	67,  // 16: skerry.admin.v1.GroupCompaction.status:type_name -> skerry.node.v1.CompactionStatusResponse
+	19,  // 17: skerry.admin.v1.ListTombstonesResponse.groups:type_name -> skerry.admin.v1.GroupTombstones
+	68,  // 18: skerry.admin.v1.GroupTombstones.list:type_name -> skerry.node.v1.ListTombstonesResponse
+	22,  // 19: skerry.admin.v1.TransferStatusResponse.groups:type_name -> skerry.admin.v1.GroupTransfers
+	69,  // 20: skerry.admin.v1.GroupTransfers.status:type_name -> skerry.node.v1.TransferStatusResponse
+	25,  // 21: skerry.admin.v1.PlanRetentionResponse.groups:type_name -> skerry.admin.v1.GroupRetention
+	70,  // 22: skerry.admin.v1.GroupRetention.plan:type_name -> skerry.node.v1.PlanRetentionResponse
+	71,  // 23: skerry.admin.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
+	31,  // 24: skerry.admin.v1.ApproveRetentionResponse.groups:type_name -> skerry.admin.v1.GroupApproval
+	30,  // 25: skerry.admin.v1.UndoRetentionResponse.groups:type_name -> skerry.admin.v1.GroupUndone
+	72,  // 26: skerry.admin.v1.GroupUndone.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
+	73,  // 27: skerry.admin.v1.GroupApproval.outcome:type_name -> skerry.node.v1.ApproveRetentionResponse
+	74,  // 28: skerry.admin.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
+	34,  // 29: skerry.admin.v1.ControlCompactionResponse.groups:type_name -> skerry.admin.v1.GroupControl
+	37,  // 30: skerry.admin.v1.GetDLQStatusResponse.nodes:type_name -> skerry.admin.v1.NodeDLQ
+	75,  // 31: skerry.admin.v1.NodeDLQ.status:type_name -> skerry.node.v1.GetDLQStatusResponse
+	76,  // 32: skerry.admin.v1.ListDLQRequest.list:type_name -> skerry.node.v1.ListDLQRequest
+	77,  // 33: skerry.admin.v1.ListDLQResponse.list:type_name -> skerry.node.v1.ListDLQResponse
+	78,  // 34: skerry.admin.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.GetDLQEntryResponse
+	79,  // 35: skerry.admin.v1.RetryDLQRequest.retry:type_name -> skerry.node.v1.RetryDLQRequest
+	80,  // 36: skerry.admin.v1.RetryDLQResponse.outcome:type_name -> skerry.node.v1.RetryDLQResponse
+	81,  // 37: skerry.admin.v1.PurgeDLQRequest.purge:type_name -> skerry.node.v1.PurgeDLQRequest
+	82,  // 38: skerry.admin.v1.PurgeDLQResponse.outcome:type_name -> skerry.node.v1.PurgeDLQResponse
+	83,  // 39: skerry.admin.v1.QueryExplanation.cost:type_name -> skerry.node.v1.QueryCost
+	47,  // 40: skerry.admin.v1.QueryExplanation.groups:type_name -> skerry.admin.v1.GroupExplanation
+	83,  // 41: skerry.admin.v1.GroupExplanation.cost:type_name -> skerry.node.v1.QueryCost
+	84,  // 42: skerry.admin.v1.DescribePlacementRequest.page:type_name -> skerry.node.v1.DescribePlacementRequest
+	85,  // 43: skerry.admin.v1.DescribePlacementResponse.page:type_name -> skerry.node.v1.DescribePlacementResponse
+	86,  // 44: skerry.admin.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
+	53,  // 45: skerry.admin.v1.GetActivityResponse.nodes:type_name -> skerry.admin.v1.NodeActivity
+	87,  // 46: skerry.admin.v1.GetActivityResponse.workers:type_name -> skerry.node.v1.Worker
+	88,  // 47: skerry.admin.v1.GetActivityResponse.call_failures:type_name -> skerry.node.v1.CallFailures
+	89,  // 48: skerry.admin.v1.GetActivityResponse.tenants:type_name -> skerry.node.v1.TenantLoads
+	90,  // 49: skerry.admin.v1.NodeActivity.activity:type_name -> skerry.node.v1.ActivityResponse
+	0,   // 50: skerry.admin.v1.AdminService.Status:input_type -> skerry.admin.v1.StatusRequest
+	14,  // 51: skerry.admin.v1.AdminService.CompactionStatus:input_type -> skerry.admin.v1.CompactionStatusRequest
+	17,  // 52: skerry.admin.v1.AdminService.ListTombstones:input_type -> skerry.admin.v1.ListTombstonesRequest
+	20,  // 53: skerry.admin.v1.AdminService.TransferStatus:input_type -> skerry.admin.v1.TransferStatusRequest
+	23,  // 54: skerry.admin.v1.AdminService.PlanRetention:input_type -> skerry.admin.v1.PlanRetentionRequest
+	26,  // 55: skerry.admin.v1.AdminService.ApproveRetention:input_type -> skerry.admin.v1.ApproveRetentionRequest
+	28,  // 56: skerry.admin.v1.AdminService.UndoRetention:input_type -> skerry.admin.v1.UndoRetentionRequest
+	32,  // 57: skerry.admin.v1.AdminService.ControlCompaction:input_type -> skerry.admin.v1.ControlCompactionRequest
+	3,   // 58: skerry.admin.v1.AdminService.ClusterState:input_type -> skerry.admin.v1.ClusterStateRequest
+	35,  // 59: skerry.admin.v1.AdminService.GetDLQStatus:input_type -> skerry.admin.v1.GetDLQStatusRequest
+	38,  // 60: skerry.admin.v1.AdminService.ListDLQ:input_type -> skerry.admin.v1.ListDLQRequest
+	40,  // 61: skerry.admin.v1.AdminService.GetDLQEntry:input_type -> skerry.admin.v1.GetDLQEntryRequest
+	42,  // 62: skerry.admin.v1.AdminService.RetryDLQ:input_type -> skerry.admin.v1.RetryDLQRequest
+	44,  // 63: skerry.admin.v1.AdminService.PurgeDLQ:input_type -> skerry.admin.v1.PurgeDLQRequest
+	91,  // 64: skerry.admin.v1.AdminService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
+	5,   // 65: skerry.admin.v1.AdminService.Operate:input_type -> skerry.admin.v1.OperateRequest
+	7,   // 66: skerry.admin.v1.AdminService.ImportBlocks:input_type -> skerry.admin.v1.ImportBlocksRequest
+	10,  // 67: skerry.admin.v1.AdminService.ImportTombstones:input_type -> skerry.admin.v1.ImportTombstonesRequest
+	12,  // 68: skerry.admin.v1.AdminService.RemoveBlocks:input_type -> skerry.admin.v1.RemoveBlocksRequest
+	12,  // 69: skerry.admin.v1.AdminService.ForgetBlocks:input_type -> skerry.admin.v1.RemoveBlocksRequest
+	92,  // 70: skerry.admin.v1.AdminService.DeleteService:input_type -> skerry.admin.v1.DeleteServiceRequest
+	93,  // 71: skerry.admin.v1.AdminService.ListServiceDeletions:input_type -> skerry.admin.v1.ListServiceDeletionsRequest
+	94,  // 72: skerry.admin.v1.AdminService.Pin:input_type -> skerry.node.v1.PinRequest
+	95,  // 73: skerry.admin.v1.AdminService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
+	96,  // 74: skerry.admin.v1.AdminService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
+	48,  // 75: skerry.admin.v1.AdminService.DescribePlacement:input_type -> skerry.admin.v1.DescribePlacementRequest
+	97,  // 76: skerry.admin.v1.AdminService.GetActivity:input_type -> skerry.node.v1.ActivityRequest
+	98,  // 77: skerry.admin.v1.AdminService.ListTenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
+	50,  // 78: skerry.admin.v1.TenantStatsService.ListTenantStats:input_type -> skerry.admin.v1.ListTenantStatsRequest
+	1,   // 79: skerry.admin.v1.AdminService.Status:output_type -> skerry.admin.v1.StatusResponse
+	15,  // 80: skerry.admin.v1.AdminService.CompactionStatus:output_type -> skerry.admin.v1.CompactionStatusResponse
+	18,  // 81: skerry.admin.v1.AdminService.ListTombstones:output_type -> skerry.admin.v1.ListTombstonesResponse
+	21,  // 82: skerry.admin.v1.AdminService.TransferStatus:output_type -> skerry.admin.v1.TransferStatusResponse
+	24,  // 83: skerry.admin.v1.AdminService.PlanRetention:output_type -> skerry.admin.v1.PlanRetentionResponse
+	27,  // 84: skerry.admin.v1.AdminService.ApproveRetention:output_type -> skerry.admin.v1.ApproveRetentionResponse
+	29,  // 85: skerry.admin.v1.AdminService.UndoRetention:output_type -> skerry.admin.v1.UndoRetentionResponse
+	33,  // 86: skerry.admin.v1.AdminService.ControlCompaction:output_type -> skerry.admin.v1.ControlCompactionResponse
+	4,   // 87: skerry.admin.v1.AdminService.ClusterState:output_type -> skerry.admin.v1.ClusterStateResponse
+	36,  // 88: skerry.admin.v1.AdminService.GetDLQStatus:output_type -> skerry.admin.v1.GetDLQStatusResponse
+	39,  // 89: skerry.admin.v1.AdminService.ListDLQ:output_type -> skerry.admin.v1.ListDLQResponse
+	41,  // 90: skerry.admin.v1.AdminService.GetDLQEntry:output_type -> skerry.admin.v1.GetDLQEntryResponse
+	43,  // 91: skerry.admin.v1.AdminService.RetryDLQ:output_type -> skerry.admin.v1.RetryDLQResponse
+	45,  // 92: skerry.admin.v1.AdminService.PurgeDLQ:output_type -> skerry.admin.v1.PurgeDLQResponse
+	99,  // 93: skerry.admin.v1.AdminService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	6,   // 94: skerry.admin.v1.AdminService.Operate:output_type -> skerry.admin.v1.OperateResponse
+	8,   // 95: skerry.admin.v1.AdminService.ImportBlocks:output_type -> skerry.admin.v1.ImportBlocksResponse
+	11,  // 96: skerry.admin.v1.AdminService.ImportTombstones:output_type -> skerry.admin.v1.ImportTombstonesResponse
+	13,  // 97: skerry.admin.v1.AdminService.RemoveBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
+	13,  // 98: skerry.admin.v1.AdminService.ForgetBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
+	100, // 99: skerry.admin.v1.AdminService.DeleteService:output_type -> skerry.node.v1.ServiceDeletion
+	101, // 100: skerry.admin.v1.AdminService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
+	102, // 101: skerry.admin.v1.AdminService.Pin:output_type -> skerry.node.v1.PinResponse
+	103, // 102: skerry.admin.v1.AdminService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
+	104, // 103: skerry.admin.v1.AdminService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
+	49,  // 104: skerry.admin.v1.AdminService.DescribePlacement:output_type -> skerry.admin.v1.DescribePlacementResponse
+	52,  // 105: skerry.admin.v1.AdminService.GetActivity:output_type -> skerry.admin.v1.GetActivityResponse
+	105, // 106: skerry.admin.v1.AdminService.ListTenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
+	51,  // 107: skerry.admin.v1.TenantStatsService.ListTenantStats:output_type -> skerry.admin.v1.ListTenantStatsResponse
+	79,  // [79:108] is the sub-list for method output_type
+	50,  // [50:79] is the sub-list for method input_type
+	50,  // [50:50] is the sub-list for extension type_name
+	50,  // [50:50] is the sub-list for extension extendee
+	0,   // [0:50] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_admin_proto_init() }

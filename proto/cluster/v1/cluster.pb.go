@@ -732,7 +732,9 @@ type Settings struct {
 	JobSegments uint32 `protobuf:"varint,14,opt,name=job_segments,json=jobSegments,proto3" json:"job_segments,omitempty"`
 	// The limit on the total object size of a job's segments. A job always has at least one segment. By default there is no limit for
 	// jobs of 20 segments, and 512 MiB for larger jobs.
-	JobBytes      uint64 `protobuf:"varint,15,opt,name=job_bytes,json=jobBytes,proto3" json:"job_bytes,omitempty"`
+	JobBytes uint64 `protobuf:"varint,15,opt,name=job_bytes,json=jobBytes,proto3" json:"job_bytes,omitempty"`
+	// Small finished blocks are merged. New clusters start with this set. It requires data format 11.
+	Merging       bool `protobuf:"varint,16,opt,name=merging,proto3" json:"merging,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -870,6 +872,13 @@ func (x *Settings) GetJobBytes() uint64 {
 		return x.JobBytes
 	}
 	return 0
+}
+
+func (x *Settings) GetMerging() bool {
+	if x != nil {
+		return x.Merging
+	}
+	return false
 }
 
 // Node is one process with a data directory. It is identified by its id, because its addresses may change.
@@ -2042,7 +2051,7 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x06backup\x18\r \x01(\v2\x1f.skerry.cluster.v1.BackupRecordR\x06backup\x12@\n" +
 	"\vrestoration\x18\x0e \x01(\v2\x1e.skerry.cluster.v1.RestorationR\vrestoration\x12 \n" +
 	"\vcomparisons\x18\x0f \x01(\x04R\vcomparisons\x12\"\n" +
-	"\fpredecessors\x18\x10 \x03(\tR\fpredecessors\"\xd7\x04\n" +
+	"\fpredecessors\x18\x10 \x03(\tR\fpredecessors\"\xf1\x04\n" +
 	"\bSettings\x12-\n" +
 	"\x12replication_factor\x18\x01 \x01(\rR\x11replicationFactor\x12-\n" +
 	"\x12directory_replicas\x18\x02 \x01(\rR\x11directoryReplicas\x12!\n" +
@@ -2061,7 +2070,8 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"backupKeep\x12#\n" +
 	"\rcompare_every\x18\r \x01(\x03R\fcompareEvery\x12!\n" +
 	"\fjob_segments\x18\x0e \x01(\rR\vjobSegments\x12\x1b\n" +
-	"\tjob_bytes\x18\x0f \x01(\x04R\bjobBytes\"\xc7\x03\n" +
+	"\tjob_bytes\x18\x0f \x01(\x04R\bjobBytes\x12\x18\n" +
+	"\amerging\x18\x10 \x01(\bR\amerging\"\xc7\x03\n" +
 	"\x04Node\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12!\n" +
 	"\fraft_address\x18\x02 \x01(\tR\vraftAddress\x12\x1f\n" +

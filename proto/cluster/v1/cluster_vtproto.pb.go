@@ -186,6 +186,18 @@ func (m *Settings) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Merging {
+		i--
+		if m.Merging {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0x80
+	}
 	if m.JobBytes != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.JobBytes))
 		i--
@@ -1410,6 +1422,9 @@ func (m *Settings) SizeVT() (n int) {
 	if m.JobBytes != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.JobBytes))
 	}
+	if m.Merging {
+		n += 3
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -2625,6 +2640,26 @@ func (m *Settings) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
+		case 16:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Merging", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Merging = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

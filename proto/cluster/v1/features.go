@@ -74,6 +74,8 @@ const (
 	FeatureBlockExpiry Feature = EleventhFormat
 	// FeatureIsolation: a group can be reserved for one tenant.
 	FeatureIsolation Feature = EleventhFormat
+	// FeatureMerging: jobs merge small finished blocks.
+	FeatureMerging Feature = EleventhFormat
 )
 
 // Format returns the first data format that has the feature.

@@ -31,7 +31,7 @@ const NinthFormat = 9
 // TenthFormat adds the deletion of single services, and records a pause of compaction during a restore.
 const TenthFormat = 10
 
-// EleventhFormat lets single blocks expire, and records isolated tenants. New clusters start with it.
+// EleventhFormat lets single blocks expire, records isolated tenants, and merges blocks. New clusters start with it.
 const EleventhFormat = 11
 
 // MinFormat and MaxFormat are the oldest and newest data format (Cluster.active_version) that this build supports. A release that

@@ -35,3 +35,14 @@ func (m *RangeMap) GroupsOf(tenant string) (ids []uint64, isolated bool) {
 	ids = slices.Compact(ids)
 	return ids, len(ids) == 1 && ids[0] == m.ReservedFor(tenant).GetGroupId()
 }
+
+// RefAt returns a reference to the range that holds the blocks of a tenant and shard, or nil if it is not in the list.
+func RefAt(ranges []*Range, tenant string, shard uint32) *RangeRef {
+	keyspace, point := BlockPoint(tenant, shard)
+	for _, r := range ranges {
+		if r.GetKeyspace() == keyspace && r.Contains(point) {
+			return &RangeRef{Keyspace: keyspace, Lo: r.GetLo(), Hi: r.GetHi(), Epoch: r.GetEpoch()}
+		}
+	}
+	return nil
+}

@@ -48,6 +48,9 @@ func NewRangeMap(layout InitialLayout) (*RangeMap, error) {
 		ActiveVersion: format, MapVersion: 1, CreatedAt: layout.CreatedAt,
 		NextGroupId: DirectoryGroup, NextReplicaId: 1, NextRangeId: 1, NextOperationId: 1,
 	}
+	if FeatureMerging.In(format) {
+		cluster.Settings = &Settings{Merging: true}
+	}
 	m := &RangeMap{Cluster: cluster, Nodes: nodes}
 	for range layout.Groups + 1 {
 		group := &Group{GroupId: next(&cluster.NextGroupId), State: GroupState_GROUP_STATE_ACTIVE}

@@ -38,6 +38,9 @@ func (s *Settings) Check(format uint32) error {
 	if err := cmp.Or(s.CheckRebalancing(format), s.checkJobSize(format)); err != nil {
 		return err
 	}
+	if s.GetMerging() && !FeatureMerging.In(format) {
+		return NeedsFormat("merging", FeatureMerging.Format(), format)
+	}
 	outside := func(d time.Duration) bool { return d < MinPeriod || d > MaxPeriod }
 	switch {
 	case s.GetBackupTo() == "" && s.GetBackupEvery() == 0 && s.GetBackupKeep() == 0 && s.GetCompareEvery() == 0:

@@ -105,6 +105,8 @@ const (
 	Kind_KIND_REWRITE_BLOCK Kind = 34
 	// RetentionSweep: like SWEEP_RETENTION, and obeys ExpiredShard.before. Format 11.
 	Kind_KIND_SWEEP_BLOCKS Kind = 35
+	// RemoveBlocks: creates a job that replaces the blocks with one. Format 11.
+	Kind_KIND_MERGE_BLOCKS Kind = 36
 )
 
 // Enum value maps for Kind.
@@ -146,6 +148,7 @@ var (
 		33: "KIND_DELETE_SERVICE",
 		34: "KIND_REWRITE_BLOCK",
 		35: "KIND_SWEEP_BLOCKS",
+		36: "KIND_MERGE_BLOCKS",
 	}
 	Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":                   0,
@@ -184,6 +187,7 @@ var (
 		"KIND_DELETE_SERVICE":                33,
 		"KIND_REWRITE_BLOCK":                 34,
 		"KIND_SWEEP_BLOCKS":                  35,
+		"KIND_MERGE_BLOCKS":                  36,
 	}
 )
 
@@ -470,7 +474,7 @@ func (x ControlCompaction_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlCompaction_Action.Descriptor instead.
 func (ControlCompaction_Action) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{69, 0}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{70, 0}
 }
 
 type Result_Status int32
@@ -537,7 +541,7 @@ func (x Result_Status) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Result_Status.Descriptor instead.
 func (Result_Status) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{76, 0}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{77, 0}
 }
 
 // Entry is the payload of one Raft entry. It holds a batch of commands, which are applied in order and each have their own result.
@@ -3844,8 +3848,10 @@ type CompactionJob struct {
 	Tombstones []string `protobuf:"bytes,6,rep,name=tombstones,proto3" json:"tombstones,omitempty"`
 	// The attempts of the BlockBatch that the sources come from; 0 if they come from the queue.
 	Attempts uint32 `protobuf:"varint,7,opt,name=attempts,proto3" json:"attempts,omitempty"`
-	// The job rewrites one block of any level without its deleted services, and ranks after all other jobs. Format 10.
-	Rewrite       bool `protobuf:"varint,8,opt,name=rewrite,proto3" json:"rewrite,omitempty"`
+	// The job rewrites one block of any level without its deleted services, and ranks after ordinary jobs. Format 10.
+	Rewrite bool `protobuf:"varint,8,opt,name=rewrite,proto3" json:"rewrite,omitempty"`
+	// The job merges finished blocks, and ranks last. Format 11.
+	Merge         bool `protobuf:"varint,9,opt,name=merge,proto3" json:"merge,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3936,6 +3942,66 @@ func (x *CompactionJob) GetRewrite() bool {
 	return false
 }
 
+func (x *CompactionJob) GetMerge() bool {
+	if x != nil {
+		return x.Merge
+	}
+	return false
+}
+
+// MergeSavings is by how much merges have lowered a group's totals. Format 11.
+type MergeSavings struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Blocks        int64                  `protobuf:"varint,1,opt,name=blocks,proto3" json:"blocks,omitempty"`
+	Bytes         int64                  `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MergeSavings) Reset() {
+	*x = MergeSavings{}
+	mi := &file_raftlog_v1_command_proto_msgTypes[46]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MergeSavings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MergeSavings) ProtoMessage() {}
+
+func (x *MergeSavings) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_command_proto_msgTypes[46]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MergeSavings.ProtoReflect.Descriptor instead.
+func (*MergeSavings) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{46}
+}
+
+func (x *MergeSavings) GetBlocks() int64 {
+	if x != nil {
+		return x.Blocks
+	}
+	return 0
+}
+
+func (x *MergeSavings) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
 // JobState is the mutable state of a job. It is stored in the state machine, and is not a command.
 type JobState struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3954,7 +4020,7 @@ type JobState struct {
 
 func (x *JobState) Reset() {
 	*x = JobState{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[46]
+	mi := &file_raftlog_v1_command_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3966,7 +4032,7 @@ func (x *JobState) String() string {
 func (*JobState) ProtoMessage() {}
 
 func (x *JobState) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[46]
+	mi := &file_raftlog_v1_command_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3979,7 +4045,7 @@ func (x *JobState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobState.ProtoReflect.Descriptor instead.
 func (*JobState) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{46}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *JobState) GetJob() *CompactionJob {
@@ -4061,7 +4127,7 @@ type Tombstone struct {
 
 func (x *Tombstone) Reset() {
 	*x = Tombstone{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[47]
+	mi := &file_raftlog_v1_command_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4073,7 +4139,7 @@ func (x *Tombstone) String() string {
 func (*Tombstone) ProtoMessage() {}
 
 func (x *Tombstone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[47]
+	mi := &file_raftlog_v1_command_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4086,7 +4152,7 @@ func (x *Tombstone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tombstone.ProtoReflect.Descriptor instead.
 func (*Tombstone) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{47}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Tombstone) GetName() string {
@@ -4176,7 +4242,7 @@ type ConfirmDeletions struct {
 
 func (x *ConfirmDeletions) Reset() {
 	*x = ConfirmDeletions{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[48]
+	mi := &file_raftlog_v1_command_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4188,7 +4254,7 @@ func (x *ConfirmDeletions) String() string {
 func (*ConfirmDeletions) ProtoMessage() {}
 
 func (x *ConfirmDeletions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[48]
+	mi := &file_raftlog_v1_command_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4201,7 +4267,7 @@ func (x *ConfirmDeletions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmDeletions.ProtoReflect.Descriptor instead.
 func (*ConfirmDeletions) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{48}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ConfirmDeletions) GetGone() []*GoneObjects {
@@ -4223,7 +4289,7 @@ type GoneObjects struct {
 
 func (x *GoneObjects) Reset() {
 	*x = GoneObjects{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[49]
+	mi := &file_raftlog_v1_command_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4235,7 +4301,7 @@ func (x *GoneObjects) String() string {
 func (*GoneObjects) ProtoMessage() {}
 
 func (x *GoneObjects) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[49]
+	mi := &file_raftlog_v1_command_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4248,7 +4314,7 @@ func (x *GoneObjects) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GoneObjects.ProtoReflect.Descriptor instead.
 func (*GoneObjects) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{49}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *GoneObjects) GetTombstone() string {
@@ -4290,7 +4356,7 @@ type Transfer struct {
 
 func (x *Transfer) Reset() {
 	*x = Transfer{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[50]
+	mi := &file_raftlog_v1_command_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4302,7 +4368,7 @@ func (x *Transfer) String() string {
 func (*Transfer) ProtoMessage() {}
 
 func (x *Transfer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[50]
+	mi := &file_raftlog_v1_command_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4315,7 +4381,7 @@ func (x *Transfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transfer.ProtoReflect.Descriptor instead.
 func (*Transfer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{50}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Transfer) GetPrevious() uint64 {
@@ -4385,7 +4451,7 @@ type AcceptTransfers struct {
 
 func (x *AcceptTransfers) Reset() {
 	*x = AcceptTransfers{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[51]
+	mi := &file_raftlog_v1_command_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4397,7 +4463,7 @@ func (x *AcceptTransfers) String() string {
 func (*AcceptTransfers) ProtoMessage() {}
 
 func (x *AcceptTransfers) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[51]
+	mi := &file_raftlog_v1_command_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4410,7 +4476,7 @@ func (x *AcceptTransfers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptTransfers.ProtoReflect.Descriptor instead.
 func (*AcceptTransfers) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{51}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *AcceptTransfers) GetTransfers() []*OutgoingTransfer {
@@ -4441,7 +4507,7 @@ type OutgoingTransfer struct {
 
 func (x *OutgoingTransfer) Reset() {
 	*x = OutgoingTransfer{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[52]
+	mi := &file_raftlog_v1_command_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4453,7 +4519,7 @@ func (x *OutgoingTransfer) String() string {
 func (*OutgoingTransfer) ProtoMessage() {}
 
 func (x *OutgoingTransfer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[52]
+	mi := &file_raftlog_v1_command_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4466,7 +4532,7 @@ func (x *OutgoingTransfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutgoingTransfer.ProtoReflect.Descriptor instead.
 func (*OutgoingTransfer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{52}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *OutgoingTransfer) GetStream() uint32 {
@@ -4528,7 +4594,7 @@ type AcceptOutcomes struct {
 
 func (x *AcceptOutcomes) Reset() {
 	*x = AcceptOutcomes{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[53]
+	mi := &file_raftlog_v1_command_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4540,7 +4606,7 @@ func (x *AcceptOutcomes) String() string {
 func (*AcceptOutcomes) ProtoMessage() {}
 
 func (x *AcceptOutcomes) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[53]
+	mi := &file_raftlog_v1_command_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4553,7 +4619,7 @@ func (x *AcceptOutcomes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptOutcomes.ProtoReflect.Descriptor instead.
 func (*AcceptOutcomes) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{53}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *AcceptOutcomes) GetOutcomes() []*AcceptOutcome {
@@ -4576,7 +4642,7 @@ type AcceptOutcome struct {
 
 func (x *AcceptOutcome) Reset() {
 	*x = AcceptOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[54]
+	mi := &file_raftlog_v1_command_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4588,7 +4654,7 @@ func (x *AcceptOutcome) String() string {
 func (*AcceptOutcome) ProtoMessage() {}
 
 func (x *AcceptOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[54]
+	mi := &file_raftlog_v1_command_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4601,7 +4667,7 @@ func (x *AcceptOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptOutcome.ProtoReflect.Descriptor instead.
 func (*AcceptOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{54}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *AcceptOutcome) GetIncarnation() uint64 {
@@ -4628,7 +4694,7 @@ type AckTransfers struct {
 
 func (x *AckTransfers) Reset() {
 	*x = AckTransfers{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[55]
+	mi := &file_raftlog_v1_command_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4640,7 +4706,7 @@ func (x *AckTransfers) String() string {
 func (*AckTransfers) ProtoMessage() {}
 
 func (x *AckTransfers) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[55]
+	mi := &file_raftlog_v1_command_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4653,7 +4719,7 @@ func (x *AckTransfers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AckTransfers.ProtoReflect.Descriptor instead.
 func (*AckTransfers) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{55}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *AckTransfers) GetAcks() []*TransferAck {
@@ -4676,7 +4742,7 @@ type TransferAck struct {
 
 func (x *TransferAck) Reset() {
 	*x = TransferAck{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[56]
+	mi := &file_raftlog_v1_command_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4688,7 +4754,7 @@ func (x *TransferAck) String() string {
 func (*TransferAck) ProtoMessage() {}
 
 func (x *TransferAck) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[56]
+	mi := &file_raftlog_v1_command_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4701,7 +4767,7 @@ func (x *TransferAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferAck.ProtoReflect.Descriptor instead.
 func (*TransferAck) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{56}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *TransferAck) GetStream() uint32 {
@@ -4744,7 +4810,7 @@ type ImportTombstones struct {
 
 func (x *ImportTombstones) Reset() {
 	*x = ImportTombstones{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[57]
+	mi := &file_raftlog_v1_command_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4756,7 +4822,7 @@ func (x *ImportTombstones) String() string {
 func (*ImportTombstones) ProtoMessage() {}
 
 func (x *ImportTombstones) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[57]
+	mi := &file_raftlog_v1_command_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4769,7 +4835,7 @@ func (x *ImportTombstones) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTombstones.ProtoReflect.Descriptor instead.
 func (*ImportTombstones) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{57}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ImportTombstones) GetTombstones() []*Tombstone {
@@ -4789,7 +4855,7 @@ type ForgetStrays struct {
 
 func (x *ForgetStrays) Reset() {
 	*x = ForgetStrays{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[58]
+	mi := &file_raftlog_v1_command_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4801,7 +4867,7 @@ func (x *ForgetStrays) String() string {
 func (*ForgetStrays) ProtoMessage() {}
 
 func (x *ForgetStrays) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[58]
+	mi := &file_raftlog_v1_command_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4814,7 +4880,7 @@ func (x *ForgetStrays) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetStrays.ProtoReflect.Descriptor instead.
 func (*ForgetStrays) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{58}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ForgetStrays) GetNames() []string {
@@ -4834,7 +4900,7 @@ type ImportOutcomes struct {
 
 func (x *ImportOutcomes) Reset() {
 	*x = ImportOutcomes{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[59]
+	mi := &file_raftlog_v1_command_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4846,7 +4912,7 @@ func (x *ImportOutcomes) String() string {
 func (*ImportOutcomes) ProtoMessage() {}
 
 func (x *ImportOutcomes) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[59]
+	mi := &file_raftlog_v1_command_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4859,7 +4925,7 @@ func (x *ImportOutcomes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportOutcomes.ProtoReflect.Descriptor instead.
 func (*ImportOutcomes) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{59}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ImportOutcomes) GetOutcomes() []ImportOutcome {
@@ -4886,7 +4952,7 @@ type RemoveBlocks struct {
 
 func (x *RemoveBlocks) Reset() {
 	*x = RemoveBlocks{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[60]
+	mi := &file_raftlog_v1_command_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4898,7 +4964,7 @@ func (x *RemoveBlocks) String() string {
 func (*RemoveBlocks) ProtoMessage() {}
 
 func (x *RemoveBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[60]
+	mi := &file_raftlog_v1_command_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4911,7 +4977,7 @@ func (x *RemoveBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBlocks.ProtoReflect.Descriptor instead.
 func (*RemoveBlocks) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{60}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RemoveBlocks) GetTenant() string {
@@ -4956,7 +5022,7 @@ type RemovalOutcome struct {
 
 func (x *RemovalOutcome) Reset() {
 	*x = RemovalOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[61]
+	mi := &file_raftlog_v1_command_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4968,7 +5034,7 @@ func (x *RemovalOutcome) String() string {
 func (*RemovalOutcome) ProtoMessage() {}
 
 func (x *RemovalOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[61]
+	mi := &file_raftlog_v1_command_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4981,7 +5047,7 @@ func (x *RemovalOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovalOutcome.ProtoReflect.Descriptor instead.
 func (*RemovalOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{61}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *RemovalOutcome) GetRemoved() []string {
@@ -5017,7 +5083,7 @@ type RetentionDecision struct {
 
 func (x *RetentionDecision) Reset() {
 	*x = RetentionDecision{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[62]
+	mi := &file_raftlog_v1_command_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5029,7 +5095,7 @@ func (x *RetentionDecision) String() string {
 func (*RetentionDecision) ProtoMessage() {}
 
 func (x *RetentionDecision) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[62]
+	mi := &file_raftlog_v1_command_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5042,7 +5108,7 @@ func (x *RetentionDecision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionDecision.ProtoReflect.Descriptor instead.
 func (*RetentionDecision) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{62}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *RetentionDecision) GetLeaderEpoch() uint64 {
@@ -5075,7 +5141,7 @@ type RetentionSweep struct {
 
 func (x *RetentionSweep) Reset() {
 	*x = RetentionSweep{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[63]
+	mi := &file_raftlog_v1_command_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5087,7 +5153,7 @@ func (x *RetentionSweep) String() string {
 func (*RetentionSweep) ProtoMessage() {}
 
 func (x *RetentionSweep) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[63]
+	mi := &file_raftlog_v1_command_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5100,7 +5166,7 @@ func (x *RetentionSweep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionSweep.ProtoReflect.Descriptor instead.
 func (*RetentionSweep) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{63}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *RetentionSweep) GetDecision() *RetentionDecision {
@@ -5139,7 +5205,7 @@ type RetentionMark struct {
 
 func (x *RetentionMark) Reset() {
 	*x = RetentionMark{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[64]
+	mi := &file_raftlog_v1_command_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5151,7 +5217,7 @@ func (x *RetentionMark) String() string {
 func (*RetentionMark) ProtoMessage() {}
 
 func (x *RetentionMark) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[64]
+	mi := &file_raftlog_v1_command_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5164,7 +5230,7 @@ func (x *RetentionMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionMark.ProtoReflect.Descriptor instead.
 func (*RetentionMark) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{64}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *RetentionMark) GetAt() int64 {
@@ -5204,7 +5270,7 @@ type RetentionRecord struct {
 
 func (x *RetentionRecord) Reset() {
 	*x = RetentionRecord{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[65]
+	mi := &file_raftlog_v1_command_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5216,7 +5282,7 @@ func (x *RetentionRecord) String() string {
 func (*RetentionRecord) ProtoMessage() {}
 
 func (x *RetentionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[65]
+	mi := &file_raftlog_v1_command_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5229,7 +5295,7 @@ func (x *RetentionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionRecord.ProtoReflect.Descriptor instead.
 func (*RetentionRecord) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{65}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *RetentionRecord) GetRevision() uint64 {
@@ -5272,7 +5338,7 @@ type RetentionUndo struct {
 
 func (x *RetentionUndo) Reset() {
 	*x = RetentionUndo{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[66]
+	mi := &file_raftlog_v1_command_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5284,7 +5350,7 @@ func (x *RetentionUndo) String() string {
 func (*RetentionUndo) ProtoMessage() {}
 
 func (x *RetentionUndo) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[66]
+	mi := &file_raftlog_v1_command_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5297,7 +5363,7 @@ func (x *RetentionUndo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionUndo.ProtoReflect.Descriptor instead.
 func (*RetentionUndo) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{66}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *RetentionUndo) GetSince() int64 {
@@ -5324,7 +5390,7 @@ type RetentionUndone struct {
 
 func (x *RetentionUndone) Reset() {
 	*x = RetentionUndone{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[67]
+	mi := &file_raftlog_v1_command_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5336,7 +5402,7 @@ func (x *RetentionUndone) String() string {
 func (*RetentionUndone) ProtoMessage() {}
 
 func (x *RetentionUndone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[67]
+	mi := &file_raftlog_v1_command_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5349,7 +5415,7 @@ func (x *RetentionUndone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionUndone.ProtoReflect.Descriptor instead.
 func (*RetentionUndone) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{67}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *RetentionUndone) GetIndexShards() uint64 {
@@ -5395,7 +5461,7 @@ type RetentionApproval struct {
 
 func (x *RetentionApproval) Reset() {
 	*x = RetentionApproval{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[68]
+	mi := &file_raftlog_v1_command_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5407,7 +5473,7 @@ func (x *RetentionApproval) String() string {
 func (*RetentionApproval) ProtoMessage() {}
 
 func (x *RetentionApproval) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[68]
+	mi := &file_raftlog_v1_command_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5420,7 +5486,7 @@ func (x *RetentionApproval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionApproval.ProtoReflect.Descriptor instead.
 func (*RetentionApproval) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{68}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *RetentionApproval) GetPeriod() int64 {
@@ -5455,7 +5521,7 @@ type ControlCompaction struct {
 
 func (x *ControlCompaction) Reset() {
 	*x = ControlCompaction{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[69]
+	mi := &file_raftlog_v1_command_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5467,7 +5533,7 @@ func (x *ControlCompaction) String() string {
 func (*ControlCompaction) ProtoMessage() {}
 
 func (x *ControlCompaction) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[69]
+	mi := &file_raftlog_v1_command_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5480,7 +5546,7 @@ func (x *ControlCompaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlCompaction.ProtoReflect.Descriptor instead.
 func (*ControlCompaction) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{69}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ControlCompaction) GetAction() ControlCompaction_Action {
@@ -5510,7 +5576,7 @@ type DeleteTenant struct {
 
 func (x *DeleteTenant) Reset() {
 	*x = DeleteTenant{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[70]
+	mi := &file_raftlog_v1_command_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5522,7 +5588,7 @@ func (x *DeleteTenant) String() string {
 func (*DeleteTenant) ProtoMessage() {}
 
 func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[70]
+	mi := &file_raftlog_v1_command_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5535,7 +5601,7 @@ func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenant.ProtoReflect.Descriptor instead.
 func (*DeleteTenant) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{70}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *DeleteTenant) GetTenant() string {
@@ -5565,7 +5631,7 @@ type DeletionOutcome struct {
 
 func (x *DeletionOutcome) Reset() {
 	*x = DeletionOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[71]
+	mi := &file_raftlog_v1_command_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5577,7 +5643,7 @@ func (x *DeletionOutcome) String() string {
 func (*DeletionOutcome) ProtoMessage() {}
 
 func (x *DeletionOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[71]
+	mi := &file_raftlog_v1_command_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5590,7 +5656,7 @@ func (x *DeletionOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletionOutcome.ProtoReflect.Descriptor instead.
 func (*DeletionOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{71}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *DeletionOutcome) GetBlocks() uint64 {
@@ -5633,7 +5699,7 @@ type Deletion struct {
 
 func (x *Deletion) Reset() {
 	*x = Deletion{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[72]
+	mi := &file_raftlog_v1_command_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5645,7 +5711,7 @@ func (x *Deletion) String() string {
 func (*Deletion) ProtoMessage() {}
 
 func (x *Deletion) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[72]
+	mi := &file_raftlog_v1_command_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5658,7 +5724,7 @@ func (x *Deletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deletion.ProtoReflect.Descriptor instead.
 func (*Deletion) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{72}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Deletion) GetUntil() uint64 {
@@ -5716,7 +5782,7 @@ type ExpiredShard struct {
 
 func (x *ExpiredShard) Reset() {
 	*x = ExpiredShard{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[73]
+	mi := &file_raftlog_v1_command_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5728,7 +5794,7 @@ func (x *ExpiredShard) String() string {
 func (*ExpiredShard) ProtoMessage() {}
 
 func (x *ExpiredShard) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[73]
+	mi := &file_raftlog_v1_command_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5741,7 +5807,7 @@ func (x *ExpiredShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpiredShard.ProtoReflect.Descriptor instead.
 func (*ExpiredShard) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{73}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ExpiredShard) GetPartition() uint64 {
@@ -5801,7 +5867,7 @@ type RetentionOutcome struct {
 
 func (x *RetentionOutcome) Reset() {
 	*x = RetentionOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[74]
+	mi := &file_raftlog_v1_command_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5813,7 +5879,7 @@ func (x *RetentionOutcome) String() string {
 func (*RetentionOutcome) ProtoMessage() {}
 
 func (x *RetentionOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[74]
+	mi := &file_raftlog_v1_command_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5826,7 +5892,7 @@ func (x *RetentionOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionOutcome.ProtoReflect.Descriptor instead.
 func (*RetentionOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{74}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *RetentionOutcome) GetBlocks() uint64 {
@@ -5867,7 +5933,7 @@ type Results struct {
 
 func (x *Results) Reset() {
 	*x = Results{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[75]
+	mi := &file_raftlog_v1_command_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5879,7 +5945,7 @@ func (x *Results) String() string {
 func (*Results) ProtoMessage() {}
 
 func (x *Results) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[75]
+	mi := &file_raftlog_v1_command_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5892,7 +5958,7 @@ func (x *Results) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Results.ProtoReflect.Descriptor instead.
 func (*Results) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{75}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Results) GetResults() []*Result {
@@ -5919,7 +5985,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[76]
+	mi := &file_raftlog_v1_command_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5931,7 +5997,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[76]
+	mi := &file_raftlog_v1_command_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5944,7 +6010,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{76}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Result) GetStatus() Result_Status {
@@ -5992,7 +6058,7 @@ type IndexBlocks struct {
 
 func (x *IndexBlocks) Reset() {
 	*x = IndexBlocks{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[77]
+	mi := &file_raftlog_v1_command_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6004,7 +6070,7 @@ func (x *IndexBlocks) String() string {
 func (*IndexBlocks) ProtoMessage() {}
 
 func (x *IndexBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[77]
+	mi := &file_raftlog_v1_command_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6017,7 +6083,7 @@ func (x *IndexBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexBlocks.ProtoReflect.Descriptor instead.
 func (*IndexBlocks) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{77}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *IndexBlocks) GetPairs() []*TenantShard {
@@ -6038,7 +6104,7 @@ type TenantShard struct {
 
 func (x *TenantShard) Reset() {
 	*x = TenantShard{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[78]
+	mi := &file_raftlog_v1_command_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6050,7 +6116,7 @@ func (x *TenantShard) String() string {
 func (*TenantShard) ProtoMessage() {}
 
 func (x *TenantShard) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[78]
+	mi := &file_raftlog_v1_command_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6063,7 +6129,7 @@ func (x *TenantShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantShard.ProtoReflect.Descriptor instead.
 func (*TenantShard) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{78}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *TenantShard) GetTenant() string {
@@ -6358,7 +6424,7 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x06blocks\x18\x01 \x03(\tR\x06blocks\x12\x1a\n" +
 	"\battempts\x18\x02 \x01(\rR\battempts\x12\x1d\n" +
 	"\n" +
-	"not_before\x18\x03 \x01(\x03R\tnotBefore\"\xd7\x01\n" +
+	"not_before\x18\x03 \x01(\x03R\tnotBefore\"\xed\x01\n" +
 	"\rCompactionJob\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
@@ -6369,7 +6435,11 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"tombstones\x18\x06 \x03(\tR\n" +
 	"tombstones\x12\x1a\n" +
 	"\battempts\x18\a \x01(\rR\battempts\x12\x18\n" +
-	"\arewrite\x18\b \x01(\bR\arewrite\"\xf6\x01\n" +
+	"\arewrite\x18\b \x01(\bR\arewrite\x12\x14\n" +
+	"\x05merge\x18\t \x01(\bR\x05merge\"<\n" +
+	"\fMergeSavings\x12\x16\n" +
+	"\x06blocks\x18\x01 \x01(\x03R\x06blocks\x12\x14\n" +
+	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\"\xf6\x01\n" +
 	"\bJobState\x122\n" +
 	"\x03job\x18\x01 \x01(\v2 .skerry.raftlog.v1.CompactionJobR\x03job\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x1f\n" +
@@ -6528,7 +6598,7 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x05pairs\x18\x01 \x03(\v2\x1e.skerry.raftlog.v1.TenantShardR\x05pairs\";\n" +
 	"\vTenantShard\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
-	"\x05shard\x18\x02 \x01(\rR\x05shard*\xc5\a\n" +
+	"\x05shard\x18\x02 \x01(\rR\x05shard*\xdc\a\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fKIND_INIT_GROUP\x10\x01\x12\x19\n" +
@@ -6566,7 +6636,8 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x11KIND_INDEX_BLOCKS\x10 \x12\x17\n" +
 	"\x13KIND_DELETE_SERVICE\x10!\x12\x16\n" +
 	"\x12KIND_REWRITE_BLOCK\x10\"\x12\x15\n" +
-	"\x11KIND_SWEEP_BLOCKS\x10#*{\n" +
+	"\x11KIND_SWEEP_BLOCKS\x10#\x12\x15\n" +
+	"\x11KIND_MERGE_BLOCKS\x10$*{\n" +
 	"\rImportOutcome\x12\x1e\n" +
 	"\x1aIMPORT_OUTCOME_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14IMPORT_OUTCOME_ADDED\x10\x01\x12\x17\n" +
@@ -6586,7 +6657,7 @@ func file_raftlog_v1_command_proto_rawDescGZIP() []byte {
 }
 
 var file_raftlog_v1_command_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_raftlog_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 79)
+var file_raftlog_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 80)
 var file_raftlog_v1_command_proto_goTypes = []any{
 	(Kind)(0),                     // 0: skerry.raftlog.v1.Kind
 	(ImportOutcome)(0),            // 1: skerry.raftlog.v1.ImportOutcome
@@ -6640,74 +6711,75 @@ var file_raftlog_v1_command_proto_goTypes = []any{
 	(*JobRelease)(nil),            // 49: skerry.raftlog.v1.JobRelease
 	(*BlockBatch)(nil),            // 50: skerry.raftlog.v1.BlockBatch
 	(*CompactionJob)(nil),         // 51: skerry.raftlog.v1.CompactionJob
-	(*JobState)(nil),              // 52: skerry.raftlog.v1.JobState
-	(*Tombstone)(nil),             // 53: skerry.raftlog.v1.Tombstone
-	(*ConfirmDeletions)(nil),      // 54: skerry.raftlog.v1.ConfirmDeletions
-	(*GoneObjects)(nil),           // 55: skerry.raftlog.v1.GoneObjects
-	(*Transfer)(nil),              // 56: skerry.raftlog.v1.Transfer
-	(*AcceptTransfers)(nil),       // 57: skerry.raftlog.v1.AcceptTransfers
-	(*OutgoingTransfer)(nil),      // 58: skerry.raftlog.v1.OutgoingTransfer
-	(*AcceptOutcomes)(nil),        // 59: skerry.raftlog.v1.AcceptOutcomes
-	(*AcceptOutcome)(nil),         // 60: skerry.raftlog.v1.AcceptOutcome
-	(*AckTransfers)(nil),          // 61: skerry.raftlog.v1.AckTransfers
-	(*TransferAck)(nil),           // 62: skerry.raftlog.v1.TransferAck
-	(*ImportTombstones)(nil),      // 63: skerry.raftlog.v1.ImportTombstones
-	(*ForgetStrays)(nil),          // 64: skerry.raftlog.v1.ForgetStrays
-	(*ImportOutcomes)(nil),        // 65: skerry.raftlog.v1.ImportOutcomes
-	(*RemoveBlocks)(nil),          // 66: skerry.raftlog.v1.RemoveBlocks
-	(*RemovalOutcome)(nil),        // 67: skerry.raftlog.v1.RemovalOutcome
-	(*RetentionDecision)(nil),     // 68: skerry.raftlog.v1.RetentionDecision
-	(*RetentionSweep)(nil),        // 69: skerry.raftlog.v1.RetentionSweep
-	(*RetentionMark)(nil),         // 70: skerry.raftlog.v1.RetentionMark
-	(*RetentionRecord)(nil),       // 71: skerry.raftlog.v1.RetentionRecord
-	(*RetentionUndo)(nil),         // 72: skerry.raftlog.v1.RetentionUndo
-	(*RetentionUndone)(nil),       // 73: skerry.raftlog.v1.RetentionUndone
-	(*RetentionApproval)(nil),     // 74: skerry.raftlog.v1.RetentionApproval
-	(*ControlCompaction)(nil),     // 75: skerry.raftlog.v1.ControlCompaction
-	(*DeleteTenant)(nil),          // 76: skerry.raftlog.v1.DeleteTenant
-	(*DeletionOutcome)(nil),       // 77: skerry.raftlog.v1.DeletionOutcome
-	(*Deletion)(nil),              // 78: skerry.raftlog.v1.Deletion
-	(*ExpiredShard)(nil),          // 79: skerry.raftlog.v1.ExpiredShard
-	(*RetentionOutcome)(nil),      // 80: skerry.raftlog.v1.RetentionOutcome
-	(*Results)(nil),               // 81: skerry.raftlog.v1.Results
-	(*Result)(nil),                // 82: skerry.raftlog.v1.Result
-	(*IndexBlocks)(nil),           // 83: skerry.raftlog.v1.IndexBlocks
-	(*TenantShard)(nil),           // 84: skerry.raftlog.v1.TenantShard
-	(*v1.RangeRef)(nil),           // 85: skerry.cluster.v1.RangeRef
-	(*v1.Range)(nil),              // 86: skerry.cluster.v1.Range
-	(*v1.RangeMap)(nil),           // 87: skerry.cluster.v1.RangeMap
-	(*v1.Rebalance)(nil),          // 88: skerry.cluster.v1.Rebalance
-	(*v1.BackupRecord)(nil),       // 89: skerry.cluster.v1.BackupRecord
-	(*v1.Restoration)(nil),        // 90: skerry.cluster.v1.Restoration
-	(*v1.Comparison)(nil),         // 91: skerry.cluster.v1.Comparison
-	(v1.Rebalance_State)(0),       // 92: skerry.cluster.v1.Rebalance.State
-	(*v1.PlannedMove)(nil),        // 93: skerry.cluster.v1.PlannedMove
-	(*v1.Node)(nil),               // 94: skerry.cluster.v1.Node
-	(v1.NodeState)(0),             // 95: skerry.cluster.v1.NodeState
-	(v1.ReplicaRole)(0),           // 96: skerry.cluster.v1.ReplicaRole
-	(*v1.Settings)(nil),           // 97: skerry.cluster.v1.Settings
-	(*v11.BlockMeta)(nil),         // 98: metastore.v1.BlockMeta
-	(*DeletedService)(nil),        // 99: skerry.raftlog.v1.DeletedService
-	(*v1.RouteError)(nil),         // 100: skerry.cluster.v1.RouteError
+	(*MergeSavings)(nil),          // 52: skerry.raftlog.v1.MergeSavings
+	(*JobState)(nil),              // 53: skerry.raftlog.v1.JobState
+	(*Tombstone)(nil),             // 54: skerry.raftlog.v1.Tombstone
+	(*ConfirmDeletions)(nil),      // 55: skerry.raftlog.v1.ConfirmDeletions
+	(*GoneObjects)(nil),           // 56: skerry.raftlog.v1.GoneObjects
+	(*Transfer)(nil),              // 57: skerry.raftlog.v1.Transfer
+	(*AcceptTransfers)(nil),       // 58: skerry.raftlog.v1.AcceptTransfers
+	(*OutgoingTransfer)(nil),      // 59: skerry.raftlog.v1.OutgoingTransfer
+	(*AcceptOutcomes)(nil),        // 60: skerry.raftlog.v1.AcceptOutcomes
+	(*AcceptOutcome)(nil),         // 61: skerry.raftlog.v1.AcceptOutcome
+	(*AckTransfers)(nil),          // 62: skerry.raftlog.v1.AckTransfers
+	(*TransferAck)(nil),           // 63: skerry.raftlog.v1.TransferAck
+	(*ImportTombstones)(nil),      // 64: skerry.raftlog.v1.ImportTombstones
+	(*ForgetStrays)(nil),          // 65: skerry.raftlog.v1.ForgetStrays
+	(*ImportOutcomes)(nil),        // 66: skerry.raftlog.v1.ImportOutcomes
+	(*RemoveBlocks)(nil),          // 67: skerry.raftlog.v1.RemoveBlocks
+	(*RemovalOutcome)(nil),        // 68: skerry.raftlog.v1.RemovalOutcome
+	(*RetentionDecision)(nil),     // 69: skerry.raftlog.v1.RetentionDecision
+	(*RetentionSweep)(nil),        // 70: skerry.raftlog.v1.RetentionSweep
+	(*RetentionMark)(nil),         // 71: skerry.raftlog.v1.RetentionMark
+	(*RetentionRecord)(nil),       // 72: skerry.raftlog.v1.RetentionRecord
+	(*RetentionUndo)(nil),         // 73: skerry.raftlog.v1.RetentionUndo
+	(*RetentionUndone)(nil),       // 74: skerry.raftlog.v1.RetentionUndone
+	(*RetentionApproval)(nil),     // 75: skerry.raftlog.v1.RetentionApproval
+	(*ControlCompaction)(nil),     // 76: skerry.raftlog.v1.ControlCompaction
+	(*DeleteTenant)(nil),          // 77: skerry.raftlog.v1.DeleteTenant
+	(*DeletionOutcome)(nil),       // 78: skerry.raftlog.v1.DeletionOutcome
+	(*Deletion)(nil),              // 79: skerry.raftlog.v1.Deletion
+	(*ExpiredShard)(nil),          // 80: skerry.raftlog.v1.ExpiredShard
+	(*RetentionOutcome)(nil),      // 81: skerry.raftlog.v1.RetentionOutcome
+	(*Results)(nil),               // 82: skerry.raftlog.v1.Results
+	(*Result)(nil),                // 83: skerry.raftlog.v1.Result
+	(*IndexBlocks)(nil),           // 84: skerry.raftlog.v1.IndexBlocks
+	(*TenantShard)(nil),           // 85: skerry.raftlog.v1.TenantShard
+	(*v1.RangeRef)(nil),           // 86: skerry.cluster.v1.RangeRef
+	(*v1.Range)(nil),              // 87: skerry.cluster.v1.Range
+	(*v1.RangeMap)(nil),           // 88: skerry.cluster.v1.RangeMap
+	(*v1.Rebalance)(nil),          // 89: skerry.cluster.v1.Rebalance
+	(*v1.BackupRecord)(nil),       // 90: skerry.cluster.v1.BackupRecord
+	(*v1.Restoration)(nil),        // 91: skerry.cluster.v1.Restoration
+	(*v1.Comparison)(nil),         // 92: skerry.cluster.v1.Comparison
+	(v1.Rebalance_State)(0),       // 93: skerry.cluster.v1.Rebalance.State
+	(*v1.PlannedMove)(nil),        // 94: skerry.cluster.v1.PlannedMove
+	(*v1.Node)(nil),               // 95: skerry.cluster.v1.Node
+	(v1.NodeState)(0),             // 96: skerry.cluster.v1.NodeState
+	(v1.ReplicaRole)(0),           // 97: skerry.cluster.v1.ReplicaRole
+	(*v1.Settings)(nil),           // 98: skerry.cluster.v1.Settings
+	(*v11.BlockMeta)(nil),         // 99: metastore.v1.BlockMeta
+	(*DeletedService)(nil),        // 100: skerry.raftlog.v1.DeletedService
+	(*v1.RouteError)(nil),         // 101: skerry.cluster.v1.RouteError
 }
 var file_raftlog_v1_command_proto_depIdxs = []int32{
 	7,   // 0: skerry.raftlog.v1.Entry.commands:type_name -> skerry.raftlog.v1.Command
 	0,   // 1: skerry.raftlog.v1.Command.kind:type_name -> skerry.raftlog.v1.Kind
-	85,  // 2: skerry.raftlog.v1.Command.range:type_name -> skerry.cluster.v1.RangeRef
-	86,  // 3: skerry.raftlog.v1.InitGroup.ranges:type_name -> skerry.cluster.v1.Range
-	87,  // 4: skerry.raftlog.v1.BootstrapDirectory.map:type_name -> skerry.cluster.v1.RangeMap
-	86,  // 5: skerry.raftlog.v1.ReplaceRanges.before:type_name -> skerry.cluster.v1.Range
-	86,  // 6: skerry.raftlog.v1.ReplaceRanges.after:type_name -> skerry.cluster.v1.Range
+	86,  // 2: skerry.raftlog.v1.Command.range:type_name -> skerry.cluster.v1.RangeRef
+	87,  // 3: skerry.raftlog.v1.InitGroup.ranges:type_name -> skerry.cluster.v1.Range
+	88,  // 4: skerry.raftlog.v1.BootstrapDirectory.map:type_name -> skerry.cluster.v1.RangeMap
+	87,  // 5: skerry.raftlog.v1.ReplaceRanges.before:type_name -> skerry.cluster.v1.Range
+	87,  // 6: skerry.raftlog.v1.ReplaceRanges.after:type_name -> skerry.cluster.v1.Range
 	2,   // 7: skerry.raftlog.v1.MoveStep.step:type_name -> skerry.raftlog.v1.MoveStep.Step
-	86,  // 8: skerry.raftlog.v1.MoveStep.before:type_name -> skerry.cluster.v1.Range
-	86,  // 9: skerry.raftlog.v1.MoveStep.after:type_name -> skerry.cluster.v1.Range
-	86,  // 10: skerry.raftlog.v1.MoveStep.kept:type_name -> skerry.cluster.v1.Range
+	87,  // 8: skerry.raftlog.v1.MoveStep.before:type_name -> skerry.cluster.v1.Range
+	87,  // 9: skerry.raftlog.v1.MoveStep.after:type_name -> skerry.cluster.v1.Range
+	87,  // 10: skerry.raftlog.v1.MoveStep.kept:type_name -> skerry.cluster.v1.Range
 	13,  // 11: skerry.raftlog.v1.MoveStep.rows:type_name -> skerry.raftlog.v1.MovedRow
 	14,  // 12: skerry.raftlog.v1.MoveStep.whole:type_name -> skerry.raftlog.v1.MovedSpan
 	15,  // 13: skerry.raftlog.v1.MoveStep.marks:type_name -> skerry.raftlog.v1.MoveMarks
 	3,   // 14: skerry.raftlog.v1.Move.state:type_name -> skerry.raftlog.v1.Move.State
-	86,  // 15: skerry.raftlog.v1.Move.before:type_name -> skerry.cluster.v1.Range
-	86,  // 16: skerry.raftlog.v1.Move.after:type_name -> skerry.cluster.v1.Range
+	87,  // 15: skerry.raftlog.v1.Move.before:type_name -> skerry.cluster.v1.Range
+	87,  // 16: skerry.raftlog.v1.Move.after:type_name -> skerry.cluster.v1.Range
 	15,  // 17: skerry.raftlog.v1.Move.marks:type_name -> skerry.raftlog.v1.MoveMarks
 	16,  // 18: skerry.raftlog.v1.MoveOutcome.move:type_name -> skerry.raftlog.v1.Move
 	15,  // 19: skerry.raftlog.v1.MoveOutcome.marks:type_name -> skerry.raftlog.v1.MoveMarks
@@ -6731,24 +6803,24 @@ var file_raftlog_v1_command_proto_depIdxs = []int32{
 	36,  // 37: skerry.raftlog.v1.DirectoryChange.pause_move:type_name -> skerry.raftlog.v1.PauseMove
 	37,  // 38: skerry.raftlog.v1.DirectoryChange.leave_group:type_name -> skerry.raftlog.v1.LeaveGroup
 	38,  // 39: skerry.raftlog.v1.DirectoryChange.remove_group:type_name -> skerry.raftlog.v1.RemoveGroup
-	88,  // 40: skerry.raftlog.v1.DirectoryChange.begin_rebalance:type_name -> skerry.cluster.v1.Rebalance
+	89,  // 40: skerry.raftlog.v1.DirectoryChange.begin_rebalance:type_name -> skerry.cluster.v1.Rebalance
 	21,  // 41: skerry.raftlog.v1.DirectoryChange.steer_rebalance:type_name -> skerry.raftlog.v1.SteerRebalance
-	89,  // 42: skerry.raftlog.v1.DirectoryChange.record_backup:type_name -> skerry.cluster.v1.BackupRecord
+	90,  // 42: skerry.raftlog.v1.DirectoryChange.record_backup:type_name -> skerry.cluster.v1.BackupRecord
 	19,  // 43: skerry.raftlog.v1.DirectoryChange.recover_groups:type_name -> skerry.raftlog.v1.RecoverGroups
-	90,  // 44: skerry.raftlog.v1.DirectoryChange.advance_restoration:type_name -> skerry.cluster.v1.Restoration
+	91,  // 44: skerry.raftlog.v1.DirectoryChange.advance_restoration:type_name -> skerry.cluster.v1.Restoration
 	20,  // 45: skerry.raftlog.v1.DirectoryChange.record_comparison:type_name -> skerry.raftlog.v1.RecordComparison
-	90,  // 46: skerry.raftlog.v1.RecoverGroups.restoration:type_name -> skerry.cluster.v1.Restoration
+	91,  // 46: skerry.raftlog.v1.RecoverGroups.restoration:type_name -> skerry.cluster.v1.Restoration
 	26,  // 47: skerry.raftlog.v1.RecoverGroups.successors:type_name -> skerry.raftlog.v1.CreateGroup
-	91,  // 48: skerry.raftlog.v1.RecordComparison.comparison:type_name -> skerry.cluster.v1.Comparison
-	92,  // 49: skerry.raftlog.v1.SteerRebalance.state:type_name -> skerry.cluster.v1.Rebalance.State
-	93,  // 50: skerry.raftlog.v1.SteerRebalance.moves:type_name -> skerry.cluster.v1.PlannedMove
-	94,  // 51: skerry.raftlog.v1.RegisterNode.node:type_name -> skerry.cluster.v1.Node
-	94,  // 52: skerry.raftlog.v1.AdmitNode.node:type_name -> skerry.cluster.v1.Node
+	92,  // 48: skerry.raftlog.v1.RecordComparison.comparison:type_name -> skerry.cluster.v1.Comparison
+	93,  // 49: skerry.raftlog.v1.SteerRebalance.state:type_name -> skerry.cluster.v1.Rebalance.State
+	94,  // 50: skerry.raftlog.v1.SteerRebalance.moves:type_name -> skerry.cluster.v1.PlannedMove
+	95,  // 51: skerry.raftlog.v1.RegisterNode.node:type_name -> skerry.cluster.v1.Node
+	95,  // 52: skerry.raftlog.v1.AdmitNode.node:type_name -> skerry.cluster.v1.Node
 	24,  // 53: skerry.raftlog.v1.AdmitNode.over:type_name -> skerry.raftlog.v1.NodeStart
-	95,  // 54: skerry.raftlog.v1.SetNodeState.state:type_name -> skerry.cluster.v1.NodeState
-	96,  // 55: skerry.raftlog.v1.SetReplicaRole.role:type_name -> skerry.cluster.v1.ReplicaRole
-	97,  // 56: skerry.raftlog.v1.ChangeSettings.settings:type_name -> skerry.cluster.v1.Settings
-	97,  // 57: skerry.raftlog.v1.ChangeSettings.before:type_name -> skerry.cluster.v1.Settings
+	96,  // 54: skerry.raftlog.v1.SetNodeState.state:type_name -> skerry.cluster.v1.NodeState
+	97,  // 55: skerry.raftlog.v1.SetReplicaRole.role:type_name -> skerry.cluster.v1.ReplicaRole
+	98,  // 56: skerry.raftlog.v1.ChangeSettings.settings:type_name -> skerry.cluster.v1.Settings
+	98,  // 57: skerry.raftlog.v1.ChangeSettings.before:type_name -> skerry.cluster.v1.Settings
 	46,  // 58: skerry.raftlog.v1.CompactionDecision.renew:type_name -> skerry.raftlog.v1.JobLease
 	47,  // 59: skerry.raftlog.v1.CompactionDecision.complete:type_name -> skerry.raftlog.v1.JobCompletion
 	48,  // 60: skerry.raftlog.v1.CompactionDecision.fail:type_name -> skerry.raftlog.v1.JobFailure
@@ -6757,31 +6829,31 @@ var file_raftlog_v1_command_proto_depIdxs = []int32{
 	51,  // 63: skerry.raftlog.v1.CompactionDecision.create:type_name -> skerry.raftlog.v1.CompactionJob
 	45,  // 64: skerry.raftlog.v1.JobLease.job:type_name -> skerry.raftlog.v1.JobRef
 	45,  // 65: skerry.raftlog.v1.JobCompletion.job:type_name -> skerry.raftlog.v1.JobRef
-	98,  // 66: skerry.raftlog.v1.JobCompletion.blocks:type_name -> metastore.v1.BlockMeta
+	99,  // 66: skerry.raftlog.v1.JobCompletion.blocks:type_name -> metastore.v1.BlockMeta
 	50,  // 67: skerry.raftlog.v1.JobCompletion.return:type_name -> skerry.raftlog.v1.BlockBatch
 	45,  // 68: skerry.raftlog.v1.JobFailure.job:type_name -> skerry.raftlog.v1.JobRef
 	45,  // 69: skerry.raftlog.v1.JobRelease.job:type_name -> skerry.raftlog.v1.JobRef
 	50,  // 70: skerry.raftlog.v1.JobRelease.return:type_name -> skerry.raftlog.v1.BlockBatch
 	51,  // 71: skerry.raftlog.v1.JobState.job:type_name -> skerry.raftlog.v1.CompactionJob
-	55,  // 72: skerry.raftlog.v1.ConfirmDeletions.gone:type_name -> skerry.raftlog.v1.GoneObjects
-	58,  // 73: skerry.raftlog.v1.AcceptTransfers.transfers:type_name -> skerry.raftlog.v1.OutgoingTransfer
-	98,  // 74: skerry.raftlog.v1.OutgoingTransfer.blocks:type_name -> metastore.v1.BlockMeta
-	60,  // 75: skerry.raftlog.v1.AcceptOutcomes.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcome
-	62,  // 76: skerry.raftlog.v1.AckTransfers.acks:type_name -> skerry.raftlog.v1.TransferAck
-	53,  // 77: skerry.raftlog.v1.ImportTombstones.tombstones:type_name -> skerry.raftlog.v1.Tombstone
+	56,  // 72: skerry.raftlog.v1.ConfirmDeletions.gone:type_name -> skerry.raftlog.v1.GoneObjects
+	59,  // 73: skerry.raftlog.v1.AcceptTransfers.transfers:type_name -> skerry.raftlog.v1.OutgoingTransfer
+	99,  // 74: skerry.raftlog.v1.OutgoingTransfer.blocks:type_name -> metastore.v1.BlockMeta
+	61,  // 75: skerry.raftlog.v1.AcceptOutcomes.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcome
+	63,  // 76: skerry.raftlog.v1.AckTransfers.acks:type_name -> skerry.raftlog.v1.TransferAck
+	54,  // 77: skerry.raftlog.v1.ImportTombstones.tombstones:type_name -> skerry.raftlog.v1.Tombstone
 	1,   // 78: skerry.raftlog.v1.ImportOutcomes.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
-	79,  // 79: skerry.raftlog.v1.RetentionDecision.shards:type_name -> skerry.raftlog.v1.ExpiredShard
-	68,  // 80: skerry.raftlog.v1.RetentionSweep.decision:type_name -> skerry.raftlog.v1.RetentionDecision
-	70,  // 81: skerry.raftlog.v1.RetentionSweep.mark:type_name -> skerry.raftlog.v1.RetentionMark
-	74,  // 82: skerry.raftlog.v1.RetentionMark.standing:type_name -> skerry.raftlog.v1.RetentionApproval
-	70,  // 83: skerry.raftlog.v1.RetentionRecord.mark:type_name -> skerry.raftlog.v1.RetentionMark
-	74,  // 84: skerry.raftlog.v1.RetentionRecord.approvals:type_name -> skerry.raftlog.v1.RetentionApproval
+	80,  // 79: skerry.raftlog.v1.RetentionDecision.shards:type_name -> skerry.raftlog.v1.ExpiredShard
+	69,  // 80: skerry.raftlog.v1.RetentionSweep.decision:type_name -> skerry.raftlog.v1.RetentionDecision
+	71,  // 81: skerry.raftlog.v1.RetentionSweep.mark:type_name -> skerry.raftlog.v1.RetentionMark
+	75,  // 82: skerry.raftlog.v1.RetentionMark.standing:type_name -> skerry.raftlog.v1.RetentionApproval
+	71,  // 83: skerry.raftlog.v1.RetentionRecord.mark:type_name -> skerry.raftlog.v1.RetentionMark
+	75,  // 84: skerry.raftlog.v1.RetentionRecord.approvals:type_name -> skerry.raftlog.v1.RetentionApproval
 	4,   // 85: skerry.raftlog.v1.ControlCompaction.action:type_name -> skerry.raftlog.v1.ControlCompaction.Action
-	99,  // 86: skerry.raftlog.v1.Deletion.services:type_name -> skerry.raftlog.v1.DeletedService
-	82,  // 87: skerry.raftlog.v1.Results.results:type_name -> skerry.raftlog.v1.Result
+	100, // 86: skerry.raftlog.v1.Deletion.services:type_name -> skerry.raftlog.v1.DeletedService
+	83,  // 87: skerry.raftlog.v1.Results.results:type_name -> skerry.raftlog.v1.Result
 	5,   // 88: skerry.raftlog.v1.Result.status:type_name -> skerry.raftlog.v1.Result.Status
-	100, // 89: skerry.raftlog.v1.Result.route:type_name -> skerry.cluster.v1.RouteError
-	84,  // 90: skerry.raftlog.v1.IndexBlocks.pairs:type_name -> skerry.raftlog.v1.TenantShard
+	101, // 89: skerry.raftlog.v1.Result.route:type_name -> skerry.cluster.v1.RouteError
+	85,  // 90: skerry.raftlog.v1.IndexBlocks.pairs:type_name -> skerry.raftlog.v1.TenantShard
 	91,  // [91:91] is the sub-list for method output_type
 	91,  // [91:91] is the sub-list for method input_type
 	91,  // [91:91] is the sub-list for extension type_name
@@ -6830,7 +6902,7 @@ func file_raftlog_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_command_proto_rawDesc), len(file_raftlog_v1_command_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   79,
+			NumMessages:   80,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -23,13 +23,15 @@ import (
 func (s *Service) CompactionStatus(ctx context.Context, request *adminv1.CompactionStatusRequest) (*adminv1.CompactionStatusResponse, error) {
 	answers, err := askGroups(ctx, s, fanout.CompactionStatusCall, request.GetGroupIds(), request.GetLimit(),
 		func(ctx context.Context, node nodev1.NodeServiceClient, id uint64) (*nodev1.CompactionStatusResponse, error) {
-			return node.CompactionStatus(ctx, &nodev1.CompactionStatusRequest{GroupId: id, Limit: request.GetLimit()})
+			return node.CompactionStatus(ctx, &nodev1.CompactionStatusRequest{GroupId: id, Limit: request.GetLimit(), FromLeader: true})
 		})
 	if err != nil {
 		return nil, err
 	}
 	response, levels := &adminv1.CompactionStatusResponse{}, map[uint32]*nodev1.LevelBacklog{}
+	response.Merging = &nodev1.MergeStatus{Counted: true}
 	for _, a := range answers {
+		response.Merging.AddGroup(a.answer.GetMerging())
 		response.Groups = append(response.Groups, &adminv1.GroupCompaction{GroupId: a.group, Status: a.answer, Error: a.fault})
 		for _, level := range a.answer.GetLevels() {
 			sum := levels[level.GetLevel()]

@@ -59,7 +59,7 @@ var (
 	PlanRetentionCall    = Call{Name: "PlanRetention", target: preferLeader}
 	ApproveRetentionCall = Call{Name: "ApproveRetention", target: preferLeader}
 
-	CompactionStatusCall = Call{Name: "CompactionStatus"}
+	CompactionStatusCall = Call{Name: "CompactionStatus", target: preferLeader}
 	ListTombstonesCall   = Call{Name: "ListTombstones"}
 	TenantSizesCall      = Call{Name: "ListTenantSizes"}
 	UndoRetentionCall    = Call{Name: "UndoRetention"}

@@ -43,6 +43,8 @@ type hint struct {
 	// updated is when the group last responded. It is zero if the group never did, or has failed since.
 	updated time.Time
 	probing bool
+	// spareLevel is that of nodev1.DueWork.
+	spareLevel uint32
 	// emptyOffers counts consecutive offers that returned no job.
 	emptyOffers int
 	// failed is when a call to the group last failed.
@@ -170,6 +172,7 @@ func (g *hint) update(response *nodev1.PollCompactionResponse) {
 		g.WaitingSince = now
 	}
 	g.Due, g.updated, g.failed, g.probing = nil, now, time.Time{}, false
+	g.spareLevel = response.GetDue().GetSpareLevel()
 	switch {
 	case g.emptyOffers >= emptyOffersMax:
 	case response.GetDue() == nil:

@@ -34,6 +34,7 @@ const (
 // gets the jobs from the others.
 func (p *poll) offer(ctx context.Context, slots int) {
 	m := p.fanout.Source.Map()
+	defer func() { p.workers.setSurplus(ctx, slots-p.spareInUse()) }()
 	if slots <= 0 || m == nil {
 		return
 	}
@@ -46,6 +47,7 @@ func (p *poll) offer(ctx context.Context, slots int) {
 			chosen = p.hints.startOffers(slots, 0)
 		}
 		if len(chosen) == 0 {
+			slots -= p.offerSpare(ctx, slots)
 			return
 		}
 		taken := make([]int, len(chosen))
@@ -129,7 +131,7 @@ func (p *poll) sendOffer(
 ) (*nodev1.PollCompactionResponse, error) {
 	response, err := p.call(ctx, fanout.OfferCall, calls, untouched, &nodev1.PollCompactionRequest{
 		GroupId: offer.Group, Poll: &metastorev1.PollCompactionJobsRequest{JobCapacity: uint32(offer.Slots), StatusUpdates: updates},
-		ReportsOnly: len(updates) > 0, AlsoFill: len(updates) > 0, CountDue: true, AssignCreated: true,
+		ReportsOnly: len(updates) > 0, AlsoFill: len(updates) > 0, CountDue: true, AssignCreated: true, Spare: p.spare,
 	})
 	if err != nil {
 		p.hints.fail(offer)

@@ -120,6 +120,7 @@ type poll struct {
 	points  []fanout.Span // for each update, the span that routes it to its job's group; zero for ignored updates
 	reports reports
 	probed  bool
+	spare   bool // ordinary compaction has got all the slots that it needs
 	// unsent holds the slot offers that were chosen before the job reports were sent. The poll sends these offers only after the groups
 	// have accepted all reports.
 	unsent []offers.Offer

@@ -32,6 +32,8 @@ type worker struct {
 	polled           time.Time
 	free, inProgress uint32
 	done             uint64
+	// surplus is the number of slots that the last poll left free, less those of rewrites and merges. It is 0 during a poll.
+	surplus int
 }
 
 func (w *workers) note(ctx context.Context, request *metastorev1.PollCompactionJobsRequest, now time.Time) {
@@ -61,6 +63,29 @@ func (w *workers) note(ctx context.Context, request *metastorev1.PollCompactionJ
 		w.seen = map[string]worker{}
 	}
 	w.seen[address] = latest
+}
+
+func (w *workers) setSurplus(ctx context.Context, slots int) {
+	caller, known := peer.FromContext(ctx)
+	if !known || caller.Addr == nil {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if one, listed := w.seen[caller.Addr.String()]; listed {
+		one.surplus = slots
+		w.seen[caller.Addr.String()] = one
+	}
+}
+
+// surplus adds up the surplus of all workers.
+func (w *workers) surplus() (slots int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, one := range w.seen {
+		slots += one.surplus
+	}
+	return slots
 }
 
 // prune removes workers that have stopped polling. The caller holds the lock.

@@ -6,6 +6,7 @@ import (
 	"github.com/skerrydb/skerry/planner/schedule"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/statemachine"
+	"github.com/skerrydb/skerry/statemachine/jobs"
 	"github.com/skerrydb/skerry/statemachine/queue"
 )
 
@@ -22,6 +23,7 @@ func backlog(v statemachine.View, now planner.Time, config compaction.Config, si
 	}
 	for _, total := range totals {
 		switch level := &levels[min(total.Level, queue.Levels)]; {
+		case total.Level == jobs.MergeRank: // merges may wait for any time, so they are no backlog
 		case total.InProgress:
 			level.JobsInProgress += total.Jobs
 		default:

@@ -23,6 +23,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/owner"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/shardgroup/internal/reads"
+	"github.com/skerrydb/skerry/statemachine"
 )
 
 // Relays deliver the results of jobs to the groups of their tenants.
@@ -53,6 +54,7 @@ type Options struct {
 	Relays    Relays
 	Deletions Deletions
 	Meter     *load.Meter
+	Merging   func(group uint64, v statemachine.View) (*nodev1.MergeStatus, error)
 }
 
 // config returns the configured rules, with the job size from the cluster's settings.

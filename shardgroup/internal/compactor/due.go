@@ -75,6 +75,9 @@ func (p *polls) describe(v statemachine.View, request *nodev1.PollCompactionRequ
 		jobs += level.Jobs
 	}
 	due.More = jobs == maxDueJobs
+	if due.SpareLevel, err = schedule.SpareLevel(planview.Of(v), config, now); err != nil {
+		return err
+	}
 	p.unclaimed.addTo(due, p.stillValid(v))
 	response.Due = due
 	return nil

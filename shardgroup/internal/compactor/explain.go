@@ -11,6 +11,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/planview"
 	"github.com/skerrydb/skerry/statemachine"
+	"github.com/skerrydb/skerry/statemachine/jobs"
 	"github.com/skerrydb/skerry/statemachine/queue"
 )
 
@@ -25,6 +26,9 @@ func (c *Compactor) explain(v statemachine.View, groupID uint64, limit int) (*no
 	describer := describer{
 		view: planview.Of(v), config: config, now: g.LogTime(v), limit: limit,
 		out: &nodev1.CompactionStatusResponse{Paused: config.Paused},
+	}
+	if describer.out.Merging, err = c.options.Merging(groupID, v); err != nil {
+		return nil, err
 	}
 	return describer.out, describer.describe()
 }
@@ -53,7 +57,7 @@ func (d *describer) describe() error {
 		err = cmp.Or(err, d.keys(level))
 	}
 	for _, failures := range []uint32{1, 0} {
-		for level := range uint32(queue.Levels + 1) { // rewrites come after the last level
+		for level := range uint32(jobs.MergeRank + 1) {
 			err = cmp.Or(err, d.jobs(level, schedule.Unassigned, failures), d.jobs(level, schedule.InProgress, failures))
 		}
 	}

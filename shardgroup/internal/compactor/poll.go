@@ -285,6 +285,7 @@ func (p *polls) decide(batch []*waiter) (d decision, err error) {
 func (p *polls) plan(v statemachine.View, batch []*waiter) (decision, error) {
 	view, config, now := planview.Of(v), p.rules(), p.group.LogTime(v)
 	config.Paused = config.Paused || v.Paused
+	config.Spare = batch[0].request.GetSpare()
 	for {
 		var asked []schedule.Request
 		var polls []*waiter

@@ -132,6 +132,9 @@ func (q *pollQueue) take() (batch []*waiter) {
 	q.waiting = slices.DeleteFunc(q.waiting, func(w *waiter) bool {
 		offered := int(min(uint64(w.asked.Capacity), uint64(q.slotsMax)))
 		full := updates+len(w.asked.Updates) > batchUpdates || bytes+w.bytes > batchBytes || slots+offered > q.slotsMax
+		if len(batch) > 0 && batch[0].request.GetSpare() != w.request.GetSpare() {
+			return false // the jobs of a decision may go to any of its polls
+		}
 		if len(batch) > 0 && full || slices.ContainsFunc(w.asked.Updates, func(u schedule.Update) bool { return reported[u.Name] }) {
 			return false
 		}

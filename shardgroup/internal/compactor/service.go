@@ -32,6 +32,9 @@ func (c *Compactor) PollCompaction(ctx context.Context, request *nodev1.PollComp
 
 // CompactionStatus describes what the group's leader would decide, and why.
 func (c *Compactor) CompactionStatus(ctx context.Context, request *nodev1.CompactionStatusRequest) (*nodev1.CompactionStatusResponse, error) {
+	if g, err := c.options.Groups.Data(request.GetGroupId()); err == nil && request.GetFromLeader() && g.Epoch() == 0 {
+		return nil, groups.NotLeader(c.options.Groups, request.GetGroupId())
+	}
 	var response *nodev1.CompactionStatusResponse
 	err := c.options.Reads.Inspect(ctx, request.GetGroupId(), func(_ context.Context, v statemachine.View) (err error) {
 		response, err = c.explain(v, request.GetGroupId(), reads.ListLimit(request.GetLimit()))

@@ -334,12 +334,7 @@ func settingsChanged(before, after *clusterv1.Settings) []string {
 		}
 		return "never"
 	}
-	balance := func(s *clusterv1.Settings) string {
-		if s.GetLeaderBalanceOff() {
-			return "off"
-		}
-		return "on"
-	}
+	onOff := map[bool]string{true: "on", false: "off"}
 	jobBytes := func(s *clusterv1.Settings) string {
 		if s.JobBytesOrDefault() == 0 {
 			return "unlimited"
@@ -351,7 +346,7 @@ func settingsChanged(before, after *clusterv1.Settings) []string {
 		{"replication-factor", strconv.Itoa(before.ReplicationFactorOrDefault()), strconv.Itoa(after.ReplicationFactorOrDefault())},
 		{"directory-replicas", strconv.Itoa(before.DirectoryReplicasOrDefault()), strconv.Itoa(after.DirectoryReplicasOrDefault())},
 		{"repair-after", period(before.RepairAfterOrDefault()), period(after.RepairAfterOrDefault())},
-		{"leader-balance", balance(before), balance(after)},
+		{"leader-balance", onOff[!before.GetLeaderBalanceOff()], onOff[!after.GetLeaderBalanceOff()]},
 		{"rebalance", before.GetRebalance().Word(), after.GetRebalance().Word()},
 		{"rebalance-after", before.RebalanceAfterOrDefault().String(), after.RebalanceAfterOrDefault().String()},
 		{"rebalance-rate", rateText(before.RebalanceRateOrDefault()), rateText(after.RebalanceRateOrDefault())},
@@ -363,6 +358,7 @@ func settingsChanged(before, after *clusterv1.Settings) []string {
 		{"compare-every", period(before.CompareEveryOrDefault()), period(after.CompareEveryOrDefault())},
 		{"job-segments", fmt.Sprint(before.JobSegmentsOrDefault()), fmt.Sprint(after.JobSegmentsOrDefault())},
 		{"job-bytes", jobBytes(before), jobBytes(after)},
+		{"merging", onOff[before.GetMerging()], onOff[after.GetMerging()]},
 	} {
 		if setting.was != setting.is {
 			steps = append(steps, fmt.Sprintf("%s becomes %s, was %s", setting.name, setting.is, setting.was))

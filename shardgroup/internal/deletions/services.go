@@ -24,7 +24,7 @@ import (
 
 const (
 	// rewritesMax limits a group's jobs that rewrite blocks. New jobs are created once per Options.Interval.
-	rewritesMax = 4
+	rewritesMax = 256
 	// stepsMax limits the blocks of one tenant that a leader looks at per interval.
 	stepsMax = 100
 	// A tenant is scanned again after a quarter of the time since its last deletion, but at least every rescanMax. Later scans find blocks that were busy or

@@ -24,10 +24,7 @@ type covered struct {
 
 // fits reports whether the group has the same ranges as during the pass, and none of them moves. c may be nil.
 func (c *covered) fits(v statemachine.View) bool {
-	same := func(a, b *clusterv1.Range) bool {
-		return a.GetRangeId() == b.GetRangeId() && a.GetEpoch() == b.GetEpoch()
-	}
-	return c != nil && len(v.Moves) == 0 && slices.EqualFunc(c.ranges, v.Ranges, same)
+	return c != nil && len(v.Moves) == 0 && v.HasRanges(c.ranges)
 }
 
 // holds is like fits, and also requires the same periods, and a clock that has not gone back.
@@ -46,7 +43,7 @@ func (p *passes) plan(ctx context.Context, v statemachine.View, config retention
 ) (retention.Plan, error) {
 	if p.last.holds(v, config.Periods, now) {
 		config.Since = &retention.Since{At: p.last.At, Partitions: slices.Clone(p.last.Partitions)}
-		for _, seconds := range v.ArrivedAfter(p.last.applied) {
+		for _, seconds := range v.ChangedAfter(p.last.applied) {
 			config.Since.Partitions = append(config.Since.Partitions, planner.Time(seconds)*planner.Time(time.Second))
 		}
 	}

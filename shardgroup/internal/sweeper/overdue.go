@@ -86,7 +86,7 @@ func (s *groupSweeper) findOverdue(ctx context.Context, obstacle string) {
 	found := overdueTenants{}
 	// An error leaves nothing to report here: unknown periods and stopped replicas have findings of their own.
 	_ = s.group.Inspect(func(v statemachine.View) error {
-		plan, err := planRetention(ctx, v, s.node.options.Retention, s.node.periods, s.clock.Time, retention.Place{})
+		plan, err := planRetention(ctx, v, s.node.options.Retention, s.node.Periods, s.clock.Time, retention.Place{})
 		found.add(plan, obstacle)
 		return err
 	})

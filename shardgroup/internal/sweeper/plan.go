@@ -67,7 +67,7 @@ func (s *Sweeper) describePeriods(limit int) (*nodev1.RetentionPeriods, error) {
 	if limit == reads.ListLimit(math.MaxUint32) {
 		limit = math.MaxInt
 	}
-	periods, err := s.periods()
+	periods, err := s.Periods()
 	if err != nil {
 		return nil, fmt.Errorf("%w: retention periods are not known: %w", fault.ErrNotReady, err)
 	}

@@ -220,5 +220,5 @@ func (s *Sweeper) asked(ctx context.Context, v statemachine.View, config retenti
 func (s *Sweeper) planAll(ctx context.Context, v statemachine.View, config retention.Config) (retention.Plan, error) {
 	// The limits can be lifted because this plan is never applied.
 	config.RemovalsMax, config.BlocksMax, config.RowsMax = math.MaxInt, math.MaxUint64, math.MaxInt
-	return planRetention(ctx, v, config, s.periods, s.options.Clock.Time, retention.Place{})
+	return planRetention(ctx, v, config, s.Periods, s.options.Clock.Time, retention.Place{})
 }

@@ -60,8 +60,8 @@ func (s *Sweeper) Lead(ctx context.Context, g *raft.Replica, epoch uint64) {
 // sweepFunc runs one sweep from a position in the index, and returns the position at which the next sweep starts.
 type sweepFunc func(ctx context.Context, epoch uint64, after retention.Place) (next retention.Place, err error)
 
-// periods returns the tenants' current retention periods.
-func (s *Sweeper) periods() (retention.Periods, error) {
+// Periods returns the tenants' current retention periods.
+func (s *Sweeper) Periods() (retention.Periods, error) {
 	switch {
 	case s.options.Periods != nil:
 		return s.options.Periods()
@@ -77,7 +77,7 @@ func (s *Sweeper) periods() (retention.Periods, error) {
 
 // RetentionOf returns a tenant's limits, with only the retention fields set.
 func (s *Sweeper) RetentionOf(tenant string) *nodev1.TenantLimits {
-	periods, err := s.periods()
+	periods, err := s.Periods()
 	if err != nil {
 		return &nodev1.TenantLimits{RetentionError: fault.Reportable(err.Error())}
 	}
@@ -173,7 +173,7 @@ func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.
 			asks: config.Record != nil, byBlock: config.ByBlock, applied: v.Applied, record: v.Retention.GetRevision(),
 			seen: v.Retention.GetMark().GetSeen(), remembersApprovals: s.node.options.Cluster.Supports(clusterv1.FeatureStandingApprovals),
 		}
-		if config.Periods, err = validPeriods(s.node.periods); err != nil {
+		if config.Periods, err = validPeriods(s.node.Periods); err != nil {
 			return err
 		}
 		plan, err = s.passes.plan(ctx, v, config, planner.Time(now.UnixNano()), after)

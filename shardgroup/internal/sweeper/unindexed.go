@@ -28,7 +28,7 @@ func (s *groupSweeper) indexOld(ctx context.Context, now time.Time) error {
 		// partition has got a block.
 		search = &covered{Since: retention.Since{At: planner.Time(newest) * planner.Time(time.Second)}, applied: v.Applied, ranges: v.Ranges}
 		old := func(partition uint64) bool { return int64(partition) <= newest }
-		if s.indexed.fits(v) && s.indexed.At == search.At && !slices.ContainsFunc(v.ArrivedAfter(s.indexed.applied), old) {
+		if s.indexed.fits(v) && s.indexed.At == search.At && !slices.ContainsFunc(v.ChangedAfter(s.indexed.applied), old) {
 			return nil
 		}
 		if len(v.Moves) > 0 {

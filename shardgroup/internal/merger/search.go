@@ -1,0 +1,287 @@
+package merger
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/oklog/ulid/v2"
+
+	"github.com/skerrydb/skerry/planner"
+	"github.com/skerrydb/skerry/planner/compaction"
+	"github.com/skerrydb/skerry/planner/retention"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/statemachine"
+	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/jobs"
+)
+
+const (
+	// jobsMax limits a group's merges that wait or run.
+	jobsMax = 128
+	// triesMax is how often a leader creates the same job.
+	triesMax = 2
+	// rowsPerPass limits the index shards and blocks that a pass reads, so that a new leader's search does not slow queries.
+	rowsPerPass = 20_000
+	// After a scan, a partition rests for one pass for each rowsPerRest rows, so that a trickle of late blocks costs little.
+	rowsPerRest = 500
+)
+
+// conditions are the facts from outside the group on which a pass depends.
+type conditions struct {
+	now     time.Time
+	periods retention.Periods
+	// enabled is the operator's setting. held means that no job may be created for now.
+	enabled, held bool
+}
+
+// search is a leader's memory of one group. It scans a partition only if that has changed, or has blocks that wait for
+// a job (invariant settled-partitions-are-not-read).
+type search struct {
+	group interface {
+		Inspect(func(statemachine.View) error) error
+	}
+	propose func(groups.Command) (*raftlogv1.Result, error)
+
+	conditions
+	// applied and ranges are those of the group at the last pass.
+	applied    uint64
+	ranges     []*clusterv1.Range
+	partitions map[uint64]*partition // by their start, in Unix seconds
+	// room and rows are the jobs that the pass may still create, and the rows that it may still read.
+	room, rows int
+}
+
+// partition is what a leader knows about a partition, for all tenants together.
+type partition struct {
+	// last is the last complete scan, and current is the one in progress. Each may be nil.
+	last, current *scan
+	// changed means that the last scan is outdated, and busy that the partition has jobs.
+	changed, busy bool
+	rest          int
+	// tries counts how often each job was created.
+	tries map[string]int
+}
+
+// scan counts the blocks of a partition that are worth merging. It may take many passes.
+type scan struct {
+	// creates means that the scan also creates the jobs, and so advances only as they are done.
+	creates bool
+	// final means that the partition was too old to wait for blocks of lower levels.
+	final                 bool
+	after                 index.ShardKey
+	rows                  int
+	blocks, bytes, failed uint64
+}
+
+func endOf(start uint64) time.Time { return time.Unix(int64(start+index.PartitionSeconds), 0) }
+
+// pass continues the search, newest partition first, because recent data is queried most.
+func (s *search) pass(c conditions) error {
+	var unwanted []string
+	err := s.group.Inspect(func(v statemachine.View) (err error) {
+		if err := s.noteChanges(v, c); err != nil {
+			return err
+		}
+		unwanted, err = s.noteJobs(v)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	for _, name := range unwanted {
+		cancel := &raftlogv1.ControlCompaction{Action: raftlogv1.ControlCompaction_ACTION_CANCEL_JOB, Job: name}
+		if _, err := s.propose(groups.Command{Kind: raftlogv1.Kind_KIND_CONTROL_COMPACTION, Payload: cancel}); err != nil {
+			return err
+		}
+	}
+	s.rows = rowsPerPass
+	for _, start := range slices.Backward(slices.Sorted(maps.Keys(s.partitions))) {
+		p := s.partitions[start]
+		p.rest--
+		for s.rows > 0 && s.due(start, p) {
+			if err := s.advance(start, p); err != nil {
+				p.current = nil
+				p.changed = true
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// noteChanges marks the partitions whose last scan is outdated.
+func (s *search) noteChanges(v statemachine.View, c conditions) error {
+	changed := v.ChangedAfter(s.applied)
+	if !v.HasRanges(s.ranges) || s.held && !c.held { // moves and restores bring blocks unnoticed
+		clear(s.partitions)
+		changed = v.Index.PartitionStarts()
+	}
+	for _, start := range changed {
+		if s.partitions[start] == nil {
+			s.partitions[start] = &partition{tries: map[string]int{}}
+		}
+		s.partitions[start].changed = true
+	}
+	samePeriods := c.periods.Default == s.periods.Default && maps.Equal(c.periods.Overrides, s.periods.Overrides)
+	for _, p := range s.partitions {
+		p.busy = false
+		p.changed = p.changed || !samePeriods
+		if !c.enabled && len(p.tries) > 0 { // so an operator can have failed merges tried again
+			*p = partition{last: p.last, changed: true, tries: map[string]int{}}
+		}
+	}
+	s.conditions = c
+	s.applied = v.Applied
+	s.ranges = v.Ranges
+	return nil
+}
+
+// noteJobs counts the group's merges. If merging is off, it returns those that no worker is running.
+func (s *search) noteJobs(v statemachine.View) (unwanted []string, err error) {
+	s.room = 0
+	if s.enabled && !s.held && !v.Paused && len(v.Moves) == 0 {
+		s.room = jobsMax
+	}
+	for _, inProgress := range []bool{false, true} {
+		for state, err := range v.Jobs.List(jobs.MergeRank, inProgress, 0) {
+			if err != nil {
+				return nil, err
+			}
+			s.room--
+			if p := s.partitions[index.PartitionOf(ulid.MustParse(state.Job.Sources[0]))]; p != nil {
+				p.busy = true
+			}
+			if !s.enabled && state.GetLeaseExpiresAt() < v.LogTime {
+				unwanted = append(unwanted, state.Job.Name)
+			}
+		}
+	}
+	return unwanted, nil
+}
+
+// due reports whether a partition has a scan that can advance. It starts one if there is a reason.
+func (s *search) due(start uint64, p *partition) bool {
+	age := s.now.Sub(endOf(start))
+	next := &scan{after: index.ShardKey{Partition: start}, final: age >= compaction.MergeLatest}
+	switch {
+	case p.current != nil:
+		return s.room > 0 || !p.current.creates
+	case age < compaction.MergeAfter:
+		return false
+	case p.last == nil:
+	case p.busy:
+		return false
+	case p.last.blocks > 0 && s.room > 0:
+		next.creates = true
+	case p.rest > 0 || !p.changed && p.last.final == next.final:
+		return false
+	}
+	p.current = next
+	p.changed = false
+	return true
+}
+
+// advance reads the next index shards of a partition, and creates their jobs if the scan does that.
+func (s *search) advance(start uint64, p *partition) error {
+	var found []compaction.Merge
+	current, more := p.current, false
+	err := s.group.Inspect(func(v statemachine.View) error {
+		return v.Index.Partitions(current.after, func(shard index.ShardInfo) (bool, error) {
+			if shard.Partition != start {
+				return false, nil
+			}
+			if more = s.rows <= 0 || current.creates && len(found) >= s.room; more {
+				return false, nil
+			}
+			merges, rows, err := s.plan(v, shard)
+			found = append(found, merges...)
+			s.rows -= rows
+			current.rows += rows
+			current.after = shard.ShardKey
+			return true, err
+		})
+	})
+	if err != nil {
+		return err
+	}
+	for _, merge := range found {
+		if p.tries[merge.Name] >= triesMax {
+			current.failed += uint64(len(merge.Sources))
+			continue
+		}
+		current.blocks += uint64(len(merge.Sources))
+		current.bytes += merge.Bytes
+		if current.creates {
+			if err := s.create(p, merge); err != nil {
+				return err
+			}
+		}
+	}
+	if more {
+		return nil
+	}
+	p.last = current
+	p.current = nil
+	p.rest = current.rows / rowsPerRest
+	if current.blocks+current.failed == 0 {
+		p.tries = map[string]int{}
+	}
+	return nil
+}
+
+// plan returns the merges of an index shard, and the number of rows that it has read.
+func (s *search) plan(v statemachine.View, shard index.ShardInfo) (merges []compaction.Merge, rows int, err error) {
+	if shard.Tenant == "" || shard.Blocks < compaction.MergeSourcesMin || clusterv1.RefAt(s.ranges, shard.Tenant, shard.Shard) == nil {
+		return nil, 1, nil
+	}
+	p := compaction.Partition{
+		Tenant: shard.Tenant, Shard: shard.Shard,
+		End: planner.Time(endOf(shard.Partition).UnixNano()), Retention: s.periods.Of(shard.Tenant),
+	}
+	if p.Cutoffs, err = v.CutoffsOf(shard.Tenant); err != nil {
+		return nil, 0, err
+	}
+	err = v.Index.EachBlock(shard.ShardKey, func(b index.BlockInfo) {
+		p.Blocks = append(p.Blocks, compaction.Finished{
+			ID: b.ID.String(), Level: b.Level, MinTime: b.Min, MaxTime: b.Max,
+			Bytes: b.ObjectBytes, ProfileBytes: b.ProfileBytes, SymbolBytes: b.SymbolBytes,
+		})
+	})
+	if err == nil {
+		merges, err = compaction.Merges(p, planner.Time(s.now.UnixNano()))
+	}
+	return merges, 1 + len(p.Blocks), err
+}
+
+func (s *search) create(p *partition, merge compaction.Merge) error {
+	result, err := s.propose(groups.Command{
+		Kind:    raftlogv1.Kind_KIND_MERGE_BLOCKS,
+		Range:   clusterv1.RefAt(s.ranges, merge.Tenant, merge.Shard),
+		Payload: &raftlogv1.RemoveBlocks{Tenant: merge.Tenant, Shard: merge.Shard, Blocks: merge.Sources},
+	})
+	s.room--
+	p.busy = true
+	if result != nil && err == nil {
+		p.tries[merge.Name]++
+	}
+	return err
+}
+
+// status adds up the last scans.
+func (s *search) status() *nodev1.MergeStatus {
+	status := &nodev1.MergeStatus{Counted: true}
+	for start, p := range s.partitions {
+		if p.last != nil {
+			status.BlocksWaiting += p.last.blocks
+			status.BytesWaiting += p.last.bytes
+			status.BlocksFailed += p.last.failed
+		} else if s.now.Sub(endOf(start)) >= compaction.MergeAfter {
+			status.Counted = false
+		}
+	}
+	return status
+}

@@ -1,0 +1,154 @@
+package merger
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	sm "github.com/lni/dragonboat/v4/statemachine"
+	"github.com/oklog/ulid/v2"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/statemachine"
+	"github.com/skerrydb/skerry/storage/kv"
+	"github.com/skerrydb/skerry/storage/kv/kvtest"
+)
+
+var (
+	now   = time.Date(2030, 1, 1, 5, 0, 0, 0, time.UTC)
+	whole = &clusterv1.RangeRef{Keyspace: clusterv1.Keyspace_KEYSPACE_TENANT, Epoch: 1}
+)
+
+// testGroup is a state machine with a leader's search.
+type testGroup struct {
+	t       *testing.T
+	machine *statemachine.Machine
+	applied uint64
+	search  search
+}
+
+func newTestGroup(t *testing.T) *testGroup {
+	db := kvtest.Of(t, kvtest.Engine(t, kv.EngineOptions{Durability: kv.NoWAL}), 2)
+	g := &testGroup{t: t, machine: statemachine.NewData(db, statemachine.NewCache(8<<20))}
+	g.search = search{group: g, partitions: map[uint64]*partition{}}
+	g.search.propose = func(c groups.Command) (*raftlogv1.Result, error) { return g.apply(c), nil }
+	ranges := []*clusterv1.Range{{RangeId: 1, Keyspace: whole.Keyspace, GroupId: 2, Epoch: 1}}
+	g.apply(groups.Command{Kind: raftlogv1.Kind_KIND_INIT_GROUP, Payload: &raftlogv1.InitGroup{ClusterId: "c", GroupId: 2, Ranges: ranges}})
+	g.apply(groups.Command{Kind: raftlogv1.Kind_KIND_CLAIM_LEADERSHIP, Payload: &raftlogv1.ClaimLeadership{NodeId: "n", Term: 1}})
+	return g
+}
+
+func (g *testGroup) Inspect(fn func(statemachine.View) error) error {
+	_, err := g.machine.Lookup(statemachine.Inspect{Fn: fn})
+	return err
+}
+
+func (g *testGroup) apply(c groups.Command) *raftlogv1.Result {
+	payload, _ := c.Payload.MarshalVT()
+	command := &raftlogv1.Command{Kind: c.Kind, Range: c.Range, Payload: payload, RequestId: make([]byte, 16)}
+	entry, _ := (&raftlogv1.Entry{ProposedAt: uint64(now.UnixNano()), Commands: []*raftlogv1.Command{command}}).MarshalVT()
+	g.applied++
+	applied, err := g.machine.Update([]sm.Entry{{Index: g.applied, Cmd: entry}})
+	results := &raftlogv1.Results{}
+	if err != nil || results.UnmarshalVT(applied[0].Result.Data) != nil || groups.Refusal(results.Results[0]) != nil {
+		g.t.Fatal(c.Kind, err, results)
+	}
+	return results.Results[0]
+}
+
+func (g *testGroup) add(tenant string, daysAgo, blocks int) (ids []string) {
+	for range blocks {
+		block := &metastorev1.BlockMeta{
+			Id: ulid.MustNewDefault(now.AddDate(0, 0, -daysAgo)).String(), Tenant: 1, CompactionLevel: 3, Size: 10,
+			StringTable: []string{"", tenant}, Datasets: []*metastorev1.Dataset{{Tenant: 1, Size: 5}},
+		}
+		g.apply(groups.Command{Kind: raftlogv1.Kind_KIND_ADD_BLOCK, Range: whole, Payload: block})
+		ids = append(ids, block.Id)
+	}
+	return ids
+}
+
+// passes returns the number of rows that some passes read.
+func (g *testGroup) passes(enabled bool) (rows int) {
+	for range 5 {
+		if err := g.search.pass(conditions{now: now, enabled: enabled}); err != nil {
+			g.t.Fatal(err)
+		}
+		rows += rowsPerPass - g.search.rows
+	}
+	return rows
+}
+
+func (g *testGroup) jobs() (all []*raftlogv1.JobState) {
+	if err := g.Inspect(func(v statemachine.View) error {
+		return v.Jobs.All(func(state *raftlogv1.JobState) error { all = append(all, state); return nil })
+	}); err != nil {
+		g.t.Fatal(err)
+	}
+	return all
+}
+
+// This tests the invariant settled-partitions-are-not-read.
+func TestSearchReadsOnlyWhatHasChanged(t *testing.T) {
+	for _, days := range []int{10, 100} {
+		g := newTestGroup(t)
+		for day := range days {
+			g.add("acme", 1+day, 3)
+		}
+		first, idle := g.passes(false), g.passes(false)
+		g.add("acme", 5, 1)
+		late := g.passes(false)
+		if first != 4*days || idle != 0 || late != 5 || g.search.status().BlocksWaiting != uint64(3*days+1) {
+			t.Errorf("%d days: %d rows at first, %d without a change, %d after a late block; %v", days, first, idle, late, g.search.status())
+		}
+	}
+}
+
+func TestSearchKeepsFewJobs(t *testing.T) {
+	g := newTestGroup(t)
+	for tenant := range 2 * jobsMax {
+		g.add(fmt.Sprint(tenant), 1, 3)
+	}
+	g.passes(true)
+	if rows := g.passes(true); rows > 0 || len(g.jobs()) != jobsMax || g.search.status().BlocksWaiting != 6*jobsMax {
+		t.Errorf("%d rows were read beside %d jobs; %v", rows, len(g.jobs()), g.search.status())
+	}
+	if g.passes(false); len(g.jobs()) > 0 {
+		t.Errorf("%d jobs wait while merging is off", len(g.jobs()))
+	}
+}
+
+// A removal or rewrite cancels a merge that waits, and waits for one that runs. No block is ever in two jobs.
+func TestMergesYieldUnlessTheyRun(t *testing.T) {
+	for _, runs := range []bool{false, true} {
+		for _, rewrites := range []bool{false, true} {
+			g := newTestGroup(t)
+			ids := g.add("acme", 1, 3)
+			g.passes(true)
+			if state := g.jobs()[0]; runs {
+				lease := &raftlogv1.JobLease{
+					Job: &raftlogv1.JobRef{Name: state.Job.Name, Revision: state.Revision}, Token: 1, ExpiresAt: now.Add(time.Minute).UnixNano(),
+				}
+				decision := &raftlogv1.CompactionDecision{LeaderEpoch: 1, Assign: []*raftlogv1.JobLease{lease}}
+				g.apply(groups.Command{Kind: raftlogv1.Kind_KIND_DECIDE_COMPACTION, Payload: decision})
+			}
+			c := groups.Command{Kind: raftlogv1.Kind_KIND_REMOVE_BLOCKS, Range: whole, Payload: &raftlogv1.RemoveBlocks{Tenant: "acme", Blocks: ids[:1]}}
+			if rewrites {
+				c.Kind = raftlogv1.Kind_KIND_REWRITE_BLOCK
+				c.Payload = &raftlogv1.CompactionJob{Tenant: "acme", Level: 3, Sources: ids[:1]}
+			}
+			g.apply(c)
+			g.apply(groups.Command{Kind: raftlogv1.Kind_KIND_MERGE_BLOCKS, Range: whole, Payload: &raftlogv1.RemoveBlocks{Tenant: "acme", Blocks: ids[:2]}})
+			jobs, want := g.jobs(), 0
+			if runs || rewrites {
+				want = 1
+			}
+			if len(jobs) != want || want == 1 && jobs[0].Job.Merge != runs {
+				t.Errorf("%v while the merge runs (%v): %v", c.Kind, runs, jobs)
+			}
+		}
+	}
+}
