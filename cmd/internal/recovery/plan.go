@@ -184,7 +184,7 @@ func layoutCluster(layout clusterv1.InitialLayout, replicationFactor int) (*clus
 		return nil, err
 	}
 	if replicationFactor != m.GetCluster().GetSettings().ReplicationFactorOrDefault() {
-		m.Cluster.Settings = &clusterv1.Settings{ReplicationFactor: uint32(replicationFactor)}
+		m.Cluster.Settings = &clusterv1.Settings{ReplicationFactor: uint32(replicationFactor), Merging: m.Cluster.Settings.GetMerging()}
 	}
 	load := map[string]int{}
 	for i, group := range m.GetGroups() {

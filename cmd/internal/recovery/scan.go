@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skerrydb/skerry/cmd/internal/migrate/merging"
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	"github.com/skerrydb/skerry/cmd/internal/operation"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
@@ -168,6 +169,12 @@ func (c *Client) Rebuild(ctx context.Context, s Scan, o RebuildOptions) (*ScanRe
 		if err != nil {
 			return err
 		}
+		whole := restored == nil && !o.DryRun && options.Since.IsZero() && options.Tenant == ""
+		if whole && index.neverMerged(ctx) {
+			if err := merging.TurnOff(ctx, index.operator.Admin, func(text string) { c.Progress.Warn("note: " + text) }); err != nil {
+				return err
+			}
+		}
 		var notes *ResumeNotes
 		if o.ResumeFile != "" {
 			if notes, err = openNotes(o.ResumeFile, s.Bucket.String(), c.Addr, options); err != nil {
@@ -196,11 +203,17 @@ func (c *Client) Rebuild(ctx context.Context, s Scan, o RebuildOptions) (*ScanRe
 		if err := report.failure(index.notRebuilt()...); err != nil {
 			return err
 		}
-		if restored == nil && !o.DryRun && options.Since.IsZero() && options.Tenant == "" && report.Counts.Objects+uint64(report.Resumed) > 0 {
+		if whole && report.Counts.Objects+uint64(report.Resumed) > 0 {
 			index.recordRebuild(ctx, options.Now.Add(-options.MinAge))
 		}
 		return nil
 	})
+}
+
+// neverMerged reports whether merging is on, but has done nothing yet. The bucket's history may then be new to the cluster.
+func (i *clusterIndex) neverMerged(ctx context.Context) bool {
+	status, _ := call(ctx, i.client, i.operator.Admin.CompactionStatus, &adminv1.CompactionStatusRequest{Limit: 1})
+	return status.GetMerging().GetEnabled() && status.GetMerging().GetBlocksSaved() == 0
 }
 
 // notRebuilt returns the verdicts that make a rebuild fail. After the recovery of a group, the verdict "quarantined" is not among

@@ -130,6 +130,9 @@ func (c *cluster) bootstrap(p Plan) error {
 	if err != nil {
 		return err
 	}
+	if c.playsPyroscope {
+		first.Cluster.Settings = nil // Pyroscope does not merge.
+	}
 	for _, m := range c.members() {
 		m.founding = first
 	}

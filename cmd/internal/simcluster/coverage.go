@@ -13,9 +13,9 @@ type Pair struct{ First, Second string }
 type Coverage struct {
 	ClusterTime time.Duration
 	// Data counts profiles, Deleted counts deleted objects, and Partitions counts the expired partitions whose objects workers have deleted.
-	Data, Queries, Jobs, Deleted, Partitions, Faults int64
-	Operations                                       map[string]int
-	Pairs                                            map[Pair]int
+	Data, Queries, Jobs, Merges, Deleted, Partitions, Faults int64
+	Operations                                               map[string]int
+	Pairs                                                    map[Pair]int
 }
 
 // Add adds the coverage of another run.
@@ -24,6 +24,7 @@ func (c *Coverage) Add(other Coverage) {
 		c.Operations, c.Pairs = map[string]int{}, map[Pair]int{}
 	}
 	c.ClusterTime += other.ClusterTime
+	c.Merges += other.Merges
 	c.Data, c.Queries, c.Jobs = c.Data+other.Data, c.Queries+other.Queries, c.Jobs+other.Jobs
 	c.Deleted, c.Partitions, c.Faults = c.Deleted+other.Deleted, c.Partitions+other.Partitions, c.Faults+other.Faults
 	for name, n := range other.Operations {
@@ -35,8 +36,9 @@ func (c *Coverage) Add(other Coverage) {
 }
 
 func (c Coverage) String() string {
-	return fmt.Sprintf("%s of cluster time, %d data, %d queries, %d jobs, %d objects and %d expired partitions deleted, %d faults, %d of %d pairs of operations",
-		c.ClusterTime.Round(time.Second), c.Data, c.Queries, c.Jobs, c.Deleted, c.Partitions, c.Faults, len(c.Pairs), len(kinds)*len(kinds))
+	return fmt.Sprintf("%s of cluster time, %d data, %d queries, %d jobs, %d merges, "+
+		"%d objects and %d expired partitions deleted, %d faults, %d of %d pairs of operations",
+		c.ClusterTime.Round(time.Second), c.Data, c.Queries, c.Jobs, c.Merges, c.Deleted, c.Partitions, c.Faults, len(c.Pairs), len(kinds)*len(kinds))
 }
 
 // Table formats a row for each operation: its number of successes, and then how often each operation followed it. Columns are ordered like rows.
@@ -55,7 +57,7 @@ func (c Coverage) Table() string {
 func (s *simulation) coverage() Coverage {
 	c := Coverage{
 		ClusterTime: time.Since(s.model.start), Queries: s.queries.Load(), Jobs: s.compacted.Load(), Deleted: s.deleted.Load(),
-		Partitions: s.partitions.Load(), Faults: s.injected.Load(), Operations: map[string]int{}, Pairs: map[Pair]int{},
+		Merges: s.merged.Load(), Partitions: s.partitions.Load(), Faults: s.injected.Load(), Operations: map[string]int{}, Pairs: map[Pair]int{},
 	}
 	for _, t := range s.model.tenants {
 		c.Data += int64(len(t.data))

@@ -24,7 +24,11 @@ const (
 
 // writePast adds the old blocks of all tenants. The oldest ones expire when the run's first partition ends.
 func (s *simulation) writePast(ctx context.Context) (err error) {
+	err = await(ctx, time.Minute, func() error { return s.live.Load().setMerging(ctx, false) })
 	for _, t := range s.model.tenants {
+		for i, age := range []time.Duration{day, 7 * day, 12 * day} {
+			err = errors.Join(err, s.addMergeable(ctx, t, 1+uint32(i%shards), age))
+		}
 		for i, age := range []time.Duration{firstPeriod + 2*time.Hour, firstPeriod + time.Hour, 14 * day, 3 * day} {
 			err = errors.Join(err, s.addPast(ctx, t, 1+uint32(i%shards), s.model.sentBefore(t, age)))
 		}

@@ -54,7 +54,7 @@ type simulation struct {
 	faults   activity
 	failures []string
 
-	queries, compacted, deleted, partitions, injected atomic.Int64
+	queries, compacted, merged, deleted, partitions, injected atomic.Int64
 }
 
 // Run carries out a plan. It must be called in a testing/synctest bubble. It leaves the plan, the history and the servers' log in the
@@ -136,6 +136,7 @@ func (s *simulation) run() {
 	eventful, cancel := context.WithTimeout(s.life, s.plan.Length)
 	defer cancel()
 	faults.Go(func() { s.injectFaults(eventful, s.plan.Faults) })
+	faults.Go(func() { s.toggleMerging(eventful) })
 	sleep(eventful, recoveryTime)
 	s.followSteps(eventful)
 	faults.Wait()

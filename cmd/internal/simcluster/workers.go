@@ -195,6 +195,9 @@ func (w *worker) compact(ctx context.Context, j *metastorev1.CompactionJob) (*me
 		result.NewBlocks = append(result.NewBlocks, block)
 	}
 	w.compacted.Add(1)
+	if j.CompactionLevel == 3 && len(sources) > 1 {
+		w.merged.Add(1)
+	}
 	return result, nil
 }
 

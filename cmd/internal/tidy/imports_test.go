@@ -110,11 +110,12 @@ var borders = []border{
 		reason: "the binary wires the parts, the client that measures it among them; they know nothing of it",
 	},
 	{
-		folder: "cmd/internal/migrate/importer", ours: []string{"cmd/internal/migrate/pyroscopedb", "proto"},
+		folder: "cmd/internal/migrate/importer", ours: []string{"cmd/internal/migrate/pyroscopedb", "cmd/internal/migrate/merging", "proto"},
 		reason: "it moves an index through the API, so that any cluster can take it",
 	},
 	{
-		folder: "cmd/internal/migrate/mirror", ours: []string{"cmd/internal/migrate/rebuild/profileids", "storage/objects", "proto"},
+		folder: "cmd/internal/migrate/mirror",
+		ours:   []string{"cmd/internal/migrate/merging", "cmd/internal/migrate/rebuild/profileids", "storage/objects", "proto"},
 		reason: "it knows both metastores only by their APIs, and the bucket that they share",
 	},
 	{

@@ -67,9 +67,20 @@ func setUpCompaction(
 
 // compactionView is the state of compaction. The order of its fields is part of the JSON output format.
 type compactionView struct {
-	Levels []levelView           `json:"levels"`
-	Groups []groupCompactionView `json:"groups"`
-	silent *client.FailedGroups
+	Levels  []levelView           `json:"levels"`
+	Groups  []groupCompactionView `json:"groups"`
+	Merging *mergingView          `json:"merging,omitempty"`
+	silent  *client.FailedGroups
+}
+
+type mergingView struct {
+	Enabled       bool   `json:"enabled"`
+	Counted       bool   `json:"counted"`
+	BlocksWaiting uint64 `json:"blocks_waiting"`
+	BytesWaiting  uint64 `json:"bytes_waiting"`
+	BlocksFailed  uint64 `json:"blocks_failed"`
+	BlocksSaved   int64  `json:"blocks_saved"`
+	BytesSaved    int64  `json:"bytes_saved"`
 }
 
 type levelView struct {
@@ -120,6 +131,9 @@ type jobView struct {
 
 func newCompactionView(answer *adminv1.CompactionStatusResponse) compactionView {
 	view := compactionView{Levels: levelViews(answer.GetLevels()), Groups: []groupCompactionView{}, silent: client.NewFailedGroups()}
+	if m := answer.GetMerging(); m != nil {
+		view.Merging = &mergingView{m.Enabled, m.Counted, m.BlocksWaiting, m.BytesWaiting, m.BlocksFailed, m.BlocksSaved, m.BytesSaved}
+	}
 	for _, group := range answer.GetGroups() {
 		status := group.GetStatus()
 		view.silent.Record(group.GetGroupId(), group.GetError())
@@ -206,6 +220,9 @@ func writeCompactionStatus(w io.Writer, view compactionView, answer *adminv1.Com
 		state = strings.TrimPrefix(verdict.Cause, "compaction is ") + "; " + verdict.Remedy
 	}
 	_, err := fmt.Fprintf(w, "compaction  %s\ntombstones  %s held, %s not assigned to a job\n", state, output.Thousands(tombstones), output.Thousands(waiting))
+	if err == nil && answer.GetMerging() != nil {
+		_, err = fmt.Fprintf(w, "merging     %s\n", output.Merging(answer.GetMerging()))
+	}
 	if err != nil {
 		return err
 	}

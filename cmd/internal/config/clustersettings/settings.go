@@ -175,6 +175,18 @@ func All() []Setting {
 			setJobBytes,
 			func(s *clusterv1.Settings) { s.JobBytes = 0 },
 		},
+		{
+			"merging", "on: small finished blocks are merged, which speeds up long queries; off after an upgrade or import", "on",
+			func(s *clusterv1.Settings) string { return ifSet(!s.GetMerging(), "off") },
+			func(s *clusterv1.Settings, value string) error {
+				if value != "on" && value != "off" {
+					return fmt.Errorf("want on or off")
+				}
+				s.Merging = value == "on"
+				return nil
+			},
+			func(s *clusterv1.Settings) { s.Merging = true },
+		},
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/skerrydb/skerry/cmd/internal/migrate/merging"
 	"github.com/skerrydb/skerry/cmd/internal/migrate/pyroscopedb"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -132,6 +133,9 @@ func (i *Import) paused(ctx context.Context) error {
 		return errors.Join(err, i.resume(ctx)) // nothing was changed
 	}
 	if err != nil {
+		return err
+	}
+	if err := merging.TurnOff(ctx, i.cluster.Admin, i.options.Note); err != nil {
 		return err
 	}
 	i.announceExpired(ctx)

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skerrydb/skerry/cmd/internal/migrate/merging"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -48,6 +49,9 @@ func (m *Mirror) awaitHold(ctx context.Context, id string) error {
 // output objects are not orphaned in the bucket.
 func (m *Mirror) stopCompaction(ctx context.Context) error {
 	if err := m.control(ctx, &adminv1.ControlCompactionRequest{Action: nodev1.ControlCompactionRequest_ACTION_PAUSE}); err != nil {
+		return err
+	}
+	if err := merging.TurnOff(ctx, m.skerry.admin, func(text string) { m.notef("%s", text) }); err != nil {
 		return err
 	}
 	for started := time.Now(); ; {

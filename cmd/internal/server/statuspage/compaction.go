@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	diagnosis "github.com/skerrydb/skerry/planner/doctor"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -17,6 +18,7 @@ const (
 
 type compactionView struct {
 	Verdict         diagnosis.Verdict
+	Merging         string
 	WorkersKnown    bool
 	Levels          []*nodev1.LevelBacklog
 	MostQueued      uint64
@@ -52,6 +54,7 @@ func (p *Pages) compaction(ctx context.Context, f *frame) (v compactionView) {
 		f.Errors = append(f.Errors, "This page lacks the blocks and jobs of "+nodev1.GroupNames(silent)+". The Overview page says why.")
 	}
 	v.Levels = response.GetLevels()
+	v.Merging = output.Merging(response.GetMerging())
 	for _, level := range v.Levels {
 		v.MostQueued = max(v.MostQueued, level.GetBlocksQueued())
 	}

@@ -1,0 +1,25 @@
+package output
+
+import (
+	"fmt"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// Merging describes in one line what waits to be merged, and what merging has saved.
+func Merging(s *nodev1.MergeStatus) string {
+	text := fmt.Sprintf("%s with %s waiting", Plural(s.GetBlocksWaiting(), "block"), Size(s.GetBytesWaiting()))
+	if !s.GetCounted() {
+		text += " (not all are counted yet)"
+	}
+	if saved := s.GetBlocksSaved(); saved > 0 {
+		text += fmt.Sprintf("; saved %s and %s", Plural(uint64(saved), "object"), Size(uint64(max(0, s.GetBytesSaved()))))
+	}
+	if failed := s.GetBlocksFailed(); failed > 0 {
+		text += fmt.Sprintf("; gave up on %s, see the workers' logs", Plural(failed, "block"))
+	}
+	if s.GetEnabled() {
+		return "on: " + text
+	}
+	return "off: " + text + "; turn it on with: skerry settings set merging=on"
+}

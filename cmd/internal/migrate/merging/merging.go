@@ -1,0 +1,39 @@
+// Package merging keeps a cluster from rewriting history that it gets from elsewhere, until an operator asks for that.
+package merging
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skerrydb/skerry/internal/retry"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+)
+
+// TurnOff turns the setting merging off. If it was on, it tells the operator through note.
+func TurnOff(ctx context.Context, admin adminv1.AdminServiceClient, note func(string)) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	return retry.Transient(ctx, time.Minute, func() error { return turnOff(ctx, admin, note) })
+}
+
+func turnOff(ctx context.Context, admin adminv1.AdminServiceClient, note func(string)) error {
+	state, err := admin.ClusterState(ctx, &adminv1.ClusterStateRequest{})
+	before := state.GetState().GetMap().GetCluster().GetSettings()
+	if err != nil || !before.GetMerging() {
+		return err
+	}
+	change := &raftlogv1.ChangeSettings{Before: before, Settings: proto.CloneOf(before)}
+	change.Settings.Merging = false
+	operation := &nodev1.OperateRequest{Action: &nodev1.OperateRequest_ChangeSettings{ChangeSettings: change}}
+	if _, err := admin.Operate(ctx, &adminv1.OperateRequest{Operation: operation}); err != nil {
+		return fmt.Errorf("turn merging off: %w", err)
+	}
+	note("merging is now off, because it would rewrite the small blocks of the whole history; " +
+		"to have that done, run: skerry settings set merging=on")
+	return nil
+}

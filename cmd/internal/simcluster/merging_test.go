@@ -1,0 +1,123 @@
+package simcluster
+
+import (
+	"testing"
+	"time"
+
+	"github.com/skerrydb/skerry/cmd/internal/migrate/mirror"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// playMerges starts a scene in which the given number of merges is possible, and merging is off.
+func playMerges(t *testing.T, merges int, script func(*mirrorScene)) {
+	play(t, clusterv1.MaxFormat, func(base scene, c *cluster) {
+		s := &mirrorScene{scene: base, skerry: c, owner: base.model.tenants[steadyTenants]}
+		if !s.merging().Enabled {
+			t.Error("merging is off in a new cluster")
+		}
+		s.must(c.setMerging(s.life, false))
+		for i := range time.Duration(merges) {
+			s.must(s.addMergeable(s.life, s.owner, 1, (i+1)*partition))
+		}
+		script(s)
+	})
+}
+
+// merging returns the status after the leaders' next passes.
+func (s *mirrorScene) merging() *nodev1.MergeStatus {
+	time.Sleep(30 * time.Second)
+	response, err := ask(s.life, s.skerry.admin.CompactionStatus, &adminv1.CompactionStatusRequest{})
+	s.must(err)
+	return response.Merging
+}
+
+func (s *mirrorScene) listed() []*metastorev1.BlockMeta {
+	response, err := ask(s.life, s.skerry.query.QueryMetadata, s.everything(s.owner))
+	s.must(err)
+	return response.Blocks
+}
+
+func TestMergingFollowsItsSetting(t *testing.T) {
+	playMerges(t, 2, func(s *mirrorScene) {
+		size := func() (bytes uint64) {
+			for _, block := range s.listed() {
+				bytes += block.Size
+			}
+			return bytes
+		}
+		before := size()
+		for _, on := range []bool{false, true, false} {
+			s.must(s.skerry.setMerging(s.life, on))
+			if m := s.merging(); m.Enabled != on || !m.Counted || m.BlocksWaiting != 6 || m.BytesWaiting != before {
+				s.t.Errorf("with merging=%v and no worker: %v", on, m)
+			}
+		}
+		if jobs := s.poll(s.skerry); jobs > 0 {
+			s.t.Errorf("%d jobs while merging is off", jobs)
+		}
+		s.must(s.skerry.setMerging(s.life, true))
+		s.work(true, 3*time.Minute)
+		if m := s.merging(); m.BlocksWaiting > 0 || m.BlocksSaved != 4 || m.BytesSaved != int64(before-size()) {
+			s.t.Errorf("after the merges: %v", m)
+		}
+		// Late blocks are merged with each other, and not with the earlier result.
+		s.must(s.addMergeable(s.life, s.owner, 1, partition+time.Hour))
+		s.work(false, 3*time.Minute)
+		if blocks := s.listed(); len(blocks) != 3 || blocks[0].CompactionLevel != 4 {
+			s.t.Errorf("after late blocks: %v", blocks)
+		}
+	})
+}
+
+// This tests the invariant half-stays-free, with a worker whose jobs never end.
+func TestMergesLeaveHalfOfTheFreeSlots(t *testing.T) {
+	for slots, want := range map[uint32]int{1: 0, 2: 1, 9: 4} {
+		playMerges(t, 9, func(s *mirrorScene) {
+			s.must(s.skerry.setMerging(s.life, true))
+			request := &metastorev1.PollCompactionJobsRequest{JobCapacity: slots}
+			for range 10 {
+				time.Sleep(pollInterval)
+				response, err := ask(s.life, s.skerry.compaction.PollCompactionJobs, request)
+				s.must(err)
+				request = &metastorev1.PollCompactionJobsRequest{JobCapacity: slots - uint32(len(response.Assignments))}
+				for _, a := range response.Assignments {
+					request.StatusUpdates = append(request.StatusUpdates, &metastorev1.CompactionJobStatusUpdate{
+						Name: a.Name, Token: a.Token, Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_IN_PROGRESS,
+					})
+				}
+			}
+			if len(request.StatusUpdates) != want {
+				s.t.Errorf("merges hold %d of %d slots, want %d", len(request.StatusUpdates), slots, want)
+			}
+		})
+	}
+}
+
+func TestFailingMergeEnds(t *testing.T) {
+	playMerges(t, 2, func(s *mirrorScene) {
+		s.model.bucket.spoil(objectOf(s.listed()[0]), nil)
+		s.must(s.skerry.setMerging(s.life, true))
+		s.work(false, 6*time.Minute)
+		if m := s.merging(); m.BlocksWaiting > 0 || m.BlocksFailed != 3 || len(s.listed()) != 4 || s.poll(s.skerry) > 0 {
+			s.t.Errorf("%d blocks, and %v", len(s.listed()), m)
+		}
+	})
+}
+
+func TestMergingIsOffAfterAnUpgradeOrSwitch(t *testing.T) {
+	play(t, clusterv1.TenthFormat, func(base scene, c *cluster) {
+		s := &mirrorScene{scene: base, skerry: c}
+		s.wantError(c.setMerging(s.life, true), "skerry upgrade finalize")
+		if s.must(s.finalize(s.life)); s.merging().Enabled {
+			s.t.Error("the upgrade has turned merging on")
+		}
+	})
+	playMirror(t, toSkerry, func(s *mirrorScene) {
+		if s.must(s.until((*mirror.Mirror).Follow, s.prints("merging is now off"))); s.merging().Enabled {
+			s.t.Error("the mirror has left merging on")
+		}
+	})
+}
