@@ -141,6 +141,12 @@ func TestWhatPassesIsTriedAgain(t *testing.T) {
 		"no backend": {Status: 502, Page: page}, "login": {Page: page}, "JSON": {Status: 404, Page: `{"code": "NoSuchKey"}`},
 	}
 	for name, do := range does {
+		perAttempt := func(status int) int {
+			if name == "attributes" && status >= 400 && status <= 404 {
+				return 2 // The response to HEAD has no error code, so a GET follows.
+			}
+			return 1
+		}
 		for kind, fault := range faults {
 			f.faults.Inject(first(attempts-1, fault))
 			if err := do(); err != nil {
@@ -149,7 +155,7 @@ func TestWhatPassesIsTriedAgain(t *testing.T) {
 			f.faults.Inject(always(fault))
 			if err := do(); err == nil || errors.Is(err, objects.ErrNotFound) {
 				t.Errorf("%s, %s always: %v", name, kind, err)
-			} else if made := len(f.faults.Requests()); made != attempts && !(fault.Lost && made == attempts+1) {
+			} else if made := len(f.faults.Requests()); made != attempts*perAttempt(fault.Status) && !(fault.Lost && made == attempts+1) {
 				// Go's HTTP client adds a retry of its own when a reused connection was closed.
 				t.Errorf("%s, %s always: %d requests, want %d", name, kind, made, attempts)
 			}
@@ -159,8 +165,8 @@ func TestWhatPassesIsTriedAgain(t *testing.T) {
 			f.faults.Inject(always(objectstest.Fault{Status: status}))
 			if err := do(); !errors.Is(err, objects.ErrRefused) {
 				t.Errorf("%s, status %d: %v", name, status, err)
-			} else if made := len(f.faults.Requests()); made != 1 {
-				t.Errorf("%s, status %d: %d requests, want 1", name, status, made)
+			} else if made := len(f.faults.Requests()); made != perAttempt(status) {
+				t.Errorf("%s, status %d: %d requests, want %d", name, status, made, perAttempt(status))
 			}
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 )
 
@@ -53,7 +54,7 @@ func (g s3Validator) check(request *http.Request, response *http.Response) error
 		return fmt.Errorf("%w It has status %d, type %.64q, and %s", errForeign, response.StatusCode, header.Get("Content-Type"), lacks)
 	}
 	switch success := response.StatusCode/100 == 2; {
-	case response.StatusCode == http.StatusNotFound:
+	case response.StatusCode == http.StatusNotFound && request.Method != http.MethodHead: // A GET follows a failed HEAD.
 		if said, err := s3ErrorCode(response); err != nil {
 			return err
 		} else if said == "" {
@@ -66,14 +67,14 @@ func (g s3Validator) check(request *http.Request, response *http.Response) error
 		if begin, _ := body.Peek(listHeadBytes); !bytes.Contains(begin, []byte("<ListBucketResult")) {
 			return fails("no object listing")
 		}
-	case request.URL.Query().Has("location"):
+	case slices.ContainsFunc([]string{"location", "versioning", "lifecycle", "object-lock"}, request.URL.Query().Has):
 	case request.Method == http.MethodDelete:
 		if response.StatusCode != http.StatusNoContent && response.ContentLength != 0 {
 			return fails("a body, which S3 does not send for a delete")
 		}
 	case header.Get("ETag") == "":
 		return fails("no ETag")
-	case request.Method == http.MethodGet && strings.HasPrefix(header.Get("Content-Type"), "text/html") && header.Get("X-Amz-Request-Id") == "":
+	case request.Method != http.MethodPut && strings.HasPrefix(header.Get("Content-Type"), "text/html") && header.Get("X-Amz-Request-Id") == "":
 		return fails("no request ID")
 	}
 	return nil

@@ -83,9 +83,19 @@ func (s *S3) GetRange(ctx context.Context, name string, offset, length int64) ([
 	return content, answer.size, nil
 }
 
-// Attributes implements Bucket. It reads one byte instead of sending HEAD, because a HEAD response has no body. Without a body, a
-// missing object looks like a missing bucket, and a proxy's response looks like one from S3.
+// Attributes implements Bucket. It sends HEAD, which storage tiers do not count as an access. The response has no body,
+// so a missing object looks like a missing bucket or a proxy's page. After such a failure it therefore reads one byte.
 func (s *S3) Attributes(ctx context.Context, name string) (Attributes, error) {
+	if err := checkName(name); err != nil {
+		return Attributes{}, err
+	}
+	found, err := s.core.StatObject(ctx, s.bucket, name, minio.StatObjectOptions{})
+	if err == nil && found.Size >= 0 {
+		return Attributes{Size: found.Size, Modified: found.LastModified}, nil
+	}
+	if err != nil && !refusal(minio.ToErrorResponse(err).StatusCode) {
+		return Attributes{}, s.s3Error(ctx, err, "stat", name)
+	}
 	answer, err := s.get(ctx, name, "bytes=0-0")
 	if invalidRange(err) {
 		return s.whole(ctx, name)

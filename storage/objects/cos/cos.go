@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"strconv"
 	"time"
 
@@ -141,4 +142,18 @@ func (s *service) Page(ctx context.Context, options objects.ListOptions, token s
 		return nil, "", errors.New("a truncated listing has no NextMarker")
 	}
 	return page, list.NextMarker, nil
+}
+
+// Keeps implements objects.Keeper. It needs the permission cos:GetBucketVersioning.
+func (s *service) Keeps(ctx context.Context) []objects.Keeping {
+	var versioning struct {
+		XMLName xml.Name `xml:"VersioningConfiguration"`
+		Status  string
+	}
+	response, err := s.call(ctx, rest.Call{Method: http.MethodGet, Path: "/", Query: url.Values{"versioning": {""}}})
+	if err == nil {
+		err = rest.Decode(response, xml.Unmarshal, &versioning)
+	}
+	versions := objects.Keeping{By: "versions", Remedy: "set a lifecycle rule with NoncurrentVersionExpiration"}
+	return versions.If(versioning.Status != "", err)
 }

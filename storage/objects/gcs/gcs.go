@@ -197,3 +197,28 @@ func (s *service) Page(ctx context.Context, options objects.ListOptions, token s
 	}
 	return page, list.NextPageToken, err
 }
+
+// Keeps implements objects.Keeper. It needs the permission storage.buckets.get.
+func (s *service) Keeps(ctx context.Context) []objects.Keeping {
+	var bucket struct {
+		Versioning       struct{ Enabled bool }
+		SoftDeletePolicy struct {
+			Seconds int64 `json:"retentionDurationSeconds,string"`
+		}
+		RetentionPolicy       *struct{}
+		DefaultEventBasedHold bool
+	}
+	response, err := s.call(ctx, rest.Call{Method: http.MethodGet, Path: "/storage/v1/b" + rest.Segment(s.bucket)})
+	if err == nil {
+		err = rest.Decode(response, json.Unmarshal, &bucket)
+	}
+	if err != nil {
+		return objects.Keeping{By: "versions, soft deletion or locks"}.If(false, err)
+	}
+	versions := objects.Keeping{By: "versions", Remedy: "set a lifecycle rule that deletes by daysSinceNoncurrentTime"}
+	soft := objects.Keeping{By: "soft deletion", Remedy: fmt.Sprintf(
+		"they are billed for %d days: to end that, clear the soft delete policy", bucket.SoftDeletePolicy.Seconds/86400)}
+	lock := objects.Keeping{By: "a retention policy or hold", Remedy: "workers cannot delete young objects: remove the policy or hold"}
+	return slices.Concat(versions.If(bucket.Versioning.Enabled, nil), soft.If(bucket.SoftDeletePolicy.Seconds > 0, nil),
+		lock.If(bucket.RetentionPolicy != nil || bucket.DefaultEventBasedHold, nil))
+}

@@ -166,3 +166,13 @@ func (s *service) Page(ctx context.Context, options objects.ListOptions, token s
 	}
 	return page, next, nil
 }
+
+// Keeps implements objects.Keeper.
+func (s *service) Keeps(ctx context.Context) []objects.Keeping {
+	versions := objects.Keeping{By: "versions", Remedy: "turn the container's versioning off, and delete its old versions"}
+	response, err := s.call(ctx, rest.Call{Method: http.MethodHead})
+	if err = rest.Done(response, err); err != nil {
+		return versions.If(false, err)
+	}
+	return versions.If(response.Header.Get("X-History-Location")+response.Header.Get("X-Versions-Enabled") != "", nil)
+}

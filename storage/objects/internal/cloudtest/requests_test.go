@@ -98,3 +98,27 @@ func TestObjectsThatAreMissingOrExist(t *testing.T) {
 		}
 	}
 }
+
+func TestKeeps(t *testing.T) {
+	m := newMock(t)
+	for service, keeps := range map[string]http.HandlerFunc{
+		"gcs":   reply(200, `{"softDeletePolicy": {"retentionDurationSeconds": "604800"}}`),
+		"azure": azurePage("<Blob><Name>a</Name><Deleted>true</Deleted></Blob>", ""),
+		"swift": reply(204, "", "X-Versions-Enabled", "True"),
+		"cos":   reply(200, "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"),
+	} {
+		bucket := m.open(t, m.connectors()[service])
+		m.serve(keeps)
+		if got := objects.Keeps(t.Context(), bucket); len(got) != 1 || got[0].Unknown != "" {
+			t.Errorf("%s: %v", service, got)
+		}
+		m.serve(reply(403, ""))
+		if got := objects.Keeps(t.Context(), bucket); len(got) == 0 || got[0].Unknown == "" {
+			t.Errorf("%s without the right to ask: %v", service, got)
+		}
+		m.serve(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
+		if got := fmt.Sprint(objects.Keeps(t.Context(), bucket)); strings.Contains(got, secret) {
+			t.Errorf("%s shows a secret: %v", service, got)
+		}
+	}
+}
