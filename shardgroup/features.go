@@ -58,7 +58,7 @@ func (n *Node) wireFeatures() {
 	}, n.log.Named("reads"))
 	f.Deletions = deletions.New(deletions.Options{
 		Groups: n.groups, Peers: n.peers, Cluster: n.cluster, Clock: clock, Bucket: n.bucket, Interval: 5 * o.HeartbeatInterval,
-		Recorder: f.recorder,
+		Recorder: f.recorder, Reads: f.Reads,
 	}, n.log)
 	f.Relays = relay.New(relay.Options{
 		Groups: n.groups, Peers: n.peers, Reads: f.Reads, Cluster: n.cluster, Clock: clock, Disk: n.disk, Backups: n.scans, Meter: n.meter,

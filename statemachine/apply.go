@@ -82,6 +82,9 @@ var dataHandlers = map[raftlogv1.Kind]versionedHandler{
 
 	raftlogv1.Kind_KIND_SWEEP_BLOCKS: {clusterv1.FeatureBlockExpiry.Format(), sweepRetention},
 	raftlogv1.Kind_KIND_MERGE_BLOCKS: {clusterv1.FeatureMerging.Format(), mergeBlocks},
+
+	raftlogv1.Kind_KIND_DECIDE_FILTERED_COMPACTION: {clusterv1.FeatureDeleteFilter.Format(), decideCompaction},
+	raftlogv1.Kind_KIND_DELETE_FURTHER_SERVICE:     {clusterv1.FeatureFinishedDeletions.Format(), deleteService},
 }
 
 var directoryHandlers = map[raftlogv1.Kind]versionedHandler{
@@ -115,6 +118,8 @@ type update struct {
 	tombstonesAdded int
 	// indexed counts the unindexed blocks that the current command has moved into the index.
 	indexed int
+	// leaving holds the services of blocks that the current command has removed; see noteLeaving.
+	leaving map[string][]uint32
 	// The field mark is the request id of the MARK command after which Machine.AwaitMark wants to see the state, in order to compare
 	// replicas. The field marked becomes true when that command is applied.
 	mark   []byte
@@ -177,6 +182,7 @@ func (u *update) command(entry *raftlogv1.Entry, command *raftlogv1.Command) (*r
 		return nil, err
 	}
 	u.rules = rulesOf(command.GetKind(), &u.header)
+	u.leaving = nil
 	u.blocks.Seal = u.usesHeads()
 	defer u.blocks.Release()
 	return known.handle(u, command)

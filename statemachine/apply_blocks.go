@@ -93,6 +93,9 @@ func (u *update) headOf(key index.ShardKey) (*heads.Open, error) {
 
 // removeBlock removes a block from the index, or from the list of unindexed blocks that holds it, and updates the group's totals.
 func (u *update) removeBlock(key index.ShardKey, id ulid.ULID) (bool, error) {
+	if err := u.noteLeaving(key, id); err != nil {
+		return false, err
+	}
 	head, err := u.headOf(key)
 	if err != nil {
 		return false, err

@@ -99,7 +99,7 @@ func (d *decided) check(decision *raftlogv1.CompactionDecision) (*raftlogv1.Resu
 		return results.Invalid(err), nil
 	}
 	for _, completion := range decision.GetComplete() {
-		if err := checkCompletion(d.seen[completion.GetJob().GetName()], completion); err != nil {
+		if err := d.checkCompletion(d.seen[completion.GetJob().GetName()], completion); err != nil {
 			return results.Invalid(err), nil
 		}
 	}
@@ -147,7 +147,7 @@ func checkTokens(decision *raftlogv1.CompactionDecision, jobs map[string]*raftlo
 }
 
 // checkCompletion checks that the replaced blocks are sources of the job, and that the results are valid blocks.
-func checkCompletion(state *raftlogv1.JobState, completion *raftlogv1.JobCompletion) error {
+func (r rules) checkCompletion(state *raftlogv1.JobState, completion *raftlogv1.JobCompletion) error {
 	job := state.GetJob()
 	if !state.GetInProgress() || state.GetToken() != completion.GetToken() {
 		return fmt.Errorf("job %q has no lease with fencing token %d", job.GetName(), completion.GetToken())
@@ -170,7 +170,11 @@ func checkCompletion(state *raftlogv1.JobState, completion *raftlogv1.JobComplet
 			return fmt.Errorf("job %q: %w", job.GetName(), err)
 		}
 		foreign := job.GetTenant() != "" && block.TenantName() != job.GetTenant()
-		if foreign || block.GetShard() != job.GetShard() || block.GetCompactionLevel() != job.GetLevel()+1 {
+		level := job.GetLevel() + 1
+		if r.filters && len(job.GetFiltered()) > 0 && block.GetCompactionLevel() == job.GetLevel() {
+			level--
+		}
+		if foreign || block.GetShard() != job.GetShard() || block.GetCompactionLevel() != level {
 			return fmt.Errorf("job %q: result block %s (tenant %q, shard %d, level %d) does not match the job's tenant, shard or next level",
 				job.GetName(), block.GetId(), block.TenantName(), block.GetShard(), block.GetCompactionLevel())
 		}

@@ -288,6 +288,9 @@ func (d *deletion) removeOld(key index.ShardKey, spared map[ulid.ULID]bool) (old
 	}
 	old = slices.DeleteFunc(slices.Clone(listed), func(block index.Listed) bool { return block.ID.Time() > d.until || spared[block.ID] })
 	if len(old) == len(listed) {
+		if _, err := d.noteShardLeaving(key); err != nil {
+			return nil, false, err
+		}
 		blocks, objectBytes, err := d.index.Drop(key)
 		if err != nil {
 			return nil, false, err

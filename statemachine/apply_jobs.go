@@ -215,6 +215,9 @@ func (d *decided) discard(job *raftlogv1.CompactionJob, left []ulid.ULID, blocks
 	}
 	byTenant := map[string][]string{}
 	for _, block := range blocks {
+		if err := d.noteDiscarded(block); err != nil {
+			return err
+		}
 		byTenant[block.TenantName()] = append(byTenant[block.TenantName()], block.GetId())
 	}
 	for _, tenant := range slices.Sorted(maps.Keys(byTenant)) {

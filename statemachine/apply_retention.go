@@ -119,6 +119,17 @@ func (u *update) indexUpTo(key index.ShardKey) (bool, error) {
 // means that a new block in the same partition cancels the tombstone. The reason is that an import or a rebuild may bring a block
 // back during the delay, and that block needs its object.
 func expireShard(u *update, expired *raftlogv1.ExpiredShard, key index.ShardKey, kept time.Duration, outcome *raftlogv1.RetentionOutcome) error {
+	services, err := u.noteShardLeaving(key)
+	if err != nil {
+		return err
+	}
+	earlier, err := u.tables.tombstones.Get(expired.GetTombstone())
+	if err != nil {
+		return err
+	}
+	if earlier != nil { // The new tombstone replaces it, and so covers objects that were not read.
+		services = nil
+	}
 	blocks, objectBytes, err := u.index.Drop(key)
 	if err != nil {
 		return err
@@ -131,6 +142,7 @@ func expireShard(u *update, expired *raftlogv1.ExpiredShard, key index.ShardKey,
 	outcome.ObjectBytes += objectBytes
 	return u.addTombstone(&raftlogv1.Tombstone{
 		Name: expired.GetTombstone(), Tenant: key.Tenant, Shard: key.Shard, Partition: key.Partition, Since: u.header.logTime + int64(kept), Yields: kept > 0,
+		Services: services,
 	})
 }
 

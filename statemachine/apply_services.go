@@ -16,8 +16,10 @@ import (
 )
 
 const (
-	// DeletedServicesMax limits the deleted services of a tenant, because each query of the tenant reads them all.
+	// DeletedServicesMax limits the deleted services of a tenant up to data format 10.
 	DeletedServicesMax = 1000
+	// deletionBytesMax limits the row of a tenant's deletions, because a range move sends it in one piece.
+	deletionBytesMax = 8 << 20
 	// FutileRewritesMax is how many consecutive rewrites may fail to remove a deleted service. After that, the tenant's blocks are not rewritten.
 	FutileRewritesMax = 3
 	// cutoffMargin is how far past a deletion's cutoff time data may reach and still count as deleted. Segments stay open for a while, and clocks differ.
@@ -36,14 +38,33 @@ func deleteService(u *update, command *raftlogv1.Command) (*raftlogv1.Result, er
 	if refused := u.owns(command.GetRange()); refused != nil {
 		return refused, nil
 	}
-	if known := u.services[request.GetTenant()]; len(known) >= DeletedServicesMax && known[request.GetService()] == 0 {
-		return results.Invalid(fmt.Errorf("the tenant has reached its limit of %d deleted services", DeletedServicesMax)), nil
+	row, err := deletions.Row(u.tx, command.GetRange().GetKeyspace(), request.GetTenant())
+	if err != nil {
+		return nil, err
+	}
+	if known := u.services[request.GetTenant()]; known[request.GetService()] == 0 {
+		if err := checkRoom(command.GetKind(), len(known), row); err != nil {
+			return results.Invalid(err), nil
+		}
 	}
 	if err := deletions.PutServices(u.tx, command.GetRange().GetKeyspace(), request.GetTenant(), u.header.logTime, request); err != nil {
 		return nil, err
 	}
 	u.header.logTime++ // jobs created from now on must count as later than the deletion
 	return results.OK(), u.loadDeletions(u.tx, request.GetTenant())
+}
+
+// checkRoom returns an error if a kind of command cannot add one more deleted service to a tenant's row.
+func checkRoom(kind raftlogv1.Kind, services int, row *raftlogv1.Deletion) error {
+	if kind == raftlogv1.Kind_KIND_DELETE_SERVICE && services >= DeletedServicesMax {
+		return fmt.Errorf("the tenant has reached its limit of %d deleted services; to lift it, run: skerry upgrade finalize",
+			DeletedServicesMax)
+	}
+	if kind != raftlogv1.Kind_KIND_DELETE_SERVICE && row.SizeVT() >= deletionBytesMax {
+		return fmt.Errorf("the names of the tenant's %d deleted services fill their %d MiB: let retention remove further ones",
+			services, deletionBytesMax>>20)
+	}
+	return nil
 }
 
 // refuseLaterData refuses a new block that mixes a service's data from before and after its deletion, as blocks from Pyroscope's metastore can.
@@ -85,6 +106,11 @@ func rewriteBlock(u *update, command *raftlogv1.Command) (*raftlogv1.Result, err
 	if refused := u.owns(command.GetRange()); refused != nil {
 		return refused, nil
 	}
+	for _, service := range job.GetFiltered() {
+		if !u.services.Hides(job.GetTenant(), service, ids[0].Time()) { // A filter knows no cutoff.
+			return results.Invalid(fmt.Errorf("the service %q is not deleted in block %s", service, ids[0])), nil
+		}
+	}
 	if u.header.paused {
 		return results.Conflict("compaction is paused"), nil
 	}
@@ -120,6 +146,7 @@ func (u *update) noteRewrite(state *raftlogv1.JobState, blocks []*metastorev1.Bl
 	if row == nil || err != nil || state.GetCreatedAt() <= row.GetServicesAt() {
 		return err
 	}
+	before := row.FutileRewrites
 	for _, block := range blocks {
 		whole, err := u.blocks.Whole(block)
 		if err != nil {
@@ -129,6 +156,9 @@ func (u *update) noteRewrite(state *raftlogv1.JobState, blocks []*metastorev1.Bl
 		if u.services.Visible(whole) == whole {
 			row.FutileRewrites = 0
 		}
+	}
+	if row.FutileRewrites == before {
+		return nil
 	}
 	return deletions.Store(u.tx, clusterv1.Keyspace_KEYSPACE_TENANT, tenant, row)
 }

@@ -116,12 +116,24 @@ func (r *blockReader) hidden(spans []*clusterv1.RangeRef, tenants ...string) (f 
 	reads := func(keyspace clusterv1.Keyspace) bool {
 		return slices.ContainsFunc(spans, func(span *clusterv1.RangeRef) bool { return span.GetKeyspace() == keyspace })
 	}
-	if clusterv1.FeatureServiceDeletion.In(r.header.format) && reads(ofTenants) {
+	key := filterKey{tenants: clusterv1.FeatureServiceDeletion.In(r.header.format) && reads(ofTenants), streams: reads(ofStreams)}
+	known := r.memory.cutoffs.Load()
+	cached := len(tenants) == 1 && known != nil && known.since <= r.header.applied
+	if cached {
+		key.tenant = tenants[0]
+		if filter, found := known.filters.Load(key); found {
+			return filter.(deletions.Filter), nil
+		}
+	}
+	if key.tenants {
 		err = f.Read(r.tx, ofTenants, tenants...)
 		f.Tenants = nil
 	}
-	if err == nil && reads(ofStreams) {
+	if err == nil && key.streams {
 		err = f.Read(r.tx, ofStreams, tenants...)
+	}
+	if cached && err == nil && len(f.Services) > 0 {
+		known.filters.Store(key, f)
 	}
 	return f, err
 }

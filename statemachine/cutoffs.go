@@ -3,6 +3,7 @@ package statemachine
 import (
 	"slices"
 	"sort"
+	"sync"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -11,7 +12,7 @@ import (
 )
 
 // cutoffs lists the deletions in segments by their cutoff times. Deletions are recorded for ever, but only those after a
-// segment's creation affect the segment, so readers use this list instead of all rows. It is never modified.
+// segment's creation affect the segment, so readers use this list instead of all rows. The list is never modified.
 type cutoffs struct {
 	// since is the first Raft entry for whose state the list is valid.
 	since uint64
@@ -20,6 +21,14 @@ type cutoffs struct {
 	tenants []string
 	// lastAt is the log time of the last deletion of a whole tenant.
 	lastAt int64
+	// filters maps a filterKey to a deletions.Filter. Queries fill it, so that they do not pay for each deleted service.
+	filters sync.Map
+}
+
+// filterKey names a tenant with deleted services, and the keyspaces that a query reads.
+type filterKey struct {
+	tenant           string
+	tenants, streams bool
 }
 
 func (c *cutoffs) Len() int           { return len(c.times) }

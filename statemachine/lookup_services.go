@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/prometheus/prometheus/model/labels"
 
@@ -71,6 +72,8 @@ type ServiceDeletions struct {
 	Tenant string
 	// Preview, if set, selects all blocks of this one service instead, whether it was deleted or not.
 	Preview string
+	// Format is the cluster's data format, which decides whether the previewed deletion is possible.
+	Format uint32
 	// Found, if not nil, is called for each block. The block has only the datasets of the deleted services.
 	Found func(*metastorev1.BlockMeta)
 }
@@ -98,6 +101,9 @@ func (q ServiceDeletions) read(v *view) (any, error) {
 		wanted.Add(q.Tenant, q.Preview, math.MaxUint64)
 		if len(response.Deletions) == 0 {
 			response.Deletions = append(response.Deletions, &nodev1.ServiceDeletion{Service: q.Preview})
+			if err := checkRoom(KindIn(q.Format, raftlogv1.Kind_KIND_DELETE_SERVICE), len(record.GetServices()), record); err != nil {
+				response.Deletions[0].Refusal = err.Error()
+			}
 		}
 	}
 	if len(wanted) == 0 {
@@ -106,24 +112,66 @@ func (q ServiceDeletions) read(v *view) (any, error) {
 	if err := q.countBlocks(v, wanted, response.Deletions); err != nil || q.Found != nil {
 		return response, err
 	}
+	return response, q.countObjects(v, record, response.Deletions)
+}
+
+// rateWindow is the time over which the rate of rewrites is measured. It is less than a tombstone's default delay.
+const rateWindow = 10 * time.Minute
+
+// countObjects adds the objects that await their deletion to the totals. The recent ones give the rate of the rewrites.
+func (q ServiceDeletions) countObjects(v *view, record *raftlogv1.Deletion, totals []*nodev1.ServiceDeletion) error {
 	owner := q.Tenant
-	if keyspace == ofStreams {
+	if q.Ranges[0].GetKeyspace() == ofStreams {
 		owner = ""
 	}
-	return response, tombstones.NewView(v.tx).All(func(t *raftlogv1.Tombstone) bool {
-		if t.GetSince() > v.header.logTime {
-			return true // retention keeps these objects for a day, so that it can be undone
+	now := v.header.logTime
+	from := max(now-int64(rateWindow), record.GetServicesAt())
+	recent := make([]uint64, len(totals))
+	err := tombstones.NewView(v.tx).All(func(t *raftlogv1.Tombstone) bool {
+		// A stream's group also has tombstones of the tenant's discarded results.
+		if t.GetTenant() != owner && t.GetTenant() != q.Tenant {
+			return true
 		}
-		for i := 0; t.GetTenant() == owner && i < len(t.GetBlocks()); i++ {
-			id, _ := metastorev1.ParseID(t.GetBlocks()[i]) // stored tombstones hold only valid ids
-			for _, d := range response.Deletions {
-				if id.Time() <= d.GetUntil() {
-					d.Tombstoned++
-				}
+		expired := len(t.GetBlocks()) == 0 || t.GetSince() > now
+		if expired && len(t.GetServices()) == 0 && t.GetSince() > record.GetServicesAt()+int64(RetentionKept) {
+			return true // Older data formats list no services, and every sweep would keep the deletion open.
+		}
+		for i, d := range totals {
+			objects := objectsWith(t, q.Tenant, d)
+			if expired {
+				d.Expired = d.Expired || objects > 0
+				continue
+			}
+			d.Tombstoned += objects
+			if t.GetSince() >= from && t.GetReports() == 0 {
+				recent[i] += objects
 			}
 		}
 		return true
 	})
+	for i, d := range totals {
+		if recent[i] > 0 {
+			d.Remaining = int64(d.Blocks) * ((now - from) / int64(recent[i]))
+		}
+	}
+	return err
+}
+
+// objectsWith counts the objects of a tombstone that may hold a deleted service. A whole partition counts as one.
+func objectsWith(t *raftlogv1.Tombstone, tenant string, d *nodev1.ServiceDeletion) (objects uint64) {
+	_, listed := slices.BinarySearch(t.GetServices(), serviceChecksum(tenant, d.GetService()))
+	if len(t.GetServices()) > 0 && !listed {
+		return 0
+	}
+	if len(t.GetBlocks()) == 0 && t.GetPartition()*1000 <= d.GetUntil() {
+		return 1
+	}
+	for _, text := range t.GetBlocks() {
+		if id, _ := metastorev1.ParseID(text); id.Time() <= d.GetUntil() { // stored tombstones hold only valid ids
+			objects++
+		}
+	}
+	return objects
 }
 
 // countBlocks adds the blocks of the wanted services to their totals. It searches by label, so it reads no other blocks.

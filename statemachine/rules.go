@@ -13,6 +13,7 @@ type rules struct {
 	yields        bool // an imported tombstone spares the object of a block that arrives later
 	keepsObjects  bool // removed blocks get no tombstones
 	expiresBlocks bool // a sweep may remove single blocks
+	filters       bool // the result of a filtered job may have the level of its source
 }
 
 // variants lists the rules of the command kinds that share a handler. Old logs must give the same results, so released rules never change.
@@ -23,7 +24,9 @@ var variants = map[raftlogv1.Kind]struct {
 	raftlogv1.Kind_KIND_DECIDE_COMPACTION:             {next: raftlogv1.Kind_KIND_DECIDE_PACKED_COMPACTION},
 	raftlogv1.Kind_KIND_DECIDE_PACKED_COMPACTION:      {rules{packs: true}, raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION},
 	raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION: {rules{packs: true, remembers: true}, raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION},
-	raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION:    {rules: rules{packs: true, remembers: true}},
+	raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION:    {rules{packs: true, remembers: true}, raftlogv1.Kind_KIND_DECIDE_FILTERED_COMPACTION},
+	raftlogv1.Kind_KIND_DECIDE_FILTERED_COMPACTION:    {rules: rules{packs: true, remembers: true, filters: true}},
+	raftlogv1.Kind_KIND_DELETE_SERVICE:                {next: raftlogv1.Kind_KIND_DELETE_FURTHER_SERVICE},
 	raftlogv1.Kind_KIND_ACCEPT_TRANSFERS:              {next: raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS},
 	raftlogv1.Kind_KIND_IMPORT_TOMBSTONES:             {next: raftlogv1.Kind_KIND_IMPORT_YIELDING_TOMBSTONES},
 	raftlogv1.Kind_KIND_IMPORT_YIELDING_TOMBSTONES:    {rules: rules{yields: true}},

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -198,5 +199,34 @@ func TestOtherTenantsDoNotPayForDeletedServices(t *testing.T) {
 	t.Log(before, after)
 	if after > before*1.03 {
 		t.Errorf("a query takes %.0f allocations, and took %.0f before the deletions", after, before)
+	}
+}
+
+func TestLimitOfDeletedServices(t *testing.T) {
+	r := claimed(t)
+	for i := range statemachine.DeletedServicesMax {
+		r.apply(serviceCommand("acme", fmt.Sprint(i), 0, serviceCutoff))
+	}
+	for i, status := range []raftlogv1.Result_Status{raftlogv1.Result_STATUS_INVALID, raftlogv1.Result_STATUS_OK} {
+		format := uint32(clusterv1.TenthFormat + i)
+		q := statemachine.ServiceDeletions{Context: t.Context(), Ranges: wholeSpans()[:1], Tenant: "acme", Preview: "further", Format: format}
+		want(t, r.lookup(q).(*nodev1.ListServiceDeletionsResponse).Deletions[0].Refusal == "", status == raftlogv1.Result_STATUS_OK)
+		c := serviceCommand("acme", "further", 0, serviceCutoff)
+		c.Kind = statemachine.KindIn(format, c.Kind)
+		wantStatus(t, r.apply(c), status)
+	}
+}
+
+// A filter knows no cutoff, so the invariant later-data-is-kept depends on this check.
+func TestFilterMeetsNoLaterData(t *testing.T) {
+	r := claimed(t)
+	r.deleteService("acme", "gone", serviceCutoff)
+	for serial, status := range map[int]raftlogv1.Result_Status{100: raftlogv1.Result_STATUS_OK, 101: raftlogv1.Result_STATUS_INVALID} {
+		block := withServices(serial, "acme", 3, "acme/gone", "acme/kept")
+		r.apply(addCommand(block))
+		job := &raftlogv1.CompactionJob{Tenant: "acme", Shard: 1, Level: 3, Sources: []string{block.Id}, Filtered: []string{"gone"}}
+		c := command(raftlogv1.Kind_KIND_REWRITE_BLOCK, job)
+		c.Range = addCommand(block).Range
+		wantStatus(t, r.apply(c), status)
 	}
 }

@@ -37,6 +37,8 @@ type Job struct {
 	// Attempts is the number of failed jobs that the source blocks have been in. It is 0 if they come straight from the queue.
 	Attempts uint32
 	Reason   planner.Reason
+	// Filtered means that the job has a delete filter. A worker that applies it keeps the level of the source.
+	Filtered bool
 }
 
 // Make plans at most jobsMax jobs.

@@ -182,6 +182,16 @@ const callsFailing = 10 * time.Second
 // examineCalls reports calls that keep failing, so that a cause which no other check detects is not shown as healthy (invariant never-green-by-mistake).
 func (d *review) examineCalls() {
 	for _, failures := range d.callFailures() {
+		if host := failures.GetOtherMetastore(); host != "" {
+			d.find(&nodev1.Finding{
+				Severity: warning, Code: "other-metastore", Subject: "Pyroscope at " + host,
+				Cause: "this Pyroscope is connected to Skerry, but also runs its own metastore, as with -target=all",
+				Consequence: "that metastore takes dead letters, so profiles that were acknowledged while Skerry was unavailable " +
+					"are in no query; it also overwrites the placement rules",
+				Command: "restart Pyroscope with -target=distributor,segment-writer,compaction-worker,query-frontend,query-backend," +
+					"admin,tenant-settings,ad-hoc-profiles; then add what is missing: skerry rebuild -config.file FILE",
+			})
+		}
 		if lasting := time.Duration(failures.GetLasting()); lasting >= callsFailing {
 			d.find(&nodev1.Finding{
 				Severity: warning, Code: "calls-failing", Subject: "cluster",

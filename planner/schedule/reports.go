@@ -177,10 +177,11 @@ func checkBlock(plan compaction.Job, block *metastorev1.BlockMeta) error {
 	if err := metastorev1.CheckLimits(block); err != nil {
 		return err
 	}
+	keptLevel := plan.Filtered && block.GetCompactionLevel() == plan.Level
 	switch {
 	case block.GetShard() != plan.Shard:
 		return fmt.Errorf("new block %s has shard %d, which does not match the job", block.GetId(), block.GetShard())
-	case block.GetCompactionLevel() != plan.Level+1:
+	case block.GetCompactionLevel() != plan.Level+1 && !keptLevel:
 		return fmt.Errorf("new block %s has level %d, which does not match the job", block.GetId(), block.GetCompactionLevel())
 	case plan.Tenant != "" && block.TenantName() != plan.Tenant:
 		return fmt.Errorf("new block %s has tenant %.64q, which does not match the job", block.GetId(), block.TenantName())

@@ -63,6 +63,19 @@ func (w *Writer) Present(key ShardKey, id ulid.ULID, entry uint64) (bool, error)
 	return shard.has(id), nil
 }
 
+// Entry returns a block, encoded as metastore.v1.BlockMeta, or nil if it does not exist.
+func (w *Writer) Entry(key ShardKey, id ulid.ULID, entry uint64) ([]byte, error) {
+	if present, err := w.Present(key, id, entry); !present || err != nil {
+		return nil, err
+	}
+	s := w.shards[key]
+	h, err := readHead(s.bucket.Get(append([]byte{tagBlock}, s.number(id)...)))
+	if err != nil {
+		return nil, s.wrap(err)
+	}
+	return newExporter(s.dictionary.terms(s.record)).whole(h, nil)
+}
+
 // Remove removes a block and returns the size of its object, or false if the block does not exist. The parameter entry is the index
 // of the Raft entry being applied. The shard and its bounds remain even if the shard becomes empty. Unused strings and series are
 // reclaimed once most of the shard's blocks have been removed.

@@ -101,8 +101,10 @@ func (x *DeleteServiceRequest) GetForce() bool {
 }
 
 type ListServiceDeletionsRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// As in the node API.
+	WithBucket    bool `protobuf:"varint,2,opt,name=with_bucket,json=withBucket,proto3" json:"with_bucket,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -144,6 +146,13 @@ func (x *ListServiceDeletionsRequest) GetTenant() string {
 	return ""
 }
 
+func (x *ListServiceDeletionsRequest) GetWithBucket() bool {
+	if x != nil {
+		return x.WithBucket
+	}
+	return false
+}
+
 var File_admin_v1_services_proto protoreflect.FileDescriptor
 
 const file_admin_v1_services_proto_rawDesc = "" +
@@ -154,9 +163,11 @@ const file_admin_v1_services_proto_rawDesc = "" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x17\n" +
 	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12\x14\n" +
 	"\x05retry\x18\x04 \x01(\bR\x05retry\x12\x14\n" +
-	"\x05force\x18\x05 \x01(\bR\x05force\"5\n" +
+	"\x05force\x18\x05 \x01(\bR\x05force\"V\n" +
 	"\x1bListServiceDeletionsRequest\x12\x16\n" +
-	"\x06tenant\x18\x01 \x01(\tR\x06tenantB3Z1github.com/skerrydb/skerry/proto/admin/v1;adminv1b\x06proto3"
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1f\n" +
+	"\vwith_bucket\x18\x02 \x01(\bR\n" +
+	"withBucketB3Z1github.com/skerrydb/skerry/proto/admin/v1;adminv1b\x06proto3"
 
 var (
 	file_admin_v1_services_proto_rawDescOnce sync.Once

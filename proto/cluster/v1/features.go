@@ -76,6 +76,10 @@ const (
 	FeatureIsolation Feature = EleventhFormat
 	// FeatureMerging: jobs merge small finished blocks.
 	FeatureMerging Feature = EleventhFormat
+	// FeatureDeleteFilter: rewrites name the services to leave out, and their results may keep the level of the source.
+	FeatureDeleteFilter Feature = EleventhFormat
+	// FeatureFinishedDeletions: tombstones list their services, and a tenant may have more than 1,000 deleted ones.
+	FeatureFinishedDeletions Feature = EleventhFormat
 )
 
 // Format returns the first data format that has the feature.

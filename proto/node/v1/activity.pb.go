@@ -325,9 +325,11 @@ type CallFailures struct {
 	Lasting   int64  `protobuf:"varint,4,opt,name=lasting,proto3" json:"lasting,omitempty"`
 	LastError string `protobuf:"bytes,5,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`
 	// Some of the tenants whose calls have failed in this run.
-	Tenants       []string `protobuf:"bytes,6,rep,name=tenants,proto3" json:"tenants,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Tenants []string `protobuf:"bytes,6,rep,name=tenants,proto3" json:"tenants,omitempty"`
+	// The host of a Pyroscope that calls this router although it runs a metastore of its own, or empty.
+	OtherMetastore string `protobuf:"bytes,7,opt,name=other_metastore,json=otherMetastore,proto3" json:"other_metastore,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *CallFailures) Reset() {
@@ -400,6 +402,13 @@ func (x *CallFailures) GetTenants() []string {
 		return x.Tenants
 	}
 	return nil
+}
+
+func (x *CallFailures) GetOtherMetastore() string {
+	if x != nil {
+		return x.OtherMetastore
+	}
+	return ""
 }
 
 type JobFailure struct {
@@ -1086,7 +1095,7 @@ const file_node_v1_activity_proto_rawDesc = "" +
 	"\x12memory_limit_bytes\x18\x0e \x01(\x04R\x10memoryLimitBytes\x12\x16\n" +
 	"\x06uptime\x18\x0f \x01(\x03R\x06uptime\x12A\n" +
 	"\rcall_failures\x18\x10 \x01(\v2\x1c.skerry.node.v1.CallFailuresR\fcallFailures\x125\n" +
-	"\atenants\x18\x11 \x01(\v2\x1b.skerry.node.v1.TenantLoadsR\atenants\"\xb0\x01\n" +
+	"\atenants\x18\x11 \x01(\v2\x1b.skerry.node.v1.TenantLoadsR\atenants\"\xd9\x01\n" +
 	"\fCallFailures\x12\x1b\n" +
 	"\trouter_id\x18\x01 \x01(\tR\brouterId\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\x04R\arefused\x12\x16\n" +
@@ -1094,7 +1103,8 @@ const file_node_v1_activity_proto_rawDesc = "" +
 	"\alasting\x18\x04 \x01(\x03R\alasting\x12\x1d\n" +
 	"\n" +
 	"last_error\x18\x05 \x01(\tR\tlastError\x12\x18\n" +
-	"\atenants\x18\x06 \x03(\tR\atenants\"F\n" +
+	"\atenants\x18\x06 \x03(\tR\atenants\x12'\n" +
+	"\x0fother_metastore\x18\a \x01(\tR\x0eotherMetastore\"F\n" +
 	"\n" +
 	"JobFailure\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x0e\n" +

@@ -6938,7 +6938,9 @@ type CompactionStatusRequest struct {
 	// Maximum length of each list in the response; 0 means 100.
 	Limit uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
 	// A follower shall refuse the call, because only the leader knows which blocks wait for a merge.
-	FromLeader    bool `protobuf:"varint,3,opt,name=from_leader,json=fromLeader,proto3" json:"from_leader,omitempty"`
+	FromLeader bool `protobuf:"varint,3,opt,name=from_leader,json=fromLeader,proto3" json:"from_leader,omitempty"`
+	// If set, the response lists only these jobs, each with JobInfo.job.
+	OnlyJobs      *v12.ListCompactionJobsRequest `protobuf:"bytes,4,opt,name=only_jobs,json=onlyJobs,proto3" json:"only_jobs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6992,6 +6994,13 @@ func (x *CompactionStatusRequest) GetFromLeader() bool {
 		return x.FromLeader
 	}
 	return false
+}
+
+func (x *CompactionStatusRequest) GetOnlyJobs() *v12.ListCompactionJobsRequest {
+	if x != nil {
+		return x.OnlyJobs
+	}
+	return nil
 }
 
 type CompactionStatusResponse struct {
@@ -7307,7 +7316,9 @@ type JobInfo struct {
 	// Unix nanoseconds.
 	CreatedAt int64 `protobuf:"varint,11,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
 	// Why the job is unassigned, for display.
-	Reason        string `protobuf:"bytes,12,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,12,opt,name=reason,proto3" json:"reason,omitempty"`
+	// The job as a worker gets it; see CompactionStatusRequest.only_jobs.
+	Job           *v12.CompactionJob `protobuf:"bytes,13,opt,name=job,proto3" json:"job,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7424,6 +7435,13 @@ func (x *JobInfo) GetReason() string {
 		return x.Reason
 	}
 	return ""
+}
+
+func (x *JobInfo) GetJob() *v12.CompactionJob {
+	if x != nil {
+		return x.Job
+	}
+	return nil
 }
 
 type ListTombstonesRequest struct {
@@ -11254,12 +11272,13 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\rblocks_queued\x18\x04 \x01(\x04R\fblocksQueued\x12'\n" +
 	"\x0fblocks_returned\x18\x05 \x01(\x04R\x0eblocksReturned\x12\x16\n" +
 	"\x06oldest\x18\x06 \x01(\x03R\x06oldest\x12\x1b\n" +
-	"\tdue_since\x18\a \x01(\x03R\bdueSince\"k\n" +
+	"\tdue_since\x18\a \x01(\x03R\bdueSince\"\xb1\x01\n" +
 	"\x17CompactionStatusRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\rR\x05limit\x12\x1f\n" +
 	"\vfrom_leader\x18\x03 \x01(\bR\n" +
-	"fromLeader\"\xf9\x02\n" +
+	"fromLeader\x12D\n" +
+	"\tonly_jobs\x18\x04 \x01(\v2'.metastore.v1.ListCompactionJobsRequestR\bonlyJobs\"\xf9\x02\n" +
 	"\x18CompactionStatusResponse\x124\n" +
 	"\x06levels\x18\x01 \x03(\v2\x1c.skerry.node.v1.LevelBacklogR\x06levels\x12\x16\n" +
 	"\x06paused\x18\x02 \x01(\bR\x06paused\x12\x10\n" +
@@ -11287,7 +11306,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x05level\x18\x03 \x01(\rR\x05level\x12\x16\n" +
 	"\x06blocks\x18\x04 \x01(\x04R\x06blocks\x12\x16\n" +
 	"\x06oldest\x18\x05 \x01(\x03R\x06oldest\x12\x16\n" +
-	"\x06reason\x18\x06 \x01(\tR\x06reason\"\xcf\x02\n" +
+	"\x06reason\x18\x06 \x01(\tR\x06reason\"\xfe\x02\n" +
 	"\aJobInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
@@ -11305,7 +11324,8 @@ const file_node_v1_node_proto_rawDesc = "" +
 	" \x01(\rR\bfailures\x12\x1d\n" +
 	"\n" +
 	"created_at\x18\v \x01(\x03R\tcreatedAt\x12\x16\n" +
-	"\x06reason\x18\f \x01(\tR\x06reason\"\\\n" +
+	"\x06reason\x18\f \x01(\tR\x06reason\x12-\n" +
+	"\x03job\x18\r \x01(\v2\x1b.metastore.v1.CompactionJobR\x03job\"\\\n" +
 	"\x15ListTombstonesRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\rR\x05limit\x12\x12\n" +
@@ -11831,38 +11851,40 @@ var file_node_v1_node_proto_goTypes = []any{
 	(*v13.ReplaceRanges)(nil),                  // 177: skerry.raftlog.v1.ReplaceRanges
 	(*v12.PollCompactionJobsRequest)(nil),      // 178: metastore.v1.PollCompactionJobsRequest
 	(*v12.PollCompactionJobsResponse)(nil),     // 179: metastore.v1.PollCompactionJobsResponse
-	(*v12.Tombstones)(nil),                     // 180: metastore.v1.Tombstones
-	(*v13.RetentionApproval)(nil),              // 181: skerry.raftlog.v1.RetentionApproval
-	(*v13.RetentionUndone)(nil),                // 182: skerry.raftlog.v1.RetentionUndone
-	(*v13.AcceptTransfers)(nil),                // 183: skerry.raftlog.v1.AcceptTransfers
-	(*v13.AcceptOutcomes)(nil),                 // 184: skerry.raftlog.v1.AcceptOutcomes
-	(v13.ImportOutcome)(0),                     // 185: skerry.raftlog.v1.ImportOutcome
-	(*v13.RemoveBlocks)(nil),                   // 186: skerry.raftlog.v1.RemoveBlocks
-	(*v13.RemovalOutcome)(nil),                 // 187: skerry.raftlog.v1.RemovalOutcome
-	(*adaptiveplacement.DatasetPlacement)(nil), // 188: adaptive_placement.DatasetPlacement
-	(*DeleteServiceRequest)(nil),               // 189: skerry.node.v1.DeleteServiceRequest
-	(*ListServiceDeletionsRequest)(nil),        // 190: skerry.node.v1.ListServiceDeletionsRequest
-	(*MeasureLoadRequest)(nil),                 // 191: skerry.node.v1.MeasureLoadRequest
-	(*ActivityRequest)(nil),                    // 192: skerry.node.v1.ActivityRequest
-	(*TenantSizesRequest)(nil),                 // 193: skerry.node.v1.TenantSizesRequest
-	(*PlanRebalanceRequest)(nil),               // 194: skerry.node.v1.PlanRebalanceRequest
-	(*PinRequest)(nil),                         // 195: skerry.node.v1.PinRequest
-	(*ReadTableRequest)(nil),                   // 196: skerry.node.v1.ReadTableRequest
-	(*RestoreGroupRequest)(nil),                // 197: skerry.node.v1.RestoreGroupRequest
-	(*RetireRequest)(nil),                      // 198: skerry.node.v1.RetireRequest
-	(*DigestReplicaRequest)(nil),               // 199: skerry.node.v1.DigestReplicaRequest
-	(*DeleteServiceResponse)(nil),              // 200: skerry.node.v1.DeleteServiceResponse
-	(*ListServiceDeletionsResponse)(nil),       // 201: skerry.node.v1.ListServiceDeletionsResponse
-	(*v1.MapUpdate)(nil),                       // 202: skerry.cluster.v1.MapUpdate
-	(*MeasureLoadResponse)(nil),                // 203: skerry.node.v1.MeasureLoadResponse
-	(*ActivityResponse)(nil),                   // 204: skerry.node.v1.ActivityResponse
-	(*TenantSizesResponse)(nil),                // 205: skerry.node.v1.TenantSizesResponse
-	(*PlanRebalanceResponse)(nil),              // 206: skerry.node.v1.PlanRebalanceResponse
-	(*PinResponse)(nil),                        // 207: skerry.node.v1.PinResponse
-	(*ReadTableResponse)(nil),                  // 208: skerry.node.v1.ReadTableResponse
-	(*RestoreGroupResponse)(nil),               // 209: skerry.node.v1.RestoreGroupResponse
-	(*RetireResponse)(nil),                     // 210: skerry.node.v1.RetireResponse
-	(*DigestReplicaResponse)(nil),              // 211: skerry.node.v1.DigestReplicaResponse
+	(*v12.ListCompactionJobsRequest)(nil),      // 180: metastore.v1.ListCompactionJobsRequest
+	(*v12.CompactionJob)(nil),                  // 181: metastore.v1.CompactionJob
+	(*v12.Tombstones)(nil),                     // 182: metastore.v1.Tombstones
+	(*v13.RetentionApproval)(nil),              // 183: skerry.raftlog.v1.RetentionApproval
+	(*v13.RetentionUndone)(nil),                // 184: skerry.raftlog.v1.RetentionUndone
+	(*v13.AcceptTransfers)(nil),                // 185: skerry.raftlog.v1.AcceptTransfers
+	(*v13.AcceptOutcomes)(nil),                 // 186: skerry.raftlog.v1.AcceptOutcomes
+	(v13.ImportOutcome)(0),                     // 187: skerry.raftlog.v1.ImportOutcome
+	(*v13.RemoveBlocks)(nil),                   // 188: skerry.raftlog.v1.RemoveBlocks
+	(*v13.RemovalOutcome)(nil),                 // 189: skerry.raftlog.v1.RemovalOutcome
+	(*adaptiveplacement.DatasetPlacement)(nil), // 190: adaptive_placement.DatasetPlacement
+	(*DeleteServiceRequest)(nil),               // 191: skerry.node.v1.DeleteServiceRequest
+	(*ListServiceDeletionsRequest)(nil),        // 192: skerry.node.v1.ListServiceDeletionsRequest
+	(*MeasureLoadRequest)(nil),                 // 193: skerry.node.v1.MeasureLoadRequest
+	(*ActivityRequest)(nil),                    // 194: skerry.node.v1.ActivityRequest
+	(*TenantSizesRequest)(nil),                 // 195: skerry.node.v1.TenantSizesRequest
+	(*PlanRebalanceRequest)(nil),               // 196: skerry.node.v1.PlanRebalanceRequest
+	(*PinRequest)(nil),                         // 197: skerry.node.v1.PinRequest
+	(*ReadTableRequest)(nil),                   // 198: skerry.node.v1.ReadTableRequest
+	(*RestoreGroupRequest)(nil),                // 199: skerry.node.v1.RestoreGroupRequest
+	(*RetireRequest)(nil),                      // 200: skerry.node.v1.RetireRequest
+	(*DigestReplicaRequest)(nil),               // 201: skerry.node.v1.DigestReplicaRequest
+	(*DeleteServiceResponse)(nil),              // 202: skerry.node.v1.DeleteServiceResponse
+	(*ListServiceDeletionsResponse)(nil),       // 203: skerry.node.v1.ListServiceDeletionsResponse
+	(*v1.MapUpdate)(nil),                       // 204: skerry.cluster.v1.MapUpdate
+	(*MeasureLoadResponse)(nil),                // 205: skerry.node.v1.MeasureLoadResponse
+	(*ActivityResponse)(nil),                   // 206: skerry.node.v1.ActivityResponse
+	(*TenantSizesResponse)(nil),                // 207: skerry.node.v1.TenantSizesResponse
+	(*PlanRebalanceResponse)(nil),              // 208: skerry.node.v1.PlanRebalanceResponse
+	(*PinResponse)(nil),                        // 209: skerry.node.v1.PinResponse
+	(*ReadTableResponse)(nil),                  // 210: skerry.node.v1.ReadTableResponse
+	(*RestoreGroupResponse)(nil),               // 211: skerry.node.v1.RestoreGroupResponse
+	(*RetireResponse)(nil),                     // 212: skerry.node.v1.RetireResponse
+	(*DigestReplicaResponse)(nil),              // 213: skerry.node.v1.DigestReplicaResponse
 }
 var file_node_v1_node_proto_depIdxs = []int32{
 	155, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
@@ -11972,164 +11994,166 @@ var file_node_v1_node_proto_depIdxs = []int32{
 	96,  // 104: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
 	94,  // 105: skerry.node.v1.PollCompactionResponse.due:type_name -> skerry.node.v1.DueWork
 	95,  // 106: skerry.node.v1.DueWork.levels:type_name -> skerry.node.v1.DueLevel
-	96,  // 107: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
-	100, // 108: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
-	101, // 109: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
-	99,  // 110: skerry.node.v1.CompactionStatusResponse.merging:type_name -> skerry.node.v1.MergeStatus
-	104, // 111: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
-	154, // 112: skerry.node.v1.ListTombstonesResponse.deleted_tenants:type_name -> skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
-	176, // 113: skerry.node.v1.ListTombstonesResponse.deleted_services:type_name -> skerry.raftlog.v1.DeletedService
-	180, // 114: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
-	113, // 115: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
-	113, // 116: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
-	63,  // 117: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
-	107, // 118: skerry.node.v1.PlanRetentionResponse.periods:type_name -> skerry.node.v1.RetentionPeriods
-	108, // 119: skerry.node.v1.RetentionPeriods.tenants:type_name -> skerry.node.v1.TenantPeriod
-	181, // 120: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
-	182, // 121: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
-	63,  // 122: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
-	10,  // 123: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
-	155, // 124: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	183, // 125: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
-	184, // 126: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
-	120, // 127: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
-	155, // 128: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	180, // 129: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
-	185, // 130: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
-	155, // 131: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	186, // 132: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
-	1,   // 133: skerry.node.v1.RemoveBlocksRequest.cause:type_name -> skerry.node.v1.RemovalCause
-	187, // 134: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
-	155, // 135: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	129, // 136: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
-	130, // 137: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
-	131, // 138: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
-	131, // 139: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
-	140, // 140: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	140, // 141: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	145, // 142: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
-	148, // 143: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
-	188, // 144: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
-	149, // 145: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
-	11,  // 146: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
-	13,  // 147: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
-	15,  // 148: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
-	15,  // 149: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
-	18,  // 150: skerry.node.v1.NodeService.QueryStreams:input_type -> skerry.node.v1.QueryStreamsRequest
-	22,  // 151: skerry.node.v1.NodeService.QueryGroups:input_type -> skerry.node.v1.QueryGroupsRequest
-	29,  // 152: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
-	31,  // 153: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
-	33,  // 154: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
-	35,  // 155: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
-	37,  // 156: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
-	92,  // 157: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
-	97,  // 158: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
-	102, // 159: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
-	105, // 160: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
-	109, // 161: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
-	110, // 162: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
-	125, // 163: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
-	189, // 164: skerry.node.v1.NodeService.DeleteService:input_type -> skerry.node.v1.DeleteServiceRequest
-	190, // 165: skerry.node.v1.NodeService.ListServiceDeletions:input_type -> skerry.node.v1.ListServiceDeletionsRequest
-	114, // 166: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
-	116, // 167: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
-	121, // 168: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
-	123, // 169: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	118, // 170: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
-	127, // 171: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
-	132, // 172: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
-	134, // 173: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
-	136, // 174: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
-	138, // 175: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
-	141, // 176: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
-	42,  // 177: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
-	45,  // 178: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
-	47,  // 179: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
-	49,  // 180: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
-	50,  // 181: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
-	65,  // 182: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
-	69,  // 183: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
-	84,  // 184: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
-	86,  // 185: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
-	88,  // 186: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
-	90,  // 187: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
-	76,  // 188: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
-	78,  // 189: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
-	80,  // 190: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
-	191, // 191: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
-	192, // 192: skerry.node.v1.NodeService.Activity:input_type -> skerry.node.v1.ActivityRequest
-	193, // 193: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
-	194, // 194: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
-	195, // 195: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
-	196, // 196: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
-	197, // 197: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
-	123, // 198: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	198, // 199: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
-	199, // 200: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
-	143, // 201: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
-	146, // 202: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
-	12,  // 203: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
-	14,  // 204: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
-	17,  // 205: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
-	24,  // 206: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
-	20,  // 207: skerry.node.v1.NodeService.QueryStreams:output_type -> skerry.node.v1.QueryStreamsResponse
-	23,  // 208: skerry.node.v1.NodeService.QueryGroups:output_type -> skerry.node.v1.QueryGroupsResponse
-	30,  // 209: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
-	32,  // 210: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
-	34,  // 211: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
-	36,  // 212: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
-	38,  // 213: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
-	93,  // 214: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
-	98,  // 215: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
-	103, // 216: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
-	106, // 217: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
-	112, // 218: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
-	111, // 219: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
-	126, // 220: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
-	200, // 221: skerry.node.v1.NodeService.DeleteService:output_type -> skerry.node.v1.DeleteServiceResponse
-	201, // 222: skerry.node.v1.NodeService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
-	115, // 223: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
-	117, // 224: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
-	122, // 225: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
-	124, // 226: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	119, // 227: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
-	128, // 228: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
-	133, // 229: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
-	135, // 230: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
-	137, // 231: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
-	139, // 232: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
-	142, // 233: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
-	43,  // 234: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
-	46,  // 235: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
-	48,  // 236: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
-	202, // 237: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
-	51,  // 238: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
-	66,  // 239: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
-	83,  // 240: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
-	85,  // 241: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
-	87,  // 242: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
-	89,  // 243: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
-	91,  // 244: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
-	77,  // 245: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
-	79,  // 246: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
-	81,  // 247: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
-	203, // 248: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
-	204, // 249: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
-	205, // 250: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
-	206, // 251: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
-	207, // 252: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
-	208, // 253: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
-	209, // 254: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
-	124, // 255: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	210, // 256: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
-	211, // 257: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
-	144, // 258: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
-	147, // 259: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
-	203, // [203:260] is the sub-list for method output_type
-	146, // [146:203] is the sub-list for method input_type
-	146, // [146:146] is the sub-list for extension type_name
-	146, // [146:146] is the sub-list for extension extendee
-	0,   // [0:146] is the sub-list for field type_name
+	180, // 107: skerry.node.v1.CompactionStatusRequest.only_jobs:type_name -> metastore.v1.ListCompactionJobsRequest
+	96,  // 108: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
+	100, // 109: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
+	101, // 110: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
+	99,  // 111: skerry.node.v1.CompactionStatusResponse.merging:type_name -> skerry.node.v1.MergeStatus
+	181, // 112: skerry.node.v1.JobInfo.job:type_name -> metastore.v1.CompactionJob
+	104, // 113: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
+	154, // 114: skerry.node.v1.ListTombstonesResponse.deleted_tenants:type_name -> skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
+	176, // 115: skerry.node.v1.ListTombstonesResponse.deleted_services:type_name -> skerry.raftlog.v1.DeletedService
+	182, // 116: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
+	113, // 117: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
+	113, // 118: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
+	63,  // 119: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
+	107, // 120: skerry.node.v1.PlanRetentionResponse.periods:type_name -> skerry.node.v1.RetentionPeriods
+	108, // 121: skerry.node.v1.RetentionPeriods.tenants:type_name -> skerry.node.v1.TenantPeriod
+	183, // 122: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
+	184, // 123: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
+	63,  // 124: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
+	10,  // 125: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
+	155, // 126: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	185, // 127: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
+	186, // 128: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
+	120, // 129: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
+	155, // 130: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	182, // 131: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
+	187, // 132: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
+	155, // 133: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	188, // 134: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
+	1,   // 135: skerry.node.v1.RemoveBlocksRequest.cause:type_name -> skerry.node.v1.RemovalCause
+	189, // 136: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
+	155, // 137: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	129, // 138: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
+	130, // 139: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
+	131, // 140: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
+	131, // 141: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
+	140, // 142: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	140, // 143: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	145, // 144: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
+	148, // 145: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
+	190, // 146: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
+	149, // 147: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
+	11,  // 148: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
+	13,  // 149: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
+	15,  // 150: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
+	15,  // 151: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
+	18,  // 152: skerry.node.v1.NodeService.QueryStreams:input_type -> skerry.node.v1.QueryStreamsRequest
+	22,  // 153: skerry.node.v1.NodeService.QueryGroups:input_type -> skerry.node.v1.QueryGroupsRequest
+	29,  // 154: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
+	31,  // 155: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
+	33,  // 156: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
+	35,  // 157: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
+	37,  // 158: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
+	92,  // 159: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
+	97,  // 160: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
+	102, // 161: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
+	105, // 162: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
+	109, // 163: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
+	110, // 164: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
+	125, // 165: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
+	191, // 166: skerry.node.v1.NodeService.DeleteService:input_type -> skerry.node.v1.DeleteServiceRequest
+	192, // 167: skerry.node.v1.NodeService.ListServiceDeletions:input_type -> skerry.node.v1.ListServiceDeletionsRequest
+	114, // 168: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
+	116, // 169: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
+	121, // 170: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
+	123, // 171: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	118, // 172: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
+	127, // 173: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
+	132, // 174: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
+	134, // 175: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
+	136, // 176: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
+	138, // 177: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
+	141, // 178: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
+	42,  // 179: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
+	45,  // 180: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
+	47,  // 181: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
+	49,  // 182: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
+	50,  // 183: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
+	65,  // 184: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
+	69,  // 185: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
+	84,  // 186: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
+	86,  // 187: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
+	88,  // 188: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
+	90,  // 189: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
+	76,  // 190: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
+	78,  // 191: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
+	80,  // 192: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
+	193, // 193: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
+	194, // 194: skerry.node.v1.NodeService.Activity:input_type -> skerry.node.v1.ActivityRequest
+	195, // 195: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
+	196, // 196: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
+	197, // 197: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
+	198, // 198: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
+	199, // 199: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
+	123, // 200: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	200, // 201: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
+	201, // 202: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
+	143, // 203: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
+	146, // 204: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
+	12,  // 205: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
+	14,  // 206: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
+	17,  // 207: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
+	24,  // 208: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
+	20,  // 209: skerry.node.v1.NodeService.QueryStreams:output_type -> skerry.node.v1.QueryStreamsResponse
+	23,  // 210: skerry.node.v1.NodeService.QueryGroups:output_type -> skerry.node.v1.QueryGroupsResponse
+	30,  // 211: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
+	32,  // 212: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
+	34,  // 213: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
+	36,  // 214: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
+	38,  // 215: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
+	93,  // 216: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
+	98,  // 217: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
+	103, // 218: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
+	106, // 219: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
+	112, // 220: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
+	111, // 221: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
+	126, // 222: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
+	202, // 223: skerry.node.v1.NodeService.DeleteService:output_type -> skerry.node.v1.DeleteServiceResponse
+	203, // 224: skerry.node.v1.NodeService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
+	115, // 225: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
+	117, // 226: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
+	122, // 227: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
+	124, // 228: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	119, // 229: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
+	128, // 230: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
+	133, // 231: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
+	135, // 232: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
+	137, // 233: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
+	139, // 234: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
+	142, // 235: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
+	43,  // 236: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
+	46,  // 237: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
+	48,  // 238: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
+	204, // 239: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
+	51,  // 240: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
+	66,  // 241: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
+	83,  // 242: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
+	85,  // 243: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
+	87,  // 244: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
+	89,  // 245: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
+	91,  // 246: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
+	77,  // 247: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
+	79,  // 248: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
+	81,  // 249: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
+	205, // 250: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
+	206, // 251: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
+	207, // 252: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
+	208, // 253: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	209, // 254: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
+	210, // 255: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
+	211, // 256: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
+	124, // 257: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	212, // 258: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
+	213, // 259: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
+	144, // 260: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
+	147, // 261: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
+	205, // [205:262] is the sub-list for method output_type
+	148, // [148:205] is the sub-list for method input_type
+	148, // [148:148] is the sub-list for extension type_name
+	148, // [148:148] is the sub-list for extension extendee
+	0,   // [0:148] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_node_proto_init() }

@@ -135,7 +135,9 @@ type ListServiceDeletionsRequest struct {
 	Ranges []*v1.RangeRef `protobuf:"bytes,2,rep,name=ranges,proto3" json:"ranges,omitempty"`
 	Tenant string         `protobuf:"bytes,3,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// If set, the response describes only this service, with all the blocks that a deletion would affect now.
-	Preview       string `protobuf:"bytes,4,opt,name=preview,proto3" json:"preview,omitempty"`
+	Preview string `protobuf:"bytes,4,opt,name=preview,proto3" json:"preview,omitempty"`
+	// The response shall have bucket_keeps, which costs requests to the bucket.
+	WithBucket    bool `protobuf:"varint,5,opt,name=with_bucket,json=withBucket,proto3" json:"with_bucket,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -198,10 +200,19 @@ func (x *ListServiceDeletionsRequest) GetPreview() string {
 	return ""
 }
 
+func (x *ListServiceDeletionsRequest) GetWithBucket() bool {
+	if x != nil {
+		return x.WithBucket
+	}
+	return false
+}
+
 type ListServiceDeletionsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Sorted by service.
-	Deletions     []*ServiceDeletion `protobuf:"bytes,1,rep,name=deletions,proto3" json:"deletions,omitempty"`
+	Deletions []*ServiceDeletion `protobuf:"bytes,1,rep,name=deletions,proto3" json:"deletions,omitempty"`
+	// For display: how the bucket keeps deleted objects, or why that is unknown.
+	BucketKeeps   []string `protobuf:"bytes,2,rep,name=bucket_keeps,json=bucketKeeps,proto3" json:"bucket_keeps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -243,6 +254,13 @@ func (x *ListServiceDeletionsResponse) GetDeletions() []*ServiceDeletion {
 	return nil
 }
 
+func (x *ListServiceDeletionsResponse) GetBucketKeeps() []string {
+	if x != nil {
+		return x.BucketKeeps
+	}
+	return nil
+}
+
 // ServiceDeletion is the progress of a service's deletion.
 type ServiceDeletion struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -254,14 +272,20 @@ type ServiceDeletion struct {
 	ObjectBytes uint64 `protobuf:"varint,4,opt,name=object_bytes,json=objectBytes,proto3" json:"object_bytes,omitempty"`
 	// The part of object_bytes that belongs to the service.
 	ServiceBytes uint64 `protobuf:"varint,5,opt,name=service_bytes,json=serviceBytes,proto3" json:"service_bytes,omitempty"`
-	// The objects that await deletion and are old enough to hold the data.
+	// The objects that await deletion and may hold the data.
 	Tombstoned uint64 `protobuf:"varint,6,opt,name=tombstoned,proto3" json:"tombstoned,omitempty"`
 	// Rewriting has stopped, because the workers' results still held the deleted data.
 	Stopped bool `protobuf:"varint,7,opt,name=stopped,proto3" json:"stopped,omitempty"`
 	// Some groups do not have this deletion, because the request failed halfway. Only routers set it.
 	Incomplete bool `protobuf:"varint,8,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
 	// Compaction is paused, so no block is rewritten and no object is deleted.
-	Paused        bool `protobuf:"varint,9,opt,name=paused,proto3" json:"paused,omitempty"`
+	Paused bool `protobuf:"varint,9,opt,name=paused,proto3" json:"paused,omitempty"`
+	// Retention has removed blocks that may hold the data. Their objects stay for a day.
+	Expired bool `protobuf:"varint,10,opt,name=expired,proto3" json:"expired,omitempty"`
+	// The nanoseconds that the remaining blocks take at the recent rate, or 0 if that is unknown.
+	Remaining int64 `protobuf:"varint,11,opt,name=remaining,proto3" json:"remaining,omitempty"`
+	// In a preview: why the deletion would be refused.
+	Refusal       string `protobuf:"bytes,12,opt,name=refusal,proto3" json:"refusal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -359,6 +383,27 @@ func (x *ServiceDeletion) GetPaused() bool {
 	return false
 }
 
+func (x *ServiceDeletion) GetExpired() bool {
+	if x != nil {
+		return x.Expired
+	}
+	return false
+}
+
+func (x *ServiceDeletion) GetRemaining() int64 {
+	if x != nil {
+		return x.Remaining
+	}
+	return 0
+}
+
+func (x *ServiceDeletion) GetRefusal() string {
+	if x != nil {
+		return x.Refusal
+	}
+	return ""
+}
+
 var File_node_v1_services_proto protoreflect.FileDescriptor
 
 const file_node_v1_services_proto_rawDesc = "" +
@@ -369,14 +414,17 @@ const file_node_v1_services_proto_rawDesc = "" +
 	"\x06ranges\x18\x02 \x03(\v2\x1b.skerry.cluster.v1.RangeRefR\x06ranges\x12=\n" +
 	"\bdeletion\x18\x03 \x01(\v2!.skerry.raftlog.v1.DeletedServiceR\bdeletion\x12\x1a\n" +
 	"\brecorded\x18\x04 \x01(\bR\brecorded\"\x17\n" +
-	"\x15DeleteServiceResponse\"\x9f\x01\n" +
+	"\x15DeleteServiceResponse\"\xc0\x01\n" +
 	"\x1bListServiceDeletionsRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x123\n" +
 	"\x06ranges\x18\x02 \x03(\v2\x1b.skerry.cluster.v1.RangeRefR\x06ranges\x12\x16\n" +
 	"\x06tenant\x18\x03 \x01(\tR\x06tenant\x12\x18\n" +
-	"\apreview\x18\x04 \x01(\tR\apreview\"]\n" +
+	"\apreview\x18\x04 \x01(\tR\apreview\x12\x1f\n" +
+	"\vwith_bucket\x18\x05 \x01(\bR\n" +
+	"withBucket\"\x80\x01\n" +
 	"\x1cListServiceDeletionsResponse\x12=\n" +
-	"\tdeletions\x18\x01 \x03(\v2\x1f.skerry.node.v1.ServiceDeletionR\tdeletions\"\x93\x02\n" +
+	"\tdeletions\x18\x01 \x03(\v2\x1f.skerry.node.v1.ServiceDeletionR\tdeletions\x12!\n" +
+	"\fbucket_keeps\x18\x02 \x03(\tR\vbucketKeeps\"\xe5\x02\n" +
 	"\x0fServiceDeletion\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x14\n" +
 	"\x05until\x18\x02 \x01(\x04R\x05until\x12\x16\n" +
@@ -390,7 +438,11 @@ const file_node_v1_services_proto_rawDesc = "" +
 	"\n" +
 	"incomplete\x18\b \x01(\bR\n" +
 	"incomplete\x12\x16\n" +
-	"\x06paused\x18\t \x01(\bR\x06pausedB1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
+	"\x06paused\x18\t \x01(\bR\x06paused\x12\x18\n" +
+	"\aexpired\x18\n" +
+	" \x01(\bR\aexpired\x12\x1c\n" +
+	"\tremaining\x18\v \x01(\x03R\tremaining\x12\x18\n" +
+	"\arefusal\x18\f \x01(\tR\arefusalB1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
 
 var (
 	file_node_v1_services_proto_rawDescOnce sync.Once

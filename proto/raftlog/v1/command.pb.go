@@ -107,6 +107,10 @@ const (
 	Kind_KIND_SWEEP_BLOCKS Kind = 35
 	// RemoveBlocks: creates a job that replaces the blocks with one. Format 11.
 	Kind_KIND_MERGE_BLOCKS Kind = 36
+	// CompactionDecision: like DECIDE_BUNDLING_COMPACTION, and accepts the results of filtered jobs. Format 11.
+	Kind_KIND_DECIDE_FILTERED_COMPACTION Kind = 37
+	// DeletedService: like DELETE_SERVICE, without the limit of 1,000 services. Format 11.
+	Kind_KIND_DELETE_FURTHER_SERVICE Kind = 38
 )
 
 // Enum value maps for Kind.
@@ -149,6 +153,8 @@ var (
 		34: "KIND_REWRITE_BLOCK",
 		35: "KIND_SWEEP_BLOCKS",
 		36: "KIND_MERGE_BLOCKS",
+		37: "KIND_DECIDE_FILTERED_COMPACTION",
+		38: "KIND_DELETE_FURTHER_SERVICE",
 	}
 	Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":                   0,
@@ -188,6 +194,8 @@ var (
 		"KIND_REWRITE_BLOCK":                 34,
 		"KIND_SWEEP_BLOCKS":                  35,
 		"KIND_MERGE_BLOCKS":                  36,
+		"KIND_DECIDE_FILTERED_COMPACTION":    37,
+		"KIND_DELETE_FURTHER_SERVICE":        38,
 	}
 )
 
@@ -3580,7 +3588,7 @@ type JobCompletion struct {
 	Token uint64                 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
 	// ULIDs of the sources that the new blocks replace. They are recorded in a tombstone with the job's name.
 	Sources []string `protobuf:"bytes,3,rep,name=sources,proto3" json:"sources,omitempty"`
-	// The compacted blocks, one level above the job's sources.
+	// The compacted blocks, one level above the job's sources. A filtered job may keep the level.
 	Blocks []*v11.BlockMeta `protobuf:"bytes,4,rep,name=blocks,proto3" json:"blocks,omitempty"`
 	// Sources that go back to the queue.
 	Return []*BlockBatch `protobuf:"bytes,5,rep,name=return,proto3" json:"return,omitempty"`
@@ -3851,7 +3859,9 @@ type CompactionJob struct {
 	// The job rewrites one block of any level without its deleted services, and ranks after ordinary jobs. Format 10.
 	Rewrite bool `protobuf:"varint,8,opt,name=rewrite,proto3" json:"rewrite,omitempty"`
 	// The job merges finished blocks, and ranks last. Format 11.
-	Merge         bool `protobuf:"varint,9,opt,name=merge,proto3" json:"merge,omitempty"`
+	Merge bool `protobuf:"varint,9,opt,name=merge,proto3" json:"merge,omitempty"`
+	// The deleted services that a rewrite's block holds. Workers get them as a filter. Format 11.
+	Filtered      []string `protobuf:"bytes,10,rep,name=filtered,proto3" json:"filtered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3947,6 +3957,13 @@ func (x *CompactionJob) GetMerge() bool {
 		return x.Merge
 	}
 	return false
+}
+
+func (x *CompactionJob) GetFiltered() []string {
+	if x != nil {
+		return x.Filtered
+	}
+	return nil
 }
 
 // MergeSavings is by how much merges have lowered a group's totals. Format 11.
@@ -4120,7 +4137,9 @@ type Tombstone struct {
 	// another metastore. It is cleared once a job gets the tombstone, because objects may be deleted from then on.
 	Yields bool `protobuf:"varint,10,opt,name=yields,proto3" json:"yields,omitempty"`
 	// How often workers have reported the deletion as done without the bucket confirming it. Format 8.
-	Reports       uint32 `protobuf:"varint,11,opt,name=reports,proto3" json:"reports,omitempty"`
+	Reports uint32 `protobuf:"varint,11,opt,name=reports,proto3" json:"reports,omitempty"`
+	// Sorted checksums of the services in the objects, or empty if they are not known. Format 11.
+	Services      []uint32 `protobuf:"fixed32,12,rep,packed,name=services,proto3" json:"services,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4230,6 +4249,13 @@ func (x *Tombstone) GetReports() uint32 {
 		return x.Reports
 	}
 	return 0
+}
+
+func (x *Tombstone) GetServices() []uint32 {
+	if x != nil {
+		return x.Services
+	}
+	return nil
 }
 
 // ConfirmDeletions names objects that the bucket no longer has. Only tombstones with reports are changed.
@@ -6424,7 +6450,7 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x06blocks\x18\x01 \x03(\tR\x06blocks\x12\x1a\n" +
 	"\battempts\x18\x02 \x01(\rR\battempts\x12\x1d\n" +
 	"\n" +
-	"not_before\x18\x03 \x01(\x03R\tnotBefore\"\xed\x01\n" +
+	"not_before\x18\x03 \x01(\x03R\tnotBefore\"\x89\x02\n" +
 	"\rCompactionJob\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
@@ -6436,7 +6462,9 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"tombstones\x12\x1a\n" +
 	"\battempts\x18\a \x01(\rR\battempts\x12\x18\n" +
 	"\arewrite\x18\b \x01(\bR\arewrite\x12\x14\n" +
-	"\x05merge\x18\t \x01(\bR\x05merge\"<\n" +
+	"\x05merge\x18\t \x01(\bR\x05merge\x12\x1a\n" +
+	"\bfiltered\x18\n" +
+	" \x03(\tR\bfiltered\"<\n" +
 	"\fMergeSavings\x12\x16\n" +
 	"\x06blocks\x18\x01 \x01(\x03R\x06blocks\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\"\xf6\x01\n" +
@@ -6449,7 +6477,7 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x10lease_expires_at\x18\x05 \x01(\x03R\x0eleaseExpiresAt\x12\x1a\n" +
 	"\bfailures\x18\x06 \x01(\rR\bfailures\x12\x1d\n" +
 	"\n" +
-	"created_at\x18\a \x01(\x03R\tcreatedAt\"\x89\x02\n" +
+	"created_at\x18\a \x01(\x03R\tcreatedAt\"\xa5\x02\n" +
 	"\tTombstone\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
@@ -6462,7 +6490,8 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x05token\x18\t \x01(\x04R\x05token\x12\x16\n" +
 	"\x06yields\x18\n" +
 	" \x01(\bR\x06yields\x12\x18\n" +
-	"\areports\x18\v \x01(\rR\areports\"F\n" +
+	"\areports\x18\v \x01(\rR\areports\x12\x1a\n" +
+	"\bservices\x18\f \x03(\aR\bservices\"F\n" +
 	"\x10ConfirmDeletions\x122\n" +
 	"\x04gone\x18\x01 \x03(\v2\x1e.skerry.raftlog.v1.GoneObjectsR\x04gone\"C\n" +
 	"\vGoneObjects\x12\x1c\n" +
@@ -6598,7 +6627,7 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x05pairs\x18\x01 \x03(\v2\x1e.skerry.raftlog.v1.TenantShardR\x05pairs\";\n" +
 	"\vTenantShard\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
-	"\x05shard\x18\x02 \x01(\rR\x05shard*\xdc\a\n" +
+	"\x05shard\x18\x02 \x01(\rR\x05shard*\xa2\b\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fKIND_INIT_GROUP\x10\x01\x12\x19\n" +
@@ -6637,7 +6666,9 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x13KIND_DELETE_SERVICE\x10!\x12\x16\n" +
 	"\x12KIND_REWRITE_BLOCK\x10\"\x12\x15\n" +
 	"\x11KIND_SWEEP_BLOCKS\x10#\x12\x15\n" +
-	"\x11KIND_MERGE_BLOCKS\x10$*{\n" +
+	"\x11KIND_MERGE_BLOCKS\x10$\x12#\n" +
+	"\x1fKIND_DECIDE_FILTERED_COMPACTION\x10%\x12\x1f\n" +
+	"\x1bKIND_DELETE_FURTHER_SERVICE\x10&*{\n" +
 	"\rImportOutcome\x12\x1e\n" +
 	"\x1aIMPORT_OUTCOME_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14IMPORT_OUTCOME_ADDED\x10\x01\x12\x17\n" +

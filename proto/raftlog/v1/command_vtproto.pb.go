@@ -3246,6 +3246,15 @@ func (m *CompactionJob) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if len(m.Filtered) > 0 {
+		for iNdEx := len(m.Filtered) - 1; iNdEx >= 0; iNdEx-- {
+			i -= len(m.Filtered[iNdEx])
+			copy(dAtA[i:], m.Filtered[iNdEx])
+			i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Filtered[iNdEx])))
+			i--
+			dAtA[i] = 0x52
+		}
+	}
 	if m.Merge {
 		i--
 		if m.Merge {
@@ -3466,6 +3475,15 @@ func (m *Tombstone) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if len(m.Services) > 0 {
+		for iNdEx := len(m.Services) - 1; iNdEx >= 0; iNdEx-- {
+			i -= 4
+			binary.LittleEndian.PutUint32(dAtA[i:], uint32(m.Services[iNdEx]))
+		}
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Services)*4))
+		i--
+		dAtA[i] = 0x62
 	}
 	if m.Reports != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Reports))
@@ -6575,6 +6593,12 @@ func (m *CompactionJob) SizeVT() (n int) {
 	if m.Merge {
 		n += 2
 	}
+	if len(m.Filtered) > 0 {
+		for _, s := range m.Filtered {
+			l = len(s)
+			n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
+		}
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -6671,6 +6695,9 @@ func (m *Tombstone) SizeVT() (n int) {
 	}
 	if m.Reports != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Reports))
+	}
+	if len(m.Services) > 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(len(m.Services)*4)) + len(m.Services)*4
 	}
 	n += len(m.unknownFields)
 	return n
@@ -14511,6 +14538,38 @@ func (m *CompactionJob) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.Merge = bool(v != 0)
+		case 10:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Filtered", wireType)
+			}
+			var stringLen uint64
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				stringLen |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			intStringLen := int(stringLen)
+			if intStringLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + intStringLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			m.Filtered = append(m.Filtered, string(dAtA[iNdEx:postIndex]))
+			iNdEx = postIndex
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -15114,6 +15173,58 @@ func (m *Tombstone) UnmarshalVT(dAtA []byte) error {
 				if b < 0x80 {
 					break
 				}
+			}
+		case 12:
+			if wireType == 5 {
+				var v uint32
+				if (iNdEx + 4) > l {
+					return io.ErrUnexpectedEOF
+				}
+				v = uint32(binary.LittleEndian.Uint32(dAtA[iNdEx:]))
+				iNdEx += 4
+				m.Services = append(m.Services, v)
+			} else if wireType == 2 {
+				var packedLen int
+				for shift := uint(0); ; shift += 7 {
+					if shift >= 64 {
+						return protohelpers.ErrIntOverflow
+					}
+					if iNdEx >= l {
+						return io.ErrUnexpectedEOF
+					}
+					b := dAtA[iNdEx]
+					iNdEx++
+					packedLen |= int(b&0x7F) << shift
+					if b < 0x80 {
+						break
+					}
+				}
+				if packedLen < 0 {
+					return protohelpers.ErrInvalidLength
+				}
+				postIndex := iNdEx + packedLen
+				if postIndex < 0 {
+					return protohelpers.ErrInvalidLength
+				}
+				if postIndex > l {
+					return io.ErrUnexpectedEOF
+				}
+				var elementCount int
+				elementCount = packedLen / 4
+				if elementCount != 0 && len(m.Services) == 0 {
+					m.Services = make([]uint32, 0, elementCount)
+				}
+				for iNdEx < postIndex {
+					var v uint32
+					if (iNdEx + 4) > l {
+						return io.ErrUnexpectedEOF
+					}
+					v = uint32(binary.LittleEndian.Uint32(dAtA[iNdEx:]))
+					iNdEx += 4
+					m.Services = append(m.Services, v)
+				}
+			} else {
+				return fmt.Errorf("proto: wrong wireType = %d for field Services", wireType)
 			}
 		default:
 			iNdEx = preIndex

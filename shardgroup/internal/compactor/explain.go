@@ -7,16 +7,19 @@ import (
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/compaction"
 	"github.com/skerrydb/skerry/planner/schedule"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/planview"
+	"github.com/skerrydb/skerry/shardgroup/internal/reads"
 	"github.com/skerrydb/skerry/statemachine"
 	"github.com/skerrydb/skerry/statemachine/jobs"
 	"github.com/skerrydb/skerry/statemachine/queue"
 )
 
-// explain describes what the group's leader would decide, and why. Each list is cut off at the given number of rows.
-func (c *Compactor) explain(v statemachine.View, groupID uint64, limit int) (*nodev1.CompactionStatusResponse, error) {
+// explain describes what the group's leader would decide, and why. Each list is cut off at the request's limit.
+func (c *Compactor) explain(v statemachine.View, request *nodev1.CompactionStatusRequest) (*nodev1.CompactionStatusResponse, error) {
+	groupID := request.GetGroupId()
 	g, err := c.options.Groups.Data(groupID)
 	if err != nil {
 		return nil, err
@@ -24,7 +27,7 @@ func (c *Compactor) explain(v statemachine.View, groupID uint64, limit int) (*no
 	config := c.options.config()
 	config.Paused = config.Paused || v.Paused
 	describer := describer{
-		view: planview.Of(v), config: config, now: g.LogTime(v), limit: limit,
+		view: planview.Of(v), config: config, now: g.LogTime(v), limit: reads.ListLimit(request.GetLimit()), onlyJobs: request.GetOnlyJobs(),
 		out: &nodev1.CompactionStatusResponse{Paused: config.Paused},
 	}
 	if describer.out.Merging, err = c.options.Merging(groupID, v); err != nil {
@@ -35,11 +38,12 @@ func (c *Compactor) explain(v statemachine.View, groupID uint64, limit int) (*no
 
 // describer builds the response of CompactionStatus for one group.
 type describer struct {
-	view   planview.View
-	config schedule.Config
-	now    planner.Time
-	limit  int
-	out    *nodev1.CompactionStatusResponse
+	view     planview.View
+	config   schedule.Config
+	now      planner.Time
+	limit    int
+	onlyJobs *metastorev1.ListCompactionJobsRequest
+	out      *nodev1.CompactionStatusResponse
 }
 
 func (d *describer) describe() error {
@@ -50,10 +54,10 @@ func (d *describer) describe() error {
 	d.out.Now = int64(d.now)
 	d.out.Tombstones, d.out.TombstonesWaiting = d.view.View.Tombstones.Totals()
 	// What has failed comes first, so that the limit does not cut it off.
-	for level := range uint32(queue.Levels) {
+	for level := uint32(0); level < queue.Levels && d.onlyJobs == nil; level++ {
 		err = cmp.Or(err, d.batches(level))
 	}
-	for level := range uint32(queue.Levels) {
+	for level := uint32(0); level < queue.Levels && d.onlyJobs == nil; level++ {
 		err = cmp.Or(err, d.keys(level))
 	}
 	for _, failures := range []uint32{1, 0} {
@@ -118,15 +122,25 @@ func (d *describer) unlessPaused(reason planner.Reason) string {
 // jobs lists the jobs that have never failed if failures is 0, and all others if it is 1.
 func (d *describer) jobs(level uint32, status schedule.Status, failures uint32) error {
 	for state, err := range d.view.View.Jobs.List(level, status == schedule.InProgress, failures) {
-		if err != nil || min(state.GetFailures(), 1) != failures || !d.room(len(d.out.GetJobs())) {
+		if err != nil || min(state.GetFailures(), 1) != failures {
 			return err
 		}
 		job := state.GetJob()
+		if tenant := d.onlyJobs.GetTenant(); tenant != "" && tenant != job.GetTenant() {
+			continue
+		}
+		var forWorker *metastorev1.CompactionJob
+		if d.onlyJobs != nil {
+			forWorker, err = d.view.WorkerJob(job.GetName())
+		}
+		if err != nil || !d.room(len(d.out.GetJobs())) {
+			return err
+		}
 		d.out.Jobs = append(d.out.Jobs, &nodev1.JobInfo{
 			Name: job.GetName(), Tenant: job.GetTenant(), Shard: job.GetShard(), Level: job.GetLevel(),
 			Sources: uint32(len(job.GetSources())), Tombstones: uint32(len(job.GetTombstones())),
 			InProgress: state.GetInProgress(), Token: state.GetToken(), LeaseExpiresAt: state.GetLeaseExpiresAt(),
-			Failures: state.GetFailures(), CreatedAt: state.GetCreatedAt(),
+			Failures: state.GetFailures(), CreatedAt: state.GetCreatedAt(), Job: forWorker,
 			Reason: schedule.WhyJob(planview.JobOf(state), d.config, d.now).String(),
 		})
 	}

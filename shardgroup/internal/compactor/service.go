@@ -37,7 +37,7 @@ func (c *Compactor) CompactionStatus(ctx context.Context, request *nodev1.Compac
 	}
 	var response *nodev1.CompactionStatusResponse
 	err := c.options.Reads.Inspect(ctx, request.GetGroupId(), func(_ context.Context, v statemachine.View) (err error) {
-		response, err = c.explain(v, request.GetGroupId(), reads.ListLimit(request.GetLimit()))
+		response, err = c.explain(v, request)
 		return err
 	})
 	return response, err

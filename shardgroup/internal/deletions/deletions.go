@@ -16,6 +16,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/owner"
 	"github.com/skerrydb/skerry/shardgroup/internal/peers"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
+	"github.com/skerrydb/skerry/shardgroup/internal/reads"
 	"github.com/skerrydb/skerry/shardgroup/internal/recorder"
 )
 
@@ -23,6 +24,7 @@ import (
 type Options struct {
 	Groups   groups.Groups
 	Peers    peers.Peers
+	Reads    *reads.Reads
 	Cluster  *cluster.Cluster
 	Clock    *clock.Clock
 	Bucket   *owner.Bucket

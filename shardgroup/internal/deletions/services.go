@@ -3,34 +3,21 @@ package deletions
 import (
 	"context"
 	"fmt"
-	"slices"
-	"time"
-
-	"github.com/oklog/ulid/v2"
-	"go.uber.org/zap"
+	"strings"
 
 	"github.com/skerrydb/skerry/internal/records"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
-	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
-	"github.com/skerrydb/skerry/shardgroup/internal/loops"
-	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/statemachine"
-	"github.com/skerrydb/skerry/statemachine/queue"
+	"github.com/skerrydb/skerry/storage/objects"
 )
 
-const (
-	// rewritesMax limits a group's jobs that rewrite blocks. New jobs are created once per Options.Interval.
-	rewritesMax = 256
-	// stepsMax limits the blocks of one tenant that a leader looks at per interval.
-	stepsMax = 100
-	// A tenant is scanned again after a quarter of the time since its last deletion, but at least every rescanMax. Later scans find blocks that were busy or
-	// whose rewrite failed, and blocks that have since arrived through a transfer, a range move, a rebuild or an undo of retention.
-	rescanMax = time.Hour
-)
+// whileMirrored refuses a deletion, because the other metastore would go on serving the data, and would compact it
+// together with newer data.
+const whileMirrored = "a service cannot be deleted while a mirror owns the bucket: finish the switch first"
 
 // DeleteService records the deletion of a service in each of the ranges. It is safe to repeat.
 func (d *Deletions) DeleteService(ctx context.Context, request *nodev1.DeleteServiceRequest) (*nodev1.DeleteServiceResponse, error) {
@@ -48,13 +35,13 @@ func (d *Deletions) deleteService(ctx context.Context, request *nodev1.DeleteSer
 	case !d.options.Cluster.Supports(clusterv1.FeatureServiceDeletion):
 		return fmt.Errorf("%w: deleting a service needs a newer data format than the one in this node's copy of the range map", fault.ErrNotReady)
 	case d.options.Bucket.Mirrored() && request.GetDeletion().GetUntil() > 0:
-		// The other metastore would go on serving the data, and would compact it together with newer data.
-		return fmt.Errorf("%w: a service cannot be deleted while a mirror owns the bucket: finish the switch first", fault.ErrBadRequest)
+		return fmt.Errorf("%w: %s", fault.ErrBadRequest, whileMirrored)
 	case d.options.Cluster.Restoring() && !request.GetRecorded() && request.GetDeletion().GetUntil() > 0:
 		return errRestoring
 	}
+	kind := statemachine.KindIn(d.options.Cluster.DataFormat(), raftlogv1.Kind_KIND_DELETE_SERVICE)
 	for _, ref := range request.GetRanges() {
-		command := groups.Command{Kind: raftlogv1.Kind_KIND_DELETE_SERVICE, Range: ref, Payload: request.GetDeletion()}
+		command := groups.Command{Kind: kind, Range: ref, Payload: request.GetDeletion()}
 		if _, err := d.options.Groups.Propose(ctx, group, command); err != nil {
 			return err
 		}
@@ -66,129 +53,21 @@ func (d *Deletions) deleteService(ctx context.Context, request *nodev1.DeleteSer
 	return d.record(ctx, request.GetRanges(), records.Deletion{Tenant: s.GetTenant(), Service: s.GetService(), Until: s.GetUntil()})
 }
 
-// rewriter creates the jobs that rewrite a group's blocks without their deleted services. A new leader rebuilds all its state by scanning.
-type rewriter struct {
-	*Deletions
-	group   *raft.Replica
-	tenants map[string]*backlog
-	// ranges are the group's ranges of tenants, and room is the number of jobs that the current pass may still create.
-	ranges []*clusterv1.RangeRef
-	room   int
-}
-
-// backlog holds the blocks with deleted services that the last scan of a tenant has found, and that have not been handled yet.
-type backlog struct {
-	// deletedAt is the log time of the tenant's latest deletion when the scan was made.
-	deletedAt int64
-	blocks    []candidate
-	nextScan  time.Time
-}
-
-type candidate struct {
-	id           ulid.ULID
-	shard, level uint32
-}
-
-func (d *Deletions) rewriteBlocks(ctx context.Context, g *raft.Replica) {
-	r := &rewriter{Deletions: d, group: g, tenants: map[string]*backlog{}}
-	for loops.Pause(ctx, d.options.Interval) {
-		cluster, bucket := d.options.Cluster, d.options.Bucket
-		if !cluster.Supports(clusterv1.FeatureServiceDeletion) || cluster.Restoring() || bucket.Mirrored() || !bucket.Allows() {
-			continue
-		}
-		if err := r.pass(ctx); err != nil && ctx.Err() == nil {
-			d.log.Info("blocks of deleted services cannot be rewritten now, will try again", zap.Uint64("group", g.GroupID), zap.Error(err))
+// ListServiceDeletions returns what is left of a tenant's deleted services in some ranges.
+func (d *Deletions) ListServiceDeletions(
+	ctx context.Context, request *nodev1.ListServiceDeletionsRequest,
+) (*nodev1.ListServiceDeletionsResponse, error) {
+	response, err := d.options.Reads.ServiceDeletions(ctx, request, d.options.Cluster.DataFormat())
+	if err != nil {
+		return nil, err
+	}
+	if request.GetPreview() != "" && len(response.Deletions) > 0 && d.options.Bucket.Mirrored() {
+		response.Deletions[0].Refusal = whileMirrored
+	}
+	if store := d.options.Bucket.Store(); store != nil && request.GetWithBucket() {
+		for _, kept := range objects.Keeps(ctx, store) {
+			response.BucketKeeps = append(response.BucketKeeps, strings.ToValidUTF8(kept.String(), ""))
 		}
 	}
-}
-
-// pass calls work once for each tenant that has deleted services. It returns the last error.
-func (r *rewriter) pass(ctx context.Context) error {
-	records, now := map[string]*raftlogv1.Deletion{}, int64(0)
-	r.ranges, r.room = nil, rewritesMax
-	err := r.group.Inspect(func(v statemachine.View) error {
-		err := v.EachServiceDeletion(func(tenant string, record *raftlogv1.Deletion) { records[tenant] = record })
-		if v.Paused || len(records) == 0 || err != nil {
-			return err
-		}
-		now = int64(r.group.LogTime(v))
-		for _, own := range v.Ranges {
-			if own.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_TENANT {
-				r.ranges = append(r.ranges, &clusterv1.RangeRef{Keyspace: own.GetKeyspace(), Lo: own.GetLo(), Hi: own.GetHi(), Epoch: own.GetEpoch()})
-			}
-		}
-		totals, err := v.Jobs.Totals()
-		for _, total := range totals {
-			if total.Level == queue.Levels {
-				r.room -= int(total.Jobs)
-			}
-		}
-		return err
-	})
-	if len(r.ranges) == 0 || err != nil {
-		return err
-	}
-	for tenant, record := range records { // Map order is random, so no tenant always gets the free jobs.
-		if r.tenants[tenant] == nil || r.tenants[tenant].deletedAt != record.GetServicesAt() {
-			r.tenants[tenant] = &backlog{deletedAt: record.GetServicesAt()}
-		}
-		b := r.tenants[tenant]
-		if len(b.blocks) == 0 && time.Now().Before(b.nextScan) {
-			continue
-		}
-		failed := r.work(ctx, tenant, b, record.GetFutileRewrites() >= statemachine.FutileRewritesMax)
-		b.nextScan = time.Now().Add(min(time.Duration(now-b.deletedAt)/4, rescanMax))
-		if failed != nil {
-			err, b.blocks, b.nextScan = failed, nil, time.Now().Add(5*r.options.Interval)
-		}
-	}
-	return err
-}
-
-// work scans a tenant for blocks with deleted services if its backlog is empty, and then handles the next blocks. A block that holds only deleted services is
-// removed even if stopped is true, which prevents new rewrite jobs.
-func (r *rewriter) work(ctx context.Context, tenant string, b *backlog, stopped bool) error {
-	if len(b.blocks) == 0 {
-		found := func(block *metastorev1.BlockMeta) {
-			b.blocks = append(b.blocks, candidate{ulid.MustParse(block.GetId()), block.GetShard(), block.GetCompactionLevel()})
-		}
-		if _, err := r.group.ReadStale(statemachine.ServiceDeletions{Context: ctx, Ranges: r.ranges, Tenant: tenant, Found: found}); err != nil {
-			return err
-		}
-	}
-	for steps := 0; steps < stepsMax && len(b.blocks) > 0; steps++ {
-		if done, err := r.handle(ctx, tenant, b.blocks[0], stopped); !done || err != nil {
-			return err
-		}
-		b.blocks = b.blocks[1:]
-	}
-	return nil
-}
-
-// handle removes a block, or creates the job that rewrites it. It returns false if the block must wait because the group has too many such jobs.
-func (r *rewriter) handle(ctx context.Context, tenant string, c candidate, stopped bool) (bool, error) {
-	at := slices.IndexFunc(r.ranges, func(ref *clusterv1.RangeRef) bool { return ref.Contains(clusterv1.TenantPoint(tenant, c.shard)) })
-	if at < 0 {
-		return true, nil // the range has moved away
-	}
-	ref, ids := r.ranges[at], []string{c.id.String()}
-	read, err := r.group.ReadStale(statemachine.GetBlocks{Context: ctx, Range: ref, Tenant: tenant, Shard: c.shard, IDs: []ulid.ULID{c.id}})
-	if err != nil || len(read.([][]byte)) == 0 {
-		return true, err
-	}
-	visible := &metastorev1.BlockMeta{}
-	switch err = visible.UnmarshalVT(read.([][]byte)[0]); {
-	case err != nil:
-	case len(visible.GetDatasets()) == 0:
-		removal := &raftlogv1.RemoveBlocks{Tenant: tenant, Shard: c.shard, Blocks: ids}
-		_, err = r.Remove(ctx, &nodev1.RemoveBlocksRequest{GroupId: r.group.GroupID, Range: ref, Blocks: removal})
-	case stopped:
-	case r.room <= 0:
-		return false, nil
-	default:
-		r.room--
-		job := &raftlogv1.CompactionJob{Tenant: tenant, Shard: c.shard, Level: c.level, Sources: ids}
-		_, err = r.options.Groups.Propose(ctx, r.group, groups.Command{Kind: raftlogv1.Kind_KIND_REWRITE_BLOCK, Range: ref, Payload: job})
-	}
-	return true, err
+	return response, nil
 }

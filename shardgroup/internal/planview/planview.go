@@ -225,7 +225,7 @@ func (v View) JobPlan(name string) (compaction.Job, error) {
 	job, err := v.job(name)
 	return compaction.Job{
 		Name: job.GetName(), Tenant: job.GetTenant(), Shard: job.GetShard(), Level: job.GetLevel(),
-		Sources: job.GetSources(), Tombstones: job.GetTombstones(), Attempts: job.GetAttempts(),
+		Sources: job.GetSources(), Tombstones: job.GetTombstones(), Attempts: job.GetAttempts(), Filtered: len(job.GetFiltered()) > 0,
 	}, err
 }
 
@@ -347,6 +347,7 @@ func (v View) WorkerJob(name string) (*metastorev1.CompactionJob, error) {
 	}
 	out := &metastorev1.CompactionJob{
 		Name: job.GetName(), Shard: job.GetShard(), Tenant: job.GetTenant(), CompactionLevel: job.GetLevel(), SourceBlocks: job.GetSources(),
+		DeleteFilter: metastorev1.FilterOf(job.GetFiltered()),
 	}
 	for _, tombstone := range job.GetTombstones() {
 		held, err := v.View.Tombstones.Get(tombstone)

@@ -7,10 +7,14 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// ListServiceDeletions returns what is left of a tenant's deleted services in some ranges.
-func (r *Reads) ListServiceDeletions(ctx context.Context, request *nodev1.ListServiceDeletionsRequest) (*nodev1.ListServiceDeletionsResponse, error) {
+// ServiceDeletions returns what is left of a tenant's deleted services in some ranges.
+func (r *Reads) ServiceDeletions(
+	ctx context.Context, request *nodev1.ListServiceDeletionsRequest, format uint32,
+) (*nodev1.ListServiceDeletionsResponse, error) {
 	what := reading{group: request.GetGroupId(), ranges: request.GetRanges(), who: readKind{kind: "operations"}}
 	return read[*nodev1.ListServiceDeletionsResponse](ctx, r, what, func(ctx context.Context, _ growth) statemachine.Query {
-		return statemachine.ServiceDeletions{Context: ctx, Ranges: request.GetRanges(), Tenant: request.GetTenant(), Preview: request.GetPreview()}
+		return statemachine.ServiceDeletions{
+			Context: ctx, Ranges: request.GetRanges(), Tenant: request.GetTenant(), Preview: request.GetPreview(), Format: format,
+		}
 	})
 }

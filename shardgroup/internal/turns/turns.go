@@ -62,10 +62,11 @@ const (
 
 // Turns schedules the reads of a node. Create it with New.
 type Turns struct {
-	processors, most int
-	wrote            atomic.Int64
-	now              func() time.Time
-	yield            func()
+	processors func() int // Go changes their number when a container is resized
+	most       int
+	wrote      atomic.Int64
+	now        func() time.Time
+	yield      func()
 
 	mu      sync.Mutex
 	arrived uint64
@@ -88,7 +89,7 @@ type tenant struct {
 
 // New returns a scheduler that lets at most the given number of reads run at a time.
 func New(most int) *Turns {
-	return &Turns{processors: runtime.GOMAXPROCS(0), most: most, now: time.Now, yield: yield,
+	return &Turns{processors: func() int { return runtime.GOMAXPROCS(0) }, most: most, now: time.Now, yield: yield,
 		disk: diskBound{processorTime: processorTime}, tenants: map[string]*tenant{}}
 }
 
@@ -114,14 +115,15 @@ func (t *Turns) mayBegin(k kind) bool {
 	if len(t.waiting[k]) == 0 || t.working[short]+t.working[long] >= t.most {
 		return false
 	}
-	now, places := t.now(), t.processors
+	now, processors := t.now(), t.processors()
+	places := processors
 	switch {
 	case now.UnixNano()-t.wrote.Load() < int64(writing):
 		places = max(1, places-max(1, places/4))
 	case k == short:
 		places *= 2
 	}
-	return t.working[k] < places || t.working[k] < places+t.disk.more(now, min(places, t.processors), t.most)
+	return t.working[k] < places || t.working[k] < places+t.disk.more(now, min(places, processors), t.most)
 }
 
 // Read is the context of one read. A single goroutine does the read's work, and must call AwaitTurn regularly.

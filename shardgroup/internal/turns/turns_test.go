@@ -30,7 +30,7 @@ type machine struct {
 
 func newMachine(t *testing.T, processors int, busy bool) *machine {
 	m := &machine{Turns: New(64), t: t, took: map[string]time.Duration{}}
-	m.processors, m.yield = processors, func() {}
+	m.processors, m.yield = func() int { return processors }, func() {}
 	begun := time.Now()
 	m.disk.processorTime = func() time.Duration { return time.Duration(processors) * time.Since(begun) * 9 / 10 }
 	if busy {
