@@ -86,7 +86,11 @@ func (s *indexService) GetBlockMetadata(ctx context.Context, request *metastorev
 	}
 	err := s.router.build(ctx, fanout.GetBlocksCall, list.GetTenant(), s.router.options.GetBlocksBudget,
 		func(ctx context.Context, call fanout.Call, timeout time.Duration) error {
-			return s.findBlocks(ctx, call, timeout, list, response)
+			found, err := s.router.findBlocks(ctx, call, timeout, list)
+			if err == nil {
+				merge.Attach(ctx, response, found)
+			}
+			return err
 		})
 	if err != nil {
 		return nil, err
@@ -94,13 +98,13 @@ func (s *indexService) GetBlockMetadata(ctx context.Context, request *metastorev
 	return response, nil
 }
 
-// findBlocks looks up the blocks of a list, and attaches them to the response. The context named whole lasts for the client's entire request.
-func (s *indexService) findBlocks(
-	whole context.Context, call fanout.Call, timeout time.Duration, list *metastorev1.BlockList, response *metastorev1.GetBlockMetadataResponse,
-) error {
-	size := merge.NewSize(s.router.options.MaxAnswerBytes)
+// findBlocks looks up the blocks of a list, and returns them encoded. The context named whole lasts for the client's entire request.
+func (r *Router) findBlocks(
+	whole context.Context, call fanout.Call, timeout time.Duration, list *metastorev1.BlockList,
+) ([][]byte, error) {
+	size := merge.NewSize(r.options.MaxAnswerBytes)
 	found := merge.NewByID(list, size)
-	err := s.router.fanout.Rounds(whole, call, timeout, found.First(), nil, found.Next,
+	err := r.fanout.Rounds(whole, call, timeout, found.First(), nil, found.Next,
 		func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
 			limit := size.Limit(ctx, node)
 			answer, err := node.GetBlocks(ctx, &nodev1.GetBlocksRequest{
@@ -114,10 +118,10 @@ func (s *indexService) findBlocks(
 				return found.Add(answer.GetBlocks())
 			}, limit.Explain(err)
 		})
-	if err == nil {
-		merge.Attach(whole, response, found.Answer())
+	if err != nil {
+		return nil, err
 	}
-	return err
+	return found.Answer(), nil
 }
 
 func (s *indexService) validate(list *metastorev1.BlockList) error {

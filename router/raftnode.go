@@ -1,8 +1,15 @@
 package router
 
 import (
+	"cmp"
 	"context"
+	"net"
 	"strconv"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc/peer"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -56,6 +63,10 @@ func (s *raftNodeService) NodeInfo(ctx context.Context, _ *raftnode.NodeInfoRequ
 
 // ReadIndex returns the version of the directory's map. Pyroscope's client test page uses it as a round trip through the cluster.
 func (s *raftNodeService) ReadIndex(ctx context.Context, _ *raftnode.ReadIndexRequest) (*raftnode.ReadIndexResponse, error) {
+	if s.router.readiness.note(ctx) {
+		s.router.log.Warn("a Pyroscope with its own metastore is connected, which can lose profiles: see docs/pyroscope.md",
+			zap.String("host", s.router.readiness.caller()))
+	}
 	inner, cancel := context.WithTimeout(ctx, s.router.options.GetBlocksBudget)
 	defer cancel()
 	if err := s.router.source.Refresh(inner); err != nil {
@@ -82,4 +93,44 @@ func (s *raftNodeService) PromoteToLeader(context.Context, *raftnode.PromoteToLe
 
 func membershipRefusal() error {
 	return status.Error(codes.InvalidArgument, "changing Raft members or leaders through this API is not supported: use the skerry command")
+}
+
+// readinessCalls detects a Pyroscope that runs its own metastore. That metastore calls ReadIndex for each readiness
+// probe. Pyroscope's test page calls it too, but only for a click.
+type readinessCalls struct {
+	mu    sync.Mutex
+	host  string
+	calls int
+	last  time.Time
+}
+
+// Calls count as probes once there are probeCalls of them, without a pause of probeGap.
+const (
+	probeCalls = 5
+	probeGap   = 2 * time.Minute
+)
+
+// note counts a call, and reports whether it is the first to count as a probe.
+func (r *readinessCalls) note(ctx context.Context) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if time.Since(r.last) > probeGap {
+		r.calls = 0
+	}
+	if from, ok := peer.FromContext(ctx); ok {
+		r.host, _, _ = net.SplitHostPort(from.Addr.String())
+	}
+	r.last = time.Now()
+	r.calls++
+	return r.calls == probeCalls
+}
+
+// caller returns the host of the probes, or "" if there are none.
+func (r *readinessCalls) caller() string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.calls < probeCalls || time.Since(r.last) > probeGap {
+		return ""
+	}
+	return cmp.Or(r.host, "an unknown host")
 }

@@ -29,6 +29,7 @@ const HealthService = "pyroscope.metastore"
 
 // Router serves the public API. Create one with New.
 type Router struct {
+	readiness readinessCalls
 	options   Options
 	source    *MapSource
 	watcher   *rangemap.Watcher
@@ -93,7 +94,7 @@ func New(options Options, nodes Nodes, seeds Seeds, log *zap.Logger, registerer 
 func (r *Router) RegisterPublic(server *grpc.Server) {
 	public := r.PublicRegistrar(server)
 	r.RegisterIndex(public)
-	metastorev1.RegisterCompactionServiceServer(public, r.compaction)
+	metastorev1.RegisterCompactionOperatorServer(public, &compactionService{r.compaction, r})
 	raftnode.RegisterRaftNodeServiceServer(public, &raftNodeService{router: r})
 	healthv1.RegisterHealthServer(public, r.health)
 }
@@ -117,7 +118,11 @@ func (r *Router) RegisterAdmin(server grpc.ServiceRegistrar) {
 func (r *Router) Workers() []*nodev1.Worker { return r.compaction.Workers() }
 
 // CallFailures counts the calls of Pyroscope's API that this router could not serve.
-func (r *Router) CallFailures() *nodev1.CallFailures { return r.requests.Failures() }
+func (r *Router) CallFailures() *nodev1.CallFailures {
+	failures := r.requests.Failures()
+	failures.OtherMetastore = r.readiness.caller()
+	return failures
+}
 
 // Maps gives access to the range map.
 func (r *Router) Maps() *MapSource { return r.source }

@@ -67,6 +67,7 @@ func ServerOptions(options Options, log *zap.Logger, registerer prometheus.Regis
 		}),
 		grpc.ChainUnaryInterceptor(g.Unary),
 		grpc.ChainStreamInterceptor(g.Stream),
+		grpc.UnknownServiceHandler(g.Unknown),
 	}
 	if options.Tracing != nil {
 		serverOptions = append(serverOptions, grpc.StatsHandler(otelgrpc.NewServerHandler(nodeclient.HandlerOptions(options.Tracing)...)))

@@ -26,6 +26,7 @@ type guard struct {
 	ended      func(ctx context.Context, route string, err error, seconds float64)
 	panics     func(route string) prometheus.Counter
 	limits     *limits // nil for none
+	unknown    unknownRoutes
 	Collectors []prometheus.Collector
 }
 
@@ -101,6 +102,9 @@ func (g *guard) Unary(ctx context.Context, request any, info *grpc.UnaryServerIn
 	defer g.observe(ctx, info.FullMethod)(&err)
 	defer g.recover(info.FullMethod, &err)
 	describe(ctx, request)
+	if err := refuseUnknownFields(info.FullMethod, request); err != nil {
+		return nil, err
+	}
 	if limiter := g.limits.of(info.FullMethod); limiter != nil && ctx.Value(refusedKey{}) == nil {
 		tenant := tenantOf(request)
 		if err := limiter.enter(ctx, tenant); err != nil {
@@ -112,8 +116,12 @@ func (g *guard) Unary(ctx context.Context, request any, info *grpc.UnaryServerIn
 }
 
 func (g *guard) Stream(server any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) (err error) {
-	defer g.observe(stream.Context(), info.FullMethod)(&err)
-	defer g.recover(info.FullMethod, &err)
+	route := info.FullMethod
+	if server == nil { // No service has the method.
+		route = g.unknown.label(route)
+	}
+	defer g.observe(stream.Context(), route)(&err)
+	defer g.recover(route, &err)
 	return handler(server, stream)
 }
 
@@ -156,7 +164,7 @@ func (l *limits) of(route string) *limiter {
 	switch {
 	case l == nil, !strings.HasPrefix(route, publicRoutes):
 		return nil
-	case route == "/metastore.v1.IndexService/AddBlock", strings.HasPrefix(route, "/metastore.v1.CompactionService/"):
+	case route == "/metastore.v1.IndexService/AddBlock", route == "/metastore.v1.CompactionService/PollCompactionJobs":
 		return l.writes
 	case isGetTenant(route):
 		return l.getTenant
