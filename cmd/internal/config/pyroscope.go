@@ -59,7 +59,8 @@ var meaningless = []struct {
 }{
 	{forOthers, strings.Fields(`target api distributor frontend frontend-worker query-backend query-scheduler querier symbolizer
 		segment-writer memberlist pyroscopedb overrides-exporter compaction-worker tenant-settings self-profiling multitenancy-enabled
-		analytics show-banner shutdown-delay architecture-storage admin-server embedded-grafana ingester compactor store-gateway`)},
+		analytics show-banner shutdown-delay architecture-storage admin-server embedded-grafana ingester compactor store-gateway
+		profile-dump`)},
 	{"ports, TLS and the log are set by -grpc.*, -http.address, -tls.* and -log.*", []string{"server"}},
 	{"tracing is turned on by OpenTelemetry's environment variables", []string{"tracing"}},
 	{"for clients of the metastore", keys("metastore", "address grpc-client-config")},

@@ -2,6 +2,7 @@ package server
 
 import (
 	"io/fs"
+	"math"
 	"os"
 	"runtime/debug"
 	"time"
@@ -40,17 +41,26 @@ func (s *server) divideMemory() {
 	s.background.Go(func() { s.followMemoryLimit(root, limit, plan.Sizes) })
 }
 
-// followMemoryLimit adapts Go's memory limit and the metrics when the cgroup's limit is set or changed. The given sizes stay fixed.
+// followMemoryLimit adapts Go's memory limit and the metrics when the cgroup's limit is set, changed or removed. The given sizes stay fixed.
 func (s *server) followMemoryLimit(root fs.FS, last cgroup.Limit, sizes memory.Sizes) {
 	for retry.Pause(s.streams, memoryLimitInterval) {
 		limit, limited := cgroup.Find(root)
-		if !limited || limit.Bytes == last.Bytes {
+		if limit.Bytes == 0 || limit.Bytes == last.Bytes {
 			continue
 		}
 		s.log.Warn("the memory limit has changed: Go's heap follows it, but caches, responses and requests keep their sizes until a restart",
 			zap.Int64("from", last.Bytes), zap.Int64("to", limit.Bytes))
-		s.boundMemory(limit, memory.Divide(limit.Bytes, sizes, s.settings.HasNode()))
 		last = limit
+		if limited {
+			s.boundMemory(limit, memory.Divide(limit.Bytes, sizes, s.settings.HasNode()))
+			continue
+		}
+		if os.Getenv("GOMEMLIMIT") == "" {
+			debug.SetMemoryLimit(math.MaxInt64)
+		}
+		for _, gauge := range memoryGauges(limit) {
+			s.metrics.Unregister(gauge)
+		}
 	}
 }
 
@@ -91,15 +101,19 @@ func (s *server) boundMemory(limit cgroup.Limit, plan memory.Plan) {
 	} else {
 		s.log.Info("memory is limited: dividing the limit among the components", fields...)
 	}
-	for _, gauge := range []prometheus.Collector{
+	for _, gauge := range memoryGauges(limit) {
+		s.metrics.Unregister(gauge) // the gauge of an earlier limit
+		s.metrics.MustRegister(gauge)
+	}
+}
+
+func memoryGauges(limit cgroup.Limit) []prometheus.Collector {
+	return []prometheus.Collector{
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "skerry_memory_limit_bytes", Help: "Memory limit of the process's cgroup. Absent if there is no limit.",
 		}, func() float64 { return float64(limit.Bytes) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "skerry_memory_used_bytes", Help: "Memory that counts towards the limit, excluding inactive file pages. At the limit the process is killed.",
 		}, func() float64 { return float64(limit.Used()) }),
-	} {
-		s.metrics.Unregister(gauge) // the gauge of an earlier limit
-		s.metrics.MustRegister(gauge)
 	}
 }

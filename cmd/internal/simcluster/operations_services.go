@@ -41,6 +41,7 @@ func (s *simulation) rewritten(ctx context.Context) error {
 				s.footersOff.Store(true)
 				_, err = ask(ctx, c.admin.DeleteService, &adminv1.DeleteServiceRequest{Tenant: t.name, Service: d.GetService(), Retry: true})
 			}
+			d.Expired = false // These objects stay for a day, which is longer than a run.
 			if d.State() != "done" {
 				return errors.Join(err, &unmet{rule: RuleObjectGone, detail: fmt.Sprintf("the deletion in %s does not end: %v", t.name, d)})
 			}

@@ -101,6 +101,8 @@ func TestServiceLeavesTheBucket(t *testing.T) {
 		s.must(s.until((*mirror.Mirror).Follow, s.prints("the target is in sync")))
 		_, err = s.deleteService(&adminv1.DeleteServiceRequest{})
 		s.wantError(err, "while a mirror owns the bucket")
+		_, err = s.deleteService(&adminv1.DeleteServiceRequest{DryRun: true})
+		s.wantError(err, "while a mirror owns the bucket")
 		s.wantServices(s.stock, want...)
 	})
 }

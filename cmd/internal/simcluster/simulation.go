@@ -130,7 +130,8 @@ func (s *simulation) run() {
 		s.processes.Go(func() { s.read(s.life, t) })
 	}
 	for _, readsFooters := range []bool{false, true} {
-		w := &worker{simulation: s, readsFooters: readsFooters, jobs: map[string]*job{}}
+		// In one run of four, the worker that reads footers is of an older release, and so copies deleted services.
+		w := &worker{simulation: s, readsFooters: readsFooters, filters: readsFooters && s.plan.Seed%4 != 3, jobs: map[string]*job{}}
 		s.processes.Go(func() { w.run(s.life) })
 	}
 	eventful, cancel := context.WithTimeout(s.life, s.plan.Length)

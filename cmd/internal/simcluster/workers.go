@@ -1,12 +1,14 @@
 package simcluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
 	"path"
+	"regexp"
 	"slices"
 	"sync"
 	"time"
@@ -31,8 +33,12 @@ type worker struct {
 	*simulation
 	// readsFooters makes the worker take the metadata of source blocks from the objects' footers, which still list deleted datasets.
 	readsFooters bool
-	jobs         map[string]*job
-	running      sync.WaitGroup
+	// filters makes the worker apply a job's delete filter and then keep the level, as in the sources of Pyroscope 2.5.
+	filters bool
+	// slots replaces workerSlots if it is not 0.
+	slots   int
+	jobs    map[string]*job
+	running sync.WaitGroup
 }
 
 type job struct {
@@ -67,7 +73,7 @@ func (w *worker) run(ctx context.Context) {
 
 // reports returns the next poll request, with the status of each job. A job that has failed is dropped without a report.
 func (w *worker) reports() *metastorev1.PollCompactionJobsRequest {
-	request, free := &metastorev1.PollCompactionJobsRequest{}, workerSlots
+	request, free := &metastorev1.PollCompactionJobsRequest{}, cmp.Or(w.slots, workerSlots)
 	for name, j := range w.jobs {
 		update := &metastorev1.CompactionJobStatusUpdate{Name: name, Token: j.token, Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_IN_PROGRESS}
 		select {
@@ -93,6 +99,7 @@ func (w *worker) reported(request *metastorev1.PollCompactionJobsRequest) {
 			continue
 		}
 		assigned, sources := w.jobs[update.Name].assigned, update.CompactedBlocks.SourceBlocks
+		level := w.jobs[update.Name].CompactionLevel
 		delete(w.jobs, update.Name)
 		for _, block := range update.CompactedBlocks.NewBlocks {
 			w.model.touch(objectOf(block), "is reported", func(o *object) {
@@ -101,7 +108,7 @@ func (w *worker) reported(request *metastorev1.PollCompactionJobsRequest) {
 					w.model.abandonIfExpired(o)
 				}
 				for _, id := range sources.Blocks {
-					source := w.model.objects[objectName(sources.Tenant, sources.Shard, block.CompactionLevel-1, id)]
+					source := w.model.objects[objectName(sources.Tenant, sources.Shard, level, id)]
 					source.results = append(source.results, o)
 					source.abandonResults()
 					if source.assigned.After(assigned) { // The segment got another job before this one was reported.
@@ -164,6 +171,11 @@ func (w *worker) compact(ctx context.Context, j *metastorev1.CompactionJob) (*me
 	}
 	result := &metastorev1.CompactedBlocks{SourceBlocks: &metastorev1.BlockList{Tenant: j.Tenant, Shard: j.Shard}}
 	byTenant, seen := map[string]content{}, map[*datum]bool{}
+	level, drops := j.CompactionLevel+1, func(string) bool { return false }
+	if w.filters && j.DeleteFilter != nil {
+		level = j.CompactionLevel
+		drops = regexp.MustCompile("^(?:" + j.DeleteFilter.ServiceNameRegex + ")$").MatchString
+	}
 	for _, source := range sources {
 		start, _, err := w.objects.GetRange(ctx, objectOf(source), 0, 1)
 		if err != nil {
@@ -174,6 +186,9 @@ func (w *worker) compact(ctx context.Context, j *metastorev1.CompactionJob) (*me
 		}
 		result.SourceBlocks.Blocks = append(result.SourceBlocks.Blocks, source.Id)
 		for _, d := range w.model.dataOf(source) {
+			if drops(d.service) {
+				continue
+			}
 			if byTenant[d.tenant.name] == nil {
 				byTenant[d.tenant.name] = content{}
 			}
@@ -188,7 +203,7 @@ func (w *worker) compact(ctx context.Context, j *metastorev1.CompactionJob) (*me
 		if !sleep(ctx, rand.N(longest)/time.Duration(len(byTenant))) || rand.N(100) == 0 {
 			return nil, errCrash
 		}
-		block, err := w.upload(ctx, resultID(result.SourceBlocks.Blocks, nth), tenant, j.Shard, j.CompactionLevel+1, byTenant[tenant], "job "+j.Name)
+		block, err := w.upload(ctx, resultID(result.SourceBlocks.Blocks, nth), tenant, j.Shard, level, byTenant[tenant], "job "+j.Name)
 		if err != nil {
 			return nil, err
 		}

@@ -287,7 +287,12 @@ func TestPyroscope(t *testing.T) {
 	if dir == "" {
 		t.Skip("NOT TESTED: pyroscope-values.yaml; set PYROSCOPE_CHART to the folder of Pyroscope's Helm chart")
 	}
-	values, err := os.ReadFile("../../helm/pyroscope-values.yaml")
+	checkPyroscope(t, dir, "pyroscope-values.yaml", 5)
+	checkPyroscope(t, dir, "pyroscope-single-values.yaml", 1)
+}
+
+func checkPyroscope(t *testing.T, dir, file string, components int) {
+	values, err := os.ReadFile("../../helm/" + file)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -298,7 +303,13 @@ func TestPyroscope(t *testing.T) {
 	clients := 0
 	for name, pod := range (release{decode(t, files)}).pods() {
 		args := pod.Spec.Containers[0].Args
-		if strings.Contains(name, "metastore") || slices.Contains(args, "-target=metastore") || slices.Contains(args, "-target=all") {
+		target := "all"
+		for _, arg := range args {
+			if value, ok := strings.CutPrefix(arg, "-target="); ok {
+				target = value // the last one counts
+			}
+		}
+		if strings.Contains(name+target, "metastore") || target == "all" {
 			t.Errorf("%s runs a metastore", name)
 		}
 		var addresses []string
@@ -312,7 +323,7 @@ func TestPyroscope(t *testing.T) {
 		}
 		clients++
 	}
-	if clients < 5 {
+	if clients < components {
 		t.Errorf("only %d components", clients)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"time"
 
@@ -44,15 +45,29 @@ type serviceDeletion struct {
 	ServiceBytes uint64 `json:"service_bytes"`
 	Tombstoned   uint64 `json:"objects_to_delete"`
 	State        string `json:"state"`
+	// Seconds estimates how long the rewriting of the remaining blocks takes. It is 0 if that is unknown.
+	Seconds int64 `json:"seconds_left,omitempty"`
 }
 
 func deletionOf(d *nodev1.ServiceDeletion) serviceDeletion {
 	until := time.UnixMilli(int64(d.GetUntil())).UTC().Format("2006-01-02T15:04:05.000Z")
-	return serviceDeletion{d.GetService(), until, d.GetBlocks(), d.GetObjectBytes(), d.GetServiceBytes(), d.GetTombstoned(), d.State()}
+	seconds := int64(math.Ceil(time.Duration(d.GetRemaining()).Seconds()))
+	return serviceDeletion{
+		d.GetService(), until, d.GetBlocks(), d.GetObjectBytes(), d.GetServiceBytes(), d.GetTombstoned(), d.State(), seconds,
+	}
 }
 
 func (d serviceDeletion) size() string {
 	return fmt.Sprintf("%s in %s of %s", output.Size(d.ServiceBytes), output.Plural(d.Blocks, "block"), output.Size(d.ObjectBytes))
+}
+
+// sayWhatStays tells the user if the bucket keeps deleted objects. It ignores a failed call, because the deletion has
+// succeeded, and its caller may lack the role to ask.
+func sayWhatStays(ctx context.Context, std cli.Streams, c *client.Client, admin adminv1.AdminServiceClient, tenant string) {
+	response, _ := client.Call(ctx, c, admin.ListServiceDeletions, &adminv1.ListServiceDeletionsRequest{Tenant: tenant, WithBucket: true})
+	for _, note := range response.GetBucketKeeps() {
+		fmt.Fprintln(std.Err, output.OneLine(note))
+	}
 }
 
 func quoted(text string) string {
@@ -86,6 +101,9 @@ func deleteService(ctx context.Context, std cli.Streams, c *client.Client, reque
 	switch {
 	case request.DryRun:
 		d.Until, d.State, text = "", "dry run", fmt.Sprintf("would delete %s: %s; nothing was changed", name, d.size())
+		if refusal := affected.GetRefusal(); refusal != "" {
+			fmt.Fprintln(std.Err, "without -dry-run this would be refused:", output.OneLine(refusal))
+		}
 	case request.Retry:
 		text = "workers try again to rewrite the blocks of " + name
 	default:
@@ -95,10 +113,11 @@ func deleteService(ctx context.Context, std cli.Streams, c *client.Client, reque
 		text += "; to follow the progress, run: skerry tenants deletions " + quoted(request.Tenant)
 	}
 	err = client.Show(std, c, d, func(w io.Writer) error { _, err := fmt.Fprintln(w, text); return err }, nil)
-	if err != nil || !wait {
-		return err
+	if err == nil && wait {
+		err = awaitDeletion(ctx, std, c, admin, request.Tenant, request.Service)
 	}
-	return awaitDeletion(ctx, std, c, admin, request.Tenant, request.Service)
+	sayWhatStays(ctx, std, c, admin, request.Tenant)
+	return err
 }
 
 // deletionFailed adds a warning to the error of a deletion, unless the request was refused or deletes nothing.
@@ -125,6 +144,10 @@ func awaitDeletion(ctx context.Context, std cli.Streams, c *client.Client, admin
 		}
 		d := response.GetDeletions()[at]
 		if err := needsOperator(tenant, d); err != nil || d.GetBlocks()+d.GetTombstoned() == 0 {
+			if err == nil && d.GetExpired() {
+				line.Clear()
+				fmt.Fprintln(std.Err, "blocks that retention has removed may hold the service too; their objects are deleted within a day")
+			}
 			return err
 		}
 		// While blocks are left, measure progress by them alone, because unrelated compaction also changes the number of objects to delete.
@@ -133,7 +156,7 @@ func awaitDeletion(ctx context.Context, std cli.Streams, c *client.Client, admin
 		} else if time.Since(advanced) >= stallTime {
 			return fmt.Errorf("%q stays hidden, but its removal has not advanced for an hour (%s): %s", service, d.State(), stallAdvice)
 		}
-		line.Write(fmt.Sprintf("left to remove: %s; left to delete: %s", deletionOf(d).size(), output.Plural(d.GetTombstoned(), "object")))
+		line.Write(fmt.Sprintf("left to remove: %s%s; left to delete: %s", deletionOf(d).size(), d.Estimate(), output.Plural(d.GetTombstoned(), "object")))
 		retry.Pause(ctx, deletionPollInterval) // If the context ends, the next call fails.
 	}
 }
@@ -147,7 +170,8 @@ func needsOperator(tenant string, d *nodev1.ServiceDeletion) error {
 			d.GetService(), command, quoted(tenant+"/"+d.GetService()))
 	case d.GetStopped():
 		return fmt.Errorf("%q stays hidden, but no space was freed in %s, because compaction-workers copy the deleted data: "+
-			"run them without -compaction-worker.metadata-source=object-storage, and then: %s -retry", d.GetService(), output.Plural(d.GetBlocks(), "block"), command)
+			"run them with -compaction-worker.metadata-source=metastore, and then: %s -retry",
+			d.GetService(), output.Plural(d.GetBlocks(), "block"), command)
 	case d.GetPaused():
 		return fmt.Errorf("%q stays hidden, but no space is freed while compaction is paused: to go on, run: skerry compaction resume", d.GetService())
 	}
@@ -175,7 +199,8 @@ func setUpTenantsDeletions(set *flag.FlagSet) cli.Action {
 			return err
 		}
 		defer conn.Close()
-		response, err := client.Call(ctx, c, adminv1.NewAdminServiceClient(conn).ListServiceDeletions, &adminv1.ListServiceDeletionsRequest{Tenant: args[0]})
+		request := &adminv1.ListServiceDeletionsRequest{Tenant: args[0], WithBucket: true}
+		response, err := client.Call(ctx, c, adminv1.NewAdminServiceClient(conn).ListServiceDeletions, request)
 		if err != nil {
 			return err
 		}
@@ -186,11 +211,14 @@ func setUpTenantsDeletions(set *flag.FlagSet) cli.Action {
 			if d.Blocks > 0 && time.Since(time.UnixMilli(int64(found.GetUntil()))) > stallTime {
 				fmt.Fprintf(std.Err, "%q was deleted over an hour ago; if its blocks do not become fewer, %s\n", d.Service, stallAdvice)
 			}
-			table.Row(d.Service, d.Until, d.Blocks, output.Bytes(d.ServiceBytes), d.Tombstoned, d.State)
+			table.Row(d.Service, d.Until, d.Blocks, output.Bytes(d.ServiceBytes), d.Tombstoned, d.State+found.Estimate())
 		}
 		if len(all) == 0 && c.Format.Value == client.FormatTable {
 			fmt.Fprintf(std.Err, "no service of %s was deleted\n", output.OneLine(args[0]))
 			return nil
+		}
+		for _, note := range response.GetBucketKeeps() {
+			fmt.Fprintln(std.Err, output.OneLine(note))
 		}
 		return client.Show(std, c, all, table.Write, err)
 	}

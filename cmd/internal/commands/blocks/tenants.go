@@ -266,6 +266,7 @@ func setUpTenantsDelete(set *flag.FlagSet) cli.Action {
 			until = ": all data stored until " + told[0]
 		}
 		_, err = fmt.Fprintf(std.Out, "deleted %s%s\n", args[0], until)
+		sayWhatStays(ctx, std, c, adminv1.NewAdminServiceClient(conn), args[0])
 		return err
 	}
 }

@@ -25,7 +25,7 @@ func checkBucketCommand() cli.Command {
 		Detail: `The check needs no cluster. Run it on a node's machine with the node's settings, because it uses
 the credentials, network and clock of this process. It writes three objects below a new prefix
 skerry-check-…/ and deletes them, even if it is interrupted. For each failure it reports the
-cause and any missing permission.
+cause and any missing permission. It also says if the bucket keeps deleted objects.
 
 Exit codes: 0 all operations work, possibly slowly; 1 an operation fails; 2 wrong usage.
 `,
@@ -74,6 +74,9 @@ func (t *trial) write(w io.Writer) error {
 			fmt.Fprintf(&failures, "\n%s: bucket-%s\n  cause  %s\n  do     %s\n", step.Operation, step.Cause, output.OneLine(step.Error), step.Remedy)
 		}
 		grid.Row(step.Operation, step.Result, took)
+	}
+	for _, kept := range t.Keeps {
+		fmt.Fprintf(&failures, "\n%s\n", output.OneLine(kept.String()))
 	}
 	if _, err := fmt.Fprintf(w, "%s\n\n", output.OneLine(t.Bucket)); err != nil {
 		return err

@@ -40,6 +40,8 @@ type trial struct {
 	Steps  []trialStep `json:"steps"`
 	// Left lists the objects that may have been written and have not been deleted.
 	Left []string `json:"left"`
+	// Keeps lists the settings by which the bucket keeps deleted objects. They are no failure.
+	Keeps []objects.Keeping `json:"keeps_deleted,omitempty"`
 
 	store objects.Bucket
 	// aborted is set after an error that all further steps would also get. Those steps are skipped.
@@ -103,6 +105,9 @@ func runTrial(ctx context.Context, store objects.Bucket) *trial {
 		defer cancel()
 		return t.cleanUp(ctx, a, b, c)
 	})
+	if !t.aborted {
+		t.Keeps = objects.Keeps(ctx, store)
+	}
 	return t
 }
 

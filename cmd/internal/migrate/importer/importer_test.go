@@ -500,3 +500,15 @@ func TestVerify(t *testing.T) {
 		}
 	}
 }
+
+func TestUnfinishedDeletionsAreAnnounced(t *testing.T) {
+	db := open(t, func(w *pyroscopedbtest.Writer) {
+		w.Add(newBlock(1, "acme", 1))
+		w.Job("ordinary", nil)
+		w.Bucket("compaction_job_plan").Put([]byte("deletion"), []byte("\x12\x04acme\x3a\x06\x0a\x04cart"))
+	})
+	_, notes, err := run(t, db, newCluster(), nil)
+	if err != nil || !strings.Contains(strings.Join(notes, ""), `(1 in all): "cart" of tenant "acme"`) {
+		t.Errorf("%q, %v", notes, err)
+	}
+}

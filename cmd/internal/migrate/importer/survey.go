@@ -89,6 +89,9 @@ func (i *Import) damaged(err error) error {
 }
 
 func (i *Import) surveyTombstones(ctx context.Context) error {
+	if warning := metastorev1.DescribeDeletions(i.db.Deletions()); warning != "" {
+		i.options.Note(warning)
+	}
 	for tombstone, err := range i.db.Tombstones() {
 		if ctx.Err() != nil {
 			return ctx.Err()

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
@@ -88,6 +90,24 @@ func (m *Mirror) checkRewritten(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// noteUnfinishedDeletions tells the operator of Pyroscope's jobs that delete services, because jobs are not copied.
+func (m *Mirror) noteUnfinishedDeletions(ctx context.Context) {
+	if !m.toSkerry() {
+		return
+	}
+	response, err := m.source.jobs.ListCompactionJobs(ctx, &metastorev1.ListCompactionJobsRequest{})
+	if err != nil && status.Code(err) != codes.Unimplemented { // Releases without the call cannot delete.
+		m.notef("cannot find out whether the source has unfinished deletions: %v", err)
+	}
+	var jobs []*metastorev1.CompactionJob
+	for _, info := range response.GetJobs() {
+		jobs = append(jobs, info.GetJob())
+	}
+	if text := metastorev1.DescribeDeletions(jobs); text != "" {
+		m.notef("%s", text)
+	}
 }
 
 // withServices returns the tenants that have deleted services.

@@ -68,13 +68,13 @@ func (m *Mirror) compacted(ctx context.Context, block *metastorev1.BlockMeta, am
 	for _, dataset := range block.GetDatasets() {
 		for _, result := range among[place{block.StringAt(dataset.GetTenant()), block.GetShard()}] {
 			spans := result.GetMinTime() <= dataset.GetMinTime() && result.GetMaxTime() >= dataset.GetMaxTime()
-			if !spans || result.GetCompactionLevel() <= block.GetCompactionLevel() || compared[result] {
+			if !spans || !mayReplace(result, block) || compared[result] {
 				continue
 			}
 			// A result's id has the time of its first source. That is the oldest one, unless blocks were queued out of order.
 			resultID, err := metastorev1.ParseID(result.GetId())
 			inOrder := err == nil && resultID.Time() <= id.Time()
-			if inOrder && needed == byTimes {
+			if inOrder && needed == byTimes && result.GetCompactionLevel() > block.GetCompactionLevel() {
 				return true, nil
 			}
 			// A query returns only some of a result's datasets. If this dataset is not among them, try the block's next one.
@@ -94,6 +94,17 @@ func (m *Mirror) compacted(ctx context.Context, block *metastorev1.BlockMeta, am
 		}
 	}
 	return false, nil
+}
+
+// mayReplace reports whether a result's level and id allow that it was made from a block. A rewrite that deletes a
+// service keeps the level, and the time in the id.
+func mayReplace(result, block *metastorev1.BlockMeta) bool {
+	if result.GetCompactionLevel() != block.GetCompactionLevel() {
+		return result.GetCompactionLevel() > block.GetCompactionLevel()
+	}
+	resultID, _ := metastorev1.ParseID(result.GetId())
+	id, _ := metastorev1.ParseID(block.GetId())
+	return resultID != id && resultID.Time() == id.Time()
 }
 
 // shareProfiles reports whether two datasets have a profile in common. It returns false if an object is gone.

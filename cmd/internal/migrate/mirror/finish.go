@@ -185,6 +185,7 @@ func (m *Mirror) awaitStop(ctx context.Context) error {
 			if err := m.setVerified(ctx, verified); err != nil {
 				return err
 			}
+			m.noteUnfinishedDeletions(ctx)
 			m.notef("verified: Skerry has every block of the old metastore; stop all replicas of the old metastore now")
 		}
 		stopped, err := m.watchStop(ctx)

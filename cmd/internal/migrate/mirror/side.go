@@ -32,6 +32,7 @@ type Side struct {
 	index   metastorev1.IndexServiceClient
 	queries metastorev1.MetadataQueryServiceClient
 	tenants metastorev1.TenantServiceClient
+	jobs    metastorev1.CompactionOperatorClient
 	raft    raftnode.RaftNodeServiceClient
 	admin   adminv1.AdminServiceClient
 }
@@ -49,6 +50,7 @@ func NewSide(name string, replicas []Dial, timeout time.Duration) (*Side, error)
 	}
 	c := failover{s}
 	s.index, s.queries, s.tenants = metastorev1.NewIndexServiceClient(c), metastorev1.NewMetadataQueryServiceClient(c), metastorev1.NewTenantServiceClient(c)
+	s.jobs = metastorev1.CompactionOperatorClient{Conn: c}
 	s.raft, s.admin = raftnode.NewRaftNodeServiceClient(c), adminv1.NewAdminServiceClient(c)
 	return s, nil
 }

@@ -138,6 +138,7 @@ func (m *Mirror) checkNew(ctx context.Context) error {
 	if err := cmp.Or(m.checkEarlierDeletions(ctx), m.checkRewritten(ctx)); err != nil {
 		return err
 	}
+	m.noteUnfinishedDeletions(ctx)
 	for _, prefix := range []string{blockobject.SegmentPrefix, blockobject.BlockPrefix} {
 		for _, err := range m.options.Bucket.List(ctx, objects.ListOptions{Prefix: prefix}) {
 			return err

@@ -58,7 +58,7 @@ func FuzzRows(f *testing.F) {
 	f.Add([]byte("01234567"), []byte{0x32, 1, 0})
 	f.Fuzz(func(_ *testing.T, key, value []byte) {
 		_, _ = decodeQueued(key, value)
-		encoded, err := planTombstonesOf(value)
+		encoded, err := planFields(value, planTombstones)
 		if err != nil {
 			encoded = [][]byte{value}
 		}

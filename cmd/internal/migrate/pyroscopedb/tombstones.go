@@ -26,7 +26,7 @@ func (d *DB) Tombstones() iter.Seq2[*metastorev1.Tombstones, error] {
 				return yieldTombstone(yield, damaged, value)
 			}, yield) {
 				eachRow(tx, plansName, func(damaged func(error) bool, _, value []byte) bool {
-					encoded, err := planTombstonesOf(value)
+					encoded, err := planFields(value, planTombstones)
 					if err != nil {
 						return damaged(err)
 					}
@@ -137,8 +137,8 @@ func checkNames(name, tenant string) error {
 	return nil
 }
 
-// planTombstonesOf finds the encoded tombstones of an encoded plan.
-func planTombstonesOf(plan []byte) ([][]byte, error) {
+// planFields returns the values of one string or message field of an encoded plan.
+func planFields(plan []byte, wanted protowire.Number) ([][]byte, error) {
 	var found [][]byte
 	for rest := plan; len(rest) > 0; {
 		number, _, n := protowire.ConsumeField(rest)
@@ -147,13 +147,13 @@ func planTombstonesOf(plan []byte) ([][]byte, error) {
 		}
 		field := rest[:n]
 		rest = rest[n:]
-		if number != planTombstones {
+		if number != wanted {
 			continue
 		}
 		_, kind, tag := protowire.ConsumeTag(field)
 		value, size := protowire.ConsumeBytes(field[tag:])
 		if kind != protowire.BytesType || size < 0 {
-			return nil, fmt.Errorf("%w: a job's tombstones are not a protobuf message", errRow)
+			return nil, fmt.Errorf("%w: field %d of a job's plan is not a protobuf message", errRow, wanted)
 		}
 		found = append(found, value)
 	}

@@ -61,7 +61,7 @@ func (r *run) judgeUnchosen(o *object, rivals []*object) (_ Verdict, detail stri
 	// uncompacted reports whether no chosen result can have taken a lot from this block.
 	uncompacted := func(l *lot) bool {
 		return r.needs(l) && !slices.ContainsFunc(l.keepers, func(result *object) bool {
-			return result.chosen && result.level() > o.level() && result.location.ID.Time() <= o.location.ID.Time()
+			return result.chosen && o.precedes(result) && result.location.ID.Time() <= o.location.ID.Time()
 		})
 	}
 	switch lacking := r.lacking(o); {

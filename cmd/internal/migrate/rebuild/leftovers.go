@@ -138,8 +138,8 @@ func (p *proof) compare(ctx context.Context, candidate span, holders []span, kno
 			}
 			known[holder.dataset] = theirs
 		}
-		// A running or repeated job over the lower-level block may produce a result with exactly this object's name.
-		if holder.of.level() < candidate.of.block.CompactionLevel && slices.ContainsFunc(own, theirs.has) {
+		// A running or repeated job over the earlier block may produce a result with exactly this object's name.
+		if holder.of.precedes(candidate.of) && slices.ContainsFunc(own, theirs.has) {
 			return fmt.Sprintf("a compaction job may still produce this object from block %s; run the command again once that block is compacted",
 				holder.of.block.Id), nil
 		}

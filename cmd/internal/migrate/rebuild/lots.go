@@ -90,8 +90,7 @@ func (s *sharing) doubts(o *object) bool {
 	if !o.counts() || s.options.Restored == nil {
 		return !o.counts()
 	}
-	higher := func(other *object) bool { return other.level() > o.level() }
-	return o.level() == 0 || o.removal != nil || slices.ContainsFunc(s.cover.around(o, profileDatasets(o.block)), higher)
+	return o.level() == 0 || o.removal != nil || slices.ContainsFunc(s.cover.around(o, profileDatasets(o.block)), o.precedes)
 }
 
 // loaded is a dataset with its profiles. done marks the profiles that are in a lot.
@@ -279,7 +278,7 @@ func (s *sharing) mayComeFrom(result, o *object) bool {
 	switch {
 	case !o.unreadable && !result.unreadable, !o.doubted && !result.doubted, result.location.ID.Time() > o.location.ID.Time():
 		return false
-	case result.level() == o.level():
+	case result.level() == o.level() && !o.precedes(result):
 		return o.unreadable && !o.indexed
 	case o.indexed && result.indexed: // If the backup has both, the result has not replaced the block.
 		return result.entry.Modified.After(s.options.Restored.At)

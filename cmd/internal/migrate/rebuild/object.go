@@ -25,6 +25,8 @@ type object struct {
 	// removal is set if an operator has removed the block, and deleted if it has only data of a deleted tenant.
 	removal *records.Removal
 	deleted bool
+	// rewritable is set if the block is older than the deletion of one of its tenant's services.
+	rewritable bool
 	// barred is the verdict of a block that cannot be added, and why is the reason. busy is set if it cannot be removed.
 	barred Verdict
 	why    string
@@ -62,5 +64,14 @@ func (o *object) bar(verdict Verdict, why string) {
 
 // firstSourceOf reports whether a block has the level and id of a result's first source, whose time the result's id takes.
 func (o *object) firstSourceOf(result *object) bool {
-	return o.level()+1 == result.level() && o.location.ID.Time() == result.location.ID.Time()
+	return o.level()+1 >= result.level() && o.precedes(result) && o.location.ID.Time() == result.location.ID.Time()
+}
+
+// precedes reports whether a result comes later in compaction than the block. It then has a higher level, or it is a
+// rewrite with a delete filter, which keeps the level and the id's time, and makes the object smaller.
+func (o *object) precedes(result *object) bool {
+	if o.level() != result.level() {
+		return o.level() < result.level()
+	}
+	return o.rewritable && o.location.ID.Time() == result.location.ID.Time() && o.block.Size > result.block.Size
 }

@@ -121,6 +121,7 @@ func (r *run) classify(o *object) {
 	tombstones, restored := &r.options.Tombstones, r.options.Restored != nil
 	o.indexed = o.indexed || r.wasIndexed(o)
 	o.listed = o.indexed
+	o.rewritable = o.level() > 0 && tombstones.Services.Covers(o.block.TenantName(), o.location.ID.Time())
 	o.lastUsed = o.entry.Modified
 	if o.listed && restored && o.lastUsed.Before(r.options.Restored.At) {
 		o.lastUsed = r.options.Restored.At

@@ -117,7 +117,7 @@ func (r *run) settleAbsent(ctx context.Context, shard uint32, all, absent []*obj
 // that, so a result that the backup has long listed beside the block does not count.
 func (r *run) compactedInto(results cover, o *object) bool {
 	mayReplace := func(result *object) bool {
-		if result.level() == o.level() { // Only another job over the same first source gives such a block.
+		if !o.precedes(result) { // Only another job over the same first source gives such a block.
 			return !result.listed && result.location.ID.Time() == o.location.ID.Time()
 		}
 		return !result.listed || result.entry.Modified.After(r.options.Restored.At.Add(-clockMargin))

@@ -69,7 +69,7 @@ func (r *run) selectBlocks(compared []*object, lots []*lot) {
 		o.chosen = o.busy || o.counts() && r.options.Restored == nil
 		o.blockers = 0
 		o.unwanted = o.removal != nil || slices.ContainsFunc(o.holds, func(l *lot) bool {
-			return l.givenUp() != nil && l.givenUp().level() < o.level()
+			return l.givenUp() != nil && l.givenUp().precedes(o)
 		})
 	}
 	for _, o := range filter(compared, isChosen) {

@@ -23,7 +23,9 @@ var services = []struct {
 	{"/metastore.v1.TenantService/", reading(Operate)},
 	{"/skerry.admin.v1.TenantStatsService/", reading(Operate)},
 	{"/metastore.v1.IndexService/", only(map[string]Roles{"AddBlock": Write, "GetBlockMetadata": Read})},
-	{"/metastore.v1.CompactionService/", only(map[string]Roles{"PollCompactionJobs": Write})},
+	{"/metastore.v1.CompactionService/", only(map[string]Roles{
+		"PollCompactionJobs": Write, "ListCompactionJobs": Read, "DeleteDatasets": Operate,
+	})},
 }
 
 // MethodRole returns the role that a gRPC method requires, or Open if it requires none. It returns false for methods that nobody

@@ -33,6 +33,9 @@ func summarize(request any) string {
 		return fmt.Sprintf("delete tenant %q", shorten(request.GetTenantId(), tenantBytesMax))
 	case *adminv1.DeleteServiceRequest:
 		return fmt.Sprintf("delete service %q of tenant %q", shorten(request.GetService(), tenantBytesMax), shorten(request.GetTenant(), tenantBytesMax))
+	case *metastorev1.DeleteDatasetsRequest:
+		return fmt.Sprintf("delete the services that match %q of tenant %q",
+			shorten(request.GetFilter().GetServiceNameRegex(), tenantBytesMax), shorten(request.GetTenant(), tenantBytesMax))
 	case *nodev1.DeleteTenantRequest:
 		return fmt.Sprintf("delete tenant %q in group %d", shorten(request.GetTenant(), tenantBytesMax), request.GetGroupId())
 	}

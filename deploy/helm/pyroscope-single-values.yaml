@@ -1,0 +1,9 @@
+# Values for Pyroscope's Helm chart in its default mode, a single binary: it uses Skerry, and runs no metastore of its own.
+# This assumes that both releases are in one namespace, and that Skerry's release is named skerry.
+# Pyroscope and Skerry need the same bucket, so the chart's default of a local folder does not do.
+pyroscope:
+  extraArgs:
+    # This overrides the chart's -target=all, which comes earlier among the arguments.
+    target: distributor,segment-writer,compaction-worker,query-frontend,query-backend,admin,tenant-settings,ad-hoc-profiles
+    # Pyroscope's chart sets NAMESPACE_FQDN.
+    metastore.address: kubernetes:///skerry.$(NAMESPACE_FQDN):9095
