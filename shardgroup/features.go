@@ -80,7 +80,7 @@ func (n *Node) wireFeatures() {
 		Groups: n.groups, Peers: n.peers, Writes: f.Writes, Cluster: n.cluster, Clock: clock, Disk: n.disk, Bucket: n.bucket, Registerer: n.metrics.registerer,
 	}, n.log)
 	f.gaps = gaps.New(gaps.Options{Bucket: n.bucket, Cluster: n.cluster, Peers: n.peers, Limits: f.Sweeper.RetentionOf}, n.log.Named("gaps"))
-	f.objects = objectcheck.New(n.bucket, n.cluster, n.log.Named("objectcheck"))
+	f.objects = objectcheck.New(n.bucket, n.cluster, f.Sweeper.RetentionOf, n.log.Named("objectcheck"))
 	f.Backups = backups.New(backups.Options{Scans: n.scans, Groups: n.groups, Cluster: n.cluster, Disk: n.disk, Host: n.host, Engine: n.engine})
 	n.metrics.add(slices.Concat(
 		f.Reads.Collectors(), f.Deletions.Collectors(), f.Relays.Collectors(), f.Compactor.Collectors(), f.Sweeper.Collectors(),
@@ -95,6 +95,7 @@ func (f *features) leadData(ctx context.Context, g *raft.Replica, epoch uint64) 
 	leading.Go(func() { f.Relays.Lead(ctx, g) })
 	leading.Go(func() { f.Sweeper.Lead(ctx, g, epoch) })
 	leading.Go(func() { f.Deletions.Lead(ctx, g) })
+	leading.Go(func() { f.Compactor.Lead(ctx, g) })
 	leading.Go(func() { f.merger.Lead(ctx, g) })
 	leading.Go(func() { f.Moves.Lead(ctx, g) })
 	leading.Go(func() { f.DeadLetters.Lead(ctx, g) })

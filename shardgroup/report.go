@@ -2,10 +2,12 @@ package shardgroup
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/load"
 )
 
 // report builds the node's report for a heartbeat.
@@ -13,6 +15,7 @@ func (n *Node) report(ctx context.Context) *nodev1.NodeReport {
 	if m := n.cluster.Map(); m != nil {
 		n.meter.Fade(time.Now(), m.Proto().GetCluster().GetSettings().LoadWindow())
 	}
+	adds, lastAdd := n.brake.Done(load.Add)
 	report := &nodev1.NodeReport{
 		Node: n.cluster.Record, ProcessId: n.processID, Replicas: n.replicas(ctx), Disk: n.host.ShortDisk(n.disk.report()),
 		MapVersion: n.cluster.Maps.Version(), Stopping: n.member.Stopping(), Retention: n.features.Sweeper.RetentionReport(),
@@ -25,6 +28,7 @@ func (n *Node) report(ctx context.Context) *nodev1.NodeReport {
 		OwnerMemory:     n.bucket.State(), BucketClaimError: n.bucket.ClaimError(), UnindexedObject: n.features.gaps.Gap(),
 		RecordError:  n.features.recorder.Failure(),
 		BrokenBlocks: n.features.objects.Broken(),
+		Stalls:       n.stalls(), Adds: adds, SinceAdd: int64(time.Since(lastAdd)),
 	}
 	if report.Retention != nil {
 		report.Retention.Undeleted = n.features.Deletions.Undeleted()
@@ -53,3 +57,10 @@ func (n *Node) replicas(ctx context.Context) []*nodev1.GroupReplica {
 
 // membershipTimeout is how long a report waits for the groups to return their membership.
 const membershipTimeout = 100 * time.Millisecond
+
+func (n *Node) stalls() (all []*nodev1.Stall) {
+	for _, g := range n.groups.Led() {
+		all = slices.Concat(all, n.features.Compactor.StalledJobs(g.GroupID), n.features.Deletions.StalledDeletions(g.GroupID))
+	}
+	return nodev1.LongestStalls(all)
+}

@@ -390,9 +390,9 @@ func TestSettingsOfTwoOperators(t *testing.T) {
 	for i, test := range []struct {
 		got, want string
 	}{
-		{set(&clusterv1.Settings{}, 5, 0), "OK"},
-		{set(&clusterv1.Settings{}, 0, 3), "CONFLICT"},
-		{set(&clusterv1.Settings{}, 5, 0), "ALREADY"}, // a retry after a lost response
+		{set(&clusterv1.Settings{Merging: true}, 5, 0), "OK"},
+		{set(&clusterv1.Settings{Merging: true}, 0, 3), "CONFLICT"},
+		{set(&clusterv1.Settings{Merging: true}, 5, 0), "ALREADY"}, // a retry after a lost response
 		{set(&clusterv1.Settings{ReplicationFactor: 5}, 5, 3), "OK"},
 		{set(nil, 1, 1), "OK"},
 	} {

@@ -302,15 +302,17 @@ groups:
           summary: 'Compaction is behind: no worker is taking jobs, or compaction is paused.'
       - alert: SkerryCompactionFailing
         expr: |-
-          sum by (cluster, namespace, job) (increase(skerry_compaction_given_up_jobs_total{job=~".*skerry.*"}[1h])) > 0
-          or sum by (cluster, namespace, job) (increase(pyroscope_metastore_compaction_scheduler_queue_evicted_jobs_total{job=~".*skerry.*"}[1h])) > 0
+          max by (cluster, namespace, job, code) (
+            skerry_cluster_findings{job=~".*skerry.*", code="compaction-stalled"}
+            or (skerry_cluster_findings{job=~".*skerry.*", code="deletion-stalled"} unless on (cluster, namespace, job) skerry_compaction_overdue_seconds{job=~".*skerry.*"} > 300)
+          )
         for: 5m
         keep_firing_for: 2m
         labels:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrycompactionfailing
-          summary: Compaction jobs were abandoned after repeated failures.
+          summary: Compaction-workers do not finish their jobs ({{ $labels.code }}).
       - alert: SkerryBlockBroken
         expr: max by (cluster, namespace, job, object, problem) (skerry_broken_block{job=~".*skerry.*"})
         for: 5m

@@ -3,6 +3,7 @@ package shell
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -11,9 +12,11 @@ import (
 // Quote returns a word that the shell turns into exactly the given text. The word is printable and has one line.
 func Quote(text string) string {
 	special := func(r rune) bool {
-		return r >= utf8.RuneSelf || !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-_./:,@%+", r)
+		return r >= utf8.RuneSelf || !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-_./:,@%+=", r)
 	}
-	if text != "" && !strings.ContainsFunc(text, special) {
+	// Split must not take a name for the end of its command.
+	ends := slices.Contains(prose, text) || strings.TrimRight(text, punctuation) != text
+	if text != "" && text[0] != '=' && !ends && !strings.ContainsFunc(text, special) {
 		return text
 	}
 	hidden := func(r rune) bool { return r == utf8.RuneError || !unicode.IsPrint(r) }

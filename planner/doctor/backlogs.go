@@ -47,7 +47,7 @@ func (d *review) examineCompaction() {
 		Severity: warning, Code: "compaction-paused", Subject: nodev1.GroupNames(paused),
 		Cause:       "compaction was paused by an operator or by an unfinished import",
 		Consequence: "blocks pile up, and queries become slower",
-		Command:     "complete the import: skerry import; if there is no import: skerry compaction resume",
+		Command:     "complete the import: skerry import -boltdb FILE; if there is no import: skerry compaction resume",
 	})
 }
 
@@ -106,7 +106,7 @@ func (d *review) examineLetters() {
 			Severity: warning, Code: "dead-letters-rejected", Subject: "objects",
 			Cause:       "metadata below dlq-rejected/ in " + where + " was rejected, and cannot be indexed in its current form",
 			Consequence: "queries do not find the blocks that this metadata describes; this is harmless if their objects have already been deleted",
-			Command:     "inspect the rejected metadata: skerry dlq list -rejected; skerry dlq show KEY; then skerry dlq retry KEY, or skerry dlq purge",
+			Command:     "inspect the rejected metadata: skerry dlq list -rejected; skerry dlq show KEY; then skerry dlq retry KEY, or skerry dlq purge KEY -confirm purge",
 		})
 	}
 }

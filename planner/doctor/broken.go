@@ -1,8 +1,7 @@
 package doctor
 
 import (
-	"strings"
-
+	"github.com/skerrydb/skerry/internal/shell"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -16,7 +15,7 @@ func (d *diagnosis) brokenBlocks() {
 				continue
 			}
 			seen[object] = true
-			remove := "skerry block remove -dry-run '" + strings.ReplaceAll(object, "'", `'\''`) + "'"
+			remove := shell.Command("block remove -dry-run", object)
 			if b.GetProblem() == nodev1.BrokenBlock_PROBLEM_RESIZED { // only a wrong size proves damage: faulty workers fail on healthy blocks too
 				remove += " -delete-object" // A damaged object that stays makes scans fail, or returns with a rebuild.
 			}

@@ -43,8 +43,9 @@ func (d *review) examineBucket(nodes []*adminv1.NodeDLQ) {
 		}
 		d.find(&nodev1.Finding{
 			Severity: warning, Code: kind.Code, Subject: subject, Cause: fault.Text,
-			Consequence: "AddBlock calls and queries still work; dead letter recovery, placement rules and all other work that needs the bucket are delayed",
-			Command:     fault.Remedy + "; to try each operation: skerry check bucket",
+			Consequence: "if Pyroscope has the same trouble with the bucket, profiles of all tenants are not stored or not read; " +
+				"the index still works, but dead letters, deletions and placement rules wait",
+			Command: fault.Remedy + "; to try each operation: skerry check bucket",
 		})
 	}
 }

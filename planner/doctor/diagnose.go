@@ -37,6 +37,8 @@ func Diagnose(p placement.Picture, operations []*clusterv1.Operation, c placemen
 	d.bucket()
 	d.claims()
 	d.brokenBlocks()
+	d.stalls()
+	d.adds()
 	d.retention()
 	d.groups()
 	d.zones()

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/skerrydb/skerry/internal/shell"
 	"github.com/skerrydb/skerry/planner/placement"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -104,7 +105,7 @@ func (d *diagnosis) redundancy(g placement.GroupHealth) {
 			setting = "directory-replicas"
 		}
 		d.findTogether(g.ID, warning, "single-replica", fmt.Sprintf("the setting %s is 1, though there are %d nodes", setting, nodes),
-			"the data has only one copy: if the disk with that copy fails, the data is lost", "skerry settings set "+setting+"=default")
+			"the data has only one copy: if the disk with that copy fails, the data is lost", shell.Command("settings set", setting+"=default"))
 	// A directory with three voters is normal in a three-node cluster, so it is not reported.
 	case g.Voters < g.Factor && g.Voters%2 == 1 && (g.ID != placement.DirectoryGroup || g.Voters < 3):
 		d.findTogether(g.ID, info, "few-nodes",

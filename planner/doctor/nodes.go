@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/shell"
 	"github.com/skerrydb/skerry/planner/placement"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -132,7 +133,7 @@ func (d *diagnosis) forgotten(n placement.NodeHealth) {
 	switch n.State {
 	case clusterv1.NodeState_NODE_STATE_DRAINING:
 		d.find(warning, "drain-forgotten", "node "+n.ID, fmt.Sprintf("the node has been DRAINING for %s%s", span(lasting), why(row)),
-			"the node leads no groups and gets no new replicas: the other nodes carry its load, and replicas are not balanced", "skerry drain "+n.ID+" -off")
+			"the node leads no groups and gets no new replicas: the other nodes carry its load, and replicas are not balanced", shell.Command("drain ? -off", n.ID))
 	case clusterv1.NodeState_NODE_STATE_DECOMMISSIONING, clusterv1.NodeState_NODE_STATE_LOST:
 		state := strings.TrimPrefix(n.State.String(), "NODE_STATE_")
 		d.find(warning, "node-leaving", "node "+n.ID,

@@ -3,8 +3,8 @@ package doctor
 import (
 	"fmt"
 	"slices"
-	"strings"
 
+	"github.com/skerrydb/skerry/internal/shell"
 	"github.com/skerrydb/skerry/planner/placement"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
@@ -28,7 +28,7 @@ func (d *diagnosis) recovery() string {
 	if len(lost) == 0 {
 		return ""
 	}
-	return "skerry recover " + strings.Join(lost, " ")
+	return shell.Command("recover", lost...)
 }
 
 // replacement returns advice for a stopped node whose data is lost. The usual advice is `skerry replace`, which rebuilds the node's
@@ -47,12 +47,12 @@ func (d *diagnosis) replacement(node string) string {
 		}
 	}
 	begun := slices.ContainsFunc(needing, func(g placement.GroupHealth) bool { return !g.Creating })
-	const start = "start a new node in its place, then: skerry replace "
+	const start = "start a new node in its place, then: "
 	switch {
 	case len(needing) == 0:
-		return start + node
+		return start + shell.Command("replace", node)
 	case !begun: // the groups that lack a majority are still being created, so forcing loses no data
-		return start + node + " -force"
+		return start + shell.Command("replace ? -force", node)
 	}
 	return "first restore the quorum of the node's groups: start the other nodes of those groups, or follow the advice in the no-quorum finding"
 }
@@ -60,5 +60,5 @@ func (d *diagnosis) replacement(node string) string {
 // decommission returns advice for removing a node. The advice is to add a new node first, because the removal is rejected if no
 // other node can take the replicas.
 func decommission(node string) string {
-	return "add a node in its place, then: skerry decommission " + node
+	return "add a node in its place, then: " + shell.Command("decommission", node)
 }

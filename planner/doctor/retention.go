@@ -87,7 +87,7 @@ func (d *diagnosis) overdue(node string, r *nodev1.RetentionReport) {
 		remedy := "see what holds it, and what needs an approval: skerry retention plan"
 		switch data.GetCause() {
 		case nodev1.OverdueData_CAUSE_WRONG_DATE:
-			remedy = "correct the sender's clock, and remove the block: skerry block remove -dry-run -delete-object " + shell.Quote(data.GetObject())
+			remedy = "correct the sender's clock, and remove the block: " + shell.Command("block remove -dry-run -delete-object", data.GetObject())
 		case nodev1.OverdueData_CAUSE_NOT_COMPACTED:
 			remedy = "the data is in segments, which tenants share; find out why they are not compacted: skerry compaction status"
 		case nodev1.OverdueData_CAUSE_NOT_SWEPT:

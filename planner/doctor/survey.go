@@ -192,11 +192,25 @@ func (d *review) examineCalls() {
 					"admin,tenant-settings,ad-hoc-profiles; then add what is missing: skerry rebuild -config.file FILE",
 			})
 		}
+		for _, tenant := range failures.GetLimitedTenants() {
+			d.find(&nodev1.Finding{
+				Severity: info, Code: "tenant-limited", Subject: fmt.Sprintf("tenant %q", tenant),
+				Cause: "the tenant is at its own limit of concurrent queries", Consequence: "its further queries are refused; other tenants are not affected",
+				Command: "nothing, if that is intended; otherwise " + nodev1.TenantLimitAdvice,
+			})
+		}
 		if lasting := time.Duration(failures.GetLasting()); lasting >= callsFailing {
+			cause := fmt.Sprintf("calls have been failing for %s; the last error was: %s", span(lasting), failures.GetLastError())
+			if tenants := failures.GetTenants(); len(tenants) > 0 {
+				cause += fmt.Sprintf("; among the tenants are %q", tenants)
+			}
+			consequence := "some queries or adds fail"
+			if methods := failures.GetMethods(); len(methods) > 0 {
+				consequence += " (" + strings.Join(methods, ", ") + ")"
+			}
 			d.find(&nodev1.Finding{
 				Severity: warning, Code: "calls-failing", Subject: "cluster",
-				Cause:       fmt.Sprintf("calls have been failing for %s; the last error was: %s", span(lasting), failures.GetLastError()),
-				Consequence: "some queries or adds fail", Command: "fix the other findings first; if there are none, read the routers' logs",
+				Cause: cause, Consequence: consequence, Command: "fix the other findings first; if there are none, read the routers' logs",
 			})
 		}
 	}

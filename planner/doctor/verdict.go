@@ -35,18 +35,11 @@ type Verdict struct {
 	Outage bool
 }
 
-// symptoms lists the codes of findings that are usually caused by another finding of the same severity.
-var symptoms = []string{"directory-unavailable", "no-leader", "no-quorum", "under-replicated", "replica-lagging", "map-behind"}
-
 // Verdict summarizes the survey and its findings in one headline.
 func (s Survey) Verdict() Verdict {
 	findings := s.Findings()
 	isFailing := func(f *nodev1.Finding) bool { return f.GetCode() == "calls-failing" }
-	// Failing calls come first among the warnings, because a warning that has stood for weeks must not hide them.
-	rank := func(f *nodev1.Finding) int { return one(slices.Contains(symptoms, f.GetCode())) - one(isFailing(f)) }
-	slices.SortStableFunc(findings, func(a, b *nodev1.Finding) int {
-		return cmp.Or(cmp.Compare(b.GetSeverity(), a.GetSeverity()), rank(a)-rank(b))
-	})
+	slices.SortStableFunc(findings, CompareFindings)
 	v := Verdict{Level: Good, Cause: "the cluster is healthy", Effect: "nothing needs to be done"}
 	if len(findings) > 0 && findings[0].GetSeverity() >= warning {
 		v = verdictOf(findings[0])
@@ -84,15 +77,19 @@ func (s Survey) Verdict() Verdict {
 // If a cause is longer than headlineMax, the headline shows only its first clause. The finding still has the whole text.
 const headlineMax = 120
 
-var clauseEnd = regexp.MustCompile(`[:;] | \(`)
+// firstClause does not end within a quoted name.
+var firstClause = regexp.MustCompile(`^((?:"(?:[^"\\]|\\.)*"|[^"])*?)(?:[:;] | \()`)
 
 func verdictOf(f *nodev1.Finding) Verdict {
 	v := Verdict{Level: Warning, Cause: f.GetSubject() + ": " + f.GetCause(), Effect: f.GetConsequence(), Remedy: f.GetCommand(), Code: f.GetCode()}
 	if f.GetSeverity() == critical {
 		v.Level = Critical
 	}
-	if end := clauseEnd.FindStringIndex(f.GetCause()); end != nil && len(f.GetCause()) > headlineMax {
-		v.Cause = f.GetSubject() + ": " + f.GetCause()[:end[0]]
+	if clause := firstClause.FindStringSubmatch(f.GetCause()); clause != nil && len(f.GetCause()) > headlineMax {
+		v.Cause = f.GetSubject() + ": " + clause[1]
+	}
+	if word, _, _ := strings.Cut(f.GetSubject(), " "); strings.Contains(word, "/") { // Sentence must not capitalize a name.
+		v.Cause = "object " + v.Cause
 	}
 	if v.Code == "compaction-late" {
 		v.Cause, v.Effect = "compaction is late: no compaction-worker takes the jobs", "queries and adds still work, but "+v.Effect
@@ -157,19 +154,30 @@ func (s Survey) nodesVerdict() Verdict {
 func CompactionVerdict(response *adminv1.CompactionStatusResponse) Verdict {
 	d := &review{Survey: Survey{Compaction: response}}
 	d.examineCompaction()
+	var stalled *nodev1.Stall
+	for _, g := range response.GetGroups() {
+		for _, s := range g.GetStatus().GetStalls() {
+			if s.GetDuty() == nodev1.Stall_DUTY_COMPACTION || len(d.findings) == 0 { // Without workers, deletions stall too.
+				stalled = cmp.Or(stalled, s)
+			}
+		}
+	}
 	switch {
 	case len(d.findings) > 0 && d.findings[0].GetCode() == "compaction-paused": // Only a whole survey knows who has paused it.
 		return Verdict{
 			Level: Warning, Cause: "compaction is paused", Effect: d.findings[0].GetConsequence(),
 			Remedy: "unless a mirror, an import or a restore is running: skerry compaction resume",
 		}
+	case stalled != nil: // This verdict must not name a tenant.
+		f := stallFinding(&nodev1.Stall{Duty: stalled.GetDuty()})
+		return Verdict{Level: Warning, Cause: f.Subject + " is stalled", Effect: "its jobs do not get done", Remedy: "see which: skerry doctor"}
 	case len(d.findings) > 0:
 		return verdictOf(d.findings[0])
 	case response == nil || slices.ContainsFunc(response.GetGroups(), func(g *adminv1.GroupCompaction) bool { return g.GetError() != "" }):
 		return Verdict{Level: Unknown, Cause: "the state of compaction is not known", Effect: "not all groups respond", Remedy: "see why: skerry doctor"}
 	case slices.ContainsFunc(response.GetGroups(), hasFailedJobs):
 		return Verdict{
-			Level: Warning, Cause: "compaction is running, but some jobs have failed", Effect: "they are retried",
+			Level: Good, Cause: "compaction is running, but some jobs have failed", Effect: "they are retried",
 			Remedy: "read the logs of the compaction-workers, and see: skerry compaction jobs",
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skerrydb/skerry/planner/placement"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -74,7 +75,8 @@ func TestCompactionVerdict(t *testing.T) {
 	for want, status := range map[string]*nodev1.CompactionStatusResponse{
 		"good: compaction keeps up; ":                     {},
 		"warning: compaction is paused; unless a mirror,": {Paused: true},
-		"warning: compaction is running, but some jobs":   {Jobs: []*nodev1.JobInfo{{Failures: 1}}},
+		"warning: compaction is stalled":                  {Stalls: []*nodev1.Stall{{Duty: nodev1.Stall_DUTY_COMPACTION}}},
+		"good: compaction is running, but some jobs":      {Jobs: []*nodev1.JobInfo{{Failures: 1}}},
 	} {
 		v := CompactionVerdict(&adminv1.CompactionStatusResponse{Groups: []*adminv1.GroupCompaction{{Status: status}}})
 		if got := fmt.Sprintf("%s: %s; %s", v.Level, v.Cause, v.Remedy); !strings.HasPrefix(got, want) {
@@ -94,6 +96,37 @@ func TestZoneMajority(t *testing.T) {
 		}
 		if got, _, _ := strings.Cut(ZoneMajority(nodes, nil, c.leaving), " has most"); got != c.want {
 			t.Errorf("%+v: got %q", c, got)
+		}
+	}
+}
+
+func TestHeadlineNamesTheCause(t *testing.T) {
+	const object = "blocks/1/t/ID/block.bin"
+	for want, findings := range map[string][]*nodev1.Finding{
+		"Bucket: down.":                     {{Code: "objects-not-deleted"}, {Code: "bucket-owner-unknown"}, {Code: "bucket-failing", Subject: "bucket", Cause: "down"}},
+		"Compaction: workers take jobs":     {{Code: "block-fails-compaction"}, {Code: "backup-folder"}, stallFinding(&nodev1.Stall{})},
+		"Object " + object:                  {{Code: "object-absent", Subject: object}},
+		`Cluster: tenant "a: (b)" is late.`: {{Subject: "cluster", Cause: `tenant "a: (b)" is late: ` + strings.Repeat("very ", 30)}},
+	} {
+		for _, f := range findings {
+			f.Severity = warning
+		}
+		s := surveyOf("")
+		s.State = &nodev1.ClusterStateResponse{Findings: findings}
+		if got := Sentence(s.Verdict().Cause); !strings.HasPrefix(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestAddsStopped(t *testing.T) {
+	for pause, want := range map[time.Duration]int{time.Minute: 0, 16 * time.Minute: 1, 7 * time.Hour: 0} {
+		d := &diagnosis{}
+		for _, since := range []time.Duration{pause, pause + time.Hour} {
+			d.Nodes = append(d.Nodes, placement.NodeHealth{Alive: true, Report: &nodev1.NodeReport{Adds: 500, SinceAdd: int64(since)}})
+		}
+		if d.adds(); len(d.findings) != want {
+			t.Errorf("after %s: %v", pause, d.findings)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/skerrydb/skerry/internal/shell"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -119,7 +120,7 @@ func directoryRecovery(m *clusterv1.Map, alive map[string]bool) string {
 	}
 	for _, node := range m.Proto().GetNodes() {
 		if alive[node.GetNodeId()] && !node.Gone() {
-			return "; if the unreachable nodes are lost for good: skerry recover -from " + node.GetApiAddress()
+			return "; if the unreachable nodes are lost for good: " + shell.Command("recover -from ?", node.GetApiAddress())
 		}
 	}
 	return "; if all nodes are lost for good, start new ones, and restore a backup: skerry init -nodes HOST:PORT,... -restore BACKUP"

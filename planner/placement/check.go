@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/skerrydb/skerry/internal/shell"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
@@ -242,7 +243,7 @@ func intended(groups []uint64, voters int) string {
 			settings = append(settings, setting)
 		}
 	}
-	return add + ", or, if you want fewer replicas: skerry settings set " + strings.Join(settings, " ")
+	return add + ", or, if you want fewer replicas: " + shell.Command("settings set", settings...)
 }
 
 // changeable reports whether a group has the quorum to change its membership. If not, it records an obstacle.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/shell"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
@@ -35,7 +36,7 @@ func (p Places) checkFolder(ctx context.Context, cluster *clusterv1.Cluster) err
 		return nil
 	}
 	lacks := fmt.Errorf("the folder %s lacks the last backup, %s: mount the same volume on all nodes; "+
-		"if this is the right volume, run this on a node, as the node's user: skerry backup -to %[1]s", place, last.GetId())
+		"if this is the right volume, run this on a node, as the node's user: %[3]s", place, last.GetId(), shell.Command("backup -to ?", place))
 	if len(held) == 0 {
 		return lacks
 	}

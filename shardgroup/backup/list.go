@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/skerrydb/skerry/internal/shell"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/storage/objects"
 )
@@ -133,14 +134,15 @@ func (s Store) Find(ctx context.Context, id string) (Entry, error) {
 	case len(newest) == 1:
 		return newest[0], nil
 	case len(newest) == 0 && (id == "" || len(all) == 0):
-		return Entry{}, fmt.Errorf("there is no backup in %s: use the folder or bucket that was passed to skerry backup -to", s.Place)
+		return Entry{}, fmt.Errorf("there is no backup in %s: use the folder or bucket that was passed to skerry backup -to PLACE", s.Place)
 	case len(newest) == 0:
-		return Entry{}, fmt.Errorf("there is no backup %s: see: skerry backup list %s", id, s.Place)
+		return Entry{}, fmt.Errorf("there is no backup %s: see: %s", id, shell.Command("backup list", s.Place))
 	}
 	if current := s.withoutPredecessors(ctx, newest); len(current) == 1 {
 		return current[0], nil
 	}
-	return Entry{}, fmt.Errorf("%[1]s has backups of several clusters: name one, such as %[1]s/%[2]s; see: skerry backup list %[1]s", s.Place, newest[0].ID)
+	return Entry{}, fmt.Errorf("%[1]s has backups of several clusters: name one, such as %[1]s/%[2]s; see: %[3]s",
+		s.Place, newest[0].ID, shell.Command("backup list", s.Place))
 }
 
 // withoutPredecessors drops the backups of clusters that another cluster has replaced. If a manifest cannot be read, it returns

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/skerrydb/skerry/internal/shell"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/storage/objects"
 )
@@ -55,7 +56,7 @@ func (s Store) sweep(ctx context.Context, cluster string, stays func(Backup) boo
 		switch {
 		case errors.Is(err, objects.ErrNotFound):
 		case errors.Is(err, errDamaged):
-			return fmt.Errorf("%w; no tables are deleted until this backup is removed with: skerry backup remove %s/%s", err, s.Place, e.ID)
+			return fmt.Errorf("%w; no tables are deleted until this backup is removed with: %s", err, shell.Command("backup remove", s.Place+"/"+e.ID))
 		case err != nil:
 			return err
 		case stays(b):

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skerrydb/skerry/internal/retry"
+	"github.com/skerrydb/skerry/internal/shell"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -17,8 +18,8 @@ import (
 // Whole returns an error if a complete cluster cannot be restored from the backup.
 func (b Backup) Whole() error {
 	if b.GetKind() == nodev1.Manifest_KIND_GROUPS {
-		return fmt.Errorf("backup %s was saved by the recover command and has only some of the groups: choose another backup; see: skerry backup list %s",
-			b.GetId(), b.Store.Place)
+		return fmt.Errorf("backup %s was saved by the recover command and has only some of the groups: choose another backup; see: %s",
+			b.GetId(), shell.Command("backup list", b.Store.Place))
 	}
 	if format := b.GetMap().GetCluster().FormatOrFirst(); format > clusterv1.MaxFormat {
 		return fmt.Errorf("backup %s has data format %d, but this release supports up to %d: use release %s, or a newer one", b.GetId(), format,

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"flag"
 	"io"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -75,6 +76,9 @@ func Dispatch(ctx context.Context, std Streams, table []Command, args []string) 
 	return err
 }
 
+// removing matches the commands that delete or remove something. So do all commands with the flag -confirm.
+var removing = regexp.MustCompile(`delete|remove|purge|cancel|approve|decommission|replace|shrink|^backup$`)
+
 func (c *Command) execute(ctx context.Context, std Streams, args []string) error {
 	if c.Run != nil {
 		return c.Run(ctx, std, args)
@@ -84,14 +88,18 @@ func (c *Command) execute(ctx context.Context, std Streams, args []string) error
 	if err := FromEnvironment(set, std.Env); err != nil {
 		return err
 	}
-	positional, err := flags.Parse(set, args)
+	preset, parse := carried(set), flags.Parse
+	if removing.MatchString(c.Name) || set.Lookup("confirm") != nil {
+		parse = flags.ParseOnce
+	}
+	positional, err := parse(set, args)
 	if errors.Is(err, flag.ErrHelp) {
 		return c.writeHelp(std.Out, set)
 	}
 	if err != nil {
 		return err
 	}
-	return act(ctx, std, positional)
+	return c.advise(ctx, std, set, preset, act, positional)
 }
 
 // Find returns the command that args start with, and the remaining arguments. It prefers a two-word name to a one-word name.

@@ -17,7 +17,7 @@ var ErrPrinted = errors.New("printed what was asked for")
 var help = map[Command]string{
 	CommandServe: `Run everything in one process: a node with all groups, and a router. An empty
 data folder becomes a new cluster of one node, which others can join later:
-start them with skerry node -join, and give this process's -node.address.
+start them with skerry node -join HOST:PORT, and give this process's -node.address.
 `,
 	CommandNode: `Run a node of a cluster. With -grpc.address it serves the public API, too. It
 never creates a cluster: a new node joins the one found by -join, or waits for:

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/skerrydb/skerry/cmd/internal/operation"
-	"github.com/skerrydb/skerry/internal/netfault"
+	"github.com/skerrydb/skerry/internal/shell"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/proto/wirecodec"
@@ -63,7 +63,7 @@ func (c *Client) RestoreDir(ctx context.Context, options DirOptions) error {
 	if r.TakeOver.wanted() {
 		next = ""
 	}
-	err = c.stepf("the data is ready; start the server with: skerry serve -data-dir %s\n%s", netfault.OneLine(r.Dir), next)
+	err = c.stepf("the data is ready; start the server with: %s\n%s", shell.Command("serve -data-dir ?", r.Dir), next)
 	return errors.Join(err, r.leftOut)
 }
 

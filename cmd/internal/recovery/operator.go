@@ -13,6 +13,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/operation"
 	"github.com/skerrydb/skerry/internal/retry"
+	"github.com/skerrydb/skerry/internal/shell"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -190,6 +191,6 @@ Results are incomplete, and compaction is paused, until the index has caught up 
 that, and makes this cluster the bucket's owner: do not run it if this cluster is a copy of one that is still in use.
 Add -addr, and the nodes' -storage settings:
 
-  skerry rebuild -since %s
-`, loadedText(b), since)
+  %s
+`, loadedText(b), shell.Command("rebuild -since ?", since))
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	"github.com/skerrydb/skerry/internal/records"
+	"github.com/skerrydb/skerry/internal/shell"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -187,8 +188,9 @@ func (i *clusterIndex) applyDeletion(ctx context.Context, c *clusterv1.Cluster, 
 		case err != nil:
 			return err
 		case block != "" && foreign && options.Restored == nil:
-			return fmt.Errorf("this index has gone on without it, and lists %s; to keep such data, run skerry rebuild -leave-out %s; "+
-				"if it must go, use skerry block remove or skerry tenants delete, and repeat this command", block, record.ID())
+			return fmt.Errorf("this index has gone on without it, and lists %s; to keep such data, run %s; "+
+				"if it must go, use skerry block remove or skerry tenants delete, and repeat this command",
+				block, shell.Command("rebuild -leave-out ?", record.ID()))
 		case block != "":
 			report.Warnings = append(report.Warnings, fmt.Sprintf("%s, of %s, is not applied: this index has gone on without it, "+
 				"as %s shows; if the data must go, delete it with skerry tenants delete", record.ID(), d, block))

@@ -17,6 +17,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/operation"
 	"github.com/skerrydb/skerry/cmd/internal/server/signpost"
 	"github.com/skerrydb/skerry/internal/retry"
+	"github.com/skerrydb/skerry/internal/shell"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/backup"
@@ -107,8 +108,8 @@ func (c *Client) RecoverCluster(ctx context.Context, from []string, options Reco
 		retiring.Go(func() error { return r.retire(ctx, node.GetApiAddress(), b, why) })
 	}
 	if err := retiring.Wait(); err != nil {
-		return fmt.Errorf("%w; the recovery is not complete: repeat this command, or use other nodes: skerry init -restore %s",
-			operation.Interrupted(ctx, err), b.Name())
+		return fmt.Errorf("%w; the recovery is not complete: repeat this command, or use other nodes: %s",
+			operation.Interrupted(ctx, err), shell.Command("init -restore ? -nodes HOST:PORT,...", b.Name()))
 	}
 	// At most MaxReplicas survivors create the new cluster. The others join it later, through their -join addresses.
 	i := c.initialization(InitOptions{Nodes: addresses[:min(len(addresses), clusterv1.MaxReplicas)], TakeOver: r.TakeOver})

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/internal/shell"
 )
 
 // dialable turns the address of a listener on all interfaces into one that can
@@ -40,17 +41,17 @@ func (s *server) greet(w io.Writer) error {
 		_, err = fmt.Fprintf(w, `This node has no cluster yet and is trying to join one at %s.
 If no cluster exists, run this command once, with the addresses of its first nodes (1, 3 or 5):
 
-  skerry init -nodes %s,...
+  %s,...
 
-`, &listing{s.settings.Join}, s.ports.nodeAdvertised)
+`, &listing{s.settings.Join}, shell.Command("init -nodes ?", s.ports.nodeAdvertised))
 		return err
 	}
 	_, err = fmt.Fprintf(w, `This node has no cluster yet. To join an existing cluster, restart the node with -join.
 To create a cluster, run this command once, with the addresses of its first nodes (1, 3 or 5):
 
-  skerry init -nodes %s,...
+  %s,...
 
-`, s.ports.nodeAdvertised)
+`, shell.Command("init -nodes ?", s.ports.nodeAdvertised))
 	return err
 }
 
@@ -64,18 +65,18 @@ func (s *server) greetReady(w io.Writer) error {
 	if err != nil {
 		return err
 	}
-	api := dialable(s.ports.public.Addr())
+	next := shell.Complete(`  skerry status
+  skerry block add BLOCKS.pb
+  skerry query '{}' --tenant TENANT --from -1h --to now`, shell.Given{"addr": dialable(s.ports.public.Addr())})
 	_, err = fmt.Fprintf(w, `Skerry is ready: %d data groups and the directory on node %s.
 
 %s
 Try next:
 
-  skerry status -addr %s
-  skerry block add BLOCKS.pb -addr %s
-  skerry query '{}' --tenant TENANT --from -1h --to now -addr %s
+%s
 
 Stop with Ctrl-C; the data is kept for the next start.
-`, len(s.router.Maps().Map().Proto().GetGroups())-1, s.node.ID(), listeners, api, api, api)
+`, len(s.router.Maps().Map().Proto().GetGroups())-1, s.node.ID(), listeners, next)
 	return err
 }
 
@@ -89,7 +90,7 @@ func (s *server) listeners() (string, error) {
 		line("metastore.v1 gRPC", "%s   (Pyroscope: -metastore.address=%s)", s.ports.public.Addr(), dialable(s.ports.public.Addr()))
 	}
 	if s.ports.node != nil {
-		line("node and admin gRPC", "%s   (others: skerry node -join %s)", s.ports.node.Addr(), s.ports.nodeAdvertised)
+		line("node and admin gRPC", "%s   (others: %s)", s.ports.node.Addr(), shell.Command("node -join ?", s.ports.nodeAdvertised))
 	}
 	if s.ports.admin != nil {
 		line("admin gRPC", "%s", s.ports.admin.Addr())

@@ -38,7 +38,7 @@ func (s *simulation) finalCheck() {
 		if owed, err = s.unaccounted(owed); err == nil && len(owed) > 0 {
 			return &unmet{RuleObjectGone, fmt.Sprintf("%s and %d more are neither listed nor deleted", owed[0].name, len(owed)-1), owed[:1]}
 		}
-		return errors.Join(err, s.model.lettersAdded())
+		return errors.Join(err, s.model.lettersAdded(), s.silent())
 	})
 	if errors.Is(err, errStuck) {
 		left := &unmet{rule: RuleServes, detail: err.Error()}

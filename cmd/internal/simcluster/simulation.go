@@ -46,6 +46,7 @@ type simulation struct {
 	workersStopped atomic.Bool
 	// footersOff makes all workers take the metadata of source blocks from the metastore, and never from the objects' footers.
 	footersOff atomic.Bool
+	trouble    atomic.Pointer[trouble]
 	// While lettersOnly is above 0, writers leave dead letters instead of adding their segments.
 	lettersOnly atomic.Int32
 
@@ -142,6 +143,9 @@ func (s *simulation) run() {
 	s.followSteps(eventful)
 	faults.Wait()
 	sleep(s.life, recoveryTime+5*s.scale.query)
+	if s.plan.Seed%3 == 1 {
+		s.stallJobs()
+	}
 	stopWriting()
 	flushing.Wait()
 	s.finalCheck()

@@ -169,6 +169,11 @@ func (w *worker) compact(ctx context.Context, j *metastorev1.CompactionJob) (*me
 	if len(sources) == 0 {
 		return nil, objects.ErrNotFound
 	}
+	for t := w.trouble.Load(); t != nil; t = w.trouble.Load() {
+		if !t.hangs || !sleep(ctx, pollInterval) {
+			return nil, errCrash
+		}
+	}
 	result := &metastorev1.CompactedBlocks{SourceBlocks: &metastorev1.BlockList{Tenant: j.Tenant, Shard: j.Shard}}
 	byTenant, seen := map[string]content{}, map[*datum]bool{}
 	level, drops := j.CompactionLevel+1, func(string) bool { return false }

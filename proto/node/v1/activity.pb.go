@@ -328,6 +328,10 @@ type CallFailures struct {
 	Tenants []string `protobuf:"bytes,6,rep,name=tenants,proto3" json:"tenants,omitempty"`
 	// The host of a Pyroscope that calls this router although it runs a metastore of its own, or empty.
 	OtherMetastore string `protobuf:"bytes,7,opt,name=other_metastore,json=otherMetastore,proto3" json:"other_metastore,omitempty"`
+	// The methods that have failed in this run.
+	Methods []string `protobuf:"bytes,8,rep,name=methods,proto3" json:"methods,omitempty"`
+	// Some of the tenants whose calls were lately refused at their own limit. These calls are part of no run.
+	LimitedTenants []string `protobuf:"bytes,9,rep,name=limited_tenants,json=limitedTenants,proto3" json:"limited_tenants,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -409,6 +413,20 @@ func (x *CallFailures) GetOtherMetastore() string {
 		return x.OtherMetastore
 	}
 	return ""
+}
+
+func (x *CallFailures) GetMethods() []string {
+	if x != nil {
+		return x.Methods
+	}
+	return nil
+}
+
+func (x *CallFailures) GetLimitedTenants() []string {
+	if x != nil {
+		return x.LimitedTenants
+	}
+	return nil
 }
 
 type JobFailure struct {
@@ -1095,7 +1113,7 @@ const file_node_v1_activity_proto_rawDesc = "" +
 	"\x12memory_limit_bytes\x18\x0e \x01(\x04R\x10memoryLimitBytes\x12\x16\n" +
 	"\x06uptime\x18\x0f \x01(\x03R\x06uptime\x12A\n" +
 	"\rcall_failures\x18\x10 \x01(\v2\x1c.skerry.node.v1.CallFailuresR\fcallFailures\x125\n" +
-	"\atenants\x18\x11 \x01(\v2\x1b.skerry.node.v1.TenantLoadsR\atenants\"\xd9\x01\n" +
+	"\atenants\x18\x11 \x01(\v2\x1b.skerry.node.v1.TenantLoadsR\atenants\"\x9c\x02\n" +
 	"\fCallFailures\x12\x1b\n" +
 	"\trouter_id\x18\x01 \x01(\tR\brouterId\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\x04R\arefused\x12\x16\n" +
@@ -1104,7 +1122,9 @@ const file_node_v1_activity_proto_rawDesc = "" +
 	"\n" +
 	"last_error\x18\x05 \x01(\tR\tlastError\x12\x18\n" +
 	"\atenants\x18\x06 \x03(\tR\atenants\x12'\n" +
-	"\x0fother_metastore\x18\a \x01(\tR\x0eotherMetastore\"F\n" +
+	"\x0fother_metastore\x18\a \x01(\tR\x0eotherMetastore\x12\x18\n" +
+	"\amethods\x18\b \x03(\tR\amethods\x12'\n" +
+	"\x0flimited_tenants\x18\t \x03(\tR\x0elimitedTenants\"F\n" +
 	"\n" +
 	"JobFailure\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x0e\n" +

@@ -1,6 +1,10 @@
 package nodev1
 
-import "fmt"
+import (
+	"cmp"
+	"fmt"
+	"slices"
+)
 
 // groupNamesMax limits how many groups one finding lists.
 const groupNamesMax = 10
@@ -21,4 +25,14 @@ func GroupNames(groups []uint64) string {
 		names += fmt.Sprintf(" %d", id)
 	}
 	return names
+}
+
+// TenantLimitAdvice ends the error of a query that its tenant's own limit refuses. Routers recognise such errors by it,
+// also those of released nodes, so it must not change.
+const TenantLimitAdvice = "raise the tenant's skerry_max_reads in the overrides file"
+
+// LongestStalls returns the longest stall of each duty. It reorders its argument.
+func LongestStalls(all []*Stall) []*Stall {
+	slices.SortStableFunc(all, func(a, b *Stall) int { return cmp.Or(cmp.Compare(a.Duty, b.Duty), cmp.Compare(b.Lasting, a.Lasting)) })
+	return slices.CompactFunc(all, func(a, b *Stall) bool { return a.Duty == b.Duty })
 }

@@ -5,10 +5,14 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"maps"
+	"path"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -29,13 +33,15 @@ const (
 
 // failures counts the calls of Pyroscope's API that the router could not serve.
 type failures struct {
-	mu              sync.Mutex
-	id              string
-	refused, failed uint64
-	first, last     time.Time
-	inRun           int // failures since first
-	lastError       string
-	tenants         []string
+	mu               sync.Mutex
+	id               string
+	refused, failed  uint64
+	first, last      time.Time
+	inRun            int // failures since first
+	lastError        string
+	tenants, methods []string
+	// limited holds when tenants were last refused at their own limit.
+	limited map[string]time.Time
 }
 
 // note records the error of a call, unless the caller has caused it.
@@ -56,14 +62,37 @@ func (f *failures) note(ctx context.Context, request any, err error) {
 	} else {
 		f.failed++
 	}
+	tenant := fmt.Sprintf("%.150s", tenantOf(request))
+	if strings.Contains(err.Error(), nodev1.TenantLimitAdvice) {
+		f.noteLimited(tenant)
+		return
+	}
 	if time.Since(f.last) > runGap {
 		f.first, f.tenants, f.inRun = time.Now(), nil, 0
+		f.methods = nil
+	}
+	if route, ok := grpc.Method(ctx); ok && !slices.Contains(f.methods, path.Base(route)) {
+		f.methods = append(f.methods, path.Base(route))
 	}
 	f.inRun++
 	f.last, f.lastError = time.Now(), fmt.Sprintf("%.300s", status.Convert(err).Message())
-	if tenant := fmt.Sprintf("%.150s", tenantOf(request)); tenant != "" && len(f.tenants) < runTenants && !slices.Contains(f.tenants, tenant) {
+	if tenant != "" && len(f.tenants) < runTenants && !slices.Contains(f.tenants, tenant) {
 		f.tenants = append(f.tenants, tenant)
 	}
+}
+
+func (f *failures) noteLimited(tenant string) {
+	if f.limited == nil {
+		f.limited = map[string]time.Time{}
+	}
+	f.forgetLimited()
+	if _, known := f.limited[tenant]; known || len(f.limited) < runTenants {
+		f.limited[tenant] = time.Now()
+	}
+}
+
+func (f *failures) forgetLimited() {
+	maps.DeleteFunc(f.limited, func(_ string, at time.Time) bool { return time.Since(at) > runGap })
 }
 
 // Failures returns the failures of the calls that were received on public ports.
@@ -77,6 +106,9 @@ func (b *Budget) Failures() *nodev1.CallFailures {
 	report := &nodev1.CallFailures{RouterId: f.id, Refused: f.refused, Failed: f.failed}
 	if time.Since(f.last) <= runGap && f.inRun >= runFailures {
 		report.Lasting, report.LastError, report.Tenants = int64(f.last.Sub(f.first)), f.lastError, slices.Clone(f.tenants)
+		report.Methods = slices.Clone(f.methods)
 	}
+	f.forgetLimited()
+	report.LimitedTenants = slices.Sorted(maps.Keys(f.limited))
 	return report
 }

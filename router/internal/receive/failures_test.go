@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
@@ -42,4 +43,14 @@ func TestFailuresOfTheRouterAreCounted(t *testing.T) {
 			t.Errorf("after the run has ended: %v", got)
 		}
 	})
+}
+
+func TestTenantAtItsLimitIsNoOutage(t *testing.T) {
+	b := &Budget{}
+	for range 2 * runFailures {
+		b.failures.note(t.Context(), &metastorev1.GetTenantRequest{TenantId: "noisy"}, status.Error(codes.Unavailable, nodev1.TenantLimitAdvice))
+	}
+	if got := b.Failures(); got.LastError != "" || !slices.Equal(got.LimitedTenants, []string{"noisy"}) {
+		t.Error(got)
+	}
 }

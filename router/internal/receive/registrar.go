@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
 // Port describes what a gRPC port accepts.
@@ -86,7 +87,8 @@ func (m *method) unary(handler grpc.MethodHandler) grpc.MethodHandler {
 			_, _ = interceptor(context.WithValue(ctx, refusedKey{}, true), request, &grpc.UnaryServerInfo{Server: service, FullMethod: m.route},
 				func(context.Context, any) (any, error) { return nil, err })
 		}
-		if err != nil && !m.port.Inner && strings.HasPrefix(m.route, publicRoutes) {
+		unsent := c.refused != nil && !fanout.IsOverload(err) // The caller has not sent a whole, valid request.
+		if err != nil && !unsent && !m.port.Inner && strings.HasPrefix(m.route, publicRoutes) {
 			m.budget.failures.note(ctx, c.request, err)
 		}
 		return response, err

@@ -85,7 +85,9 @@ func (c *Callers) check(ctx context.Context, method string) error {
 	called := nodev1.CalledNames(ctx)
 	if err := called.Mismatch(is); err != nil {
 		c.misdirected.WithLabelValues("stranger").Inc()
-		c.logMisdirected(callerHost(ctx), err)
+		if is.ClusterID != "" || called.NodeID != is.NodeID { // During skerry init, other founders know the cluster first.
+			c.logMisdirected(callerHost(ctx), err)
+		}
 		return status.Error(codes.Unavailable, err.Error())
 	}
 	if called.ClusterID != "" && called.NodeID != "" || introductions[method] && nodev1.KnowsNames(ctx) {

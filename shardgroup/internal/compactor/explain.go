@@ -28,7 +28,7 @@ func (c *Compactor) explain(v statemachine.View, request *nodev1.CompactionStatu
 	config.Paused = config.Paused || v.Paused
 	describer := describer{
 		view: planview.Of(v), config: config, now: g.LogTime(v), limit: reads.ListLimit(request.GetLimit()), onlyJobs: request.GetOnlyJobs(),
-		out: &nodev1.CompactionStatusResponse{Paused: config.Paused},
+		out: &nodev1.CompactionStatusResponse{Paused: config.Paused, Stalls: c.StalledJobs(groupID)},
 	}
 	if describer.out.Merging, err = c.options.Merging(groupID, v); err != nil {
 		return nil, err

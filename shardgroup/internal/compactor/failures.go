@@ -21,19 +21,19 @@ type failures struct {
 	latest []*nodev1.JobFailure
 }
 
-// note records the job failures in an applied decision.
-func (f *failures) note(d schedule.Decision) {
+// noteFailures records the job failures in an applied decision.
+func (p *polls) noteFailures(d schedule.Decision) {
 	for _, grant := range d.Assign {
 		if grant.Reason.Code == planner.AssignedAgain {
-			f.add(grant.Was, grant.Reason)
+			p.failed(grant.Was, grant.Reason)
 		}
 	}
 	for _, failure := range d.Fail {
-		f.add(failure.Was, failure.Reason)
+		p.failed(failure.Was, failure.Reason)
 	}
 	for _, givenUp := range d.GiveUp {
 		if givenUp.Reason.Code != planner.Regrouped {
-			f.add(givenUp.Was, givenUp.Reason)
+			p.failed(givenUp.Was, givenUp.Reason)
 		}
 	}
 }
@@ -45,9 +45,18 @@ func (p *polls) noteLeftOut(ended []schedule.Completion, removed []string) {
 	for _, c := range ended {
 		if slices.ContainsFunc(c.Return, func(b compaction.Batch) bool { return slices.ContainsFunc(b.Blocks, stays) }) {
 			p.metrics.failed.WithLabelValues(levelLabel(c.Was.Level)).Inc()
-			p.failures.add(c.Was, c.Reason)
+			p.failed(c.Was, c.Reason)
+		} else if len(c.Sources) > 0 {
+			p.progress.note(c.Was, true)
+		} else {
+			p.progress.noteCleanup(c.Was)
 		}
 	}
+}
+
+func (p *polls) failed(job schedule.Ref, reason planner.Reason) {
+	p.failures.add(job, reason)
+	p.progress.note(job, false)
 }
 
 func (f *failures) add(job schedule.Ref, reason planner.Reason) {

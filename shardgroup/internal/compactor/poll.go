@@ -50,6 +50,7 @@ type polls struct {
 
 	queue     pollQueue
 	unclaimed unclaimed
+	progress  progress
 	// lastProposal is how long the last decision took to be applied. Only the holder of pollQueue.turn may access it.
 	lastProposal time.Duration
 	// counted is the last count of due jobs. Only the holder of pollQueue.turn may access it.
@@ -227,7 +228,7 @@ func (p *polls) once(ctx context.Context, batch []*waiter) (decision, error) {
 	p.metrics.decisions.WithLabelValues("applied").Inc()
 	p.metrics.reported(d.Decision)
 	p.metrics.carriedOut(d.Decision)
-	p.failures.note(d.Decision)
+	p.noteFailures(d.Decision)
 	p.noteLeftOut(d.Complete, p.removeEmptySegments(ctx, d.Complete))
 	return d, nil
 }

@@ -60,12 +60,7 @@ func (o *operating) isolate(ctx context.Context, tenant string) (*nodev1.Operate
 	return begun, nil
 }
 
-func undoIsolation(tenant string) string {
-	if strings.HasPrefix(tenant, "-") {
-		return "skerry tenants isolate -undo -- " + shell.Quote(tenant)
-	}
-	return "skerry tenants isolate -undo " + shell.Quote(tenant)
-}
+func undoIsolation(tenant string) string { return shell.Command("tenants isolate -undo", tenant) }
 
 // mayIsolate returns an error if a tenant cannot leave the given groups now.
 func (o *operating) mayIsolate(tenant string, sources []uint64) error {

@@ -42,6 +42,8 @@ type Deletions struct {
 	// undeleted maps a group id to a *nodev1.UndeletedObjects. It has an entry for each group that the node leads and in which the
 	// check of a deletion has failed.
 	undeleted sync.Map
+	// stalls maps the id of a led group to a []*nodev1.Stall.
+	stalls sync.Map
 }
 
 // New returns the deletion service of a node.

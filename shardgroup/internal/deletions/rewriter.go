@@ -27,6 +27,10 @@ const (
 	// A tenant is scanned again after a quarter of the time since its last deletion, but at least every rescanMax. Later scans find blocks that were busy or
 	// whose rewrite failed, and blocks that have since arrived through a transfer, a range move, a rebuild or an undo of retention.
 	rescanMax = time.Hour
+	// While blocks are left, the pause is at most rescanUnfinished. The deletion has stalled if for stallTime every scan
+	// finds as many as the one before.
+	rescanUnfinished = 5 * time.Minute
+	stallTime        = 30 * time.Minute
 )
 
 // rewriter creates the jobs that rewrite a group's blocks without their deleted services. A new leader rebuilds all its state by scanning.
@@ -35,8 +39,9 @@ type rewriter struct {
 	group   *raft.Replica
 	tenants map[string]*backlog
 	// ranges are the group's ranges of tenants, and room is the number of jobs that the current pass may still create.
-	ranges []*clusterv1.RangeRef
-	room   int
+	ranges  []*clusterv1.RangeRef
+	room    int
+	stalled []*nodev1.Stall
 }
 
 // backlog holds the blocks with deleted services that the last scan of a tenant has found, and that have not been handled yet.
@@ -45,6 +50,10 @@ type backlog struct {
 	deletedAt int64
 	blocks    []candidate
 	nextScan  time.Time
+	// The last scan has found this many blocks, as have all scans since the given time. oldest is one of them.
+	found  int
+	since  time.Time
+	oldest ulid.ULID
 }
 
 type candidate struct {
@@ -54,7 +63,9 @@ type candidate struct {
 
 func (d *Deletions) rewriteBlocks(ctx context.Context, g *raft.Replica) {
 	r := &rewriter{Deletions: d, group: g, tenants: map[string]*backlog{}}
-	for loops.Pause(ctx, d.options.Interval) {
+	defer d.stalls.Delete(g.GroupID)
+	for ; loops.Pause(ctx, d.options.Interval); d.stalls.Store(g.GroupID, nodev1.LongestStalls(r.stalled)) {
+		r.stalled = nil
 		cluster, bucket := d.options.Cluster, d.options.Bucket
 		if !cluster.Supports(clusterv1.FeatureServiceDeletion) || cluster.Restoring() || bucket.Mirrored() || !bucket.Allows() {
 			continue
@@ -96,11 +107,22 @@ func (r *rewriter) pass(ctx context.Context) error {
 			r.tenants[tenant] = &backlog{deletedAt: record.GetServicesAt()}
 		}
 		b := r.tenants[tenant]
+		stopped := record.GetFutileRewrites() >= statemachine.FutileRewritesMax
+		if b.found > 0 && len(b.blocks) == 0 && (stopped || time.Since(b.since) >= stallTime) {
+			r.stalled = append(r.stalled, &nodev1.Stall{
+				Duty: nodev1.Stall_DUTY_REWRITES, GroupId: r.group.GroupID, Lasting: int64(time.Since(b.since)),
+				Failures: record.GetFutileRewrites(), Oldest: "block " + b.oldest.String(), Tenant: tenant,
+			})
+		}
 		if len(b.blocks) == 0 && time.Now().Before(b.nextScan) {
 			continue
 		}
 		failed := r.work(ctx, tenant, b, record)
-		b.nextScan = time.Now().Add(min(time.Duration(now-b.deletedAt)/4, rescanMax))
+		pause := min(time.Duration(now-b.deletedAt)/4, rescanMax)
+		if b.found > 0 {
+			pause = min(pause, rescanUnfinished)
+		}
+		b.nextScan = time.Now().Add(pause)
 		if failed != nil {
 			err, b.blocks, b.nextScan = failed, nil, time.Now().Add(5*r.options.Interval)
 		}
@@ -123,12 +145,22 @@ func (r *rewriter) work(ctx context.Context, tenant string, b *backlog, record *
 		if _, err := r.group.ReadStale(statemachine.ServiceDeletions{Context: ctx, Ranges: r.ranges, Tenant: tenant, Found: found}); err != nil {
 			return err
 		}
+		if len(b.blocks) != b.found {
+			b.found = len(b.blocks)
+			b.since = time.Now()
+		}
+		if b.found > 0 {
+			b.oldest = slices.MinFunc(b.blocks, func(x, y candidate) int { return x.id.Compare(y.id) }).id
+		}
 	}
 	for steps := 0; steps < stepsMax && len(b.blocks) > 0; steps++ {
 		if done, err := r.handle(ctx, tenant, b.blocks[0], deleted, stopped); !done || err != nil {
 			return err
 		}
 		b.blocks = b.blocks[1:]
+		if b.found > rewritesMax { // The blocks advance only as jobs end, which may take hours.
+			b.since = time.Now()
+		}
 	}
 	return nil
 }
@@ -177,4 +209,11 @@ func (r *rewriter) hasJob(name string) (exists bool) {
 		return err
 	})
 	return exists
+}
+
+// StalledDeletions returns the deletion of a service that has not advanced for the longest time in a group, if any.
+func (d *Deletions) StalledDeletions(group uint64) []*nodev1.Stall {
+	found, _ := d.stalls.Load(group)
+	stalls, _ := found.([]*nodev1.Stall)
+	return stalls
 }

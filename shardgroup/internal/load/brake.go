@@ -51,7 +51,18 @@ type latencies struct {
 	// calls counts the calls since the last Look, and slow those of them that exceeded bound.
 	calls, slow int
 	// all counts every call since the start, by its latency.
-	all [nodev1.LatencyBuckets]uint64
+	all  [nodev1.LatencyBuckets]uint64
+	last time.Time
+}
+
+// Done returns the number of calls since the process started, and the end of the last one.
+func (b *Brake) Done(call Call) (calls uint64, last time.Time) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, n := range b.kinds[call].all {
+		calls += n
+	}
+	return calls, b.kinds[call].last
 }
 
 // Latencies returns the number of calls in each latency bucket since the process started.
@@ -69,6 +80,7 @@ func (b *Brake) Took(call Call, began, ended time.Time) {
 	defer b.mu.Unlock()
 	l := &b.kinds[call]
 	l.all[bucket]++
+	l.last = ended
 	l.calls++
 	if l.bound > 0 && took > l.bound {
 		l.slow++

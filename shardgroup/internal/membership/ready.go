@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/shell"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
@@ -65,7 +66,7 @@ func (j *joiner) waiting() error {
 	if outside, ok := errors.AsType[*outsideError](fault); ok {
 		return outside
 	}
-	return fmt.Errorf("set -join to join an existing cluster, or create a cluster with skerry init%s", because(fault))
+	return fmt.Errorf("set -join to join an existing cluster, or create a cluster with %s%s", shell.Command("init"), because(fault))
 }
 
 func (m *Member) judge() error {

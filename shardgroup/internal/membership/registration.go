@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skerrydb/skerry/internal/dns"
+	"github.com/skerrydb/skerry/internal/shell"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -120,8 +121,8 @@ func (r *registrar) registration(ctx context.Context, m *clusterv1.Map, came *cl
 				at = " -addr " + leader
 			}
 			return nil, fmt.Errorf("address %[1]s belongs to node %[2]s; to reuse the address once all nodes run this release, "+
-				"run: skerry upgrade finalize%[3]s; if node %[2]s will never come back: skerry replace %[2]s -force%[3]s",
-				address, other.GetNodeId(), at)
+				"run: %[4]s%[3]s; if node %[2]s will never come back: %[5]s%[3]s",
+				address, other.GetNodeId(), at, shell.Command("upgrade finalize"), shell.Command("replace ? -force", other.GetNodeId()))
 		}
 		if err := r.checkOver(ctx, other, came, processID); err != nil {
 			return nil, fmt.Errorf("address %s belongs to node %s, and %w", address, other.GetNodeId(), err)

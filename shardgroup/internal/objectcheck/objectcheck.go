@@ -56,6 +56,7 @@ var labels = map[nodev1.BrokenBlock_Problem]string{absent: "absent", resized: "r
 type Checker struct {
 	bucket  *owner.Bucket
 	cluster *cluster.Cluster
+	limits  func(tenant string) *nodev1.TenantLimits
 	log     *zap.Logger
 	found   *prometheus.CounterVec
 	listed  *prometheus.GaugeVec
@@ -77,9 +78,9 @@ type block struct {
 func (b block) object() string { return blockobject.Of(b.Tenant, b.Shard, b.Level, b.id).Name() }
 
 // New returns a Checker that does nothing until Run is called.
-func New(bucket *owner.Bucket, cluster *cluster.Cluster, log *zap.Logger) *Checker {
+func New(bucket *owner.Bucket, cluster *cluster.Cluster, limits func(tenant string) *nodev1.TenantLimits, log *zap.Logger) *Checker {
 	c := &Checker{
-		bucket: bucket, cluster: cluster, log: log, broken: map[block]nodev1.BrokenBlock_Problem{},
+		bucket: bucket, cluster: cluster, limits: limits, log: log, broken: map[block]nodev1.BrokenBlock_Problem{},
 		found: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_broken_blocks_total",
 			Help: "Indexed blocks that were found broken, by problem: the object is absent or resized, or the block keeps failing in compaction.",
@@ -271,6 +272,8 @@ func (w *walk) step(ctx context.Context) error {
 		size, err := v.ObjectBytes(b.Tenant, b.Shard, b.id)
 		switch {
 		case err != nil || !serves(v, b):
+		case lost && w.expired(v, b):
+			w.note(b, none)
 		case lost:
 			w.note(b, absent)
 		case size != 0 && size != uint64(object.Size):
@@ -280,6 +283,21 @@ func (w *walk) step(ctx context.Context) error {
 		}
 		return err
 	})
+}
+
+// expired reports whether all data of a tenant's block is past its period. A lifecycle rule may then remove the object
+// some hours before retention removes the block.
+func (w *walk) expired(v statemachine.View, b block) (expired bool) {
+	limits := w.limits(b.Tenant)
+	if b.Tenant == "" || limits.GetRetention() == 0 || limits.GetRetentionError() != "" {
+		return false
+	}
+	err := v.Index.EachBlock(index.KeyOf(b.id, b.Tenant, b.Shard), func(info index.BlockInfo) {
+		if info.ID == b.id {
+			expired = time.Since(time.UnixMilli(info.Max)) >= time.Duration(limits.GetRetention())
+		}
+	})
+	return expired && err == nil
 }
 
 // advance goes to the next index shard that has blocks. After the last one the walk rests, and then starts again.

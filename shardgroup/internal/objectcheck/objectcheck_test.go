@@ -9,7 +9,7 @@ import (
 )
 
 func TestFailingBlocksHideNoLostObject(t *testing.T) {
-	c, lost := New(nil, nil, zap.NewNop()), block{id: ulid.ULID{1}}
+	c, lost := New(nil, nil, nil, zap.NewNop()), block{id: ulid.ULID{1}}
 	for range 2 { // Each review notes the failing blocks again.
 		for i := range byte(brokenMax + 1) {
 			c.note(block{id: ulid.ULID{0, i}}, failing)

@@ -159,7 +159,7 @@ func (b *Bucket) CheckFree(ctx context.Context) error {
 			store, RecordName)
 	}
 	return status.Errorf(codes.FailedPrecondition, "%s belongs to cluster %s, and a new cluster would know none of the bucket's blocks: "+
-		"bring back the old volumes, restore a backup with skerry init -restore, or use another bucket", store, found.ClusterID)
+		"bring back the old volumes, restore a backup with skerry init -nodes HOST:PORT,... -restore BACKUP, or use another bucket", store, found.ClusterID)
 }
 
 // CompleteTakeOver writes the owner record after the directory has accepted an operator's takeover.

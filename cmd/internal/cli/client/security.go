@@ -7,10 +7,10 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	"github.com/skerrydb/skerry/cmd/internal/security/access"
 	"github.com/skerrydb/skerry/cmd/internal/security/audit"
 	"github.com/skerrydb/skerry/cmd/internal/security/certs"
+	"github.com/skerrydb/skerry/internal/shell"
 )
 
 // Security holds the flags for TLS and for the caller's credentials.
@@ -48,8 +48,7 @@ func (s *Security) Given() string {
 		{"tls-server-name", s.Certs.ServerName}, {"token-file", s.tokenFile},
 	} {
 		if f[1] != "" {
-			value, _ := output.QuoteForBash(f[1], 0)
-			out.WriteString(" -" + f[0] + " " + value)
+			out.WriteString(" -" + f[0] + " " + shell.Quote(f[1]))
 		}
 	}
 	return out.String()

@@ -16,7 +16,7 @@ func TestGivenSecurity(t *testing.T) {
 	if err := set.Parse([]string{"-tls-ca", "my ca.pem", "-token-file=t"}); err != nil {
 		t.Fatal(err)
 	}
-	if got, want := s.Given(), ` -tls-ca my\ ca.pem -token-file t`; got != want {
+	if got, want := s.Given(), ` -tls-ca 'my ca.pem' -token-file t`; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	s.DeclarePlaintext(set)

@@ -5,14 +5,17 @@
 package flags
 
 import (
+	"cmp"
 	"errors"
 	"flag"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/operation"
+	"github.com/skerrydb/skerry/internal/shell"
 	"github.com/skerrydb/skerry/internal/spelling"
 )
 
@@ -43,6 +46,27 @@ func New(name string) *flag.FlagSet {
 // Parse sets the flags in args, at any position, and returns the positional arguments. A flag may have one dash or two, and its
 // value may start with a dash. "--" ends the flags, and "-" is positional. The error is either flag.ErrHelp or a UsageError.
 func Parse(set *flag.FlagSet, args []string) ([]string, error) {
+	return parseChecked(set, args, func(*flag.Flag) error { return nil })
+}
+
+// ParseOnce is like Parse, but refuses a second value for a flag that would forget the first. Flags about the
+// connection and the output may be overridden, as wrapper scripts do.
+func ParseOnce(set *flag.FlagSet, args []string) ([]string, error) {
+	values := map[string]string{}
+	return parseChecked(set, args, func(f *flag.Flag) error {
+		_, isList := f.Value.(*List)
+		if isList || f.Name == "o" || f.Name == "timeout" || slices.Contains(shell.Carried, f.Name) {
+			return nil
+		}
+		if first, repeated := values[f.Name]; repeated && first != f.Value.String() {
+			return fmt.Errorf("-%s takes one value: run the command once for each; nothing was changed", f.Name)
+		}
+		values[f.Name] = f.Value.String()
+		return nil
+	})
+}
+
+func parseChecked(set *flag.FlagSet, args []string, check func(*flag.Flag) error) ([]string, error) {
 	var positional []string
 	for len(args) > 0 {
 		arg := args[0]
@@ -66,7 +90,8 @@ func Parse(set *flag.FlagSet, args []string) ([]string, error) {
 			}
 			return nil, Usage(withNearest(set, arg, err))
 		}
-		if err := checkPath(set.Lookup(nameOf(arg))); err != nil {
+		f := set.Lookup(nameOf(arg))
+		if err := cmp.Or(checkPath(f), check(f)); err != nil {
 			return nil, Usage(err)
 		}
 		args = args[n:]

@@ -4,8 +4,8 @@ import (
 	"encoding/csv"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
-	"strings"
 )
 
 // CSV turns the text output of a command into CSV. The first Grid that is written to it goes to Table. All other text goes to the
@@ -38,10 +38,8 @@ func (c *CSV) writeTable(g *Grid) error {
 	return csv.NewWriter(c.Table).WriteAll(records)
 }
 
-// asText puts an apostrophe before text that a spreadsheet would run as a formula (invariant names-stay-text).
-func asText(words string) string {
-	if strings.IndexAny(strings.TrimSpace(words), "=+-@") == 0 {
-		return "'" + words
-	}
-	return words
-}
+// formula matches what a spreadsheet would run, also if it splits the line at another separator than the comma.
+var formula = regexp.MustCompile(`(^|[;,|\t])([\s\pZ"]*[=+\-@])`)
+
+// asText puts an apostrophe before each part of a text that could become a formula (invariant names-stay-text).
+func asText(words string) string { return formula.ReplaceAllString(words, "$1'$2") }

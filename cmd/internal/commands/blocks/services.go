@@ -18,6 +18,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	"github.com/skerrydb/skerry/internal/retry"
+	"github.com/skerrydb/skerry/internal/shell"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -30,7 +31,7 @@ const stallTime = time.Hour
 
 // stallAdvice tells the user how to find out why a deletion makes no progress.
 const stallAdvice = "see that compaction-workers run, and look for lost or damaged blocks with skerry doctor and skerry check objects; " +
-	"skerry block remove takes such a block out"
+	"to take such a block out: skerry block remove -dry-run OBJECT"
 
 // openSegmentTime is how long a segment-writer may still put new profiles into a segment that it has opened: four times Pyroscope's
 // default. A deletion covers the segments that were open at its cutoff time, so the commands wait this long before they report it.
@@ -70,11 +71,6 @@ func sayWhatStays(ctx context.Context, std cli.Streams, c *client.Client, admin 
 	}
 }
 
-func quoted(text string) string {
-	text, _ = output.QuoteForBash(text, 0)
-	return text
-}
-
 // deleteService runs "tenants delete -service".
 func deleteService(ctx context.Context, std cli.Streams, c *client.Client, request *adminv1.DeleteServiceRequest, confirm string, wait bool) error {
 	name := request.Tenant + "/" + request.Service
@@ -84,7 +80,7 @@ func deleteService(ctx context.Context, std cli.Streams, c *client.Client, reque
 	case request.DryRun && (request.Retry || wait):
 		return flags.Usagef("-dry-run cannot be combined with -retry or -wait")
 	case confirm != name && !request.DryRun && !request.Retry:
-		return flags.Usagef("this cannot be undone: to delete all that %q has sent add -confirm %s, or see what that is with -dry-run", name, quoted(name))
+		return flags.Usagef("this cannot be undone: to delete all that %q has sent add -confirm %s, or see what that is with -dry-run", name, shell.Quote(name))
 	}
 	conn, err := c.Dial()
 	if err != nil {
@@ -110,7 +106,7 @@ func deleteService(ctx context.Context, std cli.Streams, c *client.Client, reque
 		retry.Pause(ctx, openSegmentTime)
 	}
 	if !request.DryRun && !wait {
-		text += "; to follow the progress, run: skerry tenants deletions " + quoted(request.Tenant)
+		text += "; to follow the progress, run: " + shell.Command("tenants deletions", request.Tenant)
 	}
 	err = client.Show(std, c, d, func(w io.Writer) error { _, err := fmt.Fprintln(w, text); return err }, nil)
 	if err == nil && wait {
@@ -138,7 +134,7 @@ func awaitDeletion(ctx context.Context, std cli.Streams, c *client.Client, admin
 		at := slices.IndexFunc(response.GetDeletions(), func(d *nodev1.ServiceDeletion) bool { return d.GetService() == service })
 		switch {
 		case err != nil:
-			return fmt.Errorf("the service is deleted, but the progress is not known: %w; see: skerry tenants deletions %s", err, quoted(tenant))
+			return fmt.Errorf("the service is deleted, but the progress is not known: %w; see: %s", err, shell.Command("tenants deletions", tenant))
 		case at < 0:
 			return errors.New("the cluster no longer knows the deletion: if it was restored from a backup, delete the service again")
 		}
@@ -163,15 +159,14 @@ func awaitDeletion(ctx context.Context, std cli.Streams, c *client.Client, admin
 
 // needsOperator returns an error if a deletion cannot end by itself.
 func needsOperator(tenant string, d *nodev1.ServiceDeletion) error {
-	command := fmt.Sprintf("skerry tenants delete %s -service %s", quoted(tenant), quoted(d.GetService()))
 	switch {
 	case d.GetIncomplete():
-		return fmt.Errorf("the deletion of %q has not reached all groups, so queries may still find the data: run again: %s -confirm %s",
-			d.GetService(), command, quoted(tenant+"/"+d.GetService()))
+		return fmt.Errorf("the deletion of %q has not reached all groups, so queries may still find the data: run again: %s",
+			d.GetService(), shell.Command("tenants delete ? -service ? -confirm ?", tenant, d.GetService(), tenant+"/"+d.GetService()))
 	case d.GetStopped():
 		return fmt.Errorf("%q stays hidden, but no space was freed in %s, because compaction-workers copy the deleted data: "+
-			"run them with -compaction-worker.metadata-source=metastore, and then: %s -retry",
-			d.GetService(), output.Plural(d.GetBlocks(), "block"), command)
+			"run them with -compaction-worker.metadata-source=metastore, and then: %s",
+			d.GetService(), output.Plural(d.GetBlocks(), "block"), shell.Command("tenants delete ? -service ? -retry", tenant, d.GetService()))
 	case d.GetPaused():
 		return fmt.Errorf("%q stays hidden, but no space is freed while compaction is paused: to go on, run: skerry compaction resume", d.GetService())
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli/usage"
 	"github.com/skerrydb/skerry/internal/retry"
+	"github.com/skerrydb/skerry/internal/shell"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/router"
@@ -241,8 +242,7 @@ func setUpTenantsDelete(set *flag.FlagSet) cli.Action {
 			return flags.Usagef("-confirm names a service, but -service is missing; nothing was deleted")
 		}
 		if *sure != args[0] {
-			again, _ := output.QuoteForBash(args[0], 0)
-			return flags.Usagef("this cannot be undone: to delete all data of %q add -confirm %s", args[0], again)
+			return flags.Usagef("this cannot be undone: to delete all data of %q add -confirm %s", args[0], shell.Quote(args[0]))
 		}
 		conn, err := c.Dial()
 		if err != nil {

@@ -148,9 +148,8 @@ func (g raftGroupView) faults(shorten func(string) string) string {
 func groupsCreateCommand() cli.Command {
 	return cli.Command{
 		Name: "groups create", Summary: "create groups, and with -fill rebalance ranges onto them",
-		Detail: `The directory chooses the nodes. With -fill a rebalance follows: see skerry rebalance
-status. Without -fill the groups stay empty until you run skerry rebalance start or
-skerry ranges move.
+		Detail: `The directory chooses the nodes. With -fill a rebalance follows: see skerry rebalance status.
+Without -fill the groups stay empty until you run skerry rebalance start or skerry ranges move.
 
 ` + change.Help,
 		Setup: setUpGroupsCreate,

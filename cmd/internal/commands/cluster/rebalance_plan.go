@@ -15,6 +15,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	"github.com/skerrydb/skerry/cmd/internal/config/clustersettings"
 	"github.com/skerrydb/skerry/internal/retry"
+	"github.com/skerrydb/skerry/internal/shell"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -43,7 +44,7 @@ divided by the mean of all groups, so 1 is perfectly even.
 				}
 				view, last := newPlanView(plan), noMoves
 				if !plan.Empty() {
-					last = "to carry out this plan: skerry rebalance start -plan " + output.OneLine(view.ID)
+					last = "to carry out this plan: " + shell.Command("rebalance start -plan ?", view.ID)
 				} else if plan.GetHindered() {
 					last = hindered
 				}

@@ -14,6 +14,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/internal/shell"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -70,7 +71,7 @@ func heldBack(state clusterstate.State) error {
 			steps = append(steps, fmt.Sprintf("node %s runs release %q: restart it with the new release", id, node.GetVersion()))
 		default:
 			steps = append(steps, fmt.Sprintf("node %[1]s is silent, and last ran release %[2]q: start it with the new release; "+
-				"if it will never come back, start a new node in its place, then: skerry replace %[1]s", id, node.GetVersion()))
+				"if it will never come back, start a new node in its place, then: %[3]s", id, node.GetVersion(), shell.Command("replace", id)))
 		}
 	}
 	if len(steps) == 0 {

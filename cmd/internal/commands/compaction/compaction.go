@@ -216,7 +216,7 @@ func writeCompactionStatus(w io.Writer, view compactionView, answer *adminv1.Com
 		state = "paused: no jobs are created or assigned; resume with: skerry compaction resume"
 	case len(paused) > 0:
 		state = fmt.Sprintf("paused in groups %v; resume with: skerry compaction resume", paused)
-	case verdict.Level != doctor.Good:
+	case verdict.Remedy != "":
 		state = strings.TrimPrefix(verdict.Cause, "compaction is ") + "; " + verdict.Remedy
 	}
 	_, err := fmt.Fprintf(w, "compaction  %s\ntombstones  %s held, %s not assigned to a job\n", state, output.Thousands(tombstones), output.Thousands(waiting))

@@ -40,7 +40,7 @@ func (table commands) addNodes(ctx context.Context, std cli.Streams, args []stri
 	if err != nil {
 		return err
 	}
-	fmt.Fprint(std.Out, "Running skerry rebalance start -wait ...\n\n")
+	fmt.Fprint(std.Out, "Running skerry rebalance start -wait:\n\n")
 	// The environment may hold credentials for another cluster, which the demo does not accept.
 	std.Env = nil
 	return cli.Dispatch(ctx, std, table, []string{"rebalance", "start", "-wait", "-addr", r.Address})

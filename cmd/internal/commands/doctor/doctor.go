@@ -97,7 +97,7 @@ func newDoctorView(found *diagnosis.Survey) doctorView {
 	}
 	findings := found.Findings()
 	slices.SortStableFunc(findings, func(a, b *nodev1.Finding) int {
-		return cmp.Or(cmp.Compare(b.GetSeverity(), a.GetSeverity()), strings.Compare(a.GetCode(), b.GetCode()), strings.Compare(a.GetSubject(), b.GetSubject()))
+		return cmp.Or(diagnosis.CompareFindings(a, b), strings.Compare(a.GetSubject(), b.GetSubject()))
 	})
 	for _, f := range findings {
 		switch f.GetSeverity() {

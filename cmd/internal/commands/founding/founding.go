@@ -20,6 +20,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/recoverycli"
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
 	"github.com/skerrydb/skerry/cmd/internal/server/signpost"
+	"github.com/skerrydb/skerry/internal/shell"
 	"github.com/skerrydb/skerry/shardgroup/backup"
 )
 
@@ -31,7 +32,7 @@ lists the addresses to use instead.
 
 If access control is enabled, the command requires the role node.
 
-A single-node cluster loses its data if its disk fails. To add nodes later: skerry node -join.
+A single-node cluster loses its data if its disk fails. To add nodes later: skerry node -join HOST:PORT
 
 -unattended makes the command safe to run repeatedly, as in a job. It succeeds if any of the
 nodes already has a cluster, and creates no cluster if another cluster owns the nodes' bucket.
@@ -151,15 +152,15 @@ func nextSteps(out io.Writer, first, all, security string) error {
 	_, err := fmt.Fprintf(out, `
 Next:
 
-  skerry status -addr %s%s
-  skerry router -join %s     (serves clients; or give nodes a -grpc.address)
-  skerry node -join %s ...   (adds a node, on another machine)
-`, first, security, all, all)
+  %s%s
+  %s     (serves clients; or give nodes a -grpc.address)
+  %s ...   (adds a node, on another machine)
+`, shell.Command("status -addr ?", first), security, shell.Command("router -join ?", all), shell.Command("node -join ?", all))
 	return err
 }
 
 // errFounders reports an invalid number of initial nodes.
-var errFounders = errors.New("a cluster is created with 1, 3 or 5 nodes; others join it later: skerry node -join")
+var errFounders = errors.New("a cluster is created with 1, 3 or 5 nodes; others join it later: skerry node -join HOST:PORT")
 
 func checkAddresses(addresses []string) error {
 	if n := len(addresses); n == 0 || n > foundersMax || n%2 == 0 {

@@ -12,6 +12,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/recoverycli"
+	"github.com/skerrydb/skerry/internal/shell"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -87,8 +88,8 @@ func judgeName(address string, nodes []*nodev1.HelloResponse, silent []string) e
 	for _, node := range nodes {
 		if id := node.GetClusterId(); id != "" {
 			return fmt.Errorf("%s resolves to several nodes, and %s belongs to cluster %s already: "+
-				"other nodes join that cluster automatically when started with: skerry node -join %s",
-				address, node.GetNode().GetApiAddress(), id, address)
+				"other nodes join that cluster automatically when started with: %s",
+				address, node.GetNode().GetApiAddress(), id, shell.Command("node -join ?", address))
 		}
 		founders = append(founders, node.GetNode().GetApiAddress())
 	}
@@ -101,7 +102,8 @@ func judgeName(address string, nodes []*nodev1.HelloResponse, silent []string) e
 	}
 	switch n := len(founders); n {
 	case 1, 3, 5:
-		return fmt.Errorf("%s resolves to %d nodes: name each node separately: skerry init -nodes %s", address, n, strings.Join(founders, ","))
+		return fmt.Errorf("%s resolves to %d nodes: name each node separately: %s",
+			address, n, shell.Command("init -nodes ?", strings.Join(founders, ",")))
 	case 2:
 		return fmt.Errorf("%s resolves to 2 nodes, %s: %w: start a third node first", address, strings.Join(founders, " and "), errFounders)
 	default:
@@ -109,6 +111,7 @@ func judgeName(address string, nodes []*nodev1.HelloResponse, silent []string) e
 		if n > foundersMax {
 			few = foundersMax
 		}
-		return fmt.Errorf("%s resolves to %d nodes: %w: skerry init -nodes %s", address, n, errFounders, strings.Join(founders[:few], ","))
+		return fmt.Errorf("%s resolves to %d nodes: %w: %s",
+			address, n, errFounders, shell.Command("init -nodes ?", strings.Join(founders[:few], ",")))
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/internal/shell"
 	"github.com/skerrydb/skerry/shardgroup"
 	"github.com/skerrydb/skerry/statemachine"
 	"github.com/skerrydb/skerry/storage/kv"
@@ -31,7 +32,7 @@ func setUpInspectCheck(set *flag.FlagSet) cli.Action {
 				return nil
 			}
 			return fmt.Errorf("%s; in a cluster, start a node with an empty data directory, then run: skerry replace NODE; "+
-				"for a single server, save what can be read: skerry backup -data-dir %s -to PLACE", output.Plural(c.faults, "fault"), s.dataDir)
+				"for a single server, save what can be read: %s", output.Plural(c.faults, "fault"), shell.Command("backup -data-dir ? -to PLACE", s.dataDir))
 		})
 	})
 }

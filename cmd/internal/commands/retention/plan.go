@@ -15,6 +15,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/internal/shell"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -269,7 +270,7 @@ func writeQuestions(w io.Writer, questions []*nodev1.RetentionQuestion) error {
 		// Suggest one approval command for each retention period. The groups were queried at slightly different times, so their
 		// cutoff times differ. The command uses the earliest cutoff, which is valid for all groups.
 		if i == 0 || q.GetPeriod() != questions[i-1].GetPeriod() {
-			commands = append(commands, fmt.Sprintf("skerry retention approve -period %s -until %s\n", periodText(q.GetPeriod()), first(questions[i:])))
+			commands = append(commands, shell.Command("retention approve -period ? -until ?", periodText(q.GetPeriod()), first(questions[i:]))+"\n")
 		}
 	}
 	return output.WriteAll(w, output.Titled("waits for approval", table), func(w io.Writer) error {

@@ -512,3 +512,7 @@ func TestUnfinishedDeletionsAreAnnounced(t *testing.T) {
 		t.Errorf("%q, %v", notes, err)
 	}
 }
+
+func (f *fakeCluster) ClusterState(context.Context, *adminv1.ClusterStateRequest, ...grpc.CallOption) (*adminv1.ClusterStateResponse, error) {
+	return &adminv1.ClusterStateResponse{}, nil
+}

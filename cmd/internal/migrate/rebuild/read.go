@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/internal/records"
+	"github.com/skerrydb/skerry/internal/shell"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/storage/objects"
@@ -113,7 +114,7 @@ func (r *run) removalOf(o *object) *records.Removal {
 }
 
 func removedText(removal *records.Removal) string {
-	return "an operator has removed the block; to add it again: skerry rebuild -leave-out " + records.Record{Removal: removal}.ID()
+	return "an operator has removed the block; to add it again: " + shell.Command("rebuild -leave-out ?", records.Record{Removal: removal}.ID())
 }
 
 // classify notes what is known of a block without comparing it with others.
@@ -152,7 +153,7 @@ func (r *run) classify(o *object) {
 	}
 	if slices.Contains(r.quarantined, o.location.ID.String()) {
 		o.bar(Quarantined, "an earlier attempt to add this block made a replica stop; "+
-			"once the cause is fixed, run: skerry dlq retry "+rejectedKey(o))
+			"once the cause is fixed, run: "+shell.Command("dlq retry", rejectedKey(o)))
 	}
 }
 

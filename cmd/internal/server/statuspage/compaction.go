@@ -36,6 +36,7 @@ func (p *Pages) compaction(ctx context.Context, f *frame) (v compactionView) {
 	activityCall := call(ctx, p.admin.GetActivity, &nodev1.ActivityRequest{})
 	response, err := p.admin.CompactionStatus(ctx, &adminv1.CompactionStatusRequest{Limit: jobsPerGroup})
 	v.Verdict = diagnosis.CompactionVerdict(response)
+	v.Verdict.Remedy = f.complete(v.Verdict.Remedy)
 	if f.failed("Compaction cannot be shown", err) {
 		return v
 	}

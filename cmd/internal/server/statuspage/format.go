@@ -19,18 +19,19 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	"github.com/skerrydb/skerry/internal/netfault"
+	"github.com/skerrydb/skerry/internal/shell"
 	diagnosis "github.com/skerrydb/skerry/planner/doctor"
 )
 
 // functions are what templates may call.
 var functions = template.FuncMap{
 	"count": output.Thousands, "size": output.Size, "plural": plural, "short": output.Short, "span": span, "text": text,
-	"number": number, "percent": percent, "tenantLink": tenantLink, "quoted": quoted,
+	"number": number, "percent": percent, "tenantLink": tenantLink, "quoted": shell.Quote,
 	"length": func(n int) string { return output.Thousands(uint64(n)) },
 	"nanos":  func(d int64) string { return span(time.Duration(d)) },
 	"millis": func(at int64) string { return moment(time.UnixMilli(at)) },
 	"cutoff": func(at uint64) string { return moment(time.UnixMilli(int64(at))) },
-	"moment": moment, "plain": netfault.Plain, "phrases": phrases, "sentence": diagnosis.Sentence,
+	"moment": moment, "plain": netfault.Plain, "phrases": shell.Split, "sentence": diagnosis.Sentence,
 	"ago": ago, "seconds": func(s float64) string { return span(time.Duration(s * float64(time.Second))) },
 }
 
@@ -82,18 +83,6 @@ func text(s string) string {
 		return strconv.Quote(s)
 	}
 	return s
-}
-
-// quoted quotes a word for bash or zsh.
-func quoted(word string) string {
-	if text(word) == word {
-		return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
-	}
-	var escaped strings.Builder
-	for _, b := range []byte(word) {
-		fmt.Fprintf(&escaped, `\x%02x`, b)
-	}
-	return "$'" + escaped.String() + "'"
 }
 
 func tenantLink(tenant string) string { return "tenant?" + url.Values{"name": {tenant}}.Encode() }

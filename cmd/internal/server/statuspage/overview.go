@@ -6,7 +6,7 @@ import (
 	"maps"
 	"regexp"
 	"slices"
-	"strings"
+	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli/survey"
 	diagnosis "github.com/skerrydb/skerry/planner/doctor"
@@ -21,14 +21,21 @@ const maxPerCard = 10
 type overviewView struct {
 	Verdict diagnosis.Verdict
 	// Cards are sorted by severity.
-	Cards               []*card
-	Cluster             *clusterv1.Cluster
-	Nodes, NodesAlive   int
-	Blocks, ObjectBytes uint64
+	Cards             []*card
+	Cluster           *clusterv1.Cluster
+	Nodes, NodesAlive int
+	totals
+	// Moving is set while two groups hold the same range. The totals are then those from before, if there are any.
+	Moving bool
 	// GroupsMissing is set if the sizes lack a group, because none of its nodes responded.
 	GroupsMissing bool
 	Versions      []string
 	Charts        []chart
+}
+
+type totals struct {
+	Blocks, ObjectBytes uint64
+	Counted             time.Time
 }
 
 // card holds the findings with one severity and code. Adjacent findings that share a consequence and a remedy show them once, on the last finding.
@@ -41,13 +48,10 @@ type card struct {
 
 type finding struct{ Subject, Cause, Consequence, Remedy string }
 
-// phrase is a part of a finding's advice: plain words, followed by a command to copy.
-type phrase struct{ Words, Command string }
-
 func (p *Pages) overview(ctx context.Context, f *frame) overviewView {
 	found := p.survey(ctx)
 	m := found.Status.GetMap()
-	readable := survey.Readable(m)
+	readable := f.readable(m)
 	v := overviewView{Verdict: f.headline(found.Verdict(), m), Cards: cardsOf(found.Findings(), f.Details, readable), Cluster: m.GetCluster(), Charts: p.charts(f)}
 	versions := map[string]bool{}
 	for _, node := range nodesOf(found.Status, nil, nil) {
@@ -62,7 +66,33 @@ func (p *Pages) overview(ctx context.Context, f *frame) overviewView {
 		v.Blocks, v.ObjectBytes = v.Blocks+group.Blocks, v.ObjectBytes+group.ObjectBytes
 		v.GroupsMissing = v.GroupsMissing || group.Responding == 0
 	}
+	if v.Moving = sharesRange(found.Status); v.Moving {
+		v.totals = *cmp.Or(p.totals.Load(), &totals{})
+	} else if !v.GroupsMissing {
+		v.Counted = time.Now()
+		p.totals.Store(new(v.totals))
+	}
 	return v
+}
+
+// sharesRange reports whether two groups may both count the blocks of a range. Replicas report at different moments,
+// so one may still own a range whose move another has finished.
+func sharesRange(status *adminv1.StatusResponse) bool {
+	owners := map[uint64]uint64{}
+	for _, node := range status.GetNodes() {
+		for _, replica := range node.GetReplicas() {
+			if len(replica.GetMoves()) > 0 {
+				return true
+			}
+			for _, r := range replica.GetRanges() {
+				if owner, owned := owners[r.GetRangeId()]; owned && owner != replica.GetGroupId() {
+					return true
+				}
+				owners[r.GetRangeId()] = replica.GetGroupId()
+			}
+		}
+	}
+	return false
 }
 
 // survey makes the same calls as skerry doctor, but concurrently and only once.
@@ -96,24 +126,28 @@ func (p *Pages) survey(ctx context.Context) diagnosis.Survey {
 }
 
 var (
-	// A command in a remedy follows a colon or a semicolon, and ends at the next punctuation.
-	commandInRemedy = regexp.MustCompile(`(?:^|[:;] )(skerry [^;(]*?)(?:$|;|, | \(| and | or | then )`)
 	// nameless matches the subject of a finding if it names only nodes or groups, such as "group 3", and so cannot reveal a tenant name.
 	nameless = regexp.MustCompile(`^(nodes?|groups?) [0-9a-f, -]+$`)
 )
+
+// readable returns a function that prepares the text of a finding for display, and completes its commands.
+func (f *frame) readable(m *clusterv1.RangeMap) func(string) string {
+	readable := survey.Readable(m)
+	return func(text string) string { return f.complete(readable(text)) }
+}
 
 // headline prepares a verdict for display. A viewer who may not see details gets no text that can contain a tenant name.
 func (f *frame) headline(v diagnosis.Verdict, m *clusterv1.RangeMap) diagnosis.Verdict {
 	if !f.Details {
 		v.Tenants = nil
-		if v.Code != "" && !strings.HasPrefix(v.Code, "compaction-") {
+		if v.Code != "" && v.Code != "compaction-late" && v.Code != "compaction-paused" {
 			v.Cause, v.Remedy = "there is a finding: "+v.Code, "see its cause and remedy: "+f.Command("doctor")
 			if !v.Outage && v.Code != "calls-failing" {
 				v.Effect = ""
 			}
 		}
 	}
-	readable := survey.Readable(m)
+	readable := f.readable(m)
 	v.Cause, v.Effect, v.Remedy = readable(v.Cause), readable(v.Effect), readable(v.Remedy)
 	for i, node := range v.Nodes {
 		v.Nodes[i] = readable(node)
@@ -125,7 +159,7 @@ func (f *frame) headline(v diagnosis.Verdict, m *clusterv1.RangeMap) diagnosis.V
 // tenant names.
 func cardsOf(findings []*nodev1.Finding, details bool, readable func(string) string) (cards []*card) {
 	slices.SortStableFunc(findings, func(a, b *nodev1.Finding) int {
-		return cmp.Or(cmp.Compare(b.GetSeverity(), a.GetSeverity()), cmp.Compare(a.GetCode(), b.GetCode()),
+		return cmp.Or(diagnosis.CompareFindings(a, b),
 			cmp.Compare(a.GetConsequence(), b.GetConsequence()), cmp.Compare(a.GetCommand(), b.GetCommand()), cmp.Compare(a.GetSubject(), b.GetSubject()))
 	})
 	c := &card{}
@@ -147,19 +181,6 @@ func cardsOf(findings []*nodev1.Finding, details bool, readable func(string) str
 		c.Findings = append(c.Findings, f)
 	}
 	return cards
-}
-
-// phrases splits a remedy into words and commands.
-func phrases(remedy string) (parts []phrase) {
-	for remedy != "" {
-		at := commandInRemedy.FindStringSubmatchIndex(remedy)
-		// A command that contains quotes is shown as plain text, because the punctuation that seems to end it may be part of a quoted name.
-		if at == nil || strings.ContainsAny(remedy[at[2]:at[3]], `'"`) {
-			return append(parts, phrase{Words: remedy})
-		}
-		parts, remedy = append(parts, phrase{Words: remedy[:at[2]], Command: remedy[at[2]:at[3]]}), remedy[at[3]:]
-	}
-	return parts
 }
 
 func (p *Pages) charts(f *frame) []chart {

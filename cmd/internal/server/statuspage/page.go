@@ -10,6 +10,7 @@ import (
 	"html/template"
 	"net/http"
 	"net/url"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/cmd/internal/migrate/mirror"
+	"github.com/skerrydb/skerry/internal/shell"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
@@ -68,6 +70,7 @@ type Pages struct {
 	rendering chan struct{}
 	history   history
 	inventory inventory
+	totals    atomic.Pointer[totals]
 }
 
 // New returns the pages. It makes no gRPC calls.
@@ -154,7 +157,11 @@ func (f *frame) badRequest(format string, args ...any) {
 }
 
 // Command returns a skerry command line with this cluster's address.
-func (f *frame) Command(args string) string { return "skerry " + args + " -addr " + f.address }
+func (f *frame) Command(args string) string { return f.complete("skerry " + args) }
+
+func (f *frame) complete(text string) string {
+	return shell.Complete(text, shell.Given{"addr": f.address})
+}
 
 // Param returns a parameter of the request.
 func (f *frame) Param(name string) string { return f.params.Get(name) }

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/shell"
 	diagnosis "github.com/skerrydb/skerry/planner/doctor"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -120,7 +121,7 @@ func TestViewersWithoutDetailsSeeWhoIsAffected(t *testing.T) {
 
 func TestQuotedWordsSurviveTheShell(t *testing.T) {
 	for _, word := range []string{"plain", `it's $(true) "so" \`, "line\nbreak\u202e", "שלום"} {
-		printed, err := exec.Command("bash", "-c", "printf %s "+quoted(word)).Output()
+		printed, err := exec.Command("bash", "-c", "printf %s "+shell.Quote(word)).Output()
 		if err != nil || string(printed) != word {
 			t.Errorf("%q became %q: %v", word, printed, err)
 		}

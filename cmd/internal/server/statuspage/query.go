@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli/timearg"
+	"github.com/skerrydb/skerry/internal/shell"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/router"
@@ -86,7 +87,7 @@ func (p *Pages) query(ctx context.Context, f *frame) queryView {
 	if len(f.Errors) > 0 {
 		return v
 	}
-	v.SameByCommand = f.Command(fmt.Sprintf("query %s -tenant %s -from %s -to %s -explain", quoted(v.Selector), quoted(v.Tenant), quoted(v.From), quoted(v.To)))
+	v.SameByCommand = f.complete(shell.Command("query ? -tenant ? -from ? -to ? -explain", v.Selector, v.Tenant, v.From, v.To))
 	var trailer metadata.MD
 	response, err := p.queries.QueryMetadata(metadata.AppendToOutgoingContext(ctx, router.ExplainHeader, "1"), &metastorev1.QueryMetadataRequest{
 		TenantId: []string{v.Tenant}, StartTime: v.Start.UnixMilli(), EndTime: v.End.UnixMilli(), Query: strings.ToValidUTF8(v.Selector, "\uFFFD"),

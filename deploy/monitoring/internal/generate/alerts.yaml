@@ -214,11 +214,14 @@ warning:
   summary: 'Compaction is behind: no worker is taking jobs, or compaction is paused.'
 
 - alert: SkerryCompactionFailing
+  # Without workers, deletions stall too, and SkerryCompactionLate names that cause.
   expr: |
-    sum by ($scope) (increase(skerry_compaction_given_up_jobs_total[1h])) > 0
-    or sum by ($scope) (increase(pyroscope_metastore_compaction_scheduler_queue_evicted_jobs_total[1h])) > 0
+    max by ($scope, code) (
+      skerry_cluster_findings{code="compaction-stalled"}
+      or (skerry_cluster_findings{code="deletion-stalled"} unless on ($scope) skerry_compaction_overdue_seconds > 300)
+    )
   for: 5m
-  summary: Compaction jobs were abandoned after repeated failures.
+  summary: 'Compaction-workers do not finish their jobs ({{ $labels.code }}).'
 
 - alert: SkerryBlockBroken
   expr: max by ($scope, object, problem) (skerry_broken_block)

@@ -1,0 +1,62 @@
+package simcluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	cliclient "github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/cmd/internal/cli/survey"
+	"github.com/skerrydb/skerry/planner/doctor"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// This file checks skerry doctor in both directions: it warns of a stall, and is silent once all is well.
+
+// trouble is what happens to every job that has sources.
+type trouble struct {
+	// hangs makes the jobs run for as long as the trouble lasts. Otherwise they fail.
+	hangs bool
+}
+
+// warnings returns doctor's findings, without those for information, in the order in which it prints them.
+func (c *cluster) warnings(ctx context.Context) ([]*nodev1.Finding, error) {
+	found, err := survey.Take(ctx, &cliclient.Client{Timeout: 10 * time.Second}, c.conn, 2*time.Second)
+	all := slices.DeleteFunc(found.Findings(), func(f *nodev1.Finding) bool { return f.Severity == nodev1.Finding_SEVERITY_INFO })
+	slices.SortStableFunc(all, doctor.CompareFindings)
+	return all, err
+}
+
+// stallJobs makes all jobs fail while segments arrive. The manual promises a warning a minute after the first failure,
+// which takes a job and a lease. The same time is allowed once more, for a change of leader.
+func (s *simulation) stallJobs() {
+	s.trouble.Store(&trouble{})
+	defer s.trouble.Store(nil)
+	s.model.log("all jobs fail")
+	rules := s.scale.compaction
+	err := await(s.life, 2*(time.Minute+rules.Compaction.Levels[0].AgeMax+3*rules.Lease), func() error {
+		found, err := s.live.Load().warnings(s.life)
+		if slices.ContainsFunc(found, func(f *nodev1.Finding) bool { return f.Code == "compaction-stalled" }) {
+			return nil
+		}
+		return errors.Join(err, fmt.Errorf("no job succeeds, but doctor finds only %v", found))
+	})
+	if errors.Is(err, errStuck) {
+		s.model.locked(func() { s.model.violate(RuleCommand, err.Error(), nil) })
+	}
+}
+
+// silent returns an error if doctor warns of something that is not so.
+func (s *simulation) silent() error {
+	found, err := s.live.Load().warnings(s.life)
+	for _, f := range found {
+		switch f.Code {
+		case "adds-stopped": // The writers have stopped.
+		default:
+			return &unmet{rule: RuleCommand, detail: fmt.Sprintf("all faults are healed, but doctor finds %v", f)}
+		}
+	}
+	return err
+}

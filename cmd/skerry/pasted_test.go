@@ -1,0 +1,137 @@
+package main
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"io/fs"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
+	"github.com/skerrydb/skerry/internal/shell"
+)
+
+var oddNames = []string{"plain", "-x", "and", "a.", `it's "$(x)" \ ; b, (c)!`, "a  b\n\xff", "skerry doctor", "ü*", "-addr"}
+
+// advice is a printed command, with the name that it must carry.
+type advice struct{ place, command, name string }
+
+// adviceIn returns the commands in the texts of a file, and what its calls of shell.Command make of odd names.
+func adviceIn(t *testing.T, path string) (all []advice) {
+	files := token.NewFileSet()
+	file, err := parser.ParseFile(files, path, nil, parser.SkipObjectResolution)
+	if err != nil {
+		t.Fatal(err)
+	}
+	numbers := regexp.MustCompile(`%(\[\d\])?d`)
+	ast.Inspect(file, func(node ast.Node) bool {
+		if call, ok := node.(*ast.CallExpr); ok && types.ExprString(call.Fun) == "shell.Command" && len(call.Args) > 1 {
+			pattern, _ := joined(call.Args[0])
+			for _, name := range oddNames {
+				command := shell.Command(pattern, slices.Repeat([]string{name}, len(call.Args)-1)...)
+				all = append(all, advice{files.Position(node.Pos()).String(), command, name})
+			}
+		}
+		return true
+	})
+	ast.Inspect(file, func(node ast.Node) bool {
+		text, isText := joined(node)
+		for _, p := range shell.Split(numbers.ReplaceAllString(text, "2")) {
+			if p.Command != "" && !prose.MatchString(strings.TrimPrefix(p.Command, "skerry ")) {
+				all = append(all, advice{files.Position(node.Pos()).String(), p.Command, ""})
+			}
+		}
+		return !isText
+	})
+	return all
+}
+
+// Each piece of advice goes into a sentence, gets its flags, and is copied from there into bash and the real parser.
+func TestAdviceCanBePasted(t *testing.T) {
+	if _, err := exec.LookPath("bash"); err != nil {
+		t.Skip("NOT TESTED: there is no bash")
+	}
+	var all []advice
+	skipped := regexp.MustCompile(`_test\.go$|\.pb\.go$|/(simcluster|routertest|completion|bench)/`)
+	err := filepath.WalkDir(filepath.Join("..", ".."), func(path string, _ fs.DirEntry, err error) error {
+		if strings.HasSuffix(path, ".go") && !skipped.MatchString(path) {
+			all = append(all, adviceIn(t, path)...)
+		}
+		return err
+	})
+	if err != nil || len(all) < 400 {
+		t.Fatalf("%d commands, %v", len(all), err)
+	}
+	given := shell.Given{"addr": "[::1]:9095", "token-file": "my token", "insecure-token": "", "config.file": "a b.yaml"}
+	script := `skerry() { printf '%s\0' "$@"; printf '\1'; }` + "\n"
+	for _, a := range all {
+		script += shell.Split(shell.Complete("to go on, run: "+a.command+"; then wait", given))[0].Command + "\n"
+	}
+	bash := exec.Command("bash")
+	bash.Dir = t.TempDir()
+	bash.Stdin = strings.NewReader(script)
+	output, err := bash.CombinedOutput()
+	lines := strings.Split(string(output), "\x00\x01")
+	if err != nil || len(lines) != len(all)+1 {
+		t.Fatalf("%d of %d commands ran: %v: %s", len(lines)-1, len(all), err, regexp.MustCompile(`bash: .*`).FindAll(output, -1))
+	}
+	table := commands()
+	for i, a := range all {
+		if err := a.check(table, strings.Split(lines[i], "\x00")); err != nil {
+			t.Errorf("%s: %s: %v", a.place, a.command, err)
+		}
+	}
+}
+
+func (a advice) check(table []cli.Command, words []string) error {
+	// The state machine may import nothing, and inserts only the ids of nodes.
+	if a.name == "" && strings.Contains(a.command, "%") && !strings.Contains(a.place, "/statemachine/") {
+		return errors.New("a text is inserted without quotes: use shell.Command")
+	}
+	command, args := cli.Find(table, words)
+	if command == nil {
+		return errors.New("there is no such command")
+	}
+	set := command.FlagSet()
+	if set.Lookup("addr") != nil && !slices.ContainsFunc(args, regexp.MustCompile(`^-(addr|help|from|data-dir)$`).MatchString) {
+		return errors.New("it lacks -addr")
+	}
+	values, err := flags.Parse(set, args)
+	switch {
+	case errors.Is(err, flag.ErrHelp):
+		return nil
+	case err != nil && a.name != "" && strings.Contains(err.Error(), "invalid value "+strconv.Quote(a.name)):
+		return nil // The name has arrived whole at a flag that takes a number or a time.
+	case err != nil:
+		return err
+	case command.Args == "" && len(values) > 0:
+		return fmt.Errorf("it takes no arguments such as %q", values)
+	case a.name == "" && slices.ContainsFunc(values, regexp.MustCompile(`^[a-z]+$`).MatchString):
+		return fmt.Errorf("the sentence runs into the arguments %q", values)
+	case a.name != "" && !slices.Contains(args, a.name):
+		return fmt.Errorf("the name has changed: %q", args)
+	}
+	return nil
+}
+
+func TestDeletionsDropNoValue(t *testing.T) {
+	for _, line := range []string{
+		"tenants delete t -service a -service b -confirm t/b", "block remove ID -tenant a -tenant b", "block remove ID -shard 1 -shard 2",
+		"check objects -tenant a -tenant b -delete-leftovers", "retention approve -period 1d -period 2d",
+	} {
+		if code, said := skerry(t, strings.Fields(line)...); code != exitUsage || !strings.Contains(said, "takes one value") {
+			t.Errorf("%s: exit code %d: %s", line, code, said)
+		}
+	}
+}

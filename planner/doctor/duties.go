@@ -1,0 +1,82 @@
+package doctor
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/skerrydb/skerry/internal/shell"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// This file reports duties that do not get done, whether or not another finding knows why.
+
+func (d *diagnosis) stalls() {
+	var all []*nodev1.Stall
+	for _, n := range d.Nodes {
+		if n.Alive {
+			all = append(all, n.Report.GetStalls()...)
+		}
+	}
+	for _, stall := range nodev1.LongestStalls(all) {
+		d.findings = append(d.findings, stallFinding(stall))
+	}
+}
+
+func stallFinding(s *nodev1.Stall) *nodev1.Finding {
+	whose := "all tenants"
+	if s.GetTenant() != "" {
+		whose = fmt.Sprintf("tenant %q, and perhaps others", s.GetTenant())
+	}
+	const logs = "read the logs of the compaction-workers, and check their memory, temporary folder and access to the bucket"
+	f := &nodev1.Finding{Severity: warning, Code: "deletion-stalled"}
+	switch s.GetDuty() {
+	case nodev1.Stall_DUTY_REWRITES:
+		f.Subject = "deletion of a service"
+		f.Cause = "blocks have not been rewritten"
+		f.Consequence = "deleted data is hidden, but stays in the bucket, for " + whose
+		f.Command = "see why: " + shell.Command("tenants deletions", s.GetTenant()) + "; if it gives no reason, " + logs
+	case nodev1.Stall_DUTY_CLEANUP:
+		f.Subject = "deletion of objects"
+		f.Cause = "no worker has taken the oldest tombstone"
+		f.Consequence = "replaced, expired and deleted data stays in the bucket, for " + whose
+		f.Command = "check that compaction-workers run: skerry compaction status"
+	default:
+		f = &nodev1.Finding{
+			Severity: warning, Code: "compaction-stalled", Subject: "compaction", Cause: "workers take jobs, but have not finished them",
+			Consequence: "blocks pile up and queries become slower, for " + whose, Command: logs + "; see: skerry compaction jobs",
+		}
+	}
+	f.Cause += " for " + span(time.Duration(s.GetLasting()))
+	if s.GetFailures() > 0 {
+		f.Cause += ", with " + count(int(s.GetFailures()), "failed attempt")
+	}
+	f.Cause += fmt.Sprintf("; the oldest is %s in group %d", s.GetOldest(), s.GetGroupId())
+	return f
+}
+
+// Adds have stopped if there were more than addsMin, and none for addsPause. After addsForgotten that counts as intended.
+// The alert SkerryNoBlocksArrive has the same bounds.
+const (
+	addsMin       = 360
+	addsPause     = 15 * time.Minute
+	addsForgotten = 6 * time.Hour
+)
+
+// adds reports that writers have gone silent. They do so if they cannot write to the bucket, and then no call fails.
+func (d *diagnosis) adds() {
+	adds, pause := uint64(0), addsForgotten
+	for _, n := range d.Nodes {
+		if since := time.Duration(n.Report.GetSinceAdd()); n.Alive && n.Report.GetAdds() > 0 && since < addsForgotten {
+			adds += n.Report.GetAdds()
+			pause = min(pause, since)
+		}
+	}
+	if adds > addsMin && pause >= addsPause {
+		d.findings = append(d.findings, &nodev1.Finding{
+			Severity: warning, Code: "adds-stopped", Subject: "cluster", Cause: "no block has arrived for " + span(pause),
+			Consequence: "new profiles are missing, for all tenants",
+			Command: "unless the senders were stopped on purpose, check that the segment-writers run, and read their logs: " +
+				"they must reach the bucket and the metastore",
+		})
+	}
+}
