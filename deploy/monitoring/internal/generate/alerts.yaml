@@ -275,6 +275,7 @@ warning:
       unless on ($scope) ALERTS{alertname="SkerryCertificateExpired"}
     or label_replace(sum by ($scope) (rate(skerry_access_reloads_total{result="failure"}[5m])) > 0, "setting", "auth.file", "", "")
     or label_replace(sum by ($scope) (rate(skerry_audit_failures_total[1h])) > 0, "setting", "audit.file", "", "")
+    or label_replace(sum by ($scope) (increase(pyroscope_request_duration_seconds_count{route=~".*/ReadIndex"}[10m])) >= 5, "setting", "target", "", "")
   for: 15m
   summary: The setting {{ $labels.setting }} is missing, or its file cannot be used.
 

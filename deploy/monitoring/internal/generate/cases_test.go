@@ -164,6 +164,7 @@ var cases = []ruleCase{
 		name: "sweeps fail", fires: "SkerryRetentionStopped", minutes: 90,
 		series: `a skerry_retention_sweeps_total{outcome="failed"} 1x14 2x14 3x14 4x14 5x14 6x14 7`,
 	},
+	{name: "other metastore", fires: "SkerrySettingWrong", series: `r pyroscope_request_duration_seconds_count{route="/raft_node.RaftNodeService/ReadIndex"} 0+6…`},
 	{name: "retention off", fires: "SkerrySettingWrong", series: `abc skerry_setting_missing{setting="metastore.index.cleanup-interval"} 1+0…`},
 	{name: "access file broken", fires: "SkerrySettingWrong", series: `r skerry_access_reloads_total{result="failure"} 0+6…`},
 	{name: "bucket", fires: "SkerryBucketFailing", series: `b skerry_objects_operation_failures_total{operation="list"} 0+40…`},
