@@ -10,7 +10,9 @@ import (
 	"testing"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protodesc"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
 
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/proto/raftnode"
@@ -155,5 +157,26 @@ func TestUnknownFieldsAreKept(t *testing.T) {
 	got, err := block.MarshalVT()
 	if err != nil || !bytes.Equal(got, sent) {
 		t.Errorf("got % x, %v, want % x", got, err, sent)
+	}
+}
+
+// Pyroscope's API module registers files of the same names. This tests the way around that in docs/api.md.
+func TestBesidePyroscopesModule(t *testing.T) {
+	theirs, err := protodesc.NewFile(protodesc.ToFileDescriptorProto(typesv1.File_types_v1_types_proto), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for policy, want := range map[string]bool{"": true, "ignore": false} {
+		t.Run(policy, func(t *testing.T) {
+			t.Setenv("GOLANG_PROTOBUF_REGISTRATION_CONFLICT", policy)
+			defer func() {
+				if panics := recover() != nil; panics != want {
+					t.Errorf("the registration panics: %v", panics)
+				}
+			}()
+			if err := protoregistry.GlobalFiles.RegisterFile(theirs); err != nil {
+				t.Error(err)
+			}
+		})
 	}
 }

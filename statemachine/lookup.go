@@ -17,6 +17,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/internal/heads"
 	"github.com/skerrydb/skerry/statemachine/internal/moves"
 	"github.com/skerrydb/skerry/statemachine/internal/outline"
+	"github.com/skerrydb/skerry/statemachine/internal/turn"
 	"github.com/skerrydb/skerry/statemachine/jobs"
 	"github.com/skerrydb/skerry/statemachine/outbox"
 	"github.com/skerrydb/skerry/statemachine/queue"
@@ -326,3 +327,9 @@ func (q Inspect) read(v *view) (any, error) {
 		group: v.header.groupID, table: v.ranges, heads: heads.NewView(v.tx), tx: v.tx, memory: v.memory,
 	})
 }
+
+// The context of a query may have a Scheduler under the key SchedulerKey{}. A long read calls it every few rows.
+type (
+	Scheduler    = turn.Scheduler
+	SchedulerKey = turn.Key
+)

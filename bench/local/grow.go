@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/skerrydb/skerry/bench/internal/sleep"
+	"github.com/skerrydb/skerry/internal/retry"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -55,7 +55,7 @@ func (c *Cluster) awaitCalm(ctx context.Context) (even time.Time, err error) {
 		if now := spread(state); err != nil || now != last || len(state.GetPlan()) > 0 {
 			even, last = time.Now(), now
 		}
-		if !sleep.For(ctx, growthPoll) {
+		if !retry.Pause(ctx, growthPoll) {
 			return even, context.Cause(ctx)
 		}
 	}

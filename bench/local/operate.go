@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/skerrydb/skerry/bench/internal/sleep"
+	"github.com/skerrydb/skerry/internal/retry"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -56,7 +56,7 @@ func (c *Cluster) await(ctx context.Context, what string, is func(*nodev1.Cluste
 		if err == nil && is(state) {
 			return nil
 		}
-		if !sleep.For(ctx, statePoll) {
+		if !retry.Pause(ctx, statePoll) {
 			return errors.Join(context.Cause(ctx), err)
 		}
 	}

@@ -13,7 +13,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/skerrydb/skerry/bench/internal/sleep"
+	"github.com/skerrydb/skerry/internal/retry"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -123,7 +123,7 @@ func (r *Range) Move(ctx context.Context) (Moved, error) {
 			return moved, errors.Join(fmt.Errorf("the cluster has gone %s without reporting the status of operation %d; see: skerry operations",
 				silenceLimit, id), err)
 		}
-		if !sleep.For(ctx, lookEach) {
+		if !retry.Pause(ctx, lookEach) {
 			return moved, ctx.Err()
 		}
 	}

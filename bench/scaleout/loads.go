@@ -7,11 +7,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skerrydb/skerry/bench/internal/sleep"
 	"github.com/skerrydb/skerry/bench/pace"
 	"github.com/skerrydb/skerry/bench/result"
 	"github.com/skerrydb/skerry/bench/scenario"
 	"github.com/skerrydb/skerry/bench/usage"
+	"github.com/skerrydb/skerry/internal/retry"
 )
 
 // The names of the loads in result files.
@@ -138,7 +138,7 @@ func (r *run) restart(ctx context.Context) error {
 func (r *run) awaitIdle(ctx context.Context) error {
 	for deadline := time.Now().Add(idleTimeout); len(r.PIDs) > 0 && time.Now().Before(deadline); {
 		start := r.cpuNow()
-		if !sleep.For(ctx, idleWindow) {
+		if !retry.Pause(ctx, idleWindow) {
 			return ctx.Err()
 		}
 		if used := r.cpuNow().since(start); slices.Max(used.nodes) < idleCPUs*used.seconds {

@@ -23,7 +23,7 @@ import (
 	"github.com/skerrydb/skerry/bench/pace"
 	"github.com/skerrydb/skerry/bench/result"
 	"github.com/skerrydb/skerry/bench/scenario"
-	"github.com/skerrydb/skerry/bench/usage/cgroup"
+	"github.com/skerrydb/skerry/internal/cgroup"
 )
 
 // FirstNodes is the number of nodes with which each cluster is created. It is also the number of zones.

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/bench/generate"
-	"github.com/skerrydb/skerry/bench/internal/sleep"
 	"github.com/skerrydb/skerry/bench/pace"
 	"github.com/skerrydb/skerry/bench/result"
+	"github.com/skerrydb/skerry/internal/retry"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
@@ -268,7 +268,7 @@ func (s *Session) awaitStart(ctx context.Context, restart func() error) error {
 		if err == nil {
 			return nil
 		}
-		sleep.For(limited, startPause)
+		retry.Pause(limited, startPause)
 		if limited.Err() != nil {
 			return fmt.Errorf("no successful response within %s: %w", startTimeout, err)
 		}

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skerrydb/skerry/bench/internal/sleep"
 	"github.com/skerrydb/skerry/bench/pace"
+	"github.com/skerrydb/skerry/internal/retry"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
@@ -70,7 +70,7 @@ func (s *Session) insist(ctx context.Context, caller int, request *metastorev1.A
 		if err == nil || time.Since(began) > retryTimeout {
 			return err
 		}
-		if !sleep.For(ctx, insistPause) {
+		if !retry.Pause(ctx, insistPause) {
 			return errors.Join(err, ctx.Err())
 		}
 	}

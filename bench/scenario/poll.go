@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/bench/internal/merge"
-	"github.com/skerrydb/skerry/bench/internal/sleep"
 	"github.com/skerrydb/skerry/bench/pace"
+	"github.com/skerrydb/skerry/internal/retry"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
@@ -173,7 +173,7 @@ func (w *workers) reported(job *metastorev1.CompactionJob, result *metastorev1.C
 // the next poll.
 func (w *workers) compactAll(ctx context.Context, caller int, jobs map[string]*heldJob) error {
 	if len(jobs) == 0 {
-		sleep.For(ctx, idlePause)
+		retry.Pause(ctx, idlePause)
 		return nil
 	}
 	for _, job := range jobs {

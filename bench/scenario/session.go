@@ -16,8 +16,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/skerrydb/skerry/bench/generate"
-	"github.com/skerrydb/skerry/bench/internal/sleep"
 	"github.com/skerrydb/skerry/bench/pace"
+	"github.com/skerrydb/skerry/internal/retry"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
@@ -168,7 +168,7 @@ func (s *Session) addAtLast(ctx context.Context, caller int, request *metastorev
 		if err == nil || time.Since(began) > retryTimeout {
 			return err
 		}
-		if !sleep.For(ctx, retryPause) {
+		if !retry.Pause(ctx, retryPause) {
 			return ctx.Err()
 		}
 	}

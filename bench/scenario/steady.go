@@ -10,8 +10,8 @@ import (
 
 	"github.com/skerrydb/skerry/bench/check"
 	"github.com/skerrydb/skerry/bench/generate"
-	"github.com/skerrydb/skerry/bench/internal/sleep"
 	"github.com/skerrydb/skerry/bench/pace"
+	"github.com/skerrydb/skerry/internal/retry"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
@@ -113,10 +113,10 @@ func (s *Session) Steady(ctx context.Context, o SteadyOptions) (SteadyResult, er
 			return write(ctx, caller, n)
 		})
 	})
-	sleep.For(ctx, o.Warmup)
+	retry.Pause(ctx, o.Warmup)
 	o.Started()
 	start, addedBefore, before := time.Now(), added.Load(), s.tally.work()
-	sleep.For(ctx, o.Duration)
+	retry.Pause(ctx, o.Duration)
 	r.Seconds, r.Added, r.Work = time.Since(start).Seconds(), added.Load()-addedBefore, s.tally.work()
 	o.Ended()
 	r.Segments -= before.Segments

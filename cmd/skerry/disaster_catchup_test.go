@@ -86,7 +86,7 @@ func (s *site) wantRebuildToFail(rebuild []string) {
 // printedRebuild returns the rebuild command that a restore has printed, with the storage flags added.
 func (s *site) printedRebuild(said string) []string {
 	s.t.Helper()
-	printed := regexp.MustCompile(`(?m)^ +skerry (rebuild -since \S+)$`).FindStringSubmatch(said)
+	printed := regexp.MustCompile(`(?m)^ +skerry (rebuild -since \S+) -config.file FILE -addr HOST:PORT$`).FindStringSubmatch(said)
 	if printed == nil {
 		s.t.Fatalf("no rebuild is printed:\n%s", said)
 	}

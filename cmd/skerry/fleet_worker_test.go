@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/skerrydb/skerry/internal/testworker"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
@@ -32,18 +33,14 @@ const (
 // fleetWorker is a simulated compaction worker. It handles poll responses as Pyroscope's worker does, but merges only metadata.
 type fleetWorker struct {
 	dir  string
-	jobs map[string]*fleetJob
+	jobs testworker.Jobs[int]
 	// address is the server address that the current connection leads to.
 	address string
 	conn    *grpc.ClientConn
 }
 
-type fleetJob struct {
-	job    *metastorev1.CompactionJob
-	token  uint64
-	rounds int // turns left until the job is done
-	result *metastorev1.CompactedBlocks
-}
+// The state of a fleetJob is the number of turns until it is done.
+type fleetJob = testworker.Job[int]
 
 // fleetWorkerMain is the worker's process. It ends only by a signal.
 func fleetWorkerMain() {
@@ -61,54 +58,25 @@ func (w *fleetWorker) turn() error {
 		return err
 	}
 	for _, job := range w.jobs {
-		job.rounds--
-		if job.rounds <= 0 && job.result == nil {
+		job.State--
+		if job.State <= 0 && job.Result == nil {
 			if err := w.compact(job); err != nil {
 				return err
 			}
 		}
 	}
-	request := &metastorev1.PollCompactionJobsRequest{JobCapacity: fleetThreads}
-	for name, job := range w.jobs {
-		update := &metastorev1.CompactionJobStatusUpdate{Name: name, Token: job.token, Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_IN_PROGRESS}
-		if job.result != nil {
-			update.Status, update.CompactedBlocks = metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS, job.result
-		} else {
-			request.JobCapacity--
-		}
-		request.StatusUpdates = append(request.StatusUpdates, update)
-	}
+	request := w.jobs.Poll(fleetThreads)
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	answer, err := metastorev1.NewCompactionServiceClient(w.conn).PollCompactionJobs(ctx, request)
 	if err != nil {
 		return err
 	}
-	return w.take(request, answer)
-}
-
-// take applies a poll response. It drops the jobs that were reported as done or are no longer assigned.
-func (w *fleetWorker) take(request *metastorev1.PollCompactionJobsRequest, answer *metastorev1.PollCompactionJobsResponse) error {
-	tokens := map[string]uint64{}
-	for _, assignment := range answer.GetAssignments() {
-		tokens[assignment.GetName()] = assignment.GetToken()
-	}
-	for _, update := range request.GetStatusUpdates() {
-		token, assigned := tokens[update.GetName()]
-		if update.GetStatus() == metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS || !assigned {
-			delete(w.jobs, update.GetName())
-			continue
-		}
-		w.jobs[update.GetName()].token = token
-	}
 	var grants strings.Builder
-	for _, job := range answer.GetCompactionJobs() {
-		token, assigned := tokens[job.GetName()]
-		if !assigned {
-			continue
-		}
-		fmt.Fprintf(&grants, "%s %d\n", job.GetName(), token)
-		w.jobs[job.GetName()] = &fleetJob{job: job, token: token, rounds: rand.IntN(4)}
+	granted, _ := w.jobs.Follow(answer)
+	for _, job := range granted {
+		fmt.Fprintf(&grants, "%s %d\n", job.GetName(), job.Token)
+		job.State = rand.IntN(4)
 	}
 	if grants.Len() == 0 {
 		return nil
@@ -137,22 +105,14 @@ func (w *fleetWorker) connect() error {
 
 // compact fetches a job's sources and merges them. If none is found, the job succeeds without sources.
 func (w *fleetWorker) compact(job *fleetJob) error {
-	sources := &metastorev1.BlockList{Tenant: job.job.GetTenant(), Shard: job.job.GetShard(), Blocks: job.job.GetSourceBlocks()}
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
-	found, err := metastorev1.NewIndexServiceClient(w.conn).GetBlockMetadata(ctx, &metastorev1.GetBlockMetadataRequest{Blocks: sources})
+	found, err := metastorev1.NewIndexServiceClient(w.conn).GetBlockMetadata(ctx, job.Sources())
 	if err != nil {
 		return err
 	}
-	job.result = &metastorev1.CompactedBlocks{SourceBlocks: &metastorev1.BlockList{}}
-	if len(found.GetBlocks()) == 0 {
-		return nil
-	}
-	list := &metastorev1.BlockList{Tenant: sources.Tenant, Shard: sources.Shard}
-	for _, block := range found.GetBlocks() {
-		list.Blocks = append(list.Blocks, block.GetId())
-	}
-	job.result.SourceBlocks, job.result.NewBlocks = list, fleetMerge(job.job, found.GetBlocks())
+	job.Succeed(found.GetBlocks())
+	job.Result.NewBlocks = fleetMerge(job.CompactionJob, found.GetBlocks())
 	return nil
 }
 

@@ -15,9 +15,9 @@ import (
 	"slices"
 	"syscall"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/flags"
+	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
-	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	"github.com/skerrydb/skerry/cmd/internal/commands/backups"
 	"github.com/skerrydb/skerry/cmd/internal/commands/bench"
 	"github.com/skerrydb/skerry/cmd/internal/commands/blocks"

@@ -16,8 +16,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/config/clustersettings"
 )
 

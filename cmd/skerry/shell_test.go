@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli/routertest"
 	"github.com/skerrydb/skerry/cmd/internal/commands/completion"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"

@@ -5,8 +5,8 @@ import (
 	"flag"
 	"fmt"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/build"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/cli/build"
 )
 
 func versionCommand() cli.Command {

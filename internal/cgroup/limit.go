@@ -1,7 +1,5 @@
 // Package cgroup finds the memory limit of this process, and puts other processes under CPU quotas. It supports control groups of
 // versions 1 and 2.
-//
-// Only the Skerry benchmark needs this package. Names that a release has exported stay, so that existing programs still compile.
 package cgroup
 
 import (
@@ -143,14 +141,24 @@ func below(group, root string) string {
 
 // machine returns the total memory of the machine in bytes.
 func machine(files fs.FS) int64 {
-	for _, line := range lines(files, "proc/meminfo") {
-		if rest, ok := strings.CutPrefix(line, "MemTotal:"); ok {
-			if kilobytes, err := strconv.ParseInt(strings.TrimSpace(strings.TrimSuffix(rest, "kB")), 10, 53); err == nil {
-				return kilobytes << 10
+	if total := kilobytes(files, "proc/meminfo", "MemTotal:"); total > 0 {
+		return total << 10
+	}
+	return math.MaxInt64 >> 12 // the total is unknown: return a huge value, but less than what cgroup v1 reports for "no limit"
+}
+
+// AnonymousBytes returns the resident memory of this process that is not backed by files, or 0 if it is unknown.
+func AnonymousBytes(files fs.FS) int64 { return kilobytes(files, "proc/self/status", "RssAnon:") << 10 }
+
+func kilobytes(files fs.FS, name, key string) int64 {
+	for _, line := range lines(files, name) {
+		if rest, ok := strings.CutPrefix(line, key); ok {
+			if n, err := strconv.ParseInt(strings.TrimSpace(strings.TrimSuffix(rest, "kB")), 10, 53); err == nil {
+				return n
 			}
 		}
 	}
-	return math.MaxInt64 >> 12 // the total is unknown: return a huge value, but less than what cgroup v1 reports for "no limit"
+	return 0
 }
 
 // number reads a file that holds an integer. It returns -1 for any other content, such as "max".

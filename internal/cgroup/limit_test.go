@@ -4,7 +4,7 @@ import (
 	"testing"
 	"testing/fstest"
 
-	"github.com/skerrydb/skerry/bench/usage/cgroup"
+	"github.com/skerrydb/skerry/internal/cgroup"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/skerrydb/skerry/bench/usage/cgroup"
+	"github.com/skerrydb/skerry/internal/cgroup"
 )
 
 const cpuOfVersion1 = "34 24 0:30 / /sys/fs/cgroup/cpu,cpuacct rw shared:16 - cgroup cgroup rw,cpu,cpuacct\n"

@@ -21,6 +21,14 @@ func Transient(ctx context.Context, timeout time.Duration, attempt func() error)
 	}
 }
 
+// Doubled returns the first pause, doubled the given number of times, but at most the longest pause.
+func Doubled[N ~int | ~uint32](first, longest time.Duration, times N) time.Duration {
+	for ; times > 0 && first > 0 && first < longest; times-- {
+		first *= 2
+	}
+	return min(first, longest)
+}
+
 // Pause waits for the given time, or until the context ends. It reports whether the context is still live.
 func Pause(ctx context.Context, d time.Duration) bool {
 	select {

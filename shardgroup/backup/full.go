@@ -14,7 +14,7 @@ import (
 
 // ErrFull is wrapped by errors that mean that the backup destination is out of space or quota. `skerry doctor` looks for this text at
 // the start of a recorded error.
-var ErrFull = errors.New("the place is full")
+var ErrFull = errors.New(nodev1.PlaceFullText)
 
 // fullText matches the out-of-space errors of object stores, which have no status or error code in common.
 var fullText = regexp.MustCompile(`(?i)quota ?exceeded|exceeds quota|storage ?full|insufficient ?storage|minimum free (drive|disk)|status 507`)

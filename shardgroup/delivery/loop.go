@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/retry"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -292,10 +293,7 @@ func (l *Loop) group(id uint64) *destination {
 
 // fail records a failure and computes the backoff, with jitter.
 func (l *Loop) fail(t *backoff, now time.Time, err error, shortest, longest time.Duration) {
-	pause := longest
-	if doubled := shortest << min(t.failures, 20); doubled > 0 {
-		pause = min(doubled, longest)
-	}
+	pause := retry.Doubled(shortest, longest, t.failures)
 	t.failures++
 	t.err = err
 	t.notBefore = now.Add(pause/2 + time.Duration(l.config.Random()*float64(pause)/2))

@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"sync"
 	"time"
+
+	"github.com/skerrydb/skerry/internal/retry"
 )
 
 // backoffs tracks a group's dead letters that failed to be recovered, so that sweeps skip them for a while. It holds at most backoffsMax entries. Further
@@ -55,10 +57,7 @@ func (t *backoffs) failed(name string, err error) {
 		row = &backoff{met: t.sweep}
 		t.rows[name] = row
 	}
-	pause := t.longest
-	if doubled := t.shortest << min(row.failures, 20); doubled > 0 {
-		pause = min(doubled, t.longest)
-	}
+	pause := retry.Doubled(t.shortest, t.longest, row.failures)
 	row.failures++
 	row.err = shorten(err.Error())
 	// Keep the jitter factor below 1, so that an entry's first backoff ends before the next sweep. By default, the first backoff

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
-	"github.com/skerrydb/skerry/bench/internal/sleep"
+	"github.com/skerrydb/skerry/internal/retry"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -87,7 +87,7 @@ func (c *Cluster) asked(ctx context.Context, call func(context.Context, adminv1.
 				return last
 			}
 		}
-		if !sleep.For(ctx, 50*time.Millisecond) {
+		if !retry.Pause(ctx, 50*time.Millisecond) {
 			return last
 		}
 	}

@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skerrydb/skerry/bench/internal/sleep"
+	"github.com/skerrydb/skerry/internal/retry"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -42,7 +42,7 @@ func (c *Cluster) AwaitConverged(ctx context.Context, maxWait time.Duration) err
 		if err != nil && (ctx.Err() == nil || last == nil) {
 			last = err
 		}
-		if !sleep.For(ctx, 100*time.Millisecond) {
+		if !retry.Pause(ctx, 100*time.Millisecond) {
 			return fmt.Errorf("the cluster did not converge within %v: %w", maxWait, last)
 		}
 	}

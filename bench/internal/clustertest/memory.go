@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/skerrydb/skerry/bench/usage/cgroup"
+	"github.com/skerrydb/skerry/internal/cgroup"
 )
 
 // Memory is a control group with a memory limit, nested in this process's own control group. The kernel kills a process that exceeds

@@ -7,7 +7,7 @@ import (
 	"maps"
 	"regexp"
 
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
+	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/internal/shell"
 )
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/cmd/internal/base/output"
 )
 
 // ProgressLine shows progress on one terminal line, which each update overwrites.

@@ -7,7 +7,7 @@ import (
 	"os"
 	"slices"
 
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
+	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -8,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 )
 
 var update = flag.Bool("update", false, "write the rows of docs/settings.md instead of comparing them")
@@ -147,6 +150,36 @@ func TestSettingsPageIsCorrected(t *testing.T) {
 	for i, want := range []string{"line 4: c is there twice", "line 5: there is no setting gone", "d is missing"} {
 		if i >= len(faults) || !strings.HasPrefix(faults[i], want) {
 			t.Fatalf("got %q, want %q", faults, want)
+		}
+	}
+}
+
+func TestHelpIsGroupedLikeThePage(t *testing.T) {
+	page, err := os.ReadFile(pagePath)
+	if err != nil {
+		t.Fatal(err)
+	}
+	heading := ""
+	for line := range strings.Lines(string(page)) {
+		if strings.HasPrefix(line, "##") {
+			heading = strings.Trim(line, "# \n")
+		} else if row := pageRow.FindStringSubmatch(line); row != nil && headingOf(row[1]) != heading {
+			t.Errorf("-%s stands under %q in the help, and under %q on the page", row[1], headingOf(row[1]), heading)
+		}
+	}
+	for command, example := range examples {
+		var text strings.Builder
+		f := newServerFlags(new(Default(command)))
+		if err := errors.Join(f.writeHelp(&text), f.parse(strings.Fields(example)[2:])); err != nil {
+			t.Error(err)
+		}
+		f.set.VisitAll(func(known *flag.Flag) {
+			if strings.Count(text.String(), flags.Help(known)) != 1 {
+				t.Errorf("%s does not show -%s once", command, known.Name)
+			}
+		})
+		if wide := regexp.MustCompile(`.{121}`).FindString(text.String()); wide != "" {
+			t.Errorf("a line is too wide: %s", wide)
 		}
 	}
 }

@@ -3,39 +3,14 @@ package config
 import (
 	"errors"
 	"flag"
-	"fmt"
 	"io"
 
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
+	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 )
 
 // ErrPrinted means that the command line only asked for output (-help or -print-config), which has been written. The caller should
 // exit successfully.
 var ErrPrinted = errors.New("printed what was asked for")
-
-// help holds the description of each command.
-var help = map[Command]string{
-	CommandServe: `Run everything in one process: a node with all groups, and a router. An empty
-data folder becomes a new cluster of one node, which others can join later:
-start them with skerry node -join HOST:PORT, and give this process's -node.address.
-`,
-	CommandNode: `Run a node of a cluster. With -grpc.address it serves the public API, too. It
-never creates a cluster: a new node joins the one found by -join, or waits for:
-skerry init
-`,
-	CommandRouter: `Run a router: it serves the public API and stores nothing. Any number of them may
-run; each needs network access only to the nodes.
-`,
-}
-
-const settingsHelp = `
-Flags override the file given with -config.file, and that file overrides the
-defaults below. The file is YAML; the keys are the flags' names, nested or
-dotted (log: {level: ...} or log.level: ...). Its values may hold
-${NAME} and ${NAME:-default}, replaced from the environment; $${ is a literal ${.
-Pyroscope's own config file is accepted, too; see: skerry config check -help
-
-`
 
 // Parse reads a command's flags and the configuration file that they name. It returns ErrPrinted, a flags.UsageError for invalid
 // settings, or the error from reading the file.
@@ -102,14 +77,6 @@ func (f *serverFlags) parse(args []string) error {
 		}
 	})
 	return err
-}
-
-func (f *serverFlags) writeHelp(w io.Writer) error {
-	usage := fmt.Sprintf("usage: skerry %s [flags]\n\n%s%s", f.command, help[f.command], settingsHelp)
-	if _, err := io.WriteString(w, usage); err != nil {
-		return err
-	}
-	return flags.WriteHelp(w, f.set)
 }
 
 func printed(err error) error {

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
+	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 )
 
 func TestPlaces(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
+	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/security/redact"
 	"github.com/skerrydb/skerry/internal/spelling"
 )

@@ -9,8 +9,8 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
-	"github.com/skerrydb/skerry/cmd/internal/operation"
 	"github.com/skerrydb/skerry/internal/netfault"
 	"github.com/skerrydb/skerry/shardgroup/backup"
 )

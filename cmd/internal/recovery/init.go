@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/skerrydb/skerry/cmd/internal/operation"
+	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	"github.com/skerrydb/skerry/internal/netfault"
 	"github.com/skerrydb/skerry/planner/doctor"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"

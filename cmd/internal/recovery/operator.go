@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/skerrydb/skerry/cmd/internal/operation"
+	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	"github.com/skerrydb/skerry/internal/retry"
 	"github.com/skerrydb/skerry/internal/shell"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
@@ -189,8 +189,8 @@ func restoredText(b backup.Backup) string {
 	return fmt.Sprintf(`%s
 Results are incomplete, and compaction is paused, until the index has caught up with the bucket. The next command does
 that, and makes this cluster the bucket's owner: do not run it if this cluster is a copy of one that is still in use.
-Add -addr, and the nodes' -storage settings:
+FILE has the nodes' storage settings:
 
   %s
-`, loadedText(b), shell.Command("rebuild -since ?", since))
+`, loadedText(b), shell.Command("rebuild -since ? -config.file FILE -addr HOST:PORT", since))
 }

@@ -13,8 +13,8 @@ import (
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
-	"github.com/skerrydb/skerry/cmd/internal/operation"
-	"github.com/skerrydb/skerry/cmd/internal/server/signpost"
+	"github.com/skerrydb/skerry/cmd/internal/base/operation"
+	"github.com/skerrydb/skerry/cmd/internal/base/signpost"
 	"github.com/skerrydb/skerry/internal/netfault"
 	"github.com/skerrydb/skerry/internal/retry"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"

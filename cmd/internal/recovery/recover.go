@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/skerrydb/skerry/cmd/internal/operation"
+	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"

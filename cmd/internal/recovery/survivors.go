@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/skerrydb/skerry/cmd/internal/operation"
-	"github.com/skerrydb/skerry/cmd/internal/server/signpost"
+	"github.com/skerrydb/skerry/cmd/internal/base/operation"
+	"github.com/skerrydb/skerry/cmd/internal/base/signpost"
 	"github.com/skerrydb/skerry/internal/retry"
 	"github.com/skerrydb/skerry/internal/shell"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"

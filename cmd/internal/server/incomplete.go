@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/skerrydb/skerry/cmd/internal/operation"
+	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 )
 
 // incomplete reports whether the index was restored, and has not caught up with the bucket.

@@ -10,8 +10,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
-	"github.com/skerrydb/skerry/bench/usage/cgroup"
 	"github.com/skerrydb/skerry/cmd/internal/server/memory"
+	"github.com/skerrydb/skerry/internal/cgroup"
 	"github.com/skerrydb/skerry/internal/retry"
 	"github.com/skerrydb/skerry/proto/wirecodec"
 )

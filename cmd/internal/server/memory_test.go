@@ -10,9 +10,9 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/skerrydb/skerry/bench/usage/cgroup"
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/cmd/internal/server/memory"
+	"github.com/skerrydb/skerry/internal/cgroup"
 )
 
 // Go's memory limit and the metric follow a limit that is set, raised and lowered while the process runs. An unreadable limit changes nothing.

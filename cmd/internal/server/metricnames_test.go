@@ -14,11 +14,11 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"go.uber.org/zap"
 
-	"github.com/skerrydb/skerry/bench/usage/cgroup"
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/cmd/internal/migrate/mirror"
 	"github.com/skerrydb/skerry/cmd/internal/security/certs/certstest"
 	"github.com/skerrydb/skerry/cmd/internal/server/memory"
+	"github.com/skerrydb/skerry/internal/cgroup"
 )
 
 var (

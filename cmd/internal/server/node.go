@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/skerrydb/skerry/cmd/internal/cli/build"
+	"github.com/skerrydb/skerry/cmd/internal/base/build"
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/router"

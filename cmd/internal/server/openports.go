@@ -9,8 +9,8 @@ import (
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/signpost"
 	"github.com/skerrydb/skerry/cmd/internal/security/access"
-	"github.com/skerrydb/skerry/cmd/internal/server/signpost"
 )
 
 // openPort is a port that other machines can use without authentication.

@@ -15,14 +15,13 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/skerrydb/skerry/bench/usage"
-	"github.com/skerrydb/skerry/bench/usage/cgroup"
-	"github.com/skerrydb/skerry/cmd/internal/cli/build"
-	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/cmd/internal/base/build"
+	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/cmd/internal/migrate/mirror"
 	"github.com/skerrydb/skerry/cmd/internal/security/access"
 	"github.com/skerrydb/skerry/cmd/internal/server/statuspage"
+	"github.com/skerrydb/skerry/internal/cgroup"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/router"
@@ -125,7 +124,7 @@ var processStart = time.Now()
 // describeActivity adds the process's resources and failed calls to the node's activity. It reads the limits anew, because they can change.
 func (s *server) describeActivity(a *nodev1.ActivityResponse) {
 	root := os.DirFS("/")
-	a.Uptime, a.CpuQuota, a.MemoryBytes = int64(time.Since(processStart)), cgroup.CPUs(root), uint64(usage.AnonymousBytes(os.Getpid()))
+	a.Uptime, a.CpuQuota, a.MemoryBytes = int64(time.Since(processStart)), cgroup.CPUs(root), uint64(cgroup.AnonymousBytes(root))
 	if limit, limited := cgroup.Find(root); limited {
 		a.MemoryBytes, a.MemoryLimitBytes = uint64(limit.Used()), uint64(limit.Bytes)
 	} else if a.MemoryBytes > 0 { // Without /proc, neither the usage nor the machine's memory is known.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/skerrydb/skerry/cmd/internal/cli/build"
+	"github.com/skerrydb/skerry/cmd/internal/base/build"
 )
 
 // gauge registers and returns a gauge with a single series.

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/skerrydb/skerry/cmd/internal/server/signpost"
+	"github.com/skerrydb/skerry/cmd/internal/base/signpost"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 

@@ -28,7 +28,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc/health"
 
-	"github.com/skerrydb/skerry/cmd/internal/cli/build"
+	"github.com/skerrydb/skerry/cmd/internal/base/build"
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/cmd/internal/security/access"
 	"github.com/skerrydb/skerry/cmd/internal/server/connections"

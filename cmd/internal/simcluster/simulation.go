@@ -17,6 +17,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 
+	"github.com/skerrydb/skerry/internal/retry"
 	"github.com/skerrydb/skerry/internal/simnet"
 	"github.com/skerrydb/skerry/storage/objects"
 )
@@ -151,14 +152,7 @@ func (s *simulation) run() {
 	s.finalCheck()
 }
 
-// sleep waits, and reports whether the context is still live.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-	return ctx.Err() == nil
-}
+var sleep = retry.Pause
 
 // errStuck marks a step that had to succeed, but timed out.
 var errStuck = errors.New("no success")

@@ -15,6 +15,7 @@ import (
 
 	"github.com/oklog/ulid/v2"
 
+	"github.com/skerrydb/skerry/internal/testworker"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/storage/objects"
@@ -37,13 +38,13 @@ type worker struct {
 	filters bool
 	// slots replaces workerSlots if it is not 0.
 	slots   int
-	jobs    map[string]*job
+	jobs    testworker.Jobs[jobState]
 	running sync.WaitGroup
 }
 
-type job struct {
-	*metastorev1.CompactionJob
-	token uint64
+type job = testworker.Job[jobState]
+
+type jobState struct {
 	// assigned is the start time of the poll that returned the job.
 	assigned time.Time
 	cancel   context.CancelFunc
@@ -73,23 +74,16 @@ func (w *worker) run(ctx context.Context) {
 
 // reports returns the next poll request, with the status of each job. A job that has failed is dropped without a report.
 func (w *worker) reports() *metastorev1.PollCompactionJobsRequest {
-	request, free := &metastorev1.PollCompactionJobsRequest{}, cmp.Or(w.slots, workerSlots)
 	for name, j := range w.jobs {
-		update := &metastorev1.CompactionJobStatusUpdate{Name: name, Token: j.token, Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_IN_PROGRESS}
 		select {
-		case <-j.done:
-			if j.result == nil {
+		case <-j.State.done:
+			if j.Result = j.State.result; j.Result == nil {
 				delete(w.jobs, name)
-				continue
 			}
-			update.Status, update.CompactedBlocks = metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS, j.result
 		default:
-			free--
 		}
-		request.StatusUpdates = append(request.StatusUpdates, update)
 	}
-	request.JobCapacity = uint32(max(free, 0))
-	return request
+	return w.jobs.Poll(cmp.Or(w.slots, workerSlots))
 }
 
 // reported drops the jobs whose success a poll has reported. If a job's lease was certainly still valid, it tells the model that the cluster knows the results.
@@ -98,7 +92,7 @@ func (w *worker) reported(request *metastorev1.PollCompactionJobsRequest) {
 		if update.CompactedBlocks == nil {
 			continue
 		}
-		assigned, sources := w.jobs[update.Name].assigned, update.CompactedBlocks.SourceBlocks
+		assigned, sources := w.jobs[update.Name].State.assigned, update.CompactedBlocks.SourceBlocks
 		level := w.jobs[update.Name].CompactionLevel
 		delete(w.jobs, update.Name)
 		for _, block := range update.CompactedBlocks.NewBlocks {
@@ -124,27 +118,24 @@ func (w *worker) reported(request *metastorev1.PollCompactionJobsRequest) {
 func (w *worker) follow(ctx context.Context, response *metastorev1.PollCompactionJobsResponse, call time.Time) {
 	for _, assigned := range response.CompactionJobs {
 		w.model.judgeJob(assigned, call)
-		if w.jobs[assigned.Name] == nil {
-			w.jobs[assigned.Name] = w.start(ctx, assigned, call)
-		}
 	}
-	for name, j := range w.jobs {
-		i := slices.IndexFunc(response.Assignments, func(a *metastorev1.CompactionJobAssignment) bool { return a.Name == name })
-		if i < 0 {
-			j.cancel()
-			delete(w.jobs, name)
-			continue
+	granted, dropped := w.jobs.Follow(response)
+	for _, j := range dropped {
+		j.State.cancel()
+	}
+	for _, j := range granted {
+		if j.State.done == nil {
+			w.start(ctx, j.CompactionJob, &j.State, call)
 		}
-		j.token = response.Assignments[i].Token
 	}
 }
 
-func (w *worker) start(ctx context.Context, assigned *metastorev1.CompactionJob, call time.Time) *job {
+func (w *worker) start(ctx context.Context, assigned *metastorev1.CompactionJob, j *jobState, call time.Time) {
 	for _, tombstone := range assigned.Tombstones {
 		w.running.Go(func() { w.clean(ctx, tombstone) }) // The job does not wait for its deletions.
 	}
 	own, cancel := context.WithCancel(ctx)
-	j := &job{CompactionJob: assigned, assigned: call, cancel: cancel, done: make(chan struct{})}
+	*j = jobState{assigned: call, cancel: cancel, done: make(chan struct{})}
 	w.running.Go(func() {
 		defer close(j.done)
 		defer cancel()
@@ -153,11 +144,10 @@ func (w *worker) start(ctx context.Context, assigned *metastorev1.CompactionJob,
 		if errors.Is(err, objects.ErrNotFound) {
 			j.result = &metastorev1.CompactedBlocks{SourceBlocks: &metastorev1.BlockList{}}
 		}
-		if err != nil && len(j.SourceBlocks) > 0 {
-			w.model.log("job %s fails: %v", j.Name, err)
+		if err != nil && len(assigned.SourceBlocks) > 0 {
+			w.model.log("job %s fails: %v", assigned.Name, err)
 		}
 	})
-	return j
 }
 
 // compact merges a job's sources into one block for each tenant. It returns ErrNotFound if it has no sources, or an object is missing.

@@ -16,7 +16,7 @@ func commandsAreLeaves(tree fs.FS) ([]string, error) {
 		if isTest(name) || !inFolder(name, "cmd/internal") {
 			return nil
 		}
-		works := inFolder(name, "cmd/internal/recovery") || inFolder(name, "cmd/internal/migrate") || inFolder(name, "cmd/internal/operation")
+		works := inFolder(name, "cmd/internal/recovery") || inFolder(name, "cmd/internal/migrate") || inFolder(name, "cmd/internal/base/operation")
 		for _, spec := range file.Imports {
 			imported := strings.TrimPrefix(strings.Trim(spec.Path.Value, `"`), module+"/")
 			switch {

@@ -62,6 +62,10 @@ var borders = []border{
 		reason: "nodes write these objects and commands read them, so it must know neither",
 	},
 	{
+		folder: "internal/testworker", ours: []string{"proto"},
+		reason: "it stands for Pyroscope, so it must know nothing of the server",
+	},
+	{
 		folder: "storage", ours: []string{"storage", "internal"},
 		reason: "a store of bytes that knows nothing of blocks can be tested against another one and replaced",
 	},
@@ -98,7 +102,8 @@ var borders = []border{
 		reason: "it runs without state, also in a process without groups: groups are reached by their API only",
 	},
 	{
-		folder: "bench", ours: []string{"bench", "proto", "internal/history", "internal/subprocess"},
+		folder: "bench",
+		ours:   []string{"bench", "proto", "internal/history", "internal/subprocess", "internal/cgroup", "internal/retry", "internal/testworker"},
 		reason: "an outside client checks answers only if it shares nothing with those who give them",
 	},
 	{

@@ -27,10 +27,6 @@ func GroupNames(groups []uint64) string {
 	return names
 }
 
-// TenantLimitAdvice ends the error of a query that its tenant's own limit refuses. Routers recognise such errors by it,
-// also those of released nodes, so it must not change.
-const TenantLimitAdvice = "raise the tenant's skerry_max_reads in the overrides file"
-
 // LongestStalls returns the longest stall of each duty. It reorders its argument.
 func LongestStalls(all []*Stall) []*Stall {
 	slices.SortStableFunc(all, func(a, b *Stall) int { return cmp.Or(cmp.Compare(a.Duty, b.Duty), cmp.Compare(b.Lasting, a.Lasting)) })

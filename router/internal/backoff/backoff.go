@@ -46,11 +46,7 @@ func (b *Backoff) Overload(ctx context.Context) error {
 
 // Nth returns the nth delay, counting from 1. Jitter makes it between half and all of the nominal delay.
 func (p Pace) Nth(n int) time.Duration {
-	d := p.First
-	for ; n > 1 && d < p.Last; n-- {
-		d *= 2
-	}
-	d = min(d, p.Last)
+	d := retry.Doubled(p.First, p.Last, n-1)
 	return d/2 + rand.N(d/2+1)
 }
 

@@ -253,7 +253,7 @@ func (l Limit) Explain(err error) error {
 // isTimeout reports whether a node's INVALID_ARGUMENT means that the query took too long. Current nodes attach an error detail in that case. For older nodes,
 // which attach none, it checks the message.
 func isTimeout(s *status.Status) bool {
-	return len(s.Details()) > 0 || strings.Contains(s.Message(), "the query takes longer")
+	return len(s.Details()) > 0 || strings.Contains(s.Message(), nodev1.QueryTimeoutText)
 }
 
 // TakeIn reserves memory for a response from a remote node. It does nothing for a node in this process, because that node has already

@@ -36,7 +36,7 @@ type NoClusterError struct {
 }
 
 func (e *NoClusterError) Error() string {
-	return "no node that answers belongs to a cluster: " + e.told
+	return nodev1.NoClusterText + ": " + e.told
 }
 
 // noClusterTimeout is how long Await waits for unresponsive seeds to start, when none of the responding seeds belongs to a cluster.

@@ -40,6 +40,8 @@ type lane struct {
 	// oldest describes the oldest work, and is empty if there is none. age is set for a job.
 	oldest, tenant string
 	age            time.Duration
+	// retries is set if blocks of failed jobs wait for their next attempt.
+	retries bool
 	// since is the start of the work or its last success, and failingSince the first of the failures after that.
 	since, failingSince time.Time
 	failures            uint32
@@ -109,7 +111,7 @@ func (p *progress) update(look func(n uint32, was lane) lane) {
 		if l.oldest == "" || advanced {
 			l.since = time.Now()
 		}
-		if is.oldest == "" {
+		if is.oldest == "" && !is.retries {
 			l.failures = 0
 		}
 		l.oldest = is.oldest
@@ -141,9 +143,9 @@ func oldestJob(v statemachine.View, level uint32, now planner.Time, failing bool
 			}
 		}
 	}
-	if l.oldest == "" && failing && level < rewriteLane {
+	if l.oldest == "" && level < rewriteLane {
 		for batch, err := range v.Queue.Returned(level) {
-			if err == nil {
+			if l.retries = true; failing && err == nil {
 				l = lane{oldest: "block " + batch.GetBlocks()[0], tenant: batch.Key.Tenant}
 			}
 			break

@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"github.com/skerrydb/skerry/internal/retry"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -74,7 +75,7 @@ func (r *refusals) refuse(groupID uint64, fault error) {
 	}
 	r.mu.Lock()
 	given.tries = r.groups[groupID].tries + 1
-	given.until = time.Now().Add(min(refusalPause<<min(given.tries-1, 10), refusalPauseMax))
+	given.until = time.Now().Add(retry.Doubled(refusalPause, refusalPauseMax, given.tries-1))
 	r.groups[groupID] = given
 	r.mu.Unlock()
 	r.refused.Inc()

@@ -113,6 +113,13 @@ type boundedTurn struct {
 	work uint64
 }
 
+func (b *boundedTurn) Value(key any) any {
+	if key == (statemachine.SchedulerKey{}) {
+		return statemachine.Scheduler(b)
+	}
+	return b.Read.Value(key)
+}
+
 // AwaitTurn charges a fixed amount of work for each call. Scans call it every few rows, so even those that report their work late are limited.
 func (b *boundedTurn) AwaitTurn() error {
 	if b.work += 64; b.work > sharedQueryWork {

@@ -30,6 +30,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/skerrydb/skerry/statemachine"
 )
 
 const (
@@ -186,8 +188,13 @@ func (r *Read) Spent() time.Duration {
 	return r.spent + r.turns.now().Sub(r.begun)
 }
 
-// The state machine cannot import this package, and finds AwaitTurn by a type assertion to this interface.
-var _ interface{ AwaitTurn() error } = (*Read)(nil)
+// Value offers the read as the scheduler of all contexts that are derived from it.
+func (r *Read) Value(key any) any {
+	if key == (statemachine.SchedulerKey{}) {
+		return statemachine.Scheduler(r)
+	}
+	return r.Context.Value(key)
+}
 
 // Err is the context's error, or ErrSpent. It never waits.
 func (r *Read) Err() error {
@@ -200,16 +207,15 @@ func (r *Read) Err() error {
 	return nil
 }
 
-// Await calls AwaitTurn if the context is a Read. Otherwise it returns the context's error, if any.
+// Await calls AwaitTurn if the context belongs to a Read. Otherwise it returns the context's error, if any.
 func Await(ctx context.Context) error {
-	if r, ok := ctx.(*Read); ok {
+	if r, ok := ctx.Value(statemachine.SchedulerKey{}).(statemachine.Scheduler); ok {
 		return r.AwaitTurn()
 	}
 	return ctx.Err()
 }
 
-// AwaitTurn waits for the next turn if this one is over. It returns the context's error, or ErrSpent. The state machine finds this
-// method by a type assertion on its context, so callers must pass it the Read itself, and not a context derived from the Read.
+// AwaitTurn waits for the next turn if this one is over. It returns the context's error, or ErrSpent.
 func (r *Read) AwaitTurn() error {
 	if err := r.Context.Err(); err != nil {
 		return err

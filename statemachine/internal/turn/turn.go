@@ -3,10 +3,16 @@ package turn
 
 import "context"
 
-// Await is called by a long read every few rows. If the context has an AwaitTurn method, as the contexts of a node's queries do,
+// Key is the key of a read's Scheduler among the values of its context.
+type Key struct{}
+
+// Scheduler decides when a read may go on.
+type Scheduler interface{ AwaitTurn() error }
+
+// Await is called by a long read every few rows. If the context has a Scheduler, as the contexts of a node's queries do,
 // Await may block until the read is scheduled again. It returns an error if the read must end.
 func Await(ctx context.Context) error {
-	if shared, ok := ctx.(interface{ AwaitTurn() error }); ok {
+	if shared, ok := ctx.Value(Key{}).(Scheduler); ok {
 		return shared.AwaitTurn()
 	}
 	return ctx.Err()

@@ -6,16 +6,13 @@ import (
 	"testing"
 )
 
-type scheduled struct {
-	context.Context
-	err error
-}
+type scheduled struct{ err error }
 
 func (s scheduled) AwaitTurn() error { return s.err }
 
 func TestAwait(t *testing.T) {
 	spent := errors.New("spent")
-	if err := Await(scheduled{t.Context(), spent}); !errors.Is(err, spent) {
+	if err := Await(context.WithoutCancel(context.WithValue(t.Context(), Key{}, scheduled{spent}))); !errors.Is(err, spent) {
 		t.Errorf("with a scheduler: got %v", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())

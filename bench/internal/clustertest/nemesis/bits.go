@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/bench/internal/clustertest"
-	"github.com/skerrydb/skerry/bench/internal/sleep"
+	"github.com/skerrydb/skerry/internal/retry"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -50,7 +50,7 @@ func flipping(suffix string) func(context.Context, *Nemesis) (string, func() err
 
 // awaitExpendable waits for up to readyTimeout until the cluster can afford to lose a disk. Right after another fault it rarely can.
 func (n *Nemesis) awaitExpendable(ctx context.Context) error {
-	for deadline := time.Now().Add(readyTimeout); ; sleep.For(ctx, second) {
+	for deadline := time.Now().Add(readyTimeout); ; retry.Pause(ctx, second) {
 		if _, _, err := n.expendable(ctx); err == nil || ctx.Err() != nil || time.Now().After(deadline) {
 			return err
 		}

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/skerrydb/skerry/bench/internal/sleep"
+	"github.com/skerrydb/skerry/internal/retry"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -73,7 +73,7 @@ func pauseMove(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	if err != nil {
 		return on, nil, err
 	}
-	sleep.For(ctx, n.between(0, stopWithin))
+	retry.Pause(ctx, n.between(0, stopWithin))
 	return on, func() error { return n.resume(ctx) }, n.control(ctx, operation, nodev1.ControlOperationAction_ACTION_PAUSE)
 }
 
@@ -85,7 +85,7 @@ func cancelMove(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	if err != nil {
 		return on, nil, err
 	}
-	sleep.For(ctx, n.between(0, stopWithin))
+	retry.Pause(ctx, n.between(0, stopWithin))
 	return on, nil, n.control(ctx, operation, nodev1.ControlOperationAction_ACTION_CANCEL)
 }
 

@@ -24,7 +24,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/bench/internal/clustertest"
-	"github.com/skerrydb/skerry/bench/internal/sleep"
+	"github.com/skerrydb/skerry/internal/retry"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
@@ -198,7 +198,7 @@ func (n *Nemesis) Run(ctx context.Context) error {
 		if err := n.strike(ctx, n.draw()); err != nil {
 			return err
 		}
-		sleep.For(ctx, n.between(n.options.Pause/2, n.options.Pause*3/2))
+		retry.Pause(ctx, n.between(n.options.Pause/2, n.options.Pause*3/2))
 	}
 	return nil
 }
@@ -254,7 +254,7 @@ func (n *Nemesis) strike(ctx context.Context, k kind) error {
 			beside, err = n.begin(ctx, companion)
 		}
 	}
-	sleep.For(ctx, hold-time.Since(began))
+	retry.Pause(ctx, hold-time.Since(began))
 	if beside != nil {
 		err = errors.Join(err, beside())
 	}

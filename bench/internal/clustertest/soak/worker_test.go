@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"time"
 
 	"github.com/skerrydb/skerry/bench/internal/merge"
+	"github.com/skerrydb/skerry/internal/testworker"
 
 	"github.com/oklog/ulid/v2"
 	"google.golang.org/grpc"
@@ -23,22 +25,14 @@ const workerSlots = 8
 // turn, and reports them in the next.
 type worker struct {
 	*clients
-	jobs map[string]*heldJob
+	jobs testworker.Jobs[struct{}]
 }
 
-type heldJob struct {
-	*metastorev1.CompactionJob
-	token  uint64
-	result *metastorev1.CompactedBlocks
-}
+type heldJob = testworker.Job[struct{}]
 
 func (w *worker) turn(ctx context.Context) error {
-	request := &metastorev1.PollCompactionJobsRequest{JobCapacity: workerSlots}
-	for name, job := range w.jobs {
-		request.StatusUpdates = append(request.StatusUpdates, &metastorev1.CompactionJobStatusUpdate{
-			Name: name, Token: job.token, Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS, CompactedBlocks: job.result,
-		})
-	}
+	maps.DeleteFunc(w.jobs, func(_ string, job *heldJob) bool { return job.Result == nil }) // these have failed
+	request := w.jobs.Poll(workerSlots)
 	var answer *metastorev1.PollCompactionJobsResponse
 	if err := w.call(ctx, "poll", func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 		answer, err = metastorev1.NewCompactionServiceClient(conn).PollCompactionJobs(ctx, request)
@@ -46,17 +40,12 @@ func (w *worker) turn(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
-	clear(w.jobs)
-	tokens := map[string]uint64{}
-	for _, assignment := range answer.GetAssignments() {
-		tokens[assignment.GetName()] = assignment.GetToken()
-	}
-	for _, job := range answer.GetCompactionJobs() {
-		held := &heldJob{CompactionJob: job, token: tokens[job.GetName()]}
-		if err := w.compact(ctx, held); err != nil {
+	granted, _ := w.jobs.Follow(answer)
+	for _, job := range granted {
+		if err := w.compact(ctx, job); err != nil {
+			job.Result = nil
 			return err // the lease will expire, and the job will be reassigned
 		}
-		w.jobs[job.GetName()] = held
 		for _, tombstone := range job.GetTombstones() {
 			if err := w.deleteObjects(tombstone); err != nil {
 				return err
@@ -68,26 +57,20 @@ func (w *worker) turn(ctx context.Context) error {
 
 // compact computes the result of a job. It skips sources that retention has removed.
 func (w *worker) compact(ctx context.Context, job *heldJob) error {
-	list := &metastorev1.BlockList{Tenant: job.GetTenant(), Shard: job.GetShard(), Blocks: job.GetSourceBlocks()}
 	var answer *metastorev1.GetBlockMetadataResponse
 	if err := w.call(ctx, "get", func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-		answer, err = metastorev1.NewIndexServiceClient(conn).GetBlockMetadata(ctx, &metastorev1.GetBlockMetadataRequest{Blocks: list})
+		answer, err = metastorev1.NewIndexServiceClient(conn).GetBlockMetadata(ctx, job.Sources())
 		return err
 	}); err != nil {
 		return err
 	}
-	sources := &metastorev1.BlockList{Tenant: list.Tenant, Shard: list.Shard}
-	for _, block := range answer.GetBlocks() {
-		sources.Blocks = append(sources.Blocks, block.GetId())
-	}
-	job.result = &metastorev1.CompactedBlocks{SourceBlocks: sources}
-	if len(sources.Blocks) == 0 {
+	if job.Succeed(answer.GetBlocks()); len(answer.GetBlocks()) == 0 {
 		w.count("jobs without sources")
 		return nil
 	}
 	w.count("jobs")
-	job.result.NewBlocks = merge.Blocks(job.CompactionJob, job.token, answer.GetBlocks(), true)
-	for _, block := range job.result.NewBlocks {
+	job.Result.NewBlocks = merge.Blocks(job.CompactionJob, job.Token, answer.GetBlocks(), true)
+	for _, block := range job.Result.NewBlocks {
 		if err := w.put(block); err != nil {
 			return err
 		}

@@ -26,9 +26,9 @@ func (w *Workload) BeginRecovery() (end func()) {
 
 // historyName returns the name under which the job is recorded in the history. The name includes a counter that each recovery
 // increments (see Workload.era), so that jobs from before and after a recovery get different names.
-func (j *heldJob) historyName() string {
-	if j.era == 0 {
-		return j.job.GetName()
+func historyName(j *heldJob) string {
+	if j.State.era == 0 {
+		return j.GetName()
 	}
-	return fmt.Sprintf("%s of era %d", j.job.GetName(), j.era)
+	return fmt.Sprintf("%s of era %d", j.GetName(), j.State.era)
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/skerrydb/skerry/bench/internal/merge"
 
 	"github.com/skerrydb/skerry/internal/history"
+	"github.com/skerrydb/skerry/internal/testworker"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
@@ -22,13 +23,11 @@ const (
 	sleepEach = 100
 )
 
-// heldJob is a job that a worker believes it owns.
-type heldJob struct {
-	job    *metastorev1.CompactionJob
-	token  uint64
+type heldJob = testworker.Job[jobState]
+
+type jobState struct {
 	era    uint32 // the value of Workload.era when the job was granted
 	rounds int    // polls left until the job is done
-	result *metastorev1.CompactedBlocks
 }
 
 // work advances each job by one round, and then polls. After an error the jobs are kept, and the next poll reports them again.
@@ -40,9 +39,9 @@ func (c *client) work(ctx context.Context) {
 		c.pause(ctx, 100*c.options.Pace)
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.jobs)) {
-		if job := c.jobs[name]; job.result == nil {
-			job.rounds--
-			if job.rounds <= 0 && c.compact(ctx, job) != nil {
+		if job := c.jobs[name]; job.Result == nil {
+			job.State.rounds--
+			if job.State.rounds <= 0 && c.compact(ctx, job) != nil {
 				return
 			}
 		}
@@ -53,44 +52,28 @@ func (c *client) work(ctx context.Context) {
 
 // compact fetches a job's source blocks and merges them. If no source is found, the job succeeds with an empty result.
 func (c *client) compact(ctx context.Context, held *heldJob) error {
-	list := &metastorev1.BlockList{Tenant: held.job.GetTenant(), Shard: held.job.GetShard(), Blocks: held.job.GetSourceBlocks()}
 	conn := c.conn()
 	var answer *metastorev1.GetBlockMetadataResponse
 	if err := c.call(ctx, "get", func(ctx context.Context) (err error) {
-		answer, err = c.index(conn).GetBlockMetadata(ctx, &metastorev1.GetBlockMetadataRequest{Blocks: list})
+		answer, err = c.index(conn).GetBlockMetadata(ctx, held.Sources())
 		return err
 	}); err != nil {
 		return err
 	}
-	sources := &metastorev1.BlockList{Tenant: list.Tenant, Shard: list.Shard}
-	for _, block := range answer.GetBlocks() {
-		sources.Blocks = append(sources.Blocks, block.GetId())
-	}
-	held.result = &metastorev1.CompactedBlocks{SourceBlocks: sources}
-	if len(sources.Blocks) > 0 {
-		held.result.NewBlocks = merge.Blocks(held.job, held.token, answer.GetBlocks(), false)
+	if held.Succeed(answer.GetBlocks()); len(answer.GetBlocks()) > 0 {
+		held.Result.NewBlocks = merge.Blocks(held.CompactionJob, held.Token, answer.GetBlocks(), false)
 	}
 	c.wantObjects(answer.GetBlocks())
-	for _, block := range held.result.GetNewBlocks() {
+	for _, block := range held.Result.GetNewBlocks() {
 		c.store(block)
 	}
-	c.deleteObjects(held.job.GetTombstones())
+	c.deleteObjects(held.GetTombstones())
 	c.made(held)
 	return nil
 }
 
 func (c *client) poll(ctx context.Context) {
-	request := &metastorev1.PollCompactionJobsRequest{JobCapacity: workerSlots}
-	for _, name := range slices.Sorted(maps.Keys(c.jobs)) {
-		held := c.jobs[name]
-		update := &metastorev1.CompactionJobStatusUpdate{Name: name, Token: held.token, Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_IN_PROGRESS}
-		if held.result != nil {
-			update.Status, update.CompactedBlocks = metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS, held.result
-		} else if request.JobCapacity > 0 {
-			request.JobCapacity--
-		}
-		request.StatusUpdates = append(request.StatusUpdates, update)
-	}
+	request := c.jobs.Poll(workerSlots)
 	conn, began := c.conn(), c.clock.Now()
 	var answer *metastorev1.PollCompactionJobsResponse
 	err := c.call(ctx, "poll", func(ctx context.Context) (err error) {
@@ -103,36 +86,16 @@ func (c *client) poll(ctx context.Context) {
 	}
 	for _, update := range request.GetStatusUpdates() {
 		if update.GetCompactedBlocks() != nil {
-			c.Jobs.Complete(history.Completion{Job: c.jobs[update.GetName()].historyName(), Token: update.GetToken(), Call: began, Return: ended})
+			c.Jobs.Complete(history.Completion{Job: historyName(c.jobs[update.GetName()]), Token: update.GetToken(), Call: began, Return: ended})
 		}
 	}
-	if err == nil {
-		c.take(answer, began, ended)
+	if err != nil {
+		return
 	}
-}
-
-// take processes a poll's response. It drops the jobs that are completed or no longer assigned, and adds the new ones.
-func (c *client) take(answer *metastorev1.PollCompactionJobsResponse, began, ended int64) {
-	tokens := map[string]uint64{}
-	for _, assignment := range answer.GetAssignments() {
-		tokens[assignment.GetName()] = assignment.GetToken()
-	}
-	for name, held := range c.jobs {
-		token, assigned := tokens[name]
-		if held.result != nil || !assigned {
-			delete(c.jobs, name)
-		} else if token != held.token {
-			delete(c.jobs, name) // the loop below adds the job again with its new token
-		}
-	}
-	for _, job := range answer.GetCompactionJobs() {
-		token, assigned := tokens[job.GetName()]
-		if !assigned {
-			continue
-		}
-		held := &heldJob{job: job, token: token, era: c.era.Load(), rounds: c.random.IntN(roundsMax)}
-		c.Jobs.Grant(history.Grant{Job: held.historyName(), Token: token, Call: began, Return: ended})
-		c.jobs[job.GetName()] = held
+	granted, _ := c.jobs.Follow(answer)
+	for _, held := range granted {
+		held.State = jobState{era: c.era.Load(), rounds: c.random.IntN(roundsMax)}
+		c.Jobs.Grant(history.Grant{Job: historyName(held), Token: held.Token, Call: began, Return: ended})
 	}
 }
 
@@ -154,11 +117,11 @@ func (w *Workload) made(held *heldJob) {
 	r := &w.results
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if held.era != w.era.Load() {
+	if held.State.era != w.era.Load() {
 		return
 	}
-	for _, block := range held.result.GetNewBlocks() {
-		r.byBlock[block.GetId()] = &result{job: held.historyName(), token: held.token}
+	for _, block := range held.Result.GetNewBlocks() {
+		r.byBlock[block.GetId()] = &result{job: historyName(held), token: held.Token}
 	}
 }
 

@@ -26,8 +26,9 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
-	"github.com/skerrydb/skerry/bench/internal/sleep"
 	"github.com/skerrydb/skerry/internal/history"
+	"github.com/skerrydb/skerry/internal/retry"
+	"github.com/skerrydb/skerry/internal/testworker"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
@@ -168,12 +169,12 @@ type client struct {
 	// pending is the block that a writer failed to add, and will retry.
 	pending *addition
 	// jobs holds a worker's current jobs, by name.
-	jobs map[string]*heldJob
+	jobs testworker.Jobs[jobState]
 }
 
 // pause sleeps for a random time of up to twice the mean.
 func (c *client) pause(ctx context.Context, mean time.Duration) {
-	sleep.For(ctx, time.Duration(c.random.Int64N(2*int64(mean)+1)))
+	retry.Pause(ctx, time.Duration(c.random.Int64N(2*int64(mean)+1)))
 }
 
 func (c *client) conn() *grpc.ClientConn { return c.conns[c.random.IntN(len(c.conns))] }

@@ -2,29 +2,38 @@ package flags
 
 import (
 	"flag"
-	"fmt"
 	"io"
 	"strings"
 )
 
-// WriteHelp lists the flags of a set, each with its placeholder, description and default. The placeholder is the back-quoted word
-// at the start of the usage text. Boolean flags have none.
+// helpWidth is the number of columns at which help is wrapped.
+const helpWidth = 120
+
+// WriteHelp lists the flags of a set.
 func WriteHelp(w io.Writer, set *flag.FlagSet) error {
 	var text strings.Builder
-	set.VisitAll(func(f *flag.Flag) {
-		placeholder, usage := SplitUsage(f.Usage)
-		fmt.Fprintf(&text, "  -%s", f.Name)
-		if placeholder != "" {
-			fmt.Fprintf(&text, " %s", placeholder)
-		}
-		fmt.Fprintf(&text, "\n        %s", usage)
-		if f.DefValue != "" && f.DefValue != "false" {
-			fmt.Fprintf(&text, " (default %s)", f.DefValue)
-		}
-		text.WriteByte('\n')
-	})
+	set.VisitAll(func(f *flag.Flag) { text.WriteString(Help(f)) })
 	_, err := io.WriteString(w, text.String())
 	return err
+}
+
+// Help describes a flag, with its placeholder and default. The placeholder is the back-quoted word at the start of the
+// usage text. Boolean flags have none.
+func Help(f *flag.Flag) string {
+	const indent = "       "
+	placeholder, usage := SplitUsage(f.Usage)
+	words := strings.Fields(usage)
+	if f.DefValue != "" && f.DefValue != "false" {
+		words = append(words, "(default "+f.DefValue+")")
+	}
+	lines := []string{strings.TrimRight("  -"+f.Name+" "+placeholder, " "), indent}
+	for _, word := range words {
+		if len(lines[len(lines)-1])+1+len(word) > helpWidth {
+			lines = append(lines, indent)
+		}
+		lines[len(lines)-1] += " " + word
+	}
+	return strings.Join(lines, "\n") + "\n"
 }
 
 // SplitUsage splits a flag's usage text into the optional placeholder and the description.

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skerrydb/skerry/cmd/internal/operation"
+	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	"github.com/skerrydb/skerry/internal/shell"
 	"github.com/skerrydb/skerry/internal/spelling"
 )

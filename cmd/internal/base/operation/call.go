@@ -15,8 +15,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/skerrydb/skerry/cmd/internal/server/signpost"
+	"github.com/skerrydb/skerry/cmd/internal/base/signpost"
 	"github.com/skerrydb/skerry/internal/netfault"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/proto/selector"
 )
 
@@ -104,7 +105,7 @@ func (e *Error) Hint() string {
 // Unfounded reports whether the call failed because no cluster has been created yet: all nodes that the router reaches are still
 // waiting for skerry init.
 func (e *Error) Unfounded() bool {
-	return e.Status.Code() == codes.Unavailable && strings.HasPrefix(e.Status.Message(), "no node that answers belongs to a cluster")
+	return e.Status.Code() == codes.Unavailable && strings.HasPrefix(e.Status.Message(), nodev1.NoClusterText)
 }
 
 // Unreachable reports whether the connection to the server failed. The gRPC code cannot show this, because a server that is

@@ -8,7 +8,7 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/skerrydb/skerry/cmd/internal/operation"
+	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	"github.com/skerrydb/skerry/internal/netfault"
 )
 

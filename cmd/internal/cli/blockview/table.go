@@ -4,7 +4,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 

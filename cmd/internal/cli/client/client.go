@@ -13,11 +13,11 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/flags"
+	"github.com/skerrydb/skerry/cmd/internal/base/operation"
+	"github.com/skerrydb/skerry/cmd/internal/base/output"
+	"github.com/skerrydb/skerry/cmd/internal/base/signpost"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
-	"github.com/skerrydb/skerry/cmd/internal/cli/output"
-	"github.com/skerrydb/skerry/cmd/internal/operation"
-	"github.com/skerrydb/skerry/cmd/internal/server/signpost"
 	"github.com/skerrydb/skerry/proto/wirecodec"
 )
 

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/skerrydb/skerry/cmd/internal/operation"
+	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 )
 
 // Incomplete reports whether any response had operation.IncompleteTrailer. Only a client that was created by Flags tracks this.

@@ -12,8 +12,9 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/findings"
+	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
-	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -210,19 +211,5 @@ func isAt(node *clusterv1.Node, name string) bool {
 	return false
 }
 
-// Shortener returns a function that abbreviates node ids to the shortest length, at least 8, that keeps them distinct.
-func (s State) Shortener() func(string) string {
-	const least = 8
-	length := least
-	nodes := s.GetMap().GetNodes()
-	for i, a := range nodes {
-		for _, b := range nodes[:i] {
-			common := 0
-			for common < min(len(a.GetNodeId()), len(b.GetNodeId())) && a.GetNodeId()[common] == b.GetNodeId()[common] {
-				common++
-			}
-			length = max(length, common+1)
-		}
-	}
-	return func(id string) string { return id[:min(len(id), length)] }
-}
+// Shortener returns a function that abbreviates node ids.
+func (s State) Shortener() func(string) string { return findings.Shortener(s.GetMap()) }

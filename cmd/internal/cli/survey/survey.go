@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -13,20 +12,16 @@ import (
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/findings"
+	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
-	"github.com/skerrydb/skerry/cmd/internal/operation"
 	"github.com/skerrydb/skerry/cmd/internal/security/access"
-	"github.com/skerrydb/skerry/internal/netfault"
+	"github.com/skerrydb/skerry/internal/retry"
 	diagnosis "github.com/skerrydb/skerry/planner/doctor"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
-	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
-	"github.com/skerrydb/skerry/storage/objects"
 )
-
-// LateOutboxes is how many outboxes are examined in each group, starting with the oldest.
-const LateOutboxes = 10
 
 type collector struct {
 	ctx    context.Context
@@ -110,12 +105,10 @@ func (d *collector) askSettled() (clusterstate.State, error) {
 }
 
 func (d *collector) pause() error {
-	select {
-	case <-d.ctx.Done():
+	if !retry.Pause(d.ctx, d.again) {
 		return client.ErrInterrupted
-	case <-time.After(d.again):
-		return nil
 	}
+	return nil
 }
 
 func (d *collector) askOpenPorts() {
@@ -133,8 +126,8 @@ func (d *collector) askBacklogs() (err error) {
 	if errors.Is(err, client.ErrInterrupted) {
 		return err
 	}
-	s.BucketFaults = BucketFaults(s.DeadLetters.GetNodes())
-	s.Transfers, err = client.Call(d.ctx, d.client, d.admin().TransferStatus, &adminv1.TransferStatusRequest{Limit: LateOutboxes})
+	s.BucketFaults = findings.BucketFaults(s.DeadLetters.GetNodes())
+	s.Transfers, err = client.Call(d.ctx, d.client, d.admin().TransferStatus, &adminv1.TransferStatusRequest{Limit: findings.LateOutboxes})
 	if errors.Is(err, client.ErrInterrupted) {
 		return err
 	}
@@ -147,17 +140,6 @@ func (d *collector) askBacklogs() (err error) {
 		return err
 	}
 	return nil
-}
-
-// BucketFaults parses the errors that nodes report about their bucket.
-func BucketFaults(nodes []*adminv1.NodeDLQ) map[string]diagnosis.BucketFault {
-	faults := map[string]diagnosis.BucketFault{}
-	for _, node := range nodes {
-		if cause, text, ok := objects.ParseReport(node.GetStatus().GetListError()); ok {
-			faults[node.GetNodeId()] = diagnosis.BucketFault{Cause: string(cause), Text: text, Remedy: cause.Remedy()}
-		}
-	}
-	return faults
 }
 
 // askMapsAgain fetches the status again after a pause if some copies of the range map are stale. The pause gives those copies time
@@ -180,15 +162,4 @@ func (d *collector) askMapsAgain() error {
 		later.Status, later.State = status, state.ClusterStateResponse
 	}
 	return nil
-}
-
-// Readable returns a function that makes a message easier to read. It names nodes as skerry nodes does, and removes gRPC's boilerplate.
-func Readable(m *clusterv1.RangeMap) func(string) string {
-	shorten := clusterstate.State{ClusterStateResponse: &nodev1.ClusterStateResponse{Map: m}}.Shortener()
-	var pairs []string
-	for _, node := range m.GetNodes() {
-		pairs = append(pairs, node.GetNodeId(), shorten(node.GetNodeId()))
-	}
-	names := strings.NewReplacer(pairs...)
-	return func(text string) string { return names.Replace(netfault.OneLine(text)) }
 }

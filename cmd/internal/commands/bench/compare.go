@@ -10,9 +10,9 @@ import (
 
 	"github.com/skerrydb/skerry/bench/page"
 	"github.com/skerrydb/skerry/bench/result"
+	"github.com/skerrydb/skerry/cmd/internal/base/flags"
+	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
-	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 )
 
 func benchCompareCommand() cli.Command {

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/bench/scenario"
+	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 )
 
 type benchFrontend struct {

@@ -6,8 +6,8 @@ import (
 
 	"github.com/skerrydb/skerry/bench/result"
 	"github.com/skerrydb/skerry/bench/suite"
+	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 )
 
 // benchLives holds the flags of the commands that kill their own servers: bench restart, bench failover and bench backup.

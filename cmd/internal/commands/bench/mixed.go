@@ -13,8 +13,8 @@ import (
 	"github.com/skerrydb/skerry/bench/pace"
 	"github.com/skerrydb/skerry/bench/result"
 	"github.com/skerrydb/skerry/bench/scenario"
+	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 )
 
 // benchMixed measures how a background load of queries affects AddBlock calls and small queries. Those calls and queries are

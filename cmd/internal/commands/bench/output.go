@@ -14,9 +14,9 @@ import (
 
 	"github.com/skerrydb/skerry/bench/pace"
 	"github.com/skerrydb/skerry/bench/result"
+	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
-	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 )
 
 // benchProgress prints the progress of measurements: every second on a terminal, and less often otherwise. It is safe for concurrent

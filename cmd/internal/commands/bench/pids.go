@@ -10,7 +10,7 @@ import (
 
 	"github.com/skerrydb/skerry/bench/result"
 	"github.com/skerrydb/skerry/bench/usage"
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
+	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 )
 
 // benchPids is the value of -pid: local process IDs by target name. The name may be empty if there is only one target.

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/bench/suite"
+	"github.com/skerrydb/skerry/cmd/internal/base/flags"
+	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
-	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 )
 
 type benchScale struct {

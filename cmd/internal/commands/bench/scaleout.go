@@ -13,10 +13,10 @@ import (
 	"github.com/skerrydb/skerry/bench/generate"
 	"github.com/skerrydb/skerry/bench/result"
 	"github.com/skerrydb/skerry/bench/scaleout"
-	"github.com/skerrydb/skerry/bench/usage/cgroup"
+	"github.com/skerrydb/skerry/cmd/internal/base/flags"
+	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
-	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/internal/cgroup"
 )
 
 const scaleOutHelp = `With -cpu-per-node, or several numbers of -nodes, the command measures the gain from more nodes:

@@ -7,7 +7,7 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 
 	"github.com/skerrydb/skerry/bench/result"
-	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/cmd/internal/base/output"
 )
 
 // writeZones prints each target's medians, and the median of its ratios to the first target in the same repetition.

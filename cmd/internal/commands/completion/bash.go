@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/cmd/internal/base/output"
 )
 
 // bashWord is one word of a bash command line. It may be unfinished.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/planner/retention"
 	"github.com/skerrydb/skerry/shardgroup/overrides"

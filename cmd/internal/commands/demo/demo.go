@@ -19,8 +19,8 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/bench/local"
+	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 )
 
 const (

@@ -14,10 +14,11 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/findings"
+	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
-	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli/survey"
 	diagnosis "github.com/skerrydb/skerry/planner/doctor"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -48,7 +49,7 @@ func setUpDoctor(set *flag.FlagSet) cli.Action {
 			return err
 		}
 		view := newDoctorView(found)
-		return client.Show(std, c, view, func(w io.Writer) error { return writeDiagnosis(w, view, survey.Readable(found.Status.GetMap())) }, view.verdict(*strict))
+		return client.Show(std, c, view, func(w io.Writer) error { return writeDiagnosis(w, view, findings.Readable(found.Status.GetMap())) }, view.verdict(*strict))
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/findings"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/routertest"
 	"github.com/skerrydb/skerry/cmd/internal/cli/survey"
@@ -161,7 +162,7 @@ func TestEachCauseOfABucketIsFound(t *testing.T) {
 	} {
 		report := objects.Report(cause.Mark(errors.New("no")))
 		nodes := []*adminv1.NodeDLQ{{NodeId: "a", Status: &nodev1.GetDLQStatusResponse{Interval: 1, ListError: report}}}
-		found := diagnosis.Survey{DeadLetters: &adminv1.GetDLQStatusResponse{Nodes: nodes}, BucketFaults: survey.BucketFaults(nodes)}.Findings()
+		found := diagnosis.Survey{DeadLetters: &adminv1.GetDLQStatusResponse{Nodes: nodes}, BucketFaults: findings.BucketFaults(nodes)}.Findings()
 		if len(found) != 1 || found[0].GetCode() != "bucket-"+string(cause) || !strings.HasPrefix(found[0].GetCommand(), cause.Remedy()) {
 			t.Errorf("%s: found %v", cause, found)
 		}

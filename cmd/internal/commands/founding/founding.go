@@ -14,12 +14,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/flags"
+	"github.com/skerrydb/skerry/cmd/internal/base/signpost"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/recoverycli"
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
-	"github.com/skerrydb/skerry/cmd/internal/server/signpost"
 	"github.com/skerrydb/skerry/internal/shell"
 	"github.com/skerrydb/skerry/shardgroup/backup"
 )

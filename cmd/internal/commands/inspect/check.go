@@ -10,8 +10,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/cli/output"
 	"github.com/skerrydb/skerry/internal/shell"
 	"github.com/skerrydb/skerry/shardgroup"
 	"github.com/skerrydb/skerry/statemachine"

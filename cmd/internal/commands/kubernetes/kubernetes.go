@@ -11,12 +11,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/flags"
+	"github.com/skerrydb/skerry/cmd/internal/base/signpost"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
-	"github.com/skerrydb/skerry/cmd/internal/server/signpost"
 )
 
 // Commands returns the subcommands of skerry kubernetes. The given table must have skerry init, skerry doctor and the commands that

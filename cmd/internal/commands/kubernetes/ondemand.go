@@ -9,8 +9,8 @@ import (
 	"net/http"
 	"path/filepath"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/signpost"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/server/signpost"
 )
 
 func stopCommand() cli.Command {

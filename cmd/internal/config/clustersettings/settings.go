@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skerrydb/skerry/cmd/internal/cli/flags"
+	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/internal/bytesize"
 	"github.com/skerrydb/skerry/internal/spelling"
@@ -117,7 +117,7 @@ func All() []Setting {
 			func(s *clusterv1.Settings) { s.RebalanceMoves = 0 },
 		},
 		{
-			"group-adds", "segments per second that one group can accept; near this rate, streams are spread over more groups",
+			"group-adds", "segments per second that one group can add and compact; near this rate, streams are spread over more groups",
 			unlessZero(unset.GroupAddsOrDefault()),
 			func(s *clusterv1.Settings) string { return unlessZero(s.GetGroupAdds()) },
 			func(s *clusterv1.Settings, value string) error { return SetNumber(&s.GroupAdds, 1_000_000)(value) },

@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/skerrydb/skerry/cmd/internal/cli/output"
+	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/internal/netfault"
 	"github.com/skerrydb/skerry/internal/shell"
 	diagnosis "github.com/skerrydb/skerry/planner/doctor"

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skerrydb/skerry/cmd/internal/cli/survey"
+	"github.com/skerrydb/skerry/cmd/internal/base/findings"
 	diagnosis "github.com/skerrydb/skerry/planner/doctor"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -100,7 +100,7 @@ func (p *Pages) survey(ctx context.Context) diagnosis.Survey {
 	status := call(ctx, p.admin.Status, &adminv1.StatusRequest{})
 	state := call(ctx, p.admin.ClusterState, &adminv1.ClusterStateRequest{})
 	letters := call(ctx, p.admin.GetDLQStatus, &adminv1.GetDLQStatusRequest{})
-	transfers := call(ctx, p.admin.TransferStatus, &adminv1.TransferStatusRequest{Limit: survey.LateOutboxes})
+	transfers := call(ctx, p.admin.TransferStatus, &adminv1.TransferStatusRequest{Limit: findings.LateOutboxes})
 	compaction := call(ctx, p.admin.CompactionStatus, &adminv1.CompactionStatusRequest{Limit: 1})
 	activity := call(ctx, p.admin.GetActivity, &nodev1.ActivityRequest{})
 	s := diagnosis.Survey{Router: p.options.Address}
@@ -121,7 +121,7 @@ func (p *Pages) survey(ctx context.Context) diagnosis.Survey {
 	s.Transfers, _ = transfers()
 	s.Compaction, _ = compaction()
 	s.Activity, _ = activity()
-	s.BucketFaults = survey.BucketFaults(s.DeadLetters.GetNodes())
+	s.BucketFaults = findings.BucketFaults(s.DeadLetters.GetNodes())
 	return s
 }
 
@@ -132,7 +132,7 @@ var (
 
 // readable returns a function that prepares the text of a finding for display, and completes its commands.
 func (f *frame) readable(m *clusterv1.RangeMap) func(string) string {
-	readable := survey.Readable(m)
+	readable := findings.Readable(m)
 	return func(text string) string { return f.complete(readable(text)) }
 }
 

@@ -37,8 +37,11 @@ func TestFindings(t *testing.T) {
 		Severity: nodev1.Finding_SEVERITY_WARNING, Code: "code", Subject: `tenant "acme"`, Cause: "acme", Consequence: "acme",
 		Command: "look: skerry compaction status; skerry dlq list -rejected, then wait",
 	}
-	want := []phrase{{"look: ", "skerry compaction status"}, {"; ", "skerry dlq list -rejected"}, {Words: ", then wait"}}
-	if got := phrases(found.Command); !reflect.DeepEqual(got, want) {
+	var got []string
+	for _, p := range shell.Split(found.Command) {
+		got = append(got, p.Words, p.Command)
+	}
+	if !reflect.DeepEqual(got, []string{"look: ", "skerry compaction status", "; ", "skerry dlq list -rejected", ", then wait", ""}) {
 		t.Errorf("got %q", got)
 	}
 	if got := cardsOf([]*nodev1.Finding{found}, false, strings.Clone); !reflect.DeepEqual(got, []*card{{"warning", "code", []finding{{}}, 0}}) {

@@ -393,6 +393,7 @@ groups:
             unless on (cluster, namespace, job) ALERTS{job=~".*skerry.*", alertname="SkerryCertificateExpired"}
           or label_replace(sum by (cluster, namespace, job) (rate(skerry_access_reloads_total{job=~".*skerry.*", result="failure"}[5m])) > 0, "setting", "auth.file", "", "")
           or label_replace(sum by (cluster, namespace, job) (rate(skerry_audit_failures_total{job=~".*skerry.*"}[1h])) > 0, "setting", "audit.file", "", "")
+          or label_replace(sum by (cluster, namespace, job) (increase(pyroscope_request_duration_seconds_count{job=~".*skerry.*", route=~".*/ReadIndex"}[10m])) >= 5, "setting", "target", "", "")
         for: 15m
         keep_firing_for: 2m
         labels:
