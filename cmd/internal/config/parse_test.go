@@ -257,7 +257,7 @@ func TestHelpTellsEverySetting(t *testing.T) {
 		if value := s.value.String(); value != "" && value != "false" {
 			want += " (default " + value + ")"
 		}
-		if !strings.Contains(help.String(), want+"\n") {
+		if unwrap := strings.NewReplacer("\n        ", " ").Replace; !strings.Contains(unwrap(help.String()), unwrap(want)+"\n") {
 			t.Errorf("help lacks %q", want)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-const dragonboatPage = "docs/dragonboat.md"
+const dragonboatPage = "shardgroup/dragonboat.md"
 
 var (
 	// A row of the table of packages starts with a link whose text is the package's folder.

@@ -37,7 +37,7 @@ type namespace struct {
 func newNamespace(t *testing.T) *namespace {
 	n := &namespace{T: t, kubeconfig: os.Getenv("SKERRY_E2E_KUBECONFIG"), image: os.Getenv("SKERRY_E2E_IMAGE")}
 	if n.kubeconfig == "" {
-		t.Skip("NOT TESTED: the chart on Kubernetes; set SKERRY_E2E_KUBECONFIG, see docs/development.md")
+		t.Skip("NOT TESTED: the chart on Kubernetes; set SKERRY_E2E_KUBECONFIG, see CONTRIBUTING.md")
 	}
 	rclone := os.Getenv("SKERRY_E2E_RCLONE_IMAGE")
 	if !strings.Contains(n.image, ":") || rclone == "" {

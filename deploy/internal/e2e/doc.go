@@ -1,5 +1,5 @@
 // Package e2e tests the Helm chart on a real Kubernetes, under load. Each test creates a namespace, works only in it,
-// and deletes it. The tests run only if SKERRY_E2E_KUBECONFIG is set: docs/development.md has the command.
+// and deletes it. The tests run only if SKERRY_E2E_KUBECONFIG is set: CONTRIBUTING.md has the command.
 //
 // These tests cover all invariants in helm/DESIGN.md. The following list names each invariant, and then a test that covers it
 // without Kubernetes:

@@ -1,6 +1,6 @@
 // Package raft runs the replicas of Raft groups on dragonboat. It proposes commands, serves linearizable reads, tracks leaders,
 // changes membership, makes snapshot records, and keeps log and store consistent. It has most of the workarounds that
-// docs/dragonboat.md lists.
+// shardgroup/dragonboat.md lists.
 package raft
 
 import (
