@@ -39,6 +39,7 @@ const (
 	keep      bug = "keep"     // compaction keeps the sources, too
 	restless  bug = "restless" // responses omit the last 20 adds
 	cleanup   bug = "cleanup"  // always has jobs without source blocks, which is not a bug
+	merging   bug = "merging"  // always has merges, which is not a bug either
 	stalled   bug = "stalled"  // hands out no jobs
 	frozen    bug = "frozen"   // responses omit the blocks that were added after the initial ones
 	oldest    bug = "oldest"   // GetTenant overlooks the oldest blocks
@@ -185,6 +186,11 @@ func (f *fake) PollCompactionJobs(_ context.Context, r *metastorev1.PollCompacti
 	}
 	if f.bug == cleanup && len(f.jobs) == 0 {
 		f.jobs = append(f.jobs, &metastorev1.CompactionJob{Name: fmt.Sprintf("cleanup %d", f.token), Shard: 1})
+	}
+	if f.bug == merging && len(f.jobs) == 0 {
+		sources := []string{f.blocks[0].GetId(), f.blocks[1].GetId()}
+		job := &metastorev1.CompactionJob{Name: fmt.Sprintf("merge %d", f.token), CompactionLevel: 3, SourceBlocks: sources}
+		f.jobs = append(f.jobs, job)
 	}
 	for range min(len(f.jobs), int(r.GetJobCapacity())) {
 		f.token++

@@ -3,6 +3,7 @@ package scenario
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"sync"
@@ -95,7 +96,7 @@ func (w *workers) poll(ctx context.Context, caller int, jobs map[string]*heldJob
 		update := &metastorev1.CompactionJobStatusUpdate{Name: name, Token: job.token, Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_IN_PROGRESS}
 		if job.result != nil {
 			update.Status, update.CompactedBlocks = metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS, job.result
-		} else {
+		} else if !merges(job.job) {
 			request.JobCapacity -= min(1, request.JobCapacity)
 		}
 		request.StatusUpdates = append(request.StatusUpdates, update)
@@ -144,7 +145,15 @@ func (w *workers) settleJobs(request *metastorev1.PollCompactionJobsRequest, ans
 
 // compacts reports whether a job has source blocks. A job without source blocks only deletes the objects of blocks that were compacted
 // earlier. Such a job comes long after that compaction, so the benchmark does not wait for it.
-func compacts(job *metastorev1.CompactionJob) bool { return len(job.GetSourceBlocks()) > 0 }
+func compacts(job *metastorev1.CompactionJob) bool {
+	return len(job.GetSourceBlocks()) > 0 && !merges(job)
+}
+
+// merges reports whether a job merges fully compacted blocks, which only Skerry asks for. Workers hold such a job
+// without running it, because responses are checked against the generated history, and both metastores must have the same.
+func merges(job *metastorev1.CompactionJob) bool {
+	return int(job.GetCompactionLevel()) >= len(jobBlocks) && len(job.GetSourceBlocks()) > 1 && job.GetDeleteFilter() == nil
+}
 
 func (w *workers) drop(jobs map[string]*heldJob, name string) {
 	if compacts(jobs[name].job) {
@@ -172,11 +181,12 @@ func (w *workers) reported(job *metastorev1.CompactionJob, result *metastorev1.C
 // compactAll computes the results of the worker's jobs. It returns an error only for a wrong response. A failed call is retried after
 // the next poll.
 func (w *workers) compactAll(ctx context.Context, caller int, jobs map[string]*heldJob) error {
-	if len(jobs) == 0 {
+	running := slices.DeleteFunc(slices.Collect(maps.Values(jobs)), func(j *heldJob) bool { return merges(j.job) })
+	if len(running) == 0 {
 		retry.Pause(ctx, idlePause)
 		return nil
 	}
-	for _, job := range jobs {
+	for _, job := range running {
 		if job.result != nil {
 			continue
 		}

@@ -164,7 +164,7 @@ func TestMixedAgain(t *testing.T) {
 
 func TestCompaction(t *testing.T) {
 	slowtest.Skip(t)
-	for b, wrong := range map[bug]bool{none: false, cleanup: false, forget: true, keep: true} {
+	for b, wrong := range map[bug]bool{none: false, cleanup: false, merging: false, forget: true, keep: true} {
 		for _, shape := range []generate.Shape{generate.Standard, generate.Real} {
 			t.Run(string(b)+" "+string(shape), func(t *testing.T) {
 				settings := small
