@@ -68,6 +68,15 @@ func (l *Limit) lower(bytes int64, folder string, names names) {
 	}
 }
 
+// Readable reports whether the limit's file can still be read. If not, a failed Find does not mean that the limit is gone.
+func (l Limit) Readable() bool {
+	if l.Group == "" {
+		return false
+	}
+	content, err := fs.ReadFile(l.files, path.Join(l.Group, l.names.limits[0]))
+	return err == nil && len(content) > 0
+}
+
 // Used returns the memory that counts towards the limit and cannot be reclaimed immediately. It returns 0 if the usage cannot be read.
 func (l Limit) Used() int64 {
 	used := number(l.files, path.Join(l.Group, l.names.usage))

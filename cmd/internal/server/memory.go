@@ -45,7 +45,7 @@ func (s *server) divideMemory() {
 func (s *server) followMemoryLimit(root fs.FS, last cgroup.Limit, sizes memory.Sizes) {
 	for retry.Pause(s.streams, memoryLimitInterval) {
 		limit, limited := cgroup.Find(root)
-		if limit.Bytes == 0 || limit.Bytes == last.Bytes {
+		if limit.Bytes == last.Bytes || !limited && !last.Readable() {
 			continue
 		}
 		s.log.Warn("the memory limit has changed: Go's heap follows it, but caches, responses and requests keep their sizes until a restart",

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"math"
 	"os"
 	"path/filepath"
 	"runtime/debug"
@@ -15,7 +16,7 @@ import (
 	"github.com/skerrydb/skerry/internal/cgroup"
 )
 
-// Go's memory limit and the metric follow a limit that is set, raised and lowered while the process runs. An unreadable limit changes nothing.
+// Go's memory limit and the metric follow a limit that is set, raised, lowered and removed while the process runs. An unreadable limit changes nothing.
 func TestMemoryLimitIsFollowed(t *testing.T) {
 	t.Setenv("GOMEMLIMIT", "")
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
@@ -36,7 +37,7 @@ func TestMemoryLimitIsFollowed(t *testing.T) {
 		for _, step := range []struct {
 			file        string
 			gauge, heap int64
-		}{{"2000000000", 2e9, 18e8}, {"4000000000", 4e9, 36e8}, {"1000000000", 1e9, 9e8}, {"", 1e9, 9e8}} {
+		}{{"2000000000", 2e9, 18e8}, {"4000000000", 4e9, 36e8}, {"1000000000", 1e9, 9e8}, {"", 1e9, 9e8}, {"max", 0, math.MaxInt64}} {
 			write("cgroup/memory.max", step.file)
 			time.Sleep(memoryLimitInterval)
 			synctest.Wait()
