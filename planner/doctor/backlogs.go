@@ -37,7 +37,8 @@ func (d *review) examineCompaction() {
 		d.find(&nodev1.Finding{
 			Severity: warning, Code: "compaction-late", Subject: nodev1.GroupNames(late), Cause: worst.String(),
 			Consequence: "blocks pile up, and queries become slower",
-			Command:     "check that enough compaction-workers are running and can reach the metastore: skerry compaction status; skerry compaction jobs",
+			Command: "check that enough compaction-workers are running, reach the metastore, and get quick answers from the bucket: " +
+				"skerry compaction status; skerry compaction jobs",
 		})
 	}
 	if len(paused) == 0 || d.State.GetMap().GetCluster().GetRestoration().Open() || d.mirrored() { // restores and mirrors have their own findings

@@ -92,7 +92,7 @@ func verdictOf(f *nodev1.Finding) Verdict {
 		v.Cause = "object " + v.Cause
 	}
 	if v.Code == "compaction-late" {
-		v.Cause, v.Effect = "compaction is late: no compaction-worker takes the jobs", "queries and adds still work, but "+v.Effect
+		v.Cause, v.Effect = "compaction is late: no compaction-worker takes the jobs, or the workers are too slow", "queries and adds still work, but "+v.Effect
 	}
 	return v
 }

@@ -43,7 +43,7 @@ func (s scene) wantBroken(c *cluster, wait time.Duration, when string, want ...s
 	s.must(err)
 	var got []string
 	for _, f := range state.GetFindings() {
-		if _, isObject := blockobject.Parse(f.GetSubject()); isObject && strings.Contains(f.GetCommand(), "block remove -dry-run '"+f.GetSubject()) {
+		if _, isObject := blockobject.Parse(f.GetSubject()); isObject && strings.Contains(f.GetCommand(), "block remove -dry-run "+f.GetSubject()) {
 			got = append(got, f.GetCode(), f.GetSubject())
 		}
 	}

@@ -19,6 +19,8 @@ import (
 type trouble struct {
 	// hangs makes the jobs run for as long as the trouble lasts. Otherwise they fail.
 	hangs bool
+	// blind makes the jobs find no objects, as in the wrong bucket.
+	blind bool
 }
 
 // warnings returns doctor's findings, without those for information, in the order in which it prints them.

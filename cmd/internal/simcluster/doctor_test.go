@@ -36,7 +36,8 @@ func TestDoctorJudgesByResults(t *testing.T) {
 // A worker with the wrong bucket reports each job as done, without a result. Between two attempts there is no job.
 func TestDoctorSeesEmptyResults(t *testing.T) {
 	playServices(t, func(s *mirrorScene) {
-		s.must(s.objects.Delete(s.life, objectOf(s.ofServices(0, "lost"))))
+		s.ofServices(0, "kept")
+		s.trouble.Store(&trouble{blind: true})
 		s.work(false, 5*time.Minute)
 		s.wantWarning("compaction-stalled", "the oldest is block")
 	})

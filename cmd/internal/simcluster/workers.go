@@ -160,6 +160,9 @@ func (w *worker) compact(ctx context.Context, j *metastorev1.CompactionJob) (*me
 		return nil, objects.ErrNotFound
 	}
 	for t := w.trouble.Load(); t != nil; t = w.trouble.Load() {
+		if t.blind {
+			return nil, objects.ErrNotFound
+		}
 		if !t.hangs || !sleep(ctx, pollInterval) {
 			return nil, errCrash
 		}

@@ -109,7 +109,7 @@ func TestDoctor(t *testing.T) {
 		},
 		"dead letters": {
 			func(f *routertest.Cluster) { f.Letters = true },
-			[]string{"warning dead-letters-late group 3", "warning dead-letters-rejected objects", "warning dead-letters-unseen node " + routertest.NodeA},
+			[]string{"warning dead-letters-unseen node " + routertest.NodeA, "warning dead-letters-late group 3", "warning dead-letters-rejected objects"},
 		},
 		"dead letters that nobody takes": {
 			func(f *routertest.Cluster) { f.State.Map.Cluster.ActiveVersion = clusterv1.SecondFormat },
