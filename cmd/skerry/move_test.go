@@ -128,5 +128,5 @@ func TestCreatedGroupsAreNamed(t *testing.T) {
 	r := newFakeRun(t)
 	next := len(r.cluster.State.Map.Groups) + 1
 	r.want(t, "groups create -wait", exitOK, fmt.Sprintf("\ndone\nnew: group %d\n", next))
-	r.want(t, "groups create", exitOK, fmt.Sprintf("see: skerry groups\nnew: group %d\n", next+1))
+	r.want(t, "groups create", exitOK, fmt.Sprintf("see: skerry groups -addr %s\nnew: group %d\n", r.addr, next+1))
 }

@@ -229,3 +229,16 @@ func TestManyFailedJobsHideNoLostObject(t *testing.T) {
 		s.wantBroken(c, 3*walkTime, "after a walk", "object-absent", last, "object-absent", waiting)
 	})
 }
+
+// A lifecycle rule may remove the object of expired data before retention removes its block.
+func TestExpiredObjectIsNotLost(t *testing.T) {
+	play(t, clusterv1.MaxFormat, func(s scene, c *cluster) {
+		name, tenant := s.addBlocks(c, 3, 1)[0], s.model.tenants[steadyTenants]
+		s.model.locked(func() { tenant.period = time.Second })
+		time.Sleep(time.Minute)
+		s.must(s.objects.Delete(s.life, name))
+		s.wantBroken(c, walkTime, "with expired data")
+		s.model.locked(func() { tenant.period = 0 })
+		s.wantBroken(c, walkTime, "without retention", "object-absent", name)
+	})
+}
