@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/skerrydb/skerry/planner/compaction"
 )
 
 // suspect is a block that shares profiles with others.
@@ -22,13 +24,16 @@ type part struct {
 // madeOfOthers reports whether the suspect appears to be compacted from other blocks: all its profiles are also in other blocks, and
 // some of those have a lower level. The next compaction job over those blocks may produce a block with the suspect's id, so the
 // suspect must not be removed. Nor may it count as a copy that allows removing the other blocks.
+//
+// Fully compacted blocks do not count as lower, because they may never be merged: choose drops them instead.
 func (s *suspect) madeOfOthers() bool {
 	lower := false
+	level := min(s.block.CompactionLevel, compaction.MergeLevel)
 	for _, p := range s.parts {
 		if len(p.in) == 0 {
 			return false
 		}
-		lower = lower || slices.ContainsFunc(p.in, func(o *object) bool { return o.block.CompactionLevel < s.block.CompactionLevel })
+		lower = lower || slices.ContainsFunc(p.in, func(o *object) bool { return o.block.CompactionLevel < level })
 	}
 	return lower
 }
@@ -79,6 +84,9 @@ func choose(suspects []*suspect, gone map[*object]bool) {
 			}
 		}
 		score[position[s]] = float64(common) / float64(max(profiles, 1))
+		if s.block.CompactionLevel > compaction.MergeLevel {
+			score[position[s]] -= 2 // A merged block goes last, because another merge of its sources would have its id.
+		}
 	}
 	for _, s := range suspects {
 		rate(s)

@@ -97,7 +97,7 @@ func (c *comparison) conclude(ctx context.Context, s *suspect) error {
 	switch {
 	case elsewhere < profiles:
 		s.verdict, s.detail = Overlapping, fmt.Sprintf("%d of its %d profiles are in %s, and the rest are in no other block", elsewhere, profiles, names(in))
-	case made:
+	case made || slices.ContainsFunc(in, func(o *object) bool { return o.block.CompactionLevel < s.block.CompactionLevel }):
 		s.verdict, s.detail = Doubled, fmt.Sprintf("its %d profiles are in %s; this block can be removed once those blocks are compacted", profiles, names(in))
 	default:
 		s.verdict, s.detail = Doubled, fmt.Sprintf("its %d profiles are in %s", profiles, names(in))

@@ -253,6 +253,10 @@ func TestDoubledBlocksAreRemoved(t *testing.T) {
 		{"neighbours", []made{{1, 1, seconds(1, 20), true, indexed}, {1, 2, seconds(21, 40), true, indexed}}, nil},
 		{"most of it", []made{{1, 1, seconds(1, 20), true, overlapping}, {1, 2, seconds(3, 24), true, overlapping}}, seconds(3, 20)},
 		{"a segment that was compacted", []made{{1, 1, seconds(1, 20), true, indexed}, {0, 2, []int{4}, true, doubled}}, nil},
+		{"what it was merged from", []made{
+			{3, 1, seconds(1, 10), true, doubled}, {3, 2, seconds(11, 20), true, doubled}, {4, 3, seconds(1, 20), true, indexed}}, nil},
+		{"merged twice", []made{
+			{3, 1, seconds(1, 20), true, doubled}, {4, 2, seconds(1, 20), true, indexed}, {4, 3, seconds(1, 20), true, doubled}}, nil},
 		// A future job over the two segments will produce this same block again, under the same name.
 		{"what it was made of", []made{{0, 1, []int{1}, true, indexed}, {0, 2, []int{2}, true, indexed}, {1, 3, seconds(1, 2), true, doubled}}, seconds(1, 2)},
 	} {
