@@ -69,7 +69,7 @@ func disasterOfAllDisks(t *testing.T) {
 	router := s.startRouter()
 	s.wantIncomplete(router, true)
 	s.wantRebuildToFail(rebuild)
-	s.says(1, "run skerry rebuild first", append([]string{"check", "objects", "-delete-leftovers", "-confirm", "remove"}, s.storage()...)...)
+	s.says(1, "run skerry rebuild .* first", append([]string{"check", "objects", "-delete-leftovers", "-confirm", "remove"}, s.storage()...)...)
 	s.says(1, "resume compaction, run: skerry rebuild", "compaction", "resume")
 	s.says(1, "being restored", "ranges", "split", "1")
 	for range 3 {
@@ -125,7 +125,7 @@ func disasterOfTwoNodes(t *testing.T) {
 	left.start()
 	s.nodes[1].start()
 	s.says(2, `(?s)does not answer.*LOG ENTRY may be missing.*add -confirm `+old, recovery...)
-	wantExit(t, 2, "but this cluster is "+old, append(recovery, "-from", router.grpc, "-confirm", "another")...)
+	wantExit(t, 2, "but this cluster is "+old, append([]string{"recover", "-from", router.grpc, "-confirm", "another"}, recovery[3:]...)...)
 	router.kill()
 	wantExit(t, 0, "skerry rebuild -since", append(recovery, "-confirm", old)...)
 	wantExit(t, 0, "loaded already", append(recovery, "-confirm", old)...)

@@ -71,7 +71,7 @@ func TestMoveIsRefusedEarly(t *testing.T) {
 func TestControlMoves(t *testing.T) {
 	t.Parallel() // The commands pause between their polls.
 	r := newMoveRun(t)
-	r.want(t, "ranges move 1 -to 3", exitOK, "accepted: the change continues in the background; see: skerry operations\n")
+	r.want(t, "ranges move 1 -to 3", exitOK, "accepted: the change continues in the background; see: skerry operations -addr "+r.addr+"\n")
 	r.want(t, "operations pause 8 -reason night", exitOK, "ACTION_PAUSE operation 8\ndone\n")
 	r.want(t, "operations pause 8", exitOK, "nothing to do: the cluster is already in that state\n")
 	r.want(t, "operations", exitOK, "operation 8: paused; ")
@@ -108,7 +108,7 @@ func TestRemoveGroup(t *testing.T) {
 		t.Errorf("asked for %v", r.cluster.Wanted)
 	}
 
-	r.want(t, "groups remove 3", exitOK, "accepted: the change continues in the background; see: skerry operations\n")
+	r.want(t, "groups remove 3", exitOK, "accepted: the change continues in the background; see: skerry operations -addr "+r.addr+"\n")
 	r.want(t, "groups remove 3 -keep", exitOK, "done\n")
 	r.want(t, "groups remove 3 -keep -wait", exitOK, "nothing to do: the cluster is already in that state\n")
 	r.want(t, "groups remove 3 -wait", exitOK, "done\n")

@@ -70,11 +70,11 @@ func TestServeAsksBeforeRetentionLeaps(t *testing.T) {
 		t.Fatalf("%d blocks of %d are left before anybody approved", left, before)
 	}
 	plan := mustSkerry(t, "retention", "plan", "-addr", address)
-	approve := regexp.MustCompile(`(?m)^skerry (retention approve -period 3d -until \S+)$`).FindStringSubmatch(plan)
+	approve := regexp.MustCompile(`(?m)^skerry (retention approve -period 3d -until \S+ -addr \S+)$`).FindStringSubmatch(plan)
 	if approve == nil {
 		t.Fatalf("the plan does not say how to approve:\n%s", plan)
 	}
-	command := append(strings.Fields(approve[1]), "-addr", address)
+	command := strings.Fields(approve[1])
 	if said := mustSkerry(t, append(command, "-dry-run")...); !strings.Contains(said, "would be approved:") {
 		t.Errorf("said %s", said)
 	}

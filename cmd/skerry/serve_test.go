@@ -182,7 +182,9 @@ func TestServeHTTP(t *testing.T) {
 		}
 	}
 	s.stop()
-	if strings.Contains(s.stderr.String(), "error") || strings.Contains(s.stderr.String(), "warn") {
+	// The machine's disk may really be almost full.
+	logged := strings.ReplaceAll(s.stderr.String(), "warn\tstore\tdisk space low", "")
+	if strings.Contains(logged, "error") || strings.Contains(logged, "warn") {
 		t.Errorf("the log of a healthy run is noisy:\n%s", s.stderr.String())
 	}
 }
