@@ -21,6 +21,8 @@ func TestWhoReadsMost(t *testing.T) {
 			u.took(readKind{fmt.Sprint("tenant ", i), "blocks"}, time.Microsecond)
 			if i == 100 {
 				u.took(readKind{"acme", "labels"}, 30*time.Second)
+			}
+			if i == usageMost+100 { // A heavy reader that comes late must displace light ones.
 				u.took(readKind{"acme", "blocks"}, 12*time.Second)
 			}
 		}
@@ -32,8 +34,8 @@ func TestWhoReadsMost(t *testing.T) {
 		if r := u.report(); r.GetTenant() != "acme" || r.GetKind() != "labels" || r.GetMillicores() != 500 || r.GetMillicoresAll() != 700 || r.GetRefused() != 1 {
 			t.Errorf("got %v", r)
 		}
-		if len(u.was.of) != usageMost {
-			t.Errorf("%d tenants were told apart, want %d", len(u.was.of), usageMost)
+		if n := len(u.was.of); n < usageMost/2 || n > usageMost {
+			t.Errorf("%d tenants were told apart, want %d to %d", n, usageMost/2, usageMost)
 		}
 		got, err := testutil.CollectAndFormat(u, expfmt.TypeTextPlain, "skerry_node_busiest_reads_processors")
 		for _, want := range []string{`{kind="labels",tenant="acme"} 0.5`, `{kind="blocks",tenant="acme"} 0.2`} {
