@@ -195,7 +195,8 @@ func TestSweepsGoOn(t *testing.T) {
 		approveAsked(t, node) // approval may be needed if the clock advanced during a sweep
 		return !strings.Contains(blocksLeft(t, node), "bert")
 	})
-	if plan := planRetention(t, node, 0); len(plan.GetKeep()) != 2 || plan.GetStopped() == "" {
+	// The plan that an operator sees is not cut off where a single sweep ends.
+	if plan := planRetention(t, node, 0); len(plan.GetKeep()) != 7 || plan.GetStopped() == "" {
 		t.Errorf("plan %v", plan)
 	}
 }

@@ -35,6 +35,8 @@ func TestQuietLog(t *testing.T) {
 	must(t, e.Drop(1))
 	must(t, e.Close())
 	for _, line := range logs.All() {
-		t.Errorf("%s: %s %v", line.Level, line.Message, line.ContextMap())
+		if line.Message != "disk space low" { // The machine's disk may really be almost full.
+			t.Errorf("%s: %s %v", line.Level, line.Message, line.ContextMap())
+		}
 	}
 }
