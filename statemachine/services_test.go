@@ -211,9 +211,8 @@ func TestLimitOfDeletedServices(t *testing.T) {
 		format := uint32(clusterv1.TenthFormat + i)
 		q := statemachine.ServiceDeletions{Context: t.Context(), Ranges: wholeSpans()[:1], Tenant: "acme", Preview: "further", Format: format}
 		want(t, r.lookup(q).(*nodev1.ListServiceDeletionsResponse).Deletions[0].Refusal == "", status == raftlogv1.Result_STATUS_OK)
-		c := serviceCommand("acme", "further", 0, serviceCutoff)
-		c.Kind = statemachine.KindIn(format, c.Kind)
-		wantStatus(t, r.apply(c), status)
+		r.formats = []uint32{format}
+		wantStatus(t, r.apply(serviceCommand("acme", "further", 0, serviceCutoff)), status)
 	}
 }
 
