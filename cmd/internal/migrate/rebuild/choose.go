@@ -4,9 +4,10 @@ import (
 	"maps"
 	"slices"
 	"strings"
-
-	"github.com/skerrydb/skerry/planner/compaction"
 )
+
+// finalLevel is the level at which Pyroscope's compaction ends.
+const finalLevel = 3
 
 // suspect is a block that shares profiles with others.
 type suspect struct {
@@ -28,7 +29,7 @@ type part struct {
 // Fully compacted blocks do not count as lower, because they may never be merged: choose drops them instead.
 func (s *suspect) madeOfOthers() bool {
 	lower := false
-	level := min(s.block.CompactionLevel, compaction.MergeLevel)
+	level := min(s.block.CompactionLevel, finalLevel)
 	for _, p := range s.parts {
 		if len(p.in) == 0 {
 			return false
@@ -84,7 +85,7 @@ func choose(suspects []*suspect, gone map[*object]bool) {
 			}
 		}
 		score[position[s]] = float64(common) / float64(max(profiles, 1))
-		if s.block.CompactionLevel > compaction.MergeLevel {
+		if s.block.CompactionLevel > finalLevel {
 			score[position[s]] -= 2 // A merged block goes last, because another merge of its sources would have its id.
 		}
 	}
