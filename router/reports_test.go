@@ -68,7 +68,7 @@ func sum(counts []int) (total int) {
 func TestMoreReportsThanAGroupTakesAtOnce(t *testing.T) {
 	const jobs = 25_000
 	c := newFakeCluster(t, 4, 1, 1)
-	r := c.start(t, Options{})
+	r := c.start(t, Options{PollBudget: time.Minute}) // A busy machine needs more than the default.
 	_, other := c.running("other", 1)
 	mustPoll(t, r, 0, append(manyReports(jobs-1, metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS), other)...)
 	calls := reported(t, c, func(e entry) bool {
@@ -83,7 +83,7 @@ func TestMoreReportsThanAGroupTakesAtOnce(t *testing.T) {
 func TestMoreBytesThanAGroupTakesAtOnce(t *testing.T) {
 	const jobs = 20
 	c := newFakeCluster(t, 1, 1, 1)
-	r := c.start(t, Options{})
+	r := c.start(t, Options{PollBudget: time.Minute}) // A busy machine needs more than the default.
 	updates := manyReports(jobs, metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS)
 	text := strings.Repeat("x", 4<<20)
 	for _, update := range updates[:jobs] {

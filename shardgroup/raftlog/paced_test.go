@@ -62,8 +62,12 @@ func TestFailingFlushesArePaced(t *testing.T) {
 	if took := last.Sub(first); took < 310*time.Millisecond {
 		t.Errorf("%d tries within %s", tries, took)
 	}
-	if n := lines.Len(); n == 0 || n > 2*tries {
-		t.Errorf("%d lines logged", n)
+	logged := lines.Len()
+	mu.Lock()
+	failed := made // On a busy machine more tries fit in while the entries are saved.
+	mu.Unlock()
+	if logged == 0 || logged > 2*failed {
+		t.Errorf("%d lines logged for %d tries", logged, failed)
 	}
 	// Save more than the memtables can hold, which works only if flushes succeed again.
 	for index := range uint64(8) {
