@@ -18,9 +18,9 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli/recoverycli"
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
-	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids"
-	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids/profileidstest"
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
+	"github.com/skerrydb/skerry/internal/profileids"
+	"github.com/skerrydb/skerry/internal/profileids/profileidstest"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"

@@ -12,8 +12,8 @@ import (
 	"github.com/google/uuid"
 	"github.com/oklog/ulid/v2"
 
-	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids"
-	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids/profileidstest"
+	"github.com/skerrydb/skerry/internal/profileids"
+	"github.com/skerrydb/skerry/internal/profileids/profileidstest"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/storage/objects"

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids"
-	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids/profileidstest"
+	"github.com/skerrydb/skerry/internal/profileids"
+	"github.com/skerrydb/skerry/internal/profileids/profileidstest"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"github.com/oklog/ulid/v2"
 
-	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids"
-	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids/profileidstest"
+	"github.com/skerrydb/skerry/internal/profileids"
+	"github.com/skerrydb/skerry/internal/profileids/profileidstest"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )

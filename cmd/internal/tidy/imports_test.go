@@ -58,6 +58,10 @@ var borders = []border{
 		reason: "nodes, routers and buckets share it, so it must know none of them",
 	},
 	{
+		folder: "internal/profileids", ours: []string{"internal/profileids", "proto"},
+		reason: "commands read the profiles of objects, and the tests of several folders write them",
+	},
+	{
 		folder: "internal/records", ours: []string{"storage/objects", "proto"},
 		reason: "nodes write these objects and commands read them, so it must know neither",
 	},
@@ -103,7 +107,10 @@ var borders = []border{
 	},
 	{
 		folder: "bench",
-		ours:   []string{"bench", "proto", "internal/history", "internal/subprocess", "internal/cgroup", "internal/retry", "internal/testworker"},
+		ours: []string{
+			"bench", "proto", "internal/history", "internal/subprocess", "internal/cgroup", "internal/retry", "internal/testworker",
+			"internal/profileids",
+		},
 		reason: "an outside client checks answers only if it shares nothing with those who give them",
 	},
 	{
@@ -120,7 +127,7 @@ var borders = []border{
 	},
 	{
 		folder: "cmd/internal/migrate/mirror",
-		ours:   []string{"cmd/internal/migrate/merging", "cmd/internal/migrate/rebuild/profileids", "storage/objects", "proto"},
+		ours:   []string{"cmd/internal/migrate/merging", "internal/profileids", "storage/objects", "proto"},
 		reason: "it knows both metastores only by their APIs, and the bucket that they share",
 	},
 	{

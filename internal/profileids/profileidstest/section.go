@@ -6,7 +6,7 @@ import (
 	"hash/crc32"
 	"slices"
 
-	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids"
+	"github.com/skerrydb/skerry/internal/profileids"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 

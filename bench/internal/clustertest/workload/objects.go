@@ -6,19 +6,14 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/oklog/ulid/v2"
 
+	"github.com/skerrydb/skerry/internal/profileids"
+	"github.com/skerrydb/skerry/internal/profileids/profileidstest"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
-)
-
-// Each dataset is a Parquet file with one row and the single column "ID", which holds a 16-byte id. These constants are the bytes of
-// the file before and after that id.
-const (
-	parquetHead = "PAR1\x16\x00\x16\x20\x16\x20\x2c\x16\x02\x16\x00\x16\x06\x16\x06\x00\x00"
-	parquetTail = "\x16\x02\x26\x02\x19\x1c\x19\x1c\x3c\x16\x0e\x29\x18\x02\x49\x44\x16\x00\x16\x02" +
-		"\x26\x42\x26\x08\x00\x00\x26\x02\x00\x00\x1e\x00\x00\x00PAR1"
 )
 
 // objectPath returns the file of a block's object.
@@ -31,10 +26,8 @@ func (w *Workload) objectPath(tenant string, shard, level uint32, id string) str
 func layOut(block *metastorev1.BlockMeta) (content []byte) {
 	for _, dataset := range block.GetDatasets() {
 		id := sha256.Sum256([]byte(block.StringAt(dataset.GetLabels()[2])))
-		start := uint64(len(content))
-		content = append(append(append(content, parquetHead...), id[:16]...), parquetTail...)
-		end := uint64(len(content))
-		dataset.TableOfContents, dataset.Size = []uint64{start, end, end}, end-start
+		row := profileids.Row{ID: profileids.ID(id[:16]), TimeNanos: uint64(time.UnixMilli(dataset.GetMinTime()).UnixNano())}
+		content = profileidstest.Append(content, dataset, row)
 	}
 	block.MetadataOffset = uint64(len(content))
 	return content

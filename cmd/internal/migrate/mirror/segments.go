@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids"
+	"github.com/skerrydb/skerry/internal/profileids"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/storage/objects"

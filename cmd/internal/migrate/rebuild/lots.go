@@ -10,7 +10,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids"
+	"github.com/skerrydb/skerry/internal/profileids"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/storage/objects"
 )
@@ -267,8 +267,25 @@ func (s *sharing) compareTimes(compared []*object) {
 		}
 	}
 	for _, o := range filter(compared, func(o *object) bool { return o.unreadable }) {
+		s.opposeOverlapping(o)
 		for tenant, datasets := range o.byTenant() {
 			s.note(lot{service: datasetOf(o.block, datasets[0]), holders: []*object{o}, keepers: append(keepers[part{o, tenant}], o)})
+		}
+	}
+}
+
+// opposeOverlapping makes two unreadable results rivals if a dataset of one lies mostly within the other. Different jobs
+// may have taken some of the same sources, and nothing can show that they did not.
+func (s *sharing) opposeOverlapping(o *object) {
+	unreadResult := func(o *object) bool { return o.unreadable && !o.absent && o.level() > 0 }
+	if !unreadResult(o) || o.indexed {
+		return
+	}
+	for _, dataset := range profileDatasets(o.block) {
+		for _, other := range s.cover.beside(o, dataset) {
+			if unreadResult(other.of) && overlapByHalf(dataset, other.dataset) {
+				oppose(o, other.of)
+			}
 		}
 	}
 }

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
-	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids"
-	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids/profileidstest"
+	"github.com/skerrydb/skerry/internal/profileids"
+	"github.com/skerrydb/skerry/internal/profileids/profileidstest"
 	"github.com/skerrydb/skerry/internal/records"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/storage/objects"

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids"
+	"github.com/skerrydb/skerry/internal/profileids"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/storage/objects"
 )
@@ -142,8 +142,12 @@ func (c *comparison) suspected(ctx context.Context, o *object) (bool, error) {
 }
 
 func closely(a, b *metastorev1.Dataset) bool {
+	return a.MaxTime == b.MinTime || a.MinTime == b.MaxTime || overlapByHalf(a, b)
+}
+
+func overlapByHalf(a, b *metastorev1.Dataset) bool {
 	common := min(a.MaxTime, b.MaxTime) - max(a.MinTime, b.MinTime)
-	return a.MaxTime == b.MinTime || a.MinTime == b.MaxTime || 2*common >= min(a.MaxTime-a.MinTime, b.MaxTime-b.MinTime)
+	return 2*common >= min(a.MaxTime-a.MinTime, b.MaxTime-b.MinTime)
 }
 
 // profileDatasets returns the datasets that have profiles, the largest first.

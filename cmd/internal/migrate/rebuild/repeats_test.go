@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
-	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids"
-	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild/profileids/profileidstest"
+	"github.com/skerrydb/skerry/internal/profileids"
+	"github.com/skerrydb/skerry/internal/profileids/profileidstest"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/storage/objects"
@@ -202,6 +202,19 @@ func TestJobsThatOverlap(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// Without profiles, nothing shows whether two results of mostly the same time share data. So the operator decides.
+func TestUnreadableResultsThatOverlap(t *testing.T) {
+	for start, want := range map[int]rebuild.Verdict{30: overlapping, 101: added} {
+		bucket, index := folder(t), newFakeIndex()
+		first := storeContent(t, bucket, made{level: 2, job: 1, seconds: seconds(1, 100)}.meta(), nil)
+		second := storeContent(t, bucket, made{level: 2, job: 2, seconds: seconds(start, start+99)}.meta(), nil)
+		index.blocks[nameOf(first)] = first
+		if found, _ := run(t, bucket, index, nil); found[nameOf(second)] != want {
+			t.Errorf("from second %d on: %v, want %s", start, found, want)
+		}
 	}
 }
 
