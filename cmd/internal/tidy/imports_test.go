@@ -131,7 +131,8 @@ var borders = []border{
 		reason: "it knows both metastores only by their APIs, and the bucket that they share",
 	},
 	{
-		folder: "cmd/internal/migrate/rebuild", ours: []string{"cmd/internal/migrate/rebuild", "internal/records", "internal/shell", "storage/objects", "proto"},
+		folder: "cmd/internal/migrate/rebuild",
+		ours:   []string{"cmd/internal/migrate/rebuild", "internal/profileids", "internal/records", "internal/shell", "storage/objects", "proto"},
 		reason: "what the bucket holds is judged without the index that may have lost it",
 	},
 }
