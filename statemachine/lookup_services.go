@@ -127,6 +127,8 @@ func (q ServiceDeletions) countObjects(v *view, record *raftlogv1.Deletion, tota
 	now := v.header.logTime
 	from := max(now-int64(rateWindow), record.GetServicesAt())
 	recent := make([]uint64, len(totals))
+	// With a short cleanup delay the window's first tombstones are gone, so the rate counts from the oldest that is left.
+	oldest := max(from, now-int64(time.Minute))
 	err := tombstones.NewView(v.tx).All(func(t *raftlogv1.Tombstone) bool {
 		// A stream's group also has tombstones of the tenant's discarded results.
 		if t.GetTenant() != owner && t.GetTenant() != q.Tenant {
@@ -143,15 +145,16 @@ func (q ServiceDeletions) countObjects(v *view, record *raftlogv1.Deletion, tota
 				continue
 			}
 			d.Tombstoned += objects
-			if t.GetSince() >= from && t.GetReports() == 0 {
+			if t.GetSince() >= from && t.GetReports() == 0 && objects > 0 {
 				recent[i] += objects
+				oldest = min(oldest, t.GetSince())
 			}
 		}
 		return true
 	})
 	for i, d := range totals {
 		if recent[i] > 0 {
-			d.Remaining = int64(d.Blocks) * ((now - from) / int64(recent[i]))
+			d.Remaining = int64(d.Blocks) * ((now - oldest) / int64(recent[i]))
 		}
 	}
 	return err
