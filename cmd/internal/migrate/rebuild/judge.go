@@ -55,7 +55,10 @@ func (r *run) judge(o *object) (_ Verdict, detail string) {
 
 // judgeUnchosen returns the verdict of a block that stays out of the index because of other blocks.
 func (r *run) judgeUnchosen(o *object, rivals []*object) (_ Verdict, detail string) {
-	if o.unreadable || slices.ContainsFunc(rivals, func(rival *object) bool { return rival.unreadable }) {
+	if o.heldBack {
+		rivals = append(rivals, filter(o.unproven, func(other *object) bool { return other.chosen && !slices.Contains(rivals, other) })...)
+	}
+	if o.unreadable || o.heldBack || slices.ContainsFunc(rivals, func(rival *object) bool { return rival.unreadable }) {
 		o.doubt = byTimes
 	}
 	// uncompacted reports whether no chosen result can have taken a lot from this block.
@@ -84,7 +87,7 @@ func (r *run) judgeUnchosen(o *object, rivals []*object) (_ Verdict, detail stri
 // overlapText says what adding a block would double, and what is missing without it.
 func overlapText(o *object, rivals []*object, lacking []*lot) string {
 	if o.doubt != "" {
-		return fmt.Sprintf("it may share profiles with %s; %s", names(rivals), o.doubt)
+		return fmt.Sprintf("it may share profiles with %s; %s", cmp.Or(names(rivals), "other blocks"), o.doubt)
 	}
 	shared, tenants := 0, map[string]bool{}
 	for _, l := range filter(o.holds, (*lot).kept) {

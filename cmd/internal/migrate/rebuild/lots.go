@@ -267,24 +267,28 @@ func (s *sharing) compareTimes(compared []*object) {
 		}
 	}
 	for _, o := range filter(compared, func(o *object) bool { return o.unreadable }) {
-		s.opposeOverlapping(o)
+		s.findUnproven(o)
 		for tenant, datasets := range o.byTenant() {
 			s.note(lot{service: datasetOf(o.block, datasets[0]), holders: []*object{o}, keepers: append(keepers[part{o, tenant}], o)})
 		}
 	}
 }
 
-// opposeOverlapping makes two unreadable results rivals if a dataset of one lies mostly within the other. Different jobs
-// may have taken some of the same sources, and nothing can show that they did not.
-func (s *sharing) opposeOverlapping(o *object) {
-	unreadResult := func(o *object) bool { return o.unreadable && !o.absent && o.level() > 0 }
-	if !unreadResult(o) || o.indexed {
+// findUnproven sets object.unproven for an unreadable block, and for the blocks that overlap it in time.
+func (s *sharing) findUnproven(o *object) {
+	if o.absent {
 		return
 	}
+	seen := map[*object]bool{}
 	for _, dataset := range profileDatasets(o.block) {
 		for _, other := range s.cover.beside(o, dataset) {
-			if unreadResult(other.of) && overlapByHalf(dataset, other.dataset) {
-				oppose(o, other.of)
+			if other.of.absent || seen[other.of] {
+				continue
+			}
+			seen[other.of] = true
+			o.unproven = append(o.unproven, other.of)
+			if !other.of.unreadable { // An unreadable block has its own call.
+				other.of.unproven = append(other.of.unproven, o)
 			}
 		}
 	}

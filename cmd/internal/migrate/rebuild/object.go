@@ -41,11 +41,15 @@ type object struct {
 	holds, keeps                  []*lot
 	// rivals are the blocks that must not be indexed together with this one, because they share profiles with it.
 	rivals []*object
+	// unproven are the blocks that may share profiles with this one: their times overlap, and one of the two is unreadable.
+	unproven []*object
 
 	// selectBlocks sets the last fields. chosen is set if the index is to have the block. unwanted marks a last resort: a
 	// removed duplicate, or a result with the profiles of a removed block. blockers counts the rivals that must stay chosen.
 	chosen, unwanted bool
 	blockers         int
+	// heldBack is set if only the operator may add the block, because of an unproven one.
+	heldBack bool
 }
 
 func (o *object) level() uint32 { return o.block.CompactionLevel }

@@ -205,15 +205,22 @@ func TestJobsThatOverlap(t *testing.T) {
 	}
 }
 
-// Without profiles, nothing shows whether two results of mostly the same time share data. So the operator decides.
-func TestUnreadableResultsThatOverlap(t *testing.T) {
-	for start, want := range map[int]rebuild.Verdict{30: overlapping, 101: added} {
-		bucket, index := folder(t), newFakeIndex()
-		first := storeContent(t, bucket, made{level: 2, job: 1, seconds: seconds(1, 100)}.meta(), nil)
-		second := storeContent(t, bucket, made{level: 2, job: 2, seconds: seconds(start, start+99)}.meta(), nil)
-		index.blocks[nameOf(first)] = first
-		if found, _ := run(t, bucket, index, nil); found[nameOf(second)] != want {
-			t.Errorf("from second %d on: %v, want %s", start, found, want)
+// Without profiles, nothing shows whether two blocks whose times overlap share data. So the operator decides.
+func TestUnreadableBlocksThatOverlap(t *testing.T) {
+	for _, level := range []uint32{0, 1, 2, 3} {
+		for start, want := range map[int]rebuild.Verdict{1: overlapping, 130: overlapping, 199: overlapping, 201 + measured: added} {
+			bucket, index := folder(t), newFakeIndex()
+			first := storeContent(t, bucket, made{level: 2, job: 1, seconds: seconds(100, 199)}.meta(), nil)
+			second := storeContent(t, bucket, made{level: level, job: 2, seconds: seconds(start, start+99)}.meta(), nil)
+			index.blocks[nameOf(first)] = first
+			found, _ := run(t, bucket, index, nil)
+			if found[nameOf(second)] != want || (len(index.blocks) == 2) != (want == added) {
+				t.Errorf("level %d from second %d on: %v with %d blocks, want %s", level, start, found, len(index.blocks), want)
+			}
+			run(t, bucket, index, func(o *rebuild.Options) { o.Overlapping = rebuild.AddOverlapping })
+			if len(index.blocks) != 2 {
+				t.Errorf("level %d from second %d on: the operator cannot add the block", level, start)
+			}
 		}
 	}
 }

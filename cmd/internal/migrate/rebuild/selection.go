@@ -65,6 +65,30 @@ func (r *run) lacking(o *object) []*lot {
 
 // selectBlocks sets object.chosen. Without a restore, all blocks of the index stay.
 func (r *run) selectBlocks(compared []*object, lots []*lot) {
+	r.selectKeepers(compared, lots)
+	for r.options.Overlapping != AddOverlapping && holdBack(compared) {
+		r.selectKeepers(compared, lots)
+	}
+}
+
+// holdBack marks the new blocks that are chosen beside an unproven one, and reports whether it found any. It starts with
+// the least preferred, so that a readable block does not wait for an unreadable one.
+func holdBack(compared []*object) (found bool) {
+	coming := filter(compared, func(o *object) bool { return o.chosen && !o.listed && !o.counts() && len(o.unproven) > 0 })
+	slices.SortFunc(coming, preferred)
+	for _, o := range slices.Backward(coming) {
+		if slices.ContainsFunc(o.unproven, isChosen) {
+			o.chosen = false
+			o.heldBack = true
+			found = true
+		}
+	}
+	return found
+}
+
+func (o *object) mayBeChosen() bool { return o.barred == "" && !o.heldBack }
+
+func (r *run) selectKeepers(compared []*object, lots []*lot) {
 	for _, o := range compared {
 		o.chosen = o.busy || o.counts() && r.options.Restored == nil
 		o.blockers = 0
@@ -87,7 +111,7 @@ func (r *run) selectBlocks(compared []*object, lots []*lot) {
 		l.promised = keepAll([]*lot{l}, new(backtracksMax))
 	}
 	for _, o := range slices.SortedFunc(slices.Values(compared), preferred) {
-		if o.barred == "" && o.addsSomething() && !slices.ContainsFunc(o.rivals, isChosen) {
+		if o.mayBeChosen() && o.addsSomething() && !slices.ContainsFunc(o.rivals, isChosen) {
 			o.chosen = true
 		}
 	}
@@ -120,7 +144,7 @@ func (r *run) selectOverlapping(lots []*lot) {
 
 // eligible returns the keepers that the search may still choose.
 func (l *lot) eligible() []*object {
-	return filter(l.keepers, func(o *object) bool { return o.barred == "" && o.blockers == 0 })
+	return filter(l.keepers, func(o *object) bool { return o.mayBeChosen() && o.blockers == 0 })
 }
 
 func (o *object) blockRivals(by int) {
