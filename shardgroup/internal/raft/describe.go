@@ -3,6 +3,7 @@ package raft
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/lni/dragonboat/v4"
@@ -90,20 +91,31 @@ type Cached[T any] struct {
 	known bool
 	at    uint64 // value of Replica.changes just before the result was read
 	value T
+	// failure is the error of the last read that failed.
+	failure atomic.Pointer[error]
 }
 
 // Get returns the result of a query on the replica's local state. Every call must pass the same query, and the caller must not
 // modify the result.
 func (c *Cached[T]) Get(g *Replica, query statemachine.Query) (T, error) {
+	return c.get(c.failure.Load(), &g.changes, func() (any, error) { return g.ReadStale(query) })
+}
+
+// get shares a failure with all callers that have waited for it; earlier is the last failure before the caller arrived.
+// A read of a damaged table can take a second, so if each caller repeated it, their queue would grow without a bound.
+func (c *Cached[T]) get(earlier *error, changes *atomic.Uint64, read func() (any, error)) (none T, _ error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	at := g.changes.Load()
+	at := changes.Load()
 	if c.known && c.at == at {
 		return c.value, nil
 	}
-	answer, err := g.ReadStale(query)
+	if failure := c.failure.Load(); failure != earlier {
+		return none, *failure
+	}
+	answer, err := read()
 	if err != nil {
-		var none T
+		c.failure.Store(new(err))
 		return none, err
 	}
 	c.known, c.at, c.value = true, at, answer.(T)
