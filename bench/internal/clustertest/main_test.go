@@ -25,9 +25,12 @@ func TestMain(m *testing.M) {
 // soon waits for a condition, with a timeout that is long enough for a busy machine.
 func soon(t *testing.T, what string, is func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !is(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
+	for start := time.Now(); !is(); {
+		waited := time.Since(start)
+		if waited > time.Minute {
 			t.Fatalf("not within a minute: %s", what)
 		}
+		// The pauses grow, because many conditions call the cluster, or start a command.
+		time.Sleep(min(5*time.Millisecond+waited/4, 200*time.Millisecond))
 	}
 }

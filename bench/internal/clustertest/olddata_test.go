@@ -195,13 +195,19 @@ func TestOldData(t *testing.T) {
 	}
 }
 
-// A backup that the previous release made during compaction can be restored completely, and then works in the newest data format.
+// A backup that an earlier release made during compaction can be restored completely, and then works in the newest data format.
 func TestOldBackup(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds and runs processes")
 	}
+	for _, release := range []string{FixedGroups, ThirdRelease, FourthRelease} { // The first release had no backups.
+		t.Run(release[:8], func(t *testing.T) { testOldBackup(t, release) })
+	}
+}
+
+func testOldBackup(t *testing.T, release string) {
 	place := filepath.Join(t.TempDir(), "backups")
-	old := serveSite(t, released(t, FixedGroups), t.TempDir())
+	old := serveSite(t, released(t, release), t.TempDir())
 	conn := old.start(t)
 	old.add(t, oldSegments, 2)
 	old.add(t, oldSegments, -1)

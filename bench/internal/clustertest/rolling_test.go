@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/retry"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
@@ -37,7 +38,7 @@ func underLoad(t *testing.T, c *Cluster, do func(), routers ...string) {
 	var queries []error
 	reader := newPyroscope(t, c, everywhere...)
 	running.Go(func() {
-		for i := 0; ctx.Err() == nil; i++ {
+		for i := 0; retry.Pause(ctx, 5*time.Millisecond); i++ {
 			w := writers[i%len(writers)]
 			w.mu.Lock()
 			ids := w.acked[max(0, len(w.acked)-20):]
@@ -52,7 +53,6 @@ func underLoad(t *testing.T, c *Cluster, do func(), routers ...string) {
 			if err != nil && ctx.Err() == nil {
 				queries = append(queries, err)
 			}
-			time.Sleep(5 * time.Millisecond)
 		}
 	})
 	do()
@@ -231,6 +231,14 @@ func upgraded(t *testing.T, release string, format uint32) {
 		again(t, c, n, today)
 		if format >= clusterv1.FourthFormat { // move a range while nodes of both releases run
 			moveRanges(t, today, c.RouterAddress, 1)
+		}
+	}
+	if release == releases[len(releases)-1] { // Until the upgrade is finalized, all nodes can go back.
+		for _, binary := range []string{old, today} {
+			for _, n := range c.Nodes {
+				again(t, c, n, binary)
+			}
+			jobs(5)
 		}
 	}
 	if got := formatOf(t, c); got != format || format < clusterv1.SeventhFormat && journals(t, c) > 0 {

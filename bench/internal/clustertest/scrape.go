@@ -81,6 +81,7 @@ func scrapeOnce(ctx context.Context, url string) error {
 	if err != nil {
 		return err
 	}
+	request.Header.Set("Accept-Encoding", "identity") // On loopback, gzip only costs CPU time.
 	response, err := http.DefaultClient.Do(request)
 	if err != nil {
 		return nil
