@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -64,8 +65,10 @@ func binary(short bool) (string, error) {
 }
 
 func buildBinary(short bool) (string, error) {
-	_, here, _, _ := runtime.Caller(0)
-	module := filepath.Join(filepath.Dir(here), serverModule)
+	module, err := findServerModule()
+	if err != nil {
+		return "", err
+	}
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		return "", fmt.Errorf("%w: no cache directory: %w", errNotThere, err)
@@ -105,6 +108,23 @@ func buildBinary(short bool) (string, error) {
 		return "", err
 	}
 	return path, os.Rename(unfinished, path)
+}
+
+// startDir is the folder of the tested package. It is read early, because tests may change the working directory.
+var startDir, _ = os.Getwd()
+
+// findServerModule returns the folder of the server's module. With -trimpath a binary does not know where its source is.
+func findServerModule() (string, error) {
+	if _, here, _, _ := runtime.Caller(0); filepath.IsAbs(here) {
+		return filepath.Join(filepath.Dir(here), serverModule), nil
+	}
+	list := exec.Command("go", "list", "-find", "-f", "{{.Dir}}", "github.com/skerrydb/skerry/storage/objects/objectstest")
+	list.Dir = startDir
+	here, err := list.Output()
+	if err != nil {
+		return "", fmt.Errorf("find the package objectstest with go list: %w", err)
+	}
+	return filepath.Join(strings.TrimSpace(string(here)), serverModule), nil
 }
 
 // versionKey returns a hash of the Go version, the platform and the server's module files.
