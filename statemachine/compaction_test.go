@@ -186,6 +186,7 @@ func indexed(t *testing.T, r *replica) []string {
 // apply completely or change nothing. The tables, views and index must always match the model.
 func TestCompactionAgainstModel(t *testing.T) {
 	slowtest.Skip(t)
+	t.Parallel()
 	for seed := range max(8, usualSeeds) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			d := newDecider(t, seed, wayOf(seed)...)

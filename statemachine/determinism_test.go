@@ -95,6 +95,7 @@ func eachLog(t *testing.T, test func(t *testing.T, log []*raftlogv1.Entry)) {
 
 func TestDeterministic(t *testing.T) {
 	slowtest.Skip(t)
+	t.Parallel()
 	eachLog(t, func(t *testing.T, log []*raftlogv1.Entry) { testDeterministic(t, statemachine.NewData, log) })
 	t.Run("unindexed blocks", func(t *testing.T) { testDeterministic(t, statemachine.NewData, switchedLayout(t, newest...)) })
 	t.Run("ranges", func(t *testing.T) { testDeterministic(t, statemachine.NewData, rangeChanges(t)) })

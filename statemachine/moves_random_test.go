@@ -447,6 +447,7 @@ func TestMovesAgainstModel(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long, and in one goroutine")
 	}
+	t.Parallel()
 	for _, name := range []string{"three groups", "two groups"} {
 		for seed := range *moveSeeds {
 			t.Run(fmt.Sprint(name, " ", seed), func(t *testing.T) {
