@@ -219,6 +219,7 @@ func upgraded(t *testing.T, release string, format uint32) {
 		t.Skip("builds and runs processes")
 	}
 	old, today := released(t, release), binary(t)
+	t.Parallel() // An upgrade mostly waits for restarts and elections.
 	c := startCluster(t, ClusterOptions{Binary: old})
 	clients := startClients(t, append(c.Public(), c.RouterAddress))
 	jobs := func(more int) {
