@@ -80,10 +80,18 @@ func (a *arena) grow() {
 // slice after its transaction has ended.
 func (a *arena) release() {
 	for _, b := range a.borrowed {
-		for i := 0; raceEnabled && i < len(b); i++ {
-			b[i] = 0xdb
+		if raceEnabled {
+			poison(b[:])
 		}
 		a.pool.blocks.Put(b)
 	}
 	*a = arena{}
+}
+
+// poison overwrites a block. It copies ranges, because the race detector makes a call for each single store.
+func poison(block []byte) {
+	block[0] = 0xdb
+	for done := 1; done < len(block); done *= 2 {
+		copy(block[done:], block[:done])
+	}
 }
