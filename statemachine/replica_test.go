@@ -33,6 +33,8 @@ type replica struct {
 	// a cycle. If the list is empty, all commands have the newest format.
 	formats []uint32
 	decided int
+	// routed is the status from which the method ranges last responded.
+	routed statemachine.Status
 }
 
 const group = 7
@@ -166,6 +168,14 @@ func (r *replica) lookup(query statemachine.Query) any {
 func (r *replica) hash() statemachine.Hash {
 	r.t.Helper()
 	return r.lookup(statemachine.ReadHash{}).(statemachine.Hash)
+}
+
+// ranges returns the group's ranges. It reads them once for each entry, because simulations route many calls.
+func (r *replica) ranges() []*clusterv1.Range {
+	if r.routed.Applied != r.applied {
+		r.routed = r.status()
+	}
+	return r.routed.Ranges
 }
 
 func (r *replica) status() statemachine.Status {

@@ -127,7 +127,7 @@ func newExchange(t *testing.T, seed uint64, layout [][]span, formats ...uint32) 
 // owner finds the group and the range that hold a point.
 func (e *exchange) owner(keyspace clusterv1.Keyspace, point uint64) (int, *clusterv1.RangeRef) {
 	for i, r := range e.groups {
-		for _, row := range r.status().Ranges {
+		for _, row := range r.ranges() {
 			if row.GetKeyspace() == keyspace && row.Contains(point) {
 				return i, refOf(row)
 			}

@@ -36,7 +36,8 @@ type forgetful struct {
 
 func newForgetful(t *testing.T, make machineMaker) *forgetful {
 	t.Helper()
-	engine, err := kv.OpenEngine("store", kv.EngineOptions{FS: vfs.NewMem()})
+	// This machine reads its rows again and again. A small memtable leaves it few old versions to step over.
+	engine, err := kv.OpenEngine("store", kv.EngineOptions{FS: vfs.NewMem(), MemTableBytes: 128 << 10})
 	if err != nil {
 		t.Fatal(err)
 	}
