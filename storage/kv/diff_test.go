@@ -492,14 +492,18 @@ func dumpOurs(tx *Tx) string {
 
 func dumpOursBucket(sb *strings.Builder, name []byte, b *Bucket, depth int) {
 	fmt.Fprintf(sb, "%d %q seq %d\n", depth, name, b.Sequence())
-	var back []string
+	type row struct {
+		key, value string
+		bucket     bool
+	}
+	var back []row
 	c := b.Cursor()
 	for k, v := c.Last(); k != nil; k, v = c.Prev() {
-		back = append(back, fmt.Sprintf("%q=%q %t", k, v, v == nil))
+		back = append(back, row{string(k), string(v), v == nil})
 	}
 	for k, v := c.First(); k != nil; k, v = c.Next() {
 		line := fmt.Sprintf("%q=%q %t", k, v, v == nil)
-		if last := len(back) - 1; last < 0 || back[last] != line {
+		if last := len(back) - 1; last < 0 || back[last] != (row{string(k), string(v), v == nil}) {
 			fmt.Fprintf(sb, "not so backwards: %s\n", line)
 		} else {
 			back = back[:last]
@@ -509,7 +513,8 @@ func dumpOursBucket(sb *strings.Builder, name []byte, b *Bucket, depth int) {
 			dumpOursBucket(sb, k, b.Bucket(k), depth+1)
 		}
 	}
-	fmt.Fprintf(sb, "%d keys %d buckets %d\n", depth, b.Stats().KeyN, b.Stats().BucketN)
+	stats := b.Stats()
+	fmt.Fprintf(sb, "%d keys %d buckets %d\n", depth, stats.KeyN, stats.BucketN)
 }
 
 func dumpBolt(tx *bolt.Tx) string {

@@ -2,9 +2,11 @@ package kv
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -414,8 +416,8 @@ func TestReclaim(t *testing.T) {
 						b, err := tx.CreateBucketIfNotExists([]byte("big"))
 						must(t, err)
 						for i := range 1000 {
-							for j := range noise {
-								noise[j] = byte(rng.Uint32())
+							for word := range slices.Chunk(noise, 8) {
+								binary.LittleEndian.PutUint64(word, rng.Uint64())
 							}
 							must(t, b.Put(fmt.Appendf(nil, "%06d", from+i), noise))
 						}
