@@ -64,6 +64,9 @@ func binary(short bool) (string, error) {
 	return built.path, built.err
 }
 
+// unusedClients are large libraries in the server that tests hardly run. They compile faster without optimisation.
+var unusedClients = []string{"aws", "hashicorp/vault-client-go", "segmentio", "nats-io", "rabbitmq", "go-ldap"}
+
 func buildBinary(short bool) (string, error) {
 	module, err := findServerModule()
 	if err != nil {
@@ -104,7 +107,11 @@ func buildBinary(short bool) (string, error) {
 	}
 	unfinished := fmt.Sprintf("%s.%d", path, os.Getpid())
 	defer os.Remove(unfinished)
-	if err := run(ctx, module, "build", "-ldflags=-s -w", "-o", unfinished, serverPackage); err != nil {
+	build := []string{"build", "-ldflags=-s -w", "-o", unfinished}
+	for _, owner := range unusedClients {
+		build = append(build, "-gcflags=github.com/"+owner+"/...=-dwarf=false -N -l")
+	}
+	if err := run(ctx, module, append(build, serverPackage)...); err != nil {
 		return "", err
 	}
 	return path, os.Rename(unfinished, path)
