@@ -125,6 +125,8 @@ func TestDiskIsSlow(t *testing.T) {
 	soon(t, "most syncs are slow", func() bool {
 		var took []time.Duration
 		for range 9 {
+			// The writes arrive apart. A fast disk could take many in a row between two freezes.
+			time.Sleep(5 * slowGap)
 			start := time.Now()
 			_, err := file.WriteString("x")
 			must(t, err, file.Sync())
