@@ -4,7 +4,6 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"slices"
 	"syscall"
 	"testing"
 	"time"
@@ -122,18 +121,22 @@ func TestDiskIsSlow(t *testing.T) {
 	must(t, err)
 	defer file.Close()
 	must(t, d.Slow(by), d.Slow(by))
-	soon(t, "most syncs are slow", func() bool {
-		var took []time.Duration
-		for range 9 {
-			// The writes arrive apart. A fast disk could take many in a row between two freezes.
-			time.Sleep(5 * slowGap)
+	// The syncs are weighed by time, because a fast disk takes many in a row between two freezes.
+	soon(t, "slow syncs take three quarters of the time", func() bool {
+		var slow, all time.Duration
+		count := 0
+		for all < 9*by {
 			start := time.Now()
 			_, err := file.WriteString("x")
 			must(t, err, file.Sync())
-			took = append(took, time.Since(start))
+			took := time.Since(start)
+			all += took
+			if took >= by/2 {
+				slow += took
+				count++
+			}
 		}
-		slices.Sort(took)
-		return took[len(took)/2] >= by/2
+		return count >= 5 && slow >= all*3/4
 	})
 	must(t, d.Quicken(), d.Quicken(), os.WriteFile(filepath.Join(d.Path, "another"), []byte("x"), 0o600))
 }
