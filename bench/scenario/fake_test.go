@@ -99,6 +99,11 @@ func asked(tenants []string, from, to int64, selector string, labels []string) c
 	return q
 }
 
+// hides reports whether responses omit the block. Jobs omit it too, because their results would show its data.
+func (f *fake) hides(block *metastorev1.BlockMeta) bool {
+	return f.bug == frozen && block.GetMinTime() >= f.end
+}
+
 func (f *fake) QueryMetadata(_ context.Context, r *metastorev1.QueryMetadataRequest) (*metastorev1.QueryMetadataResponse, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -109,7 +114,7 @@ func (f *fake) QueryMetadata(_ context.Context, r *metastorev1.QueryMetadataRequ
 	}
 	answer := &metastorev1.QueryMetadataResponse{}
 	for _, block := range blocks {
-		if found := q.Select(block); found != nil && (f.bug != frozen || block.GetMinTime() < f.end) {
+		if found := q.Select(block); found != nil && !f.hides(block) {
 			answer.Blocks = append(answer.Blocks, found)
 		}
 	}
@@ -173,7 +178,7 @@ func (f *fake) PollCompactionJobs(_ context.Context, r *metastorev1.PollCompacti
 	if f.token == 0 && f.bug != stalled {
 		byShard := map[uint32][]string{}
 		for _, block := range f.blocks {
-			if block.GetCompactionLevel() == 3 {
+			if block.GetCompactionLevel() == 3 || f.hides(block) {
 				continue
 			}
 			ids := append(byShard[block.GetShard()], block.GetId())

@@ -50,15 +50,18 @@ func TestFrontendFindsWrongResponses(t *testing.T) {
 func TestFrontendChecksLiveData(t *testing.T) {
 	for b, wrong := range map[bug]bool{none: false, frozen: true} {
 		session, _ := loaded(t, b, deployment)
-		// The run ends with a visit that started after enough adds were acknowledged.
-		enough := false
+		// The new segments do not have data of every page, so each page is loaded once more after enough adds.
+		const pages = 4 // A page counts as five queries.
+		visits := 0
 		stop := func() bool {
-			was := enough
-			enough = session.Added() > deployment.Blocks+20
-			return was
+			if session.Added() > deployment.Blocks+20 {
+				visits++
+			}
+			return visits > pages
 		}
 		runs, err := session.Frontend(t.Context(), scenario.FrontendOptions{
-			Kinds: []string{scenario.FrontendPage}, Queries: 20, AddRate: 500, Pace: pace.Options{Callers: 1, Duration: time.Minute, Stop: stop},
+			Kinds: []string{scenario.FrontendPage}, Queries: 5 * pages, AddRate: 500,
+			Pace: pace.Options{Callers: 1, Duration: time.Minute, Stop: stop},
 		})
 		if err != nil || len(runs) != 3 {
 			t.Fatalf("%q: %d runs: %v", b, len(runs), err)
