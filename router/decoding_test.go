@@ -171,8 +171,12 @@ func TestOtherErrorsOfReceivingStay(t *testing.T) {
 	conn := public(t, r, Options{}, nil)
 	tooLong := record(1, make([]byte, MaxMessageBytes))
 	wantCode(t, invoke(t.Context(), conn, addBlockRoute, tooLong), codes.ResourceExhausted)
-	// The code is the same if only the decompressed message is too long.
-	wantCode(t, invoke(t.Context(), conn, addBlockRoute, tooLong, grpc.UseCompressor(gzip.Name)), codes.ResourceExhausted)
+	// The code is the same if only the decompressed message is too long. gRPC's client would compress it after the
+	// call has started, which can take longer than the router waits for a request.
+	packed := compressed(t, gzip.Name, tooLong)
+	if code := sendCompressed(t, servePublic(t, r, Options{}, nil), gzip.Name, packed); code != codes.ResourceExhausted {
+		t.Errorf("got %v for a compressed message, want %v", code, codes.ResourceExhausted)
+	}
 
 	// A client that leaves before it has sent its request.
 	ctx, cancel := context.WithCancel(t.Context())
