@@ -237,8 +237,9 @@ func TestMissingBucketIsNoMissingObject(t *testing.T) {
 // A hanging attempt must time out. When the caller's own context ends, that is not a store failure and is not retried.
 func TestHangingS3(t *testing.T) {
 	f := openFaulty(t, objectstest.StartS3(t))
-	bucket, err := objects.Retrying(f.raw, objects.RetryOptions{Timeout: 200 * time.Millisecond, Attempts: 2, FirstWait: time.Millisecond},
-		prometheus.NewRegistry())
+	// Attempts that do not hang must end within the timeout on a busy machine.
+	options := objects.RetryOptions{Timeout: 3 * time.Second, Attempts: 2, FirstWait: time.Millisecond}
+	bucket, err := objects.Retrying(f.raw, options, prometheus.NewRegistry())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -248,7 +249,7 @@ func TestHangingS3(t *testing.T) {
 		}
 	}
 	f.faults.Inject(always(objectstest.Fault{Hang: true}))
-	if _, err := bucket.Get(t.Context(), "x0", 10); err == nil || !strings.Contains(err.Error(), "200ms") {
+	if _, err := bucket.Get(t.Context(), "x0", 10); err == nil || !strings.Contains(err.Error(), "timed out: 3s") {
 		t.Errorf("got %v, want what took too long", err)
 	}
 	if made := len(f.faults.Requests()); made != 2 {
