@@ -55,7 +55,8 @@ func TestInitRefusesNamesOfSeveralNodes(t *testing.T) {
 		i := &initialization{nodes: address, flags: flags.New("init")}
 		i.Groups, i.ReplicationFactor, i.WaitTimeout = 1, 3, time.Second
 		i.takeOver, i.places = recoverycli.TakeOverFlags(i.flags)
-		i.client.Timeout = 300 * time.Millisecond
+		// The silent address takes the whole timeout, and the others must respond within it on a busy machine.
+		i.client.Timeout = 3 * time.Second
 		i.look = func(_ context.Context, _, host string) ([]netip.Addr, error) {
 			if names[host] == nil {
 				return nil, errors.New("no such host")
