@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"os"
 	"sync"
 	"syscall"
 	"testing"
@@ -106,6 +107,27 @@ func (w *world) send(from *net.TCPConn, text string) {
 	w.t.Helper()
 	if _, err := io.WriteString(from, text); err != nil {
 		w.t.Fatal(err)
+	}
+}
+
+// fill writes until the connection blocks, which it must within 64 MiB. It returns the number of bytes written.
+func (w *world) fill(from *net.TCPConn) (written int) {
+	w.t.Helper()
+	piece := make([]byte, 64<<10)
+	for {
+		if err := from.SetWriteDeadline(time.Now().Add(500 * time.Millisecond)); err != nil {
+			w.t.Fatal(err)
+		}
+		n, err := from.Write(piece)
+		written += n
+		switch {
+		case written > 64<<20:
+			w.t.Fatalf("%d bytes were taken", written)
+		case errors.Is(err, os.ErrDeadlineExceeded):
+			return written
+		case err != nil:
+			w.t.Fatal(err)
+		}
 	}
 }
 
@@ -225,13 +247,7 @@ func TestDropIsBounded(t *testing.T) {
 	w.Set(Flow{"a", "c"}, Rule{Mode: Drop})
 	w.send(caller, "x")
 	w.wantHeld(Flow{"a", "c"}, 1)
-	if err := caller.SetWriteDeadline(time.Now().Add(500 * time.Millisecond)); err != nil {
-		t.Fatal(err)
-	}
-	n, err := caller.Write(make([]byte, 256<<20))
-	if err == nil || n > 64<<20 {
-		t.Errorf("%d bytes were taken, %v", n, err)
-	}
+	n := w.fill(caller)
 	w.Heal()
 	if read, err := io.ReadFull(callee, make([]byte, n+1)); err != nil {
 		t.Errorf("of %d bytes arrived %d, %v", n+1, read, err)
@@ -336,10 +352,7 @@ func TestClose(t *testing.T) {
 	w.send(callee, "delayed")
 	fresh := w.dial("a")
 	w.wantHeld(Flow{"a", "c"}, 2)
-	if err := stuck.SetWriteDeadline(time.Now().Add(300 * time.Millisecond)); err != nil {
-		t.Fatal(err)
-	}
-	stuck.Write(make([]byte, 256<<20)) //nolint:errcheck // runs into its deadline
+	w.fill(stuck)
 	w.Close()
 	w.wantReset(caller)
 	w.wantReset(callee)
