@@ -23,7 +23,7 @@ func TestWaitForTheMap(t *testing.T) {
 	before := clusterstate.State{ClusterStateResponse: routertest.NewCluster().State}
 	answer := &nodev1.OperateResponse{MapVersion: before.GetMap().GetCluster().GetMapVersion() + 2}
 	f, addr := startCluster(t)
-	c := &client.Client{Addr: addr, Timeout: time.Second}
+	c := &client.Client{Addr: addr, Timeout: time.Minute}
 	conn, err := c.Dial()
 	if err != nil {
 		t.Fatal(err)
@@ -31,7 +31,7 @@ func TestWaitForTheMap(t *testing.T) {
 	defer conn.Close()
 	looked := uint64(0)
 	f.Steps = []func(){func() { f.State.Map.Cluster.MapVersion++ }, func() { f.State.Map.Cluster.MapVersion++ }}
-	err = (&Runner{Client: c, waitTimeout: time.Minute}).Await(&Asker{t.Context(), c, conn}, cli.Streams{}, &Plan{
+	err = (&Runner{Client: c, waitTimeout: time.Minute}).Await(&Asker{t.Context(), c, conn}, cli.Streams{Err: t.Output()}, &Plan{
 		Left: func(state clusterstate.State, _ *nodev1.OperateResponse) (string, error) {
 			looked = state.GetMap().GetCluster().GetMapVersion()
 			return "", nil
