@@ -17,12 +17,12 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	"github.com/skerrydb/skerry/cmd/internal/base/signpost"
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
-	"github.com/skerrydb/skerry/internal/records"
 	"github.com/skerrydb/skerry/internal/retry"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/backup"
 )
 
 // clusterIndex accesses a cluster's index through Pyroscope's metastore API.
@@ -235,7 +235,7 @@ func (i *clusterIndex) tombstones(ctx context.Context) (rebuild.Tombstones, []st
 			all.Note(info.GetTombstone())
 		}
 		for tenant, until := range group.GetList().GetDeletedTenants() {
-			all.NoteDeletion(records.Deletion{Tenant: tenant, Until: until})
+			all.NoteDeletion(backup.Deletion{Tenant: tenant, Until: until})
 		}
 		for _, s := range group.GetList().GetDeletedServices() {
 			all.Services.Add(s.GetTenant(), s.GetService(), s.GetUntil())

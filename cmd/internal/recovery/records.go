@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
-	"github.com/skerrydb/skerry/internal/records"
 	"github.com/skerrydb/skerry/internal/shell"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/backup"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -31,8 +31,8 @@ type Decisions struct {
 }
 
 // readRecords returns the records that apply, and those that are or will be left out. It fails if a record is damaged.
-func readRecords(ctx context.Context, bucket objects.Bucket, leaveOut []string) (apply, leave records.Set, err error) {
-	all, err := records.Read(ctx, bucket, nil)
+func readRecords(ctx context.Context, bucket objects.Bucket, leaveOut []string) (apply, leave backup.Records, err error) {
+	all, err := backup.ReadRecords(ctx, bucket)
 	if err != nil {
 		return nil, nil, fmt.Errorf("the records of deletions cannot be read: %w; see: skerry check bucket", err)
 	}
@@ -41,14 +41,14 @@ func readRecords(ctx context.Context, bucket objects.Bucket, leaveOut []string) 
 			return nil, nil, usagef("-leave-out: %s has no record %.80q; skerry rebuild -dry-run shows the ids", bucket, id)
 		}
 	}
-	apply, leave = records.Set{}, records.Set{}
+	apply, leave = backup.Records{}, backup.Records{}
 	for _, id := range slices.Sorted(maps.Keys(all)) {
 		switch record := all[id]; {
 		case record.LeftOut != "", slices.Contains(leaveOut, id):
 			leave[id] = record
 		case record.Damage != nil:
 			return nil, nil, fmt.Errorf("the record %q is damaged: %w; put a good copy back, or run the restore or skerry rebuild "+
-				"with -leave-out %q, which may bring deleted data back", records.Name(id), record.Damage, id)
+				"with -leave-out %q, which may bring deleted data back", backup.RecordName(id), record.Damage, id)
 		default:
 			apply[id] = record
 		}
@@ -56,13 +56,13 @@ func readRecords(ctx context.Context, bucket objects.Bucket, leaveOut []string) 
 	return apply, leave, nil
 }
 
-func wasLeftOut(_ string, r records.Record) bool { return r.LeftOut != "" }
+func wasLeftOut(_ string, r backup.Record) bool { return r.LeftOut != "" }
 
 // removalsIn returns the value of rebuild.Options.Removals.
-func removalsIn(bucket objects.Bucket, leaveOut []string) func(context.Context) (map[string]*records.Removal, error) {
-	return func(ctx context.Context) (map[string]*records.Removal, error) {
+func removalsIn(bucket objects.Bucket, leaveOut []string) func(context.Context) (map[string]*backup.Removal, error) {
+	return func(ctx context.Context) (map[string]*backup.Removal, error) {
 		all, _, err := readRecords(ctx, bucket, leaveOut)
-		removals := map[string]*records.Removal{}
+		removals := map[string]*backup.Removal{}
 		for _, record := range all {
 			if record.Removal != nil {
 				removals[record.Removal.Object] = record.Removal
@@ -78,7 +78,7 @@ func removalsIn(bucket objects.Bucket, leaveOut []string) func(context.Context) 
 func (d Decisions) checkRecords(ctx context.Context, bucket objects.Bucket, from *clusterv1.Restoration) error {
 	all, _, err := readRecords(ctx, bucket, d.LeaveOut)
 	made, _ := time.Parse("20060102T150405.000Z", from.GetBackupId()) // An id is the time at which its backup was made.
-	newestFirst := func(a, b records.Record) int { return b.Written.Compare(a.Written) }
+	newestFirst := func(a, b backup.Record) int { return b.Written.Compare(a.Written) }
 	for _, r := range slices.SortedFunc(maps.Values(all), newestFirst) {
 		if r.Restore == nil || r.Cluster == from.GetClusterId() || r.Restore.Backup >= from.GetBackupId() || !made.Before(r.Written) {
 			continue
@@ -134,8 +134,8 @@ func (i *clusterIndex) applyRecords(ctx context.Context, bucket objects.Bucket, 
 	if err := i.leaveOut(ctx, bucket, m.GetCluster(), leave, options); err != nil {
 		return err
 	}
-	maps.DeleteFunc(apply, func(_ string, r records.Record) bool { return r.Deletion == nil })
-	oldestFirst := func(a, b records.Record) int { return cmp.Compare(a.Deletion.Until, b.Deletion.Until) }
+	maps.DeleteFunc(apply, func(_ string, r backup.Record) bool { return r.Deletion == nil })
+	oldestFirst := func(a, b backup.Record) int { return cmp.Compare(a.Deletion.Until, b.Deletion.Until) }
 	for _, record := range slices.SortedFunc(maps.Values(apply), oldestFirst) {
 		if err := i.applyDeletion(ctx, m.GetCluster(), record, options, report); err != nil {
 			return fmt.Errorf("the deletion of %s cannot be applied: %w", record.Deletion, err)
@@ -145,7 +145,7 @@ func (i *clusterIndex) applyRecords(ctx context.Context, bucket objects.Bucket, 
 }
 
 // leaveOut has the records marked that the operator wants left out.
-func (i *clusterIndex) leaveOut(ctx context.Context, bucket objects.Bucket, c *clusterv1.Cluster, leave records.Set,
+func (i *clusterIndex) leaveOut(ctx context.Context, bucket objects.Bucket, c *clusterv1.Cluster, leave backup.Records,
 	options *rebuild.Options) error {
 	for id, record := range leave {
 		if record.Deletion != nil && options.Tombstones.Knows(*record.Deletion) {
@@ -172,7 +172,7 @@ func (i *clusterIndex) leaveOut(ctx context.Context, bucket objects.Bucket, c *c
 
 // applyDeletion applies one record. That some group knows the deletion is not enough, because a backup or an interrupted
 // run may have only a part of it.
-func (i *clusterIndex) applyDeletion(ctx context.Context, c *clusterv1.Cluster, record records.Record, options *rebuild.Options,
+func (i *clusterIndex) applyDeletion(ctx context.Context, c *clusterv1.Cluster, record backup.Record, options *rebuild.Options,
 	report *ScanReport) error {
 	d := *record.Deletion
 	known := options.Tombstones.Knows(d)
@@ -237,13 +237,13 @@ func (i *clusterIndex) noteSegments(ctx context.Context, tenant string) (err err
 // AppliedDeletion is a deletion that a scan has applied from its record.
 type AppliedDeletion struct {
 	ID string `json:"id"`
-	records.Deletion
+	backup.Deletion
 }
 
 // contradiction returns the object of an indexed block that forbids applying a deletion which is older than the index, or "".
 // That is a block with data from both sides of the cutoff, because the later data would be deleted too. If the deletion
 // is foreign, it is any block that it covers: the index then came from elsewhere, as by a switch after a trial.
-func (i *clusterIndex) contradiction(ctx context.Context, d records.Deletion, foreign, inSegments bool) (found string, err error) {
+func (i *clusterIndex) contradiction(ctx context.Context, d backup.Deletion, foreign, inSegments bool) (found string, err error) {
 	look := func(block *metastorev1.BlockMeta, failure error) bool {
 		err = failure
 		id, _ := metastorev1.ParseID(block.GetId()) // The index has no block with an invalid id.

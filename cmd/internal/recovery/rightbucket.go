@@ -12,7 +12,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
-	"github.com/skerrydb/skerry/internal/records"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -144,7 +143,7 @@ func (t *TakeOver) recognise(ctx context.Context, b backup.Backup) error {
 		return err
 	}
 	maps.Copy(apply, leave)
-	recorded := slices.ContainsFunc(slices.Collect(maps.Values(apply)), func(r records.Record) bool { return r.Cluster == b.Cluster() })
+	recorded := slices.ContainsFunc(slices.Collect(maps.Values(apply)), func(r backup.Record) bool { return r.Cluster == b.Cluster() })
 	samples, err := b.OldestWaiting(ctx)
 	if err != nil {
 		return err

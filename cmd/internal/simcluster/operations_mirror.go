@@ -16,9 +16,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/mirror"
-	"github.com/skerrydb/skerry/internal/records"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	"github.com/skerrydb/skerry/shardgroup/backup"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -75,7 +75,7 @@ func (b ownerless) PutIfAbsent(ctx context.Context, name string, content []byte)
 
 // List hides Skerry's records, of which Pyroscope's metastore knows nothing.
 func (b ownerless) List(ctx context.Context, options objects.ListOptions) iter.Seq2[objects.Entry, error] {
-	options.Prefix = strings.Replace(options.Prefix, records.Prefix, "records-"+b.node, 1)
+	options.Prefix = strings.Replace(options.Prefix, backup.RecordPrefix, "records-"+b.node, 1)
 	return b.Bucket.List(ctx, options)
 }
 

@@ -9,7 +9,6 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
-	"github.com/skerrydb/skerry/internal/records"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -21,7 +20,7 @@ const reviewTime = 150 * time.Second
 
 // recordIDs returns the ids of the valid records of one kind that apply.
 func (s scene) recordIDs(kind string) (ids []string) {
-	all, err := records.Read(s.life, s.objects, nil)
+	all, err := backup.ReadRecords(s.life, s.objects)
 	s.must(err)
 	for id, record := range all {
 		if strings.HasPrefix(id, kind) && record.LeftOut == "" && record.Damage == nil {
@@ -151,13 +150,13 @@ func TestDamagedRecordIsNotTakenAsEmpty(t *testing.T) {
 		b := s.saved(s.skerry)
 		s.must(s.deleteWhole(s.skerry, s.owner))
 		id := s.wantRecords("after the deletion", "deletion", 1)[0]
-		good, err := s.objects.Get(s.life, records.Name(id), 1<<20)
-		s.must(err, s.objects.Put(s.life, records.Name(id), []byte("{}")))
+		good, err := s.objects.Get(s.life, backup.RecordName(id), 1<<20)
+		s.must(err, s.objects.Put(s.life, backup.RecordName(id), []byte("{}")))
 		time.Sleep(reviewTime)
 		s.wantRecords("once the running cluster has seen the damage", "deletion", 1)
 		s.loseAll()
 		for _, content := range []string{"", "{}", "null", string(good[:40]), strings.Replace(string(good), `"until": 1`, `"until": 2`, 1)} {
-			s.must(s.objects.Put(s.life, records.Name(id), []byte(content)))
+			s.must(s.objects.Put(s.life, backup.RecordName(id), []byte(content)))
 			s.wantError(s.repeatRestore(b, recovery.TakeOver{}), "is damaged")
 		}
 		s.must(s.repeatRestore(b, leavingOut(id)))
@@ -169,7 +168,7 @@ func TestDamagedRecordIsNotTakenAsEmpty(t *testing.T) {
 func TestObjectsWaitForTheRecord(t *testing.T) {
 	playHistory(t, func(s *mirrorScene) {
 		block, other := s.put(s.skerry, s.write(3, s.profiles(s.owner))), s.put(s.skerry, s.write(3, s.profiles(s.model.tenants[3])))
-		_, allow := s.disturb(bucketFault{denied: records.Prefix})
+		_, allow := s.disturb(bucketFault{denied: backup.RecordPrefix})
 		s.wantError(s.deleteWhole(s.skerry, s.owner), "cannot be recorded")
 		_, err := s.remove(s.skerry, recovery.RemoveOptions{}, objectOf(other))
 		s.wantError(err, "cannot be recorded")
@@ -182,7 +181,7 @@ func TestObjectsWaitForTheRecord(t *testing.T) {
 			s.t.Error("the object stays although the record can be written")
 		}
 		s.wantFinding(s.skerry, "deletion-not-recorded", false, "afterwards")
-		s.must(s.objects.Delete(s.life, records.Name(s.wantRecords("afterwards", "deletion", 1)[0])))
+		s.must(s.objects.Delete(s.life, backup.RecordName(s.wantRecords("afterwards", "deletion", 1)[0])))
 		time.Sleep(reviewTime)
 		s.wantRecords("after a lifecycle rule", "deletion", 1)
 	})

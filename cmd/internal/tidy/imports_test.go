@@ -62,10 +62,6 @@ var borders = []border{
 		reason: "commands read the profiles of objects, and the tests of several folders write them",
 	},
 	{
-		folder: "internal/records", ours: []string{"storage/objects", "proto"},
-		reason: "nodes write these objects and commands read them, so it must know neither",
-	},
-	{
 		folder: "internal/testworker", ours: []string{"proto"},
 		reason: "it stands for Pyroscope, so it must know nothing of the server",
 	},
@@ -98,7 +94,11 @@ var borders = []border{
 		reason: "it introduces planner and state machine to each other, and knows nothing of those who route to it",
 	},
 	{
-		folder: "shardgroup/backup", ours: []string{"storage/objects", "proto", "internal"},
+		folder: "shardgroup/internal/records", ours: []string{"storage/objects", "proto"},
+		reason: "nodes write these objects and commands read them, so it must know neither",
+	},
+	{
+		folder: "shardgroup/backup", ours: []string{"shardgroup/internal/records", "storage/objects", "proto", "internal"},
 		reason: "it works through the node API only, so that a command and a node's schedule do the same",
 	},
 	{
@@ -132,7 +132,9 @@ var borders = []border{
 	},
 	{
 		folder: "cmd/internal/migrate/rebuild",
-		ours:   []string{"cmd/internal/migrate/rebuild", "internal/profileids", "internal/records", "internal/shell", "storage/objects", "proto"},
+		ours: []string{
+			"cmd/internal/migrate/rebuild", "shardgroup/backup", "internal/profileids", "internal/shell", "storage/objects", "proto",
+		},
 		reason: "what the bucket holds is judged without the index that may have lost it",
 	},
 }

@@ -10,37 +10,64 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/fstest"
 
 	"github.com/google/go-cmp/cmp"
 )
 
-// layers orders the groups of cmd/internal, and the folder bench. A group may import only those with a lower number.
-var layers = map[string]int{
-	"security": 1, "base": 2, "config": 3, "migrate": 3, "recovery": 4, "cli": 5, "server": 5, "bench": 6, "commands": 7, "simcluster": 7,
-}
+// folderLayers orders the top-level folders, and commandLayers the groups of cmd/internal and the folder bench. Code
+// may import only those with a lower number. Unlike borders, layers have no exceptions.
+var (
+	folderLayers = map[string]int{
+		"proto": 1, "internal": 2, "storage": 3, "planner": 4, "statemachine": 4, "router": 5, "shardgroup": 5, "bench": 5,
+		"cmd": 6, "deploy": 7,
+	}
+	commandLayers = map[string]int{
+		"security": 1, "base": 2, "config": 3, "migrate": 3, "recovery": 4, "cli": 5, "server": 5, "bench": 6,
+		"commands": 7, "simcluster": 7,
+	}
+)
 
-func layered(tree fs.FS) (offences []string, err error) {
-	groupOf := func(path string) string { return strings.Split(strings.TrimPrefix(path, "cmd/internal/"), "/")[0] }
-	err = goFiles(tree, func(name string, _ []byte, file *ast.File, _ *token.FileSet) error {
-		for _, spec := range file.Imports {
-			path, ours := strings.CutPrefix(strings.Trim(spec.Path.Value, `"`), module+"/")
-			from, to := groupOf(name), groupOf(path)
-			if ours && inFolder(name, "cmd/internal") && !isTest(name) && from != to && layers[to] >= layers[from] {
-				offences = append(offences, fmt.Sprintf("%s: %s must not import %s", name, from, to))
+// layered checks the imports of all files whose names start with the prefix. The next folder names a file's layer.
+func layered(prefix string, layers map[string]int) rule {
+	layerOf := func(path string) string { return strings.Split(strings.TrimPrefix(path, prefix), "/")[0] }
+	return func(tree fs.FS) (offences []string, err error) {
+		err = goFiles(tree, func(name string, _ []byte, file *ast.File, _ *token.FileSet) error {
+			if !strings.HasPrefix(name, prefix) || isTest(name) {
+				return nil
 			}
-		}
-		return nil
-	})
-	return offences, err
+			for _, spec := range file.Imports {
+				path, ours := strings.CutPrefix(strings.Trim(spec.Path.Value, `"`), module+"/")
+				from, to := layerOf(name), layerOf(path)
+				if ours && from != to && layers[to] >= layers[from] {
+					offences = append(offences, fmt.Sprintf("%s: %s must not import %s", name, from, to))
+				}
+			}
+			return nil
+		})
+		return offences, err
+	}
 }
 
 func TestLayers(t *testing.T) {
-	keeps(t, layered)
-	source := fmt.Sprintf("package a; import (%q; %q; %q)", module+"/cmd/internal/cli/x", module+"/bench/x", module+"/cmd/internal/base/x")
-	if offences, err := layered(fstest.MapFS{"cmd/internal/server/a.go": {Data: []byte(source)}}); len(offences) != 2 {
-		t.Errorf("the rule finds %q, %v", offences, err)
+	keeps(t, layered("", folderLayers))
+	keeps(t, layered("cmd/internal/", commandLayers))
+}
+
+func TestLayersBreak(t *testing.T) {
+	importing := func(paths ...string) string {
+		source := "package a\n"
+		for _, path := range paths {
+			source += fmt.Sprintf("import _ %q\n", module+"/"+path)
+		}
+		return source
 	}
+	breaks(t, layered("", folderLayers), []string{
+		"internal/deep/a.go", importing("storage/objects", "internal/retry", "proto/x"),
+		"router/a.go", importing("shardgroup", "planner/offers"),
+	}, "internal/deep/a.go: internal must not import storage", "router/a.go: router must not import shardgroup")
+	breaks(t, layered("cmd/internal/", commandLayers), []string{
+		"cmd/internal/server/a.go", importing("cmd/internal/cli/x", "bench/x", "cmd/internal/base/x"),
+	}, "cmd/internal/server/a.go: server must not import bench", "cmd/internal/server/a.go: server must not import cli")
 }
 
 // An update of one module can bring in others. Whoever wants one of those in the binary adds it to the file.

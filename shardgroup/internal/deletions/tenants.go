@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/skerrydb/skerry/internal/records"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -13,6 +12,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
+	"github.com/skerrydb/skerry/shardgroup/internal/records"
 )
 
 // clockSkew is how far a router's clock may be ahead of a node's clock.

@@ -3,9 +3,9 @@ package rebuild
 import (
 	"time"
 
-	"github.com/skerrydb/skerry/internal/records"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/shardgroup/backup"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -23,7 +23,7 @@ type object struct {
 	// expired is set if retention has removed the block, and absent if the object does not exist.
 	expired, absent bool
 	// removal is set if an operator has removed the block, and deleted if it has only data of a deleted tenant.
-	removal *records.Removal
+	removal *backup.Removal
 	deleted bool
 	// rewritable is set if the block is older than the deletion of one of its tenant's services.
 	rewritable bool

@@ -10,8 +10,8 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	"github.com/skerrydb/skerry/internal/profileids"
 	"github.com/skerrydb/skerry/internal/profileids/profileidstest"
-	"github.com/skerrydb/skerry/internal/records"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/shardgroup/backup"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -171,7 +171,7 @@ func wantUnproven(t *testing.T, bucket objects.Bucket, index *fakeIndex, b *meta
 // deleting returns the option that all data of a service, or of a tenant, was deleted.
 func deleting(tenant, service string) func(*rebuild.Options) {
 	return func(o *rebuild.Options) {
-		o.Tombstones.NoteDeletion(records.Deletion{Tenant: tenant, Service: service, Until: math.MaxInt64})
+		o.Tombstones.NoteDeletion(backup.Deletion{Tenant: tenant, Service: service, Until: math.MaxInt64})
 	}
 }
 

@@ -9,10 +9,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skerrydb/skerry/internal/records"
 	"github.com/skerrydb/skerry/internal/shell"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/shardgroup/backup"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -106,15 +106,15 @@ func (r *run) wasIndexed(o *object) bool {
 }
 
 // removalOf returns the operator's removal that applies to an object, or nil.
-func (r *run) removalOf(o *object) *records.Removal {
+func (r *run) removalOf(o *object) *backup.Removal {
 	if removal := r.removals[o.entry.Name]; removal != nil && removal.Covers(o.entry.Size) {
 		return removal
 	}
 	return nil
 }
 
-func removedText(removal *records.Removal) string {
-	return "an operator has removed the block; to add it again: " + shell.Command("rebuild -leave-out ?", records.Record{Removal: removal}.ID())
+func removedText(removal *backup.Removal) string {
+	return "an operator has removed the block; to add it again: " + shell.Command("rebuild -leave-out ?", backup.Record{Removal: removal}.ID())
 }
 
 // classify notes what is known of a block without comparing it with others.

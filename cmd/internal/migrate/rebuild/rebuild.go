@@ -16,9 +16,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skerrydb/skerry/internal/records"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/shardgroup/backup"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -50,7 +50,7 @@ type Options struct {
 	// Overlapping is the operator's decision about blocks with the verdict Overlapping.
 	Overlapping Decision
 	// Removals, if set, returns the operators' removals of blocks, by object name.
-	Removals func(context.Context) (map[string]*records.Removal, error)
+	Removals func(context.Context) (map[string]*backup.Removal, error)
 	// Deleted is called for each unindexed object that has only data of a deleted tenant, so that the caller gives it a
 	// tombstone. It may be nil, and is never called concurrently.
 	Deleted func(Leftover)

@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skerrydb/skerry/internal/records"
 	"github.com/skerrydb/skerry/proto/blockobject"
+	"github.com/skerrydb/skerry/shardgroup/backup"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -26,7 +26,7 @@ type run struct {
 	// quarantined lists the ids of blocks that must not be added.
 	quarantined []string
 	// removals holds the operators' removals of blocks, by object name.
-	removals map[string]*records.Removal
+	removals map[string]*backup.Removal
 	// checks is set by Check, which also examines the indexed blocks.
 	checks bool
 

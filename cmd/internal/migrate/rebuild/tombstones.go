@@ -7,10 +7,10 @@ import (
 	"github.com/oklog/ulid/v2"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skerrydb/skerry/internal/records"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/backup"
 )
 
 // Tombstones records which objects a cluster has scheduled for deletion. The zero value is empty and ready to use.
@@ -59,7 +59,7 @@ func (t *Tombstones) cover(location blockobject.Location) bool {
 }
 
 // NoteDeletion records the deletion of a tenant or a service.
-func (t *Tombstones) NoteDeletion(d records.Deletion) {
+func (t *Tombstones) NoteDeletion(d backup.Deletion) {
 	if d.Service != "" {
 		t.Services.Add(d.Tenant, d.Service, d.Until)
 		return
@@ -71,7 +71,7 @@ func (t *Tombstones) NoteDeletion(d records.Deletion) {
 }
 
 // Knows reports whether the same tenant or service was deleted with the same cutoff, or a later one.
-func (t *Tombstones) Knows(d records.Deletion) bool {
+func (t *Tombstones) Knows(d backup.Deletion) bool {
 	if d.Service != "" {
 		return t.Services.Hides(d.Tenant, d.Service, d.Until)
 	}
