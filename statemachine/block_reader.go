@@ -121,8 +121,8 @@ func (r *blockReader) hidden(spans []*clusterv1.RangeRef, tenants ...string) (f 
 	cached := len(tenants) == 1 && known != nil && known.since <= r.header.applied
 	if cached {
 		key.tenant = tenants[0]
-		if filter, found := known.filters.Load(key); found {
-			return filter.(deletions.Filter), nil
+		if filter, found := known.filter(key); found {
+			return filter, nil
 		}
 	}
 	if key.tenants {
@@ -133,7 +133,7 @@ func (r *blockReader) hidden(spans []*clusterv1.RangeRef, tenants ...string) (f 
 		err = f.Read(r.tx, ofStreams, tenants...)
 	}
 	if cached && err == nil && len(f.Services) > 0 {
-		known.filters.Store(key, f)
+		known.keepFilter(key, f)
 	}
 	return f, err
 }

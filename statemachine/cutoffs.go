@@ -21,14 +21,31 @@ type cutoffs struct {
 	tenants []string
 	// lastAt is the log time of the last deletion of a whole tenant.
 	lastAt int64
-	// filters maps a filterKey to a deletions.Filter. Queries fill it, so that they do not pay for each deleted service.
-	filters sync.Map
+	// filters is filled by queries, so that they do not pay for each deleted service. It is guarded by filtersMu.
+	filtersMu sync.RWMutex
+	filters   map[filterKey]deletions.Filter
 }
 
 // filterKey names a tenant with deleted services, and the keyspaces that a query reads.
 type filterKey struct {
 	tenant           string
 	tenants, streams bool
+}
+
+func (c *cutoffs) filter(key filterKey) (deletions.Filter, bool) {
+	c.filtersMu.RLock()
+	defer c.filtersMu.RUnlock()
+	f, found := c.filters[key]
+	return f, found
+}
+
+func (c *cutoffs) keepFilter(key filterKey, f deletions.Filter) {
+	c.filtersMu.Lock()
+	defer c.filtersMu.Unlock()
+	if c.filters == nil {
+		c.filters = map[filterKey]deletions.Filter{}
+	}
+	c.filters[key] = f
 }
 
 func (c *cutoffs) Len() int           { return len(c.times) }

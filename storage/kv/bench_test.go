@@ -152,7 +152,7 @@ func (s *benchStores) rest(b testing.TB) {
 	defer tick.Stop()
 	begun := time.Now()
 	for range tick.C {
-		m := s.engine.pebble.Metrics()
+		m := storeOf(s.engine).pebble.Metrics()
 		if m.Compact.NumInProgress == 0 && m.Compact.EstimatedDebt == 0 {
 			return
 		}

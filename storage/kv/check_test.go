@@ -114,7 +114,7 @@ func TestCheckFinds(t *testing.T) {
 			healthy(t, namespaceDB(t, e, id))
 			healthy(t, namespaceDB(t, e, id+1))
 			expectFaults(t, namespaceDB(t, e, id))
-			b := e.pebble.NewBatch()
+			b := storeOf(e).pebble.NewBatch()
 			must(t, damage.do(b))
 			must(t, b.Commit(pebble.NoSync))
 			expectFaults(t, namespaceDB(t, e, id), damage.want)
@@ -154,7 +154,7 @@ func TestCheckOffline(t *testing.T) {
 	e, err := OpenEngine(dir, EngineOptions{})
 	must(t, err)
 	healthy(t, namespaceDB(t, e, 1))
-	must(t, e.pebble.Set(appendElement(rootPrefix(1), []byte("k"), endKey), nil, pebble.NoSync))
+	must(t, storeOf(e).pebble.Set(appendElement(rootPrefix(1), []byte("k"), endKey), nil, pebble.NoSync))
 	must(t, e.Close())
 	e, err = OpenEngine(dir, EngineOptions{ReadOnly: true})
 	must(t, err)
@@ -175,7 +175,7 @@ func TestCheckBoundsFaults(t *testing.T) {
 	db := namespaceDB(t, e, 1)
 	healthy(t, db)
 	for i := range 2 * maxFaults {
-		must(t, e.pebble.Set(appendElement(rootPrefix(1), []byte{byte(i), 'x'}, endKey), nil, pebble.NoSync))
+		must(t, storeOf(e).pebble.Set(appendElement(rootPrefix(1), []byte{byte(i), 'x'}, endKey), nil, pebble.NoSync))
 	}
 	tx, err := db.Begin(false)
 	must(t, err)
@@ -189,3 +189,5 @@ func TestCheckBoundsFaults(t *testing.T) {
 		t.Errorf("check of a closed transaction: %v", err)
 	}
 }
+
+func storeOf(e *Engine) *pebbleStore { return e.store.(*pebbleStore) }

@@ -8,8 +8,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/cockroachdb/pebble/v2"
-	"github.com/cockroachdb/pebble/v2/sstable"
 	"go.uber.org/zap"
 
 	"github.com/skerrydb/skerry/storage/compactions"
@@ -24,7 +22,6 @@ type Engine struct {
 	dir     *engineDir
 	fs      storeFS
 	store   rowstore.Store
-	pebble  *pebble.DB // the Pebble instance under store; nil if store is not Pebble
 	events  *engineEvents
 	durable durable
 	syncer  *syncer
@@ -38,8 +35,6 @@ type Engine struct {
 	rows       rowCache
 	blocks     blockPool // pool of blocks for the transactions' arenas
 	txBytesMax int       // maximum size of one transaction's writes
-
-	tableOptions sstable.WriterOptions // options for the tables that a restore builds
 }
 
 // namespace is the state shared by all handles of one namespace. It outlives the handles.
@@ -88,9 +83,8 @@ func OpenEngine(dir string, opts EngineOptions) (*Engine, error) {
 		return nil, errors.Join(fmt.Errorf("kv: open %s: %w", dir, err), fs.free(), d.close())
 	}
 	e := newEngine(opts, d, events)
-	e.fs, e.pebble = fs, store
-	e.tableOptions = tableOptions(opts, store, fs.FS, events)
-	e.begin(pebbleStore{e})
+	e.fs = fs
+	e.begin(&pebbleStore{Engine: e, pebble: store, tableOptions: tableOptions(opts, store, fs.FS, events)})
 	return e, nil
 }
 

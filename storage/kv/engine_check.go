@@ -12,10 +12,11 @@ import (
 // reads skip a block that holds only overwritten rows, but a compaction must read that block and would fail forever. The
 // engine should be read-only, so that no table is deleted during the check.
 func (e *Engine) CheckFiles(ctx context.Context, report func(error)) error {
-	if e.pebble == nil {
+	store, isPebble := e.store.(*pebbleStore)
+	if !isPebble {
 		return nil
 	}
-	levels, err := e.pebble.SSTables()
+	levels, err := store.pebble.SSTables()
 	if err != nil {
 		return err
 	}
@@ -27,7 +28,7 @@ func (e *Engine) CheckFiles(ctx context.Context, report func(error)) error {
 				return err
 			}
 			path := e.fs.PathJoin(e.dir.join(dirData), table.BackingSSTNum.String()+".sst")
-			if err := e.checkTable(ctx, path, options.MakeReaderOptions()); err != nil {
+			if err := store.checkTable(ctx, path, options.MakeReaderOptions()); err != nil {
 				report(fmt.Errorf("the file %s is damaged: %w", path, err))
 			}
 		}
@@ -35,8 +36,8 @@ func (e *Engine) CheckFiles(ctx context.Context, report func(error)) error {
 	return nil
 }
 
-func (e *Engine) checkTable(ctx context.Context, path string, options sstable.ReaderOptions) error {
-	file, err := e.fs.Open(path)
+func (s *pebbleStore) checkTable(ctx context.Context, path string, options sstable.ReaderOptions) error {
+	file, err := s.fs.Open(path)
 	if err != nil {
 		return err
 	}

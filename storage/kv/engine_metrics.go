@@ -56,10 +56,11 @@ func (e *Engine) DiskUsage() uint64 {
 		return 0
 	}
 	defer e.gate.leave()
-	if e.pebble == nil {
+	store, isPebble := e.store.(*pebbleStore)
+	if !isPebble {
 		return 0
 	}
-	return e.pebble.Metrics().DiskSpaceUsage()
+	return store.pebble.Metrics().DiskSpaceUsage()
 }
 
 func gauge(name, help string, value float64) prometheus.Metric {
@@ -84,10 +85,11 @@ func (c engineMetrics) Collect(out chan<- prometheus.Metric) {
 		return
 	}
 	defer e.gate.leave()
-	if e.pebble == nil {
+	store, isPebble := e.store.(*pebbleStore)
+	if !isPebble {
 		return
 	}
-	for _, m := range readMetrics(e.pebble.Metrics(), e.events) {
+	for _, m := range readMetrics(store.pebble.Metrics(), e.events) {
 		out <- m
 	}
 }

@@ -427,10 +427,10 @@ func TestReclaim(t *testing.T) {
 				fill(t, namespaceDB(t, e, 2), "other", 10, 10)
 				must(t, e.Sync())
 				time.Sleep(time.Minute)
-				full := e.pebble.Metrics().DiskSpaceUsage()
+				full := storeOf(e).pebble.Metrics().DiskSpaceUsage()
 				must(t, drop(e, db))
 				time.Sleep(flushDelayDeleteRange + time.Minute)
-				if left := e.pebble.Metrics().DiskSpaceUsage(); full < 7<<20 || left > full/8 {
+				if left := storeOf(e).pebble.Metrics().DiskSpaceUsage(); full < 7<<20 || left > full/8 {
 					t.Errorf("%d bytes left of %d", left, full)
 				}
 				if stats := dump(t, namespaceDB(t, e, 2)); !strings.Contains(stats, "other") {

@@ -10,21 +10,29 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/sstable"
 
 	"github.com/skerrydb/skerry/storage/kv/rowstore"
 )
 
-// pebbleStore implements rowstore.Store with the engine's Pebble instance.
-type pebbleStore struct{ *Engine }
+// pebbleStore implements rowstore.Store with a Pebble instance.
+//
+// Engine holds it only as an interface, and no field or method of Engine may name Pebble's store or tables. Go compiles
+// the generic code behind such a type again in every package that can reach the type, which takes seconds for each.
+type pebbleStore struct {
+	*Engine
+	pebble       *pebble.DB
+	tableOptions sstable.WriterOptions // options for the tables that a restore builds
+}
 
 // View takes a snapshot.
-func (s pebbleStore) View(n rowstore.Namespace) (rowstore.View, error) {
+func (s *pebbleStore) View(n rowstore.Namespace) (rowstore.View, error) {
 	snap := s.pebble.NewSnapshot()
 	return &pebbleView{rows: snap, snap: snap, of: n}, nil
 }
 
 // Begin starts a batch.
-func (s pebbleStore) Begin(n rowstore.Namespace) (rowstore.Writer, error) {
+func (s *pebbleStore) Begin(n rowstore.Namespace) (rowstore.Writer, error) {
 	return &pebbleWriter{
 		pebbleView: pebbleView{rows: s.pebble, of: n},
 		store:      s.pebble,
@@ -33,7 +41,7 @@ func (s pebbleStore) Begin(n rowstore.Namespace) (rowstore.Writer, error) {
 }
 
 // Namespaces lists the namespaces by seeking to the first row of each.
-func (s pebbleStore) Namespaces() ([]uint64, error) {
+func (s *pebbleStore) Namespaces() ([]uint64, error) {
 	it, err := s.pebble.NewIter(iterOptions([]byte{tagNamespace}, []byte{tagNamespace + 1}))
 	if err != nil {
 		return nil, err
@@ -52,7 +60,7 @@ func (s pebbleStore) Namespaces() ([]uint64, error) {
 }
 
 // Drop deletes the range of a namespace.
-func (s pebbleStore) Drop(n rowstore.Namespace) error {
+func (s *pebbleStore) Drop(n rowstore.Namespace) error {
 	return s.pebble.DeleteRange(n.Lower, n.Upper, pebble.NoSync)
 }
 
@@ -61,7 +69,7 @@ func (s pebbleStore) Drop(n rowstore.Namespace) error {
 // The tables include a range deletion over the whole namespace. Everything in an ingested table gets the same sequence number,
 // which is newer than all existing snapshots. So the deletion covers the old rows but not the new ones, and open readers see no
 // change. Pebble's excise operation would remove the old rows more cheaply, but would also remove them from open snapshots.
-func (s pebbleStore) Replace(n rowstore.Namespace, fill func(add func(key, value []byte) error) error, swap func(apply func() error) error) error {
+func (s *pebbleStore) Replace(n rowstore.Namespace, fill func(add func(key, value []byte) error) error, swap func(apply func() error) error) error {
 	cover, err := s.holdsRows(n)
 	if err != nil {
 		return err
@@ -89,7 +97,7 @@ const flushTimeout = time.Minute
 
 // flushWithTimeout flushes the memtables, but gives up after a timeout. It is meant for callers that hold a lock. During a write
 // stall, even the call that starts a flush blocks, and on a full disk that call would block forever.
-func (s pebbleStore) flushWithTimeout() error {
+func (s *pebbleStore) flushWithTimeout() error {
 	for deadline := time.Now().Add(flushTimeout); ; time.Sleep(10 * time.Millisecond) {
 		switch stalled, failing := s.events.health.writesWait(); {
 		case failing != nil:
@@ -103,7 +111,7 @@ func (s pebbleStore) flushWithTimeout() error {
 }
 
 // holdsRows reports whether a namespace has any row.
-func (s pebbleStore) holdsRows(n rowstore.Namespace) (bool, error) {
+func (s *pebbleStore) holdsRows(n rowstore.Namespace) (bool, error) {
 	it, err := s.pebble.NewIter(iterOptions(n.Lower, n.Upper))
 	if err != nil {
 		return false, fmt.Errorf("kv: restore: %w", err)
@@ -113,7 +121,7 @@ func (s pebbleStore) holdsRows(n rowstore.Namespace) (bool, error) {
 }
 
 // Sync flushes the memtables, or syncs the WAL if there is one.
-func (s pebbleStore) Sync() error {
+func (s *pebbleStore) Sync() error {
 	if s.opts.Durability != NoWAL {
 		return s.pebble.LogData(nil, pebble.Sync)
 	}
@@ -122,7 +130,7 @@ func (s pebbleStore) Sync() error {
 
 // flush flushes the memtables. Pebble retries a failed flush forever, so its blocking Flush might never return. This method
 // returns the first failure instead, and may be called again.
-func (s pebbleStore) flush() error {
+func (s *pebbleStore) flush() error {
 	failed, end := s.events.flushFailures()
 	defer end()
 	done, err := s.pebble.AsyncFlush()
@@ -138,12 +146,12 @@ func (s pebbleStore) flush() error {
 }
 
 // Size estimates the size of the namespace's data in tables on disk.
-func (s pebbleStore) Size(n rowstore.Namespace) (uint64, error) {
+func (s *pebbleStore) Size(n rowstore.Namespace) (uint64, error) {
 	return s.pebble.EstimateDiskUsage(n.Lower, n.Upper)
 }
 
 // Close closes Pebble. Without a WAL, unflushed commits are lost.
-func (s pebbleStore) Close() error {
+func (s *pebbleStore) Close() error {
 	s.fs.cancelBackoff()
 	return errors.Join(s.pebble.Close(), s.fs.free())
 }

@@ -236,7 +236,7 @@ func TestRestoreManyTables(t *testing.T) {
 	fill(t, dst, "dirt", 300, 100)
 	stream, err := newStreamReader(bytes.NewReader(streamOf(t, src)))
 	must(t, err)
-	built := e.newTables(2, true)
+	built := storeOf(e).newTables(2, true)
 	defer built.discard()
 	built.limit = 4 << 10
 	must(t, stream.fill(2, 9, built.add))
@@ -244,7 +244,7 @@ func TestRestoreManyTables(t *testing.T) {
 	if len(built.paths) < 3 {
 		t.Fatalf("only %d tables", len(built.paths))
 	}
-	must(t, e.pebble.Ingest(t.Context(), built.paths))
+	must(t, storeOf(e).pebble.Ingest(t.Context(), built.paths))
 	if dump(t, dst) != dump(t, src) {
 		t.Error("contents differ")
 	}

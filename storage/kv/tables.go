@@ -18,7 +18,7 @@ const tableBytes = 64 << 20
 // tables builds sstables in a scratch directory from the sorted rows of one namespace. If the field cover is set, the sstables
 // include range deletions that together span the whole namespace.
 type tables struct {
-	engine    *Engine
+	store     *pebbleStore
 	namespace uint64
 	cover     bool
 	limit     uint64 // table size at which the next table is started
@@ -30,13 +30,13 @@ type tables struct {
 	start []byte // where the current table's span begins
 }
 
-func (e *Engine) newTables(namespace uint64, cover bool) *tables {
-	e.mu.Lock()
-	e.scratch++
-	dir := e.dir.join(dirScratch, strconv.FormatUint(e.scratch, 10))
-	e.mu.Unlock()
+func (s *pebbleStore) newTables(namespace uint64, cover bool) *tables {
+	s.mu.Lock()
+	s.scratch++
+	dir := s.dir.join(dirScratch, strconv.FormatUint(s.scratch, 10))
+	s.mu.Unlock()
 	start, _ := namespaceSpan(namespace)
-	return &tables{engine: e, namespace: namespace, cover: cover, limit: tableBytes, dir: dir, start: start}
+	return &tables{store: s, namespace: namespace, cover: cover, limit: tableBytes, dir: dir, start: start}
 }
 
 // add writes the next row.
@@ -65,7 +65,7 @@ func (t *tables) finish() error {
 }
 
 func (t *tables) beginTable() error {
-	vfsys := t.engine.dir.fs
+	vfsys := t.store.dir.fs
 	if !t.made {
 		if err := vfsys.MkdirAll(t.dir, 0o755); err != nil {
 			return fmt.Errorf("kv: build table: %w", err)
@@ -78,7 +78,7 @@ func (t *tables) beginTable() error {
 		return fmt.Errorf("kv: build table: %w", err)
 	}
 	t.paths = append(t.paths, path)
-	t.w = sstable.NewWriter(objstorageprovider.NewFileWritable(f), t.engine.tableOptions)
+	t.w = sstable.NewWriter(objstorageprovider.NewFileWritable(f), t.store.tableOptions)
 	return nil
 }
 
@@ -103,10 +103,10 @@ func (t *tables) discard() {
 		err = t.w.Close()
 	}
 	if t.made {
-		err = errors.Join(err, t.engine.dir.fs.RemoveAll(t.dir))
+		err = errors.Join(err, t.store.dir.fs.RemoveAll(t.dir))
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		// Only log the error, because the next open clears the scratch directory.
-		t.engine.events.Errorf("remove scratch tables: %v", err)
+		t.store.events.Errorf("remove scratch tables: %v", err)
 	}
 }

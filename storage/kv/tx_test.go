@@ -549,7 +549,7 @@ func TestCheckFindsFaults(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			db := testDB(t)
 			fill(t, db, "b", 3, 1)
-			must(t, db.engine.pebble.Set(row, make([]byte, bucketRowLen), pebble.NoSync))
+			must(t, storeOf(db.engine).pebble.Set(row, make([]byte, bucketRowLen), pebble.NoSync))
 			must(t, db.View(func(tx *Tx) error {
 				if err := <-tx.Check(); err == nil {
 					t.Error("no fault found")

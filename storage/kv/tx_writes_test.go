@@ -13,7 +13,7 @@ func TestWriteIndex(t *testing.T) {
 	const names = 300
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 0))
-		batch := e.pebble.NewBatch()
+		batch := storeOf(e).pebble.NewBatch()
 		type row struct {
 			value []byte
 			found bool

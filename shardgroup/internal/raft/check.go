@@ -72,7 +72,7 @@ func find(dir string, patterns ...string) (found []string, err error) {
 }
 
 // checkLogOf reads everything that dragonboat reads when it starts a replica, because dragonboat would panic on any damage.
-func checkLogOf(log *raftlog.Log, raftDir string, groupID, replicaID uint64) error {
+func checkLogOf(log Log, raftDir string, groupID, replicaID uint64) error {
 	record, err := log.GetSnapshot(groupID, replicaID)
 	if err != nil {
 		return err

@@ -231,7 +231,7 @@ func (h *Host) NodeHost() *dragonboat.NodeHost {
 }
 
 // Log returns the Raft log, nil before the node has a cluster.
-func (h *Host) Log() *raftlog.Log { return h.raftLog.log.Load() }
+func (h *Host) Log() Log { return h.raftLog.opened() }
 
 // GivenUp returns the error with which a running replica recently refused a snapshot, or nil.
 func (h *Host) GivenUp(groupID uint64) error { return h.refusals.givenUp(groupID) }

@@ -19,7 +19,25 @@ type raftLogKeeper struct {
 	raftlog.Factory
 	host  *Host
 	store *writeOuts
-	log   atomic.Pointer[raftlog.Log]
+	log   atomic.Pointer[Log]
+}
+
+// Log is the Raft log of all replicas of a node. It hides the type raftlog.Log, which leads to Pebble's generic code, so
+// that the packages which use a Host do not compile that code again.
+type Log interface {
+	raftio.ILogDB
+	Check(groupID, replicaID, from uint64) error
+	Damage() (blocksWrites bool, err error)
+	Last(groupID, replicaID uint64) (uint64, error)
+	SinceSnapshot(groupID, replicaID uint64) (entries, bytes uint64, err error)
+}
+
+// opened returns the log, or nil if it is not open yet.
+func (k *raftLogKeeper) opened() Log {
+	if log := k.log.Load(); log != nil {
+		return *log
+	}
+	return nil
 }
 
 var errNoLog = errors.New("the Raft log is not open")
@@ -27,17 +45,18 @@ var errNoLog = errors.New("the Raft log is not open")
 // Create implements config.LogDBFactory.
 func (k *raftLogKeeper) Create(host config.NodeHostConfig, told config.LogDBCallback, dirs, walDirs []string) (raftio.ILogDB, error) {
 	log, err := k.Factory.Create(host, told, dirs, walDirs)
-	if opened, ok := log.(*raftlog.Log); ok && err == nil {
-		k.log.Store(opened)
-		log = guardedLog{opened, k.host}
+	if err != nil {
+		return nil, err
 	}
-	return log, err
+	opened := Log(log.(*raftlog.Log))
+	k.log.Store(&opened)
+	return guardedLog{opened, k.host}, nil
 }
 
 // guardedLog wraps the log for dragonboat. It saves a snapshot record only after the store has flushed the data. It also turns
 // errors on which dragonboat would panic into an orderly exit of the process.
 type guardedLog struct {
-	*raftlog.Log
+	Log
 	host *Host
 }
 
@@ -82,7 +101,7 @@ func (l guardedLog) IterateEntries(entries []raftpb.Entry, size, groupID, replic
 
 // record returns a replica's last snapshot record, an empty one for none.
 func (k *raftLogKeeper) record(groupID, replicaID uint64) (raftpb.Snapshot, error) {
-	log := k.log.Load()
+	log := k.opened()
 	if log == nil {
 		return raftpb.Snapshot{}, errNoLog
 	}
@@ -97,7 +116,7 @@ func (k *raftLogKeeper) snapshot(groupID, replicaID uint64) (uint64, error) {
 
 // last returns the index of the last entry in a replica's log.
 func (k *raftLogKeeper) last(groupID, replicaID uint64) (uint64, error) {
-	log := k.log.Load()
+	log := k.opened()
 	if log == nil {
 		return 0, errNoLog
 	}
@@ -107,7 +126,7 @@ func (k *raftLogKeeper) last(groupID, replicaID uint64) (uint64, error) {
 // unrecorded returns the cost (see workOf) of the entries in a replica's log after its last snapshot record. A restart must read these
 // entries.
 func (k *raftLogKeeper) unrecorded(groupID, replicaID uint64) (int64, error) {
-	log := k.log.Load()
+	log := k.opened()
 	if log == nil {
 		return 0, errNoLog
 	}
@@ -121,5 +140,5 @@ func (k *raftLogKeeper) trim(groupID, replicaID uint64) error {
 	if err != nil || index == 0 {
 		return err
 	}
-	return k.log.Load().RemoveEntriesTo(groupID, replicaID, index)
+	return k.opened().RemoveEntriesTo(groupID, replicaID, index)
 }
