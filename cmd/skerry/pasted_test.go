@@ -74,9 +74,11 @@ func TestAdviceCanBePasted(t *testing.T) {
 		t.Fatalf("%d commands, %v", len(all), err)
 	}
 	given := shell.Given{"addr": "[::1]:9095", "token-file": "my token", "insecure-token": "", "config.file": "a b.yaml"}
+	table := commands()
 	script := `skerry() { printf '%s\0' "$@"; printf '\1'; }` + "\n"
 	for _, a := range all {
-		script += shell.Split(shell.Complete("to go on, run: "+a.command+"; then wait", given))[0].Command + "\n"
+		completed := shell.Complete("to go on, run: "+a.command+"; then wait", given, cli.Catalog(table))
+		script += shell.Split(completed)[0].Command + "\n"
 	}
 	bash := exec.Command("bash")
 	bash.Dir = t.TempDir()
@@ -86,7 +88,6 @@ func TestAdviceCanBePasted(t *testing.T) {
 	if err != nil || len(lines) != len(all)+1 {
 		t.Fatalf("%d of %d commands ran: %v: %s", len(lines)-1, len(all), err, regexp.MustCompile(`bash: .*`).FindAll(output, -1))
 	}
-	table := commands()
 	for i, a := range all {
 		if err := a.check(table, strings.Split(lines[i], "\x00")); err != nil {
 			t.Errorf("%s: %s: %v", a.place, a.command, err)
@@ -123,6 +124,21 @@ func (a advice) check(table []cli.Command, words []string) error {
 		return fmt.Errorf("the name has changed: %q", args)
 	}
 	return nil
+}
+
+func TestCommandsSayWhatTheyNeed(t *testing.T) {
+	given := shell.Given{"addr": "r:1", "config.file": "c.yaml"}
+	for command, added := range map[string]string{
+		"status": " -addr r:1", "status -addr x:2": "", "help status": "", "backup list P": "", "serve": "",
+		"backup -to P": " -addr r:1", "backup -to P -data-dir D": "", "recover 3": " -addr r:1", "recover -from P": "",
+		"rebuild": " -config.file c.yaml -addr r:1", "check bucket": " -config.file c.yaml",
+		"mirror finish": " -from HOST:PORT -to HOST:PORT -config.file c.yaml",
+	} {
+		want := "skerry " + command + added
+		if got := shell.Complete("skerry "+command, given, cli.Catalog(commands())); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
 }
 
 func TestDeletionsDropNoValue(t *testing.T) {

@@ -36,7 +36,7 @@ func serverCommand(name config.Command, summary string) cli.Command {
 			}
 			logUnused(log, settings.Unused)
 			defer outliveHangups(std, log)()
-			return server.Run(ctx, settings, std.Out, log)
+			return server.Run(ctx, settings, std.Catalog, std.Out, log)
 		},
 	}
 }

@@ -96,42 +96,50 @@ type Given map[string]string
 // Carried lists the flags that belong in Given.
 var Carried = strings.Fields("addr tls-ca tls-cert tls-key tls-server-name token-file insecure-token plaintext config.file")
 
-var (
-	// local matches the commands that take no address of a router.
-	local = regexp.MustCompile(`^(help|serve|node|router|demo|init|config|kubernetes|audit|mirror|bench|inspect|completion|version|` +
-		`check (bucket|store)|restore( -from|$)|backup (list|show|verify|remove|-data-dir)|recover -from)( |$)`)
-	// needs lists what commands cannot run without. The first word is a flag, which shows whether a command has it already.
-	needs = map[string]string{
-		"rebuild": "-config.file FILE", "check objects": "-config.file FILE", "check bucket": "-config.file FILE",
-		"block remove": "-config.file FILE", "mirror finish": "-from HOST:PORT -to HOST:PORT -config.file FILE",
-	}
-)
+// Needs says which flags a command line needs in order to run.
+type Needs struct {
+	// Router is set if the command calls a router.
+	Router bool
+	// Required lists flags with placeholders for their values, such as "-config.file FILE". A command line that has the
+	// first of these flags gets none of them.
+	Required string
+}
+
+// Catalog returns the needs of a command line, which is given without the word "skerry".
+type Catalog func(args []string) Needs
 
 // Complete adds the given flags to the commands in a message, and placeholders for other flags that they need. Nodes
-// write most advice, but only the program that prints it knows how its user reaches them.
-func Complete(text string, given Given) string {
+// write most advice, but only the program that prints it knows how its user reaches them. Without a catalog, every
+// command is taken to need a router and nothing else.
+func Complete(text string, given Given, catalog Catalog) string {
+	if catalog == nil {
+		catalog = func([]string) Needs { return Needs{Router: true} }
+	}
 	var whole strings.Builder
 	for _, p := range Split(text) {
 		whole.WriteString(p.Words)
 		if p.Command != "" {
 			end := slices.Index(slices.Concat(p.args, []string{"--"}), "--")
-			words := slices.Concat([]string{"skerry"}, p.args[:end], given.missing(p.args[:end]), p.args[end:])
+			words := slices.Concat([]string{"skerry"}, p.args[:end], given.missing(p.args[:end], catalog), p.args[end:])
 			whole.WriteString(strings.Join(words, " "))
 		}
 	}
 	return whole.String()
 }
 
-func (g Given) missing(args []string) (flags []string) {
+func (g Given) missing(args []string, catalog Catalog) (flags []string) {
 	if len(args) == 0 || slices.Contains(args, "-help") {
 		return nil
 	}
-	needed := strings.Fields(cmp.Or(needs[args[0]], needs[strings.Join(args[:min(2, len(args))], " ")]))
-	if len(needed) > 0 && !slices.Contains(args, needed[0]) {
-		flags = needed
-		flags[len(flags)-1] = Quote(cmp.Or(g["config.file"], "FILE"))
+	needs := catalog(args)
+	required := strings.Fields(needs.Required)
+	if len(required) > 0 && !slices.Contains(args, required[0]) {
+		flags = required
 	}
-	if local.MatchString(strings.Join(args, " ")) {
+	if at := slices.Index(flags, "-config.file"); at >= 0 {
+		flags[at+1] = Quote(cmp.Or(g["config.file"], flags[at+1]))
+	}
+	if !needs.Router {
 		return flags
 	}
 	for _, name := range slices.Sorted(maps.Keys(g)) {

@@ -5,15 +5,24 @@ import (
 	"flag"
 	"io"
 	"maps"
-	"regexp"
+	"slices"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/internal/shell"
 )
 
-// advising matches the commands whose standard output has advice. Others print data, which must stay as it is.
-var advising = regexp.MustCompile(`^(doctor|retention|rebalance|operations|ranges|groups|upgrade|drain|decommission|replace|` +
-	`compaction status|tenants (delete|isolate)|dlq (list|take-over)|check objects|rebuild|import)( |$)`)
+// Catalog returns what the commands of a table need. A command needs a router if it has the flag -addr.
+func Catalog(table []Command) shell.Catalog {
+	return func(args []string) shell.Needs {
+		command, rest := Find(table, args)
+		if command == nil {
+			// A node of a newer release may advise a command that this build lacks.
+			return shell.Needs{Router: !IsHelp(args[0])}
+		}
+		offline := command.Offline != "" && slices.Contains(rest, command.Offline)
+		return shell.Needs{Router: !offline && command.FlagSet().Lookup("addr") != nil, Required: command.Required}
+	}
+}
 
 // carried returns the values of the flags that advice may have to repeat.
 func carried(set *flag.FlagSet) shell.Given {
@@ -35,32 +44,33 @@ func carried(set *flag.FlagSet) shell.Given {
 func (c *Command) advise(ctx context.Context, std Streams, set *flag.FlagSet, preset shell.Given, act Action, args []string) error {
 	given := carried(set)
 	maps.DeleteFunc(given, func(name, value string) bool { return value != "" && preset[name] == value })
-	if format := set.Lookup("o"); advising.MatchString(c.Name) && (format == nil || format.Value.String() == "table") {
-		std.Out = adviceWriter{std.Out, given}
+	complete := func(text string) string { return shell.Complete(text, given, std.Catalog) }
+	if format := set.Lookup("o"); c.Advises && (format == nil || format.Value.String() == "table") {
+		std.Out = adviceWriter{std.Out, complete}
 	}
 	if set.Lookup("addr") != nil {
-		std.Err = adviceWriter{std.Err, given}
+		std.Err = adviceWriter{std.Err, complete}
 	}
 	if err := act(ctx, std, args); err != nil {
-		return adviceError{err, given}
+		return adviceError{err, complete}
 	}
 	return nil
 }
 
 type adviceWriter struct {
-	to    io.Writer
-	given shell.Given
+	to       io.Writer
+	complete func(string) string
 }
 
 func (w adviceWriter) Write(text []byte) (int, error) {
-	_, err := io.WriteString(w.to, shell.Complete(string(text), w.given))
+	_, err := io.WriteString(w.to, w.complete(string(text)))
 	return len(text), err
 }
 
 type adviceError struct {
-	cause error
-	given shell.Given
+	cause    error
+	complete func(string) string
 }
 
-func (e adviceError) Error() string { return shell.Complete(e.cause.Error(), e.given) }
+func (e adviceError) Error() string { return e.complete(e.cause.Error()) }
 func (e adviceError) Unwrap() error { return e.cause }

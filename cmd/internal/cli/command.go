@@ -12,6 +12,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/base/operation"
+	"github.com/skerrydb/skerry/internal/shell"
 	"github.com/skerrydb/skerry/internal/spelling"
 )
 
@@ -43,7 +44,18 @@ type Command struct {
 	// accepts.
 	Run   Action
 	Flags func() *flag.FlagSet
+
+	// Advises is set if the standard output can name commands to run next. These get the flags that they need. The
+	// output of other commands is data, which must stay as it is.
+	Advises bool
+	// Required lists the flags without which the command cannot run, for advice that names it; see shell.Needs.
+	Required string
+	// Offline is the flag, if any, with which the command needs no router although it accepts -addr.
+	Offline string
 }
+
+// NeedsBucket is the value of Command.Required for a command that reads the bucket itself.
+const NeedsBucket = "-config.file FILE"
 
 // Dispatch finds the command that args begin with and runs it.
 func Dispatch(ctx context.Context, std Streams, table []Command, args []string) error {
@@ -68,6 +80,9 @@ func Dispatch(ctx context.Context, std Streams, table []Command, args []string) 
 			return flags.Usagef("%s needs one of: %s; see: skerry help %s", args[0], names(under), args[0])
 		}
 		return flags.Usagef("unknown command %q; see: skerry help", args[0])
+	}
+	if std.Catalog == nil {
+		std.Catalog = Catalog(table)
 	}
 	err := command.execute(ctx, std, rest)
 	if _, ok := errors.AsType[*flags.UsageError](err); ok {
@@ -213,6 +228,8 @@ type Streams struct {
 	Env      func(string) (string, bool)
 	// Terminal is true if Err is a terminal. Live progress is shown only on a terminal.
 	Terminal bool
+	// Catalog completes the commands in messages. The outermost Dispatch sets it, because that has the whole table.
+	Catalog shell.Catalog
 }
 
 // PendingError reports a change that the cluster has accepted but not yet completed.

@@ -34,6 +34,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/server/connections"
 	"github.com/skerrydb/skerry/cmd/internal/server/statuspage"
 	"github.com/skerrydb/skerry/cmd/internal/server/tracing"
+	"github.com/skerrydb/skerry/internal/shell"
 	"github.com/skerrydb/skerry/proto/wirecodec"
 	"github.com/skerrydb/skerry/router"
 	"github.com/skerrydb/skerry/shardgroup"
@@ -56,6 +57,8 @@ type server struct {
 	readiness prometheus.Gauge
 	// processID lets a CLI command that follows a referral verify that it reached the same process.
 	processID string
+	// commands completes the commands that the status page shows.
+	commands shell.Catalog
 
 	// files divides the limit of open files, and connections holds the listeners' metrics.
 	files       connections.Shares
@@ -93,8 +96,8 @@ type server struct {
 
 // Run serves until the context ends, and then shuts down gracefully. It prints addresses and hints for the operator to stdout. After a
 // FaultError nothing has been shut down, and the process must exit.
-func Run(ctx context.Context, settings config.Server, stdout io.Writer, log *zap.Logger) error {
-	err := run(ctx, settings, stdout, log)
+func Run(ctx context.Context, settings config.Server, commands shell.Catalog, stdout io.Writer, log *zap.Logger) error {
+	err := run(ctx, settings, commands, stdout, log)
 	if errors.Is(err, shardgroup.ErrRetired) {
 		aside, fault := shardgroup.Retire(settings.DataDir)
 		if fault != nil {
@@ -102,7 +105,7 @@ func Run(ctx context.Context, settings config.Server, stdout io.Writer, log *zap
 		}
 		log.Warn("this node's data is set aside, and the node waits for a new cluster. Delete the set-aside folder once the new cluster works",
 			zap.String("cause", err.Error()), zap.String("folder", aside))
-		return Run(ctx, settings, stdout, log)
+		return Run(ctx, settings, commands, stdout, log)
 	}
 	if !errors.Is(err, shardgroup.ErrRemoved) {
 		return err
@@ -111,7 +114,7 @@ func Run(ctx context.Context, settings config.Server, stdout io.Writer, log *zap
 		if fault != nil {
 			return fault
 		}
-		return Run(ctx, settings, stdout, log)
+		return Run(ctx, settings, commands, stdout, log)
 	}
 	// Exit successfully, so that a supervisor does not keep restarting a removed node.
 	log.Warn("this node was removed from its cluster and has nothing to do: exiting", zap.String("cause", err.Error()))
@@ -119,8 +122,9 @@ func Run(ctx context.Context, settings config.Server, stdout io.Writer, log *zap
 }
 
 // run does one start and shutdown of the server. It returns ErrRemoved if the node cannot start because it was removed.
-func run(ctx context.Context, settings config.Server, stdout io.Writer, log *zap.Logger) error {
+func run(ctx context.Context, settings config.Server, commands shell.Catalog, stdout io.Writer, log *zap.Logger) error {
 	s := newServer(settings, log)
+	s.commands = commands
 	failed := make(chan error, 8) // large enough for every server to report an error
 	if err := s.start(ctx, failed); err != nil {
 		switch {

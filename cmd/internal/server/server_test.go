@@ -153,7 +153,7 @@ func TestStopDuringStart(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	var banner strings.Builder
-	if err := Run(ctx, settings, &banner, zap.NewNop()); err != nil || banner.Len() > 0 {
+	if err := Run(ctx, settings, nil, &banner, zap.NewNop()); err != nil || banner.Len() > 0 {
 		t.Errorf("stopped with %v, said %q", err, banner.String())
 	}
 	settings.RaftAddress = freeAddress(t)

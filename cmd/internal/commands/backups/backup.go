@@ -26,6 +26,7 @@ selects the newest backup there.
 func Commands() []cli.Command {
 	return []cli.Command{
 		{Name: "backup", Summary: "save the index of a running cluster, or the data of a stopped node", Setup: setUpBackup,
+			Offline: "-data-dir",
 			Detail: `The data passes through this command, so a folder means one on this machine. The command writes
 only the tables (data files) that PLACE does not have yet, and verifies all tables by reading them
 back. It requires the role operate. To schedule backups: skerry settings set backup-to=PLACE
@@ -42,7 +43,8 @@ does not modify the directory, needs no Raft log, and reports what the backup is
 			Setup: looking("PLACE/ID", remove)},
 		{Name: "restore", Summary: "make a data directory for skerry serve from a backup", Detail: restoreHelp + placesHelp, Setup: setUpRestore},
 		{Name: "restore finish", Summary: "complete a restore without running the rebuild command", Detail: finishHelp, Setup: setUpFinish},
-		{Name: "recover", Args: "[GROUP...]", Summary: "recover a cluster, or some groups, after the loss of a majority", Detail: recoverHelp, Setup: setUpRecover},
+		{Name: "recover", Args: "[GROUP...]", Summary: "recover a cluster, or some groups, after the loss of a majority",
+			Detail: recoverHelp, Offline: "-from", Setup: setUpRecover},
 	}
 }
 

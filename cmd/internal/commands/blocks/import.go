@@ -20,6 +20,7 @@ import (
 func importCommand() cli.Command {
 	return cli.Command{
 		Name: "import", Summary: "import the index of a stock Pyroscope metastore",
+		Advises: true,
 		Detail: `Reads the metastore's BoltDB file, or one of its Raft snapshots, and adds all blocks to the
 cluster. It then verifies them by reading them back, and imports the tombstones. Use the files
 of the metastore's leader, and stop it first. Compaction is paused during the import. An

@@ -208,6 +208,7 @@ func writeTenants(w io.Writer, format string, tenants []tenant, withStats bool) 
 func tenantsDeleteCommand() cli.Command {
 	return cli.Command{
 		Name: "tenants delete", Args: "TENANT", Summary: "delete what a tenant, or one of its services, has stored so far",
+		Advises: true,
 		Detail: "The tenant's blocks and its part of segments disappear from all query results; compaction-workers delete\n" +
 			"the objects later. Data added afterwards is kept. This cannot be undone. The router\n" +
 			"must run with -tenants.allow-delete.\n\n" +

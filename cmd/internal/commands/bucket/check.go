@@ -22,6 +22,7 @@ import (
 func checkBucketCommand() cli.Command {
 	return cli.Command{
 		Name: "check bucket", Summary: "test each bucket operation that Skerry needs",
+		Required: cli.NeedsBucket,
 		Detail: `The check needs no cluster. Run it on a node's machine with the node's settings, because it uses
 the credentials, network and clock of this process. It writes three objects below a new prefix
 skerry-check-…/ and deletes them, even if it is interrupted. For each failure it reports the

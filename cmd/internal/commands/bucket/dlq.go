@@ -34,7 +34,8 @@ func dlqCommands() []cli.Command {
 	return []cli.Command{
 		{
 			Name: "dlq list", Summary: "list dead letters, and why they are not recovered yet",
-			Detail: dlqHelp, Setup: setUpDLQList,
+			Advises: true,
+			Detail:  dlqHelp, Setup: setUpDLQList,
 		},
 		{
 			Name: "dlq show", Args: "KEY", Summary: "show one dead letter, and whether it can be recovered",
@@ -49,6 +50,7 @@ or all of them with -all, are first moved back into the queue.
 		},
 		{
 			Name: "dlq take-over", Summary: "make this cluster the owner of its bucket",
+			Advises: true,
 			Detail: dlqHelp + `
 A new cluster may share its bucket with the metastore that it will replace. It leaves dead
 letters and placement rules to that metastore until a client adds the first block. This command

@@ -16,7 +16,8 @@ import (
 func operationsPauseCommand() cli.Command {
 	return cli.Command{
 		Name: "operations pause", Args: "OPERATION", Summary: "pause the move of a range",
-		Detail: "The range is still served by its current group. To resume the copy: skerry operations resume\n\n" + change.Help,
+		Advises: true,
+		Detail:  "The range is still served by its current group. To resume the copy: skerry operations resume\n\n" + change.Help,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			return setUpControl(set, func(o *clusterv1.Operation) (*change.Plan, error) {
 				return control(o, nodev1.ControlOperationAction_ACTION_PAUSE, nil), checkControllable(o)
@@ -28,7 +29,8 @@ func operationsPauseCommand() cli.Command {
 func operationsResumeCommand() cli.Command {
 	return cli.Command{
 		Name: "operations resume", Args: "OPERATION", Summary: "resume a paused move",
-		Detail: "With -wait the command returns when the range has moved.\n\n" + change.Help,
+		Advises: true,
+		Detail:  "With -wait the command returns when the range has moved.\n\n" + change.Help,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			return setUpControl(set, func(o *clusterv1.Operation) (*change.Plan, error) {
 				return control(o, nodev1.ControlOperationAction_ACTION_RESUME, operationLeft), checkControllable(o)
@@ -40,6 +42,7 @@ func operationsResumeCommand() cli.Command {
 func operationsCancelCommand() cli.Command {
 	return cli.Command{
 		Name: "operations cancel", Args: "OPERATION", Summary: "cancel a move: the range stays in its group",
+		Advises: true,
 		Detail: "The range gets a new id, and the partial copy in the target group is removed. Once the\ntarget group serves the range, " +
 			"the move cannot be cancelled: move the range back instead.\n\n" + change.Help,
 		Setup: func(set *flag.FlagSet) cli.Action {

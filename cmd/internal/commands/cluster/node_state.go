@@ -109,7 +109,8 @@ type nodeChange struct {
 func nodeStateCommand(n nodeChange) cli.Command {
 	return cli.Command{
 		Name: n.name, Args: "NODE", Summary: n.summary, Detail: n.detail + "\n" + nodeHelp + "\n" + change.Help,
-		Setup: n.setUp,
+		Advises: true,
+		Setup:   n.setUp,
 	}
 }
 

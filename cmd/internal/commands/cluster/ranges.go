@@ -21,6 +21,7 @@ import (
 func rangesCommand() cli.Command {
 	return cli.Command{
 		Name: "ranges", Summary: "list the ranges of the hash spaces, and the groups that own them",
+		Advises: true,
 		Detail: `Bounds are positions in the hash space, in hexadecimal. LO is inclusive, HI is exclusive, and
 "end" is the end of the keyspace. OPERATION is the unfinished operation on the range, if any.
 `,
@@ -78,6 +79,7 @@ func share(r *clusterv1.Range) string {
 func rangesSplitCommand() cli.Command {
 	return cli.Command{
 		Name: "ranges split", Args: "RANGE", Summary: "split a range in two",
+		Advises: true,
 		Detail: `Both parts stay in the same group. By default the range is split in the middle. -at gives the
 leading digits of the split point: 8 means 8000000000000000. With -tenant the second part starts
 at that tenant's data, or at one of its data shards. For a range of streams, -tenant :SHARD (no
@@ -190,8 +192,9 @@ func holdsPoint(state clusterstate.State, id uint64, keyspace clusterv1.Keyspace
 func rangesMergeCommand() cli.Command {
 	return cli.Command{
 		Name: "ranges merge", Args: "RANGE", Summary: "merge a range with the next one",
-		Detail: "Both ranges must be owned by the same group.\n\n" + change.Help,
-		Setup:  setUpRangesMerge,
+		Advises: true,
+		Detail:  "Both ranges must be owned by the same group.\n\n" + change.Help,
+		Setup:   setUpRangesMerge,
 	}
 }
 

@@ -24,6 +24,7 @@ func rebalanceCommands() []cli.Command {
 		rebalancePlanCommand(),
 		{
 			Name: "rebalance start", Summary: "adapt the number of groups to the nodes, and even out their ranges",
+			Advises: true,
 			Detail: `Plans a rebalance and starts it. Adds and queries continue meanwhile. Run it after nodes have
 joined or left: it creates or removes groups, and spreads streams and tenants. With -plan it
 executes a plan that was shown by skerry rebalance plan, unless that plan is out of date.
@@ -200,6 +201,7 @@ func planFill(ask *change.Asker, count uint32, goal *clusterv1.RebalanceGoal) (*
 func steerCommand(name, summary string, action nodev1.RebalanceAction_Action, left func(clusterstate.State, *nodev1.OperateResponse) (string, error)) cli.Command {
 	return cli.Command{
 		Name: "rebalance " + name, Summary: summary, Detail: change.Help,
+		Advises: true,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			ch, wanted := change.Flags(set), &nodev1.RebalanceAction{Action: action}
 			if action == nodev1.RebalanceAction_ACTION_RESUME {

@@ -31,6 +31,7 @@ const (
 func rebalancePlanCommand() cli.Command {
 	return cli.Command{
 		Name: "rebalance plan", Summary: "show what would even out the groups, and why",
+		Advises: true,
 		Detail: `Nothing is changed. LOAD estimates the CPU cores that adds and queries used in the last minute.
 INDEX estimates the bytes that a move would copy. Skew is the highest load or size of any group,
 divided by the mean of all groups, so 1 is perfectly even.

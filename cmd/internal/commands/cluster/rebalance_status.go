@@ -16,6 +16,7 @@ import (
 func rebalanceStatusCommand() cli.Command {
 	return cli.Command{
 		Name: "rebalance status", Summary: "show how even the groups are, and the progress of a rebalance",
+		Advises: true,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			return setUpCluster(set, func(std cli.Streams, c *client.Client, state clusterstate.State) error {
 				if !state.Whole() {

@@ -23,8 +23,9 @@ import (
 func upgradeStatusCommand() cli.Command {
 	return cli.Command{
 		Name: "upgrade status", Summary: "show the nodes' releases, and the data formats they support",
-		Detail: "Once all nodes run the new release: skerry upgrade finalize. Until then each node can be rolled back.\n",
-		Setup:  showState(newUpgradeView, writeUpgrade, client.FormatCSV),
+		Advises: true,
+		Detail:  "Once all nodes run the new release: skerry upgrade finalize. Until then each node can be rolled back.\n",
+		Setup:   showState(newUpgradeView, writeUpgrade, client.FormatCSV),
 	}
 }
 
@@ -115,6 +116,7 @@ func writeUpgrade(w io.Writer, v upgradeView, state clusterstate.State) error {
 func upgradeFinalizeCommand() cli.Command {
 	return cli.Command{
 		Name: "upgrade finalize", Summary: "use the newest data format that all nodes support",
+		Advises: true,
 		Detail: "This cannot be undone: nodes whose release does not support the format are rejected from then on.\n" +
 			"The command fails while any node, even an unreachable one, lacks a format that others support.\nIn that case, -force activates the newest format " +
 			"that all nodes support, if that is newer than the active one.\n\n" + change.Help,

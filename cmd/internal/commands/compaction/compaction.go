@@ -28,6 +28,7 @@ func queueCommands() []cli.Command {
 	return []cli.Command{
 		{
 			Name: "compaction status", Summary: "show the compaction backlog, its age, and why it is waiting",
+			Advises: true,
 			Detail: `Jobs wait for a worker, and queued blocks wait to be put into a job. Returned blocks come from
 jobs that failed. The age is that of the block that has waited longest.
 

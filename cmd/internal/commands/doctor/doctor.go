@@ -28,6 +28,7 @@ import (
 func Command() cli.Command {
 	return cli.Command{
 		Name: "doctor", Summary: "diagnose the cluster's problems, with their consequences and fixes",
+		Advises: true,
 		Detail: `Starts with the cause, who is affected, and one remedy. Then reports the findings of the
 directory's leader, and problems that the client can see: a router that does not respond, nodes
 that the router cannot reach, failing calls, stale copies of the map, and mixed releases. The

@@ -24,6 +24,7 @@ import (
 func planCommand() cli.Command {
 	return cli.Command{
 		Name: "retention plan", Summary: "show what retention would remove now, and why the rest stays",
+		Advises: true,
 		Detail: `Nothing is changed. Retention removes the blocks of one tenant, shard and partition together,
 or not at all. Rows without a tenant are segments. Data that expired long ago stays until its
 removal is approved, and the output shows the command for that.
@@ -157,6 +158,7 @@ func verdictTable(rows []groupVerdict) *output.Grid {
 func approveCommand() cli.Command {
 	return cli.Command{
 		Name: "retention approve", Summary: "approve removals that retention is holding back",
+		Advises: true,
 		Detail: `Retention needs an approval to remove data that was already expired when it was imported or
 rebuilt. It also needs one after a clock jump, after a stop of more than a day, and if a
 retention period was shortened or is less than 6h. To see what is waiting, and why:

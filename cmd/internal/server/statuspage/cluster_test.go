@@ -55,7 +55,7 @@ func start(t testing.TB, command config.Command, more ...string) *process {
 	settings.ShutdownTimeout = time.Minute
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
-	go func() { ended <- server.Run(ctx, settings, io.Discard, zap.NewNop()) }()
+	go func() { ended <- server.Run(ctx, settings, nil, io.Discard, zap.NewNop()) }()
 	p := &process{TB: t, url: "http://" + addresses[0], nodeAddress: addresses[2]}
 	p.conn = must(grpc.NewClient(addresses[1], grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.WaitForReady(true))))
 	p.admin = adminv1.NewAdminServiceClient(p.conn)

@@ -45,6 +45,8 @@ type Options struct {
 	Process, Version string
 	// Address is a gRPC address for the commands that the pages show.
 	Address string
+	// Commands says which flags those commands need.
+	Commands shell.Catalog
 	// Prefix is the path at which a proxy serves the pages. It may be empty.
 	Prefix string
 	// Public shows tenant names, queries and settings to every client that reaches the pages, and not only to clients on this machine.
@@ -138,9 +140,10 @@ type frame struct {
 	Errors []string
 	Now    time.Time
 
-	address string
-	params  url.Values
-	status  int
+	address  string
+	commands shell.Catalog
+	params   url.Values
+	status   int
 }
 
 // failed notes that a part of the page is missing. It reports whether there was an error.
@@ -160,7 +163,7 @@ func (f *frame) badRequest(format string, args ...any) {
 func (f *frame) Command(args string) string { return f.complete("skerry " + args) }
 
 func (f *frame) complete(text string) string {
-	return shell.Complete(text, shell.Given{"addr": f.address})
+	return shell.Complete(text, shell.Given{"addr": f.address}, f.commands)
 }
 
 // Param returns a parameter of the request.
@@ -199,6 +202,7 @@ func handle[View any](p *Pages, r route, build func(context.Context, *frame) Vie
 		f := &frame{
 			Tab: r.tab, Process: p.options.Process, Version: p.options.Version, Details: p.options.Public || isLocal(request),
 			Refresh: r.refresh, Now: time.Now(), address: p.options.Address, params: request.URL.Query(), status: http.StatusOK, Base: p.base(request),
+			commands: p.options.Commands,
 		}
 		f.Paused = f.Param("refresh") == "off"
 		// Release the rendering slot before sending the page, so that a slow client does not occupy a slot.
