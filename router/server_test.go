@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -213,6 +214,7 @@ func TestBadInput(t *testing.T) {
 }
 
 func TestHugeMessageLeavesTheServerAlive(t *testing.T) {
+	slowtest.Skip(t)
 	c := newFakeCluster(t, 1, 1, 1)
 	conn := public(t, c.start(t, Options{}), Options{}, nil)
 	index := metastorev1.NewIndexServiceClient(conn)

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -98,6 +99,7 @@ func queryAll(ctx context.Context, client metastorev1.MetadataQueryServiceClient
 // When a client disconnects, its queries stop, whether they are waiting for a slot or reading the store. The test runs in real time,
 // because a read of the store takes no simulated time.
 func TestCancellationEndsTheWork(t *testing.T) {
+	slowtest.Skip(t)
 	cl := newCluster(t)
 	cl.foundByOptions(1, 1, func(o *shardgroup.Options) { o.MaxReads = 1 })
 	node := cl.node("a")

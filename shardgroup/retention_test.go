@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/planner/retention"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup"
@@ -169,6 +170,7 @@ func TestFaultsOfOverridesAreReported(t *testing.T) {
 
 // If one sweep may read only a few rows, each sweep continues where the previous one ended.
 func TestSweepsGoOn(t *testing.T) {
+	slowtest.Skip(t)
 	t.Parallel()
 	unknown := errors.New("ask later")
 	known := make(chan struct{})

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -35,6 +36,7 @@ func waitingTransfers(t testing.TB, node *shardgroup.Node, group uint64) uint64 
 
 // An invalid transfer is refused before it is replicated.
 func TestAcceptTransfersValidates(t *testing.T) {
+	slowtest.Skip(t)
 	t.Parallel()
 	node := openWith(t, func(*shardgroup.Options) {})
 	m := rangeMap(t, node)
@@ -87,6 +89,7 @@ func TestAcceptTransfersValidates(t *testing.T) {
 
 // A full outbox blocks only the compaction of its own stream. The waiting transfers are reported, with the reason.
 func TestTransfersWaitForSickGroups(t *testing.T) {
+	slowtest.Skip(t)
 	t.Parallel()
 	clock, registry := newClock(blockTime), prometheus.NewRegistry()
 	held := newGate()
@@ -132,6 +135,7 @@ func TestTransfersWaitForSickGroups(t *testing.T) {
 // When a job produces blocks for many tenants, their transfers are accepted and acknowledged in several commands, so that adds
 // can run in between.
 func TestManyTransfersGoInParts(t *testing.T) {
+	slowtest.Skip(t)
 	t.Parallel()
 	var acks atomic.Int32
 	options := shardgroup.Options{

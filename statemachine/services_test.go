@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -203,6 +204,7 @@ func TestOtherTenantsDoNotPayForDeletedServices(t *testing.T) {
 }
 
 func TestLimitOfDeletedServices(t *testing.T) {
+	slowtest.Skip(t)
 	r := claimed(t)
 	for i := range statemachine.DeletedServicesMax {
 		r.apply(serviceCommand("acme", fmt.Sprint(i), 0, serviceCutoff))

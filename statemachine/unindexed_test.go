@@ -7,6 +7,7 @@ import (
 
 	"github.com/oklog/ulid/v2"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -73,6 +74,7 @@ func TestHeadsAreBounded(t *testing.T) {
 // When many head rows reach heads.UsualBlocks in one command, only some of them have their blocks indexed. A head row that reaches
 // the hard limit, heads.MaxBlocks, always has its blocks indexed.
 func TestFullHeadsAreIndexedInSteps(t *testing.T) {
+	slowtest.Skip(t)
 	r := claimed(t)
 	const shards, perCommand = 40, 16
 	accept := func(from, to uint64) {

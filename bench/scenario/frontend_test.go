@@ -9,6 +9,7 @@ import (
 	"github.com/skerrydb/skerry/bench/generate"
 	"github.com/skerrydb/skerry/bench/pace"
 	"github.com/skerrydb/skerry/bench/scenario"
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 var deployment = generate.Settings{Seed: 3, Shape: generate.Sparse, Days: 1.5, Tenants: 3, Shards: 2}.
@@ -16,6 +17,7 @@ var deployment = generate.Settings{Seed: 3, Shape: generate.Sparse, Days: 1.5, T
 
 // Each bug is found by the kinds of query that it affects, and by no other kind. The last minutes are compacted first.
 func TestFrontendFindsWrongResponses(t *testing.T) {
+	slowtest.Skip(t)
 	blockKinds := []string{scenario.FrontendService, scenario.FrontendIndex, scenario.FrontendPage}
 	for b, want := range map[bug][]string{
 		none: nil, twice: blockKinds, stray: blockKinds, other: blockKinds, lastTwice: blockKinds, forget: blockKinds, keep: blockKinds,

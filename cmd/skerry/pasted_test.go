@@ -20,6 +20,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/internal/shell"
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 var oddNames = []string{"plain", "-x", "and", "a.", `it's "$(x)" \ ; b, (c)!`, "a  b\n\xff", "skerry doctor", "ü*", "-addr"}
@@ -59,6 +60,7 @@ func adviceIn(t *testing.T, path string) (all []advice) {
 
 // Each piece of advice goes into a sentence, gets its flags, and is copied from there into bash and the real parser.
 func TestAdviceCanBePasted(t *testing.T) {
+	slowtest.Skip(t)
 	if _, err := exec.LookPath("bash"); err != nil {
 		t.Skip("NOT TESTED: there is no bash")
 	}

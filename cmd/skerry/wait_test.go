@@ -12,6 +12,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/routertest"
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
@@ -117,6 +118,7 @@ func TestWaitEndsEarly(t *testing.T) {
 
 // While the directory has no leader, no change is accepted, and the outcome of operations is unknown.
 func TestDirectoryWithoutLeader(t *testing.T) {
+	slowtest.Skip(t)
 	t.Parallel() // The commands pause between their polls.
 	r := newFakeRun(t)
 	for _, line := range []string{"drain n1", "settings set leader-balance=off", "upgrade finalize"} {

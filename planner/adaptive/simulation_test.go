@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/proto/adaptiveplacement"
 )
@@ -128,6 +129,7 @@ func (w *world) update(trouble bool) {
 // Once the failures end, each dataset must get the number of shards that its rate needs, and keep it. Skewed datasets must switch
 // to round-robin if the exact deviation is published.
 func TestSimulation(t *testing.T) {
+	slowtest.Skip(t)
 	robins := 0
 	for seed := range uint64(*seeds) {
 		for _, mode := range []Deviation{AsPyroscope, Exact} {

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -715,6 +716,7 @@ func TestGroupsThatHangTakeTurns(t *testing.T) {
 // The loop discovers each pair of stream and tenant once, when its transfers are created, and never loses a pair. That includes
 // streams that move to another group with waiting transfers and come back, and streams that start a new incarnation.
 func TestEachPairIsFoundOnce(t *testing.T) {
+	slowtest.Skip(t)
 	for seed := range uint64(40) {
 		random := rand.New(rand.NewPCG(seed, 7))
 		b := newBench(t, func(c *delivery.Config) { c.BatchTransfers, c.ScanRows = 1+random.IntN(4), 8+random.IntN(30) })

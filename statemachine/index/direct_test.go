@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/statemachine/index"
 	"github.com/skerrydb/skerry/storage/kv"
@@ -84,6 +85,7 @@ func oddQuery(random *rand.Rand) index.Query {
 
 // A query returns the same bytes whether its blocks are indexed or not.
 func TestDirectMatchesIndex(t *testing.T) {
+	slowtest.Skip(t)
 	returned := 0
 	indexed, empty := newStore(t, 1<<20), newStore(t, 0)
 	random := rand.New(rand.NewPCG(1, 50))

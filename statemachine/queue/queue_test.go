@@ -8,6 +8,7 @@ import (
 
 	"github.com/oklog/ulid/v2"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/statemachine/queue"
 	"github.com/skerrydb/skerry/storage/kv"
 	"github.com/skerrydb/skerry/storage/kv/kvtest"
@@ -16,6 +17,7 @@ import (
 // Writers with and without a cache write the same rows. That holds whether blocks arrive in order, out of order or twice, and also
 // when jobs take blocks from the queue.
 func TestKnowledgeChangesNothing(t *testing.T) {
+	slowtest.Skip(t)
 	engine := kvtest.Engine(t, kv.EngineOptions{})
 	random := rand.New(rand.NewPCG(3, 4))
 	keys := []queue.Key{{Shard: 1}, {Tenant: "a", Shard: 1, Level: 1}, {Shard: 2}}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/storage/kv/rowstore"
 )
 
@@ -43,6 +44,7 @@ func putHot(tx *Tx, key, value string) error {
 
 // Every transaction must read the rows of its own snapshot, however old the snapshot is and whatever has happened since.
 func TestRowCacheAgainstModel(t *testing.T) {
+	slowtest.Skip(t)
 	type snapshot struct {
 		tx   *Tx
 		want map[string]string

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skerrydb/skerry/bench/generate"
 	"github.com/skerrydb/skerry/bench/internal/merge"
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -322,6 +323,7 @@ func (j *jobs) compact(sources []*metastorev1.BlockMeta) (made []*metastorev1.Bl
 
 // TestRowsOfJobs counts the work of compaction, most of which is reading and writing rows. Run it with -v for the figures.
 func TestRowsOfJobs(t *testing.T) {
+	slowtest.Skip(t)
 	t.Run("steps", testSteps)
 	for _, limit := range []struct {
 		tenants int

@@ -24,6 +24,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/cmd/internal/security/certs/certstest"
+	"github.com/skerrydb/skerry/internal/slowtest"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -131,6 +132,7 @@ func TestRouterOfAnotherProcess(t *testing.T) {
 
 // The admin API is served only on the intended ports, and CLI commands reach every service from every port.
 func TestWhereTheAdminAPIIs(t *testing.T) {
+	slowtest.Skip(t)
 	const admin, public, node = "skerry.admin.v1.AdminService", "metastore.v1.IndexService", "skerry.node.v1.NodeService"
 	for name, test := range map[string]struct {
 		change func(*config.Server)

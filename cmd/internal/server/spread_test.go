@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/internal/slowtest"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -17,6 +18,7 @@ import (
 
 // A process with an object store computes placement rules from the blocks that clients add. A process without one reports that it does not.
 func TestProcessSpreadsDatasets(t *testing.T) {
+	slowtest.Skip(t)
 	describe := func(s *server) (*nodev1.DescribePlacementResponse, error) {
 		admin := adminv1.NewAdminServiceClient(dialTest(t, s.ports.node.Addr().String(), insecure.NewCredentials()))
 		answer, err := admin.DescribePlacement(t.Context(), &adminv1.DescribePlacementRequest{Page: &nodev1.DescribePlacementRequest{}})

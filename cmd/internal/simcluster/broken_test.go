@@ -10,6 +10,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -71,6 +72,7 @@ func (s scene) remove(c *cluster, options recovery.RemoveOptions, names ...strin
 }
 
 func TestLostObjectsAreFoundAndRemoved(t *testing.T) {
+	slowtest.Skip(t)
 	play(t, clusterv1.MaxFormat, func(s scene, c *cluster) {
 		names := s.addBlocks(c, 3, 5)
 		gone, cut, returns, healthy := names[0], names[1], names[2], names[3]
@@ -178,6 +180,7 @@ func (s scene) failJobs(c *cluster, times int) {
 }
 
 func TestFailedJobsNameTheirBlock(t *testing.T) {
+	slowtest.Skip(t)
 	play(t, clusterv1.MaxFormat, func(s scene, c *cluster) {
 		// The first walk starts minutes later, so only the failed job can point to the object.
 		names := s.addBlocks(c, 0, 3)
@@ -201,6 +204,7 @@ func TestFailedJobsNameTheirBlock(t *testing.T) {
 
 // The suspects are more than a node can check in one rest.
 func TestManyFailedJobsHideNoLostObject(t *testing.T) {
+	slowtest.Skip(t)
 	play(t, clusterv1.MaxFormat, func(s scene, c *cluster) {
 		const suspects = 400
 		last := s.addBlocks(c, 0, suspects)[suspects-1]
@@ -232,6 +236,7 @@ func TestManyFailedJobsHideNoLostObject(t *testing.T) {
 
 // A lifecycle rule may remove the object of expired data before retention removes its block.
 func TestExpiredObjectIsNotLost(t *testing.T) {
+	slowtest.Skip(t)
 	play(t, clusterv1.MaxFormat, func(s scene, c *cluster) {
 		name, tenant := s.addBlocks(c, 3, 1)[0], s.model.tenants[steadyTenants]
 		s.model.locked(func() { tenant.period = time.Second })

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/mirror"
+	"github.com/skerrydb/skerry/internal/slowtest"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -41,6 +42,7 @@ func (s *mirrorScene) listed() []*metastorev1.BlockMeta {
 }
 
 func TestMergingFollowsItsSetting(t *testing.T) {
+	slowtest.Skip(t)
 	playMerges(t, 2, func(s *mirrorScene) {
 		size := func() (bytes uint64) {
 			for _, block := range s.listed() {
@@ -74,6 +76,7 @@ func TestMergingFollowsItsSetting(t *testing.T) {
 
 // This tests the invariant half-stays-free, with a worker whose jobs never end.
 func TestMergesLeaveHalfOfTheFreeSlots(t *testing.T) {
+	slowtest.Skip(t)
 	for slots, want := range map[uint32]int{1: 0, 2: 1, 9: 4} {
 		playMerges(t, 9, func(s *mirrorScene) {
 			s.must(s.skerry.setMerging(s.life, true))
@@ -97,6 +100,7 @@ func TestMergesLeaveHalfOfTheFreeSlots(t *testing.T) {
 }
 
 func TestFailingMergeEnds(t *testing.T) {
+	slowtest.Skip(t)
 	playMerges(t, 2, func(s *mirrorScene) {
 		s.model.bucket.spoil(objectOf(s.listed()[0]), nil)
 		s.must(s.skerry.setMerging(s.life, true))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/mirror"
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -21,6 +22,7 @@ func foreignRecord() []byte {
 
 // The record vanishes while its owner is down. A mirror of a second cluster starts, is interrupted, and says "nothing was changed".
 func TestFailedMirrorKeepsTheOwner(t *testing.T) {
+	slowtest.Skip(t)
 	play(t, clusterv1.MaxFormat, func(base scene, live *cluster) {
 		s := &mirrorScene{scene: base, owner: base.model.tenants[steadyTenants]}
 		s.must(s.addBlock(live, "", 0))
@@ -56,6 +58,7 @@ func TestFailedMirrorKeepsTheOwner(t *testing.T) {
 
 // A block was added after the backup, and the operator ends the restore without a catch-up. The order of the two commands must not matter.
 func TestFinishWithoutCatchUpWarns(t *testing.T) {
+	slowtest.Skip(t)
 	for _, first := range []string{"restore finish", "dlq take-over"} {
 		t.Run(first+" first", func(t *testing.T) {
 			play(t, clusterv1.MaxFormat, func(s scene, old *cluster) {
@@ -93,6 +96,7 @@ func TestFirstFormatCanTakeOver(t *testing.T) {
 
 // A node runs for a while with another cluster's bucket. Later the right bucket's record vanishes, and its owner should write it again.
 func TestWrongBucketLeavesNoTrace(t *testing.T) {
+	slowtest.Skip(t)
 	for _, bucket := range []string{"right", "wrong"} {
 		t.Run(bucket, func(t *testing.T) {
 			play(t, clusterv1.MaxFormat, func(s scene, c *cluster) {

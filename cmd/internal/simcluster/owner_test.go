@@ -8,6 +8,7 @@ import (
 	"github.com/oklog/ulid/v2"
 
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -36,6 +37,7 @@ func (s scene) takeOver(c *cluster, request *nodev1.OperateRequest) {
 
 // The record vanishes while both clusters are down. The memory needs no new data format.
 func TestClustersRememberTheOwner(t *testing.T) {
+	slowtest.Skip(t)
 	play(t, clusterv1.EighthFormat, func(s scene, live *cluster) {
 		s.must(s.addBlock(live, "", 0))
 		owner, err := s.awaitOwnerRecord(s.life)
@@ -66,6 +68,7 @@ func TestClustersRememberTheOwner(t *testing.T) {
 }
 
 func TestTakeOverOfUnindexedBlocks(t *testing.T) {
+	slowtest.Skip(t)
 	const warning = "bucket-not-indexed"
 	play(t, clusterv1.MaxFormat, func(s scene, lost *cluster) {
 		tenant := s.model.tenants[steadyTenants].name

@@ -11,11 +11,13 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/server/statuspage"
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
 // TestPageIsNotGreenWhileCallsFail tests the invariant never-green-by-mistake, with each fault that cuts off or stops machines.
 func TestPageIsNotGreenWhileCallsFail(t *testing.T) {
+	slowtest.Skip(t)
 	play(t, clusterv1.MaxFormat, func(s scene, c *cluster) {
 		// With five nodes, two of them can take the quorum of one group and leave that of another.
 		c.addNode().start()

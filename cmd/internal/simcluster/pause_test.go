@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
+	"github.com/skerrydb/skerry/internal/slowtest"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -29,6 +30,7 @@ func (s scene) wantPaused(c *cluster, want bool) {
 }
 
 func TestPauseCoversEmptyAndNewGroups(t *testing.T) {
+	slowtest.Skip(t)
 	play(t, clusterv1.EighthFormat, func(s scene, c *cluster) {
 		create := func() {
 			_, err := c.operate(s.life, &nodev1.OperateRequest{Action: &nodev1.OperateRequest_CreateGroups{CreateGroups: &nodev1.CreateGroupsAction{Count: 1}}})
@@ -46,6 +48,7 @@ func TestPauseCoversEmptyAndNewGroups(t *testing.T) {
 }
 
 func TestPauseDuringARestore(t *testing.T) {
+	slowtest.Skip(t)
 	play(t, clusterv1.MaxFormat, func(s scene, c *cluster) {
 		for _, action := range []nodev1.ControlCompactionRequest_Action{pauseAction, resumeAction} {
 			b := s.saved(c)
@@ -66,6 +69,7 @@ func TestPauseDuringARestore(t *testing.T) {
 }
 
 func TestOpenRestoreHoldsJobsAndRetention(t *testing.T) {
+	slowtest.Skip(t)
 	play(t, clusterv1.MaxFormat, func(s scene, old *cluster) {
 		tenant := s.model.tenants[steadyTenants]
 		s.must(s.addBlock(old, tenant.name, 3))

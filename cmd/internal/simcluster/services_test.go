@@ -8,6 +8,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/mirror"
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
+	"github.com/skerrydb/skerry/internal/slowtest"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -108,6 +109,7 @@ func TestServiceLeavesTheBucket(t *testing.T) {
 }
 
 func TestRefusedServiceDeletionsChangeNothing(t *testing.T) {
+	slowtest.Skip(t)
 	play(t, clusterv1.NinthFormat, func(base scene, c *cluster) {
 		s := &mirrorScene{scene: base, skerry: c, owner: base.model.tenants[steadyTenants]}
 		s.put(c, s.mixed(3))

@@ -7,12 +7,14 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
 func TestEachRestoreSupersedesTheEarlierOnes(t *testing.T) {
+	slowtest.Skip(t)
 	play(t, clusterv1.MaxFormat, func(s scene, first *cluster) {
 		s.must(s.addBlock(first, "", 0))
 		b, earlier := s.saved(first), []*cluster{first}
@@ -37,6 +39,7 @@ func TestEachRestoreSupersedesTheEarlierOnes(t *testing.T) {
 
 // A repeated take-over of the first restore must not take the bucket back from the second.
 func TestSupersededClusterDoesNotTakeOverAgain(t *testing.T) {
+	slowtest.Skip(t)
 	play(t, clusterv1.MaxFormat, func(s scene, original *cluster) {
 		s.must(s.addBlock(original, "", 0))
 		b, takeOver := s.saved(original), recovery.TakeOver{Bucket: s.objects}
@@ -52,6 +55,7 @@ func TestSupersededClusterDoesNotTakeOverAgain(t *testing.T) {
 
 // With the settings of another cluster's bucket, -drop-absent alone must not stop that cluster.
 func TestUnrelatedOwnerMustBeNamed(t *testing.T) {
+	slowtest.Skip(t)
 	play(t, clusterv1.MaxFormat, func(s scene, live *cluster) {
 		s.must(s.addBlock(live, "", 0))
 		owner, err := s.awaitOwnerRecord(s.life)

@@ -7,6 +7,8 @@ import (
 	"io/fs"
 	"strings"
 	"testing"
+
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 // commandsAreLeaves keeps commands from serving as libraries, and the command line out of the packages that do the commands' work.
@@ -32,6 +34,7 @@ func commandsAreLeaves(tree fs.FS) ([]string, error) {
 }
 
 func TestCommandsAreLeaves(t *testing.T) {
+	slowtest.Skip(t)
 	keeps(t, commandsAreLeaves)
 	const in = "cmd/internal/"
 	imports := func(path string) string { return fmt.Sprintf("package a\n\nimport _ %q\n", path) }

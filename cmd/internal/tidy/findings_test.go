@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 // findingsPage is the page that documents the findings of skerry doctor.
@@ -63,6 +65,7 @@ func findingsExplained(tree fs.FS) ([]string, error) {
 }
 
 func TestFindingsExplained(t *testing.T) {
+	slowtest.Skip(t)
 	keeps(t, findingsExplained)
 	breaks(t, findingsExplained, []string{
 		"a/a.go", "package a\n\nvar x = F{Code: \"disk-full\"}\n\nfunc f() { find(warning, \"disk-low\", \"\"); find(info, \"disk-old\", \"\") }\n",

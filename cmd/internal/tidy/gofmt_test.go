@@ -6,6 +6,8 @@ import (
 	"go/format"
 	"io/fs"
 	"testing"
+
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 // formatted checks that all Go files are formatted as gofmt formats them.
@@ -25,6 +27,7 @@ func formatted(tree fs.FS) ([]string, error) {
 }
 
 func TestFormatted(t *testing.T) {
+	slowtest.Skip(t)
 	keeps(t, formatted)
 	breaks(t, formatted, []string{
 		"a/good.go", "package a\n\nvar x = 1\n",

@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 // folderLayers orders the top-level folders, and commandLayers the groups of cmd/internal and the folder bench. Code
@@ -72,6 +74,7 @@ func TestLayersBreak(t *testing.T) {
 
 // An update of one module can bring in others. Whoever wants one of those in the binary adds it to the file.
 func TestLinkedModules(t *testing.T) {
+	slowtest.Skip(t)
 	list := exec.Command("go", "list", "-deps", "-f", "{{with .Module}}{{.Path}}{{end}}", module+"/cmd/skerry")
 	list.Env = append(os.Environ(), "GOOS=linux", "GOARCH=amd64", "CGO_ENABLED=1")
 	output, err := list.Output()

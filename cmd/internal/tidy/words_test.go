@@ -6,6 +6,8 @@ import (
 	"io/fs"
 	"regexp"
 	"testing"
+
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 // wordsFile is this file. It is exempt from the rule, because it has to contain the forbidden words.
@@ -30,6 +32,7 @@ func finished(tree fs.FS) ([]string, error) {
 }
 
 func TestFinished(t *testing.T) {
+	slowtest.Skip(t)
 	keeps(t, finished)
 	breaks(t, finished, []string{
 		"a/a.go", "package a\n\n// TODO: more\nvar x = \"FIXME\" // XXX",

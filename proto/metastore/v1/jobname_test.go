@@ -1,8 +1,10 @@
-package metastorev1
+package metastorev1_test
 
 import (
 	"strings"
 	"testing"
+
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
 // Reference values of job names and their hash.
@@ -21,18 +23,18 @@ func TestJobName(t *testing.T) {
 		{[]string{a}, "../x y%", 1, 2, "8002ef2e40f85368-T..%2Fx%20y%25-S1-L2"},
 		{nil, "", 0, 0, "ef46db3751d8e999-T-S0-L0"},
 	} {
-		name := JobName(c.sources, c.tenant, c.shard, c.level)
+		name := metastorev1.JobName(c.sources, c.tenant, c.shard, c.level)
 		if name != c.want {
 			t.Errorf("name %s, want %s", name, c.want)
 		}
-		tenant, shard, level, err := ParseJobName(name)
+		tenant, shard, level, err := metastorev1.ParseJobName(name)
 		if tenant != c.tenant || shard != c.shard || level != c.level || err != nil {
 			t.Errorf("%s parsed as %q, %d, %d, %v", name, tenant, shard, level, err)
 		}
 	}
 	for _, name := range []string{"", "x", "x-L1", "x-S1-L1", "x-Ta-S1-L", "x-Ta-S-L1", "x-Ta-S1-L99999999999", "x-Ta%-S1-L1", "x-Ta%zz-S1-L1",
 		"x-Ta%61-S1-L1", "x-Ta/b-S1-L1"} {
-		if _, _, _, err := ParseJobName(name); err == nil {
+		if _, _, _, err := metastorev1.ParseJobName(name); err == nil {
 			t.Errorf("%q was parsed", name)
 		}
 	}
@@ -41,14 +43,14 @@ func TestJobName(t *testing.T) {
 func FuzzParseJobName(f *testing.F) {
 	f.Add("8002ef2e40f85368-Ta-S1-L2-S1-L2", "a/b", uint32(1), uint32(2))
 	f.Fuzz(func(t *testing.T, name, tenant string, shard, level uint32) {
-		made := JobName([]string{"x"}, tenant, shard, level)
-		if gotTenant, gotShard, gotLevel, err := ParseJobName(made); err != nil || gotTenant != tenant || gotShard != shard || gotLevel != level {
+		made := metastorev1.JobName([]string{"x"}, tenant, shard, level)
+		if gotTenant, gotShard, gotLevel, err := metastorev1.ParseJobName(made); err != nil || gotTenant != tenant || gotShard != shard || gotLevel != level {
 			t.Errorf("%q parsed as %q, %d, %d, %v", made, gotTenant, gotShard, gotLevel, err)
 		}
 		if strings.ContainsAny(made, "/\\\x00 ") {
 			t.Errorf("%q is no name of a directory", made)
 		}
 		// Arbitrary input must not cause a panic.
-		_, _, _, _ = ParseJobName(name)
+		_, _, _, _ = metastorev1.ParseJobName(name)
 	})
 }

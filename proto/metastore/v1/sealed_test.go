@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
@@ -65,6 +66,7 @@ func checkSealing(t *testing.T, encoded []byte) bool {
 }
 
 func TestSealingChangesNothing(t *testing.T) {
+	slowtest.Skip(t)
 	random := rand.New(rand.NewPCG(1, 2))
 	var sealed, whole int
 	for _, encoded := range realBlocks(t) {

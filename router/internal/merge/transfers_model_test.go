@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	typesv1 "github.com/skerrydb/skerry/proto/types/v1"
 	"github.com/skerrydb/skerry/router/internal/nodeclient"
@@ -410,6 +411,7 @@ func (m model) explore() (states, ended int, fault string) {
 // In every interleaving of a query with changes to a stream and a tenant, each segment is found exactly once and in order. No existing
 // segment is missed, and no deleted one reappears.
 func TestEveryInterleavingOfTransfersAndReads(t *testing.T) {
+	slowtest.Skip(t)
 	for name, m := range map[string]model{"blocks": {}, "labels": {labels: true}} {
 		t.Run(name, func(t *testing.T) {
 			m.segments = *modelSegments

@@ -15,6 +15,7 @@ import (
 
 	"go.uber.org/zap/zaptest"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/adaptive"
 	"github.com/skerrydb/skerry/proto/adaptiveplacement"
@@ -679,6 +680,7 @@ func tickingClock() func() planner.Time {
 
 // Beside more services than a node counts, a new busy one gets its rule and its series, and the limit shows.
 func TestBusyServiceInLargeDeployment(t *testing.T) {
+	slowtest.Skip(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster("a", "b")
 		m := c.takeOver(t, Options{Bucket: newBucket(), ExportLimits: true}, 0)

@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/lni/dragonboat/v4/statemachine"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/planner/placement"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -254,6 +255,7 @@ func (w *moving) drive(successors bool) {
 // A move runs its steps in the right order and ends, whichever call fails or loses its response, and even if the directory's leader
 // changes. The groups receive only steps that the directory has decided, and no steps after the move has ended.
 func TestMovesEnd(t *testing.T) {
+	slowtest.Skip(t)
 	for _, test := range []struct {
 		name  string
 		setup func(*moving)

@@ -12,6 +12,7 @@ import (
 	sm "github.com/lni/dragonboat/v4/statemachine"
 	"github.com/oklog/ulid/v2"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/retention"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -121,6 +122,7 @@ func (g *sweptGroup) listed() (ids []string) {
 }
 
 func TestPassReadsOnlyWhatMayHaveExpired(t *testing.T) {
+	slowtest.Skip(t)
 	for name, periods := range map[string]retention.Periods{
 		"one period":       {Default: 365 * day},
 		"a short override": {Default: 365 * day, Overrides: map[string]time.Duration{"1": day}},
@@ -147,6 +149,7 @@ func TestPassReadsOnlyWhatMayHaveExpired(t *testing.T) {
 
 // A pass that skips rows removes all that a pass over every row would, and nothing that is within its period.
 func TestPassesMissNothing(t *testing.T) {
+	slowtest.Skip(t)
 	for seed := range uint64(12) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		upTo := func(d time.Duration) time.Duration { return time.Duration(random.Int64N(int64(d))).Truncate(time.Hour) }

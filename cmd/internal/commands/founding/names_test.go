@@ -18,6 +18,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/recoverycli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/routertest"
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/proto/wirecodec"
@@ -25,6 +26,7 @@ import (
 
 // init must refuse a name that resolves to several nodes, and must not create a cluster from the first node that responds.
 func TestInitRefusesNamesOfSeveralNodes(t *testing.T) {
+	slowtest.Skip(t)
 	places := []netip.Addr{netip.MustParseAddr("127.0.0.1"), netip.MustParseAddr("127.0.0.2"), netip.MustParseAddr("127.0.0.3"), netip.MustParseAddr("127.0.0.4")}
 	first, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
