@@ -35,8 +35,14 @@ const ThirdRelease = "e5b222e159f3cf7497478d07c4b215cc8f55f932"
 // FourthRelease is the commit of version 0.2.0. It uses data format 10.
 const FourthRelease = "24ed65ea2a074544e070f9501a7a127672d1e415"
 
+// FifthRelease is the commit of version 0.3.0. It uses data format 11.
+const FifthRelease = "f3b4bcc92c135c235bffcdbbbea868f4a8f81a09"
+
 // releases lists the old commits that tests run alongside the current build.
-var releases = []string{FirstRelease, SecondFormat, ThirdFormat, FourthFormat, FifthFormat, SixthFormat, FixedGroups, ThirdRelease, FourthRelease}
+var releases = []string{
+	FirstRelease, SecondFormat, ThirdFormat, FourthFormat, FifthFormat, SixthFormat,
+	FixedGroups, ThirdRelease, FourthRelease, FifthRelease,
+}
 
 // runsToday reports whether a process is running the current build, and not an old release.
 func runsToday(p *Process) bool {

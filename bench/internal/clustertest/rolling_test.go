@@ -182,6 +182,8 @@ func TestUpgradeOfNinthFormat(t *testing.T) { upgraded(t, ThirdRelease, clusterv
 
 func TestUpgradeOfTenthFormat(t *testing.T) { upgraded(t, FourthRelease, clusterv1.TenthFormat) }
 
+func TestUpgradeOfEleventhFormat(t *testing.T) { upgraded(t, FifthRelease, clusterv1.EleventhFormat) }
+
 func TestUpgradeRecordsEarlierDeletions(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds and runs processes")
@@ -249,7 +251,7 @@ func upgraded(t *testing.T, release string, format uint32) {
 		wantNoMove(t, today, c.RouterAddress)
 	}
 	skerry := operator(t, today, c.RouterAddress)
-	var early []string
+	early := []string{"settings set partial-queries=on"}
 	if format < clusterv1.NinthFormat {
 		early = append(early, "settings set job-segments=40")
 	}

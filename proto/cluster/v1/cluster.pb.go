@@ -734,9 +734,11 @@ type Settings struct {
 	// jobs of 20 segments, and 512 MiB for larger jobs.
 	JobBytes uint64 `protobuf:"varint,15,opt,name=job_bytes,json=jobBytes,proto3" json:"job_bytes,omitempty"`
 	// Small finished blocks are merged. New clusters start with this set. It requires data format 11.
-	Merging       bool `protobuf:"varint,16,opt,name=merging,proto3" json:"merging,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Merging bool `protobuf:"varint,16,opt,name=merging,proto3" json:"merging,omitempty"`
+	// Queries leave out the streams of a group that has lost its majority, instead of failing. It requires data format 12.
+	PartialQueries bool `protobuf:"varint,17,opt,name=partial_queries,json=partialQueries,proto3" json:"partial_queries,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Settings) Reset() {
@@ -877,6 +879,13 @@ func (x *Settings) GetJobBytes() uint64 {
 func (x *Settings) GetMerging() bool {
 	if x != nil {
 		return x.Merging
+	}
+	return false
+}
+
+func (x *Settings) GetPartialQueries() bool {
+	if x != nil {
+		return x.PartialQueries
 	}
 	return false
 }
@@ -2051,7 +2060,7 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x06backup\x18\r \x01(\v2\x1f.skerry.cluster.v1.BackupRecordR\x06backup\x12@\n" +
 	"\vrestoration\x18\x0e \x01(\v2\x1e.skerry.cluster.v1.RestorationR\vrestoration\x12 \n" +
 	"\vcomparisons\x18\x0f \x01(\x04R\vcomparisons\x12\"\n" +
-	"\fpredecessors\x18\x10 \x03(\tR\fpredecessors\"\xf1\x04\n" +
+	"\fpredecessors\x18\x10 \x03(\tR\fpredecessors\"\x9a\x05\n" +
 	"\bSettings\x12-\n" +
 	"\x12replication_factor\x18\x01 \x01(\rR\x11replicationFactor\x12-\n" +
 	"\x12directory_replicas\x18\x02 \x01(\rR\x11directoryReplicas\x12!\n" +
@@ -2071,7 +2080,8 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\rcompare_every\x18\r \x01(\x03R\fcompareEvery\x12!\n" +
 	"\fjob_segments\x18\x0e \x01(\rR\vjobSegments\x12\x1b\n" +
 	"\tjob_bytes\x18\x0f \x01(\x04R\bjobBytes\x12\x18\n" +
-	"\amerging\x18\x10 \x01(\bR\amerging\"\xc7\x03\n" +
+	"\amerging\x18\x10 \x01(\bR\amerging\x12'\n" +
+	"\x0fpartial_queries\x18\x11 \x01(\bR\x0epartialQueries\"\xc7\x03\n" +
 	"\x04Node\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12!\n" +
 	"\fraft_address\x18\x02 \x01(\tR\vraftAddress\x12\x1f\n" +

@@ -80,6 +80,9 @@ const (
 	FeatureDeleteFilter Feature = EleventhFormat
 	// FeatureFinishedDeletions: tombstones list their services, and a tenant may have more than 1,000 deleted ones.
 	FeatureFinishedDeletions Feature = EleventhFormat
+
+	// FeaturePartialQueries: a cluster setting lets queries leave out a stream group that has lost its majority.
+	FeaturePartialQueries Feature = TwelfthFormat
 )
 
 // Format returns the first data format that has the feature.

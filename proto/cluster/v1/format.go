@@ -31,15 +31,18 @@ const NinthFormat = 9
 // TenthFormat adds the deletion of single services, and records a pause of compaction during a restore.
 const TenthFormat = 10
 
-// EleventhFormat lets single blocks expire, records isolated tenants, and merges blocks. New clusters start with it.
+// EleventhFormat lets single blocks expire, records isolated tenants, and merges blocks.
 const EleventhFormat = 11
+
+// TwelfthFormat keeps the outage of a group, and the backlog of a tenant, from harming others. New clusters start with it.
+const TwelfthFormat = 12
 
 // MinFormat and MaxFormat are the oldest and newest data format (Cluster.active_version) that this build supports. A release that
 // stores or proposes something new raises MaxFormat, and uses the new behaviour only once that format is active. A release that drops
 // support for an old format raises MinFormat.
 const (
 	MinFormat = FirstFormat
-	MaxFormat = EleventhFormat
+	MaxFormat = TwelfthFormat
 )
 
 // FormatOrFirst returns the format in use.

@@ -41,6 +41,9 @@ func (s *Settings) Check(format uint32) error {
 	if s.GetMerging() && !FeatureMerging.In(format) {
 		return NeedsFormat("merging", FeatureMerging.Format(), format)
 	}
+	if s.GetPartialQueries() && !FeaturePartialQueries.In(format) {
+		return NeedsFormat("partial-queries", FeaturePartialQueries.Format(), format)
+	}
 	outside := func(d time.Duration) bool { return d < MinPeriod || d > MaxPeriod }
 	switch {
 	case s.GetBackupTo() == "" && s.GetBackupEvery() == 0 && s.GetBackupKeep() == 0 && s.GetCompareEvery() == 0:

@@ -359,6 +359,7 @@ func settingsChanged(before, after *clusterv1.Settings) []string {
 		{"job-segments", fmt.Sprint(before.JobSegmentsOrDefault()), fmt.Sprint(after.JobSegmentsOrDefault())},
 		{"job-bytes", jobBytes(before), jobBytes(after)},
 		{"merging", onOff[before.GetMerging()], onOff[after.GetMerging()]},
+		{"partial-queries", onOff[before.GetPartialQueries()], onOff[after.GetPartialQueries()]},
 	} {
 		if setting.was != setting.is {
 			steps = append(steps, fmt.Sprintf("%s becomes %s, was %s", setting.name, setting.is, setting.was))

@@ -178,16 +178,24 @@ func All() []Setting {
 		{
 			"merging", "on: small finished blocks are merged, which speeds up long queries; off after an upgrade or import", "on",
 			func(s *clusterv1.Settings) string { return ifSet(!s.GetMerging(), "off") },
-			func(s *clusterv1.Settings, value string) error {
-				if value != "on" && value != "off" {
-					return fmt.Errorf("want on or off")
-				}
-				s.Merging = value == "on"
-				return nil
-			},
+			func(s *clusterv1.Settings, value string) error { return setSwitch(&s.Merging, value) },
 			func(s *clusterv1.Settings) { s.Merging = true },
 		},
+		{
+			"partial-queries", "on: queries leave out a stream group that has lost its majority, instead of failing", "off",
+			func(s *clusterv1.Settings) string { return ifSet(s.GetPartialQueries(), "on") },
+			func(s *clusterv1.Settings, value string) error { return setSwitch(&s.PartialQueries, value) },
+			func(s *clusterv1.Settings) { s.PartialQueries = false },
+		},
 	}
+}
+
+func setSwitch(on *bool, value string) error {
+	if value != "on" && value != "off" {
+		return fmt.Errorf("want on or off")
+	}
+	*on = value == "on"
+	return nil
 }
 
 func setJobSegments(s *clusterv1.Settings, value string) error {
