@@ -56,6 +56,8 @@ type fakeCluster struct {
 	transfers fakeTransfers
 	// clocks holds the time that each node reports. By default nodes report no time, as in Skerry's first release.
 	clocks map[string]*nodev1.WallClock
+	// deletions holds what the groups of each keyspace know of a deleted service.
+	deletions map[clusterv1.Keyspace]*nodev1.ServiceDeletion
 }
 
 // entry is a call that a node got.

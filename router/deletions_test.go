@@ -1,0 +1,197 @@
+package router
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// DeleteService records the call.
+func (n *fakeNode) DeleteService(ctx context.Context, in *nodev1.DeleteServiceRequest) (*nodev1.DeleteServiceResponse, error) {
+	return &nodev1.DeleteServiceResponse{}, n.check(ctx, "DeleteService", in.GetGroupId(), in, in.GetRanges()...)
+}
+
+// ListServiceDeletions knows only the service "shop" of the tenant "acme". Like a real group, it lists a service that was
+// never deleted only in a preview.
+func (n *fakeNode) ListServiceDeletions(
+	ctx context.Context, in *nodev1.ListServiceDeletionsRequest,
+) (*nodev1.ListServiceDeletionsResponse, error) {
+	out := &nodev1.ListServiceDeletionsResponse{}
+	err := n.read(ctx, "ListServiceDeletions", in.GetGroupId(), in, in.GetRanges(), func(c *fakeCluster) {
+		d := &nodev1.ServiceDeletion{Service: "shop"}
+		proto.Merge(d, c.deletions[in.GetRanges()[0].GetKeyspace()])
+		if in.GetTenant() == "acme" && (d.Until > 0 || in.GetPreview() == d.Service) {
+			out.Deletions = append(out.Deletions, d)
+		}
+		if in.GetWithBucket() {
+			out.BucketKeeps = []string{"versions"}
+		}
+	})
+	return out, err
+}
+
+// deletingCluster has one group for the streams and one for the tenants. Its clock shows 9000 ms.
+func deletingCluster(t *testing.T, inStreams, inTenant *nodev1.ServiceDeletion) *fakeCluster {
+	c := newFakeCluster(t, 2, 1, 1)
+	c.activate(t, clusterv1.MaxFormat)
+	c.clocks = map[string]*nodev1.WallClock{"n1": {Now: int64(9 * time.Second)}}
+	c.deletions = map[clusterv1.Keyspace]*nodev1.ServiceDeletion{clusterv1.Keyspace_KEYSPACE_STREAM: inStreams, tenantSpace: inTenant}
+	return c
+}
+
+// deleted describes the deletions that the groups got, in order.
+func (c *fakeCluster) deleted() (all []string) {
+	for _, e := range slices.Concat(c.calls("DeleteService"), c.calls("DeleteTenant")) {
+		where := "streams"
+		if refer(e.refs, "acme", 0) {
+			where = "tenant"
+		}
+		switch r := e.request.(type) {
+		case *nodev1.DeleteServiceRequest:
+			d := r.GetDeletion()
+			all = append(all, fmt.Sprintf("%s: %s/%s until %d, recorded %t", where, d.Tenant, d.Service, d.Until, r.Recorded))
+		case *nodev1.DeleteTenantRequest:
+			all = append(all, fmt.Sprintf("%s: %s until %d, recorded %t", where, r.Tenant, r.Until, r.Recorded))
+		}
+	}
+	return all
+}
+
+func TestDeleteServiceDeletesOnlyWhenItMay(t *testing.T) {
+	type state = nodev1.ServiceDeletion
+	deletion := []string{"streams: acme/shop until 9000, recorded false", "tenant: acme/shop until 9000, recorded false"}
+	restart := []string{"tenant: acme/shop until 0, recorded false"}
+	disabled := "deletion is disabled on this router, because it is irreversible: send the request to a router that runs with -tenants.allow-delete"
+	for name, test := range map[string]struct {
+		allow, dryRun, retry, force, restoring bool
+		before, want                           *state
+		code                                   codes.Code
+		sent                                   []string
+	}{
+		"deletion":         {allow: true, before: &state{Blocks: 2}, want: &state{Blocks: 2, Until: 9000}, sent: deletion},
+		"second deletion":  {allow: true, before: &state{Until: 5}, want: &state{Until: 9000}, sent: deletion},
+		"without the flag": {force: true, before: &state{Blocks: 2}, code: codes.InvalidArgument},
+		"during a restore": {allow: true, restoring: true, before: &state{Blocks: 2}, code: codes.InvalidArgument},
+		"refused by a group": {
+			allow: true, force: true, before: &state{Blocks: 2, Refusal: "no"}, code: codes.InvalidArgument,
+		},
+		"no data":                  {allow: true, code: codes.NotFound},
+		"no data, forced":          {allow: true, force: true, want: &state{Until: 9000}, sent: deletion},
+		"dry run":                  {allow: true, dryRun: true, before: &state{Blocks: 2}, want: &state{Blocks: 2}},
+		"dry run without the flag": {dryRun: true, before: &state{Blocks: 2}, want: &state{Blocks: 2, Refusal: disabled}},
+		"retry of nothing":         {retry: true, before: &state{Blocks: 2}, code: codes.NotFound},
+		"retry keeps the cutoff": {
+			retry: true, before: &state{Until: 5, Blocks: 2, Stopped: true, Refusal: "no"},
+			want: &state{Until: 5, Blocks: 2, Incomplete: true, Refusal: "no"}, sent: restart,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := deletingCluster(t, nil, test.before)
+				if test.restoring {
+					c.truth.Proto().Cluster.Restoration = &clusterv1.Restoration{State: clusterv1.Restoration_STATE_LOADED}
+				}
+				got, err := c.start(t, Options{AllowTenantDeletion: test.allow}).admin.DeleteService(t.Context(),
+					&adminv1.DeleteServiceRequest{Tenant: "acme", Service: "shop", DryRun: test.dryRun, Retry: test.retry, Force: test.force})
+				if test.want != nil {
+					test.want.Service = "shop"
+				}
+				if status.Code(err) != test.code || !proto.Equal(got, test.want) {
+					t.Errorf("got %v and %v, want %v and %v", got, err, test.want, test.code)
+				}
+				if sent := c.deleted(); !slices.Equal(sent, test.sent) {
+					t.Errorf("the groups got %q, want %q", sent, test.sent)
+				}
+			})
+		})
+	}
+}
+
+func TestDeleteTenantDeletesOnlyWhenItMay(t *testing.T) {
+	for name, test := range map[string]struct {
+		tenant           string
+		allow, restoring bool
+		sent             []string
+	}{
+		"deletion": {
+			tenant: "acme", allow: true,
+			sent: []string{"streams: acme until 9000, recorded false", "tenant: acme until 9000, recorded false"},
+		},
+		"without the flag": {tenant: "acme"},
+		"during a restore": {tenant: "acme", allow: true, restoring: true},
+		"no tenant":        {allow: true},
+		"not UTF-8":        {tenant: "\xff", allow: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := deletingCluster(t, nil, nil)
+				if test.restoring {
+					c.truth.Proto().Cluster.Restoration = &clusterv1.Restoration{State: clusterv1.Restoration_STATE_LOADED}
+				}
+				s := &tenantService{router: c.start(t, Options{AllowTenantDeletion: test.allow})}
+				_, err := s.DeleteTenant(t.Context(), &metastorev1.DeleteTenantRequest{TenantId: test.tenant})
+				if test.sent == nil {
+					wantCode(t, err, codes.InvalidArgument)
+				} else if err != nil {
+					t.Error(err)
+				}
+				if sent := c.deleted(); !slices.Equal(sent, test.sent) {
+					t.Errorf("the groups got %q, want %q", sent, test.sent)
+				}
+			})
+		})
+	}
+}
+
+// Operators conclude from the total that deleted data is gone, so it must not depend on which group responds last.
+func TestServiceDeletionsAddUp(t *testing.T) {
+	type state = nodev1.ServiceDeletion
+	for name, test := range map[string]struct{ one, other, want *state }{
+		"amounts": {
+			&state{Until: 5, Blocks: 1, ObjectBytes: 20, ServiceBytes: 3, Tombstoned: 4, Remaining: 60},
+			&state{Until: 5, Blocks: 10, ObjectBytes: 200, ServiceBytes: 30, Tombstoned: 40, Remaining: 7},
+			&state{Until: 5, Blocks: 11, ObjectBytes: 220, ServiceBytes: 33, Tombstoned: 44, Remaining: 60},
+		},
+		"one group is stuck": {
+			&state{Until: 5, Blocks: 1, Stopped: true, Paused: true, Expired: true, Refusal: "no"}, &state{Until: 5},
+			&state{Until: 5, Blocks: 1, Stopped: true, Paused: true, Expired: true, Refusal: "no"},
+		},
+		"a stuck group has nothing left": {
+			&state{Until: 5, Stopped: true, Paused: true}, &state{Until: 5, Blocks: 1}, &state{Until: 5, Blocks: 1},
+		},
+		"a pause keeps objects": {
+			&state{Until: 5, Tombstoned: 1, Paused: true}, &state{Until: 5}, &state{Until: 5, Tombstoned: 1, Paused: true},
+		},
+		"one group lacks the deletion":  {&state{Until: 5}, nil, &state{Until: 5, Incomplete: true}},
+		"one group has an older cutoff": {&state{Until: 5}, &state{Until: 4}, &state{Until: 5, Incomplete: true}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				test.want.Service = "shop"
+				for i, c := range []*fakeCluster{deletingCluster(t, test.one, test.other), deletingCluster(t, test.other, test.one)} {
+					request := &adminv1.ListServiceDeletionsRequest{Tenant: "acme", WithBucket: i == 1}
+					want := &nodev1.ListServiceDeletionsResponse{Deletions: []*state{test.want}}
+					if request.WithBucket {
+						want.BucketKeeps = []string{"versions"}
+					}
+					got, err := c.start(t, Options{}).admin.ListServiceDeletions(t.Context(), request)
+					if err != nil || !proto.Equal(got, want) {
+						t.Errorf("got %v and %v, want %v", got, err, want)
+					}
+				}
+			})
+		})
+	}
+}
