@@ -8,8 +8,11 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/router/internal/backoff"
 )
@@ -71,6 +74,50 @@ func TestIdenticalQueriesAreFresh(t *testing.T) {
 			r.t.Errorf("the calls by tenant are %v, want those of two queries for a", calls)
 		}
 	})
+}
+
+func TestOnlyIdenticalQueriesShareAResult(t *testing.T) {
+	type request = metastorev1.QueryMetadataRequest
+	for name, test := range map[string]struct {
+		both, second      *request // the changes to both queries, and to the second one
+		header            string
+		forLabels, shared bool
+	}{
+		"identical":        {shared: true},
+		"another start":    {second: &request{StartTime: 2}},
+		"another end":      {second: &request{EndTime: 8}},
+		"another selector": {second: &request{Query: `{service_name="x"}`}},
+		"other labels":     {second: &request{Labels: []string{"pod"}}},
+		"a label query":    {forLabels: true},
+		"several tenants":  {both: &request{TenantId: []string{"b"}}},
+		"strict":           {header: StrictHeader},
+		"explained":        {header: ExplainHeader},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var results [2]*queryResult
+			withBusyRouter(t, func(r *busyRouter) {
+				ask := func(ctx context.Context, i int, query *request, forLabels bool) {
+					r.queries.Go(func() {
+						var err error
+						if results[i], err = r.router.query(ctx, newSelection(query, query.TenantId), forLabels); err != nil {
+							r.t.Error(err)
+						}
+					})
+					synctest.Wait()
+				}
+				first := &request{TenantId: []string{"a"}, StartTime: 1, EndTime: 9, Query: "{}", Labels: []string{"zone"}}
+				proto.Merge(first, test.both)
+				second := proto.CloneOf(first)
+				proto.Merge(second, test.second)
+				ask(r.t.Context(), 0, first, false)
+				ask(metadata.NewIncomingContext(r.t.Context(), metadata.Pairs(test.header, "1")), 1, second, test.forLabels)
+				close(r.cpu)
+			})
+			if shared := results[0] == results[1]; shared != test.shared {
+				t.Errorf("the queries share a result: %t, want %t", shared, test.shared)
+			}
+		})
+	}
 }
 
 func TestIdenticalQueriesOutliveTheFirstCaller(t *testing.T) {
