@@ -76,8 +76,11 @@ func simulated(t *testing.T, test func(*testing.T, *fixture)) {
 	simnet.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		node := &clusterv1.Node{NodeId: nodeID, State: clusterv1.NodeState_NODE_STATE_UP, MaxFormat: clusterv1.MaxFormat}
-		first, err := clusterv1.NewRangeMap(clusterv1.InitialLayout{ClusterID: ownID, Node: node, Groups: 1, StreamGroups: 1})
+		first, err := clusterv1.NewRangeMap(clusterv1.InitialLayout{ClusterID: ownID, Node: node, Groups: 4, StreamGroups: 1})
 		check(t, err)
+		for _, r := range first.Ranges { // One group has several ranges, so that their bounds matter.
+			r.GroupId = first.Groups[1].GroupId
+		}
 		first.Cluster.TakenOverAt = 1
 		c := cluster.New(cluster.Options{DataDir: dir, SetAddress: func(_, _ string) {}}, cluster.Identity{}, zap.NewNop())
 		check(t, c.Maps.Offer(first))
@@ -162,28 +165,27 @@ func pass(d time.Duration) {
 	synctest.Wait()
 }
 
-func (f *fixture) apply(keyspace clusterv1.Keyspace, kind raftlogv1.Kind, payload interface{ MarshalVT() ([]byte, error) }) {
+// apply applies a command to the range of a tenant's shard 7, or to that of the segments if the tenant is empty.
+func (f *fixture) apply(tenant string, kind raftlogv1.Kind, payload interface{ MarshalVT() ([]byte, error) }) {
 	f.t.Helper()
-	ref := f.options.Cluster.Map().Cover(keyspace, 0, 0)[0].Ref
+	ref := clusterv1.RefAt(f.options.Cluster.Map().Proto().GetRanges(), tenant, 7)
 	_, err := groups.Propose(f.t.Context(), f.group, groups.Command{Kind: kind, Range: ref, Payload: payload})
 	check(f.t, err)
 }
 
 func (f *fixture) add(block *metastorev1.BlockMeta) {
 	f.t.Helper()
-	keyspace, _ := clusterv1.BlockPoint(block.TenantName(), block.GetShard())
-	f.apply(keyspace, raftlogv1.Kind_KIND_ADD_BLOCK, block)
+	f.apply(block.TenantName(), raftlogv1.Kind_KIND_ADD_BLOCK, block)
 }
 
 // delete applies a deletion to the group, and writes no record.
 func (f *fixture) delete(d records.Deletion) {
 	f.t.Helper()
-	const tenants = clusterv1.Keyspace_KEYSPACE_TENANT
 	if d.Service == "" {
-		f.apply(tenants, raftlogv1.Kind_KIND_DELETE_TENANT, &raftlogv1.DeleteTenant{Tenant: d.Tenant, Until: d.Until})
+		f.apply(d.Tenant, raftlogv1.Kind_KIND_DELETE_TENANT, &raftlogv1.DeleteTenant{Tenant: d.Tenant, Until: d.Until})
 		return
 	}
-	f.apply(tenants, raftlogv1.Kind_KIND_DELETE_SERVICE, &raftlogv1.DeletedService{Tenant: d.Tenant, Service: d.Service, Until: d.Until})
+	f.apply(d.Tenant, raftlogv1.Kind_KIND_DELETE_SERVICE, &raftlogv1.DeletedService{Tenant: d.Tenant, Service: d.Service, Until: d.Until})
 }
 
 // blockOf returns a block of the service "cart" in shard 7, whose id has the given time. At level 0 it returns a segment.

@@ -95,9 +95,9 @@ func TestWhichRemovalsEnd(t *testing.T) {
 		}
 		var ids []string
 		for i, test := range tests {
-			block := blockOf("acme", 3, uint64(1+i))
+			block := blockOf(test.name, 3, uint64(1+i))
 			if test.segment {
-				block = blockOf("acme", 0, uint64(1+i))
+				block = blockOf(test.name, 0, uint64(1+i))
 			}
 			if test.listed {
 				f.add(block)
