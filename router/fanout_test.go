@@ -387,6 +387,8 @@ func TestBudgetsEndWithUnavailable(t *testing.T) {
 			t.Run(call+" "+faultName, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					c := newFakeCluster(t, 2, 1, 2)
+					// The groups have leaders, because calls to a lost group end earlier.
+					c.status = []*nodev1.GroupReplica{{GroupId: 2, LeaderReplicaId: 1}, {GroupId: 3, LeaderReplicaId: 1}}
 					r := c.start(t, Options{})
 					c.setBefore(failing(call, 1<<30, fault))
 
@@ -520,7 +522,7 @@ func TestOneGroupFailsTheQuery(t *testing.T) {
 		wantCode(t, err, codes.Unavailable)
 		_, err = (&tenantService{router: r}).GetTenants(t.Context(), &metastorev1.GetTenantsRequest{})
 		wantCode(t, err, codes.Unavailable)
-		_, err = (&tenantService{router: r}).GetTenant(t.Context(), &metastorev1.GetTenantRequest{TenantId: "a"})
+		_, err = (&tenantService{router: r}).GetTenant(t.Context(), &metastorev1.GetTenantRequest{TenantId: tenantIn(c.truth, 3)})
 		wantCode(t, err, codes.Unavailable)
 		perGroup := map[uint64]int{}
 		for _, e := range c.calls("QueryBlocks") {

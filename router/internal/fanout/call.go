@@ -78,5 +78,9 @@ func (c Call) Queued() Call {
 func (c Call) hedged() bool     { return c.target == hedgedReplica }
 func (c Call) leaderOnly() bool { return c.target == onlyLeader }
 
+// needsLeader reports whether the call's success shows that the group has a leader. Some calls of operators read a
+// replica's state as it is.
+func (c Call) needsLeader() bool { return c.hedged() || c.leaderOnly() || c == AddBlockCall }
+
 // toLeader reports whether the call goes to the group's leader, if the router knows it.
 func (c Call) toLeader() bool { return c.target == preferLeader || c.target == onlyLeader }

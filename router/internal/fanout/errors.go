@@ -144,6 +144,10 @@ func (e *spentError) Unwrap() error { return e.cause }
 // leader hints in error details, and do not handle ABORTED. This function therefore drops all details, and returns only INVALID_ARGUMENT, UNAVAILABLE,
 // INTERNAL, CANCELLED or DEADLINE_EXCEEDED.
 func (f *Fanout) edge(caller, inner context.Context, name string, err error) error {
+	if lost := AsLost(err); lost != nil {
+		f.metrics.spent.WithLabelValues(name).Inc()
+		return lost
+	}
 	var spent *spentError
 	s := nodeclient.AsStatus(err)
 	if errors.As(err, &spent) || s.Code() == codes.Canceled || s.Code() == codes.DeadlineExceeded {

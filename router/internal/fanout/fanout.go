@@ -164,6 +164,12 @@ func (j *job) serve(ctx context.Context, spans []Span, pauses backoff.Backoff) e
 			return &spentError{err}
 		}
 		parts := Cover(m, spans)
+		// A request that cannot succeed reads no group at all. The parts of RunEach are checked one by one.
+		if j.lost == nil || len(parts) == 1 {
+			if err := j.replicas.checkLost(parts...); err != nil {
+				return err
+			}
+		}
 		if len(parts) > 1 {
 			return j.divide(ctx, parts, pauses)
 		}

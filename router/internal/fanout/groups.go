@@ -26,6 +26,10 @@ func (f *Fanout) Group(ctx context.Context, call Call, id uint64, slots chan str
 	if err != nil {
 		return &spentError{err}
 	}
+	// Other calls go on, because the survivors of a lost group can still tell operators something.
+	if err := f.replicas.checkLost(Part{Group: id}); err != nil && call.leaderOnly() {
+		return err
+	}
 	var tried []string
 	for {
 		node, err := j.try(ctx, m, Part{Group: id}, attempt{tried: tried})

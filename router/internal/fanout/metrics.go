@@ -14,7 +14,8 @@ func newFanoutMetrics() *fanoutMetrics {
 		}, []string{"call", "outcome"}),
 		spent: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_gave_up_total",
-			Help: "Requests that failed because they ran out of time for retries. An increase means that a group has no leader or is unreachable.",
+			Help: "Requests that failed because they ran out of time for retries, or needed a lost group. " +
+				"An increase means that a group has no leader or is unreachable.",
 		}, []string{"call"}),
 		overloaded: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_overloaded_requests_total",
@@ -35,7 +36,11 @@ func newFanoutMetrics() *fanoutMetrics {
 // Collectors returns the metrics of calls to nodes.
 func (f *Fanout) Collectors() []prometheus.Collector {
 	m := f.metrics
-	return []prometheus.Collector{m.attempts, m.spent, m.overloaded, m.hedges, m.received, f.replicas.suspects}
+	lost := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "skerry_router_lost_groups",
+		Help: "Groups in which the router has found no leader for 10 s. Calls that need them fail at once.",
+	}, func() float64 { return float64(f.replicas.lostGroups.Load()) })
+	return []prometheus.Collector{m.attempts, m.spent, m.overloaded, m.hedges, m.received, f.replicas.suspects, lost}
 }
 
 // CountOverload counts a query that was refused because of overload.

@@ -28,8 +28,9 @@ const (
 	// A group's leader is looked up again after leaderAge, or after leaderRetry while no leader is known.
 	leaderAge   = 10 * time.Second
 	leaderRetry = 250 * time.Millisecond
-	// leaderTimeout is the timeout of a leader lookup, which runs in the background.
-	leaderTimeout = 2 * time.Second
+	// leaderTimeout is the timeout of a leader lookup, which runs in the background. It is long, so that the
+	// response of a slow node still keeps its groups from counting as lost.
+	leaderTimeout = lostAfter / 2
 )
 
 // replicas tracks the health of replicas and chooses which one gets a call.
@@ -44,6 +45,8 @@ type replicas struct {
 	log        *zap.Logger
 	suspects   prometheus.Gauge
 	zone       string
+	// lostGroups counts the entries of silent that are lost, so that calls need no lock while there is none.
+	lostGroups atomic.Int64
 
 	mu      sync.Mutex
 	hosts   map[string]*host // by node id
@@ -54,6 +57,9 @@ type replicas struct {
 	// These maps track replication lag: fronts holds each group's highest applied log index, and behind marks the replicas that lagged when last asked.
 	fronts map[uint64]front
 	behind map[replicaKey]bool
+	// silent holds the groups that have failed a call, and have shown no leader since. watching is set while watchSilent runs.
+	silent   map[uint64]silence
+	watching bool
 }
 
 // host is the router's view of one node, across all its groups.
@@ -87,6 +93,7 @@ func newReplicas(source *rangemap.Source, nodes nodeclient.Nodes, background *ta
 			Help: "Nodes that the router avoids because they do not respond. If this is above 0 while all nodes are up, check the router's network.",
 		}),
 		hosts: map[string]*host{}, leaders: map[uint64]leader{}, rests: map[replicaKey]time.Time{}, fronts: map[uint64]front{}, behind: map[replicaKey]bool{},
+		silent: map[uint64]silence{},
 	}
 }
 
@@ -150,10 +157,13 @@ func (r *replicas) suspected(node string) bool {
 
 // answered handles a successful call. If only a leader can serve that kind of call, it records the node as the group's leader.
 func (r *replicas) answered(call Call, group uint64, node string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	if call.leaderOnly() {
-		r.mu.Lock()
-		defer r.mu.Unlock()
 		r.leads(group, node)
+	}
+	if call.needsLeader() {
+		r.endSilence(group)
 	}
 }
 
@@ -166,6 +176,7 @@ func (r *replicas) failed(m *clusterv1.Map, call Call, group uint64, node string
 	detail := RouteError(nodeclient.AsStatus(err))
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.startSilence(group)
 	if known := r.leaders[group]; known.node == node {
 		r.leaders[group] = leader{term: known.term}
 	}
@@ -361,6 +372,9 @@ func (r *replicas) learnLeaders(ctx context.Context, m *clusterv1.Map, node stri
 	for _, replica := range answer.GetReplicas() {
 		id := replica.GetGroupId()
 		r.applied(node, replica, r.host(node).askedAt, now)
+		if replica.GetLeaderReplicaId() != 0 {
+			r.endSilence(id)
+		}
 		for _, member := range m.Group(id).GetReplicas() {
 			if member.GetReplicaId() == replica.GetLeaderReplicaId() && replica.GetTerm() >= r.leaders[id].term {
 				r.leaders[id] = leader{member.GetNodeId(), replica.GetTerm(), now}
