@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"go.uber.org/zap"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -143,10 +144,37 @@ func (p *poll) sendInTurn(ctx context.Context, queue []*reports) {
 func (p *poll) send(ctx context.Context, r *reports) {
 	p.fanout.RunEach(ctx, fanout.ReportCall, r.spans, func(ctx context.Context, node nodev1.NodeServiceClient, part fanout.Part) (fanout.Take, error) {
 		return nil, p.reportPart(ctx, node, part.Group, r.of(part))
-	}, func(_ []fanout.Span, err error) {
+	}, func(spans []fanout.Span, err error) {
 		p.metrics.unreachable.WithLabelValues("report").Inc()
-		p.unreported(err)
+		if lost := fanout.AsLost(err); lost != nil && time.Since(lost.Since) >= keptLease {
+			p.dropResults(r, spans, lost.Group)
+		} else {
+			p.unreported(err)
+		}
 	})
+}
+
+// dropResults gives up the results for a lost group, so that the worker goes on with the jobs of other groups.
+//
+// Invariant dropped-is-like-crashed: the group never learns of such a result, just as if the worker had crashed. Once
+// the group is back, the job's lease expires, and the job runs again from its sources.
+func (p *poll) dropResults(r *reports, spans []fanout.Span, group uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	dropped := p.dropped
+	for _, span := range spans {
+		for _, i := range r.byPoint[place{span.Keyspace, span.Lo}] {
+			if isResult(p.updates[i]) {
+				p.answered[i] = true
+				p.dropped++
+			}
+		}
+	}
+	if n := p.dropped - dropped; n > 0 {
+		p.metrics.updates.WithLabelValues("dropped").Add(float64(n))
+		p.log.Warn("dropping compaction results for a lost group; their jobs run again when it is back",
+			zap.Uint64("group", group), zap.Int("results", n))
+	}
 }
 
 // unreported records the first error that kept updates from reaching their group.

@@ -106,7 +106,7 @@ func (s *Service) PollCompactionJobs(ctx context.Context, request *metastorev1.P
 		return nil, status.Error(codes.Unimplemented, "the nodes do not support compaction: upgrade them; until then, blocks stay uncompacted")
 	}
 	outcome := "ok"
-	if p.kept > 0 {
+	if p.kept+p.dropped > 0 {
 		outcome = "degraded"
 	}
 	outcomes.WithLabelValues(outcome).Inc()
@@ -130,6 +130,7 @@ type poll struct {
 	lost     error  // the first error that left an update undelivered
 	freed    int
 	kept     int // jobs whose assignment the router renewed itself, because their group did not respond
+	dropped  int // results for lost groups
 	heard    int // calls that got a response
 	unserved int // calls that failed with UNIMPLEMENTED
 	renewed  []*metastorev1.CompactionJobAssignment
@@ -184,7 +185,7 @@ func readable(result *metastorev1.CompactedBlocks) bool {
 	})
 }
 
-// checkReports fails the poll if a job result did not reach its group. If only a progress update was lost, the worker keeps the job.
+// checkReports fails the poll if a job result was neither delivered nor dropped. If only a progress update was lost, the worker keeps the job.
 // That is safe even if the group has reassigned the job, because the group then rejects this worker's outdated token.
 func (p *poll) checkReports(caller context.Context) error {
 	p.mu.Lock()
@@ -301,7 +302,8 @@ func newPollMetrics() *pollMetrics {
 		}, []string{"outcome"}),
 		updates: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_poll_updates_total",
-			Help: "Job reports of compaction workers: routed (sent to their group), unknown (malformed job name) or bad (unreadable result).",
+			Help: "Job reports of compaction workers: routed (sent to their group), unknown (malformed job name), " +
+				"bad (unreadable result) or dropped (a result for a lost group).",
 		}, []string{"outcome"}),
 		offers: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_poll_offers_total",
