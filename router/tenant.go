@@ -63,6 +63,9 @@ func (s *tenantService) GetTenants(ctx context.Context, _ *metastorev1.GetTenant
 
 // GetTenant returns the time range of a tenant's data. The stats are always set, and are zero for an unknown tenant. For the empty
 // tenant id, it returns the time range of the segments, which have no tenant of their own.
+//
+// It leaves out the streams of lost groups whatever the settings. Pyroscope's own metastore ignores segments here, and a
+// query-frontend that also reads v1 data hides all v2 data if this call fails.
 func (s *tenantService) GetTenant(ctx context.Context, request *metastorev1.GetTenantRequest) (*metastorev1.GetTenantResponse, error) {
 	tenant := request.GetTenantId()
 	if !utf8.ValidString(tenant) {
@@ -73,7 +76,9 @@ func (s *tenantService) GetTenant(ctx context.Context, request *metastorev1.GetT
 		spans = append(spans, fanout.TenantSpan(tenant))
 	}
 	found := new(merge.Stats)
-	err := s.router.reader.Read(ctx, fanout.GetTenantCall, s.router.options.QueryBudget, planOf(ctx, spans), nil, found,
+	plan := planOf(ctx, spans)
+	plan.Partial = !wantsComplete(ctx)
+	leftOut, err := s.router.reader.ReadPartly(ctx, fanout.GetTenantCall, s.router.options.QueryBudget, plan, nil, found,
 		func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
 			answer, err := node.TenantStats(ctx, &nodev1.TenantStatsRequest{GroupId: p.Group, Ranges: p.Refs, Tenant: tenant})
 			return func() error { return found.Add(answer) }, err
@@ -81,6 +86,7 @@ func (s *tenantService) GetTenant(ctx context.Context, request *metastorev1.GetT
 	if err != nil {
 		return nil, err
 	}
+	markPartial(ctx, leftOut)
 	return &metastorev1.GetTenantResponse{Stats: found.Answer()}, nil
 }
 

@@ -63,7 +63,7 @@ func (d *diagnosis) noQuorum(g placement.GroupHealth) {
 			return
 		}
 	} else {
-		remedy += "; if they are lost for good: " + d.recovery()
+		remedy += "; if they are lost for good: " + d.recovery() + offerPartial(d.picture.Map, g.ID)
 	}
 	d.find(critical, "no-quorum", subject,
 		fmt.Sprintf("%d of %d voters alive, at least %d needed; missing: %s", g.Alive, g.Voters, g.Quorum, strings.Join(missing, ", ")),

@@ -65,7 +65,10 @@ func (s Survey) Verdict() Verdict {
 	switch {
 	case effect != "" && (v.Level == Critical || len(v.Nodes) > 0):
 		v.Level, v.Effect, v.Outage = Critical, effect, true
-		if !strings.HasPrefix(effect, "all queries") {
+		if !strings.Contains(v.Remedy, "partial-queries") {
+			v.Remedy += offerPartial(s.Status.GetMap(), lost...)
+		}
+		if streams, _ := shares(s.Status.GetMap(), lost); streams == 0 {
 			v.Effect, v.Tenants = effect+"; other tenants and all adds are not affected", s.tenantsOf(lost)
 		}
 	case effect != "", v.Level == Good && CompactionVerdict(s.Compaction).Level == Unknown: // for example during an election

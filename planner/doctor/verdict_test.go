@@ -71,6 +71,30 @@ func TestVerdict(t *testing.T) {
 	}
 }
 
+func TestVerdictOffersPartialQueries(t *testing.T) {
+	for _, c := range []struct {
+		down       string
+		format     uint32
+		on, offers bool
+		effect     string
+	}{
+		{"b", clusterv1.TwelfthFormat, false, true, "all queries and adds fail"},
+		{"b", clusterv1.EleventhFormat, false, false, "all queries and adds fail"},
+		{"ab", clusterv1.TwelfthFormat, false, false, "all queries and adds fail"},
+		{"bcd", clusterv1.TwelfthFormat, true, false, "all queries and adds fail"},
+		{"c", clusterv1.TwelfthFormat, false, false, "other tenants and all adds are not affected"},
+		{"b", clusterv1.TwelfthFormat, true, false, "100 % of the adds fail, and queries leave out"},
+		{"bc", clusterv1.TwelfthFormat, true, false, "before the outage; the queries of about 50 % of the tenants fail"},
+	} {
+		s := surveyOf(c.down)
+		s.Status.Map.Cluster = &clusterv1.Cluster{ActiveVersion: c.format, Settings: &clusterv1.Settings{PartialQueries: c.on}}
+		v := s.Verdict()
+		if strings.Contains(v.Remedy, "skerry settings set partial-queries=on") != c.offers || !strings.Contains(v.Effect, c.effect) {
+			t.Errorf("%+v: %s; %s", c, v.Effect, v.Remedy)
+		}
+	}
+}
+
 func TestCompactionVerdict(t *testing.T) {
 	for want, status := range map[string]*nodev1.CompactionStatusResponse{
 		"good: compaction keeps up; ":                     {},

@@ -17,6 +17,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	"github.com/skerrydb/skerry/cmd/internal/base/signpost"
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
+	"github.com/skerrydb/skerry/internal/partial"
 	"github.com/skerrydb/skerry/internal/retry"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -54,7 +55,8 @@ func newClusterIndex(c *Client, conn *grpc.ClientConn, tenant string) *clusterIn
 	}
 }
 
-// watchedConn records whether any response had operation.IncompleteTrailer.
+// watchedConn records whether any response had operation.IncompleteTrailer. It refuses partial responses,
+// because a block that is missing from one would be added twice, or lose its object.
 type watchedConn struct {
 	*grpc.ClientConn
 	incomplete atomic.Bool
@@ -62,7 +64,7 @@ type watchedConn struct {
 
 func (c *watchedConn) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) error {
 	var trailer metadata.MD
-	err := c.ClientConn.Invoke(ctx, method, request, response, append(options, grpc.Trailer(&trailer))...)
+	err := c.ClientConn.Invoke(partial.Refuse(ctx), method, request, response, append(options, grpc.Trailer(&trailer))...)
 	if len(trailer[operation.IncompleteTrailer]) > 0 {
 		c.incomplete.Store(true)
 	}

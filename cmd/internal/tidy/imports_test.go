@@ -127,7 +127,7 @@ var borders = []border{
 	},
 	{
 		folder: "cmd/internal/migrate/mirror",
-		ours:   []string{"cmd/internal/migrate/merging", "internal/profileids", "storage/objects", "proto"},
+		ours:   []string{"cmd/internal/migrate/merging", "internal/partial", "internal/profileids", "storage/objects", "proto"},
 		reason: "it knows both metastores only by their APIs, and the bucket that they share",
 	},
 	{

@@ -5,6 +5,7 @@ package merge
 import (
 	"context"
 	"crypto/sha256"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -63,11 +64,12 @@ func NewReader(fanout *fanout.Fanout, log *zap.Logger) *Reader {
 // agreement holds the state of one query between read rounds, and decides which spans must be read again.
 type agreement struct {
 	*Reader
-	call   string
-	into   Collected
-	cost   *fanout.Cost
-	strict bool
-	all    []fanout.Span // the spans of a complete read
+	call    string
+	into    Collected
+	cost    *fanout.Cost
+	strict  bool
+	all     []fanout.Span // the spans of a complete read
+	omitted spanSet       // the streams that are left out
 
 	answers  atomic.Int32 // number of responses from groups
 	rereads  int          // rereads since the last complete read
@@ -78,7 +80,10 @@ type agreement struct {
 
 // next returns the spans to read again, or none if the result is complete.
 func (a *agreement) next() ([]fanout.Span, error) {
-	if behind := a.into.stale(); len(behind.streams)+len(behind.tenants) > 0 {
+	behind := a.into.stale()
+	// A tenant's group has accepted transfers that no response has issued, if their stream is left out.
+	behind.streams = slices.DeleteFunc(behind.streams, func(s fanout.Span) bool { return a.omitted.holds(s.Keyspace, s.Lo) })
+	if len(behind.streams)+len(behind.tenants) > 0 {
 		return a.reread(behind)
 	}
 	// A single response from one group is already a snapshot.
@@ -142,11 +147,14 @@ type Plan struct {
 	Spans []fanout.Span
 	// Strict asks for one snapshot of all spans.
 	Strict bool
+	// Partial lets ReadPartly leave out the streams of lost groups. It puts them into omitted.
+	Partial bool
+	omitted spanSet
 }
 
 // Read runs a query until the collected responses are consistent. The cost may be nil.
 func (r *Reader) Read(ctx context.Context, call fanout.Call, budget time.Duration, plan Plan, cost *fanout.Cost, into Collected, ask fanout.Ask) error {
-	a := &agreement{Reader: r, call: call.Name, into: into, cost: cost, all: plan.Spans, strict: plan.Strict}
+	a := &agreement{Reader: r, call: call.Name, into: into, cost: cost, all: plan.Spans, strict: plan.Strict, omitted: plan.omitted}
 	err := r.fanout.Rounds(ctx, call, budget, plan.Spans, cost, a.next,
 		func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
 			take, err := ask(ctx, node, p)
@@ -166,6 +174,7 @@ func (r *Reader) Read(ctx context.Context, call fanout.Call, budget time.Duratio
 type roundMetrics struct {
 	rounds    *prometheus.CounterVec
 	exhausted *prometheus.CounterVec
+	partial   *prometheus.CounterVec
 	rereads   *prometheus.HistogramVec
 }
 
@@ -181,6 +190,10 @@ func newRoundMetrics() *roundMetrics {
 			Help: "Queries that failed after too many inconsistent reads, by reason: transfers (blocks kept moving between groups), " +
 				"or strict (the data kept changing during a strict query).",
 		}, []string{"call", "reason"}),
+		partial: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "skerry_router_partial_responses_total",
+			Help: "Responses that left out the streams of a lost group, and so may lack the newest profiles.",
+		}, []string{"call"}),
 		rereads: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "skerry_router_transfer_rereads", Help: "Number of extra read rounds that one query needed.",
 			Buckets: []float64{0, 1, 2, 3, 5, 10},
@@ -191,7 +204,7 @@ func newRoundMetrics() *roundMetrics {
 // Collectors returns the package's metrics.
 func (r *Reader) Collectors() []prometheus.Collector {
 	m := r.metrics
-	return []prometheus.Collector{m.rounds, m.exhausted, m.rereads}
+	return []prometheus.Collector{m.rounds, m.exhausted, m.partial, m.rereads}
 }
 
 // Size enforces the size limit of one response while its parts arrive.

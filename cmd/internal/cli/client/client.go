@@ -39,11 +39,13 @@ type Client struct {
 	Security Security
 
 	incomplete *atomic.Bool
+	// partial holds the warning about the last partial response.
+	partial *atomic.Pointer[string]
 }
 
 // Flags declares the connection and output flags. moreFormats lists output formats in addition to table and json.
 func Flags(set *flag.FlagSet, moreFormats ...string) *Client {
-	c := &Client{Format: FormatFlag(set, moreFormats...), incomplete: new(atomic.Bool)}
+	c := &Client{Format: FormatFlag(set, moreFormats...), incomplete: new(atomic.Bool), partial: new(atomic.Pointer[string])}
 	set.StringVar(&c.Addr, "addr", "127.0.0.1:9095", "`HOST:PORT` any gRPC address of a router or node; or set SKERRY_ADDR")
 	set.DurationVar(&c.Timeout, "timeout", 10*time.Second, "`DURATION` timeout of each call")
 	c.Security.Declare(set)

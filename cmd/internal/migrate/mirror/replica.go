@@ -8,6 +8,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/skerrydb/skerry/internal/partial"
 )
 
 // Dial returns a new connection to one replica of a metastore.
@@ -72,7 +74,7 @@ func (r *replica) invoke(ctx context.Context, method string, request, response a
 	}
 	limited, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()
-	err = c.Invoke(limited, method, request, response, options...)
+	err = c.Invoke(partial.Refuse(limited), method, request, response, options...)
 	r.done(c, status.Code(err) == codes.DeadlineExceeded)
 	return err
 }

@@ -17,7 +17,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/timearg"
+	"github.com/skerrydb/skerry/internal/partial"
 	"github.com/skerrydb/skerry/internal/shell"
+	diagnosis "github.com/skerrydb/skerry/planner/doctor"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/router"
@@ -99,6 +101,9 @@ func (p *Pages) query(ctx context.Context, f *frame) queryView {
 	switch status.Code(err) {
 	case codes.OK:
 		v.Ran = true
+		if warning := partial.Warning(trailer); warning != "" {
+			f.Errors = append(f.Errors, diagnosis.Sentence(warning))
+		}
 		v.draw(response.GetBlocks())
 	case codes.InvalidArgument:
 		f.badRequest("%s", errorText(err))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/base/usage"
+	"github.com/skerrydb/skerry/internal/partial"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -117,7 +118,7 @@ func (p *Pages) tenant(ctx context.Context, f *frame) tenantView {
 	if v.Name == "" {
 		return v
 	}
-	stats := call(ctx, p.tenants.GetTenant, &metastorev1.GetTenantRequest{TenantId: v.Name})
+	stats := call(partial.Refuse(ctx), p.tenants.GetTenant, &metastorev1.GetTenantRequest{TenantId: v.Name})
 	deletions := call(ctx, p.admin.ListServiceDeletions, &adminv1.ListServiceDeletionsRequest{Tenant: v.Name})
 	status, err := p.admin.Status(ctx, &adminv1.StatusRequest{})
 	if f.failed("The tenant cannot be shown", err) {
