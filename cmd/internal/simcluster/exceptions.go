@@ -4,6 +4,11 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"google.golang.org/grpc/metadata"
+
+	"github.com/skerrydb/skerry/internal/partial"
+	"github.com/skerrydb/skerry/proto/blockobject"
 )
 
 // This file has all exceptions to the model's rules. The manual states each of them, on the page that its comment names.
@@ -11,6 +16,15 @@ import (
 // incomplete reports whether a query overlapped a restore or recovery. Results are incomplete until the index has caught up with the
 // bucket (recovery.md).
 func (m *model) incomplete(call time.Time) bool { return m.restores.since(call) }
+
+// mayBeLeftOut reports whether a response is marked as partial, and the profile came through a stream that may be
+// lost (guarantees.md). All rules against doubled and deleted data still apply to such a response.
+func (m *model) mayBeLeftOut(d *datum, trailer metadata.MD) bool {
+	return len(trailer[partial.Trailer]) > 0 && slices.ContainsFunc(d.objects, func(o *object) bool {
+		at, _ := blockobject.Parse(o.name)
+		return o.level == 0 && (m.healthyShard == nil || !m.healthyShard(at.Shard))
+	})
+}
 
 // mayLag reports whether a query may have gone to a mirror's target before the profile was copied there (switching.md).
 func (m *model) mayLag(d *datum, call time.Time) bool {

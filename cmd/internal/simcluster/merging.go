@@ -33,13 +33,17 @@ func (s *simulation) toggleMerging(ctx context.Context) {
 }
 
 func (c *cluster) setMerging(ctx context.Context, on bool) error {
+	return c.changeSettings(ctx, func(s *clusterv1.Settings) { s.Merging = on })
+}
+
+func (c *cluster) changeSettings(ctx context.Context, edit func(*clusterv1.Settings)) error {
 	state, err := c.state(ctx)
 	if err != nil || c.playsPyroscope {
 		return err
 	}
 	change := &raftlogv1.ChangeSettings{Before: cmp.Or(state.GetMap().GetCluster().GetSettings(), &clusterv1.Settings{})}
 	change.Settings = proto.CloneOf(change.Before)
-	change.Settings.Merging = on
+	edit(change.Settings)
 	operation := &nodev1.OperateRequest{Action: &nodev1.OperateRequest_ChangeSettings{ChangeSettings: change}}
 	_, err = c.operate(ctx, operation)
 	return err

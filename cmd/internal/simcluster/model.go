@@ -7,8 +7,10 @@ import (
 	"time"
 
 	"github.com/oklog/ulid/v2"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/skerrydb/skerry/internal/history"
+	"github.com/skerrydb/skerry/internal/partial"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
@@ -29,6 +31,7 @@ const (
 	RuleSuperseded   Rule = "superseded and lost nodes stop"
 	RuleCommand      Rule = "a command does its job"
 	RuleServes       Rule = "the cluster serves after faults end"
+	RuleIsolated     Rule = "a lost group harms nobody else"
 )
 
 // Operators never remove data of the first steadyTenants tenants. Package history requires that, so it checks only their queries.
@@ -125,6 +128,8 @@ type model struct {
 	synced              time.Time
 	// paused is when the cluster acknowledged a pause of compaction. It is zero once an operator has started to resume compaction.
 	paused time.Time
+	// healthyShard is set during an outage of which the model knows the lost groups.
+	healthyShard func(shard uint32) bool
 }
 
 // activity records how many tasks of one kind are running, and when the last one ended.
@@ -233,7 +238,7 @@ func (m *model) pastPeriod(idTime, dataEnd time.Time, period time.Duration) bool
 }
 
 // judgeBlocks checks the response to a query for all of a tenant's data.
-func (m *model) judgeBlocks(t *tenant, call time.Time, blocks []*metastorev1.BlockMeta) {
+func (m *model) judgeBlocks(t *tenant, call time.Time, blocks []*metastorev1.BlockMeta, trailer metadata.MD) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.incomplete(call) {
@@ -261,9 +266,13 @@ func (m *model) judgeBlocks(t *tenant, call time.Time, blocks []*metastorev1.Blo
 		}
 	}
 	for _, d := range t.data {
-		m.judgeDatum(d, call, in[d.Serial])
+		if in[d.Serial] != nil || !m.mayBeLeftOut(d, trailer) {
+			m.judgeDatum(d, call, in[d.Serial])
+		}
 	}
-	m.recordQuery(t, call, in)
+	if partial.Warning(trailer) == "" {
+		m.recordQuery(t, call, in)
+	}
 }
 
 // judgeDatum reports a violation if a query wrongly returned or missed a datum. The object is the one that had the datum, or nil if none did.
@@ -295,7 +304,9 @@ func (m *model) recordQuery(t *tenant, call time.Time, in []*object) {
 }
 
 // judgeSummary checks the response to a label or tenant query. shown holds the response's values, and key returns the value that a datum causes.
-func (m *model) judgeSummary(what string, t *tenant, call time.Time, shown map[string]bool, key func(*datum) string) {
+func (m *model) judgeSummary(
+	what string, t *tenant, call time.Time, trailer metadata.MD, shown map[string]bool, key func(*datum) string,
+) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.incomplete(call) {
@@ -304,7 +315,7 @@ func (m *model) judgeSummary(what string, t *tenant, call time.Time, shown map[s
 	possible := map[string]bool{}
 	for _, d := range t.data {
 		want := m.expect(d, call)
-		if want == present && !shown[key(d)] {
+		if want == present && !shown[key(d)] && !m.mayBeLeftOut(d, trailer) {
 			m.violate(RuleAgree, fmt.Sprintf("%s omits %s", what, d), t, d.objects...)
 		}
 		possible[key(d)] = possible[key(d)] || want != absent || what != labelQuery && t.mayLookAlive()

@@ -39,6 +39,8 @@ type Plan struct {
 	// Steps lists more operations than the run has time for, so that it never runs out.
 	Steps  []Step
 	Faults []Fault
+	// Outages is the number of groups that lose their majority in turn, after the steps and faults.
+	Outages int
 }
 
 // Step is one operation.
@@ -111,6 +113,9 @@ func NewPlan(o Options) (Plan, error) {
 	}
 	if o.Length > retentionCycle {
 		p.Steps = []Step{{Operation: "retention", Pause: 10 * time.Minute, Focus: Focus{Tenant: steadyTenants}}}
+	}
+	if o.Seed%3 == 2 {
+		p.Outages = 1
 	}
 	var focus Focus
 	for i, name := range o.operations(random, int(4*o.Length/s.operation)) {

@@ -9,6 +9,10 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/skerrydb/skerry/internal/partial"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
@@ -45,7 +49,7 @@ func (s *simulation) call(ctx context.Context, by client, kind string, timeout t
 func (s *simulation) read(ctx context.Context, t *tenant) {
 	summaries := []func(context.Context, *cluster, *tenant) error{s.queryLabels, s.queryTenant, s.queryTenants}
 	for sleep(ctx, rand.N(2*s.scale.query)) {
-		if _, err := s.queryBlocks(ctx, t); err != nil {
+		if _, err := s.queryAsFrontend(ctx, t); err != nil {
 			continue
 		}
 		if i := rand.N(3 * len(summaries)); i < len(summaries) {
@@ -83,9 +87,12 @@ func (s *simulation) burst(ctx context.Context, written *tenant) {
 		reading.Go(func() {
 			for sleep(ctx, rand.N(2*bucketLatency)) && time.Since(began) < 3*bucketLatency {
 				call := time.Now()
-				if response, err := ask(ctx, client.QueryMetadata, request); err == nil {
-					s.model.judgeBlocks(t, call, response.GetBlocks())
+				var trailer metadata.MD
+				limited, cancel := context.WithTimeout(ctx, queryTimeout)
+				if response, err := client.QueryMetadata(limited, request, grpc.Trailer(&trailer)); err == nil {
+					s.model.judgeBlocks(t, call, response.GetBlocks(), trailer)
 				}
+				cancel()
 			}
 		})
 	}
@@ -98,12 +105,19 @@ func (s *simulation) everything(t *tenant) *metastorev1.QueryMetadataRequest {
 	}
 }
 
-func (s *simulation) queryBlocks(ctx context.Context, t *tenant) (blocks []*metastorev1.BlockMeta, err error) {
+// queryBlocks returns all blocks of a tenant, or fails.
+func (s *simulation) queryBlocks(ctx context.Context, t *tenant) ([]*metastorev1.BlockMeta, error) {
+	return s.queryAsFrontend(partial.Refuse(ctx), t)
+}
+
+// queryAsFrontend is like queryBlocks, but accepts a partial response.
+func (s *simulation) queryAsFrontend(ctx context.Context, t *tenant) (blocks []*metastorev1.BlockMeta, err error) {
 	err = s.call(ctx, readers, "queries of "+t.name, queryTimeout, func(ctx context.Context, c *cluster) error {
 		call := time.Now()
-		response, err := c.query.QueryMetadata(ctx, s.everything(t))
+		var trailer metadata.MD
+		response, err := c.query.QueryMetadata(ctx, s.everything(t), grpc.Trailer(&trailer))
 		if blocks = response.GetBlocks(); err == nil {
-			s.model.judgeBlocks(t, call, blocks)
+			s.model.judgeBlocks(t, call, blocks, trailer)
 			s.queries.Add(1)
 		}
 		return err
@@ -113,9 +127,10 @@ func (s *simulation) queryBlocks(ctx context.Context, t *tenant) (blocks []*meta
 
 func (s *simulation) queryLabels(ctx context.Context, c *cluster, t *tenant) error {
 	call, all := time.Now(), s.everything(t)
+	var trailer metadata.MD
 	response, err := c.query.QueryMetadataLabels(ctx, &metastorev1.QueryMetadataLabelsRequest{
 		TenantId: all.TenantId, Query: all.Query, StartTime: all.StartTime, EndTime: all.EndTime, Labels: []string{batchLabel},
-	})
+	}, grpc.Trailer(&trailer))
 	if err != nil {
 		return err
 	}
@@ -125,18 +140,19 @@ func (s *simulation) queryLabels(ctx context.Context, c *cluster, t *tenant) err
 			shown[label.GetValue()] = label.GetValue() != "" // A tenant-wide index lacks the label.
 		}
 	}
-	s.model.judgeSummary(labelQuery, t, call, shown, (*datum).batch)
+	s.model.judgeSummary(labelQuery, t, call, trailer, shown, (*datum).batch)
 	return nil
 }
 
 func (s *simulation) queryTenant(ctx context.Context, c *cluster, t *tenant) error {
 	call := time.Now()
-	response, err := c.tenants.GetTenant(ctx, &metastorev1.GetTenantRequest{TenantId: t.name})
+	var trailer metadata.MD
+	response, err := c.tenants.GetTenant(ctx, &metastorev1.GetTenantRequest{TenantId: t.name}, grpc.Trailer(&trailer))
 	if err != nil {
 		return err
 	}
 	stats := response.GetStats()
-	s.model.judgeSummary("GetTenant", t, call, map[string]bool{"data": stats.GetDataIngested()}, func(d *datum) string {
+	s.model.judgeSummary("GetTenant", t, call, trailer, map[string]bool{"data": stats.GetDataIngested()}, func(d *datum) string {
 		if at := d.made.UnixMilli(); at < stats.GetOldestProfileTime() || at > stats.GetNewestProfileTime() {
 			return "data outside of the time range"
 		}
@@ -150,7 +166,7 @@ func (s *simulation) queryTenants(ctx context.Context, c *cluster, t *tenant) er
 	response, err := c.tenants.GetTenants(ctx, &metastorev1.GetTenantsRequest{})
 	if err == nil {
 		shown := map[string]bool{"data": slices.Contains(response.GetTenantIds(), t.name)}
-		s.model.judgeSummary("GetTenants", t, call, shown, func(*datum) string { return "data" })
+		s.model.judgeSummary("GetTenants", t, call, nil, shown, func(*datum) string { return "data" })
 	}
 	return err
 }

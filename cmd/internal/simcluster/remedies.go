@@ -8,6 +8,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
+	"github.com/skerrydb/skerry/internal/partial"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
@@ -59,7 +60,7 @@ func (o *operation) considerOverlaps(report *recovery.ScanReport) {
 	defer conn.Close()
 	m, listed := o.model, map[*datum]bool{}
 	for _, t := range m.tenants {
-		response, err := ask(o.life, metastorev1.NewMetadataQueryServiceClient(conn).QueryMetadata, o.everything(t))
+		response, err := ask(partial.Refuse(o.life), metastorev1.NewMetadataQueryServiceClient(conn).QueryMetadata, o.everything(t))
 		if err != nil {
 			return
 		}

@@ -53,7 +53,7 @@ func TestSharedQueriesAreFreshAndApart(t *testing.T) {
 								}
 							}
 						}
-						s.model.judgeBlocks(tenant, call, response.GetBlocks())
+						s.model.judgeBlocks(tenant, call, response.GetBlocks(), nil)
 						s.queries.Add(1)
 					}
 				})

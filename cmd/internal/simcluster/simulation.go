@@ -140,12 +140,16 @@ func (s *simulation) run() {
 	defer cancel()
 	faults.Go(func() { s.injectFaults(eventful, s.plan.Faults) })
 	faults.Go(func() { s.toggleMerging(eventful) })
+	faults.Go(func() { s.togglePartial(eventful) })
 	sleep(eventful, recoveryTime)
 	s.followSteps(eventful)
 	faults.Wait()
 	sleep(s.life, recoveryTime+5*s.scale.query)
 	if s.plan.Seed%3 == 1 {
 		s.stallJobs()
+	}
+	if s.plan.Outages > 0 {
+		s.loseGroups()
 	}
 	stopWriting()
 	flushing.Wait()
