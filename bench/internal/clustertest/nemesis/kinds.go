@@ -90,6 +90,7 @@ func kinds() []kind {
 		{name: "pause move", class: operator, least: 0, most: 3 * second, strike: pauseMove},
 		{name: "cancel move", class: operator, strike: cancelMove},
 		{name: "long outage", class: process, long: true, least: 15 * second, most: 25 * second, strike: killing(func(int) int { return 1 })},
+		{name: "lost group", class: process, alone: true, long: true, needs: needsJudge, strike: loseGroup},
 		{name: "restart all with clocks ahead", class: clock, alone: true, long: true, least: 3 * second, most: 8 * second, strike: restartAhead},
 		{name: "flipped bit in table", class: disk, alone: true, long: true, least: 3 * second, most: 8 * second, strike: flipping(".sst")},
 		{name: "flipped bit in journal", class: disk, alone: true, long: true, least: 3 * second, most: 8 * second, strike: flipping(".journal")},

@@ -61,6 +61,8 @@ type Options struct {
 	// BeginRecovery is called before a recovery rolls the index back. The function that it returns is called once the index is
 	// complete again. It is needed only with Bucket.
 	BeginRecovery func() (end func())
+	// JudgeOutage checks the clients' calls while only the given ranges are served. The fault "lost group" needs it.
+	JudgeOutage func(ctx context.Context, served []*clusterv1.Range) error
 }
 
 // Nemesis injects faults into a cluster. Only Counts, Faults, Missed and Upgrading are safe for concurrent use.

@@ -155,6 +155,7 @@ func run(t *testing.T, p plan) {
 	defer w.Close()
 	options := nemesis.Options{Seed: *seed, Kinds: p.kinds, Log: openLog(t, p), Ahead: *ahead, Rebalance: *balance, Scale: *scale != 0}
 	options.Long, options.Bucket, options.BeginRecovery = long, bucket, w.BeginRecovery
+	options.JudgeOutage = w.JudgeOutage
 	if *backups {
 		options.Backups = filepath.Join(dir, "backups")
 		if err := os.MkdirAll(options.Backups, 0o755); err != nil {

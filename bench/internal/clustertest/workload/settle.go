@@ -14,13 +14,7 @@ import (
 func (w *Workload) Settle(ctx context.Context, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	var additions []*addition
-	for range w.options.Shards {
-		additions = append(additions, w.segment(w.segments.Add(1)-1))
-		for tenant := range w.blocks {
-			additions = append(additions, w.tenantBlock(uint32(w.options.Tenants+tenant), w.blocks[tenant].Add(1)-1))
-		}
-	}
+	additions := w.everywhere()
 	if err := w.all(ctx, len(additions), func(ctx context.Context, c *client, i int) error {
 		if err := c.add(ctx, additions[i]); err != nil {
 			return fmt.Errorf("add to shard %d of %q: %w", additions[i].block.GetShard(), additions[i].block.TenantName(), err)
@@ -35,6 +29,17 @@ func (w *Workload) Settle(ctx context.Context, timeout time.Duration) error {
 		}
 		return nil
 	})
+}
+
+// everywhere returns new blocks for every tenant and shard.
+func (w *Workload) everywhere() (additions []*addition) {
+	for range w.options.Shards {
+		additions = append(additions, w.segment(w.segments.Add(1)-1))
+		for tenant := range w.blocks {
+			additions = append(additions, w.tenantBlock(uint32(w.options.Tenants+tenant), w.blocks[tenant].Add(1)-1))
+		}
+	}
+	return additions
 }
 
 // all runs the given number of tasks concurrently, and retries each until it succeeds. If the context ends first, it returns the last

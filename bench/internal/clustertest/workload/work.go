@@ -87,6 +87,9 @@ func (c *client) poll(ctx context.Context) {
 	for _, update := range request.GetStatusUpdates() {
 		if update.GetCompactedBlocks() != nil {
 			c.Jobs.Complete(history.Completion{Job: historyName(c.jobs[update.GetName()]), Token: update.GetToken(), Call: began, Return: ended})
+			if err == nil {
+				c.noteCompleted(c.jobs[update.GetName()])
+			}
 		}
 	}
 	if err != nil {

@@ -102,13 +102,15 @@ type Workload struct {
 	// The longest call of each kind.
 	slowest map[string]time.Duration
 	faults  []string // responses that no injected fault explains
+	// completed counts the results in successful polls.
+	completed map[place]int
 }
 
 // New connects to the routers. Close must be called.
 func New(options Options) (*Workload, error) {
 	w := &Workload{
 		options: options.withDefaults(), clock: history.NewClock(), counts: map[string]int{}, errors: map[string]error{},
-		slowest: map[string]time.Duration{},
+		slowest: map[string]time.Duration{}, completed: map[place]int{},
 	}
 	if len(w.options.Routers) == 0 {
 		return nil, errors.New("no routers")
