@@ -20,10 +20,11 @@ import (
 )
 
 const (
-	// rewritesMax limits a group's jobs that rewrite blocks. New jobs are created once per Options.Interval.
-	rewritesMax = 512
+	// rewritesMax limits a group's jobs that rewrite blocks. New jobs are created once per Options.Interval. A tenant gets
+	// no more of them than stay free, so the next tenant finds room (invariant room-is-left).
+	rewritesMax = 1024
 	// stepsMax limits the blocks of one tenant that a leader looks at per interval.
-	stepsMax = 2 * rewritesMax
+	stepsMax = rewritesMax
 	// A tenant is scanned again after a quarter of the time since its last deletion, but at least every rescanMax. Later scans find blocks that were busy or
 	// whose rewrite failed, and blocks that have since arrived through a transfer, a range move, a rebuild or an undo of retention.
 	rescanMax = time.Hour
@@ -42,6 +43,8 @@ type rewriter struct {
 	ranges  []*clusterv1.RangeRef
 	room    int
 	stalled []*nodev1.Stall
+	// jobs counts the rewrites of each tenant.
+	jobs map[string]int
 }
 
 // backlog holds the blocks with deleted services that the last scan of a tenant has found, and that have not been handled yet.
@@ -79,7 +82,7 @@ func (d *Deletions) rewriteBlocks(ctx context.Context, g *raft.Replica) {
 // pass calls work once for each tenant that has deleted services. It returns the last error.
 func (r *rewriter) pass(ctx context.Context) error {
 	records, now := map[string]*raftlogv1.Deletion{}, int64(0)
-	r.ranges, r.room = nil, rewritesMax
+	r.ranges, r.room, r.jobs = nil, rewritesMax, map[string]int{}
 	err := r.group.Inspect(func(v statemachine.View) error {
 		err := v.EachServiceDeletion(func(tenant string, record *raftlogv1.Deletion) { records[tenant] = record })
 		if v.Paused || len(records) == 0 || err != nil {
@@ -91,13 +94,16 @@ func (r *rewriter) pass(ctx context.Context) error {
 				r.ranges = append(r.ranges, &clusterv1.RangeRef{Keyspace: own.GetKeyspace(), Lo: own.GetLo(), Hi: own.GetHi(), Epoch: own.GetEpoch()})
 			}
 		}
-		totals, err := v.Jobs.Totals()
-		for _, total := range totals {
-			if total.Level == queue.Levels {
-				r.room -= int(total.Jobs)
+		for _, inProgress := range []bool{false, true} {
+			for state, err := range v.Jobs.List(queue.Levels, inProgress, 0) {
+				if err != nil {
+					return err
+				}
+				r.room--
+				r.jobs[state.GetJob().GetTenant()]++
 			}
 		}
-		return err
+		return nil
 	})
 	if len(r.ranges) == 0 || err != nil {
 		return err
@@ -158,14 +164,14 @@ func (r *rewriter) work(ctx context.Context, tenant string, b *backlog, record *
 			return err
 		}
 		b.blocks = b.blocks[1:]
-		if b.found > rewritesMax { // The blocks advance only as jobs end, which may take hours.
+		if b.found > rewritesMax/2 { // The blocks advance only as jobs end, which may take hours.
 			b.since = time.Now()
 		}
 	}
 	return nil
 }
 
-// handle removes a block, or creates the job that rewrites it. It returns false if the block must wait because the group has too many such jobs.
+// handle removes a block, or creates the job that rewrites it. It returns false if the block must wait because its tenant has too many such jobs.
 func (r *rewriter) handle(ctx context.Context, tenant string, c candidate, deleted raftlogv1.ServiceCutoffs, stopped bool) (bool, error) {
 	at := slices.IndexFunc(r.ranges, func(ref *clusterv1.RangeRef) bool { return ref.Contains(clusterv1.TenantPoint(tenant, c.shard)) })
 	if at < 0 {
@@ -185,10 +191,11 @@ func (r *rewriter) handle(ctx context.Context, tenant string, c candidate, delet
 		removal := &raftlogv1.RemoveBlocks{Tenant: tenant, Shard: c.shard, Blocks: ids}
 		_, err = r.Remove(ctx, &nodev1.RemoveBlocksRequest{GroupId: r.group.GroupID, Range: ref, Blocks: removal})
 	case stopped, r.hasJob(metastorev1.JobName(ids, tenant, c.shard, c.level)):
-	case r.room <= 0:
+	case r.jobs[tenant] >= r.room:
 		return false, nil
 	default:
 		r.room--
+		r.jobs[tenant]++
 		job := &raftlogv1.CompactionJob{Tenant: tenant, Shard: c.shard, Level: c.level, Sources: ids}
 		for _, d := range block.GetDatasets() {
 			service := block.StringAt(d.GetName())
