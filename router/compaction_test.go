@@ -329,7 +329,7 @@ func TestManyUpdates(t *testing.T) {
 	wantCode(t, err, codes.InvalidArgument)
 }
 
-func TestLowestLevelFirstAcrossGroups(t *testing.T) {
+func TestSegmentsFirstAcrossGroups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 4, 1, 1)
 		r := c.start(t, Options{})
@@ -345,7 +345,9 @@ func TestLowestLevelFirstAcrossGroups(t *testing.T) {
 				levels = append(levels, job.CompactionLevel)
 			}
 		}
-		if len(levels) != 26 || !slices.IsSorted(levels) {
+		// A response lists its jobs by level.
+		want := slices.Concat(make([]uint32, 10), slices.Repeat([]uint32{2}, 6), slices.Repeat([]uint32{1}, 6), []uint32{2, 2, 1, 1})
+		if !slices.Equal(levels, want) {
 			t.Errorf("jobs came in the order of levels %v", levels)
 		}
 	})

@@ -12,6 +12,8 @@
 //	  a failed job's blocks, after a back-off  ─┘      each with up to 2 tombstones
 //	  tombstones that no such job took in time ──────► jobs without blocks
 //
+// Turns.Make lets tenants take turns above level 0 instead.
+//
 // There is one queue for each level, tenant and shard. The cost of Make does not depend on the length of the queues. It needs one
 // seek and at most BlocksMax+1 rows for each job, and a few seeks for each level. Make also skips rows whose stream has a full
 // outbox, but at most SkipsMax per level.
@@ -58,6 +60,15 @@ type Config struct {
 	// SegmentBytesMax limits the total size of the source objects of a level-0 job. A job always has at least one source. 0 means
 	// no limit. With a limit, the view must implement SizeView.
 	SegmentBytesMax uint64
+	// BlockBytesMax is the same for the higher levels. With a limit, the view must implement BlockSizeView.
+	BlockBytesMax uint64
+}
+
+func (c Config) bytesMax(level uint32) uint64 {
+	if level == 0 {
+		return c.SegmentBytesMax
+	}
+	return c.BlockBytesMax
 }
 
 // Defaults returns Pyroscope's settings, because Pyroscope's workers and dashboards are tuned to them.

@@ -37,6 +37,8 @@ type Partition struct {
 	// Cutoffs are the times up to which services of the tenant were deleted; see CutoffView.
 	Cutoffs []uint64
 	Blocks  []Finished
+	// JobBytes, if not 0, lowers the limit on the total size of a job's sources.
+	JobBytes uint64
 }
 
 // Finished describes a block that may be merged.
@@ -81,7 +83,7 @@ func Merges(p Partition, now planner.Time) ([]Merge, error) {
 			return cmp.Or(cmp.Compare(a.MinTime, b.MinTime), cmp.Compare(a.ID, b.ID))
 		})
 		for len(blocks) > 0 {
-			n := fitting(blocks)
+			n := fitting(blocks, min(cmp.Or(p.JobBytes, mergeJobBytes), mergeJobBytes))
 			// Jobs of equal size leave no remainder that is too small to merge.
 			if jobs := (len(blocks) + n - 1) / n; len(blocks) >= jobs*MergeSourcesMin {
 				n = (len(blocks) + jobs - 1) / jobs
@@ -108,7 +110,7 @@ func (p Partition) due(now planner.Time) bool {
 
 // fitting returns how many of the first blocks fit into one job, and at least 1. Sizes and times come from clients, so
 // the comparisons avoid overflows.
-func fitting(blocks []Finished) int {
+func fitting(blocks []Finished, bytesMax uint64) int {
 	var bytes, profiles, symbols float64
 	for n, b := range blocks {
 		bytes += float64(b.Bytes)
@@ -116,7 +118,7 @@ func fitting(blocks []Finished) int {
 		symbols = max(symbols, float64(b.SymbolBytes))
 		// Blocks share most of their symbols. In measurements, those of a result grew by less than this cube root.
 		dataset := profiles + symbols*math.Cbrt(float64(n+1))
-		tooLarge := bytes > mergeJobBytes || dataset > mergeDatasetBytes
+		tooLarge := bytes > float64(bytesMax) || dataset > mergeDatasetBytes
 		tooLong := uint64(b.MaxTime-blocks[0].MinTime) > uint64(mergeSpanMax.Milliseconds())
 		if n == mergeSourcesMax || tooLarge || tooLong {
 			return max(1, n)

@@ -37,6 +37,7 @@ func TestMerges(t *testing.T) {
 		"large datasets":     {each(func(b *Finished) { b.ProfileBytes = mergeDatasetBytes / 2 }), time.Hour, "[]"},
 		"many symbols":       {each(func(b *Finished) { b.SymbolBytes = mergeDatasetBytes / 2 }), time.Hour, "[7 7 7]"},
 		"many services":      {each(func(b *Finished) { b.Bytes = mergeJobBytes / 6 }), time.Hour, "[6 5 5 5]"},
+		"job-bytes":          {func(p *Partition) { p.JobBytes = 14_000 }, time.Hour, "[7 7 7]"},
 		"unknown sizes":      {each(func(b *Finished) { b.Bytes = 0 }), time.Hour, "[]"},
 		"an impossible size": {func(p *Partition) { p.Blocks[7].Bytes = math.MaxUint64 }, time.Hour, "[7 13]"},
 		"a date in future":   {func(p *Partition) { p.Blocks[7].MaxTime = math.MaxInt64 }, time.Hour, "[7 13]"},

@@ -16,7 +16,7 @@ import (
 // Plan lists the jobs to create. It is valid only while its source blocks are still queued; otherwise the state machine rejects
 // it.
 type Plan struct {
-	// Jobs is in creation order: lowest level first, then oldest first.
+	// Jobs is in creation order: lowest level first, then oldest first. Turns changes the order above level 0.
 	Jobs []Job
 	// Stopped explains why the plan has no more jobs: CapacityUsed, NothingDue, OutboxFull or SkipLimit.
 	Stopped planner.Reason
@@ -44,12 +44,22 @@ type Job struct {
 // Make plans at most jobsMax jobs.
 func Make(view View, config Config, now planner.Time, jobsMax int) (Plan, error) {
 	m := maker{view: view, config: config, now: now, jobsMax: jobsMax}
+	return m.make(func() error { return nil })
+}
+
+// make plans level by level. The given function may plan jobs ahead of level 1.
+func (m *maker) make(afterSegments func() error) (Plan, error) {
 	m.plan.Stopped = planner.Reason{Code: planner.NothingDue}
-	for level := range config.Levels {
+	m.taken, m.retried = map[queueID]Place{}, map[string]bool{}
+	for level := range m.config.Levels {
 		if m.full() {
 			break
 		}
-		if err := m.level(uint32(level)); err != nil {
+		err := m.level(uint32(level))
+		if level == 0 && err == nil {
+			err = afterSegments()
+		}
+		if err != nil {
 			return Plan{}, fmt.Errorf("plan level %d: %w", level, err)
 		}
 	}
@@ -57,7 +67,7 @@ func Make(view View, config Config, now planner.Time, jobsMax int) (Plan, error)
 		return Plan{}, fmt.Errorf("plan deletions: %w", err)
 	}
 	if m.full() {
-		m.plan.Stopped = planner.Reason{Code: planner.CapacityUsed, Want: int64(jobsMax)}
+		m.plan.Stopped = planner.Reason{Code: planner.CapacityUsed, Want: int64(m.jobsMax)}
 	}
 	return m.plan, nil
 }
@@ -68,6 +78,9 @@ type maker struct {
 	now     planner.Time
 	jobsMax int
 	plan    Plan
+	// taken holds the last block that the plan has taken from each queue, and retried the names of its batches.
+	taken   map[queueID]Place
+	retried map[string]bool
 
 	// rules holds the limits of the level being planned. The fields below are also reset for each level.
 	rules Level
@@ -78,6 +91,11 @@ type maker struct {
 	// skipped counts the rows skipped because of a full outbox. outboxFull caches View.OutboxFull by shard.
 	skipped    int
 	outboxFull map[uint32]bool
+}
+
+type queueID struct {
+	tenant       string
+	shard, level uint32
 }
 
 func (m *maker) full() bool { return len(m.plan.Jobs) >= m.jobsMax }
@@ -107,6 +125,9 @@ func (m *maker) readReturned(level uint32) error {
 		}
 		if batch.NotBefore > m.now || len(m.plan.Jobs)+len(m.returned) >= m.jobsMax {
 			break
+		}
+		if len(m.retried) > 0 && m.retried[batch.Name()] {
+			continue
 		}
 		if blocked, err := m.blocked(level, batch.Shard); err != nil {
 			return err
@@ -162,7 +183,7 @@ func (m *maker) visit(key Key) (more bool, err error) {
 	if blocked {
 		return !m.skip(), nil
 	}
-	return true, m.take(openKey{Key: key})
+	return true, m.take(key)
 }
 
 // drain plans jobs for two kinds of pending work: partly consumed queues, and batches of failed jobs. It takes only the work that
@@ -178,10 +199,10 @@ func (m *maker) drain(until *Key) error {
 			m.retry(m.returned[0])
 			m.returned = m.returned[1:]
 		case len(m.open) > 0:
-			if until != nil && compareKeys(m.open[0].Key, *until) > 0 {
+			if until != nil && compareKeys(m.open[0], *until) > 0 {
 				return nil
 			}
-			if err := m.take(heap.Pop(&m.open).(openKey)); err != nil {
+			if err := m.take(heap.Pop(&m.open).(Key)); err != nil {
 				return err
 			}
 		default:
@@ -192,6 +213,7 @@ func (m *maker) drain(until *Key) error {
 }
 
 func (m *maker) retry(batch Batch) {
+	m.retried[batch.Name()] = true
 	m.add(Job{
 		Tenant: batch.Tenant, Shard: batch.Shard, Level: batch.Level,
 		Sources: batch.Blocks, Attempts: batch.Attempts,
@@ -200,11 +222,13 @@ func (m *maker) retry(batch Batch) {
 }
 
 // take plans one job from the remaining blocks of a queue, or several jobs if a deletion's cutoff time falls between the blocks.
-func (m *maker) take(key openKey) error {
-	batch, next, closed, err := m.batch(key)
+func (m *maker) take(key Key) error {
+	queue := queueID{key.Tenant, key.Shard, key.Level}
+	batch, next, closed, err := m.batch(key, m.taken[queue])
 	if err != nil || len(batch) == 0 {
 		return err
 	}
+	key.Oldest = batch[0].At // the key may be from an earlier plan
 	reason := planner.Reason{Have: int64(len(batch)), At: key.Oldest}
 	switch {
 	case len(batch) == m.rules.BlocksMax, next != nil && !closed:
@@ -228,11 +252,12 @@ func (m *maker) take(key openKey) error {
 		job.Sources, job.Reason.Have = part, int64(len(part))
 		m.add(job)
 	}
+	m.taken[queue] = batch[len(batch)-1]
 	if next == nil {
 		return nil
 	}
 	key.Blocks -= len(batch)
-	key.Oldest, key.after = next.At, batch[len(batch)-1]
+	key.Oldest = next.At
 	if m.aged(key.Oldest) || key.Blocks >= m.rules.BlocksMax {
 		heap.Push(&m.open, key)
 	}
@@ -243,10 +268,10 @@ func (m *maker) aged(oldest planner.Time) bool { return oldest.Add(m.rules.AgeMa
 
 // batch reads the blocks of one job, and also returns the next queued block, if any. The boolean result is true if that next block
 // was left out of the job because of SpanMax, the limit on how far apart the creation times of a job's blocks may be.
-func (m *maker) batch(key openKey) (batch []Place, next *Place, closed bool, err error) {
+func (m *maker) batch(key Key, after Place) (batch []Place, next *Place, closed bool, err error) {
 	var span span
 	var bytes uint64
-	for place, err := range m.view.Blocks(key.Level, key.Tenant, key.Shard, key.after) {
+	for place, err := range m.view.Blocks(key.Level, key.Tenant, key.Shard, after) {
 		if err != nil {
 			return nil, nil, false, err
 		}
@@ -260,12 +285,12 @@ func (m *maker) batch(key openKey) (batch []Place, next *Place, closed bool, err
 		if !fits {
 			return batch, &place, true, nil
 		}
-		size, err := m.countedBytes(key.Key, place)
+		size, err := m.countedBytes(key, place)
 		if err != nil {
 			return nil, nil, false, err
 		}
 		bytes += size
-		if len(batch) > 0 && bytes > m.config.SegmentBytesMax {
+		if len(batch) > 0 && bytes > m.config.bytesMax(key.Level) {
 			return batch, &place, false, nil
 		}
 		batch = append(batch, place)
@@ -273,16 +298,18 @@ func (m *maker) batch(key openKey) (batch []Place, next *Place, closed bool, err
 	return batch, nil, false, nil
 }
 
-// countedBytes returns the size that a block counts towards SegmentBytesMax.
-func (m *maker) countedBytes(key Key, place Place) (uint64, error) {
-	if m.config.SegmentBytesMax == 0 || key.Level != 0 || key.Tenant != "" {
+// countedBytes returns the size that a block counts towards the size limit of its job.
+func (m *maker) countedBytes(key Key, place Place) (size uint64, err error) {
+	if m.config.bytesMax(key.Level) == 0 {
 		return 0, nil
 	}
-	sizes, ok := m.view.(SizeView)
-	if !ok {
-		return 0, errors.New("a size limit for jobs is set, but the view of the compaction queues cannot report the sizes of segments")
+	if sizes, ok := m.view.(BlockSizeView); ok {
+		size, err = sizes.BlockBytes(key.Tenant, key.Shard, place.ID)
+	} else if sizes, ok := m.view.(SizeView); ok && key.Level == 0 {
+		size, err = sizes.SegmentBytes(key.Shard, place.ID)
+	} else {
+		err = errors.New("a size limit for jobs is set, but the view of the compaction queues cannot report the sizes of blocks")
 	}
-	size, err := sizes.SegmentBytes(key.Shard, place.ID)
 	return min(size, math.MaxUint64/2/uint64(m.rules.BlocksMax)), err // so that the sum cannot overflow
 }
 
@@ -292,21 +319,15 @@ func (m *maker) add(job Job) {
 	m.plan.Jobs = append(m.plan.Jobs, job)
 }
 
-// openKey is a queue from which this plan has already taken some blocks, together with the position of the last block taken.
-type openKey struct {
-	Key
-	after Place
-}
-
 // openKeys is a heap of partly consumed queues, in the order of View.OldestKeys.
-type openKeys []openKey
+type openKeys []Key
 
 func (o openKeys) Len() int           { return len(o) }
-func (o openKeys) Less(i, j int) bool { return compareKeys(o[i].Key, o[j].Key) < 0 }
+func (o openKeys) Less(i, j int) bool { return compareKeys(o[i], o[j]) < 0 }
 func (o openKeys) Swap(i, j int)      { o[i], o[j] = o[j], o[i] }
 
 // Push implements heap.Interface.
-func (o *openKeys) Push(x any) { *o = append(*o, x.(openKey)) }
+func (o *openKeys) Push(x any) { *o = append(*o, x.(Key)) }
 
 // Pop implements heap.Interface.
 func (o *openKeys) Pop() any {

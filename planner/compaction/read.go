@@ -34,6 +34,12 @@ type SizeView interface {
 	SegmentBytes(shard uint32, id string) (uint64, error)
 }
 
+// BlockSizeView is a View that also knows the sizes of blocks of any level.
+type BlockSizeView interface {
+	// BlockBytes returns the size of a block's object, or 0 if there is no such block.
+	BlockBytes(tenant string, shard uint32, id string) (uint64, error)
+}
+
 // Key describes one compaction queue. A queue holds the waiting blocks of one tenant (empty for segments), data shard and level.
 type Key struct {
 	Tenant string

@@ -15,11 +15,11 @@ import (
 )
 
 const (
-	// ageTolerance is how much the due work of two groups may differ in age and still count as equally urgent, at the same
-	// compaction level. Without this tolerance, every router would send its workers to the one group with the oldest block, and
-	// that group would change at nearly every poll.
+	// ageTolerance is how much the due work of two groups may differ in age and still count as equally urgent. Without this
+	// tolerance, every router would send its workers to the one group with the oldest block, and that group would change at
+	// nearly every poll.
 	ageTolerance = 5 * time.Second
-	// Work of lower levels goes first, which could starve a group that only has work of higher levels. Such a group becomes
+	// Segments go first, which could starve a group that only has work of higher levels. Such a group becomes
 	// overdue after waiting for overdueAfter. A fraction 1/overdueShare of all slots is reserved for overdue groups.
 	overdueAfter = 30 * time.Second
 	overdueShare = 4
@@ -29,7 +29,8 @@ const (
 type Work struct {
 	Level uint32
 	Jobs  int
-	// Oldest is when the oldest of this work was queued.
+	// Oldest is when the oldest of this work was queued. Above level 0 it is no earlier than the time since which the group's
+	// next tenant has waited for its turn.
 	Oldest time.Time
 }
 
@@ -60,8 +61,8 @@ type Offer struct {
 	Slots int
 }
 
-// Choose divides the slots of a poll among groups, lowest level first and oldest work first within a level. Each group hands out
-// its own jobs in the same order, so a tenant's share of the workers does not depend on the size of its group.
+// Choose divides the slots of a poll among groups, segments first and then all other levels together, each oldest first. So the
+// tenant that has waited longest for its turn is next, whatever the size of its group.
 //
 // Groups without due work get no offer. If any group gets one, the offers add up to the poll's slots.
 func Choose(groups []Group, poll Poll, now time.Time) []Offer {
@@ -83,7 +84,7 @@ func Choose(groups []Group, poll Poll, now time.Time) []Offer {
 	// A fraction of the slots is reserved for overdue groups. Round their number up or down at random, so that workers with few
 	// slots also serve overdue groups.
 	reserved := (poll.Slots + int(poll.Seed%overdueShare)) / overdueShare
-	late := overdue(groups, queue[0].Level, now)
+	late := overdue(groups, now)
 	for _, group := range late[:min(len(late), reserved)] {
 		give(group.ID, 1)
 	}
@@ -127,18 +128,18 @@ func byUrgency(groups []Group, poll Poll) []candidate {
 		}
 	}
 	slices.SortFunc(queue, func(a, b candidate) int {
-		return cmp.Or(cmp.Compare(a.Level, b.Level), a.Oldest.Compare(b.Oldest), cmp.Compare(a.group, b.group))
+		return cmp.Or(cmp.Compare(min(a.Level, 1), min(b.Level, 1)), a.Oldest.Compare(b.Oldest), cmp.Compare(a.group, b.group))
 	})
 	return queue
 }
 
-// overdue lists the groups that have waited too long for an offer and that only have work above the given compaction level. The
-// group with the longest wait comes first. Groups with work at the given level are left out: within a level the oldest work goes
-// first, so they will get their turn anyway.
-func overdue(groups []Group, level uint32, now time.Time) []Group {
+// overdue lists the groups that have waited too long for an offer and that only have work above level 0. The group with the
+// longest wait comes first. Besides segments, a leader of an earlier release can hold them up, because it reports the whole age
+// of a backlog.
+func overdue(groups []Group, now time.Time) []Group {
 	var late []Group
 	for _, group := range groups {
-		if len(group.Due) > 0 && group.Due[0].Level > level && group.Offered == 0 && now.Sub(group.WaitingSince) > overdueAfter {
+		if len(group.Due) > 0 && group.Due[0].Level > 0 && group.Offered == 0 && now.Sub(group.WaitingSince) > overdueAfter {
 			late = append(late, group)
 		}
 	}

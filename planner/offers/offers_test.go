@@ -34,11 +34,14 @@ func TestChoose(t *testing.T) {
 		"the oldest work gets all slots": {
 			[]Group{group(1, work(1, 9, minute)), group(2, work(1, 9, hour))}, Poll{Slots: 4}, []Offer{{2, 4}},
 		},
-		"the lowest level goes before age": {
+		"segments go before age": {
 			[]Group{group(1, work(0, 9, 0)), group(2, work(1, 9, hour))}, Poll{Slots: 4, ReportsTo: 2}, []Offer{{1, 4}},
 		},
+		"higher levels go by age alone": {
+			[]Group{group(1, work(1, 9, 0)), group(2, work(2, 1, minute))}, Poll{Slots: 4, ReportsTo: 1}, []Offer{{2, 1}, {1, 3}},
+		},
 		"the rest goes to the next group": {
-			[]Group{group(1, work(0, 1, hour), work(2, 9, hour)), group(2, work(1, 9, hour)), group(3, work(1, 9, minute))},
+			[]Group{group(1, work(0, 1, hour), work(2, 9, 0)), group(2, work(1, 9, hour)), group(3, work(1, 9, minute))},
 			Poll{Slots: 4}, []Offer{{1, 1}, {2, 3}},
 		},
 		"spare slots go to the first group": {
@@ -60,8 +63,8 @@ func TestChoose(t *testing.T) {
 			},
 			Poll{Slots: 8}, []Offer{{3, 1}, {4, 1}, {1, 6}},
 		},
-		"a group is not overdue behind older work of its own level": {
-			[]Group{group(1, work(1, 99, hour)), group(2, work(1, 9, minute)).waited(minute)}, Poll{Slots: 8}, []Offer{{1, 8}},
+		"a group is also overdue behind the backlog of an earlier release": {
+			[]Group{group(1, work(1, 99, hour)), group(2, work(1, 9, minute)).waited(minute)}, Poll{Slots: 8}, []Offer{{2, 1}, {1, 7}},
 		},
 	} {
 		// The result of these cases must not depend on the seed.

@@ -9,7 +9,7 @@ import (
 )
 
 // assign fills the free slots, lowest level first. Within a level, unassigned jobs come before jobs whose lease has expired, and
-// jobs with fewer failures come first.
+// jobs with fewer failures come first. With Config.Turns, that order holds above level 0 only for the slots that the turns leave.
 func (p *poll) assign() error {
 	for level := range p.ranks() {
 		if err := p.assignLevel(uint32(level)); err != nil {
@@ -22,6 +22,9 @@ func (p *poll) assign() error {
 func (p *poll) assignLevel(level uint32) (err error) {
 	defer func(all int) { p.offered = all }(p.offered)
 	if p.offered, err = p.slotsFor(level); err != nil {
+		return err
+	}
+	if err := p.takeTurns(level); err != nil {
 		return err
 	}
 	if err := p.assignWaiting(level); err != nil {

@@ -50,6 +50,8 @@ type Config struct {
 	Paused bool
 	// Spare means that no other group needs the offered slots, so that rewrites and merges may take them.
 	Spare bool
+	// Turns, if set, lets tenants take turns above level 0, and is updated by each poll. The view must implement TurnView.
+	Turns *Turns
 }
 
 // Defaults returns the default settings. They equal Pyroscope's, where Pyroscope has such a setting.

@@ -57,6 +57,7 @@ func (p *poll) roomToCreate(limit int) (int, error) {
 // agrees with what a poll would do.
 func (p poll) countExisting(due *compaction.Due, limit int) error {
 	p.offered, p.touched = limit-due.Jobs, map[string]bool{}
+	p.config.Turns = nil // counting uses up no turn
 	p.granted = func(job Job) {
 		if job.Status == InProgress {
 			due.Add(1, job.LeaseExpiresAt)

@@ -122,6 +122,8 @@ type poll struct {
 	granted func(Job)
 	// regrouped counts the jobs that were removed instead of being assigned, because data was deleted.
 	regrouped int
+	// passedOver counts the created jobs above level 0 that still wait because other jobs took their slots.
+	passedOver int
 }
 
 func (p *poll) room() int {
@@ -157,7 +159,7 @@ func (p *poll) create() error {
 		p.Stopped = queueFull
 		return nil
 	}
-	plan, err := compaction.Make(p.view, p.config.Compaction, p.Now, free+len(candidates))
+	plan, err := p.plan(free + len(candidates))
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,8 @@
 package schedule
 
 import (
+	"slices"
+
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/compaction"
 )
@@ -18,7 +20,8 @@ func (p *poll) slotsFor(level uint32) (int, error) {
 	if p.config.Spare || level < rewriteLevel || int(level) < len(p.config.Compaction.Levels) {
 		return p.offered, nil
 	}
-	if level > rewriteLevel || p.assigned() {
+	rewrites := slices.ContainsFunc(p.Assign, func(grant Grant) bool { return grant.Was.Level == rewriteLevel })
+	if level > rewriteLevel || rewrites || p.assigned() {
 		return 0, nil
 	}
 	for job, err := range p.view.Jobs(level, InProgress, 0) {

@@ -14,6 +14,7 @@
 package jobs
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/binary"
 	"errors"
@@ -201,15 +202,24 @@ func (v View) Get(name string) (*raftlogv1.JobState, error) {
 // List lists a level's assigned or unassigned jobs that have at least failuresMin failures. They are sorted by failures, then by
 // lease expiry or creation time, then by name.
 func (v View) List(level uint32, inProgress bool, failuresMin uint32) iter.Seq2[*raftlogv1.JobState, error] {
+	return v.from(orderPrefix(level, inProgress, failuresMin))
+}
+
+// UnassignedFrom is like List for unassigned jobs, but starts at the position of a job with the given values.
+func (v View) UnassignedFrom(level, failures uint32, createdAt int64, name string) iter.Seq2[*raftlogv1.JobState, error] {
+	first := binary.BigEndian.AppendUint64(orderPrefix(level, false, failures), uint64(createdAt)^(1<<63))
+	return v.from(append(first, name...))
+}
+
+func (v View) from(first []byte) iter.Seq2[*raftlogv1.JobState, error] {
 	return func(yield func(*raftlogv1.JobState, error) bool) {
 		if v.order == nil {
 			return
 		}
-		first := orderPrefix(level, inProgress, failuresMin)
 		cursor := v.order.HeadCursor(first[:2])
 		defer cursor.Release()
 		k, _ := cursor.First()
-		if failuresMin > 0 && k != nil {
+		if k != nil && bytes.Compare(k, first) < 0 {
 			k, _ = cursor.Seek(first)
 		}
 		for ; k != nil; k, _ = cursor.Next() {

@@ -11,12 +11,12 @@ import (
 // is either entirely in its head row or entirely in this table, and View merges both sources.
 
 // withHeads merges two lists of queues: those that are stored in the queue table, and those that are stored in head rows.
-func (v View) withHeads(level uint32, order heads.Order, from int64, table iter.Seq2[Waiting, error]) iter.Seq2[Waiting, error] {
-	if level != heads.Level {
+func (v View) withHeads(start Waiting, order heads.Order, table iter.Seq2[Waiting, error]) iter.Seq2[Waiting, error] {
+	if start.Level != heads.Level {
 		return table
 	}
 	return func(yield func(Waiting, error) bool) {
-		walk := heads.NewView(v.tx).Walk(order, from)
+		walk := heads.NewView(v.tx).Walk(order, start.Oldest, heads.Pair{Tenant: start.Tenant, Shard: start.Shard})
 		defer walk.Release()
 		for key, err := range table {
 			if err == nil && !v.headsBefore(&walk, &key, yield) || !yield(key, err) || err != nil {

@@ -38,13 +38,22 @@ type Waiting struct {
 
 // Oldest lists the queues of a level, sorted by the arrival of their oldest block, then by data shard and tenant.
 func (v View) Oldest(level uint32) iter.Seq2[Waiting, error] {
-	return v.withHeads(level, heads.AllQueued, math.MinInt64, v.ordered(oldestName, []byte{byte(level)}))
+	return v.From(Waiting{Key: Key{Level: level}, Oldest: math.MinInt64}, false)
 }
 
 // FullKeys is like Oldest, but lists only the queues that have at least Full[level] blocks, and whose oldest block arrived at or
 // after the given log time.
 func (v View) FullKeys(level uint32, from int64) iter.Seq2[Waiting, error] {
-	return v.withHeads(level, heads.FullQueues, from, v.ordered(fullName, appendTime([]byte{byte(level)}, from)))
+	return v.From(Waiting{Key: Key{Level: level}, Oldest: from}, true)
+}
+
+// From is like Oldest, or like FullKeys if full is set, but starts at the position of the given queue.
+func (v View) From(start Waiting, full bool) iter.Seq2[Waiting, error] {
+	first := start.orderKey(start.Oldest)
+	if full {
+		return v.withHeads(start, heads.FullQueues, v.ordered(fullName, first))
+	}
+	return v.withHeads(start, heads.AllQueued, v.ordered(oldestName, first))
 }
 
 func (v View) ordered(name, first []byte) iter.Seq2[Waiting, error] {

@@ -730,8 +730,8 @@ type Settings struct {
 	CompareEvery int64 `protobuf:"varint,13,opt,name=compare_every,json=compareEvery,proto3" json:"compare_every,omitempty"`
 	// Segments that one compaction job takes. Default 20.
 	JobSegments uint32 `protobuf:"varint,14,opt,name=job_segments,json=jobSegments,proto3" json:"job_segments,omitempty"`
-	// The limit on the total object size of a job's segments. A job always has at least one segment. By default there is no limit for
-	// jobs of 20 segments, and 512 MiB for larger jobs.
+	// The limit on the total object size of a job's sources. A job always has at least one source. By default there is no limit for
+	// jobs of 20 segments, 512 MiB for jobs of more segments, and 4 GiB above level 0.
 	JobBytes uint64 `protobuf:"varint,15,opt,name=job_bytes,json=jobBytes,proto3" json:"job_bytes,omitempty"`
 	// Small finished blocks are merged. New clusters start with this set. It requires data format 11.
 	Merging bool `protobuf:"varint,16,opt,name=merging,proto3" json:"merging,omitempty"`

@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// These are the bounds and defaults of the settings job-segments and job-bytes, which limit the size of a job that compacts segments.
+// These are the bounds and defaults of the settings job-segments and job-bytes, as they apply to a job that compacts segments.
 const (
 	// MinJobSegments is both the minimum and the default number of segments in a job. Pyroscope's metastore uses the same number.
 	MinJobSegments = 20

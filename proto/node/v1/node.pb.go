@@ -6943,7 +6943,7 @@ type DueLevel struct {
 	Level uint32                 `protobuf:"varint,1,opt,name=level,proto3" json:"level,omitempty"`
 	// Jobs that wait for a worker, and jobs that can be created.
 	Jobs uint32 `protobuf:"varint,2,opt,name=jobs,proto3" json:"jobs,omitempty"`
-	// How long ago the oldest of this work was queued.
+	// How long ago the oldest of this work was queued. Above level 0, at most the time that the next tenant has waited for its turn.
 	AgeNanos      int64 `protobuf:"varint,3,opt,name=age_nanos,json=ageNanos,proto3" json:"age_nanos,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -57,6 +57,9 @@ type Options struct {
 	Merging   func(group uint64, v statemachine.View) (*nodev1.MergeStatus, error)
 }
 
+// autoBlockBytes limits the sources of a job above level 0 while job-bytes is auto. Only very large tenants reach it.
+const autoBlockBytes = 4 << 30
+
 // config returns the configured rules, with the job size from the cluster's settings.
 func (o *Options) config() schedule.Config {
 	config, m := o.Config, o.Cluster.Map()
@@ -69,6 +72,7 @@ func (o *Options) config() schedule.Config {
 		config.Compaction.Levels[0].BlocksMax = int(settings.GetJobSegments())
 	}
 	config.Compaction.SegmentBytesMax = cmp.Or(settings.JobBytesOrDefault(), config.Compaction.SegmentBytesMax)
+	config.Compaction.BlockBytesMax = cmp.Or(settings.GetJobBytes(), config.Compaction.BlockBytesMax, autoBlockBytes)
 	return config
 }
 

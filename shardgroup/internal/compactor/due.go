@@ -6,6 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/compaction"
 	"github.com/skerrydb/skerry/planner/schedule"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -71,6 +72,9 @@ func (p *polls) describe(v statemachine.View, request *nodev1.PollCompactionRequ
 	}
 	due, jobs := &nodev1.DueWork{}, 0
 	for _, level := range levels {
+		if level.Level > 0 { // Routers serve the oldest work, so the age of a backlog would hold up the tenants of other groups.
+			level.Oldest = max(level.Oldest, planner.Time(p.waitingSince.Load()))
+		}
 		due.Levels = append(due.Levels, &nodev1.DueLevel{Level: level.Level, Jobs: uint32(level.Jobs), AgeNanos: int64(now.Sub(level.Oldest))})
 		jobs += level.Jobs
 	}

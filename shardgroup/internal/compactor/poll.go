@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -55,6 +56,9 @@ type polls struct {
 	lastProposal time.Duration
 	// counted is the last count of due jobs. Only the holder of pollQueue.turn may access it.
 	counted dueCount
+	// Only the holder of pollQueue.turn may access turns. waitingSince copies turns.WaitingSince for probes.
+	turns        schedule.Turns
+	waitingSince atomic.Int64
 }
 
 // errStale means that the state machine refused a decision because the state had changed.
@@ -287,6 +291,8 @@ func (p *polls) plan(v statemachine.View, batch []*waiter) (decision, error) {
 	view, config, now := planview.Of(v), p.rules(), p.group.LogTime(v)
 	config.Paused = config.Paused || v.Paused
 	config.Spare = batch[0].request.GetSpare()
+	config.Turns = &p.turns
+	defer func() { p.waitingSince.Store(int64(p.turns.WaitingSince())) }()
 	for {
 		var asked []schedule.Request
 		var polls []*waiter

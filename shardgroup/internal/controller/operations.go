@@ -336,10 +336,14 @@ func settingsChanged(before, after *clusterv1.Settings) []string {
 	}
 	onOff := map[bool]string{true: "on", false: "off"}
 	jobBytes := func(s *clusterv1.Settings) string {
-		if s.JobBytesOrDefault() == 0 {
-			return "unlimited"
+		size := "unlimited"
+		if s.JobBytesOrDefault() > 0 {
+			size = fmt.Sprintf("%g MiB", float64(s.JobBytesOrDefault())/(1<<20))
 		}
-		return fmt.Sprintf("%g MiB", float64(s.JobBytesOrDefault())/(1<<20))
+		if s.GetJobBytes() == 0 { // auto has another limit for the higher levels
+			return size + " for segments"
+		}
+		return size
 	}
 	var steps []string
 	for _, setting := range []struct{ name, was, is string }{

@@ -37,7 +37,7 @@ func TestSettingsChanged(t *testing.T) {
 		{nil, all, "replication-factor becomes 5, was 3; directory-replicas becomes 3, was 5; repair-after becomes 1m0s, was 5m0s; " +
 			"leader-balance becomes off, was on"},
 		{all, &clusterv1.Settings{ReplicationFactor: 5, DirectoryReplicas: 3, RepairAfter: -1, LeaderBalanceOff: true}, "repair-after becomes never, was 1m0s"},
-		{nil, &clusterv1.Settings{JobSegments: 40}, "job-segments becomes 40, was 20; job-bytes becomes 512 MiB, was unlimited"},
+		{nil, &clusterv1.Settings{JobSegments: 40}, "job-segments becomes 40, was 20; job-bytes becomes 512 MiB for segments, was unlimited for segments"},
 		{nil, &clusterv1.Settings{ReplicationFactor: 3}, "the effective settings do not change"},
 	} {
 		if got := strings.Join(settingsChanged(c.before, c.after), "; "); got != c.want {

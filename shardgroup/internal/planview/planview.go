@@ -69,7 +69,8 @@ var (
 	_ schedule.View                = View{}
 	_ schedule.RemovalView         = View{}
 	_ retention.BlockView          = View{}
-	_ compaction.SizeView          = View{}
+	_ schedule.TurnView            = View{}
+	_ compaction.BlockSizeView     = View{}
 	_ compaction.CutoffView        = View{}
 	_ compaction.ServiceCutoffView = View{}
 )
@@ -149,13 +150,19 @@ func (v View) FullKeys(level uint32, blocksMin int, from planner.Time) iter.Seq2
 	}
 }
 
-// SegmentBytes returns the size of a segment's object.
-func (v View) SegmentBytes(shard uint32, id string) (uint64, error) {
+// KeysFrom lists a level's keys, or its full keys, from the position of the given key.
+func (v View) KeysFrom(start compaction.Key, full bool) iter.Seq2[compaction.Key, error] {
+	from := queue.Waiting{Key: queue.Key{Tenant: start.Tenant, Shard: start.Shard, Level: start.Level}, Oldest: int64(start.Oldest)}
+	return Listed(Settled(v, v.Queue.From(from, full), ownerOfKey), planKey)
+}
+
+// BlockBytes returns the size of a block's object.
+func (v View) BlockBytes(tenant string, shard uint32, id string) (uint64, error) {
 	parsed, err := metastorev1.ParseID(id)
 	if err != nil {
 		return 0, err
 	}
-	return v.Index.ObjectBytes(index.KeyOf(parsed, "", shard), parsed)
+	return v.ObjectBytes(tenant, shard, parsed)
 }
 
 // Blocks lists the queued blocks of a key that follow the given position.
@@ -245,6 +252,17 @@ func (v View) Completed(name string) (uint64, bool, error) {
 
 // Jobs lists a level's jobs that have the given status and at least failuresMin failures.
 func (v View) Jobs(level uint32, status schedule.Status, failuresMin uint32) iter.Seq2[schedule.Job, error] {
+	inProgress := status == schedule.InProgress
+	return v.listJobs(level, inProgress, failuresMin, v.View.Jobs.List(level, inProgress, failuresMin))
+}
+
+// UnassignedFrom lists a level's unassigned jobs from the position of the given job.
+func (v View) UnassignedFrom(start schedule.Job) iter.Seq2[schedule.Job, error] {
+	list := v.View.Jobs.UnassignedFrom(start.Level, start.Failures, int64(start.CreatedAt), start.Name)
+	return v.listJobs(start.Level, false, start.Failures, list)
+}
+
+func (v View) listJobs(level uint32, inProgress bool, failuresMin uint32, list iter.Seq2[*raftlogv1.JobState, error]) iter.Seq2[schedule.Job, error] {
 	if v.read.totals == nil {
 		totals, err := v.View.Jobs.Totals()
 		if err != nil {
@@ -252,14 +270,13 @@ func (v View) Jobs(level uint32, status schedule.Status, failuresMin uint32) ite
 		}
 		v.read.totals = append([]jobs.Total{}, totals...)
 	}
-	inProgress := status == schedule.InProgress
 	// Check the totals first, which avoids most scans: few jobs have failed, and some levels have no jobs.
 	if !slices.ContainsFunc(v.read.totals, func(t jobs.Total) bool {
 		return t.Level == level && t.InProgress == inProgress && t.Failures >= failuresMin
 	}) {
 		return func(func(schedule.Job, error) bool) {}
 	}
-	list := Settled(v, v.View.Jobs.List(level, inProgress, failuresMin), func(s *raftlogv1.JobState) (string, uint32) {
+	list = Settled(v, list, func(s *raftlogv1.JobState) (string, uint32) {
 		return s.GetJob().GetTenant(), s.GetJob().GetShard()
 	})
 	return Listed(list, func(state *raftlogv1.JobState) schedule.Job { return JobOf(v.read.keep(state)) })

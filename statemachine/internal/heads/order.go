@@ -69,14 +69,15 @@ type Walk struct {
 }
 
 // Walk starts a walk at the first head whose oldest block was queued at or after the given log time. The caller must call Release.
-func (v View) Walk(order Order, from int64) Walk {
+// Of the heads with exactly that time, it leaves out those before the given pair.
+func (v View) Walk(order Order, from int64, pair Pair) Walk {
 	rows := v.tx.Bucket(orderName)
 	if rows == nil {
 		return Walk{}
 	}
 	w := Walk{cursor: rows.HeadCursor([]byte{byte(order)})}
 	key, _ := w.cursor.First()
-	first := order.key(from, Pair{})
+	first := order.key(from, pair)
 	if key != nil && bytes.Compare(key, first) < 0 {
 		key, _ = w.cursor.Seek(first)
 	}

@@ -168,7 +168,8 @@ func All() []Setting {
 			func(s *clusterv1.Settings) { s.JobSegments = 0 },
 		},
 		{
-			"job-bytes", "size limit of the segments in one compaction job; auto means 512MiB if job-segments is above 20", "auto",
+			"job-bytes",
+			"size limit of the sources of one compaction job; auto means 4GiB, but for segments none, or 512MiB if job-segments is above 20", "auto",
 			func(s *clusterv1.Settings) string {
 				return ifSet(s.GetJobBytes(), bytesize.Format(int64(s.GetJobBytes())))
 			},
