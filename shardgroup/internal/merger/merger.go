@@ -62,7 +62,8 @@ func (m *Merger) Lead(ctx context.Context, g *raft.Replica) {
 			continue // retention reports these faults
 		}
 		held := m.options.Cluster.Restoring() || m.options.Bucket.Mirrored() || !m.options.Bucket.Allows()
-		if err := s.pass(conditions{now, periods, m.enabled(), held}); err != nil && ctx.Err() == nil {
+		jobBytes := m.options.Cluster.Map().Proto().GetCluster().GetSettings().GetJobBytes()
+		if err := s.pass(conditions{now, periods, jobBytes, m.enabled(), held}); err != nil && ctx.Err() == nil {
 			m.log.Info("blocks cannot be merged now, will try again", zap.Uint64("group", g.GroupID), zap.Error(err))
 		}
 		m.publish(g.GroupID, s.status())

@@ -20,8 +20,9 @@ import (
 )
 
 const (
-	// jobsMax limits a group's merges that wait or run.
-	jobsMax = 128
+	// jobsMax limits a group's merges that wait or run. A tenant gets no more of them than stay free, so the next tenant
+	// finds room (invariant room-is-left).
+	jobsMax = 256
 	// triesMax is how often a leader creates the same job.
 	triesMax = 2
 	// rowsPerPass limits the index shards and blocks that a pass reads, so that a new leader's search does not slow queries.
@@ -34,6 +35,8 @@ const (
 type conditions struct {
 	now     time.Time
 	periods retention.Periods
+	// jobBytes is the setting job-bytes, or 0.
+	jobBytes uint64
 	// enabled is the operator's setting. held means that no job may be created for now.
 	enabled, held bool
 }
@@ -53,7 +56,11 @@ type search struct {
 	partitions map[uint64]*partition // by their start, in Unix seconds
 	// room and rows are the jobs that the pass may still create, and the rows that it may still read.
 	room, rows int
+	// jobs counts the merges of each tenant.
+	jobs map[string]int
 }
+
+func (s *search) hasRoom(tenant string) bool { return s.jobs[tenant] < s.room }
 
 // partition is what a leader knows about a partition, for all tenants together.
 type partition struct {
@@ -75,6 +82,16 @@ type scan struct {
 	after                 index.ShardKey
 	rows                  int
 	blocks, bytes, failed uint64
+	// tenants lists those whose blocks wait. Of jobsMax tenants one has room if the group has, so no more are listed.
+	tenants []string
+	// skipped means that the scan did not read the blocks of a tenant without room.
+	skipped bool
+}
+
+func (s *scan) note(tenant string) {
+	if len(s.tenants) < jobsMax && !slices.Contains(s.tenants, tenant) {
+		s.tenants = append(s.tenants, tenant)
+	}
 }
 
 func endOf(start uint64) time.Time { return time.Unix(int64(start+index.PartitionSeconds), 0) }
@@ -129,7 +146,7 @@ func (s *search) noteChanges(v statemachine.View, c conditions) error {
 	samePeriods := c.periods.Default == s.periods.Default && maps.Equal(c.periods.Overrides, s.periods.Overrides)
 	for _, p := range s.partitions {
 		p.busy = false
-		p.changed = p.changed || !samePeriods
+		p.changed = p.changed || !samePeriods || c.jobBytes != s.jobBytes
 		if !c.enabled && len(p.tries) > 0 { // so an operator can have failed merges tried again
 			*p = partition{last: p.last, changed: true, tries: map[string]int{}}
 		}
@@ -143,6 +160,7 @@ func (s *search) noteChanges(v statemachine.View, c conditions) error {
 // noteJobs counts the group's merges. If merging is off, it returns those that no worker is running.
 func (s *search) noteJobs(v statemachine.View) (unwanted []string, err error) {
 	s.room = 0
+	s.jobs = map[string]int{}
 	if s.enabled && !s.held && !v.Paused && len(v.Moves) == 0 {
 		s.room = jobsMax
 	}
@@ -152,6 +170,7 @@ func (s *search) noteJobs(v statemachine.View) (unwanted []string, err error) {
 				return nil, err
 			}
 			s.room--
+			s.jobs[state.Job.Tenant]++
 			if p := s.partitions[index.PartitionOf(ulid.MustParse(state.Job.Sources[0]))]; p != nil {
 				p.busy = true
 			}
@@ -175,7 +194,7 @@ func (s *search) due(start uint64, p *partition) bool {
 	case p.last == nil:
 	case p.busy:
 		return false
-	case p.last.blocks > 0 && s.room > 0:
+	case slices.ContainsFunc(p.last.tenants, s.hasRoom):
 		next.creates = true
 	case p.rest > 0 || !p.changed && p.last.final == next.final:
 		return false
@@ -194,11 +213,11 @@ func (s *search) advance(start uint64, p *partition) error {
 			if shard.Partition != start {
 				return false, nil
 			}
-			if more = s.rows <= 0 || current.creates && len(found) >= s.room; more {
+			if more = s.rows <= 0 || current.creates && s.room <= 0; more {
 				return false, nil
 			}
-			merges, rows, err := s.plan(v, shard)
-			found = append(found, merges...)
+			merges, rows, err := s.plan(v, shard, current)
+			found = append(found, s.count(p, merges)...)
 			s.rows -= rows
 			current.rows += rows
 			current.after = shard.ShardKey
@@ -209,20 +228,15 @@ func (s *search) advance(start uint64, p *partition) error {
 		return err
 	}
 	for _, merge := range found {
-		if p.tries[merge.Name] >= triesMax {
-			current.failed += uint64(len(merge.Sources))
-			continue
-		}
-		current.blocks += uint64(len(merge.Sources))
-		current.bytes += merge.Bytes
-		if current.creates {
-			if err := s.create(p, merge); err != nil {
-				return err
-			}
+		if err := s.create(p, merge); err != nil {
+			return err
 		}
 	}
 	if more {
 		return nil
+	}
+	if current.skipped { // the earlier counts are closer to the truth
+		current.blocks, current.bytes, current.failed = p.last.blocks, p.last.bytes, p.last.failed
 	}
 	p.last = current
 	p.current = nil
@@ -233,13 +247,37 @@ func (s *search) advance(start uint64, p *partition) error {
 	return nil
 }
 
+// count adds merges to a partition's current scan, and returns those that the scan is to create.
+func (s *search) count(p *partition, merges []compaction.Merge) (create []compaction.Merge) {
+	for _, merge := range merges {
+		if p.tries[merge.Name] >= triesMax {
+			p.current.failed += uint64(len(merge.Sources))
+			continue
+		}
+		p.current.blocks += uint64(len(merge.Sources))
+		p.current.bytes += merge.Bytes
+		p.current.note(merge.Tenant)
+		if p.current.creates {
+			create = append(create, merge)
+			s.room--
+			s.jobs[merge.Tenant]++
+		}
+	}
+	return create
+}
+
 // plan returns the merges of an index shard, and the number of rows that it has read.
-func (s *search) plan(v statemachine.View, shard index.ShardInfo) (merges []compaction.Merge, rows int, err error) {
+func (s *search) plan(v statemachine.View, shard index.ShardInfo, current *scan) (merges []compaction.Merge, rows int, err error) {
 	if shard.Tenant == "" || shard.Blocks < compaction.MergeSourcesMin || clusterv1.RefAt(s.ranges, shard.Tenant, shard.Shard) == nil {
 		return nil, 1, nil
 	}
+	if current.creates && !s.hasRoom(shard.Tenant) {
+		current.note(shard.Tenant)
+		current.skipped = true
+		return nil, 1, nil
+	}
 	p := compaction.Partition{
-		Tenant: shard.Tenant, Shard: shard.Shard,
+		Tenant: shard.Tenant, Shard: shard.Shard, JobBytes: s.jobBytes,
 		End: planner.Time(endOf(shard.Partition).UnixNano()), Retention: s.periods.Of(shard.Tenant),
 	}
 	if p.Cutoffs, err = v.CutoffsOf(shard.Tenant); err != nil {
@@ -263,7 +301,6 @@ func (s *search) create(p *partition, merge compaction.Merge) error {
 		Range:   clusterv1.RefAt(s.ranges, merge.Tenant, merge.Shard),
 		Payload: &raftlogv1.RemoveBlocks{Tenant: merge.Tenant, Shard: merge.Shard, Blocks: merge.Sources},
 	})
-	s.room--
 	p.busy = true
 	if result != nil && err == nil {
 		p.tries[merge.Name]++

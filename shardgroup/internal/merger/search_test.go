@@ -59,10 +59,14 @@ func (g *testGroup) apply(c groups.Command) *raftlogv1.Result {
 	return results.Results[0]
 }
 
-func (g *testGroup) add(tenant string, daysAgo, blocks int) (ids []string) {
+func (g *testGroup) add(tenant string, daysAgo, blocks int) []string {
+	return g.addToShard(tenant, 0, daysAgo, blocks)
+}
+
+func (g *testGroup) addToShard(tenant string, shard uint32, daysAgo, blocks int) (ids []string) {
 	for range blocks {
 		block := &metastorev1.BlockMeta{
-			Id: ulid.MustNewDefault(now.AddDate(0, 0, -daysAgo)).String(), Tenant: 1, CompactionLevel: 3, Size: 10,
+			Id: ulid.MustNewDefault(now.AddDate(0, 0, -daysAgo)).String(), Tenant: 1, Shard: shard, CompactionLevel: 3, Size: 10,
 			StringTable: []string{"", tenant}, Datasets: []*metastorev1.Dataset{{Tenant: 1, Size: 5}},
 		}
 		g.apply(groups.Command{Kind: raftlogv1.Kind_KIND_ADD_BLOCK, Range: whole, Payload: block})
@@ -118,6 +122,33 @@ func TestSearchKeepsFewJobs(t *testing.T) {
 	}
 	if g.passes(false); len(g.jobs()) > 0 {
 		t.Errorf("%d jobs wait while merging is off", len(g.jobs()))
+	}
+}
+
+// This tests the invariant room-is-left.
+func TestBacklogLeavesRoomForOtherTenants(t *testing.T) {
+	g := newTestGroup(t)
+	for shard := range uint32(jobsMax) {
+		g.addToShard("giant", shard, 1, 3)
+	}
+	g.add("giant", 2, 3)
+	g.passes(true)
+	g.add("small", 2, 3)
+	g.passes(true)
+	jobs := map[string]int{}
+	for _, state := range g.jobs() {
+		jobs[state.Job.Tenant]++
+	}
+	status := g.search.status()
+	if rows := g.passes(true); rows > 0 || jobs["giant"] != jobsMax/2 || jobs["small"] != 1 || status.BlocksWaiting != 3*jobsMax+6 {
+		t.Errorf("%d rows were read beside the jobs %v; %v", rows, jobs, status)
+	}
+	for _, state := range g.jobs() {
+		cancel := &raftlogv1.ControlCompaction{Action: raftlogv1.ControlCompaction_ACTION_CANCEL_JOB, Job: state.Job.Name}
+		g.apply(groups.Command{Kind: raftlogv1.Kind_KIND_CONTROL_COMPACTION, Payload: cancel})
+	}
+	if g.passes(true); len(g.jobs()) != jobsMax/2+1 {
+		t.Errorf("%d jobs were created once there was room again", len(g.jobs()))
 	}
 }
 
