@@ -57,6 +57,24 @@ func TestStreamsSpreadByThemselves(t *testing.T) {
 	})
 }
 
+// An operator's number of stream groups becomes a setting, and only the setting holds it.
+func TestChosenStreamGroupsBecomeASetting(t *testing.T) {
+	simulated(t, func(t *testing.T, cl *cluster) {
+		cl.foundByOptions(3, 3, movesQuickly)
+		cl.awaitVoters(3)
+		start := &nodev1.RebalanceAction{Action: nodev1.RebalanceAction_ACTION_START, Goal: &clusterv1.RebalanceGoal{StreamGroups: 3}}
+		if _, err := cl.operate(&nodev1.OperateRequest{Action: &nodev1.OperateRequest_Rebalance{Rebalance: start}}); err != nil {
+			t.Fatal(err)
+		}
+		wait.For(t, "three groups with streams", func() bool { return cl.streamGroups() == 3 })
+		state := cl.state()
+		settings, goal := state.GetMap().GetCluster().GetSettings(), state.GetRebalance().GetRebalance().GetGoal()
+		if settings.GetStreamGroups() != 3 || !settings.GetMerging() || goal.GetStreamGroups() != 0 {
+			t.Errorf("the settings are %v, and the goal is %v", settings, goal)
+		}
+	})
+}
+
 // slowReads is a sampler of spans that makes reads of the store last a millisecond while it is on. Else they take no simulated time.
 type slowReads struct{ on atomic.Bool }
 

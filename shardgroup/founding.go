@@ -85,7 +85,7 @@ func (n *Node) founds(id cluster.Identity) func() (*clusterv1.RangeMap, error) {
 
 // aloneMap builds the first map of a single-node cluster.
 func (n *Node) aloneMap() (*clusterv1.RangeMap, error) {
-	return clusterv1.NewRangeMap(clusterv1.InitialLayout{
+	m, err := clusterv1.NewRangeMap(clusterv1.InitialLayout{
 		ClusterID: n.cluster.ClusterID(),
 		Node: &clusterv1.Node{
 			NodeId: n.cluster.ID(), RaftAddress: n.options.RaftAddress, ApiAddress: n.options.APIAddress, Zone: n.options.Zone,
@@ -93,4 +93,8 @@ func (n *Node) aloneMap() (*clusterv1.RangeMap, error) {
 		},
 		Groups: n.options.Groups, StreamGroups: n.options.StreamGroups, CreatedAt: time.Now().UnixNano(),
 	})
+	if err == nil && n.options.StreamGroupsChosen {
+		m.GetCluster().ChooseStreamGroups(n.options.StreamGroups)
+	}
+	return m, err
 }

@@ -81,6 +81,8 @@ type Options struct {
 	Groups int
 	// StreamGroups is the number of groups among which a new cluster divides its streams. Default clusterv1.DefaultStreamGroups.
 	StreamGroups int
+	// StreamGroupsChosen stores StreamGroups as the setting stream-groups of a new single-node cluster, so that rebalances keep it.
+	StreamGroupsChosen bool
 	// Founding is the first map of a new multi-node cluster (see NewFounding), and NodeID is this node's id in that map. All nodes
 	// must get the same map and start at the same time. Later starts need neither field. Default: a single-node cluster.
 	Founding *clusterv1.RangeMap

@@ -97,8 +97,8 @@ func TestInitFitsGroupsToNodes(t *testing.T) {
 	for flags, want := range map[string]struct{ groups, streamGroups int }{
 		"":                                {4, 1},
 		"-streams.groups 9":               {9, 9},
-		"-replication-factor 1":           {12, 3},
-		"-replication-factor 1 -groups 2": {2, 2},
+		"-replication-factor 1":           {12, 1},
+		"-replication-factor 1 -groups 2": {2, 1},
 	} {
 		nodes := startWaitingNodes(t, 3)
 		code, out, errs := runInit(t, append(strings.Fields(flags), "-nodes", addressesOf(nodes))...)

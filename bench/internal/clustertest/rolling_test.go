@@ -251,7 +251,7 @@ func upgraded(t *testing.T, release string, format uint32) {
 		wantNoMove(t, today, c.RouterAddress)
 	}
 	skerry := operator(t, today, c.RouterAddress)
-	early := []string{"settings set partial-queries=on"}
+	early := []string{"settings set partial-queries=on", "settings set stream-groups=1"}
 	if format < clusterv1.NinthFormat {
 		early = append(early, "settings set job-segments=40")
 	}

@@ -10,8 +10,8 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// A cluster is created by an earlier release. It is then upgraded, grows from three nodes to six, and shrinks again. The numbers of
-// groups and of stream replicas must adapt to the number of nodes. Clients add and query throughout, and no data may be lost.
+// A cluster is created by an earlier release. It is then upgraded, grows from three nodes to six, and shrinks again. The number of
+// groups must adapt to the number of nodes, and the operator spreads the streams. Clients add and query throughout, and no data may be lost.
 func TestScaleOutAndIn(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds and runs processes")
@@ -20,10 +20,12 @@ func TestScaleOutAndIn(t *testing.T) {
 	c := startCluster(t, ClusterOptions{Binary: released(t, FixedGroups), Spares: 3, Groups: 4})
 	skerry, spares := operator(t, today, c.Nodes[0].Public()), c.Nodes[3:]
 	// A rebalance plan omits any group that is electing a leader, so repeat the command until the plan includes all groups.
-	rebalance := func(preview string) {
+	rebalance := func(flags, preview string) {
 		t.Helper()
-		soon(t, "a plan with "+preview, func() bool { return regexp.MustCompile(preview).MatchString(skerry("rebalance plan", 0, `(?s).*`)) })
-		skerry("rebalance start -wait -wait-timeout 3m", 0, `fits the groups to the nodes(?s:.*)done`)
+		soon(t, "a plan with "+preview, func() bool {
+			return regexp.MustCompile(preview).MatchString(skerry("rebalance plan "+flags, 0, `(?s).*`))
+		})
+		skerry("rebalance start -wait -wait-timeout 3m "+flags, 0, `fits the groups to the nodes(?s:.*)done`)
 	}
 	loaded := t.TempDir() + "/load.json"
 	skerry("bench load -blocks 2000 -days 1 -out "+loaded, 0, "")
@@ -54,7 +56,7 @@ func TestScaleOutAndIn(t *testing.T) {
 		// The clients put load on only a few of the shards. With automatic rebalancing off, the cluster evens out the number of
 		// replicas on each node, instead of their load.
 		skerry("settings set rebalance=off", 0, "")
-		rebalance(`to be created: groups 6, 7, 8, 9\s+the number of groups with streams changes from 1 to 2`)
+		rebalance("-streams.groups 2", `to be created: groups 6, 7, 8, 9\s+the number of groups with streams changes from 1 to 2`)
 		wantLayout(t, c, 6, 8, 2)
 
 		for _, n := range spares {
@@ -68,7 +70,8 @@ func TestScaleOutAndIn(t *testing.T) {
 				return err == nil
 			})
 		}
-		rebalance(`to be removed: groups 6, 7, 8, 9\s+the number of groups with streams changes from 2 to 1`)
+		// The data format is too old for the setting stream-groups, so the operator's number has ended with the nodes' leaving.
+		rebalance("", `to be removed: groups 6, 7, 8, 9\s+the number of groups with streams changes from 2 to 1`)
 		wantLayout(t, c, 3, 4, 1)
 	})
 	skerry("bench query -kind tenant-24h -duration 200ms -callers 1 -data "+loaded, 0, "") // bench query checks the responses

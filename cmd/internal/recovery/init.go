@@ -26,7 +26,8 @@ const DefaultWaitTimeout = 2 * time.Minute
 type InitOptions struct {
 	// Nodes are the addresses of the waiting nodes.
 	Nodes []string
-	// If one of these numbers is 0, it is taken from the backup, or else gets a default that suits the number of nodes.
+	// If one of these numbers is 0, it is taken from the backup, or else gets a default: groups that suit the number of nodes, and one
+	// stream group. A given number of stream groups becomes the setting stream-groups.
 	Groups, StreamGroups, ReplicationFactor int
 	// DefaultStreamGroups keeps the backup from setting StreamGroups.
 	DefaultStreamGroups bool
@@ -51,11 +52,13 @@ type initialization struct {
 	supersedes bool
 	displaced  *clusterv1.Cluster // see TakeOver.displaced
 	join       []string           // the result of Init
+	// chosenStreamGroups is the operator's number, which a backup does not change.
+	chosenStreamGroups int
 }
 
 func (c *Client) initialization(options InitOptions) *initialization {
 	options.WaitTimeout = cmp.Or(options.WaitTimeout, DefaultWaitTimeout)
-	return &initialization{Client: c, InitOptions: options}
+	return &initialization{Client: c, InitOptions: options, chosenStreamGroups: options.StreamGroups}
 }
 
 // Init creates a cluster from waiting nodes and loads the backup into it, or resumes an interrupted attempt. If it has created an empty
@@ -161,13 +164,15 @@ func (i *initialization) layout(nodes []*clusterv1.Node) (*clusterv1.RangeMap, e
 	}
 	capacity := clusterv1.CapacityOf(nodes, factor)
 	groups := cmp.Or(i.Groups, max(capacity.Groups, i.StreamGroups))
-	streams := cmp.Or(i.StreamGroups, min(capacity.StreamGroups, groups))
 	m, err := layoutCluster(clusterv1.InitialLayout{
 		ClusterID: uuid.NewString(), Node: nodes[0], Peers: nodes[1:],
-		Groups: groups, StreamGroups: streams, CreatedAt: created,
+		Groups: groups, StreamGroups: cmp.Or(i.StreamGroups, 1), CreatedAt: created,
 	}, factor)
 	if err == nil && i.backup != nil {
 		err = i.backup.Prepare(m, i.reason)
+	}
+	if err == nil && (i.chosenStreamGroups > 0 || i.DefaultStreamGroups) {
+		m.GetCluster().ChooseStreamGroups(i.chosenStreamGroups)
 	}
 	if err == nil && i.supersedes {
 		m.GetCluster().Supersede(i.displaced) // if this fails, warnUnlessSuperseding warns later

@@ -118,3 +118,26 @@ func TestInitInMemory(t *testing.T) {
 		}
 	})
 }
+
+// Only a number of stream groups that the operator gave becomes a setting, and only if all nodes know that setting.
+func TestNewClusterKeepsChosenStreamGroups(t *testing.T) {
+	for _, test := range []struct {
+		format                uint32
+		given, groups, stored int
+	}{
+		{clusterv1.MaxFormat, 0, 1, 0}, {clusterv1.MaxFormat, 1, 1, 1}, {clusterv1.MaxFormat, 3, 3, 3}, {clusterv1.EleventhFormat, 3, 3, 0},
+	} {
+		var nodes []*clusterv1.Node
+		for range 9 {
+			nodes = append(nodes, &clusterv1.Node{NodeId: uuid.NewString(), MaxFormat: test.format})
+		}
+		m, err := new(Client).initialization(InitOptions{StreamGroups: test.given}).layout(nodes)
+		if err != nil {
+			t.Fatal(err)
+		}
+		groups := len(m.GetRanges()) - 12
+		if stored := int(m.GetCluster().GetSettings().GetStreamGroups()); groups != test.groups || stored != test.stored {
+			t.Errorf("%+v: got %d stream groups, and the setting %d", test, groups, stored)
+		}
+	}
+}

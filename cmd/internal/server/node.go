@@ -106,7 +106,7 @@ func (s *server) nodeOptions() (shardgroup.Options, error) {
 		Found: s.settings.Command == config.CommandServe, Join: s.settings.Join, Resolve: s.pool.Resolve, Transport: raft,
 		Peers: s.pool.Client, NamedPeers: s.pool.NamedClient,
 		Disk: diskOptions(s.settings.Disk), ObjectsUnset: !s.settings.ObjectsChosen(), AwaitsBucket: true, ObjectCheckInterval: objectChecks,
-		Groups: s.settings.Groups, StreamGroups: s.settings.StreamGroupCount(),
+		Groups: s.settings.Groups, StreamGroups: s.settings.StreamGroupCount(), StreamGroupsChosen: s.settings.StreamGroups > 0,
 		RTT: s.settings.RaftRTT, CacheBytes: s.settings.CacheBytes, MemTableBytes: s.settings.MemtableBytes, TableFiles: s.files.Tables,
 		MaxReads: s.settings.ReadsMax, MaxQueuedReads: 16 * s.settings.ReadsMax,
 		MaxAnswersBytes: s.settings.AnswersBytesMax, QueryTimeout: s.settings.QueryTimeout,

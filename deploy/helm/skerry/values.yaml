@@ -23,7 +23,7 @@ bucketCA: {secretName: "", configMapName: "", key: ca.crt}
 init:
   enabled: true          # false: the nodes wait for skerry init, which is needed for a restore
   groups: 4              # initial number of data groups; skerry rebalance start adds more as nodes are added
-  streamsGroups: 0       # how many groups receive new segments; 0: enough for one stream replica per node
+  streamsGroups: 0       # how many groups receive new segments; 0: as few as the adds need
 
 # Moves replicas off nodes before an upgrade removes them.
 decommission:

@@ -37,10 +37,13 @@ type Cluster struct {
 	Room map[string]uint64
 	// Busy is set while replicas catch up or groups are being removed. Such work takes priority over a rebalance.
 	Busy bool
-	// Capacity says how many groups the cluster should have, given its nodes.
+	// Capacity says how many groups suit the nodes.
 	Capacity clusterv1.Capacity
 	// NewGroup is where the next group would be created.
 	NewGroup NewGroup
+
+	// history is empty unless a Pilot makes the plan.
+	history addsHistory
 }
 
 // NewGroup holds the nodes on which a new group would be created. StreamNodes applies if the group will own streams, and Nodes

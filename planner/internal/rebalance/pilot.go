@@ -23,6 +23,8 @@ const (
 	restFactor, stuckFactor = 6, 2
 	// newGroupsTimeout is how long planning waits for all groups to become healthy. Newly created groups need a moment for that.
 	newGroupsTimeout = 30 * time.Second
+	// shortWarnsAfter limits how long a large rebalance-after can delay the warning that too few groups own streams.
+	shortWarnsAfter = 5 * time.Minute
 )
 
 // Pilot decides when to start a rebalance, and returns its steps one by one. The progress of a rebalance is kept in the
@@ -38,7 +40,7 @@ type Pilot struct {
 	// Each of these fields holds the time at which a condition became true:
 	//   - uneven: a group is unbalanced.
 	//   - spreading: the streams must be spread over more groups.
-	//   - short: the cluster has too few groups.
+	//   - short: too few groups own streams.
 	//   - resizing: the number of groups should change.
 	//   - waiting: the rebalance is blocked.
 	uneven                              map[uint64]planner.Time
@@ -46,6 +48,7 @@ type Pilot struct {
 	// asked is the version that the cluster map had when the last step was proposed.
 	asked         uint64
 	weightTracker weightTracker
+	history       addsHistory
 }
 
 func (c Cluster) unplanned() bool {
@@ -70,6 +73,12 @@ func (p *Pilot) Due(c Cluster) bool {
 	return c.unplanned() || !c.off() && (c.Now.Sub(p.looked) >= c.settings().RebalanceAfterOrDefault()/looks || !c.Rebalance.Open() && p.weightTracker.stale(c))
 }
 
+// Plan is like Cluster.Plan, but also considers the rates of adds that earlier surveys showed.
+func (p *Pilot) Plan(c Cluster, survey Survey, goal *clusterv1.RebalanceGoal) Plan {
+	c.history = p.history
+	return c.Plan(survey, goal)
+}
+
 // Look makes a plan from a new survey, and updates the timers and the groups' weights.
 func (p *Pilot) Look(c Cluster, survey Survey) {
 	var goal *clusterv1.RebalanceGoal
@@ -80,7 +89,8 @@ func (p *Pilot) Look(c Cluster, survey Survey) {
 	if !p.knows(c) || c.Rebalance.Open() {
 		was, p.resizing = nil, 0
 	}
-	p.plan, p.looked, p.version, p.uneven = c.Plan(survey, goal), c.Now, c.Map.GetCluster().GetMapVersion(), map[uint64]planner.Time{}
+	p.plan, p.looked, p.version, p.uneven = p.Plan(c, survey, goal), c.Now, c.Map.GetCluster().GetMapVersion(), map[uint64]planner.Time{}
+	p.history.record(c, p.plan.count.adds)
 	for _, id := range p.plan.uneven {
 		p.uneven[id] = cmp.Or(was[id], c.Now)
 	}
@@ -103,6 +113,9 @@ func (p *Pilot) advises(c Cluster) bool {
 	}
 	lasted := func(since planner.Time) bool {
 		return since != 0 && p.looked.Sub(since) >= c.settings().RebalanceAfterOrDefault()
+	}
+	if p.plan.spreads && !lasted(p.spreading) {
+		return false // a short peak must not spread the streams, even if the groups are uneven anyway
 	}
 	return lasted(p.resizing) || slices.ContainsFunc(slices.Collect(maps.Values(p.uneven)), lasted)
 }
@@ -240,10 +253,6 @@ func (p *Pilot) findings(c Cluster, waits string) (all []*nodev1.Finding) {
 	find := func(severity nodev1.Finding_Severity, code, subject, cause, consequence, command string) {
 		all = append(all, &nodev1.Finding{Severity: severity, Code: code, Subject: subject, Cause: cause, Consequence: consequence, Command: command})
 	}
-	if p.knows(c) && p.short != 0 && p.looked.Sub(p.short) >= c.settings().RebalanceAfterOrDefault() {
-		find(warning, "groups-too-few", "cluster", p.plan.short, "AddBlock calls and compaction may fall behind",
-			"skerry groups create -fill; or, if the groups handle the load, raise their AddBlock rate limit: skerry settings set group-adds=N")
-	}
 	command := func(manual string) string {
 		if c.Map.GetCluster().GetRestoration().Open() { // a rebalance would be refused
 			return "nothing until the restore is complete"
@@ -252,6 +261,11 @@ func (p *Pilot) findings(c Cluster, waits string) (all []*nodev1.Finding) {
 			return "nothing: the cluster rebalances by itself; see skerry rebalance status"
 		}
 		return manual
+	}
+	if p.knows(c) && p.short != 0 && p.looked.Sub(p.short) >= min(c.settings().RebalanceAfterOrDefault(), shortWarnsAfter) {
+		find(warning, "groups-too-few", "cluster", p.plan.short, "AddBlock calls and compaction may fall behind",
+			cmp.Or(p.plan.shortCommand, command("skerry rebalance start -wait"))+
+				"; or, if the groups handle the load, raise their AddBlock rate limit: skerry settings set group-adds=N")
 	}
 	const stays = "groups stay uneven, and no other rebalance can start"
 	switch subject := fmt.Sprintf("rebalance %d", c.Rebalance.GetId()); {
@@ -263,10 +277,14 @@ func (p *Pilot) findings(c Cluster, waits string) (all []*nodev1.Finding) {
 		find(info, "groups-mismatch-nodes", "cluster", p.plan.reason(),
 			"with too few groups, some nodes do not get their share of the work; with too many, each query costs more",
 			command("skerry rebalance start -wait"))
-	case p.advises(c):
+	case p.advises(c) && !p.plan.spreads:
 		find(info, "groups-uneven", "cluster", p.plan.reason(),
 			fmt.Sprintf("a rebalance would change the load skew from %.2f to %.2f, and the size skew from %.2f to %.2f",
 				p.plan.Before.Load, p.plan.After.Load, p.plan.Before.Size, p.plan.After.Size), command("skerry rebalance plan, then skerry rebalance start"))
+	case p.knows(c) && !c.Rebalance.Open() && p.plan.count.spare != "":
+		find(info, "groups-mismatch-nodes", "cluster", p.plan.count.spare,
+			"each group with streams makes all queries dearer, and its loss stops them",
+			fmt.Sprintf("skerry rebalance start -wait; or, to keep the number: skerry rebalance start -streams.groups %d", p.plan.count.have))
 	}
 	return all
 }

@@ -20,8 +20,10 @@ type Plan struct {
 	// spreads is set if the plan spreads the streams over more groups. The plan does that when the groups that own the streams are
 	// near their AddBlock rate limit.
 	spreads bool
-	// short is a message for operators if the streams need more groups than the cluster has. Otherwise it is empty.
-	short string
+	// count is the number of groups with streams that the plan aims at.
+	count streamCount
+	// short and shortCommand are the results of Cluster.shortage.
+	short, shortCommand string
 	// resizeReason says why the plan changes the total number of groups, or the number of groups that own streams. It is empty if
 	// the plan changes neither.
 	resizeReason string
@@ -58,13 +60,15 @@ func (c Cluster) urgentFrom() vector {
 	return vector{(&nodev1.Load{Adds: float64(c.settings().GroupAddsOrDefault()) / 5}).Processors(), 128 << 20, math.Inf(1)}
 }
 
-// Plan returns the changes that would balance the groups. goal may be nil.
+// Plan returns the changes that would balance the groups. goal is nil unless an operator asks for the plan.
 func (c Cluster) Plan(survey Survey, goal *clusterv1.RebalanceGoal) Plan {
 	c, created := c.withNewGroups()
 	m := &planning{Cluster: c, gainLeast: gainLeast, room: maps.Clone(c.Room), full: map[uint64]string{}, plan: Plan{RebalancePlan: &nodev1.RebalancePlan{}}}
 	ofStreams, ofTenants := c.atoms(streams, survey, 0), c.atoms(tenants, survey, 0)
 	count := c.countStreamGroups(goal, len(held(ofStreams)), sum(ofStreams).GetAdds())
-	if goal.GetFill() && goal.GetStreamGroups() == 0 {
+	m.plan.count = count
+	m.plan.short, m.plan.shortCommand = c.shortage(count)
+	if goal.GetFill() && !count.chosen {
 		count = count.filling(sum(ofStreams).GetBytes(), sum(ofTenants).GetBytes(), len(c.Shared()))
 	}
 	m.surplus = slices.DeleteFunc(c.surplusGroups(count.want), func(id uint64) bool {
@@ -99,9 +103,10 @@ func (c Cluster) Plan(survey Survey, goal *clusterv1.RebalanceGoal) Plan {
 		return cmp.Or(cmp.Compare(b.Keyspace, a.Keyspace), cmp.Compare(has[b.FromGroup].over(m.mean).most(), has[a.FromGroup].over(m.mean).most()))
 	})
 	m.listGroupChanges(created, slices.Concat(ofStreams, ofTenants))
-	// If the operator asked for a different number of stream groups than the planner would choose, the request must be recorded
-	// even if no range moves. Otherwise the next plan would change the number.
-	m.plan.Resizes = m.plan.Resizes || count.want != c.countStreamGroups(nil, count.have, sum(ofStreams).GetAdds()).want
+	// A newly chosen number must be recorded even if no range moves, or a later plan could change it.
+	if asked := goal.GetStreamGroups(); asked > 0 && asked != c.ChosenStreamGroups() {
+		m.plan.Resizes = true
+	}
 	m.explain(ofTenants)
 	c.predict(m.plan.RebalancePlan, slices.Concat(ofStreams, ofTenants))
 	uneven := max(m.plan.After.Load, m.plan.After.Size) > 1+tolerance

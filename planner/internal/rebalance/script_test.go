@@ -28,6 +28,7 @@ var rewrite = flag.Bool("rewrite", false, "write what the scripts print into the
 //   - modes.txt: replicas do not move with the daily load cycle.
 //   - steps.txt: a running move counts for its target group.
 //   - plans.txt (and world.tick): a range never moves to a less healthy group.
+//   - streams.txt: stream groups follow the adds, a lull or a peak changes nothing, a chosen number wins, and an upgrade moves nothing.
 //   - nodes.txt: a node that is temporarily down does not change the number of groups.
 func TestScripts(t *testing.T) {
 	slowtest.Skip(t)
@@ -102,6 +103,8 @@ func (s *script) do(t *testing.T, words []string) {
 		s.sayGroups()
 	case "rebalance": // does what skerry rebalance start does after nodes have changed
 		s.begin(&clusterv1.Rebalance{Goal: s.recorded(goal)})
+	case "old-rebalance": // does what an earlier release did when it spread the streams for its nodes
+		s.begin(&clusterv1.Rebalance{Moves: s.cluster().Plan(s.survey(), goal).Moves})
 	case "create":
 		for range max(1, int(n["count"])) {
 			s.create(strings.Split(cmp.Or(text["on"], "d,e,f"), ",")...)
@@ -123,9 +126,12 @@ func (s *script) do(t *testing.T, words []string) {
 		s.lost[uint64(n["group"])] = words[0] == "lose"
 	case "set":
 		settings := &clusterv1.Settings{Rebalance: clusterv1.RebalanceMode(clusterv1.RebalanceMode_value["REBALANCE_MODE_"+strings.ToUpper(text["rebalance"])])}
+		settings.StreamGroups = uint32(n["streams"])
+		settings.RebalanceAfter = int64(n["after"] * float64(time.Second))
+		settings.GroupAdds = uint32(n["group-adds"])
 		s.change(&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_ChangeSettings{ChangeSettings: &raftlogv1.ChangeSettings{Settings: settings}}})
 	case "plan":
-		s.plan, s.of, s.goal = s.cluster().Plan(s.survey(), goal), s.Map, goal
+		s.plan, s.of, s.goal = s.pilot.Plan(s.cluster(), s.survey(), goal), s.Map, goal
 		s.sayPlan(n["brief"] > 0)
 	case "start":
 		if err := s.cluster().Outdated(s.plan.RebalancePlan, s.of, s.survey()); err != nil {
@@ -149,6 +155,11 @@ func (s *script) do(t *testing.T, words []string) {
 		}})
 	case "elect": // simulates a new leader of the directory
 		s.pilot = rebalance.Pilot{}
+	case "doctor":
+		_, findings := s.pilot.Status(s.cluster())
+		for _, f := range findings {
+			s.say("%v: %s", f.Severity, f.Command)
+		}
 	case "weights":
 		weights, steady := s.pilot.Weights(s.cluster())
 		s.say("%v, steady: %t", weights, steady)
@@ -166,7 +177,8 @@ func (s *script) do(t *testing.T, words []string) {
 	}
 }
 
-// recorded converts an operator's requested rebalance goal into the goal that the controller would store in the directory.
+// recorded converts an operator's requested rebalance goal into the goal that the controller would store in the directory
+// before the data format has the setting stream-groups.
 func (s *script) recorded(goal *clusterv1.RebalanceGoal) *clusterv1.RebalanceGoal {
 	return &clusterv1.RebalanceGoal{StreamGroups: cmp.Or(goal.GetStreamGroups(), s.cluster().ChosenStreamGroups())}
 }

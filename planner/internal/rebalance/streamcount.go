@@ -3,53 +3,141 @@ package rebalance
 import (
 	"fmt"
 	"math"
-	"slices"
 
+	"github.com/skerrydb/skerry/planner"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// usableAdds is the fraction of a group's AddBlock rate limit (the setting group-adds) that plans may use.
-const usableAdds = 0.75
+const (
+	// usableAdds is the fraction of a group's AddBlock rate limit (the setting group-adds) that plans may use.
+	usableAdds = 0.75
+	// Streams are gathered only into as many groups as could take headroom times the peak rate of adds.
+	headroom = 3
+	// A peak rate of adds is remembered for at least peakFactor times the setting rebalance-after, or for fallsAfter if that is
+	// shorter. By default the two are equal.
+	peakFactor = 300
+)
+
+// addsHistory is what the directory's leader has seen of the streams' rate of adds.
+type addsHistory struct {
+	// peak is the highest rate of the period that started at the time since, and earlierPeak is that of the period before.
+	peak, earlierPeak float64
+	since             planner.Time
+	// complete is set once a whole period has been observed.
+	complete bool
+	// mostNeeded is the highest number of groups that the adds have needed.
+	mostNeeded int
+}
+
+func (h *addsHistory) record(c Cluster, adds float64) {
+	period := min(peakFactor*c.settings().RebalanceAfterOrDefault(), fallsAfter)
+	h.since = c.since(h.since, true)
+	if c.Now.Sub(h.since) >= period {
+		*h = addsHistory{earlierPeak: h.peak, since: c.Now, complete: true, mostNeeded: h.mostNeeded}
+	}
+	h.peak = max(h.peak, adds)
+	h.mostNeeded = max(h.mostNeeded, c.groupsFor(adds))
+}
+
+// groupsFor returns how many groups a rate of adds needs.
+func (c Cluster) groupsFor(adds float64) int {
+	return max(1, int(math.Ceil(adds/(usableAdds*float64(c.settings().GroupAddsOrDefault())))))
+}
 
 // streamCount is the number of groups that should share the streams.
 type streamCount struct {
 	have, want int
 	why        string
-	// overloaded is set if the groups that have the streams are near their AddBlock rate limit.
+	// adds is the streams' current rate of AddBlock calls.
+	adds float64
+	// chosen is set if want is an operator's number.
+	chosen bool
+	// overloaded is set if want is above have because the groups are near their AddBlock rate limit.
 	overloaded bool
+	// spare says why fewer groups would do, if only a rebalance that an operator starts may gather the streams.
+	spare string
 }
 
-// countStreamGroups returns how many groups should own streams. The number normally follows from the number of nodes. An operator
-// may choose another number, and a high rate of AddBlock calls may require more groups. When the number shrinks, enough groups
-// remain for three times the current AddBlock rate, so that streams do not move back and forth with the daily load cycle.
+// countStreamGroups returns how many groups should own streams: an operator's number, or else as few as the adds need, because each
+// such group makes all queries dearer and can stop them all. The goal is nil unless an operator asks for the plan.
 func (c Cluster) countStreamGroups(goal *clusterv1.RebalanceGoal, have int, adds float64) streamCount {
-	if asked := int(goal.GetStreamGroups()); asked > 0 {
-		return streamCount{have: have, want: asked, why: fmt.Sprintf("the rebalance request asks for %d of the groups to own streams", asked)}
+	count := streamCount{have: have, want: have, adds: adds}
+	chosen := goal.GetStreamGroups()
+	count.why = fmt.Sprintf("the rebalance request asks for %d of the groups to own streams", chosen)
+	if chosen == 0 {
+		chosen = c.ChosenStreamGroups()
+		count.why = fmt.Sprintf("an operator chose to have %d of the groups own streams", chosen)
 	}
-	groupsFor := func(adds float64) int {
-		return int(math.Ceil(adds / (usableAdds * float64(c.settings().GroupAddsOrDefault()))))
-	}
-	chosen := int(c.ChosenStreamGroups())
-	least, why := c.Capacity.StreamGroups, fmt.Sprintf("given the number of nodes, %d of the groups should own streams", c.Capacity.StreamGroups)
-	switch {
+	switch needed := c.groupsFor(adds); {
 	case chosen > 0:
-		least, why = chosen, fmt.Sprintf("an operator chose to have %d of the groups own streams", chosen)
-	case c.Capacity.Nodes == 1:
-		least = min(have, 2) // skerry serve starts with two stream groups
+		count.want = int(chosen)
+		count.chosen = true
+	case needed > have:
+		count.want = needed
+		count.why = fmt.Sprintf("%.0f AddBlock calls per second need %d groups", adds, needed)
+		count.overloaded = true
+	default:
+		return c.gathering(have, adds, goal != nil)
 	}
-	enough := max(least, groupsFor(3*adds))
+	return count
+}
+
+// gathering returns the count for streams that have at least the groups that their adds need.
+func (c Cluster) gathering(have int, adds float64, manual bool) streamCount {
+	count := streamCount{have: have, want: have, adds: adds}
+	peak := max(adds, c.history.peak, c.history.earlierPeak)
+	enough := c.groupsFor(headroom * peak)
+	if c.Capacity.Nodes == 1 {
+		enough = max(enough, 2) // skerry serve starts with two stream groups
+	}
+	if enough >= have {
+		return count
+	}
+	why := fmt.Sprintf("%d groups own streams, but the recent peak of %.0f AddBlock calls per second leaves room in %d", have, peak, enough)
+	// The cluster undoes by itself only what it has seen the adds need. Any other number may come from an earlier release, and an
+	// upgrade must move nothing. If there never was a rebalance, the cluster was even created with this number.
+	spare := c.history.complete && c.Rebalance != nil
+	capped := max(enough, c.Capacity.StreamGroups)
 	switch {
-	case groupsFor(adds) > max(have, least):
-		return streamCount{have, groupsFor(adds), fmt.Sprintf("%.0f AddBlock calls per second need %d groups", adds, groupsFor(adds)), true}
-	case least > have:
-		return streamCount{have, least, why, groupsFor(adds) > have}
-	case enough < have && (c.automatic() || c.nodeLeftSince(0)):
-		// Reduce the number of stream groups only if rebalancing is automatic, or after a node has left. In other cases the current
-		// number may be one that the operator chose with `skerry init`.
-		return streamCount{have: have, want: enough, why: fmt.Sprintf(
-			"%d of the groups should own streams, given the number of nodes and %.0f AddBlock calls per second", enough, adds)}
+	case c.history.mostNeeded >= have || spare && manual:
+		count.want = enough
+		count.why = why
+	case capped < have && len(c.surplusGroups(0)) > 0: // nodes have left
+		count.want = capped
+		count.why = fmt.Sprintf("the remaining nodes need at most %d of the groups to own streams", capped)
+	case spare:
+		count.spare = why
 	}
-	return streamCount{have: have, want: have}
+	return count
+}
+
+// ChosenStreamGroups returns the number of stream groups that an operator has chosen, or 0 if the number follows the adds.
+func (c Cluster) ChosenStreamGroups() uint32 {
+	if chosen := c.settings().GetStreamGroups(); chosen > 0 {
+		return chosen
+	}
+	return c.streamGroupsOfLastRebalance()
+}
+
+// shortage returns a cause and a command for operators if the adds are near what the groups with streams can take. The command is
+// empty if a rebalance without options spreads the streams.
+func (c Cluster) shortage(count streamCount) (cause, command string) {
+	needed, groups := c.groupsFor(count.adds), len(c.Shared())
+	cause = fmt.Sprintf("%.0f AddBlock calls per second need %d groups", count.adds, needed)
+	switch {
+	case needed <= count.have:
+		return "", ""
+	case count.have >= groups:
+		command = fmt.Sprintf("skerry groups create -count %d -fill", needed-groups)
+		if count.chosen {
+			command += fmt.Sprintf(" -streams.groups %d", needed)
+		}
+		return fmt.Sprintf("%s, but the cluster has only %d", cause, groups), command
+	case count.want < min(needed, groups):
+		return fmt.Sprintf("%s, but an operator chose %d", cause, count.want),
+			fmt.Sprintf("skerry rebalance start -wait -streams.groups %d", min(needed, groups))
+	}
+	return fmt.Sprintf("%s, but the streams are in %d", cause, count.have), ""
 }
 
 // filling raises the number of groups that own streams, for a rebalance that fills newly created groups with data. If segments make
@@ -64,28 +152,4 @@ func (s streamCount) filling(segmentBytes, tenantBytes uint64, groups int) strea
 		s.want, s.why = want, fmt.Sprintf("segments make up %.1f times a group's fair share of the data", shares)
 	}
 	return s
-}
-
-// ChosenStreamGroups returns the number of stream groups that an operator requested in an earlier rebalance, or 0 if the nodes
-// have changed too much since then. The directory keeps only the latest rebalance, so each manual rebalance must store the number
-// again.
-func (c Cluster) ChosenStreamGroups() uint32 {
-	chosen, since := c.Rebalance.GetGoal().GetStreamGroups(), c.Rebalance.GetStartedAt()
-	if chosen == 0 && c.Rebalance.GetGoal().GetFill() && !c.Rebalance.Open() {
-		// A rebalance that filled new groups may have moved streams into them. The resulting number counts as the operator's choice too.
-		chosen = uint32(c.Capacity.StreamGroups)
-	}
-	joined := slices.ContainsFunc(c.Map.GetNodes(), func(n *clusterv1.Node) bool { return n.GetJoinedAt() > since })
-	if chosen == 0 || c.automatic() || c.nodeLeftSince(since) || joined && int(chosen) < c.Capacity.StreamGroups {
-		return 0
-	}
-	holders := map[uint64]bool{}
-	for _, r := range c.ranges(&clusterv1.RangeRef{Keyspace: streams}) {
-		holders[r.GetGroupId()] = true
-	}
-	return max(chosen, uint32(len(holders)))
-}
-
-func (c Cluster) nodeLeftSince(unixNano int64) bool {
-	return slices.ContainsFunc(c.Map.GetNodes(), func(n *clusterv1.Node) bool { return !n.Stays() && n.GetStateSince() > unixNano })
 }

@@ -2,7 +2,6 @@ package rebalance
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -48,8 +47,7 @@ func (c Cluster) shardAtoms(survey Survey, groups int) []*atom {
 func (m *planning) evenStreams(atoms []*atom, count streamCount, ofTenants map[uint64]vector) {
 	m.plan.StreamGroupsBefore, m.plan.StreamGroupsAfter = uint32(count.have), uint32(count.have)
 	if zones := m.Capacity.SmallZones; len(zones) > 0 {
-		m.note("the zones differ in size, so only %d of the groups can own streams: add nodes to zone %s",
-			m.Capacity.StreamGroups, strings.Join(zones, " and zone "))
+		m.note("the zones differ in size, so the smallest limits the number of groups: add nodes to zone %s", strings.Join(zones, " and zone "))
 	}
 	if slices.ContainsFunc(atoms, func(a *atom) bool { return a.pinned || !slices.Contains(m.groups, a.home) && !m.isSurplus(a.home) }) {
 		m.note("no streams are moved while any stream is part of an operation, or is in a group that the plan leaves out")
@@ -60,9 +58,6 @@ func (m *planning) evenStreams(atoms []*atom, count streamCount, ofTenants map[u
 	groups := m.chooseStreamGroups(held(atoms), count.want, ofTenants)
 	if len(groups) < count.want {
 		m.note("%s, but only %d of the groups can take streams; to create more groups: skerry groups create -fill", count.why, len(groups))
-		if count.overloaded && count.have == len(m.Shared()) {
-			m.plan.short = fmt.Sprintf("%s, but the cluster has only %d", count.why, len(m.Shared()))
-		}
 	}
 	m.vacate(atoms, groups, func(id uint64) bool { return !slices.Contains(groups, id) })
 	var ignored []int

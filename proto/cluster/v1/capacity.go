@@ -9,8 +9,7 @@ const (
 	// replicasPerNode is the target number of data replicas on a node. It is high enough that replicas can be spread evenly over the
 	// nodes, and low enough that each group gets enough commands to batch many into one Raft entry.
 	replicasPerNode = 4
-	// maxStreamGroupsByNodes caps the number of stream groups that is recommended from the node count alone. The cap exists because
-	// every query calls all stream groups.
+	// maxStreamGroupsByNodes caps Capacity.StreamGroups, because every query calls all stream groups.
 	maxStreamGroupsByNodes = 8
 	maxGroupsByNodes       = 1024
 )
@@ -21,7 +20,7 @@ type Capacity struct {
 	Nodes int
 	// Groups is the number of data groups that gives each node about four replicas.
 	Groups int
-	// StreamGroups is the recommended number of groups that own streams. It is chosen so that no node needs replicas of two such groups.
+	// StreamGroups is how many groups can own streams before a node needs replicas of two such groups. Most clusters need fewer.
 	StreamGroups int
 	// SmallZones lists the zones whose small number of nodes keeps StreamGroups lower than it could otherwise be.
 	SmallZones []string

@@ -737,8 +737,10 @@ type Settings struct {
 	Merging bool `protobuf:"varint,16,opt,name=merging,proto3" json:"merging,omitempty"`
 	// Queries leave out the streams of a group that has lost its majority, instead of failing. It requires data format 12.
 	PartialQueries bool `protobuf:"varint,17,opt,name=partial_queries,json=partialQueries,proto3" json:"partial_queries,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The number of groups with streams that an operator has chosen. By default it follows the adds. It requires data format 12.
+	StreamGroups  uint32 `protobuf:"varint,18,opt,name=stream_groups,json=streamGroups,proto3" json:"stream_groups,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Settings) Reset() {
@@ -888,6 +890,13 @@ func (x *Settings) GetPartialQueries() bool {
 		return x.PartialQueries
 	}
 	return false
+}
+
+func (x *Settings) GetStreamGroups() uint32 {
+	if x != nil {
+		return x.StreamGroups
+	}
+	return 0
 }
 
 // Node is one process with a data directory. It is identified by its id, because its addresses may change.
@@ -2060,7 +2069,7 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x06backup\x18\r \x01(\v2\x1f.skerry.cluster.v1.BackupRecordR\x06backup\x12@\n" +
 	"\vrestoration\x18\x0e \x01(\v2\x1e.skerry.cluster.v1.RestorationR\vrestoration\x12 \n" +
 	"\vcomparisons\x18\x0f \x01(\x04R\vcomparisons\x12\"\n" +
-	"\fpredecessors\x18\x10 \x03(\tR\fpredecessors\"\x9a\x05\n" +
+	"\fpredecessors\x18\x10 \x03(\tR\fpredecessors\"\xbf\x05\n" +
 	"\bSettings\x12-\n" +
 	"\x12replication_factor\x18\x01 \x01(\rR\x11replicationFactor\x12-\n" +
 	"\x12directory_replicas\x18\x02 \x01(\rR\x11directoryReplicas\x12!\n" +
@@ -2081,7 +2090,8 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\fjob_segments\x18\x0e \x01(\rR\vjobSegments\x12\x1b\n" +
 	"\tjob_bytes\x18\x0f \x01(\x04R\bjobBytes\x12\x18\n" +
 	"\amerging\x18\x10 \x01(\bR\amerging\x12'\n" +
-	"\x0fpartial_queries\x18\x11 \x01(\bR\x0epartialQueries\"\xc7\x03\n" +
+	"\x0fpartial_queries\x18\x11 \x01(\bR\x0epartialQueries\x12#\n" +
+	"\rstream_groups\x18\x12 \x01(\rR\fstreamGroups\"\xc7\x03\n" +
 	"\x04Node\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12!\n" +
 	"\fraft_address\x18\x02 \x01(\tR\vraftAddress\x12\x1f\n" +

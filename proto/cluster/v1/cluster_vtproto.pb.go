@@ -186,6 +186,13 @@ func (m *Settings) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.StreamGroups != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.StreamGroups))
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0x90
+	}
 	if m.PartialQueries {
 		i--
 		if m.PartialQueries {
@@ -1439,6 +1446,9 @@ func (m *Settings) SizeVT() (n int) {
 	}
 	if m.PartialQueries {
 		n += 3
+	}
+	if m.StreamGroups != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.StreamGroups))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -2695,6 +2705,25 @@ func (m *Settings) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.PartialQueries = bool(v != 0)
+		case 18:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field StreamGroups", wireType)
+			}
+			m.StreamGroups = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.StreamGroups |= uint32(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -83,6 +83,8 @@ const (
 
 	// FeaturePartialQueries: a cluster setting lets queries leave out a stream group that has lost its majority.
 	FeaturePartialQueries Feature = TwelfthFormat
+	// FeatureChosenStreamGroups: a cluster setting keeps the number of stream groups that an operator has chosen.
+	FeatureChosenStreamGroups Feature = TwelfthFormat
 )
 
 // Format returns the first data format that has the feature.

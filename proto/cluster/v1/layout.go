@@ -65,6 +65,15 @@ func NewRangeMap(layout InitialLayout) (*RangeMap, error) {
 	return m, nil
 }
 
+// ChooseStreamGroups stores an operator's number of stream groups in the first record of a new cluster, if its data format has that
+// setting. With 0 the number follows the adds.
+func (c *Cluster) ChooseStreamGroups(count int) {
+	if c.Supports(FeatureChosenStreamGroups) {
+		c.Settings = cmp.Or(c.Settings, &Settings{})
+		c.Settings.StreamGroups = uint32(count)
+	}
+}
+
 // DefaultStreamGroups returns the number of stream groups for a new cluster whose nodes are not known yet: two if there are at least
 // eight groups, and otherwise one. See also CapacityOf.
 func DefaultStreamGroups(groups int) int {

@@ -44,6 +44,9 @@ func (s *Settings) Check(format uint32) error {
 	if s.GetPartialQueries() && !FeaturePartialQueries.In(format) {
 		return NeedsFormat("partial-queries", FeaturePartialQueries.Format(), format)
 	}
+	if s.GetStreamGroups() > 0 && !FeatureChosenStreamGroups.In(format) {
+		return NeedsFormat("stream-groups", FeatureChosenStreamGroups.Format(), format)
+	}
 	outside := func(d time.Duration) bool { return d < MinPeriod || d > MaxPeriod }
 	switch {
 	case s.GetBackupTo() == "" && s.GetBackupEvery() == 0 && s.GetBackupKeep() == 0 && s.GetCompareEvery() == 0:

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/skerrydb/skerry/planner/placement"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -68,7 +70,9 @@ func (c *Controller) PlanRebalance(ctx context.Context, goal *clusterv1.Rebalanc
 	} else if err != nil {
 		return &nodev1.PlanRebalanceResponse{Waits: err.Error()}, nil
 	}
-	plan := ranges.Plan(survey, goal).RebalancePlan
+	c.balancer.piloting.Lock()
+	plan := c.balancer.pilot.Plan(ranges, survey, cmp.Or(goal, &clusterv1.RebalanceGoal{})).RebalancePlan
+	c.balancer.piloting.Unlock()
 	if !plan.Empty() {
 		c.balancer.shown.keep(plan, picture.Map, goal)
 	}
@@ -193,13 +197,37 @@ func (o *operating) beginRebalance(ctx context.Context, r *clusterv1.Rebalance) 
 		what = "fits the groups to the nodes (the range moves are planned once all groups are ready)"
 	}
 	r.Goal = &clusterv1.RebalanceGoal{StreamGroups: cmp.Or(r.GetGoal().GetStreamGroups(), o.ranges().ChosenStreamGroups()), Fill: r.GetGoal().GetFill()}
+	stored, err := o.storeStreamGroups(ctx, r.Goal)
+	if err != nil {
+		return nil, err
+	}
 	step := fmt.Sprintf("rebalance %d %s: %s at most, ranges move %d at a time", r.GetId(), what,
 		rateText(cmp.Or(r.GetBytesPerSecond(), settings.RebalanceRateOrDefault())), cmp.Or(r.GetMovesAtOnce(), settings.RebalanceMovesOrDefault()))
-	response, err := o.change(ctx, []string{step}, &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_BeginRebalance{BeginRebalance: r}})
+	response, err := o.change(ctx, append(stored, step), &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_BeginRebalance{BeginRebalance: r}})
 	if err == nil {
 		response.RebalanceId = r.GetId()
 	}
 	return response, err
+}
+
+// storeStreamGroups moves an operator's number of stream groups from a goal to the setting stream-groups, where it outlasts later
+// rebalances. In older data formats the goal keeps the number.
+func (o *operating) storeStreamGroups(ctx context.Context, goal *clusterv1.RebalanceGoal) (steps []string, err error) {
+	cluster := o.picture.Map.GetCluster()
+	if !cluster.Supports(clusterv1.FeatureChosenStreamGroups) {
+		return nil, nil
+	}
+	before := cmp.Or(cluster.GetSettings(), &clusterv1.Settings{})
+	settings := proto.CloneOf(before)
+	settings.StreamGroups = goal.GetStreamGroups()
+	goal.StreamGroups = 0
+	if proto.Equal(settings, before) {
+		return nil, nil
+	}
+	_, err = o.change(ctx, nil, &raftlogv1.DirectoryChange{
+		Change: &raftlogv1.DirectoryChange_ChangeSettings{ChangeSettings: &raftlogv1.ChangeSettings{Settings: settings, Before: before}},
+	})
+	return settingsChanged(before, settings), err
 }
 
 func rateText(bytesPerSecond uint64) string {

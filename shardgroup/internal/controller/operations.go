@@ -345,6 +345,12 @@ func settingsChanged(before, after *clusterv1.Settings) []string {
 		}
 		return size
 	}
+	streamGroups := func(s *clusterv1.Settings) string {
+		if s.GetStreamGroups() == 0 {
+			return "auto"
+		}
+		return fmt.Sprint(s.GetStreamGroups())
+	}
 	var steps []string
 	for _, setting := range []struct{ name, was, is string }{
 		{"replication-factor", strconv.Itoa(before.ReplicationFactorOrDefault()), strconv.Itoa(after.ReplicationFactorOrDefault())},
@@ -356,6 +362,7 @@ func settingsChanged(before, after *clusterv1.Settings) []string {
 		{"rebalance-rate", rateText(before.RebalanceRateOrDefault()), rateText(after.RebalanceRateOrDefault())},
 		{"rebalance-moves", fmt.Sprint(before.RebalanceMovesOrDefault()), fmt.Sprint(after.RebalanceMovesOrDefault())},
 		{"group-adds", fmt.Sprint(before.GroupAddsOrDefault()), fmt.Sprint(after.GroupAddsOrDefault())},
+		{"stream-groups", streamGroups(before), streamGroups(after)},
 		{"backup-to", cmp.Or(before.GetBackupTo(), "off"), cmp.Or(after.GetBackupTo(), "off")},
 		{"backup-every", period(before.BackupEveryOrDefault()), period(after.BackupEveryOrDefault())},
 		{"backup-keep", fmt.Sprint(before.BackupKeepOrDefault()), fmt.Sprint(after.BackupKeepOrDefault())},

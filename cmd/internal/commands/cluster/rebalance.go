@@ -172,7 +172,7 @@ func untilResized(
 		}
 		unfinished, err := resizes()
 		if err == nil && unfinished {
-			err = fmt.Errorf("the rebalance has ended, but the numbers of groups and stream groups do not suit the number of nodes yet: %s", advice)
+			err = fmt.Errorf("the rebalance has ended, but the numbers of groups and stream groups do not suit the nodes and the adds yet: %s", advice)
 		}
 		return "", err
 	}
@@ -182,8 +182,8 @@ func untilResized(
 func stillResizes(ask *change.Asker, std cli.Streams, goal *clusterv1.RebalanceGoal) (bool, error) {
 	plan, err := askPlan(ask, std, goal)
 	if goal.GetStreamGroups() > 0 {
-		// The plan's Resizes field cannot tell whether anything is left to do. It is set whenever the requested number of stream
-		// groups differs from the number that the cluster would choose by itself.
+		// The plan's Resizes field cannot tell whether anything is left to do. It is also set if the cluster has not recorded the
+		// requested number of stream groups.
 		return plan.GetStreamGroupsAfter() != plan.GetStreamGroupsBefore() || len(plan.GetCreatedGroups()) > 0, err
 	}
 	return plan.GetResizes(), err

@@ -63,7 +63,7 @@ divided by the mean of all groups, so 1 is perfectly even.
 
 func goalFlags(set *flag.FlagSet) *clusterv1.RebalanceGoal {
 	goal := &clusterv1.RebalanceGoal{}
-	set.Func("streams.groups", "`N` number of groups that share the streams (default: chosen from the number of nodes and the rate of new segments)",
+	set.Func("streams.groups", "`N` number of groups that share the streams from now on (default: the setting stream-groups)",
 		clustersettings.SetNumber(&goal.StreamGroups, 4096))
 	return goal
 }

@@ -124,6 +124,18 @@ func All() []Setting {
 			func(s *clusterv1.Settings) { s.GroupAdds = 0 },
 		},
 		{
+			"stream-groups", "groups that own streams; auto: as few as the adds need. The flag -streams.groups sets it too", "auto",
+			func(s *clusterv1.Settings) string { return unlessZero(s.GetStreamGroups()) },
+			func(s *clusterv1.Settings, value string) error {
+				if value == "auto" {
+					s.StreamGroups = 0
+					return nil
+				}
+				return SetNumber(&s.StreamGroups, 4096)(value)
+			},
+			func(s *clusterv1.Settings) { s.StreamGroups = 0 },
+		},
+		{
 			"backup-to", "where the cluster puts backups: s3://BUCKET/PREFIX, a folder shared by all nodes, or off", "off",
 			(*clusterv1.Settings).GetBackupTo,
 			func(s *clusterv1.Settings, value string) error {
