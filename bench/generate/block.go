@@ -28,6 +28,9 @@ func (g *Generator) Block(i uint64) *metastorev1.BlockMeta {
 	return g.block(&p)
 }
 
+// Shard returns the shard of block number i.
+func (g *Generator) Shard(i uint64) uint32 { return g.plan(i).shard }
+
 // ID returns the ID of block number i.
 func (g *Generator) ID(i uint64) string {
 	p := g.plan(i)

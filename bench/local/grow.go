@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/internal/retry"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -62,12 +63,23 @@ func (c *Cluster) awaitCalm(ctx context.Context) (even time.Time, err error) {
 	return even, nil
 }
 
-// ScaleOut grows the cluster as the manual describes: it starts more nodes, and runs skerry rebalance start -wait.
+// ScaleOut starts more nodes, and runs skerry rebalance start -wait. It asks for as many stream groups as give each node one stream
+// replica. The cluster could not choose that number itself, because it has not yet seen the load that will saturate its nodes.
 func (c *Cluster) ScaleOut(ctx context.Context, nodes int) error {
 	if err := c.Join(ctx, nodes); err != nil {
 		return err
 	}
-	return c.command(ctx, "rebalance", "start", "-wait", "-wait-timeout", growthLimit.String(), "-addr", c.nodes[0].public)
+	var capacity clusterv1.Capacity
+	err := c.await(ctx, "the map has all nodes", func(state *nodev1.ClusterStateResponse) bool {
+		m := state.GetMap()
+		capacity = clusterv1.CapacityOf(m.GetNodes(), m.GetCluster().GetSettings().ReplicationFactorOrDefault())
+		return capacity.Nodes >= len(c.nodes)
+	})
+	if err != nil {
+		return err
+	}
+	return c.command(ctx, "rebalance", "start", "-streams.groups", strconv.Itoa(capacity.StreamGroups),
+		"-wait", "-wait-timeout", growthLimit.String(), "-addr", c.nodes[0].public)
 }
 
 // spread returns a fingerprint of the cluster state, which changes whenever the map or a leader changes.

@@ -26,6 +26,9 @@ import (
 // error from the check function counts as a wrong response.
 type Call func(ctx context.Context, caller int, n uint64) (check func() error, err error)
 
+// ErrCallerDone is returned by a Call whose caller has no work left. That caller stops, and the call is not recorded.
+var ErrCallerDone = errors.New("the caller has no calls left")
+
 // Options configure a run. At least one of Duration, Calls and Stop must be set, so that the run ends.
 type Options struct {
 	// Callers is the number of concurrent calls if Rate is 0. Otherwise it is the upper limit on concurrent calls.
@@ -113,6 +116,9 @@ func (r *run) work(ctx context.Context, caller int) {
 		}
 		check, err := r.call(ctx, caller, n)
 		ended := time.Now()
+		if errors.Is(err, ErrCallerDone) {
+			return
+		}
 		if err != nil && ctx.Err() != nil {
 			return // the run was canceled, so this failure says nothing about the server
 		}

@@ -14,6 +14,13 @@ type Capacity struct {
 	Utilization
 	// Jobs counts the compaction jobs that were completed during the run, by level.
 	Jobs []uint64 `json:"jobs,omitempty"`
+	CallCounts
+}
+
+// CallCounts says how many calls a load made, and how many of them failed.
+type CallCounts struct {
+	Calls  uint64 `json:"calls"`
+	Failed uint64 `json:"failed"`
 }
 
 // Utilization is a rate of operations, and the number of CPU cores that were busy at that rate.
@@ -39,6 +46,8 @@ type Scaling struct {
 	Ratio float64 `json:"ratio"`
 	// Jobs counts the compaction jobs of all runs together, by level.
 	Jobs []uint64 `json:"jobs,omitempty"`
+	// The calls are those of all runs together, because a median would hide the failures of one run.
+	CallCounts
 }
 
 // Scalings summarizes runs by load and target. Loads and targets are ordered by their first run.
@@ -91,6 +100,8 @@ func scalingOf(runs []Capacity) Scaling {
 		ClientCPUs:  middle(sorted(func(c Capacity) float64 { return c.ClientCPUs })),
 	}
 	for _, run := range runs {
+		s.Calls += run.Calls
+		s.Failed += run.Failed
 		for level, jobs := range run.Jobs {
 			if level == len(s.Jobs) {
 				s.Jobs = append(s.Jobs, 0)

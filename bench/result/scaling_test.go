@@ -25,3 +25,12 @@ func TestScalingsAreMediansAndRatios(t *testing.T) {
 		t.Errorf("got  %+v\nwant %+v", got, want)
 	}
 }
+
+func TestScalingsCountTheFailuresOfAllRuns(t *testing.T) {
+	got := result.Scalings([]result.Capacity{
+		{CallCounts: result.CallCounts{Calls: 10}}, {CallCounts: result.CallCounts{Calls: 20, Failed: 3}}, {CallCounts: result.CallCounts{Calls: 30}},
+	})
+	if want := (result.CallCounts{Calls: 60, Failed: 3}); got[0].CallCounts != want {
+		t.Errorf("got %+v, want %+v", got[0].CallCounts, want)
+	}
+}

@@ -186,6 +186,8 @@ func (r *run) noteCalls(load string, callers int, m *pace.Measurement, err error
 	}
 	made, failed := result.NewRun(result.Run{Scenario: load, Target: r.Target, Repetition: r.Repetition, Callers: callers, Blocks: r.session.Added()}, m)
 	r.file.Runs = append(r.file.Runs, made)
+	r.calls.Calls += made.Answered + made.Failed
+	r.calls.Failed += made.Failed
 	return errors.Join(err, failed)
 }
 
@@ -199,8 +201,9 @@ func (r *run) note(load string, count float64, used cpuTimes, jobs []uint64) {
 		u.AllCPUs += seconds / used.seconds
 	}
 	r.file.Capacities = append(r.file.Capacities, result.Capacity{
-		Load: load, Target: r.Target, Nodes: r.Nodes, Repetition: r.Repetition, Utilization: u, Jobs: jobs,
+		Load: load, Target: r.Target, Nodes: r.Nodes, Repetition: r.Repetition, Utilization: u, Jobs: jobs, CallCounts: r.calls,
 	})
+	r.calls = result.CallCounts{}
 }
 
 // cpuTimes holds wall-clock seconds, and the CPU seconds of this process and of each node.

@@ -94,6 +94,8 @@ type run struct {
 	conns   []*grpc.ClientConn
 	quotas  []*cgroup.Quota
 	session *scenario.Session
+	// calls counts the calls since the last load was recorded.
+	calls result.CallCounts
 }
 
 func (r *run) start(ctx context.Context) (err error) {
@@ -132,6 +134,7 @@ func (r *run) prepare(ctx context.Context, g *generate.Generator) error {
 		return err
 	}
 	r.session.Track()
+	r.session.BindCallers()
 	r.Step("first blocks")
 	if _, err := r.session.Load(ctx, r.blocks/5, r.paced(r.Callers)); err != nil {
 		return err

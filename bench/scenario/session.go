@@ -9,6 +9,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -33,6 +34,8 @@ type Session struct {
 	decoded decoded
 	// tally is nil unless Track was called.
 	tally *tally
+	// bound is set by BindCallers.
+	bound bool
 }
 
 // New returns a session for a target that already has the blocks [0, added). timeout applies to each call.
@@ -108,11 +111,6 @@ type prepared struct {
 	request *metastorev1.AddBlockRequest
 }
 
-func (s *Session) prepare() *prepared {
-	i := s.ledger.begin()
-	return &prepared{i, &metastorev1.AddBlockRequest{Block: s.g.Block(i)}}
-}
-
 // Write adds new blocks. At the end it retries the adds whose outcome is unknown, without measuring them, so that the set of stored
 // blocks is known.
 func (s *Session) Write(ctx context.Context, o pace.Options) (*pace.Measurement, error) {
@@ -127,10 +125,15 @@ func (s *Session) Write(ctx context.Context, o pace.Options) (*pace.Measurement,
 // function acknowledged.
 func (s *Session) writer(callers int, add func(context.Context, int, *metastorev1.AddBlockRequest) error, acknowledged func(shard uint32)) pace.Call {
 	ready := make([]*prepared, callers)
+	next := s.dealer(callers, math.MaxUint64)
+	prepare := func(caller int) *prepared {
+		i, _ := next(caller)
+		return &prepared{i, &metastorev1.AddBlockRequest{Block: s.g.Block(i)}}
+	}
 	return func(ctx context.Context, caller int, _ uint64) (func() error, error) {
 		p := ready[caller]
 		if p == nil {
-			p = s.prepare()
+			p = prepare(caller)
 		}
 		ready[caller] = nil
 		if err := add(ctx, caller, p.request); err != nil {
@@ -139,7 +142,7 @@ func (s *Session) writer(callers int, add func(context.Context, int, *metastorev
 		s.ledger.acknowledged(p.index)
 		acknowledged(p.request.GetBlock().GetShard())
 		return func() error {
-			ready[caller] = s.prepare()
+			ready[caller] = prepare(caller)
 			return nil
 		}, nil
 	}
@@ -181,10 +184,17 @@ func (s *Session) Load(ctx context.Context, last uint64, o pace.Options) (*pace.
 		return nil, fmt.Errorf("nothing to load: the target already has %d blocks", sure)
 	}
 	o.Calls, o.Duration = last-sure, 0
+	if s.bound {
+		o.Calls += uint64(o.Callers) // each caller's last call only finds that its shard has no blocks left
+	}
+	next := s.dealer(o.Callers, last)
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	m, err := pace.Run(ctx, o, func(ctx context.Context, caller int, n uint64) (func() error, error) {
-		i := s.ledger.begin()
+		i, found := next(caller)
+		if !found {
+			return nil, pace.ErrCallerDone
+		}
 		request := &metastorev1.AddBlockRequest{Block: s.g.Block(i)}
 		err := s.add(ctx, caller, request)
 		if err == nil {

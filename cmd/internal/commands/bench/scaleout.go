@@ -23,8 +23,9 @@ const scaleOutHelp = `With -cpu-per-node, or several numbers of -nodes, the comm
 
   skerry bench scale -nodes 3,6,9 -cpu-per-node 0.15
 
-Each run creates a cluster of three nodes, grows it with skerry rebalance start -wait, and gives
-each node its CPU quota. It measures three loads: adding blocks, adding and compacting segments,
+Each run creates a cluster of three nodes, and grows it with skerry rebalance start -wait, with one
+stream group for every three nodes. Each node then gets its CPU quota, and each caller keeps to
+one shard. The command measures three loads: adding blocks, adding and compacting segments,
 and small queries. It then finds the highest rate of a steady mix of all three at which the
 compaction backlog stays flat. The runs alternate between the cluster sizes, and the table shows
 the medians. In this mode -callers is per node, and the defaults are
@@ -179,7 +180,8 @@ func (f *benchScale) runScaleOut(ctx context.Context, show *benchProgress, g *ge
 
 // writeScaling prints the medians of the scale-out runs. The utilization columns are in CPUs.
 func writeScaling(w io.Writer, rows []result.Scaling) error {
-	table := output.NewGrid("LOAD", "TARGET", "RUNS", "RATE", "LEAST", "MOST", "RATIO", "BUSIEST NODE", "IDLEST NODE", "CLIENT", "CPU EACH", "JOBS BY LEVEL")
+	table := output.NewGrid("LOAD", "TARGET", "RUNS", "RATE", "LEAST", "MOST", "RATIO", "BUSIEST NODE", "IDLEST NODE", "CLIENT", "CPU EACH",
+		"FAILED CALLS", "JOBS BY LEVEL")
 	cpus := func(n float64) string { return fmt.Sprintf("%.3f CPU", n) }
 	for _, s := range rows {
 		each, jobs := "-", "-"
@@ -190,7 +192,7 @@ func writeScaling(w io.Writer, rows []result.Scaling) error {
 			jobs = strings.Trim(fmt.Sprint(s.Jobs), "[]")
 		}
 		table.Row(s.Load, s.Target, s.Runs, benchNumber(s.Rate)+"/s", benchNumber(s.Least), benchNumber(s.Most), fmt.Sprintf("%.2f", s.Ratio),
-			cpus(s.BusiestCPUs), cpus(s.IdlestCPUs), cpus(s.ClientCPUs), each, jobs)
+			cpus(s.BusiestCPUs), cpus(s.IdlestCPUs), cpus(s.ClientCPUs), each, output.Thousands(s.Failed)+" of "+output.Thousands(s.Calls), jobs)
 	}
 	return table.Write(w)
 }
