@@ -53,7 +53,7 @@ func (p *planner) startGathering() {
 	}
 	for _, batch := range p.plan.Batches {
 		batch.Gathered = p.gatherTime()
-		behind := p.plan.More || batch.full(p.config) || batch.Bytes > p.config.BatchBytes/2
+		behind := p.plan.More || batch.partial || batch.full(p.config) || batch.Bytes > p.config.BatchBytes/2
 		p.gathering[batch.key()] = &gathering{since: p.now, behind: behind}
 	}
 	maps.DeleteFunc(p.gathering, func(_ rangeKey, g *gathering) bool { return p.now.Sub(g.since) > 2*p.config.GatherMax })

@@ -211,6 +211,8 @@ type Batch struct {
 	probe    bool
 	// single is set if no further transfer may be added to the batch.
 	single bool
+	// partial is set if a pair has more transfers than its share of the batch.
+	partial bool
 	// chains holds, for each element of Transfers, the state of its pair (its chain). The transfers of one pair are adjacent.
 	chains []*chain
 }

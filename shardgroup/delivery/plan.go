@@ -182,9 +182,14 @@ func (p *planner) look(c *chain) (waiting bool, lacking lack, err error) {
 	return p.lookAtChain(pair, c, waits)
 }
 
+// The queued pairs have equal shares of a batch, of at least shareMin transfers. A backlog is therefore delivered in about the order of
+// its jobs. That matters because the transfers of a job share rows, which each acknowledgement reads and rewrites.
+const shareMin = 8
+
 // lookAtChain is the part of look that reads the outbox.
 func (p *planner) lookAtChain(pair Pair, c *chain, waits bool) (waiting bool, lacking lack, err error) {
 	var batch *Batch
+	share := max(shareMin, p.config.BatchTransfers/len(p.queue))
 	waiting = c.inFlight
 	for row, err := range p.transfersOf(pair, c) {
 		if err != nil {
@@ -198,6 +203,12 @@ func (p *planner) lookAtChain(pair Pair, c *chain, waits bool) (waiting bool, la
 		if waits {
 			return true, nothing, nil
 		}
+		if share == 0 {
+			batch.partial = true
+			p.plan.Crowded = true
+			return true, nothing, nil
+		}
+		share--
 		next, lacking, err := p.send(c, row, batch)
 		if err != nil || batch != nil && next == nil {
 			p.plan.Crowded = p.plan.Crowded || lacking == room
@@ -219,7 +230,9 @@ func (p *planner) transfersOf(pair Pair, c *chain) iter.Seq2[Row, error] {
 	if !finds || c.failures > 0 || c.last.Incarnation != incarnation || c.accepted.Compare(c.last) >= 0 {
 		return p.outbox.Chain(pair)
 	}
-	c.unsent = slices.DeleteFunc(c.unsent, func(number uint64) bool { return c.accepted.Compare(Mark{incarnation, number}) >= 0 })
+	for len(c.unsent) > 0 && c.accepted.Compare(Mark{incarnation, c.unsent[0]}) >= 0 {
+		c.unsent = c.unsent[1:]
+	}
 	return func(yield func(Row, error) bool) {
 		for _, number := range c.unsent {
 			at := Position{pair.Stream, number, pair.Tenant}
