@@ -45,6 +45,10 @@ type countedWriter struct {
 	rows *atomic.Int64
 }
 
+func (w countedWriter) Get(key []byte) ([]byte, io.Closer, bool, error) {
+	return countedView{w.Writer, w.rows}.Get(key)
+}
+
 func (w countedWriter) Iterate(lower, upper []byte) (rowstore.Iterator, error) {
 	return countedView{w.Writer, w.rows}.Iterate(lower, upper)
 }
@@ -82,6 +86,7 @@ func (it countedIterator) SeekGE(key []byte) bool {
 type countedGroup struct {
 	t       *testing.T
 	machine *statemachine.Machine
+	db      *kv.DB
 	applied uint64
 	rows    atomic.Int64
 }
@@ -97,7 +102,8 @@ func newCountedGroup(t *testing.T) *countedGroup {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = engine.Close() })
-	g.machine = statemachine.NewData(kvtest.Of(t, engine, group), statemachine.NewCache(64<<20))
+	g.db = kvtest.Of(t, engine, group)
+	g.machine = statemachine.NewData(g.db, statemachine.NewCache(64<<20))
 	g.apply(1, func(int) *raftlogv1.Command { return initCommand() })
 	return g
 }

@@ -3,6 +3,7 @@ package statemachine
 import (
 	"cmp"
 	"context"
+	"iter"
 	"slices"
 
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -154,11 +155,16 @@ type OutboxChain struct {
 }
 
 func (q OutboxChains) read(v *view) (any, error) {
-	table, places := v.outbox, map[TransferPosition]int{}
+	return chainsOf(q.Context, v.outbox, v.outbox.After(TransferPosition{}))
+}
+
+// chainsOf summarises the transfers at the given positions by stream and tenant.
+func chainsOf(ctx context.Context, table outbox.View, positions iter.Seq2[TransferPosition, error]) ([]OutboxChain, error) {
+	places := map[TransferPosition]int{}
 	var chains []OutboxChain
 	var looked turn.Counter
-	for at, err := range table.After(TransferPosition{}) {
-		if err := looked.Step(q.Context, transfersPerCheck, err); err != nil {
+	for at, err := range positions {
+		if err := looked.Step(ctx, transfersPerCheck, err); err != nil {
 			return nil, err
 		}
 		transfer, err := table.Get(at)
@@ -177,4 +183,67 @@ func (q OutboxChains) read(v *view) (any, error) {
 	}
 	slices.SortStableFunc(chains, func(a, b OutboxChain) int { return cmp.Compare(a.Oldest, b.Oldest) })
 	return chains, nil
+}
+
+// OutboxStatus returns an *Outboxes. Unlike OutboxChains, it reads at most about outbox.ScanMax transfers.
+type OutboxStatus struct{ Context context.Context }
+
+// Outboxes describes the outboxes of a group's streams.
+type Outboxes struct {
+	// Transfers and Blocks count all that waits.
+	Transfers, Blocks uint64
+	// Chains starts with the chain that has the oldest transfer. If OldestOnly is true, it covers only each stream's oldest transfers.
+	Chains     []OutboxChain
+	OldestOnly bool
+	// Full lists the streams whose outboxes are full, and Stopped the tenants that have data in these streams' segments. Both are sorted.
+	Full    []uint32
+	Stopped []string
+}
+
+func (q OutboxStatus) read(v *view) (_ any, err error) {
+	status := &Outboxes{}
+	var waiting []uint32
+	for s, err := range v.outbox.Streams() {
+		if err != nil {
+			return nil, err
+		}
+		status.Transfers += s.Transfers
+		status.Blocks += s.Blocks
+		if s.Transfers > 0 {
+			waiting = append(waiting, s.Shard)
+		}
+		if v.outbox.Full(s) {
+			status.Full = append(status.Full, s.Shard)
+		}
+	}
+	slices.Sort(status.Full)
+	status.Stopped, err = v.index.TenantsOfStreams(q.Context, status.Full)
+	if err != nil {
+		return nil, err
+	}
+	each := outbox.ScanMax
+	if status.Transfers > outbox.ScanMax {
+		status.OldestOnly = true
+		each = max(1, each/len(waiting))
+	}
+	status.Chains, err = chainsOf(q.Context, v.outbox, oldestPositions(v.outbox, waiting, each))
+	return status, err
+}
+
+// oldestPositions lists the first n transfers of each of the given streams.
+func oldestPositions(table outbox.View, streams []uint32, n int) iter.Seq2[TransferPosition, error] {
+	return func(yield func(TransferPosition, error) bool) {
+		for _, stream := range streams {
+			left := n
+			for at, err := range table.Of(TransferPosition{Stream: stream}) {
+				if !yield(at, err) {
+					return
+				}
+				left--
+				if left == 0 {
+					break
+				}
+			}
+		}
+	}
 }

@@ -286,9 +286,9 @@ func waitingQueries(t *testing.T) map[string]Query {
 	}
 }
 
-// Queries work on a full outbox, and the test logs how long they take. A query of all blocks decodes all 10,000 transfers.
-func TestFullOutbox(t *testing.T) {
-	m, _ := withPacked(t, outbox.MaxTransfers)
+// Queries work on a large outbox, and the test logs how long they take. A query of all blocks decodes all 10,000 transfers.
+func TestLargeOutbox(t *testing.T) {
+	m, _ := withPacked(t, outbox.ScanMax)
 	for name, query := range waitingQueries(t) {
 		begun := time.Now()
 		answer, err := m.Lookup(query)
@@ -299,11 +299,11 @@ func TestFullOutbox(t *testing.T) {
 		got, want := 0, 1
 		switch answer := answer.(type) {
 		case *nodev1.QueryBlocksResponse:
-			got, want = len(answer.Blocks), outbox.MaxTransfers
+			got, want = len(answer.Blocks), outbox.ScanMax
 		case *nodev1.QueryLabelsResponse:
 			got, want = len(answer.Labels), 100
 		case *Pending:
-			got, want = len(answer.Transfers), outbox.MaxTransfers
+			got, want = len(answer.Transfers), outbox.ScanMax
 		case *nodev1.TenantStatsResponse:
 			got, want = int(answer.Stats.NewestProfileTime), 20
 		case [][]byte:
@@ -311,9 +311,9 @@ func TestFullOutbox(t *testing.T) {
 		case []string:
 			got = len(answer)
 		case []OutboxChain:
-			got, want = int(answer[0].Transfers), outbox.MaxTransfers
+			got, want = int(answer[0].Transfers), outbox.ScanMax
 		case []OutboxTotal:
-			got, want = int(answer[0].Blocks), outbox.MaxTransfers
+			got, want = int(answer[0].Blocks), outbox.ScanMax
 		}
 		if got != want {
 			t.Errorf("%s: %d, want %d", name, got, want)

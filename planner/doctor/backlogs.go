@@ -26,7 +26,7 @@ func (d *review) examineCompaction() {
 			paused = append(paused, group.GetGroupId())
 			continue
 		}
-		if found := longestDue(group.GetStatus()); found.waits >= compactionLate {
+		if found := longestDue(group.GetStatus(), d.hasFullOutbox(group.GetGroupId())); found.waits >= compactionLate {
 			late = append(late, group.GetGroupId())
 			if found.waits > worst.waits {
 				worst = found
@@ -58,9 +58,10 @@ type backlogged struct {
 	waits time.Duration
 }
 
-func longestDue(status *nodev1.CompactionStatusResponse) (worst backlogged) {
+// longestDue ignores segments if an outbox is full, because they then wait for a group and not for a worker.
+func longestDue(status *nodev1.CompactionStatusResponse, outboxFull bool) (worst backlogged) {
 	for _, level := range status.GetLevels() {
-		if level.GetDueSince() == 0 {
+		if level.GetDueSince() == 0 || outboxFull && level.GetLevel() == 0 {
 			continue
 		}
 		if waits := time.Duration(status.GetNow() - level.GetDueSince()); waits > worst.waits {
@@ -194,6 +195,32 @@ func (d *review) examineTransfers() {
 	answer := d.Transfers
 	for _, group := range answer.GetGroups() {
 		d.examineOutboxes(group, answer.GetNow())
+		if full := group.GetStatus().GetFull(); full != nil {
+			d.find(outboxesFull(group.GetGroupId(), full))
+		}
+	}
+}
+
+func (d *review) hasFullOutbox(group uint64) bool {
+	return slices.ContainsFunc(d.Transfers.GetGroups(), func(g *adminv1.GroupTransfers) bool {
+		return g.GetGroupId() == group && g.GetStatus().GetFull() != nil
+	})
+}
+
+// outboxesFull returns the finding for a group's streams whose compaction has stopped. It names the tenants of these streams, most of
+// which do not belong to the groups that the streams wait for.
+func outboxesFull(group uint64, full *nodev1.FullOutboxes) *nodev1.Finding {
+	to := "their tenants' groups"
+	if len(full.GetDestinations()) > 0 {
+		to = nodev1.GroupNames(full.GetDestinations())
+	}
+	return &nodev1.Finding{
+		Severity: warning, Code: "outbox-full", Subject: fmt.Sprintf("group %d", group),
+		Cause: fmt.Sprintf("too many transfers wait for %s, so compaction has stopped in %s", to, full.StreamNames()),
+		Consequence: "segments pile up, and queries become slower, for all tenants with data in them: " + full.TenantNames() +
+			"; adds still work, and nothing is lost",
+		Command: fmt.Sprintf("give %s a leader and free disk space: skerry groups; skerry nodes; "+
+			"list all affected tenants: skerry transfers -group %d -limit 10000", to, group),
 	}
 }
 

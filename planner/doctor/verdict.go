@@ -70,6 +70,9 @@ func (s Survey) Verdict() Verdict {
 		}
 		if streams, _ := shares(s.Status.GetMap(), lost); streams == 0 {
 			v.Effect, v.Tenants = effect+"; other tenants and all adds are not affected", s.tenantsOf(lost)
+			if slices.ContainsFunc(findings, func(f *nodev1.Finding) bool { return f.GetCode() == "outbox-full" }) {
+				v.Effect = effect + "; adds still work, but compaction has stopped for all tenants of the streams with a full outbox"
+			}
 		}
 	case effect != "", v.Level == Good && CompactionVerdict(s.Compaction).Level == Unknown: // for example during an election
 		v = Verdict{Level: Unknown, Cause: "not all groups respond", Effect: "their calls may fail", Remedy: "look again in a few seconds: skerry doctor"}

@@ -53,6 +53,11 @@ func TestVerdict(t *testing.T) {
 		"streams":   {"bc", failing(0, "p"), "critical: 2 of 4 nodes are down; all queries and adds fail, for all tenants [b at b:1 c at c:1] []"},
 		"tenants": {"c", failing(0, byHalf[0], byHalf[1]), "critical: 1 of 4 nodes is down; the queries of about 50 % of the tenants fail; " +
 			"other tenants and all adds are not affected [c at c:1] [" + byHalf[0] + "]"},
+		"full outbox": {"c", func(s *Survey) {
+			full := &nodev1.TransferStatusResponse{Full: &nodev1.FullOutboxes{Streams: []uint32{1}}}
+			s.Transfers = &adminv1.TransferStatusResponse{Groups: []*adminv1.GroupTransfers{{GroupId: 2, Status: full}}}
+		}, "critical: 1 of 4 nodes is down; the queries of about 50 % of the tenants fail; " +
+			"adds still work, but compaction has stopped for all tenants of the streams with a full outbox [c at c:1] []"},
 		"only calls fail": {"", failing(time.Minute), "warning: cluster: calls have been failing for 1m00s; the last error was: no; some queries or adds fail [] []"},
 		"an old warning": {"", func(s *Survey) {
 			failing(time.Minute)(s)

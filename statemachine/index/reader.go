@@ -256,6 +256,27 @@ func (r Reader) Tenants(ctx context.Context, spans []*clusterv1.RangeRef) ([]str
 	return slices.Compact(found), nil
 }
 
+// TenantsOfStreams returns the sorted names of the tenants that have data in the given streams. It takes one pass for all streams.
+func (r Reader) TenantsOfStreams(ctx context.Context, streams []uint32) (found []string, err error) {
+	if len(streams) == 0 {
+		return nil, nil
+	}
+	wanted := map[uint64]bool{}
+	for _, stream := range streams {
+		wanted[clusterv1.StreamPoint(stream)] = true
+	}
+	var looked turn.Counter
+	all := &clusterv1.RangeRef{Keyspace: clusterv1.Keyspace_KEYSPACE_STREAM}
+	err = ownersAt(r.tx, all, func(point uint64) bool { return wanted[point] }, func(owner string) error {
+		if owner != "" {
+			found = append(found, owner)
+		}
+		return looked.Step(ctx, contextInterval, nil)
+	})
+	slices.Sort(found)
+	return found, err
+}
+
 // hidden maps a deleted tenant to the cutoff time of its deletion. The key is the number of the tenant's name in the shard's
 // dictionary. Readers must not see that tenant's datasets in segments created up to the cutoff time.
 type hidden map[int32]uint64

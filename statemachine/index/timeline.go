@@ -292,6 +292,11 @@ func allOwned(tx *kv.Tx, keyspace clusterv1.Keyspace, owner string, fn func(time
 
 // owners calls fn once for each owner that has a non-empty shard in the span. It seeks past the owner's remaining rows.
 func owners(tx *kv.Tx, span *clusterv1.RangeRef, fn func(owner string) error) error {
+	return ownersAt(tx, span, span.Contains, fn)
+}
+
+// ownersAt is like owners, but considers only the wanted points of the span.
+func ownersAt(tx *kv.Tx, span *clusterv1.RangeRef, wanted func(point uint64) bool, fn func(owner string) error) error {
 	rows := tx.Bucket(timelineName(span.GetKeyspace()))
 	if rows == nil {
 		return nil
@@ -308,7 +313,7 @@ func owners(tx *kv.Tx, span *clusterv1.RangeRef, fn func(owner string) error) er
 		if err != nil {
 			return err
 		}
-		if !span.Contains(row.shard.Point) {
+		if !wanted(row.shard.Point) {
 			if span.GetKeyspace() != clusterv1.Keyspace_KEYSPACE_STREAM && row.shard.Point > span.GetLo() && !withinTenant(row.shard.Point, span) {
 				return nil
 			}

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
-	"iter"
 	"slices"
 	"strings"
 
@@ -50,13 +49,22 @@ type jobList struct {
 	settled uint64
 	jobs    []listedJob
 	changed bool
+	// The field undecoded is true while a reader has not filled jobs, because the list is long. See decode.
+	undecoded bool
 }
+
+// longListBytes is the size from which readers decode a job list only on demand. A list grows for as long as one tenant's group is
+// lost, and the queries of other tenants must not pay for that.
+const longListBytes = 256
 
 // listedJob is a job in a job list. Its field parts is a bit mask, with a 1 for each of the job's 16 bundles that exists.
 type listedJob struct {
 	number uint64
 	parts  uint16
 }
+
+// listedJobBytes is the typical size of an encoded listedJob, and also the smallest.
+const listedJobBytes = 3
 
 func (l *jobList) search(number uint64) (int, bool) {
 	return slices.BinarySearchFunc(l.jobs, number, func(job listedJob, number uint64) int { return cmp.Compare(job.number, number) })
@@ -65,6 +73,28 @@ func (l *jobList) search(number uint64) (int, bool) {
 func (l *jobList) has(number uint64, part uint8) bool {
 	at, found := l.search(number)
 	return found && l.jobs[at].parts&(1<<part) != 0
+}
+
+// exists reports whether a bundle exists, without decoding a long list.
+func (l *jobList) exists(id bundleID) bool {
+	if l.undecoded {
+		return l.cache.loaded[id] != nil || l.cache.rows.Peek(id.key(), func([]byte) {})
+	}
+	return l.has(id.number, id.part)
+}
+
+// decode returns the listed jobs.
+func (l *jobList) decode(shard uint32) (_ []listedJob, err error) {
+	if l.undecoded {
+		l.cache.rows.Peek(streamKey(tagJobs, shard), func(row []byte) {
+			var whole *jobList
+			whole, err = decodeJobList(l.cache, row)
+			if err == nil {
+				*l = *whole
+			}
+		})
+	}
+	return l.jobs, err
 }
 
 // set records whether a bundle exists.
@@ -97,7 +127,7 @@ func decodeJobList(cache *bundles, row []byte) (*jobList, error) {
 	if size <= 0 {
 		return nil, fmt.Errorf("%w: job list", errRow)
 	}
-	l, number := &jobList{cache: cache, settled: settled}, settled
+	l, number := &jobList{cache: cache, settled: settled, jobs: make([]listedJob, 0, len(row)/listedJobBytes)}, settled
 	for row = row[size:]; len(row) > 0; row = row[size+2:] {
 		var step uint64
 		step, size = binary.Uvarint(row)
@@ -203,7 +233,14 @@ func (s *bundles) list(shard uint32) (list *jobList, err error) {
 	if known {
 		return list, nil
 	}
-	s.rows.Peek(streamKey(tagJobs, shard), func(row []byte) { list, err = decodeJobList(s, row) })
+	s.rows.Peek(streamKey(tagJobs, shard), func(row []byte) {
+		settled, size := binary.Uvarint(row)
+		if !s.writes && len(row) >= longListBytes && size > 0 {
+			list = &jobList{cache: s, settled: settled, undecoded: true}
+			return
+		}
+		list, err = decodeJobList(s, row)
+	})
 	if err != nil {
 		return nil, fmt.Errorf("stream %d: %w", shard, err)
 	}
@@ -251,11 +288,11 @@ func (l *jobList) locate(at Position) (*bundle, int, error) {
 	if at.Number <= l.settled {
 		return nil, 0, nil
 	}
-	part := partOf(at.Tenant)
-	if !l.has(at.Number, part) {
+	id := bundleID{at.Number, at.Stream, partOf(at.Tenant)}
+	if !l.exists(id) {
 		return nil, 0, nil
 	}
-	b, err := l.cache.load(bundleID{at.Number, at.Stream, part})
+	b, err := l.cache.load(id)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -274,28 +311,16 @@ func (l *jobList) find(at Position) (*raftlogv1.Transfer, error) {
 	return shareTransfer(b.transfers[place].encoded)
 }
 
-// chain returns a tenant's waiting transfers in order, and the number of the last finished one.
-func (l *jobList) chain(shard uint32, tenant string, issued uint64) (waiting []Entry, finished uint64, err error) {
-	at := Position{shard, issued, tenant}
-	for {
-		transfer, err := l.find(at)
-		if transfer == nil || err != nil {
-			slices.Reverse(waiting)
-			return waiting, at.Number, err
-		}
-		if transfer.GetPrevious() >= at.Number { // a corrupt chain must not cause an endless loop
-			return nil, 0, fmt.Errorf("%w: transfer %d of stream %d to tenant %q has the invalid predecessor %d",
-				errRow, at.Number, shard, tenant, transfer.GetPrevious())
-		}
-		waiting, at.Number = append(waiting, Entry{at, transfer}), transfer.GetPrevious()
-	}
-}
-
 // positions yields the positions of a stream's transfers, starting after the given position.
 func (l *jobList) positions(after Position, yield func(Position, error) bool) {
+	jobs, err := l.decode(after.Stream)
+	if err != nil {
+		yield(Position{}, err)
+		return
+	}
 	first, _ := l.search(after.Number)
 	var tenants []string
-	for _, job := range l.jobs[first:] {
+	for _, job := range jobs[first:] {
 		tenants = tenants[:0]
 		for part := range uint8(parts) {
 			if job.parts&(1<<part) == 0 {
@@ -321,35 +346,6 @@ func (l *jobList) positions(after Position, yield func(Position, error) bool) {
 		slices.Sort(tenants)
 		for _, tenant := range tenants {
 			if !yield(Position{after.Stream, job.number, tenant}, nil) {
-				return
-			}
-		}
-	}
-}
-
-// chainOf returns a tenant's waiting transfers in a stream, with the issued and finished numbers.
-func (l *jobList) chainOf(shard uint32, tenant string) ([]Entry, Progress, error) {
-	issued, _, err := l.cache.issued(pairKey(shard, tenant))
-	if err != nil {
-		return nil, Progress{}, err
-	}
-	waiting, finished, err := l.chain(shard, tenant, issued)
-	return waiting, Progress{issued, finished}, err
-}
-
-// entries lists a tenant's waiting transfers in a stream.
-func (l *jobList) entries(shard uint32, tenant string) iter.Seq2[Entry, error] {
-	return func(yield func(Entry, error) bool) {
-		if len(l.jobs) == 0 {
-			return
-		}
-		waiting, _, err := l.chainOf(shard, tenant)
-		if err != nil {
-			yield(Entry{}, err)
-			return
-		}
-		for _, entry := range waiting {
-			if !yield(entry, nil) {
 				return
 			}
 		}

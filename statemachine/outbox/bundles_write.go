@@ -86,9 +86,13 @@ func (l *jobList) check(at Position) (news bool, err error) {
 	if b != nil || err != nil {
 		return b != nil, err
 	}
-	_, p, err := l.chainOf(at.Stream, at.Tenant)
-	if err == nil && at.Number > p.Finished {
-		err = notIssued(at, p)
+	issued, _, err := l.cache.issued(pairKey(at.Stream, at.Tenant))
+	if err != nil {
+		return false, err
+	}
+	finished, err := l.finished(Position{at.Stream, issued, at.Tenant})
+	if err == nil && at.Number > finished {
+		err = notIssued(at, Progress{issued, finished})
 	}
 	return false, err
 }

@@ -2,6 +2,7 @@ package outbox
 
 import (
 	"context"
+	"encoding/binary"
 	"fmt"
 	"iter"
 	"slices"
@@ -74,9 +75,10 @@ func (v View) Packed(shard uint32, tenant string) iter.Seq2[Entry, error] {
 }
 
 // Tenants lists the tenants that have blocks waiting in packed transfers. It looks only at the streams whose points are in the
-// given set, and lists a tenant once for each stream that has such blocks.
+// given set, and may list a tenant once for each stream that has such blocks.
 func (v View) Tenants(in points.Set) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
+		var waiting uint64
 		for s, err := range v.Streams() {
 			if err != nil {
 				yield("", err)
@@ -84,6 +86,11 @@ func (v View) Tenants(in points.Set) iter.Seq2[string, error] {
 			}
 			if s.Transfers == 0 || !in.Has(clusterv1.Keyspace_KEYSPACE_STREAM, clusterv1.StreamPoint(s.Shard)) {
 				continue
+			}
+			waiting += s.Transfers
+			if waiting > ScanMax {
+				v.tenantsOfPairs(in, yield)
+				return
 			}
 			known := map[string]bool{}
 			for at, err := range v.Of(Position{Stream: s.Shard}) {
@@ -101,6 +108,33 @@ func (v View) Tenants(in points.Set) iter.Seq2[string, error] {
 					return
 				}
 			}
+		}
+	}
+}
+
+// tenantsOfPairs implements Tenants for large outboxes. It reads the last transfer of each stream and tenant, instead of all transfers.
+func (v View) tenantsOfPairs(in points.Set, yield func(string, error) bool) {
+	listed := ""
+	for key, row := range v.scan([]byte{tagOwner}) {
+		shard, tenant, err := decodePairKey(key)
+		if err != nil || len(row) < bundledPairBytes {
+			yield("", fmt.Errorf("%w: pair %x", errRow, key))
+			return
+		}
+		if tenant == listed || !in.Has(clusterv1.Keyspace_KEYSPACE_STREAM, clusterv1.StreamPoint(shard)) {
+			continue
+		}
+		last, err := v.Find(Position{shard, binary.BigEndian.Uint64(row), tenant}) // in each layout the row starts with the issued number
+		packs := len(last.GetPacked()) > 0
+		if last != nil && !packs {
+			packs, err = v.packs(shard, tenant)
+		}
+		if !packs && err == nil {
+			continue
+		}
+		listed = tenant
+		if !yield(tenant, err) || err != nil {
+			return
 		}
 	}
 }

@@ -43,6 +43,5 @@ func (v View) finished(shard uint32, tenant string, issued uint64) (uint64, erro
 	if slot != nil && (known == nil || known.shard != shard || known.number < list.settled) {
 		slot.Store(&settledStream{shard, list.settled, v.applied})
 	}
-	_, finished, err := list.chain(shard, tenant, issued)
-	return finished, err
+	return list.finished(Position{shard, issued, tenant})
 }

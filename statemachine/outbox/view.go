@@ -13,15 +13,31 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// An outbox is full at MaxTransfers transfers or MaxBytes of block metadata. The stream's segments are then not compacted until
-// there is room. Running jobs can still complete, so an outbox may exceed these limits.
+// An outbox is full at MaxTransfers transfers or MaxBytes of block metadata, or when the transfers of about maxJobs jobs wait. The
+// stream's segments are then not compacted until there is room. Running jobs can still complete, so an outbox may exceed these limits.
+//
+// A busy stream completes 8,640 jobs a day, each with a transfer for each of its tenants. So the limits last a day for 23 tenants.
 const (
-	MaxTransfers = 10_000
-	MaxBytes     = 64 << 20
+	MaxTransfers = 200_000
+	MaxBytes     = 256 << 20
+	// maxJobs bounds the job list, which every completion and acknowledgement rewrites.
+	maxJobs = 20_000
 )
 
-// Full reports whether the stream's outbox is full.
+// ScanMax is the number of waiting transfers up to which summaries of a group's outboxes read every transfer.
+const ScanMax = 10_000
+
+// Full reports whether the stream's outbox has reached MaxTransfers or MaxBytes. View.Full also checks the number of jobs.
 func (s Stream) Full() bool { return s.Transfers >= MaxTransfers || s.Bytes >= MaxBytes }
+
+// Full reports whether a stream's outbox is full.
+func (v View) Full(s Listed) bool {
+	full := s.Full()
+	if !full && s.Transfers >= maxJobs {
+		v.rows.Peek(streamKey(tagJobs, s.Shard), func(list []byte) { full = len(list) >= maxJobs*listedJobBytes })
+	}
+	return full
+}
 
 // Position identifies a transfer. Positions are ordered by stream, then by creation. The zero value sorts first, and number 0
 // sorts before all transfers of its stream.

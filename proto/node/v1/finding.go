@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 )
 
 // groupNamesMax limits how many groups one finding lists.
@@ -31,4 +32,30 @@ func GroupNames(groups []uint64) string {
 func LongestStalls(all []*Stall) []*Stall {
 	slices.SortStableFunc(all, func(a, b *Stall) int { return cmp.Or(cmp.Compare(a.Duty, b.Duty), cmp.Compare(b.Lasting, a.Lasting)) })
 	return slices.CompactFunc(all, func(a, b *Stall) bool { return a.Duty == b.Duty })
+}
+
+// StreamNames lists the streams, such as "streams 1, 4".
+func (f *FullOutboxes) StreamNames() string {
+	noun := "stream "
+	if len(f.GetStreams()) > 1 {
+		noun = "streams "
+	}
+	return noun + joinFormatted("%d", f.GetStreams())
+}
+
+// TenantNames lists the tenants in quotes, and counts those that the list leaves out.
+func (f *FullOutboxes) TenantNames() string {
+	names := cmp.Or(joinFormatted("%.128q", f.GetTenants()), "none yet")
+	if listed := uint64(len(f.GetTenants())); listed < f.GetTenantCount() {
+		names += fmt.Sprintf(" and %d more", f.GetTenantCount()-listed)
+	}
+	return names
+}
+
+func joinFormatted[T any](format string, values []T) string {
+	texts := make([]string, len(values))
+	for i, value := range values {
+		texts[i] = fmt.Sprintf(format, value)
+	}
+	return strings.Join(texts, ", ")
 }

@@ -8720,8 +8720,12 @@ type TransferStatusResponse struct {
 	// When the oldest waiting transfer was issued, in log time as Unix nanoseconds; 0 if there is none.
 	Oldest int64 `protobuf:"varint,3,opt,name=oldest,proto3" json:"oldest,omitempty"`
 	// Sorted by waiting time, longest first.
-	Outboxes      []*OutboxInfo `protobuf:"bytes,4,rep,name=outboxes,proto3" json:"outboxes,omitempty"`
-	Truncated     bool          `protobuf:"varint,5,opt,name=truncated,proto3" json:"truncated,omitempty"`
+	Outboxes  []*OutboxInfo `protobuf:"bytes,4,rep,name=outboxes,proto3" json:"outboxes,omitempty"`
+	Truncated bool          `protobuf:"varint,5,opt,name=truncated,proto3" json:"truncated,omitempty"`
+	// So many transfers wait that outboxes describes only the oldest ones of each stream. The totals are still exact.
+	OldestOnly bool `protobuf:"varint,6,opt,name=oldest_only,json=oldestOnly,proto3" json:"oldest_only,omitempty"`
+	// Set if a stream's outbox is full.
+	Full          *FullOutboxes `protobuf:"bytes,7,opt,name=full,proto3" json:"full,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8791,6 +8795,91 @@ func (x *TransferStatusResponse) GetTruncated() bool {
 	return false
 }
 
+func (x *TransferStatusResponse) GetOldestOnly() bool {
+	if x != nil {
+		return x.OldestOnly
+	}
+	return false
+}
+
+func (x *TransferStatusResponse) GetFull() *FullOutboxes {
+	if x != nil {
+		return x.Full
+	}
+	return nil
+}
+
+// FullOutboxes describes the streams of a group whose segments are not compacted, because their outboxes are full.
+type FullOutboxes struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Streams []uint32               `protobuf:"varint,1,rep,packed,name=streams,proto3" json:"streams,omitempty"`
+	// The groups that the oldest transfers of these streams wait for.
+	Destinations []uint64 `protobuf:"varint,2,rep,packed,name=destinations,proto3" json:"destinations,omitempty"`
+	// The tenants with data in these streams' segments, sorted and cut off at the request's limit, and the number of all of them.
+	Tenants       []string `protobuf:"bytes,3,rep,name=tenants,proto3" json:"tenants,omitempty"`
+	TenantCount   uint64   `protobuf:"varint,4,opt,name=tenant_count,json=tenantCount,proto3" json:"tenant_count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FullOutboxes) Reset() {
+	*x = FullOutboxes{}
+	mi := &file_node_v1_node_proto_msgTypes[110]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FullOutboxes) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FullOutboxes) ProtoMessage() {}
+
+func (x *FullOutboxes) ProtoReflect() protoreflect.Message {
+	mi := &file_node_v1_node_proto_msgTypes[110]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FullOutboxes.ProtoReflect.Descriptor instead.
+func (*FullOutboxes) Descriptor() ([]byte, []int) {
+	return file_node_v1_node_proto_rawDescGZIP(), []int{110}
+}
+
+func (x *FullOutboxes) GetStreams() []uint32 {
+	if x != nil {
+		return x.Streams
+	}
+	return nil
+}
+
+func (x *FullOutboxes) GetDestinations() []uint64 {
+	if x != nil {
+		return x.Destinations
+	}
+	return nil
+}
+
+func (x *FullOutboxes) GetTenants() []string {
+	if x != nil {
+		return x.Tenants
+	}
+	return nil
+}
+
+func (x *FullOutboxes) GetTenantCount() uint64 {
+	if x != nil {
+		return x.TenantCount
+	}
+	return 0
+}
+
 // OutboxInfo describes the transfers to one tenant that wait in one stream's outbox.
 type OutboxInfo struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -8807,7 +8896,7 @@ type OutboxInfo struct {
 
 func (x *OutboxInfo) Reset() {
 	*x = OutboxInfo{}
-	mi := &file_node_v1_node_proto_msgTypes[110]
+	mi := &file_node_v1_node_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8819,7 +8908,7 @@ func (x *OutboxInfo) String() string {
 func (*OutboxInfo) ProtoMessage() {}
 
 func (x *OutboxInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[110]
+	mi := &file_node_v1_node_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8832,7 +8921,7 @@ func (x *OutboxInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutboxInfo.ProtoReflect.Descriptor instead.
 func (*OutboxInfo) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{110}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *OutboxInfo) GetStream() uint32 {
@@ -8889,7 +8978,7 @@ type ImportTombstonesRequest struct {
 
 func (x *ImportTombstonesRequest) Reset() {
 	*x = ImportTombstonesRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[111]
+	mi := &file_node_v1_node_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8901,7 +8990,7 @@ func (x *ImportTombstonesRequest) String() string {
 func (*ImportTombstonesRequest) ProtoMessage() {}
 
 func (x *ImportTombstonesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[111]
+	mi := &file_node_v1_node_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8914,7 +9003,7 @@ func (x *ImportTombstonesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTombstonesRequest.ProtoReflect.Descriptor instead.
 func (*ImportTombstonesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{111}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ImportTombstonesRequest) GetGroupId() uint64 {
@@ -8948,7 +9037,7 @@ type ImportTombstonesResponse struct {
 
 func (x *ImportTombstonesResponse) Reset() {
 	*x = ImportTombstonesResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[112]
+	mi := &file_node_v1_node_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8960,7 +9049,7 @@ func (x *ImportTombstonesResponse) String() string {
 func (*ImportTombstonesResponse) ProtoMessage() {}
 
 func (x *ImportTombstonesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[112]
+	mi := &file_node_v1_node_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8973,7 +9062,7 @@ func (x *ImportTombstonesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTombstonesResponse.ProtoReflect.Descriptor instead.
 func (*ImportTombstonesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{112}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *ImportTombstonesResponse) GetOutcomes() []v13.ImportOutcome {
@@ -8996,7 +9085,7 @@ type RemoveBlocksRequest struct {
 
 func (x *RemoveBlocksRequest) Reset() {
 	*x = RemoveBlocksRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[113]
+	mi := &file_node_v1_node_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9008,7 +9097,7 @@ func (x *RemoveBlocksRequest) String() string {
 func (*RemoveBlocksRequest) ProtoMessage() {}
 
 func (x *RemoveBlocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[113]
+	mi := &file_node_v1_node_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9021,7 +9110,7 @@ func (x *RemoveBlocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBlocksRequest.ProtoReflect.Descriptor instead.
 func (*RemoveBlocksRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{113}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *RemoveBlocksRequest) GetGroupId() uint64 {
@@ -9061,7 +9150,7 @@ type RemoveBlocksResponse struct {
 
 func (x *RemoveBlocksResponse) Reset() {
 	*x = RemoveBlocksResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[114]
+	mi := &file_node_v1_node_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9073,7 +9162,7 @@ func (x *RemoveBlocksResponse) String() string {
 func (*RemoveBlocksResponse) ProtoMessage() {}
 
 func (x *RemoveBlocksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[114]
+	mi := &file_node_v1_node_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9086,7 +9175,7 @@ func (x *RemoveBlocksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBlocksResponse.ProtoReflect.Descriptor instead.
 func (*RemoveBlocksResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{114}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *RemoveBlocksResponse) GetOutcome() *v13.RemovalOutcome {
@@ -9111,7 +9200,7 @@ type DeleteTenantRequest struct {
 
 func (x *DeleteTenantRequest) Reset() {
 	*x = DeleteTenantRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[115]
+	mi := &file_node_v1_node_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9123,7 +9212,7 @@ func (x *DeleteTenantRequest) String() string {
 func (*DeleteTenantRequest) ProtoMessage() {}
 
 func (x *DeleteTenantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[115]
+	mi := &file_node_v1_node_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9136,7 +9225,7 @@ func (x *DeleteTenantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenantRequest.ProtoReflect.Descriptor instead.
 func (*DeleteTenantRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{115}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *DeleteTenantRequest) GetGroupId() uint64 {
@@ -9185,7 +9274,7 @@ type DeleteTenantResponse struct {
 
 func (x *DeleteTenantResponse) Reset() {
 	*x = DeleteTenantResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[116]
+	mi := &file_node_v1_node_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9197,7 +9286,7 @@ func (x *DeleteTenantResponse) String() string {
 func (*DeleteTenantResponse) ProtoMessage() {}
 
 func (x *DeleteTenantResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[116]
+	mi := &file_node_v1_node_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9210,7 +9299,7 @@ func (x *DeleteTenantResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenantResponse.ProtoReflect.Descriptor instead.
 func (*DeleteTenantResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{116}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *DeleteTenantResponse) GetBlocks() uint64 {
@@ -9235,7 +9324,7 @@ type GetDLQStatusRequest struct {
 
 func (x *GetDLQStatusRequest) Reset() {
 	*x = GetDLQStatusRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[117]
+	mi := &file_node_v1_node_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9247,7 +9336,7 @@ func (x *GetDLQStatusRequest) String() string {
 func (*GetDLQStatusRequest) ProtoMessage() {}
 
 func (x *GetDLQStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[117]
+	mi := &file_node_v1_node_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9260,7 +9349,7 @@ func (x *GetDLQStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetDLQStatusRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{117}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{118}
 }
 
 type GetDLQStatusResponse struct {
@@ -9293,7 +9382,7 @@ type GetDLQStatusResponse struct {
 
 func (x *GetDLQStatusResponse) Reset() {
 	*x = GetDLQStatusResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[118]
+	mi := &file_node_v1_node_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9305,7 +9394,7 @@ func (x *GetDLQStatusResponse) String() string {
 func (*GetDLQStatusResponse) ProtoMessage() {}
 
 func (x *GetDLQStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[118]
+	mi := &file_node_v1_node_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9318,7 +9407,7 @@ func (x *GetDLQStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetDLQStatusResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{118}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *GetDLQStatusResponse) GetObjects() string {
@@ -9431,7 +9520,7 @@ type DLQSweep struct {
 
 func (x *DLQSweep) Reset() {
 	*x = DLQSweep{}
-	mi := &file_node_v1_node_proto_msgTypes[119]
+	mi := &file_node_v1_node_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9443,7 +9532,7 @@ func (x *DLQSweep) String() string {
 func (*DLQSweep) ProtoMessage() {}
 
 func (x *DLQSweep) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[119]
+	mi := &file_node_v1_node_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9456,7 +9545,7 @@ func (x *DLQSweep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQSweep.ProtoReflect.Descriptor instead.
 func (*DLQSweep) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{119}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *DLQSweep) GetGroupId() uint64 {
@@ -9550,7 +9639,7 @@ type DLQFailure struct {
 
 func (x *DLQFailure) Reset() {
 	*x = DLQFailure{}
-	mi := &file_node_v1_node_proto_msgTypes[120]
+	mi := &file_node_v1_node_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9562,7 +9651,7 @@ func (x *DLQFailure) String() string {
 func (*DLQFailure) ProtoMessage() {}
 
 func (x *DLQFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[120]
+	mi := &file_node_v1_node_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9575,7 +9664,7 @@ func (x *DLQFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQFailure.ProtoReflect.Descriptor instead.
 func (*DLQFailure) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{120}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *DLQFailure) GetKey() string {
@@ -9618,7 +9707,7 @@ type DLQEntry struct {
 
 func (x *DLQEntry) Reset() {
 	*x = DLQEntry{}
-	mi := &file_node_v1_node_proto_msgTypes[121]
+	mi := &file_node_v1_node_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9630,7 +9719,7 @@ func (x *DLQEntry) String() string {
 func (*DLQEntry) ProtoMessage() {}
 
 func (x *DLQEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[121]
+	mi := &file_node_v1_node_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9643,7 +9732,7 @@ func (x *DLQEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQEntry.ProtoReflect.Descriptor instead.
 func (*DLQEntry) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{121}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *DLQEntry) GetKey() string {
@@ -9681,7 +9770,7 @@ type ListDLQRequest struct {
 
 func (x *ListDLQRequest) Reset() {
 	*x = ListDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[122]
+	mi := &file_node_v1_node_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9693,7 +9782,7 @@ func (x *ListDLQRequest) String() string {
 func (*ListDLQRequest) ProtoMessage() {}
 
 func (x *ListDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[122]
+	mi := &file_node_v1_node_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9706,7 +9795,7 @@ func (x *ListDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDLQRequest.ProtoReflect.Descriptor instead.
 func (*ListDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{122}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *ListDLQRequest) GetRejected() bool {
@@ -9744,7 +9833,7 @@ type ListDLQResponse struct {
 
 func (x *ListDLQResponse) Reset() {
 	*x = ListDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[123]
+	mi := &file_node_v1_node_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9756,7 +9845,7 @@ func (x *ListDLQResponse) String() string {
 func (*ListDLQResponse) ProtoMessage() {}
 
 func (x *ListDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[123]
+	mi := &file_node_v1_node_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9769,7 +9858,7 @@ func (x *ListDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDLQResponse.ProtoReflect.Descriptor instead.
 func (*ListDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{123}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *ListDLQResponse) GetEntries() []*DLQEntry {
@@ -9802,7 +9891,7 @@ type GetDLQEntryRequest struct {
 
 func (x *GetDLQEntryRequest) Reset() {
 	*x = GetDLQEntryRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[124]
+	mi := &file_node_v1_node_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9814,7 +9903,7 @@ func (x *GetDLQEntryRequest) String() string {
 func (*GetDLQEntryRequest) ProtoMessage() {}
 
 func (x *GetDLQEntryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[124]
+	mi := &file_node_v1_node_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9827,7 +9916,7 @@ func (x *GetDLQEntryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQEntryRequest.ProtoReflect.Descriptor instead.
 func (*GetDLQEntryRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{124}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *GetDLQEntryRequest) GetKey() string {
@@ -9855,7 +9944,7 @@ type GetDLQEntryResponse struct {
 
 func (x *GetDLQEntryResponse) Reset() {
 	*x = GetDLQEntryResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[125]
+	mi := &file_node_v1_node_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9867,7 +9956,7 @@ func (x *GetDLQEntryResponse) String() string {
 func (*GetDLQEntryResponse) ProtoMessage() {}
 
 func (x *GetDLQEntryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[125]
+	mi := &file_node_v1_node_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9880,7 +9969,7 @@ func (x *GetDLQEntryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQEntryResponse.ProtoReflect.Descriptor instead.
 func (*GetDLQEntryResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{125}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *GetDLQEntryResponse) GetEntry() *DLQEntry {
@@ -9938,7 +10027,7 @@ type RetryDLQRequest struct {
 
 func (x *RetryDLQRequest) Reset() {
 	*x = RetryDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[126]
+	mi := &file_node_v1_node_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9950,7 +10039,7 @@ func (x *RetryDLQRequest) String() string {
 func (*RetryDLQRequest) ProtoMessage() {}
 
 func (x *RetryDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[126]
+	mi := &file_node_v1_node_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9963,7 +10052,7 @@ func (x *RetryDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryDLQRequest.ProtoReflect.Descriptor instead.
 func (*RetryDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{126}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *RetryDLQRequest) GetKeys() []string {
@@ -10007,7 +10096,7 @@ type RetryDLQResponse struct {
 
 func (x *RetryDLQResponse) Reset() {
 	*x = RetryDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[127]
+	mi := &file_node_v1_node_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10019,7 +10108,7 @@ func (x *RetryDLQResponse) String() string {
 func (*RetryDLQResponse) ProtoMessage() {}
 
 func (x *RetryDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[127]
+	mi := &file_node_v1_node_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10032,7 +10121,7 @@ func (x *RetryDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryDLQResponse.ProtoReflect.Descriptor instead.
 func (*RetryDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{127}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *RetryDLQResponse) GetMoved() uint64 {
@@ -10069,7 +10158,7 @@ type PurgeDLQRequest struct {
 
 func (x *PurgeDLQRequest) Reset() {
 	*x = PurgeDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[128]
+	mi := &file_node_v1_node_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10081,7 +10170,7 @@ func (x *PurgeDLQRequest) String() string {
 func (*PurgeDLQRequest) ProtoMessage() {}
 
 func (x *PurgeDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[128]
+	mi := &file_node_v1_node_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10094,7 +10183,7 @@ func (x *PurgeDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDLQRequest.ProtoReflect.Descriptor instead.
 func (*PurgeDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{128}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *PurgeDLQRequest) GetKeys() []string {
@@ -10139,7 +10228,7 @@ type PurgeDLQResponse struct {
 
 func (x *PurgeDLQResponse) Reset() {
 	*x = PurgeDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[129]
+	mi := &file_node_v1_node_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10151,7 +10240,7 @@ func (x *PurgeDLQResponse) String() string {
 func (*PurgeDLQResponse) ProtoMessage() {}
 
 func (x *PurgeDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[129]
+	mi := &file_node_v1_node_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10164,7 +10253,7 @@ func (x *PurgeDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDLQResponse.ProtoReflect.Descriptor instead.
 func (*PurgeDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{129}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *PurgeDLQResponse) GetDeleted() uint64 {
@@ -10206,7 +10295,7 @@ type DLQFault struct {
 
 func (x *DLQFault) Reset() {
 	*x = DLQFault{}
-	mi := &file_node_v1_node_proto_msgTypes[130]
+	mi := &file_node_v1_node_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10218,7 +10307,7 @@ func (x *DLQFault) String() string {
 func (*DLQFault) ProtoMessage() {}
 
 func (x *DLQFault) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[130]
+	mi := &file_node_v1_node_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10231,7 +10320,7 @@ func (x *DLQFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQFault.ProtoReflect.Descriptor instead.
 func (*DLQFault) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{130}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *DLQFault) GetKey() string {
@@ -10256,7 +10345,7 @@ type SweepDLQRequest struct {
 
 func (x *SweepDLQRequest) Reset() {
 	*x = SweepDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[131]
+	mi := &file_node_v1_node_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10268,7 +10357,7 @@ func (x *SweepDLQRequest) String() string {
 func (*SweepDLQRequest) ProtoMessage() {}
 
 func (x *SweepDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[131]
+	mi := &file_node_v1_node_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10281,7 +10370,7 @@ func (x *SweepDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SweepDLQRequest.ProtoReflect.Descriptor instead.
 func (*SweepDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{131}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{132}
 }
 
 type SweepDLQResponse struct {
@@ -10294,7 +10383,7 @@ type SweepDLQResponse struct {
 
 func (x *SweepDLQResponse) Reset() {
 	*x = SweepDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[132]
+	mi := &file_node_v1_node_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10306,7 +10395,7 @@ func (x *SweepDLQResponse) String() string {
 func (*SweepDLQResponse) ProtoMessage() {}
 
 func (x *SweepDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[132]
+	mi := &file_node_v1_node_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10319,7 +10408,7 @@ func (x *SweepDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SweepDLQResponse.ProtoReflect.Descriptor instead.
 func (*SweepDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{132}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *SweepDLQResponse) GetGroups() uint32 {
@@ -10341,7 +10430,7 @@ type PlacementSamplesRequest struct {
 
 func (x *PlacementSamplesRequest) Reset() {
 	*x = PlacementSamplesRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[133]
+	mi := &file_node_v1_node_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10353,7 +10442,7 @@ func (x *PlacementSamplesRequest) String() string {
 func (*PlacementSamplesRequest) ProtoMessage() {}
 
 func (x *PlacementSamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[133]
+	mi := &file_node_v1_node_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10366,7 +10455,7 @@ func (x *PlacementSamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementSamplesRequest.ProtoReflect.Descriptor instead.
 func (*PlacementSamplesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{133}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *PlacementSamplesRequest) GetAfter() uint64 {
@@ -10400,7 +10489,7 @@ type PlacementSamplesResponse struct {
 
 func (x *PlacementSamplesResponse) Reset() {
 	*x = PlacementSamplesResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[134]
+	mi := &file_node_v1_node_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10412,7 +10501,7 @@ func (x *PlacementSamplesResponse) String() string {
 func (*PlacementSamplesResponse) ProtoMessage() {}
 
 func (x *PlacementSamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[134]
+	mi := &file_node_v1_node_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10425,7 +10514,7 @@ func (x *PlacementSamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementSamplesResponse.ProtoReflect.Descriptor instead.
 func (*PlacementSamplesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{134}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *PlacementSamplesResponse) GetProcessId() string {
@@ -10480,7 +10569,7 @@ type PlacementCounter struct {
 
 func (x *PlacementCounter) Reset() {
 	*x = PlacementCounter{}
-	mi := &file_node_v1_node_proto_msgTypes[135]
+	mi := &file_node_v1_node_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10492,7 +10581,7 @@ func (x *PlacementCounter) String() string {
 func (*PlacementCounter) ProtoMessage() {}
 
 func (x *PlacementCounter) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[135]
+	mi := &file_node_v1_node_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10505,7 +10594,7 @@ func (x *PlacementCounter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementCounter.ProtoReflect.Descriptor instead.
 func (*PlacementCounter) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{135}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *PlacementCounter) GetNumber() uint64 {
@@ -10565,7 +10654,7 @@ type DescribePlacementRequest struct {
 
 func (x *DescribePlacementRequest) Reset() {
 	*x = DescribePlacementRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[136]
+	mi := &file_node_v1_node_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10577,7 +10666,7 @@ func (x *DescribePlacementRequest) String() string {
 func (*DescribePlacementRequest) ProtoMessage() {}
 
 func (x *DescribePlacementRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[136]
+	mi := &file_node_v1_node_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10590,7 +10679,7 @@ func (x *DescribePlacementRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribePlacementRequest.ProtoReflect.Descriptor instead.
 func (*DescribePlacementRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{136}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *DescribePlacementRequest) GetTenant() string {
@@ -10647,7 +10736,7 @@ type DescribePlacementResponse struct {
 
 func (x *DescribePlacementResponse) Reset() {
 	*x = DescribePlacementResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[137]
+	mi := &file_node_v1_node_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10659,7 +10748,7 @@ func (x *DescribePlacementResponse) String() string {
 func (*DescribePlacementResponse) ProtoMessage() {}
 
 func (x *DescribePlacementResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[137]
+	mi := &file_node_v1_node_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10672,7 +10761,7 @@ func (x *DescribePlacementResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribePlacementResponse.ProtoReflect.Descriptor instead.
 func (*DescribePlacementResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{137}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *DescribePlacementResponse) GetNodeId() string {
@@ -10769,7 +10858,7 @@ type PlacedDataset struct {
 
 func (x *PlacedDataset) Reset() {
 	*x = PlacedDataset{}
-	mi := &file_node_v1_node_proto_msgTypes[138]
+	mi := &file_node_v1_node_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10781,7 +10870,7 @@ func (x *PlacedDataset) String() string {
 func (*PlacedDataset) ProtoMessage() {}
 
 func (x *PlacedDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[138]
+	mi := &file_node_v1_node_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10794,7 +10883,7 @@ func (x *PlacedDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacedDataset.ProtoReflect.Descriptor instead.
 func (*PlacedDataset) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{138}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *PlacedDataset) GetTenant() string {
@@ -10851,7 +10940,7 @@ type PlacedShard struct {
 
 func (x *PlacedShard) Reset() {
 	*x = PlacedShard{}
-	mi := &file_node_v1_node_proto_msgTypes[139]
+	mi := &file_node_v1_node_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10863,7 +10952,7 @@ func (x *PlacedShard) String() string {
 func (*PlacedShard) ProtoMessage() {}
 
 func (x *PlacedShard) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[139]
+	mi := &file_node_v1_node_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10876,7 +10965,7 @@ func (x *PlacedShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacedShard.ProtoReflect.Descriptor instead.
 func (*PlacedShard) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{139}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *PlacedShard) GetId() uint32 {
@@ -11606,13 +11695,21 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\rR\x05limit\x12\x1f\n" +
 	"\vfrom_leader\x18\x03 \x01(\bR\n" +
-	"fromLeader\"\xbc\x01\n" +
+	"fromLeader\"\x8f\x02\n" +
 	"\x16TransferStatusResponse\x12\x1c\n" +
 	"\ttransfers\x18\x01 \x01(\x04R\ttransfers\x12\x16\n" +
 	"\x06blocks\x18\x02 \x01(\x04R\x06blocks\x12\x16\n" +
 	"\x06oldest\x18\x03 \x01(\x03R\x06oldest\x126\n" +
 	"\boutboxes\x18\x04 \x03(\v2\x1a.skerry.node.v1.OutboxInfoR\boutboxes\x12\x1c\n" +
-	"\ttruncated\x18\x05 \x01(\bR\ttruncated\"\xa0\x01\n" +
+	"\ttruncated\x18\x05 \x01(\bR\ttruncated\x12\x1f\n" +
+	"\voldest_only\x18\x06 \x01(\bR\n" +
+	"oldestOnly\x120\n" +
+	"\x04full\x18\a \x01(\v2\x1c.skerry.node.v1.FullOutboxesR\x04full\"\x89\x01\n" +
+	"\fFullOutboxes\x12\x18\n" +
+	"\astreams\x18\x01 \x03(\rR\astreams\x12\"\n" +
+	"\fdestinations\x18\x02 \x03(\x04R\fdestinations\x12\x18\n" +
+	"\atenants\x18\x03 \x03(\tR\atenants\x12!\n" +
+	"\ftenant_count\x18\x04 \x01(\x04R\vtenantCount\"\xa0\x01\n" +
 	"\n" +
 	"OutboxInfo\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\rR\x06stream\x12\x16\n" +
@@ -11862,7 +11959,7 @@ func file_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 145)
+var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 146)
 var file_node_v1_node_proto_goTypes = []any{
 	(ReplicaState)(0),                          // 0: skerry.node.v1.ReplicaState
 	(RemovalCause)(0),                          // 1: skerry.node.v1.RemovalCause
@@ -11986,109 +12083,110 @@ var file_node_v1_node_proto_goTypes = []any{
 	(*AcceptTransfersResponse)(nil),            // 119: skerry.node.v1.AcceptTransfersResponse
 	(*TransferStatusRequest)(nil),              // 120: skerry.node.v1.TransferStatusRequest
 	(*TransferStatusResponse)(nil),             // 121: skerry.node.v1.TransferStatusResponse
-	(*OutboxInfo)(nil),                         // 122: skerry.node.v1.OutboxInfo
-	(*ImportTombstonesRequest)(nil),            // 123: skerry.node.v1.ImportTombstonesRequest
-	(*ImportTombstonesResponse)(nil),           // 124: skerry.node.v1.ImportTombstonesResponse
-	(*RemoveBlocksRequest)(nil),                // 125: skerry.node.v1.RemoveBlocksRequest
-	(*RemoveBlocksResponse)(nil),               // 126: skerry.node.v1.RemoveBlocksResponse
-	(*DeleteTenantRequest)(nil),                // 127: skerry.node.v1.DeleteTenantRequest
-	(*DeleteTenantResponse)(nil),               // 128: skerry.node.v1.DeleteTenantResponse
-	(*GetDLQStatusRequest)(nil),                // 129: skerry.node.v1.GetDLQStatusRequest
-	(*GetDLQStatusResponse)(nil),               // 130: skerry.node.v1.GetDLQStatusResponse
-	(*DLQSweep)(nil),                           // 131: skerry.node.v1.DLQSweep
-	(*DLQFailure)(nil),                         // 132: skerry.node.v1.DLQFailure
-	(*DLQEntry)(nil),                           // 133: skerry.node.v1.DLQEntry
-	(*ListDLQRequest)(nil),                     // 134: skerry.node.v1.ListDLQRequest
-	(*ListDLQResponse)(nil),                    // 135: skerry.node.v1.ListDLQResponse
-	(*GetDLQEntryRequest)(nil),                 // 136: skerry.node.v1.GetDLQEntryRequest
-	(*GetDLQEntryResponse)(nil),                // 137: skerry.node.v1.GetDLQEntryResponse
-	(*RetryDLQRequest)(nil),                    // 138: skerry.node.v1.RetryDLQRequest
-	(*RetryDLQResponse)(nil),                   // 139: skerry.node.v1.RetryDLQResponse
-	(*PurgeDLQRequest)(nil),                    // 140: skerry.node.v1.PurgeDLQRequest
-	(*PurgeDLQResponse)(nil),                   // 141: skerry.node.v1.PurgeDLQResponse
-	(*DLQFault)(nil),                           // 142: skerry.node.v1.DLQFault
-	(*SweepDLQRequest)(nil),                    // 143: skerry.node.v1.SweepDLQRequest
-	(*SweepDLQResponse)(nil),                   // 144: skerry.node.v1.SweepDLQResponse
-	(*PlacementSamplesRequest)(nil),            // 145: skerry.node.v1.PlacementSamplesRequest
-	(*PlacementSamplesResponse)(nil),           // 146: skerry.node.v1.PlacementSamplesResponse
-	(*PlacementCounter)(nil),                   // 147: skerry.node.v1.PlacementCounter
-	(*DescribePlacementRequest)(nil),           // 148: skerry.node.v1.DescribePlacementRequest
-	(*DescribePlacementResponse)(nil),          // 149: skerry.node.v1.DescribePlacementResponse
-	(*PlacedDataset)(nil),                      // 150: skerry.node.v1.PlacedDataset
-	(*PlacedShard)(nil),                        // 151: skerry.node.v1.PlacedShard
-	nil,                                        // 152: skerry.node.v1.GroupReplica.SilentFollowersEntry
-	nil,                                        // 153: skerry.node.v1.Membership.VotersEntry
-	nil,                                        // 154: skerry.node.v1.Membership.LearnersEntry
-	nil,                                        // 155: skerry.node.v1.HeartbeatResponse.SilentEntry
-	nil,                                        // 156: skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
-	(*v1.RangeRef)(nil),                        // 157: skerry.cluster.v1.RangeRef
-	(*v11.Labels)(nil),                         // 158: types.v1.Labels
-	(*v12.TenantStats)(nil),                    // 159: metastore.v1.TenantStats
-	(*v1.RangeMap)(nil),                        // 160: skerry.cluster.v1.RangeMap
-	(*v1.Range)(nil),                           // 161: skerry.cluster.v1.Range
-	(*v13.Move)(nil),                           // 162: skerry.raftlog.v1.Move
-	(*v1.Node)(nil),                            // 163: skerry.cluster.v1.Node
-	(*v1.Operation)(nil),                       // 164: skerry.cluster.v1.Operation
-	(*RebalanceStatus)(nil),                    // 165: skerry.node.v1.RebalanceStatus
-	(*v13.SetNodeState)(nil),                   // 166: skerry.raftlog.v1.SetNodeState
-	(*v13.ChangeSettings)(nil),                 // 167: skerry.raftlog.v1.ChangeSettings
-	(*v13.ActivateFormat)(nil),                 // 168: skerry.raftlog.v1.ActivateFormat
-	(*v13.TakeOver)(nil),                       // 169: skerry.raftlog.v1.TakeOver
-	(*RebalanceAction)(nil),                    // 170: skerry.node.v1.RebalanceAction
-	(*v1.BackupRecord)(nil),                    // 171: skerry.cluster.v1.BackupRecord
-	(*v1.Restoration)(nil),                     // 172: skerry.cluster.v1.Restoration
-	(*v1.RebalanceGoal)(nil),                   // 173: skerry.cluster.v1.RebalanceGoal
-	(*v13.MoveStep)(nil),                       // 174: skerry.raftlog.v1.MoveStep
-	(*v13.MoveOutcome)(nil),                    // 175: skerry.raftlog.v1.MoveOutcome
-	(*v1.MoveProgress)(nil),                    // 176: skerry.cluster.v1.MoveProgress
-	(*v13.MovedSpan)(nil),                      // 177: skerry.raftlog.v1.MovedSpan
-	(*v13.DeletedService)(nil),                 // 178: skerry.raftlog.v1.DeletedService
-	(*v13.ReplaceRanges)(nil),                  // 179: skerry.raftlog.v1.ReplaceRanges
-	(*v12.PollCompactionJobsRequest)(nil),      // 180: metastore.v1.PollCompactionJobsRequest
-	(*v12.PollCompactionJobsResponse)(nil),     // 181: metastore.v1.PollCompactionJobsResponse
-	(*v12.ListCompactionJobsRequest)(nil),      // 182: metastore.v1.ListCompactionJobsRequest
-	(*v12.CompactionJob)(nil),                  // 183: metastore.v1.CompactionJob
-	(*v12.Tombstones)(nil),                     // 184: metastore.v1.Tombstones
-	(*v13.RetentionApproval)(nil),              // 185: skerry.raftlog.v1.RetentionApproval
-	(*v13.RetentionUndone)(nil),                // 186: skerry.raftlog.v1.RetentionUndone
-	(*v13.AcceptTransfers)(nil),                // 187: skerry.raftlog.v1.AcceptTransfers
-	(*v13.AcceptOutcomes)(nil),                 // 188: skerry.raftlog.v1.AcceptOutcomes
-	(v13.ImportOutcome)(0),                     // 189: skerry.raftlog.v1.ImportOutcome
-	(*v13.RemoveBlocks)(nil),                   // 190: skerry.raftlog.v1.RemoveBlocks
-	(*v13.RemovalOutcome)(nil),                 // 191: skerry.raftlog.v1.RemovalOutcome
-	(*adaptiveplacement.DatasetPlacement)(nil), // 192: adaptive_placement.DatasetPlacement
-	(*DeleteServiceRequest)(nil),               // 193: skerry.node.v1.DeleteServiceRequest
-	(*ListServiceDeletionsRequest)(nil),        // 194: skerry.node.v1.ListServiceDeletionsRequest
-	(*MeasureLoadRequest)(nil),                 // 195: skerry.node.v1.MeasureLoadRequest
-	(*ActivityRequest)(nil),                    // 196: skerry.node.v1.ActivityRequest
-	(*TenantSizesRequest)(nil),                 // 197: skerry.node.v1.TenantSizesRequest
-	(*PlanRebalanceRequest)(nil),               // 198: skerry.node.v1.PlanRebalanceRequest
-	(*PinRequest)(nil),                         // 199: skerry.node.v1.PinRequest
-	(*ReadTableRequest)(nil),                   // 200: skerry.node.v1.ReadTableRequest
-	(*RestoreGroupRequest)(nil),                // 201: skerry.node.v1.RestoreGroupRequest
-	(*RetireRequest)(nil),                      // 202: skerry.node.v1.RetireRequest
-	(*DigestReplicaRequest)(nil),               // 203: skerry.node.v1.DigestReplicaRequest
-	(*DeleteServiceResponse)(nil),              // 204: skerry.node.v1.DeleteServiceResponse
-	(*ListServiceDeletionsResponse)(nil),       // 205: skerry.node.v1.ListServiceDeletionsResponse
-	(*v1.MapUpdate)(nil),                       // 206: skerry.cluster.v1.MapUpdate
-	(*MeasureLoadResponse)(nil),                // 207: skerry.node.v1.MeasureLoadResponse
-	(*ActivityResponse)(nil),                   // 208: skerry.node.v1.ActivityResponse
-	(*TenantSizesResponse)(nil),                // 209: skerry.node.v1.TenantSizesResponse
-	(*PlanRebalanceResponse)(nil),              // 210: skerry.node.v1.PlanRebalanceResponse
-	(*PinResponse)(nil),                        // 211: skerry.node.v1.PinResponse
-	(*ReadTableResponse)(nil),                  // 212: skerry.node.v1.ReadTableResponse
-	(*RestoreGroupResponse)(nil),               // 213: skerry.node.v1.RestoreGroupResponse
-	(*RetireResponse)(nil),                     // 214: skerry.node.v1.RetireResponse
-	(*DigestReplicaResponse)(nil),              // 215: skerry.node.v1.DigestReplicaResponse
+	(*FullOutboxes)(nil),                       // 122: skerry.node.v1.FullOutboxes
+	(*OutboxInfo)(nil),                         // 123: skerry.node.v1.OutboxInfo
+	(*ImportTombstonesRequest)(nil),            // 124: skerry.node.v1.ImportTombstonesRequest
+	(*ImportTombstonesResponse)(nil),           // 125: skerry.node.v1.ImportTombstonesResponse
+	(*RemoveBlocksRequest)(nil),                // 126: skerry.node.v1.RemoveBlocksRequest
+	(*RemoveBlocksResponse)(nil),               // 127: skerry.node.v1.RemoveBlocksResponse
+	(*DeleteTenantRequest)(nil),                // 128: skerry.node.v1.DeleteTenantRequest
+	(*DeleteTenantResponse)(nil),               // 129: skerry.node.v1.DeleteTenantResponse
+	(*GetDLQStatusRequest)(nil),                // 130: skerry.node.v1.GetDLQStatusRequest
+	(*GetDLQStatusResponse)(nil),               // 131: skerry.node.v1.GetDLQStatusResponse
+	(*DLQSweep)(nil),                           // 132: skerry.node.v1.DLQSweep
+	(*DLQFailure)(nil),                         // 133: skerry.node.v1.DLQFailure
+	(*DLQEntry)(nil),                           // 134: skerry.node.v1.DLQEntry
+	(*ListDLQRequest)(nil),                     // 135: skerry.node.v1.ListDLQRequest
+	(*ListDLQResponse)(nil),                    // 136: skerry.node.v1.ListDLQResponse
+	(*GetDLQEntryRequest)(nil),                 // 137: skerry.node.v1.GetDLQEntryRequest
+	(*GetDLQEntryResponse)(nil),                // 138: skerry.node.v1.GetDLQEntryResponse
+	(*RetryDLQRequest)(nil),                    // 139: skerry.node.v1.RetryDLQRequest
+	(*RetryDLQResponse)(nil),                   // 140: skerry.node.v1.RetryDLQResponse
+	(*PurgeDLQRequest)(nil),                    // 141: skerry.node.v1.PurgeDLQRequest
+	(*PurgeDLQResponse)(nil),                   // 142: skerry.node.v1.PurgeDLQResponse
+	(*DLQFault)(nil),                           // 143: skerry.node.v1.DLQFault
+	(*SweepDLQRequest)(nil),                    // 144: skerry.node.v1.SweepDLQRequest
+	(*SweepDLQResponse)(nil),                   // 145: skerry.node.v1.SweepDLQResponse
+	(*PlacementSamplesRequest)(nil),            // 146: skerry.node.v1.PlacementSamplesRequest
+	(*PlacementSamplesResponse)(nil),           // 147: skerry.node.v1.PlacementSamplesResponse
+	(*PlacementCounter)(nil),                   // 148: skerry.node.v1.PlacementCounter
+	(*DescribePlacementRequest)(nil),           // 149: skerry.node.v1.DescribePlacementRequest
+	(*DescribePlacementResponse)(nil),          // 150: skerry.node.v1.DescribePlacementResponse
+	(*PlacedDataset)(nil),                      // 151: skerry.node.v1.PlacedDataset
+	(*PlacedShard)(nil),                        // 152: skerry.node.v1.PlacedShard
+	nil,                                        // 153: skerry.node.v1.GroupReplica.SilentFollowersEntry
+	nil,                                        // 154: skerry.node.v1.Membership.VotersEntry
+	nil,                                        // 155: skerry.node.v1.Membership.LearnersEntry
+	nil,                                        // 156: skerry.node.v1.HeartbeatResponse.SilentEntry
+	nil,                                        // 157: skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
+	(*v1.RangeRef)(nil),                        // 158: skerry.cluster.v1.RangeRef
+	(*v11.Labels)(nil),                         // 159: types.v1.Labels
+	(*v12.TenantStats)(nil),                    // 160: metastore.v1.TenantStats
+	(*v1.RangeMap)(nil),                        // 161: skerry.cluster.v1.RangeMap
+	(*v1.Range)(nil),                           // 162: skerry.cluster.v1.Range
+	(*v13.Move)(nil),                           // 163: skerry.raftlog.v1.Move
+	(*v1.Node)(nil),                            // 164: skerry.cluster.v1.Node
+	(*v1.Operation)(nil),                       // 165: skerry.cluster.v1.Operation
+	(*RebalanceStatus)(nil),                    // 166: skerry.node.v1.RebalanceStatus
+	(*v13.SetNodeState)(nil),                   // 167: skerry.raftlog.v1.SetNodeState
+	(*v13.ChangeSettings)(nil),                 // 168: skerry.raftlog.v1.ChangeSettings
+	(*v13.ActivateFormat)(nil),                 // 169: skerry.raftlog.v1.ActivateFormat
+	(*v13.TakeOver)(nil),                       // 170: skerry.raftlog.v1.TakeOver
+	(*RebalanceAction)(nil),                    // 171: skerry.node.v1.RebalanceAction
+	(*v1.BackupRecord)(nil),                    // 172: skerry.cluster.v1.BackupRecord
+	(*v1.Restoration)(nil),                     // 173: skerry.cluster.v1.Restoration
+	(*v1.RebalanceGoal)(nil),                   // 174: skerry.cluster.v1.RebalanceGoal
+	(*v13.MoveStep)(nil),                       // 175: skerry.raftlog.v1.MoveStep
+	(*v13.MoveOutcome)(nil),                    // 176: skerry.raftlog.v1.MoveOutcome
+	(*v1.MoveProgress)(nil),                    // 177: skerry.cluster.v1.MoveProgress
+	(*v13.MovedSpan)(nil),                      // 178: skerry.raftlog.v1.MovedSpan
+	(*v13.DeletedService)(nil),                 // 179: skerry.raftlog.v1.DeletedService
+	(*v13.ReplaceRanges)(nil),                  // 180: skerry.raftlog.v1.ReplaceRanges
+	(*v12.PollCompactionJobsRequest)(nil),      // 181: metastore.v1.PollCompactionJobsRequest
+	(*v12.PollCompactionJobsResponse)(nil),     // 182: metastore.v1.PollCompactionJobsResponse
+	(*v12.ListCompactionJobsRequest)(nil),      // 183: metastore.v1.ListCompactionJobsRequest
+	(*v12.CompactionJob)(nil),                  // 184: metastore.v1.CompactionJob
+	(*v12.Tombstones)(nil),                     // 185: metastore.v1.Tombstones
+	(*v13.RetentionApproval)(nil),              // 186: skerry.raftlog.v1.RetentionApproval
+	(*v13.RetentionUndone)(nil),                // 187: skerry.raftlog.v1.RetentionUndone
+	(*v13.AcceptTransfers)(nil),                // 188: skerry.raftlog.v1.AcceptTransfers
+	(*v13.AcceptOutcomes)(nil),                 // 189: skerry.raftlog.v1.AcceptOutcomes
+	(v13.ImportOutcome)(0),                     // 190: skerry.raftlog.v1.ImportOutcome
+	(*v13.RemoveBlocks)(nil),                   // 191: skerry.raftlog.v1.RemoveBlocks
+	(*v13.RemovalOutcome)(nil),                 // 192: skerry.raftlog.v1.RemovalOutcome
+	(*adaptiveplacement.DatasetPlacement)(nil), // 193: adaptive_placement.DatasetPlacement
+	(*DeleteServiceRequest)(nil),               // 194: skerry.node.v1.DeleteServiceRequest
+	(*ListServiceDeletionsRequest)(nil),        // 195: skerry.node.v1.ListServiceDeletionsRequest
+	(*MeasureLoadRequest)(nil),                 // 196: skerry.node.v1.MeasureLoadRequest
+	(*ActivityRequest)(nil),                    // 197: skerry.node.v1.ActivityRequest
+	(*TenantSizesRequest)(nil),                 // 198: skerry.node.v1.TenantSizesRequest
+	(*PlanRebalanceRequest)(nil),               // 199: skerry.node.v1.PlanRebalanceRequest
+	(*PinRequest)(nil),                         // 200: skerry.node.v1.PinRequest
+	(*ReadTableRequest)(nil),                   // 201: skerry.node.v1.ReadTableRequest
+	(*RestoreGroupRequest)(nil),                // 202: skerry.node.v1.RestoreGroupRequest
+	(*RetireRequest)(nil),                      // 203: skerry.node.v1.RetireRequest
+	(*DigestReplicaRequest)(nil),               // 204: skerry.node.v1.DigestReplicaRequest
+	(*DeleteServiceResponse)(nil),              // 205: skerry.node.v1.DeleteServiceResponse
+	(*ListServiceDeletionsResponse)(nil),       // 206: skerry.node.v1.ListServiceDeletionsResponse
+	(*v1.MapUpdate)(nil),                       // 207: skerry.cluster.v1.MapUpdate
+	(*MeasureLoadResponse)(nil),                // 208: skerry.node.v1.MeasureLoadResponse
+	(*ActivityResponse)(nil),                   // 209: skerry.node.v1.ActivityResponse
+	(*TenantSizesResponse)(nil),                // 210: skerry.node.v1.TenantSizesResponse
+	(*PlanRebalanceResponse)(nil),              // 211: skerry.node.v1.PlanRebalanceResponse
+	(*PinResponse)(nil),                        // 212: skerry.node.v1.PinResponse
+	(*ReadTableResponse)(nil),                  // 213: skerry.node.v1.ReadTableResponse
+	(*RestoreGroupResponse)(nil),               // 214: skerry.node.v1.RestoreGroupResponse
+	(*RetireResponse)(nil),                     // 215: skerry.node.v1.RetireResponse
+	(*DigestReplicaResponse)(nil),              // 216: skerry.node.v1.DigestReplicaResponse
 }
 var file_node_v1_node_proto_depIdxs = []int32{
-	157, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	157, // 1: skerry.node.v1.GetBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	157, // 2: skerry.node.v1.QueryRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	158, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	158, // 1: skerry.node.v1.GetBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	158, // 2: skerry.node.v1.QueryRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
 	17,  // 3: skerry.node.v1.QueryBlocksResponse.blocks:type_name -> skerry.node.v1.EncodedBlock
 	29,  // 4: skerry.node.v1.QueryBlocksResponse.cost:type_name -> skerry.node.v1.QueryCost
 	26,  // 5: skerry.node.v1.QueryBlocksResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	157, // 6: skerry.node.v1.QueryStreamsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	158, // 6: skerry.node.v1.QueryStreamsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
 	20,  // 7: skerry.node.v1.QueryStreamsRequest.queries:type_name -> skerry.node.v1.StreamsQuery
 	16,  // 8: skerry.node.v1.StreamsQuery.query:type_name -> skerry.node.v1.QueryRequest
 	22,  // 9: skerry.node.v1.QueryStreamsResponse.responses:type_name -> skerry.node.v1.StreamsResponse
@@ -12096,43 +12194,43 @@ var file_node_v1_node_proto_depIdxs = []int32{
 	25,  // 11: skerry.node.v1.StreamsResponse.labels:type_name -> skerry.node.v1.QueryLabelsResponse
 	19,  // 12: skerry.node.v1.QueryGroupsRequest.requests:type_name -> skerry.node.v1.QueryStreamsRequest
 	21,  // 13: skerry.node.v1.QueryGroupsResponse.responses:type_name -> skerry.node.v1.QueryStreamsResponse
-	158, // 14: skerry.node.v1.QueryLabelsResponse.labels:type_name -> types.v1.Labels
+	159, // 14: skerry.node.v1.QueryLabelsResponse.labels:type_name -> types.v1.Labels
 	29,  // 15: skerry.node.v1.QueryLabelsResponse.cost:type_name -> skerry.node.v1.QueryCost
 	26,  // 16: skerry.node.v1.QueryLabelsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
 	27,  // 17: skerry.node.v1.Watermarks.issued:type_name -> skerry.node.v1.IssuedWatermark
 	28,  // 18: skerry.node.v1.Watermarks.accepted:type_name -> skerry.node.v1.AcceptedWatermark
-	157, // 19: skerry.node.v1.ListTenantsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	157, // 20: skerry.node.v1.TenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	159, // 21: skerry.node.v1.TenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
+	158, // 19: skerry.node.v1.ListTenantsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	158, // 20: skerry.node.v1.TenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	160, // 21: skerry.node.v1.TenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
 	26,  // 22: skerry.node.v1.TenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	157, // 23: skerry.node.v1.ListTenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	159, // 24: skerry.node.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
+	158, // 23: skerry.node.v1.ListTenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	160, // 24: skerry.node.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
 	26,  // 25: skerry.node.v1.ListTenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	160, // 26: skerry.node.v1.RangeMapResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	161, // 26: skerry.node.v1.RangeMapResponse.map:type_name -> skerry.cluster.v1.RangeMap
 	40,  // 27: skerry.node.v1.GroupStatusResponse.replicas:type_name -> skerry.node.v1.GroupReplica
 	66,  // 28: skerry.node.v1.GroupStatusResponse.disk:type_name -> skerry.node.v1.DiskReport
-	161, // 29: skerry.node.v1.GroupReplica.ranges:type_name -> skerry.cluster.v1.Range
+	162, // 29: skerry.node.v1.GroupReplica.ranges:type_name -> skerry.cluster.v1.Range
 	42,  // 30: skerry.node.v1.GroupReplica.membership:type_name -> skerry.node.v1.Membership
 	0,   // 31: skerry.node.v1.GroupReplica.state:type_name -> skerry.node.v1.ReplicaState
-	162, // 32: skerry.node.v1.GroupReplica.moves:type_name -> skerry.raftlog.v1.Move
+	163, // 32: skerry.node.v1.GroupReplica.moves:type_name -> skerry.raftlog.v1.Move
 	41,  // 33: skerry.node.v1.GroupReplica.failure:type_name -> skerry.node.v1.ReplicaFailure
-	152, // 34: skerry.node.v1.GroupReplica.silent_followers:type_name -> skerry.node.v1.GroupReplica.SilentFollowersEntry
-	153, // 35: skerry.node.v1.Membership.voters:type_name -> skerry.node.v1.Membership.VotersEntry
-	154, // 36: skerry.node.v1.Membership.learners:type_name -> skerry.node.v1.Membership.LearnersEntry
-	163, // 37: skerry.node.v1.HelloRequest.node:type_name -> skerry.cluster.v1.Node
-	163, // 38: skerry.node.v1.HelloResponse.node:type_name -> skerry.cluster.v1.Node
-	163, // 39: skerry.node.v1.HelloResponse.nodes:type_name -> skerry.cluster.v1.Node
-	160, // 40: skerry.node.v1.HelloResponse.founding:type_name -> skerry.cluster.v1.RangeMap
+	153, // 34: skerry.node.v1.GroupReplica.silent_followers:type_name -> skerry.node.v1.GroupReplica.SilentFollowersEntry
+	154, // 35: skerry.node.v1.Membership.voters:type_name -> skerry.node.v1.Membership.VotersEntry
+	155, // 36: skerry.node.v1.Membership.learners:type_name -> skerry.node.v1.Membership.LearnersEntry
+	164, // 37: skerry.node.v1.HelloRequest.node:type_name -> skerry.cluster.v1.Node
+	164, // 38: skerry.node.v1.HelloResponse.node:type_name -> skerry.cluster.v1.Node
+	164, // 39: skerry.node.v1.HelloResponse.nodes:type_name -> skerry.cluster.v1.Node
+	161, // 40: skerry.node.v1.HelloResponse.founding:type_name -> skerry.cluster.v1.RangeMap
 	45,  // 41: skerry.node.v1.HelloResponse.clock:type_name -> skerry.node.v1.WallClock
-	160, // 42: skerry.node.v1.FoundRequest.map:type_name -> skerry.cluster.v1.RangeMap
-	163, // 43: skerry.node.v1.JoinRequest.node:type_name -> skerry.cluster.v1.Node
-	160, // 44: skerry.node.v1.JoinResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	161, // 42: skerry.node.v1.FoundRequest.map:type_name -> skerry.cluster.v1.RangeMap
+	164, // 43: skerry.node.v1.JoinRequest.node:type_name -> skerry.cluster.v1.Node
+	161, // 44: skerry.node.v1.JoinResponse.map:type_name -> skerry.cluster.v1.RangeMap
 	55,  // 45: skerry.node.v1.HeartbeatRequest.report:type_name -> skerry.node.v1.NodeReport
 	53,  // 46: skerry.node.v1.HeartbeatResponse.clock:type_name -> skerry.node.v1.ClockReference
-	155, // 47: skerry.node.v1.HeartbeatResponse.silent:type_name -> skerry.node.v1.HeartbeatResponse.SilentEntry
+	156, // 47: skerry.node.v1.HeartbeatResponse.silent:type_name -> skerry.node.v1.HeartbeatResponse.SilentEntry
 	58,  // 48: skerry.node.v1.HeartbeatResponse.owner_memory:type_name -> skerry.node.v1.OwnerMemory
 	2,   // 49: skerry.node.v1.ClockReport.verdict:type_name -> skerry.node.v1.ClockReport.Verdict
-	163, // 50: skerry.node.v1.NodeReport.node:type_name -> skerry.cluster.v1.Node
+	164, // 50: skerry.node.v1.NodeReport.node:type_name -> skerry.cluster.v1.Node
 	40,  // 51: skerry.node.v1.NodeReport.replicas:type_name -> skerry.node.v1.GroupReplica
 	66,  // 52: skerry.node.v1.NodeReport.disk:type_name -> skerry.node.v1.DiskReport
 	62,  // 53: skerry.node.v1.NodeReport.retention:type_name -> skerry.node.v1.RetentionReport
@@ -12151,207 +12249,208 @@ var file_node_v1_node_proto_depIdxs = []int32{
 	5,   // 66: skerry.node.v1.OverdueData.cause:type_name -> skerry.node.v1.OverdueData.Cause
 	6,   // 67: skerry.node.v1.DiskReport.level:type_name -> skerry.node.v1.DiskReport.Level
 	7,   // 68: skerry.node.v1.DiskReport.health:type_name -> skerry.node.v1.DiskReport.Health
-	160, // 69: skerry.node.v1.ClusterStateResponse.map:type_name -> skerry.cluster.v1.RangeMap
-	164, // 70: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
+	161, // 69: skerry.node.v1.ClusterStateResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	165, // 70: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
 	69,  // 71: skerry.node.v1.ClusterStateResponse.nodes:type_name -> skerry.node.v1.NodeLiveness
 	70,  // 72: skerry.node.v1.ClusterStateResponse.findings:type_name -> skerry.node.v1.Finding
-	165, // 73: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
+	166, // 73: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
 	55,  // 74: skerry.node.v1.NodeLiveness.report:type_name -> skerry.node.v1.NodeReport
 	8,   // 75: skerry.node.v1.Finding.severity:type_name -> skerry.node.v1.Finding.Severity
-	166, // 76: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
+	167, // 76: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
 	72,  // 77: skerry.node.v1.OperateRequest.create_groups:type_name -> skerry.node.v1.CreateGroupsAction
 	73,  // 78: skerry.node.v1.OperateRequest.split:type_name -> skerry.node.v1.SplitAction
 	74,  // 79: skerry.node.v1.OperateRequest.merge:type_name -> skerry.node.v1.MergeAction
 	84,  // 80: skerry.node.v1.OperateRequest.transfer_leader:type_name -> skerry.node.v1.TransferLeaderAction
-	167, // 81: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
-	168, // 82: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
-	169, // 83: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
+	168, // 81: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
+	169, // 82: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
+	170, // 83: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
 	75,  // 84: skerry.node.v1.OperateRequest.move:type_name -> skerry.node.v1.MoveAction
 	77,  // 85: skerry.node.v1.OperateRequest.control_operation:type_name -> skerry.node.v1.ControlOperationAction
 	76,  // 86: skerry.node.v1.OperateRequest.remove_group:type_name -> skerry.node.v1.RemoveGroupAction
-	170, // 87: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
-	171, // 88: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
-	172, // 89: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
-	172, // 90: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
-	173, // 91: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
+	171, // 87: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
+	172, // 88: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
+	173, // 89: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
+	173, // 90: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
+	174, // 91: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
 	9,   // 92: skerry.node.v1.ControlOperationAction.action:type_name -> skerry.node.v1.ControlOperationAction.Action
-	174, // 93: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
-	175, // 94: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
-	164, // 95: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
-	176, // 96: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
-	162, // 97: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
-	177, // 98: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
-	178, // 99: skerry.node.v1.OperateResponse.recorded_deletion:type_name -> skerry.raftlog.v1.DeletedService
+	175, // 93: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
+	176, // 94: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
+	165, // 95: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
+	177, // 96: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
+	163, // 97: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
+	178, // 98: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
+	179, // 99: skerry.node.v1.OperateResponse.recorded_deletion:type_name -> skerry.raftlog.v1.DeletedService
 	10,  // 100: skerry.node.v1.ChangeMembershipRequest.change:type_name -> skerry.node.v1.ChangeMembershipRequest.Change
 	42,  // 101: skerry.node.v1.GroupMembershipResponse.membership:type_name -> skerry.node.v1.Membership
-	179, // 102: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
-	161, // 103: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
-	180, // 104: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
-	181, // 105: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
+	180, // 102: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
+	162, // 103: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
+	181, // 104: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
+	182, // 105: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
 	98,  // 106: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
 	96,  // 107: skerry.node.v1.PollCompactionResponse.due:type_name -> skerry.node.v1.DueWork
 	97,  // 108: skerry.node.v1.DueWork.levels:type_name -> skerry.node.v1.DueLevel
-	182, // 109: skerry.node.v1.CompactionStatusRequest.only_jobs:type_name -> metastore.v1.ListCompactionJobsRequest
+	183, // 109: skerry.node.v1.CompactionStatusRequest.only_jobs:type_name -> metastore.v1.ListCompactionJobsRequest
 	98,  // 110: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
 	102, // 111: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
 	103, // 112: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
 	101, // 113: skerry.node.v1.CompactionStatusResponse.merging:type_name -> skerry.node.v1.MergeStatus
 	56,  // 114: skerry.node.v1.CompactionStatusResponse.stalls:type_name -> skerry.node.v1.Stall
-	183, // 115: skerry.node.v1.JobInfo.job:type_name -> metastore.v1.CompactionJob
+	184, // 115: skerry.node.v1.JobInfo.job:type_name -> metastore.v1.CompactionJob
 	106, // 116: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
-	156, // 117: skerry.node.v1.ListTombstonesResponse.deleted_tenants:type_name -> skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
-	178, // 118: skerry.node.v1.ListTombstonesResponse.deleted_services:type_name -> skerry.raftlog.v1.DeletedService
-	184, // 119: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
+	157, // 117: skerry.node.v1.ListTombstonesResponse.deleted_tenants:type_name -> skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
+	179, // 118: skerry.node.v1.ListTombstonesResponse.deleted_services:type_name -> skerry.raftlog.v1.DeletedService
+	185, // 119: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
 	115, // 120: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
 	115, // 121: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
 	65,  // 122: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
 	109, // 123: skerry.node.v1.PlanRetentionResponse.periods:type_name -> skerry.node.v1.RetentionPeriods
 	110, // 124: skerry.node.v1.RetentionPeriods.tenants:type_name -> skerry.node.v1.TenantPeriod
-	185, // 125: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
-	186, // 126: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
+	186, // 125: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
+	187, // 126: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
 	65,  // 127: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
 	11,  // 128: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
-	157, // 129: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	187, // 130: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
-	188, // 131: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
-	122, // 132: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
-	157, // 133: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	184, // 134: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
-	189, // 135: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
-	157, // 136: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	190, // 137: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
-	1,   // 138: skerry.node.v1.RemoveBlocksRequest.cause:type_name -> skerry.node.v1.RemovalCause
-	191, // 139: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
-	157, // 140: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	131, // 141: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
-	132, // 142: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
-	133, // 143: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
-	133, // 144: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
-	142, // 145: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	142, // 146: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	147, // 147: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
-	150, // 148: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
-	192, // 149: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
-	151, // 150: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
-	12,  // 151: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
-	14,  // 152: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
-	16,  // 153: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
-	16,  // 154: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
-	19,  // 155: skerry.node.v1.NodeService.QueryStreams:input_type -> skerry.node.v1.QueryStreamsRequest
-	23,  // 156: skerry.node.v1.NodeService.QueryGroups:input_type -> skerry.node.v1.QueryGroupsRequest
-	30,  // 157: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
-	32,  // 158: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
-	34,  // 159: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
-	36,  // 160: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
-	38,  // 161: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
-	94,  // 162: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
-	99,  // 163: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
-	104, // 164: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
-	107, // 165: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
-	111, // 166: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
-	112, // 167: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
-	127, // 168: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
-	193, // 169: skerry.node.v1.NodeService.DeleteService:input_type -> skerry.node.v1.DeleteServiceRequest
-	194, // 170: skerry.node.v1.NodeService.ListServiceDeletions:input_type -> skerry.node.v1.ListServiceDeletionsRequest
-	116, // 171: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
-	118, // 172: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
-	123, // 173: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
-	125, // 174: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	120, // 175: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
-	129, // 176: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
-	134, // 177: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
-	136, // 178: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
-	138, // 179: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
-	140, // 180: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
-	143, // 181: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
-	43,  // 182: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
-	46,  // 183: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
-	48,  // 184: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
-	50,  // 185: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
-	51,  // 186: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
-	67,  // 187: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
-	71,  // 188: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
-	86,  // 189: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
-	88,  // 190: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
-	90,  // 191: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
-	92,  // 192: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
-	78,  // 193: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
-	80,  // 194: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
-	82,  // 195: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
-	195, // 196: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
-	196, // 197: skerry.node.v1.NodeService.Activity:input_type -> skerry.node.v1.ActivityRequest
-	197, // 198: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
-	198, // 199: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
-	199, // 200: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
-	200, // 201: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
-	201, // 202: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
-	125, // 203: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	202, // 204: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
-	203, // 205: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
-	145, // 206: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
-	148, // 207: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
-	13,  // 208: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
-	15,  // 209: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
-	18,  // 210: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
-	25,  // 211: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
-	21,  // 212: skerry.node.v1.NodeService.QueryStreams:output_type -> skerry.node.v1.QueryStreamsResponse
-	24,  // 213: skerry.node.v1.NodeService.QueryGroups:output_type -> skerry.node.v1.QueryGroupsResponse
-	31,  // 214: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
-	33,  // 215: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
-	35,  // 216: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
-	37,  // 217: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
-	39,  // 218: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
-	95,  // 219: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
-	100, // 220: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
-	105, // 221: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
-	108, // 222: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
-	114, // 223: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
-	113, // 224: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
-	128, // 225: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
-	204, // 226: skerry.node.v1.NodeService.DeleteService:output_type -> skerry.node.v1.DeleteServiceResponse
-	205, // 227: skerry.node.v1.NodeService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
-	117, // 228: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
-	119, // 229: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
-	124, // 230: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
-	126, // 231: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	121, // 232: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
-	130, // 233: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
-	135, // 234: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
-	137, // 235: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
-	139, // 236: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
-	141, // 237: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
-	144, // 238: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
-	44,  // 239: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
-	47,  // 240: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
-	49,  // 241: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
-	206, // 242: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
-	52,  // 243: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
-	68,  // 244: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
-	85,  // 245: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
-	87,  // 246: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
-	89,  // 247: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
-	91,  // 248: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
-	93,  // 249: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
-	79,  // 250: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
-	81,  // 251: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
-	83,  // 252: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
-	207, // 253: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
-	208, // 254: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
-	209, // 255: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
-	210, // 256: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
-	211, // 257: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
-	212, // 258: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
-	213, // 259: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
-	126, // 260: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	214, // 261: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
-	215, // 262: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
-	146, // 263: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
-	149, // 264: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
-	208, // [208:265] is the sub-list for method output_type
-	151, // [151:208] is the sub-list for method input_type
-	151, // [151:151] is the sub-list for extension type_name
-	151, // [151:151] is the sub-list for extension extendee
-	0,   // [0:151] is the sub-list for field type_name
+	158, // 129: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	188, // 130: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
+	189, // 131: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
+	123, // 132: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
+	122, // 133: skerry.node.v1.TransferStatusResponse.full:type_name -> skerry.node.v1.FullOutboxes
+	158, // 134: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	185, // 135: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
+	190, // 136: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
+	158, // 137: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	191, // 138: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
+	1,   // 139: skerry.node.v1.RemoveBlocksRequest.cause:type_name -> skerry.node.v1.RemovalCause
+	192, // 140: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
+	158, // 141: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	132, // 142: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
+	133, // 143: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
+	134, // 144: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
+	134, // 145: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
+	143, // 146: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	143, // 147: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	148, // 148: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
+	151, // 149: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
+	193, // 150: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
+	152, // 151: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
+	12,  // 152: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
+	14,  // 153: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
+	16,  // 154: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
+	16,  // 155: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
+	19,  // 156: skerry.node.v1.NodeService.QueryStreams:input_type -> skerry.node.v1.QueryStreamsRequest
+	23,  // 157: skerry.node.v1.NodeService.QueryGroups:input_type -> skerry.node.v1.QueryGroupsRequest
+	30,  // 158: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
+	32,  // 159: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
+	34,  // 160: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
+	36,  // 161: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
+	38,  // 162: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
+	94,  // 163: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
+	99,  // 164: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
+	104, // 165: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
+	107, // 166: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
+	111, // 167: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
+	112, // 168: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
+	128, // 169: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
+	194, // 170: skerry.node.v1.NodeService.DeleteService:input_type -> skerry.node.v1.DeleteServiceRequest
+	195, // 171: skerry.node.v1.NodeService.ListServiceDeletions:input_type -> skerry.node.v1.ListServiceDeletionsRequest
+	116, // 172: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
+	118, // 173: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
+	124, // 174: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
+	126, // 175: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	120, // 176: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
+	130, // 177: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
+	135, // 178: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
+	137, // 179: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
+	139, // 180: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
+	141, // 181: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
+	144, // 182: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
+	43,  // 183: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
+	46,  // 184: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
+	48,  // 185: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
+	50,  // 186: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
+	51,  // 187: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
+	67,  // 188: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
+	71,  // 189: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
+	86,  // 190: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
+	88,  // 191: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
+	90,  // 192: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
+	92,  // 193: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
+	78,  // 194: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
+	80,  // 195: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
+	82,  // 196: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
+	196, // 197: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
+	197, // 198: skerry.node.v1.NodeService.Activity:input_type -> skerry.node.v1.ActivityRequest
+	198, // 199: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
+	199, // 200: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
+	200, // 201: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
+	201, // 202: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
+	202, // 203: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
+	126, // 204: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	203, // 205: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
+	204, // 206: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
+	146, // 207: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
+	149, // 208: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
+	13,  // 209: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
+	15,  // 210: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
+	18,  // 211: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
+	25,  // 212: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
+	21,  // 213: skerry.node.v1.NodeService.QueryStreams:output_type -> skerry.node.v1.QueryStreamsResponse
+	24,  // 214: skerry.node.v1.NodeService.QueryGroups:output_type -> skerry.node.v1.QueryGroupsResponse
+	31,  // 215: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
+	33,  // 216: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
+	35,  // 217: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
+	37,  // 218: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
+	39,  // 219: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
+	95,  // 220: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
+	100, // 221: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
+	105, // 222: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
+	108, // 223: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
+	114, // 224: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
+	113, // 225: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
+	129, // 226: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
+	205, // 227: skerry.node.v1.NodeService.DeleteService:output_type -> skerry.node.v1.DeleteServiceResponse
+	206, // 228: skerry.node.v1.NodeService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
+	117, // 229: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
+	119, // 230: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
+	125, // 231: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
+	127, // 232: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	121, // 233: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
+	131, // 234: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
+	136, // 235: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
+	138, // 236: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
+	140, // 237: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
+	142, // 238: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
+	145, // 239: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
+	44,  // 240: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
+	47,  // 241: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
+	49,  // 242: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
+	207, // 243: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
+	52,  // 244: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
+	68,  // 245: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
+	85,  // 246: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
+	87,  // 247: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
+	89,  // 248: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
+	91,  // 249: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
+	93,  // 250: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
+	79,  // 251: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
+	81,  // 252: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
+	83,  // 253: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
+	208, // 254: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
+	209, // 255: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
+	210, // 256: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
+	211, // 257: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	212, // 258: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
+	213, // 259: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
+	214, // 260: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
+	127, // 261: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	215, // 262: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
+	216, // 263: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
+	147, // 264: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
+	150, // 265: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
+	209, // [209:266] is the sub-list for method output_type
+	152, // [152:209] is the sub-list for method input_type
+	152, // [152:152] is the sub-list for extension type_name
+	152, // [152:152] is the sub-list for extension extendee
+	0,   // [0:152] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_node_proto_init() }
@@ -12391,7 +12490,7 @@ func file_node_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_node_proto_rawDesc), len(file_node_v1_node_proto_rawDesc)),
 			NumEnums:      12,
-			NumMessages:   145,
+			NumMessages:   146,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -17,6 +17,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 	"github.com/skerrydb/skerry/statemachine/index"
 	"github.com/skerrydb/skerry/statemachine/jobs"
+	"github.com/skerrydb/skerry/statemachine/outbox"
 	"github.com/skerrydb/skerry/statemachine/queue"
 )
 
@@ -194,7 +195,7 @@ func (v View) Returned(level uint32) iter.Seq2[compaction.Batch, error] {
 // OutboxFull reports whether the outbox of a shard's stream is full.
 func (v View) OutboxFull(shard uint32) (bool, error) {
 	stream, err := v.Outbox.Stream(shard)
-	return stream.Full(), err
+	return v.Outbox.Full(outbox.Listed{Shard: shard, Stream: stream}), err
 }
 
 // Tombstones lists the waiting tombstones. The method shadows the embedded table, which is reachable as v.View.Tombstones.

@@ -96,7 +96,7 @@ func outboxState(v statemachine.View, now planner.Time, group string, metrics ch
 			return err
 		}
 		waiting += stream.Transfers
-		if stream.Full() {
+		if v.Outbox.Full(stream) {
 			full++
 		}
 		if stream.Transfers == 0 {

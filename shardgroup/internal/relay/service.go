@@ -3,6 +3,7 @@ package relay
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -110,19 +111,23 @@ func (r *Relays) TransferStatus(ctx context.Context, request *nodev1.TransferSta
 		return nil, groups.NotLeader(r.options.Groups, request.GetGroupId())
 	}
 	answer, err := r.options.Reads.ForOperator(ctx, request.GetGroupId(), func(ctx context.Context) statemachine.Query {
-		return statemachine.OutboxChains{Context: ctx}
+		return statemachine.OutboxStatus{Context: ctx}
 	})
 	if err != nil {
 		return nil, err
 	}
-	chains := answer.([]statemachine.OutboxChain)
-	response, lag := &nodev1.TransferStatusResponse{}, int64(r.options.Clock.Lag())
+	waiting := answer.(*statemachine.Outboxes)
+	chains := waiting.Chains
+	limit := reads.ListLimit(request.GetLimit())
+	lag := int64(r.options.Clock.Lag())
+	response := &nodev1.TransferStatusResponse{
+		Transfers: waiting.Transfers, Blocks: waiting.Blocks, OldestOnly: waiting.OldestOnly,
+		Full: fullOutboxes(waiting, r.options.Cluster.Map(), limit),
+	}
 	for _, c := range chains {
-		response.Transfers += c.Transfers
-		response.Blocks += c.Blocks
-		if len(response.Outboxes) == reads.ListLimit(request.GetLimit()) {
+		if len(response.Outboxes) == limit {
 			response.Truncated = true
-			continue
+			break
 		}
 		info := &nodev1.OutboxInfo{Stream: c.Stream, Tenant: c.Tenant, Transfers: c.Transfers, Blocks: c.Blocks, Oldest: c.Oldest + lag}
 		if led != nil {
@@ -134,4 +139,21 @@ func (r *Relays) TransferStatus(ctx context.Context, request *nodev1.TransferSta
 		response.Oldest = chains[0].Oldest + lag
 	}
 	return response, nil
+}
+
+// fullOutboxes describes whose compaction has stopped, and which groups it waits for. It returns nil if no outbox is full.
+func fullOutboxes(waiting *statemachine.Outboxes, m *clusterv1.Map, limit int) *nodev1.FullOutboxes {
+	if len(waiting.Full) == 0 {
+		return nil
+	}
+	tenants := waiting.Stopped
+	full := &nodev1.FullOutboxes{Streams: waiting.Full, Tenants: tenants[:min(limit, len(tenants))], TenantCount: uint64(len(tenants))}
+	for _, c := range waiting.Chains {
+		if m != nil && slices.Contains(waiting.Full, c.Stream) {
+			full.Destinations = append(full.Destinations, m.Lookup(clusterv1.BlockPoint(c.Tenant, c.Stream)).GetGroupId())
+		}
+	}
+	slices.Sort(full.Destinations)
+	full.Destinations = slices.Compact(full.Destinations)
+	return full
 }

@@ -59,6 +59,12 @@ type groupTransfersView struct {
 	Oldest    string       `json:"oldest,omitempty"`
 	Outboxes  []outboxView `json:"outboxes"`
 	Truncated bool         `json:"truncated"`
+	// OldestOnly means that Outboxes counts only each stream's oldest transfers.
+	OldestOnly bool `json:"oldest_only,omitempty"`
+	// The segments of FullStreams are not compacted. StoppedTenants lists the first of the tenants that have data in them.
+	FullStreams        []uint32 `json:"full_streams,omitempty"`
+	StoppedTenants     []string `json:"stopped_tenants,omitempty"`
+	StoppedTenantCount uint64   `json:"stopped_tenant_count,omitempty"`
 }
 
 type outboxView struct {
@@ -82,6 +88,8 @@ func newTransfersView(answer *adminv1.TransferStatusResponse) transfersView {
 		g := groupTransfersView{
 			GroupID: group.GetGroupId(), Error: group.GetError(), Transfers: status.GetTransfers(), Blocks: status.GetBlocks(),
 			Oldest: output.Moment(status.GetOldest()), Outboxes: []outboxView{}, Truncated: status.GetTruncated(),
+			OldestOnly: status.GetOldestOnly(), FullStreams: status.GetFull().GetStreams(),
+			StoppedTenants: status.GetFull().GetTenants(), StoppedTenantCount: status.GetFull().GetTenantCount(),
 		}
 		for i, o := range status.GetOutboxes() {
 			g.Outboxes = append(g.Outboxes, outboxView{
@@ -149,5 +157,23 @@ func writeTransfers(w io.Writer, view transfersView, answer *adminv1.TransferSta
 		return err
 	}
 	return output.WriteAll(w, output.Titled("by group", groups), output.Titled("outboxes (queues of transfers), oldest first", table),
+		func(w io.Writer) error { return writeLargeOutboxes(w, answer) },
 		func(w io.Writer) error { return truncated.Write(w, limit) }, view.silent.Write)
+}
+
+// writeLargeOutboxes says which groups have counted only some transfers, and whose compaction has stopped.
+func writeLargeOutboxes(w io.Writer, answer *adminv1.TransferStatusResponse) error {
+	var notes string
+	for _, group := range answer.GetGroups() {
+		if group.GetStatus().GetOldestOnly() {
+			notes += fmt.Sprintf("\nThe outboxes of group %d count only each stream's oldest transfers; the group's totals are exact.\n",
+				group.GetGroupId())
+		}
+		if full := group.GetStatus().GetFull(); full != nil {
+			notes += fmt.Sprintf("\nGroup %d has full outboxes. Compaction has stopped in %s, for these tenants: %s\n",
+				group.GetGroupId(), full.StreamNames(), full.TenantNames())
+		}
+	}
+	_, err := io.WriteString(w, notes)
+	return err
 }
