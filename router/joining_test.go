@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -103,6 +104,7 @@ func TestRouterChoosesItsClusterAsNodesDo(t *testing.T) {
 // The router finds its cluster through a TCP load balancer that sends the first connection to a node without a cluster, and later
 // connections to the cluster. The test also covers joining nodes, because they use the same connection pool.
 func TestSeedBehindABalancer(t *testing.T) {
+	slowtest.Skip(t)
 	backend, later := nodeServer(t, &seedNode{}), nodeServer(t, seedOf(t, "live"))
 	balancer, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

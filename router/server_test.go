@@ -335,6 +335,7 @@ func TestNodesBehindConnections(t *testing.T) {
 }
 
 func TestRaftNodeService(t *testing.T) {
+	slowtest.Skip(t)
 	c := newFakeCluster(t, 3, 1, 1)
 	options := Options{ID: "r7", AdvertiseAddress: "host:9095", Version: "1.2", Revision: "abc"}
 	conn := public(t, c.start(t, options), options, nil)

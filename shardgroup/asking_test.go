@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/planner/retention"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -39,6 +40,7 @@ func approveAsked(t *testing.T, node *shardgroup.Node) {
 
 // A shortened retention period deletes nothing until an operator approves. Then it deletes what the preview showed.
 func TestShorterPeriodsAsk(t *testing.T) {
+	slowtest.Skip(t)
 	t.Parallel()
 	periods := make(chan retention.Periods, 1)
 	periods <- retention.Periods{Default: 31 * 24 * time.Hour}
@@ -135,6 +137,7 @@ func wantQuestion(t *testing.T, node *shardgroup.Node, left, reason string) {
 
 // Data that has already expired when it is added is deleted only after an approval, even if it expired only an hour ago.
 func TestExpiredArrivalsAsk(t *testing.T) {
+	slowtest.Skip(t)
 	t.Parallel()
 	clock := newClock(blockTime.Add(31*24*time.Hour + 13*time.Hour))
 	node, m, _ := openAt(t, func(o *shardgroup.Options) { o.Now, o.RetentionInterval = clock.now, time.Millisecond })
@@ -152,6 +155,7 @@ func TestExpiredArrivalsAsk(t *testing.T) {
 
 // A retention period that is shorter than a partition's time window needs approval once. Later partitions then expire without another approval.
 func TestShortPeriodsAskOnce(t *testing.T) {
+	slowtest.Skip(t)
 	t.Parallel()
 	node, m, clock := openAt(t, func(o *shardgroup.Options) {
 		o.RetentionInterval, o.Retention = time.Millisecond, retention.Defaults()
@@ -200,6 +204,7 @@ func TestJumpOfTheClockAsks(t *testing.T) {
 // Deletions that need approval are shown and can be approved, even if a sweep would have to read far more rows than its limit allows to
 // reach them.
 func TestApprovalsReachAll(t *testing.T) {
+	slowtest.Skip(t)
 	t.Parallel()
 	var shorter atomic.Bool
 	node, m, clock := openAt(t, func(o *shardgroup.Options) {

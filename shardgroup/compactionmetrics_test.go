@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap/zaptest"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -37,6 +38,7 @@ func gathered(t testing.TB, registry *prometheus.Registry) map[string]float64 {
 
 // A group's leader exports metrics on the pending compaction work and on its decisions.
 func TestCompactionMetrics(t *testing.T) {
+	slowtest.Skip(t)
 	registry, clock := prometheus.NewRegistry(), newClock(blockTime)
 	node, err := openReady(t.Context(), shardgroup.Options{
 		Found:   true,

@@ -11,6 +11,7 @@ import (
 
 	"github.com/oklog/ulid/v2"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -36,6 +37,7 @@ func (b *unreadableBlocks) Attributes(ctx context.Context, name string) (objects
 // Workers report success whether or not they deleted anything. So a deleted tenant's tombstones are handed out repeatedly, until a
 // check of the bucket shows that the objects are gone. Other tombstones are dropped at the first report of success.
 func TestDeletedTenantsObjectsAreChecked(t *testing.T) {
+	slowtest.Skip(t)
 	t.Parallel()
 	node, m, clock := openAt(t, func(o *shardgroup.Options) { o.HeartbeatInterval, o.RetentionInterval = 10*time.Millisecond, -1 })
 	bucket := &unreadableBlocks{Bucket: openBucket(t)}

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -39,6 +40,7 @@ func (s *single) finds(tenant string) bool {
 }
 
 func TestDeletionsAreRecordedOrRefused(t *testing.T) {
+	slowtest.Skip(t)
 	const tenants, streams = clusterv1.Keyspace_KEYSPACE_TENANT, clusterv1.Keyspace_KEYSPACE_STREAM
 	for _, service := range []string{"", "cart"} {
 		onSingle(t, func(t *testing.T, s *single) {
@@ -153,6 +155,7 @@ func TestForgottenBlocksKeepTheirObjects(t *testing.T) {
 
 // Only the blocks that hold a deleted service from before its cutoff are removed or rewritten.
 func TestRewritesTakeOnlyDeletedData(t *testing.T) {
+	slowtest.Skip(t)
 	for _, format := range []uint32{clusterv1.FeatureDeleteFilter.Format() - 1, clusterv1.MaxFormat} {
 		onSingle(t, func(t *testing.T, s *single) {
 			s.check(s.Pretend(func(c *clusterv1.Cluster) {

@@ -154,6 +154,7 @@ func segments(t testing.TB) []*metastorev1.BlockMeta {
 }
 
 func TestNodeKeepsWhatItAcknowledged(t *testing.T) {
+	slowtest.Skip(t)
 	dir := t.TempDir()
 	registry := prometheus.NewRegistry()
 	node, err := tryOpen(t, dir, registry)

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/planner/schedule"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -148,6 +149,7 @@ func tombstones(t *testing.T, node *shardgroup.Node) []*nodev1.TombstoneInfo {
 
 // Concurrent polls never get the same job, and each poll that changes anything writes one Raft entry.
 func TestConcurrentPolls(t *testing.T) {
+	slowtest.Skip(t)
 	node, m, clock := openAt(t, nil)
 	const keys, workers = 60, 16
 	for serial := range keys {

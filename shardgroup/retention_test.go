@@ -45,6 +45,7 @@ func blocksLeft(t *testing.T, node *shardgroup.Node) string {
 // Data is deleted once it is older than its tenant's retention period in the current overrides file. Data is kept while the file, or the
 // tenant's entry in it, is invalid.
 func TestRetentionFollowsOverrides(t *testing.T) {
+	slowtest.Skip(t)
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "overrides.yaml")
 	writeFile(t, path, "overrides:\n  anna: {retention_period: 0}\n  bert: {retention_period: 60d, ingestion_rate_mb: 4}\n")

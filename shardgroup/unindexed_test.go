@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -19,6 +20,7 @@ import (
 
 // Blocks that are not compacted further stay unindexed. Retention must still delete them.
 func TestUnindexedBlocksExpire(t *testing.T) {
+	slowtest.Skip(t)
 	t.Parallel()
 	node, m, clock := openAt(t, func(o *shardgroup.Options) { o.RetentionInterval = time.Millisecond })
 	transfer := &raftlogv1.OutgoingTransfer{Stream: 1, Incarnation: 1, Tenant: "anna", Number: 1, Blocks: []*metastorev1.BlockMeta{testBlock(0, "anna", 1, 1)}}

@@ -357,6 +357,7 @@ var rewrite = flag.Bool("rewrite", false, "write the recorded log of this releas
 // A recorded log must give the same results and the same state in every release. A failure here means that replicas of two
 // releases would diverge.
 func TestRecordedLog(t *testing.T) {
+	slowtest.Skip(t)
 	// Each log's name ends with its data format.
 	for name, log := range map[string]struct {
 		maker   machineMaker

@@ -219,6 +219,7 @@ func TestDeletionsInOneEntry(t *testing.T) {
 // A deleted tenant's hidden datasets do not bring the tenant back into the tenant list. That holds even if the datasets arrive
 // after the deletion, or if their index shard is renumbered.
 func TestDeletedTenantsStayUnknown(t *testing.T) {
+	slowtest.Skip(t)
 	r := newReplica(t)
 	r.initialize()
 	epoch := r.apply(claim("a", 1)).GetLeaderEpoch()

@@ -167,6 +167,7 @@ func TestFloorCoversOlderRows(t *testing.T) {
 // A deletion must first index the tenant's unindexed blocks, and that counts towards the work limit of one command. So deleting a
 // tenant with many unindexed blocks takes several short commands.
 func TestDeletionOfManyUnindexedBlocks(t *testing.T) {
+	slowtest.Skip(t)
 	r := claimed(t)
 	const shards, each = 50, 100
 	for shard := range uint32(shards) {

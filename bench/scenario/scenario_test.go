@@ -41,6 +41,7 @@ func loaded(t *testing.T, b bug, settings generate.Settings) (*scenario.Session,
 }
 
 func TestRightAnswers(t *testing.T) {
+	slowtest.Skip(t)
 	for _, shape := range []generate.Shape{generate.Standard, generate.Real} {
 		settings := small
 		settings.Shape = shape

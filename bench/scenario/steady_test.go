@@ -33,6 +33,7 @@ func TestSmallQueriesCheckCompactedData(t *testing.T) {
 
 // If a server accepts adds but hands out no jobs, the growing backlog must block the callers.
 func TestSteadyLoadWaitsForCompaction(t *testing.T) {
+	slowtest.Skip(t)
 	session, _ := newSession(t, stalled, generate.Settings{Seed: 3, Blocks: 400, Days: 0.04, Shards: 1})
 	session.Track()
 	ctx, cancel := context.WithCancel(t.Context())

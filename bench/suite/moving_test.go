@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skerrydb/skerry/bench/result"
+	"github.com/skerrydb/skerry/internal/slowtest"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -80,6 +81,7 @@ func (o *operated) Operate(_ context.Context, request *adminv1.OperateRequest) (
 
 // The move step moves the larger stream range to a group without streams and back, and records the results.
 func TestMove(t *testing.T) {
+	slowtest.Skip(t)
 	cluster := newOperated(clusterv1.DirectoryGroup, 2, 3, 4)
 	g, o := options(t, cluster, Load, Move)
 	o.Size.Rounds, o.AddRate, o.AskRate = 3, 200, 200

@@ -16,6 +16,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/routertest"
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
@@ -242,6 +243,7 @@ func TestInitReachesNobody(t *testing.T) {
 // A node may take longer to create its replicas than to respond to Hello. If the call that creates the replicas times out, skerry
 // init must report the node as busy, not as unreachable.
 func TestInitOfABusyNode(t *testing.T) {
+	slowtest.Skip(t)
 	busy := routertest.StartWaitingNode(t, nil)
 	busy.Slow = time.Hour
 	code, out, errs := runInit(t, "-nodes", busy.Address, "-timeout", "10s", "-wait-timeout", "100ms")

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -26,6 +27,7 @@ func (r *fakeRun) want(t *testing.T, line string, code int, text string) {
 }
 
 func TestMoveRange(t *testing.T) {
+	slowtest.Skip(t)
 	t.Parallel() // The commands pause between their polls.
 	r := newMoveRun(t)
 	r.want(t, "ranges move 1 -to 3 -dry-run", exitOK, "range 1 goes from group 2 to group 3\ndry run: nothing was changed\n")
@@ -69,6 +71,7 @@ func TestMoveIsRefusedEarly(t *testing.T) {
 }
 
 func TestControlMoves(t *testing.T) {
+	slowtest.Skip(t)
 	t.Parallel() // The commands pause between their polls.
 	r := newMoveRun(t)
 	r.want(t, "ranges move 1 -to 3", exitOK, "accepted: the change continues in the background; see: skerry operations -addr "+r.addr+"\n")

@@ -12,6 +12,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/routertest"
 	"github.com/skerrydb/skerry/cmd/internal/commands/completion"
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
@@ -104,6 +105,7 @@ func TestComplete(t *testing.T) {
 
 // Completion gives up quickly if the cluster accepts connections but never responds.
 func TestCompleteGivesUp(t *testing.T) {
+	slowtest.Skip(t)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

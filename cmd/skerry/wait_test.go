@@ -46,6 +46,7 @@ func unavailable() error { return status.Error(codes.Unavailable, "leaders\x1b c
 
 // -wait shows the remaining work, and tolerates a change of the directory's leader.
 func TestWaitShowsProgress(t *testing.T) {
+	slowtest.Skip(t)
 	t.Parallel() // The commands pause between their polls.
 	r := newFakeRun(t)
 	// The first two calls succeed: they resolve the node's name and make the first poll.

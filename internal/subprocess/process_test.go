@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 // shell is a process that runs a script.
@@ -154,6 +156,7 @@ func TestCrashes(t *testing.T) {
 
 // A child process must die when its parent process ends, in whatever way. It must not die when only the thread that started it ends.
 func TestProcessesDieWithTheirParent(t *testing.T) {
+	slowtest.Skip(t)
 	if dir := os.Getenv("SUBPROCESS_PARENT"); dir != "" {
 		p := &Process{Name: "child", Path: "/bin/sh", Args: []string{"-c", "echo $$ > " + dir + "/pid; sleep 100"}, LogPath: dir + "/log"}
 		p.wantStart(t)

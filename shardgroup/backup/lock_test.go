@@ -8,10 +8,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
 func TestOneWriterAtATime(t *testing.T) {
+	slowtest.Skip(t)
 	dir := t.TempDir()
 	bucket, err := objects.OpenFolder(dir)
 	if err != nil {

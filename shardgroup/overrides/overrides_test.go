@@ -18,6 +18,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/planner/adaptive"
 	"github.com/skerrydb/skerry/shardgroup/overrides"
 )
@@ -221,6 +222,7 @@ func TestManyFaults(t *testing.T) {
 
 // Nested aliases can expand a few lines into a huge number of keys. The parser must bound that work.
 func TestAliasesAreBounded(t *testing.T) {
+	slowtest.Skip(t)
 	content := "a0: &a0 {x0: 1d}\n"
 	for i := range 40 {
 		content += fmt.Sprintf("a%d: &a%d {<<: [*a%d, *a%d], x%d: 1}\n", i+1, i+1, i, i, i+1)

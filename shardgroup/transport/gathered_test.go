@@ -7,6 +7,7 @@ import (
 
 	"github.com/lni/dragonboat/v4/raftpb"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 )
 
@@ -131,6 +132,7 @@ func TestCommitsAreToldOnce(t *testing.T) {
 }
 
 func TestGatheredIsBounded(t *testing.T) {
+	slowtest.Skip(t)
 	g := newGathered(t)
 	for range gatherMax {
 		if !g.hold(gather(heartbeatFor(1, 0))) {

@@ -17,6 +17,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/skerrydb/skerry/internal/dns"
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 )
 
@@ -307,6 +308,7 @@ func TestSlowCallers(t *testing.T) {
 // A connection must succeed even if the first DNS lookup of its target takes longer than the dial timeout. Later connections to that
 // target must not wait for an unresponsive nameserver.
 func TestSlowNameserver(t *testing.T) {
+	slowtest.Skip(t)
 	const timeout = 500 * time.Millisecond
 	a, b := startPeer(t, peerOptions{timeouts: timeouts{dial: timeout}}), startPeer(t, peerOptions{})
 	ip, lookups := netip.MustParseAddrPort(b.address), 0

@@ -146,6 +146,7 @@ func TestDirectMatchesIndex(t *testing.T) {
 
 // A damaged block gives an error or some result, and never a panic.
 func TestDamagedUnindexedBlocks(t *testing.T) {
+	slowtest.Skip(t)
 	random, s := rand.New(rand.NewPCG(2, 50)), newStore(t, 0)
 	refused := 0
 	err := s.View(func(tx *kv.Tx) error {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -58,6 +59,7 @@ func fill(t testing.TB, s *store, from, to int, vary func(n int, block *metastor
 // A selective query must find its few matching blocks through postings of several levels. The test uses shards of various sizes, and also
 // removes many blocks.
 func TestDeepPostings(t *testing.T) {
+	slowtest.Skip(t)
 	s := newStore(t, 1<<20)
 	vary := func(n int, block *metastorev1.BlockMeta) {
 		block.StringTable[3] = fmt.Sprint("v", n/1000)

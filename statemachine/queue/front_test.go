@@ -7,6 +7,7 @@ import (
 
 	"github.com/oklog/ulid/v2"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/statemachine/queue"
 	"github.com/skerrydb/skerry/storage/kv"
 	"github.com/skerrydb/skerry/storage/kv/kvtest"
@@ -15,6 +16,7 @@ import (
 // HasAll agrees with calling Has for each block. HasAll also reads ahead in the queue, and that must not affect any stored row, in
 // any order of lookups, Take calls and Push calls.
 func TestReadingAheadChangesNothing(t *testing.T) {
+	slowtest.Skip(t)
 	engine := kvtest.Engine(t, kv.EngineOptions{})
 	key := queue.Key{Shard: 1}
 	for round := range uint64(400) {

@@ -18,6 +18,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/storage/paced"
 )
 
@@ -399,6 +400,7 @@ func viewCatching(db *DB, fn func(*Tx) error) (err error) {
 // TestReclaim drops a bucket and a namespace of a few MB each, and advances fake time. The disk space must be reclaimed
 // without a Close, a Sync or another write.
 func TestReclaim(t *testing.T) {
+	slowtest.Skip(t)
 	for name, drop := range map[string]func(e *Engine, db *DB) error{
 		"bucket": func(_ *Engine, db *DB) error {
 			return db.Update(func(tx *Tx) error { return tx.DeleteBucket([]byte("big")) })

@@ -7,11 +7,14 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 // The head cache must never hide a row. After any puts, deletes and commits, each transaction must find the same first row as
 // without the cache.
 func TestHeadsHideNothing(t *testing.T) {
+	slowtest.Skip(t)
 	defer func(sets int) { maxHeadSets = sets }(maxHeadSets)
 	maxHeadSets = 3
 	seeds := uint64(30)

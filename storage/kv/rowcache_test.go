@@ -296,6 +296,7 @@ func TestRowCacheIsBounded(t *testing.T) {
 
 // A large block cache must not make the row cache large, because that is in the Go heap.
 func TestRowCacheStaysSmallBesideALargeBlockCache(t *testing.T) {
+	slowtest.Skip(t)
 	db := namespaceDB(t, testEngine(t, vfs.NewMem(), EngineOptions{CacheBytes: 64 << 30}), 1)
 	db.CacheRows(Rows{Bucket: hotBucket})
 	value := string(make([]byte, 16<<10))

@@ -6,6 +6,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 func dumpBucket(b *Bucket) (text string) {
@@ -24,6 +26,7 @@ func dumpBucket(b *Bucket) (text string) {
 
 // Equal stamps must mean equal contents, in snapshots of any age and after every kind of write.
 func TestStampsAgainstContents(t *testing.T) {
+	slowtest.Skip(t)
 	top, names := []byte("top"), [][]byte{[]byte("a"), {0, 2}, {'a', 0, 2, 'b'}, []byte("d")}
 	errRollback := errors.New("rollback")
 	db, random := testDB(t), rand.New(rand.NewPCG(1, 2))

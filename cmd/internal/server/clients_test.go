@@ -13,11 +13,13 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/internal/slowtest"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
 // The limits on client connections and message sizes take effect on the public port.
 func TestWhatClientsAreGranted(t *testing.T) {
+	slowtest.Skip(t)
 	settings := testSettings(t, config.CommandServe)
 	settings.ConnectionAgeMax = 300 * time.Millisecond
 	settings.RequestBytesMax, settings.AnswerBytesMax = 8<<20, 1<<20

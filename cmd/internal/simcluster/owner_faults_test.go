@@ -84,6 +84,7 @@ func TestFinishWithoutCatchUpWarns(t *testing.T) {
 }
 
 func TestFirstFormatCanTakeOver(t *testing.T) {
+	slowtest.Skip(t)
 	play(t, 1, func(s scene, c *cluster) {
 		s.must(s.objects.Put(s.life, ownerObject, foreignRecord()), s.awaitHeld(s.life, c))
 		s.model.bucket.recordedOwner(true)

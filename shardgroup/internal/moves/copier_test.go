@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/moves"
@@ -53,6 +54,7 @@ func (p *pair) run(c *moves.Copier) {
 // The copy finishes and the target has every write, no matter which step fails, how often it fails, and whether the failed step was
 // applied. The source is never left fenced after a call.
 func TestStepsFail(t *testing.T) {
+	slowtest.Skip(t)
 	for _, kind := range []raftlogv1.MoveStep_Step{open, receive, rows, fence, complete, seal} {
 		for _, taken := range []bool{false, true} {
 			for _, failures := range []int{1, 4} {
@@ -129,6 +131,7 @@ func TestFenceTimesOut(t *testing.T) {
 // A rival copier, whose clock is far ahead, starts a copy at any step and may write outdated rows. The copier under test must then start
 // a copy with a higher number than the rival's. It must not seal the source before the target has all rows.
 func TestOtherDrivers(t *testing.T) {
+	slowtest.Skip(t)
 	for _, at := range []raftlogv1.MoveStep_Step{open, receive, rows, fence, complete, seal} {
 		for _, ahead := range []uint64{1, uint64(365 * 24 * time.Hour)} {
 			for _, fails := range []bool{false, true} {

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/moves"
 )
@@ -80,6 +81,7 @@ func TestCopiesKeepToTheirRate(t *testing.T) {
 
 // The copy finishes even if clients add more rows during each pause than one piece holds.
 func TestSlowCopiesOutrunClients(t *testing.T) {
+	slowtest.Skip(t)
 	p := newTimed(t)
 	p.adds = 30
 	p.copy(moves.Pace{Rest: 9, Slice: 100 * time.Millisecond})

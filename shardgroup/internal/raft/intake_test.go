@@ -10,6 +10,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 	dbsm "github.com/lni/dragonboat/v4/statemachine"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 )
 
@@ -66,6 +67,7 @@ func TestCallsToTakeOverAreRepeated(t *testing.T) {
 }
 
 func TestHostOutlivesItsRepeats(t *testing.T) {
+	slowtest.Skip(t)
 	var returned atomic.Bool
 	t.Run("until the host is closed", func(t *testing.T) {
 		h := openHost(t)

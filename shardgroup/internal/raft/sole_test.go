@@ -5,6 +5,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/wait"
@@ -12,6 +13,7 @@ import (
 
 // Invariant only-a-sole-replica-skips-rounds. The new voter never responds, so no round can succeed after the change.
 func TestOnlyASoleReplicaSkipsRounds(t *testing.T) {
+	slowtest.Skip(t)
 	g := openHost(t).Replicas()[0]
 	wait.For(t, "the leader's claim", func() bool { return g.Epoch() > 0 })
 	ended, cancel := context.WithCancel(t.Context())

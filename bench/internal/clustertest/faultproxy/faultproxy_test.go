@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -242,6 +244,7 @@ func TestDropOneWay(t *testing.T) {
 
 // A dropped flow buffers only a limited amount of data, and then blocks the writer.
 func TestDropIsBounded(t *testing.T) {
+	slowtest.Skip(t)
 	w := newWorld(t)
 	caller, callee := w.connected("a")
 	w.Set(Flow{"a", "c"}, Rule{Mode: Drop})
@@ -343,6 +346,7 @@ func TestRate(t *testing.T) {
 
 // Close ends connections that are held, delayed or blocked. goleak checks that no goroutine is left.
 func TestClose(t *testing.T) {
+	slowtest.Skip(t)
 	w := newWorld(t)
 	caller, callee := w.connected("a")
 	stuck, _ := w.connected("b")

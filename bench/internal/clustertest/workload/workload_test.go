@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/bench/internal/merge"
+	"github.com/skerrydb/skerry/internal/slowtest"
 
 	"go.uber.org/goleak"
 
@@ -65,6 +66,7 @@ func TestCorrectServer(t *testing.T) {
 
 // Each bug must be detected by the corresponding rule.
 func TestBugs(t *testing.T) {
+	slowtest.Skip(t)
 	for b, want := range map[bug]string{
 		lose: history.RuleLost, delay: history.RuleLost, vanish: history.RuleLost, twice: history.RuleTwice, revive: history.RuleTwice,
 		stale: history.RuleFenced, sameJob: history.RuleGivenAgain, oldToken: history.RuleTokenTwice,

@@ -16,6 +16,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/pyroscopedb"
 	"github.com/skerrydb/skerry/cmd/internal/migrate/pyroscopedb/pyroscopedbtest"
+	"github.com/skerrydb/skerry/internal/slowtest"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
@@ -332,6 +333,7 @@ func TestQueue(t *testing.T) {
 }
 
 func TestOpenRefusals(t *testing.T) {
+	slowtest.Skip(t)
 	dir := t.TempDir()
 	text := filepath.Join(dir, "text")
 	if err := os.WriteFile(text, []byte(strings.Repeat("not a database ", 10000)), 0o600); err != nil {
@@ -392,6 +394,7 @@ func TestOpenRefusals(t *testing.T) {
 }
 
 func TestInUse(t *testing.T) {
+	slowtest.Skip(t)
 	path := filepath.Join(t.TempDir(), "metastore.boltdb")
 	w, err := pyroscopedbtest.Create(path)
 	if err != nil {

@@ -21,6 +21,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/cli/blockfile"
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/storage/objects"
@@ -481,6 +482,7 @@ var footers = flag.Int("rebuild.blocks", 200, "blocks in the bucket of TestRebui
 
 // TestRebuildSpeed prints how fast footers are read from a folder.
 func TestRebuildSpeed(t *testing.T) {
+	slowtest.Skip(t)
 	bucket := folder(t)
 	for i := range *footers {
 		store(t, bucket, block("", uint32(i%16), 0, i, i+1, "a/x", "b/y", fmt.Sprintf("t-%d/z", i%50)))

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/slowtest"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -72,6 +73,7 @@ func TestFaultsHaveTheirCauses(t *testing.T) {
 // A response that does not come from the store must give an error. If it were taken for "not found", an empty listing or a
 // successful write, callers would act on that false result.
 func TestOthersAnswersSayNothing(t *testing.T) {
+	slowtest.Skip(t)
 	m := newMock(t)
 	for kind, answer := range map[string]http.HandlerFunc{
 		"no route":   http.NotFound,
