@@ -121,6 +121,30 @@ func TestLostGroupFailsCallsAtOnce(t *testing.T) {
 	})
 }
 
+func TestLearnerHidesNoLoss(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, 4, 2, 3)
+		c.truth.Group(tenantGroup).Replicas[2].Role = clusterv1.ReplicaRole_REPLICA_ROLE_LEARNER
+		c.statusOf = func(node string) []*nodev1.GroupReplica {
+			if node == "n3" {
+				return []*nodev1.GroupReplica{{GroupId: tenantGroup, LeaderReplicaId: 1}}
+			}
+			return nil
+		}
+		// The learner's node is asked because of the other group.
+		c.before = dead(tenantGroup, healthyGroup)
+		r := c.start(t, Options{})
+		wantCode(t, addBlock(t.Context(), r, newBlock(tenantIn(c.truth, healthyGroup), 1, 1)), codes.Unavailable)
+		var err error
+		for range 10 {
+			err = addBlock(t.Context(), r, newBlock(tenantIn(c.truth, tenantGroup), 1, 1))
+		}
+		if !strings.Contains(fmt.Sprint(err), "group 4 is lost") {
+			t.Errorf("got %v", err)
+		}
+	})
+}
+
 func TestElectionsAreNoLoss(t *testing.T) {
 	withOutage(t, false, func(o *outage) {
 		for range 3 {

@@ -19,7 +19,7 @@ import (
 //	healthy ── a call fails ──► silent ── lostAfter passes ──► lost
 //	   ▲                          │                             │
 //	   └──────────────────────────┴─────────────────────────────┘
-//	         a call succeeds, or a replica knows a leader
+//	         a call succeeds, or a voter knows a leader
 
 const (
 	// lostAfter is ten times as long as an election, and three times as long as the restart of a node.

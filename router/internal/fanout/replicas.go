@@ -372,7 +372,9 @@ func (r *replicas) learnLeaders(ctx context.Context, m *clusterv1.Map, node stri
 	for _, replica := range answer.GetReplicas() {
 		id := replica.GetGroupId()
 		r.applied(node, replica, r.host(node).askedAt, now)
-		if replica.GetLeaderReplicaId() != 0 {
+		// A learner starts no election, so it names a dead leader for ever.
+		isHere := func(member *clusterv1.Replica) bool { return member.GetNodeId() == node }
+		if replica.GetLeaderReplicaId() != 0 && slices.ContainsFunc(askable(m.Group(id)), isHere) {
 			r.endSilence(id)
 		}
 		for _, member := range m.Group(id).GetReplicas() {
