@@ -84,7 +84,10 @@ func Choose(groups []Group, poll Poll, now time.Time) []Offer {
 	// A fraction of the slots is reserved for overdue groups. Round their number up or down at random, so that workers with few
 	// slots also serve overdue groups.
 	reserved := (poll.Slots + int(poll.Seed%overdueShare)) / overdueShare
-	late := overdue(groups, now)
+	var late []Group
+	if queue[0].Level == 0 {
+		late = overdue(groups, now)
+	}
 	for _, group := range late[:min(len(late), reserved)] {
 		give(group.ID, 1)
 	}
@@ -134,8 +137,8 @@ func byUrgency(groups []Group, poll Poll) []candidate {
 }
 
 // overdue lists the groups that have waited too long for an offer and that only have work above level 0. The group with the
-// longest wait comes first. Besides segments, a leader of an earlier release can hold them up, because it reports the whole age
-// of a backlog.
+// longest wait comes first. They need reserved slots only while segments wait. Otherwise they get their turn by age, and a
+// reserve would give the tenants of small groups more than their share.
 func overdue(groups []Group, now time.Time) []Group {
 	var late []Group
 	for _, group := range groups {

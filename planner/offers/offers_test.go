@@ -63,8 +63,8 @@ func TestChoose(t *testing.T) {
 			},
 			Poll{Slots: 8}, []Offer{{3, 1}, {4, 1}, {1, 6}},
 		},
-		"a group is also overdue behind the backlog of an earlier release": {
-			[]Group{group(1, work(1, 99, hour)), group(2, work(1, 9, minute)).waited(minute)}, Poll{Slots: 8}, []Offer{{2, 1}, {1, 7}},
+		"a group is not overdue behind older work above level 0": {
+			[]Group{group(1, work(1, 99, hour)), group(2, work(1, 9, minute)).waited(minute)}, Poll{Slots: 8}, []Offer{{1, 8}},
 		},
 	} {
 		// The result of these cases must not depend on the seed.
