@@ -9,7 +9,7 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
-// The directory, the two stream groups and a group with only tenants are lost in turn.
+// Four groups with consecutive places in the map are lost in turn.
 func TestLostGroupHarmsNobodyElse(t *testing.T) {
 	slowtest.Skip(t)
 	simnet.Test(t, func(t *testing.T) {
