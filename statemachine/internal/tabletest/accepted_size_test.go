@@ -1,4 +1,4 @@
-package accepted_test
+package tabletest
 
 import (
 	"errors"

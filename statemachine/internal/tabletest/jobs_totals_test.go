@@ -1,4 +1,4 @@
-package jobs_test
+package tabletest
 
 import (
 	"errors"
@@ -14,7 +14,7 @@ import (
 )
 
 // After random changes, Totals matches a count of all jobs.
-func TestTotals(t *testing.T) {
+func TestJobsTotals(t *testing.T) {
 	db := kvtest.DB(t, 2)
 	random := rand.New(rand.NewPCG(1, 3))
 	for range 200 {

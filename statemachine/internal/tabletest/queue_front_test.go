@@ -1,4 +1,4 @@
-package queue_test
+package tabletest
 
 import (
 	"math/rand/v2"

@@ -1,4 +1,4 @@
-package queue_test
+package tabletest
 
 import (
 	"math/rand/v2"
@@ -13,7 +13,7 @@ import (
 )
 
 // After random changes, Totals matches a count of all queued blocks.
-func TestTotals(t *testing.T) {
+func TestQueueTotals(t *testing.T) {
 	db := kvtest.DB(t, 2)
 	random := rand.New(rand.NewPCG(1, 2))
 	keys := []queue.Key{{Shard: 1}, {Tenant: "a", Shard: 1, Level: 1}, {Tenant: "b", Shard: 2, Level: 1}, {Tenant: "a", Shard: 1, Level: 2}}

@@ -1,4 +1,4 @@
-package tombstones_test
+package tabletest
 
 import (
 	"fmt"
@@ -12,7 +12,7 @@ import (
 )
 
 // After random changes, Totals matches a count of all tombstones.
-func TestTotals(t *testing.T) {
+func TestTombstonesTotals(t *testing.T) {
 	db := kvtest.DB(t, 2)
 	random := rand.New(rand.NewPCG(1, 4))
 	known := tombstones.NewKnown()

@@ -1,4 +1,4 @@
-package queue_test
+package tabletest
 
 import (
 	"fmt"
@@ -16,7 +16,7 @@ import (
 
 // Writers with and without a cache write the same rows. That holds whether blocks arrive in order, out of order or twice, and also
 // when jobs take blocks from the queue.
-func TestKnowledgeChangesNothing(t *testing.T) {
+func TestQueueKnowledgeChangesNothing(t *testing.T) {
 	slowtest.Skip(t)
 	engine := kvtest.Engine(t, kv.EngineOptions{})
 	random := rand.New(rand.NewPCG(3, 4))

@@ -1,4 +1,4 @@
-package replaced_test
+package tabletest
 
 import (
 	"math/rand/v2"
@@ -21,7 +21,7 @@ func must(t *testing.T, err error) {
 
 // Jobs complete in any order, and their ids interleave. Each replaced id must be remembered for a day, no other id may be
 // reported as replaced, and the table must end up empty.
-func TestAgainstModel(t *testing.T) {
+func TestReplacedAgainstModel(t *testing.T) {
 	engine, err := kv.OpenEngine("store", kv.EngineOptions{FS: vfs.NewMem()})
 	must(t, err)
 	defer engine.Close()

@@ -1,4 +1,4 @@
-package jobs_test
+package tabletest
 
 import (
 	"errors"
@@ -13,7 +13,7 @@ import (
 )
 
 // Jobs are listed by failure count first. Then unassigned jobs are sorted by creation time, and assigned jobs by lease expiry.
-func TestOrder(t *testing.T) {
+func TestJobsOrder(t *testing.T) {
 	db := kvtest.DB(t, 2)
 	state := func(name string, inProgress bool, failures uint32, created, lease int64) *raftlogv1.JobState {
 		return &raftlogv1.JobState{

@@ -1,4 +1,4 @@
-package tombstones_test
+package tabletest
 
 import (
 	"fmt"
@@ -14,7 +14,7 @@ import (
 )
 
 // Writers with and without a cache agree on which blocks have tombstones.
-func TestKnowledgeChangesNothing(t *testing.T) {
+func TestTombstonesKnowledgeChangesNothing(t *testing.T) {
 	db := kvtest.DB(t, 2)
 	random := rand.New(rand.NewPCG(5, 6))
 	owner := func() (string, uint32) { return []string{"", "a", "b"}[random.IntN(3)], uint32(random.IntN(2)) }
