@@ -19,12 +19,12 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/recoverycli"
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
+	"github.com/skerrydb/skerry/cmd/internal/recovery/localnode"
 	"github.com/skerrydb/skerry/internal/profileids"
 	"github.com/skerrydb/skerry/internal/profileids/profileidstest"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
-	"github.com/skerrydb/skerry/shardgroup"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -205,7 +205,8 @@ func TestCatchUpCost(t *testing.T) {
 	_, places := recoverycli.TakeOverFlags(flag.NewFlagSet("", flag.ContinueOnError))
 	report := &keptReport{Log: func(string) {}}
 	check((&recovery.Client{Places: places, Progress: report}).RestoreDir(t.Context(), recovery.DirOptions{
-		From: place, Dir: t.TempDir(), TakeOver: recovery.TakeOver{Bucket: v}, Open: shardgroup.Open, RaftAddress: listener.Addr().String(),
+		From: place, Dir: t.TempDir(), TakeOver: recovery.TakeOver{Bucket: v},
+		Founder: localnode.Founder{RaftAddress: listener.Addr().String()},
 	}))
 	t.Logf("%.1f s, %d list requests, %d reads; %+v", report.Seconds, v.lists.Load(), v.reads.Load(), report.Counts)
 	shards := uint64(*catchUpShards)

@@ -8,15 +8,11 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	"github.com/skerrydb/skerry/internal/netfault"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
-	"github.com/skerrydb/skerry/shardgroup"
 	"github.com/skerrydb/skerry/shardgroup/backup"
-	"github.com/skerrydb/skerry/storage/kv"
 )
 
 // BackUp saves the running cluster in a place, and records the backup in the cluster.
@@ -63,31 +59,19 @@ func (c *Client) take(ctx context.Context, store backup.Store, options backup.Op
 	return b, nil
 }
 
-// stoppedNode serves the RPCs of a backup from the data directory of a stopped node.
-type stoppedNode struct{ node *shardgroup.StoppedNode }
-
-func (s stoppedNode) Pin(ctx context.Context, request *nodev1.PinRequest, _ ...grpc.CallOption) (*nodev1.PinResponse, error) {
-	return s.node.Pin(ctx, request)
-}
-
-func (s stoppedNode) ReadTable(ctx context.Context, request *nodev1.ReadTableRequest, _ ...grpc.CallOption) (*nodev1.ReadTableResponse, error) {
-	return s.node.ReadTable(ctx, request)
-}
-
-func (stoppedNode) RestoreGroup(context.Context, *nodev1.RestoreGroupRequest, ...grpc.CallOption) (*nodev1.RestoreGroupResponse, error) {
-	return nil, errors.ErrUnsupported
+// StoppedNode is the open data directory of a stopped node.
+type StoppedNode interface {
+	backup.Node
+	ID() string
+	Map() *clusterv1.RangeMap
+	// LastEntries returns the index of the last entry in the Raft log of each group.
+	LastEntries() (map[uint64]uint64, error)
+	Close() error
 }
 
 // BackUpStopped backs up the store of a stopped node, as skerry recover does for surviving nodes. It warns of what
-// the backup is missing.
-func (c *Client) BackUpStopped(ctx context.Context, dataDir, to string, force bool) (b backup.Backup, err error) {
-	node, err := shardgroup.OpenStopped(dataDir)
-	if errors.Is(err, kv.ErrInUse) {
-		return b, fmt.Errorf("the node of %s is running: stop it first, or leave -data-dir out to save the running cluster", dataDir)
-	}
-	if err != nil {
-		return b, fmt.Errorf("no backup was made: %w", err)
-	}
+// the backup is missing, and closes the node.
+func (c *Client) BackUpStopped(ctx context.Context, node StoppedNode, to string, force bool) (b backup.Backup, err error) {
 	defer func() { err = errors.Join(err, node.Close()) }()
 	damaged := map[uint64]bool{}
 	options := backup.Options{
@@ -97,7 +81,7 @@ func (c *Client) BackUpStopped(ctx context.Context, dataDir, to string, force bo
 			if id != node.ID() {
 				return nil, errors.New("the data directory belongs to a different node")
 			}
-			return stoppedNode{node}, nil
+			return node, nil
 		},
 		Unreadable: func(group uint64, _ error) { damaged[group] = true },
 	}
@@ -113,14 +97,14 @@ func (c *Client) BackUpStopped(ctx context.Context, dataDir, to string, force bo
 	if b, err = c.take(ctx, store, options); err != nil {
 		return b, err
 	}
-	for _, lack := range lacks(b, node.ID(), dataDir, damaged) {
+	for _, lack := range lacks(b, node, damaged) {
 		c.Progress.Warn("note: " + netfault.OneLine(lack))
 	}
 	return b, nil
 }
 
 // lacks describes the data that is missing from the backup of a stopped node.
-func lacks(b backup.Backup, nodeID, dataDir string, damaged map[uint64]bool) (notes []string) {
+func lacks(b backup.Backup, node StoppedNode, damaged map[uint64]bool) (notes []string) {
 	saved := map[uint64]*nodev1.PinnedGroup{}
 	for _, part := range b.GetParts() {
 		saved[part.GetGroup().GetGroupId()] = part.GetGroup()
@@ -139,20 +123,20 @@ func lacks(b backup.Backup, nodeID, dataDir string, damaged map[uint64]bool) (no
 		why := "the node had not flushed any of its data to disk"
 		if damaged[id] {
 			why = "its data is damaged"
-		} else if groups[id].ReplicaOn(nodeID) == nil {
+		} else if groups[id].ReplicaOn(node.ID()) == nil {
 			why = "the group has no replica on this node"
 		}
 		notes = append(notes, fmt.Sprintf("the backup lacks all of group %d: %s", id, why))
 	}
-	logs, err := shardgroup.CheckLog(dataDir)
+	last, err := node.LastEntries()
 	if err != nil {
 		notes = append(notes, fmt.Sprintf("the backup lacks the entries that the node had not flushed, if any; the Raft log cannot be checked: %v", err))
 	}
-	for _, log := range logs {
-		if g := saved[log.GroupID]; g != nil && log.Last > g.GetApplied() {
+	for _, id := range slices.Sorted(maps.Keys(last)) {
+		if g := saved[id]; g != nil && last[id] > g.GetApplied() {
 			notes = append(notes, fmt.Sprintf("group %d is saved as of log entry %d, which was written at %s or later; "+
 				"the backup lacks entries up to %d, which the node had not applied or flushed",
-				log.GroupID, g.GetApplied(), time.Unix(0, backup.WrittenAt(g)).UTC().Format(time.RFC3339), log.Last))
+				id, g.GetApplied(), time.Unix(0, backup.WrittenAt(g)).UTC().Format(time.RFC3339), last[id]))
 		}
 	}
 	if len(b.GetMap().GetNodes()) > 1 {

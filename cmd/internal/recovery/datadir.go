@@ -8,9 +8,6 @@ import (
 	"net"
 	"time"
 
-	"github.com/google/uuid"
-	"github.com/prometheus/client_golang/prometheus"
-	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/test/bufconn"
@@ -21,9 +18,8 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/proto/wirecodec"
 	"github.com/skerrydb/skerry/router"
-	"github.com/skerrydb/skerry/shardgroup"
 	"github.com/skerrydb/skerry/shardgroup/backup"
-	"github.com/skerrydb/skerry/shardgroup/disk"
+	"github.com/skerrydb/skerry/storage/objects"
 )
 
 // DirOptions configure the restore of the backup From into the data directory Dir.
@@ -32,9 +28,23 @@ type DirOptions struct {
 	// Groups is the number of data groups; 0 means as many as the backup has.
 	Groups   int
 	TakeOver TakeOver
-	// Open starts the temporary node at RaftAddress, as shardgroup.Open does.
-	Open        func(context.Context, shardgroup.Options, *zap.Logger, prometheus.Registerer) (*shardgroup.Node, error)
-	RaftAddress string
+	Founder  Founder
+}
+
+// Founder creates the cluster of a single server.
+type Founder interface {
+	// FirstMap returns the map of a new cluster with one new node.
+	FirstMap(groups, streamGroups int) (*clusterv1.RangeMap, error)
+	// Start starts that node in this process. The node serves no clients.
+	Start(ctx context.Context, dir string, first *clusterv1.RangeMap) (SoleNode, error)
+}
+
+// SoleNode has the methods of shardgroup.Node that a restore needs.
+type SoleNode interface {
+	ID() string
+	Service() nodev1.NodeServiceServer
+	RecoverDeadLetters(objects.Bucket, time.Duration) error
+	Close() error
 }
 
 // RestoreDir makes the data directory of a single server from a backup.
@@ -83,12 +93,9 @@ type soleRestore struct {
 // run starts a temporary node that serves no clients, loads the backup into it, and stops it.
 func (r *soleRestore) run(ctx context.Context, dir string) error {
 	b := r.backup
-	self := &clusterv1.Node{NodeId: uuid.NewString(), RaftAddress: r.RaftAddress, MinFormat: clusterv1.MinFormat, MaxFormat: clusterv1.MaxFormat}
 	had, streams := b.Groups()
 	groups := cmp.Or(r.Groups, had)
-	first, err := shardgroup.NewFounding(shardgroup.FoundingLayout{
-		ClusterID: uuid.NewString(), Nodes: []*clusterv1.Node{self}, Groups: groups, StreamGroups: min(streams, groups), CreatedAt: time.Now().UnixNano(),
-	})
+	first, err := r.Founder.FirstMap(groups, min(streams, groups))
 	if err != nil {
 		return err
 	}
@@ -103,17 +110,14 @@ func (r *soleRestore) run(ctx context.Context, dir string) error {
 		r.Progress.Warn("warning: the data format cannot record that the old cluster is superseded: " +
 			"make sure that the old nodes and routers do not run")
 	}
-	node, err := r.Open(ctx, shardgroup.Options{
-		DataDir: dir, RaftAddress: self.GetRaftAddress(), Founding: first, NodeID: self.GetNodeId(),
-		RetentionInterval: -1, Disk: disk.Options{Interval: 200 * time.Millisecond, StallAfter: time.Minute},
-	}, zap.NewNop(), prometheus.NewRegistry())
+	node, err := r.Founder.Start(ctx, dir, first)
 	if err != nil {
 		return err
 	}
 	return errors.Join(r.fill(ctx, node, first), node.Close())
 }
 
-func (r *soleRestore) fill(ctx context.Context, node *shardgroup.Node, first *clusterv1.RangeMap) error {
+func (r *soleRestore) fill(ctx context.Context, node SoleNode, first *clusterv1.RangeMap) error {
 	founders := map[string]nodev1.NodeServiceClient{node.ID(): router.Direct(node.Service())}
 	err := r.Progress.Copying(func(progress backup.Progress) error { return r.backup.Fill(ctx, founders, first, progress) })
 	if err != nil || !r.TakeOver.wanted() {
@@ -136,7 +140,7 @@ func (r *soleRestore) fill(ctx context.Context, node *shardgroup.Node, first *cl
 
 // takeOverInProcess runs the take-over against a node in this process. It connects to the router in memory, because a TCP port
 // would expose the admin API to all users of the machine.
-func (r *soleRestore) takeOverInProcess(ctx context.Context, node *shardgroup.Node) (complete bool, err error) {
+func (r *soleRestore) takeOverInProcess(ctx context.Context, node SoleNode) (complete bool, err error) {
 	pool, err := router.NewPool(router.PoolOptions{})
 	if err != nil {
 		return false, err

@@ -14,6 +14,8 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/recoverycli"
 	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/cmd/internal/recovery"
+	"github.com/skerrydb/skerry/cmd/internal/recovery/localnode"
 	"github.com/skerrydb/skerry/shardgroup/backup"
 )
 
@@ -64,7 +66,11 @@ func setUpBackup(set *flag.FlagSet) cli.Action {
 		var b backup.Backup
 		var err error
 		if r := recoverycli.Client(c, places, std); *dataDir != "" {
-			b, err = r.BackUpStopped(ctx, *dataDir, *to, *force)
+			var node recovery.StoppedNode
+			if node, err = localnode.OpenStopped(*dataDir); err != nil {
+				return err
+			}
+			b, err = r.BackUpStopped(ctx, node, *to, *force)
 		} else {
 			b, err = r.BackUp(ctx, *to)
 		}

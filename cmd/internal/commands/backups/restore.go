@@ -11,7 +11,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/recoverycli"
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
-	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/cmd/internal/recovery/localnode"
 )
 
 const restoreHelp = `The data directory must be new or empty. It will hold a single-node cluster with a new id. A
@@ -45,7 +45,8 @@ func setUpRestore(set *flag.FlagSet) cli.Action {
 			return fmt.Errorf("nothing was restored: %w", err)
 		}
 		return recoverycli.Client(&client.Client{}, places, std).RestoreDir(ctx, recovery.DirOptions{
-			From: *from, Dir: *dir, Groups: *groups, TakeOver: t, RaftAddress: listener.Addr().String(), Open: shardgroup.Open,
+			From: *from, Dir: *dir, Groups: *groups, TakeOver: t,
+			Founder: localnode.Founder{RaftAddress: listener.Addr().String()},
 		})
 	}
 }
