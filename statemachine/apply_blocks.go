@@ -1,12 +1,12 @@
 package statemachine
 
 import (
-	"errors"
 	"fmt"
 	"time"
 
 	"github.com/oklog/ulid/v2"
 
+	"github.com/skerrydb/skerry/internal/refusal"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -18,7 +18,7 @@ import (
 )
 
 // ErrWrongSpan means that a request names a part of the hash space that does not contain the request's block.
-var ErrWrongSpan = errors.New("the block's position in the hash space is outside the requested span")
+var ErrWrongSpan = refusal.ErrWrongSpan
 
 // addBlock indexes a block and queues it for compaction. It ignores a block that is already indexed or was already compacted.
 func addBlock(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {

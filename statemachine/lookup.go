@@ -8,6 +8,7 @@ import (
 	"github.com/oklog/ulid/v2"
 	"github.com/prometheus/prometheus/model/labels"
 
+	"github.com/skerrydb/skerry/internal/refusal"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -33,9 +34,7 @@ type Query interface{ read(*view) (any, error) }
 var ErrTooLarge = index.ErrTooLarge
 
 // RouteRefusal is the error of a read if the group does not own a requested part of the hash space, or the request has the wrong range epoch.
-type RouteRefusal struct{ Detail *clusterv1.RouteError }
-
-func (e *RouteRefusal) Error() string { return "routing: " + e.Detail.GetReason().String() }
+type RouteRefusal = refusal.Route
 
 type view struct {
 	tx     *kv.Tx
@@ -70,7 +69,7 @@ func newView(tx *kv.Tx, known *memory) (*view, error) {
 func (v *view) owns(refs ...*clusterv1.RangeRef) error {
 	for _, ref := range refs {
 		if refusal := checkOwnership(&v.header, v.ranges, v.moves, ref, true); refusal != nil {
-			return &RouteRefusal{refusal}
+			return &RouteRefusal{Detail: refusal}
 		}
 	}
 	return nil

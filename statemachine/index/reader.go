@@ -3,12 +3,12 @@ package index
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/oklog/ulid/v2"
 
+	"github.com/skerrydb/skerry/internal/refusal"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/statemachine/internal/turn"
 	"github.com/skerrydb/skerry/storage/kv"
@@ -28,7 +28,7 @@ func NewReader(tx *kv.Tx, cache *GroupCache) Reader { return Reader{tx, cache} }
 const contextInterval = 16
 
 // ErrTooLarge means that a response exceeds the size that the caller allows.
-var ErrTooLarge = errors.New("the response is too large")
+var ErrTooLarge = refusal.ErrTooLarge
 
 // shardView is one index shard as seen by the reader's transaction.
 type shardView struct {

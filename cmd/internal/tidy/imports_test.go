@@ -62,6 +62,10 @@ var borders = []border{
 		reason: "commands read the profiles of objects, and the tests of several folders write them",
 	},
 	{
+		folder: "internal/refusal", ours: []string{"proto"},
+		reason: "the state machine imports it, so it must bring in nothing else",
+	},
+	{
 		folder: "internal/testworker", ours: []string{"proto"},
 		reason: "it stands for Pyroscope, so it must know nothing of the server",
 	},
@@ -70,7 +74,7 @@ var borders = []border{
 		reason: "a store of bytes that knows nothing of blocks can be tested against another one and replaced",
 	},
 	{
-		folder: "statemachine", ours: []string{"statemachine", "storage", "proto"},
+		folder: "statemachine", ours: []string{"statemachine", "storage", "proto", "internal/refusal"},
 		deny:  []string{grpcModule, "os", "net", "log", zap, prometheus, "math/rand", "crypto/rand", dragonboat},
 		allow: []string{dragonboat + "/statemachine"},
 		calls: map[string][]string{"time": clock}, noGoStatements: true,

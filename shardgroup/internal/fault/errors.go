@@ -10,12 +10,12 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/refusal"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/proto/selector"
 	"github.com/skerrydb/skerry/proto/wirecodec"
-	"github.com/skerrydb/skerry/statemachine"
 )
 
 var (
@@ -79,8 +79,8 @@ var statusTable = []statusRow{
 	{metastorev1.ErrInvalidBlock, codes.InvalidArgument, 0},
 	{metastorev1.ErrInvalidID, codes.InvalidArgument, 0},
 	{selector.ErrInvalid, codes.InvalidArgument, 0},
-	{statemachine.ErrWrongSpan, codes.InvalidArgument, 0},
-	{statemachine.ErrTooLarge, codes.InvalidArgument, 0},
+	{refusal.ErrWrongSpan, codes.InvalidArgument, 0},
+	{refusal.ErrTooLarge, codes.InvalidArgument, 0},
 	{ErrAmbiguous, codes.Unavailable, clusterv1.RouteError_REASON_AMBIGUOUS},
 	{ErrNotReady, codes.Unavailable, clusterv1.RouteError_REASON_NOT_READY},
 	{ErrNotHere, codes.Aborted, clusterv1.RouteError_REASON_NOT_OWNER},
@@ -97,8 +97,8 @@ func ToStatus(err error, groupID uint64) error {
 	if err == nil {
 		return nil
 	}
-	if refusal, ok := errors.AsType[*statemachine.RouteRefusal](err); ok {
-		return routeStatus(routeCode(refusal.Detail.GetReason()), err.Error(), refusal.Detail)
+	if refused, ok := errors.AsType[*refusal.Route](err); ok {
+		return routeStatus(routeCode(refused.Detail.GetReason()), err.Error(), refused.Detail)
 	}
 	if errors.Is(err, ErrRemoved) {
 		return removedStatus(err)
@@ -111,7 +111,7 @@ func ToStatus(err error, groupID uint64) error {
 		slow, _ := status.New(codes.InvalidArgument, err.Error()).WithDetails(&errdetails.ErrorInfo{Reason: "QUERY_TIMEOUT"})
 		return slow.Err()
 	}
-	if errors.Is(err, statemachine.ErrTooLarge) {
+	if errors.Is(err, refusal.ErrTooLarge) {
 		return status.Errorf(codes.InvalidArgument, "%v: narrow the time range or the selector", err)
 	}
 	for _, row := range statusTable {

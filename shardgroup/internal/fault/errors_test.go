@@ -9,15 +9,15 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/refusal"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/proto/selector"
-	"github.com/skerrydb/skerry/statemachine"
 )
 
 func TestStatusOfErrors(t *testing.T) {
-	refusal := func(reason clusterv1.RouteError_Reason) error {
-		return &statemachine.RouteRefusal{Detail: &clusterv1.RouteError{Reason: reason, Current: []*clusterv1.Range{{RangeId: 3}}}}
+	refused := func(reason clusterv1.RouteError_Reason) error {
+		return &refusal.Route{Detail: &clusterv1.RouteError{Reason: reason, Current: []*clusterv1.Range{{RangeId: 3}}}}
 	}
 	for _, test := range []struct {
 		err    error
@@ -30,8 +30,8 @@ func TestStatusOfErrors(t *testing.T) {
 		{metastorev1.ErrInvalidBlock, codes.InvalidArgument, 0},
 		{metastorev1.ErrInvalidID, codes.InvalidArgument, 0},
 		{selector.ErrInvalid, codes.InvalidArgument, 0},
-		{statemachine.ErrTooLarge, codes.InvalidArgument, 0},
-		{statemachine.ErrWrongSpan, codes.InvalidArgument, 0},
+		{refusal.ErrTooLarge, codes.InvalidArgument, 0},
+		{refusal.ErrWrongSpan, codes.InvalidArgument, 0},
 		{ErrAmbiguous, codes.Unavailable, clusterv1.RouteError_REASON_AMBIGUOUS},
 		{ErrNotReady, codes.Unavailable, clusterv1.RouteError_REASON_NOT_READY},
 		{ErrNotHere, codes.Aborted, clusterv1.RouteError_REASON_NOT_OWNER},
@@ -39,10 +39,10 @@ func TestStatusOfErrors(t *testing.T) {
 		{ErrRefused, codes.Internal, 0},
 		{errors.New("anything else"), codes.Internal, 0},
 		{status.Error(codes.Unavailable, "another node says so"), codes.Unavailable, 0},
-		{refusal(clusterv1.RouteError_REASON_NOT_OWNER), codes.Aborted, clusterv1.RouteError_REASON_NOT_OWNER},
-		{refusal(clusterv1.RouteError_REASON_STALE_EPOCH), codes.Aborted, clusterv1.RouteError_REASON_STALE_EPOCH},
-		{refusal(clusterv1.RouteError_REASON_EPOCH_AHEAD), codes.Unavailable, clusterv1.RouteError_REASON_EPOCH_AHEAD},
-		{refusal(clusterv1.RouteError_REASON_NOT_READY), codes.Unavailable, clusterv1.RouteError_REASON_NOT_READY},
+		{refused(clusterv1.RouteError_REASON_NOT_OWNER), codes.Aborted, clusterv1.RouteError_REASON_NOT_OWNER},
+		{refused(clusterv1.RouteError_REASON_STALE_EPOCH), codes.Aborted, clusterv1.RouteError_REASON_STALE_EPOCH},
+		{refused(clusterv1.RouteError_REASON_EPOCH_AHEAD), codes.Unavailable, clusterv1.RouteError_REASON_EPOCH_AHEAD},
+		{refused(clusterv1.RouteError_REASON_NOT_READY), codes.Unavailable, clusterv1.RouteError_REASON_NOT_READY},
 	} {
 		got := status.Convert(ToStatus(fmt.Errorf("while testing: %w", test.err), 9))
 		if got.Code() != test.code {
