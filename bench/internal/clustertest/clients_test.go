@@ -18,7 +18,6 @@ import (
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
-	"github.com/skerrydb/skerry/statemachine/queue"
 )
 
 // Pyroscope's retry policy and timeouts.
@@ -161,6 +160,7 @@ func (w *writer) run(ctx context.Context, pace time.Duration) {
 
 // block returns a block that is never compacted, so it can always be found by its ID.
 func (w *writer) block(serial int, at time.Time) *metastorev1.BlockMeta {
+	const finalLevel = 3
 	ms := at.UnixMilli()
 	var id ulid.ULID
 	hash := sha256.Sum256([]byte(fmt.Sprintf("%s, %s, %d", w.name, w.tenant, serial)))
@@ -169,7 +169,7 @@ func (w *writer) block(serial int, at time.Time) *metastorev1.BlockMeta {
 		panic(err) // happens only after the year 10889
 	}
 	return &metastorev1.BlockMeta{
-		FormatVersion: 1, Id: id.String(), Shard: w.shard, MinTime: ms, MaxTime: ms, CompactionLevel: queue.Levels, Size: 100, Tenant: 1,
+		FormatVersion: 1, Id: id.String(), Shard: w.shard, MinTime: ms, MaxTime: ms, CompactionLevel: finalLevel, Size: 100, Tenant: 1,
 		StringTable: []string{"", w.tenant, "service"},
 		Datasets:    []*metastorev1.Dataset{{Tenant: 1, Name: 2, MinTime: ms, MaxTime: ms, Size: 10}},
 	}

@@ -1,9 +1,7 @@
 package inspect
 
 import (
-	"bytes"
 	"context"
-	"encoding/hex"
 	"flag"
 	"fmt"
 	"io"
@@ -17,35 +15,10 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// bytesText formats a name so that parseBytes can read it back: as text if that is unambiguous, and in hexadecimal otherwise.
-func bytesText(name []byte) string {
-	for _, b := range name {
-		if b <= ' ' || b >= 0x7f || b == '/' {
-			return "0x" + hex.EncodeToString(name)
-		}
-	}
-	if len(name) == 0 || bytes.HasPrefix(name, []byte("0x")) {
-		return "0x" + hex.EncodeToString(name)
-	}
-	return string(name)
-}
-
-func parseBytes(text string) ([]byte, error) {
-	digits, isHex := strings.CutPrefix(text, "0x")
-	if !isHex {
-		return []byte(text), nil
-	}
-	name, err := hex.DecodeString(digits)
-	if err != nil {
-		return nil, flags.Usagef("%q is not 0x followed by an even number of hexadecimal digits", text)
-	}
-	return name, nil
-}
-
 func pathText(path [][]byte) string {
 	parts := make([]string, len(path))
 	for i, name := range path {
-		parts[i] = bytesText(name)
+		parts[i] = flags.BytesText(name)
 	}
 	return strings.Join(parts, "/")
 }
@@ -56,7 +29,7 @@ func parsePath(text string) ([][]byte, error) {
 	}
 	var path [][]byte
 	for part := range strings.SplitSeq(text, "/") {
-		name, err := parseBytes(part)
+		name, err := flags.ParseBytes(part)
 		if err != nil {
 			return nil, err
 		}
@@ -69,9 +42,9 @@ func parsePath(text string) ([][]byte, error) {
 func writeRow(w io.Writer, path [][]byte, key, value []byte) error {
 	keyText, valueText, known := statemachine.DescribeRow(path, key, value)
 	if !known {
-		keyText, valueText = "-", bytesText(value)
+		keyText, valueText = "-", flags.BytesText(value)
 	}
-	_, err := fmt.Fprintf(w, "%s  %s\n    %s\n", bytesText(key), output.Printable(keyText), output.Printable(valueText))
+	_, err := fmt.Fprintf(w, "%s  %s\n    %s\n", flags.BytesText(key), output.Printable(keyText), output.Printable(valueText))
 	return err
 }
 
@@ -86,7 +59,7 @@ func setUpInspectScan(set *flag.FlagSet) cli.Action {
 		if err != nil {
 			return err
 		}
-		start, err := parseBytes(*from)
+		start, err := flags.ParseBytes(*from)
 		if err != nil {
 			return err
 		}
@@ -103,12 +76,12 @@ func scanBucket(w io.Writer, tx *kv.Tx, path [][]byte, start []byte, limit int) 
 	cursor := bucket.Cursor()
 	for k, v := cursor.Seek(start); k != nil; k, v = cursor.Next() {
 		if limit > 0 && shown == limit {
-			_, err := fmt.Fprintf(w, "… to see more rows, use -from %s, or a larger -limit\n", bytesText(k))
+			_, err := fmt.Fprintf(w, "… to see more rows, use -from %s, or a larger -limit\n", flags.BytesText(k))
 			return err
 		}
 		shown++
 		if v == nil {
-			if _, err := fmt.Fprintf(w, "%s/  a bucket\n", bytesText(k)); err != nil {
+			if _, err := fmt.Fprintf(w, "%s/  a bucket\n", flags.BytesText(k)); err != nil {
 				return err
 			}
 			continue
@@ -132,7 +105,7 @@ func setUpInspectGet(set *flag.FlagSet) cli.Action {
 		if err != nil {
 			return err
 		}
-		key, err := parseBytes(args[0])
+		key, err := flags.ParseBytes(args[0])
 		if err != nil {
 			return err
 		}
@@ -143,7 +116,7 @@ func setUpInspectGet(set *flag.FlagSet) cli.Action {
 			}
 			value := bucket.Get(key)
 			if value == nil {
-				return fmt.Errorf("there is no key %s in bucket %s; see: skerry inspect scan", bytesText(key), pathText(path))
+				return fmt.Errorf("there is no key %s in bucket %s; see: skerry inspect scan", flags.BytesText(key), pathText(path))
 			}
 			return writeRow(std.Out, path, key, value)
 		})

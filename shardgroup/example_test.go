@@ -1,4 +1,4 @@
-package adminv1_test
+package shardgroup_test
 
 import (
 	"context"
@@ -38,7 +38,7 @@ func Example_addAndQuery() {
 	for ctx.Err() == nil {
 		_, err := metastorev1.NewIndexServiceClient(conn).AddBlock(ctx, &metastorev1.AddBlockRequest{Block: block})
 		if status.Code(err) != codes.Unavailable {
-			check(err)
+			must(err)
 			break
 		}
 		time.Sleep(time.Second) // An add with the same id never counts twice.
@@ -46,7 +46,7 @@ func Example_addAndQuery() {
 	found, err := metastorev1.NewMetadataQueryServiceClient(conn).QueryMetadata(ctx, &metastorev1.QueryMetadataRequest{
 		TenantId: []string{"shop"}, StartTime: now - 1000, EndTime: now, Query: `{service_name="cart"}`,
 	})
-	check(err)
+	must(err)
 	fmt.Println(len(found.Blocks), found.Blocks[0].Id == block.Id)
 	// Output: 1 true
 }
@@ -56,7 +56,7 @@ func Example_compactionStatus() {
 	ctx, conn, stop := embed()
 	defer stop()
 	response, err := adminv1.NewAdminServiceClient(conn).CompactionStatus(ctx, &adminv1.CompactionStatusRequest{})
-	check(err)
+	must(err)
 	for _, group := range response.Groups {
 		fmt.Printf("group %d: paused %v, error %q\n", group.GroupId, group.GetStatus().GetPaused(), group.Error)
 	}
@@ -77,41 +77,35 @@ func Example_refusal() {
 // only the call of grpc.NewClient.
 func embed() (_ context.Context, _ *grpc.ClientConn, stop func()) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	dir := must(os.MkdirTemp("", "skerry"))
-	listener := must(net.Listen("tcp", "127.0.0.1:0"))
+	dir := mustHave(os.MkdirTemp("", "skerry"))
+	listener := mustHave(net.Listen("tcp", "127.0.0.1:0"))
 	address := listener.Addr().String()
 	// Raft takes the same port on another loopback address.
 	options := shardgroup.Options{
 		DataDir: dir, APIAddress: address, RaftAddress: strings.Replace(address, "0.1:", "0.2:", 1), Found: true, Groups: 1,
 	}
-	node := must(shardgroup.Open(ctx, options, zap.NewNop(), prometheus.NewRegistry()))
-	check(node.WaitReady(ctx))
-	pool := must(router.NewPool(router.PoolOptions{}))
+	node := mustHave(shardgroup.Open(ctx, options, zap.NewNop(), prometheus.NewRegistry()))
+	must(node.WaitReady(ctx))
+	pool := mustHave(router.NewPool(router.PoolOptions{}))
 	direct := router.Direct(node.Service())
-	routing := must(router.New(router.Options{}, pool.Nodes(node.ID(), direct), router.StaticSeeds(direct), nil, nil))
-	server := grpc.NewServer(must(router.ServerOptions(router.Options{}, nil, nil))...)
+	routing := mustHave(router.New(router.Options{}, pool.Nodes(node.ID(), direct), router.StaticSeeds(direct), nil, nil))
+	server := grpc.NewServer(mustHave(router.ServerOptions(router.Options{}, nil, nil))...)
 	routing.RegisterPublic(server)
 	routing.RegisterAdmin(server)
 	go server.Serve(listener)
 
-	conn := must(grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials())))
+	conn := mustHave(grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials())))
 	return ctx, conn, func() {
 		conn.Close()
 		server.Stop()
 		routing.Close()
 		pool.Close()
-		check(errors.Join(node.Close(), os.RemoveAll(dir)))
+		must(errors.Join(node.Close(), os.RemoveAll(dir)))
 		cancel()
 	}
 }
 
-func must[T any](value T, err error) T {
-	check(err)
+func mustHave[T any](value T, err error) T {
+	must(err)
 	return value
-}
-
-func check(err error) {
-	if err != nil {
-		panic(err)
-	}
 }

@@ -1,12 +1,12 @@
-package inspect
+package flags
 
 import "testing"
 
 func TestBytesText(t *testing.T) {
 	for _, name := range []string{"", "plain", "0x", "0xab", "a/b", "a b", "\x00\xff", "é"} {
-		got, err := parseBytes(bytesText([]byte(name)))
+		got, err := ParseBytes(BytesText([]byte(name)))
 		if err != nil || string(got) != name {
-			t.Errorf("%q is written as %s and read as %q, %v", name, bytesText([]byte(name)), got, err)
+			t.Errorf("%q is written as %s and read as %q, %v", name, BytesText([]byte(name)), got, err)
 		}
 	}
 }
