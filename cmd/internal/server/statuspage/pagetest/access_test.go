@@ -1,4 +1,4 @@
-package statuspage_test
+package pagetest
 
 import (
 	"crypto/sha256"

@@ -1,4 +1,6 @@
-package statuspage_test
+// Package pagetest loads the status page of real servers, also in a browser. It is a module of its own, so that the
+// browser's library is not among Skerry's requirements.
+package pagetest
 
 import (
 	"context"
