@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strconv"
@@ -15,7 +16,6 @@ import (
 	"github.com/oklog/ulid/v2"
 
 	"github.com/skerrydb/skerry/bench/generate"
-	"github.com/skerrydb/skerry/bench/internal/clustertest"
 	"github.com/skerrydb/skerry/proto/blockobject"
 )
 
@@ -33,8 +33,10 @@ func must(b *testing.B, errs ...error) {
 // threeNodes builds the command, starts a cluster, and waits until its leaders are spread.
 func threeNodes(b *testing.B, o Options) *Cluster {
 	b.Helper()
-	binary, err := clustertest.Build(b.Context(), b.TempDir())
-	must(b, err)
+	binary := filepath.Join(b.TempDir(), "skerry")
+	build := exec.CommandContext(b.Context(), "go", "build", "-o", binary, "github.com/skerrydb/skerry/cmd/skerry")
+	build.Stderr = os.Stderr
+	must(b, build.Run())
 	o.Executable, o.Dir, o.Nodes = binary, b.TempDir(), 3
 	c, err := New(o)
 	must(b, err)
