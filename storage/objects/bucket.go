@@ -26,6 +26,9 @@ var (
 	// ErrRefused is returned when the store rejects a request and a retry would not help, for example because of wrong
 	// credentials, a missing permission or a wrong bucket name.
 	ErrRefused = errors.New("refused by the object store")
+	// ErrUnreadable is returned for an object that exists, but whose content the store will not return, for example
+	// because it is in an archive storage class or its encryption key is disabled. Other objects may well be readable.
+	ErrUnreadable = errors.New("the object exists, but cannot be read")
 	// ErrUnsupported is returned for an operation that the backend does not support.
 	ErrUnsupported = errors.New("not supported by this object store")
 )

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"net/http"
+	"regexp"
 	"strings"
 	"syscall"
 )
@@ -20,6 +21,7 @@ const (
 	CauseClock       Cause = "clock"       // the local clock differs too much from the store's
 	CauseRegion      Cause = "region"      // the bucket is in a different region
 	CauseMissing     Cause = "missing"     // there is no such bucket
+	CauseFull        Cause = "full"        // the bucket has no space left, or has reached its quota
 	CauseThrottled   Cause = "throttled"
 	CauseSlow        Cause = "slow"
 	CauseFailing     Cause = "failing" // the store is unreachable, or fails for another reason
@@ -31,9 +33,11 @@ var remedies = map[Cause]string{
 	CauseClock:       "correct the machine's clock, and keep it synchronized with NTP",
 	CauseRegion:      "set the region and the endpoint of the bucket",
 	CauseMissing:     "create the bucket, or correct its name in the settings",
-	CauseThrottled:   "check what else uses the bucket, or have the bucket's rate limits raised; to retry for longer, raise -objects.max-attempts",
-	CauseSlow:        "check the store's load and the network; if the latency is expected, raise -objects.timeout",
-	CauseFailing:     "check the endpoint, the network, the certificates, and whether the store is up",
+	CauseFull: "make room: raise the bucket's quota, or delete old versions of objects; " +
+		"or delete a tenant or shorten retention, which works in a full bucket",
+	CauseThrottled: "check what else uses the bucket, or have the bucket's rate limits raised; to retry for longer, raise -objects.max-attempts",
+	CauseSlow:      "check the store's load and the network; if the latency is expected, raise -objects.timeout",
+	CauseFailing:   "check the endpoint, the network, the certificates, and whether the store is up",
 }
 
 // Remedy returns advice for the operator, or "" if c is not a known cause.
@@ -59,9 +63,42 @@ func CauseOf(err error) Cause {
 		return CauseSlow
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
 		return CauseDenied
+	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
+		return CauseFull
 	}
 	return CauseFailing
 }
+
+var (
+	// fullText matches the codes and messages with which stores refuse a write for lack of space. They have no status
+	// in common, and some use that of a missing permission.
+	fullText = regexp.MustCompile(`(?i)quota ?(is )?(exceeded|reached)|exceeds quota|storage ?(full|cap)|` +
+		`insufficient ?storage|minimum free (drive|disk)|no ?space`)
+	// unreadableCode matches the codes for an archived object, and for one whose encryption key is not available.
+	unreadableCode = regexp.MustCompile(`^(InvalidObjectState|BlobArchived|BlobBeingRehydrated|` +
+		`KMS\.(Disabled|NotFound|KMSInvalidState|InvalidState)Exception|KeyVault\w+|BlobUsesCustomerSpecifiedEncryption|` +
+		`[rR]esourceIsEncryptedWithCustomerEncryptionKey|cloudKms(DisabledKey|KeyNotFound|BadKey))$`)
+)
+
+// classify returns the error for a response that means a full bucket or an unreadable object. Otherwise it returns nil.
+func classify(answer *Answer, doing string) error {
+	switch {
+	case doing == operationList, doing == operationDelete, answer.Status == http.StatusTooManyRequests:
+	case doing != operationPut && unreadableCode.MatchString(answer.Code):
+		return fmt.Errorf("%w: %w", unreadable{}, answer)
+	case doing != operationPut:
+	case answer.Status == http.StatusInsufficientStorage, fullText.MatchString(answer.Code + " " + answer.Message):
+		return CauseFull.Mark(fmt.Errorf("%w, because it is full: %w", ErrRefused, answer))
+	}
+	return nil
+}
+
+// unreadable is ErrUnreadable. It is ErrRefused too, because no retry helps.
+type unreadable struct{}
+
+func (unreadable) Error() string { return ErrUnreadable.Error() }
+
+func (unreadable) Is(target error) bool { return target == ErrUnreadable || target == ErrRefused }
 
 // Report formats an error and its cause as text, so that another process can decode it with ParseReport.
 func Report(err error) string {

@@ -39,7 +39,8 @@ func openFolder(root string, sync func(string) error) (*Folder, error) {
 	if err := folder.present(); err != nil {
 		return nil, err
 	}
-	if err := folder.Check(context.Background()); err != nil {
+	// A full folder can still be read, and only a running server can have objects deleted.
+	if err := folder.Check(context.Background()); err != nil && CauseOf(err) != CauseFull {
 		return nil, err
 	}
 	return folder, nil

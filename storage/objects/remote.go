@@ -68,6 +68,9 @@ func (r *remote) translate(ctx context.Context, err error, doing, name string) e
 	}
 	cause := CauseOf(err)
 	if answer, ok := errors.AsType[*Answer](err); ok {
+		if known := classify(answer, doing); known != nil {
+			return fmt.Errorf("%s: %s %s: %w", r, doing, name, known)
+		}
 		cause = cmp.Or(answer.Cause, statusCause(answer.Status))
 		switch {
 		case answer.Status == http.StatusNotImplemented:
@@ -96,7 +99,7 @@ func (r *remote) PutIfAbsent(ctx context.Context, name string, content []byte) e
 // conditionRefused converts a permanent failure of a conditional put with status 400 to ErrUnsupported. Stores without conditional puts respond
 // that way, with various error codes. If the failure has another cause, the caller's fallback to a plain put reports that cause.
 func conditionRefused(err error, status int) error {
-	if status == http.StatusBadRequest && errors.Is(err, ErrRefused) {
+	if status == http.StatusBadRequest && errors.Is(err, ErrRefused) && CauseOf(err) != CauseFull {
 		return fmt.Errorf("%w: %w", ErrUnsupported, err)
 	}
 	return err

@@ -60,6 +60,40 @@ func TestRefusedCondition(t *testing.T) {
 	}
 }
 
+func TestFullBucketsAndUnreadableObjects(t *testing.T) {
+	for _, test := range []struct {
+		status           int
+		code, message    string
+		full, unreadable bool
+	}{
+		{status: 507, code: "XMinioStorageFull", full: true},
+		{status: 400, code: "XMinioAdminBucketQuotaExceeded", full: true},
+		{status: 403, code: "QuotaExceeded", full: true},
+		{status: 403, code: "AccessDenied", message: "storage cap exceeded", full: true},
+		{status: 403, code: "InvalidObjectState", unreadable: true},
+		{status: 400, code: "KMS.DisabledException", unreadable: true},
+		{status: 403, code: "AccessDenied"},
+		{status: 429, code: "QuotaExceeded", message: "too many requests"},
+	} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.WriteHeader(test.status)
+			fmt.Fprintf(w, "<Error><Code>%s</Code><Message>%s</Message></Error>", test.code, test.message)
+		}))
+		t.Cleanup(server.Close)
+		bucket := openS3(t, objects.S3Options{
+			Endpoint: strings.TrimPrefix(server.URL, "http://"), Bucket: "bucket", Region: "r", Insecure: true, AccessKeyID: "k", SecretAccessKey: "s",
+		})
+		err := bucket.PutIfAbsent(t.Context(), "a", nil)
+		if (objects.CauseOf(err) == objects.CauseFull) != test.full || (test.full && errors.Is(err, objects.ErrUnsupported)) {
+			t.Errorf("%v: a write returns %v", test, err)
+		}
+		_, _, err = bucket.GetRange(t.Context(), "a", -8, 8)
+		if errors.Is(err, objects.ErrUnreadable) != test.unreadable || (test.unreadable && strings.Contains(err.Error(), "s3:GetObject")) {
+			t.Errorf("%v: a read returns %v", test, err)
+		}
+	}
+}
+
 // A service that does not list in name order must be rejected, because a resumed listing would miss entries.
 func TestListsInAnotherOrder(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

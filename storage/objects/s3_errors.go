@@ -20,6 +20,9 @@ func (s *S3) s3Error(ctx context.Context, err error, doing, name string) error {
 		return fmt.Errorf("%s: %s: %w", s.where, what, cause)
 	}
 	answer := minio.ToErrorResponse(err)
+	if known := classify(&Answer{Status: answer.StatusCode, Code: answer.Code, Message: answer.Message}, doing); known != nil {
+		return fmt.Errorf("%s: %s: %w", s.where, what, known)
+	}
 	switch status := answer.StatusCode; {
 	case answer.Code == minio.NoSuchKey && name != "":
 		return fmt.Errorf("%w: %s", ErrNotFound, name)

@@ -106,6 +106,8 @@ func (s *service) call(ctx context.Context, call rest.Call) (*http.Response, err
 		answer.Message, answer.Cause = "there is no such container", objects.CauseMissing
 	case http.StatusMethodNotAllowed:
 		answer.Message, answer.Cause = "the account is read-only", objects.CauseDenied
+	case http.StatusRequestEntityTooLarge: // Skerry's objects are far below Swift's limit of size.
+		answer.Message = "the upload exceeds quota"
 	case statusRateLimited:
 		answer.Message, answer.Cause = "too many requests", objects.CauseThrottled
 	}

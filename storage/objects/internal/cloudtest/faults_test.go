@@ -70,6 +70,34 @@ func TestFaultsHaveTheirCauses(t *testing.T) {
 	}
 }
 
+func TestFullBucketsAndUnreadableObjects(t *testing.T) {
+	m := newMock(t)
+	for _, c := range []struct {
+		service string
+		answer  http.HandlerFunc
+		full    bool
+	}{
+		{"swift", reply(413, ""), true},
+		{"swift", reply(507, ""), true},
+		{"cos", xmlError(403, "QuotaExceeded", ""), true},
+		{"gcs", jsonError(400, "resourceIsEncryptedWithCustomerEncryptionKey"), false},
+		{"azure", xmlError(409, "BlobArchived", ""), false},
+		{"azure", xmlError(403, "KeyVaultEncryptionKeyNotFound", ""), false},
+		{"cos", xmlError(403, "InvalidObjectState", ""), false},
+	} {
+		bucket := m.open(t, m.connectors()[c.service])
+		m.serve(c.answer)
+		all := tryAll(t, bucket)
+		full, unreadable := objects.CauseOf(all["put"]) == objects.CauseFull, errors.Is(all["get"], objects.ErrUnreadable)
+		if full != c.full || unreadable == c.full || errors.Is(all["list"], objects.ErrUnreadable) {
+			t.Errorf("%s: %v", c.service, all)
+		}
+		if unreadable && (!errors.Is(all["range"], objects.ErrUnreadable) || strings.Contains(all["get"].Error(), "this needs")) {
+			t.Errorf("%s: %v", c.service, all)
+		}
+	}
+}
+
 // A response that does not come from the store must give an error. If it were taken for "not found", an empty listing or a
 // successful write, callers would act on that false result.
 func TestOthersAnswersSayNothing(t *testing.T) {
