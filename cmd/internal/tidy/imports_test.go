@@ -131,13 +131,17 @@ var borders = []border{
 	},
 	{
 		folder: "cmd/internal/migrate/mirror",
-		ours:   []string{"cmd/internal/migrate/merging", "internal/partial", "internal/profileids", "storage/objects", "proto"},
+		ours: []string{
+			"cmd/internal/migrate/merging", "cmd/internal/migrate/copies", "internal/partial", "internal/profileids",
+			"storage/objects", "proto",
+		},
 		reason: "it knows both metastores only by their APIs, and the bucket that they share",
 	},
 	{
 		folder: "cmd/internal/migrate/rebuild",
 		ours: []string{
 			"cmd/internal/migrate/rebuild", "shardgroup/backup", "internal/profileids", "internal/shell", "storage/objects", "proto",
+			"cmd/internal/migrate/copies", "internal/retry",
 		},
 		reason: "what the bucket holds is judged without the index that may have lost it",
 	},

@@ -48,10 +48,10 @@ func (b memoryBucket) Attributes(ctx context.Context, name string) (objects.Attr
 	return objects.Attributes{Size: size}, err
 }
 
-// newTestMirror returns a mirror to Skerry with an empty bucket. Its sides have no clients.
+// newTestMirror returns a mirror to Skerry with an empty bucket. Its source lists nothing.
 func newTestMirror(t *testing.T) *Mirror {
 	bucket := memoryBucket{contents: map[string][]byte{}}
-	m := New(&Side{}, &Side{}, Options{Bucket: bucket, Note: func(line string) { t.Log(line) }})
+	m := New(&Side{queries: &listing{}}, &Side{}, Options{Bucket: bucket, Note: func(line string) { t.Log(line) }})
 	m.stock = m.source
 	m.skerry = m.target
 	m.state = m.newState(stateRecord{}, ownerRecord{}, false)

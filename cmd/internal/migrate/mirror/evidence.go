@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/skerrydb/skerry/cmd/internal/migrate/copies"
 	"github.com/skerrydb/skerry/internal/profileids"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -36,7 +37,7 @@ const (
 	// byTimes accepts a result that spans the block's time range and whose id is not newer. It reads no object, but it is wrong for a
 	// block that the source lost before it compacted the neighbouring blocks.
 	byTimes proof = iota
-	// byProfilesIfReadable requires a shared profile, and falls back on byTimes if the profiles have an unknown format.
+	// byProfilesIfReadable requires all profiles, and falls back on byTimes if the profiles have an unknown format.
 	byProfilesIfReadable
 	byProfiles
 )
@@ -60,40 +61,123 @@ func (m *Mirror) isCopy(block *metastorev1.BlockMeta) bool {
 	return block.GetCompactionLevel() > 0 || m.state.remembers(block.GetId())
 }
 
-// compacted reports whether one of the given compaction results holds a block's data. A match for one dataset is enough, because a
-// job replaces its source blocks for all their tenants at once.
+// compacted reports whether the given compaction results hold a block's data.
 func (m *Mirror) compacted(ctx context.Context, block *metastorev1.BlockMeta, among results, needed proof) (bool, error) {
 	id, _ := metastorev1.ParseID(block.GetId()) // Skerry lists only valid ids.
-	compared := map[*metastorev1.BlockMeta]bool{}
+	// A result's id has the time of its first source. That is the oldest one, unless blocks were queued out of order.
+	var spanned, inOrder, higher bool
 	for _, dataset := range block.GetDatasets() {
-		for _, result := range among[place{block.StringAt(dataset.GetTenant()), block.GetShard()}] {
-			spans := result.GetMinTime() <= dataset.GetMinTime() && result.GetMaxTime() >= dataset.GetMaxTime()
-			if !spans || !mayReplace(result, block) || compared[result] {
-				continue
-			}
-			// A result's id has the time of its first source. That is the oldest one, unless blocks were queued out of order.
-			resultID, err := metastorev1.ParseID(result.GetId())
-			inOrder := err == nil && resultID.Time() <= id.Time()
-			if inOrder && needed == byTimes && result.GetCompactionLevel() > block.GetCompactionLevel() {
-				return true, nil
-			}
-			// A query returns only some of a result's datasets. If this dataset is not among them, try the block's next one.
-			name := block.StringAt(dataset.GetName())
-			i := slices.IndexFunc(result.GetDatasets(), func(d *metastorev1.Dataset) bool { return result.StringAt(d.GetName()) == name })
-			if i < 0 || name == "" {
-				continue
-			}
-			compared[result] = true
-			shared, err := m.shareProfiles(ctx, block, dataset, result, result.GetDatasets()[i])
-			if errors.Is(err, profileids.ErrUnreadable) {
-				shared, err = inOrder && needed != byProfiles, nil
-			}
-			if shared || err != nil {
-				return shared, err
+		for _, result := range among.around(block, dataset) {
+			spanned = true
+			if resultID, err := metastorev1.ParseID(result.GetId()); err == nil && resultID.Time() <= id.Time() {
+				inOrder = true
+				higher = higher || result.GetCompactionLevel() > block.GetCompactionLevel()
 			}
 		}
 	}
-	return false, nil
+	if !spanned || (needed == byTimes && higher) {
+		return spanned, nil
+	}
+	likenesses, err := m.compareAll(ctx, block, func(d *metastorev1.Dataset) ([]*metastorev1.BlockMeta, error) {
+		known := among.around(block, d)
+		if slices.ContainsFunc(known, func(result *metastorev1.BlockMeta) bool { return len(sameService(result, block, d)) > 0 }) {
+			return known, nil
+		}
+		// A pass queries one tenant at a time, and gets only the datasets of some time.
+		listed, err := m.source.query(ctx, &metastorev1.QueryMetadataRequest{
+			TenantId: []string{block.StringAt(d.GetTenant())}, Query: "{}",
+			StartTime: d.GetMinTime(), EndTime: max(d.GetMaxTime(), int64(id.Time())),
+		})
+		more := results{}
+		for _, result := range listed {
+			more.add(result)
+		}
+		return append(known, more.around(block, d)...), err
+	})
+	if errors.Is(err, profileids.ErrUnreadable) || errors.Is(err, objects.ErrUnreadable) {
+		return inOrder && needed != byProfiles, nil
+	}
+	// The results were made from the block if they share a profile with it, or if the source has replaced the block.
+	source := slices.Contains(likenesses, copies.Same) || needed != byProfiles
+	return allFound(likenesses, copies.Evidence{Source: source}), err
+}
+
+// around returns the results that may have been made from a block, and span one of its datasets.
+func (r results) around(block *metastorev1.BlockMeta, d *metastorev1.Dataset) (found []*metastorev1.BlockMeta) {
+	for _, result := range r[place{block.StringAt(d.GetTenant()), block.GetShard()}] {
+		if result.GetMinTime() <= d.GetMinTime() && result.GetMaxTime() >= d.GetMaxTime() && mayReplace(result, block) {
+			found = append(found, result)
+		}
+	}
+	return found
+}
+
+// allFound reports whether the rule of package copies finds each profile in another block. The mirror cannot ask an
+// operator, so it keeps a block that is in doubt.
+func allFound(likenesses []copies.Likeness, e copies.Evidence) bool {
+	return len(likenesses) > 0 && copies.Judge(slices.Min(likenesses), e) == copies.Yes
+}
+
+// compareAll returns the likenesses that occur between a block's profiles and those of other blocks. The function others
+// returns the candidates for one dataset. The result is empty as soon as a profile has no similar one.
+func (m *Mirror) compareAll(
+	ctx context.Context, block *metastorev1.BlockMeta, others func(*metastorev1.Dataset) ([]*metastorev1.BlockMeta, error),
+) (all []copies.Likeness, err error) {
+	for _, dataset := range m.deleted.visible(block).GetDatasets() {
+		if !profileids.Has(dataset) {
+			continue
+		}
+		candidates, err := others(dataset)
+		if err != nil {
+			return nil, err
+		}
+		likenesses, err := m.compare(ctx, block, dataset, candidates)
+		rewritten := slices.ContainsFunc(candidates, func(other *metastorev1.BlockMeta) bool {
+			return block.GetCompactionLevel() > 0 && other.GetCompactionLevel() == block.GetCompactionLevel()
+		})
+		switch {
+		case errors.Is(err, objects.ErrNotFound):
+			return nil, nil
+		case err == nil && len(likenesses) == 0 && rewritten: // The source has deleted this service.
+		case err != nil, len(likenesses) == 0, slices.Contains(likenesses, copies.Different):
+			return nil, err
+		}
+		all = slices.Compact(slices.Sorted(slices.Values(append(all, likenesses...))))
+	}
+	return all, nil
+}
+
+// compare returns the likeness of each profile of a dataset to the most similar one in other blocks. It returns nothing
+// if none of these has the dataset's service.
+func (m *Mirror) compare(
+	ctx context.Context, block *metastorev1.BlockMeta, dataset *metastorev1.Dataset, others []*metastorev1.BlockMeta,
+) (likenesses []copies.Likeness, err error) {
+	var own copies.Profiles
+	for _, other := range others {
+		for _, theirs := range sameService(other, block, dataset) {
+			if own == nil {
+				if own, err = copies.Read(ctx, m.options.Bucket, objectName(placeOf(block), block.GetId()), dataset); err != nil {
+					return nil, err
+				}
+				likenesses = make([]copies.Likeness, len(own))
+			}
+			profiles, err := copies.Read(ctx, m.options.Bucket, objectName(placeOf(other), other.GetId()), theirs)
+			if err != nil && !errors.Is(err, objects.ErrNotFound) {
+				return nil, err
+			}
+			for i, p := range own {
+				likenesses[i] = max(likenesses[i], profiles.Find(p))
+			}
+		}
+	}
+	return likenesses, nil
+}
+
+// sameService returns the datasets of another block that have the name of a block's dataset.
+func sameService(other, block *metastorev1.BlockMeta, d *metastorev1.Dataset) []*metastorev1.Dataset {
+	return slices.DeleteFunc(slices.Clone(other.GetDatasets()), func(theirs *metastorev1.Dataset) bool {
+		return other.StringAt(theirs.GetName()) != block.StringAt(d.GetName())
+	})
 }
 
 // mayReplace reports whether a result's level and id allow that it was made from a block. A rewrite that deletes a
@@ -105,20 +189,6 @@ func mayReplace(result, block *metastorev1.BlockMeta) bool {
 	resultID, _ := metastorev1.ParseID(result.GetId())
 	id, _ := metastorev1.ParseID(block.GetId())
 	return resultID != id && resultID.Time() == id.Time()
-}
-
-// shareProfiles reports whether two datasets have a profile in common. It returns false if an object is gone.
-func (m *Mirror) shareProfiles(ctx context.Context, a *metastorev1.BlockMeta, ofA *metastorev1.Dataset,
-	b *metastorev1.BlockMeta, ofB *metastorev1.Dataset) (shared bool, err error) {
-	own := map[profileids.Row]bool{}
-	err = profileids.Each(ctx, m.options.Bucket, objectName(placeOf(a), a.GetId()), ofA, func(row profileids.Row) { own[row] = true })
-	if err == nil {
-		err = profileids.Each(ctx, m.options.Bucket, objectName(placeOf(b), b.GetId()), ofB, func(row profileids.Row) { shared = shared || own[row] })
-	}
-	if errors.Is(err, objects.ErrNotFound) {
-		return false, nil
-	}
-	return shared && err == nil, err
 }
 
 // parallelReads limits the blocks that are examined concurrently, because each may need requests to the bucket.

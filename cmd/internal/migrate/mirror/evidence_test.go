@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -44,6 +45,30 @@ func TestSuccessorsNeedEvidence(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// A client has sent one profile twice. The result has the first attempt, but not the segment's other profiles.
+func TestOneSharedProfileIsNoEvidence(t *testing.T) {
+	for name, c := range map[string]struct {
+		segment profiles
+		want    bool
+	}{
+		"only the repeat":                    {profiles{"a/x": {1}}, true},
+		"another profile":                    {profiles{"a/x": {1, 2}}, false},
+		"another service":                    {profiles{"a/x": {1}, "a/y": {2}}, false},
+		"another tenant":                     {profiles{"a/x": {1}, "c/x": {3}}, false},
+		"a tenant that the pass has not had": {profiles{"a/x": {1}, "b/x": {3}}, true},
+	} {
+		m := newTestMirror(t)
+		among := results{}
+		among.add(sample{level: 1, made: 4, profiles: profiles{"a/x": {1}}}.store(m))
+		m.source.queries = &listing{blocks: []*metastorev1.BlockMeta{sample{level: 1, made: 4, profiles: profiles{"b/x": {3}}}.store(m)}}
+		for _, needed := range []proof{byProfilesIfReadable, byProfiles} {
+			if got, err := m.compacted(t.Context(), sample{made: 5, profiles: c.segment}.store(m), among, needed); got != c.want || err != nil {
+				t.Errorf("%s, with proof %d: got %t and %v, want %t", name, needed, got, err, c.want)
+			}
+		}
 	}
 }
 

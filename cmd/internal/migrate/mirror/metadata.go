@@ -74,7 +74,7 @@ func doubtful(at place, block *metastorev1.BlockMeta) bool {
 	})
 }
 
-// errNoFooter means that an object is missing or damaged.
+// errNoFooter means that an object is missing, damaged or unreadable.
 var errNoFooter = errors.New("the block's footer cannot be used")
 
 // objectName returns the name of a block's object, or "" if the id is not valid.
@@ -95,7 +95,8 @@ func (m *Mirror) footer(ctx context.Context, at place, id string) (*metastorev1.
 	name := objectName(at, id)
 	block, err := blockobject.Read(ctx, m.options.Bucket, name)
 	switch {
-	case errors.Is(err, objects.ErrNotFound), errors.Is(err, objects.ErrName), errors.Is(err, blockobject.ErrFooter):
+	case errors.Is(err, objects.ErrNotFound), errors.Is(err, objects.ErrName), errors.Is(err, blockobject.ErrFooter),
+		errors.Is(err, objects.ErrUnreadable):
 		return nil, fmt.Errorf("%w: %w", errNoFooter, err)
 	case err != nil:
 		return nil, err

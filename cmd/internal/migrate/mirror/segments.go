@@ -3,9 +3,11 @@ package mirror
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
+	"github.com/skerrydb/skerry/cmd/internal/migrate/copies"
 	"github.com/skerrydb/skerry/internal/profileids"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -51,39 +53,17 @@ func (m *Mirror) addLastSegments(ctx context.Context) error {
 // repeated reports whether all of a segment's profiles are also in other segments that Skerry lists. That happens if an upload timed
 // out but was stored anyway, because the distributor then sends the profiles again.
 func (m *Mirror) repeated(ctx context.Context, segment *metastorev1.BlockMeta) (bool, error) {
-	for _, dataset := range m.deleted.visible(segment).GetDatasets() {
-		if !profileids.Has(dataset) {
-			continue
-		}
-		tenant, name := segment.StringAt(dataset.GetTenant()), segment.StringAt(dataset.GetName())
+	likenesses, err := m.compareAll(ctx, segment, func(d *metastorev1.Dataset) ([]*metastorev1.BlockMeta, error) {
 		listed, err := m.target.query(ctx, &metastorev1.QueryMetadataRequest{
-			TenantId: []string{tenant}, StartTime: dataset.GetMinTime(), EndTime: dataset.GetMaxTime(), Query: "{}",
+			TenantId: []string{segment.StringAt(d.GetTenant())}, StartTime: d.GetMinTime(), EndTime: d.GetMaxTime(), Query: "{}",
 		})
-		if err != nil {
-			return false, err
-		}
-		lacking := map[profileids.Row]int{}
-		err = profileids.Each(ctx, m.options.Bucket, objectName(placeOf(segment), segment.GetId()), dataset, func(row profileids.Row) { lacking[row]++ })
-		for _, other := range listed {
-			for _, theirs := range other.GetDatasets() {
-				if err != nil || len(lacking) == 0 || other.GetCompactionLevel() > 0 || other.StringAt(theirs.GetName()) != name {
-					continue
-				}
-				err = profileids.Each(ctx, m.options.Bucket, objectName(placeOf(other), other.GetId()), theirs, func(row profileids.Row) {
-					if lacking[row]--; lacking[row] <= 0 {
-						delete(lacking, row)
-					}
-				})
-			}
-		}
-		if errors.Is(err, profileids.ErrUnreadable) || errors.Is(err, objects.ErrNotFound) {
-			return false, nil
-		}
-		if err != nil || len(lacking) > 0 {
-			return false, err
-		}
+		compacted := func(other *metastorev1.BlockMeta) bool { return other.GetCompactionLevel() > 0 }
+		return slices.DeleteFunc(slices.Collect(maps.Values(listed)), compacted), err
+	})
+	if errors.Is(err, profileids.ErrUnreadable) || errors.Is(err, objects.ErrUnreadable) {
+		return false, nil
 	}
-	return slices.ContainsFunc(m.deleted.visible(segment).GetDatasets(), profileids.Has), nil
+	return allFound(likenesses, copies.Evidence{}), err
 }
 
 // unindexed lists the objects below a prefix, maps their names to segments with accept, and returns the footers of those that Skerry lacks.

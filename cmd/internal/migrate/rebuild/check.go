@@ -38,8 +38,13 @@ func (r *run) check(ctx context.Context, all, absent []*object, found []*judged)
 	indexed := newCover(filter(all, func(o *object) bool { return o.indexed }))
 	c := &comparison{run: r, cover: indexed, gone: map[*object]bool{}}
 	err := c.findDoubled(ctx, filter(found, func(j *judged) bool { return j.indexed && !r.young(j.object) }))
-	if err != nil || r.options.Leftover == nil {
-		return err
+	if err == nil && r.options.Leftover != nil {
+		err = r.findLeftovers(ctx, indexed, found)
 	}
-	return r.findLeftovers(ctx, indexed, found)
+	for _, j := range found {
+		if j.verdict == Indexed && j.withheld != nil {
+			j.verdict, j.detail = Unreadable, j.withheld.Error()
+		}
+	}
+	return err
 }

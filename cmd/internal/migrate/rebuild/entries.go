@@ -71,7 +71,10 @@ func (r *run) stat(ctx context.Context, o *object) error {
 	attributes, err := r.bucket.Attributes(ctx, o.entry.Name)
 	o.entry.Size, o.entry.Modified = attributes.Size, attributes.Modified
 	o.absent = errors.Is(err, objects.ErrNotFound) || errors.Is(err, objects.ErrName)
-	if o.absent {
+	if errors.Is(err, objects.ErrUnreadable) {
+		o.withheld = err
+	}
+	if o.absent || o.withheld != nil {
 		return nil
 	}
 	return err

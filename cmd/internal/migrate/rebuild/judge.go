@@ -28,6 +28,8 @@ func (r *run) judge(o *object) (_ Verdict, detail string) {
 		return Busy, busyText
 	case stays && len(rivals) > 0 && r.options.Restored != nil:
 		return Overlapping, "the index has both this block and " + names(rivals) + ", which share profiles"
+	case stays && o.withheld != nil:
+		return Unreadable, o.withheld.Error()
 	case stays && !o.intact():
 		return Resized, fmt.Sprintf("the object has %d bytes, but the index says %d", o.entry.Size, o.block.Size)
 	case stays:
@@ -70,6 +72,10 @@ func (r *run) judgeUnchosen(o *object, rivals []*object) (_ Verdict, detail stri
 	switch lacking := r.lacking(o); {
 	case len(lacking) > 0 && r.young(o):
 		return Young, ""
+	case len(lacking) > 0 && !slices.ContainsFunc(lacking, func(l *lot) bool { return !l.undecided() }):
+		return Overlapping, fmt.Sprintf("%s has profiles of service %q of tenant %q with the same series, time and total value, "+
+			"but other ids; if a client has repeated its pushes, skip the block, and otherwise add it",
+			lacking[0].similar[0].in.block.Id, lacking[0].service.name, lacking[0].service.tenant)
 	case len(lacking) > 0:
 		return Overlapping, overlapText(o, rivals, lacking)
 	case len(rivals) == 0 && o.holds[0].givenUp() != nil:

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/skerrydb/skerry/cmd/internal/migrate/copies"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
@@ -97,13 +98,13 @@ func (p *proof) mustKeep(o *object) bool {
 // examine checks whether the profiles of the given datasets are all in indexed blocks. The datasets must have the same tenant and
 // name, and be sorted oldest first.
 func (p *proof) examine(ctx context.Context, datasets []span) error {
-	known := map[*metastorev1.Dataset]profiles{}
+	known := map[*metastorev1.Dataset]copies.Profiles{}
 	for _, candidate := range datasets {
 		if p.mustKeep(candidate.of) {
 			continue
 		}
 		holders := p.indexed.beside(candidate.of, candidate.dataset)
-		maps.DeleteFunc(known, func(dataset *metastorev1.Dataset, _ profiles) bool {
+		maps.DeleteFunc(known, func(dataset *metastorev1.Dataset, _ copies.Profiles) bool {
 			return !slices.ContainsFunc(holders, func(s span) bool { return s.dataset == dataset })
 		})
 		doubt, err := p.compare(ctx, candidate, holders, known)
@@ -121,7 +122,7 @@ func (p *proof) examine(ctx context.Context, datasets []span) error {
 
 // compare returns the reason why the object of a candidate dataset must stay. It returns "" if all of the dataset's profiles are in
 // the holders, which are the indexed datasets that overlap it in time. The parameter "known" caches the holders' profiles.
-func (p *proof) compare(ctx context.Context, candidate span, holders []span, known map[*metastorev1.Dataset]profiles) (string, error) {
+func (p *proof) compare(ctx context.Context, candidate span, holders []span, known map[*metastorev1.Dataset]copies.Profiles) (string, error) {
 	own, err := p.profiles(ctx, candidate.of, candidate.dataset)
 	if err != nil {
 		return "", err
@@ -139,12 +140,12 @@ func (p *proof) compare(ctx context.Context, candidate span, holders []span, kno
 			known[holder.dataset] = theirs
 		}
 		// A running or repeated job over the earlier block may produce a result with exactly this object's name.
-		if holder.of.precedes(candidate.of) && slices.ContainsFunc(own, theirs.has) {
+		if holder.of.precedes(candidate.of) && slices.ContainsFunc(own, theirs.Has) {
 			return fmt.Sprintf("a compaction job may still produce this object from block %s; run the command again once that block is compacted",
 				holder.of.block.Id), nil
 		}
 		if holder.of.intact() {
-			lacking = slices.DeleteFunc(lacking, theirs.has)
+			lacking = slices.DeleteFunc(lacking, theirs.Has)
 		}
 	}
 	if len(lacking) > 0 {

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/skerrydb/skerry/cmd/internal/migrate/copies"
 	"github.com/skerrydb/skerry/internal/profileids"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/storage/objects"
@@ -21,9 +22,10 @@ type lot struct {
 	// service is one of the lot's services, for messages. profiles is 0 if the profiles were not read.
 	service  datasetKey
 	profiles int
-	// holders have the profiles. keepers are the holders, and the higher-level blocks that have other profiles with the
-	// same series and times, because compaction keeps only one of those. The index needs one keeper of each lot.
+	// holders have the profiles. keepers are the holders, and those similar blocks that may have taken their place. The
+	// index needs one keeper of each lot.
 	holders, keepers []*object
+	similar          []similar
 	// promised is set once the selection has a keeper for the lot, and must not lose it again.
 	promised bool
 }
@@ -79,7 +81,10 @@ func (r *run) findLots(ctx context.Context, all []*object) (compared []*object, 
 	}
 	for _, key := range slices.Sorted(maps.Keys(s.lots)) {
 		lots = append(lots, s.lots[key])
-		s.lots[key].link()
+	}
+	noteDrops(lots)
+	for _, l := range lots {
+		l.link()
 	}
 	return compared, lots, nil
 }
@@ -96,7 +101,7 @@ func (s *sharing) doubts(o *object) bool {
 // loaded is a dataset with its profiles. done marks the profiles that are in a lot.
 type loaded struct {
 	span
-	profiles profiles
+	profiles copies.Profiles
 	done     []bool
 }
 
@@ -146,42 +151,51 @@ func (s *sharing) load(ctx context.Context, d *loaded) (err error) {
 
 // divide puts the profiles of a dataset into lots, and with them all profiles of the same series and time in the open datasets.
 func (s *sharing) divide(d *loaded, open []*loaded) {
-	type copyOf struct {
-		rest uint64
-		in   *object
+	type found struct {
+		copies.Profile
+		in *object
 	}
-	var copies []copyOf
-	l := lot{service: datasetOf(d.of.block, d.dataset), profiles: 1}
+	var all []found
 	for i, p := range d.profiles {
 		if d.done[i] {
 			continue
 		}
-		copies = copies[:0]
+		all = all[:0]
 		for _, other := range open {
-			at, _ := slices.BinarySearchFunc(other.profiles, profile{slot: p.slot}, compareProfiles)
-			for ; at < len(other.profiles) && other.profiles[at].slot == p.slot; at++ {
+			from, to := other.profiles.Around(p)
+			for at := from; at < to; at++ {
 				other.done[at] = true
-				copies = append(copies, copyOf{other.profiles[at].rest, other.of})
+				all = append(all, found{other.profiles[at], other.of})
 			}
 		}
-		var inSlot []*object
-		for _, c := range copies {
-			inSlot = append(inSlot, c.in)
-		}
-		inSlot = slices.Compact(inSlot)
-		slices.SortStableFunc(copies, func(a, b copyOf) int { return cmp.Compare(a.rest, b.rest) })
-		for at, c := range copies {
-			l.holders = append(l.holders, c.in)
-			if at+1 < len(copies) && copies[at+1].rest == c.rest {
+		slices.SortStableFunc(all, func(a, b found) int { return copies.Compare(a.Profile, b.Profile) })
+		l := lot{service: datasetOf(d.of.block, d.dataset), profiles: 1}
+		for at, f := range all {
+			l.holders = append(l.holders, f.in)
+			if at+1 < len(all) && all[at+1].Profile == f.Profile {
 				continue
 			}
 			l.holders = slices.Compact(l.holders)
-			lowest := slices.MinFunc(l.holders, byLevel).level()
-			l.keepers = filter(inSlot, func(o *object) bool { return o.level() > lowest || slices.Contains(l.holders, o) })
+			l.keepers = slices.Clone(l.holders)
+			for _, other := range all {
+				l.noteSimilar(other.in, f.Likeness(other.Profile))
+			}
 			s.note(l)
-			l.holders = nil
+			l.holders, l.similar = nil, nil
 		}
 	}
+}
+
+// noteSimilar notes a block that has a profile with the series and time of the lot's, if a holder may be its source.
+func (l *lot) noteSimilar(in *object, likeness copies.Likeness) {
+	if slices.Contains(l.holders, in) || !slices.ContainsFunc(l.holders, func(o *object) bool { return o.precedes(in) }) {
+		return
+	}
+	at, known := slices.BinarySearchFunc(l.similar, in, func(s similar, o *object) int { return s.in.number - o.number })
+	if !known {
+		l.similar = slices.Insert(l.similar, at, similar{in: in})
+	}
+	l.similar[at].likeness = max(l.similar[at].likeness, likeness)
 }
 
 // note adds profiles to the lot that has the same tenant and blocks.
@@ -192,6 +206,10 @@ func (s *sharing) note(l lot) {
 		for _, o := range blocks {
 			key = binary.AppendUvarint(key, uint64(o.number))
 		}
+	}
+	key = binary.AppendUvarint(key, uint64(len(l.similar)))
+	for _, s := range l.similar {
+		key = append(binary.AppendUvarint(key, uint64(s.in.number)), byte(s.likeness))
 	}
 	key = append(key, l.service.tenant...)
 	s.mu.Lock()
@@ -204,7 +222,8 @@ func (s *sharing) note(l lot) {
 }
 
 // link enters a lot in its blocks, and makes its holders rivals. If two segments hold the lot, a client has sent it twice.
-// Each result is then the rival of only one of them: the oldest that is not older than the result's first source.
+// Each result then has its copy from one of them: the oldest that is not older than the result's first source. Only the
+// holders of the same copy are rivals.
 func (l *lot) link() {
 	for _, o := range l.keepers {
 		o.keeps = append(o.keeps, l)
@@ -214,13 +233,17 @@ func (l *lot) link() {
 	}
 	results := filter(l.holders, func(o *object) bool { return o.level() > 0 })
 	segments := filter(l.holders, func(o *object) bool { return o.level() == 0 })
+	source := func(result *object) int {
+		return max(0, slices.IndexFunc(segments, func(o *object) bool { return o.location.ID.Time() >= result.location.ID.Time() }))
+	}
 	for i, result := range results {
 		for _, other := range results[:i] {
-			oppose(result, other)
+			if source(other) == source(result) {
+				oppose(result, other)
+			}
 		}
 		if len(segments) > 0 {
-			at := slices.IndexFunc(segments, func(o *object) bool { return o.location.ID.Time() >= result.location.ID.Time() })
-			oppose(result, segments[max(at, 0)])
+			oppose(result, segments[source(result)])
 		}
 	}
 }
@@ -256,7 +279,8 @@ func (s *sharing) compareTimes(compared []*object) {
 					continue
 				}
 				oppose(o, result)
-				if !o.unreadable || o.absent || result.absent {
+				// The profiles of a withheld object can be compared later, so times must not settle that it can go.
+				if !o.unreadable || o.withheld != nil || o.absent || result.absent {
 					continue
 				}
 				keepers[part{o, tenant}] = append(keepers[part{o, tenant}], result)

@@ -22,6 +22,8 @@ type object struct {
 	lastUsed time.Time
 	// expired is set if retention has removed the block, and absent if the object does not exist.
 	expired, absent bool
+	// withheld is the error of an object that exists, but that the store does not return.
+	withheld error
 	// removal is set if an operator has removed the block, and deleted if it has only data of a deleted tenant.
 	removal *backup.Removal
 	deleted bool

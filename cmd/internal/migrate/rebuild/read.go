@@ -212,12 +212,14 @@ func (r *run) readFooter(ctx context.Context, o *object) error {
 	case err == nil:
 	case errors.Is(err, objects.ErrNotFound):
 		return report(Gone, err.Error())
-	case !errors.Is(err, blockobject.ErrFooter) && !errors.Is(err, errOtherBlock):
+	case !errors.Is(err, blockobject.ErrFooter) && !errors.Is(err, errOtherBlock) && !errors.Is(err, objects.ErrUnreadable):
 		return err
 	case r.options.Tombstones.blocks[o.location]:
 		return report(Tombstoned, err.Error())
 	case r.removalOf(o) != nil:
-		return report(Excluded, "an operator has removed the block, and its object is damaged")
+		return report(Excluded, "an operator has removed the block, and its object cannot be read")
+	case errors.Is(err, objects.ErrUnreadable):
+		return report(Unreadable, err.Error())
 	default:
 		return report(Damaged, err.Error())
 	}

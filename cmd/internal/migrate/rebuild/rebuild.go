@@ -155,6 +155,8 @@ const (
 
 	// Damaged objects have no footer, or the footer of another block.
 	Damaged Verdict = "damaged"
+	// Unreadable objects exist, but the store does not return them, for example because they are archived.
+	Unreadable Verdict = "unreadable"
 	// Resized objects have a different size than the index records.
 	Resized Verdict = "resized"
 	// Refused objects were rejected by the index.
@@ -212,7 +214,7 @@ func (c Counts) clone() Counts {
 	return c
 }
 
-// Run adds the blocks that the index lacks. It stops at the first error from the bucket or the index. It can safely be run again,
+// Run adds the blocks that the index lacks. It stops at the first error from the index or the whole bucket. It can safely be run again,
 // because indexed blocks are not added twice.
 func Run(ctx context.Context, bucket objects.Bucket, index Index, options Options) (Counts, error) {
 	r, err := newRun(bucket, index, options)

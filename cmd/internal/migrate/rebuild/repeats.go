@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/skerrydb/skerry/cmd/internal/migrate/copies"
 	"github.com/skerrydb/skerry/internal/profileids"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/storage/objects"
@@ -182,7 +183,7 @@ func (c *comparison) parts(ctx context.Context, o *object, datasets []*metastore
 			}
 			larger := map[int]int{}
 			for _, p := range theirs {
-				at, found := slices.BinarySearchFunc(own, p, compareProfiles)
+				at, found := slices.BinarySearchFunc(own, p, copies.Compare)
 				if !found {
 					continue
 				}

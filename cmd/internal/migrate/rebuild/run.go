@@ -42,7 +42,7 @@ func newRun(bucket objects.Bucket, index Index, options Options) (*run, error) {
 		options.Since = time.Time{}
 	}
 	return &run{
-		bucket: bucket, index: index, options: options, pace: newPace(options.Rate),
+		bucket: newProbing(bucket), index: index, options: options, pace: newPace(options.Rate),
 		counts: Counts{Verdicts: map[Verdict]uint64{}},
 	}, nil
 }

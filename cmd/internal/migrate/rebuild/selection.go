@@ -3,6 +3,8 @@ package rebuild
 import (
 	"cmp"
 	"slices"
+
+	"github.com/skerrydb/skerry/cmd/internal/migrate/copies"
 )
 
 // This file selects the blocks that the index is to have: a keeper for each lot, and no two rivals. That is an exact
@@ -58,9 +60,9 @@ func (r *run) needs(l *lot) bool {
 	return ofTenant && l.givenUp() == nil && slices.ContainsFunc(l.holders, r.asked)
 }
 
-// lacking returns those of a block's lots that are needed, and have no chosen keeper.
+// lacking returns those of a block's lots that are needed, and have no chosen keeper, or one that may lack them.
 func (r *run) lacking(o *object) []*lot {
-	return filter(o.holds, func(l *lot) bool { return r.needs(l) && !l.kept() })
+	return filter(o.holds, func(l *lot) bool { return r.needs(l) && (!l.kept() || l.undecided()) })
 }
 
 // selectBlocks sets object.chosen. Without a restore, all blocks of the index stay.
@@ -90,7 +92,7 @@ func (o *object) mayBeChosen() bool { return o.barred == "" && !o.heldBack }
 
 func (r *run) selectKeepers(compared []*object, lots []*lot) {
 	for _, o := range compared {
-		o.chosen = o.busy || o.counts() && r.options.Restored == nil
+		o.chosen = r.mustStay(o)
 		o.blockers = 0
 		o.unwanted = o.removal != nil || slices.ContainsFunc(o.holds, func(l *lot) bool {
 			return l.givenUp() != nil && l.givenUp().precedes(o)
@@ -118,29 +120,68 @@ func (r *run) selectKeepers(compared []*object, lots []*lot) {
 	r.selectOverlapping(lots)
 }
 
-// addsSomething reports whether a block that no lot requires is wanted all the same. It may have a profile that compaction
-// would drop, or only deleted data, which the cluster must see to delete it. The sources of a removed block add nothing.
+// addsSomething reports whether a block that no lot requires is wanted all the same. It may have only deleted data, which
+// the cluster must see to delete it, or profiles that the run does not need. The sources of a removed block add nothing.
 func (o *object) addsSomething() bool {
 	return len(o.holds) == 0 || slices.ContainsFunc(o.holds, func(l *lot) bool {
-		return !slices.ContainsFunc(l.holders, isChosen) && (l.givenUp() == nil || l.givenUp().level() <= o.level())
+		repeated := slices.ContainsFunc(l.similar, func(s similar) bool { return s.in.chosen && s.answer() != copies.No })
+		return !slices.ContainsFunc(l.holders, isChosen) && !repeated && (l.givenUp() == nil || l.givenUp().level() <= o.level())
 	})
 }
 
 // selectOverlapping chooses blocks beside their rivals: if the operator asks for that, or if the index has had both all along.
 func (r *run) selectOverlapping(lots []*lot) {
 	for _, l := range lots {
-		if l.kept() || r.options.Overlapping == SkipOverlapping {
+		if (l.kept() && !l.undecided()) || r.options.Overlapping == SkipOverlapping {
 			continue
 		}
-		for _, o := range slices.SortedFunc(slices.Values(l.holders), byLevel) { // A low level has the least to count twice.
+		for _, o := range slices.SortedFunc(slices.Values(l.holders), r.byDoubling) {
 			stays := o.listed && !slices.ContainsFunc(o.rivals, func(rival *object) bool { return rival.chosen && !rival.listed })
+			if l.undecided() { // Only a block that the backup has beside the similar one is known not to be its source.
+				stays = stays && !slices.ContainsFunc(l.similar, func(s similar) bool { return s.in.chosen && !s.in.listed })
+			}
 			if o.barred == "" && r.asked(o) && (stays || r.options.Overlapping == AddOverlapping) {
+				for _, rival := range r.madeRedundant(o) {
+					rival.chosen = false
+				}
 				o.chosen = true
 				break
 			}
 		}
 	}
 }
+
+// byDoubling orders blocks by how many profiles they would double for each missing one that they would bring.
+func (r *run) byDoubling(a, b *object) int {
+	doubledA, broughtA := r.weigh(a)
+	doubledB, broughtB := r.weigh(b)
+	return cmp.Or(cmp.Compare(doubledA*broughtB, doubledB*broughtA), byLevel(a, b))
+}
+
+func (r *run) weigh(o *object) (doubled, brought int) {
+	redundant := r.madeRedundant(o)
+	stays := func(holder *object) bool { return holder.chosen && !slices.Contains(redundant, holder) }
+	for _, l := range o.holds {
+		if slices.ContainsFunc(l.holders, stays) {
+			doubled += l.profiles
+		} else if !l.kept() {
+			brought += l.profiles
+		}
+	}
+	return doubled, brought
+}
+
+// madeRedundant returns the chosen rivals that can make way for a block, because it has all their profiles.
+func (r *run) madeRedundant(o *object) []*object {
+	return filter(o.rivals, func(rival *object) bool {
+		return rival.chosen && !r.mustStay(rival) && !rival.unreadable &&
+			!slices.ContainsFunc(rival.holds, func(l *lot) bool { return !slices.Contains(l.holders, o) }) &&
+			!slices.ContainsFunc(rival.keeps, func(l *lot) bool { return !slices.Contains(l.keepers, o) })
+	})
+}
+
+// mustStay reports whether the run cannot take a block out of the index.
+func (r *run) mustStay(o *object) bool { return o.busy || (o.counts() && r.options.Restored == nil) }
 
 // eligible returns the keepers that the search may still choose.
 func (l *lot) eligible() []*object {

@@ -2,10 +2,12 @@ package rebuild
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/oklog/ulid/v2"
 
+	"github.com/skerrydb/skerry/cmd/internal/migrate/copies"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/storage/objects"
@@ -82,7 +84,10 @@ func (r *run) ignoreLetters(ctx context.Context, shard uint32, all []*object) er
 	compacted := map[ulid.ULID]bool{}
 	for _, o := range all {
 		settled := len(r.lacking(o)) == 0 || r.options.Overlapping == SkipOverlapping
-		if o.level() == 0 && !o.chosen && settled && r.asked(o) && slices.ContainsFunc(o.rivals, (*object).counts) {
+		inResult := slices.ContainsFunc(o.rivals, (*object).counts) || slices.ContainsFunc(o.holds, func(l *lot) bool {
+			return slices.ContainsFunc(l.similar, func(s similar) bool { return s.in.counts() && s.answer() != copies.No })
+		})
+		if o.level() == 0 && !o.chosen && settled && r.asked(o) && inResult {
 			compacted[o.location.ID] = true
 		}
 	}
@@ -108,6 +113,9 @@ func (r *run) add(ctx context.Context, shard uint32, missing []*object) error {
 			// The footer has the deleted services too, so the index has the block rewritten without them.
 			if o.footer == nil { // The catch-up has removed the block for a result that was then refused.
 				footer, err := blockobject.Read(ctx, r.bucket, o.entry.Name)
+				if errors.Is(err, objects.ErrUnreadable) {
+					footer, err = o.block, nil
+				}
 				if err != nil {
 					return err
 				}
