@@ -2,6 +2,7 @@ package router
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"math"
@@ -203,12 +204,16 @@ func (d *datasetDeletion) countRemaining(ctx context.Context) error {
 	return nil
 }
 
-func (d *datasetDeletion) send(ctx context.Context, dryRun bool) error {
+// send deletes all services, also if the record of one cannot be written. The nodes write it later.
+func (d *datasetDeletion) send(ctx context.Context, dryRun bool) (unrecorded error) {
 	for _, service := range slices.Sorted(maps.Keys(d.services)) {
 		request := &adminv1.DeleteServiceRequest{Tenant: d.request.GetTenant(), Service: service, DryRun: dryRun, Force: true}
-		if _, err := d.router.admin.DeleteService(ctx, request); err != nil {
+		switch _, err := d.router.admin.DeleteService(ctx, request); {
+		case errors.As(err, new(admin.Unrecorded)):
+			unrecorded = err
+		case err != nil:
 			return err
 		}
 	}
-	return nil
+	return unrecorded
 }

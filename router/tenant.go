@@ -21,7 +21,9 @@ import (
 const (
 	// DeletedUntilTrailer is the gRPC trailer in which DeleteTenant returns the time, in UTC, up to which it deleted data.
 	DeletedUntilTrailer = "skerry-deleted-until"
-	deletedUntilFormat  = "2006-01-02T15:04:05.000Z"
+	// UnrecordedTrailer is the trailer in which DeleteTenant says why it has written no record into the bucket.
+	UnrecordedTrailer  = "skerry-unrecorded"
+	deletedUntilFormat = "2006-01-02T15:04:05.000Z"
 )
 
 type tenantService struct {
@@ -95,7 +97,7 @@ func (s *tenantService) GetTenant(ctx context.Context, request *metastorev1.GetT
 // tenant's datasets in segments that arrive later, if the segment's creation time (by its writer's clock) is before the deletion
 // time.
 //
-// After an error the data may be partly deleted, and retrying is safe. Refusals use INVALID_ARGUMENT, the only code that clients do not retry.
+// After an error the data may be partly deleted, and a retry deletes up to its own time. Refusals use INVALID_ARGUMENT, the only code that clients do not retry.
 func (s *tenantService) DeleteTenant(ctx context.Context, request *metastorev1.DeleteTenantRequest) (*metastorev1.DeleteTenantResponse, error) {
 	tenant := request.GetTenantId()
 	switch {
@@ -115,10 +117,14 @@ func (s *tenantService) DeleteTenant(ctx context.Context, request *metastorev1.D
 	if err != nil {
 		return nil, err
 	}
-	if err := s.router.admin.Delete(ctx, &raftlogv1.DeletedService{Tenant: tenant, Until: uint64(now.UnixMilli())}, false); err != nil {
+	unrecorded, err := s.router.admin.Delete(ctx, &raftlogv1.DeletedService{Tenant: tenant, Until: uint64(now.UnixMilli())}, false)
+	if err != nil {
 		return nil, err
 	}
-	// SetTrailer fails only outside a gRPC call, where trailers are not read.
-	_ = grpc.SetTrailer(ctx, metadata.Pairs(DeletedUntilTrailer, now.UTC().Format(deletedUntilFormat)))
+	trailer := metadata.Pairs(DeletedUntilTrailer, now.UTC().Format(deletedUntilFormat))
+	if unrecorded != "" {
+		trailer.Set(UnrecordedTrailer, unrecorded)
+	}
+	_ = grpc.SetTrailer(ctx, trailer) // SetTrailer fails only outside a gRPC call, where trailers are not read.
 	return &metastorev1.DeleteTenantResponse{}, nil
 }

@@ -112,16 +112,19 @@ func (s service) WatchMap(request *nodev1.WatchMapRequest, stream grpc.ServerStr
 }
 
 func (s service) Heartbeat(_ context.Context, request *nodev1.HeartbeatRequest) (*nodev1.HeartbeatResponse, error) {
-	c := s.node.controller.Load()
-	if c == nil {
+	c, keeper := s.node.controller.Load(), s.node.keeper.Load()
+	if c == nil || keeper == nil {
 		return nil, groups.NotLeader(s.node.groups, clusterv1.DirectoryGroup)
 	}
 	if err := c.Hear(request.GetReport()); err != nil {
 		return nil, fault.ToStatus(err, clusterv1.DirectoryGroup)
 	}
 	s.node.bucket.Learn(request.GetReport().GetOwnerMemory())
+	keeper.Hear(request.GetReport())
+	memory := proto.CloneOf(s.node.bucket.State())
+	memory.Standing = keeper.Standing()
 	return &nodev1.HeartbeatResponse{
-		OwnerMemory: s.node.bucket.State(),
+		OwnerMemory: memory,
 		MapVersion:  s.node.cluster.Maps.Version(), Clock: c.Compare(), Silent: c.Silent(), StopObstacle: c.StopObstacle(request.GetReport()),
 	}, nil
 }
@@ -136,8 +139,8 @@ func (s service) ClusterState(ctx context.Context, _ *nodev1.ClusterStateRequest
 }
 
 func (s service) Operate(ctx context.Context, request *nodev1.OperateRequest) (*nodev1.OperateResponse, error) {
-	c := s.node.controller.Load()
-	if c == nil {
+	c, keeper := s.node.controller.Load(), s.node.keeper.Load()
+	if c == nil || keeper == nil {
 		return nil, groups.NotLeader(s.node.groups, clusterv1.DirectoryGroup)
 	}
 	recorder := s.node.features.recorder
@@ -158,12 +161,23 @@ func (s service) Operate(ctx context.Context, request *nodev1.OperateRequest) (*
 		err := recorder.LeaveOut(ctx, id, "by the operator "+request.GetActor())
 		return &nodev1.OperateResponse{Changed: true}, fault.ToStatus(err, clusterv1.DirectoryGroup)
 	}
+	finishes := request.GetAdvanceRestoration().GetState() == clusterv1.Restoration_STATE_DONE
+	if finishes && keeper.Standing().GetOutdated() {
+		return nil, status.Error(codes.FailedPrecondition, "another copy of this cluster has used the bucket last, "+
+			"so the restore cannot end: see skerry doctor")
+	}
 	answer, err := c.Operate(ctx, request)
-	if err == nil && request.GetAdvanceRestoration().GetState() == clusterv1.Restoration_STATE_DONE && !request.GetDryRun() {
+	if err == nil && finishes && !request.GetDryRun() {
 		recorder.Origin(ctx)
 	}
 	if err == nil && request.GetTakeOver() != nil {
-		return s.node.bucket.CompleteTakeOver(ctx, request, answer)
+		if answer, err = s.node.bucket.CompleteTakeOver(ctx, request, answer); err != nil {
+			return nil, err
+		}
+		var steps []string
+		steps, err = keeper.TakeOver(ctx, request.GetDryRun())
+		answer.Steps = append(answer.Steps, steps...)
+		answer.Changed = answer.Changed || (len(steps) > 0 && !request.GetDryRun())
 	}
 	return answer, fault.ToStatus(err, clusterv1.DirectoryGroup)
 }

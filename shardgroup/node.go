@@ -69,6 +69,7 @@ type Node struct {
 	failed chan error
 	// controller is set only while this node leads the directory.
 	controller atomic.Pointer[controller.Controller]
+	keeper     atomic.Pointer[owner.Keeper]
 	disk       *diskGuard
 	bucket     *owner.Bucket
 	callers    *cluster.Callers
@@ -313,8 +314,14 @@ func (n *Node) control(ctx context.Context) {
 		Steps: n.metrics.actions, Moves: n.metrics.moves, Balance: n.metrics.balance, Health: &n.metrics.health,
 		Peers: n.peers, Placement: &n.adaptive, SilentBefore: n.member.Silences(),
 	}, n.log.Named("controller"))
+	keeper := owner.NewKeeper(n.bucket, c)
+	n.keeper.Store(keeper)
+	defer n.keeper.CompareAndSwap(keeper, nil)
 	n.controller.Store(c)
 	defer n.controller.CompareAndSwap(c, nil)
+	var keeping sync.WaitGroup
+	defer keeping.Wait()
+	keeping.Go(func() { keeper.Run(ctx) })
 	c.Run(ctx)
 }
 

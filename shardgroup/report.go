@@ -26,10 +26,11 @@ func (n *Node) report(ctx context.Context) *nodev1.NodeReport {
 		MoveRest:        n.features.Moves.Rest(),
 		Bucket:          n.bucket.Report(),
 		OwnerMemory:     n.bucket.State(), BucketClaimError: n.bucket.ClaimError(), UnindexedObject: n.features.gaps.Gap(),
-		RecordError:  n.features.recorder.Failure(),
+		IndexChanges: n.bucket.Changes(), MarkerError: n.keeper.Load().Failure(),
 		BrokenBlocks: n.features.objects.Broken(),
 		Stalls:       n.stalls(), Adds: adds, SinceAdd: int64(time.Since(lastAdd)),
 	}
+	n.features.recorder.Report(report)
 	if report.Retention != nil {
 		report.Retention.Undeleted = n.features.Deletions.Undeleted()
 	}

@@ -61,6 +61,8 @@ func DescribeRow(path [][]byte, key, value []byte) (keyText, valueText string, k
 		keyText, valueText, err = describeRecord("operation", key, value, &clusterv1.Operation{})
 	case table == "directory" && len(path) == 1 && string(key) == "rebalance":
 		keyText, valueText, err = describeRecord("last", key, value, &clusterv1.Rebalance{})
+	case table == "directory" && len(path) == 1 && string(key) == "markers":
+		keyText, valueText, err = describeRecord("last", key, value, &clusterv1.Markers{})
 	case table == "directory" && len(path) == 1:
 		keyText, valueText, err = describeRecord("cluster", key, value, &clusterv1.Cluster{})
 	case table == "outbox":

@@ -5,6 +5,7 @@ import (
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine"
 )
 
 // safeguards applies valid and invalid changes of data format 6 (backups, recovery, comparisons), and returns the directory's
@@ -103,5 +104,23 @@ func TestAnOpenRestoreRecordsAPause(t *testing.T) {
 			{0, &clusterv1.Restoration{BackupId: "x", State: clusterv1.Restoration_STATE_DONE}, "OK", "v"},
 			{0, pause, "ALREADY", "v"},
 		})
+	}
+}
+
+func TestMarkersAreKeptOutsideTheMap(t *testing.T) {
+	add := func(number, id uint64) *raftlogv1.AddMarker {
+		return &raftlogv1.AddMarker{Marker: &clusterv1.Marker{Number: number, Id: id}}
+	}
+	wantStatus(t, newDirectoryWith(t, clusterv1.EleventhFormat).change(1, add(1, 1)), raftlogv1.Result_STATUS_CONFLICT)
+	d := newDirectory(t)
+	wantStatus(t, d.change(1, add(1, 0)), raftlogv1.Result_STATUS_INVALID)
+	for n := range uint64(20) {
+		wantStatus(t, d.change(byte(2+n), add(1+n, 101+n)), raftlogv1.Result_STATUS_OK)
+	}
+	wantStatus(t, d.change(30, add(20, 120)), raftlogv1.Result_STATUS_ALREADY)
+	wantStatus(t, d.change(31, add(19, 7)), raftlogv1.Result_STATUS_CONFLICT)
+	markers := d.lookup(statemachine.ReadMarkers{}).(*clusterv1.Markers)
+	if len(markers.GetMarkers()) != 8 || markers.Newest().GetId() != 120 || d.directory().Map.GetCluster().GetMapVersion() != 1 {
+		t.Errorf("the markers are %v, and the cluster is %v", markers, d.directory().Map.GetCluster())
 	}
 }

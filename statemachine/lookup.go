@@ -196,6 +196,11 @@ type ReadMap struct{}
 
 func (ReadMap) read(v *view) (any, error) { return directory.Load(v.tx) }
 
+// ReadMarkers returns the directory's *clusterv1.Markers, nil before the first marker.
+type ReadMarkers struct{}
+
+func (ReadMarkers) read(v *view) (any, error) { return directory.LoadMarkers(v.tx) }
+
 // ReadDirectory returns a Directory.
 type ReadDirectory struct{}
 

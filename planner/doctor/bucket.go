@@ -3,6 +3,8 @@ package doctor
 import (
 	"fmt"
 	"time"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
 // bucket reports nodes that have suspended deletions because the bucket's owner record (skerry-owner.json) does not allow this cluster to delete.
@@ -26,6 +28,7 @@ func (d *diagnosis) bucket() {
 			mirrored.add(n.ID, "skerry mirror has reserved the bucket for Pyroscope's metastore since "+since)
 		case report.GetOwner() != "":
 			owned.add(n.ID, fmt.Sprintf("cluster %s has owned the bucket since %s", report.GetOwner(), since))
+		case report.GetOutdated(): // See outdated.
 		case report.GetMissing():
 			missing.add(n.ID, "the bucket's owner record, skerry-owner.json, is missing, so another cluster may own the bucket")
 		default:
@@ -61,10 +64,10 @@ func (d *diagnosis) bucket() {
 	}
 }
 
-// claims reports that the record of the bucket's owner or of a deletion cannot be written, or that
+// claims reports that the bucket's owner record or the cluster's marker cannot be written, or that
 // the cluster has taken over a bucket with blocks that its index lacks.
 func (d *diagnosis) claims() {
-	var failing, unrecorded alike
+	var failing alike
 	for _, n := range d.Nodes {
 		if !n.Alive {
 			continue
@@ -72,8 +75,10 @@ func (d *diagnosis) claims() {
 		if why := n.Report.GetBucketClaimError(); why != "" {
 			failing.add(n.ID, "the bucket's owner record, skerry-owner.json, cannot be written: "+why)
 		}
-		if why := n.Report.GetRecordError(); why != "" {
-			unrecorded.add(n.ID, "the record of a deletion cannot be written into the bucket: "+why)
+		if why := n.Report.GetMarkerError(); why != "" {
+			d.find(warning, "bucket-claim-fails", "cluster", "the cluster's marker, skerry-marker-*.json, cannot be written: "+why,
+				"a rollback of the disks to this time would go unnoticed, and so would a second copy of the cluster",
+				"let the nodes write the objects skerry-*; run skerry check bucket with the node's settings")
 		}
 		if object := n.Report.GetUnindexedObject(); object != "" {
 			d.find(warning, "bucket-not-indexed", "cluster", "this cluster has taken over a bucket with blocks that its index lacks, such as "+object,
@@ -86,11 +91,38 @@ func (d *diagnosis) claims() {
 		d.find(warning, "bucket-claim-fails", same.subject(), same.text, "without the record, a second cluster on this bucket may delete objects too",
 			"run skerry check bucket with the node's settings; to write the record without a condition: skerry dlq take-over")
 	}
-	for _, same := range unrecorded.all {
-		d.find(warning, "deletion-not-recorded", same.subject(), same.text,
-			"a restore would bring the deleted data back, and the groups that know the deletion have no objects deleted",
-			"let the nodes write the objects skerry-record-*; run skerry check bucket with the node's settings")
+}
+
+// outdated reports a cluster that is behind its bucket. It returns false if the cluster is not.
+func (d *diagnosis) outdated() bool {
+	cluster := d.picture.Map.GetCluster()
+	r := cluster.GetRestoration()
+	behind, copyRuns := r.Open() && r.GetOutdated(), false
+	for _, n := range d.Nodes {
+		if n.Alive {
+			behind = behind || n.Report.GetBucket().GetOutdated()
+			copyRuns = copyRuns || n.Report.GetBucket().GetCopyRuns()
+		}
 	}
+	if !behind || r.Loading() {
+		return false
+	}
+	cause := "the index is behind its bucket: the disks were rolled back to a snapshot, or are a copy"
+	if r.Open() {
+		cause += "; they have all changes until " + time.Unix(0, r.GetTakenAt()).UTC().Format(time.RFC3339)
+	}
+	remedy := "skerry rebuild, with the nodes' -storage settings"
+	if !cluster.Supports(clusterv1.FeatureMarkers) {
+		remedy = "skerry upgrade finalize, and then " + remedy
+	}
+	remedy = "nothing if this is a test copy; otherwise restart the routers, and run " + remedy
+	if copyRuns {
+		cause = "another copy of this cluster runs, and uses the bucket"
+		remedy = "nothing if this is a test copy; if it is to replace the other one, stop that, and run skerry rebuild"
+	}
+	d.find(critical, "rebuild-needed", "cluster", cause, "results are incomplete: newer blocks are missing, and deleted data "+
+		"may be back; compaction, deletions and dead letters wait", remedy)
+	return true
 }
 
 // mirrored reports whether any live node has found the bucket reserved by the command `skerry mirror`.

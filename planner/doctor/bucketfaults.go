@@ -20,6 +20,7 @@ var bucketFindings = []struct {
 	{cause: "clock", Code: "bucket-clock"},
 	{cause: "region", Code: "bucket-region"},
 	{cause: "missing", Code: "bucket-missing"},
+	{cause: "full", Code: "bucket-full"},
 	{cause: "throttled", Code: "bucket-throttled"},
 	{cause: "slow", Code: "bucket-slow"},
 	{cause: "failing", Code: "bucket-failing"},
@@ -41,10 +42,13 @@ func (d *review) examineBucket(nodes []*adminv1.NodeDLQ) {
 		if len(ids) > 1 {
 			subject = fmt.Sprintf("%s and %s", subject, count(len(ids)-1, "other"))
 		}
+		consequence := "if Pyroscope has the same trouble with the bucket, profiles of all tenants are not stored or not read; " +
+			"the index still works, but dead letters, deletions and placement rules wait"
+		if kind.cause == "full" {
+			consequence = "new profiles of all tenants are not stored, and compaction fails; queries and deletions still work"
+		}
 		d.find(&nodev1.Finding{
-			Severity: warning, Code: kind.Code, Subject: subject, Cause: fault.Text,
-			Consequence: "if Pyroscope has the same trouble with the bucket, profiles of all tenants are not stored or not read; " +
-				"the index still works, but dead letters, deletions and placement rules wait",
+			Severity: warning, Code: kind.Code, Subject: subject, Cause: fault.Text, Consequence: consequence,
 			Command: fault.Remedy + "; to try each operation: skerry check bucket",
 		})
 	}

@@ -36,6 +36,7 @@ func Diagnose(p placement.Picture, operations []*clusterv1.Operation, c placemen
 	d.openPorts()
 	d.bucket()
 	d.claims()
+	d.records()
 	d.brokenBlocks()
 	d.stalls()
 	d.adds()

@@ -11,7 +11,7 @@ import (
 // urgent lists the findings that stop a duty, each before those that may follow from it. They come before the other
 // findings of their severity, because a warning that has stood for weeks must not hide them.
 var urgent = strings.Fields(`calls-failing
-	bucket-denied bucket-credentials bucket-clock bucket-region bucket-missing bucket-throttled bucket-slow bucket-failing
+	bucket-denied bucket-credentials bucket-clock bucket-region bucket-missing bucket-full bucket-throttled bucket-slow bucket-failing
 	bucket-mirrored bucket-not-owned bucket-owner-missing bucket-owner-unknown deletion-not-recorded dead-letters-unseen
 	other-metastore adds-stopped dead-letters-late
 	compaction-paused outbox-full transfers-late compaction-stalled compaction-late deletion-stalled`)

@@ -20,7 +20,7 @@ func (d *diagnosis) backups() {
 	}
 	const consequence = "if disks are lost, a rebuild must read more objects, and tenant deletions made since the last backup are lost"
 	if cluster.MayBeCopy() {
-		d.find(info, "backup-waits", "cluster", "this cluster was restored from a backup, and may be a test copy of a cluster that still uses "+place,
+		d.find(info, "backup-waits", "cluster", "this cluster was restored from a backup or a snapshot, and may be a test copy of a cluster that still uses "+place,
 			"no scheduled backups are made", "nothing: scheduled backups start once the index has caught up with the bucket")
 		return
 	}
@@ -60,6 +60,7 @@ func (d *diagnosis) backupFolders() {
 
 func (d *diagnosis) restoration() {
 	switch r := d.picture.Map.GetCluster().GetRestoration(); {
+	case d.outdated():
 	case r.Loading():
 		d.find(critical, "restore-unfinished", nodev1.GroupNames(r.GetGroupIds()),
 			fmt.Sprintf("backup %s from %s is not loaded completely", r.GetBackupId(), r.GetPlace()),

@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
-	"syscall"
 
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/storage/objects"
@@ -16,12 +14,9 @@ import (
 // the start of a recorded error.
 var ErrFull = errors.New(nodev1.PlaceFullText)
 
-// fullText matches the out-of-space errors of object stores, which have no status or error code in common.
-var fullText = regexp.MustCompile(`(?i)quota ?exceeded|exceeds quota|storage ?full|insufficient ?storage|minimum free (drive|disk)|status 507`)
-
 // markFull wraps err in ErrFull if err means that the destination is out of space. It returns other errors, and nil, unchanged.
 func markFull(err error) error {
-	if err != nil && (errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || fullText.MatchString(err.Error())) {
+	if err != nil && objects.CauseOf(err) == objects.CauseFull {
 		return fmt.Errorf("%w: %w", ErrFull, err)
 	}
 	return err

@@ -221,3 +221,6 @@ func (b Backup) Verify(ctx context.Context, progress Progress) error {
 		return nil
 	})
 }
+
+// IDAt returns the id of a backup that was made at the given time.
+func IDAt(made time.Time) string { return made.UTC().Format(idLayout) }

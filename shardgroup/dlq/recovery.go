@@ -174,9 +174,17 @@ func (r *Recovery) Run(ctx context.Context) {
 	timer := time.NewTimer(r.options.Interval)
 	defer timer.Stop()
 	for {
+		var again <-chan time.Time
+		if r.leftAlone() { // A node that has just started must not wait a whole interval for its first sweep.
+			again = time.After(time.Second)
+		}
 		select {
 		case <-ctx.Done():
 			return
+		case <-again:
+			if r.leftAlone() {
+				continue
+			}
 		case <-timer.C:
 			for _, l := range r.all() {
 				l.interval()

@@ -47,6 +47,8 @@ type change struct {
 type step struct {
 	refusal *raftlogv1.Result
 	apply   func() error
+	// keepsMap is set if apply changes nothing that is part of the map.
+	keepsMap bool
 }
 
 func refuse(format string, args ...any) (step, error) {
@@ -109,12 +111,18 @@ func (c *change) take(s step) (*raftlogv1.Result, error) {
 	if err := s.apply(); err != nil {
 		return nil, err
 	}
+	if s.keepsMap {
+		return results.OK(), nil
+	}
 	c.cluster.MapVersion++
 	return results.OK(), c.w.PutCluster(c.cluster)
 }
 
 func (c *change) decide() (step, error) {
 	if r := c.cluster.GetRestoration(); r.Open() && c.changesRanges() {
+		if r.GetOutdated() {
+			return refuse("the index is behind its bucket: ranges cannot change until it has caught up; see skerry doctor")
+		}
 		return refuse("groups are being restored from backup %s: ranges cannot change until skerry rebuild has finished the restore; see skerry doctor",
 			r.GetBackupId())
 	}
@@ -173,6 +181,10 @@ func (c *change) decide() (step, error) {
 		return c.of(clusterv1.FeatureComparisons, func() (step, error) { return c.askComparisons(change.AskComparisons) })
 	case *raftlogv1.DirectoryChange_RecordComparison:
 		return c.of(clusterv1.FeatureComparisons, func() (step, error) { return c.recordComparison(change.RecordComparison) })
+	case *raftlogv1.DirectoryChange_AddMarker:
+		return c.of(clusterv1.FeatureMarkers, func() (step, error) { return c.addMarker(change.AddMarker) })
+	case *raftlogv1.DirectoryChange_DeclareOutdated:
+		return c.of(clusterv1.FeatureMarkers, func() (step, error) { return c.declareOutdated(change.DeclareOutdated) })
 	}
 	return badChange("the directory change is empty, or unknown to this release")
 }

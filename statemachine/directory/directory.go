@@ -1,7 +1,7 @@
 // Package directory stores the cluster's own records: the cluster, its nodes, its groups, the ranges that place tenants and
 // streams, and the operations that change ranges. It also has the rules by which commands change these records.
 //
-// Layout: the root bucket "directory" has the keys "cluster" and "rebalance", and the buckets "nodes" (by node id), "groups",
+// Layout: the root bucket "directory" has the keys "cluster", "rebalance" and "markers", and the buckets "nodes" (by node id), "groups",
 // "ranges" and "operations" (by id, 8 bytes, big endian). Values are cluster.v1 messages.
 //
 // Only the Skerry server needs this package. Names that a release has exported stay, so that existing programs still compile.

@@ -29,7 +29,7 @@ func (i *clusterIndex) Forget(ctx context.Context, tenant string, shard uint32, 
 // afterRestore checks whether the cluster has an unfinished restore. If so, it configures the rebuild to catch up with the bucket,
 // and returns the cluster's record of the restore.
 func (i *clusterIndex) afterRestore(ctx context.Context, bucket objects.Bucket, options *rebuild.Options, dropAbsent bool) (*clusterv1.Restoration, error) {
-	m, err := i.operator.Map(ctx)
+	m, err := i.operator.judgedMap(ctx)
 	if noOperatorAccess(err) {
 		err = i.checkNoRestore(ctx, err)
 	} else {
@@ -54,7 +54,7 @@ func (i *clusterIndex) afterRestore(ctx context.Context, bucket objects.Bucket, 
 	case options.Tenant != "" || options.Doubtful:
 		return nil, usagef("the cluster was just restored: run the first rebuild without -tenant and -doubtful")
 	}
-	i.recoversGroups = r.GetClusterId() == m.GetCluster().GetClusterId()
+	i.recoversGroups = r.GetClusterId() == m.GetCluster().GetClusterId() && !r.GetOutdated()
 	if err := i.decisions.checkRecords(ctx, bucket, r); err != nil {
 		return nil, err
 	}
@@ -106,9 +106,9 @@ func (i *clusterIndex) rebuild(ctx context.Context, bucket objects.Bucket, optio
 // checkWhole fails if the index has not caught up with the bucket after a restore. Until then the index does not show which objects are
 // needed. It also makes the scan stop if a recovery begins later.
 func (i *clusterIndex) checkWhole(ctx context.Context, options *rebuild.Options) error {
-	m, err := i.operator.Map(ctx)
+	m, err := i.operator.judgedMap(ctx)
 	if err == nil && m.GetCluster().GetRestoration().Open() {
-		return errors.New("the cluster was restored, and has not caught up with the bucket: run skerry rebuild first")
+		return errors.New("the cluster was restored or rolled back, and has not caught up with the bucket: run skerry rebuild first")
 	}
 	options.MayChange = i.unchanged(m)
 	return err

@@ -20,6 +20,8 @@ type CheckOptions struct{ Repair, DropAbsent, Leftovers, DeleteLeftovers, DryRun
 var remedies = map[rebuild.Verdict]string{
 	rebuild.Missing: "add the blocks: skerry rebuild; but the writer of an upload that timed out may have sent the profiles again",
 	rebuild.Damaged: "the index does not list the object: replace it with a good copy and run skerry rebuild, or delete it from the bucket",
+	rebuild.Unreadable: "see WHY; make the object readable, for example by restoring it from its archive, and run skerry rebuild; " +
+		"or delete it if the index does not list it and its data is not needed",
 	rebuild.Resized: "put a good copy back, or remove the block: skerry block remove -delete-object -dry-run OBJECT",
 	rebuild.Absent:  "put a copy back, or remove the blocks: skerry check objects -drop-absent -dry-run",
 	rebuild.Doubled: "remove the blocks: skerry check objects -repair -dry-run",
@@ -86,7 +88,10 @@ func (c *Client) CheckObjects(ctx context.Context, s Scan, o CheckOptions) (*Sca
 				return err
 			}
 		}
-		problems := []rebuild.Verdict{rebuild.Missing, rebuild.Damaged, rebuild.Resized, rebuild.Absent, rebuild.Doubled, rebuild.Overlapping, rebuild.Quarantined}
+		problems := []rebuild.Verdict{
+			rebuild.Missing, rebuild.Damaged, rebuild.Unreadable, rebuild.Resized, rebuild.Absent, rebuild.Doubled,
+			rebuild.Overlapping, rebuild.Quarantined,
+		}
 		if o.Leftovers && report.Leftovers.Tombstoned < report.Leftovers.Objects {
 			problems = append(problems, rebuild.Superfluous)
 		}

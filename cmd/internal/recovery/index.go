@@ -42,6 +42,8 @@ type clusterIndex struct {
 	segments map[string][]*metastorev1.BlockMeta
 	// recoversGroups is true while the index catches up after skerry recover GROUP.
 	recoversGroups bool
+	// unrecorded is set once the operator was told that removals get no record.
+	unrecorded bool
 	// importRefused is the error of an import if the admin API is missing or denied. Once it is set, blocks are added with AddBlock.
 	importRefused error
 }
@@ -106,6 +108,7 @@ func (i *clusterIndex) Remove(ctx context.Context, shard uint32, block rebuild.R
 		Blocks: &raftlogv1.RemoveBlocks{Tenant: block.Tenant, Shard: shard, Blocks: []string{block.ID}},
 		Cause:  nodev1.RemovalCause_REMOVAL_CAUSE_DUPLICATE,
 	})
+	i.warnUnrecorded(answer)
 	return len(answer.GetOutcome().GetRemoved()) > 0, err
 }
 

@@ -47,7 +47,8 @@ func (c *Client) FinishRestore(ctx context.Context) (outcome string, err error) 
 	err = c.operating(ctx, func(o operator, m *clusterv1.RangeMap) error {
 		outcome, err = o.Finish(ctx, m.GetCluster().GetRestoration())
 		if err == nil && m.GetCluster().GetRestoration().Open() {
-			c.Progress.Warn("note: deletions since the backup were not applied, because only a catch-up does that")
+			c.Progress.Warn("note: deletions since the backup were not applied, because only a catch-up does that; " +
+				"skerry doctor names them once the cluster owns the bucket")
 			c.Progress.Warn("note: if this cluster takes the place of the old one, make it the owner of the bucket: skerry dlq take-over")
 		}
 		return err
@@ -59,6 +60,23 @@ func (c *Client) FinishRestore(ctx context.Context) (outcome string, err error) 
 func (o operator) Map(ctx context.Context) (*clusterv1.RangeMap, error) {
 	answer, err := call(ctx, o.Client, o.Admin.ClusterState, &adminv1.ClusterStateRequest{})
 	return answer.GetState().GetMap(), err
+}
+
+// judgedMap is like Map, but fails if the cluster is behind its bucket and the map does not say so yet.
+func (o operator) judgedMap(ctx context.Context) (*clusterv1.RangeMap, error) {
+	answer, err := call(ctx, o.Client, o.Admin.ClusterState, &adminv1.ClusterStateRequest{})
+	m := answer.GetState().GetMap()
+	if !m.GetCluster().GetRestoration().Open() && anyNodeSees(answer, (*nodev1.BucketReport).GetOutdated) {
+		return nil, errors.New("the index is behind its bucket, but cannot catch up yet: see skerry doctor")
+	}
+	return m, err
+}
+
+// anyNodeSees reports whether a live node reports something about its bucket.
+func anyNodeSees(state *adminv1.ClusterStateResponse, what func(*nodev1.BucketReport) bool) bool {
+	return slices.ContainsFunc(state.GetState().GetNodes(), func(n *nodev1.NodeLiveness) bool {
+		return n.GetAlive() && what(n.GetReport().GetBucket())
+	})
 }
 
 // Operate requests a change, with the caller as the actor.

@@ -7,13 +7,16 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	"github.com/skerrydb/skerry/internal/shell"
+	"github.com/skerrydb/skerry/planner/doctor"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/backup"
 	"github.com/skerrydb/skerry/storage/objects"
 )
@@ -80,11 +83,17 @@ func (d Decisions) checkRecords(ctx context.Context, bucket objects.Bucket, from
 	made, _ := time.Parse("20060102T150405.000Z", from.GetBackupId()) // An id is the time at which its backup was made.
 	newestFirst := func(a, b backup.Record) int { return b.Written.Compare(a.Written) }
 	for _, r := range slices.SortedFunc(maps.Values(all), newestFirst) {
-		if r.Restore == nil || r.Cluster == from.GetClusterId() || r.Restore.Backup >= from.GetBackupId() || !made.Before(r.Written) {
+		if r.Restore == nil || r.Restore.Backup >= from.GetBackupId() || !made.Before(r.Written) {
 			continue
 		}
 		event, fitting := "an index was rebuilt from the bucket", ""
-		if r.Restore.Backup != "" {
+		switch {
+		case r.Restore.Outdated:
+			event = "the cluster went on from an older snapshot of its disks, of " + r.Restore.Backup + ","
+			fitting = "an older backup than that snapshot, or a newer one than " + r.Written.Format(time.RFC3339) + ", which is "
+		case r.Cluster == from.GetClusterId():
+			continue
+		case r.Restore.Backup != "":
 			event = "the older backup " + r.Restore.Backup + " was restored"
 			fitting = fmt.Sprintf("%q again, or ", r.Restore.Place+"/"+r.Restore.Backup)
 		}
@@ -124,9 +133,9 @@ func (i *clusterIndex) applyRecords(ctx context.Context, bucket objects.Bucket, 
 	}
 	maps.DeleteFunc(leave, wasLeftOut)
 	m, err := i.operator.Map(ctx)
-	if noOperatorAccess(err) && len(leave) == 0 {
-		report.Warnings = append(report.Warnings, "the bucket's records of deletions are not applied, because that needs Skerry's admin API")
-		return nil
+	maps.DeleteFunc(apply, func(_ string, r backup.Record) bool { return r.Deletion == nil })
+	if noOperatorAccess(err) {
+		return withoutAdmin(apply, leave, report, err)
 	}
 	if err != nil {
 		return err
@@ -134,12 +143,25 @@ func (i *clusterIndex) applyRecords(ctx context.Context, bucket objects.Bucket, 
 	if err := i.leaveOut(ctx, bucket, m.GetCluster(), leave, options); err != nil {
 		return err
 	}
-	maps.DeleteFunc(apply, func(_ string, r backup.Record) bool { return r.Deletion == nil })
 	oldestFirst := func(a, b backup.Record) int { return cmp.Compare(a.Deletion.Until, b.Deletion.Until) }
 	for _, record := range slices.SortedFunc(maps.Values(apply), oldestFirst) {
 		if err := i.applyDeletion(ctx, m.GetCluster(), record, options, report); err != nil {
 			return fmt.Errorf("the deletion of %s cannot be applied: %w", record.Deletion, err)
 		}
+	}
+	return nil
+}
+
+// withoutAdmin fails if there are deletions to apply, because only the admin API can do that (invariant
+// only-operators-leave-deletions-out).
+func withoutAdmin(deletions, leave backup.Records, report *ScanReport, noAccess error) error {
+	if len(deletions) > 0 {
+		return fmt.Errorf("the bucket has records of deletions, and applying them needs Skerry's admin API and the role operate; "+
+			"nothing was changed: %w; give -admin-addr; or, to let the deleted data come back, add -leave-out %s",
+			noAccess, strings.Join(slices.Sorted(maps.Keys(deletions)), " -leave-out "))
+	}
+	if len(leave) > 0 {
+		report.Warnings = append(report.Warnings, "-leave-out holds only for this run, because marking a record needs Skerry's admin API")
 	}
 	return nil
 }
@@ -184,16 +206,16 @@ func (i *clusterIndex) applyDeletion(ctx context.Context, c *clusterv1.Cluster, 
 		foreign := !known && record.Cluster != c.GetClusterId() && (options.Restored == nil || !record.IsOf(c))
 		// A new cluster may have got a segment from before the cutoff, through a dead letter. That is no contradiction.
 		block, err := i.contradiction(ctx, d, foreign, foreign && options.Restored != nil)
+		deleteIt := doctor.DeleteUntil(&raftlogv1.DeletedService{Tenant: d.Tenant, Service: d.Service, Until: d.Until})
 		switch {
 		case err != nil:
 			return err
 		case block != "" && foreign && options.Restored == nil:
 			return fmt.Errorf("this index has gone on without it, and lists %s; to keep such data, run %s; "+
-				"if it must go, use skerry block remove or skerry tenants delete, and repeat this command",
-				block, shell.Command("rebuild -leave-out ?", record.ID()))
+				"if it must go, run %s, and repeat this command", block, shell.Command("rebuild -leave-out ?", record.ID()), deleteIt)
 		case block != "":
 			report.Warnings = append(report.Warnings, fmt.Sprintf("%s, of %s, is not applied: this index has gone on without it, "+
-				"as %s shows; if the data must go, delete it with skerry tenants delete", record.ID(), d, block))
+				"as %s shows; if the data must go, run %s", record.ID(), d, block, deleteIt))
 			return nil
 		}
 	}

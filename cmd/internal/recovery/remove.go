@@ -124,6 +124,8 @@ func (r *Removal) examine(ctx context.Context, bucket objects.Bucket) error {
 	switch {
 	case errors.Is(err, objects.ErrNotFound), errors.Is(err, objects.ErrName):
 		r.State, r.Rebuild = "absent", "no: the bucket does not have the object"
+	case errors.Is(err, objects.ErrUnreadable):
+		r.State, r.Rebuild = "unreadable: "+err.Error(), "only with -leave-out, or if the nodes have no bucket"
 	case errors.Is(err, blockobject.ErrFooter):
 		r.State, r.Rebuild = size+", damaged footer", "no: the footer is damaged"
 	default:
@@ -147,6 +149,10 @@ func (i *clusterIndex) takeOut(ctx context.Context, all []*Removal, deleteObject
 		if err != nil {
 			return err
 		}
+		if why := answer.GetUnrecorded(); why != "" && !deleteObjects {
+			r.Rebuild = "yes, while the object exists: the removal is not recorded, because " + why
+		}
+		i.warnUnrecorded(answer)
 		r.Removed = len(answer.GetOutcome().GetRemoved()) > 0
 		if !r.Removed {
 			stayed = append(stayed, r.Object)
@@ -157,6 +163,15 @@ func (i *clusterIndex) takeOut(ctx context.Context, all []*Removal, deleteObject
 			"repeat the command for them in a minute or two; see: skerry compaction jobs", len(stayed), len(all), stayed[0])
 	}
 	return nil
+}
+
+// warnUnrecorded says once if removals get no record.
+func (i *clusterIndex) warnUnrecorded(response *adminv1.RemoveBlocksResponse) {
+	if why := response.GetUnrecorded(); why != "" && !i.unrecorded {
+		i.unrecorded = true
+		i.client.Progress.Warn("note: removals are not recorded in the bucket, because " + why +
+			", so a restore or rebuild may add the blocks again")
+	}
 }
 
 // census counts the indexed blocks that a check has examined, and those without an object, by folder: segments/, blocks/ and each shard below them.

@@ -12,9 +12,11 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/backup"
 	"github.com/skerrydb/skerry/storage/objects"
 )
@@ -83,11 +85,15 @@ func (i *clusterIndex) takeOver(ctx context.Context, bucket objects.Bucket, reas
 	if err != nil {
 		return err
 	}
-	m, err := i.operator.Map(ctx)
+	state, err := call(ctx, i.operator.Client, i.operator.Admin.ClusterState, &adminv1.ClusterStateRequest{})
 	if err != nil {
 		return err
 	}
-	if id := m.GetCluster().GetClusterId(); record.ClusterID != id && slices.Contains(record.Predecessors, id) {
+	if anyNodeSees(state, (*nodev1.BucketReport).GetCopyRuns) {
+		return errors.New("another copy of this cluster has used the bucket in the last minute; nothing was changed: " +
+			"send the command to that copy, or stop it for good, and repeat the command a minute later")
+	}
+	if id := state.GetState().GetMap().GetCluster().GetClusterId(); record.ClusterID != id && slices.Contains(record.Predecessors, id) {
 		return fmt.Errorf("cluster %.64q has superseded this cluster, %s: send the command to that cluster; "+
 			"if it is stopped permanently, first run: skerry dlq take-over", record.ClusterID, id)
 	}

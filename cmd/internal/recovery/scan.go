@@ -148,11 +148,12 @@ func (r *ScanReport) advise(problems []rebuild.Verdict, remedies map[rebuild.Ver
 
 // rebuildRemedies has the advice for the verdicts that make a rebuild or a catch-up fail.
 var rebuildRemedies = map[rebuild.Verdict]string{
-	rebuild.Overlapping: "if the lacking profiles were deleted, lost or have expired, repeat the command with -overlapping skip; " +
+	rebuild.Overlapping: "if the lacking profiles were deleted, lost, repeated or have expired, repeat the command with -overlapping skip; " +
 		"to keep them, and have the shared ones count twice, with -overlapping add",
-	rebuild.Refused: "see WHY; to go on without the block, move its object out of the bucket, and repeat the command",
-	rebuild.Damaged: remedies[rebuild.Damaged],
-	rebuild.Resized: remedies[rebuild.Resized],
+	rebuild.Refused:    "see WHY; to go on without the block, move its object out of the bucket, and repeat the command",
+	rebuild.Damaged:    remedies[rebuild.Damaged],
+	rebuild.Unreadable: remedies[rebuild.Unreadable],
+	rebuild.Resized:    remedies[rebuild.Resized],
 }
 
 // RebuildOptions configure Rebuild. See rebuild.Options and rebuild.Restored.
@@ -226,7 +227,7 @@ func (i *clusterIndex) neverMerged(ctx context.Context) bool {
 // notRebuilt returns the verdicts that make a rebuild fail. After the recovery of a group, the verdict "quarantined" is not among
 // them: the recovery deliberately skips a block if adding that block is what stopped the group.
 func (i *clusterIndex) notRebuilt() []rebuild.Verdict {
-	verdicts := []rebuild.Verdict{rebuild.Refused, rebuild.Damaged, rebuild.Resized}
+	verdicts := []rebuild.Verdict{rebuild.Refused, rebuild.Damaged, rebuild.Unreadable, rebuild.Resized}
 	if i.decisions.Overlapping == rebuild.Undecided {
 		verdicts = append(verdicts, rebuild.Overlapping)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/skerrydb/skerry/planner/placement"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
 // Now is the current time in every drawing.
@@ -180,6 +181,16 @@ func (d *Drawing) node(id string, words []string) error {
 			view.Report.BucketClaimError = value
 		case "record":
 			view.Report.RecordError = value
+		case "no_room": // with record
+			view.Report.RecordLacksRoom = true
+		case "records":
+			view.Report.RecordsError = value
+		case "unapplied":
+			view.Report.UnappliedDeletions = map[string]*raftlogv1.DeletedService{"deletion-1": {Tenant: value, Until: 1000}}
+		case "marker":
+			view.Report.MarkerError = value
+		case "outdated":
+			view.Report.Bucket = &nodev1.BucketReport{Outdated: true, CopyRuns: value == "copy"}
 		case "unindexed":
 			view.Report.UnindexedObject = value
 		case "absent", "resized", "fails_compaction":

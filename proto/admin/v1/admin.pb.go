@@ -665,8 +665,10 @@ func (x *RemoveBlocksRequest) GetCause() v11.RemovalCause {
 }
 
 type RemoveBlocksResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Outcome       *v13.RemovalOutcome    `protobuf:"bytes,1,opt,name=outcome,proto3" json:"outcome,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Outcome *v13.RemovalOutcome    `protobuf:"bytes,1,opt,name=outcome,proto3" json:"outcome,omitempty"`
+	// Why no record of the removal was written into the bucket, although the request has a cause.
+	Unrecorded    string `protobuf:"bytes,2,opt,name=unrecorded,proto3" json:"unrecorded,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -706,6 +708,13 @@ func (x *RemoveBlocksResponse) GetOutcome() *v13.RemovalOutcome {
 		return x.Outcome
 	}
 	return nil
+}
+
+func (x *RemoveBlocksResponse) GetUnrecorded() string {
+	if x != nil {
+		return x.Unrecorded
+	}
+	return ""
 }
 
 type CompactionStatusRequest struct {
@@ -2962,9 +2971,12 @@ const file_admin_v1_admin_proto_rawDesc = "" +
 	"\boutcomes\x18\x01 \x03(\x0e2 .skerry.raftlog.v1.ImportOutcomeR\boutcomes\"\x82\x01\n" +
 	"\x13RemoveBlocksRequest\x127\n" +
 	"\x06blocks\x18\x01 \x01(\v2\x1f.skerry.raftlog.v1.RemoveBlocksR\x06blocks\x122\n" +
-	"\x05cause\x18\x02 \x01(\x0e2\x1c.skerry.node.v1.RemovalCauseR\x05cause\"S\n" +
+	"\x05cause\x18\x02 \x01(\x0e2\x1c.skerry.node.v1.RemovalCauseR\x05cause\"s\n" +
 	"\x14RemoveBlocksResponse\x12;\n" +
-	"\aoutcome\x18\x01 \x01(\v2!.skerry.raftlog.v1.RemovalOutcomeR\aoutcome\"L\n" +
+	"\aoutcome\x18\x01 \x01(\v2!.skerry.raftlog.v1.RemovalOutcomeR\aoutcome\x12\x1e\n" +
+	"\n" +
+	"unrecorded\x18\x02 \x01(\tR\n" +
+	"unrecorded\"L\n" +
 	"\x17CompactionStatusRequest\x12\x1b\n" +
 	"\tgroup_ids\x18\x01 \x03(\x04R\bgroupIds\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\rR\x05limit\"\xc1\x01\n" +

@@ -85,6 +85,8 @@ const (
 	FeaturePartialQueries Feature = TwelfthFormat
 	// FeatureChosenStreamGroups: a cluster setting keeps the number of stream groups that an operator has chosen.
 	FeatureChosenStreamGroups Feature = TwelfthFormat
+	// FeatureMarkers: the directory keeps the markers by which a cluster notices that it is behind its bucket.
+	FeatureMarkers Feature = TwelfthFormat
 )
 
 // Format returns the first data format that has the feature.

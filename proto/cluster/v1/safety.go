@@ -81,10 +81,28 @@ func (r *Restoration) Open() bool { return r.Loading() || r.GetState() == Restor
 
 // MayBeCopy reports whether this cluster was restored from the backup of another cluster, and that other cluster may still be running.
 // The other cluster is assumed to be running until this cluster has superseded it, or until this cluster's index has caught up with
-// the bucket.
+// the bucket. An outdated cluster may be a copy of another one's disks.
 func (c *Cluster) MayBeCopy() bool {
 	r := c.GetRestoration()
-	return r.Open() && r.GetClusterId() != c.GetClusterId() && !c.Supersedes(r.GetClusterId())
+	ofOther := r.GetClusterId() != c.GetClusterId() && !c.Supersedes(r.GetClusterId())
+	return r.Open() && (ofOther || r.GetOutdated())
+}
+
+// Newest returns the last marker, or nil.
+func (m *Markers) Newest() *Marker {
+	if all := m.GetMarkers(); len(all) > 0 {
+		return all[len(all)-1]
+	}
+	return nil
+}
+
+// Include reports whether a marker is one of these, or older than all of them.
+func (m *Markers) Include(marker *Marker) bool {
+	all := m.GetMarkers()
+	if len(all) > 0 && marker.GetNumber() < all[0].GetNumber() {
+		return true
+	}
+	return slices.ContainsFunc(all, func(own *Marker) bool { return own.GetId() == marker.GetId() })
 }
 
 // Differing returns the differences that the last comparison of the group's replicas found. It omits replicas that have left the group.

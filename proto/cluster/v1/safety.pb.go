@@ -166,7 +166,9 @@ type Restoration struct {
 	// An operator had paused compaction, so it stays paused after the restore.
 	Paused bool `protobuf:"varint,8,opt,name=paused,proto3" json:"paused,omitempty"`
 	// Who requested the restore and why, for display.
-	Reason        string `protobuf:"bytes,9,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,9,opt,name=reason,proto3" json:"reason,omitempty"`
+	// Format 12. No backup was loaded: the cluster has found that it is behind its bucket. Its backup_id is made from taken_at.
+	Outdated      bool `protobuf:"varint,10,opt,name=outdated,proto3" json:"outdated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -264,6 +266,122 @@ func (x *Restoration) GetReason() string {
 	return ""
 }
 
+func (x *Restoration) GetOutdated() bool {
+	if x != nil {
+		return x.Outdated
+	}
+	return false
+}
+
+// Marker is a random value that a cluster commits, and then writes into its bucket. A copy of the cluster's disks knows no
+// marker that was made after it. Format 12.
+type Marker struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Greater than the number of the marker that was in the bucket.
+	Number uint64 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	Id     uint64 `protobuf:"fixed64,2,opt,name=id,proto3" json:"id,omitempty"`
+	// Unix nanoseconds.
+	MadeAt        int64 `protobuf:"varint,3,opt,name=made_at,json=madeAt,proto3" json:"made_at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Marker) Reset() {
+	*x = Marker{}
+	mi := &file_cluster_v1_safety_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Marker) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Marker) ProtoMessage() {}
+
+func (x *Marker) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_v1_safety_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Marker.ProtoReflect.Descriptor instead.
+func (*Marker) Descriptor() ([]byte, []int) {
+	return file_cluster_v1_safety_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Marker) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *Marker) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Marker) GetMadeAt() int64 {
+	if x != nil {
+		return x.MadeAt
+	}
+	return 0
+}
+
+// Markers are the last markers of a cluster, the oldest first.
+type Markers struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Markers       []*Marker              `protobuf:"bytes,1,rep,name=markers,proto3" json:"markers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Markers) Reset() {
+	*x = Markers{}
+	mi := &file_cluster_v1_safety_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Markers) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Markers) ProtoMessage() {}
+
+func (x *Markers) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_v1_safety_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Markers.ProtoReflect.Descriptor instead.
+func (*Markers) Descriptor() ([]byte, []int) {
+	return file_cluster_v1_safety_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Markers) GetMarkers() []*Marker {
+	if x != nil {
+		return x.Markers
+	}
+	return nil
+}
+
 // Comparison is the result of the last comparison of a group's replicas.
 type Comparison struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -288,7 +406,7 @@ type Comparison struct {
 
 func (x *Comparison) Reset() {
 	*x = Comparison{}
-	mi := &file_cluster_v1_safety_proto_msgTypes[2]
+	mi := &file_cluster_v1_safety_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -300,7 +418,7 @@ func (x *Comparison) String() string {
 func (*Comparison) ProtoMessage() {}
 
 func (x *Comparison) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_v1_safety_proto_msgTypes[2]
+	mi := &file_cluster_v1_safety_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -313,7 +431,7 @@ func (x *Comparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Comparison.ProtoReflect.Descriptor instead.
 func (*Comparison) Descriptor() ([]byte, []int) {
-	return file_cluster_v1_safety_proto_rawDescGZIP(), []int{2}
+	return file_cluster_v1_safety_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Comparison) GetAt() int64 {
@@ -390,7 +508,7 @@ type Difference struct {
 
 func (x *Difference) Reset() {
 	*x = Difference{}
-	mi := &file_cluster_v1_safety_proto_msgTypes[3]
+	mi := &file_cluster_v1_safety_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -402,7 +520,7 @@ func (x *Difference) String() string {
 func (*Difference) ProtoMessage() {}
 
 func (x *Difference) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_v1_safety_proto_msgTypes[3]
+	mi := &file_cluster_v1_safety_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -415,7 +533,7 @@ func (x *Difference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Difference.ProtoReflect.Descriptor instead.
 func (*Difference) Descriptor() ([]byte, []int) {
-	return file_cluster_v1_safety_proto_rawDescGZIP(), []int{3}
+	return file_cluster_v1_safety_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Difference) GetReplicaId() uint64 {
@@ -448,7 +566,7 @@ const file_cluster_v1_safety_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05place\x18\x02 \x01(\tR\x05place\x12\x19\n" +
 	"\btaken_at\x18\x03 \x01(\x03R\atakenAt\x12\x14\n" +
-	"\x05error\x18\x04 \x01(\tR\x05error\"\xee\x02\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\"\x8a\x03\n" +
 	"\vRestoration\x12:\n" +
 	"\x05state\x18\x01 \x01(\x0e2$.skerry.cluster.v1.Restoration.StateR\x05state\x12\x1b\n" +
 	"\tbackup_id\x18\x02 \x01(\tR\bbackupId\x12\x14\n" +
@@ -459,13 +577,21 @@ const file_cluster_v1_safety_proto_rawDesc = "" +
 	"\x05since\x18\x06 \x01(\x03R\x05since\x12\x1b\n" +
 	"\tgroup_ids\x18\a \x03(\x04R\bgroupIds\x12\x16\n" +
 	"\x06paused\x18\b \x01(\bR\x06paused\x12\x16\n" +
-	"\x06reason\x18\t \x01(\tR\x06reason\"S\n" +
+	"\x06reason\x18\t \x01(\tR\x06reason\x12\x1a\n" +
+	"\boutdated\x18\n" +
+	" \x01(\bR\boutdated\"S\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTATE_LOADING\x10\x01\x12\x10\n" +
 	"\fSTATE_LOADED\x10\x02\x12\x0e\n" +
 	"\n" +
-	"STATE_DONE\x10\x03\"\xa6\x02\n" +
+	"STATE_DONE\x10\x03\"I\n" +
+	"\x06Marker\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\x06R\x02id\x12\x17\n" +
+	"\amade_at\x18\x03 \x01(\x03R\x06madeAt\">\n" +
+	"\aMarkers\x123\n" +
+	"\amarkers\x18\x01 \x03(\v2\x19.skerry.cluster.v1.MarkerR\amarkers\"\xa6\x02\n" +
 	"\n" +
 	"Comparison\x12\x0e\n" +
 	"\x02at\x18\x01 \x01(\x03R\x02at\x12\x14\n" +
@@ -497,23 +623,26 @@ func file_cluster_v1_safety_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_v1_safety_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_cluster_v1_safety_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_cluster_v1_safety_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_cluster_v1_safety_proto_goTypes = []any{
 	(Restoration_State)(0), // 0: skerry.cluster.v1.Restoration.State
 	(*BackupRecord)(nil),   // 1: skerry.cluster.v1.BackupRecord
 	(*Restoration)(nil),    // 2: skerry.cluster.v1.Restoration
-	(*Comparison)(nil),     // 3: skerry.cluster.v1.Comparison
-	(*Difference)(nil),     // 4: skerry.cluster.v1.Difference
+	(*Marker)(nil),         // 3: skerry.cluster.v1.Marker
+	(*Markers)(nil),        // 4: skerry.cluster.v1.Markers
+	(*Comparison)(nil),     // 5: skerry.cluster.v1.Comparison
+	(*Difference)(nil),     // 6: skerry.cluster.v1.Difference
 }
 var file_cluster_v1_safety_proto_depIdxs = []int32{
 	0, // 0: skerry.cluster.v1.Restoration.state:type_name -> skerry.cluster.v1.Restoration.State
-	4, // 1: skerry.cluster.v1.Comparison.differences:type_name -> skerry.cluster.v1.Difference
-	4, // 2: skerry.cluster.v1.Comparison.replaced:type_name -> skerry.cluster.v1.Difference
-	3, // [3:3] is the sub-list for method output_type
-	3, // [3:3] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	3, // 1: skerry.cluster.v1.Markers.markers:type_name -> skerry.cluster.v1.Marker
+	6, // 2: skerry.cluster.v1.Comparison.differences:type_name -> skerry.cluster.v1.Difference
+	6, // 3: skerry.cluster.v1.Comparison.replaced:type_name -> skerry.cluster.v1.Difference
+	4, // [4:4] is the sub-list for method output_type
+	4, // [4:4] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_cluster_v1_safety_proto_init() }
@@ -527,7 +656,7 @@ func file_cluster_v1_safety_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_v1_safety_proto_rawDesc), len(file_cluster_v1_safety_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   4,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -10,7 +10,7 @@ import (
 func (d *ServiceDeletion) State() string {
 	switch {
 	case d.GetIncomplete():
-		return "incomplete: delete it again"
+		return "incomplete"
 	case d.GetStopped():
 		return "hidden, but no space was freed"
 	case d.GetPaused():

@@ -29,9 +29,11 @@ type DeleteServiceRequest struct {
 	Ranges   []*v1.RangeRef         `protobuf:"bytes,2,rep,name=ranges,proto3" json:"ranges,omitempty"`
 	Deletion *v11.DeletedService    `protobuf:"bytes,3,opt,name=deletion,proto3" json:"deletion,omitempty"`
 	// The deletion comes from its record in the bucket, so it is accepted during a restore.
-	Recorded      bool `protobuf:"varint,4,opt,name=recorded,proto3" json:"recorded,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Recorded bool `protobuf:"varint,4,opt,name=recorded,proto3" json:"recorded,omitempty"`
+	// The router reads the response's field recording, so a record that cannot be written is no error.
+	ReadsRecording bool `protobuf:"varint,5,opt,name=reads_recording,json=readsRecording,proto3" json:"reads_recording,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *DeleteServiceRequest) Reset() {
@@ -92,15 +94,78 @@ func (x *DeleteServiceRequest) GetRecorded() bool {
 	return false
 }
 
+func (x *DeleteServiceRequest) GetReadsRecording() bool {
+	if x != nil {
+		return x.ReadsRecording
+	}
+	return false
+}
+
+// Recording says why the bucket has no record of a deletion. It is empty if the record was written.
+type Recording struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The write has failed. The groups' leaders repeat it.
+	Error string `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`
+	// The node may not write to a bucket, or has none.
+	Skipped       string `protobuf:"bytes,2,opt,name=skipped,proto3" json:"skipped,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Recording) Reset() {
+	*x = Recording{}
+	mi := &file_node_v1_services_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Recording) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Recording) ProtoMessage() {}
+
+func (x *Recording) ProtoReflect() protoreflect.Message {
+	mi := &file_node_v1_services_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Recording.ProtoReflect.Descriptor instead.
+func (*Recording) Descriptor() ([]byte, []int) {
+	return file_node_v1_services_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Recording) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *Recording) GetSkipped() string {
+	if x != nil {
+		return x.Skipped
+	}
+	return ""
+}
+
 type DeleteServiceResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	Recording     *Recording             `protobuf:"bytes,1,opt,name=recording,proto3" json:"recording,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DeleteServiceResponse) Reset() {
 	*x = DeleteServiceResponse{}
-	mi := &file_node_v1_services_proto_msgTypes[1]
+	mi := &file_node_v1_services_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -112,7 +177,7 @@ func (x *DeleteServiceResponse) String() string {
 func (*DeleteServiceResponse) ProtoMessage() {}
 
 func (x *DeleteServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_services_proto_msgTypes[1]
+	mi := &file_node_v1_services_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -125,7 +190,14 @@ func (x *DeleteServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceResponse.ProtoReflect.Descriptor instead.
 func (*DeleteServiceResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_services_proto_rawDescGZIP(), []int{1}
+	return file_node_v1_services_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *DeleteServiceResponse) GetRecording() *Recording {
+	if x != nil {
+		return x.Recording
+	}
+	return nil
 }
 
 type ListServiceDeletionsRequest struct {
@@ -144,7 +216,7 @@ type ListServiceDeletionsRequest struct {
 
 func (x *ListServiceDeletionsRequest) Reset() {
 	*x = ListServiceDeletionsRequest{}
-	mi := &file_node_v1_services_proto_msgTypes[2]
+	mi := &file_node_v1_services_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -156,7 +228,7 @@ func (x *ListServiceDeletionsRequest) String() string {
 func (*ListServiceDeletionsRequest) ProtoMessage() {}
 
 func (x *ListServiceDeletionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_services_proto_msgTypes[2]
+	mi := &file_node_v1_services_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -169,7 +241,7 @@ func (x *ListServiceDeletionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServiceDeletionsRequest.ProtoReflect.Descriptor instead.
 func (*ListServiceDeletionsRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_services_proto_rawDescGZIP(), []int{2}
+	return file_node_v1_services_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ListServiceDeletionsRequest) GetGroupId() uint64 {
@@ -219,7 +291,7 @@ type ListServiceDeletionsResponse struct {
 
 func (x *ListServiceDeletionsResponse) Reset() {
 	*x = ListServiceDeletionsResponse{}
-	mi := &file_node_v1_services_proto_msgTypes[3]
+	mi := &file_node_v1_services_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -231,7 +303,7 @@ func (x *ListServiceDeletionsResponse) String() string {
 func (*ListServiceDeletionsResponse) ProtoMessage() {}
 
 func (x *ListServiceDeletionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_services_proto_msgTypes[3]
+	mi := &file_node_v1_services_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -244,7 +316,7 @@ func (x *ListServiceDeletionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServiceDeletionsResponse.ProtoReflect.Descriptor instead.
 func (*ListServiceDeletionsResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_services_proto_rawDescGZIP(), []int{3}
+	return file_node_v1_services_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ListServiceDeletionsResponse) GetDeletions() []*ServiceDeletion {
@@ -285,14 +357,16 @@ type ServiceDeletion struct {
 	// The nanoseconds that the remaining blocks take at the recent rate, or 0 if that is unknown.
 	Remaining int64 `protobuf:"varint,11,opt,name=remaining,proto3" json:"remaining,omitempty"`
 	// In a preview: why the deletion would be refused.
-	Refusal       string `protobuf:"bytes,12,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	Refusal string `protobuf:"bytes,12,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	// After a deletion: why no record of it was written into the bucket, if that is not an error.
+	Unrecorded    string `protobuf:"bytes,13,opt,name=unrecorded,proto3" json:"unrecorded,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ServiceDeletion) Reset() {
 	*x = ServiceDeletion{}
-	mi := &file_node_v1_services_proto_msgTypes[4]
+	mi := &file_node_v1_services_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -304,7 +378,7 @@ func (x *ServiceDeletion) String() string {
 func (*ServiceDeletion) ProtoMessage() {}
 
 func (x *ServiceDeletion) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_services_proto_msgTypes[4]
+	mi := &file_node_v1_services_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -317,7 +391,7 @@ func (x *ServiceDeletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceDeletion.ProtoReflect.Descriptor instead.
 func (*ServiceDeletion) Descriptor() ([]byte, []int) {
-	return file_node_v1_services_proto_rawDescGZIP(), []int{4}
+	return file_node_v1_services_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ServiceDeletion) GetService() string {
@@ -404,17 +478,29 @@ func (x *ServiceDeletion) GetRefusal() string {
 	return ""
 }
 
+func (x *ServiceDeletion) GetUnrecorded() string {
+	if x != nil {
+		return x.Unrecorded
+	}
+	return ""
+}
+
 var File_node_v1_services_proto protoreflect.FileDescriptor
 
 const file_node_v1_services_proto_rawDesc = "" +
 	"\n" +
-	"\x16node/v1/services.proto\x12\x0eskerry.node.v1\x1a\x18cluster/v1/cluster.proto\x1a\x19raftlog/v1/services.proto\"\xc1\x01\n" +
+	"\x16node/v1/services.proto\x12\x0eskerry.node.v1\x1a\x18cluster/v1/cluster.proto\x1a\x19raftlog/v1/services.proto\"\xea\x01\n" +
 	"\x14DeleteServiceRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x123\n" +
 	"\x06ranges\x18\x02 \x03(\v2\x1b.skerry.cluster.v1.RangeRefR\x06ranges\x12=\n" +
 	"\bdeletion\x18\x03 \x01(\v2!.skerry.raftlog.v1.DeletedServiceR\bdeletion\x12\x1a\n" +
-	"\brecorded\x18\x04 \x01(\bR\brecorded\"\x17\n" +
-	"\x15DeleteServiceResponse\"\xc0\x01\n" +
+	"\brecorded\x18\x04 \x01(\bR\brecorded\x12'\n" +
+	"\x0freads_recording\x18\x05 \x01(\bR\x0ereadsRecording\";\n" +
+	"\tRecording\x12\x14\n" +
+	"\x05error\x18\x01 \x01(\tR\x05error\x12\x18\n" +
+	"\askipped\x18\x02 \x01(\tR\askipped\"P\n" +
+	"\x15DeleteServiceResponse\x127\n" +
+	"\trecording\x18\x01 \x01(\v2\x19.skerry.node.v1.RecordingR\trecording\"\xc0\x01\n" +
 	"\x1bListServiceDeletionsRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x123\n" +
 	"\x06ranges\x18\x02 \x03(\v2\x1b.skerry.cluster.v1.RangeRefR\x06ranges\x12\x16\n" +
@@ -424,7 +510,7 @@ const file_node_v1_services_proto_rawDesc = "" +
 	"withBucket\"\x80\x01\n" +
 	"\x1cListServiceDeletionsResponse\x12=\n" +
 	"\tdeletions\x18\x01 \x03(\v2\x1f.skerry.node.v1.ServiceDeletionR\tdeletions\x12!\n" +
-	"\fbucket_keeps\x18\x02 \x03(\tR\vbucketKeeps\"\xe5\x02\n" +
+	"\fbucket_keeps\x18\x02 \x03(\tR\vbucketKeeps\"\x85\x03\n" +
 	"\x0fServiceDeletion\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x14\n" +
 	"\x05until\x18\x02 \x01(\x04R\x05until\x12\x16\n" +
@@ -442,7 +528,10 @@ const file_node_v1_services_proto_rawDesc = "" +
 	"\aexpired\x18\n" +
 	" \x01(\bR\aexpired\x12\x1c\n" +
 	"\tremaining\x18\v \x01(\x03R\tremaining\x12\x18\n" +
-	"\arefusal\x18\f \x01(\tR\arefusalB1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
+	"\arefusal\x18\f \x01(\tR\arefusal\x12\x1e\n" +
+	"\n" +
+	"unrecorded\x18\r \x01(\tR\n" +
+	"unrecordedB1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
 
 var (
 	file_node_v1_services_proto_rawDescOnce sync.Once
@@ -456,26 +545,28 @@ func file_node_v1_services_proto_rawDescGZIP() []byte {
 	return file_node_v1_services_proto_rawDescData
 }
 
-var file_node_v1_services_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_node_v1_services_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_node_v1_services_proto_goTypes = []any{
 	(*DeleteServiceRequest)(nil),         // 0: skerry.node.v1.DeleteServiceRequest
-	(*DeleteServiceResponse)(nil),        // 1: skerry.node.v1.DeleteServiceResponse
-	(*ListServiceDeletionsRequest)(nil),  // 2: skerry.node.v1.ListServiceDeletionsRequest
-	(*ListServiceDeletionsResponse)(nil), // 3: skerry.node.v1.ListServiceDeletionsResponse
-	(*ServiceDeletion)(nil),              // 4: skerry.node.v1.ServiceDeletion
-	(*v1.RangeRef)(nil),                  // 5: skerry.cluster.v1.RangeRef
-	(*v11.DeletedService)(nil),           // 6: skerry.raftlog.v1.DeletedService
+	(*Recording)(nil),                    // 1: skerry.node.v1.Recording
+	(*DeleteServiceResponse)(nil),        // 2: skerry.node.v1.DeleteServiceResponse
+	(*ListServiceDeletionsRequest)(nil),  // 3: skerry.node.v1.ListServiceDeletionsRequest
+	(*ListServiceDeletionsResponse)(nil), // 4: skerry.node.v1.ListServiceDeletionsResponse
+	(*ServiceDeletion)(nil),              // 5: skerry.node.v1.ServiceDeletion
+	(*v1.RangeRef)(nil),                  // 6: skerry.cluster.v1.RangeRef
+	(*v11.DeletedService)(nil),           // 7: skerry.raftlog.v1.DeletedService
 }
 var file_node_v1_services_proto_depIdxs = []int32{
-	5, // 0: skerry.node.v1.DeleteServiceRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	6, // 1: skerry.node.v1.DeleteServiceRequest.deletion:type_name -> skerry.raftlog.v1.DeletedService
-	5, // 2: skerry.node.v1.ListServiceDeletionsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	4, // 3: skerry.node.v1.ListServiceDeletionsResponse.deletions:type_name -> skerry.node.v1.ServiceDeletion
-	4, // [4:4] is the sub-list for method output_type
-	4, // [4:4] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	6, // 0: skerry.node.v1.DeleteServiceRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	7, // 1: skerry.node.v1.DeleteServiceRequest.deletion:type_name -> skerry.raftlog.v1.DeletedService
+	1, // 2: skerry.node.v1.DeleteServiceResponse.recording:type_name -> skerry.node.v1.Recording
+	6, // 3: skerry.node.v1.ListServiceDeletionsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	5, // 4: skerry.node.v1.ListServiceDeletionsResponse.deletions:type_name -> skerry.node.v1.ServiceDeletion
+	5, // [5:5] is the sub-list for method output_type
+	5, // [5:5] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_services_proto_init() }
@@ -489,7 +580,7 @@ func file_node_v1_services_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_services_proto_rawDesc), len(file_node_v1_services_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   5,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -482,7 +482,7 @@ func (x ControlCompaction_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlCompaction_Action.Descriptor instead.
 func (ControlCompaction_Action) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{70, 0}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{71, 0}
 }
 
 type Result_Status int32
@@ -549,7 +549,7 @@ func (x Result_Status) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Result_Status.Descriptor instead.
 func (Result_Status) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{77, 0}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{78, 0}
 }
 
 // Entry is the payload of one Raft entry. It holds a batch of commands, which are applied in order and each have their own result.
@@ -1475,6 +1475,8 @@ type DirectoryChange struct {
 	//	*DirectoryChange_AdvanceRestoration
 	//	*DirectoryChange_AskComparisons
 	//	*DirectoryChange_RecordComparison
+	//	*DirectoryChange_AddMarker
+	//	*DirectoryChange_DeclareOutdated
 	Change        isDirectoryChange_Change `protobuf_oneof:"change"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1781,6 +1783,24 @@ func (x *DirectoryChange) GetRecordComparison() *RecordComparison {
 	return nil
 }
 
+func (x *DirectoryChange) GetAddMarker() *AddMarker {
+	if x != nil {
+		if x, ok := x.Change.(*DirectoryChange_AddMarker); ok {
+			return x.AddMarker
+		}
+	}
+	return nil
+}
+
+func (x *DirectoryChange) GetDeclareOutdated() *v1.Restoration {
+	if x != nil {
+		if x, ok := x.Change.(*DirectoryChange_DeclareOutdated); ok {
+			return x.DeclareOutdated
+		}
+	}
+	return nil
+}
+
 type isDirectoryChange_Change interface {
 	isDirectoryChange_Change()
 }
@@ -1897,6 +1917,16 @@ type DirectoryChange_RecordComparison struct {
 	RecordComparison *RecordComparison `protobuf:"bytes,36,opt,name=record_comparison,json=recordComparison,proto3,oneof"`
 }
 
+type DirectoryChange_AddMarker struct {
+	// This change and the next require format 12. A marker does not change the map's version.
+	AddMarker *AddMarker `protobuf:"bytes,37,opt,name=add_marker,json=addMarker,proto3,oneof"`
+}
+
+type DirectoryChange_DeclareOutdated struct {
+	// Opens a restore of the cluster's own state, unless one is open. The record needs backup_id and taken_at.
+	DeclareOutdated *v1.Restoration `protobuf:"bytes,38,opt,name=declare_outdated,json=declareOutdated,proto3,oneof"`
+}
+
 func (*DirectoryChange_RegisterNode) isDirectoryChange_Change() {}
 
 func (*DirectoryChange_SetNodeState) isDirectoryChange_Change() {}
@@ -1951,6 +1981,63 @@ func (*DirectoryChange_AskComparisons) isDirectoryChange_Change() {}
 
 func (*DirectoryChange_RecordComparison) isDirectoryChange_Change() {}
 
+func (*DirectoryChange_AddMarker) isDirectoryChange_Change() {}
+
+func (*DirectoryChange_DeclareOutdated) isDirectoryChange_Change() {}
+
+type AddMarker struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Marker *v1.Marker             `protobuf:"bytes,1,opt,name=marker,proto3" json:"marker,omitempty"`
+	// The cluster takes the bucket from another copy of itself, and forgets its earlier markers.
+	Afresh        bool `protobuf:"varint,2,opt,name=afresh,proto3" json:"afresh,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AddMarker) Reset() {
+	*x = AddMarker{}
+	mi := &file_raftlog_v1_command_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AddMarker) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AddMarker) ProtoMessage() {}
+
+func (x *AddMarker) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_command_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AddMarker.ProtoReflect.Descriptor instead.
+func (*AddMarker) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *AddMarker) GetMarker() *v1.Marker {
+	if x != nil {
+		return x.Marker
+	}
+	return nil
+}
+
+func (x *AddMarker) GetAfresh() bool {
+	if x != nil {
+		return x.Afresh
+	}
+	return false
+}
+
 // RecoverGroups gives the ranges of groups that lost their quorum to new groups, which are then restored from a backup. The old groups
 // are removed, and their operations abandoned.
 type RecoverGroups struct {
@@ -1967,7 +2054,7 @@ type RecoverGroups struct {
 
 func (x *RecoverGroups) Reset() {
 	*x = RecoverGroups{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[13]
+	mi := &file_raftlog_v1_command_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1979,7 +2066,7 @@ func (x *RecoverGroups) String() string {
 func (*RecoverGroups) ProtoMessage() {}
 
 func (x *RecoverGroups) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[13]
+	mi := &file_raftlog_v1_command_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1992,7 +2079,7 @@ func (x *RecoverGroups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverGroups.ProtoReflect.Descriptor instead.
 func (*RecoverGroups) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{13}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RecoverGroups) GetRestoration() *v1.Restoration {
@@ -2026,7 +2113,7 @@ type RecordComparison struct {
 
 func (x *RecordComparison) Reset() {
 	*x = RecordComparison{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[14]
+	mi := &file_raftlog_v1_command_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2038,7 +2125,7 @@ func (x *RecordComparison) String() string {
 func (*RecordComparison) ProtoMessage() {}
 
 func (x *RecordComparison) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[14]
+	mi := &file_raftlog_v1_command_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2051,7 +2138,7 @@ func (x *RecordComparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordComparison.ProtoReflect.Descriptor instead.
 func (*RecordComparison) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{14}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RecordComparison) GetGroupId() uint64 {
@@ -2084,7 +2171,7 @@ type SteerRebalance struct {
 
 func (x *SteerRebalance) Reset() {
 	*x = SteerRebalance{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[15]
+	mi := &file_raftlog_v1_command_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2096,7 +2183,7 @@ func (x *SteerRebalance) String() string {
 func (*SteerRebalance) ProtoMessage() {}
 
 func (x *SteerRebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[15]
+	mi := &file_raftlog_v1_command_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2109,7 +2196,7 @@ func (x *SteerRebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SteerRebalance.ProtoReflect.Descriptor instead.
 func (*SteerRebalance) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{15}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *SteerRebalance) GetId() uint32 {
@@ -2160,7 +2247,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[16]
+	mi := &file_raftlog_v1_command_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2172,7 +2259,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[16]
+	mi := &file_raftlog_v1_command_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2185,7 +2272,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{16}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RegisterNode) GetNode() *v1.Node {
@@ -2210,7 +2297,7 @@ type AdmitNode struct {
 
 func (x *AdmitNode) Reset() {
 	*x = AdmitNode{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[17]
+	mi := &file_raftlog_v1_command_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2222,7 +2309,7 @@ func (x *AdmitNode) String() string {
 func (*AdmitNode) ProtoMessage() {}
 
 func (x *AdmitNode) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[17]
+	mi := &file_raftlog_v1_command_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2235,7 +2322,7 @@ func (x *AdmitNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmitNode.ProtoReflect.Descriptor instead.
 func (*AdmitNode) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{17}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *AdmitNode) GetNode() *v1.Node {
@@ -2263,7 +2350,7 @@ type NodeStart struct {
 
 func (x *NodeStart) Reset() {
 	*x = NodeStart{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[18]
+	mi := &file_raftlog_v1_command_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2275,7 +2362,7 @@ func (x *NodeStart) String() string {
 func (*NodeStart) ProtoMessage() {}
 
 func (x *NodeStart) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[18]
+	mi := &file_raftlog_v1_command_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2288,7 +2375,7 @@ func (x *NodeStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStart.ProtoReflect.Descriptor instead.
 func (*NodeStart) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{18}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *NodeStart) GetNodeId() string {
@@ -2317,7 +2404,7 @@ type SetNodeState struct {
 
 func (x *SetNodeState) Reset() {
 	*x = SetNodeState{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[19]
+	mi := &file_raftlog_v1_command_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2329,7 +2416,7 @@ func (x *SetNodeState) String() string {
 func (*SetNodeState) ProtoMessage() {}
 
 func (x *SetNodeState) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[19]
+	mi := &file_raftlog_v1_command_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2342,7 +2429,7 @@ func (x *SetNodeState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeState.ProtoReflect.Descriptor instead.
 func (*SetNodeState) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{19}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SetNodeState) GetNodeId() string {
@@ -2371,7 +2458,7 @@ type CreateGroup struct {
 
 func (x *CreateGroup) Reset() {
 	*x = CreateGroup{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[20]
+	mi := &file_raftlog_v1_command_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2383,7 +2470,7 @@ func (x *CreateGroup) String() string {
 func (*CreateGroup) ProtoMessage() {}
 
 func (x *CreateGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[20]
+	mi := &file_raftlog_v1_command_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2396,7 +2483,7 @@ func (x *CreateGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGroup.ProtoReflect.Descriptor instead.
 func (*CreateGroup) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{20}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *CreateGroup) GetNodeIds() []string {
@@ -2423,7 +2510,7 @@ type ActivateGroup struct {
 
 func (x *ActivateGroup) Reset() {
 	*x = ActivateGroup{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[21]
+	mi := &file_raftlog_v1_command_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2435,7 +2522,7 @@ func (x *ActivateGroup) String() string {
 func (*ActivateGroup) ProtoMessage() {}
 
 func (x *ActivateGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[21]
+	mi := &file_raftlog_v1_command_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2448,7 +2535,7 @@ func (x *ActivateGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivateGroup.ProtoReflect.Descriptor instead.
 func (*ActivateGroup) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{21}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ActivateGroup) GetGroupId() uint64 {
@@ -2469,7 +2556,7 @@ type AddReplica struct {
 
 func (x *AddReplica) Reset() {
 	*x = AddReplica{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[22]
+	mi := &file_raftlog_v1_command_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2481,7 +2568,7 @@ func (x *AddReplica) String() string {
 func (*AddReplica) ProtoMessage() {}
 
 func (x *AddReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[22]
+	mi := &file_raftlog_v1_command_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2494,7 +2581,7 @@ func (x *AddReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddReplica.ProtoReflect.Descriptor instead.
 func (*AddReplica) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{22}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *AddReplica) GetGroupId() uint64 {
@@ -2523,7 +2610,7 @@ type SetReplicaRole struct {
 
 func (x *SetReplicaRole) Reset() {
 	*x = SetReplicaRole{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[23]
+	mi := &file_raftlog_v1_command_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2535,7 +2622,7 @@ func (x *SetReplicaRole) String() string {
 func (*SetReplicaRole) ProtoMessage() {}
 
 func (x *SetReplicaRole) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[23]
+	mi := &file_raftlog_v1_command_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2548,7 +2635,7 @@ func (x *SetReplicaRole) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplicaRole.ProtoReflect.Descriptor instead.
 func (*SetReplicaRole) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{23}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *SetReplicaRole) GetGroupId() uint64 {
@@ -2583,7 +2670,7 @@ type RemoveReplica struct {
 
 func (x *RemoveReplica) Reset() {
 	*x = RemoveReplica{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[24]
+	mi := &file_raftlog_v1_command_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2595,7 +2682,7 @@ func (x *RemoveReplica) String() string {
 func (*RemoveReplica) ProtoMessage() {}
 
 func (x *RemoveReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[24]
+	mi := &file_raftlog_v1_command_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2608,7 +2695,7 @@ func (x *RemoveReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplica.ProtoReflect.Descriptor instead.
 func (*RemoveReplica) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{24}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RemoveReplica) GetGroupId() uint64 {
@@ -2639,7 +2726,7 @@ type StartSplit struct {
 
 func (x *StartSplit) Reset() {
 	*x = StartSplit{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[25]
+	mi := &file_raftlog_v1_command_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2651,7 +2738,7 @@ func (x *StartSplit) String() string {
 func (*StartSplit) ProtoMessage() {}
 
 func (x *StartSplit) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[25]
+	mi := &file_raftlog_v1_command_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2664,7 +2751,7 @@ func (x *StartSplit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartSplit.ProtoReflect.Descriptor instead.
 func (*StartSplit) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{25}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *StartSplit) GetRangeId() uint64 {
@@ -2701,7 +2788,7 @@ type StartMerge struct {
 
 func (x *StartMerge) Reset() {
 	*x = StartMerge{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[26]
+	mi := &file_raftlog_v1_command_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2713,7 +2800,7 @@ func (x *StartMerge) String() string {
 func (*StartMerge) ProtoMessage() {}
 
 func (x *StartMerge) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[26]
+	mi := &file_raftlog_v1_command_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2726,7 +2813,7 @@ func (x *StartMerge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartMerge.ProtoReflect.Descriptor instead.
 func (*StartMerge) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{26}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *StartMerge) GetRangeId() uint64 {
@@ -2771,7 +2858,7 @@ type StartMove struct {
 
 func (x *StartMove) Reset() {
 	*x = StartMove{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[27]
+	mi := &file_raftlog_v1_command_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2783,7 +2870,7 @@ func (x *StartMove) String() string {
 func (*StartMove) ProtoMessage() {}
 
 func (x *StartMove) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[27]
+	mi := &file_raftlog_v1_command_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2796,7 +2883,7 @@ func (x *StartMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartMove.ProtoReflect.Descriptor instead.
 func (*StartMove) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{27}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *StartMove) GetRangeId() uint64 {
@@ -2833,7 +2920,7 @@ type DecideMove struct {
 
 func (x *DecideMove) Reset() {
 	*x = DecideMove{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[28]
+	mi := &file_raftlog_v1_command_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2845,7 +2932,7 @@ func (x *DecideMove) String() string {
 func (*DecideMove) ProtoMessage() {}
 
 func (x *DecideMove) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[28]
+	mi := &file_raftlog_v1_command_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2858,7 +2945,7 @@ func (x *DecideMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecideMove.ProtoReflect.Descriptor instead.
 func (*DecideMove) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{28}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *DecideMove) GetOperationId() uint64 {
@@ -2885,7 +2972,7 @@ type EndMove struct {
 
 func (x *EndMove) Reset() {
 	*x = EndMove{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[29]
+	mi := &file_raftlog_v1_command_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2897,7 +2984,7 @@ func (x *EndMove) String() string {
 func (*EndMove) ProtoMessage() {}
 
 func (x *EndMove) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[29]
+	mi := &file_raftlog_v1_command_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2910,7 +2997,7 @@ func (x *EndMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndMove.ProtoReflect.Descriptor instead.
 func (*EndMove) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{29}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *EndMove) GetOperationId() uint64 {
@@ -2931,7 +3018,7 @@ type PauseMove struct {
 
 func (x *PauseMove) Reset() {
 	*x = PauseMove{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[30]
+	mi := &file_raftlog_v1_command_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2943,7 +3030,7 @@ func (x *PauseMove) String() string {
 func (*PauseMove) ProtoMessage() {}
 
 func (x *PauseMove) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[30]
+	mi := &file_raftlog_v1_command_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2956,7 +3043,7 @@ func (x *PauseMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseMove.ProtoReflect.Descriptor instead.
 func (*PauseMove) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{30}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *PauseMove) GetOperationId() uint64 {
@@ -2985,7 +3072,7 @@ type LeaveGroup struct {
 
 func (x *LeaveGroup) Reset() {
 	*x = LeaveGroup{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[31]
+	mi := &file_raftlog_v1_command_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2997,7 +3084,7 @@ func (x *LeaveGroup) String() string {
 func (*LeaveGroup) ProtoMessage() {}
 
 func (x *LeaveGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[31]
+	mi := &file_raftlog_v1_command_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3010,7 +3097,7 @@ func (x *LeaveGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveGroup.ProtoReflect.Descriptor instead.
 func (*LeaveGroup) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{31}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *LeaveGroup) GetGroupId() uint64 {
@@ -3037,7 +3124,7 @@ type RemoveGroup struct {
 
 func (x *RemoveGroup) Reset() {
 	*x = RemoveGroup{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[32]
+	mi := &file_raftlog_v1_command_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3049,7 +3136,7 @@ func (x *RemoveGroup) String() string {
 func (*RemoveGroup) ProtoMessage() {}
 
 func (x *RemoveGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[32]
+	mi := &file_raftlog_v1_command_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3062,7 +3149,7 @@ func (x *RemoveGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveGroup.ProtoReflect.Descriptor instead.
 func (*RemoveGroup) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{32}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RemoveGroup) GetGroupId() uint64 {
@@ -3084,7 +3171,7 @@ type FinishOperation struct {
 
 func (x *FinishOperation) Reset() {
 	*x = FinishOperation{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[33]
+	mi := &file_raftlog_v1_command_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3096,7 +3183,7 @@ func (x *FinishOperation) String() string {
 func (*FinishOperation) ProtoMessage() {}
 
 func (x *FinishOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[33]
+	mi := &file_raftlog_v1_command_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3109,7 +3196,7 @@ func (x *FinishOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishOperation.ProtoReflect.Descriptor instead.
 func (*FinishOperation) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{33}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *FinishOperation) GetOperationId() uint64 {
@@ -3138,7 +3225,7 @@ type ChangeSettings struct {
 
 func (x *ChangeSettings) Reset() {
 	*x = ChangeSettings{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[34]
+	mi := &file_raftlog_v1_command_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3150,7 +3237,7 @@ func (x *ChangeSettings) String() string {
 func (*ChangeSettings) ProtoMessage() {}
 
 func (x *ChangeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[34]
+	mi := &file_raftlog_v1_command_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3163,7 +3250,7 @@ func (x *ChangeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeSettings.ProtoReflect.Descriptor instead.
 func (*ChangeSettings) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{34}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ChangeSettings) GetSettings() *v1.Settings {
@@ -3192,7 +3279,7 @@ type ActivateFormat struct {
 
 func (x *ActivateFormat) Reset() {
 	*x = ActivateFormat{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[35]
+	mi := &file_raftlog_v1_command_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3204,7 +3291,7 @@ func (x *ActivateFormat) String() string {
 func (*ActivateFormat) ProtoMessage() {}
 
 func (x *ActivateFormat) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[35]
+	mi := &file_raftlog_v1_command_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3217,7 +3304,7 @@ func (x *ActivateFormat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivateFormat.ProtoReflect.Descriptor instead.
 func (*ActivateFormat) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{35}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ActivateFormat) GetFormat() uint32 {
@@ -3243,7 +3330,7 @@ type TakeOver struct {
 
 func (x *TakeOver) Reset() {
 	*x = TakeOver{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[36]
+	mi := &file_raftlog_v1_command_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3255,7 +3342,7 @@ func (x *TakeOver) String() string {
 func (*TakeOver) ProtoMessage() {}
 
 func (x *TakeOver) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[36]
+	mi := &file_raftlog_v1_command_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3268,7 +3355,7 @@ func (x *TakeOver) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOver.ProtoReflect.Descriptor instead.
 func (*TakeOver) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{36}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{37}
 }
 
 // DirectoryOutcome is the payload of the result of a DirectoryChange.
@@ -3286,7 +3373,7 @@ type DirectoryOutcome struct {
 
 func (x *DirectoryOutcome) Reset() {
 	*x = DirectoryOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[37]
+	mi := &file_raftlog_v1_command_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3298,7 +3385,7 @@ func (x *DirectoryOutcome) String() string {
 func (*DirectoryOutcome) ProtoMessage() {}
 
 func (x *DirectoryOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[37]
+	mi := &file_raftlog_v1_command_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3311,7 +3398,7 @@ func (x *DirectoryOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirectoryOutcome.ProtoReflect.Descriptor instead.
 func (*DirectoryOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{37}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *DirectoryOutcome) GetMapVersion() uint64 {
@@ -3366,7 +3453,7 @@ type CompactionDecision struct {
 
 func (x *CompactionDecision) Reset() {
 	*x = CompactionDecision{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[38]
+	mi := &file_raftlog_v1_command_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3378,7 +3465,7 @@ func (x *CompactionDecision) String() string {
 func (*CompactionDecision) ProtoMessage() {}
 
 func (x *CompactionDecision) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[38]
+	mi := &file_raftlog_v1_command_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3391,7 +3478,7 @@ func (x *CompactionDecision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactionDecision.ProtoReflect.Descriptor instead.
 func (*CompactionDecision) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{38}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *CompactionDecision) GetLeaderEpoch() uint64 {
@@ -3469,7 +3556,7 @@ type JobRef struct {
 
 func (x *JobRef) Reset() {
 	*x = JobRef{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[39]
+	mi := &file_raftlog_v1_command_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3481,7 +3568,7 @@ func (x *JobRef) String() string {
 func (*JobRef) ProtoMessage() {}
 
 func (x *JobRef) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[39]
+	mi := &file_raftlog_v1_command_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3494,7 +3581,7 @@ func (x *JobRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRef.ProtoReflect.Descriptor instead.
 func (*JobRef) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{39}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *JobRef) GetName() string {
@@ -3525,7 +3612,7 @@ type JobLease struct {
 
 func (x *JobLease) Reset() {
 	*x = JobLease{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[40]
+	mi := &file_raftlog_v1_command_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3537,7 +3624,7 @@ func (x *JobLease) String() string {
 func (*JobLease) ProtoMessage() {}
 
 func (x *JobLease) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[40]
+	mi := &file_raftlog_v1_command_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3550,7 +3637,7 @@ func (x *JobLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobLease.ProtoReflect.Descriptor instead.
 func (*JobLease) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{40}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *JobLease) GetJob() *JobRef {
@@ -3600,7 +3687,7 @@ type JobCompletion struct {
 
 func (x *JobCompletion) Reset() {
 	*x = JobCompletion{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[41]
+	mi := &file_raftlog_v1_command_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3612,7 +3699,7 @@ func (x *JobCompletion) String() string {
 func (*JobCompletion) ProtoMessage() {}
 
 func (x *JobCompletion) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[41]
+	mi := &file_raftlog_v1_command_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3625,7 +3712,7 @@ func (x *JobCompletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobCompletion.ProtoReflect.Descriptor instead.
 func (*JobCompletion) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{41}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *JobCompletion) GetJob() *JobRef {
@@ -3681,7 +3768,7 @@ type JobFailure struct {
 
 func (x *JobFailure) Reset() {
 	*x = JobFailure{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[42]
+	mi := &file_raftlog_v1_command_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3693,7 +3780,7 @@ func (x *JobFailure) String() string {
 func (*JobFailure) ProtoMessage() {}
 
 func (x *JobFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[42]
+	mi := &file_raftlog_v1_command_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3706,7 +3793,7 @@ func (x *JobFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFailure.ProtoReflect.Descriptor instead.
 func (*JobFailure) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{42}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *JobFailure) GetJob() *JobRef {
@@ -3734,7 +3821,7 @@ type JobRelease struct {
 
 func (x *JobRelease) Reset() {
 	*x = JobRelease{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[43]
+	mi := &file_raftlog_v1_command_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3746,7 +3833,7 @@ func (x *JobRelease) String() string {
 func (*JobRelease) ProtoMessage() {}
 
 func (x *JobRelease) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[43]
+	mi := &file_raftlog_v1_command_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3759,7 +3846,7 @@ func (x *JobRelease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRelease.ProtoReflect.Descriptor instead.
 func (*JobRelease) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{43}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *JobRelease) GetJob() *JobRef {
@@ -3791,7 +3878,7 @@ type BlockBatch struct {
 
 func (x *BlockBatch) Reset() {
 	*x = BlockBatch{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[44]
+	mi := &file_raftlog_v1_command_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3803,7 +3890,7 @@ func (x *BlockBatch) String() string {
 func (*BlockBatch) ProtoMessage() {}
 
 func (x *BlockBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[44]
+	mi := &file_raftlog_v1_command_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3816,7 +3903,7 @@ func (x *BlockBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockBatch.ProtoReflect.Descriptor instead.
 func (*BlockBatch) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{44}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *BlockBatch) GetBlocks() []string {
@@ -3868,7 +3955,7 @@ type CompactionJob struct {
 
 func (x *CompactionJob) Reset() {
 	*x = CompactionJob{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[45]
+	mi := &file_raftlog_v1_command_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3880,7 +3967,7 @@ func (x *CompactionJob) String() string {
 func (*CompactionJob) ProtoMessage() {}
 
 func (x *CompactionJob) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[45]
+	mi := &file_raftlog_v1_command_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3893,7 +3980,7 @@ func (x *CompactionJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactionJob.ProtoReflect.Descriptor instead.
 func (*CompactionJob) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{45}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *CompactionJob) GetName() string {
@@ -3977,7 +4064,7 @@ type MergeSavings struct {
 
 func (x *MergeSavings) Reset() {
 	*x = MergeSavings{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[46]
+	mi := &file_raftlog_v1_command_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3989,7 +4076,7 @@ func (x *MergeSavings) String() string {
 func (*MergeSavings) ProtoMessage() {}
 
 func (x *MergeSavings) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[46]
+	mi := &file_raftlog_v1_command_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4002,7 +4089,7 @@ func (x *MergeSavings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeSavings.ProtoReflect.Descriptor instead.
 func (*MergeSavings) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{46}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *MergeSavings) GetBlocks() int64 {
@@ -4037,7 +4124,7 @@ type JobState struct {
 
 func (x *JobState) Reset() {
 	*x = JobState{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[47]
+	mi := &file_raftlog_v1_command_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4049,7 +4136,7 @@ func (x *JobState) String() string {
 func (*JobState) ProtoMessage() {}
 
 func (x *JobState) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[47]
+	mi := &file_raftlog_v1_command_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4062,7 +4149,7 @@ func (x *JobState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobState.ProtoReflect.Descriptor instead.
 func (*JobState) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{47}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *JobState) GetJob() *CompactionJob {
@@ -4146,7 +4233,7 @@ type Tombstone struct {
 
 func (x *Tombstone) Reset() {
 	*x = Tombstone{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[48]
+	mi := &file_raftlog_v1_command_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4158,7 +4245,7 @@ func (x *Tombstone) String() string {
 func (*Tombstone) ProtoMessage() {}
 
 func (x *Tombstone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[48]
+	mi := &file_raftlog_v1_command_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4171,7 +4258,7 @@ func (x *Tombstone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tombstone.ProtoReflect.Descriptor instead.
 func (*Tombstone) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{48}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Tombstone) GetName() string {
@@ -4268,7 +4355,7 @@ type ConfirmDeletions struct {
 
 func (x *ConfirmDeletions) Reset() {
 	*x = ConfirmDeletions{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[49]
+	mi := &file_raftlog_v1_command_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4280,7 +4367,7 @@ func (x *ConfirmDeletions) String() string {
 func (*ConfirmDeletions) ProtoMessage() {}
 
 func (x *ConfirmDeletions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[49]
+	mi := &file_raftlog_v1_command_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4293,7 +4380,7 @@ func (x *ConfirmDeletions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmDeletions.ProtoReflect.Descriptor instead.
 func (*ConfirmDeletions) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{49}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ConfirmDeletions) GetGone() []*GoneObjects {
@@ -4315,7 +4402,7 @@ type GoneObjects struct {
 
 func (x *GoneObjects) Reset() {
 	*x = GoneObjects{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[50]
+	mi := &file_raftlog_v1_command_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4327,7 +4414,7 @@ func (x *GoneObjects) String() string {
 func (*GoneObjects) ProtoMessage() {}
 
 func (x *GoneObjects) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[50]
+	mi := &file_raftlog_v1_command_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4340,7 +4427,7 @@ func (x *GoneObjects) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GoneObjects.ProtoReflect.Descriptor instead.
 func (*GoneObjects) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{50}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *GoneObjects) GetTombstone() string {
@@ -4382,7 +4469,7 @@ type Transfer struct {
 
 func (x *Transfer) Reset() {
 	*x = Transfer{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[51]
+	mi := &file_raftlog_v1_command_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4394,7 +4481,7 @@ func (x *Transfer) String() string {
 func (*Transfer) ProtoMessage() {}
 
 func (x *Transfer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[51]
+	mi := &file_raftlog_v1_command_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4407,7 +4494,7 @@ func (x *Transfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transfer.ProtoReflect.Descriptor instead.
 func (*Transfer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{51}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Transfer) GetPrevious() uint64 {
@@ -4477,7 +4564,7 @@ type AcceptTransfers struct {
 
 func (x *AcceptTransfers) Reset() {
 	*x = AcceptTransfers{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[52]
+	mi := &file_raftlog_v1_command_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4489,7 +4576,7 @@ func (x *AcceptTransfers) String() string {
 func (*AcceptTransfers) ProtoMessage() {}
 
 func (x *AcceptTransfers) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[52]
+	mi := &file_raftlog_v1_command_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4502,7 +4589,7 @@ func (x *AcceptTransfers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptTransfers.ProtoReflect.Descriptor instead.
 func (*AcceptTransfers) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{52}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *AcceptTransfers) GetTransfers() []*OutgoingTransfer {
@@ -4533,7 +4620,7 @@ type OutgoingTransfer struct {
 
 func (x *OutgoingTransfer) Reset() {
 	*x = OutgoingTransfer{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[53]
+	mi := &file_raftlog_v1_command_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4545,7 +4632,7 @@ func (x *OutgoingTransfer) String() string {
 func (*OutgoingTransfer) ProtoMessage() {}
 
 func (x *OutgoingTransfer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[53]
+	mi := &file_raftlog_v1_command_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4558,7 +4645,7 @@ func (x *OutgoingTransfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutgoingTransfer.ProtoReflect.Descriptor instead.
 func (*OutgoingTransfer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{53}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *OutgoingTransfer) GetStream() uint32 {
@@ -4620,7 +4707,7 @@ type AcceptOutcomes struct {
 
 func (x *AcceptOutcomes) Reset() {
 	*x = AcceptOutcomes{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[54]
+	mi := &file_raftlog_v1_command_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4632,7 +4719,7 @@ func (x *AcceptOutcomes) String() string {
 func (*AcceptOutcomes) ProtoMessage() {}
 
 func (x *AcceptOutcomes) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[54]
+	mi := &file_raftlog_v1_command_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4645,7 +4732,7 @@ func (x *AcceptOutcomes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptOutcomes.ProtoReflect.Descriptor instead.
 func (*AcceptOutcomes) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{54}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *AcceptOutcomes) GetOutcomes() []*AcceptOutcome {
@@ -4668,7 +4755,7 @@ type AcceptOutcome struct {
 
 func (x *AcceptOutcome) Reset() {
 	*x = AcceptOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[55]
+	mi := &file_raftlog_v1_command_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4680,7 +4767,7 @@ func (x *AcceptOutcome) String() string {
 func (*AcceptOutcome) ProtoMessage() {}
 
 func (x *AcceptOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[55]
+	mi := &file_raftlog_v1_command_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4693,7 +4780,7 @@ func (x *AcceptOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptOutcome.ProtoReflect.Descriptor instead.
 func (*AcceptOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{55}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *AcceptOutcome) GetIncarnation() uint64 {
@@ -4720,7 +4807,7 @@ type AckTransfers struct {
 
 func (x *AckTransfers) Reset() {
 	*x = AckTransfers{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[56]
+	mi := &file_raftlog_v1_command_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4732,7 +4819,7 @@ func (x *AckTransfers) String() string {
 func (*AckTransfers) ProtoMessage() {}
 
 func (x *AckTransfers) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[56]
+	mi := &file_raftlog_v1_command_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4745,7 +4832,7 @@ func (x *AckTransfers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AckTransfers.ProtoReflect.Descriptor instead.
 func (*AckTransfers) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{56}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *AckTransfers) GetAcks() []*TransferAck {
@@ -4768,7 +4855,7 @@ type TransferAck struct {
 
 func (x *TransferAck) Reset() {
 	*x = TransferAck{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[57]
+	mi := &file_raftlog_v1_command_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4780,7 +4867,7 @@ func (x *TransferAck) String() string {
 func (*TransferAck) ProtoMessage() {}
 
 func (x *TransferAck) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[57]
+	mi := &file_raftlog_v1_command_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4793,7 +4880,7 @@ func (x *TransferAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferAck.ProtoReflect.Descriptor instead.
 func (*TransferAck) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{57}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *TransferAck) GetStream() uint32 {
@@ -4836,7 +4923,7 @@ type ImportTombstones struct {
 
 func (x *ImportTombstones) Reset() {
 	*x = ImportTombstones{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[58]
+	mi := &file_raftlog_v1_command_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4848,7 +4935,7 @@ func (x *ImportTombstones) String() string {
 func (*ImportTombstones) ProtoMessage() {}
 
 func (x *ImportTombstones) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[58]
+	mi := &file_raftlog_v1_command_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4861,7 +4948,7 @@ func (x *ImportTombstones) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTombstones.ProtoReflect.Descriptor instead.
 func (*ImportTombstones) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{58}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ImportTombstones) GetTombstones() []*Tombstone {
@@ -4881,7 +4968,7 @@ type ForgetStrays struct {
 
 func (x *ForgetStrays) Reset() {
 	*x = ForgetStrays{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[59]
+	mi := &file_raftlog_v1_command_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4893,7 +4980,7 @@ func (x *ForgetStrays) String() string {
 func (*ForgetStrays) ProtoMessage() {}
 
 func (x *ForgetStrays) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[59]
+	mi := &file_raftlog_v1_command_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4906,7 +4993,7 @@ func (x *ForgetStrays) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetStrays.ProtoReflect.Descriptor instead.
 func (*ForgetStrays) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{59}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ForgetStrays) GetNames() []string {
@@ -4926,7 +5013,7 @@ type ImportOutcomes struct {
 
 func (x *ImportOutcomes) Reset() {
 	*x = ImportOutcomes{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[60]
+	mi := &file_raftlog_v1_command_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4938,7 +5025,7 @@ func (x *ImportOutcomes) String() string {
 func (*ImportOutcomes) ProtoMessage() {}
 
 func (x *ImportOutcomes) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[60]
+	mi := &file_raftlog_v1_command_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4951,7 +5038,7 @@ func (x *ImportOutcomes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportOutcomes.ProtoReflect.Descriptor instead.
 func (*ImportOutcomes) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{60}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ImportOutcomes) GetOutcomes() []ImportOutcome {
@@ -4978,7 +5065,7 @@ type RemoveBlocks struct {
 
 func (x *RemoveBlocks) Reset() {
 	*x = RemoveBlocks{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[61]
+	mi := &file_raftlog_v1_command_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4990,7 +5077,7 @@ func (x *RemoveBlocks) String() string {
 func (*RemoveBlocks) ProtoMessage() {}
 
 func (x *RemoveBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[61]
+	mi := &file_raftlog_v1_command_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5003,7 +5090,7 @@ func (x *RemoveBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBlocks.ProtoReflect.Descriptor instead.
 func (*RemoveBlocks) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{61}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *RemoveBlocks) GetTenant() string {
@@ -5048,7 +5135,7 @@ type RemovalOutcome struct {
 
 func (x *RemovalOutcome) Reset() {
 	*x = RemovalOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[62]
+	mi := &file_raftlog_v1_command_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5060,7 +5147,7 @@ func (x *RemovalOutcome) String() string {
 func (*RemovalOutcome) ProtoMessage() {}
 
 func (x *RemovalOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[62]
+	mi := &file_raftlog_v1_command_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5073,7 +5160,7 @@ func (x *RemovalOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovalOutcome.ProtoReflect.Descriptor instead.
 func (*RemovalOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{62}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *RemovalOutcome) GetRemoved() []string {
@@ -5109,7 +5196,7 @@ type RetentionDecision struct {
 
 func (x *RetentionDecision) Reset() {
 	*x = RetentionDecision{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[63]
+	mi := &file_raftlog_v1_command_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5121,7 +5208,7 @@ func (x *RetentionDecision) String() string {
 func (*RetentionDecision) ProtoMessage() {}
 
 func (x *RetentionDecision) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[63]
+	mi := &file_raftlog_v1_command_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5134,7 +5221,7 @@ func (x *RetentionDecision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionDecision.ProtoReflect.Descriptor instead.
 func (*RetentionDecision) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{63}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *RetentionDecision) GetLeaderEpoch() uint64 {
@@ -5167,7 +5254,7 @@ type RetentionSweep struct {
 
 func (x *RetentionSweep) Reset() {
 	*x = RetentionSweep{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[64]
+	mi := &file_raftlog_v1_command_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5179,7 +5266,7 @@ func (x *RetentionSweep) String() string {
 func (*RetentionSweep) ProtoMessage() {}
 
 func (x *RetentionSweep) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[64]
+	mi := &file_raftlog_v1_command_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5192,7 +5279,7 @@ func (x *RetentionSweep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionSweep.ProtoReflect.Descriptor instead.
 func (*RetentionSweep) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{64}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *RetentionSweep) GetDecision() *RetentionDecision {
@@ -5231,7 +5318,7 @@ type RetentionMark struct {
 
 func (x *RetentionMark) Reset() {
 	*x = RetentionMark{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[65]
+	mi := &file_raftlog_v1_command_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5243,7 +5330,7 @@ func (x *RetentionMark) String() string {
 func (*RetentionMark) ProtoMessage() {}
 
 func (x *RetentionMark) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[65]
+	mi := &file_raftlog_v1_command_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5256,7 +5343,7 @@ func (x *RetentionMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionMark.ProtoReflect.Descriptor instead.
 func (*RetentionMark) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{65}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *RetentionMark) GetAt() int64 {
@@ -5296,7 +5383,7 @@ type RetentionRecord struct {
 
 func (x *RetentionRecord) Reset() {
 	*x = RetentionRecord{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[66]
+	mi := &file_raftlog_v1_command_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5308,7 +5395,7 @@ func (x *RetentionRecord) String() string {
 func (*RetentionRecord) ProtoMessage() {}
 
 func (x *RetentionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[66]
+	mi := &file_raftlog_v1_command_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5321,7 +5408,7 @@ func (x *RetentionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionRecord.ProtoReflect.Descriptor instead.
 func (*RetentionRecord) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{66}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *RetentionRecord) GetRevision() uint64 {
@@ -5364,7 +5451,7 @@ type RetentionUndo struct {
 
 func (x *RetentionUndo) Reset() {
 	*x = RetentionUndo{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[67]
+	mi := &file_raftlog_v1_command_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5376,7 +5463,7 @@ func (x *RetentionUndo) String() string {
 func (*RetentionUndo) ProtoMessage() {}
 
 func (x *RetentionUndo) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[67]
+	mi := &file_raftlog_v1_command_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5389,7 +5476,7 @@ func (x *RetentionUndo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionUndo.ProtoReflect.Descriptor instead.
 func (*RetentionUndo) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{67}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *RetentionUndo) GetSince() int64 {
@@ -5416,7 +5503,7 @@ type RetentionUndone struct {
 
 func (x *RetentionUndone) Reset() {
 	*x = RetentionUndone{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[68]
+	mi := &file_raftlog_v1_command_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5428,7 +5515,7 @@ func (x *RetentionUndone) String() string {
 func (*RetentionUndone) ProtoMessage() {}
 
 func (x *RetentionUndone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[68]
+	mi := &file_raftlog_v1_command_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5441,7 +5528,7 @@ func (x *RetentionUndone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionUndone.ProtoReflect.Descriptor instead.
 func (*RetentionUndone) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{68}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *RetentionUndone) GetIndexShards() uint64 {
@@ -5487,7 +5574,7 @@ type RetentionApproval struct {
 
 func (x *RetentionApproval) Reset() {
 	*x = RetentionApproval{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[69]
+	mi := &file_raftlog_v1_command_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5499,7 +5586,7 @@ func (x *RetentionApproval) String() string {
 func (*RetentionApproval) ProtoMessage() {}
 
 func (x *RetentionApproval) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[69]
+	mi := &file_raftlog_v1_command_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5512,7 +5599,7 @@ func (x *RetentionApproval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionApproval.ProtoReflect.Descriptor instead.
 func (*RetentionApproval) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{69}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *RetentionApproval) GetPeriod() int64 {
@@ -5547,7 +5634,7 @@ type ControlCompaction struct {
 
 func (x *ControlCompaction) Reset() {
 	*x = ControlCompaction{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[70]
+	mi := &file_raftlog_v1_command_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5559,7 +5646,7 @@ func (x *ControlCompaction) String() string {
 func (*ControlCompaction) ProtoMessage() {}
 
 func (x *ControlCompaction) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[70]
+	mi := &file_raftlog_v1_command_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5572,7 +5659,7 @@ func (x *ControlCompaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlCompaction.ProtoReflect.Descriptor instead.
 func (*ControlCompaction) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{70}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ControlCompaction) GetAction() ControlCompaction_Action {
@@ -5602,7 +5689,7 @@ type DeleteTenant struct {
 
 func (x *DeleteTenant) Reset() {
 	*x = DeleteTenant{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[71]
+	mi := &file_raftlog_v1_command_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5614,7 +5701,7 @@ func (x *DeleteTenant) String() string {
 func (*DeleteTenant) ProtoMessage() {}
 
 func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[71]
+	mi := &file_raftlog_v1_command_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5627,7 +5714,7 @@ func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenant.ProtoReflect.Descriptor instead.
 func (*DeleteTenant) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{71}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *DeleteTenant) GetTenant() string {
@@ -5657,7 +5744,7 @@ type DeletionOutcome struct {
 
 func (x *DeletionOutcome) Reset() {
 	*x = DeletionOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[72]
+	mi := &file_raftlog_v1_command_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5669,7 +5756,7 @@ func (x *DeletionOutcome) String() string {
 func (*DeletionOutcome) ProtoMessage() {}
 
 func (x *DeletionOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[72]
+	mi := &file_raftlog_v1_command_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5682,7 +5769,7 @@ func (x *DeletionOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletionOutcome.ProtoReflect.Descriptor instead.
 func (*DeletionOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{72}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *DeletionOutcome) GetBlocks() uint64 {
@@ -5725,7 +5812,7 @@ type Deletion struct {
 
 func (x *Deletion) Reset() {
 	*x = Deletion{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[73]
+	mi := &file_raftlog_v1_command_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5737,7 +5824,7 @@ func (x *Deletion) String() string {
 func (*Deletion) ProtoMessage() {}
 
 func (x *Deletion) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[73]
+	mi := &file_raftlog_v1_command_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5750,7 +5837,7 @@ func (x *Deletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deletion.ProtoReflect.Descriptor instead.
 func (*Deletion) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{73}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Deletion) GetUntil() uint64 {
@@ -5808,7 +5895,7 @@ type ExpiredShard struct {
 
 func (x *ExpiredShard) Reset() {
 	*x = ExpiredShard{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[74]
+	mi := &file_raftlog_v1_command_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5820,7 +5907,7 @@ func (x *ExpiredShard) String() string {
 func (*ExpiredShard) ProtoMessage() {}
 
 func (x *ExpiredShard) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[74]
+	mi := &file_raftlog_v1_command_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5833,7 +5920,7 @@ func (x *ExpiredShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpiredShard.ProtoReflect.Descriptor instead.
 func (*ExpiredShard) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{74}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ExpiredShard) GetPartition() uint64 {
@@ -5893,7 +5980,7 @@ type RetentionOutcome struct {
 
 func (x *RetentionOutcome) Reset() {
 	*x = RetentionOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[75]
+	mi := &file_raftlog_v1_command_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5905,7 +5992,7 @@ func (x *RetentionOutcome) String() string {
 func (*RetentionOutcome) ProtoMessage() {}
 
 func (x *RetentionOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[75]
+	mi := &file_raftlog_v1_command_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5918,7 +6005,7 @@ func (x *RetentionOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionOutcome.ProtoReflect.Descriptor instead.
 func (*RetentionOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{75}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *RetentionOutcome) GetBlocks() uint64 {
@@ -5959,7 +6046,7 @@ type Results struct {
 
 func (x *Results) Reset() {
 	*x = Results{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[76]
+	mi := &file_raftlog_v1_command_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5971,7 +6058,7 @@ func (x *Results) String() string {
 func (*Results) ProtoMessage() {}
 
 func (x *Results) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[76]
+	mi := &file_raftlog_v1_command_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5984,7 +6071,7 @@ func (x *Results) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Results.ProtoReflect.Descriptor instead.
 func (*Results) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{76}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Results) GetResults() []*Result {
@@ -6011,7 +6098,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[77]
+	mi := &file_raftlog_v1_command_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6023,7 +6110,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[77]
+	mi := &file_raftlog_v1_command_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6036,7 +6123,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{77}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Result) GetStatus() Result_Status {
@@ -6084,7 +6171,7 @@ type IndexBlocks struct {
 
 func (x *IndexBlocks) Reset() {
 	*x = IndexBlocks{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[78]
+	mi := &file_raftlog_v1_command_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6096,7 +6183,7 @@ func (x *IndexBlocks) String() string {
 func (*IndexBlocks) ProtoMessage() {}
 
 func (x *IndexBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[78]
+	mi := &file_raftlog_v1_command_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6109,7 +6196,7 @@ func (x *IndexBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexBlocks.ProtoReflect.Descriptor instead.
 func (*IndexBlocks) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{78}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *IndexBlocks) GetPairs() []*TenantShard {
@@ -6130,7 +6217,7 @@ type TenantShard struct {
 
 func (x *TenantShard) Reset() {
 	*x = TenantShard{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[79]
+	mi := &file_raftlog_v1_command_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6142,7 +6229,7 @@ func (x *TenantShard) String() string {
 func (*TenantShard) ProtoMessage() {}
 
 func (x *TenantShard) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[79]
+	mi := &file_raftlog_v1_command_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6155,7 +6242,7 @@ func (x *TenantShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantShard.ProtoReflect.Descriptor instead.
 func (*TenantShard) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{79}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *TenantShard) GetTenant() string {
@@ -6271,7 +6358,7 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x05marks\x18\x02 \x01(\v2\x1c.skerry.raftlog.v1.MoveMarksR\x05marks\x12\x12\n" +
 	"\x04more\x18\x03 \x01(\bR\x04more\x12\x1a\n" +
 	"\bobstacle\x18\x04 \x01(\x04R\bobstacle\x12\x1a\n" +
-	"\breceived\x18\x05 \x01(\x04R\breceived\"\xe0\x0f\n" +
+	"\breceived\x18\x05 \x01(\x04R\breceived\"\xec\x10\n" +
 	"\x0fDirectoryChange\x120\n" +
 	"\x14expected_map_version\x18\x01 \x01(\x04R\x12expectedMapVersion\x12\x14\n" +
 	"\x05actor\x18\x02 \x01(\tR\x05actor\x12\x16\n" +
@@ -6311,8 +6398,14 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x0erecover_groups\x18! \x01(\v2 .skerry.raftlog.v1.RecoverGroupsH\x00R\rrecoverGroups\x12Q\n" +
 	"\x13advance_restoration\x18\" \x01(\v2\x1e.skerry.cluster.v1.RestorationH\x00R\x12advanceRestoration\x12)\n" +
 	"\x0fask_comparisons\x18# \x01(\x04H\x00R\x0easkComparisons\x12R\n" +
-	"\x11record_comparison\x18$ \x01(\v2#.skerry.raftlog.v1.RecordComparisonH\x00R\x10recordComparisonB\b\n" +
-	"\x06change\"\xb0\x01\n" +
+	"\x11record_comparison\x18$ \x01(\v2#.skerry.raftlog.v1.RecordComparisonH\x00R\x10recordComparison\x12=\n" +
+	"\n" +
+	"add_marker\x18% \x01(\v2\x1c.skerry.raftlog.v1.AddMarkerH\x00R\taddMarker\x12K\n" +
+	"\x10declare_outdated\x18& \x01(\v2\x1e.skerry.cluster.v1.RestorationH\x00R\x0fdeclareOutdatedB\b\n" +
+	"\x06change\"V\n" +
+	"\tAddMarker\x121\n" +
+	"\x06marker\x18\x01 \x01(\v2\x19.skerry.cluster.v1.MarkerR\x06marker\x12\x16\n" +
+	"\x06afresh\x18\x02 \x01(\bR\x06afresh\"\xb0\x01\n" +
 	"\rRecoverGroups\x12@\n" +
 	"\vrestoration\x18\x01 \x01(\v2\x1e.skerry.cluster.v1.RestorationR\vrestoration\x12>\n" +
 	"\n" +
@@ -6688,7 +6781,7 @@ func file_raftlog_v1_command_proto_rawDescGZIP() []byte {
 }
 
 var file_raftlog_v1_command_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_raftlog_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 80)
+var file_raftlog_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 81)
 var file_raftlog_v1_command_proto_goTypes = []any{
 	(Kind)(0),                     // 0: skerry.raftlog.v1.Kind
 	(ImportOutcome)(0),            // 1: skerry.raftlog.v1.ImportOutcome
@@ -6709,187 +6802,192 @@ var file_raftlog_v1_command_proto_goTypes = []any{
 	(*Move)(nil),                  // 16: skerry.raftlog.v1.Move
 	(*MoveOutcome)(nil),           // 17: skerry.raftlog.v1.MoveOutcome
 	(*DirectoryChange)(nil),       // 18: skerry.raftlog.v1.DirectoryChange
-	(*RecoverGroups)(nil),         // 19: skerry.raftlog.v1.RecoverGroups
-	(*RecordComparison)(nil),      // 20: skerry.raftlog.v1.RecordComparison
-	(*SteerRebalance)(nil),        // 21: skerry.raftlog.v1.SteerRebalance
-	(*RegisterNode)(nil),          // 22: skerry.raftlog.v1.RegisterNode
-	(*AdmitNode)(nil),             // 23: skerry.raftlog.v1.AdmitNode
-	(*NodeStart)(nil),             // 24: skerry.raftlog.v1.NodeStart
-	(*SetNodeState)(nil),          // 25: skerry.raftlog.v1.SetNodeState
-	(*CreateGroup)(nil),           // 26: skerry.raftlog.v1.CreateGroup
-	(*ActivateGroup)(nil),         // 27: skerry.raftlog.v1.ActivateGroup
-	(*AddReplica)(nil),            // 28: skerry.raftlog.v1.AddReplica
-	(*SetReplicaRole)(nil),        // 29: skerry.raftlog.v1.SetReplicaRole
-	(*RemoveReplica)(nil),         // 30: skerry.raftlog.v1.RemoveReplica
-	(*StartSplit)(nil),            // 31: skerry.raftlog.v1.StartSplit
-	(*StartMerge)(nil),            // 32: skerry.raftlog.v1.StartMerge
-	(*StartMove)(nil),             // 33: skerry.raftlog.v1.StartMove
-	(*DecideMove)(nil),            // 34: skerry.raftlog.v1.DecideMove
-	(*EndMove)(nil),               // 35: skerry.raftlog.v1.EndMove
-	(*PauseMove)(nil),             // 36: skerry.raftlog.v1.PauseMove
-	(*LeaveGroup)(nil),            // 37: skerry.raftlog.v1.LeaveGroup
-	(*RemoveGroup)(nil),           // 38: skerry.raftlog.v1.RemoveGroup
-	(*FinishOperation)(nil),       // 39: skerry.raftlog.v1.FinishOperation
-	(*ChangeSettings)(nil),        // 40: skerry.raftlog.v1.ChangeSettings
-	(*ActivateFormat)(nil),        // 41: skerry.raftlog.v1.ActivateFormat
-	(*TakeOver)(nil),              // 42: skerry.raftlog.v1.TakeOver
-	(*DirectoryOutcome)(nil),      // 43: skerry.raftlog.v1.DirectoryOutcome
-	(*CompactionDecision)(nil),    // 44: skerry.raftlog.v1.CompactionDecision
-	(*JobRef)(nil),                // 45: skerry.raftlog.v1.JobRef
-	(*JobLease)(nil),              // 46: skerry.raftlog.v1.JobLease
-	(*JobCompletion)(nil),         // 47: skerry.raftlog.v1.JobCompletion
-	(*JobFailure)(nil),            // 48: skerry.raftlog.v1.JobFailure
-	(*JobRelease)(nil),            // 49: skerry.raftlog.v1.JobRelease
-	(*BlockBatch)(nil),            // 50: skerry.raftlog.v1.BlockBatch
-	(*CompactionJob)(nil),         // 51: skerry.raftlog.v1.CompactionJob
-	(*MergeSavings)(nil),          // 52: skerry.raftlog.v1.MergeSavings
-	(*JobState)(nil),              // 53: skerry.raftlog.v1.JobState
-	(*Tombstone)(nil),             // 54: skerry.raftlog.v1.Tombstone
-	(*ConfirmDeletions)(nil),      // 55: skerry.raftlog.v1.ConfirmDeletions
-	(*GoneObjects)(nil),           // 56: skerry.raftlog.v1.GoneObjects
-	(*Transfer)(nil),              // 57: skerry.raftlog.v1.Transfer
-	(*AcceptTransfers)(nil),       // 58: skerry.raftlog.v1.AcceptTransfers
-	(*OutgoingTransfer)(nil),      // 59: skerry.raftlog.v1.OutgoingTransfer
-	(*AcceptOutcomes)(nil),        // 60: skerry.raftlog.v1.AcceptOutcomes
-	(*AcceptOutcome)(nil),         // 61: skerry.raftlog.v1.AcceptOutcome
-	(*AckTransfers)(nil),          // 62: skerry.raftlog.v1.AckTransfers
-	(*TransferAck)(nil),           // 63: skerry.raftlog.v1.TransferAck
-	(*ImportTombstones)(nil),      // 64: skerry.raftlog.v1.ImportTombstones
-	(*ForgetStrays)(nil),          // 65: skerry.raftlog.v1.ForgetStrays
-	(*ImportOutcomes)(nil),        // 66: skerry.raftlog.v1.ImportOutcomes
-	(*RemoveBlocks)(nil),          // 67: skerry.raftlog.v1.RemoveBlocks
-	(*RemovalOutcome)(nil),        // 68: skerry.raftlog.v1.RemovalOutcome
-	(*RetentionDecision)(nil),     // 69: skerry.raftlog.v1.RetentionDecision
-	(*RetentionSweep)(nil),        // 70: skerry.raftlog.v1.RetentionSweep
-	(*RetentionMark)(nil),         // 71: skerry.raftlog.v1.RetentionMark
-	(*RetentionRecord)(nil),       // 72: skerry.raftlog.v1.RetentionRecord
-	(*RetentionUndo)(nil),         // 73: skerry.raftlog.v1.RetentionUndo
-	(*RetentionUndone)(nil),       // 74: skerry.raftlog.v1.RetentionUndone
-	(*RetentionApproval)(nil),     // 75: skerry.raftlog.v1.RetentionApproval
-	(*ControlCompaction)(nil),     // 76: skerry.raftlog.v1.ControlCompaction
-	(*DeleteTenant)(nil),          // 77: skerry.raftlog.v1.DeleteTenant
-	(*DeletionOutcome)(nil),       // 78: skerry.raftlog.v1.DeletionOutcome
-	(*Deletion)(nil),              // 79: skerry.raftlog.v1.Deletion
-	(*ExpiredShard)(nil),          // 80: skerry.raftlog.v1.ExpiredShard
-	(*RetentionOutcome)(nil),      // 81: skerry.raftlog.v1.RetentionOutcome
-	(*Results)(nil),               // 82: skerry.raftlog.v1.Results
-	(*Result)(nil),                // 83: skerry.raftlog.v1.Result
-	(*IndexBlocks)(nil),           // 84: skerry.raftlog.v1.IndexBlocks
-	(*TenantShard)(nil),           // 85: skerry.raftlog.v1.TenantShard
-	(*v1.RangeRef)(nil),           // 86: skerry.cluster.v1.RangeRef
-	(*v1.Range)(nil),              // 87: skerry.cluster.v1.Range
-	(*v1.RangeMap)(nil),           // 88: skerry.cluster.v1.RangeMap
-	(*v1.Rebalance)(nil),          // 89: skerry.cluster.v1.Rebalance
-	(*v1.BackupRecord)(nil),       // 90: skerry.cluster.v1.BackupRecord
-	(*v1.Restoration)(nil),        // 91: skerry.cluster.v1.Restoration
-	(*v1.Comparison)(nil),         // 92: skerry.cluster.v1.Comparison
-	(v1.Rebalance_State)(0),       // 93: skerry.cluster.v1.Rebalance.State
-	(*v1.PlannedMove)(nil),        // 94: skerry.cluster.v1.PlannedMove
-	(*v1.Node)(nil),               // 95: skerry.cluster.v1.Node
-	(v1.NodeState)(0),             // 96: skerry.cluster.v1.NodeState
-	(v1.ReplicaRole)(0),           // 97: skerry.cluster.v1.ReplicaRole
-	(*v1.Settings)(nil),           // 98: skerry.cluster.v1.Settings
-	(*v11.BlockMeta)(nil),         // 99: metastore.v1.BlockMeta
-	(*DeletedService)(nil),        // 100: skerry.raftlog.v1.DeletedService
-	(*v1.RouteError)(nil),         // 101: skerry.cluster.v1.RouteError
+	(*AddMarker)(nil),             // 19: skerry.raftlog.v1.AddMarker
+	(*RecoverGroups)(nil),         // 20: skerry.raftlog.v1.RecoverGroups
+	(*RecordComparison)(nil),      // 21: skerry.raftlog.v1.RecordComparison
+	(*SteerRebalance)(nil),        // 22: skerry.raftlog.v1.SteerRebalance
+	(*RegisterNode)(nil),          // 23: skerry.raftlog.v1.RegisterNode
+	(*AdmitNode)(nil),             // 24: skerry.raftlog.v1.AdmitNode
+	(*NodeStart)(nil),             // 25: skerry.raftlog.v1.NodeStart
+	(*SetNodeState)(nil),          // 26: skerry.raftlog.v1.SetNodeState
+	(*CreateGroup)(nil),           // 27: skerry.raftlog.v1.CreateGroup
+	(*ActivateGroup)(nil),         // 28: skerry.raftlog.v1.ActivateGroup
+	(*AddReplica)(nil),            // 29: skerry.raftlog.v1.AddReplica
+	(*SetReplicaRole)(nil),        // 30: skerry.raftlog.v1.SetReplicaRole
+	(*RemoveReplica)(nil),         // 31: skerry.raftlog.v1.RemoveReplica
+	(*StartSplit)(nil),            // 32: skerry.raftlog.v1.StartSplit
+	(*StartMerge)(nil),            // 33: skerry.raftlog.v1.StartMerge
+	(*StartMove)(nil),             // 34: skerry.raftlog.v1.StartMove
+	(*DecideMove)(nil),            // 35: skerry.raftlog.v1.DecideMove
+	(*EndMove)(nil),               // 36: skerry.raftlog.v1.EndMove
+	(*PauseMove)(nil),             // 37: skerry.raftlog.v1.PauseMove
+	(*LeaveGroup)(nil),            // 38: skerry.raftlog.v1.LeaveGroup
+	(*RemoveGroup)(nil),           // 39: skerry.raftlog.v1.RemoveGroup
+	(*FinishOperation)(nil),       // 40: skerry.raftlog.v1.FinishOperation
+	(*ChangeSettings)(nil),        // 41: skerry.raftlog.v1.ChangeSettings
+	(*ActivateFormat)(nil),        // 42: skerry.raftlog.v1.ActivateFormat
+	(*TakeOver)(nil),              // 43: skerry.raftlog.v1.TakeOver
+	(*DirectoryOutcome)(nil),      // 44: skerry.raftlog.v1.DirectoryOutcome
+	(*CompactionDecision)(nil),    // 45: skerry.raftlog.v1.CompactionDecision
+	(*JobRef)(nil),                // 46: skerry.raftlog.v1.JobRef
+	(*JobLease)(nil),              // 47: skerry.raftlog.v1.JobLease
+	(*JobCompletion)(nil),         // 48: skerry.raftlog.v1.JobCompletion
+	(*JobFailure)(nil),            // 49: skerry.raftlog.v1.JobFailure
+	(*JobRelease)(nil),            // 50: skerry.raftlog.v1.JobRelease
+	(*BlockBatch)(nil),            // 51: skerry.raftlog.v1.BlockBatch
+	(*CompactionJob)(nil),         // 52: skerry.raftlog.v1.CompactionJob
+	(*MergeSavings)(nil),          // 53: skerry.raftlog.v1.MergeSavings
+	(*JobState)(nil),              // 54: skerry.raftlog.v1.JobState
+	(*Tombstone)(nil),             // 55: skerry.raftlog.v1.Tombstone
+	(*ConfirmDeletions)(nil),      // 56: skerry.raftlog.v1.ConfirmDeletions
+	(*GoneObjects)(nil),           // 57: skerry.raftlog.v1.GoneObjects
+	(*Transfer)(nil),              // 58: skerry.raftlog.v1.Transfer
+	(*AcceptTransfers)(nil),       // 59: skerry.raftlog.v1.AcceptTransfers
+	(*OutgoingTransfer)(nil),      // 60: skerry.raftlog.v1.OutgoingTransfer
+	(*AcceptOutcomes)(nil),        // 61: skerry.raftlog.v1.AcceptOutcomes
+	(*AcceptOutcome)(nil),         // 62: skerry.raftlog.v1.AcceptOutcome
+	(*AckTransfers)(nil),          // 63: skerry.raftlog.v1.AckTransfers
+	(*TransferAck)(nil),           // 64: skerry.raftlog.v1.TransferAck
+	(*ImportTombstones)(nil),      // 65: skerry.raftlog.v1.ImportTombstones
+	(*ForgetStrays)(nil),          // 66: skerry.raftlog.v1.ForgetStrays
+	(*ImportOutcomes)(nil),        // 67: skerry.raftlog.v1.ImportOutcomes
+	(*RemoveBlocks)(nil),          // 68: skerry.raftlog.v1.RemoveBlocks
+	(*RemovalOutcome)(nil),        // 69: skerry.raftlog.v1.RemovalOutcome
+	(*RetentionDecision)(nil),     // 70: skerry.raftlog.v1.RetentionDecision
+	(*RetentionSweep)(nil),        // 71: skerry.raftlog.v1.RetentionSweep
+	(*RetentionMark)(nil),         // 72: skerry.raftlog.v1.RetentionMark
+	(*RetentionRecord)(nil),       // 73: skerry.raftlog.v1.RetentionRecord
+	(*RetentionUndo)(nil),         // 74: skerry.raftlog.v1.RetentionUndo
+	(*RetentionUndone)(nil),       // 75: skerry.raftlog.v1.RetentionUndone
+	(*RetentionApproval)(nil),     // 76: skerry.raftlog.v1.RetentionApproval
+	(*ControlCompaction)(nil),     // 77: skerry.raftlog.v1.ControlCompaction
+	(*DeleteTenant)(nil),          // 78: skerry.raftlog.v1.DeleteTenant
+	(*DeletionOutcome)(nil),       // 79: skerry.raftlog.v1.DeletionOutcome
+	(*Deletion)(nil),              // 80: skerry.raftlog.v1.Deletion
+	(*ExpiredShard)(nil),          // 81: skerry.raftlog.v1.ExpiredShard
+	(*RetentionOutcome)(nil),      // 82: skerry.raftlog.v1.RetentionOutcome
+	(*Results)(nil),               // 83: skerry.raftlog.v1.Results
+	(*Result)(nil),                // 84: skerry.raftlog.v1.Result
+	(*IndexBlocks)(nil),           // 85: skerry.raftlog.v1.IndexBlocks
+	(*TenantShard)(nil),           // 86: skerry.raftlog.v1.TenantShard
+	(*v1.RangeRef)(nil),           // 87: skerry.cluster.v1.RangeRef
+	(*v1.Range)(nil),              // 88: skerry.cluster.v1.Range
+	(*v1.RangeMap)(nil),           // 89: skerry.cluster.v1.RangeMap
+	(*v1.Rebalance)(nil),          // 90: skerry.cluster.v1.Rebalance
+	(*v1.BackupRecord)(nil),       // 91: skerry.cluster.v1.BackupRecord
+	(*v1.Restoration)(nil),        // 92: skerry.cluster.v1.Restoration
+	(*v1.Marker)(nil),             // 93: skerry.cluster.v1.Marker
+	(*v1.Comparison)(nil),         // 94: skerry.cluster.v1.Comparison
+	(v1.Rebalance_State)(0),       // 95: skerry.cluster.v1.Rebalance.State
+	(*v1.PlannedMove)(nil),        // 96: skerry.cluster.v1.PlannedMove
+	(*v1.Node)(nil),               // 97: skerry.cluster.v1.Node
+	(v1.NodeState)(0),             // 98: skerry.cluster.v1.NodeState
+	(v1.ReplicaRole)(0),           // 99: skerry.cluster.v1.ReplicaRole
+	(*v1.Settings)(nil),           // 100: skerry.cluster.v1.Settings
+	(*v11.BlockMeta)(nil),         // 101: metastore.v1.BlockMeta
+	(*DeletedService)(nil),        // 102: skerry.raftlog.v1.DeletedService
+	(*v1.RouteError)(nil),         // 103: skerry.cluster.v1.RouteError
 }
 var file_raftlog_v1_command_proto_depIdxs = []int32{
 	7,   // 0: skerry.raftlog.v1.Entry.commands:type_name -> skerry.raftlog.v1.Command
 	0,   // 1: skerry.raftlog.v1.Command.kind:type_name -> skerry.raftlog.v1.Kind
-	86,  // 2: skerry.raftlog.v1.Command.range:type_name -> skerry.cluster.v1.RangeRef
-	87,  // 3: skerry.raftlog.v1.InitGroup.ranges:type_name -> skerry.cluster.v1.Range
-	88,  // 4: skerry.raftlog.v1.BootstrapDirectory.map:type_name -> skerry.cluster.v1.RangeMap
-	87,  // 5: skerry.raftlog.v1.ReplaceRanges.before:type_name -> skerry.cluster.v1.Range
-	87,  // 6: skerry.raftlog.v1.ReplaceRanges.after:type_name -> skerry.cluster.v1.Range
+	87,  // 2: skerry.raftlog.v1.Command.range:type_name -> skerry.cluster.v1.RangeRef
+	88,  // 3: skerry.raftlog.v1.InitGroup.ranges:type_name -> skerry.cluster.v1.Range
+	89,  // 4: skerry.raftlog.v1.BootstrapDirectory.map:type_name -> skerry.cluster.v1.RangeMap
+	88,  // 5: skerry.raftlog.v1.ReplaceRanges.before:type_name -> skerry.cluster.v1.Range
+	88,  // 6: skerry.raftlog.v1.ReplaceRanges.after:type_name -> skerry.cluster.v1.Range
 	2,   // 7: skerry.raftlog.v1.MoveStep.step:type_name -> skerry.raftlog.v1.MoveStep.Step
-	87,  // 8: skerry.raftlog.v1.MoveStep.before:type_name -> skerry.cluster.v1.Range
-	87,  // 9: skerry.raftlog.v1.MoveStep.after:type_name -> skerry.cluster.v1.Range
-	87,  // 10: skerry.raftlog.v1.MoveStep.kept:type_name -> skerry.cluster.v1.Range
+	88,  // 8: skerry.raftlog.v1.MoveStep.before:type_name -> skerry.cluster.v1.Range
+	88,  // 9: skerry.raftlog.v1.MoveStep.after:type_name -> skerry.cluster.v1.Range
+	88,  // 10: skerry.raftlog.v1.MoveStep.kept:type_name -> skerry.cluster.v1.Range
 	13,  // 11: skerry.raftlog.v1.MoveStep.rows:type_name -> skerry.raftlog.v1.MovedRow
 	14,  // 12: skerry.raftlog.v1.MoveStep.whole:type_name -> skerry.raftlog.v1.MovedSpan
 	15,  // 13: skerry.raftlog.v1.MoveStep.marks:type_name -> skerry.raftlog.v1.MoveMarks
 	3,   // 14: skerry.raftlog.v1.Move.state:type_name -> skerry.raftlog.v1.Move.State
-	87,  // 15: skerry.raftlog.v1.Move.before:type_name -> skerry.cluster.v1.Range
-	87,  // 16: skerry.raftlog.v1.Move.after:type_name -> skerry.cluster.v1.Range
+	88,  // 15: skerry.raftlog.v1.Move.before:type_name -> skerry.cluster.v1.Range
+	88,  // 16: skerry.raftlog.v1.Move.after:type_name -> skerry.cluster.v1.Range
 	15,  // 17: skerry.raftlog.v1.Move.marks:type_name -> skerry.raftlog.v1.MoveMarks
 	16,  // 18: skerry.raftlog.v1.MoveOutcome.move:type_name -> skerry.raftlog.v1.Move
 	15,  // 19: skerry.raftlog.v1.MoveOutcome.marks:type_name -> skerry.raftlog.v1.MoveMarks
-	22,  // 20: skerry.raftlog.v1.DirectoryChange.register_node:type_name -> skerry.raftlog.v1.RegisterNode
-	25,  // 21: skerry.raftlog.v1.DirectoryChange.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
-	26,  // 22: skerry.raftlog.v1.DirectoryChange.create_group:type_name -> skerry.raftlog.v1.CreateGroup
-	27,  // 23: skerry.raftlog.v1.DirectoryChange.activate_group:type_name -> skerry.raftlog.v1.ActivateGroup
-	28,  // 24: skerry.raftlog.v1.DirectoryChange.add_replica:type_name -> skerry.raftlog.v1.AddReplica
-	29,  // 25: skerry.raftlog.v1.DirectoryChange.set_replica_role:type_name -> skerry.raftlog.v1.SetReplicaRole
-	30,  // 26: skerry.raftlog.v1.DirectoryChange.remove_replica:type_name -> skerry.raftlog.v1.RemoveReplica
-	31,  // 27: skerry.raftlog.v1.DirectoryChange.start_split:type_name -> skerry.raftlog.v1.StartSplit
-	32,  // 28: skerry.raftlog.v1.DirectoryChange.start_merge:type_name -> skerry.raftlog.v1.StartMerge
-	39,  // 29: skerry.raftlog.v1.DirectoryChange.finish_operation:type_name -> skerry.raftlog.v1.FinishOperation
-	40,  // 30: skerry.raftlog.v1.DirectoryChange.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
-	41,  // 31: skerry.raftlog.v1.DirectoryChange.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
-	23,  // 32: skerry.raftlog.v1.DirectoryChange.admit_node:type_name -> skerry.raftlog.v1.AdmitNode
-	42,  // 33: skerry.raftlog.v1.DirectoryChange.take_over:type_name -> skerry.raftlog.v1.TakeOver
-	33,  // 34: skerry.raftlog.v1.DirectoryChange.start_move:type_name -> skerry.raftlog.v1.StartMove
-	34,  // 35: skerry.raftlog.v1.DirectoryChange.decide_move:type_name -> skerry.raftlog.v1.DecideMove
-	35,  // 36: skerry.raftlog.v1.DirectoryChange.end_move:type_name -> skerry.raftlog.v1.EndMove
-	36,  // 37: skerry.raftlog.v1.DirectoryChange.pause_move:type_name -> skerry.raftlog.v1.PauseMove
-	37,  // 38: skerry.raftlog.v1.DirectoryChange.leave_group:type_name -> skerry.raftlog.v1.LeaveGroup
-	38,  // 39: skerry.raftlog.v1.DirectoryChange.remove_group:type_name -> skerry.raftlog.v1.RemoveGroup
-	89,  // 40: skerry.raftlog.v1.DirectoryChange.begin_rebalance:type_name -> skerry.cluster.v1.Rebalance
-	21,  // 41: skerry.raftlog.v1.DirectoryChange.steer_rebalance:type_name -> skerry.raftlog.v1.SteerRebalance
-	90,  // 42: skerry.raftlog.v1.DirectoryChange.record_backup:type_name -> skerry.cluster.v1.BackupRecord
-	19,  // 43: skerry.raftlog.v1.DirectoryChange.recover_groups:type_name -> skerry.raftlog.v1.RecoverGroups
-	91,  // 44: skerry.raftlog.v1.DirectoryChange.advance_restoration:type_name -> skerry.cluster.v1.Restoration
-	20,  // 45: skerry.raftlog.v1.DirectoryChange.record_comparison:type_name -> skerry.raftlog.v1.RecordComparison
-	91,  // 46: skerry.raftlog.v1.RecoverGroups.restoration:type_name -> skerry.cluster.v1.Restoration
-	26,  // 47: skerry.raftlog.v1.RecoverGroups.successors:type_name -> skerry.raftlog.v1.CreateGroup
-	92,  // 48: skerry.raftlog.v1.RecordComparison.comparison:type_name -> skerry.cluster.v1.Comparison
-	93,  // 49: skerry.raftlog.v1.SteerRebalance.state:type_name -> skerry.cluster.v1.Rebalance.State
-	94,  // 50: skerry.raftlog.v1.SteerRebalance.moves:type_name -> skerry.cluster.v1.PlannedMove
-	95,  // 51: skerry.raftlog.v1.RegisterNode.node:type_name -> skerry.cluster.v1.Node
-	95,  // 52: skerry.raftlog.v1.AdmitNode.node:type_name -> skerry.cluster.v1.Node
-	24,  // 53: skerry.raftlog.v1.AdmitNode.over:type_name -> skerry.raftlog.v1.NodeStart
-	96,  // 54: skerry.raftlog.v1.SetNodeState.state:type_name -> skerry.cluster.v1.NodeState
-	97,  // 55: skerry.raftlog.v1.SetReplicaRole.role:type_name -> skerry.cluster.v1.ReplicaRole
-	98,  // 56: skerry.raftlog.v1.ChangeSettings.settings:type_name -> skerry.cluster.v1.Settings
-	98,  // 57: skerry.raftlog.v1.ChangeSettings.before:type_name -> skerry.cluster.v1.Settings
-	46,  // 58: skerry.raftlog.v1.CompactionDecision.renew:type_name -> skerry.raftlog.v1.JobLease
-	47,  // 59: skerry.raftlog.v1.CompactionDecision.complete:type_name -> skerry.raftlog.v1.JobCompletion
-	48,  // 60: skerry.raftlog.v1.CompactionDecision.fail:type_name -> skerry.raftlog.v1.JobFailure
-	49,  // 61: skerry.raftlog.v1.CompactionDecision.release:type_name -> skerry.raftlog.v1.JobRelease
-	46,  // 62: skerry.raftlog.v1.CompactionDecision.assign:type_name -> skerry.raftlog.v1.JobLease
-	51,  // 63: skerry.raftlog.v1.CompactionDecision.create:type_name -> skerry.raftlog.v1.CompactionJob
-	45,  // 64: skerry.raftlog.v1.JobLease.job:type_name -> skerry.raftlog.v1.JobRef
-	45,  // 65: skerry.raftlog.v1.JobCompletion.job:type_name -> skerry.raftlog.v1.JobRef
-	99,  // 66: skerry.raftlog.v1.JobCompletion.blocks:type_name -> metastore.v1.BlockMeta
-	50,  // 67: skerry.raftlog.v1.JobCompletion.return:type_name -> skerry.raftlog.v1.BlockBatch
-	45,  // 68: skerry.raftlog.v1.JobFailure.job:type_name -> skerry.raftlog.v1.JobRef
-	45,  // 69: skerry.raftlog.v1.JobRelease.job:type_name -> skerry.raftlog.v1.JobRef
-	50,  // 70: skerry.raftlog.v1.JobRelease.return:type_name -> skerry.raftlog.v1.BlockBatch
-	51,  // 71: skerry.raftlog.v1.JobState.job:type_name -> skerry.raftlog.v1.CompactionJob
-	56,  // 72: skerry.raftlog.v1.ConfirmDeletions.gone:type_name -> skerry.raftlog.v1.GoneObjects
-	59,  // 73: skerry.raftlog.v1.AcceptTransfers.transfers:type_name -> skerry.raftlog.v1.OutgoingTransfer
-	99,  // 74: skerry.raftlog.v1.OutgoingTransfer.blocks:type_name -> metastore.v1.BlockMeta
-	61,  // 75: skerry.raftlog.v1.AcceptOutcomes.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcome
-	63,  // 76: skerry.raftlog.v1.AckTransfers.acks:type_name -> skerry.raftlog.v1.TransferAck
-	54,  // 77: skerry.raftlog.v1.ImportTombstones.tombstones:type_name -> skerry.raftlog.v1.Tombstone
-	1,   // 78: skerry.raftlog.v1.ImportOutcomes.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
-	80,  // 79: skerry.raftlog.v1.RetentionDecision.shards:type_name -> skerry.raftlog.v1.ExpiredShard
-	69,  // 80: skerry.raftlog.v1.RetentionSweep.decision:type_name -> skerry.raftlog.v1.RetentionDecision
-	71,  // 81: skerry.raftlog.v1.RetentionSweep.mark:type_name -> skerry.raftlog.v1.RetentionMark
-	75,  // 82: skerry.raftlog.v1.RetentionMark.standing:type_name -> skerry.raftlog.v1.RetentionApproval
-	71,  // 83: skerry.raftlog.v1.RetentionRecord.mark:type_name -> skerry.raftlog.v1.RetentionMark
-	75,  // 84: skerry.raftlog.v1.RetentionRecord.approvals:type_name -> skerry.raftlog.v1.RetentionApproval
-	4,   // 85: skerry.raftlog.v1.ControlCompaction.action:type_name -> skerry.raftlog.v1.ControlCompaction.Action
-	100, // 86: skerry.raftlog.v1.Deletion.services:type_name -> skerry.raftlog.v1.DeletedService
-	83,  // 87: skerry.raftlog.v1.Results.results:type_name -> skerry.raftlog.v1.Result
-	5,   // 88: skerry.raftlog.v1.Result.status:type_name -> skerry.raftlog.v1.Result.Status
-	101, // 89: skerry.raftlog.v1.Result.route:type_name -> skerry.cluster.v1.RouteError
-	85,  // 90: skerry.raftlog.v1.IndexBlocks.pairs:type_name -> skerry.raftlog.v1.TenantShard
-	91,  // [91:91] is the sub-list for method output_type
-	91,  // [91:91] is the sub-list for method input_type
-	91,  // [91:91] is the sub-list for extension type_name
-	91,  // [91:91] is the sub-list for extension extendee
-	0,   // [0:91] is the sub-list for field type_name
+	23,  // 20: skerry.raftlog.v1.DirectoryChange.register_node:type_name -> skerry.raftlog.v1.RegisterNode
+	26,  // 21: skerry.raftlog.v1.DirectoryChange.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
+	27,  // 22: skerry.raftlog.v1.DirectoryChange.create_group:type_name -> skerry.raftlog.v1.CreateGroup
+	28,  // 23: skerry.raftlog.v1.DirectoryChange.activate_group:type_name -> skerry.raftlog.v1.ActivateGroup
+	29,  // 24: skerry.raftlog.v1.DirectoryChange.add_replica:type_name -> skerry.raftlog.v1.AddReplica
+	30,  // 25: skerry.raftlog.v1.DirectoryChange.set_replica_role:type_name -> skerry.raftlog.v1.SetReplicaRole
+	31,  // 26: skerry.raftlog.v1.DirectoryChange.remove_replica:type_name -> skerry.raftlog.v1.RemoveReplica
+	32,  // 27: skerry.raftlog.v1.DirectoryChange.start_split:type_name -> skerry.raftlog.v1.StartSplit
+	33,  // 28: skerry.raftlog.v1.DirectoryChange.start_merge:type_name -> skerry.raftlog.v1.StartMerge
+	40,  // 29: skerry.raftlog.v1.DirectoryChange.finish_operation:type_name -> skerry.raftlog.v1.FinishOperation
+	41,  // 30: skerry.raftlog.v1.DirectoryChange.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
+	42,  // 31: skerry.raftlog.v1.DirectoryChange.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
+	24,  // 32: skerry.raftlog.v1.DirectoryChange.admit_node:type_name -> skerry.raftlog.v1.AdmitNode
+	43,  // 33: skerry.raftlog.v1.DirectoryChange.take_over:type_name -> skerry.raftlog.v1.TakeOver
+	34,  // 34: skerry.raftlog.v1.DirectoryChange.start_move:type_name -> skerry.raftlog.v1.StartMove
+	35,  // 35: skerry.raftlog.v1.DirectoryChange.decide_move:type_name -> skerry.raftlog.v1.DecideMove
+	36,  // 36: skerry.raftlog.v1.DirectoryChange.end_move:type_name -> skerry.raftlog.v1.EndMove
+	37,  // 37: skerry.raftlog.v1.DirectoryChange.pause_move:type_name -> skerry.raftlog.v1.PauseMove
+	38,  // 38: skerry.raftlog.v1.DirectoryChange.leave_group:type_name -> skerry.raftlog.v1.LeaveGroup
+	39,  // 39: skerry.raftlog.v1.DirectoryChange.remove_group:type_name -> skerry.raftlog.v1.RemoveGroup
+	90,  // 40: skerry.raftlog.v1.DirectoryChange.begin_rebalance:type_name -> skerry.cluster.v1.Rebalance
+	22,  // 41: skerry.raftlog.v1.DirectoryChange.steer_rebalance:type_name -> skerry.raftlog.v1.SteerRebalance
+	91,  // 42: skerry.raftlog.v1.DirectoryChange.record_backup:type_name -> skerry.cluster.v1.BackupRecord
+	20,  // 43: skerry.raftlog.v1.DirectoryChange.recover_groups:type_name -> skerry.raftlog.v1.RecoverGroups
+	92,  // 44: skerry.raftlog.v1.DirectoryChange.advance_restoration:type_name -> skerry.cluster.v1.Restoration
+	21,  // 45: skerry.raftlog.v1.DirectoryChange.record_comparison:type_name -> skerry.raftlog.v1.RecordComparison
+	19,  // 46: skerry.raftlog.v1.DirectoryChange.add_marker:type_name -> skerry.raftlog.v1.AddMarker
+	92,  // 47: skerry.raftlog.v1.DirectoryChange.declare_outdated:type_name -> skerry.cluster.v1.Restoration
+	93,  // 48: skerry.raftlog.v1.AddMarker.marker:type_name -> skerry.cluster.v1.Marker
+	92,  // 49: skerry.raftlog.v1.RecoverGroups.restoration:type_name -> skerry.cluster.v1.Restoration
+	27,  // 50: skerry.raftlog.v1.RecoverGroups.successors:type_name -> skerry.raftlog.v1.CreateGroup
+	94,  // 51: skerry.raftlog.v1.RecordComparison.comparison:type_name -> skerry.cluster.v1.Comparison
+	95,  // 52: skerry.raftlog.v1.SteerRebalance.state:type_name -> skerry.cluster.v1.Rebalance.State
+	96,  // 53: skerry.raftlog.v1.SteerRebalance.moves:type_name -> skerry.cluster.v1.PlannedMove
+	97,  // 54: skerry.raftlog.v1.RegisterNode.node:type_name -> skerry.cluster.v1.Node
+	97,  // 55: skerry.raftlog.v1.AdmitNode.node:type_name -> skerry.cluster.v1.Node
+	25,  // 56: skerry.raftlog.v1.AdmitNode.over:type_name -> skerry.raftlog.v1.NodeStart
+	98,  // 57: skerry.raftlog.v1.SetNodeState.state:type_name -> skerry.cluster.v1.NodeState
+	99,  // 58: skerry.raftlog.v1.SetReplicaRole.role:type_name -> skerry.cluster.v1.ReplicaRole
+	100, // 59: skerry.raftlog.v1.ChangeSettings.settings:type_name -> skerry.cluster.v1.Settings
+	100, // 60: skerry.raftlog.v1.ChangeSettings.before:type_name -> skerry.cluster.v1.Settings
+	47,  // 61: skerry.raftlog.v1.CompactionDecision.renew:type_name -> skerry.raftlog.v1.JobLease
+	48,  // 62: skerry.raftlog.v1.CompactionDecision.complete:type_name -> skerry.raftlog.v1.JobCompletion
+	49,  // 63: skerry.raftlog.v1.CompactionDecision.fail:type_name -> skerry.raftlog.v1.JobFailure
+	50,  // 64: skerry.raftlog.v1.CompactionDecision.release:type_name -> skerry.raftlog.v1.JobRelease
+	47,  // 65: skerry.raftlog.v1.CompactionDecision.assign:type_name -> skerry.raftlog.v1.JobLease
+	52,  // 66: skerry.raftlog.v1.CompactionDecision.create:type_name -> skerry.raftlog.v1.CompactionJob
+	46,  // 67: skerry.raftlog.v1.JobLease.job:type_name -> skerry.raftlog.v1.JobRef
+	46,  // 68: skerry.raftlog.v1.JobCompletion.job:type_name -> skerry.raftlog.v1.JobRef
+	101, // 69: skerry.raftlog.v1.JobCompletion.blocks:type_name -> metastore.v1.BlockMeta
+	51,  // 70: skerry.raftlog.v1.JobCompletion.return:type_name -> skerry.raftlog.v1.BlockBatch
+	46,  // 71: skerry.raftlog.v1.JobFailure.job:type_name -> skerry.raftlog.v1.JobRef
+	46,  // 72: skerry.raftlog.v1.JobRelease.job:type_name -> skerry.raftlog.v1.JobRef
+	51,  // 73: skerry.raftlog.v1.JobRelease.return:type_name -> skerry.raftlog.v1.BlockBatch
+	52,  // 74: skerry.raftlog.v1.JobState.job:type_name -> skerry.raftlog.v1.CompactionJob
+	57,  // 75: skerry.raftlog.v1.ConfirmDeletions.gone:type_name -> skerry.raftlog.v1.GoneObjects
+	60,  // 76: skerry.raftlog.v1.AcceptTransfers.transfers:type_name -> skerry.raftlog.v1.OutgoingTransfer
+	101, // 77: skerry.raftlog.v1.OutgoingTransfer.blocks:type_name -> metastore.v1.BlockMeta
+	62,  // 78: skerry.raftlog.v1.AcceptOutcomes.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcome
+	64,  // 79: skerry.raftlog.v1.AckTransfers.acks:type_name -> skerry.raftlog.v1.TransferAck
+	55,  // 80: skerry.raftlog.v1.ImportTombstones.tombstones:type_name -> skerry.raftlog.v1.Tombstone
+	1,   // 81: skerry.raftlog.v1.ImportOutcomes.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
+	81,  // 82: skerry.raftlog.v1.RetentionDecision.shards:type_name -> skerry.raftlog.v1.ExpiredShard
+	70,  // 83: skerry.raftlog.v1.RetentionSweep.decision:type_name -> skerry.raftlog.v1.RetentionDecision
+	72,  // 84: skerry.raftlog.v1.RetentionSweep.mark:type_name -> skerry.raftlog.v1.RetentionMark
+	76,  // 85: skerry.raftlog.v1.RetentionMark.standing:type_name -> skerry.raftlog.v1.RetentionApproval
+	72,  // 86: skerry.raftlog.v1.RetentionRecord.mark:type_name -> skerry.raftlog.v1.RetentionMark
+	76,  // 87: skerry.raftlog.v1.RetentionRecord.approvals:type_name -> skerry.raftlog.v1.RetentionApproval
+	4,   // 88: skerry.raftlog.v1.ControlCompaction.action:type_name -> skerry.raftlog.v1.ControlCompaction.Action
+	102, // 89: skerry.raftlog.v1.Deletion.services:type_name -> skerry.raftlog.v1.DeletedService
+	84,  // 90: skerry.raftlog.v1.Results.results:type_name -> skerry.raftlog.v1.Result
+	5,   // 91: skerry.raftlog.v1.Result.status:type_name -> skerry.raftlog.v1.Result.Status
+	103, // 92: skerry.raftlog.v1.Result.route:type_name -> skerry.cluster.v1.RouteError
+	86,  // 93: skerry.raftlog.v1.IndexBlocks.pairs:type_name -> skerry.raftlog.v1.TenantShard
+	94,  // [94:94] is the sub-list for method output_type
+	94,  // [94:94] is the sub-list for method input_type
+	94,  // [94:94] is the sub-list for extension type_name
+	94,  // [94:94] is the sub-list for extension extendee
+	0,   // [0:94] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_command_proto_init() }
@@ -6926,6 +7024,8 @@ func file_raftlog_v1_command_proto_init() {
 		(*DirectoryChange_AdvanceRestoration)(nil),
 		(*DirectoryChange_AskComparisons)(nil),
 		(*DirectoryChange_RecordComparison)(nil),
+		(*DirectoryChange_AddMarker)(nil),
+		(*DirectoryChange_DeclareOutdated)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -6933,7 +7033,7 @@ func file_raftlog_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_command_proto_rawDesc), len(file_raftlog_v1_command_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   80,
+			NumMessages:   81,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

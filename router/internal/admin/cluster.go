@@ -87,6 +87,10 @@ func (s *Service) Operate(ctx context.Context, request *adminv1.OperateRequest) 
 			return nil, status.Errorf(codes.InvalidArgument, "tenant %.150q has no data, so nothing was changed; see: skerry tenants", tenant)
 		}
 	}
+	if deletion := operation.GetDeleteUntil(); deletion != nil {
+		outcome, err := s.deleteUntil(ctx, deletion, operation.GetDryRun())
+		return &adminv1.OperateResponse{Outcome: outcome}, err
+	}
 	outcome := &nodev1.OperateResponse{}
 	err := s.fanout.Directory(ctx, fanout.OperateCall, operateBudget,
 		func(ctx context.Context, node nodev1.NodeServiceClient, _ fanout.Part) (fanout.Take, error) {

@@ -1,11 +1,14 @@
 package admin
 
 import (
+	"cmp"
 	"context"
+	"sync"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/planner/doctor"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -17,7 +20,7 @@ func (s *Service) CheckNotRestoring(ctx context.Context, call fanout.Call) error
 	if done, err := s.mapSays(ctx, call, func(c *clusterv1.Cluster) bool { return !c.GetRestoration().Open() }); done || err != nil {
 		return err
 	}
-	return status.Error(codes.InvalidArgument, "the cluster was restored, and nothing can be deleted until its index has caught up "+
+	return status.Error(codes.InvalidArgument, "the cluster was restored or rolled back, and nothing can be deleted until its index has caught up "+
 		"with the bucket: complete the restore as skerry doctor shows, and then repeat the command")
 }
 
@@ -26,7 +29,10 @@ func (s *Service) CheckNotRestoring(ctx context.Context, call fanout.Call) error
 //
 // The streams come first. A stream's group that does not know of the deletion yet may compact segments from before and
 // after the cutoff into one block. The tenant's group would refuse that block if it already knew of the deletion.
-func (s *Service) Delete(ctx context.Context, d *raftlogv1.DeletedService, recorded bool) error {
+//
+// The result says why no record was written, if the cluster must not write one. No error advises repeating the
+// deletion, because a later cutoff would delete more.
+func (s *Service) Delete(ctx context.Context, d *raftlogv1.DeletedService, recorded bool) (unrecorded string, err error) {
 	call, places := fanout.DeleteServiceCall, placesOf(d.Tenant)
 	switch {
 	case d.Service == "":
@@ -34,29 +40,107 @@ func (s *Service) Delete(ctx context.Context, d *raftlogv1.DeletedService, recor
 	case d.Until == 0: // This only restarts the rewriting of the tenant's own blocks.
 		places = places[1:]
 	}
+	var mu sync.Mutex
+	var failure string
 	send := func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
-		if d.Service != "" {
-			_, err := node.DeleteService(ctx, &nodev1.DeleteServiceRequest{GroupId: p.Group, Ranges: p.Refs, Deletion: d, Recorded: recorded})
-			return nil, err
-		}
-		request := &nodev1.DeleteTenantRequest{GroupId: p.Group, Ranges: p.Refs, Tenant: d.Tenant, Until: d.Until, Recorded: recorded}
-		_, err := node.DeleteTenant(ctx, request)
+		recording, err := deleteIn(ctx, node, p, d, recorded)
+		mu.Lock()
+		defer mu.Unlock()
+		failure = cmp.Or(failure, recording.GetError())
+		unrecorded = cmp.Or(unrecorded, recording.GetSkipped())
 		return nil, err
 	}
-	for _, where := range places {
-		if err := s.fanout.Run(ctx, call, s.options.LongBudget/2, []fanout.Span{where}, send); err != nil {
-			return err
+	for i, where := range places {
+		err := s.fanout.Run(ctx, call, s.options.LongBudget/2, []fanout.Span{where}, send)
+		refused := i == 0 && status.Code(err) == codes.InvalidArgument
+		if err != nil && (refused || recorded || d.Until == 0) {
+			return "", err
+		}
+		if err != nil {
+			return "", status.Errorf(status.Code(err), "%s; the data may be partly deleted; to delete the rest, "+
+				"and nothing that was sent since, run: %s", status.Convert(err).Message(), doctor.DeleteUntil(d))
 		}
 	}
-	return nil
+	mu.Lock()
+	defer mu.Unlock()
+	if failure != "" {
+		return "", Unrecorded(failure)
+	}
+	return unrecorded, nil
+}
+
+// Unrecorded is the error of a deletion that all groups have applied, but whose record cannot be written. Its value is
+// the bucket's error.
+type Unrecorded string
+
+func (e Unrecorded) Error() string {
+	return "the data is deleted from the index, but the bucket has no record of that yet: " + string(e) +
+		"; the nodes keep trying, and skerry doctor warns until they succeed; a restore before then would bring the data " +
+		"back; do not repeat the deletion, which would also delete what was sent since"
+}
+
+// GRPCStatus implements the interface that package status looks for.
+func (e Unrecorded) GRPCStatus() *status.Status {
+	return status.New(codes.FailedPrecondition, e.Error())
+}
+
+func deleteIn(
+	ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part, d *raftlogv1.DeletedService, recorded bool,
+) (*nodev1.Recording, error) {
+	if d.Service != "" {
+		response, err := node.DeleteService(ctx, &nodev1.DeleteServiceRequest{
+			GroupId: p.Group, Ranges: p.Refs, Deletion: d, Recorded: recorded, ReadsRecording: true,
+		})
+		return response.GetRecording(), err
+	}
+	response, err := node.DeleteTenant(ctx, &nodev1.DeleteTenantRequest{
+		GroupId: p.Group, Ranges: p.Refs, Tenant: d.Tenant, Until: d.Until, Recorded: recorded, ReadsRecording: true,
+	})
+	return response.GetRecording(), err
+}
+
+// deleteUntil applies a deletion with an operator's cutoff. The response's step says why it has no record, if so.
+func (s *Service) deleteUntil(ctx context.Context, d *raftlogv1.DeletedService, dryRun bool) (*nodev1.OperateResponse, error) {
+	named := &raftlogv1.DeletedService{Tenant: d.Tenant, Service: cmp.Or(d.Service, "any")}
+	if err := named.Check(); err != nil {
+		return nil, status.Error(codes.InvalidArgument, err.Error())
+	}
+	if !s.options.AllowDeletion {
+		return nil, ErrDeletionDisabled
+	}
+	now, err := s.fanout.Now(ctx, s.options.LongBudget/2)
+	if err != nil {
+		return nil, err
+	}
+	if d.Until == 0 || d.Until > uint64(now.UnixMilli()) {
+		return nil, status.Error(codes.InvalidArgument, "the cutoff of a deletion must be in the past; nothing was deleted")
+	}
+	if err := s.CheckNotRestoring(ctx, fanout.DeleteServiceCall); err != nil {
+		return nil, err
+	}
+	if err := s.checkFormatFor(ctx, d); err != nil || dryRun {
+		return &nodev1.OperateResponse{}, err
+	}
+	response := &nodev1.OperateResponse{Changed: true}
+	unrecorded, err := s.Delete(ctx, d, false)
+	if unrecorded != "" {
+		response.Steps = []string{unrecorded}
+	}
+	return response, err
+}
+
+func (s *Service) checkFormatFor(ctx context.Context, d *raftlogv1.DeletedService) error {
+	if d.Service == "" {
+		return nil
+	}
+	return s.needsFormat(ctx, clusterv1.FeatureServiceDeletion, fanout.DeleteServiceCall, "deleting a service")
 }
 
 // repeatDeletion applies a deletion that the directory's leader has read from its record.
 func (s *Service) repeatDeletion(ctx context.Context, d *raftlogv1.DeletedService) error {
-	if d.Service != "" {
-		if err := s.needsFormat(ctx, clusterv1.FeatureServiceDeletion, fanout.DeleteServiceCall, "deleting a service"); err != nil {
-			return err
-		}
+	if err := s.checkFormatFor(ctx, d); err != nil {
+		return err
 	}
-	return s.Delete(ctx, d, true)
+	_, err := s.Delete(ctx, d, true)
+	return err
 }

@@ -100,7 +100,11 @@ func (s *Service) takeOut(ctx context.Context, request *adminv1.RemoveBlocksRequ
 	err := s.fanout.Run(ctx, fanout.RemoveBlocksCall, s.options.LongBudget, []fanout.Span{fanout.PointSpan(blocks.GetTenant(), blocks.GetShard())},
 		func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
 			answer, err := method(node, ctx, &nodev1.RemoveBlocksRequest{GroupId: p.Group, Range: p.Refs[0], Blocks: blocks, Cause: request.GetCause()})
-			return func() error { response.Outcome = answer.GetOutcome(); return nil }, err
+			return func() error {
+				response.Outcome = answer.GetOutcome()
+				response.Unrecorded = answer.GetUnrecorded()
+				return nil
+			}, err
 		})
 	if err != nil {
 		return nil, err

@@ -67,7 +67,7 @@ func (s *Service) DeleteService(ctx context.Context, request *adminv1.DeleteServ
 		deletion.Until = uint64(now.UnixMilli())
 		affected.Until, affected.Incomplete = deletion.Until, false
 	}
-	if err := s.Delete(ctx, deletion, false); err != nil {
+	if affected.Unrecorded, err = s.Delete(ctx, deletion, false); err != nil {
 		return nil, err
 	}
 	affected.Stopped = false

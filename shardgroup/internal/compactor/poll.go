@@ -338,7 +338,7 @@ func OwnsJobs(v statemachine.View, updates []schedule.Update) error {
 }
 
 // rules returns the compaction settings for the next decision, with the restrictions of guarded. Workers also get no
-// tombstones while a deletion lacks its record in the bucket.
+// tombstones while a deletion lacks its record in the bucket, unless the record lacks room.
 func (p *polls) rules() schedule.Config {
 	config := p.guarded(p.options.config())
 	if !p.options.Deletions.Recorded(p.group.GroupID) {
@@ -351,7 +351,8 @@ func (p *polls) rules() schedule.Config {
 // also get none while the node's clock is untrusted, so that data that expired by mistake can still be restored. While `skerry mirror` runs or a restore is in
 // progress, workers get no jobs either, even if an operator has resumed compaction.
 func (p *polls) guarded(config schedule.Config) schedule.Config {
-	config.Paused = config.Paused || p.options.Bucket.Mirrored() || p.options.Cluster.Restoring()
+	behind := p.options.Cluster.Restoring() || p.options.Bucket.Outdated()
+	config.Paused = config.Paused || p.options.Bucket.Mirrored() || behind
 	if _, err := p.options.Clock.Trusted(); err != nil || !p.options.Bucket.Allows() {
 		config.Compaction.TombstonesMax = 0
 	}
@@ -378,6 +379,7 @@ func (p *polls) propose(ctx context.Context, d decision) error {
 	}
 	switch result.GetStatus() {
 	case raftlogv1.Result_STATUS_OK:
+		p.options.Bucket.Changed()
 		return nil
 	case raftlogv1.Result_STATUS_CONFLICT, raftlogv1.Result_STATUS_STALE_LEADER:
 		return fmt.Errorf("%w: %s", errStale, result.GetMessage())

@@ -2,6 +2,7 @@
 package deadletters
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -85,7 +86,7 @@ func (l *DeadLetters) Attach(bucket objects.Bucket, interval time.Duration) erro
 		}
 	}
 	if !l.options.ObjectsUnset {
-		d.guard = l.options.Bucket.Attach(bucket)
+		d.guard = l.options.Bucket.Attach(bucket, min(owner.MaxInterval, cmp.Or(interval, owner.MaxInterval)))
 	}
 	l.store.Store(d)
 	close(l.known)
@@ -100,11 +101,7 @@ func (l *DeadLetters) Run(ctx context.Context) {
 	if d.guard != nil {
 		// Read the owner record now. The first sweep for dead letters would be skipped if the record had not been read yet.
 		d.guard.Check(ctx)
-		interval := owner.MaxInterval
-		if d.interval > 0 {
-			interval = min(interval, d.interval)
-		}
-		following.Go(func() { d.guard.Run(ctx, interval) })
+		following.Go(func() { d.guard.Run(ctx) })
 	}
 	if d.recovery != nil {
 		d.recovery.Run(ctx)

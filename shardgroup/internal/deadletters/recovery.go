@@ -68,7 +68,9 @@ type recoveryCluster struct{ options Options }
 var _ dlq.Sharer = recoveryCluster{}
 
 // TakenOver implements dlq.Sharer.
-func (c recoveryCluster) TakenOver() bool { return c.options.Bucket.TakenOver() }
+func (c recoveryCluster) TakenOver() bool {
+	return c.options.Bucket.TakenOver() && c.options.Bucket.Settled()
+}
 
 func (c recoveryCluster) Room() error { return c.options.Disk.RoomForBlocks() }
 

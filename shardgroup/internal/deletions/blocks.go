@@ -2,6 +2,7 @@ package deletions
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"google.golang.org/protobuf/proto"
@@ -12,17 +13,15 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/shardgroup/internal/owner"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/statemachine"
 )
 
 // RemoveBlocks takes single blocks out of the index.
 func (d *Deletions) RemoveBlocks(ctx context.Context, request *nodev1.RemoveBlocksRequest) (*nodev1.RemoveBlocksResponse, error) {
-	outcome, err := d.Remove(ctx, request)
-	if err != nil {
-		return nil, fault.ToStatus(err, request.GetGroupId())
-	}
-	return &nodev1.RemoveBlocksResponse{Outcome: outcome}, nil
+	response, err := d.takeOut(ctx, request, raftlogv1.Kind_KIND_REMOVE_BLOCKS, clusterv1.FeatureRemoveBlocks)
+	return response, fault.ToStatus(err, request.GetGroupId())
 }
 
 // ForgetBlocks removes blocks from the index without deleting their objects.
@@ -31,17 +30,18 @@ func (d *Deletions) ForgetBlocks(ctx context.Context, request *nodev1.RemoveBloc
 	if request.GetBlocks().GetReplaced() && d.options.Cluster.Supports(clusterv1.FeatureReplacedBlocks) {
 		kind = raftlogv1.Kind_KIND_FORGET_REPLACED_BLOCKS
 	}
-	outcome, err := d.takeOut(ctx, request, kind, clusterv1.FeatureForgetBlocks)
-	return &nodev1.RemoveBlocksResponse{Outcome: outcome}, fault.ToStatus(err, request.GetGroupId())
+	response, err := d.takeOut(ctx, request, kind, clusterv1.FeatureForgetBlocks)
+	return response, fault.ToStatus(err, request.GetGroupId())
 }
 
 // Remove is RemoveBlocks for callers inside the node. It returns plain errors instead of gRPC status errors.
 func (d *Deletions) Remove(ctx context.Context, request *nodev1.RemoveBlocksRequest) (*raftlogv1.RemovalOutcome, error) {
-	return d.takeOut(ctx, request, raftlogv1.Kind_KIND_REMOVE_BLOCKS, clusterv1.FeatureRemoveBlocks)
+	response, err := d.takeOut(ctx, request, raftlogv1.Kind_KIND_REMOVE_BLOCKS, clusterv1.FeatureRemoveBlocks)
+	return response.GetOutcome(), err
 }
 
 func (d *Deletions) takeOut(ctx context.Context, request *nodev1.RemoveBlocksRequest, kind raftlogv1.Kind, feature clusterv1.Feature,
-) (*raftlogv1.RemovalOutcome, error) {
+) (*nodev1.RemoveBlocksResponse, error) {
 	if n := len(request.GetBlocks().GetBlocks()); n == 0 || n > statemachine.RemovalMax {
 		return nil, fmt.Errorf("%w: the request has %d blocks, want 1 to %d", fault.ErrBadRequest, n, statemachine.RemovalMax)
 	}
@@ -58,25 +58,28 @@ func (d *Deletions) takeOut(ctx context.Context, request *nodev1.RemoveBlocksReq
 		return nil, err
 	}
 	outcome, blocks := &raftlogv1.RemovalOutcome{}, request.GetBlocks()
+	response := &nodev1.RemoveBlocksResponse{Outcome: outcome}
 	if request.GetCause() != nodev1.RemovalCause_REMOVAL_CAUSE_UNSPECIFIED {
-		blocks, err = d.recordRemoval(ctx, group, request, kind != raftlogv1.Kind_KIND_REMOVE_BLOCKS)
+		blocks, err = d.recordRemoval(ctx, group, request, response, kind != raftlogv1.Kind_KIND_REMOVE_BLOCKS)
 		if err != nil || len(blocks.GetBlocks()) == 0 {
-			return outcome, err
+			return response, err
 		}
 	}
 	command := groups.Command{Kind: kind, Range: request.GetRange(), Payload: blocks, Outcome: outcome}
 	if _, err := d.options.Groups.Propose(ctx, group, command); err != nil {
 		return nil, err
 	}
+	d.options.Bucket.Changed()
 	for _, busy := range outcome.GetBusy() {
 		d.options.Recorder.Listed(ctx, blocks.GetTenant(), blocks.GetShard(), busy)
 	}
-	return outcome, nil
+	return response, nil
 }
 
 // recordRemoval writes a record for each of the request's blocks that the group has, and returns these blocks. The records
 // come first, because the group keeps no trace of a removal from which a missing record could be written later.
-func (d *Deletions) recordRemoval(ctx context.Context, group *raft.Replica, request *nodev1.RemoveBlocksRequest, keepsObjects bool,
+func (d *Deletions) recordRemoval(ctx context.Context, group *raft.Replica, request *nodev1.RemoveBlocksRequest,
+	response *nodev1.RemoveBlocksResponse, keepsObjects bool,
 ) (*raftlogv1.RemoveBlocks, error) {
 	if d.options.Cluster.Restoring() {
 		return nil, errRestoring
@@ -100,7 +103,10 @@ func (d *Deletions) recordRemoval(ctx context.Context, group *raft.Replica, requ
 		if err := block.UnmarshalVT(encoded); err != nil {
 			return nil, err
 		}
-		if err := d.options.Recorder.Removing(ctx, block, request.GetCause(), keepsObjects); err != nil {
+		err := d.options.Recorder.Removing(ctx, block, request.GetCause(), keepsObjects)
+		if skipped, is := errors.AsType[owner.NotOwned](err); is {
+			response.Unrecorded = skipped.Error()
+		} else if err != nil {
 			return nil, fmt.Errorf("%w: block %s stays, because its removal cannot be recorded in the bucket: %v; see skerry doctor",
 				fault.ErrUnwise, block.GetId(), err)
 		}

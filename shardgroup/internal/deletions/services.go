@@ -24,7 +24,14 @@ func (d *Deletions) DeleteService(ctx context.Context, request *nodev1.DeleteSer
 	if err := d.deleteService(ctx, request); err != nil {
 		return nil, fault.ToStatus(err, request.GetGroupId())
 	}
-	return &nodev1.DeleteServiceResponse{}, nil
+	if request.GetRecorded() {
+		return &nodev1.DeleteServiceResponse{}, nil
+	}
+	s := request.GetDeletion()
+	deletion := records.Deletion{Tenant: s.GetTenant(), Service: s.GetService(), Until: s.GetUntil()}
+	recording := d.record(ctx, request.GetRanges(), deletion)
+	err := forOlderRouter(recording, request.GetReadsRecording())
+	return &nodev1.DeleteServiceResponse{Recording: recording}, fault.ToStatus(err, request.GetGroupId())
 }
 
 func (d *Deletions) deleteService(ctx context.Context, request *nodev1.DeleteServiceRequest) error {
@@ -45,12 +52,9 @@ func (d *Deletions) deleteService(ctx context.Context, request *nodev1.DeleteSer
 		if _, err := d.options.Groups.Propose(ctx, group, command); err != nil {
 			return err
 		}
+		d.options.Bucket.Changed()
 	}
-	if request.GetRecorded() {
-		return nil
-	}
-	s := request.GetDeletion()
-	return d.record(ctx, request.GetRanges(), records.Deletion{Tenant: s.GetTenant(), Service: s.GetService(), Until: s.GetUntil()})
+	return nil
 }
 
 // ListServiceDeletions returns what is left of a tenant's deleted services in some ranges.

@@ -2,6 +2,7 @@ package deletions
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/shardgroup/internal/owner"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/shardgroup/internal/records"
 )
@@ -49,6 +51,7 @@ func (d *Deletions) deleteTenant(ctx context.Context, request *nodev1.DeleteTena
 			if _, err := d.options.Groups.Propose(ctx, group, command); err != nil {
 				return nil, err
 			}
+			d.options.Bucket.Changed()
 			total.Blocks += outcome.GetBlocks()
 			total.ObjectBytes += outcome.GetObjectBytes()
 			more = outcome.GetMore()
@@ -57,7 +60,8 @@ func (d *Deletions) deleteTenant(ctx context.Context, request *nodev1.DeleteTena
 	if request.GetRecorded() {
 		return total, nil
 	}
-	return total, d.record(ctx, request.GetRanges(), records.Deletion{Tenant: tenant, Until: request.GetUntil()})
+	total.Recording = d.record(ctx, request.GetRanges(), records.Deletion{Tenant: tenant, Until: request.GetUntil()})
+	return total, forOlderRouter(total.Recording, request.GetReadsRecording())
 }
 
 // errRestoring refuses a deletion that would change the blocks that a catch-up compares. Routers retry it, because the
@@ -66,15 +70,27 @@ var errRestoring = fmt.Errorf("%w: nothing can be deleted until the restore has 
 
 // record writes the record of a deletion that was applied to the given ranges. Routers delete in the tenant's own ranges
 // last, so writing only then keeps an outage of the bucket from stopping a deletion halfway.
-func (d *Deletions) record(ctx context.Context, ranges []*clusterv1.RangeRef, deletion records.Deletion) error {
+func (d *Deletions) record(ctx context.Context, ranges []*clusterv1.RangeRef, deletion records.Deletion) *nodev1.Recording {
 	if len(ranges) == 0 || ranges[0].GetKeyspace() != clusterv1.Keyspace_KEYSPACE_TENANT || deletion.Until == 0 {
 		return nil
 	}
-	if err := d.options.Recorder.Deleted(ctx, deletion); err != nil {
-		return fmt.Errorf("%w: the data is hidden, but a restore would bring it back, because the deletion cannot be recorded "+
-			"in the bucket: %v; see skerry doctor, and then repeat the command", fault.ErrUnwise, err)
+	err := d.options.Recorder.Deleted(ctx, deletion)
+	if skipped, is := errors.AsType[owner.NotOwned](err); is {
+		return &nodev1.Recording{Skipped: skipped.Error()}
+	}
+	if err != nil {
+		return &nodev1.Recording{Error: fault.Reportable(err.Error())}
 	}
 	return nil
+}
+
+// forOlderRouter returns the failure of a recording as an error, if the router would not see it in the response.
+func forOlderRouter(recording *nodev1.Recording, readsRecording bool) error {
+	if readsRecording || recording.GetError() == "" {
+		return nil
+	}
+	return fmt.Errorf("%w: the deletion cannot be recorded in the bucket: %s; the nodes keep trying, see skerry doctor",
+		fault.ErrUnwise, recording.GetError())
 }
 
 // groupFor checks the ranges and the cutoff time of a deletion, and returns its group.

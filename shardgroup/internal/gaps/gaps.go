@@ -105,7 +105,7 @@ type walk struct {
 	failures int
 }
 
-// errUnreadable is wrapped by the error for an object that the store lists but does not return, such as an archived one.
+// errUnreadable is wrapped by the error for an object that the store lists but fails to return.
 var errUnreadable = errors.New("the object cannot be read")
 
 // advance returns the next object whose data the index lacks, or "" at the end of the bucket.
@@ -138,7 +138,7 @@ func (w *walk) advance(ctx context.Context) (gap string, err error) {
 // one of its tenants is, because the others may have been deleted since it was compacted.
 func (f *Finder) lacks(ctx context.Context, store objects.Bucket, name string) (bool, error) {
 	block, err := blockobject.Read(ctx, store, name)
-	if errors.Is(err, objects.ErrNotFound) || errors.Is(err, blockobject.ErrFooter) {
+	if errors.Is(err, objects.ErrNotFound) || errors.Is(err, blockobject.ErrFooter) || errors.Is(err, objects.ErrUnreadable) {
 		return false, nil
 	}
 	if err != nil {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
@@ -23,13 +24,14 @@ type Bucket struct {
 	cluster *cluster.Cluster
 	log     *zap.Logger
 	guard   atomic.Pointer[Guard]
+	changes atomic.Uint64
 }
 
 // NewBucket returns a bucket that is not attached yet.
 func NewBucket(c *cluster.Cluster, dataDir string, awaited bool, log *zap.Logger) *Bucket {
 	b := &Bucket{Memory: OpenMemory(dataDir, log), cluster: c, log: log}
 	if awaited {
-		b.Attach(nil) // This guard never runs, so it allows nothing.
+		b.Attach(nil, MaxInterval) // This guard never runs, so it allows nothing.
 	}
 	return b
 }
@@ -43,9 +45,11 @@ func (b *Bucket) awaited() bool {
 	return guard != nil && guard.bucket == nil
 }
 
-// Attach makes the node obey the owner record in a store. The caller must run the returned Guard.
-func (b *Bucket) Attach(store objects.Bucket) *Guard {
+// Attach makes the node obey the owner record in a store, and read it once per interval. The caller must run the
+// returned Guard.
+func (b *Bucket) Attach(store objects.Bucket, interval time.Duration) *Guard {
 	guard := NewGuard(store, b.cluster, b.Memory, b.log)
+	guard.interval = interval
 	b.guard.Store(guard)
 	return guard
 }
@@ -60,6 +64,18 @@ func (b *Bucket) Store() objects.Bucket {
 
 // Allows calls Guard.Allows on the current guard.
 func (b *Bucket) Allows() bool { return b.guard.Load().Allows() }
+
+// Settled calls Guard.Settled on the current guard.
+func (b *Bucket) Settled() bool { return b.guard.Load().Settled() }
+
+// Outdated reports whether the directory's leader has found another copy's marker in the bucket.
+func (b *Bucket) Outdated() bool { return b.standing.Load().GetOutdated() }
+
+// Changed notes a change that a rollback of the disks would lose, so that the bucket gets a new marker.
+func (b *Bucket) Changed() { b.changes.Add(1) }
+
+// Changes returns the number of calls of Changed.
+func (b *Bucket) Changes() uint64 { return b.changes.Load() }
 
 // Mirrored calls Guard.Mirrored on the current guard.
 func (b *Bucket) Mirrored() bool { return b.guard.Load().Mirrored() }
@@ -91,7 +107,7 @@ func (b *Bucket) TakenOver() bool {
 // LeftAlone reports whether the bucket's dead letters belong to another metastore or cluster.
 func (b *Bucket) LeftAlone() bool {
 	cluster, _ := b.cluster.Watch()
-	return cluster == nil || !cluster.TakenOver() || b.guard.Load().Report().GetOwner() != ""
+	return cluster == nil || !cluster.TakenOver() || b.Report().GetOwner() != "" || b.Outdated()
 }
 
 // CheckOwner returns an error if another cluster may own the bucket, so that an operator cannot change that cluster's dead letters
@@ -105,19 +121,26 @@ func (b *Bucket) CheckOwner(ctx context.Context) error {
 	case report.GetOwner() != "":
 		return status.Errorf(codes.FailedPrecondition,
 			"cluster %s owns the bucket and its dead letters: send the command to that cluster, or see skerry doctor", report.GetOwner())
+	case report.GetOutdated():
+		return status.Error(codes.FailedPrecondition, "the cluster is behind its bucket, and leaves the dead letters alone: see skerry doctor")
 	case report != nil:
 		return status.Errorf(codes.FailedPrecondition, "the owner of the bucket and its dead letters is not known: %s; see skerry doctor", report.GetError())
 	}
 	return nil
 }
 
-// Owned reads the owner record anew, and returns the store if this cluster may write to it. The store is nil if the node
-// has no bucket, if another cluster or a mirror owns it, or if this cluster is a copy. An error means that the owner is unknown.
+// NotOwned is the error of Bucket.Owned if the node certainly must not write to a bucket. It says why.
+type NotOwned string
+
+func (e NotOwned) Error() string { return string(e) }
+
+// Owned reads the owner record anew, and returns the store if this cluster may write to it. Any error other than
+// NotOwned means that the owner is unknown.
 func (b *Bucket) Owned(ctx context.Context) (objects.Bucket, error) {
 	guard := b.guard.Load()
 	switch {
 	case guard == nil:
-		return nil, nil
+		return nil, NotOwned("node " + b.cluster.ID() + " has no bucket settings")
 	case b.awaited():
 		return nil, errStarting
 	}
@@ -126,8 +149,14 @@ func (b *Bucket) Owned(ctx context.Context) (objects.Bucket, error) {
 	switch report := guard.Report(); {
 	case guard.Allows():
 		return guard.bucket, nil
-	case report.GetOwner() != "", isCopy(cluster) && !b.record().isOf(cluster):
-		return nil, nil
+	case report.GetMirror():
+		return nil, NotOwned("a mirror owns the bucket")
+	case report.GetOwner() != "":
+		return nil, NotOwned("cluster " + report.GetOwner() + " owns the bucket")
+	case report.GetOutdated():
+		return nil, NotOwned("the cluster is behind its bucket")
+	case isCopy(cluster) && !b.record().isOf(cluster):
+		return nil, NotOwned("the cluster was restored as a copy, and does not own the bucket")
 	default:
 		return nil, fmt.Errorf("the bucket's owner is not known: %s", cmp.Or(report.GetError(), "the record was not read yet"))
 	}
@@ -174,9 +203,13 @@ func (b *Bucket) CompleteTakeOver(ctx context.Context, request *nodev1.OperateRe
 	}
 	steps, err := guard.TakeOver(ctx, request)
 	if err != nil {
+		remedy := "run skerry check bucket with the node's settings"
+		if objects.CauseOf(err) == objects.CauseFull {
+			remedy = "the bucket is full: raise its quota, or delete old versions or other programs' objects"
+		}
 		return nil, status.Errorf(codes.FailedPrecondition,
-			"node %s cannot record this cluster as the bucket's owner in %s: %v; run skerry check bucket with the node's settings, then repeat the command",
-			b.cluster.ID(), RecordName, err)
+			"node %s cannot record this cluster as the bucket's owner in %s: %v; %s, then repeat the command",
+			b.cluster.ID(), RecordName, err, remedy)
 	}
 	if len(steps) > 0 {
 		response.Steps = append(response.Steps, steps...)

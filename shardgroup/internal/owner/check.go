@@ -22,7 +22,9 @@ type sighting struct {
 	started time.Time
 	// found is nil if the bucket has no record, or if the read has failed.
 	found *record
-	err   error
+	// marker is the cluster's marker in the bucket. It is read only if the record names the cluster.
+	marker *clusterv1.Marker
+	err    error
 	// The fields below are captured before the read, so that a record that another node writes during the read does not seem to have vanished.
 	cluster    *clusterv1.Cluster
 	remembered *record
@@ -34,6 +36,9 @@ func (g *Guard) look(ctx context.Context) sighting {
 	s.remembered = g.memory.record()
 	s.cluster, _ = g.cluster.Watch()
 	s.found, s.err = read(ctx, g.bucket)
+	if s.found.isOf(s.cluster) {
+		s.marker, s.err = readMarker(ctx, g.bucket, s.cluster)
+	}
 	return s
 }
 
@@ -150,6 +155,11 @@ func (g *Guard) adopt(s sighting, claimErr error) {
 		return
 	case s.err == nil:
 		g.owner, g.missing, g.readAt = s.owner(), s.missing(), s.started
+		if s.found.isOf(s.cluster) {
+			g.marker.note(s.marker, s.started, g.memory.standing.Load())
+		} else {
+			g.marker = markerWatch{}
+		}
 	case g.readAt.IsZero():
 		g.owner = s.owner() // A node that starts during an outage still obeys the mirror or the successor that it remembers.
 	}

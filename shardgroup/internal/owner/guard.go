@@ -41,6 +41,8 @@ type Guard struct {
 	cluster Cluster
 	memory  *Memory
 	log     *zap.Logger
+	// interval is the time between two reads of the record, and the least time between two markers.
+	interval time.Duration
 	// turn is a lock that is held while the record is read or written, so that an older read cannot overwrite the result of a
 	// takeover.
 	turn chan struct{}
@@ -59,11 +61,12 @@ type Guard struct {
 	missing bool
 	// err is the error of the last read, and claimErr is the error of the write that followed it.
 	err, claimErr error
+	marker        markerWatch
 }
 
 // NewGuard returns a guard that allows nothing until Check has read the record.
 func NewGuard(bucket objects.Bucket, cluster Cluster, memory *Memory, log *zap.Logger) *Guard {
-	return &Guard{bucket: bucket, cluster: cluster, memory: memory, log: log, turn: make(chan struct{}, 1)}
+	return &Guard{bucket: bucket, cluster: cluster, memory: memory, log: log, interval: MaxInterval, turn: make(chan struct{}, 1)}
 }
 
 // Allows reports whether the node may hand out deletions, recover dead letters and write placement rules.
@@ -74,7 +77,8 @@ func (g *Guard) Allows() bool {
 	cluster, _ := g.cluster.Watch()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.fresh() && !g.missing && (g.owner == nil || g.owner.isOf(cluster))
+	owns := g.owner == nil || g.owner.isOf(cluster)
+	return g.fresh() && !g.missing && owns && g.marker.current(g.memory.standing.Load())
 }
 
 // Mirrored reports whether, according to the last record that was read, `skerry mirror` has reserved the bucket for Pyroscope's metastore. The result does not
@@ -136,7 +140,7 @@ func (g *Guard) Report() *nodev1.BucketReport {
 	case g.missing:
 		return &nodev1.BucketReport{Missing: true, Error: "the record is missing"} // A leader of an older release shows only the error.
 	}
-	return nil
+	return g.marker.report(g.memory.standing.Load())
 }
 
 // ClaimError returns why the record could not be written at the last check, or "".
@@ -184,8 +188,8 @@ func (g *Guard) Unchecked() Period {
 
 // Run checks the record once per interval until the context ends. It also checks as soon as the node has a cluster, the cluster may claim the bucket, or the
 // Memory has learned of a different record.
-func (g *Guard) Run(ctx context.Context, interval time.Duration) {
-	ticker := time.NewTicker(interval)
+func (g *Guard) Run(ctx context.Context) {
+	ticker := time.NewTicker(g.interval)
 	defer ticker.Stop()
 	for joined, claiming, logged := false, false, ""; ctx.Err() == nil; {
 		cluster, changed := g.cluster.Watch()
@@ -218,6 +222,8 @@ func (g *Guard) logChange(last string) string {
 		g.log.Info("a mirror has reserved the bucket for Pyroscope's metastore: compaction, retention, "+held, zap.Stringer("objects", g.bucket))
 	case report.GetOwner() != "":
 		g.log.Warn("another cluster owns the bucket: "+held, zap.String("owner", report.GetOwner()), zap.Stringer("objects", g.bucket))
+	case report.GetOutdated():
+		g.log.Warn("the cluster is behind its bucket: "+held, zap.Stringer("objects", g.bucket))
 	case report.GetMissing():
 		g.log.Warn("the bucket's owner record is missing: "+held, zap.Stringer("objects", g.bucket))
 	default:
@@ -238,7 +244,7 @@ func (g *Guard) enter(ctx context.Context) error {
 func (g *Guard) leave() { <-g.turn }
 
 // These are the values of the label "reason".
-const otherOwner, unreadable, missing = "other_owner", "unreadable", "missing"
+const otherOwner, unreadable, missing, outdated = "other_owner", "unreadable", "missing", "outdated"
 
 // heldFor returns the label value for the reason why a report says that changes to the bucket are blocked, or "" if the report is nil.
 func heldFor(report *nodev1.BucketReport) string {
@@ -249,17 +255,19 @@ func heldFor(report *nodev1.BucketReport) string {
 		return otherOwner
 	case report.GetMissing():
 		return missing
+	case report.GetOutdated():
+		return outdated
 	}
 	return unreadable
 }
 
 // Collectors returns the metrics of the guard that the given function returns at scrape time.
 func Collectors(guard func() *Guard) (all []prometheus.Collector) {
-	for _, reason := range []string{otherOwner, unreadable, missing} {
+	for _, reason := range []string{otherOwner, unreadable, missing, outdated} {
 		all = append(all, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "skerry_bucket_held", ConstLabels: prometheus.Labels{"reason": reason},
 			Help: "1 while the node holds back deletions, dead letters and placement rules: another cluster owns the bucket (other_owner), " +
-				"or the owner record cannot be read (unreadable) or has vanished (missing).",
+				"the owner record cannot be read (unreadable) or has vanished (missing), or the cluster is behind its bucket (outdated).",
 		}, func() float64 {
 			if heldFor(guard().Report()) == reason {
 				return 1

@@ -139,7 +139,7 @@ func TestUnreadableRecordHoldsBack(t *testing.T) {
 		if _, err := g.TakeOver(t.Context(), &nodev1.OperateRequest{}); err == nil {
 			t.Error("a bucket that cannot be read was taken over")
 		}
-		go g.Run(t.Context(), MaxInterval)
+		go g.Run(t.Context())
 		bucket.down.Store(false)
 		time.Sleep(MaxInterval + time.Second)
 		want("read", true)

@@ -29,6 +29,8 @@ type Memory struct {
 	state atomic.Pointer[nodev1.OwnerMemory]
 	// informed is set once the directory's leader has sent its copy to this process.
 	informed atomic.Bool
+	// standing is what that leader last said about the cluster's markers, or nil.
+	standing atomic.Pointer[nodev1.Standing]
 	// learned wakes the guard when another node's copy brings a different record.
 	learned chan struct{}
 
@@ -66,6 +68,9 @@ func (m *Memory) Learn(other *nodev1.OwnerMemory) {
 // LearnFromLeader merges the copy of the directory's leader, which is nil if the leader runs an older release.
 func (m *Memory) LearnFromLeader(leaders *nodev1.OwnerMemory) {
 	m.Learn(leaders)
+	if standing := leaders.GetStanding(); standing != nil {
+		m.standing.Store(standing)
+	}
 	if !m.informed.Swap(true) {
 		loops.Wake(m.learned)
 	}

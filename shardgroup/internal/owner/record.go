@@ -70,7 +70,7 @@ func read(ctx context.Context, bucket objects.Bucket) (*record, error) {
 	switch {
 	case errors.Is(err, objects.ErrNotFound):
 		return nil, nil
-	case errors.Is(err, objects.ErrTooLarge):
+	case errors.Is(err, objects.ErrTooLarge), errors.Is(err, objects.ErrUnreadable):
 		return nil, fmt.Errorf("%w: %w", errDamaged, err)
 	case err != nil:
 		return nil, err

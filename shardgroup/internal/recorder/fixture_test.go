@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,6 +18,7 @@ import (
 	"github.com/skerrydb/skerry/internal/simnet"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/clock"
 	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
@@ -52,7 +54,7 @@ type fixture struct {
 // failingBucket is a bucket whose writes and lookups of sizes can be made to fail.
 type failingBucket struct {
 	objects.Bucket
-	down atomic.Bool
+	down, full atomic.Bool
 }
 
 var errDown = errors.New("the bucket is down")
@@ -60,6 +62,9 @@ var errDown = errors.New("the bucket is down")
 func (b *failingBucket) Put(ctx context.Context, name string, content []byte) error {
 	if b.down.Load() {
 		return errDown
+	}
+	if b.full.Load() {
+		return syscall.ENOSPC
 	}
 	return b.Bucket.Put(ctx, name, content)
 }
@@ -89,7 +94,7 @@ func simulated(t *testing.T, test func(*testing.T, *fixture)) {
 		bucket := owner.NewBucket(c, dir, false, zap.NewNop())
 		f := &fixture{t: t, store: &failingBucket{Bucket: folder}}
 		f.Recorder = New(Options{Cluster: c, Bucket: bucket, Interval: interval}, zap.NewNop())
-		f.guard = bucket.Attach(f.store)
+		f.guard = bucket.Attach(f.store, owner.MaxInterval)
 		f.setOwner(map[string]any{"cluster_id": ownID})
 		test(t, f)
 	})
@@ -154,7 +159,7 @@ func (f *fixture) lead() {
 
 // run runs the recorder until the test ends, and returns after its first round.
 func (f *fixture) run() {
-	go f.guard.Run(f.t.Context(), owner.MaxInterval)
+	go f.guard.Run(f.t.Context())
 	go f.Run(f.t.Context())
 	synctest.Wait()
 }
@@ -213,6 +218,12 @@ func (f *fixture) stored() records.Set {
 	all, err := records.Read(f.t.Context(), f.store, nil)
 	check(f.t, err)
 	return all
+}
+
+func (f *fixture) report() *nodev1.NodeReport {
+	report := &nodev1.NodeReport{}
+	f.Report(report)
+	return report
 }
 
 // applies reports whether the bucket has a record, and that is neither damaged nor left out.

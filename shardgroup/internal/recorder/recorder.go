@@ -51,6 +51,10 @@ type Recorder struct {
 	// complete is true for the led groups whose deletions all have a record. failure is why others have none.
 	complete map[uint64]bool
 	failure  error
+	// unreadable is why a restore could not read the records. unapplied holds the recorded deletions whose data the led
+	// groups serve, by the id of their record.
+	unreadable error
+	unapplied  map[string]*raftlogv1.DeletedService
 }
 
 // New returns a Recorder. The caller must run it once the node has a bucket.
@@ -73,12 +77,12 @@ func (r *Recorder) lookUp(id string) (records.Record, bool) {
 	return record, found
 }
 
-// asOwner calls write if the cluster owns the node's bucket.
+// asOwner calls write if the cluster owns the node's bucket. Otherwise its error may be an owner.NotOwned.
 func (r *Recorder) asOwner(ctx context.Context, write func(context.Context, objects.Bucket) error) error {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 	store, err := r.options.Bucket.Owned(ctx)
-	if store == nil {
+	if err != nil {
 		return err
 	}
 	return write(ctx, store)
@@ -117,6 +121,9 @@ func (r *Recorder) Removing(ctx context.Context, block *metastorev1.BlockMeta, c
 	name := blockobject.Of(block.TenantName(), block.GetShard(), block.GetCompactionLevel(), id).Name()
 	return r.asOwner(ctx, func(ctx context.Context, store objects.Bucket) error {
 		object, err := store.Attributes(ctx, name)
+		if errors.Is(err, objects.ErrUnreadable) {
+			object.Size, err = int64(block.GetSize()), nil
+		}
 		if err != nil && !errors.Is(err, objects.ErrNotFound) && !errors.Is(err, objects.ErrName) {
 			return err
 		}
@@ -156,10 +163,11 @@ func (r *Recorder) Origin(ctx context.Context) {
 	c := r.cluster()
 	from := c.GetRestoration()
 	filled := from != nil || r.options.Bucket.State().GetRebuilt()
-	if !filled || from.GetClusterId() == c.GetClusterId() {
+	if !filled || (from.GetClusterId() == c.GetClusterId() && !from.GetOutdated()) {
 		return
 	}
-	record := records.Record{Cluster: c.GetClusterId(), Restore: &records.Restore{Backup: from.GetBackupId(), Place: from.GetPlace()}}
+	restore := &records.Restore{Backup: from.GetBackupId(), Place: from.GetPlace(), Outdated: from.GetOutdated()}
+	record := records.Record{Cluster: c.GetClusterId(), Restore: restore}
 	if known, found := r.lookUp(record.ID()); found && known.Damage == nil {
 		return
 	}
@@ -167,7 +175,7 @@ func (r *Recorder) Origin(ctx context.Context) {
 }
 
 func (r *Recorder) warn(ctx context.Context, err error) {
-	if err != nil && ctx.Err() == nil {
+	if _, skipped := errors.AsType[owner.NotOwned](err); err != nil && !skipped && ctx.Err() == nil {
 		r.log.Warn("the bucket's records cannot be brought up to date, will try again", zap.Error(err))
 	}
 }
@@ -208,11 +216,14 @@ func (r *Recorder) LeaveOut(ctx context.Context, id, reason string) error {
 		return err
 	}
 	store, err := r.options.Bucket.Owned(ctx)
-	if store == nil {
-		return errors.Join(fmt.Errorf("%w: only the bucket's owner can leave a record out: first run skerry dlq take-over", fault.ErrUnwise), err)
+	if err != nil {
+		return fmt.Errorf("%w: only the bucket's owner can leave a record out, and %v: first run skerry dlq take-over", fault.ErrUnwise, err)
 	}
 	record.LeftOut = fault.Reportable(reason)
 	record.Damage = nil
+	r.mu.Lock()
+	delete(r.unapplied, id)
+	r.mu.Unlock()
 	r.log.Info("leaving out a record of the bucket", zap.String("record", id), zap.String("reason", record.LeftOut))
 	return r.put(ctx, store, id, record)
 }

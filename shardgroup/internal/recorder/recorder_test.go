@@ -87,8 +87,14 @@ func TestOnlyTheOwnerChangesRecords(t *testing.T) {
 		check(t, f.Removing(t.Context(), removed, givenUp, false))
 		// The node has not read the new owner record yet.
 		check(t, f.store.Put(t.Context(), owner.RecordName, []byte(`{"cluster_id": "`+otherID+`"}`)))
-		check(t, f.Deleted(t.Context(), records.Deletion{Tenant: "acme", Until: 1}))
-		check(t, f.Removing(t.Context(), blockOf("acme", 3, 2), givenUp, false))
+		for _, err := range []error{
+			f.Deleted(t.Context(), records.Deletion{Tenant: "acme", Until: 1}),
+			f.Removing(t.Context(), blockOf("acme", 3, 2), givenUp, false),
+		} {
+			if err != owner.NotOwned("cluster "+otherID+" owns the bucket") {
+				t.Errorf("a write returns %v", err)
+			}
+		}
 		f.Listed(t.Context(), "acme", 7, removed.Id)
 		f.restoredFrom(otherID, clusterv1.Restoration_STATE_DONE)
 		f.Origin(t.Context())

@@ -3,6 +3,7 @@ package recorder
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -10,42 +11,68 @@ import (
 	"github.com/oklog/ulid/v2"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
+	"github.com/skerrydb/skerry/shardgroup/internal/owner"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/shardgroup/internal/records"
 	"github.com/skerrydb/skerry/statemachine"
+	"github.com/skerrydb/skerry/storage/objects"
 )
 
 const (
 	// reviewInterval is the time between two listings of the records. It is much longer than a removal takes.
 	reviewInterval = time.Minute
+	// relistPause is that time after a failure. rereadInterval is the time between two reads of all records, which find
+	// those that a lifecycle rule has archived.
+	relistPause, rereadInterval = 15 * time.Second, 6 * time.Hour
+	// unappliedMax bounds the deletions in a node's report.
+	unappliedMax = 10
 	// removalKept is how long the record of a block without an object stays. It only explains why the object is absent.
 	removalKept = 31 * 24 * time.Hour
 )
 
 // Complete reports whether all deletions of a led group have their records. Until then the group must have no objects
-// deleted, because a restore could not explain their absence (invariant recorded-before-deleted).
+// deleted, because a restore could not explain their absence (invariant recorded-before-deleted). In a full bucket it
+// reports true, because only deleting makes room for a record (invariant full-buckets-can-be-freed).
 func (r *Recorder) Complete(group uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.complete[group] || r.options.Bucket.Store() == nil
+	return r.complete[group] || r.lacksRoom() || r.options.Bucket.Store() == nil
 }
 
-// Failure returns why a deletion has no record, or "".
-func (r *Recorder) Failure() string {
+// lacksRoom reports whether the last write has found the bucket full. The caller holds r.mu.
+func (r *Recorder) lacksRoom() bool { return objects.CauseOf(r.failure) == objects.CauseFull }
+
+// Report enters the problems with records in the node's report.
+func (r *Recorder) Report(report *nodev1.NodeReport) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.failure == nil {
-		return ""
+	if r.failure != nil {
+		report.RecordError = fault.Reportable(r.failure.Error())
+		report.RecordLacksRoom = r.lacksRoom()
 	}
-	return fault.Reportable(r.failure.Error())
+	if !r.options.Bucket.Allows() {
+		return // The other fields are from the last listing, and only the owner lists.
+	}
+	if r.unreadable != nil {
+		report.RecordsError = fault.Reportable(r.unreadable.Error())
+	}
+	report.UnappliedDeletions = maps.Clone(r.unapplied)
 }
 
 // Lead has a group's deletions checked at once, because the node has become its leader.
 func (r *Recorder) Lead(g *raft.Replica) {
 	r.setComplete(g, false)
 	loops.Wake(r.wake)
+}
+
+func (r *Recorder) isComplete(g *raft.Replica) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.complete[g.GroupID]
 }
 
 func (r *Recorder) setComplete(g *raft.Replica, complete bool) {
@@ -58,13 +85,18 @@ func (r *Recorder) setComplete(g *raft.Replica, complete bool) {
 func (r *Recorder) Run(ctx context.Context) {
 	ticker := time.NewTicker(r.options.Interval)
 	defer ticker.Stop()
-	var listed time.Time
+	var nextListing, nextReread time.Time
 	for r.options.Bucket.Store() != nil && ctx.Err() == nil {
-		due := time.Since(listed) >= reviewInterval && r.options.Bucket.Allows()
+		due := !time.Now().Before(nextListing) && r.options.Bucket.Allows()
 		if due {
-			listed = time.Now()
+			nextListing = time.Now().Add(reviewInterval)
 			clear(r.checked)
-			r.warn(ctx, r.list(ctx))
+			reread := time.Now().After(nextReread)
+			if err := r.list(ctx, reread); err != nil {
+				nextListing = time.Now().Add(relistPause)
+			} else if reread {
+				nextReread = time.Now().Add(rereadInterval)
+			}
 		}
 		var failure error
 		for _, g := range r.options.Groups.Led() {
@@ -73,11 +105,8 @@ func (r *Recorder) Run(ctx context.Context) {
 		r.mu.Lock()
 		r.failure = failure
 		r.mu.Unlock()
-		if due && r.cluster() != nil && !r.options.Cluster.Restoring() {
-			r.Origin(ctx)
-			for _, g := range r.options.Groups.Led() {
-				r.warn(ctx, r.review(ctx, g))
-			}
+		if due {
+			r.reviewAll(ctx)
 		}
 		select {
 		case <-ctx.Done():
@@ -93,17 +122,25 @@ func (r *Recorder) snapshot() records.Set {
 	return maps.Clone(r.known)
 }
 
-func (r *Recorder) list(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, reviewInterval)
+// list reads the records that have changed, or all of them, and notes whether a restore could do that.
+func (r *Recorder) list(ctx context.Context, reread bool) error {
+	limited, cancel := context.WithTimeout(ctx, reviewInterval)
 	defer cancel()
-	all, err := records.Read(ctx, r.options.Bucket.Store(), r.snapshot())
-	if err != nil {
-		return err
+	earlier := r.snapshot()
+	if reread {
+		earlier = nil
 	}
+	all, err := records.Read(limited, r.options.Bucket.Store(), earlier)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.known = all
-	return nil
+	if r.unreadable == nil {
+		r.warn(ctx, err)
+	}
+	r.unreadable = cmp.Or(err, all.Damaged())
+	if err == nil {
+		r.known = all
+	}
+	return err
 }
 
 // writeMissing records the group's deletions that have no valid record: those from before an upgrade or a takeover, those
@@ -112,7 +149,7 @@ func (r *Recorder) writeMissing(ctx context.Context, g *raft.Replica) error {
 	missing := map[records.Deletion]bool{}
 	err := g.Inspect(func(v statemachine.View) error {
 		version, err := v.DeletionsVersion()
-		if known, found := r.checked[g]; err != nil || found && known == version && r.Complete(g.GroupID) {
+		if known, found := r.checked[g]; err != nil || found && known == version && r.isComplete(g) {
 			return err
 		}
 		r.checked[g] = version
@@ -128,7 +165,11 @@ func (r *Recorder) writeMissing(ctx context.Context, g *raft.Replica) error {
 		return nil // A stopped replica and a foreign bucket have findings of their own.
 	}
 	for deletion := range missing {
-		if err := r.Deleted(ctx, deletion); err != nil {
+		err := r.Deleted(ctx, deletion)
+		if _, skipped := errors.AsType[owner.NotOwned](err); skipped {
+			return nil
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -136,9 +177,24 @@ func (r *Recorder) writeMissing(ctx context.Context, g *raft.Replica) error {
 	return nil
 }
 
-// review ends the records whose data the group serves (invariant served-data-ends-its-record). A removed block was then
-// added again. And a deletion was meant for another index, such as that of a trial before a switch of metastores.
-func (r *Recorder) review(ctx context.Context, g *raft.Replica) error {
+// reviewAll compares the records with the led groups, unless the index is being restored.
+func (r *Recorder) reviewAll(ctx context.Context) {
+	unapplied := map[string]*raftlogv1.DeletedService{}
+	if r.cluster() != nil && !r.options.Cluster.Restoring() {
+		r.Origin(ctx)
+		for _, g := range r.options.Groups.Led() {
+			r.warn(ctx, r.review(ctx, g, unapplied))
+		}
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.unapplied = unapplied
+}
+
+// review finds the records whose data the group serves. It ends those of removals, because the block was added again.
+// It only notes those of deletions (invariant only-operators-leave-deletions-out): either the deletion was meant for
+// another index, as in a trial before a switch of metastores, or its data has come back.
+func (r *Recorder) review(ctx context.Context, g *raft.Replica, unapplied map[string]*raftlogv1.DeletedService) error {
 	ctx, cancel := context.WithTimeout(ctx, reviewInterval)
 	defer cancel()
 	var ranges []*clusterv1.RangeRef
@@ -157,24 +213,20 @@ func (r *Recorder) review(ctx context.Context, g *raft.Replica) error {
 		case record.LeftOut != "" || time.Since(record.Written) < reviewInterval:
 		case record.Removal != nil:
 			err = r.reviewRemoval(ctx, g, ranges, record)
-		case d != nil && !record.IsOf(r.cluster()) && cutoffs[[2]string{d.Tenant, d.Service}] < d.Until:
-			err = r.reviewDeletion(ctx, g, ranges, id, *d)
+		case d != nil && len(unapplied) < unappliedMax && cutoffs[[2]string{d.Tenant, d.Service}] < d.Until:
+			var served bool
+			if served, err = r.serves(ctx, g, ranges, *d); served {
+				unapplied[id] = &raftlogv1.DeletedService{Tenant: d.Tenant, Service: d.Service, Until: d.Until}
+			}
 		}
 	}
 	return err
 }
 
-func (r *Recorder) reviewDeletion(ctx context.Context, g *raft.Replica, ranges []*clusterv1.RangeRef, id string, d records.Deletion) error {
-	// An index that still lacks blocks of the bucket may await its rebuild, and have the data only from a dead letter.
-	if !r.options.Bucket.TakenOver() || !r.options.Bucket.Unchecked().Empty() {
-		return nil
-	}
+func (r *Recorder) serves(ctx context.Context, g *raft.Replica, ranges []*clusterv1.RangeRef, d records.Deletion) (bool, error) {
 	query := statemachine.WouldDelete{Context: ctx, Ranges: ranges, Tenant: d.Tenant, Service: d.Service, Until: d.Until}
 	served, err := g.Read(ctx, query)
-	if err != nil || !served.(bool) || r.options.Cluster.Restoring() {
-		return err
-	}
-	return r.LeaveOut(ctx, id, "cluster "+r.cluster().GetClusterId()+" owns the bucket, and serves this data")
+	return err == nil && served.(bool), err
 }
 
 func (r *Recorder) reviewRemoval(ctx context.Context, g *raft.Replica, ranges []*clusterv1.RangeRef, record records.Record) error {

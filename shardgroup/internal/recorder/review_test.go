@@ -30,14 +30,14 @@ func TestGroupIsCompleteOnlyWithAllRecords(t *testing.T) {
 		f.delete(*service.Deletion)
 		pass(2 * interval)
 		want("while writes fail", false)
-		if !strings.Contains(f.Failure(), errDown.Error()) {
-			t.Errorf("the failure is %q", f.Failure())
+		if !strings.Contains(f.report().RecordError, errDown.Error()) {
+			t.Errorf("the failure is %q", f.report().RecordError)
 		}
 		f.store.down.Store(false)
 		pass(interval)
 		want("once writes succeed", true)
-		if f.Failure() != "" {
-			t.Errorf("the failure stays: %s", f.Failure())
+		if f.report().RecordError != "" {
+			t.Errorf("the failure stays: %s", f.report().RecordError)
 		}
 
 		check(t, f.store.Delete(t.Context(), records.Name(tenant.ID())))
@@ -121,8 +121,8 @@ func TestWhichRemovalsEnd(t *testing.T) {
 	})
 }
 
-// This tests the invariant served-data-ends-its-record for deletions.
-func TestWhichDeletionsAreLeftOut(t *testing.T) {
+// This tests the invariant only-operators-leave-deletions-out.
+func TestWhichDeletionsAreReported(t *testing.T) {
 	simulated(t, func(t *testing.T, f *fixture) {
 		f.lead()
 		const sourceID = "44444444-4444-4444-8444-444444444444"
@@ -130,15 +130,15 @@ func TestWhichDeletionsAreLeftOut(t *testing.T) {
 		tests := []struct {
 			name, cluster, service string
 			until                  uint64
-			fresh, leftOut         bool
+			fresh, reported        bool
 		}{
-			{name: "served tenant", cluster: otherID, until: 10, leftOut: true},
-			{name: "served service", cluster: otherID, service: "cart", until: 10, leftOut: true},
+			{name: "served tenant", cluster: otherID, until: 10, reported: true},
+			{name: "served service", cluster: otherID, service: "cart", until: 10, reported: true},
 			{name: "other service", cluster: otherID, service: "shop", until: 10},
 			{name: "only newer data", cluster: otherID, until: 9},
 			{name: "just written", cluster: otherID, until: 10, fresh: true},
-			{name: "own", cluster: ownID, until: 10},
-			{name: "of the backup's cluster", cluster: sourceID, until: 10},
+			{name: "own", cluster: ownID, until: 10, reported: true},
+			{name: "of the backup's cluster", cluster: sourceID, until: 10, reported: true},
 		}
 		var all []records.Record
 		for _, test := range tests {
@@ -151,43 +151,42 @@ func TestWhichDeletionsAreLeftOut(t *testing.T) {
 			all = append(all, record)
 		}
 		f.run()
-		stored := f.stored()
+		unapplied := f.report().UnappliedDeletions
 		for i, test := range tests {
-			if got := stored[all[i].ID()]; got.Deletion == nil || (got.LeftOut != "") != test.leftOut {
-				t.Errorf("%s: the record is %+v", test.name, got)
+			if got := unapplied[all[i].ID()]; !f.applies(all[i]) || (got != nil) != test.reported {
+				t.Errorf("%s: the report has %v; the record applies: %t", test.name, got, f.applies(all[i]))
 			}
 		}
 	})
 }
 
-// An index that may still get blocks from the bucket proves nothing about another cluster's deletion.
-func TestDeletionsApplyWhileTheIndexIsIncomplete(t *testing.T) {
+// This tests the invariant full-buckets-can-be-freed.
+func TestFullBucketHoldsNoDeletionBack(t *testing.T) {
 	simulated(t, func(t *testing.T, f *fixture) {
 		f.lead()
-		f.add(blockOf("acme", 3, 10))
-		record := records.Record{Cluster: otherID, Deletion: &records.Deletion{Tenant: "acme", Until: 10}}
-		f.write(record)
-		check(t, f.list(t.Context()))
-		want := func(when string, applies bool) {
-			t.Helper()
-			check(t, f.review(t.Context(), f.group))
-			if f.applies(record) != applies {
-				t.Fatalf("%s: the record applies: %v", when, !applies)
-			}
+		f.run()
+		record := records.Record{Deletion: &records.Deletion{Tenant: "acme", Until: 10}}
+		f.store.full.Store(true)
+		f.delete(*record.Deletion)
+		pass(3 * interval)
+		if !f.Complete(f.group.GroupID) || !f.report().RecordLacksRoom {
+			t.Errorf("in the full bucket: complete: %t, report: %v", f.Complete(f.group.GroupID), f.report())
 		}
-		f.change(func(c *clusterv1.Cluster) { c.TakenOverAt = 0 })
-		want("before the takeover", true)
+		f.store.full.Store(false)
+		if pass(interval); !f.applies(record) || f.report().RecordError != "" {
+			t.Errorf("with room the records are %v, and the report is %v", f.stored(), f.report())
+		}
+	})
+}
 
-		f.change(func(c *clusterv1.Cluster) { c.TakenOverAt = 1 })
-		f.setOwner(map[string]any{"cluster_id": ownID, "check_before": time.Now()})
-		want("before the comparison with the bucket", true)
-
-		f.options.Bucket.MarkCompared(f.options.Bucket.Unchecked())
-		f.restoredFrom(ownID, clusterv1.Restoration_STATE_LOADED)
-		want("during a recovery", true)
-
-		f.restoredFrom(ownID, clusterv1.Restoration_STATE_DONE)
-		want("afterwards", false)
+func TestDamagedRecordIsReported(t *testing.T) {
+	simulated(t, func(t *testing.T, f *fixture) {
+		f.lead()
+		check(t, f.store.Put(t.Context(), records.Name("removal-1"), []byte("{")))
+		f.run()
+		if got := f.report().RecordsError; !strings.Contains(got, records.Name("removal-1")) {
+			t.Errorf("the report says %q", got)
+		}
 	})
 }
 
@@ -203,7 +202,7 @@ func TestRestoreKeepsRemovalsAndIsRecordedAtItsEnd(t *testing.T) {
 		origin := records.Record{Cluster: ownID, Restore: &records.Restore{Backup: "backup"}}
 		f.restoredFrom(otherID, clusterv1.Restoration_STATE_LOADED)
 		f.run()
-		check(t, f.review(t.Context(), f.group)) // A review may have started before the restore.
+		check(t, f.review(t.Context(), f.group, nil)) // A review may have started before the restore.
 		if !f.applies(removal) || f.applies(origin) {
 			t.Errorf("during the restore the records are %v, want only the removal", f.stored())
 		}

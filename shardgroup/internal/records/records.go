@@ -9,6 +9,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -88,6 +90,8 @@ type Restore struct {
 	// Backup is the backup's id. Ids sort by time. It is empty if the cluster was rebuilt without a backup.
 	Backup string `json:"backup"`
 	Place  string `json:"place"`
+	// Outdated is set if the cluster has caught up after a rollback of its disks. Backup then stands for their time.
+	Outdated bool `json:"outdated,omitempty"`
 }
 
 // ID identifies a record. It is a checksum of what the record is about, so a repeat writes the same object, and damage to
@@ -128,7 +132,7 @@ func Put(ctx context.Context, bucket objects.Bucket, id string, r Record) error 
 // Get reads one record. A damaged record is no error: see Record.Damage.
 func Get(ctx context.Context, bucket objects.Bucket, id string) (r Record, err error) {
 	content, err := bucket.Get(ctx, Name(id), bytesMax)
-	if errors.Is(err, objects.ErrTooLarge) {
+	if errors.Is(err, objects.ErrTooLarge) || errors.Is(err, objects.ErrUnreadable) {
 		return Record{Damage: err}, nil
 	}
 	if err != nil {
@@ -146,6 +150,16 @@ func Get(ctx context.Context, bucket objects.Bucket, id string) (r Record, err e
 
 // Set holds records by id.
 type Set map[string]Record
+
+// Damaged returns an error that names a damaged record, or nil if there is none.
+func (s Set) Damaged() error {
+	for _, id := range slices.Sorted(maps.Keys(s)) {
+		if damage := s[id].Damage; damage != nil {
+			return fmt.Errorf("the record %q is damaged: %w", Name(id), damage)
+		}
+	}
+	return nil
+}
 
 // Read returns all records of a bucket. It takes those that have not changed from an earlier result, which may be nil.
 func Read(ctx context.Context, bucket objects.Bucket, earlier Set) (Set, error) {

@@ -205,7 +205,7 @@ func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.
 // held reports whether retention must wait because a restore is in progress, or because the bucket's owner record shows that `skerry mirror` is running. If
 // the node cannot read that record, retention waits only in groups whose compaction is paused, because a mirror always pauses compaction.
 func (s *groupSweeper) held() (held bool, err error) {
-	if s.node.options.Cluster.Restoring() {
+	if s.node.options.Cluster.Restoring() || s.node.options.Bucket.Outdated() {
 		return true, nil
 	}
 	bucket := s.node.options.Bucket

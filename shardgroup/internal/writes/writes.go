@@ -106,6 +106,7 @@ func (w *Writes) ProposeBlock(ctx context.Context, request *nodev1.AddBlockReque
 	if err != nil {
 		return false, err
 	}
+	w.options.Bucket.Changed()
 	if result.GetStatus() == raftlogv1.Result_STATUS_STALE_LEADER {
 		return false, fmt.Errorf("%w: %s", fault.ErrNotReady, result.GetMessage())
 	}

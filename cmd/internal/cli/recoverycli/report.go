@@ -115,6 +115,7 @@ func writeReport(w io.Writer, r *recovery.ScanReport) error {
 		rebuild.Indexed, rebuild.Added, rebuild.Missing, rebuild.Compacted, rebuild.Unfinished, rebuild.Repeated, rebuild.Overlapping,
 		rebuild.Young, rebuild.Gone, rebuild.Tombstoned, rebuild.Excluded, rebuild.Damaged, rebuild.Resized, rebuild.Refused, rebuild.Absent,
 		rebuild.Doubled, rebuild.Removed, rebuild.Replaced, rebuild.Dropped, rebuild.Busy, rebuild.Superfluous, rebuild.Quarantined,
+		rebuild.Unreadable,
 	} {
 		if n := r.Verdicts[verdict]; n > 0 {
 			counts.Row(string(verdict), n)

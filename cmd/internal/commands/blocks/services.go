@@ -9,6 +9,7 @@ import (
 	"io"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -17,10 +18,14 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/cmd/internal/cli/recoverycli"
+	"github.com/skerrydb/skerry/cmd/internal/recovery"
 	"github.com/skerrydb/skerry/internal/retry"
 	"github.com/skerrydb/skerry/internal/shell"
+	"github.com/skerrydb/skerry/planner/doctor"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
 // deletionPollInterval is the time between two reads of a deletion's progress. Each read scans the blocks that are left.
@@ -32,10 +37,6 @@ const stallTime = time.Hour
 // stallAdvice tells the user how to find out why a deletion makes no progress.
 const stallAdvice = "see that compaction-workers run, and look for lost or damaged blocks with skerry doctor and skerry check objects; " +
 	"to take such a block out: skerry block remove -dry-run OBJECT"
-
-// openSegmentTime is how long a segment-writer may still put new profiles into a segment that it has opened: four times Pyroscope's
-// default. A deletion covers the segments that were open at its cutoff time, so the commands wait this long before they report it.
-const openSegmentTime = 2 * time.Second
 
 // serviceDeletion is the progress of a deletion, as the commands print it.
 type serviceDeletion struct {
@@ -88,10 +89,15 @@ func deleteService(ctx context.Context, std cli.Streams, c *client.Client, reque
 	}
 	defer conn.Close()
 	admin := adminv1.NewAdminServiceClient(conn)
+	began := time.Now()
 	affected, err := client.Call(ctx, c, admin.DeleteService, request)
-	if err != nil {
-		return deletionFailed(request, err)
+	if err != nil && !request.DryRun && !request.Retry {
+		return deletionFailed(request.Tenant, request.Service, began, err)
 	}
+	if err != nil {
+		return err
+	}
+	sayUnrecorded(std, affected.GetUnrecorded())
 	d, name := deletionOf(affected), output.OneLine(name)
 	text := fmt.Sprintf("deleted %s: all data stored until %s\nworkers now remove %s", name, d.Until, d.size())
 	switch {
@@ -103,7 +109,7 @@ func deleteService(ctx context.Context, std cli.Streams, c *client.Client, reque
 	case request.Retry:
 		text = "workers try again to rewrite the blocks of " + name
 	default:
-		retry.Pause(ctx, openSegmentTime)
+		retry.Pause(ctx, recovery.OpenSegmentTime)
 	}
 	if !request.DryRun && !wait {
 		text += "; to follow the progress, run: " + shell.Command("tenants deletions", request.Tenant)
@@ -116,13 +122,44 @@ func deleteService(ctx context.Context, std cli.Streams, c *client.Client, reque
 	return err
 }
 
-// deletionFailed adds a warning to the error of a deletion, unless the request was refused or deletes nothing.
-func deletionFailed(request *adminv1.DeleteServiceRequest, err error) error {
+// deletionFailed says how to complete a deletion, unless it was refused, or the router's error says that already.
+func deletionFailed(tenant, service string, began time.Time, err error) error {
 	refusals := []codes.Code{codes.InvalidArgument, codes.NotFound, codes.FailedPrecondition, codes.PermissionDenied, codes.Unauthenticated, codes.Unimplemented}
-	if failed, ok := errors.AsType[*client.Error](err); request.DryRun || request.Retry || ok && slices.Contains(refusals, failed.Status.Code()) {
+	failed, ok := errors.AsType[*client.Error](err)
+	if (ok && slices.Contains(refusals, failed.Status.Code())) || strings.Contains(err.Error(), " -until ") {
 		return err
 	}
-	return fmt.Errorf("%w; the service may be partly deleted: repeat this command", err)
+	d := &raftlogv1.DeletedService{Tenant: tenant, Service: service, Until: uint64(began.UnixMilli())}
+	return fmt.Errorf("%w; the data may be partly deleted; to delete what was stored before this command started, "+
+		"by this machine's clock, run: %s", err, doctor.DeleteUntil(d))
+}
+
+// sayUnrecorded warns of a deletion that has no record in the bucket, given the reason or "".
+func sayUnrecorded(std cli.Streams, why string) {
+	if why != "" {
+		fmt.Fprintf(std.Err, "note: the deletion is not recorded in the bucket, because %s; until the cluster owns a bucket "+
+			"and has written the record, a restore or rebuild would bring the data back\n", output.OneLine(why))
+	}
+}
+
+// deleteUntil runs "tenants delete -until".
+func deleteUntil(ctx context.Context, std cli.Streams, c *client.Client, d *raftlogv1.DeletedService, until, confirm string) error {
+	name := strings.TrimSuffix(d.Tenant+"/"+d.Service, "/")
+	cutoff, err := time.Parse(time.RFC3339, until)
+	switch {
+	case err != nil || cutoff.UnixMilli() <= 0:
+		return flags.Usagef("-until is %.64q: want a time such as 2026-01-31T10:00:00.000Z; nothing was deleted", until)
+	case confirm != name:
+		return flags.Usagef("this cannot be undone: to delete the data of %q until that time add -confirm %s", name, shell.Quote(name))
+	}
+	d.Until = uint64(cutoff.UnixMilli())
+	unrecorded, err := recoverycli.Client(c, nil, std).DeleteUntil(ctx, d)
+	if err != nil {
+		return err
+	}
+	sayUnrecorded(std, unrecorded)
+	_, err = fmt.Fprintf(std.Out, "deleted %s: all data stored until %s\n", output.OneLine(name), until)
+	return err
 }
 
 // awaitDeletion shows the progress of a deletion until its objects are gone, or until it needs an operator.
@@ -136,7 +173,7 @@ func awaitDeletion(ctx context.Context, std cli.Streams, c *client.Client, admin
 		case err != nil:
 			return fmt.Errorf("the service is deleted, but the progress is not known: %w; see: %s", err, shell.Command("tenants deletions", tenant))
 		case at < 0:
-			return errors.New("the cluster no longer knows the deletion: if it was restored from a backup, delete the service again")
+			return errors.New("the cluster no longer knows the deletion: if it was restored from a backup, let it catch up; see: skerry doctor")
 		}
 		d := response.GetDeletions()[at]
 		if err := needsOperator(tenant, d); err != nil || d.GetBlocks()+d.GetTombstoned() == 0 {
@@ -161,8 +198,8 @@ func awaitDeletion(ctx context.Context, std cli.Streams, c *client.Client, admin
 func needsOperator(tenant string, d *nodev1.ServiceDeletion) error {
 	switch {
 	case d.GetIncomplete():
-		return fmt.Errorf("the deletion of %q has not reached all groups, so queries may still find the data: run again: %s",
-			d.GetService(), shell.Command("tenants delete ? -service ? -confirm ?", tenant, d.GetService(), tenant+"/"+d.GetService()))
+		return fmt.Errorf("the deletion of %q has not reached all groups, so queries may still find the data: to complete it, run: %s",
+			d.GetService(), doctor.DeleteUntil(&raftlogv1.DeletedService{Tenant: tenant, Service: d.GetService(), Until: d.GetUntil()}))
 	case d.GetStopped():
 		return fmt.Errorf("%q stays hidden, but no space was freed in %s, because compaction-workers copy the deleted data: "+
 			"run them with -compaction-worker.metadata-source=metastore, and then: %s",

@@ -35,7 +35,7 @@ func TestWaitEndsIfAnOperatorIsNeeded(t *testing.T) {
 	for advice, d := range map[string]*nodev1.ServiceDeletion{
 		"skerry block remove":      {Service: "s", Blocks: 1},
 		"skerry compaction resume": {Service: "s", Blocks: 1, Paused: true},
-		"-service s -confirm a/s":  {Service: "s", Incomplete: true},
+		"-confirm a/s -until ":     {Service: "s", Incomplete: true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*stallTime)
@@ -50,8 +50,8 @@ func TestWaitEndsIfAnOperatorIsNeeded(t *testing.T) {
 
 func TestFailedDeletionMayBePartial(t *testing.T) {
 	for code, partial := range map[codes.Code]bool{codes.Unavailable: true, codes.DeadlineExceeded: true, codes.NotFound: false} {
-		err := deletionFailed(&adminv1.DeleteServiceRequest{}, &client.Error{Status: status.New(code, "failed")})
-		if strings.Contains(err.Error(), "partly deleted") != partial {
+		err := deletionFailed("a", "", time.UnixMilli(1500), &client.Error{Status: status.New(code, "failed")})
+		if strings.Contains(err.Error(), "delete a -confirm a -until 1970-01-01T00:00:01.500Z") != partial {
 			t.Errorf("%v: %v", code, err)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -21,10 +22,12 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/blockview"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/cmd/internal/recovery"
 	"github.com/skerrydb/skerry/internal/retry"
 	"github.com/skerrydb/skerry/internal/shell"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/router"
 )
 
@@ -212,7 +215,8 @@ func tenantsDeleteCommand() cli.Command {
 		Detail: "The tenant's blocks and its part of segments disappear from all query results; compaction-workers delete\n" +
 			"the objects later. Data added afterwards is kept. This cannot be undone. The router\n" +
 			"must run with -tenants.allow-delete.\n\n" +
-			"With -service only that service's data disappears, and workers rewrite the blocks that hold it.\n",
+			"With -service only that service's data disappears, and workers rewrite the blocks that hold it.\n\n" +
+			"-until completes a deletion that has failed halfway, without deleting what was sent since.\n",
 		Setup: setUpTenantsDelete,
 	}
 }
@@ -225,6 +229,7 @@ func setUpTenantsDelete(set *flag.FlagSet) cli.Action {
 	set.BoolVar(&ofService.DryRun, "dry-run", false, "with -service: show the blocks and bytes that hold the service, and change nothing")
 	set.BoolVar(&ofService.Retry, "retry", false, "with -service: delete no more data, but start again a rewriting that has stopped")
 	set.BoolVar(&ofService.Force, "force", false, "with -service: record the deletion even if no indexed block holds the service")
+	cutoff := set.String("until", "", "`TIME` delete only what was stored until this time, as an error or skerry doctor gives it")
 	wait := set.Bool("wait", false, "with -service: show the progress until the data has left the bucket; fail after an hour without progress")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if len(args) != 1 || args[0] == "" {
@@ -232,6 +237,14 @@ func setUpTenantsDelete(set *flag.FlagSet) cli.Action {
 		}
 		given := false // An empty -service, such as that of an unset shell variable, must never mean the whole tenant.
 		set.Visit(func(f *flag.Flag) { given = given || f.Name == "service" })
+		bounded := false // Neither must an empty -until mean now.
+		set.Visit(func(f *flag.Flag) { bounded = bounded || f.Name == "until" })
+		if bounded && (ofService.DryRun || ofService.Retry || ofService.Force || *wait || (given && ofService.Service == "")) {
+			return flags.Usagef("-until excludes -dry-run, -force, -retry, -wait and an empty -service; nothing was deleted")
+		}
+		if bounded {
+			return deleteUntil(ctx, std, c, &raftlogv1.DeletedService{Tenant: args[0], Service: ofService.Service}, *cutoff, *sure)
+		}
 		if given {
 			ofService.Tenant = args[0]
 			return deleteService(ctx, std, c, ofService, *sure, *wait)
@@ -255,13 +268,15 @@ func setUpTenantsDelete(set *flag.FlagSet) cli.Action {
 		listed, listErr := client.Call(ctx, c, tenants.GetTenants, &metastorev1.GetTenantsRequest{})
 		var trailer metadata.MD
 		request := &metastorev1.DeleteTenantRequest{TenantId: args[0]}
+		began := time.Now()
 		if _, err := client.Call(ctx, c, tenants.DeleteTenant, request, grpc.Trailer(&trailer)); err != nil {
-			return err
+			return deletionFailed(args[0], "", began, err)
 		}
+		sayUnrecorded(std, strings.Join(trailer.Get(router.UnrecordedTrailer), ""))
 		if listErr == nil && !slices.Contains(listed.GetTenantIds(), args[0]) {
 			fmt.Fprintf(std.Err, "%s was not among the tenants that have data: if you meant another tenant, see: skerry tenants\n", output.OneLine(args[0]))
 		}
-		retry.Pause(ctx, openSegmentTime)
+		retry.Pause(ctx, recovery.OpenSegmentTime)
 		until := "" // stays empty with Skerry's first release, which does not send DeletedUntilTrailer
 		if told := trailer.Get(router.DeletedUntilTrailer); len(told) > 0 {
 			until = ": all data stored until " + told[0]

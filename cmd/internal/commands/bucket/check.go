@@ -25,8 +25,9 @@ func checkBucketCommand() cli.Command {
 		Required: cli.NeedsBucket,
 		Detail: `The check needs no cluster. Run it on a node's machine with the node's settings, because it uses
 the credentials, network and clock of this process. It writes three objects below a new prefix
-skerry-check-…/ and deletes them, even if it is interrupted. For each failure it reports the
-cause and any missing permission. It also says if the bucket keeps deleted objects.
+skerry-check-…/ and deletes them, even if it is interrupted. It reads the records of
+deletions, as a restore would. For each failure it reports the cause and any missing permission.
+It also says if the bucket keeps deleted objects.
 
 Exit codes: 0 all operations work, possibly slowly; 1 an operation fails; 2 wrong usage.
 `,

@@ -2,6 +2,7 @@ package bucket
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/internal/retry"
+	"github.com/skerrydb/skerry/shardgroup/backup"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -68,6 +70,10 @@ func runTrial(ctx context.Context, store objects.Bucket) *trial {
 	step("read a missing object", true, func() error {
 		_, err := store.Get(ctx, a, 1<<10)
 		return expect(err, objects.ErrNotFound, "reading an object that does not exist succeeded")
+	})
+	step("read the records", true, func() error {
+		all, err := backup.ReadRecords(ctx, store)
+		return cmp.Or(err, all.Damaged())
 	})
 	written := step("write", true, func() error { return t.wrote(a, store.Put(ctx, a, content)) })
 	step("read", written, func() error {

@@ -350,7 +350,7 @@ groups:
         expr: |-
           max by (cluster, namespace, job) (
             rate(skerry_objects_operation_failures_total{job=~".*skerry.*"}[5m]) / rate(skerry_objects_operations_total{job=~".*skerry.*"}[5m]) > 0.2
-            or skerry_cluster_findings{job=~".*skerry.*", code=~"placement-rules-old|bucket-claim-fails|deletion-not-recorded"}
+            or skerry_cluster_findings{job=~".*skerry.*", code=~"placement-rules-old|bucket-claim-fails|bucket-full|deletion-not-recorded|records-unreadable"}
           )
         for: 15m
         keep_firing_for: 2m
@@ -411,7 +411,7 @@ groups:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrybackupold
           summary: 'Scheduled backups are not succeeding: {{ $labels.code }}.'
       - alert: SkerryRestoreUnfinished
-        expr: max by (cluster, namespace, job, code) (skerry_cluster_findings{job=~".*skerry.*", code=~"restore-unfinished|rebuild-needed|bucket-not-indexed"})
+        expr: max by (cluster, namespace, job, code) (skerry_cluster_findings{job=~".*skerry.*", code=~"restore-unfinished|rebuild-needed|bucket-not-indexed|deletion-not-applied"})
         for: 30m
         keep_firing_for: 2m
         labels:

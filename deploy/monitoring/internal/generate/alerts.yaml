@@ -248,7 +248,7 @@ warning:
   expr: |
     max by ($scope) (
       rate(skerry_objects_operation_failures_total[5m]) / rate(skerry_objects_operations_total[5m]) > 0.2
-      or skerry_cluster_findings{code=~"placement-rules-old|bucket-claim-fails|deletion-not-recorded"}
+      or skerry_cluster_findings{code=~"placement-rules-old|bucket-claim-fails|bucket-full|deletion-not-recorded|records-unreadable"}
     )
   for: 15m
   summary: Requests to the object store are failing.
@@ -285,7 +285,7 @@ warning:
   summary: 'Scheduled backups are not succeeding: {{ $labels.code }}.'
 
 - alert: SkerryRestoreUnfinished
-  expr: max by ($scope, code) (skerry_cluster_findings{code=~"restore-unfinished|rebuild-needed|bucket-not-indexed"})
+  expr: max by ($scope, code) (skerry_cluster_findings{code=~"restore-unfinished|rebuild-needed|bucket-not-indexed|deletion-not-applied"})
   for: 30m
   summary: 'A restore is unfinished and needs operator action: {{ $labels.code }}.'
 

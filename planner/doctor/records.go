@@ -1,0 +1,66 @@
+package doctor
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/skerrydb/skerry/internal/shell"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+)
+
+// DeleteUntil returns the command that applies a deletion with its cutoff.
+func DeleteUntil(d *raftlogv1.DeletedService) string {
+	until := time.UnixMilli(int64(d.GetUntil())).UTC().Format("2006-01-02T15:04:05.000Z")
+	if d.GetService() == "" {
+		return shell.Command("tenants delete ? -confirm ? -until ?", d.GetTenant(), d.GetTenant(), until)
+	}
+	both := d.GetTenant() + "/" + d.GetService()
+	return shell.Command("tenants delete ? -service ? -confirm ? -until ?", d.GetTenant(), d.GetService(), both, until)
+}
+
+// records reports the problems with the bucket's records of deletions.
+func (d *diagnosis) records() {
+	var unrecorded, withoutRoom, unreadable alike
+	unapplied := map[string]*raftlogv1.DeletedService{}
+	for _, n := range d.Nodes {
+		if !n.Alive {
+			continue
+		}
+		const unwritten = "the record of a deletion cannot be written into the bucket: "
+		if why := n.Report.GetRecordError(); n.Report.GetRecordLacksRoom() {
+			withoutRoom.add(n.ID, unwritten+why)
+		} else if why != "" {
+			unrecorded.add(n.ID, unwritten+why)
+		}
+		if why := n.Report.GetRecordsError(); why != "" {
+			unreadable.add(n.ID, "the bucket's records of deletions cannot be read: "+why)
+		}
+		maps.Copy(unapplied, n.Report.GetUnappliedDeletions())
+	}
+	for _, same := range unrecorded.all {
+		d.find(warning, "deletion-not-recorded", same.subject(), same.text,
+			"a restore would bring the deleted data back, and the groups that know the deletion have no objects deleted",
+			"let the nodes write the objects skerry-record-*; run skerry check bucket with the node's settings")
+	}
+	for _, same := range withoutRoom.all {
+		d.find(warning, "deletion-not-recorded", same.subject(), same.text,
+			"until the record is written, a restore would bring back what is left of the deleted data",
+			"keep compaction-workers running: they start to delete the objects 15 minutes after the deletion, "+
+				"and the nodes write the record once there is room")
+	}
+	for _, same := range unreadable.all {
+		d.find(warning, "records-unreadable", same.subject(), same.text, "no restore, recovery or rebuild can complete",
+			"let the nodes list and read the objects skerry-record-*, and exempt them from lifecycle rules; replace a damaged "+
+				"record with a good copy; run skerry check bucket with the node's settings")
+	}
+	for _, id := range slices.Sorted(maps.Keys(unapplied)) {
+		deletion := unapplied[id]
+		d.find(warning, "deletion-not-applied", fmt.Sprintf("tenant %q", deletion.GetTenant()),
+			"the bucket has the record "+id+", but the index still has data that this deletion covers",
+			"queries find deleted data; a rebuild of a new cluster would delete it",
+			"to delete the data, run "+DeleteUntil(deletion)+"; to keep it, as after a trial before a switch, run "+
+				shell.Command("rebuild -leave-out ?", id))
+	}
+}

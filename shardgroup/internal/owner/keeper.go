@@ -1,0 +1,250 @@
+package owner
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/loops"
+)
+
+// Directory is the directory group, as its leader uses it.
+type Directory interface {
+	// Markers is a linearizable read.
+	Markers(context.Context) (*clusterv1.Markers, error)
+	AddMarker(context.Context, *raftlogv1.AddMarker) error
+	// DeclareOutdated opens a restore of the cluster's own state, which is of the given time or later.
+	DeclareOutdated(context.Context, time.Time) error
+}
+
+// Keeper runs on the directory's leader. It replaces the bucket's marker while the index changes, and declares the
+// cluster outdated if another copy has done so.
+type Keeper struct {
+	bucket    *Bucket
+	directory Directory
+	// turn is a lock that is held while a marker is judged or written.
+	turn chan struct{}
+	wake chan struct{}
+
+	mu sync.Mutex
+	// markers is nil until they have been read.
+	markers        *clusterv1.Markers
+	outdated, used bool
+	// changes holds the last number of index changes that each node has reported. due is set if any has changed since
+	// the last marker was made.
+	changes map[string]uint64
+	due     bool
+	// failure is the error of the writes that have failed since the time failingSince.
+	failure      error
+	failingSince time.Time
+}
+
+// NewKeeper returns a keeper for one term of a leader.
+func NewKeeper(bucket *Bucket, directory Directory) *Keeper {
+	return &Keeper{
+		bucket: bucket, directory: directory,
+		turn: make(chan struct{}, 1), wake: make(chan struct{}, 1), changes: map[string]uint64{},
+	}
+}
+
+// Hear notes whether a node has changed the index.
+func (k *Keeper) Hear(report *nodev1.NodeReport) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	id, changes := report.GetNode().GetNodeId(), report.GetIndexChanges()
+	if changes != 0 && changes != k.changes[id] {
+		k.due = true
+	}
+	k.changes[id] = changes
+	k.used = k.used || report.GetServesClients()
+	loops.Wake(k.wake)
+}
+
+// Standing returns what the nodes must know to judge a marker, or nil before the markers have been read.
+func (k *Keeper) Standing() *nodev1.Standing {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.markers == nil {
+		return nil
+	}
+	return &nodev1.Standing{Markers: k.markers, Outdated: k.outdated, Used: k.used}
+}
+
+// Failure returns why no marker could be written for a minute, or "". The keeper may be nil.
+func (k *Keeper) Failure() string {
+	if k == nil {
+		return ""
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.failure == nil || time.Since(k.failingSince) < lease {
+		return ""
+	}
+	return fault.Reportable(k.failure.Error())
+}
+
+// Run works until the context ends. Each heartbeat wakes it.
+func (k *Keeper) Run(ctx context.Context) {
+	var tried time.Time
+	for {
+		guard := k.bucket.guard.Load()
+		_ = k.inTurn(ctx, func(ctx context.Context) error { // The next heartbeat repeats what has failed.
+			if guard == nil || k.bucket.awaited() {
+				return k.load(ctx, nil)
+			}
+			if !k.isDue() || !guard.Settled() || time.Since(tried) < guard.interval {
+				return k.judge(ctx, guard)
+			}
+			tried = time.Now()
+			guard.Check(ctx)
+			if err := k.judge(ctx, guard); err != nil || k.Standing().GetOutdated() {
+				return err
+			}
+			return k.mark(ctx, guard, false)
+		})
+		select {
+		case <-ctx.Done():
+			return
+		case <-k.wake:
+		}
+	}
+}
+
+func (k *Keeper) inTurn(ctx context.Context, work func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	select {
+	case k.turn <- struct{}{}:
+		defer func() { <-k.turn }()
+		return work(ctx)
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (k *Keeper) isDue() bool {
+	cluster, _ := k.bucket.cluster.Watch()
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.due && !k.outdated && cluster.Supports(clusterv1.FeatureMarkers)
+}
+
+// load judges a marker that was read from the bucket, or nil. It reads the cluster's markers unless the last result
+// still holds. A marker is committed before it is written, so a later read has it if it is the cluster's own
+// (invariant own-markers-raise-no-alarm).
+func (k *Keeper) load(ctx context.Context, found *clusterv1.Marker) (err error) {
+	known := k.Standing()
+	markers := known.GetMarkers()
+	foreign := func() bool { return found != nil && !markers.Include(found) }
+	if known == nil || foreign() != known.GetOutdated() {
+		if markers, err = k.directory.Markers(ctx); err != nil {
+			return err
+		}
+	}
+	if foreign() && !known.GetOutdated() {
+		k.bucket.log.Warn("the cluster is behind its bucket: its disks were rolled back, or it is a copy; see: skerry doctor",
+			zap.Uint64("own", markers.Newest().GetNumber()), zap.Uint64("bucket", found.GetNumber()))
+	}
+	k.publish(markers, foreign())
+	return nil
+}
+
+// publish also informs this node's guard, which would otherwise wait for the next heartbeat.
+func (k *Keeper) publish(markers *clusterv1.Markers, outdated bool) {
+	k.mu.Lock()
+	k.markers = &clusterv1.Markers{Markers: markers.GetMarkers()}
+	k.outdated = outdated
+	k.mu.Unlock()
+	k.bucket.standing.Store(k.Standing())
+}
+
+// judge opens a restore if the guard's last read has found another copy's marker.
+func (k *Keeper) judge(ctx context.Context, guard *Guard) error {
+	found, _ := guard.lastMarker()
+	if err := k.load(ctx, found); err != nil {
+		return err
+	}
+	cluster, _ := k.bucket.cluster.Watch()
+	standing := k.Standing()
+	if !standing.GetOutdated() || cluster.GetRestoration().Open() || !cluster.Supports(clusterv1.FeatureMarkers) {
+		return nil
+	}
+	since := max(standing.GetMarkers().Newest().GetMadeAt(), cluster.GetCreatedAt())
+	return k.directory.DeclareOutdated(ctx, time.Unix(0, since))
+}
+
+// mark commits a new marker, and writes it into the bucket, if the guard has just seen the cluster as the owner.
+func (k *Keeper) mark(ctx context.Context, guard *Guard, afresh bool) error {
+	found, owns := guard.lastMarker()
+	if !owns {
+		k.noteWrite(nil) // Other findings explain this.
+		return errors.New("the cluster is not known to own the bucket")
+	}
+	k.mu.Lock()
+	k.due = false
+	number := max(found.GetNumber()+1, k.markers.Newest().GetNumber())
+	k.mu.Unlock()
+	var random [8]byte
+	rand.Read(random[:])
+	marker := &clusterv1.Marker{Number: number, Id: binary.BigEndian.Uint64(random[:]), MadeAt: time.Now().UnixNano()}
+	err := k.directory.AddMarker(ctx, &raftlogv1.AddMarker{Marker: marker, Afresh: afresh})
+	markers, unread := k.directory.Markers(ctx)
+	if unread == nil {
+		k.publish(markers, found != nil && !markers.Include(found))
+	}
+	if err = errors.Join(err, unread); err == nil {
+		cluster, _ := k.bucket.cluster.Watch()
+		err = writeMarker(ctx, guard.bucket, cluster.GetClusterId(), marker)
+	}
+	k.noteWrite(err)
+	return err
+}
+
+func (k *Keeper) noteWrite(err error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.failure == nil {
+		k.failingSince = time.Now()
+	}
+	k.failure = err
+	k.due = k.due || err != nil
+}
+
+// TakeOver takes the bucket from another copy of the cluster, if that has written the marker. The cluster must be the
+// owner already. It stays outdated until it has caught up. The result describes the change for the operator.
+func (k *Keeper) TakeOver(ctx context.Context, dryRun bool) (steps []string, err error) {
+	guard := k.bucket.guard.Load()
+	if guard == nil {
+		return nil, nil
+	}
+	err = k.inTurn(ctx, func(ctx context.Context) error {
+		if err := k.judge(ctx, guard); err != nil || !k.Standing().GetOutdated() {
+			return err
+		}
+		cluster, _ := k.bucket.cluster.Watch()
+		format := clusterv1.FeatureMarkers.Format()
+		if err := clusterv1.NeedsFormat("catching up after a rollback", format, cluster.FormatOrFirst()); err != nil {
+			return fmt.Errorf("%w: %w", fault.ErrUnwise, err)
+		}
+		steps = []string{"this cluster takes the bucket from all other copies of its disks, which stop deleting objects; " +
+			"its index is behind the bucket until you run: skerry rebuild"}
+		if dryRun {
+			return nil
+		}
+		if err := k.mark(ctx, guard, true); err != nil {
+			return fmt.Errorf("%w: the cluster's marker cannot be written into the bucket: %v", fault.ErrNotReady, err)
+		}
+		return nil
+	})
+	return steps, err
+}

@@ -1,0 +1,124 @@
+package owner
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"time"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// This file compares the bucket's marker with those of the cluster, on every node. See DESIGN.md.
+
+// MarkerName returns the name of a cluster's marker in the bucket. The marker is no field of the owner record, because
+// rewriting that record could undo another cluster's takeover.
+func MarkerName(clusterID string) string { return "skerry-marker-" + clusterID + ".json" }
+
+// markerObject is the content of the object. Readers ignore unknown fields.
+type markerObject struct {
+	Number uint64    `json:"number"`
+	ID     uint64    `json:"id,string"`
+	Made   time.Time `json:"made"`
+}
+
+// readMarker returns the bucket's marker. It returns nil if there is none or it is damaged, because the next marker
+// replaces either.
+func readMarker(ctx context.Context, bucket objects.Bucket, c *clusterv1.Cluster) (*clusterv1.Marker, error) {
+	content, err := bucket.Get(ctx, MarkerName(c.GetClusterId()), maxRecordBytes)
+	switch {
+	case errors.Is(err, objects.ErrNotFound), errors.Is(err, objects.ErrTooLarge), errors.Is(err, objects.ErrUnreadable):
+		return nil, nil
+	case errors.Is(err, objects.ErrRefused) && !c.Supports(clusterv1.FeatureMarkers):
+		return nil, nil // An upgrade must not stop deletions before the operator has extended the bucket's policy.
+	case err != nil:
+		return nil, err
+	}
+	var found markerObject
+	if json.Unmarshal(content, &found) != nil || found.ID == 0 {
+		return nil, nil
+	}
+	return &clusterv1.Marker{Number: found.Number, Id: found.ID, MadeAt: found.Made.UnixNano()}, nil
+}
+
+func writeMarker(ctx context.Context, bucket objects.Bucket, clusterID string, m *clusterv1.Marker) error {
+	content, err := json.Marshal(markerObject{m.GetNumber(), m.GetId(), time.Unix(0, m.GetMadeAt()).UTC()})
+	if err != nil {
+		return err
+	}
+	return bucket.Put(ctx, MarkerName(clusterID), append(content, '\n'))
+}
+
+// markerWatch is what a node has seen of the marker. Its guard's mutex protects it.
+type markerWatch struct {
+	// last is the result of the last successful read. It is nil if there was no marker, or the cluster is not the owner.
+	last *clusterv1.Marker
+	// firstRead and lastRead are the times of the first and the last read as the owner.
+	firstRead, lastRead time.Time
+	// confirmed is the time of the last earlier read whose marker has turned out to be the cluster's own.
+	confirmed time.Time
+	// replaced is when a read last found that one foreign marker had replaced another.
+	replaced time.Time
+}
+
+// own reports whether the last marker that was read is known to be the cluster's own.
+func (w *markerWatch) own(s *nodev1.Standing) bool {
+	return w.last == nil || s.GetMarkers().Include(w.last)
+}
+
+func (w *markerWatch) note(found *clusterv1.Marker, at time.Time, s *nodev1.Standing) {
+	if w.own(s) {
+		w.confirmed = w.lastRead
+	} else if found.GetId() != w.last.GetId() && s.GetOutdated() {
+		w.replaced = at
+	}
+	if w.firstRead.IsZero() {
+		w.firstRead = at
+	}
+	w.last = found
+	w.lastRead = at
+}
+
+// current reports whether the node may take its cluster for the latest copy. A node can read a new marker before the
+// directory's leader has reported it. So an unknown marker counts like a failed read, until the leader has judged it.
+func (w *markerWatch) current(s *nodev1.Standing) bool {
+	return w.own(s) || (!s.GetOutdated() && time.Since(w.confirmed) < lease)
+}
+
+// report explains why the node does not take its cluster for the latest copy. It is nil while that may be a matter of
+// the next heartbeat.
+func (w *markerWatch) report(s *nodev1.Standing) *nodev1.BucketReport {
+	switch {
+	case w.current(s):
+		return nil
+	case s.GetOutdated():
+		return &nodev1.BucketReport{
+			Outdated: true, CopyRuns: time.Since(w.replaced) < lease,
+			Error: "the cluster is behind its bucket", // A leader of an older release shows only the error.
+		}
+	case time.Since(w.firstRead) < lease:
+		return nil
+	}
+	return &nodev1.BucketReport{Error: "the directory's leader has not confirmed that the bucket's marker is this cluster's"}
+}
+
+// Settled reports whether this copy of the cluster may take dead letters and write markers. A copy that no writer uses
+// first waits for three intervals, in which a copy with writers would replace the marker.
+func (g *Guard) Settled() bool {
+	if g == nil {
+		return true
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.marker.last == nil || g.memory.standing.Load().GetUsed() || time.Since(g.marker.firstRead) >= 3*g.interval
+}
+
+// lastMarker returns the result of the last read of the marker, and whether the cluster has just been seen as the owner.
+func (g *Guard) lastMarker() (found *clusterv1.Marker, owns bool) {
+	cluster, _ := g.cluster.Watch()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.marker.last, g.err == nil && g.fresh() && !g.missing && g.owner.isOf(cluster)
+}
