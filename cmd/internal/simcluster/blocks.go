@@ -64,11 +64,18 @@ func (c content) of(block *metastorev1.BlockMeta, dataset *metastorev1.Dataset) 
 	return c[block.StringTable[dataset.Tenant]+"/"+block.StringTable[dataset.Name]]
 }
 
-func (d *datum) batch() string { return strconv.Itoa(int(d.Serial) / batchSize) }
+func (d *datum) batch() string { return strconv.Itoa(int(d.push().Serial) / batchSize) }
 
 // row returns a profile as it is stored in an object. Every second tenant always sends the same id and rounded timestamps, so that
 // only the series tells its profiles apart.
 func (d *datum) row() profileids.Row {
+	if d.original != nil {
+		row := d.original.row()
+		if d.newID {
+			row.ID[len(row.ID)-1] = 1
+		}
+		return row
+	}
 	if d.Lane%2 == 0 {
 		return profileids.Row{Series: uint64(d.Serial), TimeNanos: uint64(d.made.Truncate(profileLength).UnixNano())}
 	}
@@ -95,8 +102,8 @@ func encodeBlock(id ulid.ULID, tenant string, shard, level uint32, data content)
 		batches := map[string]bool{}
 		for _, d := range data[name] {
 			rows = append(rows, d.row())
-			dataset.MinTime = min(dataset.MinTime, d.made.Add(-profileLength).UnixMilli())
-			dataset.MaxTime = max(dataset.MaxTime, d.made.UnixMilli())
+			dataset.MinTime = min(dataset.MinTime, d.push().made.Add(-profileLength).UnixMilli())
+			dataset.MaxTime = max(dataset.MaxTime, d.push().made.UnixMilli())
 			if !batches[d.batch()] {
 				batches[d.batch()] = true
 				dataset.Labels = append(dataset.Labels, 2, intern("service_name"), dataset.Name, intern(batchLabel), intern(d.batch()))

@@ -1,6 +1,7 @@
 package simcluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,16 +29,18 @@ type bucketFault struct {
 	// failed is the fraction of calls that fail without an effect. lost is the fraction that take effect, but return an error.
 	failed, lost float64
 	lagging      bool
-	// archived names an object that is listed but cannot be read, as in an archive storage class.
-	archived string
-	// denied is a prefix of names that cannot be written, if it is not empty.
-	denied string
+	// full makes all writes fail for lack of space.
+	full bool
+	// denied is a prefix of names that cannot be written, and unlisted one that cannot be listed, unless they are empty.
+	denied, unlisted string
 }
 
 // bucket is an objects.Bucket in memory.
 type bucket struct {
 	name  string
 	fault atomic.Pointer[bucketFault]
+	// full is like bucketFault.full, but outlasts the faults.
+	full atomic.Bool
 
 	mu sync.Mutex
 	// files is sorted by name. It keeps deleted objects for a while, because lagging listings still show them.
@@ -48,6 +51,9 @@ type file struct {
 	name                       string
 	content                    []byte
 	created, modified, deleted time.Time
+	// withheld is the error of each read, or nil. everWithheld stays set.
+	withheld     error
+	everWithheld bool
 }
 
 func newBucket(name string) *bucket {
@@ -110,6 +116,20 @@ func (b *bucket) spoil(name string, damage func([]byte) []byte) {
 	}
 }
 
+// withhold makes all reads of an object return an error, or succeed again if it is nil. It reports whether any read of
+// the object may have been refused.
+func (b *bucket) withhold(name string, err error) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	i, found := b.search(name)
+	if !found {
+		return true
+	}
+	b.files[i].withheld = err
+	b.files[i].everWithheld = b.files[i].everWithheld || err != nil
+	return b.files[i].everWithheld
+}
+
 func (b *bucket) Get(ctx context.Context, name string, limit int64) ([]byte, error) {
 	content, size, err := b.GetRange(ctx, name, 0, limit)
 	if size > limit {
@@ -120,11 +140,9 @@ func (b *bucket) Get(ctx context.Context, name string, limit int64) ([]byte, err
 
 func (b *bucket) GetRange(ctx context.Context, name string, offset, length int64) ([]byte, int64, error) {
 	var content []byte
-	if err := b.existing(ctx, name, func(f *file) { content = f.content }); err != nil {
-		return nil, 0, err
-	}
-	if name == b.fault.Load().archived {
-		return nil, 0, errBucket
+	var withheld error
+	if err := b.existing(ctx, name, func(f *file) { content, withheld = f.content, f.withheld }); err != nil || withheld != nil {
+		return nil, 0, cmp.Or(err, withheld)
 	}
 	size := int64(len(content))
 	if offset < 0 {
@@ -145,6 +163,9 @@ func (b *bucket) PutIfAbsent(ctx context.Context, name string, content []byte) e
 func (b *bucket) put(name string, content []byte, replace bool) error {
 	if denied := b.fault.Load().denied; denied != "" && strings.HasPrefix(name, denied) {
 		return errBucket
+	}
+	if b.full.Load() || b.fault.Load().full {
+		return objects.CauseFull.Mark(fmt.Errorf("%w, because it is full", objects.ErrRefused))
 	}
 	written := &file{name: name, content: slices.Clone(content), created: time.Now(), modified: time.Now()}
 	switch i, found := b.search(name); {
@@ -171,6 +192,9 @@ func (b *bucket) List(ctx context.Context, options objects.ListOptions) iter.Seq
 	return func(yield func(objects.Entry, error) bool) {
 		var entries []objects.Entry
 		err := b.call(ctx, func() error {
+			if prefix := b.fault.Load().unlisted; prefix != "" && strings.HasPrefix(options.Prefix, prefix) {
+				return errBucket
+			}
 			entries = b.list(options)
 			return nil
 		})

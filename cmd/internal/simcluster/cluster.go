@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/skerrydb/skerry/internal/simnet"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -28,6 +29,7 @@ const nodesMin, nodesMax = 3, 7
 // cluster is a set of nodes, with a router and the clients of that router.
 type cluster struct {
 	*simulation
+	network    *simnet.Network
 	router     *machine
 	conn       *grpc.ClientConn
 	index      metastorev1.IndexServiceClient
@@ -43,20 +45,31 @@ type cluster struct {
 
 // dial returns a client connection. Injected partitions never affect it.
 func (s *simulation) dial(address string, interceptors ...grpc.UnaryClientInterceptor) (*grpc.ClientConn, error) {
-	return grpc.NewClient("passthrough:///"+address, grpc.WithContextDialer(s.clients.Dial), grpc.WithTransportCredentials(insecure.NewCredentials()),
+	return dialFrom(s.clients, address, interceptors...)
+}
+
+func dialFrom(host *simnet.Host, address string, interceptors ...grpc.UnaryClientInterceptor) (*grpc.ClientConn, error) {
+	return grpc.NewClient("passthrough:///"+address, grpc.WithContextDialer(host.Dial), grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithDefaultCallOptions(grpc.ForceCodecV2(wirecodec.Codec{})), grpc.WithChainUnaryInterceptor(interceptors...),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Config{BaseDelay: time.Second, MaxDelay: time.Second}, MinConnectTimeout: time.Second}))
 }
 
 // newCluster returns a cluster of machines with empty disks. None of them runs yet.
-func (s *simulation) newCluster(nodes int) (*cluster, error) {
-	c := &cluster{simulation: s}
+func (s *simulation) newCluster(nodes int) (*cluster, error) { return s.newClusterIn(s.network, nodes) }
+
+func (s *simulation) newClusterIn(network *simnet.Network, nodes int) (*cluster, error) {
+	c := &cluster{simulation: s, network: network}
 	c.nodes.Store(new([]*machine))
 	c.router = c.newMachine()
 	for range nodes {
 		c.addNode()
 	}
-	conn, err := s.dial(c.router.address)
+	clients := s.clients
+	if network != s.network {
+		clients = network.Host(clientsHost)
+		context.AfterFunc(s.life, clients.Close)
+	}
+	conn, err := dialFrom(clients, c.router.address)
 	if err != nil {
 		return nil, err
 	}
@@ -70,7 +83,7 @@ func (s *simulation) newCluster(nodes int) (*cluster, error) {
 // newMachine returns a machine with a new address. The address is an IP address, so that nothing is looked up in DNS.
 func (c *cluster) newMachine() *machine {
 	n := c.machines.Add(1)
-	return &machine{simulation: c.simulation, address: fmt.Sprintf("127.1.%d.%d:1", n/250, n%250+1), join: c.addresses}
+	return &machine{simulation: c.simulation, network: c.network, address: fmt.Sprintf("127.1.%d.%d:1", n/250, n%250+1), join: c.addresses}
 }
 
 func (c *cluster) members() []*machine { return slices.Clone(*c.nodes.Load()) }

@@ -28,6 +28,7 @@ var faultKinds = []faultKind{
 	{"bucket errors", func(s *simulation, _ []*machine) (string, func()) { return s.disturb(bucketFault{failed: 0.4}) }},
 	{"bucket outage", func(s *simulation, _ []*machine) (string, func()) { return s.disturb(bucketFault{failed: 1}) }},
 	{"lost responses", func(s *simulation, _ []*machine) (string, func()) { return s.disturb(bucketFault{lost: 0.4}) }},
+	{"full bucket", func(s *simulation, _ []*machine) (string, func()) { return s.disturb(bucketFault{full: true}) }},
 	{"lagging listings", func(s *simulation, _ []*machine) (string, func()) { return s.disturb(bucketFault{lagging: true}) }},
 }
 

@@ -131,7 +131,8 @@ func (m *model) lettersAdded() error {
 	defer m.mu.Unlock()
 	for _, t := range m.tenants {
 		for _, d := range t.data {
-			if d.lettered && d.stored.IsZero() && d.due.IsZero() && !d.mayBeDeleted() && !d.givenUp {
+			found := !d.stored.IsZero() || (d.other != nil && !d.other.stored.IsZero())
+			if d.lettered && !found && d.due.IsZero() && !d.mayBeDeleted() && !d.givenUp {
 				return &unmet{RuleKept, fmt.Sprintf("the dead letter of %s was never added", d), d.objects}
 			}
 		}

@@ -55,6 +55,10 @@ type datum struct {
 	// givenUp is set if the object of a block with the datum was lost, or an operator has started to remove such a block.
 	givenUp bool
 	objects []*object
+	// other is the other attempt of a push that was repeated. The second attempt has the first as its original, and may
+	// have a new id. seenOnce is set once a query has shown that compaction has dropped this attempt.
+	other, original *datum
+	newID, seenOnce bool
 }
 
 type tenant struct {
@@ -94,6 +98,8 @@ type object struct {
 	name  string
 	level uint32
 	data  content
+	// dropped holds the repeated pushes that workers have left out of this block and its sources.
+	dropped []*datum
 	// owed is when the cluster last showed that it knows the object. From then on it must either list the block, or have the object deleted.
 	owed   time.Time
 	events []event
@@ -211,11 +217,16 @@ const (
 // expect returns whether a query must, must not or may return a datum. The query started at the given time and has just ended. The caller holds m.mu.
 func (m *model) expect(d *datum, call time.Time) expectation {
 	m.noteDue(d)
+	if d.other != nil {
+		m.noteDue(d.other)
+	}
 	deleted := func(x *deletion) bool { return x.removes(d) && x.done.Before(call) }
 	switch {
 	case slices.ContainsFunc(d.tenant.deletions, deleted):
 		return absent
 	case d.mayBeDeleted() || d.givenUp:
+		return either
+	case d.other != nil && (d.other.givenUp || !d.other.due.IsZero()): // The index may have had only that attempt.
 		return either
 	case !d.expired.IsZero() && d.expired.Before(call) && !m.mayReturn(d):
 		return absent
@@ -227,7 +238,7 @@ func (m *model) expect(d *datum, call time.Time) expectation {
 
 // noteDue sets d.due when retention is first allowed to remove the datum.
 func (m *model) noteDue(d *datum) {
-	if period := d.tenant.approved; period != 0 && d.due.IsZero() && m.pastPeriod(d.oldest, d.made, period) {
+	if period := d.tenant.approved; period != 0 && d.due.IsZero() && m.pastPeriod(d.oldest, d.push().made, period) {
 		d.due = time.Now()
 	}
 }
@@ -266,12 +277,17 @@ func (m *model) judgeBlocks(t *tenant, call time.Time, blocks []*metastorev1.Blo
 		}
 	}
 	for _, d := range t.data {
-		if in[d.Serial] != nil || !m.mayBeLeftOut(d, trailer) {
+		switch {
+		case in[d.Serial] != nil:
 			m.judgeDatum(d, call, in[d.Serial])
+		case d.other != nil && (in[d.other.Serial] != nil || m.mayBeLeftOut(d.other, trailer)):
+		case !m.mayBeLeftOut(d, trailer):
+			m.judgeDatum(d, call, nil)
 		}
 	}
 	if partial.Warning(trailer) == "" {
 		m.recordQuery(t, call, in)
+		m.judgeDropped(in)
 	}
 }
 

@@ -68,6 +68,9 @@ var kinds = []kind{
 	{name: "take-over", run: (*operation).restoreAndTakeOver, changes: machines, replacesIndex: true},
 	{name: "recover-group", run: (*operation).recoverGroups, changes: machines, replacesIndex: true},
 	{name: "recover-cluster", run: (*operation).recoverCluster, changes: machines, replacesIndex: true},
+	{name: "roll-back", run: (*operation).rollBackDisks, changes: machines, replacesIndex: true},
+	{name: "clone", run: (*operation).cloneDisks, changes: machines},
+	{name: "full-bucket", run: (*operation).fillBucket, changes: machines},
 	{name: "old-nodes", run: (*operation).returnOldNodes, changes: machines},
 	{name: "owner-record", run: (*operation).loseOwnerRecord, changes: machines},
 	{name: switchName, run: (*operation).switchTwice, changes: machines, replacesIndex: true},
@@ -105,6 +108,8 @@ type operation struct {
 	// These are the flags that the operator has added after a report; see consider.
 	dropAbsent bool
 	decisions  recovery.Decisions
+	// released is set once the operator has made objects readable that a report had named.
+	released bool
 
 	began, ended time.Time
 	succeeded    bool

@@ -199,6 +199,7 @@ func (o *operation) rebuild(ctx context.Context) error {
 		scan.Since = time.Now().Add(-time.Duration(o.random.Int64N(int64(10 * time.Minute))))
 	}
 	defer m.begin(&m.readds)()
+	defer o.withhold()()
 	return o.repeat(ctx, func(c *cluster) error {
 		call := time.Now()
 		expired, err := c.expired(ctx)
@@ -274,6 +275,7 @@ func (o *operation) repair(ctx context.Context) error {
 
 // deleteLeftovers runs check objects -delete-leftovers. The objects that it names must be gone in the end.
 func (o *operation) deleteLeftovers(ctx context.Context) error {
+	defer o.withhold()()
 	return o.repeat(ctx, func(c *cluster) error {
 		report, err := o.check(ctx, c, recovery.CheckOptions{DeleteLeftovers: true})
 		if err != nil {

@@ -94,11 +94,14 @@ func (o *operation) disaster(ctx context.Context, lost *remains, remedy func() e
 	lostAt := time.Now()
 	var pause time.Time
 	o.model.locked(func() { pause, o.model.paused = o.model.paused, time.Time{} }) // The restore may lose the pause.
-	if err := remedy(); err != nil {
+	release := o.withhold()
+	err := remedy()
+	release()
+	if err = cmp.Or(err, o.addReleased(ctx)); err != nil {
 		return err
 	}
 	var restored *clusterv1.Restoration
-	err := o.repeat(ctx, func(c *cluster) error {
+	err = o.repeat(ctx, func(c *cluster) error {
 		state, err := c.state(ctx)
 		if restored = state.GetMap().GetCluster().GetRestoration(); err == nil && restored.Open() {
 			return errors.New("the command has succeeded, but the restore is not complete")
@@ -120,7 +123,10 @@ func (o *operation) disaster(ctx context.Context, lost *remains, remedy func() e
 	if restored.GetPaused() {
 		err = o.resume(ctx)
 	}
-	return errors.Join(err, o.keep(lost), o.grow(ctx, nodesMin))
+	if len(lost.nodes) > 0 {
+		err = errors.Join(err, o.keep(lost))
+	}
+	return errors.Join(err, o.grow(ctx, nodesMin))
 }
 
 // restore loses all nodes, and lets a function restore a backup into new ones.
@@ -222,16 +228,20 @@ func (o *operation) restoreAndRebuild(ctx context.Context) error {
 			return err
 		}
 		o.linger(ctx, 20*time.Second)
-		return o.catchUp(ctx, func(commands *recovery.Client, takeOver recovery.TakeOver) error {
-			state, err := o.live.Load().state(ctx)
-			if err != nil {
-				return err
-			}
-			open := state.GetMap().GetCluster().GetRestoration().Open()
-			report, err := commands.Rebuild(ctx, o.scan(), recovery.RebuildOptions{DropAbsent: takeOver.DropAbsent && open, Decisions: o.decisions})
-			o.record(report)
+		return o.catchUpByRebuild(ctx)
+	})
+}
+
+func (o *operation) catchUpByRebuild(ctx context.Context) error {
+	return o.catchUp(ctx, func(commands *recovery.Client, takeOver recovery.TakeOver) error {
+		state, err := o.live.Load().state(ctx)
+		if err != nil {
 			return err
-		})
+		}
+		open := state.GetMap().GetCluster().GetRestoration().Open()
+		report, err := commands.Rebuild(ctx, o.scan(), recovery.RebuildOptions{DropAbsent: takeOver.DropAbsent && open, Decisions: o.decisions})
+		o.record(report)
+		return err
 	})
 }
 

@@ -28,9 +28,10 @@ var errCrashed = errors.New("the process has crashed")
 // machine runs one process: a node with its router, or a router alone.
 type machine struct {
 	*simulation
-	// address is also the machine's name in the network.
-	address string
-	hasNode bool
+	network *simnet.Network
+	// address is also the machine's name in the network. suffix is appended to the name of its data directory.
+	address, suffix string
+	hasNode         bool
 	// playsPyroscope is set if the node stands in for Pyroscope's metastore. It then ignores the owner record, and applies no retention.
 	playsPyroscope bool
 	// join returns the addresses that the process's -join resolves to.
@@ -43,7 +44,9 @@ type machine struct {
 	node atomic.Pointer[shardgroup.Node]
 	// dismissed is set once the machine is meant to leave its cluster. No fault is then injected into it, and its process may exit.
 	dismissed atomic.Bool
-	process   atomic.Pointer[process]
+	// frozen keeps the process from starting while its disk is copied or replaced.
+	frozen  atomic.Bool
+	process atomic.Pointer[process]
 }
 
 type process struct {
@@ -53,7 +56,7 @@ type process struct {
 
 // start starts the machine's process, unless it is running. As in the real server, a node restarts after a recovery has made it leave its cluster.
 func (m *machine) start() {
-	if m.runs() {
+	if m.runs() || m.frozen.Load() {
 		return
 	}
 	ctx, stop := context.WithCancelCause(m.life)
@@ -93,7 +96,7 @@ func (m *machine) stop(cause error) {
 	}
 }
 
-func (m *machine) dataDir() string { return filepath.Join(m.dir, "data", m.address) }
+func (m *machine) dataDir() string { return filepath.Join(m.dir, "data", m.address+m.suffix) }
 
 // serve wires and runs the process, until the context ends or the node fails.
 func (m *machine) serve(ctx context.Context) (err error) {

@@ -153,7 +153,7 @@ func (s *simulation) queryTenant(ctx context.Context, c *cluster, t *tenant) err
 	}
 	stats := response.GetStats()
 	s.model.judgeSummary("GetTenant", t, call, trailer, map[string]bool{"data": stats.GetDataIngested()}, func(d *datum) string {
-		if at := d.made.UnixMilli(); at < stats.GetOldestProfileTime() || at > stats.GetNewestProfileTime() {
+		if at := d.push().made.UnixMilli(); at < stats.GetOldestProfileTime() || at > stats.GetNewestProfileTime() {
 			return "data outside of the time range"
 		}
 		return "data"

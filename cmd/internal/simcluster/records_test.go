@@ -169,7 +169,7 @@ func TestObjectsWaitForTheRecord(t *testing.T) {
 	playHistory(t, func(s *mirrorScene) {
 		block, other := s.put(s.skerry, s.write(3, s.profiles(s.owner))), s.put(s.skerry, s.write(3, s.profiles(s.model.tenants[3])))
 		_, allow := s.disturb(bucketFault{denied: backup.RecordPrefix})
-		s.wantError(s.deleteWhole(s.skerry, s.owner), "cannot be recorded")
+		s.wantError(s.deleteWhole(s.skerry, s.owner), "do not repeat the deletion")
 		_, err := s.remove(s.skerry, recovery.RemoveOptions{}, objectOf(other))
 		s.wantError(err, "cannot be recorded")
 		if s.work(false, 4*time.Minute); !s.model.bucket.has(objectOf(block)) || s.lookUp(s.skerry, other) == nil {
@@ -204,7 +204,7 @@ func TestCopyLeavesNoRecord(t *testing.T) {
 	})
 }
 
-// Invariant served-data-ends-its-record, for a trial that has deleted a tenant before the real index is imported.
+// Invariant only-operators-leave-deletions-out, for a trial that has deleted a tenant before the real index is imported.
 func TestDeletionOfATrialDoesNotApply(t *testing.T) {
 	playHistory(t, func(s *mirrorScene) {
 		data := s.profiles(s.owner)
@@ -218,6 +218,12 @@ func TestDeletionOfATrialDoesNotApply(t *testing.T) {
 		s.must(s.loseAndRestore(s.saved(s.skerry)))
 		s.wantCopies("after a restore", 1, data...)
 		time.Sleep(reviewTime)
+		s.wantFinding(s.skerry, "deletion-not-applied", true, "after a restore")
+		ids := s.wantRecords("before the operator has decided", "deletion", 1)
+		_, err = s.commands(s.skerry).Rebuild(s.life, s.scan(), recovery.RebuildOptions{Decisions: recovery.Decisions{LeaveOut: ids}})
+		s.must(err)
+		time.Sleep(reviewTime)
+		s.wantFinding(s.skerry, "deletion-not-applied", false, "with -leave-out")
 		s.startAnew()
 		if report := s.rebuildAll(); len(report.Warnings) != 1 {
 			s.t.Errorf("the rebuild warns %q, want the deletion that was left out", report.Warnings)

@@ -2,6 +2,7 @@ package simcluster
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -24,6 +25,15 @@ func (m *model) mayLack(d *datum) bool {
 
 // consider decides about the problems of a scan's report, before the operator repeats the command.
 func (o *operation) consider(report *recovery.ScanReport) {
+	if report.Verdicts[rebuild.Unreadable] > 0 { // The other problems may follow from these objects.
+		for _, f := range report.Findings {
+			if f.Verdict == rebuild.Unreadable && !o.model.bucket.withhold(f.Object, nil) {
+				o.model.violate(RuleCommand, fmt.Sprintf("%s reports %v, but only the bucket has failed", o.name, f), nil)
+			}
+		}
+		o.released = true
+		return
+	}
 	if report.Verdicts[rebuild.Overlapping] > 0 {
 		o.considerOverlaps(report)
 	}
@@ -47,7 +57,7 @@ func (o *operation) consider(report *recovery.ScanReport) {
 }
 
 // considerOverlaps looks at which profiles of the overlapping blocks the index lacks. If none of them is wanted, it skips
-// the blocks. It adds them only if no choice of blocks can have each profile once. Otherwise the command keeps failing.
+// the blocks. It adds them only if a client has sent one twice, or no choice of blocks can have each once. Otherwise the command keeps failing.
 func (o *operation) considerOverlaps(report *recovery.ScanReport) {
 	nodes := o.live.Load().addresses() // After recover -from the router does not serve until it is restarted.
 	if len(nodes) == 0 {
@@ -66,7 +76,7 @@ func (o *operation) considerOverlaps(report *recovery.ScanReport) {
 		}
 		for _, block := range response.GetBlocks() {
 			for _, d := range m.dataOf(block) {
-				listed[d] = true
+				listed[d.push()] = true
 			}
 		}
 	}
@@ -74,6 +84,7 @@ func (o *operation) considerOverlaps(report *recovery.ScanReport) {
 	defer m.mu.Unlock()
 	decision := rebuild.SkipOverlapping
 	var all []*datum
+	var repeated, unexplained bool
 	for _, f := range report.Findings {
 		if f.Verdict != rebuild.Overlapping {
 			continue
@@ -81,12 +92,18 @@ func (o *operation) considerOverlaps(report *recovery.ScanReport) {
 		data := m.objects[f.Object].data.all()
 		all = append(all, data...)
 		switch {
-		case !slices.ContainsFunc(data, func(d *datum) bool { return d.askedTwice || !listed[d] && !m.mayLack(d) }):
+		case slices.ContainsFunc(data, (*datum).sentTwiceAlike):
+			decision = rebuild.AddOverlapping
+			repeated = true
+		case !slices.ContainsFunc(data, func(d *datum) bool { return d.askedTwice || !listed[d.push()] && !m.mayLack(d) }):
 		case slices.ContainsFunc(data, (*datum).mustOverlap):
 			decision = rebuild.AddOverlapping
 		default:
-			return
+			unexplained = true
 		}
+	}
+	if unexplained && !repeated { // The sources of a result with a repeated push are overlapping with it.
+		return
 	}
 	for _, d := range all {
 		d.askedTwice = d.askedTwice || decision == rebuild.AddOverlapping

@@ -123,6 +123,7 @@ func (s *simulation) run() {
 	}
 	s.processes.Go(func() { s.agePast(s.life) })
 	s.processes.Go(func() { s.removeBroken(s.life) })
+	s.processes.Go(func() { s.watchAlarms(s.life) })
 	writing, stopWriting := context.WithCancel(s.life)
 	var flushing, faults sync.WaitGroup
 	for shard := range uint32(shards) {
@@ -134,6 +135,7 @@ func (s *simulation) run() {
 	for _, readsFooters := range []bool{false, true} {
 		// In one run of four, the worker that reads footers is of an older release, and so copies deleted services.
 		w := &worker{simulation: s, readsFooters: readsFooters, filters: readsFooters && s.plan.Seed%4 != 3, jobs: map[string]*job{}}
+		w.keepsRepeats = s.plan.Seed%5 == 0 || (s.plan.Seed%5 == 1 && readsFooters)
 		s.processes.Go(func() { w.run(s.life) })
 	}
 	eventful, cancel := context.WithTimeout(s.life, s.plan.Length)

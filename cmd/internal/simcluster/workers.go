@@ -36,6 +36,8 @@ type worker struct {
 	readsFooters bool
 	// filters makes the worker apply a job's delete filter and then keep the level, as in the sources of Pyroscope 2.5.
 	filters bool
+	// keepsRepeats makes the worker keep profiles with the same series and time, if their ids differ.
+	keepsRepeats bool
 	// slots replaces workerSlots if it is not 0.
 	slots   int
 	jobs    testworker.Jobs[jobState]
@@ -201,7 +203,15 @@ func (w *worker) compact(ctx context.Context, j *metastorev1.CompactionJob) (*me
 		if !sleep(ctx, rand.N(longest)/time.Duration(len(byTenant))) || rand.N(100) == 0 {
 			return nil, errCrash
 		}
-		block, err := w.upload(ctx, resultID(result.SourceBlocks.Blocks, nth), tenant, j.Shard, level, byTenant[tenant], "job "+j.Name)
+		id := resultID(result.SourceBlocks.Blocks, nth)
+		kept, dropped := dropRepeats(byTenant[tenant], w.keepsRepeats)
+		block, err := w.upload(ctx, id, tenant, j.Shard, level, kept, "job "+j.Name)
+		w.model.locked(func() {
+			for _, source := range sources {
+				dropped = append(dropped, w.model.objects[objectOf(source)].dropped...)
+			}
+			w.model.objects[objectName(tenant, j.Shard, level, id.String())].dropped = dropped
+		})
 		if err != nil {
 			return nil, err
 		}

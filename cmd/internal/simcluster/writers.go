@@ -25,9 +25,11 @@ const (
 func (s *simulation) write(ctx context.Context, shard uint32) {
 	var flushing sync.WaitGroup
 	defer flushing.Wait()
+	var last []*datum
 	for sleep(ctx, rand.N(2*s.scale.segment)) {
 		id := ulid.MustNew(ulid.Now(), crypto.Reader)
-		if data := s.model.ingest(id.Timestamp()); len(data) > 0 {
+		data := append(s.model.ingest(id.Timestamp()), s.model.repeat(last, id.Timestamp())...)
+		if last = data; len(data) > 0 {
 			flushing.Go(func() { s.flush(s.life, id, shard, data) })
 			if rand.N(burstEvery) == 0 {
 				flushing.Go(func() { s.burst(s.life, data[0].tenant) })

@@ -1,0 +1,212 @@
+package simcluster
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/oklog/ulid/v2"
+	"google.golang.org/grpc"
+
+	"github.com/skerrydb/skerry/cmd/internal/recovery"
+	"github.com/skerrydb/skerry/internal/slowtest"
+	"github.com/skerrydb/skerry/proto/blockobject"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// markerTime covers the next marker, and the nodes' next read of it.
+const markerTime = 25 * time.Second
+
+// letter leaves a dead letter for a new segment, and returns the letter's name.
+func (s *mirrorScene) letter(data []*datum) string {
+	block := s.write(0, data)
+	encoded, err := block.MarshalVT()
+	name := blockobject.DeadLetterOf("", block.Shard, 0, ulid.MustParse(block.Id)).Name()
+	s.must(err, s.objects.Put(s.life, name, encoded))
+	return name
+}
+
+// keepAdding adds a block every second, until the returned function is called.
+func (s *mirrorScene) keepAdding() (stop func()) {
+	ctx, cancel := context.WithCancel(s.life)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for ctx.Err() == nil {
+			block := s.write(3, s.profiles(s.model.tenants[1]))
+			_, _ = ask(ctx, s.skerry.index.AddBlock, &metastorev1.AddBlockRequest{Block: block}) // The nodes may be starting.
+		}
+	}()
+	return func() {
+		cancel()
+		<-done
+	}
+}
+
+func TestRollbackIsNoticedAndMended(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		c, gone := s.skerry, s.model.tenants[3]
+		before, deleted := s.profiles(s.owner), s.profiles(gone)
+		s.put(c, s.write(3, before))
+		doomed := s.put(c, s.write(3, deleted))
+		source := s.put(c, s.write(0, s.profiles(s.owner)))
+		s.work(false, 40*time.Second) // The snapshot has a tombstone that is not due yet.
+		s.must(c.takeSnapshot())
+		time.Sleep(recoveryTime)
+		after := s.profiles(s.owner)
+		s.put(c, s.write(3, after))
+		s.must(s.deleteWhole(c, gone))
+		time.Sleep(markerTime)
+		abandoned := s.saved(c)
+
+		s.must(c.rollBack())
+		lettered := s.profiles(s.owner)
+		letter := s.letter(lettered)
+		s.wantFinding(c, "rebuild-needed", true, "after the rollback")
+		s.put(c, s.write(3, s.profiles(s.owner)))
+		if s.work(false, 4*time.Minute); !s.model.bucket.has(letter) || !s.model.bucket.has(objectOf(source)) {
+			s.t.Error("the outdated cluster has taken a dead letter, or had an object deleted")
+		}
+		_, err := s.commands(c).FinishRestore(s.life)
+		s.wantError(err, "another copy of this cluster has used the bucket last")
+
+		s.rebuildAll()
+		s.work(false, 4*time.Minute)
+		s.wantFinding(c, "rebuild-needed", false, "after the catch-up")
+		s.wantCopies("after the catch-up", 1, before[0], after[0], lettered[0])
+		s.wantCopies("after the catch-up", 0, deleted...)
+		if s.model.bucket.has(objectOf(source)) || s.model.bucket.has(objectOf(doomed)) {
+			s.t.Error("no objects are deleted after the catch-up")
+		}
+		if err := s.loseAndRestore(abandoned); !errors.Is(err, recovery.ErrSkipped) {
+			s.t.Errorf("the restore of a backup from after the snapshot returns %v", err)
+		}
+	})
+}
+
+// Snapshots are often taken before an upgrade.
+func TestRollbackToAnOlderFormat(t *testing.T) {
+	slowtest.Skip(t)
+	play(t, clusterv1.EleventhFormat, func(base scene, c *cluster) {
+		s := &mirrorScene{scene: base, skerry: c, owner: base.model.tenants[steadyTenants]}
+		s.put(c, s.write(3, s.profiles(s.owner)))
+		s.must(c.takeSnapshot(), s.finalize(s.life))
+		after := s.profiles(s.owner)
+		s.put(c, s.write(3, after))
+		time.Sleep(markerTime)
+		s.must(c.rollBack())
+		s.wantFinding(c, "rebuild-needed", true, "in the older format")
+		_, err := s.commands(c).Rebuild(s.life, s.scan(), recovery.RebuildOptions{})
+		s.wantError(err, "cannot catch up yet")
+		s.must(s.finalize(s.life))
+		time.Sleep(recoveryTime)
+		s.rebuildAll()
+		s.wantCopies("after the catch-up", 1, after...)
+	})
+}
+
+// Both copies start at the same time, with the same marker, and dead letters wait. Writers reach one of them after a while.
+func TestCloneLeavesTheBucketAlone(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		time.Sleep(markerTime)
+		lettered := s.profiles(s.owner)
+		s.must(s.skerry.takeSnapshot())
+		clone, err := s.skerry.startSnapshot()
+		s.must(err)
+		letter := s.letter(lettered)
+		if time.Sleep(recoveryTime); !s.model.bucket.has(letter) {
+			s.t.Error("a copy has taken the dead letter before any writer has used it")
+		}
+		defer s.keepAdding()()
+		time.Sleep(time.Minute)
+		s.wantCopies("in the copy with writers", 1, lettered...)
+		s.wantFinding(s.skerry, "rebuild-needed", false, "in the copy with writers")
+		s.wantFinding(clone, "rebuild-needed", true, "in the other copy")
+		commands := s.commands(clone)
+		commands.Dial = func(address string) (*grpc.ClientConn, error) {
+			return dialFrom(clone.network.Host("operator"), address)
+		}
+		_, err = commands.Rebuild(s.life, s.scan(), recovery.RebuildOptions{})
+		s.wantError(err, "another copy of this cluster has used the bucket in the last minute")
+	})
+}
+
+// Invariant own-markers-raise-no-alarm. Each write of a marker may fail, or only seem to, while leaders change.
+func TestOwnMarkersRaiseNoAlarm(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		stop := s.keepAdding()
+		name := "skerry-marker-" + s.layout(s.skerry).GetCluster().GetClusterId() + ".json"
+		time.Sleep(markerTime)
+		old, err := s.objects.Get(s.life, name, 1<<10)
+		s.must(err)
+		for _, m := range s.skerry.members() {
+			m.stop(errCrashed)
+			time.Sleep(markerTime)
+			m.start()
+		}
+		stop()
+		for _, fault := range []bucketFault{{failed: 1}, {lost: 1}, {full: true}} {
+			block := s.write(3, s.profiles(s.owner))
+			_, end := s.disturb(fault)
+			s.put(s.skerry, block)
+			time.Sleep(2 * time.Minute)
+			end()
+			s.wantFinding(s.skerry, "rebuild-needed", false, "after a fault of the bucket")
+		}
+		s.must(s.objects.Put(s.life, name, old), s.skerry.whileDown(0, func(*machine) error { return nil }))
+		lettered := s.profiles(s.owner)
+		s.letter(lettered)
+		time.Sleep(time.Minute)
+		s.wantCopies("after a late write of an old marker, and a restart without writers", 1, lettered...)
+		s.must(s.silent())
+	})
+}
+
+// This is the procedure of docs/objects.md.
+func TestMoveToAnotherBucket(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		c, from, to := s.skerry, s.model.bucket, newBucket("other")
+		sync := func() {
+			from.mu.Lock()
+			defer from.mu.Unlock()
+			to.files = nil
+			for _, f := range from.files {
+				if f.deleted.IsZero() {
+					s.must(to.put(f.name, f.content, true))
+				}
+			}
+		}
+		gone := s.model.tenants[3]
+		early, deleted := s.profiles(s.owner), s.profiles(gone)
+		source := s.put(c, s.write(0, early))
+		s.put(c, s.write(3, deleted))
+		b := s.saved(c)
+		s.must(s.deleteWhole(c, gone))
+		s.work(false, 40*time.Second)
+
+		s.must(c.controlCompaction(s.life, nodev1.ControlCompactionRequest_ACTION_PAUSE))
+		sync()
+		late := s.profiles(s.owner)
+		s.put(c, s.write(0, late))
+		sync()
+		time.Sleep(markerTime) // The old bucket gets a newer marker than the copy has.
+		s.model.bucket, s.objects = to, to
+		for _, m := range c.members() {
+			m.stop(nil)
+			m.start()
+			time.Sleep(recoveryTime)
+		}
+		_, err := s.commands(c).CheckObjects(s.life, s.scan(), recovery.CheckOptions{})
+		s.must(err, c.controlCompaction(s.life, nodev1.ControlCompactionRequest_ACTION_RESUME))
+
+		if s.work(false, 4*time.Minute); to.has(objectOf(source)) {
+			s.t.Error("no object is deleted in the new bucket")
+		}
+		s.must(s.silent(), s.loseAndRestore(b))
+		s.wantCopies("after a restore of a backup from before the move", 1, early[0], late[0])
+		s.wantCopies("after a restore of a backup from before the move", 0, deleted...)
+	})
+}

@@ -1,0 +1,81 @@
+package simcluster
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+)
+
+// This file has clients that repeat a push. Each attempt is a datum, because it has its own segment. Queries find both
+// attempts until compaction drops one, and the push is present if they find either.
+
+// repeatEvery is the mean number of pushes for each one that is repeated.
+const repeatEvery = 10
+
+// repeat creates second attempts for some profiles of a writer's last segment. Half of them get a new id.
+func (m *model) repeat(last []*datum, made time.Time) (data []*datum) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, first := range last {
+		if first.Lane >= steadyTenants && first.other == nil && made.After(first.tenant.silentUntil) && rand.N(repeatEvery) == 0 {
+			data = append(data, first.again(made, rand.N(2) == 0))
+		}
+	}
+	return data
+}
+
+// again creates the second attempt of a push. The caller holds the model's lock.
+func (d *datum) again(made time.Time, newID bool) *datum {
+	second := d.tenant.send(0, made)
+	second.service = d.service
+	second.original = d
+	second.newID = newID
+	second.other = d
+	d.other = second
+	return second
+}
+
+// push returns the first attempt, which decides the profile's series and time.
+func (d *datum) push() *datum {
+	if d.original != nil {
+		return d.original
+	}
+	return d
+}
+
+// sentTwiceAlike reports whether the datum's push has two attempts with the same id.
+func (d *datum) sentTwiceAlike() bool { return d.other != nil && !d.newID && !d.other.newID }
+
+// dropRepeats returns the data that a worker writes, and the attempts that it drops. All workers drop equal rows.
+func dropRepeats(data content, keepsNewIDs bool) (kept content, dropped []*datum) {
+	kept = content{}
+	for _, dataset := range data {
+		for i, d := range dataset {
+			repeats := slices.ContainsFunc(dataset[:i], func(earlier *datum) bool {
+				return earlier.push() == d.push() && (!keepsNewIDs || earlier.newID == d.newID)
+			})
+			if repeats {
+				dropped = append(dropped, d)
+			} else {
+				kept.add(d)
+			}
+		}
+	}
+	return kept, dropped
+}
+
+// judgeDropped checks that an attempt does not come back beside the block in whose favour compaction has dropped it. The
+// slice holds the listed object of each datum. The caller holds the model's lock.
+func (m *model) judgeDropped(in []*object) {
+	for _, o := range slices.DeleteFunc(slices.Compact(slices.Clone(in)), func(o *object) bool { return o == nil }) {
+		for _, d := range o.dropped {
+			back := in[d.Serial]
+			if back == nil {
+				d.seenOnce = true
+			} else if d.seenOnce && back != o && !d.mayCountTwice(back, o) {
+				m.violate(RuleOnce, fmt.Sprintf("%s is back in %s, although %s has its push", d, back.name, o.name), d.tenant, back, o)
+			}
+		}
+	}
+}
