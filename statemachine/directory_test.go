@@ -67,6 +67,7 @@ func commandOf(request byte, change *raftlogv1.DirectoryChange, part proto.Messa
 		if fields.Get(i).Message() == part.ProtoReflect().Descriptor() {
 			message.Set(fields.Get(i), message.NewField(fields.Get(i)))
 			proto.Merge(message.Get(fields.Get(i)).Message().Interface(), part)
+			break // Later changes may have the same type.
 		}
 	}
 	c := command(raftlogv1.Kind_KIND_CHANGE_DIRECTORY, change)
@@ -387,12 +388,13 @@ func TestSettingsOfTwoOperators(t *testing.T) {
 			Settings: &clusterv1.Settings{ReplicationFactor: factor, DirectoryReplicas: directory}, Before: before,
 		})))
 	}
+	initial := d.directory().Map.GetCluster().GetSettings()
 	for i, test := range []struct {
 		got, want string
 	}{
-		{set(&clusterv1.Settings{Merging: true}, 5, 0), "OK"},
-		{set(&clusterv1.Settings{Merging: true}, 0, 3), "CONFLICT"},
-		{set(&clusterv1.Settings{Merging: true}, 5, 0), "ALREADY"}, // a retry after a lost response
+		{set(initial, 5, 0), "OK"},
+		{set(initial, 0, 3), "CONFLICT"},
+		{set(initial, 5, 0), "ALREADY"}, // a retry after a lost response
 		{set(&clusterv1.Settings{ReplicationFactor: 5}, 5, 3), "OK"},
 		{set(nil, 1, 1), "OK"},
 	} {
