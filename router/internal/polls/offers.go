@@ -34,7 +34,7 @@ const (
 // gets the jobs from the others.
 func (p *poll) offer(ctx context.Context, slots int) {
 	m := p.fanout.Source.Map()
-	defer func() { p.workers.setSurplus(ctx, slots-p.spareInUse()) }()
+	defer func() { p.workers.noteSlots(ctx, slots, p.spareInUse(), time.Now()) }()
 	if slots <= 0 || m == nil {
 		return
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"math/rand/v2"
 	"slices"
+	"time"
 
 	"github.com/skerrydb/skerry/planner/offers"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -23,9 +24,10 @@ func (p *poll) offerSpare(ctx context.Context, free int) (taken int) {
 			break
 		}
 		surplus := free - taken - p.spareInUse()
-		// An odd slot is used if another worker keeps one free instead. Otherwise workers with one slot would never merge.
+		// An odd slot is used if another worker keeps one free instead. A single slot is shared in time.
 		slots := surplus / 2
-		if surplus%2 == 1 && p.workers.surplus() > 0 {
+		single := free == 1 && surplus == 1 && p.workers.rested(ctx, time.Now())
+		if single || (surplus%2 == 1 && p.workers.surplus() > 0) {
 			slots++
 		}
 		if slots <= 0 {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -34,14 +35,15 @@ type worker struct {
 	done             uint64
 	// surplus is the number of slots that the last poll left free, less those of rewrites and merges. It is 0 during a poll.
 	surplus int
+	// spareSince is when the worker began to hold rewrites or merges, if it does. restsUntil ends its rest after them.
+	spareSince, restsUntil time.Time
 }
 
 func (w *workers) note(ctx context.Context, request *metastorev1.PollCompactionJobsRequest, now time.Time) {
-	caller, known := peer.FromContext(ctx)
-	if !known || caller.Addr == nil {
+	address := addressOf(ctx)
+	if address == "" {
 		return
 	}
-	address := caller.Addr.String()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if now.Sub(w.pruned) > workerKept {
@@ -51,7 +53,7 @@ func (w *workers) note(ctx context.Context, request *metastorev1.PollCompactionJ
 	if !listed && len(w.seen) >= maxWorkers {
 		return
 	}
-	latest := worker{polled: now, free: request.GetJobCapacity(), done: before.done}
+	latest := worker{polled: now, free: request.GetJobCapacity(), done: before.done, spareSince: before.spareSince, restsUntil: before.restsUntil}
 	for _, update := range request.GetStatusUpdates() {
 		if update.GetStatus() == metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS {
 			latest.done++
@@ -65,17 +67,46 @@ func (w *workers) note(ctx context.Context, request *metastorev1.PollCompactionJ
 	w.seen[address] = latest
 }
 
-func (w *workers) setSurplus(ctx context.Context, slots int) {
-	caller, known := peer.FromContext(ctx)
-	if !known || caller.Addr == nil {
-		return
-	}
+// noteSlots records the slots that a poll has left free, and those that rewrites and merges hold.
+func (w *workers) noteSlots(ctx context.Context, free, spare int, now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if one, listed := w.seen[caller.Addr.String()]; listed {
-		one.surplus = slots
-		w.seen[caller.Addr.String()] = one
+	address := addressOf(ctx)
+	if one, listed := w.seen[address]; listed {
+		one.surplus = free - spare
+		one.noteSpare(spare > 0, now)
+		w.seen[address] = one
 	}
+}
+
+// noteSpare starts a rest when a worker's rewrites and merges have ended. It lasts once to twice as long as they did,
+// so that workers that began together do not stay in step.
+func (one *worker) noteSpare(holds bool, now time.Time) {
+	switch {
+	case holds && one.spareSince.IsZero():
+		one.spareSince = now
+	case !holds && !one.spareSince.IsZero():
+		took := now.Sub(one.spareSince)
+		one.restsUntil = now.Add(took + rand.N(max(1, took)))
+		one.spareSince = time.Time{}
+	}
+}
+
+// rested reports whether the calling worker's only free slot may take a rewrite or merge. It may for at most half of
+// the time, which needs no knowledge of other routers' workers.
+func (w *workers) rested(ctx context.Context, now time.Time) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	one := w.seen[addressOf(ctx)]
+	return one.spareSince.IsZero() && !now.Before(one.restsUntil)
+}
+
+// addressOf returns the address of the caller, or "".
+func addressOf(ctx context.Context) string {
+	if caller, known := peer.FromContext(ctx); known && caller.Addr != nil {
+		return caller.Addr.String()
+	}
+	return ""
 }
 
 // surplus adds up the surplus of all workers.
