@@ -85,6 +85,8 @@ var dataHandlers = map[raftlogv1.Kind]versionedHandler{
 
 	raftlogv1.Kind_KIND_DECIDE_FILTERED_COMPACTION: {clusterv1.FeatureDeleteFilter.Format(), decideCompaction},
 	raftlogv1.Kind_KIND_DELETE_FURTHER_SERVICE:     {clusterv1.FeatureFinishedDeletions.Format(), deleteService},
+
+	raftlogv1.Kind_KIND_MERGE_COUNTED_BLOCKS: {clusterv1.FeatureLargeMerges.Format(), mergeBlocks},
 }
 
 var directoryHandlers = map[raftlogv1.Kind]versionedHandler{

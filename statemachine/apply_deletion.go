@@ -39,6 +39,9 @@ func deleteTenant(u *update, command *raftlogv1.Command) (*raftlogv1.Result, err
 	if refused := u.owns(command.GetRange()); refused != nil {
 		return refused, nil
 	}
+	if err := u.forgetSavings(request.GetTenant()); err != nil {
+		return nil, err
+	}
 	budget := deletionShards
 	outcome, err := u.delete(command.GetRange(), request, &budget)
 	if err != nil {

@@ -59,7 +59,7 @@ func (d *decided) complete(completion *raftlogv1.JobCompletion) error {
 		before := d.header
 		err = d.replace(completion, state, sources)
 		if job.GetMerge() && len(sources) > 1 && err == nil {
-			err = d.addSavings(before)
+			err = d.addSavings(job.GetTenant(), before)
 		}
 	} else {
 		err = d.discard(job, left, completion.GetBlocks())

@@ -11,11 +11,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/index"
 	"github.com/skerrydb/skerry/statemachine/internal/results"
 	"github.com/skerrydb/skerry/statemachine/queue"
-	"github.com/skerrydb/skerry/storage/kv"
 )
-
-// savingsKey names the row in the header's bucket that holds a raftlog.v1.MergeSavings.
-var savingsKey = []byte("merging")
 
 var errMerge = errors.New("a merge names a tenant, and two or more of its blocks")
 
@@ -82,29 +78,3 @@ func (u *update) freeFromMerges(tenant string, shard uint32, ids []ulid.ULID) (b
 	}
 	return busy, err
 }
-
-// addSavings counts by how much a merge has lowered the group's totals.
-func (u *update) addSavings(before header) error {
-	savings, err := loadSavings(u.tx)
-	if err != nil {
-		return err
-	}
-	savings.Blocks += int64(before.blocks - u.header.blocks)
-	savings.Bytes += int64(before.objectBytes - u.header.objectBytes)
-	encoded, err := savings.MarshalVT()
-	if err != nil {
-		return err
-	}
-	return u.tx.Bucket(headerBucket).Put(savingsKey, encoded)
-}
-
-func loadSavings(tx *kv.Tx) (*raftlogv1.MergeSavings, error) {
-	savings := &raftlogv1.MergeSavings{}
-	if bucket := tx.Bucket(headerBucket); bucket != nil {
-		return savings, savings.UnmarshalVT(bucket.Get(savingsKey))
-	}
-	return savings, nil
-}
-
-// MergeSavings returns what the group's merges have saved.
-func (v View) MergeSavings() (*raftlogv1.MergeSavings, error) { return loadSavings(v.tx) }

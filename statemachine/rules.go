@@ -33,6 +33,7 @@ var variants = map[raftlogv1.Kind]struct {
 	raftlogv1.Kind_KIND_ADD_TENANT_BLOCK:              {rules: rules{remembers: true}},
 	raftlogv1.Kind_KIND_FORGET_BLOCKS:                 {rules: rules{keepsObjects: true}},
 	raftlogv1.Kind_KIND_FORGET_REPLACED_BLOCKS:        {rules: rules{keepsObjects: true, remembers: true}},
+	raftlogv1.Kind_KIND_MERGE_BLOCKS:                  {next: raftlogv1.Kind_KIND_MERGE_COUNTED_BLOCKS},
 	raftlogv1.Kind_KIND_SWEEP_RETENTION:               {next: raftlogv1.Kind_KIND_SWEEP_BLOCKS},
 	raftlogv1.Kind_KIND_SWEEP_BLOCKS:                  {rules: rules{expiresBlocks: true}},
 }

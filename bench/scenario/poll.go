@@ -35,6 +35,8 @@ type CompactOptions struct {
 	// AllSegments, if set, makes Compact also wait for segments that are too few to fill a job. The server compacts those once they
 	// are old enough. The option has an effect only if Session.Track was called.
 	AllSegments bool
+	// Merges, if set, makes the workers also run the jobs that merge finished blocks. That changes the generated history.
+	Merges bool
 }
 
 // workers simulates compaction workers. They merge metadata instantly and access no objects, so only the metastore's cost is measured.
@@ -43,6 +45,7 @@ type workers struct {
 	slots    int
 	quiet    time.Duration
 	all      bool
+	merging  bool
 	began    time.Time
 	held     atomic.Int64
 	lastJob  atomic.Int64 // Unix nanoseconds
@@ -61,7 +64,7 @@ type heldJob struct {
 // Compact runs workers until nothing is left to compact, and measures their polls. Blocks that are too few to fill a job stay
 // uncompacted. If o.Stop is set, the workers instead run until o.Stop returns true.
 func (s *Session) Compact(ctx context.Context, c CompactOptions, o pace.Options) (*pace.Measurement, Compacted, error) {
-	w := &workers{Session: s, slots: max(1, c.Slots), quiet: c.Quiet, all: c.AllSegments, began: time.Now()}
+	w := &workers{Session: s, slots: max(1, c.Slots), quiet: c.Quiet, all: c.AllSegments, merging: c.Merges, began: time.Now()}
 	w.lastJob.Store(w.began.UnixNano())
 	if o.Stop == nil {
 		o.Stop = w.idle
@@ -96,7 +99,7 @@ func (w *workers) poll(ctx context.Context, caller int, jobs map[string]*heldJob
 		update := &metastorev1.CompactionJobStatusUpdate{Name: name, Token: job.token, Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_IN_PROGRESS}
 		if job.result != nil {
 			update.Status, update.CompactedBlocks = metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS, job.result
-		} else if !merges(job.job) {
+		} else if !w.ignores(job.job) {
 			request.JobCapacity -= min(1, request.JobCapacity)
 		}
 		request.StatusUpdates = append(request.StatusUpdates, update)
@@ -149,8 +152,11 @@ func compacts(job *metastorev1.CompactionJob) bool {
 	return len(job.GetSourceBlocks()) > 0 && !merges(job)
 }
 
-// merges reports whether a job merges fully compacted blocks, which only Skerry asks for. Workers hold such a job
-// without running it, because responses are checked against the generated history, and both metastores must have the same.
+// ignores reports whether the workers hold a job without running it. By default they do that with merges, because
+// responses are checked against the generated history, and both metastores must have the same.
+func (w *workers) ignores(job *metastorev1.CompactionJob) bool { return merges(job) && !w.merging }
+
+// merges reports whether a job merges fully compacted blocks, which only Skerry asks for.
 func merges(job *metastorev1.CompactionJob) bool {
 	return int(job.GetCompactionLevel()) >= len(jobBlocks) && len(job.GetSourceBlocks()) > 1 && job.GetDeleteFilter() == nil
 }
@@ -181,7 +187,7 @@ func (w *workers) reported(job *metastorev1.CompactionJob, result *metastorev1.C
 // compactAll computes the results of the worker's jobs. It returns an error only for a wrong response. A failed call is retried after
 // the next poll.
 func (w *workers) compactAll(ctx context.Context, caller int, jobs map[string]*heldJob) error {
-	running := slices.DeleteFunc(slices.Collect(maps.Values(jobs)), func(j *heldJob) bool { return merges(j.job) })
+	running := slices.DeleteFunc(slices.Collect(maps.Values(jobs)), func(j *heldJob) bool { return w.ignores(j.job) })
 	if len(running) == 0 {
 		retry.Pause(ctx, idlePause)
 		return nil

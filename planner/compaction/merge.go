@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/planner"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
@@ -16,12 +17,13 @@ const (
 	MergeLevel = 3
 	// MergeSourcesMin is the smallest number of blocks that is worth a job.
 	MergeSourcesMin = 3
-	// A partition is merged MergeAfter after its end. Until MergeLatest, it waits for its blocks of lower levels.
+	// A partition is merged MergeAfter after its end. Until MergeLatest, it waits for its blocks of lower levels. Data
+	// that is younger than MergeLatest gets only small merges.
 	MergeAfter  = 15 * time.Minute
 	MergeLatest = 4 * time.Hour
 
 	mergeSourcesMax   = 32
-	mergeDatasetBytes = 1 << 20
+	mergeDatasetBytes = clusterv1.MinMergeDatasetBytes
 	mergeJobBytes     = 128 << 20
 	mergeSpanMax      = 12 * time.Hour
 	mergeLifeMin      = 24 * time.Hour
@@ -39,6 +41,8 @@ type Partition struct {
 	Blocks  []Finished
 	// JobBytes, if not 0, lowers the limit on the total size of a job's sources.
 	JobBytes uint64
+	// DatasetBytes, if not 0, raises the limit on a result's largest dataset, unless the data is recent.
+	DatasetBytes uint64
 }
 
 // Finished describes a block that may be merged.
@@ -59,17 +63,39 @@ type Merge struct {
 	Bytes uint64
 }
 
-// Merges returns the jobs that are worth running for a partition. Each takes blocks that are neighbours in time.
+// MergePlan says what becomes of a partition's blocks.
+type MergePlan struct {
+	// Merges are the jobs that are worth running now. Each takes blocks that are neighbours in time.
+	Merges []Merge
+	// TooLarge counts the blocks that stay because their job would pass a bound, and TooFew those without enough
+	// neighbours. Neither counts blocks that are only too young, or about to expire.
+	TooLarge, TooFew int
+	// Expires is the time from which the same blocks may get another plan, or 0.
+	Expires planner.Time
+}
+
+// Merges returns the jobs that are worth running for a partition.
 func Merges(p Partition, now planner.Time) ([]Merge, error) {
-	if !p.due(now) {
-		return nil, nil
+	plan, err := PlanMerges(p, now)
+	return plan.Merges, err
+}
+
+// PlanMerges is like Merges, and also explains the blocks that stay.
+func PlanMerges(p Partition, now planner.Time) (plan MergePlan, err error) {
+	switch age := now.Sub(p.End); {
+	case p.Retention > 0 && p.Retention-age < mergeLifeMin:
+		return plan, nil
+	case age < MergeAfter:
+		return MergePlan{Expires: p.End.Add(MergeAfter)}, nil
+	case age < MergeLatest && slices.ContainsFunc(p.Blocks, func(b Finished) bool { return b.Level < MergeLevel }):
+		return MergePlan{Expires: p.End.Add(MergeLatest)}, nil
 	}
 	// As in all jobs, no cutoff may fall between the sources; see Separate.
 	between := make([][]Finished, len(p.Cutoffs)+1)
 	for _, b := range p.Blocks {
 		created, err := creation(b.ID)
 		if err != nil {
-			return nil, err
+			return MergePlan{}, err
 		}
 		// The bounds cannot be kept for a block that does not state its sizes.
 		if b.Level == MergeLevel && b.Bytes > 0 && max(b.ProfileBytes, b.SymbolBytes) > 0 {
@@ -77,40 +103,56 @@ func Merges(p Partition, now planner.Time) ([]Merge, error) {
 			between[next] = append(between[next], b)
 		}
 	}
-	var merges []Merge
 	for _, blocks := range between {
 		slices.SortFunc(blocks, func(a, b Finished) int {
 			return cmp.Or(cmp.Compare(a.MinTime, b.MinTime), cmp.Compare(a.ID, b.ID))
 		})
-		for len(blocks) > 0 {
-			n := fitting(blocks, min(cmp.Or(p.JobBytes, mergeJobBytes), mergeJobBytes))
-			// Jobs of equal size leave no remainder that is too small to merge.
-			if jobs := (len(blocks) + n - 1) / n; len(blocks) >= jobs*MergeSourcesMin {
-				n = (len(blocks) + jobs - 1) / jobs
-			}
-			if n < MergeSourcesMin {
-				blocks = blocks[1:]
-				continue
-			}
-			merges = append(merges, p.merge(blocks[:n]))
-			blocks = blocks[n:]
-		}
+		p.divide(&plan, blocks, now)
 	}
-	return merges, nil
+	return plan, nil
 }
 
-// due reports whether the partition has gone quiet, and is not about to expire.
-func (p Partition) due(now planner.Time) bool {
-	age := now.Sub(p.End)
-	if age < MergeAfter || p.Retention > 0 && p.Retention-age < mergeLifeMin {
-		return false
+// divide adds neighbouring blocks to a plan. It always divides them by the large bound, and a job that passes the small
+// one waits until its data is old. So no early merge prevents a better one (invariant early-merges-are-final).
+func (p Partition) divide(plan *MergePlan, blocks []Finished, now planner.Time) {
+	jobBytes := min(cmp.Or(p.JobBytes, mergeJobBytes), mergeJobBytes)
+	enough := len(blocks) >= MergeSourcesMin
+	for len(blocks) > 0 {
+		n := fitting(blocks, jobBytes, max(p.DatasetBytes, mergeDatasetBytes))
+		// Jobs of equal size leave no remainder that is too small to merge.
+		if jobs := (len(blocks) + n - 1) / n; len(blocks) >= jobs*MergeSourcesMin {
+			n = (len(blocks) + jobs - 1) / jobs
+		}
+		switch old := p.oldFrom(blocks[:n]); {
+		case n < MergeSourcesMin && enough:
+			plan.TooLarge++
+			n = 1
+		case n < MergeSourcesMin:
+			plan.TooFew += n
+		case now < old && fitting(blocks[:n], jobBytes, mergeDatasetBytes) < n:
+			plan.Expires = min(old, cmp.Or(plan.Expires, old))
+		default:
+			plan.Merges = append(plan.Merges, p.merge(blocks[:n]))
+		}
+		blocks = blocks[n:]
 	}
-	return age >= MergeLatest || !slices.ContainsFunc(p.Blocks, func(b Finished) bool { return b.Level < MergeLevel })
+}
+
+// oldFrom returns the time from which all data of some blocks is older than MergeLatest. It is rounded up to a multiple
+// of MergeAfter, so that the plans of all tenants expire together.
+func (p Partition) oldFrom(blocks []Finished) planner.Time {
+	end := int64(p.End) / int64(time.Millisecond)
+	last := end
+	for _, b := range blocks {
+		last = max(last, min(b.MaxTime, end+mergeSpanMax.Milliseconds()))
+	}
+	beyond := time.Duration(last-end) * time.Millisecond
+	return p.End.Add(MergeLatest + (beyond + MergeAfter - 1).Truncate(MergeAfter))
 }
 
 // fitting returns how many of the first blocks fit into one job, and at least 1. Sizes and times come from clients, so
 // the comparisons avoid overflows.
-func fitting(blocks []Finished, bytesMax uint64) int {
+func fitting(blocks []Finished, bytesMax, datasetMax uint64) int {
 	var bytes, profiles, symbols float64
 	for n, b := range blocks {
 		bytes += float64(b.Bytes)
@@ -118,7 +160,7 @@ func fitting(blocks []Finished, bytesMax uint64) int {
 		symbols = max(symbols, float64(b.SymbolBytes))
 		// Blocks share most of their symbols. In measurements, those of a result grew by less than this cube root.
 		dataset := profiles + symbols*math.Cbrt(float64(n+1))
-		tooLarge := bytes > float64(bytesMax) || dataset > mergeDatasetBytes
+		tooLarge := bytes > float64(bytesMax) || dataset > float64(datasetMax)
 		tooLong := uint64(b.MaxTime-blocks[0].MinTime) > uint64(mergeSpanMax.Milliseconds())
 		if n == mergeSourcesMax || tooLarge || tooLong {
 			return max(1, n)

@@ -60,3 +60,42 @@ func TestMerges(t *testing.T) {
 		}
 	}
 }
+
+// This tests the invariant early-merges-are-final, and that recent data keeps the small bound.
+func TestOlderDataIsMergedFurther(t *testing.T) {
+	start := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+	end := planner.Time(start.Add(6 * time.Hour).UnixNano())
+	const old = MergeLatest + MergeAfter // The last block ends 400 s after its partition.
+	for name, test := range map[string]struct {
+		blocks         int
+		dataset, bound uint64
+		age, expires   time.Duration
+		want           string
+	}{
+		"tiny and recent":       {22, 10 << 10, 32 << 20, time.Hour, 0, "[22] 0 0"},
+		"small and recent":      {22, 200 << 10, 32 << 20, time.Hour, old, "[] 0 0"},
+		"partly recent":         {22, 200 << 10, 32 << 20, MergeLatest, old, "[] 0 0"},
+		"small and old":         {22, 200 << 10, 32 << 20, old, 0, "[22] 0 0"},
+		"after an upgrade":      {22, 200 << 10, 0, time.Hour, 0, "[5 5 4 4 4] 0 0"},
+		"ordinary and old":      {22, 2 << 20, 32 << 20, old, 0, "[11 11] 0 0"},
+		"ordinary, small bound": {22, 2 << 20, 0, old, 0, "[] 22 0"},
+		"two blocks":            {2, 10 << 10, 32 << 20, old, 0, "[] 0 2"},
+	} {
+		p := Partition{Tenant: "acme", End: end, DatasetBytes: test.bound}
+		for i := range test.blocks {
+			at := start.Add(time.Duration(i) * 1000 * time.Second)
+			p.Blocks = append(p.Blocks, Finished{
+				ulid.MustNewDefault(at).String(), 3, at.UnixMilli(), at.UnixMilli() + 1e6, 2 * test.dataset, test.dataset, 100,
+			})
+		}
+		plan, err := PlanMerges(p, end.Add(test.age))
+		var sizes []int
+		for _, merge := range plan.Merges {
+			sizes = append(sizes, len(merge.Sources))
+		}
+		got, expires := fmt.Sprint(sizes, plan.TooLarge, plan.TooFew), max(plan.Expires, end).Sub(end)
+		if err != nil || got != test.want || expires != test.expires {
+			t.Errorf("%s: %s until %s, want %s until %s (%v)", name, got, expires, test.want, test.expires, err)
+		}
+	}
+}

@@ -184,7 +184,8 @@ func layoutCluster(layout clusterv1.InitialLayout, replicationFactor int) (*clus
 		return nil, err
 	}
 	if replicationFactor != m.GetCluster().GetSettings().ReplicationFactorOrDefault() {
-		m.Cluster.Settings = &clusterv1.Settings{ReplicationFactor: uint32(replicationFactor), Merging: m.Cluster.Settings.GetMerging()}
+		m.Cluster.Settings = cmp.Or(m.Cluster.Settings, &clusterv1.Settings{})
+		m.Cluster.Settings.ReplicationFactor = uint32(replicationFactor)
 	}
 	load := map[string]int{}
 	for i, group := range m.GetGroups() {

@@ -30,7 +30,7 @@ func playMerges(t *testing.T, merges int, script func(*mirrorScene)) {
 // merging returns the status after the leaders' next passes.
 func (s *mirrorScene) merging() *nodev1.MergeStatus {
 	time.Sleep(30 * time.Second)
-	response, err := ask(s.life, s.skerry.admin.CompactionStatus, &adminv1.CompactionStatusRequest{})
+	response, err := ask(s.life, s.skerry.admin.CompactionStatus, &adminv1.CompactionStatusRequest{MergingByTenant: true})
 	s.must(err)
 	return response.Merging
 }
@@ -64,6 +64,8 @@ func TestMergingFollowsItsSetting(t *testing.T) {
 		s.work(true, 3*time.Minute)
 		if m := s.merging(); m.BlocksWaiting > 0 || m.BlocksSaved != 4 || m.BytesSaved != int64(before-size()) {
 			s.t.Errorf("after the merges: %v", m)
+		} else if all := m.Tenants; len(all) != 1 || all[0].BlocksSaved != 4 || all[0].BytesSaved != m.BytesSaved {
+			s.t.Errorf("the tenants' savings are %v", all)
 		}
 		// Late blocks are merged with each other, and not with the earlier result.
 		s.must(s.addMergeable(s.life, s.owner, 1, partition+time.Hour))
@@ -71,13 +73,16 @@ func TestMergingFollowsItsSetting(t *testing.T) {
 		if blocks := s.listed(); len(blocks) != 3 || blocks[0].CompactionLevel != 4 {
 			s.t.Errorf("after late blocks: %v", blocks)
 		}
+		if s.must(s.deleteWhole(s.skerry, s.owner)); len(s.merging().Tenants) > 0 {
+			s.t.Error("a deleted tenant keeps its savings")
+		}
 	})
 }
 
 // This tests the invariant half-stays-free, with a worker whose jobs never end.
 func TestMergesLeaveHalfOfTheFreeSlots(t *testing.T) {
 	slowtest.Skip(t)
-	for slots, want := range map[uint32]int{1: 0, 2: 1, 9: 4} {
+	for slots, want := range map[uint32]int{1: 1, 2: 1, 9: 4} {
 		playMerges(t, 9, func(s *mirrorScene) {
 			s.must(s.skerry.setMerging(s.life, true))
 			request := &metastorev1.PollCompactionJobsRequest{JobCapacity: slots}
@@ -99,6 +104,36 @@ func TestMergesLeaveHalfOfTheFreeSlots(t *testing.T) {
 	}
 }
 
+// A lone worker with one slot merges, but for at most half of the time. Its jobs take six polls.
+func TestSingleSlotIsSharedInTime(t *testing.T) {
+	slowtest.Skip(t)
+	playMerges(t, 9, func(s *mirrorScene) {
+		s.must(s.skerry.setMerging(s.life, true))
+		const polls, jobPolls = 60, 6
+		var held *metastorev1.CompactionJobAssignment
+		busy := 0
+		for range polls {
+			time.Sleep(pollInterval)
+			request := &metastorev1.PollCompactionJobsRequest{JobCapacity: 1}
+			if held != nil && busy%jobPolls != 0 {
+				request.JobCapacity = 0
+				request.StatusUpdates = []*metastorev1.CompactionJobStatusUpdate{
+					{Name: held.Name, Token: held.Token, Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_IN_PROGRESS},
+				}
+			}
+			response, err := ask(s.life, s.skerry.compaction.PollCompactionJobs, request)
+			s.must(err)
+			if held = nil; len(response.Assignments) > 0 {
+				held = response.Assignments[0]
+				busy++
+			}
+		}
+		if busy < 2*jobPolls || busy > (polls+jobPolls)/2 {
+			s.t.Errorf("merges hold the slot in %d of %d polls", busy, polls)
+		}
+	})
+}
+
 func TestFailingMergeEnds(t *testing.T) {
 	slowtest.Skip(t)
 	playMerges(t, 2, func(s *mirrorScene) {
@@ -118,6 +153,11 @@ func TestMergingIsOffAfterAnUpgradeOrSwitch(t *testing.T) {
 		if s.must(s.finalize(s.life)); s.merging().Enabled {
 			s.t.Error("the upgrade has turned merging on")
 		}
+		s.must(c.changeSettings(s.life, func(settings *clusterv1.Settings) {
+			if bound := settings.MergeDatasetBound(); bound != clusterv1.MinMergeDatasetBytes {
+				s.t.Errorf("the upgrade has raised the bound to %d", bound)
+			}
+		}))
 	})
 	playMirror(t, toSkerry, func(s *mirrorScene) {
 		if s.must(s.until((*mirror.Mirror).Follow, s.prints("merging is now off"))); s.merging().Enabled {

@@ -738,9 +738,12 @@ type Settings struct {
 	// Queries leave out the streams of a group that has lost its majority, instead of failing. It requires data format 12.
 	PartialQueries bool `protobuf:"varint,17,opt,name=partial_queries,json=partialQueries,proto3" json:"partial_queries,omitempty"`
 	// The number of groups with streams that an operator has chosen. By default it follows the adds. It requires data format 12.
-	StreamGroups  uint32 `protobuf:"varint,18,opt,name=stream_groups,json=streamGroups,proto3" json:"stream_groups,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	StreamGroups uint32 `protobuf:"varint,18,opt,name=stream_groups,json=streamGroups,proto3" json:"stream_groups,omitempty"`
+	// The size to which merging may grow one service's data in a block of older data. 0 means 1 MiB, so that an upgrade
+	// rewrites no history. New clusters start with DefaultMergeDatasetBytes. It requires data format 12.
+	MergeDatasetBytes uint64 `protobuf:"varint,19,opt,name=merge_dataset_bytes,json=mergeDatasetBytes,proto3" json:"merge_dataset_bytes,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Settings) Reset() {
@@ -895,6 +898,13 @@ func (x *Settings) GetPartialQueries() bool {
 func (x *Settings) GetStreamGroups() uint32 {
 	if x != nil {
 		return x.StreamGroups
+	}
+	return 0
+}
+
+func (x *Settings) GetMergeDatasetBytes() uint64 {
+	if x != nil {
+		return x.MergeDatasetBytes
 	}
 	return 0
 }
@@ -2069,7 +2079,7 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x06backup\x18\r \x01(\v2\x1f.skerry.cluster.v1.BackupRecordR\x06backup\x12@\n" +
 	"\vrestoration\x18\x0e \x01(\v2\x1e.skerry.cluster.v1.RestorationR\vrestoration\x12 \n" +
 	"\vcomparisons\x18\x0f \x01(\x04R\vcomparisons\x12\"\n" +
-	"\fpredecessors\x18\x10 \x03(\tR\fpredecessors\"\xbf\x05\n" +
+	"\fpredecessors\x18\x10 \x03(\tR\fpredecessors\"\xef\x05\n" +
 	"\bSettings\x12-\n" +
 	"\x12replication_factor\x18\x01 \x01(\rR\x11replicationFactor\x12-\n" +
 	"\x12directory_replicas\x18\x02 \x01(\rR\x11directoryReplicas\x12!\n" +
@@ -2091,7 +2101,8 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\tjob_bytes\x18\x0f \x01(\x04R\bjobBytes\x12\x18\n" +
 	"\amerging\x18\x10 \x01(\bR\amerging\x12'\n" +
 	"\x0fpartial_queries\x18\x11 \x01(\bR\x0epartialQueries\x12#\n" +
-	"\rstream_groups\x18\x12 \x01(\rR\fstreamGroups\"\xc7\x03\n" +
+	"\rstream_groups\x18\x12 \x01(\rR\fstreamGroups\x12.\n" +
+	"\x13merge_dataset_bytes\x18\x13 \x01(\x04R\x11mergeDatasetBytes\"\xc7\x03\n" +
 	"\x04Node\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12!\n" +
 	"\fraft_address\x18\x02 \x01(\tR\vraftAddress\x12\x1f\n" +

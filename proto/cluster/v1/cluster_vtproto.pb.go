@@ -186,6 +186,13 @@ func (m *Settings) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.MergeDatasetBytes != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.MergeDatasetBytes))
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0x98
+	}
 	if m.StreamGroups != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.StreamGroups))
 		i--
@@ -1449,6 +1456,9 @@ func (m *Settings) SizeVT() (n int) {
 	}
 	if m.StreamGroups != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.StreamGroups))
+	}
+	if m.MergeDatasetBytes != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.MergeDatasetBytes))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -2720,6 +2730,25 @@ func (m *Settings) UnmarshalVT(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.StreamGroups |= uint32(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 19:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field MergeDatasetBytes", wireType)
+			}
+			m.MergeDatasetBytes = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.MergeDatasetBytes |= uint64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

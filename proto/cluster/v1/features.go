@@ -87,6 +87,8 @@ const (
 	FeatureChosenStreamGroups Feature = TwelfthFormat
 	// FeatureMarkers: the directory keeps the markers by which a cluster notices that it is behind its bucket.
 	FeatureMarkers Feature = TwelfthFormat
+	// FeatureLargeMerges: the bound of merging is a cluster setting, and groups count its savings for each tenant.
+	FeatureLargeMerges Feature = TwelfthFormat
 )
 
 // Format returns the first data format that has the feature.

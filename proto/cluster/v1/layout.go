@@ -51,6 +51,9 @@ func NewRangeMap(layout InitialLayout) (*RangeMap, error) {
 	if FeatureMerging.In(format) {
 		cluster.Settings = &Settings{Merging: true}
 	}
+	if FeatureLargeMerges.In(format) {
+		cluster.Settings.MergeDatasetBytes = DefaultMergeDatasetBytes
+	}
 	m := &RangeMap{Cluster: cluster, Nodes: nodes}
 	for range layout.Groups + 1 {
 		group := &Group{GroupId: next(&cluster.NextGroupId), State: GroupState_GROUP_STATE_ACTIVE}

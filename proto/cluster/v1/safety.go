@@ -41,6 +41,9 @@ func (s *Settings) Check(format uint32) error {
 	if s.GetMerging() && !FeatureMerging.In(format) {
 		return NeedsFormat("merging", FeatureMerging.Format(), format)
 	}
+	if err := s.checkMergeBound(format); err != nil {
+		return err
+	}
 	if s.GetPartialQueries() && !FeaturePartialQueries.In(format) {
 		return NeedsFormat("partial-queries", FeaturePartialQueries.Format(), format)
 	}

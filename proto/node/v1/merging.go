@@ -1,5 +1,11 @@
 package nodev1
 
+import (
+	"cmp"
+	"maps"
+	"slices"
+)
+
 // AddGroup adds a group's figures to a sum, which must start with Counted set.
 func (s *MergeStatus) AddGroup(group *MergeStatus) {
 	s.Enabled = s.Enabled || group.GetEnabled()
@@ -9,4 +15,38 @@ func (s *MergeStatus) AddGroup(group *MergeStatus) {
 	s.BlocksFailed += group.GetBlocksFailed()
 	s.BlocksSaved += group.GetBlocksSaved()
 	s.BytesSaved += group.GetBytesSaved()
+	s.BlocksTooLarge += group.GetBlocksTooLarge()
+	s.BlocksTooFew += group.GetBlocksTooFew()
+	s.Hindrance = cmp.Or(s.Hindrance, group.GetHindrance())
+	s.TenantsTruncated = s.TenantsTruncated || group.GetTenantsTruncated()
+}
+
+// Unmerged returns the number of the tenant's blocks that are not merged, for any of the reasons.
+func (t *TenantMerging) Unmerged() uint64 {
+	return t.GetBlocksWaiting() + t.GetBlocksFailed() + t.GetBlocksTooLarge() + t.GetBlocksTooFew()
+}
+
+// TenantsMerging adds up the parts of tenants' figures, by tenant.
+type TenantsMerging map[string]*TenantMerging
+
+// Add adds one part, and keeps no reference to it.
+func (all TenantsMerging) Add(part *TenantMerging) {
+	sum := all[part.GetTenant()]
+	if sum == nil {
+		sum = &TenantMerging{Tenant: part.GetTenant()}
+		all[sum.Tenant] = sum
+	}
+	sum.BlocksWaiting += part.GetBlocksWaiting()
+	sum.BlocksFailed += part.GetBlocksFailed()
+	sum.BlocksTooLarge += part.GetBlocksTooLarge()
+	sum.BlocksTooFew += part.GetBlocksTooFew()
+	sum.BlocksSaved += part.GetBlocksSaved()
+	sum.BytesSaved += part.GetBytesSaved()
+}
+
+// Sorted lists the tenants with the most unmerged blocks first, and then those that have saved the most.
+func (all TenantsMerging) Sorted() []*TenantMerging {
+	return slices.SortedFunc(maps.Values(all), func(a, b *TenantMerging) int {
+		return cmp.Or(cmp.Compare(b.Unmerged(), a.Unmerged()), cmp.Compare(b.BlocksSaved, a.BlocksSaved), cmp.Compare(a.Tenant, b.Tenant))
+	})
 }

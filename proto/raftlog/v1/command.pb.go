@@ -111,6 +111,8 @@ const (
 	Kind_KIND_DECIDE_FILTERED_COMPACTION Kind = 37
 	// DeletedService: like DELETE_SERVICE, without the limit of 1,000 services. Format 11.
 	Kind_KIND_DELETE_FURTHER_SERVICE Kind = 38
+	// RemoveBlocks: like MERGE_BLOCKS. From the first one on, the group counts what merges save for each tenant. Format 12.
+	Kind_KIND_MERGE_COUNTED_BLOCKS Kind = 39
 )
 
 // Enum value maps for Kind.
@@ -155,6 +157,7 @@ var (
 		36: "KIND_MERGE_BLOCKS",
 		37: "KIND_DECIDE_FILTERED_COMPACTION",
 		38: "KIND_DELETE_FURTHER_SERVICE",
+		39: "KIND_MERGE_COUNTED_BLOCKS",
 	}
 	Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":                   0,
@@ -196,6 +199,7 @@ var (
 		"KIND_MERGE_BLOCKS":                  36,
 		"KIND_DECIDE_FILTERED_COMPACTION":    37,
 		"KIND_DELETE_FURTHER_SERVICE":        38,
+		"KIND_MERGE_COUNTED_BLOCKS":          39,
 	}
 )
 
@@ -4053,7 +4057,7 @@ func (x *CompactionJob) GetFiltered() []string {
 	return nil
 }
 
-// MergeSavings is by how much merges have lowered a group's totals. Format 11.
+// MergeSavings is by how much merges have lowered a group's totals (format 11), or a tenant's (format 12).
 type MergeSavings struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Blocks        int64                  `protobuf:"varint,1,opt,name=blocks,proto3" json:"blocks,omitempty"`
@@ -6720,7 +6724,7 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x05pairs\x18\x01 \x03(\v2\x1e.skerry.raftlog.v1.TenantShardR\x05pairs\";\n" +
 	"\vTenantShard\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
-	"\x05shard\x18\x02 \x01(\rR\x05shard*\xa2\b\n" +
+	"\x05shard\x18\x02 \x01(\rR\x05shard*\xc1\b\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fKIND_INIT_GROUP\x10\x01\x12\x19\n" +
@@ -6761,7 +6765,8 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x11KIND_SWEEP_BLOCKS\x10#\x12\x15\n" +
 	"\x11KIND_MERGE_BLOCKS\x10$\x12#\n" +
 	"\x1fKIND_DECIDE_FILTERED_COMPACTION\x10%\x12\x1f\n" +
-	"\x1bKIND_DELETE_FURTHER_SERVICE\x10&*{\n" +
+	"\x1bKIND_DELETE_FURTHER_SERVICE\x10&\x12\x1d\n" +
+	"\x19KIND_MERGE_COUNTED_BLOCKS\x10'*{\n" +
 	"\rImportOutcome\x12\x1e\n" +
 	"\x1aIMPORT_OUTCOME_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14IMPORT_OUTCOME_ADDED\x10\x01\x12\x17\n" +

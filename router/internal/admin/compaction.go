@@ -23,15 +23,21 @@ import (
 func (s *Service) CompactionStatus(ctx context.Context, request *adminv1.CompactionStatusRequest) (*adminv1.CompactionStatusResponse, error) {
 	answers, err := askGroups(ctx, s, fanout.CompactionStatusCall, request.GetGroupIds(), request.GetLimit(),
 		func(ctx context.Context, node nodev1.NodeServiceClient, id uint64) (*nodev1.CompactionStatusResponse, error) {
-			return node.CompactionStatus(ctx, &nodev1.CompactionStatusRequest{GroupId: id, Limit: request.GetLimit(), FromLeader: true})
+			return node.CompactionStatus(ctx, &nodev1.CompactionStatusRequest{
+				GroupId: id, Limit: request.GetLimit(), FromLeader: true, MergingByTenant: request.GetMergingByTenant(),
+			})
 		})
 	if err != nil {
 		return nil, err
 	}
 	response, levels := &adminv1.CompactionStatusResponse{}, map[uint32]*nodev1.LevelBacklog{}
 	response.Merging = &nodev1.MergeStatus{Counted: true}
+	tenants := nodev1.TenantsMerging{}
 	for _, a := range answers {
 		response.Merging.AddGroup(a.answer.GetMerging())
+		for _, tenant := range a.answer.GetMerging().GetTenants() {
+			tenants.Add(tenant)
+		}
 		response.Groups = append(response.Groups, &adminv1.GroupCompaction{GroupId: a.group, Status: a.answer, Error: a.fault})
 		for _, level := range a.answer.GetLevels() {
 			sum := levels[level.GetLevel()]
@@ -48,6 +54,7 @@ func (s *Service) CompactionStatus(ctx context.Context, request *adminv1.Compact
 			}
 		}
 	}
+	response.Merging.Tenants = tenants.Sorted()
 	for _, level := range slices.Sorted(maps.Keys(levels)) {
 		response.Levels = append(response.Levels, levels[level])
 	}

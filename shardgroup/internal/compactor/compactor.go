@@ -54,7 +54,7 @@ type Options struct {
 	Relays    Relays
 	Deletions Deletions
 	Meter     *load.Meter
-	Merging   func(group uint64, v statemachine.View) (*nodev1.MergeStatus, error)
+	Merging   func(group uint64, v statemachine.View, tenants int) (*nodev1.MergeStatus, error)
 }
 
 // autoBlockBytes limits the sources of a job above level 0 while job-bytes is auto. Only very large tenants reach it.

@@ -30,7 +30,11 @@ func (c *Compactor) explain(v statemachine.View, request *nodev1.CompactionStatu
 		view: planview.Of(v), config: config, now: g.LogTime(v), limit: reads.ListLimit(request.GetLimit()), onlyJobs: request.GetOnlyJobs(),
 		out: &nodev1.CompactionStatusResponse{Paused: config.Paused, Stalls: c.StalledJobs(groupID)},
 	}
-	if describer.out.Merging, err = c.options.Merging(groupID, v); err != nil {
+	tenants := 0
+	if request.GetMergingByTenant() {
+		tenants = describer.limit
+	}
+	if describer.out.Merging, err = c.options.Merging(groupID, v, tenants); err != nil {
 		return nil, err
 	}
 	return describer.out, describer.describe()

@@ -335,6 +335,9 @@ func settingsChanged(before, after *clusterv1.Settings) []string {
 		return "never"
 	}
 	onOff := map[bool]string{true: "on", false: "off"}
+	mergeBound := func(s *clusterv1.Settings) string {
+		return fmt.Sprintf("%g MiB", float64(s.MergeDatasetBound())/(1<<20))
+	}
 	jobBytes := func(s *clusterv1.Settings) string {
 		size := "unlimited"
 		if s.JobBytesOrDefault() > 0 {
@@ -370,6 +373,7 @@ func settingsChanged(before, after *clusterv1.Settings) []string {
 		{"job-segments", fmt.Sprint(before.JobSegmentsOrDefault()), fmt.Sprint(after.JobSegmentsOrDefault())},
 		{"job-bytes", jobBytes(before), jobBytes(after)},
 		{"merging", onOff[before.GetMerging()], onOff[after.GetMerging()]},
+		{"merge-dataset-bytes", mergeBound(before), mergeBound(after)},
 		{"partial-queries", onOff[before.GetPartialQueries()], onOff[after.GetPartialQueries()]},
 	} {
 		if setting.was != setting.is {

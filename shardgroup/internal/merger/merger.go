@@ -40,17 +40,17 @@ type Merger struct {
 	log     *zap.Logger
 
 	mu      sync.Mutex
-	waiting map[uint64]*nodev1.MergeStatus // by group
+	reports map[uint64]report // by group
 }
 
 // New returns the merger of a node.
 func New(options Options, log *zap.Logger) *Merger {
-	return &Merger{options: options, log: log, waiting: map[uint64]*nodev1.MergeStatus{}}
+	return &Merger{options: options, log: log, reports: map[uint64]report{}}
 }
 
 // Lead creates a group's jobs until the context ends. While merging is off, it only counts the blocks that wait.
 func (m *Merger) Lead(ctx context.Context, g *raft.Replica) {
-	defer m.publish(g.GroupID, nil)
+	defer m.publish(g.GroupID, report{})
 	s := &search{group: g, partitions: map[uint64]*partition{}}
 	s.propose = func(command groups.Command) (*raftlogv1.Result, error) {
 		return m.options.Groups.Propose(ctx, g, command)
@@ -62,11 +62,15 @@ func (m *Merger) Lead(ctx context.Context, g *raft.Replica) {
 			continue // retention reports these faults
 		}
 		held := m.options.Cluster.Restoring() || m.options.Bucket.Mirrored() || !m.options.Bucket.Allows()
-		jobBytes := m.options.Cluster.Map().Proto().GetCluster().GetSettings().GetJobBytes()
-		if err := s.pass(conditions{now, periods, jobBytes, m.enabled(), held}); err != nil && ctx.Err() == nil {
+		settings := m.options.Cluster.Map().Proto().GetCluster().GetSettings()
+		c := conditions{
+			now: now, periods: periods, bounds: bounds{settings.GetJobBytes(), settings.GetMergeDatasetBytes()},
+			format: m.options.Cluster.DataFormat(), enabled: settings.GetMerging(), held: held,
+		}
+		if err := s.pass(c); err != nil && ctx.Err() == nil {
 			m.log.Info("blocks cannot be merged now, will try again", zap.Uint64("group", g.GroupID), zap.Error(err))
 		}
-		m.publish(g.GroupID, s.status())
+		m.publish(g.GroupID, s.report())
 	}
 }
 
@@ -75,33 +79,51 @@ func (m *Merger) enabled() bool {
 	return known != nil && known.Proto().GetCluster().GetSettings().GetMerging()
 }
 
-func (m *Merger) publish(group uint64, status *nodev1.MergeStatus) {
+func (m *Merger) publish(group uint64, r report) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.waiting[group] = status
+	m.reports[group] = r
 }
 
-// Status describes a group's merging. Only its leader knows which blocks wait.
-func (m *Merger) Status(group uint64, v statemachine.View) (*nodev1.MergeStatus, error) {
-	saved, err := v.MergeSavings()
-	status := &nodev1.MergeStatus{Enabled: m.enabled(), BlocksSaved: saved.GetBlocks(), BytesSaved: saved.GetBytes()}
+// Status describes a group's merging, with a list of tenants if the limit for that is not 0. Only the group's leader
+// knows which blocks are unmerged.
+func (m *Merger) Status(group uint64, v statemachine.View, tenants int) (*nodev1.MergeStatus, error) {
 	m.mu.Lock()
-	defer m.mu.Unlock()
-	proto.Merge(status, m.waiting[group])
+	last := m.reports[group]
+	m.mu.Unlock()
+	saved, err := v.MergeSavings()
+	status := &nodev1.MergeStatus{}
+	proto.Merge(status, last.totals)
+	status.Enabled = m.enabled()
+	status.BlocksSaved = saved.GetBlocks()
+	status.BytesSaved = saved.GetBytes()
+	if err == nil && tenants > 0 {
+		var truncated bool
+		status.Tenants, truncated, err = last.tenants(v, tenants)
+		status.TenantsTruncated = status.TenantsTruncated || truncated
+	}
 	return status, err
 }
 
-// Collectors returns the metric of merging.
+// Collectors returns the metrics of merging.
 func (m *Merger) Collectors() []prometheus.Collector {
-	return []prometheus.Collector{prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "skerry_compaction_merge_waiting_blocks",
-		Help: "Finished blocks that are worth merging, in the groups that the node leads. Counted also while merging is off.",
-	}, func() (blocks float64) {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		for _, status := range m.waiting {
-			blocks += float64(status.GetBlocksWaiting())
-		}
-		return blocks
-	})}
+	gauge := func(name, help string, of func(*nodev1.MergeStatus) int64) prometheus.Collector {
+		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() (sum float64) {
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			for _, r := range m.reports {
+				sum += float64(of(r.totals))
+			}
+			return sum
+		})
+	}
+	return []prometheus.Collector{
+		gauge("skerry_compaction_merge_waiting_blocks",
+			"Finished blocks that are worth merging, in the groups that the node leads. Counted also while merging is off.",
+			func(s *nodev1.MergeStatus) int64 { return int64(s.GetBlocksWaiting()) }),
+		gauge("skerry_compaction_merge_saved_blocks",
+			"Blocks that merging has saved so far, in the groups that the node leads.", (*nodev1.MergeStatus).GetBlocksSaved),
+		gauge("skerry_compaction_merge_saved_bytes",
+			"Bytes of objects that merging has saved so far, in the groups that the node leads.", (*nodev1.MergeStatus).GetBytesSaved),
+	}
 }

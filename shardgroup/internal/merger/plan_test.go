@@ -130,8 +130,8 @@ func TestPausedGroupGetsNoMerges(t *testing.T) {
 	g.addSix(nil)
 	pause := &raftlogv1.ControlCompaction{Action: raftlogv1.ControlCompaction_ACTION_PAUSE}
 	g.apply(groups.Command{Kind: raftlogv1.Kind_KIND_CONTROL_COMPACTION, Payload: pause})
-	if got := g.merges(conditions{now: now, enabled: true}); got != noMerge || g.search.status().BlocksWaiting != 6 {
-		t.Errorf("the merges are %s; %v", got, g.search.status())
+	if got := g.merges(conditions{now: now, enabled: true}); got != noMerge || g.search.report().totals.BlocksWaiting != 6 {
+		t.Errorf("the merges are %s; %v", got, g.search.report().totals)
 	}
 }
 

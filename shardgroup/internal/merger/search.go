@@ -1,6 +1,7 @@
 package merger
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -35,11 +36,14 @@ const (
 type conditions struct {
 	now     time.Time
 	periods retention.Periods
-	// jobBytes is the setting job-bytes, or 0.
-	jobBytes uint64
+	bounds  bounds
+	format  uint32
 	// enabled is the operator's setting. held means that no job may be created for now.
 	enabled, held bool
 }
+
+// bounds holds the settings job-bytes and merge-dataset-bytes, or 0 for each.
+type bounds struct{ job, dataset uint64 }
 
 // search is a leader's memory of one group. It scans a partition only if that has changed, or has blocks that wait for
 // a job (invariant settled-partitions-are-not-read).
@@ -58,6 +62,10 @@ type search struct {
 	room, rows int
 	// jobs counts the merges of each tenant.
 	jobs map[string]int
+	// hindrance says why no merge can run, or is "". lastRan is when a merge last ran, or none waited for a worker.
+	hindrance string
+	lastRan   time.Time
+	saved     *raftlogv1.MergeSavings
 }
 
 func (s *search) hasRoom(tenant string) bool { return s.jobs[tenant] < s.room }
@@ -73,19 +81,23 @@ type partition struct {
 	tries map[string]int
 }
 
-// scan counts the blocks of a partition that are worth merging. It may take many passes.
+// scan counts the blocks of a partition that are not merged. It may take many passes.
 type scan struct {
 	// creates means that the scan also creates the jobs, and so advances only as they are done.
 	creates bool
-	// final means that the partition was too old to wait for blocks of lower levels.
-	final                 bool
-	after                 index.ShardKey
-	rows                  int
-	blocks, bytes, failed uint64
+	// expires is the time at which a plan of the scan may change although its blocks do not, or 0.
+	expires planner.Time
+	after   index.ShardKey
+	rows    int
+	counts
 	// tenants lists those whose blocks wait. Of jobsMax tenants one has room if the group has, so no more are listed.
 	tenants []string
 	// skipped means that the scan did not read the blocks of a tenant without room.
 	skipped bool
+}
+
+func (s *scan) expired(now time.Time) bool {
+	return s.expires != 0 && now.UnixNano() >= int64(s.expires)
 }
 
 func (s *scan) note(tenant string) {
@@ -101,6 +113,9 @@ func (s *search) pass(c conditions) error {
 	var unwanted []string
 	err := s.group.Inspect(func(v statemachine.View) (err error) {
 		if err := s.noteChanges(v, c); err != nil {
+			return err
+		}
+		if s.saved, err = v.MergeSavings(); err != nil {
 			return err
 		}
 		unwanted, err = s.noteJobs(v)
@@ -146,7 +161,7 @@ func (s *search) noteChanges(v statemachine.View, c conditions) error {
 	samePeriods := c.periods.Default == s.periods.Default && maps.Equal(c.periods.Overrides, s.periods.Overrides)
 	for _, p := range s.partitions {
 		p.busy = false
-		p.changed = p.changed || !samePeriods || c.jobBytes != s.jobBytes
+		p.changed = p.changed || !samePeriods || c.bounds != s.bounds
 		if !c.enabled && len(p.tries) > 0 { // so an operator can have failed merges tried again
 			*p = partition{last: p.last, changed: true, tries: map[string]int{}}
 		}
@@ -164,6 +179,7 @@ func (s *search) noteJobs(v statemachine.View) (unwanted []string, err error) {
 	if s.enabled && !s.held && !v.Paused && len(v.Moves) == 0 {
 		s.room = jobsMax
 	}
+	var waiting, running int
 	for _, inProgress := range []bool{false, true} {
 		for state, err := range v.Jobs.List(jobs.MergeRank, inProgress, 0) {
 			if err != nil {
@@ -174,18 +190,24 @@ func (s *search) noteJobs(v statemachine.View) (unwanted []string, err error) {
 			if p := s.partitions[index.PartitionOf(ulid.MustParse(state.Job.Sources[0]))]; p != nil {
 				p.busy = true
 			}
-			if !s.enabled && state.GetLeaseExpiresAt() < v.LogTime {
+			if state.GetLeaseExpiresAt() >= v.LogTime {
+				running++
+				continue
+			}
+			waiting++
+			if !s.enabled {
 				unwanted = append(unwanted, state.Job.Name)
 			}
 		}
 	}
+	s.noteHindrance(v, waiting, running)
 	return unwanted, nil
 }
 
 // due reports whether a partition has a scan that can advance. It starts one if there is a reason.
 func (s *search) due(start uint64, p *partition) bool {
 	age := s.now.Sub(endOf(start))
-	next := &scan{after: index.ShardKey{Partition: start}, final: age >= compaction.MergeLatest}
+	next := &scan{after: index.ShardKey{Partition: start}}
 	switch {
 	case p.current != nil:
 		return s.room > 0 || !p.current.creates
@@ -196,7 +218,7 @@ func (s *search) due(start uint64, p *partition) bool {
 		return false
 	case slices.ContainsFunc(p.last.tenants, s.hasRoom):
 		next.creates = true
-	case p.rest > 0 || !p.changed && p.last.final == next.final:
+	case p.rest > 0 || !p.changed && !p.last.expired(s.now):
 		return false
 	}
 	p.current = next
@@ -216,8 +238,8 @@ func (s *search) advance(start uint64, p *partition) error {
 			if more = s.rows <= 0 || current.creates && s.room <= 0; more {
 				return false, nil
 			}
-			merges, rows, err := s.plan(v, shard, current)
-			found = append(found, s.count(p, merges)...)
+			plan, rows, err := s.plan(v, shard, current)
+			found = append(found, s.count(p, shard.Tenant, plan)...)
 			s.rows -= rows
 			current.rows += rows
 			current.after = shard.ShardKey
@@ -236,52 +258,62 @@ func (s *search) advance(start uint64, p *partition) error {
 		return nil
 	}
 	if current.skipped { // the earlier counts are closer to the truth
-		current.blocks, current.bytes, current.failed = p.last.blocks, p.last.bytes, p.last.failed
+		current.counts = p.last.counts
+		current.expires = p.last.expires
 	}
 	p.last = current
 	p.current = nil
 	p.rest = current.rows / rowsPerRest
-	if current.blocks+current.failed == 0 {
+	if current.waiting+current.failed == 0 {
 		p.tries = map[string]int{}
 	}
 	return nil
 }
 
-// count adds merges to a partition's current scan, and returns those that the scan is to create.
-func (s *search) count(p *partition, merges []compaction.Merge) (create []compaction.Merge) {
-	for _, merge := range merges {
+// count adds a plan to a partition's current scan, and returns the merges that the scan is to create.
+func (s *search) count(p *partition, tenant string, plan compaction.MergePlan) (create []compaction.Merge) {
+	current := p.current
+	if plan.Expires != 0 {
+		current.expires = min(plan.Expires, cmp.Or(current.expires, plan.Expires))
+	}
+	found := &nodev1.TenantMerging{Tenant: tenant, BlocksTooLarge: uint64(plan.TooLarge), BlocksTooFew: uint64(plan.TooFew)}
+	for _, merge := range plan.Merges {
 		if p.tries[merge.Name] >= triesMax {
-			p.current.failed += uint64(len(merge.Sources))
+			found.BlocksFailed += uint64(len(merge.Sources))
 			continue
 		}
-		p.current.blocks += uint64(len(merge.Sources))
-		p.current.bytes += merge.Bytes
-		p.current.note(merge.Tenant)
-		if p.current.creates {
+		found.BlocksWaiting += uint64(len(merge.Sources))
+		current.waitingBytes += merge.Bytes
+		current.note(tenant)
+		if current.creates {
 			create = append(create, merge)
 			s.room--
-			s.jobs[merge.Tenant]++
+			s.jobs[tenant]++
 		}
 	}
+	current.add(found)
 	return create
 }
 
-// plan returns the merges of an index shard, and the number of rows that it has read.
-func (s *search) plan(v statemachine.View, shard index.ShardInfo, current *scan) (merges []compaction.Merge, rows int, err error) {
-	if shard.Tenant == "" || shard.Blocks < compaction.MergeSourcesMin || clusterv1.RefAt(s.ranges, shard.Tenant, shard.Shard) == nil {
-		return nil, 1, nil
+// plan returns the plan for an index shard, and the number of rows that it has read.
+func (s *search) plan(v statemachine.View, shard index.ShardInfo, current *scan) (plan compaction.MergePlan, rows int, err error) {
+	if shard.Tenant == "" || clusterv1.RefAt(s.ranges, shard.Tenant, shard.Shard) == nil {
+		return plan, 1, nil
 	}
-	if current.creates && !s.hasRoom(shard.Tenant) {
+	if current.creates && !s.hasRoom(shard.Tenant) && shard.Blocks >= compaction.MergeSourcesMin {
 		current.note(shard.Tenant)
 		current.skipped = true
-		return nil, 1, nil
+		return plan, 1, nil
+	}
+	if shard.Blocks == 1 { // Nothing could be gained, and most shards are like this once they are merged.
+		return plan, 1, nil
 	}
 	p := compaction.Partition{
-		Tenant: shard.Tenant, Shard: shard.Shard, JobBytes: s.jobBytes,
+		Tenant: shard.Tenant, Shard: shard.Shard, JobBytes: s.bounds.job, DatasetBytes: s.bounds.dataset,
 		End: planner.Time(endOf(shard.Partition).UnixNano()), Retention: s.periods.Of(shard.Tenant),
 	}
 	if p.Cutoffs, err = v.CutoffsOf(shard.Tenant); err != nil {
-		return nil, 0, err
+		return plan, 0, err
 	}
 	err = v.Index.EachBlock(shard.ShardKey, func(b index.BlockInfo) {
 		p.Blocks = append(p.Blocks, compaction.Finished{
@@ -290,14 +322,14 @@ func (s *search) plan(v statemachine.View, shard index.ShardInfo, current *scan)
 		})
 	})
 	if err == nil {
-		merges, err = compaction.Merges(p, planner.Time(s.now.UnixNano()))
+		plan, err = compaction.PlanMerges(p, planner.Time(s.now.UnixNano()))
 	}
-	return merges, 1 + len(p.Blocks), err
+	return plan, 1 + len(p.Blocks), err
 }
 
 func (s *search) create(p *partition, merge compaction.Merge) error {
 	result, err := s.propose(groups.Command{
-		Kind:    raftlogv1.Kind_KIND_MERGE_BLOCKS,
+		Kind:    statemachine.KindIn(s.format, raftlogv1.Kind_KIND_MERGE_BLOCKS),
 		Range:   clusterv1.RefAt(s.ranges, merge.Tenant, merge.Shard),
 		Payload: &raftlogv1.RemoveBlocks{Tenant: merge.Tenant, Shard: merge.Shard, Blocks: merge.Sources},
 	})
@@ -306,19 +338,4 @@ func (s *search) create(p *partition, merge compaction.Merge) error {
 		p.tries[merge.Name]++
 	}
 	return err
-}
-
-// status adds up the last scans.
-func (s *search) status() *nodev1.MergeStatus {
-	status := &nodev1.MergeStatus{Counted: true}
-	for start, p := range s.partitions {
-		if p.last != nil {
-			status.BlocksWaiting += p.last.blocks
-			status.BytesWaiting += p.last.bytes
-			status.BlocksFailed += p.last.failed
-		} else if s.now.Sub(endOf(start)) >= compaction.MergeAfter {
-			status.Counted = false
-		}
-	}
-	return status
 }

@@ -105,8 +105,8 @@ func TestSearchReadsOnlyWhatHasChanged(t *testing.T) {
 		first, idle := g.passes(false), g.passes(false)
 		g.add("acme", 5, 1)
 		late := g.passes(false)
-		if first != 4*days || idle != 0 || late != 5 || g.search.status().BlocksWaiting != uint64(3*days+1) {
-			t.Errorf("%d days: %d rows at first, %d without a change, %d after a late block; %v", days, first, idle, late, g.search.status())
+		if first != 4*days || idle != 0 || late != 5 || g.search.report().totals.BlocksWaiting != uint64(3*days+1) {
+			t.Errorf("%d days: %d rows at first, %d without a change, %d after a late block; %v", days, first, idle, late, g.search.report().totals)
 		}
 	}
 }
@@ -117,8 +117,8 @@ func TestSearchKeepsFewJobs(t *testing.T) {
 		g.add(fmt.Sprint(tenant), 1, 3)
 	}
 	g.passes(true)
-	if rows := g.passes(true); rows > 0 || len(g.jobs()) != jobsMax || g.search.status().BlocksWaiting != 6*jobsMax {
-		t.Errorf("%d rows were read beside %d jobs; %v", rows, len(g.jobs()), g.search.status())
+	if rows := g.passes(true); rows > 0 || len(g.jobs()) != jobsMax || g.search.report().totals.BlocksWaiting != 6*jobsMax {
+		t.Errorf("%d rows were read beside %d jobs; %v", rows, len(g.jobs()), g.search.report().totals)
 	}
 	if g.passes(false); len(g.jobs()) > 0 {
 		t.Errorf("%d jobs wait while merging is off", len(g.jobs()))
@@ -139,7 +139,7 @@ func TestBacklogLeavesRoomForOtherTenants(t *testing.T) {
 	for _, state := range g.jobs() {
 		jobs[state.Job.Tenant]++
 	}
-	status := g.search.status()
+	status := g.search.report().totals
 	if rows := g.passes(true); rows > 0 || jobs["giant"] != jobsMax/2 || jobs["small"] != 1 || status.BlocksWaiting != 3*jobsMax+6 {
 		t.Errorf("%d rows were read beside the jobs %v; %v", rows, jobs, status)
 	}

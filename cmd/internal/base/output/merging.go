@@ -12,8 +12,17 @@ func Merging(s *nodev1.MergeStatus) string {
 	if !s.GetCounted() {
 		text += " (not all are counted yet)"
 	}
+	if why := s.GetHindrance(); why != "" {
+		text += " (" + OneLine(why) + ")"
+	}
 	if saved := s.GetBlocksSaved(); saved > 0 {
-		text += fmt.Sprintf("; saved %s and %s", Plural(uint64(saved), "object"), Size(uint64(max(0, s.GetBytesSaved()))))
+		text += "; saved " + Plural(uint64(saved), "object")
+	}
+	if saved := s.GetBytesSaved(); saved > 0 {
+		text += " and " + Size(uint64(saved))
+	}
+	if large := s.GetBlocksTooLarge(); large > 0 {
+		text += fmt.Sprintf("; %s too large for the setting merge-dataset-bytes or for a job", Plural(large, "block"))
 	}
 	if failed := s.GetBlocksFailed(); failed > 0 {
 		text += fmt.Sprintf("; gave up on %s, see the workers' logs", Plural(failed, "block"))

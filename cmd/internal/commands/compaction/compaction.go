@@ -32,6 +32,8 @@ func queueCommands() []cli.Command {
 			Detail: `Jobs wait for a worker, and queued blocks wait to be put into a job. Returned blocks come from
 jobs that failed. The age is that of the block that has waited longest.
 
+The last table shows what merging has saved for each tenant, and why other blocks are not merged.
+
 ` + client.GroupsHelp,
 			Setup: func(set *flag.FlagSet) cli.Action { return setUpCompaction(set, writeCompactionStatus) },
 		},
@@ -56,7 +58,7 @@ func setUpCompaction(
 	g := client.GroupListFlags(set)
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		answer, err := client.AskOperator(ctx, c, g, args, adminv1.AdminServiceClient.CompactionStatus, func(ids []uint64) *adminv1.CompactionStatusRequest {
-			return &adminv1.CompactionStatusRequest{GroupIds: ids, Limit: uint32(g.Limit)}
+			return &adminv1.CompactionStatusRequest{GroupIds: ids, Limit: uint32(g.Limit), MergingByTenant: true}
 		})
 		if err != nil {
 			return err
@@ -72,16 +74,6 @@ type compactionView struct {
 	Groups  []groupCompactionView `json:"groups"`
 	Merging *mergingView          `json:"merging,omitempty"`
 	silent  *client.FailedGroups
-}
-
-type mergingView struct {
-	Enabled       bool   `json:"enabled"`
-	Counted       bool   `json:"counted"`
-	BlocksWaiting uint64 `json:"blocks_waiting"`
-	BytesWaiting  uint64 `json:"bytes_waiting"`
-	BlocksFailed  uint64 `json:"blocks_failed"`
-	BlocksSaved   int64  `json:"blocks_saved"`
-	BytesSaved    int64  `json:"bytes_saved"`
 }
 
 type levelView struct {
@@ -132,9 +124,7 @@ type jobView struct {
 
 func newCompactionView(answer *adminv1.CompactionStatusResponse) compactionView {
 	view := compactionView{Levels: levelViews(answer.GetLevels()), Groups: []groupCompactionView{}, silent: client.NewFailedGroups()}
-	if m := answer.GetMerging(); m != nil {
-		view.Merging = &mergingView{m.Enabled, m.Counted, m.BlocksWaiting, m.BytesWaiting, m.BlocksFailed, m.BlocksSaved, m.BytesSaved}
-	}
+	view.Merging = newMergingView(answer.GetMerging())
 	for _, group := range answer.GetGroups() {
 		status := group.GetStatus()
 		view.silent.Record(group.GetGroupId(), group.GetError())
@@ -227,7 +217,7 @@ func writeCompactionStatus(w io.Writer, view compactionView, answer *adminv1.Com
 	if err != nil {
 		return err
 	}
-	return output.WriteAll(w, output.Titled("backlog", levels), output.Titled("waiting blocks, oldest first", queue),
+	return output.WriteAll(w, output.Titled("backlog", levels), output.Titled("waiting blocks, oldest first", queue), view.Merging.writeTenants,
 		func(w io.Writer) error { return truncated.Write(w, limit) }, view.silent.Write)
 }
 

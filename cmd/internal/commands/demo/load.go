@@ -165,6 +165,6 @@ func (l *load) compact(ctx context.Context) error {
 		return err
 	}
 	polls := pace.Options{Callers: len(conns), Rate: pollRate * float64(len(conns)), Stop: func() bool { return ctx.Err() != nil }}
-	_, _, err = session.Compact(ctx, scenario.CompactOptions{Slots: workerSlots}, polls)
+	_, _, err = session.Compact(ctx, scenario.CompactOptions{Slots: workerSlots, Merges: true}, polls)
 	return err
 }

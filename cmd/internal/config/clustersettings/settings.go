@@ -195,6 +195,15 @@ func All() []Setting {
 			func(s *clusterv1.Settings) { s.Merging = true },
 		},
 		{
+			"merge-dataset-bytes", "size of one service's data in a merged block, if that is older than four hours; 1MiB after an upgrade",
+			bytesize.Format(clusterv1.DefaultMergeDatasetBytes),
+			func(s *clusterv1.Settings) string {
+				return ifSet(s.MergeDatasetBound() != clusterv1.DefaultMergeDatasetBytes, bytesize.Format(int64(s.MergeDatasetBound())))
+			},
+			setMergeDatasetBytes,
+			func(s *clusterv1.Settings) { s.MergeDatasetBytes = clusterv1.DefaultMergeDatasetBytes },
+		},
+		{
 			"partial-queries", "on: queries leave out a stream group that has lost its majority, instead of failing", "off",
 			func(s *clusterv1.Settings) string { return ifSet(s.GetPartialQueries(), "on") },
 			func(s *clusterv1.Settings, value string) error { return setSwitch(&s.PartialQueries, value) },
@@ -230,6 +239,15 @@ func setJobBytes(s *clusterv1.Settings, value string) error {
 		return fmt.Errorf("want a size of at least 1MiB, or auto")
 	}
 	s.JobBytes = uint64(n)
+	return nil
+}
+
+func setMergeDatasetBytes(s *clusterv1.Settings, value string) error {
+	n, err := bytesize.Parse(value)
+	if err != nil || n < clusterv1.MinMergeDatasetBytes || n > clusterv1.MaxMergeDatasetBytes {
+		return fmt.Errorf("want a size from 1MiB to 128MiB")
+	}
+	s.MergeDatasetBytes = uint64(n)
 	return nil
 }
 

@@ -228,6 +228,14 @@
       about: A job is reassigned when its worker stops reporting.
       show: [['{{status}}', 'sum by (status) (pyroscope_metastore_compaction_scheduler_queue_jobs)']]
   - panels:
+    - title: Merging
+      about: The blocks that wait for a merge, and those that merging has saved so far. skerry compaction status says why blocks stay.
+      show: [[waiting, 'sum(skerry_compaction_merge_waiting_blocks)'], [saved, 'sum(skerry_compaction_merge_saved_blocks)']]
+    - title: Storage saved by merging
+      about: By how much merged objects were smaller than their sources, including those that have expired since.
+      unit: bytes
+      show: [[saved, 'sum(skerry_compaction_merge_saved_bytes)']]
+  - panels:
     - title: Finished jobs
       about: A job counts as failed if its lease expired or its result was rejected.
       unit: ops
