@@ -1,8 +1,6 @@
 package flamegraphs
 
 import (
-	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -12,134 +10,68 @@ import (
 	"sync"
 	"time"
 
-	"github.com/google/pprof/profile"
 	"github.com/oklog/ulid/v2"
+	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
 const (
-	day = 24 * time.Hour
-	// blockSpan is the time that a busy shard's block of level 3 covers.
-	blockSpan = 1000 * time.Second
-	// sampleNanos is the CPU time that one sample stands for.
-	sampleNanos = 10_000_000
+	partition = 6 * time.Hour
+	// Each instance sends a profile of each of its types at this interval.
+	pushInterval = 15 * time.Second
+	// blockSpan is the time that the 2,000 segments of a block of level 3 cover. The ordinary shard gets 4.7 profiles a
+	// second, so it has a segment in nine of ten intervals of 0.5 s.
+	blockSpan = 1080 * time.Second
 )
 
-// end is the end of all histories. It is fixed, so that the blocks in -cache stay valid.
-var end = time.Date(2025, 1, 8, 0, 0, 0, 0, time.UTC)
-
-// scenario is the history of one tenant.
+// scenario is what one tenant sends to one shard.
 type scenario struct {
 	name     string
-	length   time.Duration
 	services []service
 }
 
 type service struct {
-	pods  int
-	every time.Duration
-	// samples is the number of stacks that are drawn for one profile.
-	samples int
-	// deploys, if not 0, is the time after which all line numbers and a tenth of the function names change.
-	deploys time.Duration
+	name string
+	// types is the number of profile types, from the start of profileTypes.
+	instances, types int
 }
 
 var (
-	quiet     = service{pods: 1, every: time.Minute, samples: 60}
-	busy      = service{pods: 4, every: 15 * time.Second, samples: 600}
+	tiny      = service{"tiny", 1, 1}
 	scenarios = []scenario{
-		{"small", day, []service{{pods: 1, every: 15 * time.Second, samples: 60}}},
-		{"quiet", 7 * day, []service{quiet}},
-		{"deployed", day, []service{{pods: 1, every: 30 * time.Second, samples: 60, deploys: 2 * time.Hour}}},
-		{"medium", 6 * time.Hour, []service{{pods: 1, every: 15 * time.Second, samples: 400}}},
-		{"mixed", 3 * time.Hour, append([]service{busy}, slices.Repeat([]service{quiet}, 8)...)},
+		{"ordinary", []service{tiny, {"go-1", 1, 5}, {"go-3", 3, 5}, {"go-10", 10, 5}}},
+		{"tiny", []service{tiny}}, // Other tenants keep its shard busy.
 	}
 )
 
-// loadSamples returns the samples of CPU profiles, each as often as it was seen.
-func loadSamples(pattern string) (samples []*profile.Sample, err error) {
-	names, _ := filepath.Glob(pattern)
-	for _, name := range names {
-		content, err := os.ReadFile(name)
-		if err != nil {
-			return nil, err
-		}
-		p, err := profile.ParseData(content)
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", name, err)
-		}
-		for _, s := range p.Sample {
-			samples = append(samples, slices.Repeat([]*profile.Sample{s}, int(max(1, s.Value[len(s.Value)-1]/sampleNanos)))...)
-		}
-	}
-	if len(samples) == 0 {
-		return nil, fmt.Errorf("-profiles=%s matches no CPU profile with samples", pattern)
-	}
-	return samples, nil
+func field(number protowire.Number, parts ...[]byte) []byte {
+	return protowire.AppendBytes(protowire.AppendTag(nil, number, protowire.BytesType), slices.Concat(parts...))
 }
 
-// draw makes a profile of randomly chosen real stacks.
-func (s service) draw(samples []*profile.Sample, random *rand.Rand, at time.Time) []byte {
-	cpu := &profile.ValueType{Type: "cpu", Unit: "nanoseconds"}
-	p := &profile.Profile{
-		SampleType: []*profile.ValueType{cpu}, PeriodType: cpu, Period: sampleNanos, TimeNanos: at.UnixNano(),
-		Mapping: []*profile.Mapping{{ID: 1, HasFunctions: true}},
-	}
-	var version int64
-	if s.deploys > 0 {
-		version = int64(end.Sub(at) / s.deploys)
-	}
-	locations, functions := map[*profile.Location]*profile.Location{}, map[string]*profile.Function{}
-	function := func(of *profile.Function) *profile.Function {
-		if functions[of.Name] == nil {
-			f := &profile.Function{ID: uint64(len(functions) + 1), Name: of.Name, Filename: of.Filename}
-			if version > 0 && len(of.Name)%10 == 0 {
-				f.Name += fmt.Sprint(".v", version)
-			}
-			functions[of.Name] = f
-			p.Function = append(p.Function, f)
-		}
-		return functions[of.Name]
-	}
-	for range s.samples {
-		sample := &profile.Sample{Value: []int64{sampleNanos}}
-		for _, of := range samples[random.IntN(len(samples))].Location {
-			if locations[of] == nil {
-				l := &profile.Location{ID: uint64(len(locations) + 1), Mapping: p.Mapping[0]}
-				for _, line := range of.Line {
-					l.Line = append(l.Line, profile.Line{Function: function(line.Function), Line: line.Line + version})
-				}
-				locations[of] = l
-				p.Location = append(p.Location, l)
-			}
-			sample.Location = append(sample.Location, locations[of])
-		}
-		p.Sample = append(p.Sample, sample)
-	}
-	var encoded bytes.Buffer
-	_ = p.WriteUncompressed(&encoded) // a buffer takes every write
-	return encoded.Bytes()
+func label(name, value string) []byte {
+	return field(1, field(1, []byte(name)), field(2, []byte(value)))
 }
 
-// push sends what the services produce in a span of time.
+// push sends what the services produce in a span of time, in one push.v1.PushRequest for each instance.
 func (r *rig) push(tenant string, services []service, from time.Time, span time.Duration) error {
 	random := rand.New(rand.NewPCG(uint64(from.UnixNano()), 0))
-	for i, s := range services {
-		for pod := range s.pods {
-			var profiles []map[string][]byte
-			for at := from; at.Before(from.Add(span)); at = at.Add(s.every) {
-				profiles = append(profiles, map[string][]byte{"rawProfile": s.draw(r.samples, random, at)})
-			}
-			for few := range slices.Chunk(profiles, 17) { // this bounds the memory of the distributor
-				encoded, _ := json.Marshal(few)
-				_, err := r.writer.call(tenant, "push.v1.PusherService/Push", fmt.Appendf(nil, `{"series":[{"labels":[
-					{"name":"__name__","value":"process_cpu"},{"name":"service_name","value":"service-%d"},
-					{"name":"pod","value":"pod-%d"}],"samples":%s}]}`, i, pod, encoded))
-				if err != nil {
-					return err
+	for _, s := range services {
+		for instance := range s.instances {
+			var request []byte
+			for _, recorded := range r.recordings[:s.types] {
+				series := [][]byte{
+					label("__name__", recorded.name), label("__delta__", "false"), label("service_name", s.name),
+					label("pod", fmt.Sprint(s.name, "-", instance)),
 				}
+				for at := from; at.Before(from.Add(span)); at = at.Add(pushInterval) {
+					series = append(series, field(2, field(1, recorded.draw(random, at))))
+				}
+				request = append(request, field(1, series...)...)
+			}
+			if _, err := r.writer.call(tenant, "push.v1.PusherService/Push", "proto", request); err != nil {
+				return err
 			}
 		}
 	}
@@ -147,28 +79,18 @@ func (r *rig) push(tenant string, services []service, from time.Time, span time.
 }
 
 // history returns the files with a scenario's blocks, oldest first. Pyroscope makes those that are not in the cache.
-// Each block's profiles are sent as a tenant of their own, so that one job makes several blocks.
 func (r *rig) history(s scenario) (files []string) {
 	var missing []time.Time
-	tenant := func(at time.Time) string { return fmt.Sprint(s.name, "-", at.Unix()) }
-	for at := end.Add(-s.length); at.Before(end); at = at.Add(blockSpan) {
-		files = append(files, filepath.Join(r.cache, tenant(at)))
+	name := func(at time.Time) string { return fmt.Sprint(s.name, "-", at.Unix()) }
+	for at := r.start; at.Before(r.end); at = at.Add(blockSpan) {
+		files = append(files, filepath.Join(r.cache, name(at)))
 		if _, err := os.Stat(files[len(files)-1]); err != nil {
 			missing = append(missing, at)
 		}
 	}
-	fmt.Printf("%s: making %d of %d blocks\n", s.name, len(missing), len(files))
-	for batch := range slices.Chunk(missing, 8) {
-		var pushes sync.WaitGroup
-		errs := make([]error, len(batch))
-		for i, at := range batch {
-			pushes.Go(func() { errs[i] = r.push(tenant(at), s.services, at, blockSpan) })
-		}
-		pushes.Wait()
-		check(r.b, errors.Join(errs...))
-		var segments []*metastorev1.BlockMeta
-		r.front.locked(func() { segments, r.front.segments = r.front.segments, nil })
-		for _, block := range r.front.compact(r.b, segments) {
+	for done := 0; done < len(missing); done += 4 {
+		fmt.Printf("%s: %s: %d of %d blocks are made\n", time.Now().Format(time.TimeOnly), s.name, done, len(missing))
+		for _, block := range r.makeBlocks(s, missing[done:min(done+4, len(missing))], name) {
 			content, err := r.bucket.Get(r.b.Context(), objectOf(block), int64(block.Size))
 			check(r.b, err)
 			check(r.b, os.WriteFile(filepath.Join(r.cache, block.TenantName()), content, 0o644))
@@ -177,11 +99,35 @@ func (r *rig) history(s scenario) (files []string) {
 	return files
 }
 
+// makeBlocks has Pyroscope write and compact blocks that start at the given times. Each block's profiles are sent as a
+// tenant of their own. They pass all three levels of compaction, but jobs have fewer sources than in life.
+func (r *rig) makeBlocks(s scenario, starts []time.Time, tenant func(time.Time) string) (blocks []*metastorev1.BlockMeta) {
+	const parts = 4
+	for part := range time.Duration(parts) {
+		var pushes sync.WaitGroup
+		errs := make([]error, len(starts))
+		for i, at := range starts {
+			pushes.Go(func() { errs[i] = r.push(tenant(at), s.services, at.Add(part*blockSpan/parts), blockSpan/parts) })
+		}
+		pushes.Wait()
+		check(r.b, errors.Join(errs...))
+		var segments []*metastorev1.BlockMeta
+		r.front.locked(func() { segments, r.front.segments = r.front.segments, nil })
+		blocks = append(blocks, r.front.compact(r.b, segments)...)
+	}
+	for range 2 {
+		blocks = slices.DeleteFunc(blocks, func(b *metastorev1.BlockMeta) bool { return b.TenantName() == firstTenant })
+		slices.SortFunc(blocks, func(a, b *metastorev1.BlockMeta) int { return int(a.MinTime - b.MinTime) })
+		blocks = r.front.compact(r.b, slices.Collect(slices.Chunk(blocks, 2))...)
+	}
+	return blocks
+}
+
 func objectOf(block *metastorev1.BlockMeta) string {
 	return blockobject.Of(block.TenantName(), block.Shard, block.CompactionLevel, ulid.MustParse(block.Id)).Name()
 }
 
-// upload stores blocks as if they had reached level 3 at the time of their data. Only their footers change.
+// upload stores blocks as if they had been made for a tenant, at the time of their data. Only their footers change.
 func (r *rig) upload(tenant string, files []string) (blocks []*metastorev1.BlockMeta) {
 	for _, file := range files {
 		content, err := os.ReadFile(file)
@@ -189,7 +135,6 @@ func (r *rig) upload(tenant string, files []string) (blocks []*metastorev1.Block
 		block, err := blockobject.Decode(content)
 		check(r.b, err)
 		block.Id = ulid.MustNewDefault(time.UnixMilli(block.MinTime)).String()
-		block.CompactionLevel = 3
 		block.StringTable[block.Tenant] = tenant
 		footer, err := blockobject.Encode(block)
 		check(r.b, err)

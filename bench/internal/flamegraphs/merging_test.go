@@ -8,16 +8,13 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os/exec"
-	"regexp"
 	"runtime/debug"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
-	"github.com/google/pprof/profile"
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
@@ -34,18 +31,23 @@ import (
 var (
 	skerry   = flag.String("skerry", "skerry", "path of Skerry's binary")
 	binary   = flag.String("pyroscope", "", "absolute path of Pyroscope's binary")
-	profiles = flag.String("profiles", "", "pattern of the CPU profiles whose stacks are sent")
+	profiles = flag.String("profiles", "", "folder with the recorded profiles whose stacks are sent")
 	cache    = flag.String("cache", "", "existing folder that keeps the blocks for later runs with the same profiles")
-	only     = flag.String("scenarios", "", "regular expression that selects scenarios")
-	repeats  = flag.Int("repeats", 35, "repeats of each query of less than a day")
-	factors  = flag.String("factors", "3,6,11,22", "blocks in each job of BenchmarkBounds")
+	length   = flag.Duration("history", 24*time.Hour, "length of the history until now; it starts with a partition")
+	bounds   = flag.String("bounds", "32MiB", "values of merge-dataset-bytes to compare, the largest first")
+	latency  = flag.Duration("latency", 30*time.Millisecond, "delay of each request of a query to the bucket")
+	repeats  = flag.Int("repeats", 9, "repeats of each query of up to an hour; longer ones get a third")
 )
+
+// firstTenant sends the profile that shows that Pyroscope is ready.
+const firstTenant = "first"
 
 // rig holds the processes of a benchmark.
 type rig struct {
-	b                      *testing.B
-	samples                []*profile.Sample
-	scenarios              []scenario
+	b          *testing.B
+	recordings []*recording
+	// The history lasts from start to end. The partitions before the time old are due for large merges.
+	start, old, end        time.Time
 	cache                  string
 	bucket                 objects.Bucket
 	storage                []string
@@ -58,19 +60,22 @@ func newRig(b *testing.B) *rig {
 		b.Skip("give -pyroscope and -profiles")
 	}
 	debug.SetGCPercent(400) // drawing profiles makes much garbage
-	samples, err := loadSamples(*profiles)
-	check(b, err)
 	s3 := objectstest.StartS3(b).Bucket(b)
 	bucket, err := objects.OpenS3(s3, prometheus.NewRegistry())
 	check(b, err)
-	r := &rig{b: b, samples: samples, bucket: bucket, cache: cmp.Or(*cache, b.TempDir()), storage: []string{
+	r := &rig{b: b, bucket: bucket, cache: cmp.Or(*cache, b.TempDir()), storage: []string{
 		"-storage.backend=s3", "-storage.s3.insecure", "-storage.s3.bucket-lookup-type=path-style",
 		"-storage.s3.endpoint=" + s3.Endpoint, "-storage.s3.bucket-name=" + s3.Bucket, "-storage.s3.region=" + s3.Region,
 		"-storage.s3.access-key-id=" + s3.AccessKeyID, "-storage.s3.secret-access-key=" + s3.SecretAccessKey,
 	}}
-	selected, err := regexp.Compile(*only)
-	check(b, err)
-	r.scenarios = slices.DeleteFunc(slices.Clone(scenarios), func(s scenario) bool { return !selected.MatchString(s.name) })
+	for _, t := range profileTypes {
+		recorded, err := loadRecording(*profiles, t)
+		check(b, err)
+		r.recordings = append(r.recordings, recorded)
+	}
+	r.end = time.Now().Truncate(blockSpan)
+	r.start = r.end.Add(-*length).Truncate(partition)
+	r.old = r.end.Add(-4 * time.Hour).Truncate(partition)
 	args := append([]string{"-retention-period=0"}, r.storage...)
 	cluster, err := local.New(local.Options{Executable: *skerry, Dir: b.TempDir(), Nodes: 1, Args: args})
 	check(b, err)
@@ -81,10 +86,10 @@ func newRig(b *testing.B) *rig {
 	b.Cleanup(func() { _ = conn.Close() })
 	r.front = startFront(b, conn)
 	r.command("settings", "set", "merging=off")
-	r.reader = r.startPyroscope("query-frontend,query-backend")
+	r.reader = r.startPyroscope("query-frontend,query-backend", "-storage.s3.endpoint="+delayed(b, s3.Endpoint, *latency))
 	r.writer = r.startPyroscope("distributor,segment-writer")
 	r.worker = r.startPyroscope("compaction-worker", "-compaction-worker.job-poll-interval=30ms")
-	await(b, "Pyroscope", func() bool { return r.push("first", []service{quiet}, end, time.Second) == nil })
+	await(b, "Pyroscope", func() bool { return r.push(firstTenant, []service{tiny}, r.end, time.Second) == nil })
 	return r
 }
 
@@ -103,22 +108,34 @@ func (r *rig) add(blocks []*metastorev1.BlockMeta) {
 	}
 }
 
-// report prints what the tenants store, and compares their queries.
-func (r *rig) report(s scenario, tenants ...string) {
-	for _, tenant := range tenants {
-		query := &metastorev1.QueryMetadataRequest{TenantId: []string{tenant}, StartTime: 1, EndTime: end.UnixMilli(), Query: "{}"}
-		response, err := r.front.QueryMetadata(r.b.Context(), query)
-		check(r.b, err)
-		var bytes, largest uint64
-		for _, block := range response.Blocks {
-			bytes += block.Size
-			for _, dataset := range block.Datasets {
-				largest = max(largest, dataset.Size)
+func (r *rig) blocksOf(tenant string) []*metastorev1.BlockMeta {
+	query := &metastorev1.QueryMetadataRequest{TenantId: []string{tenant}, StartTime: 1, EndTime: r.end.UnixMilli(), Query: "{}"}
+	response, err := r.front.QueryMetadata(r.b.Context(), query)
+	check(r.b, err)
+	return response.Blocks
+}
+
+// describe prints what a tenant stores.
+func (r *rig) describe(tenant string) {
+	var bytes uint64
+	levels, largest, merged := map[uint32]int{}, map[string]uint64{}, map[string]bool{}
+	for _, block := range r.blocksOf(tenant) {
+		bytes += block.Size
+		levels[block.CompactionLevel]++
+		for _, dataset := range block.Datasets {
+			if name := block.StringAt(dataset.Name); name != "" {
+				largest[name] = max(largest[name], dataset.Size>>10)
+				merged[name] = merged[name] || block.CompactionLevel > 3
 			}
 		}
-		fmt.Printf("%s: %d blocks, %d KiB, largest dataset %d KiB\n", tenant, len(response.Blocks), bytes>>10, largest>>10)
 	}
-	r.compare(s, tenants)
+	fmt.Printf("%s: blocks by level %v, %d KiB; largest datasets in KiB %v; merged %v\n", tenant, levels, bytes>>10, largest, merged)
+}
+
+// restartWorker starts a worker with two slots, whose polls are five times as frequent as by default.
+func (r *rig) restartWorker() {
+	r.worker.stop()
+	r.worker = r.startPyroscope("compaction-worker", "-compaction-worker.job-poll-interval=1s", "-compaction-worker.job-concurrency=2")
 }
 
 func (r *rig) reportWorker(what string) {
@@ -127,55 +144,71 @@ func (r *rig) reportWorker(what string) {
 	fmt.Printf("%s: the worker has used %.1f s of CPU, and at most %.0f MiB\n", what, used.CPU, used.Peak/(1<<20))
 }
 
-// BenchmarkBounds merges fixed numbers of blocks, whatever their size. It shows where the planner's bounds belong.
-func BenchmarkBounds(b *testing.B) {
-	r := newRig(b)
-	for _, s := range r.scenarios {
-		s.length = min(s.length, 6*time.Hour)
-		files, tenants := r.history(s), []string{s.name}
-		r.add(r.upload(s.name, files))
-		for factor := range strings.SplitSeq(*factors, ",") {
-			n, err := strconv.Atoi(factor)
-			check(b, err)
-			tenant := s.name + "-by-" + factor
-			r.add(r.front.compact(b, slices.Collect(slices.Chunk(r.upload(tenant, files), n))...))
-			tenants = append(tenants, tenant)
+// runLargestJob has a new worker merge as many blocks as any job may have, whatever their datasets.
+func (r *rig) runLargestJob(files []string) {
+	var sources []*metastorev1.BlockMeta
+	var bytes uint64
+	for _, block := range r.upload("largest", files[:min(32, len(files))]) {
+		if bytes+block.Size <= 128<<20 {
+			bytes += block.Size
+			sources = append(sources, block)
 		}
-		r.report(s, tenants...)
 	}
+	r.restartWorker()
+	r.front.compact(r.b, sources)
+	r.reportWorker(fmt.Sprintf("a job of %d blocks with %d MiB", len(sources), bytes>>20))
 }
 
-// BenchmarkMerging has Skerry merge one copy of each history while segments arrive, and compares it with another copy.
+// merge turns merging on until no block waits, while segments arrive.
+func (r *rig) merge(bound string) {
+	r.restartWorker()
+	r.command("settings", "set", "merging=on", "merge-dataset-bytes="+bound)
+	seen := false
+	waits := r.waitsUntil(func(int) bool {
+		status, err := adminv1.NewAdminServiceClient(r.front.skerry).CompactionStatus(r.b.Context(), &adminv1.CompactionStatusRequest{Limit: 1})
+		check(r.b, err)
+		seen = seen || status.Merging.BlocksWaiting > 0
+		return seen && status.Merging.Counted && status.Merging.BlocksWaiting == 0
+	})
+	r.command("settings", "set", "merging=off")
+	r.reportWorker("merging up to " + bound)
+	fmt.Printf("meanwhile segments wait %.2f s (%d jobs)\n", median(waits), len(waits))
+}
+
+// BenchmarkMerging has Skerry merge one copy of each history for each bound, and compares them with an unmerged copy.
 func BenchmarkMerging(b *testing.B) {
 	r := newRig(b)
-	var unmerged []*metastorev1.BlockMeta
-	for _, s := range r.scenarios {
-		files := r.history(s)
-		r.add(r.upload(s.name+"-merged", files))
-		unmerged = append(unmerged, r.upload(s.name, files)...)
+	fmt.Printf("the history lasts %s, of which %s are old\n", r.end.Sub(r.start), r.old.Sub(r.start))
+	var histories [][]string
+	for _, s := range scenarios {
+		histories = append(histories, r.history(s))
+	}
+	r.runLargestJob(histories[0])
+	r.front.locked(func() { r.front.passes = true })
+	waits := r.waitsUntil(func(jobs int) bool { return jobs >= 10 })
+	fmt.Printf("without merging segments wait %.2f s (%d jobs)\n", median(waits), len(waits))
+	var copies []string
+	for bound := range strings.SplitSeq(*bounds, ",") {
+		copies = append(copies, "-"+bound)
+		for i, s := range scenarios {
+			r.add(r.upload(s.name+"-"+bound, histories[i]))
+		}
+		r.merge(bound)
 	}
 	r.worker.stop()
-	r.front.locked(func() { r.front.passes = true })
-	// Segments and polls are both about five times as frequent as by default.
-	r.worker = r.startPyroscope("compaction-worker", "-compaction-worker.job-poll-interval=1s", "-compaction-worker.job-concurrency=2")
-	r.waitsUntil(func(jobs int) bool { return jobs >= 3 }) // the worker starts
-	before := r.waitsUntil(func(jobs int) bool { return jobs >= 30 })
-	r.reportWorker("merging off")
-	r.command("settings", "set", "merging=on")
-	during := r.waitsUntil(func(int) bool {
-		status, err := adminv1.NewAdminServiceClient(r.front.skerry).CompactionStatus(b.Context(), &adminv1.CompactionStatusRequest{Limit: 1})
-		check(b, err)
-		return status.Merging.Counted && status.Merging.BlocksWaiting == 0
-	})
-	r.reportWorker("merging on")
-	fmt.Printf("segments wait %.2f s with merging off (%d jobs), and %.2f s during the backlog (%d jobs)\n",
-		median(before), len(before), median(during), len(during))
-	fmt.Println(regexp.MustCompile(`merging .*`).FindString(r.command("compaction", "status")))
-	r.command("settings", "set", "merging=off")
-	r.worker.stop()
-	r.add(unmerged)
-	for _, s := range r.scenarios {
-		r.report(s, s.name, s.name+"-merged")
+	for i, s := range scenarios {
+		r.add(r.upload(s.name, histories[i]))
+	}
+	fmt.Print(r.command("estimate"))
+	for _, s := range scenarios {
+		tenants := []string{s.name}
+		for _, suffix := range copies {
+			tenants = append(tenants, s.name+suffix)
+		}
+		for _, tenant := range tenants {
+			r.describe(tenant)
+		}
+		r.compare(s, tenants)
 	}
 }
 
@@ -188,7 +221,7 @@ func (r *rig) waitsUntil(done func(jobs int) bool) (waits []float64) {
 	defer cancel()
 	sender.Go(func() {
 		for retry.Pause(ctx, rand.N(70*time.Millisecond)) { // random, so that jobs fall due at any time between two polls
-			if err := r.push("live", []service{quiet}, time.Now(), time.Second); err != nil {
+			if err := r.push("live", []service{tiny}, time.Now(), time.Second); err != nil {
 				r.b.Error(err)
 				return
 			}

@@ -5,11 +5,16 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"log"
 	"net"
 	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -69,7 +74,7 @@ func (r *rig) startPyroscope(targets string, args ...string) pyroscope {
 	} {
 		args = append(args, "-"+name+"="+loopback)
 	}
-	p := pyroscope{exec.Command(*binary, append(args, r.storage...)...), net.JoinHostPort(loopback, web)}
+	p := pyroscope{exec.Command(*binary, slices.Concat(r.storage, args)...), net.JoinHostPort(loopback, web)}
 	log, err := os.Create(filepath.Join(dir, "log"))
 	check(r.b, err)
 	defer log.Close()
@@ -90,13 +95,13 @@ func (p pyroscope) stop() {
 	_ = p.Wait()
 }
 
-// call sends a request in the JSON form of the Connect protocol.
-func (p pyroscope) call(tenant, method string, body []byte) ([]byte, error) {
+// call sends a request of the Connect protocol, encoded as "json" or "proto".
+func (p pyroscope) call(tenant, method, encoding string, body []byte) ([]byte, error) {
 	request, err := http.NewRequest(http.MethodPost, "http://"+p.address+"/"+method, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
-	request.Header = http.Header{"Content-Type": {"application/json"}, "X-Scope-Orgid": {tenant}}
+	request.Header = http.Header{"Content-Type": {"application/" + encoding}, "X-Scope-Orgid": {tenant}}
 	response, err := (&http.Client{Timeout: 3 * time.Minute}).Do(request)
 	if err != nil {
 		return nil, err
@@ -107,6 +112,19 @@ func (p pyroscope) call(tenant, method string, body []byte) ([]byte, error) {
 		return nil, fmt.Errorf("%s: %s: %s", method, response.Status, body)
 	}
 	return body, err
+}
+
+// delayed returns the address of a proxy that passes each request to an HTTP server after a delay.
+func delayed(b *testing.B, address string, delay time.Duration) string {
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: address})
+	proxy.Transport = &http.Transport{MaxIdleConnsPerHost: 1000}
+	proxy.ErrorLog = log.New(io.Discard, "", 0) // Pyroscope abandons reads that it no longer needs.
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
+		time.Sleep(delay)
+		proxy.ServeHTTP(w, request)
+	}))
+	b.Cleanup(server.Close)
+	return server.Listener.Addr().String()
 }
 
 // front is the metastore that Pyroscope sees. While the blocks are prepared, it hands out the benchmark's own jobs.
