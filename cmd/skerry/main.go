@@ -28,6 +28,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/commands/configcheck"
 	"github.com/skerrydb/skerry/cmd/internal/commands/demo"
 	"github.com/skerrydb/skerry/cmd/internal/commands/doctor"
+	"github.com/skerrydb/skerry/cmd/internal/commands/estimate"
 	"github.com/skerrydb/skerry/cmd/internal/commands/founding"
 	"github.com/skerrydb/skerry/cmd/internal/commands/inspect"
 	"github.com/skerrydb/skerry/cmd/internal/commands/kubernetes"
@@ -93,7 +94,8 @@ func run(ctx context.Context, std cli.Streams, args []string) int {
 func commands() []cli.Command {
 	return slices.Concat(demo.Commands(cluster.Commands()), serverCommands(), []cli.Command{founding.Command(), configcheck.Command()},
 		blocks.Commands(), cluster.Commands(), []cli.Command{doctor.Command()},
-		compaction.Commands(), retention.Commands(), mirrors.Commands(), bucket.Commands(), backups.Commands(),
+		compaction.Commands(), retention.Commands(), []cli.Command{estimate.Command()}, mirrors.Commands(),
+		bucket.Commands(), backups.Commands(),
 		kubernetes.Commands(append(cluster.Commands(), founding.Command(), doctor.Command())),
 		[]cli.Command{completion.Command(), versionCommand()}, bench.Commands(), inspect.Commands())
 }

@@ -27,7 +27,7 @@ var Sections = []section{
 	}},
 	{"Use the index", []string{"block", "query", "labels", "usage", "tenants", "tenants" + More}},
 	{"Manage background work", []string{"compaction", "transfers", "tombstones list", "retention", "dlq", "placement show"}},
-	{"Migrate, back up and restore", []string{"mirror", "mirror finish", "import", "backup", "backup" + More, "restore", "restore finish", "recover",
+	{"Migrate, back up and restore", []string{"estimate", "mirror", "mirror finish", "import", "backup", "backup" + More, "restore", "restore finish", "recover",
 		"rebuild", "check"}},
 	{"Measure and examine", []string{"bench", "inspect"}},
 	{"This program", []string{"completion", "version"}},

@@ -1,0 +1,109 @@
+package estimate
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+)
+
+const (
+	// Pyroscope's metastore was measured to cope with this many blocks and segments a second; see bench/RESULTS.md.
+	copesBlocks, copesSegments = 250_000, 100
+	// measuredBlocks is the size of the largest index that Skerry was measured with.
+	measuredBlocks = 10_000_000
+	// Merging is worth naming if it removes this share of the blocks.
+	mergingShare = 0.25
+)
+
+// estimate is the command's result, and its JSON output.
+type estimate struct {
+	Tenants           []tenantTotals `json:"tenants"`
+	Total             totals         `json:"total"`
+	SegmentsPerSecond float64        `json:"segments_per_second"`
+	Sizing            sizing         `json:"sizing"`
+	GainsLittle       bool           `json:"gains_little"`
+	Verdict           string         `json:"verdict"`
+	Errors            []string       `json:"errors"`
+}
+
+type tenantTotals struct {
+	Tenant string `json:"tenant"`
+	totals
+}
+
+// totals counts compacted blocks. Segments are left out, because they are shared by tenants, and gone within a minute.
+type totals struct {
+	Blocks             uint64 `json:"blocks"`
+	Bytes              uint64 `json:"bytes"`
+	BlocksAfterMerging uint64 `json:"blocks_after_merging"`
+	// weekBlocks counts the blocks of the last week, and shards the pairs of a tenant and a shard with data of the last day.
+	weekBlocks, shards uint64
+}
+
+// sizing is what each node needs.
+type sizing struct {
+	Nodes           uint64 `json:"nodes"`
+	Cores           uint64 `json:"cores"`
+	MemoryGB        uint64 `json:"memory_gb"`
+	MemoryForWeekGB uint64 `json:"memory_for_week_gb"`
+	DiskGB          uint64 `json:"disk_gb"`
+}
+
+// conclude computes the totals, the sizing and the verdict.
+func (e *estimate) conclude() {
+	slices.SortFunc(e.Tenants, func(a, b tenantTotals) int {
+		return cmp.Or(cmp.Compare(b.Blocks, a.Blocks), cmp.Compare(a.Tenant, b.Tenant))
+	})
+	for _, t := range e.Tenants {
+		e.Total.Blocks += t.Blocks
+		e.Total.Bytes += t.Bytes
+		e.Total.BlocksAfterMerging += t.BlocksAfterMerging
+		e.Total.weekBlocks += t.weekBlocks
+		e.Total.shards += t.shards
+	}
+	e.Sizing = size(e.Total, e.SegmentsPerSecond)
+	e.GainsLittle, e.Verdict = judge(e.Total, e.SegmentsPerSecond)
+	if len(e.Errors) > 0 {
+		e.GainsLittle, e.Verdict = false, "There is no verdict, because a part of the index could not be read."
+	}
+}
+
+// size applies the formulas of docs/sizing.md, with the blocks that exist, and without queries.
+func size(t totals, segmentsPerSecond float64) sizing {
+	const nodes, baseGB, kB = 3, 2, 1e-6
+	up := func(x float64) uint64 { return uint64(math.Ceil(x)) }
+	cores := 2 * (0.8 + 0.001*segmentsPerSecond + 0.00004*float64(t.shards))
+	// By default the store's cache gets an eighth of the memory, and the index's cache a sixteenth.
+	week := max(8*1.3*kB*float64(t.weekBlocks), 16*70*kB*float64(t.shards))
+	return sizing{
+		Nodes: nodes, Cores: up(cores / nodes), MemoryGB: baseGB, MemoryForWeekGB: up(max(baseGB, week)),
+		DiskGB: up(baseGB + kB*float64(t.Blocks)),
+	}
+}
+
+func judge(t totals, segmentsPerSecond float64) (little bool, verdict string) {
+	if t.Blocks == 0 {
+		return true, "The metastore has no compacted blocks yet, so Skerry would gain little."
+	}
+	removed := 1 - float64(t.BlocksAfterMerging)/float64(t.Blocks)
+	merging := fmt.Sprintf("Merging would remove %.0f %% of the blocks.", 100*removed)
+	if removed >= mergingShare {
+		merging += " Long queries of older data then take less CPU time, and short ones more."
+	}
+	var lines []string
+	switch large := t.Blocks > copesBlocks || segmentsPerSecond > copesSegments; {
+	case large:
+		lines = []string{"This is a large index or load, where Skerry's quicker queries and restarts count.", merging}
+	case removed >= mergingShare:
+		lines = []string{"Pyroscope's metastore copes with an index and a load of this size, so the gain would be merging.", merging}
+	default:
+		little = true
+		lines = []string{"Skerry would gain little: Pyroscope's metastore copes with an index and a load of this size.", merging}
+	}
+	if t.Blocks > measuredBlocks {
+		lines = append(lines, "Skerry was never measured with this many blocks, so the sizing is uncertain.")
+	}
+	return little, strings.Join(lines, "\n")
+}

@@ -1,0 +1,178 @@
+package estimate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/oklog/ulid/v2"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+
+	"github.com/skerrydb/skerry/cmd/internal/base/output"
+	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/internal/retry"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+)
+
+const (
+	// A tenant is read in windows of time. Their length is adjusted, so that a response has about windowBlocks blocks.
+	firstWindow, shortestWindow = time.Hour, time.Second
+	windowBlocks                = 2000
+	// responseBytesMax bounds the command's memory. A larger response is asked for again in halves.
+	responseBytesMax = 32 << 20
+	// errorsMax is the number of tenants that may fail before the command gives up.
+	errorsMax = 10
+	// The segments are listed in rateRounds rounds, ratePause apart. Each query names up to rateTenants tenants.
+	rateRounds, ratePause, rateTenants = 3, time.Second, 50
+)
+
+// reader reads a metastore's index.
+type reader struct {
+	client   *client.Client
+	tenants  metastorev1.TenantServiceClient
+	queries  metastorev1.MetadataQueryServiceClient
+	now      time.Time
+	progress func(string)
+}
+
+// paced makes a call, and then pauses for as long as it took. So the command takes at most half of a server's core.
+func paced[Request, Response any](ctx context.Context, r *reader,
+	method func(context.Context, *Request, ...grpc.CallOption) (*Response, error), request *Request,
+) (response *Response, err error) {
+	for attempt := range 3 {
+		began := time.Now()
+		response, err = client.Call(ctx, r.client, method, request, grpc.MaxCallRecvMsgSize(responseBytesMax))
+		if codeOf(err) != codes.Unavailable {
+			retry.Pause(ctx, time.Since(began))
+			break
+		}
+		retry.Pause(ctx, time.Duration(attempt)*time.Second) // The metastore may be electing a leader.
+	}
+	return response, err
+}
+
+func codeOf(err error) codes.Code {
+	if failed, is := errors.AsType[*client.Error](err); is {
+		return failed.Status.Code()
+	}
+	return codes.OK
+}
+
+// tooLarge reports whether a query may succeed with a shorter window. Pyroscope reports its timeout as an internal error.
+func tooLarge(err error) bool {
+	return slices.Contains([]codes.Code{codes.ResourceExhausted, codes.DeadlineExceeded, codes.Internal}, codeOf(err))
+}
+
+func (r *reader) read(ctx context.Context) (*estimate, error) {
+	listed, err := paced(ctx, r, r.tenants.GetTenants, &metastorev1.GetTenantsRequest{})
+	if err != nil {
+		return nil, explain(err)
+	}
+	names := slices.DeleteFunc(listed.GetTenantIds(), func(name string) bool { return name == "" })
+	result := &estimate{Tenants: []tenantTotals{}, Errors: []string{}}
+	var blocks uint64
+	for i, name := range names {
+		found, err := r.readTenant(ctx, name, func(sofar uint64) {
+			r.progress(fmt.Sprintf("tenant %d of %d, %s so far", i+1, len(names), output.Plural(blocks+sofar, "block")))
+		})
+		switch {
+		case err == nil:
+			blocks += found.Blocks
+			result.Tenants = append(result.Tenants, tenantTotals{name, found})
+		case ctx.Err() != nil || len(result.Errors) == errorsMax:
+			return nil, explain(err)
+		default:
+			result.Errors = append(result.Errors, fmt.Sprintf("tenant %q: %v", name, explain(err)))
+		}
+	}
+	r.progress("counting segments")
+	if result.SegmentsPerSecond, err = r.segmentRate(ctx, names); ctx.Err() != nil {
+		return nil, client.ErrInterrupted
+	} else if err != nil {
+		result.Errors = append(result.Errors, fmt.Sprintf("the rate of segments: %v", explain(err)))
+	}
+	return result, nil
+}
+
+func (r *reader) query(ctx context.Context, tenants []string, from, to int64) ([]*metastorev1.BlockMeta, error) {
+	request := &metastorev1.QueryMetadataRequest{TenantId: tenants, StartTime: from, EndTime: to, Query: "{}"}
+	response, err := paced(ctx, r, r.queries.QueryMetadata, request)
+	return response.GetBlocks(), err
+}
+
+// readTenant reads from the present into the past. So windows grow long only in the gap before a block with a wrong date.
+func (r *reader) readTenant(ctx context.Context, tenant string, progress func(blocks uint64)) (totals, error) {
+	response, err := paced(ctx, r, r.tenants.GetTenant, &metastorev1.GetTenantRequest{TenantId: tenant})
+	stats := response.GetStats()
+	if err != nil || !stats.GetDataIngested() {
+		return totals{}, err
+	}
+	count := newCounter(tenant, r.now)
+	oldest, length := max(0, stats.GetOldestProfileTime()), firstWindow.Milliseconds()
+	for to := stats.GetNewestProfileTime(); to >= oldest; {
+		from := max(oldest, min(to, r.now.UnixMilli())-length)
+		blocks, err := r.query(ctx, []string{tenant}, from, to)
+		if tooLarge(err) && length > shortestWindow.Milliseconds() {
+			length /= 4
+			continue
+		}
+		if err != nil {
+			return totals{}, err
+		}
+		count.add(blocks)
+		count.settleAfter(from)
+		progress(count.Blocks)
+		to = from - 1
+		if len(blocks) < windowBlocks/2 {
+			length *= 2
+		} else if len(blocks) > 2*windowBlocks {
+			length = max(length/2, time.Minute.Milliseconds())
+		}
+	}
+	count.settleAfter(math.MinInt64)
+	return count.totals, nil
+}
+
+// segmentRate measures the gaps between the segments that await compaction. Those of a shard are consecutive.
+func (r *reader) segmentRate(ctx context.Context, tenants []string) (perSecond float64, err error) {
+	gaps, millis := map[uint32]int{}, map[uint32]uint64{}
+	for round := range rateRounds {
+		if round > 0 && len(tenants) > 0 {
+			retry.Pause(ctx, ratePause)
+		}
+		shards := map[uint32]map[ulid.ULID]bool{}
+		for some := range slices.Chunk(tenants, rateTenants) {
+			now := time.Now()
+			blocks, err := r.query(ctx, some, now.Add(-time.Minute).UnixMilli(), now.Add(time.Minute).UnixMilli())
+			if err != nil {
+				return 0, err
+			}
+			for _, block := range blocks {
+				id, err := metastorev1.ParseID(block.GetId())
+				if err != nil || block.GetCompactionLevel() > 0 {
+					continue
+				}
+				if shards[block.GetShard()] == nil {
+					shards[block.GetShard()] = map[ulid.ULID]bool{}
+				}
+				shards[block.GetShard()][id] = true
+			}
+		}
+		for shard, seen := range shards {
+			ids := slices.SortedFunc(maps.Keys(seen), ulid.ULID.Compare)
+			gaps[shard] += len(ids) - 1
+			millis[shard] += ids[len(ids)-1].Time() - ids[0].Time()
+		}
+	}
+	for shard, total := range millis {
+		if total > 0 {
+			perSecond += 1000 * float64(gaps[shard]) / float64(total)
+		}
+	}
+	return perSecond, nil
+}
