@@ -83,7 +83,8 @@ func (u *update) refuseLaterData(block *metastorev1.BlockMeta, id ulid.ULID) (*r
 		until := time.UnixMilli(int64(u.services[tenant][service])).UTC()
 		if u.services.Hides(tenant, service, id.Time()) && d.GetMaxTime() > until.Add(cutoffMargin).UnixMilli() {
 			return results.Invalid(fmt.Errorf("the block has data of the service %q from after its deletion at %s, but its id is older, so that data "+
-				"would be deleted too: to accept that, delete the service again, and then repeat this command", service, until.Format(time.RFC3339))), err
+				"would be deleted too: to accept that, delete the service again with -until %s, which deletes all its data until then, "+
+				"and then repeat this command", service, until.Format(time.RFC3339), time.UnixMilli(d.GetMaxTime()+1000).UTC().Format(time.RFC3339))), err
 		}
 	}
 	return nil, err

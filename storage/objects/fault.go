@@ -74,9 +74,9 @@ var (
 	// in common, and some use that of a missing permission.
 	fullText = regexp.MustCompile(`(?i)quota ?(is )?(exceeded|reached)|exceeds quota|storage ?(full|cap)|` +
 		`insufficient ?storage|minimum free (drive|disk)|no ?space`)
-	// unreadableCode matches the codes for an archived object, and for one whose encryption key is not available.
-	unreadableCode = regexp.MustCompile(`^(InvalidObjectState|BlobArchived|BlobBeingRehydrated|` +
-		`KMS\.(Disabled|NotFound|KMSInvalidState|InvalidState)Exception|KeyVault\w+|BlobUsesCustomerSpecifiedEncryption|` +
+	// archivedCode matches the codes for an archived object, and keyCode those for a missing encryption key.
+	archivedCode = regexp.MustCompile(`^(InvalidObjectState|BlobArchived|BlobBeingRehydrated)$`)
+	keyCode      = regexp.MustCompile(`^(KMS\.(Disabled|NotFound|KMSInvalidState|InvalidState)Exception|KeyVault\w+|BlobUsesCustomerSpecifiedEncryption|` +
 		`[rR]esourceIsEncryptedWithCustomerEncryptionKey|cloudKms(DisabledKey|KeyNotFound|BadKey))$`)
 )
 
@@ -84,14 +84,19 @@ var (
 func classify(answer *Answer, doing string) error {
 	switch {
 	case doing == operationList, doing == operationDelete, answer.Status == http.StatusTooManyRequests:
-	case doing != operationPut && unreadableCode.MatchString(answer.Code):
+	case doing != operationPut && archivedCode.MatchString(answer.Code):
 		return fmt.Errorf("%w: %w", unreadable{}, answer)
+	case doing != operationPut && keyCode.MatchString(answer.Code):
+		return fmt.Errorf("%w: %w: %w", unreadable{}, ErrNoKey, answer)
 	case doing != operationPut:
 	case answer.Status == http.StatusInsufficientStorage, fullText.MatchString(answer.Code + " " + answer.Message):
 		return CauseFull.Mark(fmt.Errorf("%w, because it is full: %w", ErrRefused, answer))
 	}
 	return nil
 }
+
+// ErrNoKey comes with ErrUnreadable if an object's encryption key is not available. That may hold for all objects.
+var ErrNoKey = errors.New("its encryption key is not available")
 
 // unreadable is ErrUnreadable. It is ErrRefused too, because no retry helps.
 type unreadable struct{}

@@ -197,7 +197,9 @@ func (i *clusterIndex) endRestore(ctx context.Context, r *clusterv1.Restoration,
 	if err := report.failure(i.decisions.Overlapping.Unsettled()...); err != nil {
 		return fmt.Errorf("%w; compaction stays paused: make sure that this is the cluster's bucket, and see the report above", err)
 	}
-	i.recordRebuild(ctx, time.Now())
+	if report.Verdicts[rebuild.Unreadable] == 0 { // Otherwise the cluster looks whether its index lacks them.
+		i.recordRebuild(ctx, time.Now())
+	}
 	report.Restore, err = i.operator.Finish(ctx, r)
 	return err
 }

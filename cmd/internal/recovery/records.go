@@ -202,7 +202,9 @@ func (i *clusterIndex) applyDeletion(ctx context.Context, c *clusterv1.Cluster, 
 		return nil
 	}
 	afterBackup := options.Restored != nil && d.Cutoff().After(options.Restored.At)
-	if !afterBackup {
+	// After a rollback to before the first marker, the age of the index is not known.
+	undated := c.GetRestoration().GetOutdated() && c.GetRestoration().GetTakenAt() == c.GetCreatedAt()
+	if !afterBackup || undated {
 		foreign := !known && record.Cluster != c.GetClusterId() && (options.Restored == nil || !record.IsOf(c))
 		// A new cluster may have got a segment from before the cutoff, through a dead letter. That is no contradiction.
 		block, err := i.contradiction(ctx, d, foreign, foreign && options.Restored != nil)

@@ -60,6 +60,8 @@ func TestUnreadableObjectsStopNothing(t *testing.T) {
 		s.wantError(s.loseAndRestore(b), "problems found: 3 unreadable")
 		s.wantFinding(s.skerry, "rebuild-needed", false, "after the restore")
 		s.wantCopies("after the restore", 1, saved[0], later[0])
+		time.Sleep(5 * time.Minute)
+		s.wantFinding(s.skerry, "bucket-not-indexed", true, "while the index lacks the blocks")
 		s.startAnew()
 		report, err := s.commands(s.skerry).Rebuild(s.life, s.scan(), recovery.RebuildOptions{})
 		s.wantError(err, "problems found: 3 unreadable")

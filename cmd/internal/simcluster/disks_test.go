@@ -134,6 +134,27 @@ func TestCloneLeavesTheBucketAlone(t *testing.T) {
 	})
 }
 
+// The live cluster is stopped here, so that only the clone could take the letter.
+func TestCloneOfAnOlderFormatWaits(t *testing.T) {
+	slowtest.Skip(t)
+	play(t, clusterv1.EleventhFormat, func(base scene, c *cluster) {
+		s := &mirrorScene{scene: base, skerry: c, owner: base.model.tenants[steadyTenants]}
+		s.put(c, s.write(3, s.profiles(s.owner)))
+		time.Sleep(recoveryTime)
+		s.must(c.takeSnapshot(), c.rollBack())
+		letter := s.letter(s.profiles(s.owner))
+		time.Sleep(recoveryTime)
+		s.must(s.finalize(s.life))
+		if time.Sleep(2 * time.Minute); !s.model.bucket.has(letter) {
+			s.t.Error("a copy without writers has taken the dead letter")
+		}
+		s.takeOver(c, &nodev1.OperateRequest{})
+		if time.Sleep(time.Minute); s.model.bucket.has(letter) {
+			s.t.Error("the dead letter still waits after a takeover")
+		}
+	})
+}
+
 // Invariant own-markers-raise-no-alarm. Each write of a marker may fail, or only seem to, while leaders change.
 func TestOwnMarkersRaiseNoAlarm(t *testing.T) {
 	playHistory(t, func(s *mirrorScene) {

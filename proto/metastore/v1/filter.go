@@ -44,5 +44,5 @@ func DescribeDeletions(jobs []*CompactionJob) string {
 	}
 	named := slices.Sorted(maps.Keys(distinct))[:min(len(distinct), namedMax)]
 	return fmt.Sprintf("the source has unfinished deletions of services (%d in all): %s; Skerry does not take them over, so the data stays: "+
-		"let the source's workers finish first, or delete the services again in Skerry", len(distinct), strings.Join(named, ", "))
+		"let the source's workers finish first, or delete the services again in Skerry, which also deletes their later data", len(distinct), strings.Join(named, ", "))
 }

@@ -138,6 +138,12 @@ func (w *walk) advance(ctx context.Context) (gap string, err error) {
 // one of its tenants is, because the others may have been deleted since it was compacted.
 func (f *Finder) lacks(ctx context.Context, store objects.Bucket, name string) (bool, error) {
 	block, err := blockobject.Read(ctx, store, name)
+	if at, _ := blockobject.Parse(name); errors.Is(err, objects.ErrUnreadable) && at.Kind == blockobject.Block {
+		// The name of a compacted block tells its tenant and shard, and roughly the start of its data.
+		dataset := &metastorev1.Dataset{Tenant: 1, MinTime: int64(at.ID.Time())}
+		block = &metastorev1.BlockMeta{Shard: at.Shard, StringTable: []string{"", at.Directory}, Datasets: []*metastorev1.Dataset{dataset}}
+		err = nil
+	}
 	if errors.Is(err, objects.ErrNotFound) || errors.Is(err, blockobject.ErrFooter) || errors.Is(err, objects.ErrUnreadable) {
 		return false, nil
 	}

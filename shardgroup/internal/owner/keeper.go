@@ -16,6 +16,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
+	"github.com/skerrydb/skerry/storage/objects"
 )
 
 // Directory is the directory group, as its leader uses it.
@@ -34,7 +35,9 @@ type Keeper struct {
 	directory Directory
 	// turn is a lock that is held while a marker is judged or written.
 	turn chan struct{}
-	wake chan struct{}
+	// claiming is set from the start of a takeover from another copy until its marker is written. The turn protects it.
+	claiming bool
+	wake     chan struct{}
 
 	mu sync.Mutex
 	// markers is nil until they have been read.
@@ -193,6 +196,9 @@ func (k *Keeper) mark(ctx context.Context, guard *Guard, afresh bool) error {
 	k.mu.Lock()
 	k.due = false
 	number := max(found.GetNumber()+1, k.markers.Newest().GetNumber())
+	if found == nil { // The bucket may have a marker that cannot be read now. It must count as an older one later.
+		number = k.markers.Newest().GetNumber() + 1
+	}
 	k.mu.Unlock()
 	var random [8]byte
 	rand.Read(random[:])
@@ -220,31 +226,59 @@ func (k *Keeper) noteWrite(err error) {
 	k.due = k.due || err != nil
 }
 
-// TakeOver takes the bucket from another copy of the cluster, if that has written the marker. The cluster must be the
-// owner already. It stays outdated until it has caught up. The result describes the change for the operator.
+// TakeOver lets this copy of the cluster act without writers, and takes the bucket from another copy if that has
+// written the marker. The cluster must be the owner already. It stays outdated until it has caught up. The result
+// describes the change for the operator.
 func (k *Keeper) TakeOver(ctx context.Context, dryRun bool) (steps []string, err error) {
 	guard := k.bucket.guard.Load()
 	if guard == nil {
 		return nil, nil
 	}
 	err = k.inTurn(ctx, func(ctx context.Context) error {
-		if err := k.judge(ctx, guard); err != nil || !k.Standing().GetOutdated() {
+		if err := k.judge(ctx, guard); err != nil {
 			return err
 		}
-		cluster, _ := k.bucket.cluster.Watch()
-		format := clusterv1.FeatureMarkers.Format()
-		if err := clusterv1.NeedsFormat("catching up after a rollback", format, cluster.FormatOrFirst()); err != nil {
-			return fmt.Errorf("%w: %w", fault.ErrUnwise, err)
+		if k.claiming || k.Standing().GetOutdated() {
+			steps, err = k.claim(ctx, guard, dryRun)
 		}
-		steps = []string{"this cluster takes the bucket from all other copies of its disks, which stop deleting objects; " +
-			"its index is behind the bucket until you run: skerry rebuild"}
-		if dryRun {
-			return nil
+		if err != nil || dryRun {
+			return err
 		}
-		if err := k.mark(ctx, guard, true); err != nil {
-			return fmt.Errorf("%w: the cluster's marker cannot be written into the bucket: %v", fault.ErrNotReady, err)
+		k.mu.Lock()
+		k.used = true
+		k.due = true
+		k.mu.Unlock()
+		k.bucket.standing.Store(k.Standing())
+		if found, _ := guard.lastMarker(); found == nil && k.isDue() {
+			_ = k.mark(ctx, guard, false) // With a marker the cluster needs no writer after a restart. Run retries.
 		}
 		return nil
 	})
 	return steps, err
+}
+
+// claim replaces another copy's marker.
+func (k *Keeper) claim(ctx context.Context, guard *Guard, dryRun bool) (steps []string, err error) {
+	cluster, _ := k.bucket.cluster.Watch()
+	format := clusterv1.FeatureMarkers.Format()
+	if err := clusterv1.NeedsFormat("catching up after a rollback", format, cluster.FormatOrFirst()); err != nil {
+		return nil, fmt.Errorf("%w: %w", fault.ErrUnwise, err)
+	}
+	if err := guard.checkCopyStopped(); err != nil {
+		return nil, err
+	}
+	steps = []string{"this cluster takes the bucket from all other copies of its disks, which stop deleting objects; " +
+		"its index is behind the bucket until you run: skerry rebuild"}
+	if dryRun {
+		return steps, nil
+	}
+	k.claiming = true
+	switch err := k.mark(ctx, guard, true); {
+	case objects.CauseOf(err) == objects.CauseFull: // Only a cluster that has caught up can make room.
+		steps = append(steps, "the bucket is full, so other copies learn of this only once it has room")
+	case err != nil:
+		return nil, fmt.Errorf("%w: the cluster's marker cannot be written into the bucket: %v", fault.ErrNotReady, err)
+	}
+	k.claiming = false
+	return steps, nil
 }

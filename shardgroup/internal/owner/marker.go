@@ -4,10 +4,12 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"time"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -104,15 +106,36 @@ func (w *markerWatch) report(s *nodev1.Standing) *nodev1.BucketReport {
 	return &nodev1.BucketReport{Error: "the directory's leader has not confirmed that the bucket's marker is this cluster's"}
 }
 
+// watchIntervals is the number of intervals within which a copy with writers replaces the marker.
+const watchIntervals = 3
+
 // Settled reports whether this copy of the cluster may take dead letters and write markers. A copy that no writer uses
-// first waits for three intervals, in which a copy with writers would replace the marker.
+// first watches the marker. Without a marker it waits for a writer, because a live copy may have an older data format.
 func (g *Guard) Settled() bool {
 	if g == nil {
 		return true
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.marker.last == nil || g.memory.standing.Load().GetUsed() || time.Since(g.marker.firstRead) >= 3*g.interval
+	standing := g.memory.standing.Load()
+	watched := time.Since(g.marker.firstRead) >= watchIntervals*g.interval
+	// A leader of an older release sends no standing, and so never says whether there are writers.
+	return standing.GetUsed() || (watched && (g.marker.last != nil || standing == nil))
+}
+
+// checkCopyStopped returns an error if the copy that has written a foreign marker may still run.
+func (g *Guard) checkCopyStopped() error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	watch, made := watchIntervals*g.interval, time.Unix(0, g.marker.last.GetMadeAt())
+	switch {
+	case time.Since(g.marker.replaced) < lease:
+		return fmt.Errorf("%w: another copy of this cluster has used the bucket in the last minute: stop it for good, and "+
+			"repeat the command a minute later", fault.ErrUnwise)
+	case time.Since(g.marker.firstRead) < watch && time.Since(made) < watch:
+		return fmt.Errorf("%w: it takes up to %s to see whether another copy of this cluster still runs", fault.ErrNotReady, watch)
+	}
+	return nil
 }
 
 // lastMarker returns the result of the last read of the marker, and whether the cluster has just been seen as the owner.

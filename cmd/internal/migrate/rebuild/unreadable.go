@@ -53,6 +53,8 @@ func (p *probing) GetRange(ctx context.Context, name string, offset, length int6
 			p.witnesses[folder] = name
 			p.mu.Unlock()
 			return content, size, nil
+		case errors.Is(err, objects.ErrNoKey) && !p.readsOther(ctx, folder, name):
+			return nil, 0, fmt.Errorf("no other object can be read either, so the key service seems to be down: %v", err)
 		case !mayBeOfObject(err), !p.readsOther(ctx, folder, name):
 			return nil, 0, err
 		case round == probeRounds, objects.CauseOf(err) == objects.CauseDenied && round > 1:

@@ -36,6 +36,7 @@ func TestUnreadableObjectOrOutage(t *testing.T) {
 		names = append(names, nameOf(store(t, bucket, block("a", 1, 3, 10*i, 10*i+5, "a/x"))))
 	}
 	archived := fmt.Errorf("%w: archived", objects.ErrUnreadable)
+	keyless := fmt.Errorf("%w: %w", objects.ErrUnreadable, objects.ErrNoKey)
 	denied, broken := objects.CauseDenied.Mark(errors.New("denied")), errors.New("status 500")
 	for name, c := range map[string]struct {
 		err     error
@@ -46,6 +47,8 @@ func TestUnreadableObjectOrOutage(t *testing.T) {
 	}{
 		"one is archived":           {err: archived, objects: 1},
 		"all are archived":          {err: archived, objects: all},
+		"one lacks its key":         {err: keyless, objects: 1},
+		"the key service is down":   {err: keyless, objects: all, outage: true},
 		"half are denied":           {err: denied, objects: all / 2},
 		"one is on a bad disk":      {err: broken, objects: 1},
 		"one fails a few times":     {err: broken, objects: 1, times: 3},
