@@ -67,9 +67,9 @@ type Merge struct {
 type MergePlan struct {
 	// Merges are the jobs that are worth running now. Each takes blocks that are neighbours in time.
 	Merges []Merge
-	// TooLarge counts the blocks that stay because their job would pass a bound, and TooFew those without enough
-	// neighbours. Neither counts blocks that are only too young, or about to expire.
-	TooLarge, TooFew int
+	// These count the blocks that stay: because a job of such blocks would pass a bound, because they have too few
+	// neighbours, or because they expire too soon. None counts blocks that are only too young.
+	TooLarge, TooFew, Expiring int
 	// Expires is the time from which the same blocks may get another plan, or 0.
 	Expires planner.Time
 }
@@ -83,8 +83,6 @@ func Merges(p Partition, now planner.Time) ([]Merge, error) {
 // PlanMerges is like Merges, and also explains the blocks that stay.
 func PlanMerges(p Partition, now planner.Time) (plan MergePlan, err error) {
 	switch age := now.Sub(p.End); {
-	case p.Retention > 0 && p.Retention-age < mergeLifeMin:
-		return plan, nil
 	case age < MergeAfter:
 		return MergePlan{Expires: p.End.Add(MergeAfter)}, nil
 	case age < MergeLatest && slices.ContainsFunc(p.Blocks, func(b Finished) bool { return b.Level < MergeLevel }):
@@ -116,19 +114,23 @@ func PlanMerges(p Partition, now planner.Time) (plan MergePlan, err error) {
 // one waits until its data is old. So no early merge prevents a better one (invariant early-merges-are-final).
 func (p Partition) divide(plan *MergePlan, blocks []Finished, now planner.Time) {
 	jobBytes := min(cmp.Or(p.JobBytes, mergeJobBytes), mergeJobBytes)
-	enough := len(blocks) >= MergeSourcesMin
+	datasetBytes := max(p.DatasetBytes, mergeDatasetBytes)
+	expiring := p.Retention > 0 && p.Retention-now.Sub(p.End) < mergeLifeMin
 	for len(blocks) > 0 {
-		n := fitting(blocks, jobBytes, max(p.DatasetBytes, mergeDatasetBytes))
+		n := fitting(blocks, jobBytes, datasetBytes)
 		// Jobs of equal size leave no remainder that is too small to merge.
 		if jobs := (len(blocks) + n - 1) / n; len(blocks) >= jobs*MergeSourcesMin {
 			n = (len(blocks) + jobs - 1) / jobs
 		}
 		switch old := p.oldFrom(blocks[:n]); {
-		case n < MergeSourcesMin && enough:
+		case n < MergeSourcesMin && fitting(slices.Repeat(blocks[:1], MergeSourcesMin), jobBytes, datasetBytes) < MergeSourcesMin:
 			plan.TooLarge++
 			n = 1
 		case n < MergeSourcesMin:
-			plan.TooFew += n
+			plan.TooFew++
+			n = 1
+		case expiring:
+			plan.Expiring += n
 		case now < old && fitting(blocks[:n], jobBytes, mergeDatasetBytes) < n:
 			plan.Expires = min(old, cmp.Or(plan.Expires, old))
 		default:

@@ -79,6 +79,7 @@ func TestOlderDataIsMergedFurther(t *testing.T) {
 		"after an upgrade":      {22, 200 << 10, 0, time.Hour, 0, "[5 5 4 4 4] 0 0"},
 		"ordinary and old":      {22, 2 << 20, 32 << 20, old, 0, "[11 11] 0 0"},
 		"ordinary, small bound": {22, 2 << 20, 0, old, 0, "[] 22 0"},
+		"two large blocks":      {2, 2 << 20, 0, old, 0, "[] 2 0"},
 		"two blocks":            {2, 10 << 10, 32 << 20, old, 0, "[] 0 2"},
 	} {
 		p := Partition{Tenant: "acme", End: end, DatasetBytes: test.bound}

@@ -17,13 +17,14 @@ func (s *MergeStatus) AddGroup(group *MergeStatus) {
 	s.BytesSaved += group.GetBytesSaved()
 	s.BlocksTooLarge += group.GetBlocksTooLarge()
 	s.BlocksTooFew += group.GetBlocksTooFew()
+	s.BlocksExpiring += group.GetBlocksExpiring()
 	s.Hindrance = cmp.Or(s.Hindrance, group.GetHindrance())
 	s.TenantsTruncated = s.TenantsTruncated || group.GetTenantsTruncated()
 }
 
 // Unmerged returns the number of the tenant's blocks that are not merged, for any of the reasons.
 func (t *TenantMerging) Unmerged() uint64 {
-	return t.GetBlocksWaiting() + t.GetBlocksFailed() + t.GetBlocksTooLarge() + t.GetBlocksTooFew()
+	return t.GetBlocksWaiting() + t.GetBlocksFailed() + t.GetBlocksTooLarge() + t.GetBlocksTooFew() + t.GetBlocksExpiring()
 }
 
 // TenantsMerging adds up the parts of tenants' figures, by tenant.
@@ -40,6 +41,7 @@ func (all TenantsMerging) Add(part *TenantMerging) {
 	sum.BlocksFailed += part.GetBlocksFailed()
 	sum.BlocksTooLarge += part.GetBlocksTooLarge()
 	sum.BlocksTooFew += part.GetBlocksTooFew()
+	sum.BlocksExpiring += part.GetBlocksExpiring()
 	sum.BlocksSaved += part.GetBlocksSaved()
 	sum.BytesSaved += part.GetBytesSaved()
 }
@@ -49,4 +51,15 @@ func (all TenantsMerging) Sorted() []*TenantMerging {
 	return slices.SortedFunc(maps.Values(all), func(a, b *TenantMerging) int {
 		return cmp.Or(cmp.Compare(b.Unmerged(), a.Unmerged()), cmp.Compare(b.BlocksSaved, a.BlocksSaved), cmp.Compare(a.Tenant, b.Tenant))
 	})
+}
+
+// Largest returns up to limit tenants with unmerged blocks, and up to limit others, in the order of Sorted.
+func (all TenantsMerging) Largest(limit int) (listed []*TenantMerging, truncated bool) {
+	sorted := all.Sorted()
+	merged := slices.IndexFunc(sorted, func(t *TenantMerging) bool { return t.Unmerged() == 0 })
+	if merged < 0 {
+		merged = len(sorted)
+	}
+	listed = slices.Concat(sorted[:min(merged, limit)], sorted[merged:min(len(sorted), merged+limit)])
+	return listed, len(listed) < len(sorted)
 }

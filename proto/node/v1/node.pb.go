@@ -7476,8 +7476,10 @@ type MergeStatus struct {
 	// tenants_truncated is set.
 	Tenants          []*TenantMerging `protobuf:"bytes,11,rep,name=tenants,proto3" json:"tenants,omitempty"`
 	TenantsTruncated bool             `protobuf:"varint,12,opt,name=tenants_truncated,json=tenantsTruncated,proto3" json:"tenants_truncated,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The blocks that stay unmerged because they expire within a day.
+	BlocksExpiring uint64 `protobuf:"varint,13,opt,name=blocks_expiring,json=blocksExpiring,proto3" json:"blocks_expiring,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *MergeStatus) Reset() {
@@ -7594,6 +7596,13 @@ func (x *MergeStatus) GetTenantsTruncated() bool {
 	return false
 }
 
+func (x *MergeStatus) GetBlocksExpiring() uint64 {
+	if x != nil {
+		return x.BlocksExpiring
+	}
+	return 0
+}
+
 // TenantMerging is one tenant's part of a MergeStatus.
 type TenantMerging struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -7604,6 +7613,7 @@ type TenantMerging struct {
 	BlocksTooFew   uint64                 `protobuf:"varint,5,opt,name=blocks_too_few,json=blocksTooFew,proto3" json:"blocks_too_few,omitempty"`
 	BlocksSaved    int64                  `protobuf:"varint,6,opt,name=blocks_saved,json=blocksSaved,proto3" json:"blocks_saved,omitempty"`
 	BytesSaved     int64                  `protobuf:"varint,7,opt,name=bytes_saved,json=bytesSaved,proto3" json:"bytes_saved,omitempty"`
+	BlocksExpiring uint64                 `protobuf:"varint,8,opt,name=blocks_expiring,json=blocksExpiring,proto3" json:"blocks_expiring,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -7683,6 +7693,13 @@ func (x *TenantMerging) GetBlocksSaved() int64 {
 func (x *TenantMerging) GetBytesSaved() int64 {
 	if x != nil {
 		return x.BytesSaved
+	}
+	return 0
+}
+
+func (x *TenantMerging) GetBlocksExpiring() uint64 {
+	if x != nil {
+		return x.BlocksExpiring
 	}
 	return 0
 }
@@ -11914,7 +11931,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\ttruncated\x18\b \x01(\bR\ttruncated\x125\n" +
 	"\amerging\x18\t \x01(\v2\x1b.skerry.node.v1.MergeStatusR\amerging\x12-\n" +
 	"\x06stalls\x18\n" +
-	" \x03(\v2\x15.skerry.node.v1.StallR\x06stalls\"\xca\x03\n" +
+	" \x03(\v2\x15.skerry.node.v1.StallR\x06stalls\"\xf3\x03\n" +
 	"\vMergeStatus\x12\x18\n" +
 	"\aenabled\x18\x01 \x01(\bR\aenabled\x12\x18\n" +
 	"\acounted\x18\x02 \x01(\bR\acounted\x12%\n" +
@@ -11929,7 +11946,8 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\thindrance\x18\n" +
 	" \x01(\tR\thindrance\x127\n" +
 	"\atenants\x18\v \x03(\v2\x1d.skerry.node.v1.TenantMergingR\atenants\x12+\n" +
-	"\x11tenants_truncated\x18\f \x01(\bR\x10tenantsTruncated\"\x87\x02\n" +
+	"\x11tenants_truncated\x18\f \x01(\bR\x10tenantsTruncated\x12'\n" +
+	"\x0fblocks_expiring\x18\r \x01(\x04R\x0eblocksExpiring\"\xb0\x02\n" +
 	"\rTenantMerging\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12%\n" +
 	"\x0eblocks_waiting\x18\x02 \x01(\x04R\rblocksWaiting\x12#\n" +
@@ -11938,7 +11956,8 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x0eblocks_too_few\x18\x05 \x01(\x04R\fblocksTooFew\x12!\n" +
 	"\fblocks_saved\x18\x06 \x01(\x03R\vblocksSaved\x12\x1f\n" +
 	"\vbytes_saved\x18\a \x01(\x03R\n" +
-	"bytesSaved\"\x96\x01\n" +
+	"bytesSaved\x12'\n" +
+	"\x0fblocks_expiring\x18\b \x01(\x04R\x0eblocksExpiring\"\x96\x01\n" +
 	"\bQueueKey\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05shard\x18\x02 \x01(\rR\x05shard\x12\x14\n" +

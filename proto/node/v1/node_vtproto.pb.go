@@ -6393,6 +6393,11 @@ func (m *MergeStatus) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.BlocksExpiring != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.BlocksExpiring))
+		i--
+		dAtA[i] = 0x68
+	}
 	if m.TenantsTruncated {
 		i--
 		if m.TenantsTruncated {
@@ -6509,6 +6514,11 @@ func (m *TenantMerging) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.BlocksExpiring != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.BlocksExpiring))
+		i--
+		dAtA[i] = 0x40
 	}
 	if m.BytesSaved != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.BytesSaved))
@@ -12387,6 +12397,9 @@ func (m *MergeStatus) SizeVT() (n int) {
 	if m.TenantsTruncated {
 		n += 2
 	}
+	if m.BlocksExpiring != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.BlocksExpiring))
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -12418,6 +12431,9 @@ func (m *TenantMerging) SizeVT() (n int) {
 	}
 	if m.BytesSaved != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.BytesSaved))
+	}
+	if m.BlocksExpiring != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.BlocksExpiring))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -29347,6 +29363,25 @@ func (m *MergeStatus) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.TenantsTruncated = bool(v != 0)
+		case 13:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field BlocksExpiring", wireType)
+			}
+			m.BlocksExpiring = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.BlocksExpiring |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -29540,6 +29575,25 @@ func (m *TenantMerging) UnmarshalVT(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.BytesSaved |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 8:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field BlocksExpiring", wireType)
+			}
+			m.BlocksExpiring = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.BlocksExpiring |= uint64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -54,7 +55,9 @@ func (s *Service) CompactionStatus(ctx context.Context, request *adminv1.Compact
 			}
 		}
 	}
-	response.Merging.Tenants = tenants.Sorted()
+	largest, truncated := tenants.Largest(int(cmp.Or(request.GetLimit(), 100)))
+	response.Merging.Tenants = largest
+	response.Merging.TenantsTruncated = response.Merging.TenantsTruncated || truncated
 	for _, level := range slices.Sorted(maps.Keys(levels)) {
 		response.Levels = append(response.Levels, levels[level])
 	}

@@ -24,9 +24,9 @@ func (p *poll) offerSpare(ctx context.Context, free int) (taken int) {
 			break
 		}
 		surplus := free - taken - p.spareInUse()
-		// An odd slot is used if another worker keeps one free instead. A single slot is shared in time.
+		// An odd slot is used if another worker keeps one free instead. A lone worker's last slot is shared in time.
 		slots := surplus / 2
-		single := free == 1 && surplus == 1 && p.workers.rested(ctx, time.Now())
+		single := free == 1 && surplus == 1 && p.workers.aloneAndRested(ctx, time.Now())
 		if single || (surplus%2 == 1 && p.workers.surplus() > 0) {
 			slots++
 		}

@@ -92,13 +92,13 @@ func (one *worker) noteSpare(holds bool, now time.Time) {
 	}
 }
 
-// rested reports whether the calling worker's only free slot may take a rewrite or merge. It may for at most half of
-// the time, which needs no knowledge of other routers' workers.
-func (w *workers) rested(ctx context.Context, now time.Time) bool {
+// aloneAndRested reports whether the calling worker's only free slot may take a rewrite or merge although no other
+// worker keeps one free. It may for at most half of the time, which needs no knowledge of other routers' workers.
+func (w *workers) aloneAndRested(ctx context.Context, now time.Time) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	one := w.seen[addressOf(ctx)]
-	return one.spareSince.IsZero() && !now.Before(one.restsUntil)
+	return len(w.seen) <= 1 && one.spareSince.IsZero() && !now.Before(one.restsUntil)
 }
 
 // addressOf returns the address of the caller, or "".

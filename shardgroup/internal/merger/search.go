@@ -276,7 +276,9 @@ func (s *search) count(p *partition, tenant string, plan compaction.MergePlan) (
 	if plan.Expires != 0 {
 		current.expires = min(plan.Expires, cmp.Or(current.expires, plan.Expires))
 	}
-	found := &nodev1.TenantMerging{Tenant: tenant, BlocksTooLarge: uint64(plan.TooLarge), BlocksTooFew: uint64(plan.TooFew)}
+	found := &nodev1.TenantMerging{
+		Tenant: tenant, BlocksTooLarge: uint64(plan.TooLarge), BlocksTooFew: uint64(plan.TooFew), BlocksExpiring: uint64(plan.Expiring),
+	}
 	for _, merge := range plan.Merges {
 		if p.tries[merge.Name] >= triesMax {
 			found.BlocksFailed += uint64(len(merge.Sources))

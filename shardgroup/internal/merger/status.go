@@ -1,7 +1,6 @@
 package merger
 
 import (
-	"slices"
 	"time"
 
 	"github.com/skerrydb/skerry/planner/compaction"
@@ -21,7 +20,7 @@ const (
 
 // counts holds the unmerged blocks of a partition. It does not change once its scan is complete.
 type counts struct {
-	waiting, waitingBytes, failed, tooLarge, tooFew uint64
+	waiting, waitingBytes, failed, tooLarge, tooFew, expiring uint64
 	// byTenant has the tenants with the most such blocks. truncated is set if others were dropped.
 	byTenant  nodev1.TenantsMerging
 	truncated bool
@@ -35,6 +34,7 @@ func (c *counts) add(t *nodev1.TenantMerging) {
 	c.failed += t.BlocksFailed
 	c.tooLarge += t.BlocksTooLarge
 	c.tooFew += t.BlocksTooFew
+	c.expiring += t.BlocksExpiring
 	if c.byTenant == nil {
 		c.byTenant = nodev1.TenantsMerging{}
 	}
@@ -83,6 +83,7 @@ func (s *search) report() report {
 			status.BlocksFailed += p.last.failed
 			status.BlocksTooLarge += p.last.tooLarge
 			status.BlocksTooFew += p.last.tooFew
+			status.BlocksExpiring += p.last.expiring
 			status.TenantsTruncated = status.TenantsTruncated || p.last.truncated
 			partitions = append(partitions, p.last.byTenant)
 		} else if s.now.Sub(endOf(start)) >= compaction.MergeAfter {
@@ -95,7 +96,7 @@ func (s *search) report() report {
 	return report{status, partitions}
 }
 
-// tenants returns up to limit tenants with unmerged blocks, and up to limit others with savings.
+// tenants returns the largest tenants, with their unmerged blocks and their savings.
 func (r report) tenants(v statemachine.View, limit int) (listed []*nodev1.TenantMerging, truncated bool, err error) {
 	all := nodev1.TenantsMerging{}
 	for _, partition := range r.partitions {
@@ -106,11 +107,6 @@ func (r report) tenants(v statemachine.View, limit int) (listed []*nodev1.Tenant
 	err = v.EachTenantsSavings(func(tenant string, saved *raftlogv1.MergeSavings) {
 		all.Add(&nodev1.TenantMerging{Tenant: tenant, BlocksSaved: saved.GetBlocks(), BytesSaved: saved.GetBytes()})
 	})
-	sorted := all.Sorted()
-	merged := slices.IndexFunc(sorted, func(t *nodev1.TenantMerging) bool { return t.Unmerged() == 0 })
-	if merged < 0 {
-		merged = len(sorted)
-	}
-	listed = slices.Concat(sorted[:min(merged, limit)], sorted[merged:min(len(sorted), merged+limit)])
-	return listed, len(listed) < len(sorted), err
+	listed, truncated = all.Largest(limit)
+	return listed, truncated, err
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/planner/compaction"
+	"github.com/skerrydb/skerry/planner/retention"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/statemachine"
 )
@@ -59,6 +60,15 @@ func TestStatusSaysWhyBlocksStay(t *testing.T) {
 	}
 	if rows, truncated := g.tenants(3); fmt.Sprint(rows) != "[acme 0 6 0 bolt 4 0 0 cart 0 0 2]" || truncated {
 		t.Errorf("the tenants are %q", rows)
+	}
+}
+
+func TestStatusCountsExpiringBlocks(t *testing.T) {
+	g := newTestGroup(t)
+	g.addSix(nil)
+	got := g.merges(conditions{now: now, enabled: true, periods: retention.Periods{Default: 30 * time.Hour}})
+	if status := g.search.report().totals; got != noMerge || status.BlocksExpiring != 6 {
+		t.Errorf("the merges are %s; %v", got, status)
 	}
 }
 

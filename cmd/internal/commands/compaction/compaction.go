@@ -35,12 +35,14 @@ jobs that failed. The age is that of the block that has waited longest.
 The last table shows what merging has saved for each tenant, and why other blocks are not merged.
 
 ` + client.GroupsHelp,
-			Setup: func(set *flag.FlagSet) cli.Action { return setUpCompaction(set, writeCompactionStatus) },
+			Setup: func(set *flag.FlagSet) cli.Action { return setUpCompaction(set, true, writeCompactionStatus) },
 		},
 		{
 			Name: "compaction jobs", Summary: "list compaction jobs, and why they are not assigned",
 			Detail: client.GroupsHelp,
-			Setup:  func(set *flag.FlagSet) cli.Action { return setUpCompaction(set, writeCompactionJobs, client.FormatCSV) },
+			Setup: func(set *flag.FlagSet) cli.Action {
+				return setUpCompaction(set, false, writeCompactionJobs, client.FormatCSV)
+			},
 		},
 		controlCommand("compaction retry", "JOB", "reset a job's failure count, so that it can be assigned again", nodev1.ControlCompactionRequest_ACTION_RETRY_JOB),
 		controlCommand("compaction cancel", "JOB", "cancel a job, and return its blocks to the queue", nodev1.ControlCompactionRequest_ACTION_CANCEL_JOB),
@@ -52,13 +54,14 @@ The last table shows what merging has saved for each tenant, and why other block
 
 // setUpCompaction sets up compaction status and compaction jobs, which print different views of the same response.
 func setUpCompaction(
-	set *flag.FlagSet, write func(io.Writer, compactionView, *adminv1.CompactionStatusResponse, uint) error, moreFormats ...string,
+	set *flag.FlagSet, byTenant bool, write func(io.Writer, compactionView, *adminv1.CompactionStatusResponse, uint) error,
+	moreFormats ...string,
 ) cli.Action {
 	c := client.Flags(set, moreFormats...)
 	g := client.GroupListFlags(set)
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		answer, err := client.AskOperator(ctx, c, g, args, adminv1.AdminServiceClient.CompactionStatus, func(ids []uint64) *adminv1.CompactionStatusRequest {
-			return &adminv1.CompactionStatusRequest{GroupIds: ids, Limit: uint32(g.Limit), MergingByTenant: true}
+			return &adminv1.CompactionStatusRequest{GroupIds: ids, Limit: uint32(g.Limit), MergingByTenant: byTenant}
 		})
 		if err != nil {
 			return err

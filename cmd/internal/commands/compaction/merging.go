@@ -17,6 +17,7 @@ type mergingView struct {
 	BytesSaved       int64               `json:"bytes_saved"`
 	BlocksTooLarge   uint64              `json:"blocks_too_large"`
 	BlocksTooFew     uint64              `json:"blocks_too_few"`
+	BlocksExpiring   uint64              `json:"blocks_expiring"`
 	Hindrance        string              `json:"hindrance,omitempty"`
 	Tenants          []tenantMergingView `json:"tenants"`
 	TenantsTruncated bool                `json:"tenants_truncated"`
@@ -27,6 +28,7 @@ type tenantMergingView struct {
 	BlocksWaiting  uint64 `json:"blocks_waiting"`
 	BlocksTooLarge uint64 `json:"blocks_too_large"`
 	BlocksTooFew   uint64 `json:"blocks_too_few"`
+	BlocksExpiring uint64 `json:"blocks_expiring"`
 	BlocksFailed   uint64 `json:"blocks_failed"`
 	BlocksSaved    int64  `json:"blocks_saved"`
 	BytesSaved     int64  `json:"bytes_saved"`
@@ -40,12 +42,12 @@ func newMergingView(m *nodev1.MergeStatus) *mergingView {
 	view := &mergingView{
 		Enabled: m.Enabled, Counted: m.Counted, BlocksWaiting: m.BlocksWaiting, BytesWaiting: m.BytesWaiting,
 		BlocksFailed: m.BlocksFailed, BlocksSaved: m.BlocksSaved, BytesSaved: m.BytesSaved,
-		BlocksTooLarge: m.BlocksTooLarge, BlocksTooFew: m.BlocksTooFew, Hindrance: m.Hindrance,
+		BlocksTooLarge: m.BlocksTooLarge, BlocksTooFew: m.BlocksTooFew, BlocksExpiring: m.BlocksExpiring, Hindrance: m.Hindrance,
 		Tenants: []tenantMergingView{}, TenantsTruncated: m.TenantsTruncated,
 	}
 	for _, t := range m.Tenants {
 		view.Tenants = append(view.Tenants, tenantMergingView{
-			t.Tenant, t.BlocksWaiting, t.BlocksTooLarge, t.BlocksTooFew, t.BlocksFailed, t.BlocksSaved, t.BytesSaved,
+			t.Tenant, t.BlocksWaiting, t.BlocksTooLarge, t.BlocksTooFew, t.BlocksExpiring, t.BlocksFailed, t.BlocksSaved, t.BytesSaved,
 		})
 	}
 	return view
@@ -55,10 +57,10 @@ func (v *mergingView) writeTenants(w io.Writer) error {
 	if v == nil || len(v.Tenants) == 0 {
 		return nil
 	}
-	table := output.NewGrid("TENANT", "WAITING", "TOO LARGE", "TOO FEW", "FAILED", "BLOCKS SAVED", "BYTES SAVED")
+	table := output.NewGrid("TENANT", "WAITING", "TOO LARGE", "TOO FEW", "EXPIRING", "FAILED", "BLOCKS SAVED", "BYTES SAVED")
 	for _, t := range v.Tenants {
 		table.Row(t.Tenant, output.Count(t.BlocksWaiting), output.Count(t.BlocksTooLarge), output.Count(t.BlocksTooFew),
-			output.Count(t.BlocksFailed), output.Count(max(0, t.BlocksSaved)), output.Bytes(max(0, t.BytesSaved)))
+			output.Count(t.BlocksExpiring), output.Count(t.BlocksFailed), output.Count(max(0, t.BlocksSaved)), output.Bytes(max(0, t.BytesSaved)))
 	}
 	title := "merging by tenant, most unmerged blocks first"
 	if v.TenantsTruncated {

@@ -27,7 +27,8 @@ func Command() cli.Command {
 	return cli.Command{
 		Name: "estimate", Summary: "show what Skerry would gain and need, given a running metastore",
 		Detail: `-addr is the gRPC address of Pyroscope's metastore, or of Skerry. The command needs no cluster, and
-changes nothing. It sends one query at a time, and then pauses for as long as that took.
+changes nothing. It sends one query at a time, and then pauses for as long as that took. Like any
+query of all history, it fills the caches of Pyroscope's metastore, which may take 1 GB more.
 
 It counts the blocks that queries find, and those that merging would leave with default settings.
 If a tenant cannot be read, the others are shown, and the exit code is 1.

@@ -98,12 +98,19 @@ func (c *counter) settleAfter(millis int64) {
 		if p.from < millis {
 			continue
 		}
+		end := time.UnixMilli(key.start).Add(partitionLength)
 		merges, _ := compaction.Merges(compaction.Partition{ // The only error is that of an invalid id.
-			Tenant: c.tenant, Shard: key.shard, End: planner.Time(time.UnixMilli(key.start).Add(partitionLength).UnixNano()),
+			Tenant: c.tenant, Shard: key.shard, End: planner.Time(end.UnixNano()),
 			Blocks: slices.Collect(maps.Values(p.blocks)), DatasetBytes: clusterv1.DefaultMergeDatasetBytes,
 		}, planner.Time(c.now.UnixNano()))
+		var removed uint64
 		for _, merge := range merges {
-			c.BlocksAfterMerging -= uint64(len(merge.Sources) - 1)
+			removed += uint64(len(merge.Sources) - 1)
+		}
+		c.BlocksAfterMerging -= removed
+		if c.now.Sub(end) > compaction.MergeLatest+lateData {
+			c.oldBlocks += uint64(len(p.blocks))
+			c.oldRemoved += removed
 		}
 		delete(c.partitions, key)
 	}

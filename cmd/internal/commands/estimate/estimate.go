@@ -40,6 +40,8 @@ type totals struct {
 	BlocksAfterMerging uint64 `json:"blocks_after_merging"`
 	// weekBlocks counts the blocks of the last week, and shards the pairs of a tenant and a shard with data of the last day.
 	weekBlocks, shards uint64
+	// oldBlocks counts the blocks that are old enough for every merge, and oldRemoved those that merging would save.
+	oldBlocks, oldRemoved uint64
 }
 
 // sizing is what each node needs.
@@ -62,6 +64,8 @@ func (e *estimate) conclude() {
 		e.Total.BlocksAfterMerging += t.BlocksAfterMerging
 		e.Total.weekBlocks += t.weekBlocks
 		e.Total.shards += t.shards
+		e.Total.oldBlocks += t.oldBlocks
+		e.Total.oldRemoved += t.oldRemoved
 	}
 	e.Sizing = size(e.Total, e.SegmentsPerSecond)
 	e.GainsLittle, e.Verdict = judge(e.Total, e.SegmentsPerSecond)
@@ -84,11 +88,11 @@ func size(t totals, segmentsPerSecond float64) sizing {
 }
 
 func judge(t totals, segmentsPerSecond float64) (little bool, verdict string) {
-	if t.Blocks == 0 {
-		return true, "The metastore has no compacted blocks yet, so Skerry would gain little."
+	if t.oldBlocks == 0 {
+		return false, "There is no verdict, because the history is too short: ask again when it has half a day."
 	}
-	removed := 1 - float64(t.BlocksAfterMerging)/float64(t.Blocks)
-	merging := fmt.Sprintf("Merging would remove %.0f %% of the blocks.", 100*removed)
+	removed := float64(t.oldRemoved) / float64(t.oldBlocks)
+	merging := fmt.Sprintf("Merging would remove %.0f %% of the blocks that are old enough.", 100*removed)
 	if removed >= mergingShare {
 		merging += " Long queries of older data then take less CPU time, and short ones more."
 	}

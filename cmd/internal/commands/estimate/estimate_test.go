@@ -144,8 +144,8 @@ func TestVerdictAndSizing(t *testing.T) {
 		blocks, after uint64
 		segments      float64
 		little        bool
-	}{{0, 0, 0, true}, {9000, 8000, 8, true}, {9000, 2000, 8, false}, {900_000, 900_000, 8, false}, {9000, 9000, 800, false}} {
-		if little, verdict := judge(totals{Blocks: c.blocks, BlocksAfterMerging: c.after}, c.segments); little != c.little ||
+	}{{0, 0, 0, false}, {9000, 8000, 8, true}, {9000, 2000, 8, false}, {900_000, 900_000, 8, false}, {9000, 9000, 800, false}} {
+		if little, verdict := judge(totals{Blocks: c.blocks, oldBlocks: c.blocks, oldRemoved: c.blocks - c.after}, c.segments); little != c.little ||
 			little != strings.Contains(verdict, "gain little") {
 			t.Errorf("%+v: %s", c, verdict)
 		}

@@ -124,13 +124,14 @@ func (r *reader) readTenant(ctx context.Context, tenant string, progress func(bl
 		if err != nil {
 			return totals{}, err
 		}
+		before := count.Blocks
 		count.add(blocks)
 		count.settleAfter(from)
 		progress(count.Blocks)
 		to = from - 1
-		if len(blocks) < windowBlocks/2 {
+		if added := count.Blocks - before; added < windowBlocks/2 { // Blocks with a wrong date come in every window.
 			length *= 2
-		} else if len(blocks) > 2*windowBlocks {
+		} else if added > 2*windowBlocks {
 			length = max(length/2, time.Minute.Milliseconds())
 		}
 	}

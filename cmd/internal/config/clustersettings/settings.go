@@ -195,7 +195,7 @@ func All() []Setting {
 			func(s *clusterv1.Settings) { s.Merging = true },
 		},
 		{
-			"merge-dataset-bytes", "size of one service's data in a merged block, if that is older than four hours; 1MiB after an upgrade",
+			"merge-dataset-bytes", "size of one service's data in a merged block, if that is older than four hours; default means 32MiB, but an upgrade leaves 1MiB",
 			bytesize.Format(clusterv1.DefaultMergeDatasetBytes),
 			func(s *clusterv1.Settings) string {
 				return ifSet(s.MergeDatasetBound() != clusterv1.DefaultMergeDatasetBytes, bytesize.Format(int64(s.MergeDatasetBound())))

@@ -249,7 +249,7 @@ func compactSegments(p *process, workers metastorev1.CompactionServiceClient, re
 	request := &metastorev1.PollCompactionJobsRequest{JobCapacity: 1}
 	p.until("a job", func() (string, bool) {
 		response, err := workers.PollCompactionJobs(p.Context(), request)
-		if err != nil || len(response.GetCompactionJobs()) == 0 {
+		if err != nil || len(response.GetCompactionJobs()) == 0 || response.GetCompactionJobs()[0].GetCompactionLevel() > 0 {
 			return fmt.Sprint(err), false
 		}
 		job := response.GetCompactionJobs()[0]
