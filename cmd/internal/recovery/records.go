@@ -83,14 +83,18 @@ func (d Decisions) checkRecords(ctx context.Context, bucket objects.Bucket, from
 	made, _ := time.Parse("20060102T150405.000Z", from.GetBackupId()) // An id is the time at which its backup was made.
 	newestFirst := func(a, b backup.Record) int { return b.Written.Compare(a.Written) }
 	for _, r := range slices.SortedFunc(maps.Values(all), newestFirst) {
-		if r.Restore == nil || r.Restore.Backup >= from.GetBackupId() || !made.Before(r.Written) {
+		if r.Restore == nil || r.Restore.Backup >= from.GetBackupId() {
+			continue
+		}
+		ended := cmp.Or(r.Restore.Resumed, r.Written)
+		if !made.Before(ended) {
 			continue
 		}
 		event, fitting := "an index was rebuilt from the bucket", ""
 		switch {
 		case r.Restore.Outdated:
 			event = "the cluster went on from an older snapshot of its disks, of " + r.Restore.Backup + ","
-			fitting = "an older backup than that snapshot, or a newer one than " + r.Written.Format(time.RFC3339) + ", which is "
+			fitting = "an older backup than that snapshot, or a newer one than " + ended.Format(time.RFC3339) + ", which is "
 		case r.Cluster == from.GetClusterId():
 			continue
 		case r.Restore.Backup != "":

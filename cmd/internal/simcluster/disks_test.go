@@ -87,6 +87,23 @@ func TestRollbackIsNoticedAndMended(t *testing.T) {
 	})
 }
 
+// The second snapshot has no marker but that of the first catch-up, which is older than the catch-up's record.
+func TestRollbackRightAfterACatchUp(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		for range 2 {
+			s.must(s.skerry.takeSnapshot())
+			time.Sleep(recoveryTime)
+			after := s.profiles(s.owner)
+			s.put(s.skerry, s.write(3, after))
+			time.Sleep(markerTime)
+			s.must(s.skerry.rollBack())
+			s.wantFinding(s.skerry, "rebuild-needed", true, "after the rollback")
+			s.rebuildAll()
+			s.wantCopies("after the catch-up", 1, after...)
+		}
+	})
+}
+
 // Snapshots are often taken before an upgrade.
 func TestRollbackToAnOlderFormat(t *testing.T) {
 	slowtest.Skip(t)

@@ -71,6 +71,15 @@ func (b *Bucket) Settled() bool { return b.guard.Load().Settled() }
 // Outdated reports whether the directory's leader has found another copy's marker in the bucket.
 func (b *Bucket) Outdated() bool { return b.standing.Load().GetOutdated() }
 
+// MarkedSince returns the time of the cluster's oldest kept marker, or zero. A takeover from another copy starts the
+// markers afresh, so it was not later.
+func (b *Bucket) MarkedSince() time.Time {
+	if markers := b.standing.Load().GetMarkers().GetMarkers(); len(markers) > 0 {
+		return time.UnixMilli(markers[0].GetMadeAt() / int64(time.Millisecond)).UTC()
+	}
+	return time.Time{}
+}
+
 // Changed notes a change that a rollback of the disks would lose, so that the bucket gets a new marker.
 func (b *Bucket) Changed() { b.changes.Add(1) }
 

@@ -171,7 +171,12 @@ func (r *Recorder) Origin(ctx context.Context) {
 	if known, found := r.lookUp(record.ID()); found && known.Damage == nil {
 		return
 	}
-	r.warn(ctx, r.asOwner(ctx, func(ctx context.Context, store objects.Bucket) error { return r.create(ctx, store, record) }))
+	r.warn(ctx, r.asOwner(ctx, func(ctx context.Context, store objects.Bucket) error {
+		if restore.Outdated {
+			restore.Resumed = r.options.Bucket.MarkedSince()
+		}
+		return r.create(ctx, store, record)
+	}))
 }
 
 func (r *Recorder) warn(ctx context.Context, err error) {

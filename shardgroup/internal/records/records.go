@@ -92,6 +92,8 @@ type Restore struct {
 	Place  string `json:"place"`
 	// Outdated is set if the cluster has caught up after a rollback of its disks. Backup then stands for their time.
 	Outdated bool `json:"outdated,omitempty"`
+	// Resumed is when an outdated cluster took the bucket back, or later. States from then on fit the bucket.
+	Resumed time.Time `json:"resumed,omitzero"`
 }
 
 // ID identifies a record. It is a checksum of what the record is about, so a repeat writes the same object, and damage to
