@@ -315,6 +315,6 @@ func (c *change) takeOver() (step, error) {
 	}
 	return step{apply: func() error {
 		c.cluster.TakenOverAt = max(c.now, 1)
-		return nil
+		return c.startMarkers()
 	}}, nil
 }

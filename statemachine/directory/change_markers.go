@@ -22,6 +22,16 @@ func LoadMarkers(tx *kv.Tx) (*clusterv1.Markers, error) {
 	return find[clusterv1.Markers](root, markersKey)
 }
 
+// startMarkers gives a cluster its first marker when it takes the bucket over. That one is never written. It shows every
+// copy of these disks that the others write markers too.
+func (c *change) startMarkers() error {
+	if !c.cluster.Supports(clusterv1.FeatureMarkers) || c.w.root.Get(markersKey) != nil {
+		return nil
+	}
+	first := &clusterv1.Marker{Number: 1, Id: uint64(c.cluster.GetTakenOverAt()), MadeAt: c.cluster.GetTakenOverAt()}
+	return put(c.w.root, markersKey, &clusterv1.Markers{Markers: []*clusterv1.Marker{first}})
+}
+
 // addMarker appends a marker. Markers are no part of the map, because routers would get a new one every few seconds.
 func (c *change) addMarker(p *raftlogv1.AddMarker) (step, error) {
 	known, err := find[clusterv1.Markers](c.w.root, markersKey)

@@ -110,7 +110,7 @@ func (w *markerWatch) report(s *nodev1.Standing) *nodev1.BucketReport {
 const watchIntervals = 3
 
 // Settled reports whether this copy of the cluster may take dead letters and write markers. A copy that no writer uses
-// first watches the marker. Without a marker it waits for a writer, because a live copy may have an older data format.
+// first watches the marker. If it knows none, it waits for a writer, because a live copy may have an older data format.
 func (g *Guard) Settled() bool {
 	if g == nil {
 		return true
@@ -120,7 +120,8 @@ func (g *Guard) Settled() bool {
 	standing := g.memory.standing.Load()
 	watched := time.Since(g.marker.firstRead) >= watchIntervals*g.interval
 	// A leader of an older release sends no standing, and so never says whether there are writers.
-	return standing.GetUsed() || (watched && (g.marker.last != nil || standing == nil))
+	marked := g.marker.last != nil || standing.GetMarkers().Newest() != nil
+	return standing.GetUsed() || (watched && (marked || standing == nil))
 }
 
 // checkCopyStopped returns an error if the copy that has written a foreign marker may still run.
