@@ -29,8 +29,7 @@ var Sections = []section{
 	{"Manage background work", []string{"compaction", "transfers", "tombstones list", "retention", "dlq", "placement show"}},
 	{"Migrate, back up and restore", []string{"estimate", "mirror", "mirror finish", "import", "backup", "backup" + More, "restore", "restore finish", "recover",
 		"rebuild", "check"}},
-	{"Measure and examine", []string{"bench", "inspect"}},
-	{"This program", []string{"completion", "version"}},
+	{"Tools", []string{"bench", "inspect", "completion", "version"}},
 }
 
 // Families maps the first word of a family of commands to its summary. The overview lists the subcommands after the summary.

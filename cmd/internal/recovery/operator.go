@@ -48,7 +48,7 @@ func (c *Client) FinishRestore(ctx context.Context) (outcome string, err error) 
 		outcome, err = o.Finish(ctx, m.GetCluster().GetRestoration())
 		if err == nil && m.GetCluster().GetRestoration().Open() {
 			c.Progress.Warn("note: deletions since the backup were not applied, because only a catch-up does that; " +
-				"skerry doctor names them once the cluster owns the bucket")
+				"to list them once the cluster owns the bucket, run: skerry doctor")
 			c.Progress.Warn("note: if this cluster takes the place of the old one, make it the owner of the bucket: skerry dlq take-over")
 		}
 		return err

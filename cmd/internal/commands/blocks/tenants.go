@@ -229,7 +229,7 @@ func setUpTenantsDelete(set *flag.FlagSet) cli.Action {
 	set.BoolVar(&ofService.DryRun, "dry-run", false, "with -service: show the blocks and bytes that hold the service, and change nothing")
 	set.BoolVar(&ofService.Retry, "retry", false, "with -service: delete no more data, but start again a rewriting that has stopped")
 	set.BoolVar(&ofService.Force, "force", false, "with -service: record the deletion even if no indexed block holds the service")
-	cutoff := set.String("until", "", "`TIME` delete only what was stored until this time, as an error or skerry doctor gives it")
+	cutoff := set.String("until", "", "`TIME` delete only what was stored until this time, which an error or a finding names")
 	wait := set.Bool("wait", false, "with -service: show the progress until the data has left the bucket; fail after an hour without progress")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if len(args) != 1 || args[0] == "" {
