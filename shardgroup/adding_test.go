@@ -9,6 +9,8 @@ import (
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/dlq"
 )
 
@@ -57,7 +59,9 @@ func TestAddsCountAtTheirPoint(t *testing.T) {
 // A dead letter is added only by the bucket's owner, and does not count as current traffic.
 func TestDeadLettersAreNoTraffic(t *testing.T) {
 	onSingle(t, func(t *testing.T, s *single) {
-		s.check(s.Pretend(func(c *clusterv1.Cluster) { c.TakenOverAt = 1 }))
+		takeOver := &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}}
+		_, err := s.Service().Operate(t.Context(), &nodev1.OperateRequest{RequestId: []byte("0123456789abcdef"), Action: takeOver})
+		s.check(err)
 		s.setOwner(otherCluster, "")
 		block := servicesBlock("anna", blockTime, "cart")
 		s.store(block)

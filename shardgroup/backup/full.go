@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -16,7 +17,7 @@ var ErrFull = errors.New(nodev1.PlaceFullText)
 
 // markFull wraps err in ErrFull if err means that the destination is out of space. It returns other errors, and nil, unchanged.
 func markFull(err error) error {
-	if err != nil && objects.CauseOf(err) == objects.CauseFull {
+	if err != nil && (objects.CauseOf(err) == objects.CauseFull || fullText.MatchString(err.Error())) {
 		return fmt.Errorf("%w: %w", ErrFull, err)
 	}
 	return err
@@ -69,3 +70,6 @@ func (s Store) trim(ctx context.Context, cluster string, keep int, progress Prog
 	}
 	return s.locked(ctx, cluster, progress, func(ctx context.Context) error { return s.sweep(ctx, cluster, keepAll) })
 }
+
+// fullText matches the out-of-space errors of stores that a program supplies, which need not have a cause.
+var fullText = regexp.MustCompile(`(?i)quota ?exceeded|exceeds quota|storage ?full|insufficient ?storage|minimum free (drive|disk)`)

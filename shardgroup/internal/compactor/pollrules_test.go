@@ -17,7 +17,7 @@ import (
 // A leader whose clock is untrusted hands out jobs, but no tombstones.
 func TestNoTombstonesByADoubtedClock(t *testing.T) {
 	for _, trusted := range []bool{true, false} {
-		p := &polls{options: Options{Config: schedule.Defaults(), Clock: clock.New(time.Now, nil, func() bool { return trusted }), Bucket: &owner.Bucket{}}}
+		p := &polls{options: Options{Config: schedule.Defaults(), Clock: clock.New(time.Now, nil, func() bool { return trusted }), Bucket: &owner.Bucket{Memory: &owner.Memory{}}}}
 		p.options.Cluster = cluster.New(cluster.Options{SetAddress: func(_, _ string) {}}, cluster.Identity{}, zap.NewNop())
 		rules := p.guarded(p.options.Config)
 		if hands := rules.Compaction.TombstonesMax > 0; hands != trusted {

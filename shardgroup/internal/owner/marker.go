@@ -115,6 +115,9 @@ func (g *Guard) Settled() bool {
 	if g == nil {
 		return true
 	}
+	if cluster, _ := g.cluster.Watch(); cluster.FormatOrFirst() == clusterv1.FirstFormat {
+		return true // That format cannot record a takeover, so it takes all dead letters.
+	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	standing := g.memory.standing.Load()
