@@ -141,8 +141,8 @@ func (o *operation) rollBackDisks(ctx context.Context) error {
 		// Another operator's rebuild may complete the catch-up before this one looks.
 		err := o.repeat(ctx, func(c *cluster) error {
 			state, err := c.state(ctx)
-			mended := o.model.bucket.written("skerry-record-restore-", before)
-			if err == nil && !finds(state, "rebuild-needed") && !mended {
+			caughtUp := o.model.bucket.written("skerry-record-restore-", before)
+			if err == nil && !finds(state, "rebuild-needed") && !caughtUp {
 				return fmt.Errorf("doctor finds only %v", state.GetFindings())
 			}
 			return err

@@ -60,7 +60,8 @@ func (v *mergingView) writeTenants(w io.Writer) error {
 	table := output.NewGrid("TENANT", "WAITING", "TOO LARGE", "TOO FEW", "EXPIRING", "FAILED", "BLOCKS SAVED", "BYTES SAVED")
 	for _, t := range v.Tenants {
 		table.Row(t.Tenant, output.Count(t.BlocksWaiting), output.Count(t.BlocksTooLarge), output.Count(t.BlocksTooFew),
-			output.Count(t.BlocksExpiring), output.Count(t.BlocksFailed), output.Count(max(0, t.BlocksSaved)), output.Bytes(max(0, t.BytesSaved)))
+			output.Count(t.BlocksExpiring), output.Count(t.BlocksFailed),
+			output.Count(max(0, t.BlocksSaved)), output.Bytes(max(0, t.BytesSaved)))
 	}
 	title := "merging by tenant, most unmerged blocks first"
 	if v.TenantsTruncated {

@@ -58,7 +58,8 @@ func run(ctx context.Context, std cli.Streams, c *client.Client, conn grpc.Clien
 	result.conclude()
 	var incomplete error
 	if failed := len(result.Errors); failed > 0 {
-		incomplete = fmt.Errorf("the estimate is incomplete, after %s; the first: %s", output.Plural(uint64(failed), "error"), result.Errors[0])
+		incomplete = fmt.Errorf("the estimate is incomplete, after %s; the first: %s",
+			output.Plural(uint64(failed), "error"), result.Errors[0])
 	}
 	return client.Show(std, c, result, result.write, incomplete)
 }

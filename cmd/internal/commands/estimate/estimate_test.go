@@ -112,7 +112,8 @@ func TestEstimateCountsEachBlockOnce(t *testing.T) {
 		{"busy", totals{Blocks: 160, Bytes: 160 * 40 << 20, BlocksAfterMerging: 160}},
 		{"ordinary", totals{Blocks: 160, Bytes: 160 * 4 << 20, BlocksAfterMerging: 16}},
 	}
-	if !slices.Equal(result.Tenants, want) || result.Total.Blocks != 481 || result.SegmentsPerSecond < 1.9 || result.SegmentsPerSecond > 2.1 {
+	if !slices.Equal(result.Tenants, want) || result.Total.Blocks != 481 ||
+		result.SegmentsPerSecond < 1.9 || result.SegmentsPerSecond > 2.1 {
 		t.Errorf("the estimate is %+v", result)
 	}
 	if err == nil || !strings.Contains(err.Error(), `tenant "broken"`) || !strings.Contains(result.Verdict, "no verdict") {
@@ -145,8 +146,8 @@ func TestVerdictAndSizing(t *testing.T) {
 		segments      float64
 		little        bool
 	}{{0, 0, 0, false}, {9000, 8000, 8, true}, {9000, 2000, 8, false}, {900_000, 900_000, 8, false}, {9000, 9000, 800, false}} {
-		if little, verdict := judge(totals{Blocks: c.blocks, oldBlocks: c.blocks, oldRemoved: c.blocks - c.after}, c.segments); little != c.little ||
-			little != strings.Contains(verdict, "gain little") {
+		little, verdict := judge(totals{Blocks: c.blocks, oldBlocks: c.blocks, oldRemoved: c.blocks - c.after}, c.segments)
+		if little != c.little || little != strings.Contains(verdict, "gain little") {
 			t.Errorf("%+v: %s", c, verdict)
 		}
 	}
