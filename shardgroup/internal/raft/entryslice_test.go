@@ -1,25 +1,34 @@
 package raft
 
 import (
-	"math"
-	"runtime"
+	"runtime/metrics"
 	"testing"
 )
 
-// The linker does not notice if dragonboat renames the variables that entryslice.go sets.
+// largeAllocations returns how many objects above 32 KiB the process has allocated. The runtime counts these at once.
+func largeAllocations() uint64 {
+	samples := []metrics.Sample{{Name: "/gc/heap/allocs-by-size:bytes"}}
+	metrics.Read(samples)
+	counts := samples[0].Value.Float64Histogram().Counts
+	return counts[len(counts)-1]
+}
+
+// The linker does not notice if dragonboat renames the variables that entryslice.go sets. Each entry would then
+// allocate a slice of 40 KB. The test counts large objects, not bytes, because ticks and retries allocate more bytes
+// the slower the machine is.
 func TestEntriesAllocateLittle(t *testing.T) {
 	g := openHost(t).Replicas()[0]
-	least := uint64(math.MaxUint64)
-	for range 10 {
-		var before, after runtime.MemStats
-		runtime.ReadMemStats(&before)
-		for range 5 {
-			applyOne(t, g)
+	const entries = 50
+	without := 0
+	for range entries {
+		before := largeAllocations()
+		applyOne(t, g)
+		if largeAllocations() == before {
+			without++
 		}
-		runtime.ReadMemStats(&after)
-		least = min(least, (after.TotalAlloc-before.TotalAlloc)/5)
 	}
-	if t.Logf("an entry allocates %d bytes", least); least > 36<<10 {
-		t.Fail()
+	if without < entries/5 {
+		t.Fatalf("only %d of %d entries allocated no large object", without, entries)
 	}
+	t.Logf("%d of %d entries allocated no large object", without, entries)
 }
