@@ -124,6 +124,12 @@ func (r *Router) CallFailures() *nodev1.CallFailures {
 	return failures
 }
 
+// CountDenied counts a call of Pyroscope's API that access control has denied, and that the router therefore never saw.
+func (r *Router) CountDenied(fullMethod string) { r.requests.CountDenied(fullMethod) }
+
+// RecordEvent stores an event in the histories of the nodes. It fails if no node has stored it within a second.
+func (r *Router) RecordEvent(e *nodev1.Event) error { return r.admin.RecordEvent(e) }
+
 // Maps gives access to the range map.
 func (r *Router) Maps() *MapSource { return r.source }
 

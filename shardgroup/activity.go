@@ -6,6 +6,9 @@ import (
 	"syscall"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/load"
 	"github.com/skerrydb/skerry/statemachine"
@@ -48,6 +51,24 @@ func (s service) Activity(_ context.Context, request *nodev1.ActivityRequest) (*
 		}
 	}
 	return response, nil
+}
+
+var errNoHistory = status.Error(codes.FailedPrecondition, "the node keeps no history")
+
+// ListEvents reads the node's history.
+func (s service) ListEvents(_ context.Context, request *nodev1.ListEventsRequest) (*nodev1.ListEventsResponse, error) {
+	if s.node.options.History == nil {
+		return nil, errNoHistory
+	}
+	return s.node.options.History.List(request)
+}
+
+// RecordEvent stores an event of another process.
+func (s service) RecordEvent(_ context.Context, e *nodev1.Event) (*nodev1.RecordEventResponse, error) {
+	if s.node.options.History == nil {
+		return nil, errNoHistory
+	}
+	return &nodev1.RecordEventResponse{}, s.node.options.History.Record(e)
 }
 
 // TenantSizes returns one page of the sizes of a group's tenants.

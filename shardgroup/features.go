@@ -71,7 +71,7 @@ func (n *Node) wireFeatures() {
 		Groups: n.groups, Cluster: n.cluster, Clock: clock, Bucket: n.bucket, Periods: f.Sweeper.Periods, Interval: 5 * o.HeartbeatInterval,
 	}, n.log.Named("merger"))
 	f.Compactor = compactor.New(compactor.Options{
-		Config: o.Compaction, Merging: f.merger.Status,
+		Config: o.Compaction, Merging: f.merger.Status, RetryMerges: f.merger.Retry,
 		Groups: n.groups, Reads: f.Reads, Cluster: n.cluster, Clock: clock, Bucket: n.bucket, Relays: f.Relays, Deletions: f.Deletions, Meter: n.meter,
 	}, n.log)
 	f.Moves = moves.New(moves.Options{Groups: n.groups, Peers: n.peers, Cluster: n.cluster, Disk: n.disk, Scans: n.scans, Census: n.census, Brake: &n.brake})

@@ -12,6 +12,7 @@ import (
 	"github.com/lni/dragonboat/v4/config"
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/skerrydb/skerry/internal/events"
 	"github.com/skerrydb/skerry/planner/retention"
 	"github.com/skerrydb/skerry/planner/schedule"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -62,6 +63,8 @@ type Options struct {
 	Workers func() []*nodev1.Worker
 	// DescribeProcess adds facts about the surrounding process, such as its resource limits, to an Activity response. It may be nil.
 	DescribeProcess func(*nodev1.ActivityResponse)
+	// History is the process's history, which the node API serves. It may be nil.
+	History *events.History
 	// OpenPorts lists the ports that other machines can use without authentication, each by the name of its setting. It is used for
 	// diagnostics, and may be nil.
 	OpenPorts func() []string

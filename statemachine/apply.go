@@ -87,6 +87,7 @@ var dataHandlers = map[raftlogv1.Kind]versionedHandler{
 	raftlogv1.Kind_KIND_DELETE_FURTHER_SERVICE:     {clusterv1.FeatureFinishedDeletions.Format(), deleteService},
 
 	raftlogv1.Kind_KIND_MERGE_COUNTED_BLOCKS: {clusterv1.FeatureLargeMerges.Format(), mergeBlocks},
+	raftlogv1.Kind_KIND_RETRY_FAILED:         {clusterv1.FeatureRetryAll.Format(), retryFailed},
 }
 
 var directoryHandlers = map[raftlogv1.Kind]versionedHandler{

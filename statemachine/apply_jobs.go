@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/oklog/ulid/v2"
-	"google.golang.org/protobuf/proto"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -363,7 +362,5 @@ func controlJob(u *update, control *raftlogv1.ControlCompaction) (*raftlogv1.Res
 	if !was.GetInProgress() && was.GetFailures() == 0 {
 		return results.Already(), nil
 	}
-	is := proto.CloneOf(was)
-	is.InProgress, is.LeaseExpiresAt, is.Failures, is.Revision = false, 0, 0, u.header.applied
-	return results.OK(), tables.jobs.Put(was, is)
+	return results.OK(), u.retryJob(was)
 }

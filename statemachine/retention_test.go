@@ -2,6 +2,7 @@ package statemachine_test
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -204,6 +205,36 @@ func TestControlCompaction(t *testing.T) {
 	if got := stored(t, r); len(lines(got, "job")) != 0 || len(lines(got, "returned")) != 1 {
 		t.Errorf("after it was cancelled:\n%s", got)
 	}
+}
+
+// One command makes the blocks of failed jobs due, even those that were given up. It keeps their attempts.
+func TestRetryFailed(t *testing.T) {
+	a := inPartition(10, 1, "acme", 1)
+	r := filled(t, a)
+	epoch := r.apply(claim("a", 1)).GetLeaderEpoch()
+	retry := func(want raftlogv1.Result_Status) {
+		t.Helper()
+		wantStatus(t, r.apply(command(raftlogv1.Kind_KIND_RETRY_FAILED, &raftlogv1.ControlCompaction{})), want)
+	}
+	job := runningJob(t, r, epoch, a)
+	retry(raftlogv1.Result_STATUS_ALREADY)
+	job.Sources, job.Return = nil, []*raftlogv1.BlockBatch{{Blocks: []string{a.Id}, Attempts: 30, NotBefore: math.MaxInt64}}
+	failure := &raftlogv1.CompactionDecision{LeaderEpoch: epoch, LastToken: 1, Complete: []*raftlogv1.JobCompletion{job}}
+	wantStatus(t, r.apply(decisionCommand(failure)), raftlogv1.Result_STATUS_OK)
+	retry(raftlogv1.Result_STATUS_OK)
+	retry(raftlogv1.Result_STATUS_ALREADY)
+	r.lookup(statemachine.Inspect{Fn: func(v statemachine.View) error {
+		due := 0
+		for batch, err := range v.Queue.Returned(a.CompactionLevel) {
+			if err == nil && batch.NotBefore <= v.LogTime && batch.Attempts == 30 && batch.Blocks[0] == a.Id {
+				due++
+			}
+		}
+		if due != 1 {
+			t.Errorf("%d batches are due:\n%s", due, stored(t, r))
+		}
+		return nil
+	}})
 }
 
 func lines(text, prefix string) []string {

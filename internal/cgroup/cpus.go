@@ -1,6 +1,7 @@
 package cgroup
 
 import (
+	"fmt"
 	"io/fs"
 	"path"
 	"strings"
@@ -26,4 +27,25 @@ func CPUs(files fs.FS) (least float64) {
 		}
 	}
 	return least
+}
+
+// CPUPressure returns the percentage of the last 10 s in which threads of this process's control group waited for a
+// CPU, or 0 if that is unknown.
+func CPUPressure(files fs.FS) (percent float64) {
+	for _, g := range groups(files, "self", "cpu") {
+		for _, line := range lines(files, path.Join(g.folder, "cpu.pressure")) {
+			_, _ = fmt.Sscanf(line, "some avg10=%f", &percent) // The other line does not match.
+		}
+	}
+	return percent
+}
+
+// Threads returns the threads of this process's control group and their limit, or 0 for both if there is no limit.
+func Threads(files fs.FS) (used, limit uint64) {
+	for _, g := range groups(files, "self", "pids") {
+		if most := number(files, path.Join(g.folder, "pids.max")); most > 0 {
+			return uint64(max(number(files, path.Join(g.folder, "pids.current")), 0)), uint64(most)
+		}
+	}
+	return 0, 0
 }

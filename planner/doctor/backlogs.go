@@ -81,6 +81,8 @@ const (
 	lettersLate = 15 * time.Minute
 	// lettersStuck is how long a backlog of dead letters may go without shrinking before doctor reports it.
 	lettersStuck = 5 * time.Minute
+	// lettersArriving is how long new blocks may keep arriving as dead letters. A short outage leaves some too.
+	lettersArriving = time.Minute
 )
 
 // examineLetters reports dead letters that are not being recovered. Unreachable nodes are reported by other checks.
@@ -161,6 +163,14 @@ func (d *review) examineRecovery(node string, status *nodev1.GetDLQStatusRespons
 			Severity: warning, Code: "dead-letters-unseen", Subject: "node " + node, Cause: "the node cannot list dead letters: " + why,
 			Consequence: "in the groups that this node leads, queries do not find the blocks that writers could not add",
 			Command:     "check that the node can reach its object store and has permission to list it; see: skerry dlq list",
+		})
+	}
+	if lasting := time.Duration(status.GetArrivingFor()); lasting >= lettersArriving {
+		d.find(&nodev1.Finding{
+			Severity: warning, Code: "adds-by-dead-letters", Subject: "node " + node,
+			Cause:       fmt.Sprintf("%s arrived as dead letters within %s", count(status.GetArrivals(), "new block"), span(lasting)),
+			Consequence: "adds of some segment-writers fail, or take too long; queries find their profiles only after a delay",
+			Command:     "read the logs of the segment-writers, and check their -metastore.address",
 		})
 	}
 	for _, g := range status.GetGroups() {

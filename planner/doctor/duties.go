@@ -35,6 +35,10 @@ func stallFinding(s *nodev1.Stall) *nodev1.Finding {
 		f.Cause = "blocks have not been rewritten"
 		f.Consequence = "deleted data is hidden, but stays in the bucket, for " + whose
 		f.Command = "see why: " + shell.Command("tenants deletions", s.GetTenant()) + "; if it gives no reason, " + logs
+		if s.GetObject() != "" {
+			f.Cause = "workers have failed to rewrite " + s.GetObject()
+			f.Command = logs + "; to take the block out instead: " + shell.Command("block remove -dry-run -delete-object", s.GetObject())
+		}
 	case nodev1.Stall_DUTY_CLEANUP:
 		f.Subject = "deletion of objects"
 		f.Cause = "no worker has taken the oldest tombstone"
@@ -43,7 +47,8 @@ func stallFinding(s *nodev1.Stall) *nodev1.Finding {
 	default:
 		f = &nodev1.Finding{
 			Severity: warning, Code: "compaction-stalled", Subject: "compaction", Cause: "workers take jobs, but have not finished them",
-			Consequence: "blocks pile up and queries become slower, for " + whose, Command: logs + "; see: skerry compaction jobs",
+			Consequence: "blocks pile up and queries become slower, for " + whose,
+			Command:     logs + "; see: skerry compaction jobs; after the repair: skerry compaction retry -all",
 		}
 	}
 	f.Cause += " for " + span(time.Duration(s.GetLasting()))

@@ -28,8 +28,7 @@ func (d *diagnosis) groups() {
 		case g.Creating:
 		case g.Leader == 0: // without a leader the members are unknown too, so this case must come first
 			d.findTogether(g.ID, critical, "no-leader", fmt.Sprintf("%d of %d voters alive, but none leads", g.Alive, g.Voters),
-				"the group accepts no blocks and serves no up-to-date queries; if this persists, the voters cannot reach each other",
-				"skerry nodes; look at the network between the nodes")
+				"the group accepts no blocks and serves no up-to-date queries", "see what happened before: skerry events -since 1h")
 		case g.MembersUnknown:
 			d.findTogether(g.ID, warning, "members-unknown", "no node reports the group's members",
 				"replicas cannot be added, moved or removed", "skerry groups; look at the logs of the nodes")

@@ -29,6 +29,8 @@ type Survey struct {
 	Transfers    *adminv1.TransferStatusResponse
 	Compaction   *adminv1.CompactionStatusResponse
 	Activity     *adminv1.GetActivityResponse
+	// Events holds the latest events, oldest first. Only a verdict that is unexplained needs them.
+	Events []*nodev1.Event
 	// Later holds the result of a second check, which is made only if the first check found an outdated copy of the cluster map.
 	Later *LaterLook
 }
@@ -64,7 +66,9 @@ func (s Survey) Findings() []*nodev1.Finding {
 	if s.State.GetLeaderNodeId() == "" {
 		d.findStoppedGroups()
 	}
+	d.checkOutages()
 	d.examineNodes()
+	d.examineResources()
 	d.examineVersions()
 	d.examineRouterPorts()
 	d.examineLetters()
@@ -132,7 +136,7 @@ func (d *review) directoryFailed(failed *Failure) {
 // examineLeaders reports groups without a leader, based on the nodes' responses to the router. It is a less accurate fallback for
 // when the directory is unavailable.
 func (d *review) examineLeaders() {
-	for _, id := range d.leaderless() {
+	for _, id := range d.unavailable() {
 		if id != clusterv1.DirectoryGroup { // A separate finding covers the directory.
 			d.find(&nodev1.Finding{
 				Severity: critical, Code: "no-leader", Subject: fmt.Sprintf("group %d", id),
@@ -169,7 +173,7 @@ func (d *review) examineNodes() {
 		if live.GetAlive() {
 			// The directory considers the node alive, but it takes a few seconds to notice a failure, so the node may have just died.
 			finding.Consequence = fmt.Sprintf(
-				"the node was alive %s ago: if it is still running, this router cannot reach it, so calls that need the node fail",
+				"the node was alive %s ago: if it is still running, this router cannot reach it, and other nodes pass calls on to it",
 				time.Duration(live.GetSilentFor()).Round(100*time.Millisecond))
 		}
 		d.find(finding)
@@ -195,8 +199,8 @@ func (d *review) examineCalls() {
 		for _, tenant := range failures.GetLimitedTenants() {
 			d.find(&nodev1.Finding{
 				Severity: info, Code: "tenant-limited", Subject: fmt.Sprintf("tenant %q", tenant),
-				Cause: "the tenant is at its own limit of concurrent queries", Consequence: "its further queries are refused; other tenants are not affected",
-				Command: "nothing, if that is intended; otherwise " + nodev1.TenantLimitAdvice,
+				Cause: "the tenant's queries reach a limit of their number, time or size", Consequence: "some of its queries fail; other tenants are not affected",
+				Command: "nothing, if that is intended; otherwise raise the limit in the overrides file: the queries' errors say which",
 			})
 		}
 		if lasting := time.Duration(failures.GetLasting()); lasting >= callsFailing {
@@ -220,7 +224,9 @@ func (d *review) examineCalls() {
 func (s Survey) callFailures() []*nodev1.CallFailures {
 	all := []*nodev1.CallFailures{s.Activity.GetCallFailures()}
 	for _, node := range s.Activity.GetNodes() {
-		all = append(all, node.GetActivity().GetCallFailures())
+		if failures := node.GetActivity().GetCallFailures(); failures.GetRouterId() != all[0].GetRouterId() {
+			all = append(all, failures)
+		}
 	}
 	return all
 }

@@ -33,6 +33,12 @@ type Verdict struct {
 	Code string
 	// Outage is set if Effect says whose calls fail. That text never contains a tenant name.
 	Outage bool
+	// AddsFail and QueriesFail are set if Effect says that such calls fail. Measured gives the counts and probes behind that.
+	AddsFail, QueriesFail bool
+	Measured              string
+	// Unexplained is set if only a symptom is known. Evidence then lists what is abnormal, and Before the latest events.
+	Unexplained      bool
+	Evidence, Before []string
 }
 
 // Verdict summarizes the survey and its findings in one headline.
@@ -44,8 +50,12 @@ func (s Survey) Verdict() Verdict {
 	if len(findings) > 0 && findings[0].GetSeverity() >= warning {
 		v = verdictOf(findings[0])
 	}
-	lost := s.leaderless()
-	effect := impact(s.Status.GetMap(), lost...)
+	if s.StatusFailure != nil { // This call was a probe of the router.
+		v.AddsFail = s.StatusFailure.ClientRemedy == ""
+		v.QueriesFail = v.AddsFail
+		return v
+	}
+	lost := s.unavailable()
 	// Nodes that are down or have a full disk are reported as the cause, unless a critical finding names an unrelated cause.
 	if nodes := s.nodesVerdict(); nodes.Cause != "" && (v.Level != Critical || v.Code == "disk-full" || slices.Contains(symptoms, v.Code)) {
 		nodes.Level, nodes.Effect = Warning, "queries and adds still work, with less redundancy"
@@ -53,29 +63,29 @@ func (s Survey) Verdict() Verdict {
 			nodes.Level = Critical
 		}
 		switch {
-		case v.Code == "no-quorum" || v.Code == "no-leader": // trust the finding: a leader takes a moment to notice a lost quorum
-			nodes.Effect = v.Effect
 		case slices.ContainsFunc(findings, isFailing):
 			nodes.Effect = "some queries or adds have failed in the last seconds"
 		case slices.Contains(lost, clusterv1.DirectoryGroup):
 			nodes.Effect = "queries and adds still work, but nothing is repaired or changed"
+		case v.Code == "no-quorum" || v.Code == "no-leader": // A leader takes a moment to notice a lost quorum.
+			nodes.Effect = "some groups are losing their majority"
 		}
 		v = nodes
 	}
+	isSymptom := v.Code == "calls-failing" || v.Level == Critical && slices.Contains(symptoms, v.Code)
+	if isSymptom {
+		s.addEvidence(&v, findings, lost)
+	}
+	owns := impact(s.Status.GetMap(), lost...) != ""
 	switch {
-	case effect != "" && (v.Level == Critical || len(v.Nodes) > 0):
-		v.Level, v.Effect, v.Outage = Critical, effect, true
-		if !strings.Contains(v.Remedy, "partial-queries") {
-			v.Remedy += offerPartial(s.Status.GetMap(), lost...)
-		}
-		if streams, _ := shares(s.Status.GetMap(), lost); streams == 0 {
-			v.Effect, v.Tenants = effect+"; other tenants and all adds are not affected", s.tenantsOf(lost)
-			if slices.ContainsFunc(findings, func(f *nodev1.Finding) bool { return f.GetCode() == "outbox-full" }) {
-				v.Effect = effect + "; adds still work, but compaction has stopped for all tenants of the streams with a full outbox"
-			}
-		}
-	case effect != "", v.Level == Good && CompactionVerdict(s.Compaction).Level == Unknown: // for example during an election
+	case owns && (v.Level == Critical || len(v.Nodes) > 0 || isSymptom):
+		s.addOutage(&v, lost)
+		return v
+	case owns, v.Level == Good && CompactionVerdict(s.Compaction).Level == Unknown: // for example during an election
 		v = Verdict{Level: Unknown, Cause: "not all groups respond", Effect: "their calls may fail", Remedy: "look again in a few seconds: skerry doctor"}
+	}
+	if v.Level != Good {
+		s.addFailures(&v)
 	}
 	return v
 }
@@ -103,22 +113,6 @@ func verdictOf(f *nodev1.Finding) Verdict {
 	return v
 }
 
-// leaderless returns the groups that no responding node leads.
-func (s Survey) leaderless() (lost []uint64) {
-	led := map[uint64]bool{}
-	for _, node := range s.Status.GetNodes() {
-		for _, r := range node.GetReplicas() {
-			led[r.GetGroupId()] = led[r.GetGroupId()] || r.GetLeaderReplicaId() != 0 && r.GetLeaderReplicaId() == r.GetReplicaId()
-		}
-	}
-	for _, group := range s.Status.GetMap().GetGroups() {
-		if !led[group.GetGroupId()] {
-			lost = append(lost, group.GetGroupId())
-		}
-	}
-	return lost
-}
-
 // nodesVerdict returns the cause and the remedy for nodes that are down. If none is down, it does so for nodes with a full disk.
 func (s Survey) nodesVerdict() Verdict {
 	var down, full []string
@@ -144,6 +138,9 @@ func (s Survey) nodesVerdict() Verdict {
 		}
 	}
 	v := Verdict{Nodes: down, Remedy: "start the listed nodes again, with their data; if they are running, check the network"}
+	if state != "down" {
+		v.Remedy = "the listed nodes ran a moment ago: check that they still run and get CPU time, and the network between this router and them"
+	}
 	if len(down) == 0 {
 		state, v = "out of disk space", Verdict{Nodes: full, Remedy: "free space on the listed nodes, or enlarge their disks; the replicas then resume by themselves"}
 	}
@@ -184,7 +181,7 @@ func CompactionVerdict(response *adminv1.CompactionStatusResponse) Verdict {
 	case slices.ContainsFunc(response.GetGroups(), hasFailedJobs):
 		return Verdict{
 			Level: Good, Cause: "compaction is running, but some jobs have failed", Effect: "they are retried",
-			Remedy: "read the logs of the compaction-workers, and see: skerry compaction jobs",
+			Remedy: "read the logs of the compaction-workers, and see: skerry compaction jobs; after a repair: skerry compaction retry -all",
 		}
 	}
 	return Verdict{Level: Good, Cause: "compaction keeps up", Effect: "no work has waited for a worker for " + count(int(compactionLate.Minutes()), "minute")}

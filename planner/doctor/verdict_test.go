@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -73,6 +74,68 @@ func TestVerdict(t *testing.T) {
 		if got := fmt.Sprintf("%s: %s; %s %v %v", v.Level, v.Cause, v.Effect, v.Nodes, v.Tenants); got != c.want {
 			t.Errorf("%s:\n got %s\nwant %s", name, got, c.want)
 		}
+	}
+}
+
+// This tests the invariant claims-are-measured. Node b, which leads the streams, does not respond to the router.
+func TestVerdictRestsOnResults(t *testing.T) {
+	count := func(calls, failed uint64) *nodev1.CallCount { return &nodev1.CallCount{Calls: calls, Failed: failed} }
+	for _, c := range []struct {
+		serving       []uint64
+		adds, queries *nodev1.CallCount
+		want          string
+	}{
+		{[]uint64{2, 3, 4}, count(15, 0), count(15, 0), "false false: queries and adds still work, with less redundancy; "},
+		{[]uint64{2, 3, 4}, count(15, 4), nil, "true false: some adds fail; 4 of 15 adds failed in the last 7s"},
+		{nil, nil, nil, "true true: all queries and adds fail, for all tenants; no call was counted; the probe of group 2 failed"},
+		{nil, count(3, 3), count(2, 2), "true true: all queries and adds fail, for all tenants; 3 of 3 adds, 2 of 2 queries failed in"},
+		{nil, count(9, 0), count(2, 0), "false false: no counted call has failed yet; while there is no response from group 2, all"},
+		{nil, count(3, 3), count(2, 0), "true false: some adds fail; while there is no response from group 2, all"},
+	} {
+		s := surveyOf("b")
+		s.Status.ServingGroups = c.serving
+		own := &nodev1.CallFailures{RouterId: "r", Window: int64(6500 * time.Millisecond), Adds: c.adds, Queries: c.queries}
+		s.Activity = &adminv1.GetActivityResponse{ // The router is that of a node, so it reports twice.
+			CallFailures: own, Nodes: []*adminv1.NodeActivity{{Activity: &nodev1.ActivityResponse{CallFailures: own}}},
+		}
+		v := s.Verdict()
+		if got := fmt.Sprintf("%v %v: %s; %s", v.AddsFail, v.QueriesFail, v.Effect, v.Measured); !strings.HasPrefix(got, c.want) {
+			t.Errorf("\n got %s\nwant %s", got, c.want)
+		}
+	}
+}
+
+func TestProbeCorrectsTheDirectory(t *testing.T) {
+	s := surveyOf("")
+	s.State = &nodev1.ClusterStateResponse{Findings: []*nodev1.Finding{
+		{Severity: critical, Code: "no-quorum", Subject: "group 2", Consequence: "all fail"},
+		{Severity: critical, Code: "no-leader", Subject: "groups 3, 4", Consequence: "all fail"},
+	}}
+	s.Status.ServingGroups = []uint64{2, 3}
+	if found := s.Findings(); found[0].Severity != warning || found[0].Consequence == "all fail" || found[1].Severity != critical {
+		t.Errorf("got %v", found)
+	}
+}
+
+func TestUnknownCauseShowsEvidence(t *testing.T) {
+	s := surveyOf("")
+	s.StateFailure = &Failure{Cause: "no leader"}
+	for _, node := range s.Status.Nodes {
+		node.Replicas = nil
+	}
+	s.Activity = &adminv1.GetActivityResponse{Nodes: []*adminv1.NodeActivity{{NodeId: "a", Activity: &nodev1.ActivityResponse{
+		CpuPressure: 80, Uptime: int64(time.Hour), MemoryBytes: 1 << 30, MemoryLimitBytes: 2 << 30,
+		Resources: []*nodev1.Resource{{Name: "inodes", Used: 990, Limit: 1000}, {Name: "files", Used: 9_500_000, Limit: 10_000_000}, {}},
+	}}}}
+	s.Events = []*nodev1.Event{{Text: "elected"}, {Text: "paused"}, {Text: "elected"}}
+	v := s.Verdict()
+	want := []string{"node a: in use are 990 of 1000 inodes", "node a: threads wait for a CPU 80 % of the time"}
+	if !v.Unexplained || !slices.Equal(v.Evidence, want) || len(v.Before) != 2 || strings.Contains(v.Cause+v.Remedy, "network") {
+		t.Errorf("got %+v", v)
+	}
+	s.Status.Nodes[1].Disk = &nodev1.DiskReport{Health: nodev1.DiskReport_HEALTH_SLOW, Sync: int64(700 * time.Millisecond)}
+	if v = s.Verdict(); !strings.Contains(v.Cause, "the disks of 1 node are slow") || !strings.Contains(v.Remedy, "-raft.rtt 400ms") {
+		t.Errorf("got %+v", v)
 	}
 }
 

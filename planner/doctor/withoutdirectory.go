@@ -154,7 +154,7 @@ func members(m *clusterv1.Map, group *clusterv1.Group, alive, full map[string]bo
 		steps = append(steps, "free space on the full disks of "+strings.Join(filled, ", "))
 	}
 	if len(steps) == 0 {
-		return up, "all nodes of the group answer: if the problem persists, look at their logs, and at the network between them: " + strings.Join(well, ", ")
+		return up, "the group's nodes all answer: " + strings.Join(well, ", ") + "; see what happened before: skerry events -since 1h"
 	}
 	return up, strings.Join(steps, "; ")
 }

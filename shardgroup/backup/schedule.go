@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/skerrydb/skerry/internal/events"
 	"github.com/skerrydb/skerry/internal/netfault"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -168,7 +169,7 @@ func (s *Schedule) backUp(ctx context.Context, cluster *clusterv1.Cluster) error
 		return s.trimIfFull(ctx, cluster, err)
 	}
 	blocks, _ := Sum(b.Tables())
-	s.log.Info("made a backup",
+	s.log.Info("made a backup", events.Data.Field(),
 		zap.String("backup", b.Name()), zap.Uint64("blocks", blocks), zap.Uint64("new_bytes", b.GetNewBytes()), zap.Duration("took", time.Since(began)))
 	// Recording the backup in the directory clears the last backup error. So prune first and record afterwards: if pruning fails
 	// again, the alert for that error keeps firing.

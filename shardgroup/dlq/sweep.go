@@ -10,6 +10,7 @@ import (
 	"github.com/oklog/ulid/v2"
 	"go.uber.org/zap"
 
+	"github.com/skerrydb/skerry/internal/events"
 	"github.com/skerrydb/skerry/internal/once"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
@@ -179,7 +180,7 @@ func (s *sweep) logResult(result string) {
 		s.log.Warn("some dead letters could not be recovered, will try again", append(fields, zap.Error(s.entryErr))...)
 		return
 	}
-	s.log.Info("recovered dead letters", fields...)
+	s.log.Info("recovered dead letters", append(fields, events.Data.Field())...)
 }
 
 // budget is a semaphore that counts bytes. A request for more than the total capacity waits until all of the capacity is free.

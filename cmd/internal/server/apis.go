@@ -115,7 +115,7 @@ func (s *server) addAPI(name string, listener *connections.Listener, options []g
 		return nil, err
 	}
 	answers := []grpc.ServerOption{
-		grpc.ChainUnaryInterceptor(signpost.Identify(s.processIdentity), s.reportOpenPorts, s.markIncomplete, s.answers.Unary),
+		grpc.ChainUnaryInterceptor(signpost.Identify(s.processIdentity), s.reportOpenPorts, s.markIncomplete, s.answers.Unary, s.redactEvents),
 		experimental.BufferPool(s.answers.Pool()),
 	}
 	a := &api{name, listener, grpc.NewServer(slices.Concat(listener.ServerOptions(), secured, answers, options)...)}

@@ -27,7 +27,7 @@ func checkParts(settings config.Server) error {
 	settings.AuditFile = "" // skip the audit file, because opening it would create it
 	s := &server{settings: settings, log: zap.NewNop(), metrics: prometheus.NewRegistry()}
 	var err error
-	s.security, err = openSecurity(settings, s.log, s.metrics)
+	s.security, err = s.openSecurity()
 	defer s.security.close()
 	if err != nil {
 		return err

@@ -89,7 +89,8 @@ func TestAbandonedScrapeIsNoFailure(t *testing.T) {
 // Denied calls are counted, but unknown method names create no series.
 func TestDeniedCallsAreCounted(t *testing.T) {
 	registry, audited := prometheus.NewRegistry(), 0
-	denied := counted(func(access.Denial) { audited++ }, registry)
+	s := &server{metrics: registry, router: startProcess(t, testSettings(t, config.CommandServe)).router}
+	denied := s.counted(func(access.Denial) { audited++ })
 	for _, method := range []string{"/metastore.v1.IndexService/AddBlock", "/metastore.v1.IndexService/MadeUp"} {
 		denied(access.Denial{Method: method})
 	}

@@ -115,6 +115,7 @@ func (s *server) nodeOptions() (shardgroup.Options, error) {
 		OverridesPath: s.settings.Retention.OverridesFile, OverridesInterval: s.settings.Retention.OverridesReload,
 		ClockOff: clockOff(), RecordWork: recordWork(),
 		Certificates: s.security.certificates(), OpenPorts: s.openPortSettings, Workers: s.workers, DescribeProcess: s.describeActivity,
+		History: s.history,
 	}, nil
 }
 

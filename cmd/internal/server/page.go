@@ -40,7 +40,8 @@ func (s *server) startPage() error {
 	if err != nil {
 		return err
 	}
-	options = append(options, grpc.ChainUnaryInterceptor(onlyReads, s.needsMap, s.answers.Unary), experimental.BufferPool(s.answers.Pool()))
+	options = append(options, grpc.ChainUnaryInterceptor(onlyReads, s.needsMap, s.answers.Unary, s.redactEvents),
+		experimental.BufferPool(s.answers.Pool()))
 	server, listener := grpc.NewServer(options...), bufconn.Listen(pageBufferBytes)
 	s.router.RegisterIndex(server)
 	s.router.RegisterAdmin(server)
@@ -71,6 +72,7 @@ func (s *server) pageOptions(conn *grpc.ClientConn) statuspage.Options {
 		LeadsDirectory: func() bool { return s.node != nil && s.node.LeaderEpoch(clusterv1.DirectoryGroup) != 0 },
 	}
 	if s.node != nil {
+		options.Record = s.history.Add
 		options.Process, options.Address = "node "+output.Short(s.node.ID()), s.ports.nodeAdvertised
 	} else {
 		options.Address = dialable(s.ports.public.Addr())
@@ -129,6 +131,11 @@ func (s *server) describeActivity(a *nodev1.ActivityResponse) {
 		a.MemoryBytes, a.MemoryLimitBytes = uint64(limit.Used()), uint64(limit.Bytes)
 	} else if a.MemoryBytes > 0 { // Without /proc, neither the usage nor the machine's memory is known.
 		a.MemoryLimitBytes = uint64(limit.Bytes)
+	}
+	a.Resources = resources(root, s.settings.DataDir)
+	a.CpuPressure = cgroup.CPUPressure(root)
+	if a.Tenants != nil {
+		a.Tenants.Window = min(a.Tenants.Window, a.Uptime)
 	}
 	if s.page.Load() != nil { // The page is stored after the router, so the router exists now.
 		a.CallFailures = s.router.CallFailures()

@@ -29,22 +29,23 @@ type security struct {
 	audit *audit.Log
 }
 
-func openSecurity(settings config.Server, log *zap.Logger, metrics prometheus.Registerer) (security, error) {
-	var s security
+func (s *server) openSecurity() (security, error) {
+	settings, log, metrics := s.settings, s.log, s.metrics
+	var opened security
 	var err error
-	if s.audit, err = audit.Open(audit.Options{Path: settings.AuditFile}, log.Named("audit"), metrics); err != nil {
-		return s, err
+	if opened.audit, err = audit.Open(audit.Options{Path: settings.AuditFile, History: s.recordAction}, log.Named("audit"), metrics); err != nil {
+		return opened, err
 	}
 	if settings.AccessFile != "" {
-		s.gate, err = access.New(access.Options{File: settings.AccessFile, Denied: counted(s.audit.Denied, metrics)}, log.Named("access"), metrics)
+		opened.gate, err = access.New(access.Options{File: settings.AccessFile, Denied: s.counted(opened.audit.Denied)}, log.Named("access"), metrics)
 		if err != nil {
-			return s, err
+			return opened, err
 		}
 	}
 	if settings.TLS.Enabled() {
-		s.certs, err = certs.Open(s.certificateOptions(settings), log.Named("tls"), metrics)
+		opened.certs, err = certs.Open(opened.certificateOptions(settings), log.Named("tls"), metrics)
 	}
-	return s, err
+	return opened, err
 }
 
 // certificateOptions returns the TLS options, including the hosts and the role that peers expect in this process's certificate.
@@ -68,14 +69,15 @@ func (s security) certificateOptions(settings config.Server) certs.Options {
 
 // counted wraps a denial callback so that it also counts the denied calls to Pyroscope's metastore API. The router's own metrics
 // miss these calls, because they never reach the router.
-func counted(denied func(access.Denial), metrics prometheus.Registerer) func(access.Denial) {
+func (s *server) counted(denied func(access.Denial)) func(access.Denial) {
 	calls := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "skerry_server_denied_calls_total", Help: "Calls from Pyroscope's components that were denied by access control. The log names the caller.",
 	}, []string{"call"})
-	metrics.MustRegister(calls)
+	s.metrics.MustRegister(calls)
 	return func(denial access.Denial) {
 		if _, known := access.MethodRole(denial.Method); known && strings.HasPrefix(denial.Method, "/metastore.v1.") {
 			calls.WithLabelValues(path.Base(denial.Method)).Inc()
+			s.router.CountDenied(denial.Method) // The gRPC ports are served only once the router exists.
 		}
 		denied(denial)
 	}

@@ -34,6 +34,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/server/connections"
 	"github.com/skerrydb/skerry/cmd/internal/server/statuspage"
 	"github.com/skerrydb/skerry/cmd/internal/server/tracing"
+	"github.com/skerrydb/skerry/internal/events"
 	"github.com/skerrydb/skerry/internal/shell"
 	"github.com/skerrydb/skerry/proto/wirecodec"
 	"github.com/skerrydb/skerry/router"
@@ -53,6 +54,7 @@ const (
 type server struct {
 	settings  config.Server
 	log       *zap.Logger
+	history   *events.History
 	metrics   *prometheus.Registry
 	readiness prometheus.Gauge
 	// processID lets a CLI command that follows a referral verify that it reached the same process.
@@ -137,6 +139,7 @@ func run(ctx context.Context, settings config.Server, commands shell.Catalog, st
 	err := s.serve(ctx, stdout, failed)
 	if _, ok := errors.AsType[*FaultError](err); ok {
 		// Skip the graceful shutdown, which would hang forever on a stalled disk.
+		s.flushHistory()
 		return err
 	}
 	err = errors.Join(err, s.stop())
@@ -152,7 +155,8 @@ func (e *FaultError) Error() string { return "the node stopped after a fatal err
 func (e *FaultError) Unwrap() error { return e.Err }
 
 func newServer(settings config.Server, log *zap.Logger) *server {
-	s := &server{settings: settings, log: log, metrics: prometheus.NewRegistry(), health: health.NewServer(), processID: rand.Text()}
+	s := &server{settings: settings, history: events.New(), metrics: prometheus.NewRegistry(), health: health.NewServer(), processID: rand.Text()}
+	s.log = s.history.Tee(log)
 	s.metrics.MustRegister(collectors.NewGoCollector(), collectors.NewBuildInfoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	s.describeProcess()
@@ -169,11 +173,12 @@ func (s *server) start(ctx context.Context, failed chan<- error) error {
 	if err = s.ports.open(s.settings); err != nil {
 		return err
 	}
+	s.noteStart()
 	s.divideMemory()
 	if err = s.shareFiles(); err != nil {
 		return err
 	}
-	if s.security, err = openSecurity(s.settings, s.log, s.metrics); err != nil {
+	if s.security, err = s.openSecurity(); err != nil {
 		return err
 	}
 	s.describeCertificates()
@@ -194,6 +199,7 @@ func (s *server) start(ctx context.Context, failed chan<- error) error {
 	if err := s.startRouter(); err != nil {
 		return err
 	}
+	s.startHistory()
 	if err := s.startPage(); err != nil {
 		return err
 	}
@@ -231,13 +237,13 @@ func (s *server) serve(ctx context.Context, stdout io.Writer, failed <-chan erro
 			s.log.Info("told to stop: reporting not ready, and still serving calls", zap.Duration("delay", s.settings.ShutdownDelay))
 			look.Reset(0)
 		case <-mayStop:
-			s.log.Info("stopping", zap.Duration("at_most", s.settings.ShutdownTimeout))
+			s.log.Info("stopping", events.Process.Field(), zap.Duration("at_most", s.settings.ShutdownTimeout))
 			return nil
 		case err := <-failed:
 			return err
 		case err := <-faults:
 			if errors.Is(err, shardgroup.ErrRemoved) {
-				s.log.Info("this node was removed from its cluster: shutting down", zap.String("cause", err.Error()))
+				s.log.Info("this node was removed from its cluster: shutting down", events.Process.Field(), zap.String("cause", err.Error()))
 				s.leaveBalancers(mayStop)
 				return nil
 			}
@@ -245,7 +251,7 @@ func (s *server) serve(ctx context.Context, stdout io.Writer, failed <-chan erro
 				return err
 			}
 			s.setPhase("exiting because of a fatal error")
-			s.log.Error("exiting because of a fatal error", zap.Error(err))
+			s.log.Error("exiting because of a fatal error", events.Process.Field(), zap.Error(err))
 			return &FaultError{err}
 		case now := <-look.C:
 			if err := watch.look(now, stdout); err != nil {

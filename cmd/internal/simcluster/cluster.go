@@ -45,7 +45,7 @@ type cluster struct {
 
 // dial returns a client connection. Injected partitions never affect it.
 func (s *simulation) dial(address string, interceptors ...grpc.UnaryClientInterceptor) (*grpc.ClientConn, error) {
-	return dialFrom(s.clients, address, interceptors...)
+	return dialFrom(s.clients, address, append(slices.Clip(interceptors), s.calls.Intercept)...)
 }
 
 func dialFrom(host *simnet.Host, address string, interceptors ...grpc.UnaryClientInterceptor) (*grpc.ClientConn, error) {
@@ -69,7 +69,7 @@ func (s *simulation) newClusterIn(network *simnet.Network, nodes int) (*cluster,
 		clients = network.Host(clientsHost)
 		context.AfterFunc(s.life, clients.Close)
 	}
-	conn, err := dialFrom(clients, c.router.address)
+	conn, err := dialFrom(clients, c.router.address, s.calls.Intercept)
 	if err != nil {
 		return nil, err
 	}

@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"time"
+
+	"github.com/skerrydb/skerry/internal/history"
 
 	cliclient "github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/survey"
@@ -21,6 +24,8 @@ type trouble struct {
 	hangs bool
 	// blind makes the jobs find no objects, as in the wrong bucket.
 	blind bool
+	// only, if set, limits the trouble to one tenant's jobs.
+	only string
 }
 
 // warnings returns doctor's findings, without those for information, in the order in which it prints them.
@@ -29,6 +34,34 @@ func (c *cluster) warnings(ctx context.Context) ([]*nodev1.Finding, error) {
 	all := slices.DeleteFunc(found.Findings(), func(f *nodev1.Finding) bool { return f.Severity == nodev1.Finding_SEVERITY_INFO })
 	slices.SortStableFunc(all, doctor.CompareFindings)
 	return all, err
+}
+
+// RuleHeadline is broken by a claim of failures that did not happen, and by silence about those that did.
+const RuleHeadline Rule = "doctor says whose calls fail"
+
+// judgeHeadlines runs doctor during and after faults of any kind, and compares its headline with what the clients saw.
+func (s *simulation) judgeHeadlines(ctx context.Context) {
+	for sleep(ctx, rand.N(10*time.Second)) {
+		faulty := false
+		s.model.locked(func() { faulty = s.faults.since(time.Now().Add(-recoveryTime)) })
+		if !faulty {
+			continue
+		}
+		c, began := s.live.Load(), time.Now()
+		found, err := survey.Take(ctx, &cliclient.Client{Timeout: commandTimeout}, c.conn, 2*time.Second)
+		v := found.Verdict()
+		claim := history.Claim{
+			Router: c.router.address, Began: began, Ended: time.Now(), AddsFail: v.AddsFail, QueriesFail: v.QueriesFail,
+			Text: v.Cause + "; " + v.Effect + "; " + v.Measured,
+		}
+		if err != nil || !sleep(ctx, history.ClaimDelay) {
+			continue
+		}
+		s.model.log("doctor has said: %s", claim.Text)
+		if err := s.calls.Judge(claim); err != nil {
+			s.model.locked(func() { s.model.violate(RuleHeadline, err.Error(), nil) })
+		}
+	}
 }
 
 // stallJobs makes all jobs fail while segments arrive. The manual promises a warning a minute after the first failure,

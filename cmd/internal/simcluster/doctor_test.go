@@ -4,6 +4,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
 // wantWarning checks doctor's first warning, or that it has none.
@@ -56,5 +59,62 @@ func TestDoctorMissesWorkers(t *testing.T) {
 		}
 		s.work(true, 8*time.Minute) // This worker copies the service.
 		s.wantWarning("deletion-stalled", "blocks have not been rewritten")
+	})
+}
+
+// One queue's successes hide no failures of another, and one command retries the failed blocks after the repair.
+func TestDoctorJudgesEachQueue(t *testing.T) {
+	playServices(t, func(s *mirrorScene) {
+		other := s.model.tenants[0]
+		s.trouble.Store(&trouble{blind: true, only: s.owner.name})
+		failing := s.put(s.skerry, s.write(1, s.profiles(s.owner)))
+		for range 10 {
+			s.put(s.skerry, s.write(1, s.profiles(other)))
+			s.work(false, 30*time.Second)
+		}
+		found, err := s.skerry.warnings(s.life)
+		if s.must(err); len(found) != 1 || found[0].Code != "compaction-stalled" || !strings.Contains(found[0].Consequence, s.owner.name) {
+			s.t.Fatalf("doctor finds %v", found)
+		}
+		s.trouble.Store(nil)
+		s.work(false, time.Minute)
+		if s.lookUp(s.skerry, failing) == nil {
+			s.t.Fatal("the block did not wait out its backoff")
+		}
+		_, err = ask(s.life, s.skerry.admin.ControlCompaction,
+			&adminv1.ControlCompactionRequest{Action: nodev1.ControlCompactionRequest_ACTION_RETRY_ALL})
+		s.must(err)
+		s.work(false, time.Minute)
+		if s.lookUp(s.skerry, failing) != nil {
+			s.t.Error("the block was not retried")
+		}
+		s.wantWarning("", "")
+	})
+}
+
+func TestDoctorNamesTheBlockOfAFailingRewrite(t *testing.T) {
+	playServices(t, func(s *mirrorScene) {
+		block := s.ofServices(3, "deleted", "kept")
+		s.trouble.Store(&trouble{})
+		s.drop("deleted")
+		s.work(false, 4*time.Minute)
+		s.wantWarning("deletion-stalled", objectOf(block))
+		s.trouble.Store(nil)
+		s.work(false, 4*time.Minute)
+		s.wantWarning("", "")
+	})
+}
+
+// Writers that never reach a router make no call fail.
+func TestDoctorSeesAddsByDeadLetters(t *testing.T) {
+	playServices(t, func(s *mirrorScene) {
+		s.ofServices(3, "kept")
+		for range 10 {
+			s.letter(s.profiles(s.owner))
+			s.work(false, 10*time.Second)
+		}
+		s.wantWarning("adds-by-dead-letters", "new blocks arrived as dead letters")
+		s.work(false, 2*time.Minute)
+		s.wantWarning("", "")
 	})
 }

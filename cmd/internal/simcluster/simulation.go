@@ -17,6 +17,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 
+	"github.com/skerrydb/skerry/internal/history"
 	"github.com/skerrydb/skerry/internal/retry"
 	"github.com/skerrydb/skerry/internal/simnet"
 	"github.com/skerrydb/skerry/storage/objects"
@@ -55,6 +56,8 @@ type simulation struct {
 	// faults tracks the injected faults, and failures lists the calls that have failed while none was active. The model's lock guards both.
 	faults   activity
 	failures []string
+	// calls holds the outcomes of all clients' calls, by which doctor is judged.
+	calls history.Calls
 
 	queries, compacted, merged, deleted, partitions, injected atomic.Int64
 }
@@ -124,6 +127,7 @@ func (s *simulation) run() {
 	s.processes.Go(func() { s.agePast(s.life) })
 	s.processes.Go(func() { s.removeBroken(s.life) })
 	s.processes.Go(func() { s.watchAlarms(s.life) })
+	s.processes.Go(func() { s.judgeHeadlines(s.life) })
 	writing, stopWriting := context.WithCancel(s.life)
 	var flushing, faults sync.WaitGroup
 	for shard := range uint32(shards) {

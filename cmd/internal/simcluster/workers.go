@@ -161,7 +161,7 @@ func (w *worker) compact(ctx context.Context, j *metastorev1.CompactionJob) (*me
 	if len(sources) == 0 {
 		return nil, objects.ErrNotFound
 	}
-	for t := w.trouble.Load(); t != nil; t = w.trouble.Load() {
+	for t := w.trouble.Load(); t != nil && (t.only == "" || t.only == j.Tenant); t = w.trouble.Load() {
 		if t.blind {
 			return nil, objects.ErrNotFound
 		}

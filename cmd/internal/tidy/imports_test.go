@@ -58,6 +58,10 @@ var borders = []border{
 		reason: "nodes, routers and buckets share it, so it must know none of them",
 	},
 	{
+		folder: "internal/events", ours: []string{"internal/fsync", "proto"},
+		reason: "every part of a server writes events, so it must know none of them",
+	},
+	{
 		folder: "internal/profileids", ours: []string{"internal/profileids", "proto"},
 		reason: "commands read the profiles of objects, and the tests of several folders write them",
 	},

@@ -28,7 +28,9 @@ const (
 )
 
 type StatusRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Also makes a linearizable read in each group that owns a range.
+	Probe         bool `protobuf:"varint,1,opt,name=probe,proto3" json:"probe,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -63,11 +65,20 @@ func (*StatusRequest) Descriptor() ([]byte, []int) {
 	return file_admin_v1_admin_proto_rawDescGZIP(), []int{0}
 }
 
+func (x *StatusRequest) GetProbe() bool {
+	if x != nil {
+		return x.Probe
+	}
+	return false
+}
+
 type StatusResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Version       string                 `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
-	Map           *v1.RangeMap           `protobuf:"bytes,2,opt,name=map,proto3" json:"map,omitempty"`
-	Nodes         []*NodeStatus          `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Version string                 `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
+	Map     *v1.RangeMap           `protobuf:"bytes,2,opt,name=map,proto3" json:"map,omitempty"`
+	Nodes   []*NodeStatus          `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	// The groups whose probe has succeeded.
+	ServingGroups []uint64 `protobuf:"varint,4,rep,packed,name=serving_groups,json=servingGroups,proto3" json:"serving_groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -119,6 +130,13 @@ func (x *StatusResponse) GetMap() *v1.RangeMap {
 func (x *StatusResponse) GetNodes() []*NodeStatus {
 	if x != nil {
 		return x.Nodes
+	}
+	return nil
+}
+
+func (x *StatusResponse) GetServingGroups() []uint64 {
+	if x != nil {
+		return x.ServingGroups
 	}
 	return nil
 }
@@ -2944,12 +2962,14 @@ var File_admin_v1_admin_proto protoreflect.FileDescriptor
 
 const file_admin_v1_admin_proto_rawDesc = "" +
 	"\n" +
-	"\x14admin/v1/admin.proto\x12\x0fskerry.admin.v1\x1a\x17admin/v1/services.proto\x1a\x18cluster/v1/cluster.proto\x1a\x1cmetastore/v1/compactor.proto\x1a\x19metastore/v1/tenant.proto\x1a\x16node/v1/activity.proto\x1a\x14node/v1/backup.proto\x1a\x12node/v1/node.proto\x1a\x17node/v1/rebalance.proto\x1a\x16node/v1/services.proto\x1a\x18raftlog/v1/command.proto\"\x0f\n" +
-	"\rStatusRequest\"\x8c\x01\n" +
+	"\x14admin/v1/admin.proto\x12\x0fskerry.admin.v1\x1a\x17admin/v1/services.proto\x1a\x18cluster/v1/cluster.proto\x1a\x1cmetastore/v1/compactor.proto\x1a\x19metastore/v1/tenant.proto\x1a\x16node/v1/activity.proto\x1a\x14node/v1/backup.proto\x1a\x14node/v1/events.proto\x1a\x12node/v1/node.proto\x1a\x17node/v1/rebalance.proto\x1a\x16node/v1/services.proto\x1a\x18raftlog/v1/command.proto\"%\n" +
+	"\rStatusRequest\x12\x14\n" +
+	"\x05probe\x18\x01 \x01(\bR\x05probe\"\xb3\x01\n" +
 	"\x0eStatusResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12-\n" +
 	"\x03map\x18\x02 \x01(\v2\x1b.skerry.cluster.v1.RangeMapR\x03map\x121\n" +
-	"\x05nodes\x18\x03 \x03(\v2\x1b.skerry.admin.v1.NodeStatusR\x05nodes\"\xa5\x01\n" +
+	"\x05nodes\x18\x03 \x03(\v2\x1b.skerry.admin.v1.NodeStatusR\x05nodes\x12%\n" +
+	"\x0eserving_groups\x18\x04 \x03(\x04R\rservingGroups\"\xa5\x01\n" +
 	"\n" +
 	"NodeStatus\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x128\n" +
@@ -3119,7 +3139,7 @@ const file_admin_v1_admin_proto_rawDesc = "" +
 	"\fNodeActivity\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12<\n" +
 	"\bactivity\x18\x02 \x01(\v2 .skerry.node.v1.ActivityResponseR\bactivity\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error2\xdd\x14\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error2\xb4\x15\n" +
 	"\fAdminService\x12K\n" +
 	"\x06Status\x12\x1e.skerry.admin.v1.StatusRequest\x1a\x1f.skerry.admin.v1.StatusResponse\"\x00\x12i\n" +
 	"\x10CompactionStatus\x12(.skerry.admin.v1.CompactionStatusRequest\x1a).skerry.admin.v1.CompactionStatusResponse\"\x00\x12c\n" +
@@ -3147,7 +3167,9 @@ const file_admin_v1_admin_proto_rawDesc = "" +
 	"\tReadTable\x12 .skerry.node.v1.ReadTableRequest\x1a!.skerry.node.v1.ReadTableResponse\"\x00\x12[\n" +
 	"\fRestoreGroup\x12#.skerry.node.v1.RestoreGroupRequest\x1a$.skerry.node.v1.RestoreGroupResponse\"\x00\x12l\n" +
 	"\x11DescribePlacement\x12).skerry.admin.v1.DescribePlacementRequest\x1a*.skerry.admin.v1.DescribePlacementResponse\"\x00\x12V\n" +
-	"\vGetActivity\x12\x1f.skerry.node.v1.ActivityRequest\x1a$.skerry.admin.v1.GetActivityResponse\"\x00\x12\\\n" +
+	"\vGetActivity\x12\x1f.skerry.node.v1.ActivityRequest\x1a$.skerry.admin.v1.GetActivityResponse\"\x00\x12U\n" +
+	"\n" +
+	"ListEvents\x12!.skerry.node.v1.ListEventsRequest\x1a\".skerry.node.v1.ListEventsResponse\"\x00\x12\\\n" +
 	"\x0fListTenantSizes\x12\".skerry.node.v1.TenantSizesRequest\x1a#.skerry.node.v1.TenantSizesResponse\"\x002|\n" +
 	"\x12TenantStatsService\x12f\n" +
 	"\x0fListTenantStats\x12'.skerry.admin.v1.ListTenantStatsRequest\x1a(.skerry.admin.v1.ListTenantStatsResponse\"\x00B3Z1github.com/skerrydb/skerry/proto/admin/v1;adminv1b\x06proto3"
@@ -3264,14 +3286,16 @@ var file_admin_v1_admin_proto_goTypes = []any{
 	(*v11.ReadTableRequest)(nil),             // 95: skerry.node.v1.ReadTableRequest
 	(*v11.RestoreGroupRequest)(nil),          // 96: skerry.node.v1.RestoreGroupRequest
 	(*v11.ActivityRequest)(nil),              // 97: skerry.node.v1.ActivityRequest
-	(*v11.TenantSizesRequest)(nil),           // 98: skerry.node.v1.TenantSizesRequest
-	(*v11.PlanRebalanceResponse)(nil),        // 99: skerry.node.v1.PlanRebalanceResponse
-	(*v11.ServiceDeletion)(nil),              // 100: skerry.node.v1.ServiceDeletion
-	(*v11.ListServiceDeletionsResponse)(nil), // 101: skerry.node.v1.ListServiceDeletionsResponse
-	(*v11.PinResponse)(nil),                  // 102: skerry.node.v1.PinResponse
-	(*v11.ReadTableResponse)(nil),            // 103: skerry.node.v1.ReadTableResponse
-	(*v11.RestoreGroupResponse)(nil),         // 104: skerry.node.v1.RestoreGroupResponse
-	(*v11.TenantSizesResponse)(nil),          // 105: skerry.node.v1.TenantSizesResponse
+	(*v11.ListEventsRequest)(nil),            // 98: skerry.node.v1.ListEventsRequest
+	(*v11.TenantSizesRequest)(nil),           // 99: skerry.node.v1.TenantSizesRequest
+	(*v11.PlanRebalanceResponse)(nil),        // 100: skerry.node.v1.PlanRebalanceResponse
+	(*v11.ServiceDeletion)(nil),              // 101: skerry.node.v1.ServiceDeletion
+	(*v11.ListServiceDeletionsResponse)(nil), // 102: skerry.node.v1.ListServiceDeletionsResponse
+	(*v11.PinResponse)(nil),                  // 103: skerry.node.v1.PinResponse
+	(*v11.ReadTableResponse)(nil),            // 104: skerry.node.v1.ReadTableResponse
+	(*v11.RestoreGroupResponse)(nil),         // 105: skerry.node.v1.RestoreGroupResponse
+	(*v11.ListEventsResponse)(nil),           // 106: skerry.node.v1.ListEventsResponse
+	(*v11.TenantSizesResponse)(nil),          // 107: skerry.node.v1.TenantSizesResponse
 }
 var file_admin_v1_admin_proto_depIdxs = []int32{
 	54,  // 0: skerry.admin.v1.StatusResponse.map:type_name -> skerry.cluster.v1.RangeMap
@@ -3351,39 +3375,41 @@ var file_admin_v1_admin_proto_depIdxs = []int32{
 	96,  // 74: skerry.admin.v1.AdminService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
 	48,  // 75: skerry.admin.v1.AdminService.DescribePlacement:input_type -> skerry.admin.v1.DescribePlacementRequest
 	97,  // 76: skerry.admin.v1.AdminService.GetActivity:input_type -> skerry.node.v1.ActivityRequest
-	98,  // 77: skerry.admin.v1.AdminService.ListTenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
-	50,  // 78: skerry.admin.v1.TenantStatsService.ListTenantStats:input_type -> skerry.admin.v1.ListTenantStatsRequest
-	1,   // 79: skerry.admin.v1.AdminService.Status:output_type -> skerry.admin.v1.StatusResponse
-	15,  // 80: skerry.admin.v1.AdminService.CompactionStatus:output_type -> skerry.admin.v1.CompactionStatusResponse
-	18,  // 81: skerry.admin.v1.AdminService.ListTombstones:output_type -> skerry.admin.v1.ListTombstonesResponse
-	21,  // 82: skerry.admin.v1.AdminService.TransferStatus:output_type -> skerry.admin.v1.TransferStatusResponse
-	24,  // 83: skerry.admin.v1.AdminService.PlanRetention:output_type -> skerry.admin.v1.PlanRetentionResponse
-	27,  // 84: skerry.admin.v1.AdminService.ApproveRetention:output_type -> skerry.admin.v1.ApproveRetentionResponse
-	29,  // 85: skerry.admin.v1.AdminService.UndoRetention:output_type -> skerry.admin.v1.UndoRetentionResponse
-	33,  // 86: skerry.admin.v1.AdminService.ControlCompaction:output_type -> skerry.admin.v1.ControlCompactionResponse
-	4,   // 87: skerry.admin.v1.AdminService.ClusterState:output_type -> skerry.admin.v1.ClusterStateResponse
-	36,  // 88: skerry.admin.v1.AdminService.GetDLQStatus:output_type -> skerry.admin.v1.GetDLQStatusResponse
-	39,  // 89: skerry.admin.v1.AdminService.ListDLQ:output_type -> skerry.admin.v1.ListDLQResponse
-	41,  // 90: skerry.admin.v1.AdminService.GetDLQEntry:output_type -> skerry.admin.v1.GetDLQEntryResponse
-	43,  // 91: skerry.admin.v1.AdminService.RetryDLQ:output_type -> skerry.admin.v1.RetryDLQResponse
-	45,  // 92: skerry.admin.v1.AdminService.PurgeDLQ:output_type -> skerry.admin.v1.PurgeDLQResponse
-	99,  // 93: skerry.admin.v1.AdminService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
-	6,   // 94: skerry.admin.v1.AdminService.Operate:output_type -> skerry.admin.v1.OperateResponse
-	8,   // 95: skerry.admin.v1.AdminService.ImportBlocks:output_type -> skerry.admin.v1.ImportBlocksResponse
-	11,  // 96: skerry.admin.v1.AdminService.ImportTombstones:output_type -> skerry.admin.v1.ImportTombstonesResponse
-	13,  // 97: skerry.admin.v1.AdminService.RemoveBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
-	13,  // 98: skerry.admin.v1.AdminService.ForgetBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
-	100, // 99: skerry.admin.v1.AdminService.DeleteService:output_type -> skerry.node.v1.ServiceDeletion
-	101, // 100: skerry.admin.v1.AdminService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
-	102, // 101: skerry.admin.v1.AdminService.Pin:output_type -> skerry.node.v1.PinResponse
-	103, // 102: skerry.admin.v1.AdminService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
-	104, // 103: skerry.admin.v1.AdminService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
-	49,  // 104: skerry.admin.v1.AdminService.DescribePlacement:output_type -> skerry.admin.v1.DescribePlacementResponse
-	52,  // 105: skerry.admin.v1.AdminService.GetActivity:output_type -> skerry.admin.v1.GetActivityResponse
-	105, // 106: skerry.admin.v1.AdminService.ListTenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
-	51,  // 107: skerry.admin.v1.TenantStatsService.ListTenantStats:output_type -> skerry.admin.v1.ListTenantStatsResponse
-	79,  // [79:108] is the sub-list for method output_type
-	50,  // [50:79] is the sub-list for method input_type
+	98,  // 77: skerry.admin.v1.AdminService.ListEvents:input_type -> skerry.node.v1.ListEventsRequest
+	99,  // 78: skerry.admin.v1.AdminService.ListTenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
+	50,  // 79: skerry.admin.v1.TenantStatsService.ListTenantStats:input_type -> skerry.admin.v1.ListTenantStatsRequest
+	1,   // 80: skerry.admin.v1.AdminService.Status:output_type -> skerry.admin.v1.StatusResponse
+	15,  // 81: skerry.admin.v1.AdminService.CompactionStatus:output_type -> skerry.admin.v1.CompactionStatusResponse
+	18,  // 82: skerry.admin.v1.AdminService.ListTombstones:output_type -> skerry.admin.v1.ListTombstonesResponse
+	21,  // 83: skerry.admin.v1.AdminService.TransferStatus:output_type -> skerry.admin.v1.TransferStatusResponse
+	24,  // 84: skerry.admin.v1.AdminService.PlanRetention:output_type -> skerry.admin.v1.PlanRetentionResponse
+	27,  // 85: skerry.admin.v1.AdminService.ApproveRetention:output_type -> skerry.admin.v1.ApproveRetentionResponse
+	29,  // 86: skerry.admin.v1.AdminService.UndoRetention:output_type -> skerry.admin.v1.UndoRetentionResponse
+	33,  // 87: skerry.admin.v1.AdminService.ControlCompaction:output_type -> skerry.admin.v1.ControlCompactionResponse
+	4,   // 88: skerry.admin.v1.AdminService.ClusterState:output_type -> skerry.admin.v1.ClusterStateResponse
+	36,  // 89: skerry.admin.v1.AdminService.GetDLQStatus:output_type -> skerry.admin.v1.GetDLQStatusResponse
+	39,  // 90: skerry.admin.v1.AdminService.ListDLQ:output_type -> skerry.admin.v1.ListDLQResponse
+	41,  // 91: skerry.admin.v1.AdminService.GetDLQEntry:output_type -> skerry.admin.v1.GetDLQEntryResponse
+	43,  // 92: skerry.admin.v1.AdminService.RetryDLQ:output_type -> skerry.admin.v1.RetryDLQResponse
+	45,  // 93: skerry.admin.v1.AdminService.PurgeDLQ:output_type -> skerry.admin.v1.PurgeDLQResponse
+	100, // 94: skerry.admin.v1.AdminService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	6,   // 95: skerry.admin.v1.AdminService.Operate:output_type -> skerry.admin.v1.OperateResponse
+	8,   // 96: skerry.admin.v1.AdminService.ImportBlocks:output_type -> skerry.admin.v1.ImportBlocksResponse
+	11,  // 97: skerry.admin.v1.AdminService.ImportTombstones:output_type -> skerry.admin.v1.ImportTombstonesResponse
+	13,  // 98: skerry.admin.v1.AdminService.RemoveBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
+	13,  // 99: skerry.admin.v1.AdminService.ForgetBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
+	101, // 100: skerry.admin.v1.AdminService.DeleteService:output_type -> skerry.node.v1.ServiceDeletion
+	102, // 101: skerry.admin.v1.AdminService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
+	103, // 102: skerry.admin.v1.AdminService.Pin:output_type -> skerry.node.v1.PinResponse
+	104, // 103: skerry.admin.v1.AdminService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
+	105, // 104: skerry.admin.v1.AdminService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
+	49,  // 105: skerry.admin.v1.AdminService.DescribePlacement:output_type -> skerry.admin.v1.DescribePlacementResponse
+	52,  // 106: skerry.admin.v1.AdminService.GetActivity:output_type -> skerry.admin.v1.GetActivityResponse
+	106, // 107: skerry.admin.v1.AdminService.ListEvents:output_type -> skerry.node.v1.ListEventsResponse
+	107, // 108: skerry.admin.v1.AdminService.ListTenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
+	51,  // 109: skerry.admin.v1.TenantStatsService.ListTenantStats:output_type -> skerry.admin.v1.ListTenantStatsResponse
+	80,  // [80:110] is the sub-list for method output_type
+	50,  // [50:80] is the sub-list for method input_type
 	50,  // [50:50] is the sub-list for extension type_name
 	50,  // [50:50] is the sub-list for extension extendee
 	0,   // [0:50] is the sub-list for field type_name

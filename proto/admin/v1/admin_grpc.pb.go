@@ -49,6 +49,7 @@ const (
 	AdminService_RestoreGroup_FullMethodName         = "/skerry.admin.v1.AdminService/RestoreGroup"
 	AdminService_DescribePlacement_FullMethodName    = "/skerry.admin.v1.AdminService/DescribePlacement"
 	AdminService_GetActivity_FullMethodName          = "/skerry.admin.v1.AdminService/GetActivity"
+	AdminService_ListEvents_FullMethodName           = "/skerry.admin.v1.AdminService/ListEvents"
 	AdminService_ListTenantSizes_FullMethodName      = "/skerry.admin.v1.AdminService/ListTenantSizes"
 )
 
@@ -116,6 +117,8 @@ type AdminServiceClient interface {
 	DescribePlacement(ctx context.Context, in *DescribePlacementRequest, opts ...grpc.CallOption) (*DescribePlacementResponse, error)
 	// GetActivity returns the counters of all nodes. It needs no quorum.
 	GetActivity(ctx context.Context, in *v1.ActivityRequest, opts ...grpc.CallOption) (*GetActivityResponse, error)
+	// ListEvents merges the histories of all nodes that respond. It needs no quorum.
+	ListEvents(ctx context.Context, in *v1.ListEventsRequest, opts ...grpc.CallOption) (*v1.ListEventsResponse, error)
 	// ListTenantSizes returns one page of the sizes of a group's tenants.
 	ListTenantSizes(ctx context.Context, in *v1.TenantSizesRequest, opts ...grpc.CallOption) (*v1.TenantSizesResponse, error)
 }
@@ -398,6 +401,16 @@ func (c *adminServiceClient) GetActivity(ctx context.Context, in *v1.ActivityReq
 	return out, nil
 }
 
+func (c *adminServiceClient) ListEvents(ctx context.Context, in *v1.ListEventsRequest, opts ...grpc.CallOption) (*v1.ListEventsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(v1.ListEventsResponse)
+	err := c.cc.Invoke(ctx, AdminService_ListEvents_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *adminServiceClient) ListTenantSizes(ctx context.Context, in *v1.TenantSizesRequest, opts ...grpc.CallOption) (*v1.TenantSizesResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(v1.TenantSizesResponse)
@@ -472,6 +485,8 @@ type AdminServiceServer interface {
 	DescribePlacement(context.Context, *DescribePlacementRequest) (*DescribePlacementResponse, error)
 	// GetActivity returns the counters of all nodes. It needs no quorum.
 	GetActivity(context.Context, *v1.ActivityRequest) (*GetActivityResponse, error)
+	// ListEvents merges the histories of all nodes that respond. It needs no quorum.
+	ListEvents(context.Context, *v1.ListEventsRequest) (*v1.ListEventsResponse, error)
 	// ListTenantSizes returns one page of the sizes of a group's tenants.
 	ListTenantSizes(context.Context, *v1.TenantSizesRequest) (*v1.TenantSizesResponse, error)
 }
@@ -563,6 +578,9 @@ func (UnimplementedAdminServiceServer) DescribePlacement(context.Context, *Descr
 }
 func (UnimplementedAdminServiceServer) GetActivity(context.Context, *v1.ActivityRequest) (*GetActivityResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetActivity not implemented")
+}
+func (UnimplementedAdminServiceServer) ListEvents(context.Context, *v1.ListEventsRequest) (*v1.ListEventsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListEvents not implemented")
 }
 func (UnimplementedAdminServiceServer) ListTenantSizes(context.Context, *v1.TenantSizesRequest) (*v1.TenantSizesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListTenantSizes not implemented")
@@ -1073,6 +1091,24 @@ func _AdminService_GetActivity_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AdminService_ListEvents_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(v1.ListEventsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).ListEvents(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_ListEvents_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).ListEvents(ctx, req.(*v1.ListEventsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _AdminService_ListTenantSizes_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(v1.TenantSizesRequest)
 	if err := dec(in); err != nil {
@@ -1205,6 +1241,10 @@ var AdminService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetActivity",
 			Handler:    _AdminService_GetActivity_Handler,
+		},
+		{
+			MethodName: "ListEvents",
+			Handler:    _AdminService_ListEvents_Handler,
 		},
 		{
 			MethodName: "ListTenantSizes",

@@ -89,6 +89,8 @@ const (
 	FeatureMarkers Feature = TwelfthFormat
 	// FeatureLargeMerges: the bound of merging is a cluster setting, and groups count its savings for each tenant.
 	FeatureLargeMerges Feature = TwelfthFormat
+	// FeatureRetryAll: one command ends the backoff of all failed compaction work.
+	FeatureRetryAll Feature = TwelfthFormat
 )
 
 // Format returns the first data format that has the feature.

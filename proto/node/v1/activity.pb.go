@@ -157,8 +157,12 @@ type ActivityResponse struct {
 	// Nanoseconds since the process started.
 	Uptime int64 `protobuf:"varint,15,opt,name=uptime,proto3" json:"uptime,omitempty"`
 	// The failures of the router in the node's process.
-	CallFailures  *CallFailures `protobuf:"bytes,16,opt,name=call_failures,json=callFailures,proto3" json:"call_failures,omitempty"`
-	Tenants       *TenantLoads  `protobuf:"bytes,17,opt,name=tenants,proto3" json:"tenants,omitempty"`
+	CallFailures *CallFailures `protobuf:"bytes,16,opt,name=call_failures,json=callFailures,proto3" json:"call_failures,omitempty"`
+	Tenants      *TenantLoads  `protobuf:"bytes,17,opt,name=tenants,proto3" json:"tenants,omitempty"`
+	// The limits, besides memory and disk space, that the process can reach.
+	Resources []*Resource `protobuf:"bytes,18,rep,name=resources,proto3" json:"resources,omitempty"`
+	// The percentage of the last 10 s in which threads waited for a CPU; 0 if unknown.
+	CpuPressure   float64 `protobuf:"fixed64,19,opt,name=cpu_pressure,json=cpuPressure,proto3" json:"cpu_pressure,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -312,6 +316,134 @@ func (x *ActivityResponse) GetTenants() *TenantLoads {
 	return nil
 }
 
+func (x *ActivityResponse) GetResources() []*Resource {
+	if x != nil {
+		return x.Resources
+	}
+	return nil
+}
+
+func (x *ActivityResponse) GetCpuPressure() float64 {
+	if x != nil {
+		return x.CpuPressure
+	}
+	return 0
+}
+
+type Resource struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A plural, such as "open files".
+	Name          string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Used          uint64 `protobuf:"varint,2,opt,name=used,proto3" json:"used,omitempty"`
+	Limit         uint64 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Resource) Reset() {
+	*x = Resource{}
+	mi := &file_node_v1_activity_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Resource) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Resource) ProtoMessage() {}
+
+func (x *Resource) ProtoReflect() protoreflect.Message {
+	mi := &file_node_v1_activity_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Resource.ProtoReflect.Descriptor instead.
+func (*Resource) Descriptor() ([]byte, []int) {
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Resource) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Resource) GetUsed() uint64 {
+	if x != nil {
+		return x.Used
+	}
+	return 0
+}
+
+func (x *Resource) GetLimit() uint64 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+// CallCount counts the calls of one kind that have ended, and those of them that the router could not serve.
+type CallCount struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Calls         uint64                 `protobuf:"varint,1,opt,name=calls,proto3" json:"calls,omitempty"`
+	Failed        uint64                 `protobuf:"varint,2,opt,name=failed,proto3" json:"failed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CallCount) Reset() {
+	*x = CallCount{}
+	mi := &file_node_v1_activity_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CallCount) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CallCount) ProtoMessage() {}
+
+func (x *CallCount) ProtoReflect() protoreflect.Message {
+	mi := &file_node_v1_activity_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CallCount.ProtoReflect.Descriptor instead.
+func (*CallCount) Descriptor() ([]byte, []int) {
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *CallCount) GetCalls() uint64 {
+	if x != nil {
+		return x.Calls
+	}
+	return 0
+}
+
+func (x *CallCount) GetFailed() uint64 {
+	if x != nil {
+		return x.Failed
+	}
+	return 0
+}
+
 // CallFailures counts the calls of Pyroscope's API that a router could not serve. Invalid calls are not counted.
 type CallFailures struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -332,13 +464,19 @@ type CallFailures struct {
 	Methods []string `protobuf:"bytes,8,rep,name=methods,proto3" json:"methods,omitempty"`
 	// Some of the tenants whose calls were lately refused at their own limit. These calls are part of no run.
 	LimitedTenants []string `protobuf:"bytes,9,rep,name=limited_tenants,json=limitedTenants,proto3" json:"limited_tenants,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The calls that ended in the last window nanoseconds. The window is at most 20 s long, and starts no earlier than
+	// the router or the current run of failures. Queries are all calls that are neither adds nor polls.
+	Window        int64      `protobuf:"varint,10,opt,name=window,proto3" json:"window,omitempty"`
+	Adds          *CallCount `protobuf:"bytes,11,opt,name=adds,proto3" json:"adds,omitempty"`
+	Queries       *CallCount `protobuf:"bytes,12,opt,name=queries,proto3" json:"queries,omitempty"`
+	Polls         *CallCount `protobuf:"bytes,13,opt,name=polls,proto3" json:"polls,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CallFailures) Reset() {
 	*x = CallFailures{}
-	mi := &file_node_v1_activity_proto_msgTypes[2]
+	mi := &file_node_v1_activity_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -350,7 +488,7 @@ func (x *CallFailures) String() string {
 func (*CallFailures) ProtoMessage() {}
 
 func (x *CallFailures) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[2]
+	mi := &file_node_v1_activity_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -363,7 +501,7 @@ func (x *CallFailures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallFailures.ProtoReflect.Descriptor instead.
 func (*CallFailures) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{2}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *CallFailures) GetRouterId() string {
@@ -429,6 +567,34 @@ func (x *CallFailures) GetLimitedTenants() []string {
 	return nil
 }
 
+func (x *CallFailures) GetWindow() int64 {
+	if x != nil {
+		return x.Window
+	}
+	return 0
+}
+
+func (x *CallFailures) GetAdds() *CallCount {
+	if x != nil {
+		return x.Adds
+	}
+	return nil
+}
+
+func (x *CallFailures) GetQueries() *CallCount {
+	if x != nil {
+		return x.Queries
+	}
+	return nil
+}
+
+func (x *CallFailures) GetPolls() *CallCount {
+	if x != nil {
+		return x.Polls
+	}
+	return nil
+}
+
 type JobFailure struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Job   string                 `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
@@ -441,7 +607,7 @@ type JobFailure struct {
 
 func (x *JobFailure) Reset() {
 	*x = JobFailure{}
-	mi := &file_node_v1_activity_proto_msgTypes[3]
+	mi := &file_node_v1_activity_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -453,7 +619,7 @@ func (x *JobFailure) String() string {
 func (*JobFailure) ProtoMessage() {}
 
 func (x *JobFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[3]
+	mi := &file_node_v1_activity_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -466,7 +632,7 @@ func (x *JobFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFailure.ProtoReflect.Descriptor instead.
 func (*JobFailure) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{3}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *JobFailure) GetJob() string {
@@ -507,7 +673,7 @@ type Worker struct {
 
 func (x *Worker) Reset() {
 	*x = Worker{}
-	mi := &file_node_v1_activity_proto_msgTypes[4]
+	mi := &file_node_v1_activity_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -519,7 +685,7 @@ func (x *Worker) String() string {
 func (*Worker) ProtoMessage() {}
 
 func (x *Worker) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[4]
+	mi := &file_node_v1_activity_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -532,7 +698,7 @@ func (x *Worker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Worker.ProtoReflect.Descriptor instead.
 func (*Worker) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{4}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Worker) GetAddress() string {
@@ -586,7 +752,7 @@ type TenantSizesRequest struct {
 
 func (x *TenantSizesRequest) Reset() {
 	*x = TenantSizesRequest{}
-	mi := &file_node_v1_activity_proto_msgTypes[5]
+	mi := &file_node_v1_activity_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -598,7 +764,7 @@ func (x *TenantSizesRequest) String() string {
 func (*TenantSizesRequest) ProtoMessage() {}
 
 func (x *TenantSizesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[5]
+	mi := &file_node_v1_activity_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -611,7 +777,7 @@ func (x *TenantSizesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantSizesRequest.ProtoReflect.Descriptor instead.
 func (*TenantSizesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{5}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *TenantSizesRequest) GetGroupId() uint64 {
@@ -666,7 +832,7 @@ type TenantSizesResponse struct {
 
 func (x *TenantSizesResponse) Reset() {
 	*x = TenantSizesResponse{}
-	mi := &file_node_v1_activity_proto_msgTypes[6]
+	mi := &file_node_v1_activity_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -678,7 +844,7 @@ func (x *TenantSizesResponse) String() string {
 func (*TenantSizesResponse) ProtoMessage() {}
 
 func (x *TenantSizesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[6]
+	mi := &file_node_v1_activity_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -691,7 +857,7 @@ func (x *TenantSizesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantSizesResponse.ProtoReflect.Descriptor instead.
 func (*TenantSizesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{6}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *TenantSizesResponse) GetTenants() []*TenantSize {
@@ -748,7 +914,7 @@ type TenantSize struct {
 
 func (x *TenantSize) Reset() {
 	*x = TenantSize{}
-	mi := &file_node_v1_activity_proto_msgTypes[7]
+	mi := &file_node_v1_activity_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -760,7 +926,7 @@ func (x *TenantSize) String() string {
 func (*TenantSize) ProtoMessage() {}
 
 func (x *TenantSize) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[7]
+	mi := &file_node_v1_activity_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -773,7 +939,7 @@ func (x *TenantSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantSize.ProtoReflect.Descriptor instead.
 func (*TenantSize) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{7}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *TenantSize) GetTenant() string {
@@ -837,7 +1003,7 @@ type TenantLimits struct {
 
 func (x *TenantLimits) Reset() {
 	*x = TenantLimits{}
-	mi := &file_node_v1_activity_proto_msgTypes[8]
+	mi := &file_node_v1_activity_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -849,7 +1015,7 @@ func (x *TenantLimits) String() string {
 func (*TenantLimits) ProtoMessage() {}
 
 func (x *TenantLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[8]
+	mi := &file_node_v1_activity_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -862,7 +1028,7 @@ func (x *TenantLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantLimits.ProtoReflect.Descriptor instead.
 func (*TenantLimits) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{8}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *TenantLimits) GetRetention() int64 {
@@ -921,7 +1087,7 @@ type TenantLoads struct {
 
 func (x *TenantLoads) Reset() {
 	*x = TenantLoads{}
-	mi := &file_node_v1_activity_proto_msgTypes[9]
+	mi := &file_node_v1_activity_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -933,7 +1099,7 @@ func (x *TenantLoads) String() string {
 func (*TenantLoads) ProtoMessage() {}
 
 func (x *TenantLoads) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[9]
+	mi := &file_node_v1_activity_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -946,7 +1112,7 @@ func (x *TenantLoads) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantLoads.ProtoReflect.Descriptor instead.
 func (*TenantLoads) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{9}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *TenantLoads) GetTenants() []*TenantLoad {
@@ -993,7 +1159,7 @@ type TenantLoad struct {
 
 func (x *TenantLoad) Reset() {
 	*x = TenantLoad{}
-	mi := &file_node_v1_activity_proto_msgTypes[10]
+	mi := &file_node_v1_activity_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1005,7 +1171,7 @@ func (x *TenantLoad) String() string {
 func (*TenantLoad) ProtoMessage() {}
 
 func (x *TenantLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[10]
+	mi := &file_node_v1_activity_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1018,7 +1184,7 @@ func (x *TenantLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantLoad.ProtoReflect.Descriptor instead.
 func (*TenantLoad) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{10}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *TenantLoad) GetTenant() string {
@@ -1091,7 +1257,7 @@ const file_node_v1_activity_proto_rawDesc = "" +
 	"\x16node/v1/activity.proto\x12\x0eskerry.node.v1\x1a\x17node/v1/rebalance.proto\"N\n" +
 	"\x0fActivityRequest\x12!\n" +
 	"\fload_samples\x18\x01 \x01(\rR\vloadSamples\x12\x18\n" +
-	"\atenants\x18\x02 \x01(\rR\atenants\"\x9e\x05\n" +
+	"\atenants\x18\x02 \x01(\rR\atenants\"\xf9\x05\n" +
 	"\x10ActivityResponse\x12\x1d\n" +
 	"\n" +
 	"process_id\x18\x01 \x01(\tR\tprocessId\x12\x1f\n" +
@@ -1113,7 +1279,16 @@ const file_node_v1_activity_proto_rawDesc = "" +
 	"\x12memory_limit_bytes\x18\x0e \x01(\x04R\x10memoryLimitBytes\x12\x16\n" +
 	"\x06uptime\x18\x0f \x01(\x03R\x06uptime\x12A\n" +
 	"\rcall_failures\x18\x10 \x01(\v2\x1c.skerry.node.v1.CallFailuresR\fcallFailures\x125\n" +
-	"\atenants\x18\x11 \x01(\v2\x1b.skerry.node.v1.TenantLoadsR\atenants\"\x9c\x02\n" +
+	"\atenants\x18\x11 \x01(\v2\x1b.skerry.node.v1.TenantLoadsR\atenants\x126\n" +
+	"\tresources\x18\x12 \x03(\v2\x18.skerry.node.v1.ResourceR\tresources\x12!\n" +
+	"\fcpu_pressure\x18\x13 \x01(\x01R\vcpuPressure\"H\n" +
+	"\bResource\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04used\x18\x02 \x01(\x04R\x04used\x12\x14\n" +
+	"\x05limit\x18\x03 \x01(\x04R\x05limit\"9\n" +
+	"\tCallCount\x12\x14\n" +
+	"\x05calls\x18\x01 \x01(\x04R\x05calls\x12\x16\n" +
+	"\x06failed\x18\x02 \x01(\x04R\x06failed\"\xc9\x03\n" +
 	"\fCallFailures\x12\x1b\n" +
 	"\trouter_id\x18\x01 \x01(\tR\brouterId\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\x04R\arefused\x12\x16\n" +
@@ -1124,7 +1299,12 @@ const file_node_v1_activity_proto_rawDesc = "" +
 	"\atenants\x18\x06 \x03(\tR\atenants\x12'\n" +
 	"\x0fother_metastore\x18\a \x01(\tR\x0eotherMetastore\x12\x18\n" +
 	"\amethods\x18\b \x03(\tR\amethods\x12'\n" +
-	"\x0flimited_tenants\x18\t \x03(\tR\x0elimitedTenants\"F\n" +
+	"\x0flimited_tenants\x18\t \x03(\tR\x0elimitedTenants\x12\x16\n" +
+	"\x06window\x18\n" +
+	" \x01(\x03R\x06window\x12-\n" +
+	"\x04adds\x18\v \x01(\v2\x19.skerry.node.v1.CallCountR\x04adds\x123\n" +
+	"\aqueries\x18\f \x01(\v2\x19.skerry.node.v1.CallCountR\aqueries\x12/\n" +
+	"\x05polls\x18\r \x01(\v2\x19.skerry.node.v1.CallCountR\x05polls\"F\n" +
 	"\n" +
 	"JobFailure\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x0e\n" +
@@ -1203,38 +1383,44 @@ func file_node_v1_activity_proto_rawDescGZIP() []byte {
 }
 
 var file_node_v1_activity_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_node_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_node_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_node_v1_activity_proto_goTypes = []any{
 	(Breakdown)(0),              // 0: skerry.node.v1.Breakdown
 	(*ActivityRequest)(nil),     // 1: skerry.node.v1.ActivityRequest
 	(*ActivityResponse)(nil),    // 2: skerry.node.v1.ActivityResponse
-	(*CallFailures)(nil),        // 3: skerry.node.v1.CallFailures
-	(*JobFailure)(nil),          // 4: skerry.node.v1.JobFailure
-	(*Worker)(nil),              // 5: skerry.node.v1.Worker
-	(*TenantSizesRequest)(nil),  // 6: skerry.node.v1.TenantSizesRequest
-	(*TenantSizesResponse)(nil), // 7: skerry.node.v1.TenantSizesResponse
-	(*TenantSize)(nil),          // 8: skerry.node.v1.TenantSize
-	(*TenantLimits)(nil),        // 9: skerry.node.v1.TenantLimits
-	(*TenantLoads)(nil),         // 10: skerry.node.v1.TenantLoads
-	(*TenantLoad)(nil),          // 11: skerry.node.v1.TenantLoad
-	(*LoadSample)(nil),          // 12: skerry.node.v1.LoadSample
+	(*Resource)(nil),            // 3: skerry.node.v1.Resource
+	(*CallCount)(nil),           // 4: skerry.node.v1.CallCount
+	(*CallFailures)(nil),        // 5: skerry.node.v1.CallFailures
+	(*JobFailure)(nil),          // 6: skerry.node.v1.JobFailure
+	(*Worker)(nil),              // 7: skerry.node.v1.Worker
+	(*TenantSizesRequest)(nil),  // 8: skerry.node.v1.TenantSizesRequest
+	(*TenantSizesResponse)(nil), // 9: skerry.node.v1.TenantSizesResponse
+	(*TenantSize)(nil),          // 10: skerry.node.v1.TenantSize
+	(*TenantLimits)(nil),        // 11: skerry.node.v1.TenantLimits
+	(*TenantLoads)(nil),         // 12: skerry.node.v1.TenantLoads
+	(*TenantLoad)(nil),          // 13: skerry.node.v1.TenantLoad
+	(*LoadSample)(nil),          // 14: skerry.node.v1.LoadSample
 }
 var file_node_v1_activity_proto_depIdxs = []int32{
-	12, // 0: skerry.node.v1.ActivityResponse.load:type_name -> skerry.node.v1.LoadSample
-	5,  // 1: skerry.node.v1.ActivityResponse.workers:type_name -> skerry.node.v1.Worker
-	4,  // 2: skerry.node.v1.ActivityResponse.job_failures:type_name -> skerry.node.v1.JobFailure
-	3,  // 3: skerry.node.v1.ActivityResponse.call_failures:type_name -> skerry.node.v1.CallFailures
-	10, // 4: skerry.node.v1.ActivityResponse.tenants:type_name -> skerry.node.v1.TenantLoads
-	0,  // 5: skerry.node.v1.TenantSizesRequest.by:type_name -> skerry.node.v1.Breakdown
-	8,  // 6: skerry.node.v1.TenantSizesResponse.tenants:type_name -> skerry.node.v1.TenantSize
-	9,  // 7: skerry.node.v1.TenantSizesResponse.limits:type_name -> skerry.node.v1.TenantLimits
-	0,  // 8: skerry.node.v1.TenantSizesResponse.by:type_name -> skerry.node.v1.Breakdown
-	11, // 9: skerry.node.v1.TenantLoads.tenants:type_name -> skerry.node.v1.TenantLoad
-	10, // [10:10] is the sub-list for method output_type
-	10, // [10:10] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	14, // 0: skerry.node.v1.ActivityResponse.load:type_name -> skerry.node.v1.LoadSample
+	7,  // 1: skerry.node.v1.ActivityResponse.workers:type_name -> skerry.node.v1.Worker
+	6,  // 2: skerry.node.v1.ActivityResponse.job_failures:type_name -> skerry.node.v1.JobFailure
+	5,  // 3: skerry.node.v1.ActivityResponse.call_failures:type_name -> skerry.node.v1.CallFailures
+	12, // 4: skerry.node.v1.ActivityResponse.tenants:type_name -> skerry.node.v1.TenantLoads
+	3,  // 5: skerry.node.v1.ActivityResponse.resources:type_name -> skerry.node.v1.Resource
+	4,  // 6: skerry.node.v1.CallFailures.adds:type_name -> skerry.node.v1.CallCount
+	4,  // 7: skerry.node.v1.CallFailures.queries:type_name -> skerry.node.v1.CallCount
+	4,  // 8: skerry.node.v1.CallFailures.polls:type_name -> skerry.node.v1.CallCount
+	0,  // 9: skerry.node.v1.TenantSizesRequest.by:type_name -> skerry.node.v1.Breakdown
+	10, // 10: skerry.node.v1.TenantSizesResponse.tenants:type_name -> skerry.node.v1.TenantSize
+	11, // 11: skerry.node.v1.TenantSizesResponse.limits:type_name -> skerry.node.v1.TenantLimits
+	0,  // 12: skerry.node.v1.TenantSizesResponse.by:type_name -> skerry.node.v1.Breakdown
+	13, // 13: skerry.node.v1.TenantLoads.tenants:type_name -> skerry.node.v1.TenantLoad
+	14, // [14:14] is the sub-list for method output_type
+	14, // [14:14] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_activity_proto_init() }
@@ -1243,14 +1429,14 @@ func file_node_v1_activity_proto_init() {
 		return
 	}
 	file_node_v1_rebalance_proto_init()
-	file_node_v1_activity_proto_msgTypes[8].OneofWrappers = []any{}
+	file_node_v1_activity_proto_msgTypes[10].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_activity_proto_rawDesc), len(file_node_v1_activity_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   11,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

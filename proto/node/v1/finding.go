@@ -28,10 +28,23 @@ func GroupNames(groups []uint64) string {
 	return names
 }
 
-// LongestStalls returns the longest stall of each duty. It reorders its argument.
-func LongestStalls(all []*Stall) []*Stall {
-	slices.SortStableFunc(all, func(a, b *Stall) int { return cmp.Or(cmp.Compare(a.Duty, b.Duty), cmp.Compare(b.Lasting, a.Lasting)) })
-	return slices.CompactFunc(all, func(a, b *Stall) bool { return a.Duty == b.Duty })
+// stallsMax limits the stalls of one duty that are reported.
+const stallsMax = 5
+
+// LongestStalls returns the longest stalls of each duty, one for each tenant. Those that name an object come first. It
+// reorders its argument.
+func LongestStalls(all []*Stall) (longest []*Stall) {
+	slices.SortStableFunc(all, func(a, b *Stall) int {
+		return cmp.Or(cmp.Compare(a.Duty, b.Duty), cmp.Compare(b.Object, a.Object), cmp.Compare(b.Lasting, a.Lasting))
+	})
+	tenants := map[Stall_Duty][]string{}
+	for _, s := range all {
+		if known := tenants[s.Duty]; len(known) < stallsMax && !slices.Contains(known, s.Tenant) {
+			tenants[s.Duty] = append(known, s.Tenant)
+			longest = append(longest, s)
+		}
+	}
+	return longest
 }
 
 // StreamNames lists the streams, such as "streams 1, 4".

@@ -643,6 +643,8 @@ const (
 	ControlCompactionRequest_ACTION_RETRY_JOB ControlCompactionRequest_Action = 3
 	// Deletes the job and returns its blocks to the queue.
 	ControlCompactionRequest_ACTION_CANCEL_JOB ControlCompactionRequest_Action = 4
+	// Retries all failed jobs, and all blocks that wait after one. Only the leader serves it. Format 12.
+	ControlCompactionRequest_ACTION_RETRY_ALL ControlCompactionRequest_Action = 5
 )
 
 // Enum value maps for ControlCompactionRequest_Action.
@@ -653,6 +655,7 @@ var (
 		2: "ACTION_RESUME",
 		3: "ACTION_RETRY_JOB",
 		4: "ACTION_CANCEL_JOB",
+		5: "ACTION_RETRY_ALL",
 	}
 	ControlCompactionRequest_Action_value = map[string]int32{
 		"ACTION_UNSPECIFIED": 0,
@@ -660,6 +663,7 @@ var (
 		"ACTION_RESUME":      2,
 		"ACTION_RETRY_JOB":   3,
 		"ACTION_CANCEL_JOB":  4,
+		"ACTION_RETRY_ALL":   5,
 	}
 )
 
@@ -3806,8 +3810,10 @@ type Stall struct {
 	Lasting  int64  `protobuf:"varint,3,opt,name=lasting,proto3" json:"lasting,omitempty"`
 	Failures uint32 `protobuf:"varint,4,opt,name=failures,proto3" json:"failures,omitempty"`
 	// The oldest job, block or tombstone that is stuck, for display, and its tenant. Segments have no tenant.
-	Oldest        string `protobuf:"bytes,5,opt,name=oldest,proto3" json:"oldest,omitempty"`
-	Tenant        string `protobuf:"bytes,6,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Oldest string `protobuf:"bytes,5,opt,name=oldest,proto3" json:"oldest,omitempty"`
+	Tenant string `protobuf:"bytes,6,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// The object of a block whose rewrite was given up.
+	Object        string `protobuf:"bytes,7,opt,name=object,proto3" json:"object,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3880,6 +3886,13 @@ func (x *Stall) GetOldest() string {
 func (x *Stall) GetTenant() string {
 	if x != nil {
 		return x.Tenant
+	}
+	return ""
+}
+
+func (x *Stall) GetObject() string {
+	if x != nil {
+		return x.Object
 	}
 	return ""
 }
@@ -9717,7 +9730,11 @@ type GetDLQStatusResponse struct {
 	// When the oldest of the first 1,000 entries left to the other metastore was written, in Unix nanoseconds; 0 if there are none.
 	OldestLeft int64 `protobuf:"varint,11,opt,name=oldest_left,json=oldestLeft,proto3" json:"oldest_left,omitempty"`
 	// No object store is configured, so the node uses a local folder that no other process writes to.
-	ObjectsUnset  bool `protobuf:"varint,12,opt,name=objects_unset,json=objectsUnset,proto3" json:"objects_unset,omitempty"`
+	ObjectsUnset bool `protobuf:"varint,12,opt,name=objects_unset,json=objectsUnset,proto3" json:"objects_unset,omitempty"`
+	// The new blocks that keep arriving as dead letters, and the nanoseconds since the first of them. Both are 0 after a
+	// minute without one.
+	Arrivals      uint64 `protobuf:"varint,13,opt,name=arrivals,proto3" json:"arrivals,omitempty"`
+	ArrivingFor   int64  `protobuf:"varint,14,opt,name=arriving_for,json=arrivingFor,proto3" json:"arriving_for,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9834,6 +9851,20 @@ func (x *GetDLQStatusResponse) GetObjectsUnset() bool {
 		return x.ObjectsUnset
 	}
 	return false
+}
+
+func (x *GetDLQStatusResponse) GetArrivals() uint64 {
+	if x != nil {
+		return x.Arrivals
+	}
+	return 0
+}
+
+func (x *GetDLQStatusResponse) GetArrivingFor() int64 {
+	if x != nil {
+		return x.ArrivingFor
+	}
+	return 0
 }
 
 // DLQSweep describes a group's last finished sweep of the dead-letter queue.
@@ -11335,7 +11366,7 @@ var File_node_v1_node_proto protoreflect.FileDescriptor
 
 const file_node_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x12node/v1/node.proto\x12\x0eskerry.node.v1\x1a*adaptiveplacement/adaptive_placement.proto\x1a\x18cluster/v1/cluster.proto\x1a\x1acluster/v1/rebalance.proto\x1a\x17cluster/v1/safety.proto\x1a\x1cmetastore/v1/compactor.proto\x1a\x19metastore/v1/tenant.proto\x1a\x16node/v1/activity.proto\x1a\x14node/v1/backup.proto\x1a\x17node/v1/rebalance.proto\x1a\x16node/v1/services.proto\x1a\x18raftlog/v1/command.proto\x1a\x19raftlog/v1/services.proto\x1a\x14types/v1/types.proto\"\xb5\x01\n" +
+	"\x12node/v1/node.proto\x12\x0eskerry.node.v1\x1a*adaptiveplacement/adaptive_placement.proto\x1a\x18cluster/v1/cluster.proto\x1a\x1acluster/v1/rebalance.proto\x1a\x17cluster/v1/safety.proto\x1a\x1cmetastore/v1/compactor.proto\x1a\x19metastore/v1/tenant.proto\x1a\x16node/v1/activity.proto\x1a\x14node/v1/backup.proto\x1a\x14node/v1/events.proto\x1a\x17node/v1/rebalance.proto\x1a\x16node/v1/services.proto\x1a\x18raftlog/v1/command.proto\x1a\x19raftlog/v1/services.proto\x1a\x14types/v1/types.proto\"\xb5\x01\n" +
 	"\x0fAddBlockRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x121\n" +
 	"\x05range\x18\x02 \x01(\v2\x1b.skerry.cluster.v1.RangeRefR\x05range\x12\x1d\n" +
@@ -11605,14 +11636,15 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x13unapplied_deletions\x18' \x03(\v22.skerry.node.v1.NodeReport.UnappliedDeletionsEntryR\x12unappliedDeletions\x1ah\n" +
 	"\x17UnappliedDeletionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x127\n" +
-	"\x05value\x18\x02 \x01(\v2!.skerry.raftlog.v1.DeletedServiceR\x05value:\x028\x01\"\x90\x02\n" +
+	"\x05value\x18\x02 \x01(\v2!.skerry.raftlog.v1.DeletedServiceR\x05value:\x028\x01\"\xa8\x02\n" +
 	"\x05Stall\x12.\n" +
 	"\x04duty\x18\x01 \x01(\x0e2\x1a.skerry.node.v1.Stall.DutyR\x04duty\x12\x19\n" +
 	"\bgroup_id\x18\x02 \x01(\x04R\agroupId\x12\x18\n" +
 	"\alasting\x18\x03 \x01(\x03R\alasting\x12\x1a\n" +
 	"\bfailures\x18\x04 \x01(\rR\bfailures\x12\x16\n" +
 	"\x06oldest\x18\x05 \x01(\tR\x06oldest\x12\x16\n" +
-	"\x06tenant\x18\x06 \x01(\tR\x06tenant\"V\n" +
+	"\x06tenant\x18\x06 \x01(\tR\x06tenant\x12\x16\n" +
+	"\x06object\x18\a \x01(\tR\x06object\"V\n" +
 	"\x04Duty\x12\x14\n" +
 	"\x10DUTY_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fDUTY_COMPACTION\x10\x01\x12\x11\n" +
@@ -12048,17 +12080,18 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x05shard\x18\x03 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06blocks\x18\x04 \x01(\x04R\x06blocks\x12!\n" +
 	"\fobject_bytes\x18\x05 \x01(\x04R\vobjectBytes\x12\x16\n" +
-	"\x06reason\x18\x06 \x01(\tR\x06reason\"\x84\x02\n" +
+	"\x06reason\x18\x06 \x01(\tR\x06reason\"\x9b\x02\n" +
 	"\x18ControlCompactionRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12G\n" +
 	"\x06action\x18\x02 \x01(\x0e2/.skerry.node.v1.ControlCompactionRequest.ActionR\x06action\x12\x10\n" +
-	"\x03job\x18\x03 \x01(\tR\x03job\"r\n" +
+	"\x03job\x18\x03 \x01(\tR\x03job\"\x88\x01\n" +
 	"\x06Action\x12\x16\n" +
 	"\x12ACTION_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fACTION_PAUSE\x10\x01\x12\x11\n" +
 	"\rACTION_RESUME\x10\x02\x12\x14\n" +
 	"\x10ACTION_RETRY_JOB\x10\x03\x12\x15\n" +
-	"\x11ACTION_CANCEL_JOB\x10\x04\"5\n" +
+	"\x11ACTION_CANCEL_JOB\x10\x04\x12\x14\n" +
+	"\x10ACTION_RETRY_ALL\x10\x05\"5\n" +
 	"\x19ControlCompactionResponse\x12\x18\n" +
 	"\achanged\x18\x01 \x01(\bR\achanged\"\xa8\x01\n" +
 	"\x16AcceptTransfersRequest\x12\x19\n" +
@@ -12123,7 +12156,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x06blocks\x18\x01 \x01(\x04R\x06blocks\x12!\n" +
 	"\fobject_bytes\x18\x02 \x01(\x04R\vobjectBytes\x127\n" +
 	"\trecording\x18\x03 \x01(\v2\x19.skerry.node.v1.RecordingR\trecording\"\x15\n" +
-	"\x13GetDLQStatusRequest\"\xb4\x03\n" +
+	"\x13GetDLQStatusRequest\"\xf3\x03\n" +
 	"\x14GetDLQStatusResponse\x12\x18\n" +
 	"\aobjects\x18\x01 \x01(\tR\aobjects\x12\x1a\n" +
 	"\binterval\x18\x02 \x01(\x03R\binterval\x12\x10\n" +
@@ -12140,7 +12173,9 @@ const file_node_v1_node_proto_rawDesc = "" +
 	" \x01(\bR\tleftAlone\x12\x1f\n" +
 	"\voldest_left\x18\v \x01(\x03R\n" +
 	"oldestLeft\x12#\n" +
-	"\robjects_unset\x18\f \x01(\bR\fobjectsUnset\"\xb0\x02\n" +
+	"\robjects_unset\x18\f \x01(\bR\fobjectsUnset\x12\x1a\n" +
+	"\barrivals\x18\r \x01(\x04R\barrivals\x12!\n" +
+	"\farriving_for\x18\x0e \x01(\x03R\varrivingFor\"\xb0\x02\n" +
 	"\bDLQSweep\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12\x1d\n" +
 	"\n" +
@@ -12266,7 +12301,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x19REMOVAL_CAUSE_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16REMOVAL_CAUSE_GIVEN_UP\x10\x01\x12\x1b\n" +
 	"\x17REMOVAL_CAUSE_DUPLICATE\x10\x02\x12\x1d\n" +
-	"\x19REMOVAL_CAUSE_OVERLAPPING\x10\x032\xb9(\n" +
+	"\x19REMOVAL_CAUSE_OVERLAPPING\x10\x032\xdd)\n" +
 	"\vNodeService\x12O\n" +
 	"\bAddBlock\x12\x1f.skerry.node.v1.AddBlockRequest\x1a .skerry.node.v1.AddBlockResponse\"\x00\x12R\n" +
 	"\tGetBlocks\x12 .skerry.node.v1.GetBlocksRequest\x1a!.skerry.node.v1.GetBlocksResponse\"\x00\x12R\n" +
@@ -12315,7 +12350,10 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\n" +
 	"DigestMove\x12!.skerry.node.v1.DigestMoveRequest\x1a\".skerry.node.v1.DigestMoveResponse\"\x00\x12X\n" +
 	"\vMeasureLoad\x12\".skerry.node.v1.MeasureLoadRequest\x1a#.skerry.node.v1.MeasureLoadResponse\"\x00\x12O\n" +
-	"\bActivity\x12\x1f.skerry.node.v1.ActivityRequest\x1a .skerry.node.v1.ActivityResponse\"\x00\x12X\n" +
+	"\bActivity\x12\x1f.skerry.node.v1.ActivityRequest\x1a .skerry.node.v1.ActivityResponse\"\x00\x12U\n" +
+	"\n" +
+	"ListEvents\x12!.skerry.node.v1.ListEventsRequest\x1a\".skerry.node.v1.ListEventsResponse\"\x00\x12K\n" +
+	"\vRecordEvent\x12\x15.skerry.node.v1.Event\x1a#.skerry.node.v1.RecordEventResponse\"\x00\x12X\n" +
 	"\vTenantSizes\x12\".skerry.node.v1.TenantSizesRequest\x1a#.skerry.node.v1.TenantSizesResponse\"\x00\x12^\n" +
 	"\rPlanRebalance\x12$.skerry.node.v1.PlanRebalanceRequest\x1a%.skerry.node.v1.PlanRebalanceResponse\"\x00\x12@\n" +
 	"\x03Pin\x12\x1a.skerry.node.v1.PinRequest\x1a\x1b.skerry.node.v1.PinResponse\"\x00\x12R\n" +
@@ -12545,25 +12583,29 @@ var file_node_v1_node_proto_goTypes = []any{
 	(*ListServiceDeletionsRequest)(nil),        // 200: skerry.node.v1.ListServiceDeletionsRequest
 	(*MeasureLoadRequest)(nil),                 // 201: skerry.node.v1.MeasureLoadRequest
 	(*ActivityRequest)(nil),                    // 202: skerry.node.v1.ActivityRequest
-	(*TenantSizesRequest)(nil),                 // 203: skerry.node.v1.TenantSizesRequest
-	(*PlanRebalanceRequest)(nil),               // 204: skerry.node.v1.PlanRebalanceRequest
-	(*PinRequest)(nil),                         // 205: skerry.node.v1.PinRequest
-	(*ReadTableRequest)(nil),                   // 206: skerry.node.v1.ReadTableRequest
-	(*RestoreGroupRequest)(nil),                // 207: skerry.node.v1.RestoreGroupRequest
-	(*RetireRequest)(nil),                      // 208: skerry.node.v1.RetireRequest
-	(*DigestReplicaRequest)(nil),               // 209: skerry.node.v1.DigestReplicaRequest
-	(*DeleteServiceResponse)(nil),              // 210: skerry.node.v1.DeleteServiceResponse
-	(*ListServiceDeletionsResponse)(nil),       // 211: skerry.node.v1.ListServiceDeletionsResponse
-	(*v1.MapUpdate)(nil),                       // 212: skerry.cluster.v1.MapUpdate
-	(*MeasureLoadResponse)(nil),                // 213: skerry.node.v1.MeasureLoadResponse
-	(*ActivityResponse)(nil),                   // 214: skerry.node.v1.ActivityResponse
-	(*TenantSizesResponse)(nil),                // 215: skerry.node.v1.TenantSizesResponse
-	(*PlanRebalanceResponse)(nil),              // 216: skerry.node.v1.PlanRebalanceResponse
-	(*PinResponse)(nil),                        // 217: skerry.node.v1.PinResponse
-	(*ReadTableResponse)(nil),                  // 218: skerry.node.v1.ReadTableResponse
-	(*RestoreGroupResponse)(nil),               // 219: skerry.node.v1.RestoreGroupResponse
-	(*RetireResponse)(nil),                     // 220: skerry.node.v1.RetireResponse
-	(*DigestReplicaResponse)(nil),              // 221: skerry.node.v1.DigestReplicaResponse
+	(*ListEventsRequest)(nil),                  // 203: skerry.node.v1.ListEventsRequest
+	(*Event)(nil),                              // 204: skerry.node.v1.Event
+	(*TenantSizesRequest)(nil),                 // 205: skerry.node.v1.TenantSizesRequest
+	(*PlanRebalanceRequest)(nil),               // 206: skerry.node.v1.PlanRebalanceRequest
+	(*PinRequest)(nil),                         // 207: skerry.node.v1.PinRequest
+	(*ReadTableRequest)(nil),                   // 208: skerry.node.v1.ReadTableRequest
+	(*RestoreGroupRequest)(nil),                // 209: skerry.node.v1.RestoreGroupRequest
+	(*RetireRequest)(nil),                      // 210: skerry.node.v1.RetireRequest
+	(*DigestReplicaRequest)(nil),               // 211: skerry.node.v1.DigestReplicaRequest
+	(*DeleteServiceResponse)(nil),              // 212: skerry.node.v1.DeleteServiceResponse
+	(*ListServiceDeletionsResponse)(nil),       // 213: skerry.node.v1.ListServiceDeletionsResponse
+	(*v1.MapUpdate)(nil),                       // 214: skerry.cluster.v1.MapUpdate
+	(*MeasureLoadResponse)(nil),                // 215: skerry.node.v1.MeasureLoadResponse
+	(*ActivityResponse)(nil),                   // 216: skerry.node.v1.ActivityResponse
+	(*ListEventsResponse)(nil),                 // 217: skerry.node.v1.ListEventsResponse
+	(*RecordEventResponse)(nil),                // 218: skerry.node.v1.RecordEventResponse
+	(*TenantSizesResponse)(nil),                // 219: skerry.node.v1.TenantSizesResponse
+	(*PlanRebalanceResponse)(nil),              // 220: skerry.node.v1.PlanRebalanceResponse
+	(*PinResponse)(nil),                        // 221: skerry.node.v1.PinResponse
+	(*ReadTableResponse)(nil),                  // 222: skerry.node.v1.ReadTableResponse
+	(*RestoreGroupResponse)(nil),               // 223: skerry.node.v1.RestoreGroupResponse
+	(*RetireResponse)(nil),                     // 224: skerry.node.v1.RetireResponse
+	(*DigestReplicaResponse)(nil),              // 225: skerry.node.v1.DigestReplicaResponse
 }
 var file_node_v1_node_proto_depIdxs = []int32{
 	161, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
@@ -12772,75 +12814,79 @@ var file_node_v1_node_proto_depIdxs = []int32{
 	83,  // 203: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
 	201, // 204: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
 	202, // 205: skerry.node.v1.NodeService.Activity:input_type -> skerry.node.v1.ActivityRequest
-	203, // 206: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
-	204, // 207: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
-	205, // 208: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
-	206, // 209: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
-	207, // 210: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
-	128, // 211: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	208, // 212: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
-	209, // 213: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
-	148, // 214: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
-	151, // 215: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
-	13,  // 216: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
-	15,  // 217: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
-	18,  // 218: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
-	25,  // 219: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
-	21,  // 220: skerry.node.v1.NodeService.QueryStreams:output_type -> skerry.node.v1.QueryStreamsResponse
-	24,  // 221: skerry.node.v1.NodeService.QueryGroups:output_type -> skerry.node.v1.QueryGroupsResponse
-	31,  // 222: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
-	33,  // 223: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
-	35,  // 224: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
-	37,  // 225: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
-	39,  // 226: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
-	96,  // 227: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
-	101, // 228: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
-	107, // 229: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
-	110, // 230: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
-	116, // 231: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
-	115, // 232: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
-	131, // 233: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
-	210, // 234: skerry.node.v1.NodeService.DeleteService:output_type -> skerry.node.v1.DeleteServiceResponse
-	211, // 235: skerry.node.v1.NodeService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
-	119, // 236: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
-	121, // 237: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
-	127, // 238: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
-	129, // 239: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	123, // 240: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
-	133, // 241: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
-	138, // 242: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
-	140, // 243: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
-	142, // 244: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
-	144, // 245: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
-	147, // 246: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
-	44,  // 247: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
-	47,  // 248: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
-	49,  // 249: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
-	212, // 250: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
-	52,  // 251: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
-	69,  // 252: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
-	86,  // 253: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
-	88,  // 254: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
-	90,  // 255: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
-	92,  // 256: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
-	94,  // 257: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
-	80,  // 258: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
-	82,  // 259: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
-	84,  // 260: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
-	213, // 261: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
-	214, // 262: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
-	215, // 263: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
-	216, // 264: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
-	217, // 265: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
-	218, // 266: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
-	219, // 267: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
-	129, // 268: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	220, // 269: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
-	221, // 270: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
-	149, // 271: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
-	152, // 272: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
-	216, // [216:273] is the sub-list for method output_type
-	159, // [159:216] is the sub-list for method input_type
+	203, // 206: skerry.node.v1.NodeService.ListEvents:input_type -> skerry.node.v1.ListEventsRequest
+	204, // 207: skerry.node.v1.NodeService.RecordEvent:input_type -> skerry.node.v1.Event
+	205, // 208: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
+	206, // 209: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
+	207, // 210: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
+	208, // 211: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
+	209, // 212: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
+	128, // 213: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	210, // 214: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
+	211, // 215: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
+	148, // 216: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
+	151, // 217: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
+	13,  // 218: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
+	15,  // 219: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
+	18,  // 220: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
+	25,  // 221: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
+	21,  // 222: skerry.node.v1.NodeService.QueryStreams:output_type -> skerry.node.v1.QueryStreamsResponse
+	24,  // 223: skerry.node.v1.NodeService.QueryGroups:output_type -> skerry.node.v1.QueryGroupsResponse
+	31,  // 224: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
+	33,  // 225: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
+	35,  // 226: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
+	37,  // 227: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
+	39,  // 228: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
+	96,  // 229: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
+	101, // 230: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
+	107, // 231: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
+	110, // 232: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
+	116, // 233: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
+	115, // 234: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
+	131, // 235: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
+	212, // 236: skerry.node.v1.NodeService.DeleteService:output_type -> skerry.node.v1.DeleteServiceResponse
+	213, // 237: skerry.node.v1.NodeService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
+	119, // 238: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
+	121, // 239: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
+	127, // 240: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
+	129, // 241: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	123, // 242: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
+	133, // 243: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
+	138, // 244: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
+	140, // 245: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
+	142, // 246: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
+	144, // 247: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
+	147, // 248: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
+	44,  // 249: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
+	47,  // 250: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
+	49,  // 251: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
+	214, // 252: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
+	52,  // 253: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
+	69,  // 254: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
+	86,  // 255: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
+	88,  // 256: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
+	90,  // 257: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
+	92,  // 258: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
+	94,  // 259: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
+	80,  // 260: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
+	82,  // 261: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
+	84,  // 262: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
+	215, // 263: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
+	216, // 264: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
+	217, // 265: skerry.node.v1.NodeService.ListEvents:output_type -> skerry.node.v1.ListEventsResponse
+	218, // 266: skerry.node.v1.NodeService.RecordEvent:output_type -> skerry.node.v1.RecordEventResponse
+	219, // 267: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
+	220, // 268: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	221, // 269: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
+	222, // 270: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
+	223, // 271: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
+	129, // 272: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	224, // 273: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
+	225, // 274: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
+	149, // 275: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
+	152, // 276: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
+	218, // [218:277] is the sub-list for method output_type
+	159, // [159:218] is the sub-list for method input_type
 	159, // [159:159] is the sub-list for extension type_name
 	159, // [159:159] is the sub-list for extension extendee
 	0,   // [0:159] is the sub-list for field type_name
@@ -12853,6 +12899,7 @@ func file_node_v1_node_proto_init() {
 	}
 	file_node_v1_activity_proto_init()
 	file_node_v1_backup_proto_init()
+	file_node_v1_events_proto_init()
 	file_node_v1_rebalance_proto_init()
 	file_node_v1_services_proto_init()
 	file_node_v1_node_proto_msgTypes[60].OneofWrappers = []any{

@@ -70,6 +70,8 @@ const (
 	NodeService_DigestMove_FullMethodName           = "/skerry.node.v1.NodeService/DigestMove"
 	NodeService_MeasureLoad_FullMethodName          = "/skerry.node.v1.NodeService/MeasureLoad"
 	NodeService_Activity_FullMethodName             = "/skerry.node.v1.NodeService/Activity"
+	NodeService_ListEvents_FullMethodName           = "/skerry.node.v1.NodeService/ListEvents"
+	NodeService_RecordEvent_FullMethodName          = "/skerry.node.v1.NodeService/RecordEvent"
 	NodeService_TenantSizes_FullMethodName          = "/skerry.node.v1.NodeService/TenantSizes"
 	NodeService_PlanRebalance_FullMethodName        = "/skerry.node.v1.NodeService/PlanRebalance"
 	NodeService_Pin_FullMethodName                  = "/skerry.node.v1.NodeService/Pin"
@@ -185,6 +187,10 @@ type NodeServiceClient interface {
 	MeasureLoad(ctx context.Context, in *MeasureLoadRequest, opts ...grpc.CallOption) (*MeasureLoadResponse, error)
 	// Activity returns the node's counters for the status page.
 	Activity(ctx context.Context, in *ActivityRequest, opts ...grpc.CallOption) (*ActivityResponse, error)
+	// ListEvents reads the node's history. It needs no quorum.
+	ListEvents(ctx context.Context, in *ListEventsRequest, opts ...grpc.CallOption) (*ListEventsResponse, error)
+	// RecordEvent adds an event of another process to the node's history. Retrying is safe.
+	RecordEvent(ctx context.Context, in *Event, opts ...grpc.CallOption) (*RecordEventResponse, error)
 	// TenantSizes returns one page of the sizes of a group's tenants.
 	TenantSizes(ctx context.Context, in *TenantSizesRequest, opts ...grpc.CallOption) (*TenantSizesResponse, error)
 	// PlanRebalance returns the directory leader's plan for balancing the groups. Other nodes return NOT_READY.
@@ -695,6 +701,26 @@ func (c *nodeServiceClient) Activity(ctx context.Context, in *ActivityRequest, o
 	return out, nil
 }
 
+func (c *nodeServiceClient) ListEvents(ctx context.Context, in *ListEventsRequest, opts ...grpc.CallOption) (*ListEventsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListEventsResponse)
+	err := c.cc.Invoke(ctx, NodeService_ListEvents_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeServiceClient) RecordEvent(ctx context.Context, in *Event, opts ...grpc.CallOption) (*RecordEventResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RecordEventResponse)
+	err := c.cc.Invoke(ctx, NodeService_RecordEvent_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *nodeServiceClient) TenantSizes(ctx context.Context, in *TenantSizesRequest, opts ...grpc.CallOption) (*TenantSizesResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(TenantSizesResponse)
@@ -898,6 +924,10 @@ type NodeServiceServer interface {
 	MeasureLoad(context.Context, *MeasureLoadRequest) (*MeasureLoadResponse, error)
 	// Activity returns the node's counters for the status page.
 	Activity(context.Context, *ActivityRequest) (*ActivityResponse, error)
+	// ListEvents reads the node's history. It needs no quorum.
+	ListEvents(context.Context, *ListEventsRequest) (*ListEventsResponse, error)
+	// RecordEvent adds an event of another process to the node's history. Retrying is safe.
+	RecordEvent(context.Context, *Event) (*RecordEventResponse, error)
 	// TenantSizes returns one page of the sizes of a group's tenants.
 	TenantSizes(context.Context, *TenantSizesRequest) (*TenantSizesResponse, error)
 	// PlanRebalance returns the directory leader's plan for balancing the groups. Other nodes return NOT_READY.
@@ -1068,6 +1098,12 @@ func (UnimplementedNodeServiceServer) MeasureLoad(context.Context, *MeasureLoadR
 }
 func (UnimplementedNodeServiceServer) Activity(context.Context, *ActivityRequest) (*ActivityResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Activity not implemented")
+}
+func (UnimplementedNodeServiceServer) ListEvents(context.Context, *ListEventsRequest) (*ListEventsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListEvents not implemented")
+}
+func (UnimplementedNodeServiceServer) RecordEvent(context.Context, *Event) (*RecordEventResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RecordEvent not implemented")
 }
 func (UnimplementedNodeServiceServer) TenantSizes(context.Context, *TenantSizesRequest) (*TenantSizesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method TenantSizes not implemented")
@@ -1958,6 +1994,42 @@ func _NodeService_Activity_Handler(srv interface{}, ctx context.Context, dec fun
 	return interceptor(ctx, in, info, handler)
 }
 
+func _NodeService_ListEvents_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListEventsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServiceServer).ListEvents(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NodeService_ListEvents_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServiceServer).ListEvents(ctx, req.(*ListEventsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _NodeService_RecordEvent_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(Event)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServiceServer).RecordEvent(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NodeService_RecordEvent_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServiceServer).RecordEvent(ctx, req.(*Event))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _NodeService_TenantSizes_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(TenantSizesRequest)
 	if err := dec(in); err != nil {
@@ -2328,6 +2400,14 @@ var NodeService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Activity",
 			Handler:    _NodeService_Activity_Handler,
+		},
+		{
+			MethodName: "ListEvents",
+			Handler:    _NodeService_ListEvents_Handler,
+		},
+		{
+			MethodName: "RecordEvent",
+			Handler:    _NodeService_RecordEvent_Handler,
 		},
 		{
 			MethodName: "TenantSizes",

@@ -113,6 +113,8 @@ const (
 	Kind_KIND_DELETE_FURTHER_SERVICE Kind = 38
 	// RemoveBlocks: like MERGE_BLOCKS. From the first one on, the group counts what merges save for each tenant. Format 12.
 	Kind_KIND_MERGE_COUNTED_BLOCKS Kind = 39
+	// No payload: makes failed jobs and their returned blocks due. Repeat it until its status is ALREADY. Format 12.
+	Kind_KIND_RETRY_FAILED Kind = 40
 )
 
 // Enum value maps for Kind.
@@ -158,6 +160,7 @@ var (
 		37: "KIND_DECIDE_FILTERED_COMPACTION",
 		38: "KIND_DELETE_FURTHER_SERVICE",
 		39: "KIND_MERGE_COUNTED_BLOCKS",
+		40: "KIND_RETRY_FAILED",
 	}
 	Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":                   0,
@@ -200,6 +203,7 @@ var (
 		"KIND_DECIDE_FILTERED_COMPACTION":    37,
 		"KIND_DELETE_FURTHER_SERVICE":        38,
 		"KIND_MERGE_COUNTED_BLOCKS":          39,
+		"KIND_RETRY_FAILED":                  40,
 	}
 )
 
@@ -6724,7 +6728,7 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x05pairs\x18\x01 \x03(\v2\x1e.skerry.raftlog.v1.TenantShardR\x05pairs\";\n" +
 	"\vTenantShard\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
-	"\x05shard\x18\x02 \x01(\rR\x05shard*\xc1\b\n" +
+	"\x05shard\x18\x02 \x01(\rR\x05shard*\xd8\b\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fKIND_INIT_GROUP\x10\x01\x12\x19\n" +
@@ -6766,7 +6770,8 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x11KIND_MERGE_BLOCKS\x10$\x12#\n" +
 	"\x1fKIND_DECIDE_FILTERED_COMPACTION\x10%\x12\x1f\n" +
 	"\x1bKIND_DELETE_FURTHER_SERVICE\x10&\x12\x1d\n" +
-	"\x19KIND_MERGE_COUNTED_BLOCKS\x10'*{\n" +
+	"\x19KIND_MERGE_COUNTED_BLOCKS\x10'\x12\x15\n" +
+	"\x11KIND_RETRY_FAILED\x10(*{\n" +
 	"\rImportOutcome\x12\x1e\n" +
 	"\x1aIMPORT_OUTCOME_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14IMPORT_OUTCOME_ADDED\x10\x01\x12\x17\n" +

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"slices"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -27,14 +28,35 @@ const (
 )
 
 // Status describes the cluster. An unreachable node is listed with its error, because operators need the status of a broken cluster too.
-func (s *Service) Status(ctx context.Context, _ *adminv1.StatusRequest) (*adminv1.StatusResponse, error) {
+func (s *Service) Status(ctx context.Context, request *adminv1.StatusRequest) (*adminv1.StatusResponse, error) {
 	inner, cancel := context.WithTimeout(ctx, s.options.Budget)
 	defer cancel()
 	m, err := s.fanout.Source.Await(inner)
 	if err != nil {
 		return nil, s.fanout.Ended(ctx, inner, "Status", err)
 	}
-	return &adminv1.StatusResponse{Version: s.options.Version, Map: m.Proto(), Nodes: s.statuses(inner, m)}, nil
+	response := &adminv1.StatusResponse{Version: s.options.Version, Map: m.Proto()}
+	var probing sync.WaitGroup
+	if request.GetProbe() {
+		probing.Go(func() { response.ServingGroups = s.probe(inner) })
+	}
+	response.Nodes = s.statuses(inner, m)
+	probing.Wait()
+	return response, nil
+}
+
+// probe returns the groups in which a linearizable read succeeds. As for a query, any replica may serve it.
+func (s *Service) probe(ctx context.Context) (serving []uint64) {
+	answers, _ := askGroups(ctx, s, fanout.CompactionStatusCall, nil, 0, // After an error no group is known to serve.
+		func(ctx context.Context, node nodev1.NodeServiceClient, id uint64) (*nodev1.CompactionStatusResponse, error) {
+			return node.CompactionStatus(ctx, &nodev1.CompactionStatusRequest{GroupId: id, Limit: 1})
+		})
+	for _, a := range answers {
+		if a.fault == "" {
+			serving = append(serving, a.group)
+		}
+	}
+	return serving
 }
 
 // statuses returns the status of each node, in the order of the map. Removed nodes are not called, because they may be switched off.

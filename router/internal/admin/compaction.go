@@ -137,6 +137,11 @@ func (s *Service) ControlCompaction(ctx context.Context, request *adminv1.Contro
 			return nil, status.Error(codes.InvalidArgument, "the job's name determines its group: omit the group ids")
 		}
 		return s.controlJob(ctx, request.GetJob(), control)
+	case nodev1.ControlCompactionRequest_ACTION_RETRY_ALL:
+		if err := s.needsFormat(ctx, clusterv1.FeatureRetryAll, fanout.ControlCall, "retrying all failed work"); err != nil {
+			return nil, err
+		}
+		return s.controlGroups(ctx, request.GetGroupIds(), control)
 	case nodev1.ControlCompactionRequest_ACTION_PAUSE, nodev1.ControlCompactionRequest_ACTION_RESUME:
 		if request.GetJob() != "" {
 			return nil, status.Error(codes.InvalidArgument, "only groups can be paused and resumed: omit the job")
@@ -156,7 +161,13 @@ func (s *Service) ControlCompaction(ctx context.Context, request *adminv1.Contro
 			return nil, errRestoring
 		}
 	}
-	answers, err := askGroups(ctx, s, fanout.ControlCall, request.GetGroupIds(), 0, control)
+	return s.controlGroups(ctx, request.GetGroupIds(), control)
+}
+
+func (s *Service) controlGroups(
+	ctx context.Context, ids []uint64, control groupCall[*nodev1.ControlCompactionResponse],
+) (*adminv1.ControlCompactionResponse, error) {
+	answers, err := askGroups(ctx, s, fanout.ControlCall, ids, 0, control)
 	if err != nil {
 		return nil, err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
@@ -65,7 +66,7 @@ type Budget struct {
 // NewBudget returns a budget of the given size. The logger should be rate-limited, because every refusal is logged.
 func NewBudget(bytes int64, log *zap.Logger) *Budget {
 	b := &Budget{
-		bytes: bytes, log: log,
+		bytes: bytes, log: log, failures: failures{started: time.Now()},
 		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_requests_refused_total",
 			Help: "Requests refused while being received, by reason: size (the request exceeded a limit), memory (other requests had used up the memory limit), " +

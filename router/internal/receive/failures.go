@@ -7,15 +7,15 @@ import (
 	"fmt"
 	"maps"
 	"path"
+	"regexp"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
@@ -31,6 +31,19 @@ const (
 	cancelMargin = 100 * time.Millisecond
 )
 
+// second counts the calls that ended in one second, by kind.
+type second struct {
+	unix          int64
+	calls, failed [callKinds]uint64
+}
+
+const (
+	adds = iota
+	queries
+	polls
+	callKinds
+)
+
 // failures counts the calls of Pyroscope's API that the router could not serve.
 type failures struct {
 	mu               sync.Mutex
@@ -42,13 +55,72 @@ type failures struct {
 	tenants, methods []string
 	// limited holds when tenants were last refused at their own limit.
 	limited map[string]time.Time
+	started time.Time
+	// seconds is a ring that covers runGap.
+	seconds [runGap/time.Second + 1]second
 }
 
-// note records the error of a call, unless the caller has caused it.
-func (f *failures) note(ctx context.Context, request any, err error) {
+// count counts a call that has just ended. The caller holds the lock.
+func (f *failures) count(route string, failed bool) {
+	now := time.Now().Unix()
+	s := &f.seconds[now%int64(len(f.seconds))]
+	if s.unix != now {
+		*s = second{unix: now}
+	}
+	kind := queries
+	switch route {
+	case metastorev1.IndexService_AddBlock_FullMethodName:
+		kind = adds
+	case metastorev1.CompactionService_PollCompactionJobs_FullMethodName:
+		kind = polls
+	}
+	s.calls[kind]++
+	if failed {
+		s.failed[kind]++
+	}
+}
+
+// succeeded counts a call that the router has served.
+func (f *failures) succeeded(route string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.count(route, false)
+}
+
+// addCounts adds the recent calls to a report. A run of failures is not watered down by the successes before it.
+func (f *failures) addCounts(report *nodev1.CallFailures) {
+	window := min(runGap, time.Since(f.started))
+	if time.Since(f.last) <= runGap {
+		window = min(window, time.Since(f.first))
+	}
+	counts := [callKinds]*nodev1.CallCount{{}, {}, {}}
+	for _, s := range f.seconds {
+		if s.unix < time.Now().Add(-window).Unix() {
+			continue
+		}
+		for kind, count := range counts {
+			count.Calls += s.calls[kind]
+			count.Failed += s.failed[kind]
+		}
+	}
+	report.Window = int64(window)
+	report.Adds, report.Queries, report.Polls = counts[adds], counts[queries], counts[polls]
+}
+
+// tenantLimit matches the errors of the limits that the overrides file can set for a tenant.
+var tenantLimit = regexp.MustCompile(`skerry_max_reads|skerry_max_answer_bytes|the read took too long`)
+
+// note records the error of a call, unless it is a wrong query. Denied calls and refused blocks count, because they
+// mean that a component of Pyroscope cannot work.
+func (f *failures) note(ctx context.Context, route string, request any, err error) {
+	atOwnLimit := tenantLimit.MatchString(err.Error())
 	switch deadline, limited := ctx.Deadline(); status.Code(err) {
-	case codes.InvalidArgument, codes.NotFound, codes.ResourceExhausted, codes.Unauthenticated, codes.PermissionDenied, codes.Unimplemented:
+	case codes.NotFound, codes.Unimplemented:
 		return
+	case codes.InvalidArgument, codes.ResourceExhausted:
+		if !atOwnLimit && route != metastorev1.IndexService_AddBlock_FullMethodName {
+			return
+		}
 	case codes.Canceled:
 		if !limited || time.Until(deadline) > cancelMargin {
 			return
@@ -63,7 +135,7 @@ func (f *failures) note(ctx context.Context, request any, err error) {
 		f.failed++
 	}
 	tenant := fmt.Sprintf("%.150s", tenantOf(request))
-	if strings.Contains(err.Error(), nodev1.TenantLimitAdvice) {
+	if atOwnLimit {
 		f.noteLimited(tenant)
 		return
 	}
@@ -71,10 +143,11 @@ func (f *failures) note(ctx context.Context, request any, err error) {
 		f.first, f.tenants, f.inRun = time.Now(), nil, 0
 		f.methods = nil
 	}
-	if route, ok := grpc.Method(ctx); ok && !slices.Contains(f.methods, path.Base(route)) {
+	if !slices.Contains(f.methods, path.Base(route)) {
 		f.methods = append(f.methods, path.Base(route))
 	}
 	f.inRun++
+	f.count(route, true)
 	f.last, f.lastError = time.Now(), fmt.Sprintf("%.300s", status.Convert(err).Message())
 	if tenant != "" && len(f.tenants) < runTenants && !slices.Contains(f.tenants, tenant) {
 		f.tenants = append(f.tenants, tenant)
@@ -95,6 +168,11 @@ func (f *failures) forgetLimited() {
 	maps.DeleteFunc(f.limited, func(_ string, at time.Time) bool { return time.Since(at) > runGap })
 }
 
+// CountDenied counts a denied call as failed.
+func (b *Budget) CountDenied(route string) {
+	b.failures.note(context.Background(), route, nil, status.Error(codes.PermissionDenied, "access control has denied the call: the log names the caller"))
+}
+
 // Failures returns the failures of the calls that were received on public ports.
 func (b *Budget) Failures() *nodev1.CallFailures {
 	f := &b.failures
@@ -108,6 +186,7 @@ func (b *Budget) Failures() *nodev1.CallFailures {
 		report.Lasting, report.LastError, report.Tenants = int64(f.last.Sub(f.first)), f.lastError, slices.Clone(f.tenants)
 		report.Methods = slices.Clone(f.methods)
 	}
+	f.addCounts(report)
 	f.forgetLimited()
 	report.LimitedTenants = slices.Sorted(maps.Keys(f.limited))
 	return report

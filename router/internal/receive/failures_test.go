@@ -23,7 +23,7 @@ func TestFailuresOfTheRouterAreCounted(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
 		note := func(tenant string, err error) {
-			b.failures.note(ctx, &metastorev1.GetTenantRequest{TenantId: tenant}, err)
+			b.failures.note(ctx, "GetTenant", &metastorev1.GetTenantRequest{TenantId: tenant}, err)
 		}
 		note("wrong", status.Error(codes.InvalidArgument, ""))
 		note("impatient", status.Error(codes.Canceled, ""))
@@ -45,10 +45,47 @@ func TestFailuresOfTheRouterAreCounted(t *testing.T) {
 	})
 }
 
+// A count covers neither the time before the router's start, nor the successes before a run of failures.
+func TestCountsNameTheirTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const add = metastorev1.IndexService_AddBlock_FullMethodName
+		b := NewBudget(1<<20, zap.NewNop())
+		each := func(seconds int, call func(), window time.Duration, calls, failed uint64) {
+			t.Helper()
+			for range seconds {
+				time.Sleep(time.Second)
+				call()
+			}
+			if got := b.Failures(); got.Window != int64(window) || got.Adds.Calls != calls || got.Adds.Failed != failed || got.Queries.Calls > 0 {
+				t.Errorf("got %v, want %d of %d in %s", got, failed, calls, window)
+			}
+		}
+		succeed := func() { b.failures.succeeded(add) }
+		each(3, succeed, 3*time.Second, 3, 0)
+		each(60, succeed, runGap, 21, 0)
+		each(5, func() { b.failures.note(t.Context(), add, nil, status.Error(codes.Unavailable, "")) }, 4*time.Second, 5, 5)
+		each(21, succeed, runGap, 21, 0)
+	})
+}
+
+func TestRejectedCallsCountUnlessAQueryIsWrong(t *testing.T) {
+	const add = metastorev1.IndexService_AddBlock_FullMethodName
+	b := NewBudget(1<<20, zap.NewNop())
+	query := &metastorev1.GetTenantRequest{TenantId: "shop"}
+	b.failures.note(t.Context(), add, nil, status.Error(codes.PermissionDenied, ""))
+	b.failures.note(t.Context(), add, nil, status.Error(codes.InvalidArgument, ""))
+	b.failures.note(t.Context(), "GetTenant", query, status.Error(codes.Unauthenticated, ""))
+	b.failures.note(t.Context(), "GetTenant", query, status.Error(codes.InvalidArgument, "no selector"))
+	b.failures.note(t.Context(), "GetTenant", query, status.Error(codes.InvalidArgument, "raise skerry_max_answer_bytes"))
+	if got := b.Failures(); got.Adds.Failed != 2 || got.Queries.Failed != 1 || !slices.Equal(got.LimitedTenants, []string{"shop"}) {
+		t.Error(got)
+	}
+}
+
 func TestTenantAtItsLimitIsNoOutage(t *testing.T) {
 	b := &Budget{}
 	for range 2 * runFailures {
-		b.failures.note(t.Context(), &metastorev1.GetTenantRequest{TenantId: "noisy"}, status.Error(codes.Unavailable, nodev1.TenantLimitAdvice))
+		b.failures.note(t.Context(), "GetTenant", &metastorev1.GetTenantRequest{TenantId: "noisy"}, status.Error(codes.Unavailable, nodev1.TenantLimitAdvice))
 	}
 	if got := b.Failures(); got.LastError != "" || !slices.Equal(got.LimitedTenants, []string{"noisy"}) {
 		t.Error(got)

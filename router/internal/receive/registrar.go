@@ -88,8 +88,12 @@ func (m *method) unary(handler grpc.MethodHandler) grpc.MethodHandler {
 				func(context.Context, any) (any, error) { return nil, err })
 		}
 		unsent := c.refused != nil && !fanout.IsOverload(err) // The caller has not sent a whole, valid request.
-		if err != nil && !unsent && !m.port.Inner && strings.HasPrefix(m.route, publicRoutes) {
-			m.budget.failures.note(ctx, c.request, err)
+		switch {
+		case unsent, m.port.Inner, !strings.HasPrefix(m.route, publicRoutes):
+		case err != nil:
+			m.budget.failures.note(ctx, m.route, c.request, err)
+		default:
+			m.budget.failures.succeeded(m.route)
 		}
 		return response, err
 	}

@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/skerrydb/skerry/internal/events"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/durable"
@@ -198,7 +199,7 @@ func (c *Cluster) Join(join func(Identity) (Identity, error), m *clusterv1.Range
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.identity, c.founding = id, founding
-	c.log.Info("the node is part of a cluster now", zap.String("cluster", id.ClusterID), zap.String("node", id.NodeID))
+	c.log.Info("the node is part of a cluster now", events.Layout.Field(), zap.String("cluster", id.ClusterID), zap.String("node", id.NodeID))
 	return nil
 }
 

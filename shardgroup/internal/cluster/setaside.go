@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/skerrydb/skerry/internal/events"
 	"github.com/skerrydb/skerry/internal/fsync"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
@@ -61,6 +62,8 @@ func setAside(dir, stays string) (string, error) {
 	return aside, fsync.Dir(os.Open, dir)
 }
 
-// foreignTo reports whether a name in a data directory is not part of the node's data: a file system's lost+found, or a folder
-// that SetAside created.
-func foreignTo(name string) bool { return name == "lost+found" || strings.HasPrefix(name, asidePrefix) }
+// foreignTo reports whether a name in a data directory is not part of the node's data: a file system's lost+found, a folder
+// that SetAside created, or the history, which outlasts a recovery.
+func foreignTo(name string) bool {
+	return name == "lost+found" || name == events.Folder || strings.HasPrefix(name, asidePrefix)
+}

@@ -55,6 +55,8 @@ type Options struct {
 	Deletions Deletions
 	Meter     *load.Meter
 	Merging   func(group uint64, v statemachine.View, tenants int) (*nodev1.MergeStatus, error)
+	// RetryMerges retries the merges that were given up, and reports whether there are any.
+	RetryMerges func(group uint64) bool
 }
 
 // autoBlockBytes limits the sources of a job above level 0 while job-bytes is auto. Only very large tenants reach it.

@@ -5,6 +5,8 @@ import (
 	"sync"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/compaction"
 	"github.com/skerrydb/skerry/planner/schedule"
@@ -34,6 +36,7 @@ func (p *polls) noteFailures(d schedule.Decision) {
 	for _, givenUp := range d.GiveUp {
 		if givenUp.Reason.Code != planner.Regrouped {
 			p.failed(givenUp.Was, givenUp.Reason)
+			p.noteGivenUp(givenUp.Was, givenUp.Return)
 		}
 	}
 }
@@ -46,17 +49,29 @@ func (p *polls) noteLeftOut(ended []schedule.Completion, removed []string) {
 		if slices.ContainsFunc(c.Return, func(b compaction.Batch) bool { return slices.ContainsFunc(b.Blocks, stays) }) {
 			p.metrics.failed.WithLabelValues(levelLabel(c.Was.Level)).Inc()
 			p.failed(c.Was, c.Reason)
+			p.noteGivenUp(c.Was, c.Return)
 		} else if len(c.Sources) > 0 {
-			p.progress.note(c.Was, true)
+			p.progress.note(c.Was, succeeded)
 		} else {
-			p.progress.noteCleanup(c.Was)
+			p.progress.note(c.Was, cleanedUp)
 		}
 	}
 }
 
 func (p *polls) failed(job schedule.Ref, reason planner.Reason) {
 	p.failures.add(job, reason)
-	p.progress.note(job, false)
+	p.progress.note(job, failed)
+}
+
+// noteGivenUp names the block of a failed rewrite. No batch remembers that block, and its next job starts without failures.
+func (p *polls) noteGivenUp(job schedule.Ref, returned []compaction.Batch) {
+	if job.Level != rewriteLane.Level || len(returned) == 0 {
+		return
+	}
+	r := rewrite{tenant: returned[0].Tenant, shard: returned[0].Shard, block: returned[0].Blocks[0]}
+	p.progress.noteGivenUp(r)
+	p.log.Warn("workers have failed to rewrite a block without its deleted services; see: skerry doctor",
+		zap.String("tenant", r.tenant), zap.String("object", r.object()))
 }
 
 func (f *failures) add(job schedule.Ref, reason planner.Reason) {

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/grpc/status"
 
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
@@ -80,6 +81,9 @@ var controlActions = map[nodev1.ControlCompactionRequest_Action]raftlogv1.Contro
 }
 
 func (c *Compactor) controlCompaction(ctx context.Context, request *nodev1.ControlCompactionRequest) (changed bool, err error) {
+	if request.GetAction() == nodev1.ControlCompactionRequest_ACTION_RETRY_ALL {
+		return c.retryAll(ctx, request.GetGroupId())
+	}
 	action, known := controlActions[request.GetAction()]
 	if !known {
 		return false, fmt.Errorf("%w: %s is not a valid action", fault.ErrBadRequest, request.GetAction())
@@ -99,4 +103,26 @@ func (c *Compactor) controlCompaction(ctx context.Context, request *nodev1.Contr
 			result.GetMessage())
 	}
 	return result.GetStatus() == raftlogv1.Result_STATUS_OK, err
+}
+
+// retryAll retries a group's failed work. It runs on the leader, which alone knows the merges that it has given up.
+func (c *Compactor) retryAll(ctx context.Context, group uint64) (changed bool, err error) {
+	g, err := c.options.Groups.Data(group)
+	switch {
+	case err != nil:
+		return false, err
+	case g.Epoch() == 0:
+		return false, c.options.Groups.WithLeader(groups.ErrNotLeading, group)
+	case !c.options.Cluster.Supports(clusterv1.FeatureRetryAll):
+		return false, fmt.Errorf("%w: this node still sees a data format below 12", fault.ErrNotReady)
+	}
+	changed = c.options.RetryMerges(group)
+	for {
+		command := groups.Command{Kind: raftlogv1.Kind_KIND_RETRY_FAILED, Payload: &raftlogv1.ControlCompaction{}}
+		result, err := c.options.Groups.Propose(ctx, g, command)
+		if err != nil || result.GetStatus() != raftlogv1.Result_STATUS_OK {
+			return changed, err
+		}
+		changed = true
+	}
 }

@@ -2,11 +2,15 @@ package compactor
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/schedule"
+	"github.com/skerrydb/skerry/proto/blockobject"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
@@ -25,53 +29,96 @@ const (
 	// With stallFailures failures in a row, failingTime is enough.
 	stallFailures = 3
 	failingTime   = time.Minute
-	// A job of this age has stalled even if others succeed.
+	// A job of this age has stalled even if others of its queue succeed.
 	jobAgeMax = time.Hour
-	// jobsLookedAt bounds the jobs of one level and status among which the oldest is sought.
-	jobsLookedAt = 100
-
-	// The lanes are the levels of ordinary compaction, and these two. Merges are optional, and so never stall.
-	rewriteLane = queue.Levels
-	cleanupLane = queue.Levels + 1
+	// rowsLookedAt bounds the rows of each list of jobs or batches that one look reads.
+	rowsLookedAt = 256
+	// givenUpMax bounds the given-up rewrites that a leader remembers.
+	givenUpMax = 100
 )
 
-// lane is one kind of work of a group.
-type lane struct {
-	// oldest describes the oldest work, and is empty if there is none. age is set for a job.
+// Each queue is a lane, so one tenant's successes hide no failures of another. All rewrites share a lane, because they
+// wait for each other, and so do all tombstones. Merges are optional, and so never stall.
+var (
+	rewriteLane = queue.Key{Level: queue.Levels}
+	cleanupLane = queue.Key{Level: queue.Levels + 1}
+)
+
+// work is the oldest work of a lane.
+type work struct {
+	// oldest describes the work. It is empty if the lane's jobs and batches only wait for their turn.
 	oldest, tenant string
-	age            time.Duration
-	// retries is set if blocks of failed jobs wait for their next attempt.
-	retries bool
+	// age is set for a job.
+	age time.Duration
+}
+
+type lane struct {
+	work
 	// since is the start of the work or its last success, and failingSince the first of the failures after that.
 	since, failingSince time.Time
 	failures            uint32
 }
 
-// progress is a leader's memory of its group's lanes. A new leader starts anew.
+// progress is a leader's memory of its group's lanes that have work. A new leader starts anew.
 type progress struct {
 	mu    sync.Mutex
-	lanes [cleanupLane + 1]lane
+	lanes map[queue.Key]lane
+	// givenUp holds the rewrites that were given up, until their blocks leave the index.
+	givenUp map[rewrite]lane
 }
 
-func (p *progress) note(job schedule.Ref, succeeded bool) {
-	if job.Level > rewriteLane {
-		return
+type rewrite struct {
+	tenant, block string
+	shard         uint32
+}
+
+// outcome is what became of an attempt of a job.
+type outcome int
+
+const (
+	succeeded outcome = iota
+	failed
+	// cleanedUp is the success of a job without sources, which proves nothing about jobs that fail.
+	cleanedUp
+)
+
+func (p *progress) note(job schedule.Ref, o outcome) {
+	key := rewriteLane
+	if job.Level != rewriteLane.Level {
+		tenant, shard, _, _ := metastorev1.ParseJobName(job.Name) // The name comes from a stored job.
+		key = queue.Key{Tenant: tenant, Shard: shard, Level: job.Level}
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	l := &p.lanes[job.Level]
-	if succeeded {
+	l, known := p.lanes[key]
+	switch {
+	case p.lanes == nil, job.Level > rewriteLane.Level, !known && o != failed:
+		return
+	case o == failed:
+		l.fail()
+	case o == succeeded, l.failures == 0:
 		l.since = time.Now()
 		l.failures = 0
-	} else if l.failures++; l.failures == 1 {
-		l.failingSince = time.Now()
 	}
+	p.lanes[key] = l
 }
 
-// noteCleanup counts a job without sources as a success, unless others fail: it proves nothing about those.
-func (p *progress) noteCleanup(job schedule.Ref) {
-	if job.Level <= rewriteLane && p.snapshot()[job.Level].failures == 0 {
-		p.note(job, true)
+func (l *lane) fail() {
+	if l.failures == 0 {
+		l.failingSince = time.Now()
+	}
+	if l.since.IsZero() {
+		l.since = time.Now()
+	}
+	l.failures++
+}
+
+func (p *progress) noteGivenUp(r rewrite) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if l, known := p.givenUp[r]; p.givenUp != nil && (known || len(p.givenUp) < givenUpMax) {
+		l.fail()
+		p.givenUp[r] = l
 	}
 }
 
@@ -82,118 +129,161 @@ func (c *Compactor) Lead(ctx context.Context, g *raft.Replica) {
 		return
 	}
 	p := found.(*polls)
-	defer p.progress.update(func(uint32, lane) lane { return lane{} })
+	p.progress.reset()
+	defer p.progress.reset()
 	for loops.Pause(ctx, lookInterval) {
 		// A group that cannot be read has a finding of its own, and so has work that is held back.
 		_ = g.Inspect(func(v statemachine.View) error {
-			config, now := p.rules(), g.LogTime(v)
-			p.progress.update(func(n uint32, was lane) lane {
-				switch {
-				case config.Paused || v.Paused:
-					return lane{}
-				case n == cleanupLane:
-					return oldestCleanup(v, config, now)
-				}
-				return oldestJob(v, n, now, was.failures >= stallFailures)
-			})
+			if config := p.rules(); config.Paused || v.Paused {
+				p.progress.reset()
+			} else {
+				p.progress.look(v, config, g.LogTime(v))
+			}
 			return nil
 		})
 	}
 }
 
-// update replaces the oldest work of each lane. It holds no lock while it looks, because the node's report must not wait.
-func (p *progress) update(look func(n uint32, was lane) lane) {
-	for n, was := range p.snapshot() {
-		is := look(uint32(n), was)
-		p.mu.Lock()
-		l := &p.lanes[n]
-		advanced := n == cleanupLane && l.oldest != is.oldest
-		if l.oldest == "" || advanced {
-			l.since = time.Now()
-		}
-		if is.oldest == "" && !is.retries {
-			l.failures = 0
-		}
-		l.oldest = is.oldest
-		l.tenant = is.tenant
-		l.age = is.age
-		p.mu.Unlock()
-	}
-}
-
-func (p *progress) snapshot() [cleanupLane + 1]lane {
+func (p *progress) reset() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.lanes
+	p.lanes = map[queue.Key]lane{}
+	p.givenUp = map[rewrite]lane{}
 }
 
-// oldestJob finds the oldest job of a level. Unless jobs are failing, ordinary jobs count only while a worker runs them,
-// because the backlog shows a lack of workers.
-func oldestJob(v statemachine.View, level uint32, now planner.Time, failing bool) (l lane) {
-	for _, inProgress := range []bool{false, true} {
-		looked := 0
-		for state, err := range v.Jobs.List(level, inProgress, 0) {
-			if looked++; err != nil || looked > jobsLookedAt {
-				break
-			}
-			// A lease that has just expired is about to count as a failure.
-			counts := failing || level == rewriteLane || state.GetLeaseExpiresAt() >= int64(now.Add(-2*failingTime))
-			if age := now.Sub(planner.Time(state.GetCreatedAt())); counts && age >= l.age {
-				l = lane{oldest: "job " + state.GetJob().GetName(), tenant: state.GetJob().GetTenant(), age: age}
-			}
-		}
-	}
-	if l.oldest == "" && level < rewriteLane {
-		for batch, err := range v.Queue.Returned(level) {
-			if l.retries = true; failing && err == nil {
-				l = lane{oldest: "block " + batch.GetBlocks()[0], tenant: batch.Key.Tenant}
-			}
-			break
-		}
-	}
-	return l
-}
-
-func oldestCleanup(v statemachine.View, config schedule.Config, now planner.Time) (l lane) {
+// look replaces the oldest work of each lane. It holds no lock while it reads, because the node's report must not wait.
+func (p *progress) look(v statemachine.View, config schedule.Config, now planner.Time) {
+	began := time.Now()
+	p.mu.Lock()
+	before, rewrites := maps.Clone(p.lanes), slices.Collect(maps.Keys(p.givenUp))
+	p.mu.Unlock()
+	found := findWork(v, now, func(key queue.Key) bool { return before[key].failures >= stallFailures })
 	for t, err := range v.Tombstones.Waiting() {
 		if err == nil && config.Compaction.TombstonesMax > 0 && config.Compaction.CleanupDue(planner.Time(t.GetSince()), now) {
-			l = lane{oldest: "tombstone " + t.GetName(), tenant: t.GetTenant()}
+			found[cleanupLane] = work{oldest: "tombstone " + t.GetName(), tenant: t.GetTenant()}
 		}
 		break
 	}
-	return l
+	gone := slices.DeleteFunc(rewrites, func(r rewrite) bool {
+		absent, _ := v.Absent(r.tenant, r.shard, []string{r.block})
+		return len(absent) == 0
+	})
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, r := range gone {
+		delete(p.givenUp, r)
+	}
+	maps.DeleteFunc(p.lanes, func(key queue.Key, l lane) bool {
+		_, hasWork := found[key]
+		return !hasWork && l.since.Before(began)
+	})
+	for key, w := range found {
+		l := p.lanes[key]
+		advanced := key == cleanupLane && l.oldest != w.oldest
+		if l.oldest == "" || advanced {
+			l.since = time.Now()
+		}
+		l.work = w
+		p.lanes[key] = l
+	}
 }
 
-// StalledJobs returns the kinds of a group's work that do not get done.
+// findWork returns the lanes that have jobs, or blocks of failed jobs. Unless a queue's jobs are failing, they count only
+// while a worker runs them, because the backlog shows a lack of workers.
+func findWork(v statemachine.View, now planner.Time, failing func(queue.Key) bool) map[queue.Key]work {
+	found := map[queue.Key]work{}
+	lookAtJobs := func(level uint32, inProgress bool, failuresMin uint32) {
+		looked := 0
+		for state, err := range v.Jobs.List(level, inProgress, failuresMin) {
+			if looked++; err != nil || looked > rowsLookedAt {
+				return
+			}
+			key := queue.Key{Tenant: state.Job.GetTenant(), Shard: state.Job.GetShard(), Level: level}
+			if level == rewriteLane.Level {
+				key = rewriteLane
+			}
+			w := found[key]
+			// A lease that has just expired is about to count as a failure.
+			counts := failing(key) || key == rewriteLane || state.GetLeaseExpiresAt() >= int64(now.Add(-2*failingTime))
+			if age := now.Sub(planner.Time(state.GetCreatedAt())); counts && age >= w.age {
+				w = work{oldest: "job " + state.Job.GetName(), tenant: state.Job.GetTenant(), age: age}
+			}
+			found[key] = w
+		}
+	}
+	for level := range rewriteLane.Level + 1 {
+		for failuresMin := range uint32(2) { // Failed jobs come last, so they need a list of their own.
+			lookAtJobs(level, false, failuresMin)
+			lookAtJobs(level, true, failuresMin)
+		}
+		looked := 0
+		for batch, err := range v.Queue.Returned(level) {
+			if looked++; err != nil || looked > rowsLookedAt {
+				break
+			}
+			w := found[batch.Key]
+			if w.oldest == "" && failing(batch.Key) {
+				w = work{oldest: "block " + batch.GetBlocks()[0], tenant: batch.Key.Tenant}
+			}
+			found[batch.Key] = w
+		}
+	}
+	return found
+}
+
+// StalledJobs returns a group's work that does not get done.
 func (c *Compactor) StalledJobs(group uint64) (stalls []*nodev1.Stall) {
 	found, runs := c.polls.Load(group)
 	if !runs {
 		return nil
 	}
-	for n, l := range found.(*polls).progress.snapshot() {
-		duty, limit := nodev1.Stall_DUTY_COMPACTION, stallTime
-		switch n {
-		case 0:
-			limit = segmentStallTime
-		case rewriteLane:
-			duty = nodev1.Stall_DUTY_REWRITES
-		case cleanupLane:
-			duty = nodev1.Stall_DUTY_CLEANUP
-		}
-		lasting := time.Since(l.since)
-		if l.failures >= stallFailures && time.Since(l.failingSince) >= failingTime {
-			lasting = max(lasting, time.Since(l.failingSince))
-			limit = 0
-		}
-		if n < rewriteLane && l.age >= jobAgeMax {
-			lasting = l.age
-		}
-		if l.oldest != "" && lasting >= limit {
-			stalls = append(stalls, &nodev1.Stall{
-				Duty: duty, GroupId: group, Lasting: int64(lasting), Failures: l.failures,
-				Oldest: fault.Reportable(l.oldest), Tenant: fault.Reportable(l.tenant),
-			})
+	p := &found.(*polls).progress
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for key, l := range p.lanes {
+		if stall := l.stall(key); stall != nil {
+			stall.GroupId = group
+			stalls = append(stalls, stall)
 		}
 	}
-	return stalls
+	for r, l := range p.givenUp {
+		stalls = append(stalls, &nodev1.Stall{
+			Duty: nodev1.Stall_DUTY_REWRITES, GroupId: group, Lasting: int64(time.Since(l.since)), Failures: l.failures,
+			Oldest: "block " + r.block, Tenant: fault.Reportable(r.tenant), Object: fault.Reportable(r.object()),
+		})
+	}
+	return nodev1.LongestStalls(stalls)
+}
+
+func (r rewrite) object() string {
+	id, _ := metastorev1.ParseID(r.block) // The id comes from a stored job.
+	return blockobject.Of(r.tenant, r.shard, queue.Levels, id).Name()
+}
+
+// stall returns nil unless the lane has stalled.
+func (l lane) stall(key queue.Key) *nodev1.Stall {
+	duty, limit := nodev1.Stall_DUTY_COMPACTION, stallTime
+	switch {
+	case key.Level == 0:
+		limit = segmentStallTime
+	case key == rewriteLane:
+		duty = nodev1.Stall_DUTY_REWRITES
+	case key == cleanupLane:
+		duty = nodev1.Stall_DUTY_CLEANUP
+	}
+	lasting := time.Since(l.since)
+	if l.failures >= stallFailures && time.Since(l.failingSince) >= failingTime {
+		lasting = max(lasting, time.Since(l.failingSince))
+		limit = 0
+	}
+	if duty == nodev1.Stall_DUTY_COMPACTION && l.age >= jobAgeMax {
+		lasting = l.age
+	}
+	if l.oldest == "" || lasting < limit {
+		return nil
+	}
+	return &nodev1.Stall{
+		Duty: duty, Lasting: int64(lasting), Failures: l.failures, Oldest: fault.Reportable(l.oldest), Tenant: fault.Reportable(l.tenant),
+	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"github.com/skerrydb/skerry/internal/events"
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/placement"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -389,6 +390,13 @@ func (c *Controller) step(ctx context.Context) bool {
 
 // taken counts a placement action, and reports whether it succeeded. Repeated failures are logged only occasionally.
 func (c *Controller) taken(action placement.Action, err error) bool {
+	// A new replica takes four steps, of which the history needs only the one that changes the directory's members.
+	changesMembers := directoryChange(action) != nil && action.Kind != placement.SetRole
+	if err == nil && (changesMembers || action.Kind == placement.TransferLeader) {
+		c.options.Steps.WithLabelValues(action.Kind.String(), "ok").Inc()
+		c.log.Info("the controller completed a step: "+action.String(), events.Layout.Field())
+		return true
+	}
 	return c.count(action.Kind.String(), fmt.Sprint(action.Group, action.Replica, action.Node), action.String(), err)
 }
 

@@ -46,8 +46,9 @@ type DeadLetters struct {
 	metrics metrics
 	log     *zap.Logger
 	// store is nil until Attach sets it and closes known.
-	store atomic.Pointer[store]
-	known chan struct{}
+	store    atomic.Pointer[store]
+	known    chan struct{}
+	arrivals arrivals
 }
 
 // store is the object store in which writers leave dead letters.
@@ -78,7 +79,7 @@ func (l *DeadLetters) Attach(bucket objects.Bucket, interval time.Duration) erro
 		// amount that log time can gain on the wall clock (see clock.Slew).
 		delay := l.options.TombstoneDelay
 		delay -= delay / clock.Slew
-		d.recovery, err = dlq.New(bucket, recoveryCluster{l.options}, dlq.Options{
+		d.recovery, err = dlq.New(bucket, recoveryCluster{l.options, &l.arrivals}, dlq.Options{
 			Interval: interval, TombstoneDelay: delay, Now: l.options.Clock.Time,
 		}, l.log.Named("dlq"), l.options.Registerer)
 		if err != nil {

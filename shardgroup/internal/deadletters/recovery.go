@@ -63,7 +63,10 @@ func (l *DeadLetters) Quarantine(life context.Context, block *metastorev1.BlockM
 	}()
 }
 
-type recoveryCluster struct{ options Options }
+type recoveryCluster struct {
+	options  Options
+	arrivals *arrivals
+}
 
 var _ dlq.Sharer = recoveryCluster{}
 
@@ -99,7 +102,10 @@ func (c recoveryCluster) Add(ctx context.Context, block *metastorev1.BlockMeta, 
 		return c.ask(ctx, request)
 	}
 	// Pass no sample for adaptive placement, which must count only current traffic.
-	_, err := c.options.Writes.ProposeBlock(ctx, request, nil)
+	added, err := c.options.Writes.ProposeBlock(ctx, request, nil)
+	if added {
+		c.arrivals.note(block)
+	}
 	var refusal *statemachine.RouteRefusal
 	switch {
 	case errors.Is(err, fault.ErrBadRequest), errors.Is(err, metastorev1.ErrInvalidBlock):

@@ -57,6 +57,7 @@ func (l *DeadLetters) GetDLQStatus(ctx context.Context, _ *nodev1.GetDLQStatusRe
 	}
 	if d.recovery != nil {
 		describeRecovery(response, d.recovery.Status())
+		l.arrivals.describe(response)
 	}
 	response.LeftAlone = l.options.Bucket.LeftAlone()
 	// Return the recovery's status even if the object store does not respond.

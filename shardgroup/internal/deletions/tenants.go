@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"time"
 
+	"go.uber.org/zap"
+
+	"github.com/skerrydb/skerry/internal/events"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -56,6 +59,10 @@ func (d *Deletions) deleteTenant(ctx context.Context, request *nodev1.DeleteTena
 			total.ObjectBytes += outcome.GetObjectBytes()
 			more = outcome.GetMore()
 		}
+	}
+	if total.Blocks > 0 {
+		d.log.Info("removed the blocks of a deleted tenant", events.Data.Field(), zap.Uint64("group", group.GroupID),
+			zap.String("tenant", tenant), zap.Uint64("blocks", total.Blocks), zap.Uint64("object_bytes", total.ObjectBytes))
 	}
 	if request.GetRecorded() {
 		return total, nil

@@ -5,6 +5,7 @@ package merger
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -41,6 +42,8 @@ type Merger struct {
 
 	mu      sync.Mutex
 	reports map[uint64]report // by group
+	// retries counts the calls of Retry.
+	retries atomic.Uint64
 }
 
 // New returns the merger of a node.
@@ -65,13 +68,21 @@ func (m *Merger) Lead(ctx context.Context, g *raft.Replica) {
 		settings := m.options.Cluster.Map().Proto().GetCluster().GetSettings()
 		c := conditions{
 			now: now, periods: periods, bounds: bounds{settings.GetJobBytes(), settings.GetMergeDatasetBytes()},
-			format: m.options.Cluster.DataFormat(), enabled: settings.GetMerging(), held: held,
+			format: m.options.Cluster.DataFormat(), enabled: settings.GetMerging(), held: held, retries: m.retries.Load(),
 		}
 		if err := s.pass(c); err != nil && ctx.Err() == nil {
 			m.log.Info("blocks cannot be merged now, will try again", zap.Uint64("group", g.GroupID), zap.Error(err))
 		}
 		m.publish(g.GroupID, s.report())
 	}
+}
+
+// Retry makes the node's next passes create the merges that have failed too often. It reports whether a group has any.
+func (m *Merger) Retry(group uint64) bool {
+	m.retries.Add(1)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.reports[group].totals.GetBlocksFailed() > 0
 }
 
 func (m *Merger) enabled() bool {

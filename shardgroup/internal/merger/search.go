@@ -40,6 +40,8 @@ type conditions struct {
 	format  uint32
 	// enabled is the operator's setting. held means that no job may be created for now.
 	enabled, held bool
+	// retries changes when an operator wants failed merges tried again.
+	retries uint64
 }
 
 // bounds holds the settings job-bytes and merge-dataset-bytes, or 0 for each.
@@ -162,7 +164,7 @@ func (s *search) noteChanges(v statemachine.View, c conditions) error {
 	for _, p := range s.partitions {
 		p.busy = false
 		p.changed = p.changed || !samePeriods || c.bounds != s.bounds
-		if !c.enabled && len(p.tries) > 0 { // so an operator can have failed merges tried again
+		if (!c.enabled || c.retries != s.retries) && len(p.tries) > 0 {
 			*p = partition{last: p.last, changed: true, tries: map[string]int{}}
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftio"
 	"go.uber.org/zap"
 
+	"github.com/skerrydb/skerry/internal/events"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
@@ -39,6 +40,9 @@ type leadership struct {
 	cancel context.CancelFunc // cancels the current tenure
 	closed bool
 	done   sync.WaitGroup
+	// leaderless logs that the group has had no leader since lostAt. It is nil while the group has one.
+	leaderless *time.Timer
+	lostAt     time.Time
 }
 
 // observe handles a leader change. It must not block, because one goroutine delivers the events of all groups. The epoch is
@@ -50,6 +54,7 @@ func (l *leadership) observe(info raftio.LeaderInfo) {
 	sameTerm := info.Term == l.info.Term
 	l.info = info
 	l.reportLed()
+	l.logLeaderless()
 	if info.LeaderID != 0 && l.heard != nil {
 		close(l.heard)
 		l.heard = nil
@@ -62,9 +67,31 @@ func (l *leadership) observe(info raftio.LeaderInfo) {
 	if !l.leads() {
 		return
 	}
+	l.log.Info("this node was elected the group's leader", events.Election.Field(), zap.Uint64("term", info.Term))
 	ctx, cancel := context.WithCancel(context.Background())
 	l.cancel = cancel
 	l.done.Go(func() { l.tenure(ctx, info.Term) })
+}
+
+// leaderlessAfter is how long a group may have no leader before that is logged. It is longer than an election takes.
+const leaderlessAfter = 5 * time.Second
+
+// logLeaderless logs the start and the end of a time without a leader. The caller holds the lock.
+func (l *leadership) logLeaderless() {
+	switch lost := l.info.LeaderID == 0 && !l.closed; {
+	case lost && l.leaderless == nil:
+		l.lostAt = time.Now()
+		l.leaderless = time.AfterFunc(leaderlessAfter, func() {
+			l.log.Warn("this node has known no leader of the group for 5 s: it reaches no majority, or elections fail",
+				events.Election.Field())
+		})
+	case !lost && l.leaderless != nil:
+		if !l.leaderless.Stop() && !l.closed {
+			l.log.Info("the group has a leader again", events.Election.Field(),
+				zap.Duration("after", time.Since(l.lostAt).Round(time.Second)))
+		}
+		l.leaderless = nil
+	}
 }
 
 func (l *leadership) reportLed() {
@@ -147,6 +174,7 @@ func (l *leadership) stop() {
 	l.mu.Lock()
 	l.closed = true
 	l.reportLed()
+	l.logLeaderless()
 	l.endTenure()
 	l.mu.Unlock()
 	l.done.Wait()

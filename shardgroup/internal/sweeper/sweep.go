@@ -4,10 +4,15 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/skerrydb/skerry/internal/events"
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/retention"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -282,7 +287,14 @@ func (s *groupSweeper) remove(ctx context.Context, epoch uint64, remove []retent
 	s.metrics.removedShards.Add(float64(outcome.GetShards()))
 	s.metrics.removedBlocks.Add(float64(outcome.GetBlocks()))
 	s.metrics.removedObjects.Add(float64(outcome.GetObjectBytes()))
-	s.log.Info("removed expired data", zap.Uint64("index_shards", outcome.GetShards()), zap.Uint64("blocks", outcome.GetBlocks()),
+	tenants := map[string]bool{}
+	for _, r := range remove {
+		tenants[strconv.Quote(r.Tenant)] = true
+	}
+	delete(tenants, `""`)
+	s.log.Info("removed expired data", events.Data.Field(),
+		zap.String("tenants", fmt.Sprintf("%.900s", strings.Join(slices.Sorted(maps.Keys(tenants)), " "))),
+		zap.Uint64("index_shards", outcome.GetShards()), zap.Uint64("blocks", outcome.GetBlocks()),
 		zap.Uint64("object_bytes", outcome.GetObjectBytes()), zap.Uint64("changed_meanwhile", outcome.GetSkipped()))
 	return false, nil
 }

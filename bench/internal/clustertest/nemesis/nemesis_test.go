@@ -177,6 +177,7 @@ func run(t *testing.T, p plan) {
 	defer stopLoad()
 	var running sync.WaitGroup
 	running.Go(func() { w.Run(load) })
+	running.Go(func() { judgeDoctor(load, t, path, c.RouterAddress, n, &w.Calls) })
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	running.Go(func() {

@@ -79,6 +79,8 @@ type Workload struct {
 	// The recorded histories of data and of compaction jobs.
 	Data history.Data
 	Jobs history.Jobs
+	// Calls holds the outcomes of adds and queries.
+	Calls history.Calls
 
 	segments atomic.Uint32   // how many serial numbers have been allocated to segments
 	blocks   []atomic.Uint32 // for each tenant, how many serial numbers have been allocated to single-tenant blocks
@@ -121,7 +123,7 @@ func New(options Options) (*Workload, error) {
 	w.results.byBlock = map[string]*result{}
 	for _, router := range w.options.Routers {
 		conn, err := grpc.NewClient(router, grpc.WithTransportCredentials(insecure.NewCredentials()),
-			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(100<<20)),
+			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(100<<20)), grpc.WithUnaryInterceptor(w.Calls.Intercept),
 			grpc.WithConnectParams(grpc.ConnectParams{
 				// Use a short backoff, so that a restarted router is used again quickly.
 				Backoff:           backoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1.5, MaxDelay: 500 * time.Millisecond},

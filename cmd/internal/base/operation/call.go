@@ -6,10 +6,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
 	"unicode"
+
+	"golang.org/x/net/http/httpproxy"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -49,7 +52,7 @@ type Error struct {
 
 func (e *Error) Error() string {
 	if e.Status.Code() == codes.DeadlineExceeded {
-		return codeName(codes.DeadlineExceeded) + ": " + e.Hint() // gRPC's own message adds nothing to the code
+		return codeName(codes.DeadlineExceeded) + ": " + e.Hint() + e.proxy() // gRPC's own message adds nothing to the code
 	}
 	if hint := e.Hint(); hint != "" {
 		return e.Short() + "; " + hint
@@ -59,7 +62,23 @@ func (e *Error) Error() string {
 
 // Short returns the message without the hint.
 func (e *Error) Short() string {
-	return codeName(e.Status.Code()) + ": " + netfault.Plain(e.Status.Message())
+	return codeName(e.Status.Code()) + ": " + netfault.Plain(e.Status.Message()) + e.proxy()
+}
+
+// proxyErrors are the starts of the messages that gRPC makes of an HTTP error, and of those that Envoy sends.
+var proxyErrors = []string{"unexpected HTTP status code", "upstream ", "no healthy upstream"}
+
+// proxy names a proxy that may have caused the error. gRPC obeys HTTPS_PROXY even without TLS, which users rarely expect.
+func (e *Error) proxy() string {
+	message := e.Status.Message()
+	if slices.ContainsFunc(proxyErrors, func(start string) bool { return strings.HasPrefix(message, start) }) {
+		return fmt.Sprintf(" (a proxy, load balancer or web server at %s has responded, not Skerry)", e.Addr)
+	}
+	proxy, _ := httpproxy.FromEnvironment().ProxyFunc()(&url.URL{Scheme: "https", Host: e.Addr})
+	if proxy == nil || !e.Unreachable() && e.Status.Code() != codes.DeadlineExceeded {
+		return ""
+	}
+	return fmt.Sprintf(" (the call went through the proxy %s of HTTPS_PROXY; to connect directly, add the host to NO_PROXY)", proxy.Host)
 }
 
 // Hint returns advice on what to do about the error. It may be empty.

@@ -46,3 +46,19 @@ func TestCodeNames(t *testing.T) {
 		}
 	}
 }
+
+func TestErrorNamesAProxy(t *testing.T) {
+	t.Setenv("HTTPS_PROXY", "http://user:secret@proxy.example:3128")
+	t.Setenv("NO_PROXY", "direct.example")
+	for _, c := range []struct{ address, message, want string }{
+		{"skerry.example:9095", "connection error: refused", "through the proxy proxy.example:3128 of HTTPS_PROXY"},
+		{"direct.example:9095", "connection error: refused", ""},
+		{"skerry.example:9095", "group 2 has no leader", ""},
+		{"direct.example:9095", "unexpected HTTP status code received from server: 502", "a proxy, load balancer or web server"},
+	} {
+		got := (&Error{Addr: c.address, Status: status.New(codes.Unavailable, c.message)}).Error()
+		if !strings.Contains(got, c.want) || strings.Contains(got, "secret") || c.want == "" && strings.Contains(got, "proxy") {
+			t.Errorf("%+v: got %s", c, got)
+		}
+	}
+}

@@ -2,6 +2,7 @@
 package timearg
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"strconv"
@@ -114,4 +115,12 @@ func unitOf(text string) (string, time.Duration) {
 		}
 	}
 	return "", 0
+}
+
+// ParseSince is like Parse, but reads a duration without a sign, such as 90m, as that long ago. An empty text means a day.
+func ParseSince(text string, now time.Time) (time.Time, error) {
+	if offset, err := parseOffset("-" + cmp.Or(text, "1d")); err == nil {
+		return now.Add(offset), nil
+	}
+	return Parse(text, now)
 }

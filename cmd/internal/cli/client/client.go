@@ -53,6 +53,13 @@ func Flags(set *flag.FlagSet, moreFormats ...string) *Client {
 	return c
 }
 
+// ChangeFlags is like Flags, for a command that changes something.
+func ChangeFlags(set *flag.FlagSet, moreFormats ...string) *Client {
+	c := Flags(set, moreFormats...)
+	set.StringVar(&c.Security.reason, "reason", "", "`TEXT` reason for the change, recorded in the audit log")
+	return c
+}
+
 // FormatFlag declares only the output flag.
 func FormatFlag(set *flag.FlagSet, moreFormats ...string) *flags.Choice {
 	format := flags.NewChoice(append([]string{FormatTable, FormatJSON}, moreFormats...)...)

@@ -19,6 +19,7 @@ type Security struct {
 	tokenFile     string
 	insecureToken bool
 	plaintext     bool
+	reason        string
 }
 
 // Declare declares the flags.
@@ -57,7 +58,7 @@ func (s *Security) Given() string {
 // DialOptions returns the gRPC options that the flags call for.
 func (s *Security) DialOptions() ([]grpc.DialOption, error) {
 	if s.plaintext {
-		s = &Security{}
+		s = &Security{reason: s.reason}
 	}
 	client := access.Client{TokenFile: s.tokenFile, SendTokenInPlaintext: s.insecureToken}
 	if s.Certs.Enabled() || s.Certs.ServerName != "" {
@@ -73,5 +74,5 @@ func (s *Security) DialOptions() ([]grpc.DialOption, error) {
 	if err != nil {
 		return nil, fmt.Errorf("-token-file: %w", err)
 	}
-	return append(options, grpc.WithChainUnaryInterceptor(audit.ActingFor(Actor()))), nil
+	return append(options, grpc.WithChainUnaryInterceptor(audit.ActingFor(Actor(), s.reason))), nil
 }

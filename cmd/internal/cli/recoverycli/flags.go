@@ -113,7 +113,7 @@ type Scan struct {
 
 // ScanFlags declares the flags of a scan.
 func ScanFlags(set *flag.FlagSet) *Scan {
-	s := &Scan{client: client.Flags(set), Store: config.ObjectFlags(set)}
+	s := &Scan{client: client.ChangeFlags(set), Store: config.ObjectFlags(set)}
 	set.StringVar(&s.admin, "admin-addr", "", "`HOST:PORT` gRPC address of the admin API; needed only if it cannot be reached through -addr")
 	set.StringVar(&s.Since, "since", "", "`TIME` skip blocks created before this time, such as -24h or 2026-01-31T00:00:00Z")
 	set.StringVar(&s.scan.Tenant, "tenant", "", "`TENANT` scan only this tenant's blocks, and the segments that hold its data")

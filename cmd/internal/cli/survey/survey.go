@@ -42,7 +42,7 @@ func Take(ctx context.Context, c *client.Client, conn grpc.ClientConnInterface, 
 
 func (d *collector) examine() error {
 	d.survey.Router = d.client.Addr
-	status, err := client.Call(d.ctx, d.client, d.admin().Status, &adminv1.StatusRequest{})
+	status, err := client.Call(d.ctx, d.client, d.admin().Status, &adminv1.StatusRequest{Probe: true})
 	if err != nil {
 		failure := failureOf(err)
 		if failure == nil || failure.Unimplemented {
@@ -64,6 +64,11 @@ func (d *collector) examine() error {
 	d.askOpenPorts()
 	if err := d.askBacklogs(); err != nil {
 		return err
+	}
+	if d.survey.Verdict().Unexplained { // Older routers have no events, so an error is ignored.
+		request := &nodev1.ListEventsRequest{Since: time.Now().Add(-diagnosis.Recent).UnixNano()}
+		listed, _ := client.Call(d.ctx, d.client, d.admin().ListEvents, request)
+		d.survey.Events = listed.GetEvents()
 	}
 	return d.askMapsAgain()
 }

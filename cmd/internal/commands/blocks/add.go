@@ -46,7 +46,7 @@ data. Their objects are not moved. Each run with -end adds new blocks.
 }
 
 func setUpBlockAdd(set *flag.FlagSet) cli.Action {
-	c := client.Flags(set)
+	c := client.ChangeFlags(set)
 	concurrency := set.Int("concurrency", 16, "`N` number of blocks to send at a time, 1 to 1024")
 	end := set.String("end", "", "`TIME` shift all blocks by the same amount, so that the newest ends at TIME: now, -1h, RFC 3339, …")
 	return func(ctx context.Context, std cli.Streams, files []string) error {

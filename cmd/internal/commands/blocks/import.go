@@ -55,7 +55,7 @@ type importFlags struct {
 }
 
 func setUpImport(set *flag.FlagSet) cli.Action {
-	f := &importFlags{client: client.Flags(set)}
+	f := &importFlags{client: client.ChangeFlags(set)}
 	set.StringVar(&f.adminAddr, "admin-addr", "", "`HOST:PORT` gRPC address of the admin API; needed only if it cannot be reached through -addr")
 	set.StringVar(&f.file, "boltdb", "", "`FILE` the metastore's database, metastore.boltdb; it must not be in use")
 	set.StringVar(&f.snapshot, "snapshot", "", "`DIR` one of the metastore's Raft snapshots, with meta.json and state.bin")

@@ -40,7 +40,7 @@ The command requires the role operate; -dry-run only the role read.
 }
 
 func setUpBlockRemove(set *flag.FlagSet) cli.Action {
-	c, parse, store := client.Flags(set, client.FormatCSV), blockFlags(set), config.ObjectFlags(set)
+	c, parse, store := client.ChangeFlags(set, client.FormatCSV), blockFlags(set), config.ObjectFlags(set)
 	var options recovery.RemoveOptions
 	set.BoolVar(&options.DeleteObjects, "delete-object", false, "also have the objects deleted; this cannot be undone")
 	set.BoolVar(&options.DryRun, "dry-run", false, "only show what would be removed")

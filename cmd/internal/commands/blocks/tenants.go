@@ -222,7 +222,7 @@ func tenantsDeleteCommand() cli.Command {
 }
 
 func setUpTenantsDelete(set *flag.FlagSet) cli.Action {
-	c := client.Flags(set)
+	c := client.ChangeFlags(set)
 	sure := set.String("confirm", "", "`TENANT` confirm the deletion by repeating the tenant's name, or TENANT/SERVICE with -service")
 	ofService := &adminv1.DeleteServiceRequest{}
 	set.StringVar(&ofService.Service, "service", "", "`NAME` delete only the data of this service")

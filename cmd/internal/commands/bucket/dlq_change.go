@@ -96,7 +96,7 @@ func (v *dlqChangeView) write(w io.Writer, lines ...string) error {
 }
 
 func setUpDLQRetry(set *flag.FlagSet) cli.Action {
-	c := client.Flags(set)
+	c := client.ChangeFlags(set)
 	all := set.Bool("all", false, "move all rejected dead letters back into the queue")
 	dry := set.Bool("dry-run", false, "show what would be moved, but change nothing")
 	return func(ctx context.Context, std cli.Streams, keys []string) error {
@@ -154,7 +154,7 @@ func setUpDLQTakeOver(set *flag.FlagSet) cli.Action {
 }
 
 func setUpDLQPurge(set *flag.FlagSet) cli.Action {
-	c := client.Flags(set)
+	c := client.ChangeFlags(set)
 	all := set.Bool("all", false, "delete all rejected dead letters")
 	dry := set.Bool("dry-run", false, "show what would be deleted, but change nothing")
 	sure := set.String("confirm", "", "`WORD` confirm the deletion by passing -confirm purge")

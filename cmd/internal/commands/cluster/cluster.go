@@ -38,6 +38,7 @@ func Commands() []cli.Command {
 		settingsSetCommand(),
 		upgradeStatusCommand(),
 		upgradeFinalizeCommand(),
+		eventsCommand(),
 		auditCommand(),
 		checkReplicasCommand(),
 	})

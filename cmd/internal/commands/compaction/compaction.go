@@ -44,7 +44,8 @@ The last table shows what merging has saved for each tenant, and why other block
 				return setUpCompaction(set, false, writeCompactionJobs, client.FormatCSV)
 			},
 		},
-		controlCommand("compaction retry", "JOB", "reset a job's failure count, so that it can be assigned again", nodev1.ControlCompactionRequest_ACTION_RETRY_JOB),
+		controlCommand("compaction retry", "[JOB]", "retry a failed job, or with -all everything that has failed",
+			nodev1.ControlCompactionRequest_ACTION_RETRY_JOB),
 		controlCommand("compaction cancel", "JOB", "cancel a job, and return its blocks to the queue", nodev1.ControlCompactionRequest_ACTION_CANCEL_JOB),
 		controlCommand("compaction pause", "", "stop creating and assigning jobs; results of running jobs are still accepted",
 			nodev1.ControlCompactionRequest_ACTION_PAUSE),
@@ -277,6 +278,8 @@ func outcome(act nodev1.ControlCompactionRequest_Action, changed bool) string {
 	switch act {
 	case nodev1.ControlCompactionRequest_ACTION_RETRY_JOB:
 		texts = [2]string{"no such job, or it is not blocked", "will be assigned again"}
+	case nodev1.ControlCompactionRequest_ACTION_RETRY_ALL:
+		texts = [2]string{"nothing waits after a failure", "failed work is due again"}
 	case nodev1.ControlCompactionRequest_ACTION_CANCEL_JOB:
 		texts = [2]string{"no such job; it may be finished", "cancelled; its blocks are queued again"}
 	case nodev1.ControlCompactionRequest_ACTION_PAUSE:
@@ -300,15 +303,21 @@ func controlCommand(name, args, summary string, act nodev1.ControlCompactionRequ
 }
 
 func setUpControl(set *flag.FlagSet, act nodev1.ControlCompactionRequest_Action, ofJob bool) cli.Action {
-	c := client.Flags(set)
+	c := client.ChangeFlags(set)
 	g := &client.GroupFlags{Limit: 1}
 	if !ofJob {
 		g = client.GroupIDFlag(set)
 		g.Limit = 1 // these commands have no -limit, but the value must be valid
 	}
+	all := false
+	if act == nodev1.ControlCompactionRequest_ACTION_RETRY_JOB {
+		set.BoolVar(&all, "all", false, "retry all failed jobs and merges, and all blocks that wait after a failure or were given up")
+	}
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		request := &adminv1.ControlCompactionRequest{Action: act}
-		if ofJob {
+		if all {
+			request.Action = nodev1.ControlCompactionRequest_ACTION_RETRY_ALL
+		} else if ofJob {
 			if len(args) == 0 || args[0] == "" {
 				return flags.Usagef("give the name of a job; see: skerry compaction jobs")
 			}
@@ -321,7 +330,7 @@ func setUpControl(set *flag.FlagSet, act nodev1.ControlCompactionRequest_Action,
 		if err != nil {
 			return err
 		}
-		return writeControl(std, c, act, answer)
+		return writeControl(std, c, request.Action, answer)
 	}
 }
 

@@ -29,7 +29,8 @@ func Command() cli.Command {
 	return cli.Command{
 		Name: "doctor", Summary: "diagnose the cluster's problems, with their consequences and fixes",
 		Advises: true,
-		Detail: `Starts with the cause, who is affected, and one remedy. Then reports the findings of the
+		Detail: `Starts with the cause, who is affected by counted calls or a probe, and one remedy. If the cause is
+not known, it lists what is abnormal, and the latest events. Then it reports the findings of the
 directory's leader, and problems that the client can see: a router that does not respond, nodes
 that the router cannot reach, failing calls, stale copies of the map, and mixed releases. The
 codes of findings are stable.
@@ -67,9 +68,19 @@ type doctorView struct {
 	Findings []findingView `json:"findings"`
 	Plan     []string      `json:"plan"`
 	// Whole is true if the directory's leader responded. The node counts are valid only then.
-	Whole bool `json:"directory_answered"`
+	Whole    bool         `json:"directory_answered"`
+	Headline headlineView `json:"headline"`
 
 	headline diagnosis.Verdict
+}
+
+type headlineView struct {
+	Level       diagnosis.Level `json:"level"`
+	Cause       string          `json:"cause"`
+	Effect      string          `json:"effect"`
+	AddsFail    bool            `json:"adds_fail"`
+	QueriesFail bool            `json:"queries_fail"`
+	Measured    string          `json:"measured,omitempty"`
 }
 
 type findingView struct {
@@ -87,6 +98,8 @@ func newDoctorView(found *diagnosis.Survey) doctorView {
 		ClusterID: cmp.Or(state.GetMap().GetCluster().GetClusterId(), found.Status.GetMap().GetCluster().GetClusterId()),
 		Findings:  []findingView{}, Plan: append([]string{}, state.GetPlan()...), Whole: state.Whole(), headline: found.Verdict(),
 	}
+	v := view.headline
+	view.Headline = headlineView{v.Level, v.Cause, v.Effect, v.AddsFail, v.QueriesFail, v.Measured}
 	if view.Whole {
 		for _, node := range state.Present() {
 			view.Nodes++
@@ -139,11 +152,18 @@ func writeDiagnosis(w io.Writer, view doctorView, readable func(string) string) 
 	}
 	if v := view.headline; v.Level != diagnosis.Good {
 		fmt.Fprintln(&text, readable(diagnosis.Sentence(v.Cause)+" "+diagnosis.Sentence(v.Effect)))
+		part("measured", v.Measured)
 		for _, node := range v.Nodes {
 			part("node", node)
 		}
 		if len(v.Tenants) > 0 {
 			part("tenants", strings.Join(v.Tenants, ", ")+", and perhaps others")
+		}
+		for _, fact := range v.Evidence {
+			part("abnormal", fact)
+		}
+		for _, event := range v.Before {
+			part("just before", output.Printable(event))
 		}
 		part("do", v.Remedy)
 		text.WriteString("\n")

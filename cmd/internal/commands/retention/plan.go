@@ -174,7 +174,7 @@ approval. A period of less than 6h stays approved for as long as it is in use.
 }
 
 func setUpApprove(set *flag.FlagSet) cli.Action {
-	c, g := client.Flags(set), client.GroupIDFlag(set)
+	c, g := client.ChangeFlags(set), client.GroupIDFlag(set)
 	g.Limit = 1 // this command has no -limit, but the value must be valid
 	var period time.Duration
 	set.Var(config.Period(&period), "period", "`PERIOD` the retention period to approve, as shown in the plan")

@@ -16,22 +16,25 @@ import (
 // caller's name to nodes. The -bin suffix lets gRPC carry non-ASCII names.
 const actorHeader = "skerry-actor-bin"
 
+// reasonHeader carries the flag -reason of a command.
+const reasonHeader = "skerry-reason-bin"
+
 const actorBytesMax = 256
 
-// ActingFor returns an interceptor that names an actor in each call, for the audit log of the server.
-func ActingFor(actor string) grpc.UnaryClientInterceptor {
+// ActingFor returns an interceptor that names an actor and a reason in each call, for the audit log of the server.
+func ActingFor(actor, reason string) grpc.UnaryClientInterceptor {
 	return func(ctx context.Context, method string, request, response any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
-		return invoke(metadata.AppendToOutgoingContext(ctx, actorHeader, actor), method, request, response, conn, options...)
+		ctx = metadata.AppendToOutgoingContext(ctx, actorHeader, actor, reasonHeader, shorten(reason, messageBytesMax))
+		return invoke(ctx, method, request, response, conn, options...)
 	}
 }
 
-// claimedActor returns the person on whose behalf the caller claims to act, or "" if it names nobody.
-func claimedActor(ctx context.Context, request any) string {
-	actor := operationOf(request).GetActor()
-	if named := metadata.ValueFromIncomingContext(ctx, actorHeader); actor == "" && len(named) > 0 {
-		actor = named[0]
+// claimed returns what the caller says about a call: the text from its request, or else the one from a header.
+func claimed(ctx context.Context, text, header string, bytesMax int) string {
+	if named := metadata.ValueFromIncomingContext(ctx, header); text == "" && len(named) > 0 {
+		text = named[0]
 	}
-	return shorten(strings.ToValidUTF8(actor, "?"), actorBytesMax)
+	return shorten(strings.ToValidUTF8(text, "?"), bytesMax)
 }
 
 // operationOf returns the OperateRequest in a request, or nil for other kinds of request.
@@ -50,5 +53,5 @@ func forwardActor(ctx context.Context, attempt Record) context.Context {
 		host, _, _ := net.SplitHostPort(attempt.Peer)
 		actor = strings.TrimSpace(attempt.Actor + " (not authenticated, from " + host + ")")
 	}
-	return metadata.AppendToOutgoingContext(ctx, actorHeader, actor)
+	return metadata.AppendToOutgoingContext(ctx, actorHeader, actor, reasonHeader, attempt.Why)
 }

@@ -103,7 +103,8 @@ func (l *Log) begin(ctx context.Context, method string, request any) (*action, e
 	}
 	record := Record{
 		Time: time.Now(), Phase: Attempt, RequestID: requestID(ctx), Who: identity.Name, How: string(identity.How), Method: method,
-		Actor: claimedActor(ctx, request), Action: summarize(request),
+		Actor: claimed(ctx, operationOf(request).GetActor(), actorHeader, actorBytesMax), Action: summarize(request),
+		Why: claimed(ctx, operationOf(request).GetReason(), reasonHeader, messageBytesMax),
 	}
 	if caller, ok := peer.FromContext(ctx); ok && caller.Addr != nil {
 		record.Peer = caller.Addr.String()
@@ -131,6 +132,9 @@ func (a *action) end(err *error) {
 		outcome.Response, _ = describe(response)
 	}
 	_ = a.log.write(outcome) // logged and counted
+	if e := a.event(outcome); e != nil && a.log.options.History != nil {
+		a.log.options.History(e)
+	}
 }
 
 // requestID returns the id that the caller chose, or generates one. It also sets the id in the response headers.

@@ -45,6 +45,8 @@ type Options struct {
 	// Audited reports whether calls of a method are logged. If it is nil, the log covers the methods that need the operate role,
 	// and the node API methods through which routers change the cluster or delete data.
 	Audited func(fullMethod string) bool
+	// History, if not nil, gets an event for each action of an operator, before the response is sent.
+	History func(*nodev1.Event)
 }
 
 func (o Options) withDefaults() Options {
@@ -57,6 +59,9 @@ func (o Options) withDefaults() Options {
 				return true
 			case nodev1.NodeService_DeleteTenant_FullMethodName, nodev1.NodeService_DeleteService_FullMethodName, nodev1.NodeService_ApproveRetention_FullMethodName,
 				nodev1.NodeService_RemoveBlocks_FullMethodName, nodev1.NodeService_ForgetBlocks_FullMethodName, nodev1.NodeService_PurgeDLQ_FullMethodName:
+				return true
+			case nodev1.NodeService_ControlCompaction_FullMethodName, nodev1.NodeService_UndoRetention_FullMethodName,
+				nodev1.NodeService_RetryDLQ_FullMethodName:
 				return true
 			case adminv1.AdminService_ReadTable_FullMethodName:
 				return false // a backup makes one such call per megabyte, and the Pin call that starts the backup is already audited

@@ -41,6 +41,8 @@ type Record struct {
 	// Actor is the person on whose behalf the caller claims to act: a CLI command's user, or a router's client. The value is only
 	// as trustworthy as the caller.
 	Actor string `json:"actor,omitempty"`
+	// Why is the reason that the caller has given.
+	Why string `json:"why,omitempty"`
 	// Method is the full gRPC method name.
 	Method string `json:"method"`
 	// Action summarizes the request, if the method name alone does not describe it.
@@ -69,7 +71,8 @@ const loggedRequestBytesMax = 500
 func (r Record) fields() []zap.Field {
 	fields := []zap.Field{zap.String("method", r.Method), zap.String("who", r.Who), zap.String("how", r.How), zap.String("peer", r.Peer)}
 	for _, text := range [][2]string{
-		{"actor", r.Actor}, {"action", r.Action}, {"request_id", r.RequestID}, {"code", r.Code}, {"message", r.Message}, {"reason", r.Reason},
+		{"actor", r.Actor}, {"why", r.Why}, {"action", r.Action}, {"request_id", r.RequestID},
+		{"code", r.Code}, {"message", r.Message}, {"reason", r.Reason},
 	} {
 		if text[1] != "" {
 			fields = append(fields, zap.String(text[0], text[1]))

@@ -36,6 +36,8 @@ func summarize(request any) string {
 	case *metastorev1.DeleteDatasetsRequest:
 		return fmt.Sprintf("delete the services that match %q of tenant %q",
 			shorten(request.GetFilter().GetServiceNameRegex(), tenantBytesMax), shorten(request.GetTenant(), tenantBytesMax))
+	case *adminv1.ControlCompactionRequest:
+		return "compaction " + strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(request.GetAction().String(), "ACTION_"), "_", " "))
 	case *nodev1.DeleteTenantRequest:
 		return fmt.Sprintf("delete tenant %q in group %d", shorten(request.GetTenant(), tenantBytesMax), request.GetGroupId())
 	}

@@ -5,6 +5,9 @@ import (
 	"math"
 	"strings"
 	"time"
+
+	"github.com/skerrydb/skerry/internal/events"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
 const (
@@ -69,6 +72,36 @@ func newChart(title, unit string, samples []sample, now time.Time, value func(sa
 	endRun()
 	c.Line, c.Area = line.String(), area.String()
 	return c
+}
+
+// eventMark is a vertical line in the charts. Its title lists the events at that place.
+type eventMark struct {
+	X     int
+	Title string
+}
+
+// Events within markWidth share a mark, whose title lists at most markEvents of them.
+const markWidth, markEvents = 10, 5
+
+// marksOf marks all events but warnings, in charts that cover the given time.
+func marksOf(listed []*nodev1.Event, f *frame, span time.Duration) (marks []eventMark) {
+	for _, e := range listed {
+		x := int(chartWidth * (1 - f.Now.Sub(time.Unix(0, e.GetAt())).Seconds()/span.Seconds()))
+		if x < 0 || x > chartWidth || e.GetKind() == string(events.Warning) {
+			continue
+		}
+		if len(marks) == 0 || x-marks[len(marks)-1].X >= markWidth {
+			marks = append(marks, eventMark{X: x})
+		}
+		about := e.GetKind()
+		if f.Details {
+			about = e.Describe()
+		}
+		if m := &marks[len(marks)-1]; strings.Count(m.Title, "\n") < markEvents {
+			m.Title += fmt.Sprintf("%s %.200s\n", e.Time(), text(about))
+		}
+	}
+	return marks
 }
 
 // roundUp returns the smallest number in the series 1, 2, 5, 10, 20, ... that leaves some room above a value.

@@ -31,6 +31,7 @@ type overviewView struct {
 	GroupsMissing bool
 	Versions      []string
 	Charts        []chart
+	Marks         []eventMark
 }
 
 type totals struct {
@@ -49,10 +50,15 @@ type card struct {
 type finding struct{ Subject, Cause, Consequence, Remedy string }
 
 func (p *Pages) overview(ctx context.Context, f *frame) overviewView {
+	lastHour := call(ctx, p.admin.ListEvents, &nodev1.ListEventsRequest{Since: f.Now.Add(-historyLength).UnixNano()})
 	found := p.survey(ctx)
+	listed, _ := lastHour() // The tab Events reports errors.
+	found.Events = listed.GetEvents()
 	m := found.Status.GetMap()
 	readable := f.readable(m)
-	v := overviewView{Verdict: f.headline(found.Verdict(), m), Cards: cardsOf(found.Findings(), f.Details, readable), Cluster: m.GetCluster(), Charts: p.charts(f)}
+	v := overviewView{Verdict: f.headline(found.Verdict(), m), Cards: cardsOf(found.Findings(), f.Details, readable), Cluster: m.GetCluster()}
+	v.Charts = p.charts(f)
+	v.Marks = marksOf(found.Events, f, v.Charts[0].Span)
 	versions := map[string]bool{}
 	for _, node := range nodesOf(found.Status, nil, nil) {
 		v.Nodes++
@@ -97,7 +103,7 @@ func sharesRange(status *adminv1.StatusResponse) bool {
 
 // survey makes the same calls as skerry doctor, but concurrently and only once.
 func (p *Pages) survey(ctx context.Context) diagnosis.Survey {
-	status := call(ctx, p.admin.Status, &adminv1.StatusRequest{})
+	status := call(ctx, p.admin.Status, &adminv1.StatusRequest{Probe: true})
 	state := call(ctx, p.admin.ClusterState, &adminv1.ClusterStateRequest{})
 	letters := call(ctx, p.admin.GetDLQStatus, &adminv1.GetDLQStatusRequest{})
 	transfers := call(ctx, p.admin.TransferStatus, &adminv1.TransferStatusRequest{Limit: findings.LateOutboxes})
@@ -139,7 +145,7 @@ func (f *frame) readable(m *clusterv1.RangeMap) func(string) string {
 // headline prepares a verdict for display. A viewer who may not see details gets no text that can contain a tenant name.
 func (f *frame) headline(v diagnosis.Verdict, m *clusterv1.RangeMap) diagnosis.Verdict {
 	if !f.Details {
-		v.Tenants = nil
+		v.Tenants, v.Evidence, v.Before = nil, nil, nil
 		if v.Code != "" && v.Code != "compaction-late" && v.Code != "compaction-paused" {
 			v.Cause, v.Remedy = "there is a finding: "+v.Code, "see its cause and remedy: "+f.Command("doctor")
 			if !v.Outage && v.Code != "calls-failing" {
@@ -151,6 +157,9 @@ func (f *frame) headline(v diagnosis.Verdict, m *clusterv1.RangeMap) diagnosis.V
 	v.Cause, v.Effect, v.Remedy = readable(v.Cause), readable(v.Effect), readable(v.Remedy)
 	for i, node := range v.Nodes {
 		v.Nodes[i] = readable(node)
+	}
+	for i, evidence := range v.Evidence {
+		v.Evidence[i] = readable(evidence)
 	}
 	return v
 }

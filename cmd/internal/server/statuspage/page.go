@@ -10,6 +10,7 @@ import (
 	"html/template"
 	"net/http"
 	"net/url"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -21,6 +22,7 @@ import (
 	"github.com/skerrydb/skerry/internal/shell"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
 const (
@@ -55,6 +57,8 @@ type Options struct {
 	Settings []config.InForce
 	// LeadsDirectory reports whether this process leads the directory, which makes it the one that reports the largest tenants.
 	LeadsDirectory func() bool
+	// Record adds an event to the history. It is nil in a process without a node.
+	Record func(*nodev1.Event)
 	// Mirror reads from the bucket how far skerry mirror has copied another metastore's index. It is nil in a process without a bucket.
 	Mirror func(context.Context) (mirror.Progress, error)
 	Log    *zap.Logger
@@ -91,6 +95,7 @@ func New(options Options) *Pages {
 	handle(p, route{path: "/query", template: "query", tab: "Query", private: true}, p.query)
 	handle(p, route{path: "/block", template: "block", tab: "Query", private: true}, p.block)
 	handle(p, route{path: "/compaction", template: "compaction", tab: "Compaction", refresh: 10}, p.compaction)
+	handle(p, route{path: "/events", template: "events", tab: "Events", private: true}, p.eventList)
 	handle(p, route{path: "/settings", template: "settings", tab: "Settings", private: true}, p.settings)
 	p.mux.Handle("GET /static/", http.FileServerFS(files))
 	return p
@@ -98,18 +103,17 @@ func New(options Options) *Pages {
 
 // Paths returns the paths that Pages serves besides "/".
 func Paths() []string {
-	return []string{"/cluster", "/tenants", "/tenant", "/query", "/block", "/compaction", "/settings", "/static/page.css", "/static/icon.svg"}
+	return []string{"/cluster", "/tenants", "/tenant", "/query", "/block", "/compaction", "/events", "/settings", "/static/page.css", "/static/icon.svg"}
 }
 
-// Run collects the history for the charts, and counts tenants when a page asks for them. It returns when the context ends.
+// Run collects the samples for the charts, records findings as events, and counts tenants when a page asks for them. It
+// returns when the context ends.
 func (p *Pages) Run(ctx context.Context) {
-	counted := make(chan struct{})
-	go func() {
-		defer close(counted)
-		p.countTenants(ctx)
-	}()
+	var loops sync.WaitGroup
+	loops.Go(func() { p.countTenants(ctx) })
+	loops.Go(func() { p.watchCluster(ctx) })
 	p.collectHistory(ctx)
-	<-counted
+	loops.Wait()
 }
 
 func (p *Pages) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -173,7 +177,10 @@ type tab struct{ Name, Link string }
 
 // Tabs are the entries of the menu. Links are relative, so that the pages work below a prefix of a proxy.
 func (*frame) Tabs() []tab {
-	return []tab{{"Overview", "./"}, {"Cluster", "cluster"}, {"Tenants", "tenants"}, {"Query", "query"}, {"Compaction", "compaction"}, {"Settings", "settings"}}
+	return []tab{
+		{"Overview", "./"}, {"Cluster", "cluster"}, {"Tenants", "tenants"}, {"Query", "query"}, {"Compaction", "compaction"},
+		{"Events", "events"}, {"Settings", "settings"},
+	}
 }
 
 // document is the data of a template.

@@ -15,7 +15,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/config"
 )
 
-var privatePaths = []string{"/tenants", "/tenant?name=hidden", "/query?tenant=hidden", "/block?id=01J8E68YM0Z2RRKCY9SYGX3054&shard=1", "/settings"}
+var privatePaths = []string{"/events", "/tenants", "/tenant?name=hidden", "/query?tenant=hidden", "/block?id=01J8E68YM0Z2RRKCY9SYGX3054&shard=1", "/settings"}
 
 // TestDetailsStayOnThisMachine tests the invariant details-are-private.
 func TestDetailsStayOnThisMachine(t *testing.T) {

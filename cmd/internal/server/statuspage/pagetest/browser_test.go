@@ -202,6 +202,10 @@ func TestNormalAndBrokenCluster(t *testing.T) {
 	p.operate(&nodev1.OperateRequest{Action: &nodev1.OperateRequest_Split{Split: &nodev1.SplitAction{RangeId: first.GetRangeId()}}})
 
 	b.open(router, "/", "3 of 3", "data format", "Dead letters waiting")
+	b.open(router, "/events", "starting: version", "elected the group's leader", "split: from 127.0.0.1")
+	b.follow(chromedp.SetValue(chromedp.CSS(`[name=tenant]`), "nobody"), chromedp.Click(chromedp.CSS("button")))
+	b.inspect("None.")
+	p.await("/", `<path class="event"`)
 	b.open(router, "/cluster", "Zone a", "Zone b", "Zone c", "Streams of segments", "split in group", "Memory", "up for", "leads")
 	b.open(p, "/compaction", "some jobs have failed", "result refused, failure 1", "Level 2", hostileNames[0])
 	b.open(p, "/tenants?order=growth&search=o", "shop 30 30.0 MiB +30.0 MiB")
@@ -233,6 +237,7 @@ func TestNormalAndBrokenCluster(t *testing.T) {
 	p.await("/tenants", "Some tenants cannot be listed")
 	b.open(p, "/", "2 of 3 nodes are down", "All queries and adds fail", "directory-unavailable", "1 of 3", "skerry recover")
 	b.open(p, "/cluster", "2 of 3 nodes are down", "no response", "Unknown: the directory does not respond", "Streams of segments")
+	b.open(p, "/events", "could not be asked", "split: from 127.0.0.1")
 	b.open(p, "/tenants", "Some tenants cannot be listed")
 	b.open(p, "/tenant?name=shop", "The tenant's size is not known")
 	b.open(p, "/query?tenant=shop", "The query failed")

@@ -1,0 +1,32 @@
+package statuspage
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+func TestFindingsAndOperationsBecomeEvents(t *testing.T) {
+	var got []string
+	p := &Pages{options: Options{Record: func(e *nodev1.Event) { got = append(got, e.Text+" "+e.Fields["state"]) }}}
+	slow := &nodev1.Finding{Severity: nodev1.Finding_SEVERITY_WARNING, Code: "disk-slow", Subject: "node a"}
+	advice := &nodev1.Finding{Severity: nodev1.Finding_SEVERITY_INFO, Code: "few-nodes"}
+	var open map[string]bool
+	for _, findings := range [][]*nodev1.Finding{{slow, advice}, {slow, slow}, {advice}, nil, {slow}} {
+		open = p.recordFindings(open, findings)
+	}
+	p.recordOperations([]*clusterv1.Operation{
+		{OperationId: 1, Kind: clusterv1.Operation_KIND_SPLIT, GroupId: 2, StartedAt: 1, EndedAt: 20, State: clusterv1.Operation_STATE_DONE},
+		{OperationId: 2, Kind: clusterv1.Operation_KIND_MOVE, GroupId: 2, StartedAt: 30, After: []*clusterv1.Range{{GroupId: 3}}},
+	}, time.Unix(0, 10))
+	want := []string{
+		"disk-slow: node a warning", "disk-slow: node a gone", "disk-slow: node a warning",
+		"operation 1, a split in group 2, has ended done", "operation 2, a move in group 2 to group 3, has started ",
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q", got)
+	}
+}

@@ -1,0 +1,89 @@
+// Package events keeps a node's part of the cluster's history. See DESIGN.md.
+package events
+
+import (
+	"fmt"
+	"slices"
+
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// Kind is a kind of event. Each kind has its own files, so that many events of one kind push out none of another.
+type Kind string
+
+// These are the kinds. Warning is for the warnings and errors in the process's log that have no other kind.
+const (
+	Process  Kind = "process"
+	Election Kind = "election"
+	Layout   Kind = "layout"
+	Finding  Kind = "finding"
+	Operator Kind = "operator"
+	Data     Kind = "data"
+	Warning  Kind = "warning"
+)
+
+// Kinds lists all kinds.
+var Kinds = []Kind{Process, Election, Layout, Finding, Operator, Data, Warning}
+
+const kindField = "event"
+
+// Field returns the field that makes a log line an event of this kind.
+func (k Kind) Field() zap.Field { return zap.String(kindField, string(k)) }
+
+// Redact removes the fields that say who made a call, and what it contained.
+func Redact(events []*nodev1.Event) {
+	for _, e := range events {
+		for _, name := range []string{"who", "why", "from", "caller", "peer", "request", "response"} {
+			delete(e.Fields, name)
+		}
+	}
+}
+
+// Tee returns a logger that also adds its events to the history, whatever the level of the given logger.
+func (h *History) Tee(log *zap.Logger) *zap.Logger {
+	return log.WithOptions(zap.WrapCore(func(c zapcore.Core) zapcore.Core {
+		return zapcore.NewTee(c, core{LevelEnabler: zap.InfoLevel, history: h})
+	}))
+}
+
+type core struct {
+	zapcore.LevelEnabler
+	history *History
+	fields  []zap.Field
+}
+
+func (c core) With(fields []zap.Field) zapcore.Core {
+	c.fields = slices.Concat(c.fields, fields)
+	return c
+}
+
+func (c core) Check(entry zapcore.Entry, checked *zapcore.CheckedEntry) *zapcore.CheckedEntry {
+	if !c.Enabled(entry.Level) {
+		return checked
+	}
+	return checked.AddCore(entry, c)
+}
+
+func (c core) Write(entry zapcore.Entry, fields []zap.Field) error {
+	e := &nodev1.Event{Kind: string(Warning), Text: entry.Message, Fields: map[string]string{}}
+	if i := slices.IndexFunc(fields, func(f zap.Field) bool { return f.Key == kindField }); i >= 0 {
+		e.Kind = fields[i].String
+	} else if entry.Level < zap.WarnLevel {
+		return nil
+	}
+	values := zapcore.NewMapObjectEncoder()
+	for _, field := range slices.Concat(c.fields, fields) {
+		field.AddTo(values)
+	}
+	delete(values.Fields, kindField)
+	for name, value := range values.Fields {
+		e.Fields[name] = fmt.Sprint(value)
+	}
+	c.history.Add(e)
+	return nil
+}
+
+func (core) Sync() error { return nil }

@@ -1,0 +1,153 @@
+package doctor
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// This file decides who is affected. It takes that from counted calls, or from the router's probes if there are none,
+// and never from the layout alone (invariant claims-are-measured).
+
+// results sums up the recent calls of the router that was asked, and of the routers in the nodes.
+type results struct {
+	adds, queries, polls tally
+	window               time.Duration
+}
+
+type tally struct{ calls, failed uint64 }
+
+func (t *tally) add(c *nodev1.CallCount) {
+	t.calls += c.GetCalls()
+	t.failed += c.GetFailed()
+}
+
+func (s Survey) results() (r results) {
+	for _, router := range s.callFailures() {
+		r.adds.add(router.GetAdds())
+		r.queries.add(router.GetQueries())
+		r.polls.add(router.GetPolls())
+		r.window = max(r.window, time.Duration(router.GetWindow()))
+	}
+	return r
+}
+
+// describe returns the counts, and the kinds of call that have failed.
+func (r results) describe() (counts, failing string) {
+	var parts, kinds []string
+	for i, t := range []tally{r.adds, r.queries, r.polls} {
+		kind := []string{"adds", "queries", "polls of workers"}[i]
+		if t.calls > 0 {
+			parts = append(parts, fmt.Sprintf("%d of %d %s", t.failed, t.calls, kind))
+		}
+		if t.failed > 0 {
+			kinds = append(kinds, kind)
+		}
+	}
+	if len(parts) == 0 {
+		return "no call was counted", ""
+	}
+	return strings.Join(parts, ", ") + " failed in the last " + span(r.window+time.Second-1), strings.Join(kinds, " and ")
+}
+
+// unavailable returns the groups that no responding node leads, and that did not respond to the router either.
+func (s Survey) unavailable() (lost []uint64) {
+	led := map[uint64]bool{}
+	for _, node := range s.Status.GetNodes() {
+		for _, r := range node.GetReplicas() {
+			led[r.GetGroupId()] = led[r.GetGroupId()] || r.GetLeaderReplicaId() != 0 && r.GetLeaderReplicaId() == r.GetReplicaId()
+		}
+	}
+	for _, group := range s.Status.GetMap().GetGroups() {
+		if id := group.GetGroupId(); !led[id] && !s.responds(id) {
+			lost = append(lost, id)
+		}
+	}
+	return lost
+}
+
+func (s Survey) responds(group uint64) bool {
+	if group == clusterv1.DirectoryGroup {
+		return s.State.GetLeaderNodeId() != ""
+	}
+	return slices.Contains(s.Status.GetServingGroups(), group)
+}
+
+var groupID = regexp.MustCompile(`\b\d+\b`)
+
+// checkOutages corrects the findings that infer an outage from the layout, if all their groups have passed a probe.
+func (d *review) checkOutages() {
+	for i, f := range d.findings {
+		failed := slices.ContainsFunc(groupID.FindAllString(f.GetSubject(), -1), func(text string) bool {
+			id, _ := strconv.ParseUint(text, 10, 64)
+			return !slices.Contains(d.Status.GetServingGroups(), id)
+		})
+		if (f.GetCode() == "no-quorum" || f.GetCode() == "no-leader") && !failed {
+			d.findings[i] = &nodev1.Finding{ // a copy, because the survey must stay as it is
+				Severity: warning, Code: f.Code, Subject: f.Subject, Cause: f.Cause, Command: f.Command,
+				Consequence: "none so far: a probe through this router has succeeded",
+			}
+		}
+	}
+}
+
+// addOutage says who is affected while groups that own ranges do not respond.
+func (s Survey) addOutage(v *Verdict, lost []uint64) {
+	m, counted := s.Status.GetMap(), s.results()
+	streams, tenants := shares(m, lost)
+	needAdds := streams > 0
+	needQueries := tenants > 0 || !m.GetCluster().GetSettings().GetPartialQueries()
+	counts, failing := counted.describe()
+	owners := nodev1.GroupNames(slices.DeleteFunc(slices.Clone(lost), func(id uint64) bool { return impact(m, id) == "" }))
+	v.Level, v.Outage, v.Effect = Critical, true, impact(m, lost...)
+	v.Measured = counts + "; the probe of " + owners + " failed"
+	v.AddsFail = counted.adds.failed > 0 || needAdds && counted.adds.calls == 0
+	v.QueriesFail = counted.queries.failed > 0 || needQueries && counted.queries.calls == 0
+	if !strings.Contains(v.Remedy, "partial-queries") {
+		v.Remedy += offerPartial(m, lost...)
+	}
+	if streams == 0 {
+		v.Tenants = s.tenantsOf(lost)
+	}
+	switch {
+	case needAdds && !v.AddsFail, needQueries && !v.QueriesFail: // The counted calls did not need these groups, or still wait.
+		v.AddsFail, v.QueriesFail = counted.adds.failed > 0, counted.queries.failed > 0
+		v.Effect = fmt.Sprintf("%s; while there is no response from %s, %s", failingText(failing), owners, v.Effect)
+	case !needAdds && v.AddsFail, !needQueries && v.QueriesFail:
+		v.Effect += "; besides, " + failingText(failing)
+	case streams > 0:
+	case slices.ContainsFunc(s.Findings(), func(f *nodev1.Finding) bool { return f.GetCode() == "outbox-full" }):
+		v.Effect += "; adds still work, but compaction has stopped for all tenants of the streams with a full outbox"
+	default:
+		v.Effect += "; other tenants and all adds are not affected"
+	}
+}
+
+func failingText(kinds string) string {
+	if kinds == "" {
+		return "no counted call has failed yet"
+	}
+	return "some " + kinds + " fail"
+}
+
+// addFailures says which calls have failed while all groups that own ranges respond.
+func (s Survey) addFailures(v *Verdict) {
+	counted := s.results()
+	counts, failing := counted.describe()
+	if failing == "" {
+		return
+	}
+	v.Measured = counts
+	v.AddsFail, v.QueriesFail = counted.adds.failed > 0, counted.queries.failed > 0
+	if v.Code == "" || v.Code == "calls-failing" || slices.Contains(symptoms, v.Code) {
+		v.Effect = failingText(failing)
+	} else {
+		v.Effect = failingText(failing) + "; " + v.Effect
+	}
+}
