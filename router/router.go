@@ -127,6 +127,11 @@ func (r *Router) CallFailures() *nodev1.CallFailures {
 // CountDenied counts a call of Pyroscope's API that access control has denied, and that the router therefore never saw.
 func (r *Router) CountDenied(fullMethod string) { r.requests.CountDenied(fullMethod) }
 
+// ListEvents merges the histories of all nodes that respond.
+func (r *Router) ListEvents(ctx context.Context, request *nodev1.ListEventsRequest) (*nodev1.ListEventsResponse, error) {
+	return r.admin.ListEvents(ctx, request)
+}
+
 // RecordEvent stores an event in the histories of the nodes. It fails if no node has stored it within a second.
 func (r *Router) RecordEvent(e *nodev1.Event) error { return r.admin.RecordEvent(e) }
 

@@ -35,10 +35,8 @@ func (k Kind) Field() zap.Field { return zap.String(kindField, string(k)) }
 
 // Redact removes the fields that say who made a call, and what it contained.
 func Redact(events []*nodev1.Event) {
-	for _, e := range events {
-		for _, name := range []string{"who", "why", "from", "caller", "peer", "request", "response"} {
-			delete(e.Fields, name)
-		}
+	for i, e := range events {
+		events[i] = e.Redacted()
 	}
 }
 

@@ -45,6 +45,8 @@ type History struct {
 type sameEvents struct {
 	periodEnd   int64
 	text, group string
+	// details is empty in a flood of different events, which must not use up the room for counts.
+	details [4]string
 }
 
 type count struct {
@@ -132,7 +134,10 @@ const lostText = "an event was lost: there are too many, or they cannot be store
 
 // sumUp counts an event, and reports whether it has become part of a summary (invariant storms-are-summed-up).
 func (h *History) sumUp(e *nodev1.Event) bool {
-	key := sameEvents{time.Unix(0, e.At).Truncate(period).Add(period).UnixNano(), e.Text, e.Fields["group"]}
+	key := sameEvents{periodEnd: time.Unix(0, e.At).Truncate(period).Add(period).UnixNano(), text: e.Text, group: e.Fields["group"]}
+	if len(h.counted) < waitingMax/2 {
+		key.details = [...]string{e.Source, e.Fields["tenant"], e.Fields["tenants"], e.Fields["object"]}
+	}
 	c := h.counted[key]
 	if c == nil {
 		c = &count{}
@@ -156,6 +161,22 @@ func (h *History) Record(e *nodev1.Event) error {
 	}
 	h.Add(proto.CloneOf(e))
 	return h.Flush(false)
+}
+
+// Adopt adds those of the cluster's latest changes that a node lacks, because it was away or has joined later.
+func (h *History) Adopt(list func(*nodev1.ListEventsRequest) (*nodev1.ListEventsResponse, error)) error {
+	request := &nodev1.ListEventsRequest{Kind: string(Operator)}
+	all, listErr := list(request)
+	own, err := h.List(request)
+	if err = cmp.Or(listErr, err); err != nil {
+		return err
+	}
+	for _, e := range all.GetEvents() {
+		if !slices.ContainsFunc(own.Events, func(known *nodev1.Event) bool { return known.Id == e.Id }) {
+			h.Add(proto.CloneOf(e))
+		}
+	}
+	return nil
 }
 
 // Run stores events until the context ends, and then those that are left.

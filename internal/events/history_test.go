@@ -102,6 +102,40 @@ func TestStormIsSummedUp(t *testing.T) {
 	})
 }
 
+func TestDifferentEventsAreAllKept(t *testing.T) {
+	h := kept(t.TempDir())
+	for _, name := range strings.Split("abcdefgh", "") {
+		h.Add(&nodev1.Event{Kind: "data", Text: "deleted", Fields: map[string]string{"tenant": name}})
+		h.Add(&nodev1.Event{Kind: "process", Text: "starting", Source: "router " + name})
+	}
+	if got := listed(t, h, &nodev1.ListEventsRequest{}); strings.Count(got, "|") != 15 {
+		t.Errorf("got %s", got)
+	}
+}
+
+func TestNewNodeAdoptsChanges(t *testing.T) {
+	const node = "5f0c21aa-0000-4000-8000-000000000000"
+	old, dir := kept(t.TempDir()), t.TempDir()
+	old.Add(&nodev1.Event{Kind: "warning", Text: "slow"})
+	old.Add(&nodev1.Event{Kind: "operator", Text: "drain", Fields: map[string]string{"who": "alice", "request": `{"node_id":"` + node + `"}`}})
+	for range 2 {
+		h := kept(dir)
+		if err := h.Adopt(old.List); err != nil {
+			t.Fatal(err)
+		}
+		flush(t, h, true)
+	}
+	if stored, _ := os.ReadFile(fileOf(dir, Operator)); strings.Count(string(stored), "drain") != 1 {
+		t.Errorf("the node has stored %s", stored)
+	}
+	// A filter finds the node, and reveals nothing that is redacted.
+	for filter, want := range map[string]bool{node[:8]: true, "alice": false, "node_id": false, "slow": false} {
+		if got := listed(t, kept(dir), &nodev1.ListEventsRequest{Node: filter}); (got != "") != want {
+			t.Errorf("%s: got %q", filter, got)
+		}
+	}
+}
+
 func TestFloodPushesOutOnlyItsKind(t *testing.T) {
 	dir := t.TempDir()
 	h := kept(dir)

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -54,6 +55,9 @@ const (
 func (s Survey) addEvidence(v *Verdict, findings []*nodev1.Finding, lost []uint64) {
 	v.Unexplained = true
 	v.Remedy = "the cause is not known: start with what is abnormal, and with what happened before: skerry events -since 1h"
+	lost = slices.DeleteFunc(slices.Clone(lost), func(id uint64) bool { // A group that is being created explains nothing.
+		return id != clusterv1.DirectoryGroup && impact(s.Status.GetMap(), id) == ""
+	})
 	if len(lost) > 0 {
 		v.Code = ""
 		v.Cause = fmt.Sprintf("no node leads %s, although all nodes respond", nodev1.GroupNames(lost))
@@ -65,7 +69,7 @@ func (s Survey) addEvidence(v *Verdict, findings []*nodev1.Finding, lost []uint6
 			slowest = max(slowest, time.Duration(node.GetDisk().GetSync()))
 		}
 	}
-	if slow > 0 {
+	if slow > 0 && len(lost) > 0 {
 		v.Cause += fmt.Sprintf("; the disks of %s are slow", count(slow, "node"))
 		// An election needs several syncs in a row, and starts anew after 12 units.
 		v.Remedy = fmt.Sprintf("give the nodes faster disks; until then, groups keep their leaders if all nodes are restarted with -raft.rtt %s",

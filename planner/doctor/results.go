@@ -106,9 +106,13 @@ func (s Survey) addOutage(v *Verdict, lost []uint64) {
 	counts, failing := counted.describe()
 	owners := nodev1.GroupNames(slices.DeleteFunc(slices.Clone(lost), func(id uint64) bool { return impact(m, id) == "" }))
 	v.Level, v.Outage, v.Effect = Critical, true, impact(m, lost...)
+	probed := s.Status.GetProbed()
 	v.Measured = counts + "; the probe of " + owners + " failed"
-	v.AddsFail = counted.adds.failed > 0 || needAdds && counted.adds.calls == 0
-	v.QueriesFail = counted.queries.failed > 0 || needQueries && counted.queries.calls == 0
+	if !probed {
+		v.Measured = counts + "; this router is too old to probe groups"
+	}
+	v.AddsFail = counted.adds.failed > 0 || probed && needAdds && counted.adds.calls == 0
+	v.QueriesFail = counted.queries.failed > 0 || probed && needQueries && counted.queries.calls == 0
 	if !strings.Contains(v.Remedy, "partial-queries") {
 		v.Remedy += offerPartial(m, lost...)
 	}
@@ -136,18 +140,29 @@ func failingText(kinds string) string {
 	return "some " + kinds + " fail"
 }
 
-// addFailures says which calls have failed while all groups that own ranges respond.
+// addFailures says which calls or probes have failed while all groups that own ranges have a leader.
 func (s Survey) addFailures(v *Verdict) {
 	counted := s.results()
 	counts, failing := counted.describe()
-	if failing == "" {
+	var silent []uint64
+	for _, group := range s.Status.GetMap().GetGroups() {
+		if id := group.GetGroupId(); s.Status.GetProbed() && !s.responds(id) && impact(s.Status.GetMap(), id) != "" {
+			silent = append(silent, id)
+		}
+	}
+	effect := failingText(failing)
+	switch {
+	case failing != "":
+	case len(silent) > 0:
+		effect = "the probe of " + nodev1.GroupNames(silent) + " has failed, so calls may fail"
+	default:
 		return
 	}
 	v.Measured = counts
 	v.AddsFail, v.QueriesFail = counted.adds.failed > 0, counted.queries.failed > 0
 	if v.Code == "" || v.Code == "calls-failing" || slices.Contains(symptoms, v.Code) {
-		v.Effect = failingText(failing)
+		v.Effect = effect
 	} else {
-		v.Effect = failingText(failing) + "; " + v.Effect
+		v.Effect = effect + "; " + v.Effect
 	}
 }

@@ -20,13 +20,16 @@ func surveyOf(down string) Survey {
 	m := &clusterv1.RangeMap{Ranges: []*clusterv1.Range{
 		{Keyspace: clusterv1.Keyspace_KEYSPACE_STREAM, GroupId: 2}, {Keyspace: tenants, Hi: half, GroupId: 3}, {Keyspace: tenants, Lo: half, GroupId: 4},
 	}}
-	s := Survey{Status: &adminv1.StatusResponse{Map: m}, Compaction: &adminv1.CompactionStatusResponse{}}
+	s := Survey{Status: &adminv1.StatusResponse{Map: m, Probed: true}, Compaction: &adminv1.CompactionStatusResponse{}}
 	for i, id := range []string{"a", "b", "c", "d"} {
 		group := uint64(i + 1)
 		m.Nodes, m.Groups = append(m.Nodes, &clusterv1.Node{NodeId: id, ApiAddress: id + ":1"}), append(m.Groups, &clusterv1.Group{GroupId: group})
 		node := &adminv1.NodeStatus{NodeId: id, Replicas: []*nodev1.GroupReplica{{GroupId: group, ReplicaId: 1, LeaderReplicaId: 1}}}
 		if strings.Contains(down, id) {
 			node.Replicas, node.Error = nil, "refused"
+		}
+		if node.Error == "" && group > 1 {
+			s.Status.ServingGroups = append(s.Status.ServingGroups, group)
 		}
 		s.Status.Nodes = append(s.Status.Nodes, node)
 	}
@@ -65,7 +68,7 @@ func TestVerdict(t *testing.T) {
 			s.Compaction.Groups = []*adminv1.GroupCompaction{{Status: &nodev1.CompactionStatusResponse{Paused: true}}}
 		}, "warning: cluster: calls have been failing for 1m00s; the last error was: no; some queries or adds fail [] []"},
 		"directory and calls": {"a", failing(time.Minute), "warning: 1 of 4 nodes is down; some queries or adds have failed in the last seconds [a at a:1] []"},
-		"an election":         {"", func(s *Survey) { s.Status.Nodes[1].Replicas = nil }, "unknown: not all groups respond; their calls may fail [] []"},
+		"an election":         {"", func(s *Survey) { s.Status.Nodes[1].Replicas, s.Status.ServingGroups = nil, []uint64{3, 4} }, "unknown: not all groups respond; the probe of group 2 has failed, so calls may fail [] []"},
 		"no response":         {"", func(s *Survey) { s.Compaction = nil }, "unknown: not all groups respond; their calls may fail [] []"},
 	} {
 		s := surveyOf(c.down)
@@ -87,6 +90,7 @@ func TestVerdictRestsOnResults(t *testing.T) {
 	}{
 		{[]uint64{2, 3, 4}, count(15, 0), count(15, 0), "false false: queries and adds still work, with less redundancy; "},
 		{[]uint64{2, 3, 4}, count(15, 4), nil, "true false: some adds fail; 4 of 15 adds failed in the last 7s"},
+		{[]uint64{2, 4}, nil, nil, "false false: the probe of group 3 has failed, so calls may fail; no call was counted"},
 		{nil, nil, nil, "true true: all queries and adds fail, for all tenants; no call was counted; the probe of group 2 failed"},
 		{nil, count(3, 3), count(2, 2), "true true: all queries and adds fail, for all tenants; 3 of 3 adds, 2 of 2 queries failed in"},
 		{nil, count(9, 0), count(2, 0), "false false: no counted call has failed yet; while there is no response from group 2, all"},
@@ -105,6 +109,14 @@ func TestVerdictRestsOnResults(t *testing.T) {
 	}
 }
 
+func TestOldRouterClaimsNoProbe(t *testing.T) {
+	s := surveyOf("b")
+	s.Status.Probed = false
+	if v := s.Verdict(); v.AddsFail || v.QueriesFail || !strings.HasSuffix(v.Measured, "too old to probe groups") {
+		t.Errorf("got %+v", v)
+	}
+}
+
 func TestProbeCorrectsTheDirectory(t *testing.T) {
 	s := surveyOf("")
 	s.State = &nodev1.ClusterStateResponse{Findings: []*nodev1.Finding{
@@ -120,6 +132,7 @@ func TestProbeCorrectsTheDirectory(t *testing.T) {
 func TestUnknownCauseShowsEvidence(t *testing.T) {
 	s := surveyOf("")
 	s.StateFailure = &Failure{Cause: "no leader"}
+	s.Status.ServingGroups = nil
 	for _, node := range s.Status.Nodes {
 		node.Replicas = nil
 	}

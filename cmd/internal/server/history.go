@@ -8,10 +8,12 @@ import (
 
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/build"
 	"github.com/skerrydb/skerry/cmd/internal/security/access"
 	"github.com/skerrydb/skerry/internal/events"
+	"github.com/skerrydb/skerry/internal/retry"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/disk"
 )
@@ -31,11 +33,23 @@ func (s *server) noteStart() {
 // startHistory stores the events of a node on its disk, and those of a router on the nodes.
 func (s *server) startHistory() {
 	if s.node != nil {
-		s.history.Keep(s.node.ID(), filepath.Join(s.settings.DataDir, events.Folder))
+		s.background.Go(s.adoptChanges)
 	} else {
 		s.history.Forward("router "+s.ports.advertised(), s.router.RecordEvent)
 	}
 	s.background.Go(func() { s.history.Run(s.streams) })
+}
+
+// adoptChanges copies the changes that the node has missed, soon after its start and then every ten minutes.
+func (s *server) adoptChanges() {
+	list := func(request *nodev1.ListEventsRequest) (*nodev1.ListEventsResponse, error) {
+		return s.router.ListEvents(s.streams, request)
+	}
+	for pause := 10 * time.Second; retry.Pause(s.streams, pause); {
+		if s.history.Adopt(list) == nil {
+			pause = 10 * time.Minute
+		}
+	}
 }
 
 // flushHistory stores the last events before an exit without a shutdown. It gives up if the disk hangs.
@@ -52,7 +66,7 @@ func (s *server) flushHistory() {
 func (s *server) recordAction(e *nodev1.Event) {
 	s.history.Complete(e)
 	if e.Kind != string(events.Operator) || s.router.RecordEvent(e) != nil {
-		s.history.Add(e)
+		s.history.Add(proto.CloneOf(e)) // Calls to slow nodes may still read the event.
 	}
 }
 

@@ -2,12 +2,14 @@ package server
 
 import (
 	"context"
+	"path/filepath"
 	"time"
 
 	"google.golang.org/grpc"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/build"
 	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/internal/events"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/router"
 	"github.com/skerrydb/skerry/shardgroup"
@@ -54,6 +56,7 @@ func (s *server) startNode(ctx context.Context) error {
 		return err
 	}
 	s.node = node
+	s.history.Keep(node.ID(), filepath.Join(s.settings.DataDir, events.Folder))
 	s.describeNode()
 	if s.security.certs != nil {
 		s.security.certs.UseClock(node.Time)

@@ -36,6 +36,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/server/tracing"
 	"github.com/skerrydb/skerry/internal/events"
 	"github.com/skerrydb/skerry/internal/shell"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/proto/wirecodec"
 	"github.com/skerrydb/skerry/router"
 	"github.com/skerrydb/skerry/shardgroup"
@@ -133,7 +134,10 @@ func run(ctx context.Context, settings config.Server, commands shell.Catalog, st
 		case ctx.Err() != nil: // a stop was requested during the start, which is not an error
 			log.Info("the server was stopped before it was ready")
 			err = nil
+		default:
+			s.history.Add(&nodev1.Event{Kind: string(events.Process), Text: "the start has failed", Fields: map[string]string{"error": err.Error()}})
 		}
+		s.flushHistory()
 		return errors.Join(err, s.stop())
 	}
 	err := s.serve(ctx, stdout, failed)

@@ -72,6 +72,7 @@ func (s *server) stop() error {
 	deadline := time.AfterFunc(s.settings.ShutdownTimeout, func() {
 		s.log.Error("the shutdown took too long, so the process exits by force; acknowledged writes are safe in the Raft log",
 			zap.Duration("timeout", s.settings.ShutdownTimeout))
+		s.flushHistory()
 		// Dump the goroutines, grouped by stack, to show what blocked the shutdown.
 		_ = pprof.Lookup("goroutine").WriteTo(os.Stderr, 1)
 		os.Exit(1)

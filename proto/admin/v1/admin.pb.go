@@ -79,6 +79,8 @@ type StatusResponse struct {
 	Nodes   []*NodeStatus          `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	// The groups whose probe has succeeded.
 	ServingGroups []uint64 `protobuf:"varint,4,rep,packed,name=serving_groups,json=servingGroups,proto3" json:"serving_groups,omitempty"`
+	// Set if the groups were probed. Routers up to 0.3.0 cannot do that.
+	Probed        bool `protobuf:"varint,5,opt,name=probed,proto3" json:"probed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -139,6 +141,13 @@ func (x *StatusResponse) GetServingGroups() []uint64 {
 		return x.ServingGroups
 	}
 	return nil
+}
+
+func (x *StatusResponse) GetProbed() bool {
+	if x != nil {
+		return x.Probed
+	}
+	return false
 }
 
 type NodeStatus struct {
@@ -2964,12 +2973,13 @@ const file_admin_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"\x14admin/v1/admin.proto\x12\x0fskerry.admin.v1\x1a\x17admin/v1/services.proto\x1a\x18cluster/v1/cluster.proto\x1a\x1cmetastore/v1/compactor.proto\x1a\x19metastore/v1/tenant.proto\x1a\x16node/v1/activity.proto\x1a\x14node/v1/backup.proto\x1a\x14node/v1/events.proto\x1a\x12node/v1/node.proto\x1a\x17node/v1/rebalance.proto\x1a\x16node/v1/services.proto\x1a\x18raftlog/v1/command.proto\"%\n" +
 	"\rStatusRequest\x12\x14\n" +
-	"\x05probe\x18\x01 \x01(\bR\x05probe\"\xb3\x01\n" +
+	"\x05probe\x18\x01 \x01(\bR\x05probe\"\xcb\x01\n" +
 	"\x0eStatusResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12-\n" +
 	"\x03map\x18\x02 \x01(\v2\x1b.skerry.cluster.v1.RangeMapR\x03map\x121\n" +
 	"\x05nodes\x18\x03 \x03(\v2\x1b.skerry.admin.v1.NodeStatusR\x05nodes\x12%\n" +
-	"\x0eserving_groups\x18\x04 \x03(\x04R\rservingGroups\"\xa5\x01\n" +
+	"\x0eserving_groups\x18\x04 \x03(\x04R\rservingGroups\x12\x16\n" +
+	"\x06probed\x18\x05 \x01(\bR\x06probed\"\xa5\x01\n" +
 	"\n" +
 	"NodeStatus\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x128\n" +

@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"google.golang.org/protobuf/proto"
 )
 
 // EventsMax is the highest limit of a ListEventsRequest.
@@ -36,15 +38,28 @@ var (
 	// namedGroups matches "group 3", "groups 3, 4" and the JSON of a request, such as "group_ids":["3"].
 	namedGroups = regexp.MustCompile(`\bgroup(?:s|_ids?)?[":\[ ]+\d+(?:"?, ?"?\d+)*`)
 	number      = regexp.MustCompile(`\d+`)
+	// namedInJSON matches the groups, node ids and tenants in a request or a response.
+	namedInJSON = regexp.MustCompile(namedGroups.String() + `|[0-9a-f]{8}-[0-9a-f-]{27}|"tenant\w*": ?"(?:[^"\\]|\\.)*"`)
 )
+
+// Redacted returns a copy of an event without who has made a change, why, and how.
+func (e *Event) Redacted() *Event {
+	e = proto.CloneOf(e)
+	for _, name := range []string{"who", "why", "from", "caller", "peer", "request", "response"} {
+		delete(e.Fields, name)
+	}
+	return e
+}
 
 // Matches reports whether an event passes the request's filters. It does if it comes from or names what they ask for.
 func (r *ListEventsRequest) Matches(e *Event) bool {
-	text := e.Describe()
+	if e.At < r.Since || r.Kind != "" && r.Kind != e.Kind {
+		return false
+	}
+	// A filter must not reveal what is redacted.
+	text := e.Redacted().Describe() + " " + strings.Join(namedInJSON.FindAllString(e.Fields["request"]+e.Fields["response"], -1), " ")
 	groups := number.FindAllString(strings.Join(namedGroups.FindAllString(text, -1), " "), -1)
 	switch {
-	case e.At < r.Since, r.Kind != "" && r.Kind != e.Kind:
-		return false
 	case r.GroupId != 0 && !slices.Contains(groups, strconv.FormatUint(r.GroupId, 10)):
 		return false
 	case r.Tenant != "" && e.Fields["tenant"] != r.Tenant && !strings.Contains(text, strconv.Quote(r.Tenant)):

@@ -35,7 +35,7 @@ func (s *Service) Status(ctx context.Context, request *adminv1.StatusRequest) (*
 	if err != nil {
 		return nil, s.fanout.Ended(ctx, inner, "Status", err)
 	}
-	response := &adminv1.StatusResponse{Version: s.options.Version, Map: m.Proto()}
+	response := &adminv1.StatusResponse{Version: s.options.Version, Map: m.Proto(), Probed: request.GetProbe()}
 	var probing sync.WaitGroup
 	if request.GetProbe() {
 		probing.Go(func() { response.ServingGroups = s.probe(inner) })

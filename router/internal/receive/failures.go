@@ -9,6 +9,7 @@ import (
 	"path"
 	"regexp"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -108,7 +109,7 @@ func (f *failures) addCounts(report *nodev1.CallFailures) {
 }
 
 // tenantLimit matches the errors of the limits that the overrides file can set for a tenant.
-var tenantLimit = regexp.MustCompile(`skerry_max_reads|skerry_max_answer_bytes|the read took too long`)
+var tenantLimit = regexp.MustCompile(`skerry_max_reads|skerry_max_answer_bytes|skerry_query_timeout`)
 
 // note records the error of a call, unless it is a wrong query. Denied calls and refused blocks count, because they
 // mean that a component of Pyroscope cannot work.
@@ -118,7 +119,8 @@ func (f *failures) note(ctx context.Context, route string, request any, err erro
 	case codes.NotFound, codes.Unimplemented:
 		return
 	case codes.InvalidArgument, codes.ResourceExhausted:
-		if !atOwnLimit && route != metastorev1.IndexService_AddBlock_FullMethodName {
+		timedOut := strings.Contains(err.Error(), nodev1.QueryTimeoutText)
+		if !atOwnLimit && !timedOut && route != metastorev1.IndexService_AddBlock_FullMethodName {
 			return
 		}
 	case codes.Canceled:

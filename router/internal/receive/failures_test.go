@@ -77,7 +77,9 @@ func TestRejectedCallsCountUnlessAQueryIsWrong(t *testing.T) {
 	b.failures.note(t.Context(), "GetTenant", query, status.Error(codes.Unauthenticated, ""))
 	b.failures.note(t.Context(), "GetTenant", query, status.Error(codes.InvalidArgument, "no selector"))
 	b.failures.note(t.Context(), "GetTenant", query, status.Error(codes.InvalidArgument, "raise skerry_max_answer_bytes"))
-	if got := b.Failures(); got.Adds.Failed != 2 || got.Queries.Failed != 1 || !slices.Equal(got.LimitedTenants, []string{"shop"}) {
+	b.failures.note(t.Context(), "GetTenant", query, status.Error(codes.InvalidArgument, nodev1.QueryTimeoutText))
+	b.failures.note(t.Context(), "GetTenant", query, status.Error(codes.InvalidArgument, nodev1.QueryTimeoutText+" skerry_query_timeout"))
+	if got := b.Failures(); got.Adds.Failed != 2 || got.Queries.Failed != 2 || !slices.Equal(got.LimitedTenants, []string{"shop"}) {
 		t.Error(got)
 	}
 }

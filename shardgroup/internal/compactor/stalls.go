@@ -3,6 +3,7 @@ package compactor
 import (
 	"context"
 	"maps"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -44,6 +45,17 @@ var (
 	cleanupLane = queue.Key{Level: queue.Levels + 1}
 )
 
+// levelLane holds all queues of a level. It shows a worker that crashes on the jobs of one queue after the other.
+func levelLane(level uint32) queue.Key { return queue.Key{Shard: math.MaxUint32, Level: level} }
+
+// lanesOf returns the lanes to which a job belongs.
+func lanesOf(tenant string, shard, level uint32) []queue.Key {
+	if level == rewriteLane.Level {
+		return []queue.Key{rewriteLane}
+	}
+	return []queue.Key{{Tenant: tenant, Shard: shard, Level: level}, levelLane(level)}
+}
+
 // work is the oldest work of a lane.
 type work struct {
 	// oldest describes the work. It is empty if the lane's jobs and batches only wait for their turn.
@@ -83,24 +95,22 @@ const (
 )
 
 func (p *progress) note(job schedule.Ref, o outcome) {
-	key := rewriteLane
-	if job.Level != rewriteLane.Level {
-		tenant, shard, _, _ := metastorev1.ParseJobName(job.Name) // The name comes from a stored job.
-		key = queue.Key{Tenant: tenant, Shard: shard, Level: job.Level}
-	}
+	tenant, shard, _, _ := metastorev1.ParseJobName(job.Name) // The name comes from a stored job.
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	l, known := p.lanes[key]
-	switch {
-	case p.lanes == nil, job.Level > rewriteLane.Level, !known && o != failed:
-		return
-	case o == failed:
-		l.fail()
-	case o == succeeded, l.failures == 0:
-		l.since = time.Now()
-		l.failures = 0
+	for _, key := range lanesOf(tenant, shard, job.Level) {
+		l, known := p.lanes[key]
+		switch {
+		case p.lanes == nil, job.Level > rewriteLane.Level, !known && o != failed:
+			continue
+		case o == failed:
+			l.fail()
+		case o == succeeded, l.failures == 0:
+			l.since = time.Now()
+			l.failures = 0
+		}
+		p.lanes[key] = l
 	}
-	p.lanes[key] = l
 }
 
 func (l *lane) fail() {
@@ -199,17 +209,16 @@ func findWork(v statemachine.View, now planner.Time, failing func(queue.Key) boo
 			if looked++; err != nil || looked > rowsLookedAt {
 				return
 			}
-			key := queue.Key{Tenant: state.Job.GetTenant(), Shard: state.Job.GetShard(), Level: level}
-			if level == rewriteLane.Level {
-				key = rewriteLane
-			}
-			w := found[key]
 			// A lease that has just expired is about to count as a failure.
-			counts := failing(key) || key == rewriteLane || state.GetLeaseExpiresAt() >= int64(now.Add(-2*failingTime))
-			if age := now.Sub(planner.Time(state.GetCreatedAt())); counts && age >= w.age {
-				w = work{oldest: "job " + state.Job.GetName(), tenant: state.Job.GetTenant(), age: age}
+			leased := state.GetLeaseExpiresAt() >= int64(now.Add(-2*failingTime))
+			for _, key := range lanesOf(state.Job.GetTenant(), state.Job.GetShard(), level) {
+				w := found[key]
+				counts := leased || failing(key) || key == rewriteLane
+				if age := now.Sub(planner.Time(state.GetCreatedAt())); counts && age >= w.age {
+					w = work{oldest: "job " + state.Job.GetName(), tenant: state.Job.GetTenant(), age: age}
+				}
+				found[key] = w
 			}
-			found[key] = w
 		}
 	}
 	for level := range rewriteLane.Level + 1 {

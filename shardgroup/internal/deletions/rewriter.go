@@ -8,6 +8,7 @@ import (
 	"github.com/oklog/ulid/v2"
 	"go.uber.org/zap"
 
+	"github.com/skerrydb/skerry/internal/events"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -152,6 +153,8 @@ func (r *rewriter) work(ctx context.Context, tenant string, b *backlog, record *
 			return err
 		}
 		if len(b.blocks) != b.found {
+			r.log.Info("counted the blocks that still hold deleted services", events.Data.Field(), zap.Uint64("group", r.group.GroupID),
+				zap.String("tenant", tenant), zap.Int("blocks", len(b.blocks)), zap.Int("before", b.found))
 			b.found = len(b.blocks)
 			b.since = time.Now()
 		}

@@ -166,7 +166,11 @@ func (l *limits) within(ctx context.Context, who readKind, read func(context.Con
 	switch {
 	case errors.Is(err, turns.ErrSpent):
 		l.metrics.readsRefused.WithLabelValues("time").Inc()
-		return nil, fmt.Errorf("%w than %s: narrow the time range or the selector", fault.ErrTooSlow, own.time)
+		err = fmt.Errorf("%w than %s: narrow the time range or the selector", fault.ErrTooSlow, own.time)
+		if own.Time != nil {
+			err = fmt.Errorf("%w, or raise the tenant's skerry_query_timeout in the overrides file", err)
+		}
+		return nil, err
 	case errors.Is(err, wirecodec.ErrNoMemory):
 		return nil, wirecodec.ErrNoMemory
 	}

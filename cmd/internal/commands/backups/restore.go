@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"net"
+	"path/filepath"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
@@ -12,6 +13,8 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/recoverycli"
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
 	"github.com/skerrydb/skerry/cmd/internal/recovery/localnode"
+	"github.com/skerrydb/skerry/internal/events"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
 const restoreHelp = `The data directory must be new or empty. It will hold a single-node cluster with a new id. A
@@ -44,10 +47,16 @@ func setUpRestore(set *flag.FlagSet) cli.Action {
 		if err != nil {
 			return fmt.Errorf("nothing was restored: %w", err)
 		}
-		return recoverycli.Client(&client.Client{}, places, std).RestoreDir(ctx, recovery.DirOptions{
+		err = recoverycli.Client(&client.Client{}, places, std).RestoreDir(ctx, recovery.DirOptions{
 			From: *from, Dir: *dir, Groups: *groups, TakeOver: t,
 			Founder: localnode.Founder{RaftAddress: listener.Addr().String()},
 		})
+		if err == nil {
+			history := events.New()
+			history.Keep("skerry restore", filepath.Join(*dir, events.Folder))
+			_ = history.Record(&nodev1.Event{Kind: string(events.Data), Text: "restored a backup"}) // The data is complete without it.
+		}
+		return err
 	}
 }
 

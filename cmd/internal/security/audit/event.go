@@ -25,8 +25,8 @@ func (a *action) event(outcome Record) *nodev1.Event {
 		e.Fields["error"] = outcome.Code + ": " + outcome.Message
 	}
 	switch method {
-	case "ImportBlocks", "ImportTombstones", "ForgetBlocks", "RestoreGroup":
-		// One import, restore or mirror makes thousands of these calls, so they are summed up.
+	case "ImportBlocks", "ImportTombstones", "ForgetBlocks", "RestoreGroup", "Pin":
+		// One import, restore, mirror or backup makes many of these calls, so they are summed up.
 		e.Kind = string(events.Data)
 	default:
 		e.Fields["request"] = string(a.record.Request)

@@ -3,6 +3,7 @@ package statuspage
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"time"
@@ -36,7 +37,7 @@ const watchInterval = 20 * time.Second
 
 // watchCluster records findings and operations in the history, while this process leads the directory.
 func (p *Pages) watchCluster(ctx context.Context) {
-	var open map[string]bool // the findings that have appeared, and have not gone
+	var open map[string]string // the severity of each finding that has appeared, and has not gone
 	var looked time.Time
 	for p.options.Record != nil && retry.Pause(ctx, watchInterval) {
 		if !p.options.LeadsDirectory() {
@@ -59,32 +60,35 @@ func (p *Pages) watchCluster(ctx context.Context) {
 }
 
 // openFindings reads from the history where the last leader has left off. If that fails, findings are recorded again.
-func (p *Pages) openFindings(ctx context.Context) map[string]bool {
+func (p *Pages) openFindings(ctx context.Context) map[string]string {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	response, _ := p.admin.ListEvents(ctx, &nodev1.ListEventsRequest{Kind: string(events.Finding)})
-	open := map[string]bool{}
+	open := map[string]string{}
 	for _, e := range response.GetEvents() {
-		open[e.GetText()] = e.GetFields()["state"] != "gone"
+		open[e.GetText()] = e.GetFields()["state"]
 	}
 	return open
 }
 
-func (p *Pages) recordFindings(before map[string]bool, findings []*nodev1.Finding) (open map[string]bool) {
-	open = map[string]bool{}
+// affectedTenant matches the tenant that a finding's consequence names.
+var affectedTenant = regexp.MustCompile(` for tenant "(?:[^"\\]|\\.)*"`)
+
+func (p *Pages) recordFindings(before map[string]string, findings []*nodev1.Finding) (open map[string]string) {
+	open = map[string]string{}
 	for _, f := range findings {
-		name := f.GetCode() + ": " + f.GetSubject()
-		if f.GetSeverity() == nodev1.Finding_SEVERITY_INFO || open[name] {
+		name := f.GetCode() + ": " + f.GetSubject() + affectedTenant.FindString(f.GetConsequence())
+		if f.GetSeverity() == nodev1.Finding_SEVERITY_INFO || open[name] != "" {
 			continue
 		}
-		open[name] = true
-		if !before[name] {
-			fields := map[string]string{"state": enumWord(f.GetSeverity(), "SEVERITY_"), "cause": f.GetCause()}
+		open[name] = enumWord(f.GetSeverity(), "SEVERITY_")
+		if before[name] != open[name] {
+			fields := map[string]string{"state": open[name], "cause": f.GetCause()}
 			p.options.Record(&nodev1.Event{Kind: string(events.Finding), Text: name, Fields: fields})
 		}
 	}
-	for name, was := range before {
-		if was && !open[name] {
+	for name, state := range before {
+		if state != "gone" && open[name] == "" {
 			p.options.Record(&nodev1.Event{Kind: string(events.Finding), Text: name, Fields: map[string]string{"state": "gone"}})
 		}
 	}

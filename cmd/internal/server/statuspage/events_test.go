@@ -14,8 +14,10 @@ func TestFindingsAndOperationsBecomeEvents(t *testing.T) {
 	p := &Pages{options: Options{Record: func(e *nodev1.Event) { got = append(got, e.Text+" "+e.Fields["state"]) }}}
 	slow := &nodev1.Finding{Severity: nodev1.Finding_SEVERITY_WARNING, Code: "disk-slow", Subject: "node a"}
 	advice := &nodev1.Finding{Severity: nodev1.Finding_SEVERITY_INFO, Code: "few-nodes"}
-	var open map[string]bool
-	for _, findings := range [][]*nodev1.Finding{{slow, advice}, {slow, slow}, {advice}, nil, {slow}} {
+	worse := &nodev1.Finding{Severity: nodev1.Finding_SEVERITY_CRITICAL, Code: "disk-slow", Subject: "node a"}
+	stall := &nodev1.Finding{Severity: slow.Severity, Code: "stalled", Subject: "compaction", Consequence: `slow, for tenant "a", and others`}
+	var open map[string]string
+	for _, findings := range [][]*nodev1.Finding{{slow, advice}, {slow, slow}, {advice}, nil, {slow}, {worse, stall}} {
 		open = p.recordFindings(open, findings)
 	}
 	p.recordOperations([]*clusterv1.Operation{
@@ -24,6 +26,7 @@ func TestFindingsAndOperationsBecomeEvents(t *testing.T) {
 	}, time.Unix(0, 10))
 	want := []string{
 		"disk-slow: node a warning", "disk-slow: node a gone", "disk-slow: node a warning",
+		"disk-slow: node a critical", `stalled: compaction for tenant "a" warning`,
 		"operation 1, a split in group 2, has ended done", "operation 2, a move in group 2 to group 3, has started ",
 	}
 	if !slices.Equal(got, want) {
