@@ -6,13 +6,14 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"time"
-
-	"github.com/skerrydb/skerry/internal/history"
 
 	cliclient "github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/survey"
+	"github.com/skerrydb/skerry/internal/history"
 	"github.com/skerrydb/skerry/planner/doctor"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -48,7 +49,15 @@ func (s *simulation) judgeHeadlines(ctx context.Context) {
 			continue
 		}
 		c, began := s.live.Load(), time.Now()
+		// No reader may query during a short fault, so a query of all groups runs beside doctor's own probe.
+		var witness sync.WaitGroup
+		witness.Go(func() {
+			limited, cancel := context.WithTimeout(ctx, time.Second)
+			defer cancel()
+			_, _ = c.tenants.GetTenants(limited, &metastorev1.GetTenantsRequest{}) // s.calls records the outcome.
+		})
 		found, err := survey.Take(ctx, &cliclient.Client{Timeout: commandTimeout}, c.conn, 2*time.Second)
+		witness.Wait()
 		v := found.Verdict()
 		claim := history.Claim{
 			Router: c.router.address, Began: began, Ended: time.Now(), AddsFail: v.AddsFail, QueriesFail: v.QueriesFail,

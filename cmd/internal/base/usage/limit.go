@@ -1,0 +1,20 @@
+package usage
+
+import (
+	"fmt"
+
+	"github.com/skerrydb/skerry/cmd/internal/base/output"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// Limit formats a tenant's size limit, the share of it that is used, and the days of data that it leaves. Each is empty
+// if it does not apply.
+func Limit(size *nodev1.TenantSize) (limit, share, leaves string) {
+	if size.GetSizeLimit() == 0 {
+		return "", "", ""
+	}
+	if days := size.LimitDays(); days > 0 {
+		leaves = fmt.Sprintf("%.1f days", days)
+	}
+	return output.Size(size.SizeLimit), fmt.Sprintf("%.0f %%", 100*size.LimitShare()), leaves
+}

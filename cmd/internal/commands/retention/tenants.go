@@ -1,0 +1,46 @@
+package retention
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/skerrydb/skerry/cmd/internal/base/output"
+	"github.com/skerrydb/skerry/cmd/internal/base/usage"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// tenantTable has one line for each tenant: its size and limits, and what retention would do.
+func tenantTable(answer *adminv1.PlanRetentionResponse, sizes *usage.Count) *output.Grid {
+	plans := map[string]*nodev1.TenantRetention{}
+	for _, size := range sizes.Sorted((*nodev1.TenantSize).GetObjectBytes) {
+		plans[size.Tenant] = &nodev1.TenantRetention{}
+	}
+	for _, group := range answer.GetGroups() {
+		for _, t := range group.GetPlan().GetTenants() {
+			sum := cmp.Or(plans[t.Tenant], &nodev1.TenantRetention{})
+			sum.Blocks += t.Blocks
+			sum.ObjectBytes += t.ObjectBytes
+			sum.Stays = cmp.Or(sum.Stays, t.Stays)
+			plans[t.Tenant] = sum
+		}
+	}
+	table := output.NewGrid("TENANT", "SIZE", "LIMIT", "LEAVES", "WOULD REMOVE", "THE REST STAYS")
+	for _, tenant := range slices.Sorted(maps.Keys(plans)) {
+		size, plan := sizes.Of(tenant), plans[tenant]
+		removed := ""
+		if plan.Blocks > 0 {
+			removed = output.Plural(plan.Blocks, "block") + ", " + output.Size(plan.ObjectBytes)
+		}
+		limit, _, leaves := usage.Limit(size)
+		table.Row(cmp.Or(tenant, "(segments)"), output.Size(size.GetObjectBytes()), limit, leaves, removed,
+			output.OneLine(cmp.Or(plan.Stays, "nothing is past its limits")))
+	}
+	return table
+}
+
+func untilText(q *nodev1.RetentionQuestion) string {
+	return time.Unix(0, q.GetUntil()).UTC().Format(time.RFC3339)
+}

@@ -1,0 +1,150 @@
+package retention
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/skerrydb/skerry/planner"
+)
+
+// This file plans the removals for a tenant's size limit. See "Size limits" in DESIGN.md.
+
+const (
+	// newestKept is how long after its end a partition stays, and so does any data, whatever the size limit.
+	newestKept = 6 * time.Hour
+	// A tenant's growth is the size of the partitions that have started within growthWindow.
+	growthWindow = 24 * time.Hour
+	// partitionBytesMax bounds the size of a partition, so that sums of absurd sizes cannot overflow.
+	partitionBytesMax = 1 << 52
+)
+
+// SizeView reads one tenant's part of the index.
+type SizeView interface {
+	// RowsIn lists a tenant's index shards in one partition.
+	RowsIn(partition planner.Time, tenant string) ([]Row, error)
+	// BlocksAt lists the blocks of an index shard.
+	BlocksAt(Place) ([]Block, error)
+}
+
+// Sizes holds the bytes of a tenant's blocks, by the start of their partition.
+type Sizes map[planner.Time]uint64
+
+// SizePlan says what must go to bring a tenant below its size limit.
+type SizePlan struct {
+	// Remove is sorted by partition. Each removal names single blocks, so it depends on no other.
+	Remove []Removal
+	// Until is the end of the newest partition in Remove.
+	Until planner.Time
+	// Asks is the reason why the removals need an approval, or empty if they need none.
+	Asks string
+	// NewestExceed is set if the hours that always stay are above the limit by themselves.
+	NewestExceed bool
+}
+
+// Totals returns the blocks and bytes that the plan removes.
+func (p SizePlan) Totals() (blocks, bytes uint64) {
+	for _, r := range p.Remove {
+		blocks += r.Blocks
+		bytes += min(r.Bytes, partitionBytesMax)
+	}
+	return blocks, bytes
+}
+
+// PlanSize plans the removal of a tenant's oldest partitions, as long as the tenant is above its limit (invariant
+// oldest-goes-first). It reads nothing of a tenant that is below it.
+func PlanSize(view SizeView, config Config, tenant string, sizes Sizes, now planner.Time) (plan SizePlan, err error) {
+	limit, total := config.Periods.BytesOf(tenant), uint64(0)
+	for _, bytes := range sizes {
+		total += min(bytes, partitionBytesMax)
+	}
+	if limit == 0 || total <= limit {
+		return SizePlan{}, nil
+	}
+	partitions := slices.Sorted(maps.Keys(sizes))
+	newest := now.Add(-newestKept)
+	left, oldest := total, 0
+	for ; left > limit && partitions[oldest].Add(PartitionDuration) <= newest; oldest++ {
+		left -= min(sizes[partitions[oldest]], partitionBytesMax)
+		plan.Until = partitions[oldest].Add(PartitionDuration)
+	}
+	plan.NewestExceed = left > limit
+	// A block whose data ends much later than its partition stays until the partitions of that time go.
+	before := int64(min(plan.Until.Add(outlierAfter), newest)) / int64(time.Millisecond)
+	for _, partition := range partitions[:oldest] {
+		removals, err := removalsIn(view, partition, tenant, before)
+		if err != nil {
+			return SizePlan{}, err
+		}
+		plan.Remove = append(plan.Remove, removals...)
+	}
+	if len(plan.Remove) == 0 {
+		return plan, nil
+	}
+	_, removed := plan.Totals()
+	growth, err := growthOf(view, tenant, partitions, now)
+	switch {
+	case config.Record != nil && config.Record.Undone != 0:
+		plan.Asks = fmt.Sprintf("earlier removals were undone at %v", config.Record.Undone)
+	case min(total-limit, removed) > growth:
+		plan.Asks = "the tenant is further above its size limit than the growth of its last day explains: " +
+			"the limit is new or lower, data was imported, or a block has a wrong size"
+	case oldest > int(growthWindow/PartitionDuration) && 2*oldest > len(partitions):
+		plan.Asks = "the size limit would remove over half of the tenant's partitions at once"
+	}
+	return plan, err
+}
+
+// removalsIn returns the removals of the blocks in a partition whose data ends before a time, in Unix milliseconds.
+func removalsIn(view SizeView, partition planner.Time, tenant string, before int64) (removals []Removal, err error) {
+	rows, err := view.RowsIn(partition, tenant)
+	if err != nil {
+		return nil, err
+	}
+	for _, row := range rows {
+		if row.DataEnd >= before {
+			blocks, err := view.BlocksAt(row.Place)
+			if err != nil {
+				return nil, err
+			}
+			for _, block := range blocks {
+				if block.DataEnd >= before {
+					row.Blocks--
+					row.Bytes -= block.Bytes
+				}
+			}
+		}
+		if row.Blocks > 0 {
+			reason := planner.Reason{Code: planner.OverSizeLimit}
+			removals = append(removals, Removal{Row: row, Tombstone: TombstoneName(row.Place), Reason: reason, Before: before})
+		}
+	}
+	return removals, nil
+}
+
+// growthOf returns the size of a tenant's recent blocks. It leaves out the largest, whose size may be absurd.
+func growthOf(view SizeView, tenant string, partitions []planner.Time, now planner.Time) (uint64, error) {
+	var growth, largest uint64
+	for _, partition := range partitions {
+		if partition <= now.Add(-growthWindow) {
+			continue
+		}
+		rows, err := view.RowsIn(partition, tenant)
+		if err != nil {
+			return 0, err
+		}
+		for _, row := range rows {
+			blocks, err := view.BlocksAt(row.Place)
+			if err != nil {
+				return 0, err
+			}
+			for _, block := range blocks {
+				bytes := min(block.Bytes, partitionBytesMax)
+				growth += min(bytes, largest)
+				largest = max(bytes, largest)
+			}
+		}
+	}
+	return growth, nil
+}

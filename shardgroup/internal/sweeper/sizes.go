@@ -1,0 +1,250 @@
+package sweeper
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/skerrydb/skerry/planner"
+	"github.com/skerrydb/skerry/planner/retention"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/shardgroup/internal/planview"
+	"github.com/skerrydb/skerry/shardgroup/internal/turns"
+	"github.com/skerrydb/skerry/statemachine"
+	"github.com/skerrydb/skerry/statemachine/index"
+)
+
+// This file enforces the tenants' size limits.
+
+// tenantSizes is a leader's count of the tenants that have a size limit. After the first count, it reads only the
+// partitions that have changed (invariant size-passes-read-only-changes).
+type tenantSizes struct {
+	// mu is held during a whole read of the group, so that no view is older than the last one.
+	mu      sync.Mutex
+	applied uint64
+	ranges  []*clusterv1.Range
+	limits  retention.Periods
+	// tenants is nil if everything must be counted.
+	tenants map[string]retention.Sizes
+}
+
+// forget makes the next count read everything. A restore brings blocks without noting their partitions.
+func (t *tenantSizes) forget() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.tenants = nil
+}
+
+// count brings the sizes up to date, and returns the number of index shards that it has read.
+func (t *tenantSizes) count(ctx context.Context, v statemachine.View, limits retention.Periods) (rows int, err error) {
+	tenants, changed := t.tenants, v.ChangedAfter(t.applied)
+	sameLimits := limits.DefaultBytes == t.limits.DefaultBytes && maps.Equal(limits.Bytes, t.limits.Bytes)
+	if tenants == nil || !sameLimits || !v.HasRanges(t.ranges) {
+		tenants = map[string]retention.Sizes{}
+		changed = v.Index.PartitionStarts()
+	}
+	t.tenants = nil // An error leaves the sizes half counted.
+	limited := slices.Collect(maps.Keys(limits.Bytes))
+	if limits.DefaultBytes > 0 {
+		limited = []string{""}
+	}
+	for _, start := range changed {
+		partition := planner.Time(start) * planner.Time(time.Second)
+		for _, sizes := range tenants {
+			delete(sizes, partition)
+		}
+		add := func(shard index.ShardInfo) error {
+			rows++
+			if shard.Blocks > 0 && shard.Tenant != "" && clusterv1.RefAt(v.Ranges, shard.Tenant, shard.Shard) != nil {
+				if tenants[shard.Tenant] == nil {
+					tenants[shard.Tenant] = retention.Sizes{}
+				}
+				tenants[shard.Tenant][partition] += shard.ObjectBytes
+			}
+			return turns.Await(ctx)
+		}
+		for _, tenant := range limited {
+			if err := v.Index.ShardsIn(start, tenant, add); err != nil {
+				return rows, err
+			}
+		}
+	}
+	maps.DeleteFunc(tenants, func(_ string, sizes retention.Sizes) bool { return len(sizes) == 0 })
+	t.tenants = tenants
+	t.applied = v.Applied
+	t.ranges = v.Ranges
+	t.limits = retention.Periods{DefaultBytes: limits.DefaultBytes, Bytes: maps.Clone(limits.Bytes)}
+	return rows, nil
+}
+
+// sizePlans is what a group must do for its tenants' size limits.
+type sizePlans struct {
+	on     sweepBasis
+	limits retention.Periods
+	plans  map[string]retention.SizePlan
+	// overLimit says for each tenant that stays above its limit why it does.
+	overLimit map[string]string
+}
+
+// plan counts the sizes, and plans the removals. The caller holds t.mu.
+func (t *tenantSizes) plan(ctx context.Context, v statemachine.View, config retention.Config, now time.Time) (sizePlans, error) {
+	all := sizePlans{
+		on:     sweepBasis{asks: true, byBlock: true, record: v.Retention.GetRevision()},
+		limits: config.Periods, plans: map[string]retention.SizePlan{}, overLimit: map[string]string{},
+	}
+	if config.Periods.DefaultBytes == 0 && len(config.Periods.Bytes) == 0 {
+		t.tenants = nil
+		return all, nil
+	}
+	if _, err := t.count(ctx, v, config.Periods); err != nil {
+		return all, err
+	}
+	for tenant, sizes := range t.tenants {
+		plan, err := retention.PlanSize(planview.Of(v), config, tenant, sizes, planner.Time(now.UnixNano()))
+		switch {
+		case err != nil:
+			return all, err
+		case config.Periods.BytesOf(tenant) == 0, moves(v, tenant):
+		case !ownsAll(v.Ranges, clusterv1.TenantRef(tenant)):
+			all.overLimit[tenant] = "its blocks are in several groups, so its size limit is not enforced"
+		case len(plan.Remove) > 0 && !config.ByBlock:
+			all.overLimit[tenant] = "it is above its size limit, which needs data format 11"
+		case plan.NewestExceed:
+			all.overLimit[tenant] = "its newest 6 to 12 hours, which always stay, are above its size limit by themselves"
+			fallthrough
+		case len(plan.Remove) > 0:
+			all.plans[tenant] = plan
+		}
+	}
+	return all, nil
+}
+
+// moves reports whether a part of a tenant is being moved, so that the group may not see the tenant's oldest data.
+func moves(v statemachine.View, tenant string) bool {
+	for _, move := range v.Moves {
+		if move.GetBefore().Overlaps(clusterv1.TenantRef(tenant)) {
+			return true
+		}
+	}
+	return false
+}
+
+// ownsAll reports whether the ranges together hold all points of a span.
+func ownsAll(ranges []*clusterv1.Range, span *clusterv1.RangeRef) bool {
+	for _, r := range ranges {
+		if r.GetKeyspace() == span.Keyspace && r.Contains(span.Lo) {
+			return r.Covers(span) || ownsAll(ranges, &clusterv1.RangeRef{Keyspace: span.Keyspace, Lo: r.GetHi(), Hi: span.Hi})
+		}
+	}
+	return false
+}
+
+// question describes a tenant's removals for an approval.
+func (p sizePlans) question(group uint64, tenant string) *nodev1.RetentionQuestion {
+	plan := p.plans[tenant]
+	blocks, bytes := plan.Totals()
+	return &nodev1.RetentionQuestion{
+		GroupId: group, SizeLimit: p.limits.BytesOf(tenant), Until: int64(plan.Until), Tenants: []string{fault.Reportable(tenant)}, TenantCount: 1,
+		IndexShards: uint64(len(plan.Remove)), Blocks: blocks, ObjectBytes: bytes, Reason: "needs approval: " + plan.Asks,
+	}
+}
+
+// planSizes plans the removals for the size limits from the leader's count.
+func (s *groupSweeper) planSizes(ctx context.Context, now time.Time) (plans sizePlans, err error) {
+	s.sizes.mu.Lock()
+	defer s.sizes.mu.Unlock()
+	err = s.group.Inspect(func(v statemachine.View) (err error) {
+		config := s.node.retentionConfig(v)
+		if config.Periods, err = validPeriods(s.node.Periods); err == nil {
+			plans, err = s.sizes.plan(ctx, v, config, now)
+		}
+		return err
+	})
+	return plans, err
+}
+
+// sweepSizes makes the removals that need no approval, and publishes the others.
+func (s *groupSweeper) sweepSizes(ctx context.Context, epoch uint64, now time.Time) error {
+	all, err := s.planSizes(ctx, now)
+	if err != nil {
+		return err
+	}
+	s.sizeQuestions = nil
+	s.node.overdue.setOverLimit(s.group.GroupID, all.overLimit)
+	for _, tenant := range slices.Sorted(maps.Keys(all.plans)) {
+		if plan := all.plans[tenant]; plan.Asks != "" {
+			s.sizeQuestions = append(s.sizeQuestions, all.question(s.group.GroupID, tenant))
+		} else if _, err := s.removeOldest(ctx, epoch, plan.Remove, all.on); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// removeOldest proposes one partition after the other. It stops after one that has changed since the plan, so that no
+// newer data goes before it, and then returns false.
+func (s *groupSweeper) removeOldest(ctx context.Context, epoch uint64, remove []retention.Removal, on sweepBasis) (complete bool, err error) {
+	for len(remove) > 0 {
+		n := 1
+		for n < min(len(remove), s.node.options.Retention.RemovalsMax) && remove[n].Partition == remove[0].Partition {
+			n++
+		}
+		outcome, err := s.remove(ctx, epoch, remove[:n], on, nil)
+		if outcome == nil || outcome.GetSkipped() > 0 {
+			return false, err
+		}
+		remove = remove[n:]
+	}
+	return true, nil
+}
+
+// approveSize makes the removals for a tenant's size limit that an operator has approved. Nothing is stored, so the
+// approval cannot cover a later mistake.
+func (s *Sweeper) approveSize(ctx context.Context, request *nodev1.ApproveRetentionRequest) ([]*nodev1.RetentionQuestion, error) {
+	leader := s.leader(request.GetGroupId())
+	if leader == nil {
+		return nil, s.options.Groups.WithLeader(groups.ErrNotLeading, request.GetGroupId())
+	}
+	now, clockErr := s.options.Clock.Trusted()
+	held, err := leader.held()
+	if held {
+		err = fmt.Errorf("%w: %s", fault.ErrBadRequest, heldText)
+	}
+	if err = cmp.Or(err, clockErr); err != nil {
+		return nil, err
+	}
+	all, err := leader.planSizes(ctx, now)
+	tenant, until := request.GetApproval().GetTenant(), planner.Time(request.GetApproval().GetUntil())
+	plan := all.plans[tenant]
+	plan.Remove = slices.DeleteFunc(plan.Remove, func(r retention.Removal) bool { return r.Partition.Add(retention.PartitionDuration) > until })
+	if err != nil || len(plan.Remove) == 0 {
+		return nil, err
+	}
+	if limit := all.limits.BytesOf(tenant); limit != request.GetSizeLimit() {
+		return nil, fmt.Errorf("%w: the tenant's size limit is %d bytes, not %d: see skerry retention plan", fault.ErrBadRequest, limit, request.GetSizeLimit())
+	}
+	all.plans[tenant] = plan
+	approved := []*nodev1.RetentionQuestion{all.question(request.GetGroupId(), tenant)}
+	if request.GetDryRun() {
+		return approved, nil
+	}
+	complete, err := leader.removeOldest(ctx, leader.epoch, plan.Remove, all.on)
+	if err == nil && !complete {
+		err = fmt.Errorf("%w: the tenant's oldest blocks have just changed: repeat the command", fault.ErrNotReady)
+	}
+	return approved, err
+}
+
+// leader returns nil unless this node leads the group.
+func (s *Sweeper) leader(group uint64) *groupSweeper {
+	found, _ := s.leaders.Load(group)
+	leader, _ := found.(*groupSweeper)
+	return leader
+}
