@@ -143,6 +143,8 @@ const (
 	ClockJumped
 	// WrongDate means that a block's data ends in the future. Name is the block's id, and At is the end of its data.
 	WrongDate
+	// OverSizeLimit means that the data is the oldest of a tenant that is above its size limit.
+	OverSizeLimit
 )
 
 // String formats the reason as a clause that can be part of a sentence.
@@ -251,6 +253,8 @@ func (r Reason) retention() string {
 		return fmt.Sprintf("tenant %q has data up to %v, which is still within its retention period of %v", r.Name, r.At, r.For)
 	case WrongDate:
 		return fmt.Sprintf("block %s claims to have data up to %v", r.Name, r.At)
+	case OverSizeLimit:
+		return "the tenant is above its size limit, and this is its oldest data"
 	case OlderPartition:
 		return fmt.Sprintf("the partition of %v must be removed first", r.At)
 	case BudgetUsed:

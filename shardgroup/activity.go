@@ -81,6 +81,11 @@ func (s service) TenantSizes(ctx context.Context, request *nodev1.TenantSizesReq
 	if err != nil {
 		return nil, err
 	}
+	if limits, err := s.Periods(); err == nil && request.GetBy() == nodev1.Breakdown_BREAKDOWN_TENANT { // Doctor reports the error.
+		for _, size := range response.GetTenants() {
+			size.SizeLimit = limits.BytesOf(size.GetTenant())
+		}
+	}
 	if tenant := request.GetLimitsOf(); tenant != "" {
 		response.Limits = s.limitsOf(tenant)
 	}

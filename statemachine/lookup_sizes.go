@@ -51,6 +51,7 @@ func (v View) Usage(ctx context.Context, request *nodev1.TenantSizesRequest, sha
 		size.ObjectBytes += bytes
 		if now.Sub(created) < recentPartitions {
 			size.RecentBytes += bytes
+			size.RecentSeconds = max(size.RecentSeconds, uint64(max(now.Sub(created), 0)/time.Second))
 		}
 	}
 	var services index.ServiceFunc

@@ -35,6 +35,7 @@ type Unindexed struct {
 	Point  uint64
 	// Bytes is the size of the blocks' metadata.
 	Blocks, Bytes uint64
+	ObjectBytes   uint64
 	// Partition is the oldest partition that has one of the blocks, in Unix seconds.
 	Partition uint64
 }
@@ -51,6 +52,7 @@ func (v View) Unindexed(ctx context.Context, from uint64) iter.Seq2[Unindexed, e
 			for _, block := range head.Blocks {
 				sum.Blocks++
 				sum.Bytes += uint64(block.Bytes)
+				sum.ObjectBytes += block.ObjectBytes
 				sum.Partition = min(sum.Partition, index.PartitionOf(block.ID))
 			}
 			if !yield(sum, nil) {

@@ -1,6 +1,9 @@
 package main
 
 import (
+	"encoding/binary"
+	"errors"
+	"os"
 	"path/filepath"
 	"regexp"
 	"strconv"
@@ -8,8 +11,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oklog/ulid/v2"
+
 	"github.com/skerrydb/skerry/cmd/internal/commands/blocks"
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -137,6 +143,54 @@ func TestServeUndoesRetention(t *testing.T) {
 	// A repeat finds nothing to do.
 	if got := scanObjects(t, 0, append(args, begin)...); got.Verdicts[rebuild.Added] != 0 || got.Verdicts[rebuild.Indexed] != uint64(len(blocks)) {
 		t.Errorf("%+v", got)
+	}
+	s.stop()
+}
+
+// A new size limit asks first, and then removes the oldest blocks of its tenant only. A purge ends the day of their undo.
+func TestServeLimitsSize(t *testing.T) {
+	dir := t.TempDir()
+	overrides, metadata := filepath.Join(dir, "overrides.yaml"), filepath.Join(dir, "blocks.pb")
+	var blocks []byte
+	for i := range 20 {
+		created := time.Now().Add(-time.Duration(i/2) * 24 * time.Hour)
+		block, _ := (&metastorev1.BlockMeta{
+			Id: ulid.MustNewDefault(created).String(), Tenant: 1, Shard: uint32(1 + i%3), CompactionLevel: 3, Size: 1 << 20,
+			MinTime: created.UnixMilli(), MaxTime: created.UnixMilli(), StringTable: []string{"", []string{"big", "other"}[i%2]},
+			Datasets: []*metastorev1.Dataset{{Tenant: 1, MinTime: created.UnixMilli(), MaxTime: created.UnixMilli()}},
+		}).MarshalVT()
+		blocks = append(binary.BigEndian.AppendUint32(blocks, uint32(len(block))), block...)
+	}
+	limit := []byte("overrides: {big: {skerry_max_stored_bytes: 4MiB}}")
+	if err := errors.Join(os.WriteFile(overrides, limit, 0o600), os.WriteFile(metadata, blocks, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	s := startServe(t, t.TempDir(), "-groups", "1", "-metastore.index.cleanup-interval", "1s", "-runtime-config.file", overrides)
+	run := func(command, want string) []string {
+		t.Helper()
+		said := mustSkerry(t, append(strings.Fields(command), "-addr", s.conn.Target())...)
+		match := regexp.MustCompile("(?m)" + want).FindStringSubmatch(said)
+		if match == nil {
+			t.Fatalf("%s says\n%s\nwant %s", command, said, want)
+		}
+		return match
+	}
+	run("block add "+metadata, "added 20 blocks")
+	eventuallySaid(t, `tenant "big": retention-asks`, "doctor", "-addr", s.conn.Target())
+	run("usage", `^big +10 .* 4.0 MiB +250 % +\d\.\d days$`)
+	approve := run("retention plan", `^skerry (retention approve -tenant big .*) -addr`)[1]
+	run(approve+" -dry-run", "would be approved")
+	run("tombstones list", "^0 tombstones")
+	run(approve, ` 6\.0 MiB +big$`)
+	run("usage", `^other +10 .*\nbig +4 .* 100 % `)
+	run("retention purge other -confirm other", "of 0 removals")
+	run("retention purge big -dry-run", "would delete the objects of 6 removals")
+	run("tombstones list", "in 23h")
+	run("retention purge big -confirm big -reason full", "now delete the objects of 6 removals")
+	run("retention purge big -confirm big", "of 0 removals")
+	run("events -tenant big", "PurgeRetained.*why full")
+	if list := mustSkerry(t, "tombstones", "list", "-addr", s.conn.Target()); strings.Contains(list, "in 23h") {
+		t.Errorf("objects are still kept for a day: %s", list)
 	}
 	s.stop()
 }

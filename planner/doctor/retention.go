@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -27,6 +28,11 @@ func (d *diagnosis) retention() {
 		d.unanswered(r.GetQuestions())
 		d.undeleted(r.GetUndeleted())
 		d.overdue(n.ID, r)
+		for _, tenant := range slices.Sorted(maps.Keys(r.GetOverLimit())) {
+			d.find(warning, "size-limit-exceeded", fmt.Sprintf("tenant %q", tenant), r.OverLimit[tenant],
+				"the tenant can take more of the bucket than its limit; its adds are still accepted",
+				"raise the limit, or make the tenant send less; to put it into one group: "+shell.Command("tenants isolate -dry-run", tenant))
+		}
 		faults := strings.Join(r.GetFaults(), "; ")
 		if more := int(r.GetFaultCount()) - len(r.GetFaults()); more > 0 {
 			faults += fmt.Sprintf("; and %d more", more)
@@ -64,7 +70,7 @@ func (d *diagnosis) retention() {
 			text, _, _ := strings.Cut(same.text, "\x00")
 			parts = append(parts, same.subject()+": "+text)
 		}
-		d.find(warning, "retention-differs", "cluster", "nodes have different retention periods: "+strings.Join(parts, "; "),
+		d.find(warning, "retention-differs", "cluster", "nodes have different retention periods or size limits: "+strings.Join(parts, "; "),
 			"how long a tenant's data is kept depends on which node leads its group", "give all nodes the same -retention-period and the same -runtime-config.file")
 	}
 }
@@ -72,6 +78,12 @@ func (d *diagnosis) retention() {
 // unanswered reports the removals by retention that are waiting for an operator's approval.
 func (d *diagnosis) unanswered(questions []*nodev1.RetentionQuestion) {
 	for _, q := range questions {
+		if q.GetSizeLimit() > 0 && len(q.GetTenants()) == 1 {
+			d.find(warning, "retention-asks", fmt.Sprintf("tenant %q", q.Tenants[0]), q.GetReason(),
+				"the data is kept until its removal is approved, and the tenant grows beyond its size limit",
+				"to see which data is affected, and how to approve its removal: "+shell.Command("retention plan -tenant ?", q.Tenants[0]))
+			continue
+		}
 		d.findTogether(q.GetGroupId(), warning, "retention-asks",
 			fmt.Sprintf("an unexpectedly large amount of data is past its retention period of %s: old data was imported or rebuilt, a clock has jumped, "+
 				"retention has not run for a long time, or the period has become shorter or is less than 6h", days(q.GetPeriod())),
@@ -97,7 +109,7 @@ func (d *diagnosis) overdue(node string, r *nodev1.RetentionReport) {
 	}
 	if more := int(r.GetOverdueTenants()) - len(r.GetOverdue()); more > 0 {
 		d.find(warning, "retention-overdue", "node "+node, fmt.Sprintf("data of at least %s should have expired too", count(more, "more tenant")),
-			consequence, "skerry retention plan -limit 10000")
+			consequence, "skerry retention plan")
 	}
 }
 

@@ -16,6 +16,9 @@ type Periods struct {
 	Overrides map[string]time.Duration
 	// Doubts maps each tenant whose period is unknown to the reason. Such a tenant's data is kept, regardless of Overrides.
 	Doubts map[string]string
+	// DefaultBytes is the size limit of tenants that have none in Bytes. A limit of 0 means none.
+	DefaultBytes uint64
+	Bytes        map[string]uint64
 }
 
 // Of returns a tenant's retention period. 0 means forever.
@@ -27,6 +30,17 @@ func (p Periods) Of(tenant string) time.Duration {
 		return period
 	}
 	return p.Default
+}
+
+// BytesOf returns a tenant's size limit, or 0 if it has none or its settings are in doubt.
+func (p Periods) BytesOf(tenant string) uint64 {
+	if _, doubtful := p.Doubts[tenant]; doubtful {
+		return 0
+	}
+	if limit, overridden := p.Bytes[tenant]; overridden {
+		return limit
+	}
+	return p.DefaultBytes
 }
 
 // Shortest returns the shortest finite period, or 0 if all data is kept forever.

@@ -12,10 +12,14 @@ import (
 // This file plans the removals for a tenant's size limit. See "Size limits" in DESIGN.md.
 
 const (
-	// newestKept is how long after its end a partition stays, and so does any data, whatever the size limit.
-	newestKept = 6 * time.Hour
+	// NewestKept is how long after its end a partition stays, and so does any data, whatever the size limit.
+	NewestKept = 6 * time.Hour
 	// A tenant's growth is the size of the partitions that have started within growthWindow.
 	growthWindow = 24 * time.Hour
+	// SpendWindow is so short that a tenant's growth covers all of it.
+	SpendWindow = 12 * time.Hour
+	// A tenant's largest block counts for its growth with at most largestFactor times an ordinary size.
+	largestFactor = 4
 	// partitionBytesMax bounds the size of a partition, so that sums of absurd sizes cannot overflow.
 	partitionBytesMax = 1 << 52
 )
@@ -39,8 +43,10 @@ type SizePlan struct {
 	Until planner.Time
 	// Asks is the reason why the removals need an approval, or empty if they need none.
 	Asks string
-	// NewestExceed is set if the hours that always stay are above the limit by themselves.
-	NewestExceed bool
+	// Stays is the reason why the tenant is still above its limit after the removals, or empty if it is not.
+	Stays string
+	// Spends is the part of the tenant's growth that the removals use up.
+	Spends uint64
 }
 
 // Totals returns the blocks and bytes that the plan removes.
@@ -53,8 +59,9 @@ func (p SizePlan) Totals() (blocks, bytes uint64) {
 }
 
 // PlanSize plans the removal of a tenant's oldest partitions, as long as the tenant is above its limit (invariant
-// oldest-goes-first). It reads nothing of a tenant that is below it.
-func PlanSize(view SizeView, config Config, tenant string, sizes Sizes, now planner.Time) (plan SizePlan, err error) {
+// oldest-goes-first). It reads nothing of a tenant that is below it. spent sums up Spends of the removals that were made
+// without an approval in the current SpendWindow, so that a slow import cannot pass for growth.
+func PlanSize(view SizeView, config Config, tenant string, sizes Sizes, spent uint64, now planner.Time) (plan SizePlan, err error) {
 	limit, total := config.Periods.BytesOf(tenant), uint64(0)
 	for _, bytes := range sizes {
 		total += min(bytes, partitionBytesMax)
@@ -63,13 +70,12 @@ func PlanSize(view SizeView, config Config, tenant string, sizes Sizes, now plan
 		return SizePlan{}, nil
 	}
 	partitions := slices.Sorted(maps.Keys(sizes))
-	newest := now.Add(-newestKept)
+	newest := now.Add(-NewestKept)
 	left, oldest := total, 0
 	for ; left > limit && partitions[oldest].Add(PartitionDuration) <= newest; oldest++ {
 		left -= min(sizes[partitions[oldest]], partitionBytesMax)
 		plan.Until = partitions[oldest].Add(PartitionDuration)
 	}
-	plan.NewestExceed = left > limit
 	// A block whose data ends much later than its partition stays until the partitions of that time go.
 	before := int64(min(plan.Until.Add(outlierAfter), newest)) / int64(time.Millisecond)
 	for _, partition := range partitions[:oldest] {
@@ -79,15 +85,23 @@ func PlanSize(view SizeView, config Config, tenant string, sizes Sizes, now plan
 		}
 		plan.Remove = append(plan.Remove, removals...)
 	}
-	if len(plan.Remove) == 0 {
+	blocks, removed := plan.Totals()
+	if left > limit {
+		plan.Stays = "its newest 6 to 12 hours, which always stay, are above its size limit by themselves"
+	} else if total-min(removed, total) > limit {
+		plan.Stays = "it stays above its size limit, because its oldest blocks also have recent data, or a wrong date"
+	}
+	if blocks == 0 {
 		return plan, nil
 	}
-	_, removed := plan.Totals()
-	growth, err := growthOf(view, tenant, partitions, now)
+	plan.Spends = min(total-limit, removed)
+	growth, largest, err := growthOf(view, tenant, sizes, removed/blocks, now)
 	switch {
 	case config.Record != nil && config.Record.Undone != 0:
 		plan.Asks = fmt.Sprintf("earlier removals were undone at %v", config.Record.Undone)
-	case min(total-limit, removed) > growth:
+	case largest > limit:
+		plan.Asks = "a single block is larger than the size limit: the limit is mistyped, or the block has a wrong size"
+	case total-limit > growth, spent+plan.Spends > growth:
 		plan.Asks = "the tenant is further above its size limit than the growth of its last day explains: " +
 			"the limit is new or lower, data was imported, or a block has a wrong size"
 	case oldest > int(growthWindow/PartitionDuration) && 2*oldest > len(partitions):
@@ -123,28 +137,30 @@ func removalsIn(view SizeView, partition planner.Time, tenant string, before int
 	return removals, nil
 }
 
-// growthOf returns the size of a tenant's recent blocks. It leaves out the largest, whose size may be absurd.
-func growthOf(view SizeView, tenant string, partitions []planner.Time, now planner.Time) (uint64, error) {
-	var growth, largest uint64
-	for _, partition := range partitions {
+// growthOf returns the size of a tenant's recent blocks, and that of the largest one. That size may be absurd, so it counts
+// only as far as it is near that of the second largest block, or the given size of an old block.
+func growthOf(view SizeView, tenant string, sizes Sizes, ordinary uint64, now planner.Time) (growth, largest uint64, err error) {
+	for partition, bytes := range sizes {
 		if partition <= now.Add(-growthWindow) {
 			continue
 		}
+		growth += min(bytes, partitionBytesMax)
 		rows, err := view.RowsIn(partition, tenant)
 		if err != nil {
-			return 0, err
+			return 0, 0, err
 		}
 		for _, row := range rows {
 			blocks, err := view.BlocksAt(row.Place)
 			if err != nil {
-				return 0, err
+				return 0, 0, err
 			}
 			for _, block := range blocks {
 				bytes := min(block.Bytes, partitionBytesMax)
-				growth += min(bytes, largest)
+				ordinary = max(ordinary, min(bytes, largest))
 				largest = max(bytes, largest)
 			}
 		}
 	}
-	return growth, nil
+	doubtful := largest - min(largest, largestFactor*ordinary)
+	return growth - min(growth, doubtful), largest, nil
 }

@@ -70,6 +70,7 @@ func parseAll(paths []string, contents [][]byte) (all *Overrides, err error) {
 // retention (see Overrides.Doubts), it stays suspended.
 func (o *Overrides) overlay(later *Overrides) {
 	maps.Copy(o.Periods, later.Periods)
+	maps.Copy(o.StoredBytes, later.StoredBytes)
 	maps.Copy(o.Doubts, later.Doubts)
 	maps.Copy(o.V1Retention, later.V1Retention)
 	maps.Copy(o.mistaken, later.mistaken)
@@ -92,5 +93,5 @@ func (o *Overrides) overlay(later *Overrides) {
 	o.Faults = append(o.Faults, later.Faults[:min(len(later.Faults), faultsMax-len(o.Faults))]...)
 	o.Warnings = append(o.Warnings, later.Warnings...)
 	o.FaultCount += later.FaultCount
-	o.Digest = digest(o.Periods)
+	o.Digest = digest(o.Periods) + digest(o.StoredBytes)
 }

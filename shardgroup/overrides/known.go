@@ -33,16 +33,16 @@ const v1Retention = "compactor_blocks_retention_period"
 
 var (
 	limitName     = regexp.MustCompile(`^[a-z][a-z0-9_]{0,63}$`)
-	retentionWord = regexp.MustCompile(`(?i)reten|retain|expir|(^|_)(ttl|days|keep|age|period|lifetime)(_|$)`)
+	retentionWord = regexp.MustCompile(`(?i)reten|retain|expir|stored|^skerry.*(stor|size|bytes)|(^|_)(ttl|days|keep|age|period|lifetime)(_|$)`)
 	// durationText also matches durations that no parser accepts, such as "3 months". A number without a unit does not match.
 	durationText = regexp.MustCompile(`(?i)(^|\W)(([0-9.]+\W*([nuµm]s|[smhdwy]|(sec|min|hour|day|week|month|year)[a-z]*))+|for ?ever)\W*$`)
 )
 
 // MayBeNewLimit reports whether an unknown key may be a limit of a later Pyroscope release, and can safely be ignored. It keeps the
-// invariant unknown-keys-delete-nothing: a key that may have been meant to set a retention period is never ignored.
+// invariant unknown-keys-delete-nothing: a key that may have been meant to set a retention period or a size limit is never ignored.
 func MayBeNewLimit(name string, value *yaml.Node) bool {
 	return limitName.MatchString(name) && !retentionWord.MatchString(name) && !suggestsRetention(value) &&
-		spelling.Nearest(name, []string{"retention", "retention_period", v1Retention}) == ""
+		spelling.Nearest(name, []string{"retention", "retention_period", v1Retention, "skerry_max_stored_bytes"}) == ""
 }
 
 // suggestsRetention reports whether a value contains a duration or a word for retention. Aliases count too, because they are not followed.

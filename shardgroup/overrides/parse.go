@@ -20,6 +20,8 @@ import (
 type Overrides struct {
 	// Periods has the per-tenant retention periods, where 0 means forever. Tenants in Doubts have the period 0.
 	Periods map[string]time.Duration
+	// StoredBytes has the per-tenant size limits, where 0 means none.
+	StoredBytes map[string]uint64
 	// Doubts has the tenants whose retention period is uncertain because of an error in the file. It maps each tenant to the text
 	// of that error. No data of these tenants may expire.
 	Doubts map[string]string
@@ -34,7 +36,7 @@ type Overrides struct {
 	Warnings []string
 	// V1Retention is the set of tenants that have the retention key of Pyroscope v1, which has no effect.
 	V1Retention map[string]bool
-	// Digest is a checksum of Periods. It is 0 if Periods is empty.
+	// Digest is a checksum of Periods and StoredBytes. It is 0 if both are empty.
 	Digest uint64
 
 	// mistaken is the set of tenants that have an error in some limit other than the retention period.
@@ -83,7 +85,7 @@ func parse(content []byte) (*Overrides, error) {
 	}
 	r := &reader{left: entriesMax, hints: map[string]string{}, parsed: &Overrides{
 		Periods: map[string]time.Duration{}, Doubts: map[string]string{}, Placement: map[string]adaptive.Override{},
-		Reads: map[string]ReadLimits{}, V1Retention: map[string]bool{}, mistaken: map[string]bool{},
+		StoredBytes: map[string]uint64{}, Reads: map[string]ReadLimits{}, V1Retention: map[string]bool{}, mistaken: map[string]bool{},
 	}}
 	if err := r.document(document); err != nil {
 		return nil, err
@@ -94,15 +96,15 @@ func parse(content []byte) (*Overrides, error) {
 	for tenant := range r.parsed.Doubts {
 		r.parsed.Periods[tenant] = 0
 	}
-	r.parsed.Digest = digest(r.parsed.Periods)
+	r.parsed.Digest = digest(r.parsed.Periods) + digest(r.parsed.StoredBytes)
 	return r.parsed, nil
 }
 
-// digest returns a checksum of the periods that does not depend on the iteration order.
-func digest(periods map[string]time.Duration) (sum uint64) {
-	for tenant, period := range periods {
+// digest returns a checksum of the limits that does not depend on the iteration order.
+func digest[Limit time.Duration | uint64](limits map[string]Limit) (sum uint64) {
+	for tenant, limit := range limits {
 		h := fnv.New64a()
-		fmt.Fprintf(h, "%d %s", period, tenant)
+		fmt.Fprintf(h, "%d %s", limit, tenant)
 		sum += h.Sum64()
 	}
 	return sum
@@ -221,6 +223,9 @@ func (r *reader) tenant(tenant string, entries []entry) {
 	v := values{tenant: tenant}
 	if period := v.period(limits["retention_period"]); period != nil {
 		r.parsed.Periods[tenant] = *period
+	}
+	if limit := v.between(limits["skerry_max_stored_bytes"], "skerry_max_stored_bytes", 0, 1<<60); limit != nil {
+		r.parsed.StoredBytes[tenant] = *limit
 	}
 	for _, f := range v.faults {
 		r.suspendRetention(f.line, f.text, tenant)

@@ -77,22 +77,55 @@ func (r Reader) Partitions(after ShardKey, fn func(ShardInfo) (bool, error)) err
 		row, _ = cursor.Seek(append(partitionKey(after), 0))
 	}
 	for ; row != nil; row, _ = cursor.Next() {
-		key, err := decodePartitionKey(row)
+		info, err := r.listedShard(row)
 		if err != nil {
 			return err
 		}
-		shard, err := r.open(key)
-		if err != nil {
-			return err
-		}
-		if shard == nil {
-			return wrap(key, errRecord)
-		}
-		if more, err := fn(ShardInfo{key, shard.record}); err != nil || !more {
+		if more, err := fn(info); err != nil || !more {
 			return err
 		}
 	}
 	return nil
+}
+
+// ShardsIn calls fn for each index shard of a tenant in one partition. The empty tenant selects all shards of the partition.
+func (r Reader) ShardsIn(partition uint64, tenant string, fn func(ShardInfo) error) error {
+	rows := r.tx.Bucket(partitionsName)
+	if rows == nil {
+		return nil
+	}
+	prefix := binary.BigEndian.AppendUint64(nil, partition)
+	if tenant != "" {
+		prefix = ordered.Append(prefix, tenant)
+	}
+	cursor := rows.PrefixCursor(prefix)
+	defer cursor.Release()
+	for row, _ := cursor.First(); row != nil; row, _ = cursor.Next() {
+		info, err := r.listedShard(row)
+		if err == nil {
+			err = fn(info)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// listedShard reads the index shard that a row of the partition list names.
+func (r Reader) listedShard(row []byte) (ShardInfo, error) {
+	key, err := decodePartitionKey(row)
+	if err != nil {
+		return ShardInfo{}, err
+	}
+	shard, err := r.open(key)
+	if err == nil && shard == nil {
+		err = wrap(key, errRecord)
+	}
+	if err != nil {
+		return ShardInfo{}, err
+	}
+	return ShardInfo{key, shard.record}, nil
 }
 
 // PartitionStarts lists the partitions that have index shards, with one seek for each.

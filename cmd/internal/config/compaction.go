@@ -50,6 +50,8 @@ func (c *Compaction) settings() settings {
 type Retention struct {
 	// Period applies to tenants without an override; 0 keeps data forever.
 	Period time.Duration
+	// StoredBytes is the size limit of tenants without an override; 0 means none.
+	StoredBytes int64
 	// Interval is how often data that is past its retention period is deleted; 0 means never.
 	Interval time.Duration
 	// Grace is the extra time for which a partition is kept after its retention period has expired.
@@ -69,6 +71,7 @@ func defaultRetention() Retention {
 func (r Retention) Plan() retention.Config {
 	config := retention.Defaults()
 	config.Periods.Default, config.Grace = r.Period, r.Grace
+	config.Periods.DefaultBytes = uint64(r.StoredBytes)
 	return config
 }
 
@@ -88,6 +91,8 @@ func (r *Retention) settings() settings {
 	return settings{
 		{"retention-period", "PERIOD", "how long tenants without an override keep their data, such as 31d or 2w; 0 for ever",
 			(*period)(&r.Period), between(&r.Period, 0, century)},
+		{"retention-max-stored-bytes", "BYTES", "size limit of each tenant without an override; above it, the tenant's oldest data is removed; 0 for none",
+			(*byteCount)(&r.StoredBytes), between(&r.StoredBytes, 0, 1<<60)},
 		{"metastore.index.cleanup-interval", "DURATION", "how often to delete data that is past its retention period, 1s or more; 0 for never",
 			(*duration)(&r.Interval), noneOrBetween(&r.Interval, time.Second, 24*time.Hour)},
 		{"metastore.index.cleanup-grace-period", "DURATION",

@@ -20,6 +20,7 @@ type Rule string
 // These are the rules. exceptions.go lists the cases in which one does not apply.
 const (
 	RuleKept         Rule = "acknowledged data is visible"
+	RuleOldestFirst  Rule = "a size limit removes the oldest data first"
 	RuleOnce         Rule = "data is visible once"
 	RuleRemoved      Rule = "removed data stays away"
 	RuleObjectKept   Rule = "a listed block has its object"
@@ -50,6 +51,10 @@ type datum struct {
 	lettered bool
 	// due is when retention was first allowed to remove the datum, and expired is when a query showed that it had done so.
 	due, expired time.Time
+	// bySize is set if the datum became due because of a size limit.
+	bySize bool
+	// padding is the size of a large profile.
+	padding uint64
 	// askedTwice is set if an operator has added a block with the datum by -overlapping add.
 	askedTwice bool
 	// givenUp is set if the object of a block with the datum was lost, or an operator has started to remove such a block.
@@ -68,6 +73,9 @@ type tenant struct {
 	deletions []*deletion
 	// period is the retention period in the nodes' settings, and approved is the period that an operator has approved. 0 means none.
 	period, approved time.Duration
+	// limit is the size limit, or 0. bytes has, by the start of a partition, a size that the tenant's blocks never exceed there.
+	limit uint64
+	bytes map[time.Time]uint64
 	// silentUntil is the time until which writers send no data of this tenant.
 	silentUntil time.Time
 }
@@ -150,7 +158,7 @@ func (a activity) since(t time.Time) bool { return a.running > 0 || !a.ended.Bef
 func newModel(j *journal, b *bucket, grace time.Duration) *model {
 	m := &model{journal: j, bucket: b, grace: grace, objects: map[string]*object{}}
 	for lane := range uint32(tenantCount) {
-		m.tenants = append(m.tenants, &tenant{name: fmt.Sprint("tenant-", lane), lane: lane})
+		m.tenants = append(m.tenants, &tenant{name: fmt.Sprint("tenant-", lane), lane: lane, bytes: map[time.Time]uint64{}})
 	}
 	return m
 }
@@ -240,6 +248,11 @@ func (m *model) expect(d *datum, call time.Time) expectation {
 func (m *model) noteDue(d *datum) {
 	if period := d.tenant.approved; period != 0 && d.due.IsZero() && m.pastPeriod(d.oldest, d.push().made, period) {
 		d.due = time.Now()
+		d.bySize = false
+	}
+	if d.due.IsZero() && d.beyondLimit() {
+		d.due = time.Now()
+		d.bySize = true
 	}
 }
 
@@ -276,6 +289,7 @@ func (m *model) judgeBlocks(t *tenant, call time.Time, blocks []*metastorev1.Blo
 			in[d.Serial] = o
 		}
 	}
+	m.judgeOrder(t, call, blocks, in)
 	for _, d := range t.data {
 		switch {
 		case in[d.Serial] != nil:

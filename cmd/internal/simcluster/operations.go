@@ -54,6 +54,7 @@ var kinds = []kind{
 	{name: "leave", run: (*operation).leave, changes: machines},
 	{name: "pause", run: (*operation).pause, changes: thePause},
 	{name: "retention", run: (*operation).expire, changes: periods},
+	{name: "size-limit", run: (*operation).limitSize, changes: periods},
 	{name: "undo", run: (*operation).undo, changes: periods},
 	{name: "delete-tenant", run: (*operation).deleteTenant, besideMirror: true},
 	{name: "delete-service", run: (*operation).deleteService},

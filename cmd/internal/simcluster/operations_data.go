@@ -60,13 +60,14 @@ func (o *operation) resume(ctx context.Context) error {
 	})
 }
 
-// periods returns the retention periods of the nodes' settings.
+// periods returns the retention periods and size limits of the nodes' settings.
 func (m *model) periods() (retention.Periods, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	periods := retention.Periods{Overrides: map[string]time.Duration{}}
+	periods := retention.Periods{Overrides: map[string]time.Duration{}, Bytes: map[string]uint64{}}
 	for _, t := range m.tenants {
 		periods.Overrides[t.name] = t.period
+		periods.Bytes[t.name] = t.limit
 	}
 	return periods, nil
 }
@@ -107,6 +108,7 @@ func (o *operation) undo(ctx context.Context) error {
 		eachDatum(m.noteDue)
 		for _, t := range m.tenants {
 			t.period, t.approved = 0, 0
+			t.limit = 0
 		}
 	})
 	sleep(ctx, commandTimeout) // A sweep with the old periods may still be under way.

@@ -215,6 +215,8 @@ func (d *Drawing) node(id string, words []string) error {
 			for group := range strings.SplitSeq(groups, ",") {
 				view.Report.Retention.Questions = append(view.Report.Retention.Questions, &nodev1.RetentionQuestion{GroupId: number(group), Period: int64(span(period))})
 			}
+		case "oversized": // a tenant; must follow keeps=
+			view.Report.Retention.OverLimit = map[string]string{value: "REASON"}
 		case "overdue": // the number of a cause, for one of three tenants; must follow keeps=
 			view.Report.Retention.OverdueTenants = 3
 			view.Report.Retention.Overdue = []*nodev1.OverdueData{{

@@ -1279,7 +1279,10 @@ type PlanRetentionRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	GroupIds []uint64               `protobuf:"varint,1,rep,packed,name=group_ids,json=groupIds,proto3" json:"group_ids,omitempty"`
 	// Maximum length of each group's lists; 0 means 100.
-	Limit         uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	// As in the request to a node.
+	ByTenant      bool   `protobuf:"varint,3,opt,name=by_tenant,json=byTenant,proto3" json:"by_tenant,omitempty"`
+	Tenant        string `protobuf:"bytes,4,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1326,6 +1329,20 @@ func (x *PlanRetentionRequest) GetLimit() uint32 {
 		return x.Limit
 	}
 	return 0
+}
+
+func (x *PlanRetentionRequest) GetByTenant() bool {
+	if x != nil {
+		return x.ByTenant
+	}
+	return false
+}
+
+func (x *PlanRetentionRequest) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
 }
 
 type PlanRetentionResponse struct {
@@ -1439,7 +1456,9 @@ type ApproveRetentionRequest struct {
 	GroupIds []uint64               `protobuf:"varint,1,rep,packed,name=group_ids,json=groupIds,proto3" json:"group_ids,omitempty"`
 	Approval *v13.RetentionApproval `protobuf:"bytes,2,opt,name=approval,proto3" json:"approval,omitempty"`
 	// Report what would be approved, and change nothing.
-	DryRun        bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// As in the request to a node.
+	SizeLimit     uint64 `protobuf:"varint,4,opt,name=size_limit,json=sizeLimit,proto3" json:"size_limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1493,6 +1512,13 @@ func (x *ApproveRetentionRequest) GetDryRun() bool {
 		return x.DryRun
 	}
 	return false
+}
+
+func (x *ApproveRetentionRequest) GetSizeLimit() uint64 {
+	if x != nil {
+		return x.SizeLimit
+	}
+	return 0
 }
 
 type ApproveRetentionResponse struct {
@@ -3048,20 +3074,24 @@ const file_admin_v1_admin_proto_rawDesc = "" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12>\n" +
 	"\x06status\x18\x02 \x01(\v2&.skerry.node.v1.TransferStatusResponseR\x06status\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\x12\"\n" +
-	"\fdestinations\x18\x04 \x03(\x04R\fdestinations\"I\n" +
+	"\fdestinations\x18\x04 \x03(\x04R\fdestinations\"~\n" +
 	"\x14PlanRetentionRequest\x12\x1b\n" +
 	"\tgroup_ids\x18\x01 \x03(\x04R\bgroupIds\x12\x14\n" +
-	"\x05limit\x18\x02 \x01(\rR\x05limit\"P\n" +
+	"\x05limit\x18\x02 \x01(\rR\x05limit\x12\x1b\n" +
+	"\tby_tenant\x18\x03 \x01(\bR\bbyTenant\x12\x16\n" +
+	"\x06tenant\x18\x04 \x01(\tR\x06tenant\"P\n" +
 	"\x15PlanRetentionResponse\x127\n" +
 	"\x06groups\x18\x01 \x03(\v2\x1f.skerry.admin.v1.GroupRetentionR\x06groups\"|\n" +
 	"\x0eGroupRetention\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x129\n" +
 	"\x04plan\x18\x02 \x01(\v2%.skerry.node.v1.PlanRetentionResponseR\x04plan\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error\"\x91\x01\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"\xb0\x01\n" +
 	"\x17ApproveRetentionRequest\x12\x1b\n" +
 	"\tgroup_ids\x18\x01 \x03(\x04R\bgroupIds\x12@\n" +
 	"\bapproval\x18\x02 \x01(\v2$.skerry.raftlog.v1.RetentionApprovalR\bapproval\x12\x17\n" +
-	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"R\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12\x1d\n" +
+	"\n" +
+	"size_limit\x18\x04 \x01(\x04R\tsizeLimit\"R\n" +
 	"\x18ApproveRetentionResponse\x126\n" +
 	"\x06groups\x18\x01 \x03(\v2\x1e.skerry.admin.v1.GroupApprovalR\x06groups\"b\n" +
 	"\x14UndoRetentionRequest\x12\x1b\n" +
@@ -3149,7 +3179,7 @@ const file_admin_v1_admin_proto_rawDesc = "" +
 	"\fNodeActivity\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12<\n" +
 	"\bactivity\x18\x02 \x01(\v2 .skerry.node.v1.ActivityResponseR\bactivity\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error2\xb4\x15\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error2\x95\x16\n" +
 	"\fAdminService\x12K\n" +
 	"\x06Status\x12\x1e.skerry.admin.v1.StatusRequest\x1a\x1f.skerry.admin.v1.StatusResponse\"\x00\x12i\n" +
 	"\x10CompactionStatus\x12(.skerry.admin.v1.CompactionStatusRequest\x1a).skerry.admin.v1.CompactionStatusResponse\"\x00\x12c\n" +
@@ -3157,7 +3187,8 @@ const file_admin_v1_admin_proto_rawDesc = "" +
 	"\x0eTransferStatus\x12&.skerry.admin.v1.TransferStatusRequest\x1a'.skerry.admin.v1.TransferStatusResponse\"\x00\x12`\n" +
 	"\rPlanRetention\x12%.skerry.admin.v1.PlanRetentionRequest\x1a&.skerry.admin.v1.PlanRetentionResponse\"\x00\x12i\n" +
 	"\x10ApproveRetention\x12(.skerry.admin.v1.ApproveRetentionRequest\x1a).skerry.admin.v1.ApproveRetentionResponse\"\x00\x12`\n" +
-	"\rUndoRetention\x12%.skerry.admin.v1.UndoRetentionRequest\x1a&.skerry.admin.v1.UndoRetentionResponse\"\x00\x12l\n" +
+	"\rUndoRetention\x12%.skerry.admin.v1.UndoRetentionRequest\x1a&.skerry.admin.v1.UndoRetentionResponse\"\x00\x12_\n" +
+	"\rPurgeRetained\x12$.skerry.node.v1.PurgeRetainedRequest\x1a&.skerry.admin.v1.UndoRetentionResponse\"\x00\x12l\n" +
 	"\x11ControlCompaction\x12).skerry.admin.v1.ControlCompactionRequest\x1a*.skerry.admin.v1.ControlCompactionResponse\"\x00\x12]\n" +
 	"\fClusterState\x12$.skerry.admin.v1.ClusterStateRequest\x1a%.skerry.admin.v1.ClusterStateResponse\"\x00\x12]\n" +
 	"\fGetDLQStatus\x12$.skerry.admin.v1.GetDLQStatusRequest\x1a%.skerry.admin.v1.GetDLQStatusResponse\"\x00\x12N\n" +
@@ -3289,23 +3320,24 @@ var file_admin_v1_admin_proto_goTypes = []any{
 	(*v11.CallFailures)(nil),                 // 88: skerry.node.v1.CallFailures
 	(*v11.TenantLoads)(nil),                  // 89: skerry.node.v1.TenantLoads
 	(*v11.ActivityResponse)(nil),             // 90: skerry.node.v1.ActivityResponse
-	(*v11.PlanRebalanceRequest)(nil),         // 91: skerry.node.v1.PlanRebalanceRequest
-	(*DeleteServiceRequest)(nil),             // 92: skerry.admin.v1.DeleteServiceRequest
-	(*ListServiceDeletionsRequest)(nil),      // 93: skerry.admin.v1.ListServiceDeletionsRequest
-	(*v11.PinRequest)(nil),                   // 94: skerry.node.v1.PinRequest
-	(*v11.ReadTableRequest)(nil),             // 95: skerry.node.v1.ReadTableRequest
-	(*v11.RestoreGroupRequest)(nil),          // 96: skerry.node.v1.RestoreGroupRequest
-	(*v11.ActivityRequest)(nil),              // 97: skerry.node.v1.ActivityRequest
-	(*v11.ListEventsRequest)(nil),            // 98: skerry.node.v1.ListEventsRequest
-	(*v11.TenantSizesRequest)(nil),           // 99: skerry.node.v1.TenantSizesRequest
-	(*v11.PlanRebalanceResponse)(nil),        // 100: skerry.node.v1.PlanRebalanceResponse
-	(*v11.ServiceDeletion)(nil),              // 101: skerry.node.v1.ServiceDeletion
-	(*v11.ListServiceDeletionsResponse)(nil), // 102: skerry.node.v1.ListServiceDeletionsResponse
-	(*v11.PinResponse)(nil),                  // 103: skerry.node.v1.PinResponse
-	(*v11.ReadTableResponse)(nil),            // 104: skerry.node.v1.ReadTableResponse
-	(*v11.RestoreGroupResponse)(nil),         // 105: skerry.node.v1.RestoreGroupResponse
-	(*v11.ListEventsResponse)(nil),           // 106: skerry.node.v1.ListEventsResponse
-	(*v11.TenantSizesResponse)(nil),          // 107: skerry.node.v1.TenantSizesResponse
+	(*v11.PurgeRetainedRequest)(nil),         // 91: skerry.node.v1.PurgeRetainedRequest
+	(*v11.PlanRebalanceRequest)(nil),         // 92: skerry.node.v1.PlanRebalanceRequest
+	(*DeleteServiceRequest)(nil),             // 93: skerry.admin.v1.DeleteServiceRequest
+	(*ListServiceDeletionsRequest)(nil),      // 94: skerry.admin.v1.ListServiceDeletionsRequest
+	(*v11.PinRequest)(nil),                   // 95: skerry.node.v1.PinRequest
+	(*v11.ReadTableRequest)(nil),             // 96: skerry.node.v1.ReadTableRequest
+	(*v11.RestoreGroupRequest)(nil),          // 97: skerry.node.v1.RestoreGroupRequest
+	(*v11.ActivityRequest)(nil),              // 98: skerry.node.v1.ActivityRequest
+	(*v11.ListEventsRequest)(nil),            // 99: skerry.node.v1.ListEventsRequest
+	(*v11.TenantSizesRequest)(nil),           // 100: skerry.node.v1.TenantSizesRequest
+	(*v11.PlanRebalanceResponse)(nil),        // 101: skerry.node.v1.PlanRebalanceResponse
+	(*v11.ServiceDeletion)(nil),              // 102: skerry.node.v1.ServiceDeletion
+	(*v11.ListServiceDeletionsResponse)(nil), // 103: skerry.node.v1.ListServiceDeletionsResponse
+	(*v11.PinResponse)(nil),                  // 104: skerry.node.v1.PinResponse
+	(*v11.ReadTableResponse)(nil),            // 105: skerry.node.v1.ReadTableResponse
+	(*v11.RestoreGroupResponse)(nil),         // 106: skerry.node.v1.RestoreGroupResponse
+	(*v11.ListEventsResponse)(nil),           // 107: skerry.node.v1.ListEventsResponse
+	(*v11.TenantSizesResponse)(nil),          // 108: skerry.node.v1.TenantSizesResponse
 }
 var file_admin_v1_admin_proto_depIdxs = []int32{
 	54,  // 0: skerry.admin.v1.StatusResponse.map:type_name -> skerry.cluster.v1.RangeMap
@@ -3365,61 +3397,63 @@ var file_admin_v1_admin_proto_depIdxs = []int32{
 	23,  // 54: skerry.admin.v1.AdminService.PlanRetention:input_type -> skerry.admin.v1.PlanRetentionRequest
 	26,  // 55: skerry.admin.v1.AdminService.ApproveRetention:input_type -> skerry.admin.v1.ApproveRetentionRequest
 	28,  // 56: skerry.admin.v1.AdminService.UndoRetention:input_type -> skerry.admin.v1.UndoRetentionRequest
-	32,  // 57: skerry.admin.v1.AdminService.ControlCompaction:input_type -> skerry.admin.v1.ControlCompactionRequest
-	3,   // 58: skerry.admin.v1.AdminService.ClusterState:input_type -> skerry.admin.v1.ClusterStateRequest
-	35,  // 59: skerry.admin.v1.AdminService.GetDLQStatus:input_type -> skerry.admin.v1.GetDLQStatusRequest
-	38,  // 60: skerry.admin.v1.AdminService.ListDLQ:input_type -> skerry.admin.v1.ListDLQRequest
-	40,  // 61: skerry.admin.v1.AdminService.GetDLQEntry:input_type -> skerry.admin.v1.GetDLQEntryRequest
-	42,  // 62: skerry.admin.v1.AdminService.RetryDLQ:input_type -> skerry.admin.v1.RetryDLQRequest
-	44,  // 63: skerry.admin.v1.AdminService.PurgeDLQ:input_type -> skerry.admin.v1.PurgeDLQRequest
-	91,  // 64: skerry.admin.v1.AdminService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
-	5,   // 65: skerry.admin.v1.AdminService.Operate:input_type -> skerry.admin.v1.OperateRequest
-	7,   // 66: skerry.admin.v1.AdminService.ImportBlocks:input_type -> skerry.admin.v1.ImportBlocksRequest
-	10,  // 67: skerry.admin.v1.AdminService.ImportTombstones:input_type -> skerry.admin.v1.ImportTombstonesRequest
-	12,  // 68: skerry.admin.v1.AdminService.RemoveBlocks:input_type -> skerry.admin.v1.RemoveBlocksRequest
-	12,  // 69: skerry.admin.v1.AdminService.ForgetBlocks:input_type -> skerry.admin.v1.RemoveBlocksRequest
-	92,  // 70: skerry.admin.v1.AdminService.DeleteService:input_type -> skerry.admin.v1.DeleteServiceRequest
-	93,  // 71: skerry.admin.v1.AdminService.ListServiceDeletions:input_type -> skerry.admin.v1.ListServiceDeletionsRequest
-	94,  // 72: skerry.admin.v1.AdminService.Pin:input_type -> skerry.node.v1.PinRequest
-	95,  // 73: skerry.admin.v1.AdminService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
-	96,  // 74: skerry.admin.v1.AdminService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
-	48,  // 75: skerry.admin.v1.AdminService.DescribePlacement:input_type -> skerry.admin.v1.DescribePlacementRequest
-	97,  // 76: skerry.admin.v1.AdminService.GetActivity:input_type -> skerry.node.v1.ActivityRequest
-	98,  // 77: skerry.admin.v1.AdminService.ListEvents:input_type -> skerry.node.v1.ListEventsRequest
-	99,  // 78: skerry.admin.v1.AdminService.ListTenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
-	50,  // 79: skerry.admin.v1.TenantStatsService.ListTenantStats:input_type -> skerry.admin.v1.ListTenantStatsRequest
-	1,   // 80: skerry.admin.v1.AdminService.Status:output_type -> skerry.admin.v1.StatusResponse
-	15,  // 81: skerry.admin.v1.AdminService.CompactionStatus:output_type -> skerry.admin.v1.CompactionStatusResponse
-	18,  // 82: skerry.admin.v1.AdminService.ListTombstones:output_type -> skerry.admin.v1.ListTombstonesResponse
-	21,  // 83: skerry.admin.v1.AdminService.TransferStatus:output_type -> skerry.admin.v1.TransferStatusResponse
-	24,  // 84: skerry.admin.v1.AdminService.PlanRetention:output_type -> skerry.admin.v1.PlanRetentionResponse
-	27,  // 85: skerry.admin.v1.AdminService.ApproveRetention:output_type -> skerry.admin.v1.ApproveRetentionResponse
-	29,  // 86: skerry.admin.v1.AdminService.UndoRetention:output_type -> skerry.admin.v1.UndoRetentionResponse
-	33,  // 87: skerry.admin.v1.AdminService.ControlCompaction:output_type -> skerry.admin.v1.ControlCompactionResponse
-	4,   // 88: skerry.admin.v1.AdminService.ClusterState:output_type -> skerry.admin.v1.ClusterStateResponse
-	36,  // 89: skerry.admin.v1.AdminService.GetDLQStatus:output_type -> skerry.admin.v1.GetDLQStatusResponse
-	39,  // 90: skerry.admin.v1.AdminService.ListDLQ:output_type -> skerry.admin.v1.ListDLQResponse
-	41,  // 91: skerry.admin.v1.AdminService.GetDLQEntry:output_type -> skerry.admin.v1.GetDLQEntryResponse
-	43,  // 92: skerry.admin.v1.AdminService.RetryDLQ:output_type -> skerry.admin.v1.RetryDLQResponse
-	45,  // 93: skerry.admin.v1.AdminService.PurgeDLQ:output_type -> skerry.admin.v1.PurgeDLQResponse
-	100, // 94: skerry.admin.v1.AdminService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
-	6,   // 95: skerry.admin.v1.AdminService.Operate:output_type -> skerry.admin.v1.OperateResponse
-	8,   // 96: skerry.admin.v1.AdminService.ImportBlocks:output_type -> skerry.admin.v1.ImportBlocksResponse
-	11,  // 97: skerry.admin.v1.AdminService.ImportTombstones:output_type -> skerry.admin.v1.ImportTombstonesResponse
-	13,  // 98: skerry.admin.v1.AdminService.RemoveBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
-	13,  // 99: skerry.admin.v1.AdminService.ForgetBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
-	101, // 100: skerry.admin.v1.AdminService.DeleteService:output_type -> skerry.node.v1.ServiceDeletion
-	102, // 101: skerry.admin.v1.AdminService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
-	103, // 102: skerry.admin.v1.AdminService.Pin:output_type -> skerry.node.v1.PinResponse
-	104, // 103: skerry.admin.v1.AdminService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
-	105, // 104: skerry.admin.v1.AdminService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
-	49,  // 105: skerry.admin.v1.AdminService.DescribePlacement:output_type -> skerry.admin.v1.DescribePlacementResponse
-	52,  // 106: skerry.admin.v1.AdminService.GetActivity:output_type -> skerry.admin.v1.GetActivityResponse
-	106, // 107: skerry.admin.v1.AdminService.ListEvents:output_type -> skerry.node.v1.ListEventsResponse
-	107, // 108: skerry.admin.v1.AdminService.ListTenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
-	51,  // 109: skerry.admin.v1.TenantStatsService.ListTenantStats:output_type -> skerry.admin.v1.ListTenantStatsResponse
-	80,  // [80:110] is the sub-list for method output_type
-	50,  // [50:80] is the sub-list for method input_type
+	91,  // 57: skerry.admin.v1.AdminService.PurgeRetained:input_type -> skerry.node.v1.PurgeRetainedRequest
+	32,  // 58: skerry.admin.v1.AdminService.ControlCompaction:input_type -> skerry.admin.v1.ControlCompactionRequest
+	3,   // 59: skerry.admin.v1.AdminService.ClusterState:input_type -> skerry.admin.v1.ClusterStateRequest
+	35,  // 60: skerry.admin.v1.AdminService.GetDLQStatus:input_type -> skerry.admin.v1.GetDLQStatusRequest
+	38,  // 61: skerry.admin.v1.AdminService.ListDLQ:input_type -> skerry.admin.v1.ListDLQRequest
+	40,  // 62: skerry.admin.v1.AdminService.GetDLQEntry:input_type -> skerry.admin.v1.GetDLQEntryRequest
+	42,  // 63: skerry.admin.v1.AdminService.RetryDLQ:input_type -> skerry.admin.v1.RetryDLQRequest
+	44,  // 64: skerry.admin.v1.AdminService.PurgeDLQ:input_type -> skerry.admin.v1.PurgeDLQRequest
+	92,  // 65: skerry.admin.v1.AdminService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
+	5,   // 66: skerry.admin.v1.AdminService.Operate:input_type -> skerry.admin.v1.OperateRequest
+	7,   // 67: skerry.admin.v1.AdminService.ImportBlocks:input_type -> skerry.admin.v1.ImportBlocksRequest
+	10,  // 68: skerry.admin.v1.AdminService.ImportTombstones:input_type -> skerry.admin.v1.ImportTombstonesRequest
+	12,  // 69: skerry.admin.v1.AdminService.RemoveBlocks:input_type -> skerry.admin.v1.RemoveBlocksRequest
+	12,  // 70: skerry.admin.v1.AdminService.ForgetBlocks:input_type -> skerry.admin.v1.RemoveBlocksRequest
+	93,  // 71: skerry.admin.v1.AdminService.DeleteService:input_type -> skerry.admin.v1.DeleteServiceRequest
+	94,  // 72: skerry.admin.v1.AdminService.ListServiceDeletions:input_type -> skerry.admin.v1.ListServiceDeletionsRequest
+	95,  // 73: skerry.admin.v1.AdminService.Pin:input_type -> skerry.node.v1.PinRequest
+	96,  // 74: skerry.admin.v1.AdminService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
+	97,  // 75: skerry.admin.v1.AdminService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
+	48,  // 76: skerry.admin.v1.AdminService.DescribePlacement:input_type -> skerry.admin.v1.DescribePlacementRequest
+	98,  // 77: skerry.admin.v1.AdminService.GetActivity:input_type -> skerry.node.v1.ActivityRequest
+	99,  // 78: skerry.admin.v1.AdminService.ListEvents:input_type -> skerry.node.v1.ListEventsRequest
+	100, // 79: skerry.admin.v1.AdminService.ListTenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
+	50,  // 80: skerry.admin.v1.TenantStatsService.ListTenantStats:input_type -> skerry.admin.v1.ListTenantStatsRequest
+	1,   // 81: skerry.admin.v1.AdminService.Status:output_type -> skerry.admin.v1.StatusResponse
+	15,  // 82: skerry.admin.v1.AdminService.CompactionStatus:output_type -> skerry.admin.v1.CompactionStatusResponse
+	18,  // 83: skerry.admin.v1.AdminService.ListTombstones:output_type -> skerry.admin.v1.ListTombstonesResponse
+	21,  // 84: skerry.admin.v1.AdminService.TransferStatus:output_type -> skerry.admin.v1.TransferStatusResponse
+	24,  // 85: skerry.admin.v1.AdminService.PlanRetention:output_type -> skerry.admin.v1.PlanRetentionResponse
+	27,  // 86: skerry.admin.v1.AdminService.ApproveRetention:output_type -> skerry.admin.v1.ApproveRetentionResponse
+	29,  // 87: skerry.admin.v1.AdminService.UndoRetention:output_type -> skerry.admin.v1.UndoRetentionResponse
+	29,  // 88: skerry.admin.v1.AdminService.PurgeRetained:output_type -> skerry.admin.v1.UndoRetentionResponse
+	33,  // 89: skerry.admin.v1.AdminService.ControlCompaction:output_type -> skerry.admin.v1.ControlCompactionResponse
+	4,   // 90: skerry.admin.v1.AdminService.ClusterState:output_type -> skerry.admin.v1.ClusterStateResponse
+	36,  // 91: skerry.admin.v1.AdminService.GetDLQStatus:output_type -> skerry.admin.v1.GetDLQStatusResponse
+	39,  // 92: skerry.admin.v1.AdminService.ListDLQ:output_type -> skerry.admin.v1.ListDLQResponse
+	41,  // 93: skerry.admin.v1.AdminService.GetDLQEntry:output_type -> skerry.admin.v1.GetDLQEntryResponse
+	43,  // 94: skerry.admin.v1.AdminService.RetryDLQ:output_type -> skerry.admin.v1.RetryDLQResponse
+	45,  // 95: skerry.admin.v1.AdminService.PurgeDLQ:output_type -> skerry.admin.v1.PurgeDLQResponse
+	101, // 96: skerry.admin.v1.AdminService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	6,   // 97: skerry.admin.v1.AdminService.Operate:output_type -> skerry.admin.v1.OperateResponse
+	8,   // 98: skerry.admin.v1.AdminService.ImportBlocks:output_type -> skerry.admin.v1.ImportBlocksResponse
+	11,  // 99: skerry.admin.v1.AdminService.ImportTombstones:output_type -> skerry.admin.v1.ImportTombstonesResponse
+	13,  // 100: skerry.admin.v1.AdminService.RemoveBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
+	13,  // 101: skerry.admin.v1.AdminService.ForgetBlocks:output_type -> skerry.admin.v1.RemoveBlocksResponse
+	102, // 102: skerry.admin.v1.AdminService.DeleteService:output_type -> skerry.node.v1.ServiceDeletion
+	103, // 103: skerry.admin.v1.AdminService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
+	104, // 104: skerry.admin.v1.AdminService.Pin:output_type -> skerry.node.v1.PinResponse
+	105, // 105: skerry.admin.v1.AdminService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
+	106, // 106: skerry.admin.v1.AdminService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
+	49,  // 107: skerry.admin.v1.AdminService.DescribePlacement:output_type -> skerry.admin.v1.DescribePlacementResponse
+	52,  // 108: skerry.admin.v1.AdminService.GetActivity:output_type -> skerry.admin.v1.GetActivityResponse
+	107, // 109: skerry.admin.v1.AdminService.ListEvents:output_type -> skerry.node.v1.ListEventsResponse
+	108, // 110: skerry.admin.v1.AdminService.ListTenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
+	51,  // 111: skerry.admin.v1.TenantStatsService.ListTenantStats:output_type -> skerry.admin.v1.ListTenantStatsResponse
+	81,  // [81:112] is the sub-list for method output_type
+	50,  // [50:81] is the sub-list for method input_type
 	50,  // [50:50] is the sub-list for extension type_name
 	50,  // [50:50] is the sub-list for extension extendee
 	0,   // [0:50] is the sub-list for field type_name

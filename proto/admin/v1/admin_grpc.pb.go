@@ -29,6 +29,7 @@ const (
 	AdminService_PlanRetention_FullMethodName        = "/skerry.admin.v1.AdminService/PlanRetention"
 	AdminService_ApproveRetention_FullMethodName     = "/skerry.admin.v1.AdminService/ApproveRetention"
 	AdminService_UndoRetention_FullMethodName        = "/skerry.admin.v1.AdminService/UndoRetention"
+	AdminService_PurgeRetained_FullMethodName        = "/skerry.admin.v1.AdminService/PurgeRetained"
 	AdminService_ControlCompaction_FullMethodName    = "/skerry.admin.v1.AdminService/ControlCompaction"
 	AdminService_ClusterState_FullMethodName         = "/skerry.admin.v1.AdminService/ClusterState"
 	AdminService_GetDLQStatus_FullMethodName         = "/skerry.admin.v1.AdminService/GetDLQStatus"
@@ -73,6 +74,9 @@ type AdminServiceClient interface {
 	// UndoRetention cancels the deletion of objects whose blocks retention has recently removed, so that the blocks can be added again.
 	// Retrying is safe. It returns FAILED_PRECONDITION in a cluster of data format 1.
 	UndoRetention(ctx context.Context, in *UndoRetentionRequest, opts ...grpc.CallOption) (*UndoRetentionResponse, error)
+	// PurgeRetained lets workers delete the objects of a tenant's expired blocks now, which gives up their undo. The response
+	// counts these removals. Retrying is safe. It returns FAILED_PRECONDITION before data format 12.
+	PurgeRetained(ctx context.Context, in *v1.PurgeRetainedRequest, opts ...grpc.CallOption) (*UndoRetentionResponse, error)
 	// ControlCompaction pauses or resumes compaction, or retries or cancels a job.
 	ControlCompaction(ctx context.Context, in *ControlCompactionRequest, opts ...grpc.CallOption) (*ControlCompactionResponse, error)
 	// ClusterState describes the cluster as the directory's leader sees it: node liveness, findings, and the controller's next steps.
@@ -195,6 +199,16 @@ func (c *adminServiceClient) UndoRetention(ctx context.Context, in *UndoRetentio
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(UndoRetentionResponse)
 	err := c.cc.Invoke(ctx, AdminService_UndoRetention_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) PurgeRetained(ctx context.Context, in *v1.PurgeRetainedRequest, opts ...grpc.CallOption) (*UndoRetentionResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(UndoRetentionResponse)
+	err := c.cc.Invoke(ctx, AdminService_PurgeRetained_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -441,6 +455,9 @@ type AdminServiceServer interface {
 	// UndoRetention cancels the deletion of objects whose blocks retention has recently removed, so that the blocks can be added again.
 	// Retrying is safe. It returns FAILED_PRECONDITION in a cluster of data format 1.
 	UndoRetention(context.Context, *UndoRetentionRequest) (*UndoRetentionResponse, error)
+	// PurgeRetained lets workers delete the objects of a tenant's expired blocks now, which gives up their undo. The response
+	// counts these removals. Retrying is safe. It returns FAILED_PRECONDITION before data format 12.
+	PurgeRetained(context.Context, *v1.PurgeRetainedRequest) (*UndoRetentionResponse, error)
 	// ControlCompaction pauses or resumes compaction, or retries or cancels a job.
 	ControlCompaction(context.Context, *ControlCompactionRequest) (*ControlCompactionResponse, error)
 	// ClusterState describes the cluster as the directory's leader sees it: node liveness, findings, and the controller's next steps.
@@ -518,6 +535,9 @@ func (UnimplementedAdminServiceServer) ApproveRetention(context.Context, *Approv
 }
 func (UnimplementedAdminServiceServer) UndoRetention(context.Context, *UndoRetentionRequest) (*UndoRetentionResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method UndoRetention not implemented")
+}
+func (UnimplementedAdminServiceServer) PurgeRetained(context.Context, *v1.PurgeRetainedRequest) (*UndoRetentionResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PurgeRetained not implemented")
 }
 func (UnimplementedAdminServiceServer) ControlCompaction(context.Context, *ControlCompactionRequest) (*ControlCompactionResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ControlCompaction not implemented")
@@ -727,6 +747,24 @@ func _AdminService_UndoRetention_Handler(srv interface{}, ctx context.Context, d
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(AdminServiceServer).UndoRetention(ctx, req.(*UndoRetentionRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_PurgeRetained_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(v1.PurgeRetainedRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).PurgeRetained(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_PurgeRetained_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).PurgeRetained(ctx, req.(*v1.PurgeRetainedRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1161,6 +1199,10 @@ var AdminService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "UndoRetention",
 			Handler:    _AdminService_UndoRetention_Handler,
+		},
+		{
+			MethodName: "PurgeRetained",
+			Handler:    _AdminService_PurgeRetained_Handler,
 		},
 		{
 			MethodName: "ControlCompaction",

@@ -91,6 +91,8 @@ const (
 	FeatureLargeMerges Feature = TwelfthFormat
 	// FeatureRetryAll: one command ends the backoff of all failed compaction work.
 	FeatureRetryAll Feature = TwelfthFormat
+	// FeaturePurge: an operator can end the day for which the objects of a tenant's expired blocks are kept.
+	FeaturePurge Feature = TwelfthFormat
 )
 
 // Format returns the first data format that has the feature.

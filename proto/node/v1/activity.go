@@ -35,4 +35,21 @@ func (s *TenantSize) Add(other *TenantSize) {
 	s.Blocks += other.GetBlocks()
 	s.ObjectBytes += other.GetObjectBytes()
 	s.RecentBytes += other.GetRecentBytes()
+	s.RecentSeconds = max(s.RecentSeconds, other.GetRecentSeconds())
+}
+
+// LimitShare returns the part of its size limit that a tenant uses, or 0 without a limit.
+func (s *TenantSize) LimitShare() float64 {
+	if s.GetSizeLimit() == 0 {
+		return 0
+	}
+	return float64(s.ObjectBytes) / float64(s.SizeLimit)
+}
+
+// LimitDays returns how many days of data fit into a tenant's size limit at its recent rate, or 0 if it has no recent data.
+func (s *TenantSize) LimitDays() float64 {
+	if s.GetRecentBytes() == 0 {
+		return 0
+	}
+	return float64(s.SizeLimit) / float64(s.RecentBytes) * float64(s.RecentSeconds) / (24 * 60 * 60)
 }

@@ -907,7 +907,11 @@ type TenantSize struct {
 	// belong to no service.
 	Service string `protobuf:"bytes,5,opt,name=service,proto3" json:"service,omitempty"`
 	// With BREAKDOWN_DAY, the start of the day (UTC) on which the blocks were created, in Unix seconds.
-	Day           int64 `protobuf:"varint,6,opt,name=day,proto3" json:"day,omitempty"`
+	Day int64 `protobuf:"varint,6,opt,name=day,proto3" json:"day,omitempty"`
+	// With BREAKDOWN_TENANT, the tenant's size limit on the responding node; 0 for none.
+	SizeLimit uint64 `protobuf:"varint,7,opt,name=size_limit,json=sizeLimit,proto3" json:"size_limit,omitempty"`
+	// The seconds from the start of the oldest partition in recent_bytes until now.
+	RecentSeconds uint64 `protobuf:"varint,8,opt,name=recent_seconds,json=recentSeconds,proto3" json:"recent_seconds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -980,6 +984,20 @@ func (x *TenantSize) GetService() string {
 func (x *TenantSize) GetDay() int64 {
 	if x != nil {
 		return x.Day
+	}
+	return 0
+}
+
+func (x *TenantSize) GetSizeLimit() uint64 {
+	if x != nil {
+		return x.SizeLimit
+	}
+	return 0
+}
+
+func (x *TenantSize) GetRecentSeconds() uint64 {
+	if x != nil {
+		return x.RecentSeconds
 	}
 	return 0
 }
@@ -1329,7 +1347,7 @@ const file_node_v1_activity_proto_rawDesc = "" +
 	"\x04next\x18\x02 \x01(\x06R\x04next\x124\n" +
 	"\x06limits\x18\x03 \x01(\v2\x1c.skerry.node.v1.TenantLimitsR\x06limits\x12)\n" +
 	"\x02by\x18\x04 \x01(\x0e2\x19.skerry.node.v1.BreakdownR\x02by\x12\x18\n" +
-	"\apartial\x18\x05 \x01(\bR\apartial\"\xae\x01\n" +
+	"\apartial\x18\x05 \x01(\bR\apartial\"\xf4\x01\n" +
 	"\n" +
 	"TenantSize\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x16\n" +
@@ -1337,7 +1355,10 @@ const file_node_v1_activity_proto_rawDesc = "" +
 	"\fobject_bytes\x18\x03 \x01(\x04R\vobjectBytes\x12!\n" +
 	"\frecent_bytes\x18\x04 \x01(\x04R\vrecentBytes\x12\x18\n" +
 	"\aservice\x18\x05 \x01(\tR\aservice\x12\x10\n" +
-	"\x03day\x18\x06 \x01(\x03R\x03day\"\xaa\x02\n" +
+	"\x03day\x18\x06 \x01(\x03R\x03day\x12\x1d\n" +
+	"\n" +
+	"size_limit\x18\a \x01(\x04R\tsizeLimit\x12%\n" +
+	"\x0erecent_seconds\x18\b \x01(\x04R\rrecentSeconds\"\xaa\x02\n" +
 	"\fTenantLimits\x12\x1c\n" +
 	"\tretention\x18\x01 \x01(\x03R\tretention\x12#\n" +
 	"\rown_retention\x18\x02 \x01(\bR\fownRetention\x12'\n" +

@@ -776,6 +776,16 @@ func (m *TenantSize) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.RecentSeconds != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.RecentSeconds))
+		i--
+		dAtA[i] = 0x40
+	}
+	if m.SizeLimit != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.SizeLimit))
+		i--
+		dAtA[i] = 0x38
+	}
 	if m.Day != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Day))
 		i--
@@ -1373,6 +1383,12 @@ func (m *TenantSize) SizeVT() (n int) {
 	}
 	if m.Day != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Day))
+	}
+	if m.SizeLimit != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.SizeLimit))
+	}
+	if m.RecentSeconds != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.RecentSeconds))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -3575,6 +3591,44 @@ func (m *TenantSize) UnmarshalVT(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.Day |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 7:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field SizeLimit", wireType)
+			}
+			m.SizeLimit = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.SizeLimit |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 8:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field RecentSeconds", wireType)
+			}
+			m.RecentSeconds = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.RecentSeconds |= uint64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

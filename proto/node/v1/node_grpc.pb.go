@@ -40,6 +40,7 @@ const (
 	NodeService_PlanRetention_FullMethodName        = "/skerry.node.v1.NodeService/PlanRetention"
 	NodeService_ApproveRetention_FullMethodName     = "/skerry.node.v1.NodeService/ApproveRetention"
 	NodeService_UndoRetention_FullMethodName        = "/skerry.node.v1.NodeService/UndoRetention"
+	NodeService_PurgeRetained_FullMethodName        = "/skerry.node.v1.NodeService/PurgeRetained"
 	NodeService_DeleteTenant_FullMethodName         = "/skerry.node.v1.NodeService/DeleteTenant"
 	NodeService_DeleteService_FullMethodName        = "/skerry.node.v1.NodeService/DeleteService"
 	NodeService_ListServiceDeletions_FullMethodName = "/skerry.node.v1.NodeService/ListServiceDeletions"
@@ -124,6 +125,8 @@ type NodeServiceClient interface {
 	// UndoRetention cancels the deletion of objects whose blocks retention has recently removed. It returns UNAVAILABLE while the node's
 	// map has a data format without approvals.
 	UndoRetention(ctx context.Context, in *UndoRetentionRequest, opts ...grpc.CallOption) (*UndoRetentionResponse, error)
+	// PurgeRetained ends the day for which the objects of a tenant's expired blocks are kept. Format 12.
+	PurgeRetained(ctx context.Context, in *PurgeRetainedRequest, opts ...grpc.CallOption) (*UndoRetentionResponse, error)
 	// DeleteTenant removes what a tenant has stored so far in the spans.
 	DeleteTenant(ctx context.Context, in *DeleteTenantRequest, opts ...grpc.CallOption) (*DeleteTenantResponse, error)
 	// DeleteService hides what a service has stored so far in the spans. The group's leader then has the blocks rewritten.
@@ -386,6 +389,16 @@ func (c *nodeServiceClient) UndoRetention(ctx context.Context, in *UndoRetention
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(UndoRetentionResponse)
 	err := c.cc.Invoke(ctx, NodeService_UndoRetention_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeServiceClient) PurgeRetained(ctx context.Context, in *PurgeRetainedRequest, opts ...grpc.CallOption) (*UndoRetentionResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(UndoRetentionResponse)
+	err := c.cc.Invoke(ctx, NodeService_PurgeRetained_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -861,6 +874,8 @@ type NodeServiceServer interface {
 	// UndoRetention cancels the deletion of objects whose blocks retention has recently removed. It returns UNAVAILABLE while the node's
 	// map has a data format without approvals.
 	UndoRetention(context.Context, *UndoRetentionRequest) (*UndoRetentionResponse, error)
+	// PurgeRetained ends the day for which the objects of a tenant's expired blocks are kept. Format 12.
+	PurgeRetained(context.Context, *PurgeRetainedRequest) (*UndoRetentionResponse, error)
 	// DeleteTenant removes what a tenant has stored so far in the spans.
 	DeleteTenant(context.Context, *DeleteTenantRequest) (*DeleteTenantResponse, error)
 	// DeleteService hides what a service has stored so far in the spans. The group's leader then has the blocks rewritten.
@@ -1008,6 +1023,9 @@ func (UnimplementedNodeServiceServer) ApproveRetention(context.Context, *Approve
 }
 func (UnimplementedNodeServiceServer) UndoRetention(context.Context, *UndoRetentionRequest) (*UndoRetentionResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method UndoRetention not implemented")
+}
+func (UnimplementedNodeServiceServer) PurgeRetained(context.Context, *PurgeRetainedRequest) (*UndoRetentionResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PurgeRetained not implemented")
 }
 func (UnimplementedNodeServiceServer) DeleteTenant(context.Context, *DeleteTenantRequest) (*DeleteTenantResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteTenant not implemented")
@@ -1457,6 +1475,24 @@ func _NodeService_UndoRetention_Handler(srv interface{}, ctx context.Context, de
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(NodeServiceServer).UndoRetention(ctx, req.(*UndoRetentionRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _NodeService_PurgeRetained_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PurgeRetainedRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServiceServer).PurgeRetained(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NodeService_PurgeRetained_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServiceServer).PurgeRetained(ctx, req.(*PurgeRetainedRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -2284,6 +2320,10 @@ var NodeService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "UndoRetention",
 			Handler:    _NodeService_UndoRetention_Handler,
+		},
+		{
+			MethodName: "PurgeRetained",
+			Handler:    _NodeService_PurgeRetained_Handler,
 		},
 		{
 			MethodName: "DeleteTenant",

@@ -115,6 +115,8 @@ const (
 	Kind_KIND_MERGE_COUNTED_BLOCKS Kind = 39
 	// No payload: makes failed jobs and their returned blocks due. Repeat it until its status is ALREADY. Format 12.
 	Kind_KIND_RETRY_FAILED Kind = 40
+	// DeleteTenant, of which only the tenant counts: ends the extra delay of its tombstones from retention. Format 12.
+	Kind_KIND_PURGE_RETAINED Kind = 41
 )
 
 // Enum value maps for Kind.
@@ -161,6 +163,7 @@ var (
 		38: "KIND_DELETE_FURTHER_SERVICE",
 		39: "KIND_MERGE_COUNTED_BLOCKS",
 		40: "KIND_RETRY_FAILED",
+		41: "KIND_PURGE_RETAINED",
 	}
 	Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":                   0,
@@ -204,6 +207,7 @@ var (
 		"KIND_DELETE_FURTHER_SERVICE":        38,
 		"KIND_MERGE_COUNTED_BLOCKS":          39,
 		"KIND_RETRY_FAILED":                  40,
+		"KIND_PURGE_RETAINED":                41,
 	}
 )
 
@@ -6728,7 +6732,7 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x05pairs\x18\x01 \x03(\v2\x1e.skerry.raftlog.v1.TenantShardR\x05pairs\";\n" +
 	"\vTenantShard\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
-	"\x05shard\x18\x02 \x01(\rR\x05shard*\xd8\b\n" +
+	"\x05shard\x18\x02 \x01(\rR\x05shard*\xf1\b\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fKIND_INIT_GROUP\x10\x01\x12\x19\n" +
@@ -6771,7 +6775,8 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x1fKIND_DECIDE_FILTERED_COMPACTION\x10%\x12\x1f\n" +
 	"\x1bKIND_DELETE_FURTHER_SERVICE\x10&\x12\x1d\n" +
 	"\x19KIND_MERGE_COUNTED_BLOCKS\x10'\x12\x15\n" +
-	"\x11KIND_RETRY_FAILED\x10(*{\n" +
+	"\x11KIND_RETRY_FAILED\x10(\x12\x17\n" +
+	"\x13KIND_PURGE_RETAINED\x10)*{\n" +
 	"\rImportOutcome\x12\x1e\n" +
 	"\x1aIMPORT_OUTCOME_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14IMPORT_OUTCOME_ADDED\x10\x01\x12\x17\n" +

@@ -113,7 +113,9 @@ func (s *Service) TransferStatus(ctx context.Context, request *adminv1.TransferS
 func (s *Service) PlanRetention(ctx context.Context, request *adminv1.PlanRetentionRequest) (*adminv1.PlanRetentionResponse, error) {
 	answers, err := askGroups(ctx, s, fanout.PlanRetentionCall, request.GetGroupIds(), request.GetLimit(),
 		func(ctx context.Context, node nodev1.NodeServiceClient, id uint64) (*nodev1.PlanRetentionResponse, error) {
-			return node.PlanRetention(ctx, &nodev1.PlanRetentionRequest{GroupId: id, Limit: request.GetLimit()})
+			return node.PlanRetention(ctx, &nodev1.PlanRetentionRequest{
+				GroupId: id, Limit: request.GetLimit(), ByTenant: request.GetByTenant(), Tenant: request.GetTenant(),
+			})
 		})
 	if err != nil {
 		return nil, err

@@ -21,15 +21,18 @@ const removalMax = 1000
 // that failed is listed with its error.
 func (s *Service) ApproveRetention(ctx context.Context, request *adminv1.ApproveRetentionRequest) (*adminv1.ApproveRetentionResponse, error) {
 	approval := request.GetApproval()
-	if approval.GetPeriod() <= 0 || approval.GetUntil() <= 0 || !utf8.ValidString(approval.GetTenant()) {
-		return nil, status.Error(codes.InvalidArgument, "an approval needs a positive retention period, an end time, and a tenant name in valid UTF-8")
+	bySize := request.GetSizeLimit() > 0
+	if (approval.GetPeriod() > 0) == bySize || approval.GetUntil() <= 0 || !utf8.ValidString(approval.GetTenant()) {
+		return nil, status.Error(codes.InvalidArgument, "an approval needs a positive retention period or a size limit, an end time, and a tenant name in valid UTF-8")
 	}
 	if err := s.needsFormat(ctx, clusterv1.FeatureRetentionApprovals, fanout.ApproveRetentionCall, "approving retention"); err != nil {
 		return nil, err
 	}
 	answers, err := askGroups(ctx, s, fanout.ApproveRetentionCall, request.GetGroupIds(), 0,
 		func(ctx context.Context, node nodev1.NodeServiceClient, id uint64) (*nodev1.ApproveRetentionResponse, error) {
-			return node.ApproveRetention(ctx, &nodev1.ApproveRetentionRequest{GroupId: id, Approval: approval, DryRun: request.GetDryRun()})
+			return node.ApproveRetention(ctx, &nodev1.ApproveRetentionRequest{
+				GroupId: id, Approval: approval, DryRun: request.GetDryRun(), SizeLimit: request.GetSizeLimit(),
+			})
 		})
 	if err != nil {
 		return nil, err
@@ -49,10 +52,29 @@ func (s *Service) UndoRetention(ctx context.Context, request *adminv1.UndoRetent
 	if err := s.needsFormat(ctx, clusterv1.FeatureRetentionApprovals, fanout.UndoRetentionCall, "undoing removals"); err != nil {
 		return nil, err
 	}
-	answers, err := askGroups(ctx, s, fanout.UndoRetentionCall, request.GetGroupIds(), 0,
+	return s.changeRetained(ctx, request.GetGroupIds(),
 		func(ctx context.Context, node nodev1.NodeServiceClient, id uint64) (*nodev1.UndoRetentionResponse, error) {
 			return node.UndoRetention(ctx, &nodev1.UndoRetentionRequest{GroupId: id, Since: request.GetSince(), DryRun: request.GetDryRun()})
 		})
+}
+
+// PurgeRetained asks all groups, because a group keeps the tombstones of a tenant that has moved away for a while.
+func (s *Service) PurgeRetained(ctx context.Context, request *nodev1.PurgeRetainedRequest) (*adminv1.UndoRetentionResponse, error) {
+	if request.GetTenant() == "" || !utf8.ValidString(request.GetTenant()) {
+		return nil, status.Error(codes.InvalidArgument, "a tenant's name in valid UTF-8 is required")
+	}
+	if err := s.needsFormat(ctx, clusterv1.FeaturePurge, fanout.UndoRetentionCall, "a purge"); err != nil {
+		return nil, err
+	}
+	return s.changeRetained(ctx, nil, func(ctx context.Context, node nodev1.NodeServiceClient, id uint64) (*nodev1.UndoRetentionResponse, error) {
+		return node.PurgeRetained(ctx, &nodev1.PurgeRetainedRequest{GroupId: id, Tenant: request.GetTenant(), DryRun: request.GetDryRun()})
+	})
+}
+
+func (s *Service) changeRetained(
+	ctx context.Context, ids []uint64, change groupCall[*nodev1.UndoRetentionResponse],
+) (*adminv1.UndoRetentionResponse, error) {
+	answers, err := askGroups(ctx, s, fanout.UndoRetentionCall, ids, 0, change)
 	if err != nil {
 		return nil, err
 	}

@@ -300,15 +300,28 @@ func (v View) Rows(after retention.Place) iter.Seq2[retention.Row, error] {
 			if !v.Decides(info.Tenant, info.Shard) {
 				return true, nil
 			}
-			return yield(retention.Row{
-				Place:   retention.Place{Partition: partitionStart(info.Partition), Tenant: info.Tenant, Shard: info.Shard},
-				DataEnd: info.Max, Blocks: info.Blocks, Bytes: info.ObjectBytes, Revision: info.Revision, Born: info.Born,
-			}, nil), nil
+			return yield(rowOf(info), nil), nil
 		})
 		if err != nil {
 			yield(retention.Row{}, err)
 		}
 	}
+}
+
+func rowOf(info index.ShardInfo) retention.Row {
+	return retention.Row{
+		Place:   retention.Place{Partition: partitionStart(info.Partition), Tenant: info.Tenant, Shard: info.Shard},
+		DataEnd: info.Max, Blocks: info.Blocks, Bytes: info.ObjectBytes, Revision: info.Revision, Born: info.Born,
+	}
+}
+
+// RowsIn lists a tenant's index shards in one partition.
+func (v View) RowsIn(partition planner.Time, tenant string) (rows []retention.Row, err error) {
+	err = v.Index.ShardsIn(PartitionSeconds(partition), tenant, func(info index.ShardInfo) error {
+		rows = append(rows, rowOf(info))
+		return nil
+	})
+	return rows, err
 }
 
 // TenantsOf lists the tenants that have data in the segments of a partition and shard, with the end time of that data.

@@ -22,6 +22,9 @@ func (s *Sweeper) ApproveRetention(ctx context.Context, request *nodev1.ApproveR
 }
 
 func (s *Sweeper) approveRetention(ctx context.Context, request *nodev1.ApproveRetentionRequest) ([]*nodev1.RetentionQuestion, error) {
+	if request.GetSizeLimit() > 0 {
+		return s.approveSize(ctx, request)
+	}
 	approval := request.GetApproval()
 	if approval.GetPeriod() <= 0 || approval.GetUntil() <= 0 {
 		return nil, fmt.Errorf("%w: an approval needs a retention period and a cutoff time", fault.ErrBadRequest)

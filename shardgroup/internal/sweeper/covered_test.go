@@ -37,6 +37,9 @@ type sweptGroup struct {
 	config  retention.Config
 	passes  passes
 	overdue overdueTenants
+	sizes   tenantSizes
+	// size is the size of the blocks that add adds.
+	size uint64
 }
 
 func newSweptGroup(t *testing.T, periods retention.Periods) *sweptGroup {
@@ -69,7 +72,7 @@ func (g *sweptGroup) apply(c groups.Command) {
 func (g *sweptGroup) add(tenant string, level uint32, age, length time.Duration) string {
 	created := g.now.Add(-age)
 	block := &metastorev1.BlockMeta{
-		Id: ulid.MustNewDefault(created).String(), Tenant: int32(min(level, 1)), Shard: 1, CompactionLevel: level,
+		Id: ulid.MustNewDefault(created).String(), Tenant: int32(min(level, 1)), Shard: 1, CompactionLevel: level, Size: g.size,
 		MinTime: created.UnixMilli(), MaxTime: created.Add(length).UnixMilli(), StringTable: []string{"", tenant},
 	}
 	block.Datasets = []*metastorev1.Dataset{{Tenant: 1, MinTime: block.MinTime, MaxTime: block.MaxTime}}

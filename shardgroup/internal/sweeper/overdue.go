@@ -57,6 +57,18 @@ type overdue struct {
 	// worst and tenants are what heartbeats report.
 	worst   []*nodev1.OverdueData
 	tenants uint32
+	// overLimit holds, by group, a few tenants that stay above their size limit.
+	overLimit map[uint64]map[string]string
+}
+
+func (o *overdue) setOverLimit(group uint64, reasons map[string]string) {
+	some := map[string]string{}
+	for _, tenant := range slices.Sorted(maps.Keys(reasons))[:min(len(reasons), overdueReported)] {
+		some[fault.Reportable(tenant)] = reasons[tenant]
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.overLimit[group] = some
 }
 
 func (o *overdue) set(group uint64, found overdueTenants) {
@@ -79,6 +91,10 @@ func (o *overdue) report(into *nodev1.RetentionReport) {
 	defer o.mu.Unlock()
 	into.Overdue = o.worst
 	into.OverdueTenants = o.tenants
+	into.OverLimit = map[string]string{}
+	for _, some := range o.overLimit {
+		maps.Copy(into.OverLimit, some)
+	}
 }
 
 // findOverdue reports the overdue data that one sweep would meet, when an obstacle keeps sweeps from running.

@@ -21,15 +21,25 @@ import (
 // PlanRetention is a dry run of a retention sweep from the start of the index.
 func (s *Sweeper) PlanRetention(ctx context.Context, request *nodev1.PlanRetentionRequest) (*nodev1.PlanRetentionResponse, error) {
 	var response *nodev1.PlanRetentionResponse
+	sizes := &tenantSizes{} // Only the leader has a count that it can continue.
+	if leader := s.leader(request.GetGroupId()); leader != nil && request.GetByTenant() && !s.options.Cluster.Restoring() {
+		if err := leader.busy.Acquire(ctx, 1); err != nil {
+			return nil, fault.ToStatus(err, request.GetGroupId())
+		}
+		defer leader.busy.Release(1)
+		sizes = &leader.sizes
+	}
 	err := s.options.Reads.Inspect(ctx, request.GetGroupId(), func(ctx context.Context, v statemachine.View) (err error) {
-		response, err = s.explain(ctx, v, request.GetGroupId(), reads.ListLimit(request.GetLimit()))
+		response, err = s.explain(ctx, v, request, sizes)
 		return err
 	})
 	return response, err
 }
 
 // explain describes what a pass would remove, and why.
-func (s *Sweeper) explain(ctx context.Context, v statemachine.View, groupID uint64, limit int) (*nodev1.PlanRetentionResponse, error) {
+func (s *Sweeper) explain(ctx context.Context, v statemachine.View, request *nodev1.PlanRetentionRequest, sizes *tenantSizes,
+) (*nodev1.PlanRetentionResponse, error) {
+	groupID, limit := request.GetGroupId(), reads.ListLimit(request.GetLimit())
 	config := s.retentionConfig(v)
 	config.Explain = true
 	plan, err := s.planAll(ctx, v, config)
@@ -39,6 +49,16 @@ func (s *Sweeper) explain(ctx context.Context, v statemachine.View, groupID uint
 	response := &nodev1.PlanRetentionResponse{Now: int64(plan.Now), Stopped: plan.Stopped.String(), Questions: questionsOf(groupID, plan.Questions)}
 	if plan.Stopped.Code == planner.Unknown {
 		response.Stopped = "all index shards were checked"
+	}
+	if request.GetByTenant() {
+		if config.Periods, err = validPeriods(s.Periods); err != nil {
+			return nil, err
+		}
+		bySize, err := sizes.plan(ctx, v, config, s.options.Clock.Time())
+		if err != nil {
+			return nil, err
+		}
+		addTenants(response, request, &plan, bySize)
 	}
 	for _, r := range plan.Remove[:min(limit, len(plan.Remove))] {
 		response.Remove = append(response.Remove, verdict(r.Row, r.Reason))
@@ -59,6 +79,48 @@ func (s *Sweeper) explain(ctx context.Context, v statemachine.View, groupID uint
 		response.Periods, err = s.describePeriods(limit)
 	}
 	return response, err
+}
+
+// addTenants adds the removals for size limits to a plan, drops the tenants that were not asked for, and sums up the others.
+func addTenants(response *nodev1.PlanRetentionResponse, request *nodev1.PlanRetentionRequest, plan *retention.Plan, bySize sizePlans) {
+	unwanted := func(tenant string) bool { return request.GetTenant() != "" && tenant != request.GetTenant() }
+	sums := map[string]*nodev1.TenantRetention{}
+	of := func(tenant string) *nodev1.TenantRetention {
+		if sums[tenant] == nil {
+			sums[tenant] = &nodev1.TenantRetention{Tenant: fault.Reportable(tenant), Stays: bySize.overLimit[tenant]}
+			if !unwanted(tenant) {
+				response.Tenants = append(response.Tenants, sums[tenant])
+			}
+		}
+		return sums[tenant]
+	}
+	for _, r := range plan.Remove {
+		of(r.Tenant)
+	}
+	for _, tenant := range slices.Sorted(maps.Keys(bySize.plans)) {
+		switch {
+		case unwanted(tenant):
+		case bySize.plans[tenant].Asks != "":
+			response.Questions = append(response.Questions, bySize.question(request.GetGroupId(), tenant))
+			of(tenant).Stays = "waits for an approval of its size limit"
+		case sums[tenant] == nil: // Otherwise the size is judged again once the expired data has gone.
+			plan.Remove = append(plan.Remove, bySize.plans[tenant].Remove...)
+		}
+	}
+	for tenant := range bySize.overLimit {
+		of(tenant)
+	}
+	plan.Remove = slices.DeleteFunc(plan.Remove, func(r retention.Removal) bool { return unwanted(r.Tenant) })
+	plan.Keep = slices.DeleteFunc(plan.Keep, func(k retention.Kept) bool { return unwanted(k.Tenant) })
+	for _, r := range plan.Remove {
+		of(r.Tenant).Blocks += r.Blocks
+		of(r.Tenant).ObjectBytes += r.Bytes
+	}
+	for _, k := range plan.Keep {
+		if k.Blocks > 0 && of(k.Tenant).Stays == "" {
+			of(k.Tenant).Stays = k.Reason.String()
+		}
+	}
 }
 
 // describePeriods lists the retention periods in effect on this node, for at most the given number of tenants. The highest

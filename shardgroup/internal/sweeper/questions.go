@@ -132,7 +132,7 @@ type questions struct {
 }
 
 // set replaces a group's pending requests for approval.
-func (q *questions) set(group uint64, asked []retention.Question) {
+func (q *questions) set(group uint64, asked []*nodev1.RetentionQuestion) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.groups == nil {
@@ -140,7 +140,7 @@ func (q *questions) set(group uint64, asked []retention.Question) {
 	}
 	delete(q.groups, group)
 	if len(asked) > 0 {
-		q.groups[group] = questionsOf(group, asked)
+		q.groups[group] = asked
 	}
 	shards := uint64(0)
 	for _, asked := range q.groups {

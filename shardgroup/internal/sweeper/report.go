@@ -20,6 +20,7 @@ func (s *Sweeper) RetentionReport() *nodev1.RetentionReport {
 		DefaultPeriod: int64(s.options.Retention.Periods.Default), Questions: s.questions.first(reportedQuestionsMax),
 	}
 	s.overdue.report(report)
+	report.Digest = s.options.Retention.Periods.DefaultBytes
 	if s.options.Overrides == nil {
 		return report
 	}
@@ -28,7 +29,7 @@ func (s *Sweeper) RetentionReport() *nodev1.RetentionReport {
 		report.Stopped, report.FaultCount, report.Faults = true, 1, []string{fault.Reportable(err.Error())}
 		return report
 	}
-	report.Tenants, report.Digest, report.UnchangedFor = uint32(len(parsed.Periods)), parsed.Digest, int64(time.Since(s.options.Overrides.Since()))
+	report.Tenants, report.Digest, report.UnchangedFor = uint32(len(parsed.Periods)), report.Digest+parsed.Digest, int64(time.Since(s.options.Overrides.Since()))
 	report.FaultCount, report.TenantsInDoubt = uint32(parsed.FaultCount), uint32(len(parsed.Doubts))
 	for _, what := range parsed.Faults {
 		report.Faults = append(report.Faults, fault.Reportable(what))

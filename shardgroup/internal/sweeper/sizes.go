@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/skerrydb/skerry/planner"
@@ -26,20 +25,14 @@ import (
 // tenantSizes is a leader's count of the tenants that have a size limit. After the first count, it reads only the
 // partitions that have changed (invariant size-passes-read-only-changes).
 type tenantSizes struct {
-	// mu is held during a whole read of the group, so that no view is older than the last one.
-	mu      sync.Mutex
 	applied uint64
 	ranges  []*clusterv1.Range
 	limits  retention.Periods
 	// tenants is nil if everything must be counted.
 	tenants map[string]retention.Sizes
-}
-
-// forget makes the next count read everything. A restore brings blocks without noting their partitions.
-func (t *tenantSizes) forget() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.tenants = nil
+	// spent has the growth that each tenant's removals have used up in the window that starts at spentSince.
+	spent      map[string]uint64
+	spentSince time.Time
 }
 
 // count brings the sizes up to date, and returns the number of index shards that it has read.
@@ -51,9 +44,9 @@ func (t *tenantSizes) count(ctx context.Context, v statemachine.View, limits ret
 		changed = v.Index.PartitionStarts()
 	}
 	t.tenants = nil // An error leaves the sizes half counted.
-	limited := slices.Collect(maps.Keys(limits.Bytes))
+	limited := slices.DeleteFunc(slices.Collect(maps.Keys(limits.Bytes)), func(tenant string) bool { return tenant == "" })
 	if limits.DefaultBytes > 0 {
-		limited = []string{""}
+		limited = []string{""} // This selects all tenants.
 	}
 	for _, start := range changed {
 		partition := planner.Time(start) * planner.Time(time.Second)
@@ -93,7 +86,7 @@ type sizePlans struct {
 	overLimit map[string]string
 }
 
-// plan counts the sizes, and plans the removals. The caller holds t.mu.
+// plan counts the sizes, and plans the removals.
 func (t *tenantSizes) plan(ctx context.Context, v statemachine.View, config retention.Config, now time.Time) (sizePlans, error) {
 	all := sizePlans{
 		on:     sweepBasis{asks: true, byBlock: true, record: v.Retention.GetRevision()},
@@ -106,8 +99,12 @@ func (t *tenantSizes) plan(ctx context.Context, v statemachine.View, config rete
 	if _, err := t.count(ctx, v, config.Periods); err != nil {
 		return all, err
 	}
-	for tenant, sizes := range t.tenants {
-		plan, err := retention.PlanSize(planview.Of(v), config, tenant, sizes, planner.Time(now.UnixNano()))
+	if since := now.Truncate(retention.SpendWindow); !since.Equal(t.spentSince) {
+		t.spent = map[string]uint64{}
+		t.spentSince = since
+	}
+	for tenant := range t.tenants {
+		plan, err := t.planTenant(ctx, v, config, tenant, planner.Time(now.UnixNano()))
 		switch {
 		case err != nil:
 			return all, err
@@ -116,14 +113,35 @@ func (t *tenantSizes) plan(ctx context.Context, v statemachine.View, config rete
 			all.overLimit[tenant] = "its blocks are in several groups, so its size limit is not enforced"
 		case len(plan.Remove) > 0 && !config.ByBlock:
 			all.overLimit[tenant] = "it is above its size limit, which needs data format 11"
-		case plan.NewestExceed:
-			all.overLimit[tenant] = "its newest 6 to 12 hours, which always stay, are above its size limit by themselves"
+		case plan.Stays != "":
+			all.overLimit[tenant] = plan.Stays
 			fallthrough
 		case len(plan.Remove) > 0:
 			all.plans[tenant] = plan
 		}
 	}
 	return all, nil
+}
+
+// planTenant counts a tenant's unindexed blocks too. They cannot be removed, so newer partitions wait until they are indexed.
+func (t *tenantSizes) planTenant(ctx context.Context, v statemachine.View, config retention.Config, tenant string, now planner.Time,
+) (retention.SizePlan, error) {
+	sizes, oldest, span := maps.Clone(t.tenants[tenant]), now, clusterv1.TenantRef(tenant)
+	for blocks, err := range v.Unindexed(ctx, span.Lo) {
+		if err != nil {
+			return retention.SizePlan{}, err
+		}
+		if !span.Contains(blocks.Point) {
+			break
+		}
+		if blocks.Tenant == tenant {
+			sizes[now] += blocks.ObjectBytes
+			oldest = min(oldest, planner.Time(blocks.Partition)*planner.Time(time.Second))
+		}
+	}
+	plan, err := retention.PlanSize(planview.Of(v), config, tenant, sizes, t.spent[tenant], now)
+	plan.Remove = slices.DeleteFunc(plan.Remove, func(r retention.Removal) bool { return r.Partition > oldest })
+	return plan, err
 }
 
 // moves reports whether a part of a tenant is being moved, so that the group may not see the tenant's oldest data.
@@ -158,8 +176,6 @@ func (p sizePlans) question(group uint64, tenant string) *nodev1.RetentionQuesti
 
 // planSizes plans the removals for the size limits from the leader's count.
 func (s *groupSweeper) planSizes(ctx context.Context, now time.Time) (plans sizePlans, err error) {
-	s.sizes.mu.Lock()
-	defer s.sizes.mu.Unlock()
 	err = s.group.Inspect(func(v statemachine.View) (err error) {
 		config := s.node.retentionConfig(v)
 		if config.Periods, err = validPeriods(s.node.Periods); err == nil {
@@ -179,10 +195,17 @@ func (s *groupSweeper) sweepSizes(ctx context.Context, epoch uint64, now time.Ti
 	s.sizeQuestions = nil
 	s.node.overdue.setOverLimit(s.group.GroupID, all.overLimit)
 	for _, tenant := range slices.Sorted(maps.Keys(all.plans)) {
-		if plan := all.plans[tenant]; plan.Asks != "" {
+		plan := all.plans[tenant]
+		if plan.Asks != "" {
 			s.sizeQuestions = append(s.sizeQuestions, all.question(s.group.GroupID, tenant))
-		} else if _, err := s.removeOldest(ctx, epoch, plan.Remove, all.on); err != nil {
+			continue
+		}
+		complete, err := s.removeOldest(ctx, epoch, plan.Remove, all.on)
+		if err != nil {
 			return err
+		}
+		if complete {
+			s.sizes.spent[tenant] += plan.Spends
 		}
 	}
 	return nil
@@ -212,6 +235,10 @@ func (s *Sweeper) approveSize(ctx context.Context, request *nodev1.ApproveRetent
 	if leader == nil {
 		return nil, s.options.Groups.WithLeader(groups.ErrNotLeading, request.GetGroupId())
 	}
+	if err := leader.busy.Acquire(ctx, 1); err != nil {
+		return nil, err
+	}
+	defer leader.busy.Release(1)
 	now, clockErr := s.options.Clock.Trusted()
 	held, err := leader.held()
 	if held {
@@ -236,6 +263,7 @@ func (s *Sweeper) approveSize(ctx context.Context, request *nodev1.ApproveRetent
 		return approved, nil
 	}
 	complete, err := leader.removeOldest(ctx, leader.epoch, plan.Remove, all.on)
+	delete(leader.sizes.spent, tenant)
 	if err == nil && !complete {
 		err = fmt.Errorf("%w: the tenant's oldest blocks have just changed: repeat the command", fault.ErrNotReady)
 	}

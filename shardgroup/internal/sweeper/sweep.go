@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/skerrydb/skerry/internal/events"
 	"github.com/skerrydb/skerry/planner"
@@ -44,10 +45,16 @@ type groupSweeper struct {
 	log      *zap.Logger
 	pass     pass
 	passes   passes
+	// sizeQuestions holds the removals for size limits that the running pass has found to need an approval.
+	sizeQuestions []*nodev1.RetentionQuestion
 	// overdue collects the overdue data of the running pass.
 	overdue overdueTenants
 	// indexed describes the last complete search of indexOld, or is nil.
 	indexed *covered
+	epoch   uint64
+	sizes   tenantSizes
+	// busy lets one sweep, or one call of an operator, use the fields at a time.
+	busy *semaphore.Weighted
 }
 
 // Lead sweeps a group under a leader epoch, until the context ends.
@@ -55,7 +62,11 @@ func (s *Sweeper) Lead(ctx context.Context, g *raft.Replica, epoch uint64) {
 	defer s.questions.set(g.GroupID, nil)
 	defer s.overdue.set(g.GroupID, nil)
 	log := s.log.With(zap.Uint64("group", g.GroupID))
-	of := &groupSweeper{node: s, group: g, interval: s.options.Interval, clock: s.options.Clock, metrics: s.metrics, log: log}
+	of := &groupSweeper{node: s, group: g, interval: s.options.Interval, clock: s.options.Clock, metrics: s.metrics, log: log, epoch: epoch}
+	of.busy = semaphore.NewWeighted(1)
+	s.leaders.Store(g.GroupID, of)
+	defer s.leaders.CompareAndDelete(g.GroupID, of)
+	defer s.overdue.setOverLimit(g.GroupID, nil)
 	of.run(ctx, epoch, of.sweep)
 	for loops.Pause(ctx, offInterval) {
 		of.findOverdue(ctx, "retention is turned off, because -metastore.index.cleanup-interval is 0")
@@ -77,7 +88,10 @@ func (s *Sweeper) Periods() (retention.Periods, error) {
 	if err != nil {
 		return retention.Periods{}, err
 	}
-	return retention.Periods{Default: s.options.Retention.Periods.Default, Overrides: parsed.Periods, Doubts: parsed.Doubts}, nil
+	defaults := s.options.Retention.Periods
+	return retention.Periods{
+		Default: defaults.Default, Overrides: parsed.Periods, Doubts: parsed.Doubts, DefaultBytes: defaults.DefaultBytes, Bytes: parsed.StoredBytes,
+	}, nil
 }
 
 // RetentionOf returns a tenant's limits, with only the retention fields set.
@@ -120,7 +134,7 @@ func (s *groupSweeper) run(ctx context.Context, epoch uint64, sweep sweepFunc) {
 			timer.Reset(min(s.interval, sweepPause))
 			continue
 		}
-		if len(s.pass.questions) > 0 {
+		if len(s.pass.questions)+len(s.sizeQuestions) > 0 {
 			timer.Reset(min(s.interval, approvalPause))
 			continue
 		}
@@ -131,6 +145,10 @@ func (s *groupSweeper) run(ctx context.Context, epoch uint64, sweep sweepFunc) {
 // sweep removes the expired data that follows a position in the index, up to the limit of work for one sweep. It returns the position
 // at which the next sweep starts.
 func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.Place) (_ retention.Place, err error) {
+	if err := s.busy.Acquire(ctx, 1); err != nil {
+		return after, err
+	}
+	defer s.busy.Release(1)
 	defer func() {
 		if err != nil {
 			s.findOverdue(ctx, "sweeps fail: "+err.Error())
@@ -142,7 +160,8 @@ func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.
 	}
 	if held {
 		s.metrics.sweeps.WithLabelValues("held").Inc()
-		s.findOverdue(ctx, "retention waits for the end of a restore or a mirror, or for the bucket's owner record")
+		s.sizes.tenants = nil // A restore brings blocks without noting their partitions.
+		s.findOverdue(ctx, heldText)
 		return retention.Place{}, nil
 	}
 	// A majority of nodes must agree with this clock, because a clock that is ahead would expire recent data.
@@ -152,8 +171,7 @@ func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.
 	}
 	if after == (retention.Place{}) {
 		s.overdue = overdueTenants{}
-		err = s.indexOld(ctx, now)
-		if err != nil {
+		if err = s.indexOld(ctx, now); err != nil {
 			return after, err
 		}
 	}
@@ -189,10 +207,20 @@ func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.
 	}
 	if on.asks {
 		mark = s.pass.follow(plan, after, on)
-		s.node.questions.set(s.group.GroupID, s.pass.questions)
 	}
+	defer func() {
+		s.node.questions.set(s.group.GroupID, append(questionsOf(s.group.GroupID, s.pass.questions), s.sizeQuestions...))
+	}()
 	if len(plan.Remove) > 0 || mark != nil {
-		if superseded, err := s.remove(ctx, epoch, plan.Remove, on, mark); superseded || err != nil {
+		outcome, err := s.remove(ctx, epoch, plan.Remove, on, mark)
+		if outcome == nil {
+			return after, err
+		}
+		s.pass.broken = s.pass.broken || outcome.GetSkipped() > 0
+	}
+	// Size limits come last, so that what has expired no longer counts.
+	if plan.Next == (retention.Place{}) {
+		if err := s.sweepSizes(ctx, epoch, now); err != nil {
 			return after, err
 		}
 	}
@@ -206,6 +234,8 @@ func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.
 	s.metrics.lastSweep.Set(float64(now.UnixMilli()) / 1000)
 	return plan.Next, nil
 }
+
+const heldText = "retention waits for the end of a restore or a mirror, or for the bucket's owner record"
 
 // held reports whether retention must wait because a restore is in progress, or because the bucket's owner record shows that `skerry mirror` is running. If
 // the node cannot read that record, retention waits only in groups whose compaction is paused, because a mirror always pauses compaction.
@@ -266,23 +296,22 @@ func (v yieldingView) Rows(after retention.Place) iter.Seq2[retention.Row, error
 	}
 }
 
-// remove proposes the removals. It returns true if another leader has claimed the group; that leader then does the sweeping.
+// remove proposes the removals. It returns no outcome after an error, or if another leader has claimed the group.
 func (s *groupSweeper) remove(ctx context.Context, epoch uint64, remove []retention.Removal, on sweepBasis, mark *raftlogv1.RetentionMark,
-) (superseded bool, err error) {
+) (*raftlogv1.RetentionOutcome, error) {
 	outcome := &raftlogv1.RetentionOutcome{}
 	command := sweepCommand(retentionDecision(epoch, remove), on, mark)
 	command.Outcome = outcome
 	result, err := s.node.options.Groups.Propose(ctx, s.group, command)
 	if result.GetStatus() == raftlogv1.Result_STATUS_STALE_LEADER {
 		s.metrics.sweeps.WithLabelValues("superseded").Inc()
-		return true, nil
+		return nil, nil
 	}
 	if err != nil {
-		return false, err
+		return nil, err
 	}
-	s.pass.broken = s.pass.broken || outcome.GetSkipped() > 0
 	if len(remove) == 0 {
-		return false, nil
+		return outcome, nil
 	}
 	s.metrics.removedShards.Add(float64(outcome.GetShards()))
 	s.metrics.removedBlocks.Add(float64(outcome.GetBlocks()))
@@ -292,11 +321,15 @@ func (s *groupSweeper) remove(ctx context.Context, epoch uint64, remove []retent
 		tenants[strconv.Quote(r.Tenant)] = true
 	}
 	delete(tenants, `""`)
-	s.log.Info("removed expired data", events.Data.Field(),
+	text := "removed expired data"
+	if remove[0].Reason.Code == planner.OverSizeLimit {
+		text = "removed the oldest data of a tenant that is above its size limit"
+	}
+	s.log.Info(text, events.Data.Field(),
 		zap.String("tenants", fmt.Sprintf("%.900s", strings.Join(slices.Sorted(maps.Keys(tenants)), " "))),
 		zap.Uint64("index_shards", outcome.GetShards()), zap.Uint64("blocks", outcome.GetBlocks()),
 		zap.Uint64("object_bytes", outcome.GetObjectBytes()), zap.Uint64("changed_meanwhile", outcome.GetSkipped()))
-	return false, nil
+	return outcome, nil
 }
 
 func retentionDecision(epoch uint64, remove []retention.Removal) *raftlogv1.RetentionDecision {

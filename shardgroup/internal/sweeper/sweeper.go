@@ -3,6 +3,7 @@
 package sweeper
 
 import (
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
@@ -39,6 +40,8 @@ type Sweeper struct {
 	log       *zap.Logger
 	questions questions
 	overdue   overdue
+	// leaders holds a *groupSweeper for each group that the node leads.
+	leaders sync.Map
 }
 
 // New returns the sweeper of a node.
@@ -46,6 +49,6 @@ func New(options Options, log *zap.Logger) *Sweeper {
 	m := newMetrics()
 	return &Sweeper{
 		options: options, metrics: m, log: log,
-		questions: questions{shards: m.asked}, overdue: overdue{groups: map[uint64]overdueTenants{}},
+		questions: questions{shards: m.asked}, overdue: overdue{groups: map[uint64]overdueTenants{}, overLimit: map[uint64]map[string]string{}},
 	}
 }

@@ -9,6 +9,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/statemachine"
 )
 
@@ -38,10 +39,35 @@ func (s *Sweeper) undoRetention(ctx context.Context, request *nodev1.UndoRetenti
 		})
 		return outcome, err
 	}
+	return s.proposeAll(ctx, group, groups.Command{Kind: raftlogv1.Kind_KIND_UNDO_RETENTION, Payload: &raftlogv1.RetentionUndo{Since: since}})
+}
+
+// PurgeRetained ends the delay of the tombstones that retention has created for a tenant.
+func (s *Sweeper) PurgeRetained(ctx context.Context, request *nodev1.PurgeRetainedRequest) (*nodev1.UndoRetentionResponse, error) {
+	response := &nodev1.UndoRetentionResponse{}
+	group, err := s.options.Groups.Data(request.GetGroupId())
+	switch {
+	case err != nil:
+	case !s.options.Cluster.Supports(clusterv1.FeaturePurge):
+		err = fmt.Errorf("%w: this node still sees a data format below 12", fault.ErrNotReady)
+	case request.GetDryRun():
+		return response, s.options.Reads.Inspect(ctx, request.GetGroupId(), func(_ context.Context, v statemachine.View) (err error) {
+			response.Outcome, err = v.Retained(request.GetTenant())
+			return err
+		})
+	default:
+		purge := groups.Command{Kind: raftlogv1.Kind_KIND_PURGE_RETAINED, Payload: &raftlogv1.DeleteTenant{Tenant: request.GetTenant()}}
+		response.Outcome, err = s.proposeAll(ctx, group, purge)
+	}
+	return response, fault.ToStatus(err, request.GetGroupId())
+}
+
+// proposeAll repeats an undo or a purge until nothing is left, and sums up the outcomes.
+func (s *Sweeper) proposeAll(ctx context.Context, group *raft.Replica, command groups.Command) (*raftlogv1.RetentionUndone, error) {
 	all := &raftlogv1.RetentionUndone{}
 	for {
 		part := &raftlogv1.RetentionUndone{}
-		command := groups.Command{Kind: raftlogv1.Kind_KIND_UNDO_RETENTION, Payload: &raftlogv1.RetentionUndo{Since: since}, Outcome: part}
+		command.Outcome = part
 		if _, err := s.options.Groups.Propose(ctx, group, command); err != nil {
 			return nil, err
 		}

@@ -19,7 +19,7 @@ const indexedPerSweep = 10_000
 // indexOld adds to the index those unindexed blocks that are old enough to expire, because retention looks only at index shards.
 // Unindexed blocks are that old only if data arrived late or compaction has been stopped for hours.
 func (s *groupSweeper) indexOld(ctx context.Context, now time.Time) error {
-	newest := now.Add(-retention.PartitionDuration - s.node.options.Retention.Grace).Unix()
+	newest := now.Add(-retention.PartitionDuration - min(s.node.options.Retention.Grace, retention.NewestKept)).Unix()
 	newest -= newest % index.PartitionSeconds
 	var search *covered
 	var pairs []*raftlogv1.TenantShard

@@ -132,6 +132,7 @@ func (f *Router) PlanRetention(_ context.Context, request *adminv1.PlanRetention
 			Keep: []*nodev1.RetentionVerdict{{
 				Partition: 1_735_776_000, Shard: 3, Blocks: 40, ObjectBytes: 9 << 20, Reason: "tenant globex keeps\x1b data for ever",
 			}},
+			Tenants:   []*nodev1.TenantRetention{{Tenant: "acme", Blocks: 13, ObjectBytes: 3 << 20}, {Stays: "tenant globex keeps\x1b data for ever"}},
 			Questions: []*nodev1.RetentionQuestion{fakeQuestion(2, 7, Now), fakeQuestion(2, 1, Now+int64(time.Second))},
 		}})
 	}

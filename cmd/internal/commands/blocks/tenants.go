@@ -72,7 +72,7 @@ func setUpTenants(set *flag.FlagSet) cli.Action {
 			}
 			// Show the times even if the sizes are unavailable. Sizes need the admin API, which the caller may not reach and Pyroscope's metastore lacks.
 			sizes := &usage.Count{}
-			if err := readUsage(ctx, c, conn, sizes); errors.Is(err, client.ErrInterrupted) {
+			if err := c.ReadUsage(ctx, conn, sizes); errors.Is(err, client.ErrInterrupted) {
 				return err
 			} else if err != nil {
 				fmt.Fprintf(std.Err, "the sizes are left out: %s\n", output.OneLine(err.Error()))

@@ -1,7 +1,6 @@
 package blocks
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -20,8 +19,6 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/base/usage"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
-	"github.com/skerrydb/skerry/internal/retry"
-	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -35,6 +32,7 @@ func usageCommand() cli.Command {
 		Detail: `Sizes are those of the tenants' blocks in the bucket. Segments are counted once they are
 compacted. LAST DAY is the growth: the part that was stored in the current 6-hour partition and
 the three before it. The row without a service has the index and metadata of the tenant's blocks.
+If tenants have a size limit, LEAVES is how many days of data fit into it at the last day's rate.
 Days are in UTC, and CUMULATIVE adds up the days so far. If a group does not respond, nothing is
 printed and the exit code is 1.
 `,
@@ -66,7 +64,7 @@ func setUpUsage(set *flag.FlagSet) cli.Action {
 	return c.Connected(func(ctx context.Context, std cli.Streams, conn *grpc.ClientConn) error {
 		defer c.WarnIfIncomplete(std.Err)
 		count.By = nodev1.Breakdown(nodev1.Breakdown_value["BREAKDOWN_"+strings.ToUpper(by.Value)])
-		if err := readUsage(ctx, c, conn, count); err != nil {
+		if err := c.ReadUsage(ctx, conn, count); err != nil {
 			return err
 		}
 		if count.Total.Blocks == 0 {
@@ -81,42 +79,6 @@ func setUpUsage(set *flag.FlagSet) cli.Action {
 		view := newUsageView(count.Sorted(value), &count.Total, by.Value, price)
 		return client.Show(std, c, view, view.write, nil)
 	})
-}
-
-// timedAdmin is the admin client of a usage.Count. It applies the client's timeout to each call, and adds advice to errors.
-type timedAdmin struct {
-	client *client.Client
-	adminv1.AdminServiceClient
-}
-
-func (a timedAdmin) ClusterState(ctx context.Context, request *adminv1.ClusterStateRequest, _ ...grpc.CallOption) (*adminv1.ClusterStateResponse, error) {
-	return client.Call(ctx, a.client, a.AdminServiceClient.ClusterState, request)
-}
-
-// ListTenantSizes retries for half of the timeout, so that an election or one slow page does not fail the whole count.
-func (a timedAdmin) ListTenantSizes(ctx context.Context, request *nodev1.TenantSizesRequest, _ ...grpc.CallOption) (*nodev1.TenantSizesResponse, error) {
-	retried := func(ctx context.Context, request *nodev1.TenantSizesRequest, _ ...grpc.CallOption) (page *nodev1.TenantSizesResponse, err error) {
-		err = retry.Transient(ctx, a.client.Timeout/2, func() error {
-			page, err = a.AdminServiceClient.ListTenantSizes(ctx, request)
-			return err
-		})
-		return page, err
-	}
-	return client.Call(ctx, a.client, retried, request)
-}
-
-// readUsage reads the tenants' sizes into a usage.Count. It returns an error if any are missing.
-func readUsage(ctx context.Context, c *client.Client, conn grpc.ClientConnInterface, count *usage.Count) error {
-	count.Limit = 1 << 30 // about four million rows
-	count.Admin = timedAdmin{c, adminv1.NewAdminServiceClient(conn)}
-	response, err := count.Admin.ClusterState(ctx, &adminv1.ClusterStateRequest{})
-	if err == nil {
-		err = cmp.Or(count.Read(ctx, response.GetState().GetMap().GetRanges())...)
-	}
-	if err == nil && count.Truncated() {
-		return fmt.Errorf("the rows take more than %d MiB: count one tenant at a time with -tenant, or not by service", count.Limit>>20)
-	}
-	return err
 }
 
 // explainNoUsage tells the user why there are no rows. It returns an error if the tenant is unknown.
@@ -149,6 +111,11 @@ type usageRow struct {
 	*sizeView
 	Cumulative *output.Bytes `json:"cumulative_bytes,omitempty"`
 	Cost       *float64      `json:"cost_per_month,omitempty"`
+	Limit      output.Bytes  `json:"size_limit,omitempty"`
+	Share      float64       `json:"share_of_limit,omitempty"`
+	Days       float64       `json:"days_within_limit,omitempty"`
+
+	size *nodev1.TenantSize
 }
 
 type sizeView struct {
@@ -163,7 +130,8 @@ func newSizeView(size *nodev1.TenantSize) *sizeView {
 
 func newUsageView(sizes []*nodev1.TenantSize, total *nodev1.TenantSize, by string, price *float64) usageView {
 	newRow := func(size *nodev1.TenantSize) usageRow {
-		row := usageRow{Tenant: size.Tenant, sizeView: newSizeView(size)}
+		row := usageRow{Tenant: size.Tenant, sizeView: newSizeView(size), size: size}
+		row.Limit, row.Share, row.Days = output.Bytes(size.SizeLimit), size.LimitShare(), size.LimitDays()
 		if price != nil {
 			row.Cost = new(*price * float64(size.ObjectBytes) / (1 << 30))
 		}
@@ -195,6 +163,10 @@ func (v usageView) write(w io.Writer) error {
 	if v.Price != nil {
 		columns, total = append(columns, "COST/MONTH"), fmt.Sprintf("%s, costing %.4f a month", total, *v.Total.Cost)
 	}
+	limited := slices.ContainsFunc(v.Rows, func(row usageRow) bool { return row.Limit > 0 })
+	if limited {
+		columns = append(columns, "LIMIT", "USED", "LEAVES")
+	}
 	table, decimals := output.NewGrid(columns...), 4
 	if output.WantsCSV(w) {
 		decimals = 6 // Spreadsheets add up the rows, so small costs must not be rounded away.
@@ -208,6 +180,11 @@ func (v usageView) write(w io.Writer) error {
 		}
 		if row.Cost != nil {
 			cells = append(cells, strconv.FormatFloat(*row.Cost, 'f', decimals, 64))
+		}
+		if _, share, leaves := usage.Limit(row.size); row.Limit > 0 {
+			cells = append(cells, row.Limit, share, leaves)
+		} else if limited {
+			cells = append(cells, "", "", "")
 		}
 		table.Row(cells...)
 	}

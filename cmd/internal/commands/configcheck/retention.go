@@ -47,6 +47,11 @@ func (v *view) examineRetention(settings config.Retention) error {
 	v.Retention = newRetentionView(settings.Period, said)
 	v.Notes = append(v.Notes, fmt.Sprintf("overrides: retention periods for %s, placement limits for %d, read limits for %d",
 		output.Plural(uint64(len(said.Periods)-len(said.Doubts)), "tenant"), len(said.Placement), len(said.Reads)))
+	for _, tenant := range slices.Sorted(maps.Keys(said.StoredBytes)) {
+		if limit := said.StoredBytes[tenant]; limit > 0 {
+			v.Notes = append(v.Notes, fmt.Sprintf("overrides: tenant %+q may store %s", tenant, output.Size(limit)))
+		}
+	}
 	v.Notes = append(v.Notes, said.Warnings...)
 	if said.FaultCount > 0 {
 		return fmt.Errorf("the overrides have %s: %s", output.Plural(uint64(said.FaultCount), "error"), strings.Join(said.Faults, "; "))

@@ -10,8 +10,11 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
+	"github.com/skerrydb/skerry/cmd/internal/base/usage"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/config"
@@ -25,9 +28,10 @@ func planCommand() cli.Command {
 	return cli.Command{
 		Name: "retention plan", Summary: "show what retention would remove now, and why the rest stays",
 		Advises: true,
-		Detail: `Nothing is changed. Retention removes the blocks of one tenant, shard and partition together,
-or not at all. Rows without a tenant are segments. Data that expired long ago stays until its
-removal is approved, and the output shows the command for that.
+		Detail: `Nothing is changed. There is a line for each tenant: LEAVES is how many days of data fit into its
+size limit. -tenant adds a line for each of the tenant's index shards, which hold the blocks of one
+shard and partition. Data that expired long ago stays until its removal is approved, and the output
+shows the command for that.
 
 ` + client.GroupsHelp,
 		Setup: setUpRetention,
@@ -37,14 +41,27 @@ removal is approved, and the output shows the command for that.
 func setUpRetention(set *flag.FlagSet) cli.Action {
 	c := client.Flags(set)
 	g := client.GroupListFlags(set)
+	sizes := &usage.Count{}
+	set.StringVar(&sizes.Tenant, "tenant", "", "`TENANT` show only this tenant, with each of its index shards")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		answer, err := client.AskOperator(ctx, c, g, args, adminv1.AdminServiceClient.PlanRetention, func(ids []uint64) *adminv1.PlanRetentionRequest {
-			return &adminv1.PlanRetentionRequest{GroupIds: ids, Limit: uint32(g.Limit)}
+			return &adminv1.PlanRetentionRequest{GroupIds: ids, Limit: uint32(g.Limit), ByTenant: true, Tenant: sizes.Tenant}
 		})
 		if err != nil {
 			return err
 		}
-		return writeRetention(std, c, answer, g.Limit)
+		count := c.Connected(func(ctx context.Context, _ cli.Streams, conn *grpc.ClientConn) error {
+			return c.ReadUsage(ctx, conn, sizes)
+		})
+		// The sizes need all groups, so they would only delay a plan that lacks some.
+		failed := slices.ContainsFunc(answer.GetGroups(), func(g *adminv1.GroupRetention) bool { return g.GetError() != "" })
+		if c.Format.Value != client.FormatJSON && !failed && set.Lookup("group").Value.String() == "" {
+			if err := count(ctx, std, nil); err != nil {
+				sizes = &usage.Count{Tenant: sizes.Tenant}
+				fmt.Fprintf(std.Err, "the sizes are left out: %s\n", output.OneLine(err.Error()))
+			}
+		}
+		return writeRetention(std, c, answer, sizes, g.Limit)
 	}
 }
 
@@ -58,6 +75,7 @@ type retentionView struct {
 	Stopped   string        `json:"stopped,omitempty"`
 	// Questions lists the removals that are waiting for approval.
 	Questions []questionView `json:"questions,omitempty"`
+	Tenants   []tenantView   `json:"tenants,omitempty"`
 }
 
 type verdictView struct {
@@ -79,30 +97,35 @@ func verdictViews(verdicts []*nodev1.RetentionVerdict) []verdictView {
 	return views
 }
 
-func writeRetention(std cli.Streams, c *client.Client, answer *adminv1.PlanRetentionResponse, limit uint) error {
+func writeRetention(std cli.Streams, c *client.Client, answer *adminv1.PlanRetentionResponse, sizes *usage.Count, limit uint) error {
 	silent, views := client.NewFailedGroups(), []retentionView{}
 	for _, group := range answer.GetGroups() {
 		plan := group.GetPlan()
 		silent.Record(group.GetGroupId(), group.GetError())
 		views = append(views, retentionView{
 			group.GetGroupId(), group.GetError(), output.Moment(plan.GetNow()), verdictViews(plan.GetRemove()), verdictViews(plan.GetKeep()),
-			plan.GetTruncated(), plan.GetStopped(), questionViews(plan.GetQuestions()),
+			plan.GetTruncated(), plan.GetStopped(), questionViews(plan.GetQuestions()), tenantViews(plan.GetTenants()),
 		})
 	}
 	document := struct {
 		Groups []retentionView `json:"groups"`
 	}{views}
-	return client.Show(std, c, document, func(w io.Writer) error { return writeRetentionTables(w, answer, silent, limit) }, silent.Err())
+	return client.Show(std, c, document, func(w io.Writer) error { return writeRetentionTables(w, answer, sizes, silent, limit) }, silent.Err())
 }
 
-func writeRetentionTables(w io.Writer, answer *adminv1.PlanRetentionResponse, silent *client.FailedGroups, limit uint) error {
+func writeRetentionTables(w io.Writer, answer *adminv1.PlanRetentionResponse, sizes *usage.Count, silent *client.FailedGroups, limit uint) error {
 	var truncated client.TruncatedGroups
 	var shards, blocks, bytes uint64
 	removed, kept := []groupVerdict{}, []groupVerdict{}
 	stops := output.NewGrid("GROUP", "WHY")
+	// Releases up to 0.3.0 list only index shards.
+	unsummed := slices.ContainsFunc(answer.GetGroups(), func(g *adminv1.GroupRetention) bool {
+		return len(g.GetPlan().GetTenants()) == 0 && len(g.GetPlan().GetRemove())+len(g.GetPlan().GetQuestions()) > 0
+	})
+	detailed := unsummed || sizes.Tenant != ""
 	for _, group := range answer.GetGroups() {
 		plan := group.GetPlan()
-		truncated.Note(group.GetGroupId(), plan.GetTruncated())
+		truncated.Note(group.GetGroupId(), plan.GetTruncated() && detailed)
 		shards += uint64(len(plan.GetRemove())) + plan.GetMoreShards()
 		blocks += plan.GetMoreBlocks()
 		bytes += plan.GetMoreObjectBytes()
@@ -121,7 +144,12 @@ func writeRetentionTables(w io.Writer, answer *adminv1.PlanRetentionResponse, si
 	if len(truncated) > 0 || silent.Err() != nil {
 		atLeast = "at least "
 	}
-	_, err := fmt.Fprintf(w, "would remove %s%s with %s, %s\n", atLeast, output.Plural(shards, "shard"),
+	if !unsummed {
+		if err := tenantTable(answer, sizes).Write(w); err != nil {
+			return err
+		}
+	}
+	_, err := fmt.Fprintf(w, "\nwould remove %s%s with %s, %s\n", atLeast, output.Plural(shards, "shard"),
 		output.Plural(blocks, "block"), output.Size(bytes))
 	if err != nil {
 		return err
@@ -129,6 +157,9 @@ func writeRetentionTables(w io.Writer, answer *adminv1.PlanRetentionResponse, si
 	var asked []*nodev1.RetentionQuestion
 	for _, group := range answer.GetGroups() {
 		asked = append(asked, group.GetPlan().GetQuestions()...)
+	}
+	if !detailed {
+		return output.WriteAll(w, func(w io.Writer) error { return writeQuestions(w, asked) }, silent.Write)
 	}
 	return output.WriteAll(w, func(w io.Writer) error { return writeQuestions(w, asked) }, output.Titled("would be removed, oldest first",
 		verdictTable(removed)), output.Titled("stays", verdictTable(kept)), output.Titled("why each group's sweep would stop", stops),
@@ -168,6 +199,10 @@ An approval applies once, to data that has the given retention period and ended 
 time. The next sweep removes that data. Newer data, and data with other periods, needs another
 approval. A period of less than 6h stays approved for as long as it is in use.
 
+A tenant's size limit needs an approval to remove more than the tenant's growth explains. With
+-size-limit instead of -period, the tenant's partitions that ended by -until are removed at once,
+as far as that limit requires.
+
 ` + client.GroupsHelp,
 		Setup: setUpApprove,
 	}
@@ -178,17 +213,21 @@ func setUpApprove(set *flag.FlagSet) cli.Action {
 	g.Limit = 1 // this command has no -limit, but the value must be valid
 	var period time.Duration
 	set.Var(config.Period(&period), "period", "`PERIOD` the retention period to approve, as shown in the plan")
+	sizeLimit := set.Uint64("size-limit", 0, "`BYTES` the size limit of -tenant to approve, as shown in the plan")
 	until := set.String("until", "", "`TIME` approve data that ended before this time, as shown in the plan")
 	tenant := set.String("tenant", "", "`TENANT` approve only for this tenant")
 	dry := set.Bool("dry-run", false, "show what would be approved, but change nothing")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		moment, err := time.Parse(time.RFC3339, *until)
-		if err != nil || period <= 0 {
+		if *sizeLimit > 0 && (err != nil || period != 0 || *tenant == "") {
+			return flags.Usagef("give -size-limit, -tenant and -until as they are shown by: skerry retention plan")
+		}
+		if *sizeLimit == 0 && (err != nil || period <= 0) {
 			return flags.Usagef("give -period and -until as they are shown by: skerry retention plan")
 		}
 		answer, err := client.AskOperator(ctx, c, g, args, adminv1.AdminServiceClient.ApproveRetention, func(ids []uint64) *adminv1.ApproveRetentionRequest {
 			approval := &raftlogv1.RetentionApproval{Period: int64(period), Until: moment.UnixNano(), Tenant: *tenant}
-			return &adminv1.ApproveRetentionRequest{GroupIds: ids, Approval: approval, DryRun: *dry}
+			return &adminv1.ApproveRetentionRequest{GroupIds: ids, Approval: approval, DryRun: *dry, SizeLimit: *sizeLimit}
 		})
 		if err != nil {
 			return err
@@ -206,6 +245,7 @@ type questionView struct {
 	Blocks      uint64   `json:"blocks"`
 	ObjectBytes uint64   `json:"object_bytes"`
 	Reason      string   `json:"reason"`
+	SizeLimit   uint64   `json:"size_limit,omitempty"`
 }
 
 func questionViews(questions []*nodev1.RetentionQuestion) []questionView {
@@ -213,7 +253,7 @@ func questionViews(questions []*nodev1.RetentionQuestion) []questionView {
 	for _, q := range questions {
 		views = append(views, questionView{
 			periodText(q.GetPeriod()), output.Moment(q.GetUntil()), append([]string{}, q.GetTenants()...), q.GetTenantCount(),
-			q.GetIndexShards(), q.GetBlocks(), q.GetObjectBytes(), q.GetReason(),
+			q.GetIndexShards(), q.GetBlocks(), q.GetObjectBytes(), q.GetReason(), q.GetSizeLimit(),
 		})
 	}
 	return views
@@ -266,12 +306,18 @@ func writeQuestions(w io.Writer, questions []*nodev1.RetentionQuestion) error {
 	table := output.NewGrid("PERIOD", "ENDED BEFORE", "SHARDS", "BLOCKS", "SIZE", "TENANTS", "GROUP", "WHY")
 	var commands []string
 	for i, q := range questions {
-		until := time.Unix(0, q.GetUntil()).UTC().Format(time.RFC3339)
-		table.Row(periodText(q.GetPeriod()), until, output.Thousands(q.GetIndexShards()), output.Thousands(q.GetBlocks()),
+		rule := periodText(q.GetPeriod())
+		if q.GetSizeLimit() > 0 {
+			rule = "size " + output.Size(q.GetSizeLimit())
+		}
+		table.Row(rule, untilText(q), output.Thousands(q.GetIndexShards()), output.Thousands(q.GetBlocks()),
 			output.Size(q.GetObjectBytes()), tenantsText(q.GetTenants(), q.GetTenantCount()), q.GetGroupId(), output.OneLine(q.GetReason()))
 		// Suggest one approval command for each retention period. The groups were queried at slightly different times, so their
 		// cutoff times differ. The command uses the earliest cutoff, which is valid for all groups.
-		if i == 0 || q.GetPeriod() != questions[i-1].GetPeriod() {
+		if q.GetSizeLimit() > 0 {
+			approve := shell.Command("retention approve -tenant ? -size-limit ? -until ?", q.GetTenants()[0], fmt.Sprint(q.GetSizeLimit()), untilText(q))
+			commands = append(commands, approve+"\n")
+		} else if i == 0 || q.GetPeriod() != questions[i-1].GetPeriod() {
 			commands = append(commands, shell.Command("retention approve -period ? -until ?", periodText(q.GetPeriod()), first(questions[i:]))+"\n")
 		}
 	}

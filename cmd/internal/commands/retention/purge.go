@@ -55,7 +55,7 @@ func setUpPurge(set *flag.FlagSet) cli.Action {
 		return client.Show(std, c, view, func(w io.Writer) error {
 			text := "workers now delete the objects of %s, which can no longer be undone\n"
 			if *dryRun {
-				text = "workers would delete the objects of %s, which could then no longer be undone\n"
+				text = "workers would delete the objects of %s, which could then no longer be undone; see them with: skerry tombstones list\n"
 			}
 			fmt.Fprintf(w, text, output.Plural(view.Tombstones, "removal"))
 			return silent.Write(w)

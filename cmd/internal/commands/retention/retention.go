@@ -5,5 +5,5 @@ import "github.com/skerrydb/skerry/cmd/internal/cli"
 
 // Commands returns the commands of this package, in the order of the help.
 func Commands() []cli.Command {
-	return []cli.Command{planCommand(), approveCommand(), undoCommand()}
+	return []cli.Command{planCommand(), approveCommand(), undoCommand(), purgeCommand()}
 }

@@ -12,6 +12,20 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
+type tenantView struct {
+	Tenant      string `json:"tenant"`
+	Blocks      uint64 `json:"removed_blocks"`
+	ObjectBytes uint64 `json:"removed_bytes"`
+	Stays       string `json:"rest_stays_because,omitempty"`
+}
+
+func tenantViews(sums []*nodev1.TenantRetention) (views []tenantView) {
+	for _, t := range sums {
+		views = append(views, tenantView{t.Tenant, t.Blocks, t.ObjectBytes, t.Stays})
+	}
+	return views
+}
+
 // tenantTable has one line for each tenant: its size and limits, and what retention would do.
 func tenantTable(answer *adminv1.PlanRetentionResponse, sizes *usage.Count) *output.Grid {
 	plans := map[string]*nodev1.TenantRetention{}
@@ -30,13 +44,20 @@ func tenantTable(answer *adminv1.PlanRetentionResponse, sizes *usage.Count) *out
 	table := output.NewGrid("TENANT", "SIZE", "LIMIT", "LEAVES", "WOULD REMOVE", "THE REST STAYS")
 	for _, tenant := range slices.Sorted(maps.Keys(plans)) {
 		size, plan := sizes.Of(tenant), plans[tenant]
-		removed := ""
+		stored, removed := "", ""
+		if size.GetBlocks() > 0 {
+			stored = output.Size(size.GetObjectBytes())
+		}
 		if plan.Blocks > 0 {
 			removed = output.Plural(plan.Blocks, "block") + ", " + output.Size(plan.ObjectBytes)
 		}
+		stays := "nothing else is past its limits"
+		if size.LimitShare() > 1 && plan.Blocks == 0 {
+			stays = "its size limit waits, for example for the end of a move"
+		}
 		limit, _, leaves := usage.Limit(size)
-		table.Row(cmp.Or(tenant, "(segments)"), output.Size(size.GetObjectBytes()), limit, leaves, removed,
-			output.OneLine(cmp.Or(plan.Stays, "nothing is past its limits")))
+		table.Row(cmp.Or(tenant, "(segments)"), stored, limit, leaves, removed,
+			output.OneLine(cmp.Or(plan.Stays, stays)))
 	}
 	return table
 }

@@ -61,7 +61,7 @@ func (o Options) withDefaults() Options {
 				nodev1.NodeService_RemoveBlocks_FullMethodName, nodev1.NodeService_ForgetBlocks_FullMethodName, nodev1.NodeService_PurgeDLQ_FullMethodName:
 				return true
 			case nodev1.NodeService_ControlCompaction_FullMethodName, nodev1.NodeService_UndoRetention_FullMethodName,
-				nodev1.NodeService_RetryDLQ_FullMethodName:
+				nodev1.NodeService_PurgeRetained_FullMethodName, nodev1.NodeService_RetryDLQ_FullMethodName:
 				return true
 			case adminv1.AdminService_ReadTable_FullMethodName:
 				return false // a backup makes one such call per megabyte, and the Pin call that starts the backup is already audited

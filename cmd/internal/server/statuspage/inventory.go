@@ -1,8 +1,10 @@
 package statuspage
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -30,8 +32,10 @@ const (
 
 // count is the result of measuring the sizes of all tenants once. It is immutable once it is complete.
 type count struct {
-	at                 time.Time
-	took               time.Duration
+	at   time.Time
+	took time.Duration
+	// limited has the tenants with a size limit, the fullest first.
+	limited            []*nodev1.TenantSize
 	bySize, byGrowth   []*nodev1.TenantSize
 	largest, fastest   uint64
 	blocks, objectSize uint64
@@ -117,6 +121,8 @@ func (p *Pages) count(ctx context.Context) *count {
 		}
 	}
 	c.bySize, c.byGrowth = sizes.Sorted((*nodev1.TenantSize).GetObjectBytes), sizes.Sorted((*nodev1.TenantSize).GetRecentBytes)
+	c.limited = slices.DeleteFunc(slices.Clone(c.bySize), func(size *nodev1.TenantSize) bool { return size.SizeLimit == 0 })
+	slices.SortStableFunc(c.limited, func(a, b *nodev1.TenantSize) int { return cmp.Compare(b.LimitShare(), a.LimitShare()) })
 	c.blocks, c.objectSize = sizes.Total.Blocks, sizes.Total.ObjectBytes
 	if len(c.bySize) > 0 {
 		c.largest, c.fastest = c.bySize[0].ObjectBytes, c.byGrowth[0].RecentBytes
@@ -136,8 +142,15 @@ var storedBytes = prometheus.NewDesc("skerry_tenant_stored_bytes",
 	fmt.Sprintf("Size of a tenant's blocks in the bucket, for the %d largest tenants. Only the directory's leader reports it.", metricTenants),
 	[]string{"tenant"}, nil)
 
+var limitShare = prometheus.NewDesc("skerry_tenant_size_limit_used_ratio",
+	fmt.Sprintf("The part of its size limit that a tenant uses, for the %d fullest tenants. Near 1, the tenant's oldest data is removed. "+
+		"Only the directory's leader reports it.", metricTenants), []string{"tenant"}, nil)
+
 // Describe implements prometheus.Collector.
-func (p *Pages) Describe(descs chan<- *prometheus.Desc) { descs <- storedBytes }
+func (p *Pages) Describe(descs chan<- *prometheus.Desc) {
+	descs <- storedBytes
+	descs <- limitShare
+}
 
 // Collect reports the largest tenants from the last count. It reports nothing from an incomplete count, whose sizes would look
 // like a loss of data.
@@ -149,10 +162,16 @@ func (p *Pages) Collect(metrics chan<- prometheus.Metric) {
 	if c == nil || len(c.errors) > 0 {
 		return
 	}
-	for _, size := range c.bySize[:min(len(c.bySize), metricTenants)] {
+	gauge := func(desc *prometheus.Desc, value float64, tenant string) {
 		// A name that is not valid UTF-8 cannot be a label value, and is left out.
-		if metric, err := prometheus.NewConstMetric(storedBytes, prometheus.GaugeValue, float64(size.ObjectBytes), size.Tenant); err == nil {
+		if metric, err := prometheus.NewConstMetric(desc, prometheus.GaugeValue, value, tenant); err == nil {
 			metrics <- metric
 		}
+	}
+	for _, size := range c.bySize[:min(len(c.bySize), metricTenants)] {
+		gauge(storedBytes, float64(size.ObjectBytes), size.Tenant)
+	}
+	for _, size := range c.limited[:min(len(c.limited), metricTenants)] {
+		gauge(limitShare, size.LimitShare(), size.Tenant)
 	}
 }

@@ -136,6 +136,9 @@ func (p *Pages) tenant(ctx context.Context, f *frame) tenantView {
 			v.Groups, v.Limits = append(v.Groups, tenantGroup{group, size}), limitsOf(sizes.Limits)
 		}
 	}
+	if text := sizeLimit(sizes.Of(v.Name)); text != "" {
+		v.Limits = append(v.Limits, limit{"Stored bytes", text, "overrides file, or the nodes' settings"})
+	}
 	if err := <-servicesFailed; v.Total != nil && !f.failed("The tenant's services are not known", err) {
 		if services.Truncated() {
 			f.Errors = append(f.Errors, "The tenant has too many services for this page, so their sizes may be too low.")
