@@ -89,6 +89,7 @@ var dataHandlers = map[raftlogv1.Kind]versionedHandler{
 	raftlogv1.Kind_KIND_MERGE_COUNTED_BLOCKS: {clusterv1.FeatureLargeMerges.Format(), mergeBlocks},
 	raftlogv1.Kind_KIND_RETRY_FAILED:         {clusterv1.FeatureRetryAll.Format(), retryFailed},
 	raftlogv1.Kind_KIND_PURGE_RETAINED:       {clusterv1.FeaturePurge.Format(), purgeRetained},
+	raftlogv1.Kind_KIND_KEEP_SCAN:            {clusterv1.FeatureKeptScans.Format(), keepScan},
 }
 
 var directoryHandlers = map[raftlogv1.Kind]versionedHandler{

@@ -107,7 +107,9 @@ func (u *update) removeBlock(key index.ShardKey, id ulid.ULID) (bool, error) {
 		return true, err
 	}
 	if key.Tenant != "" {
-		u.changes.note(key.Partition, u.header.applied)
+		if err := u.noteChange(key.Partition); err != nil {
+			return false, err
+		}
 	}
 	objectBytes, existed, err := u.index.Remove(key, id, u.header.applied)
 	if existed && err == nil {
@@ -131,7 +133,9 @@ func (u *update) fileBlock(key index.ShardKey, id ulid.ULID, block *metastorev1.
 		return false, err
 	}
 	size := block.GetSize()
-	u.changes.note(index.PartitionOf(id), u.header.applied)
+	if err := u.noteChange(index.PartitionOf(id)); err != nil {
+		return false, err
+	}
 	added, err := u.index.Add(key, id, block, u.header.applied)
 	if added && err == nil {
 		u.header.blocks++

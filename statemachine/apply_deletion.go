@@ -298,7 +298,9 @@ func (d *deletion) removeOld(key index.ShardKey, spared map[ulid.ULID]bool) (old
 		if err != nil {
 			return nil, false, err
 		}
-		d.changes.note(key.Partition, d.header.applied)
+		if err := d.noteChange(key.Partition); err != nil {
+			return nil, false, err
+		}
 		d.header.blocks -= blocks
 		d.header.objectBytes -= objectBytes
 		d.outcome.Blocks += blocks

@@ -134,7 +134,9 @@ func expireShard(u *update, expired *raftlogv1.ExpiredShard, key index.ShardKey,
 	if err != nil {
 		return err
 	}
-	u.changes.note(key.Partition, u.header.applied)
+	if err := u.noteChange(key.Partition); err != nil {
+		return err
+	}
 	u.header.blocks -= blocks
 	u.header.objectBytes -= objectBytes
 	outcome.Shards++

@@ -187,7 +187,9 @@ func takeBlock(u *update, head *heads.Open, id ulid.ULID, block *metastorev1.Blo
 		return nil
 	}
 	if len(head.Blocks) < heads.UsualBlocks || u.indexed >= indexedPerAccept {
-		u.changes.note(index.PartitionOf(id), u.header.applied)
+		if err := u.noteChange(index.PartitionOf(id)); err != nil {
+			return err
+		}
 		listed, err := head.Add(id, block, u.blocks, u.header.logTime)
 		if listed || err != nil {
 			u.header.blocks++

@@ -49,6 +49,8 @@ func DescribeRow(path [][]byte, key, value []byte) (keyText, valueText string, k
 		keyText, valueText, err = describeRecord("record of", key, value, &raftlogv1.RetentionRecord{})
 	case table == string(headerBucket) && string(key) == string(restoreKey):
 		keyText, valueText, err = describeRecord("record of", key, value, &raftlogv1.RestoreProgress{})
+	case table == string(scansBucket):
+		keyText, valueText, err = describeRecord("scan", nil, value, &raftlogv1.KeptScan{})
 	case table == string(headerBucket) && string(key) == string(savingsKey), table == string(savingsBucket):
 		keyText, valueText, err = describeRecord("savings of", key, value, &raftlogv1.MergeSavings{})
 	case table == "ranges" || table == "directory" && len(path) == 2 && string(path[1]) == "ranges":

@@ -109,7 +109,7 @@ type groupState struct {
 func newMemory(db *kv.DB, cache *Cache) *memory {
 	db.CacheRows(slices.Concat(
 		[]kv.Rows{{Bucket: headerBucket}}, heads.HotRows(), jobs.HotRows(), queue.HotRows(), tombstones.HotRows(), outbox.HotRows(),
-		[]kv.Rows{{Bucket: deletions.Name()}},
+		[]kv.Rows{{Bucket: deletions.Name()}, {Bucket: scansBucket}},
 	)...)
 	m := &memory{db: db, index: cache.Group(), blocks: &metastorev1.BlockDecoder{}, wide: outline.Wide}
 	m.streams.Store(&streamCaches{})

@@ -93,6 +93,8 @@ const (
 	FeatureRetryAll Feature = TwelfthFormat
 	// FeaturePurge: an operator can end the day for which the objects of a tenant's expired blocks are kept.
 	FeaturePurge Feature = TwelfthFormat
+	// FeatureKeptScans: a group stores what its leader has found in the search for merges.
+	FeatureKeptScans Feature = TwelfthFormat
 )
 
 // Format returns the first data format that has the feature.

@@ -11548,6 +11548,78 @@ func (x *PlacedShard) GetUsage() uint64 {
 	return 0
 }
 
+// MergeScan is the result of the search for merges in one partition.
+type MergeScan struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A checksum of the settings and ranges for which it holds.
+	Basis uint64 `protobuf:"fixed64,1,opt,name=basis,proto3" json:"basis,omitempty"`
+	// When it may change although no block does, in Unix nanoseconds; 0 for never.
+	Expires int64 `protobuf:"varint,2,opt,name=expires,proto3" json:"expires,omitempty"`
+	// Tenants whose blocks wait for a merge.
+	Waiting       []string     `protobuf:"bytes,3,rep,name=waiting,proto3" json:"waiting,omitempty"`
+	Counts        *MergeStatus `protobuf:"bytes,4,opt,name=counts,proto3" json:"counts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MergeScan) Reset() {
+	*x = MergeScan{}
+	mi := &file_node_v1_node_proto_msgTypes[145]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MergeScan) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MergeScan) ProtoMessage() {}
+
+func (x *MergeScan) ProtoReflect() protoreflect.Message {
+	mi := &file_node_v1_node_proto_msgTypes[145]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MergeScan.ProtoReflect.Descriptor instead.
+func (*MergeScan) Descriptor() ([]byte, []int) {
+	return file_node_v1_node_proto_rawDescGZIP(), []int{145}
+}
+
+func (x *MergeScan) GetBasis() uint64 {
+	if x != nil {
+		return x.Basis
+	}
+	return 0
+}
+
+func (x *MergeScan) GetExpires() int64 {
+	if x != nil {
+		return x.Expires
+	}
+	return 0
+}
+
+func (x *MergeScan) GetWaiting() []string {
+	if x != nil {
+		return x.Waiting
+	}
+	return nil
+}
+
+func (x *MergeScan) GetCounts() *MergeStatus {
+	if x != nil {
+		return x.Counts
+	}
+	return nil
+}
+
 var File_node_v1_node_proto protoreflect.FileDescriptor
 
 const file_node_v1_node_proto_rawDesc = "" +
@@ -12499,7 +12571,12 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\vPlacedShard\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x14\n" +
-	"\x05usage\x18\x03 \x01(\x04R\x05usage*\x7f\n" +
+	"\x05usage\x18\x03 \x01(\x04R\x05usage\"\x8a\x01\n" +
+	"\tMergeScan\x12\x14\n" +
+	"\x05basis\x18\x01 \x01(\x06R\x05basis\x12\x18\n" +
+	"\aexpires\x18\x02 \x01(\x03R\aexpires\x12\x18\n" +
+	"\awaiting\x18\x03 \x03(\tR\awaiting\x123\n" +
+	"\x06counts\x18\x04 \x01(\v2\x1b.skerry.node.v1.MergeStatusR\x06counts*\x7f\n" +
 	"\fReplicaState\x12\x1d\n" +
 	"\x19REPLICA_STATE_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15REPLICA_STATE_RUNNING\x10\x01\x12\x1b\n" +
@@ -12587,7 +12664,7 @@ func file_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 152)
+var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 153)
 var file_node_v1_node_proto_goTypes = []any{
 	(ReplicaState)(0),                          // 0: skerry.node.v1.ReplicaState
 	(RemovalCause)(0),                          // 1: skerry.node.v1.RemovalCause
@@ -12746,87 +12823,88 @@ var file_node_v1_node_proto_goTypes = []any{
 	(*DescribePlacementResponse)(nil),          // 154: skerry.node.v1.DescribePlacementResponse
 	(*PlacedDataset)(nil),                      // 155: skerry.node.v1.PlacedDataset
 	(*PlacedShard)(nil),                        // 156: skerry.node.v1.PlacedShard
-	nil,                                        // 157: skerry.node.v1.GroupReplica.SilentFollowersEntry
-	nil,                                        // 158: skerry.node.v1.Membership.VotersEntry
-	nil,                                        // 159: skerry.node.v1.Membership.LearnersEntry
-	nil,                                        // 160: skerry.node.v1.HeartbeatResponse.SilentEntry
-	nil,                                        // 161: skerry.node.v1.NodeReport.UnappliedDeletionsEntry
-	nil,                                        // 162: skerry.node.v1.RetentionReport.OverLimitEntry
-	nil,                                        // 163: skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
-	(*v1.RangeRef)(nil),                        // 164: skerry.cluster.v1.RangeRef
-	(*v11.Labels)(nil),                         // 165: types.v1.Labels
-	(*v12.TenantStats)(nil),                    // 166: metastore.v1.TenantStats
-	(*v1.RangeMap)(nil),                        // 167: skerry.cluster.v1.RangeMap
-	(*v1.Range)(nil),                           // 168: skerry.cluster.v1.Range
-	(*v13.Move)(nil),                           // 169: skerry.raftlog.v1.Move
-	(*v1.Node)(nil),                            // 170: skerry.cluster.v1.Node
-	(*v1.Markers)(nil),                         // 171: skerry.cluster.v1.Markers
-	(*v1.Operation)(nil),                       // 172: skerry.cluster.v1.Operation
-	(*RebalanceStatus)(nil),                    // 173: skerry.node.v1.RebalanceStatus
-	(*v13.SetNodeState)(nil),                   // 174: skerry.raftlog.v1.SetNodeState
-	(*v13.ChangeSettings)(nil),                 // 175: skerry.raftlog.v1.ChangeSettings
-	(*v13.ActivateFormat)(nil),                 // 176: skerry.raftlog.v1.ActivateFormat
-	(*v13.TakeOver)(nil),                       // 177: skerry.raftlog.v1.TakeOver
-	(*RebalanceAction)(nil),                    // 178: skerry.node.v1.RebalanceAction
-	(*v1.BackupRecord)(nil),                    // 179: skerry.cluster.v1.BackupRecord
-	(*v1.Restoration)(nil),                     // 180: skerry.cluster.v1.Restoration
-	(*v13.DeletedService)(nil),                 // 181: skerry.raftlog.v1.DeletedService
-	(*v1.RebalanceGoal)(nil),                   // 182: skerry.cluster.v1.RebalanceGoal
-	(*v13.MoveStep)(nil),                       // 183: skerry.raftlog.v1.MoveStep
-	(*v13.MoveOutcome)(nil),                    // 184: skerry.raftlog.v1.MoveOutcome
-	(*v1.MoveProgress)(nil),                    // 185: skerry.cluster.v1.MoveProgress
-	(*v13.MovedSpan)(nil),                      // 186: skerry.raftlog.v1.MovedSpan
-	(*v13.ReplaceRanges)(nil),                  // 187: skerry.raftlog.v1.ReplaceRanges
-	(*v12.PollCompactionJobsRequest)(nil),      // 188: metastore.v1.PollCompactionJobsRequest
-	(*v12.PollCompactionJobsResponse)(nil),     // 189: metastore.v1.PollCompactionJobsResponse
-	(*v12.ListCompactionJobsRequest)(nil),      // 190: metastore.v1.ListCompactionJobsRequest
-	(*v12.CompactionJob)(nil),                  // 191: metastore.v1.CompactionJob
-	(*v12.Tombstones)(nil),                     // 192: metastore.v1.Tombstones
-	(*v13.RetentionApproval)(nil),              // 193: skerry.raftlog.v1.RetentionApproval
-	(*v13.RetentionUndone)(nil),                // 194: skerry.raftlog.v1.RetentionUndone
-	(*v13.AcceptTransfers)(nil),                // 195: skerry.raftlog.v1.AcceptTransfers
-	(*v13.AcceptOutcomes)(nil),                 // 196: skerry.raftlog.v1.AcceptOutcomes
-	(v13.ImportOutcome)(0),                     // 197: skerry.raftlog.v1.ImportOutcome
-	(*v13.RemoveBlocks)(nil),                   // 198: skerry.raftlog.v1.RemoveBlocks
-	(*v13.RemovalOutcome)(nil),                 // 199: skerry.raftlog.v1.RemovalOutcome
-	(*Recording)(nil),                          // 200: skerry.node.v1.Recording
-	(*adaptiveplacement.DatasetPlacement)(nil), // 201: adaptive_placement.DatasetPlacement
-	(*DeleteServiceRequest)(nil),               // 202: skerry.node.v1.DeleteServiceRequest
-	(*ListServiceDeletionsRequest)(nil),        // 203: skerry.node.v1.ListServiceDeletionsRequest
-	(*MeasureLoadRequest)(nil),                 // 204: skerry.node.v1.MeasureLoadRequest
-	(*ActivityRequest)(nil),                    // 205: skerry.node.v1.ActivityRequest
-	(*ListEventsRequest)(nil),                  // 206: skerry.node.v1.ListEventsRequest
-	(*Event)(nil),                              // 207: skerry.node.v1.Event
-	(*TenantSizesRequest)(nil),                 // 208: skerry.node.v1.TenantSizesRequest
-	(*PlanRebalanceRequest)(nil),               // 209: skerry.node.v1.PlanRebalanceRequest
-	(*PinRequest)(nil),                         // 210: skerry.node.v1.PinRequest
-	(*ReadTableRequest)(nil),                   // 211: skerry.node.v1.ReadTableRequest
-	(*RestoreGroupRequest)(nil),                // 212: skerry.node.v1.RestoreGroupRequest
-	(*RetireRequest)(nil),                      // 213: skerry.node.v1.RetireRequest
-	(*DigestReplicaRequest)(nil),               // 214: skerry.node.v1.DigestReplicaRequest
-	(*DeleteServiceResponse)(nil),              // 215: skerry.node.v1.DeleteServiceResponse
-	(*ListServiceDeletionsResponse)(nil),       // 216: skerry.node.v1.ListServiceDeletionsResponse
-	(*v1.MapUpdate)(nil),                       // 217: skerry.cluster.v1.MapUpdate
-	(*MeasureLoadResponse)(nil),                // 218: skerry.node.v1.MeasureLoadResponse
-	(*ActivityResponse)(nil),                   // 219: skerry.node.v1.ActivityResponse
-	(*ListEventsResponse)(nil),                 // 220: skerry.node.v1.ListEventsResponse
-	(*RecordEventResponse)(nil),                // 221: skerry.node.v1.RecordEventResponse
-	(*TenantSizesResponse)(nil),                // 222: skerry.node.v1.TenantSizesResponse
-	(*PlanRebalanceResponse)(nil),              // 223: skerry.node.v1.PlanRebalanceResponse
-	(*PinResponse)(nil),                        // 224: skerry.node.v1.PinResponse
-	(*ReadTableResponse)(nil),                  // 225: skerry.node.v1.ReadTableResponse
-	(*RestoreGroupResponse)(nil),               // 226: skerry.node.v1.RestoreGroupResponse
-	(*RetireResponse)(nil),                     // 227: skerry.node.v1.RetireResponse
-	(*DigestReplicaResponse)(nil),              // 228: skerry.node.v1.DigestReplicaResponse
+	(*MergeScan)(nil),                          // 157: skerry.node.v1.MergeScan
+	nil,                                        // 158: skerry.node.v1.GroupReplica.SilentFollowersEntry
+	nil,                                        // 159: skerry.node.v1.Membership.VotersEntry
+	nil,                                        // 160: skerry.node.v1.Membership.LearnersEntry
+	nil,                                        // 161: skerry.node.v1.HeartbeatResponse.SilentEntry
+	nil,                                        // 162: skerry.node.v1.NodeReport.UnappliedDeletionsEntry
+	nil,                                        // 163: skerry.node.v1.RetentionReport.OverLimitEntry
+	nil,                                        // 164: skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
+	(*v1.RangeRef)(nil),                        // 165: skerry.cluster.v1.RangeRef
+	(*v11.Labels)(nil),                         // 166: types.v1.Labels
+	(*v12.TenantStats)(nil),                    // 167: metastore.v1.TenantStats
+	(*v1.RangeMap)(nil),                        // 168: skerry.cluster.v1.RangeMap
+	(*v1.Range)(nil),                           // 169: skerry.cluster.v1.Range
+	(*v13.Move)(nil),                           // 170: skerry.raftlog.v1.Move
+	(*v1.Node)(nil),                            // 171: skerry.cluster.v1.Node
+	(*v1.Markers)(nil),                         // 172: skerry.cluster.v1.Markers
+	(*v1.Operation)(nil),                       // 173: skerry.cluster.v1.Operation
+	(*RebalanceStatus)(nil),                    // 174: skerry.node.v1.RebalanceStatus
+	(*v13.SetNodeState)(nil),                   // 175: skerry.raftlog.v1.SetNodeState
+	(*v13.ChangeSettings)(nil),                 // 176: skerry.raftlog.v1.ChangeSettings
+	(*v13.ActivateFormat)(nil),                 // 177: skerry.raftlog.v1.ActivateFormat
+	(*v13.TakeOver)(nil),                       // 178: skerry.raftlog.v1.TakeOver
+	(*RebalanceAction)(nil),                    // 179: skerry.node.v1.RebalanceAction
+	(*v1.BackupRecord)(nil),                    // 180: skerry.cluster.v1.BackupRecord
+	(*v1.Restoration)(nil),                     // 181: skerry.cluster.v1.Restoration
+	(*v13.DeletedService)(nil),                 // 182: skerry.raftlog.v1.DeletedService
+	(*v1.RebalanceGoal)(nil),                   // 183: skerry.cluster.v1.RebalanceGoal
+	(*v13.MoveStep)(nil),                       // 184: skerry.raftlog.v1.MoveStep
+	(*v13.MoveOutcome)(nil),                    // 185: skerry.raftlog.v1.MoveOutcome
+	(*v1.MoveProgress)(nil),                    // 186: skerry.cluster.v1.MoveProgress
+	(*v13.MovedSpan)(nil),                      // 187: skerry.raftlog.v1.MovedSpan
+	(*v13.ReplaceRanges)(nil),                  // 188: skerry.raftlog.v1.ReplaceRanges
+	(*v12.PollCompactionJobsRequest)(nil),      // 189: metastore.v1.PollCompactionJobsRequest
+	(*v12.PollCompactionJobsResponse)(nil),     // 190: metastore.v1.PollCompactionJobsResponse
+	(*v12.ListCompactionJobsRequest)(nil),      // 191: metastore.v1.ListCompactionJobsRequest
+	(*v12.CompactionJob)(nil),                  // 192: metastore.v1.CompactionJob
+	(*v12.Tombstones)(nil),                     // 193: metastore.v1.Tombstones
+	(*v13.RetentionApproval)(nil),              // 194: skerry.raftlog.v1.RetentionApproval
+	(*v13.RetentionUndone)(nil),                // 195: skerry.raftlog.v1.RetentionUndone
+	(*v13.AcceptTransfers)(nil),                // 196: skerry.raftlog.v1.AcceptTransfers
+	(*v13.AcceptOutcomes)(nil),                 // 197: skerry.raftlog.v1.AcceptOutcomes
+	(v13.ImportOutcome)(0),                     // 198: skerry.raftlog.v1.ImportOutcome
+	(*v13.RemoveBlocks)(nil),                   // 199: skerry.raftlog.v1.RemoveBlocks
+	(*v13.RemovalOutcome)(nil),                 // 200: skerry.raftlog.v1.RemovalOutcome
+	(*Recording)(nil),                          // 201: skerry.node.v1.Recording
+	(*adaptiveplacement.DatasetPlacement)(nil), // 202: adaptive_placement.DatasetPlacement
+	(*DeleteServiceRequest)(nil),               // 203: skerry.node.v1.DeleteServiceRequest
+	(*ListServiceDeletionsRequest)(nil),        // 204: skerry.node.v1.ListServiceDeletionsRequest
+	(*MeasureLoadRequest)(nil),                 // 205: skerry.node.v1.MeasureLoadRequest
+	(*ActivityRequest)(nil),                    // 206: skerry.node.v1.ActivityRequest
+	(*ListEventsRequest)(nil),                  // 207: skerry.node.v1.ListEventsRequest
+	(*Event)(nil),                              // 208: skerry.node.v1.Event
+	(*TenantSizesRequest)(nil),                 // 209: skerry.node.v1.TenantSizesRequest
+	(*PlanRebalanceRequest)(nil),               // 210: skerry.node.v1.PlanRebalanceRequest
+	(*PinRequest)(nil),                         // 211: skerry.node.v1.PinRequest
+	(*ReadTableRequest)(nil),                   // 212: skerry.node.v1.ReadTableRequest
+	(*RestoreGroupRequest)(nil),                // 213: skerry.node.v1.RestoreGroupRequest
+	(*RetireRequest)(nil),                      // 214: skerry.node.v1.RetireRequest
+	(*DigestReplicaRequest)(nil),               // 215: skerry.node.v1.DigestReplicaRequest
+	(*DeleteServiceResponse)(nil),              // 216: skerry.node.v1.DeleteServiceResponse
+	(*ListServiceDeletionsResponse)(nil),       // 217: skerry.node.v1.ListServiceDeletionsResponse
+	(*v1.MapUpdate)(nil),                       // 218: skerry.cluster.v1.MapUpdate
+	(*MeasureLoadResponse)(nil),                // 219: skerry.node.v1.MeasureLoadResponse
+	(*ActivityResponse)(nil),                   // 220: skerry.node.v1.ActivityResponse
+	(*ListEventsResponse)(nil),                 // 221: skerry.node.v1.ListEventsResponse
+	(*RecordEventResponse)(nil),                // 222: skerry.node.v1.RecordEventResponse
+	(*TenantSizesResponse)(nil),                // 223: skerry.node.v1.TenantSizesResponse
+	(*PlanRebalanceResponse)(nil),              // 224: skerry.node.v1.PlanRebalanceResponse
+	(*PinResponse)(nil),                        // 225: skerry.node.v1.PinResponse
+	(*ReadTableResponse)(nil),                  // 226: skerry.node.v1.ReadTableResponse
+	(*RestoreGroupResponse)(nil),               // 227: skerry.node.v1.RestoreGroupResponse
+	(*RetireResponse)(nil),                     // 228: skerry.node.v1.RetireResponse
+	(*DigestReplicaResponse)(nil),              // 229: skerry.node.v1.DigestReplicaResponse
 }
 var file_node_v1_node_proto_depIdxs = []int32{
-	164, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	164, // 1: skerry.node.v1.GetBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	164, // 2: skerry.node.v1.QueryRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	165, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	165, // 1: skerry.node.v1.GetBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	165, // 2: skerry.node.v1.QueryRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
 	17,  // 3: skerry.node.v1.QueryBlocksResponse.blocks:type_name -> skerry.node.v1.EncodedBlock
 	29,  // 4: skerry.node.v1.QueryBlocksResponse.cost:type_name -> skerry.node.v1.QueryCost
 	26,  // 5: skerry.node.v1.QueryBlocksResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	164, // 6: skerry.node.v1.QueryStreamsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	165, // 6: skerry.node.v1.QueryStreamsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
 	20,  // 7: skerry.node.v1.QueryStreamsRequest.queries:type_name -> skerry.node.v1.StreamsQuery
 	16,  // 8: skerry.node.v1.StreamsQuery.query:type_name -> skerry.node.v1.QueryRequest
 	22,  // 9: skerry.node.v1.QueryStreamsResponse.responses:type_name -> skerry.node.v1.StreamsResponse
@@ -12834,43 +12912,43 @@ var file_node_v1_node_proto_depIdxs = []int32{
 	25,  // 11: skerry.node.v1.StreamsResponse.labels:type_name -> skerry.node.v1.QueryLabelsResponse
 	19,  // 12: skerry.node.v1.QueryGroupsRequest.requests:type_name -> skerry.node.v1.QueryStreamsRequest
 	21,  // 13: skerry.node.v1.QueryGroupsResponse.responses:type_name -> skerry.node.v1.QueryStreamsResponse
-	165, // 14: skerry.node.v1.QueryLabelsResponse.labels:type_name -> types.v1.Labels
+	166, // 14: skerry.node.v1.QueryLabelsResponse.labels:type_name -> types.v1.Labels
 	29,  // 15: skerry.node.v1.QueryLabelsResponse.cost:type_name -> skerry.node.v1.QueryCost
 	26,  // 16: skerry.node.v1.QueryLabelsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
 	27,  // 17: skerry.node.v1.Watermarks.issued:type_name -> skerry.node.v1.IssuedWatermark
 	28,  // 18: skerry.node.v1.Watermarks.accepted:type_name -> skerry.node.v1.AcceptedWatermark
-	164, // 19: skerry.node.v1.ListTenantsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	164, // 20: skerry.node.v1.TenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	166, // 21: skerry.node.v1.TenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
+	165, // 19: skerry.node.v1.ListTenantsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	165, // 20: skerry.node.v1.TenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	167, // 21: skerry.node.v1.TenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
 	26,  // 22: skerry.node.v1.TenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	164, // 23: skerry.node.v1.ListTenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	166, // 24: skerry.node.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
+	165, // 23: skerry.node.v1.ListTenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	167, // 24: skerry.node.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
 	26,  // 25: skerry.node.v1.ListTenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	167, // 26: skerry.node.v1.RangeMapResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	168, // 26: skerry.node.v1.RangeMapResponse.map:type_name -> skerry.cluster.v1.RangeMap
 	40,  // 27: skerry.node.v1.GroupStatusResponse.replicas:type_name -> skerry.node.v1.GroupReplica
 	67,  // 28: skerry.node.v1.GroupStatusResponse.disk:type_name -> skerry.node.v1.DiskReport
-	168, // 29: skerry.node.v1.GroupReplica.ranges:type_name -> skerry.cluster.v1.Range
+	169, // 29: skerry.node.v1.GroupReplica.ranges:type_name -> skerry.cluster.v1.Range
 	42,  // 30: skerry.node.v1.GroupReplica.membership:type_name -> skerry.node.v1.Membership
 	0,   // 31: skerry.node.v1.GroupReplica.state:type_name -> skerry.node.v1.ReplicaState
-	169, // 32: skerry.node.v1.GroupReplica.moves:type_name -> skerry.raftlog.v1.Move
+	170, // 32: skerry.node.v1.GroupReplica.moves:type_name -> skerry.raftlog.v1.Move
 	41,  // 33: skerry.node.v1.GroupReplica.failure:type_name -> skerry.node.v1.ReplicaFailure
-	157, // 34: skerry.node.v1.GroupReplica.silent_followers:type_name -> skerry.node.v1.GroupReplica.SilentFollowersEntry
-	158, // 35: skerry.node.v1.Membership.voters:type_name -> skerry.node.v1.Membership.VotersEntry
-	159, // 36: skerry.node.v1.Membership.learners:type_name -> skerry.node.v1.Membership.LearnersEntry
-	170, // 37: skerry.node.v1.HelloRequest.node:type_name -> skerry.cluster.v1.Node
-	170, // 38: skerry.node.v1.HelloResponse.node:type_name -> skerry.cluster.v1.Node
-	170, // 39: skerry.node.v1.HelloResponse.nodes:type_name -> skerry.cluster.v1.Node
-	167, // 40: skerry.node.v1.HelloResponse.founding:type_name -> skerry.cluster.v1.RangeMap
+	158, // 34: skerry.node.v1.GroupReplica.silent_followers:type_name -> skerry.node.v1.GroupReplica.SilentFollowersEntry
+	159, // 35: skerry.node.v1.Membership.voters:type_name -> skerry.node.v1.Membership.VotersEntry
+	160, // 36: skerry.node.v1.Membership.learners:type_name -> skerry.node.v1.Membership.LearnersEntry
+	171, // 37: skerry.node.v1.HelloRequest.node:type_name -> skerry.cluster.v1.Node
+	171, // 38: skerry.node.v1.HelloResponse.node:type_name -> skerry.cluster.v1.Node
+	171, // 39: skerry.node.v1.HelloResponse.nodes:type_name -> skerry.cluster.v1.Node
+	168, // 40: skerry.node.v1.HelloResponse.founding:type_name -> skerry.cluster.v1.RangeMap
 	45,  // 41: skerry.node.v1.HelloResponse.clock:type_name -> skerry.node.v1.WallClock
-	167, // 42: skerry.node.v1.FoundRequest.map:type_name -> skerry.cluster.v1.RangeMap
-	170, // 43: skerry.node.v1.JoinRequest.node:type_name -> skerry.cluster.v1.Node
-	167, // 44: skerry.node.v1.JoinResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	168, // 42: skerry.node.v1.FoundRequest.map:type_name -> skerry.cluster.v1.RangeMap
+	171, // 43: skerry.node.v1.JoinRequest.node:type_name -> skerry.cluster.v1.Node
+	168, // 44: skerry.node.v1.JoinResponse.map:type_name -> skerry.cluster.v1.RangeMap
 	55,  // 45: skerry.node.v1.HeartbeatRequest.report:type_name -> skerry.node.v1.NodeReport
 	53,  // 46: skerry.node.v1.HeartbeatResponse.clock:type_name -> skerry.node.v1.ClockReference
-	160, // 47: skerry.node.v1.HeartbeatResponse.silent:type_name -> skerry.node.v1.HeartbeatResponse.SilentEntry
+	161, // 47: skerry.node.v1.HeartbeatResponse.silent:type_name -> skerry.node.v1.HeartbeatResponse.SilentEntry
 	58,  // 48: skerry.node.v1.HeartbeatResponse.owner_memory:type_name -> skerry.node.v1.OwnerMemory
 	2,   // 49: skerry.node.v1.ClockReport.verdict:type_name -> skerry.node.v1.ClockReport.Verdict
-	170, // 50: skerry.node.v1.NodeReport.node:type_name -> skerry.cluster.v1.Node
+	171, // 50: skerry.node.v1.NodeReport.node:type_name -> skerry.cluster.v1.Node
 	40,  // 51: skerry.node.v1.NodeReport.replicas:type_name -> skerry.node.v1.GroupReplica
 	67,  // 52: skerry.node.v1.NodeReport.disk:type_name -> skerry.node.v1.DiskReport
 	63,  // 53: skerry.node.v1.NodeReport.retention:type_name -> skerry.node.v1.RetentionReport
@@ -12881,95 +12959,95 @@ var file_node_v1_node_proto_depIdxs = []int32{
 	58,  // 58: skerry.node.v1.NodeReport.owner_memory:type_name -> skerry.node.v1.OwnerMemory
 	57,  // 59: skerry.node.v1.NodeReport.broken_blocks:type_name -> skerry.node.v1.BrokenBlock
 	56,  // 60: skerry.node.v1.NodeReport.stalls:type_name -> skerry.node.v1.Stall
-	161, // 61: skerry.node.v1.NodeReport.unapplied_deletions:type_name -> skerry.node.v1.NodeReport.UnappliedDeletionsEntry
+	162, // 61: skerry.node.v1.NodeReport.unapplied_deletions:type_name -> skerry.node.v1.NodeReport.UnappliedDeletionsEntry
 	3,   // 62: skerry.node.v1.Stall.duty:type_name -> skerry.node.v1.Stall.Duty
 	4,   // 63: skerry.node.v1.BrokenBlock.problem:type_name -> skerry.node.v1.BrokenBlock.Problem
 	59,  // 64: skerry.node.v1.OwnerMemory.standing:type_name -> skerry.node.v1.Standing
-	171, // 65: skerry.node.v1.Standing.markers:type_name -> skerry.cluster.v1.Markers
+	172, // 65: skerry.node.v1.Standing.markers:type_name -> skerry.cluster.v1.Markers
 	66,  // 66: skerry.node.v1.RetentionReport.questions:type_name -> skerry.node.v1.RetentionQuestion
 	65,  // 67: skerry.node.v1.RetentionReport.undeleted:type_name -> skerry.node.v1.UndeletedObjects
 	64,  // 68: skerry.node.v1.RetentionReport.overdue:type_name -> skerry.node.v1.OverdueData
-	162, // 69: skerry.node.v1.RetentionReport.over_limit:type_name -> skerry.node.v1.RetentionReport.OverLimitEntry
+	163, // 69: skerry.node.v1.RetentionReport.over_limit:type_name -> skerry.node.v1.RetentionReport.OverLimitEntry
 	5,   // 70: skerry.node.v1.OverdueData.cause:type_name -> skerry.node.v1.OverdueData.Cause
 	6,   // 71: skerry.node.v1.DiskReport.level:type_name -> skerry.node.v1.DiskReport.Level
 	7,   // 72: skerry.node.v1.DiskReport.health:type_name -> skerry.node.v1.DiskReport.Health
-	167, // 73: skerry.node.v1.ClusterStateResponse.map:type_name -> skerry.cluster.v1.RangeMap
-	172, // 74: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
+	168, // 73: skerry.node.v1.ClusterStateResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	173, // 74: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
 	70,  // 75: skerry.node.v1.ClusterStateResponse.nodes:type_name -> skerry.node.v1.NodeLiveness
 	71,  // 76: skerry.node.v1.ClusterStateResponse.findings:type_name -> skerry.node.v1.Finding
-	173, // 77: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
+	174, // 77: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
 	55,  // 78: skerry.node.v1.NodeLiveness.report:type_name -> skerry.node.v1.NodeReport
 	8,   // 79: skerry.node.v1.Finding.severity:type_name -> skerry.node.v1.Finding.Severity
-	174, // 80: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
+	175, // 80: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
 	73,  // 81: skerry.node.v1.OperateRequest.create_groups:type_name -> skerry.node.v1.CreateGroupsAction
 	74,  // 82: skerry.node.v1.OperateRequest.split:type_name -> skerry.node.v1.SplitAction
 	75,  // 83: skerry.node.v1.OperateRequest.merge:type_name -> skerry.node.v1.MergeAction
 	85,  // 84: skerry.node.v1.OperateRequest.transfer_leader:type_name -> skerry.node.v1.TransferLeaderAction
-	175, // 85: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
-	176, // 86: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
-	177, // 87: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
+	176, // 85: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
+	177, // 86: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
+	178, // 87: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
 	76,  // 88: skerry.node.v1.OperateRequest.move:type_name -> skerry.node.v1.MoveAction
 	78,  // 89: skerry.node.v1.OperateRequest.control_operation:type_name -> skerry.node.v1.ControlOperationAction
 	77,  // 90: skerry.node.v1.OperateRequest.remove_group:type_name -> skerry.node.v1.RemoveGroupAction
-	178, // 91: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
-	179, // 92: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
-	180, // 93: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
-	180, // 94: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
-	181, // 95: skerry.node.v1.OperateRequest.delete_until:type_name -> skerry.raftlog.v1.DeletedService
-	182, // 96: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
+	179, // 91: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
+	180, // 92: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
+	181, // 93: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
+	181, // 94: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
+	182, // 95: skerry.node.v1.OperateRequest.delete_until:type_name -> skerry.raftlog.v1.DeletedService
+	183, // 96: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
 	9,   // 97: skerry.node.v1.ControlOperationAction.action:type_name -> skerry.node.v1.ControlOperationAction.Action
-	183, // 98: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
-	184, // 99: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
-	172, // 100: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
-	185, // 101: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
-	169, // 102: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
-	186, // 103: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
-	181, // 104: skerry.node.v1.OperateResponse.recorded_deletion:type_name -> skerry.raftlog.v1.DeletedService
+	184, // 98: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
+	185, // 99: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
+	173, // 100: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
+	186, // 101: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
+	170, // 102: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
+	187, // 103: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
+	182, // 104: skerry.node.v1.OperateResponse.recorded_deletion:type_name -> skerry.raftlog.v1.DeletedService
 	10,  // 105: skerry.node.v1.ChangeMembershipRequest.change:type_name -> skerry.node.v1.ChangeMembershipRequest.Change
 	42,  // 106: skerry.node.v1.GroupMembershipResponse.membership:type_name -> skerry.node.v1.Membership
-	187, // 107: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
-	168, // 108: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
-	188, // 109: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
-	189, // 110: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
+	188, // 107: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
+	169, // 108: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
+	189, // 109: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
+	190, // 110: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
 	99,  // 111: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
 	97,  // 112: skerry.node.v1.PollCompactionResponse.due:type_name -> skerry.node.v1.DueWork
 	98,  // 113: skerry.node.v1.DueWork.levels:type_name -> skerry.node.v1.DueLevel
-	190, // 114: skerry.node.v1.CompactionStatusRequest.only_jobs:type_name -> metastore.v1.ListCompactionJobsRequest
+	191, // 114: skerry.node.v1.CompactionStatusRequest.only_jobs:type_name -> metastore.v1.ListCompactionJobsRequest
 	99,  // 115: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
 	104, // 116: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
 	105, // 117: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
 	102, // 118: skerry.node.v1.CompactionStatusResponse.merging:type_name -> skerry.node.v1.MergeStatus
 	56,  // 119: skerry.node.v1.CompactionStatusResponse.stalls:type_name -> skerry.node.v1.Stall
 	103, // 120: skerry.node.v1.MergeStatus.tenants:type_name -> skerry.node.v1.TenantMerging
-	191, // 121: skerry.node.v1.JobInfo.job:type_name -> metastore.v1.CompactionJob
+	192, // 121: skerry.node.v1.JobInfo.job:type_name -> metastore.v1.CompactionJob
 	108, // 122: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
-	163, // 123: skerry.node.v1.ListTombstonesResponse.deleted_tenants:type_name -> skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
-	181, // 124: skerry.node.v1.ListTombstonesResponse.deleted_services:type_name -> skerry.raftlog.v1.DeletedService
-	192, // 125: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
+	164, // 123: skerry.node.v1.ListTombstonesResponse.deleted_tenants:type_name -> skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
+	182, // 124: skerry.node.v1.ListTombstonesResponse.deleted_services:type_name -> skerry.raftlog.v1.DeletedService
+	193, // 125: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
 	119, // 126: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
 	119, // 127: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
 	66,  // 128: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
 	112, // 129: skerry.node.v1.PlanRetentionResponse.periods:type_name -> skerry.node.v1.RetentionPeriods
 	110, // 130: skerry.node.v1.PlanRetentionResponse.tenants:type_name -> skerry.node.v1.TenantRetention
 	113, // 131: skerry.node.v1.RetentionPeriods.tenants:type_name -> skerry.node.v1.TenantPeriod
-	193, // 132: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
-	194, // 133: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
+	194, // 132: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
+	195, // 133: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
 	66,  // 134: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
 	11,  // 135: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
-	164, // 136: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	195, // 137: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
-	196, // 138: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
+	165, // 136: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	196, // 137: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
+	197, // 138: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
 	127, // 139: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
 	126, // 140: skerry.node.v1.TransferStatusResponse.full:type_name -> skerry.node.v1.FullOutboxes
-	164, // 141: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	192, // 142: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
-	197, // 143: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
-	164, // 144: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	198, // 145: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
+	165, // 141: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	193, // 142: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
+	198, // 143: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
+	165, // 144: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	199, // 145: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
 	1,   // 146: skerry.node.v1.RemoveBlocksRequest.cause:type_name -> skerry.node.v1.RemovalCause
-	199, // 147: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
-	164, // 148: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	200, // 149: skerry.node.v1.DeleteTenantResponse.recording:type_name -> skerry.node.v1.Recording
+	200, // 147: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
+	165, // 148: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	201, // 149: skerry.node.v1.DeleteTenantResponse.recording:type_name -> skerry.node.v1.Recording
 	136, // 150: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
 	137, // 151: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
 	138, // 152: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
@@ -12978,134 +13056,135 @@ var file_node_v1_node_proto_depIdxs = []int32{
 	147, // 155: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
 	152, // 156: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
 	155, // 157: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
-	201, // 158: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
+	202, // 158: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
 	156, // 159: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
-	181, // 160: skerry.node.v1.NodeReport.UnappliedDeletionsEntry.value:type_name -> skerry.raftlog.v1.DeletedService
-	12,  // 161: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
-	14,  // 162: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
-	16,  // 163: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
-	16,  // 164: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
-	19,  // 165: skerry.node.v1.NodeService.QueryStreams:input_type -> skerry.node.v1.QueryStreamsRequest
-	23,  // 166: skerry.node.v1.NodeService.QueryGroups:input_type -> skerry.node.v1.QueryGroupsRequest
-	30,  // 167: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
-	32,  // 168: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
-	34,  // 169: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
-	36,  // 170: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
-	38,  // 171: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
-	95,  // 172: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
-	100, // 173: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
-	106, // 174: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
-	109, // 175: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
-	114, // 176: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
-	115, // 177: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
-	116, // 178: skerry.node.v1.NodeService.PurgeRetained:input_type -> skerry.node.v1.PurgeRetainedRequest
-	132, // 179: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
-	202, // 180: skerry.node.v1.NodeService.DeleteService:input_type -> skerry.node.v1.DeleteServiceRequest
-	203, // 181: skerry.node.v1.NodeService.ListServiceDeletions:input_type -> skerry.node.v1.ListServiceDeletionsRequest
-	120, // 182: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
-	122, // 183: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
-	128, // 184: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
-	130, // 185: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	124, // 186: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
-	134, // 187: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
-	139, // 188: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
-	141, // 189: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
-	143, // 190: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
-	145, // 191: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
-	148, // 192: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
-	43,  // 193: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
-	46,  // 194: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
-	48,  // 195: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
-	50,  // 196: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
-	51,  // 197: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
-	68,  // 198: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
-	72,  // 199: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
-	87,  // 200: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
-	89,  // 201: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
-	91,  // 202: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
-	93,  // 203: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
-	79,  // 204: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
-	81,  // 205: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
-	83,  // 206: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
-	204, // 207: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
-	205, // 208: skerry.node.v1.NodeService.Activity:input_type -> skerry.node.v1.ActivityRequest
-	206, // 209: skerry.node.v1.NodeService.ListEvents:input_type -> skerry.node.v1.ListEventsRequest
-	207, // 210: skerry.node.v1.NodeService.RecordEvent:input_type -> skerry.node.v1.Event
-	208, // 211: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
-	209, // 212: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
-	210, // 213: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
-	211, // 214: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
-	212, // 215: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
-	130, // 216: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	213, // 217: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
-	214, // 218: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
-	150, // 219: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
-	153, // 220: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
-	13,  // 221: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
-	15,  // 222: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
-	18,  // 223: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
-	25,  // 224: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
-	21,  // 225: skerry.node.v1.NodeService.QueryStreams:output_type -> skerry.node.v1.QueryStreamsResponse
-	24,  // 226: skerry.node.v1.NodeService.QueryGroups:output_type -> skerry.node.v1.QueryGroupsResponse
-	31,  // 227: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
-	33,  // 228: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
-	35,  // 229: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
-	37,  // 230: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
-	39,  // 231: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
-	96,  // 232: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
-	101, // 233: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
-	107, // 234: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
-	111, // 235: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
-	118, // 236: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
-	117, // 237: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
-	117, // 238: skerry.node.v1.NodeService.PurgeRetained:output_type -> skerry.node.v1.UndoRetentionResponse
-	133, // 239: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
-	215, // 240: skerry.node.v1.NodeService.DeleteService:output_type -> skerry.node.v1.DeleteServiceResponse
-	216, // 241: skerry.node.v1.NodeService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
-	121, // 242: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
-	123, // 243: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
-	129, // 244: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
-	131, // 245: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	125, // 246: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
-	135, // 247: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
-	140, // 248: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
-	142, // 249: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
-	144, // 250: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
-	146, // 251: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
-	149, // 252: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
-	44,  // 253: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
-	47,  // 254: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
-	49,  // 255: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
-	217, // 256: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
-	52,  // 257: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
-	69,  // 258: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
-	86,  // 259: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
-	88,  // 260: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
-	90,  // 261: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
-	92,  // 262: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
-	94,  // 263: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
-	80,  // 264: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
-	82,  // 265: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
-	84,  // 266: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
-	218, // 267: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
-	219, // 268: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
-	220, // 269: skerry.node.v1.NodeService.ListEvents:output_type -> skerry.node.v1.ListEventsResponse
-	221, // 270: skerry.node.v1.NodeService.RecordEvent:output_type -> skerry.node.v1.RecordEventResponse
-	222, // 271: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
-	223, // 272: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
-	224, // 273: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
-	225, // 274: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
-	226, // 275: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
-	131, // 276: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	227, // 277: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
-	228, // 278: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
-	151, // 279: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
-	154, // 280: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
-	221, // [221:281] is the sub-list for method output_type
-	161, // [161:221] is the sub-list for method input_type
-	161, // [161:161] is the sub-list for extension type_name
-	161, // [161:161] is the sub-list for extension extendee
-	0,   // [0:161] is the sub-list for field type_name
+	102, // 160: skerry.node.v1.MergeScan.counts:type_name -> skerry.node.v1.MergeStatus
+	182, // 161: skerry.node.v1.NodeReport.UnappliedDeletionsEntry.value:type_name -> skerry.raftlog.v1.DeletedService
+	12,  // 162: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
+	14,  // 163: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
+	16,  // 164: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
+	16,  // 165: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
+	19,  // 166: skerry.node.v1.NodeService.QueryStreams:input_type -> skerry.node.v1.QueryStreamsRequest
+	23,  // 167: skerry.node.v1.NodeService.QueryGroups:input_type -> skerry.node.v1.QueryGroupsRequest
+	30,  // 168: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
+	32,  // 169: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
+	34,  // 170: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
+	36,  // 171: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
+	38,  // 172: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
+	95,  // 173: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
+	100, // 174: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
+	106, // 175: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
+	109, // 176: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
+	114, // 177: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
+	115, // 178: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
+	116, // 179: skerry.node.v1.NodeService.PurgeRetained:input_type -> skerry.node.v1.PurgeRetainedRequest
+	132, // 180: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
+	203, // 181: skerry.node.v1.NodeService.DeleteService:input_type -> skerry.node.v1.DeleteServiceRequest
+	204, // 182: skerry.node.v1.NodeService.ListServiceDeletions:input_type -> skerry.node.v1.ListServiceDeletionsRequest
+	120, // 183: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
+	122, // 184: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
+	128, // 185: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
+	130, // 186: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	124, // 187: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
+	134, // 188: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
+	139, // 189: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
+	141, // 190: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
+	143, // 191: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
+	145, // 192: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
+	148, // 193: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
+	43,  // 194: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
+	46,  // 195: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
+	48,  // 196: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
+	50,  // 197: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
+	51,  // 198: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
+	68,  // 199: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
+	72,  // 200: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
+	87,  // 201: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
+	89,  // 202: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
+	91,  // 203: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
+	93,  // 204: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
+	79,  // 205: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
+	81,  // 206: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
+	83,  // 207: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
+	205, // 208: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
+	206, // 209: skerry.node.v1.NodeService.Activity:input_type -> skerry.node.v1.ActivityRequest
+	207, // 210: skerry.node.v1.NodeService.ListEvents:input_type -> skerry.node.v1.ListEventsRequest
+	208, // 211: skerry.node.v1.NodeService.RecordEvent:input_type -> skerry.node.v1.Event
+	209, // 212: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
+	210, // 213: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
+	211, // 214: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
+	212, // 215: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
+	213, // 216: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
+	130, // 217: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	214, // 218: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
+	215, // 219: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
+	150, // 220: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
+	153, // 221: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
+	13,  // 222: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
+	15,  // 223: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
+	18,  // 224: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
+	25,  // 225: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
+	21,  // 226: skerry.node.v1.NodeService.QueryStreams:output_type -> skerry.node.v1.QueryStreamsResponse
+	24,  // 227: skerry.node.v1.NodeService.QueryGroups:output_type -> skerry.node.v1.QueryGroupsResponse
+	31,  // 228: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
+	33,  // 229: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
+	35,  // 230: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
+	37,  // 231: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
+	39,  // 232: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
+	96,  // 233: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
+	101, // 234: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
+	107, // 235: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
+	111, // 236: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
+	118, // 237: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
+	117, // 238: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
+	117, // 239: skerry.node.v1.NodeService.PurgeRetained:output_type -> skerry.node.v1.UndoRetentionResponse
+	133, // 240: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
+	216, // 241: skerry.node.v1.NodeService.DeleteService:output_type -> skerry.node.v1.DeleteServiceResponse
+	217, // 242: skerry.node.v1.NodeService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
+	121, // 243: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
+	123, // 244: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
+	129, // 245: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
+	131, // 246: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	125, // 247: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
+	135, // 248: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
+	140, // 249: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
+	142, // 250: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
+	144, // 251: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
+	146, // 252: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
+	149, // 253: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
+	44,  // 254: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
+	47,  // 255: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
+	49,  // 256: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
+	218, // 257: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
+	52,  // 258: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
+	69,  // 259: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
+	86,  // 260: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
+	88,  // 261: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
+	90,  // 262: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
+	92,  // 263: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
+	94,  // 264: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
+	80,  // 265: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
+	82,  // 266: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
+	84,  // 267: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
+	219, // 268: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
+	220, // 269: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
+	221, // 270: skerry.node.v1.NodeService.ListEvents:output_type -> skerry.node.v1.ListEventsResponse
+	222, // 271: skerry.node.v1.NodeService.RecordEvent:output_type -> skerry.node.v1.RecordEventResponse
+	223, // 272: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
+	224, // 273: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	225, // 274: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
+	226, // 275: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
+	227, // 276: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
+	131, // 277: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	228, // 278: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
+	229, // 279: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
+	151, // 280: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
+	154, // 281: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
+	222, // [222:282] is the sub-list for method output_type
+	162, // [162:222] is the sub-list for method input_type
+	162, // [162:162] is the sub-list for extension type_name
+	162, // [162:162] is the sub-list for extension extendee
+	0,   // [0:162] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_node_proto_init() }
@@ -13147,7 +13226,7 @@ func file_node_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_node_proto_rawDesc), len(file_node_v1_node_proto_rawDesc)),
 			NumEnums:      12,
-			NumMessages:   152,
+			NumMessages:   153,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

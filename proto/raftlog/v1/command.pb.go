@@ -117,6 +117,8 @@ const (
 	Kind_KIND_RETRY_FAILED Kind = 40
 	// DeleteTenant, of which only the tenant counts: ends the extra delay of its tombstones from retention. Format 12.
 	Kind_KIND_PURGE_RETAINED Kind = 41
+	// KeptScan. Format 12.
+	Kind_KIND_KEEP_SCAN Kind = 42
 )
 
 // Enum value maps for Kind.
@@ -164,6 +166,7 @@ var (
 		39: "KIND_MERGE_COUNTED_BLOCKS",
 		40: "KIND_RETRY_FAILED",
 		41: "KIND_PURGE_RETAINED",
+		42: "KIND_KEEP_SCAN",
 	}
 	Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":                   0,
@@ -208,6 +211,7 @@ var (
 		"KIND_MERGE_COUNTED_BLOCKS":          39,
 		"KIND_RETRY_FAILED":                  40,
 		"KIND_PURGE_RETAINED":                41,
+		"KIND_KEEP_SCAN":                     42,
 	}
 )
 
@@ -373,7 +377,7 @@ func (x MoveStep_Step) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use MoveStep_Step.Descriptor instead.
 func (MoveStep_Step) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{6, 0}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{7, 0}
 }
 
 type Move_State int32
@@ -437,7 +441,7 @@ func (x Move_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Move_State.Descriptor instead.
 func (Move_State) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{10, 0}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{11, 0}
 }
 
 type ControlCompaction_Action int32
@@ -494,7 +498,7 @@ func (x ControlCompaction_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlCompaction_Action.Descriptor instead.
 func (ControlCompaction_Action) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{71, 0}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{72, 0}
 }
 
 type Result_Status int32
@@ -561,7 +565,7 @@ func (x Result_Status) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Result_Status.Descriptor instead.
 func (Result_Status) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{78, 0}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{79, 0}
 }
 
 // Entry is the payload of one Raft entry. It holds a batch of commands, which are applied in order and each have their own result.
@@ -627,6 +631,71 @@ func (x *Entry) GetCommands() []*Command {
 	return nil
 }
 
+// KeptScan holds what a leader has found in a partition. Without a result it announces the scan. A result is stored
+// only if the announcement is still there, and any block that comes or goes removes both.
+type KeptScan struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In Unix seconds.
+	Partition uint64 `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
+	// The last Raft entry before the scan.
+	From uint64 `protobuf:"varint,2,opt,name=from,proto3" json:"from,omitempty"`
+	// A skerry.node.v1.MergeScan.
+	Result        []byte `protobuf:"bytes,3,opt,name=result,proto3" json:"result,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeptScan) Reset() {
+	*x = KeptScan{}
+	mi := &file_raftlog_v1_command_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeptScan) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeptScan) ProtoMessage() {}
+
+func (x *KeptScan) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_command_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeptScan.ProtoReflect.Descriptor instead.
+func (*KeptScan) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *KeptScan) GetPartition() uint64 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *KeptScan) GetFrom() uint64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *KeptScan) GetResult() []byte {
+	if x != nil {
+		return x.Result
+	}
+	return nil
+}
+
 // Command is one change to apply. Commands are idempotent, because a client proposes a command again after a timeout.
 type Command struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -642,7 +711,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[1]
+	mi := &file_raftlog_v1_command_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -654,7 +723,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[1]
+	mi := &file_raftlog_v1_command_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -667,7 +736,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{1}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Command) GetKind() Kind {
@@ -709,7 +778,7 @@ type InitGroup struct {
 
 func (x *InitGroup) Reset() {
 	*x = InitGroup{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[2]
+	mi := &file_raftlog_v1_command_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -721,7 +790,7 @@ func (x *InitGroup) String() string {
 func (*InitGroup) ProtoMessage() {}
 
 func (x *InitGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[2]
+	mi := &file_raftlog_v1_command_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -734,7 +803,7 @@ func (x *InitGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitGroup.ProtoReflect.Descriptor instead.
 func (*InitGroup) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{2}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *InitGroup) GetClusterId() string {
@@ -770,7 +839,7 @@ type ClaimLeadership struct {
 
 func (x *ClaimLeadership) Reset() {
 	*x = ClaimLeadership{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[3]
+	mi := &file_raftlog_v1_command_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -782,7 +851,7 @@ func (x *ClaimLeadership) String() string {
 func (*ClaimLeadership) ProtoMessage() {}
 
 func (x *ClaimLeadership) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[3]
+	mi := &file_raftlog_v1_command_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -795,7 +864,7 @@ func (x *ClaimLeadership) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimLeadership.ProtoReflect.Descriptor instead.
 func (*ClaimLeadership) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{3}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ClaimLeadership) GetNodeId() string {
@@ -821,7 +890,7 @@ type BootstrapDirectory struct {
 
 func (x *BootstrapDirectory) Reset() {
 	*x = BootstrapDirectory{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[4]
+	mi := &file_raftlog_v1_command_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -833,7 +902,7 @@ func (x *BootstrapDirectory) String() string {
 func (*BootstrapDirectory) ProtoMessage() {}
 
 func (x *BootstrapDirectory) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[4]
+	mi := &file_raftlog_v1_command_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -846,7 +915,7 @@ func (x *BootstrapDirectory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BootstrapDirectory.ProtoReflect.Descriptor instead.
 func (*BootstrapDirectory) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{4}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *BootstrapDirectory) GetMap() *v1.RangeMap {
@@ -870,7 +939,7 @@ type ReplaceRanges struct {
 
 func (x *ReplaceRanges) Reset() {
 	*x = ReplaceRanges{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[5]
+	mi := &file_raftlog_v1_command_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -882,7 +951,7 @@ func (x *ReplaceRanges) String() string {
 func (*ReplaceRanges) ProtoMessage() {}
 
 func (x *ReplaceRanges) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[5]
+	mi := &file_raftlog_v1_command_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -895,7 +964,7 @@ func (x *ReplaceRanges) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceRanges.ProtoReflect.Descriptor instead.
 func (*ReplaceRanges) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{5}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ReplaceRanges) GetOperationId() uint64 {
@@ -947,7 +1016,7 @@ type MoveStep struct {
 
 func (x *MoveStep) Reset() {
 	*x = MoveStep{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[6]
+	mi := &file_raftlog_v1_command_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -959,7 +1028,7 @@ func (x *MoveStep) String() string {
 func (*MoveStep) ProtoMessage() {}
 
 func (x *MoveStep) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[6]
+	mi := &file_raftlog_v1_command_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -972,7 +1041,7 @@ func (x *MoveStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveStep.ProtoReflect.Descriptor instead.
 func (*MoveStep) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{6}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *MoveStep) GetStep() MoveStep_Step {
@@ -1059,7 +1128,7 @@ type MovedRow struct {
 
 func (x *MovedRow) Reset() {
 	*x = MovedRow{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[7]
+	mi := &file_raftlog_v1_command_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1071,7 +1140,7 @@ func (x *MovedRow) String() string {
 func (*MovedRow) ProtoMessage() {}
 
 func (x *MovedRow) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[7]
+	mi := &file_raftlog_v1_command_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1084,7 +1153,7 @@ func (x *MovedRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MovedRow.ProtoReflect.Descriptor instead.
 func (*MovedRow) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{7}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *MovedRow) GetName() []byte {
@@ -1120,7 +1189,7 @@ type MovedSpan struct {
 
 func (x *MovedSpan) Reset() {
 	*x = MovedSpan{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[8]
+	mi := &file_raftlog_v1_command_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1132,7 +1201,7 @@ func (x *MovedSpan) String() string {
 func (*MovedSpan) ProtoMessage() {}
 
 func (x *MovedSpan) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[8]
+	mi := &file_raftlog_v1_command_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1145,7 +1214,7 @@ func (x *MovedSpan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MovedSpan.ProtoReflect.Descriptor instead.
 func (*MovedSpan) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{8}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *MovedSpan) GetAfter() []byte {
@@ -1184,7 +1253,7 @@ type MoveMarks struct {
 
 func (x *MoveMarks) Reset() {
 	*x = MoveMarks{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[9]
+	mi := &file_raftlog_v1_command_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1196,7 +1265,7 @@ func (x *MoveMarks) String() string {
 func (*MoveMarks) ProtoMessage() {}
 
 func (x *MoveMarks) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[9]
+	mi := &file_raftlog_v1_command_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1209,7 +1278,7 @@ func (x *MoveMarks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveMarks.ProtoReflect.Descriptor instead.
 func (*MoveMarks) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{9}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *MoveMarks) GetLastToken() uint64 {
@@ -1276,7 +1345,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[10]
+	mi := &file_raftlog_v1_command_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1288,7 +1357,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[10]
+	mi := &file_raftlog_v1_command_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1301,7 +1370,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{10}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Move) GetOperationId() uint64 {
@@ -1386,7 +1455,7 @@ type MoveOutcome struct {
 
 func (x *MoveOutcome) Reset() {
 	*x = MoveOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[11]
+	mi := &file_raftlog_v1_command_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1398,7 +1467,7 @@ func (x *MoveOutcome) String() string {
 func (*MoveOutcome) ProtoMessage() {}
 
 func (x *MoveOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[11]
+	mi := &file_raftlog_v1_command_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1411,7 +1480,7 @@ func (x *MoveOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveOutcome.ProtoReflect.Descriptor instead.
 func (*MoveOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{11}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *MoveOutcome) GetMove() *Move {
@@ -1496,7 +1565,7 @@ type DirectoryChange struct {
 
 func (x *DirectoryChange) Reset() {
 	*x = DirectoryChange{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[12]
+	mi := &file_raftlog_v1_command_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1508,7 +1577,7 @@ func (x *DirectoryChange) String() string {
 func (*DirectoryChange) ProtoMessage() {}
 
 func (x *DirectoryChange) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[12]
+	mi := &file_raftlog_v1_command_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1521,7 +1590,7 @@ func (x *DirectoryChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirectoryChange.ProtoReflect.Descriptor instead.
 func (*DirectoryChange) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{12}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DirectoryChange) GetExpectedMapVersion() uint64 {
@@ -2008,7 +2077,7 @@ type AddMarker struct {
 
 func (x *AddMarker) Reset() {
 	*x = AddMarker{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[13]
+	mi := &file_raftlog_v1_command_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2020,7 +2089,7 @@ func (x *AddMarker) String() string {
 func (*AddMarker) ProtoMessage() {}
 
 func (x *AddMarker) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[13]
+	mi := &file_raftlog_v1_command_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2033,7 +2102,7 @@ func (x *AddMarker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMarker.ProtoReflect.Descriptor instead.
 func (*AddMarker) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{13}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *AddMarker) GetMarker() *v1.Marker {
@@ -2066,7 +2135,7 @@ type RecoverGroups struct {
 
 func (x *RecoverGroups) Reset() {
 	*x = RecoverGroups{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[14]
+	mi := &file_raftlog_v1_command_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2078,7 +2147,7 @@ func (x *RecoverGroups) String() string {
 func (*RecoverGroups) ProtoMessage() {}
 
 func (x *RecoverGroups) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[14]
+	mi := &file_raftlog_v1_command_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2091,7 +2160,7 @@ func (x *RecoverGroups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverGroups.ProtoReflect.Descriptor instead.
 func (*RecoverGroups) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{14}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RecoverGroups) GetRestoration() *v1.Restoration {
@@ -2125,7 +2194,7 @@ type RecordComparison struct {
 
 func (x *RecordComparison) Reset() {
 	*x = RecordComparison{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[15]
+	mi := &file_raftlog_v1_command_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2137,7 +2206,7 @@ func (x *RecordComparison) String() string {
 func (*RecordComparison) ProtoMessage() {}
 
 func (x *RecordComparison) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[15]
+	mi := &file_raftlog_v1_command_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2150,7 +2219,7 @@ func (x *RecordComparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordComparison.ProtoReflect.Descriptor instead.
 func (*RecordComparison) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{15}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RecordComparison) GetGroupId() uint64 {
@@ -2183,7 +2252,7 @@ type SteerRebalance struct {
 
 func (x *SteerRebalance) Reset() {
 	*x = SteerRebalance{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[16]
+	mi := &file_raftlog_v1_command_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2195,7 +2264,7 @@ func (x *SteerRebalance) String() string {
 func (*SteerRebalance) ProtoMessage() {}
 
 func (x *SteerRebalance) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[16]
+	mi := &file_raftlog_v1_command_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2208,7 +2277,7 @@ func (x *SteerRebalance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SteerRebalance.ProtoReflect.Descriptor instead.
 func (*SteerRebalance) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{16}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SteerRebalance) GetId() uint32 {
@@ -2259,7 +2328,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[17]
+	mi := &file_raftlog_v1_command_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2271,7 +2340,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[17]
+	mi := &file_raftlog_v1_command_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2284,7 +2353,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{17}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RegisterNode) GetNode() *v1.Node {
@@ -2309,7 +2378,7 @@ type AdmitNode struct {
 
 func (x *AdmitNode) Reset() {
 	*x = AdmitNode{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[18]
+	mi := &file_raftlog_v1_command_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2321,7 +2390,7 @@ func (x *AdmitNode) String() string {
 func (*AdmitNode) ProtoMessage() {}
 
 func (x *AdmitNode) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[18]
+	mi := &file_raftlog_v1_command_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2334,7 +2403,7 @@ func (x *AdmitNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmitNode.ProtoReflect.Descriptor instead.
 func (*AdmitNode) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{18}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *AdmitNode) GetNode() *v1.Node {
@@ -2362,7 +2431,7 @@ type NodeStart struct {
 
 func (x *NodeStart) Reset() {
 	*x = NodeStart{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[19]
+	mi := &file_raftlog_v1_command_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2374,7 +2443,7 @@ func (x *NodeStart) String() string {
 func (*NodeStart) ProtoMessage() {}
 
 func (x *NodeStart) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[19]
+	mi := &file_raftlog_v1_command_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2387,7 +2456,7 @@ func (x *NodeStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStart.ProtoReflect.Descriptor instead.
 func (*NodeStart) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{19}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *NodeStart) GetNodeId() string {
@@ -2416,7 +2485,7 @@ type SetNodeState struct {
 
 func (x *SetNodeState) Reset() {
 	*x = SetNodeState{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[20]
+	mi := &file_raftlog_v1_command_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2428,7 +2497,7 @@ func (x *SetNodeState) String() string {
 func (*SetNodeState) ProtoMessage() {}
 
 func (x *SetNodeState) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[20]
+	mi := &file_raftlog_v1_command_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2441,7 +2510,7 @@ func (x *SetNodeState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeState.ProtoReflect.Descriptor instead.
 func (*SetNodeState) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{20}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SetNodeState) GetNodeId() string {
@@ -2470,7 +2539,7 @@ type CreateGroup struct {
 
 func (x *CreateGroup) Reset() {
 	*x = CreateGroup{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[21]
+	mi := &file_raftlog_v1_command_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2482,7 +2551,7 @@ func (x *CreateGroup) String() string {
 func (*CreateGroup) ProtoMessage() {}
 
 func (x *CreateGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[21]
+	mi := &file_raftlog_v1_command_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2495,7 +2564,7 @@ func (x *CreateGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGroup.ProtoReflect.Descriptor instead.
 func (*CreateGroup) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{21}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *CreateGroup) GetNodeIds() []string {
@@ -2522,7 +2591,7 @@ type ActivateGroup struct {
 
 func (x *ActivateGroup) Reset() {
 	*x = ActivateGroup{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[22]
+	mi := &file_raftlog_v1_command_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2534,7 +2603,7 @@ func (x *ActivateGroup) String() string {
 func (*ActivateGroup) ProtoMessage() {}
 
 func (x *ActivateGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[22]
+	mi := &file_raftlog_v1_command_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2547,7 +2616,7 @@ func (x *ActivateGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivateGroup.ProtoReflect.Descriptor instead.
 func (*ActivateGroup) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{22}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ActivateGroup) GetGroupId() uint64 {
@@ -2568,7 +2637,7 @@ type AddReplica struct {
 
 func (x *AddReplica) Reset() {
 	*x = AddReplica{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[23]
+	mi := &file_raftlog_v1_command_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2580,7 +2649,7 @@ func (x *AddReplica) String() string {
 func (*AddReplica) ProtoMessage() {}
 
 func (x *AddReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[23]
+	mi := &file_raftlog_v1_command_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2593,7 +2662,7 @@ func (x *AddReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddReplica.ProtoReflect.Descriptor instead.
 func (*AddReplica) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{23}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *AddReplica) GetGroupId() uint64 {
@@ -2622,7 +2691,7 @@ type SetReplicaRole struct {
 
 func (x *SetReplicaRole) Reset() {
 	*x = SetReplicaRole{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[24]
+	mi := &file_raftlog_v1_command_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2634,7 +2703,7 @@ func (x *SetReplicaRole) String() string {
 func (*SetReplicaRole) ProtoMessage() {}
 
 func (x *SetReplicaRole) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[24]
+	mi := &file_raftlog_v1_command_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2647,7 +2716,7 @@ func (x *SetReplicaRole) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplicaRole.ProtoReflect.Descriptor instead.
 func (*SetReplicaRole) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{24}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SetReplicaRole) GetGroupId() uint64 {
@@ -2682,7 +2751,7 @@ type RemoveReplica struct {
 
 func (x *RemoveReplica) Reset() {
 	*x = RemoveReplica{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[25]
+	mi := &file_raftlog_v1_command_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2694,7 +2763,7 @@ func (x *RemoveReplica) String() string {
 func (*RemoveReplica) ProtoMessage() {}
 
 func (x *RemoveReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[25]
+	mi := &file_raftlog_v1_command_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2707,7 +2776,7 @@ func (x *RemoveReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplica.ProtoReflect.Descriptor instead.
 func (*RemoveReplica) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{25}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RemoveReplica) GetGroupId() uint64 {
@@ -2738,7 +2807,7 @@ type StartSplit struct {
 
 func (x *StartSplit) Reset() {
 	*x = StartSplit{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[26]
+	mi := &file_raftlog_v1_command_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2750,7 +2819,7 @@ func (x *StartSplit) String() string {
 func (*StartSplit) ProtoMessage() {}
 
 func (x *StartSplit) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[26]
+	mi := &file_raftlog_v1_command_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2763,7 +2832,7 @@ func (x *StartSplit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartSplit.ProtoReflect.Descriptor instead.
 func (*StartSplit) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{26}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *StartSplit) GetRangeId() uint64 {
@@ -2800,7 +2869,7 @@ type StartMerge struct {
 
 func (x *StartMerge) Reset() {
 	*x = StartMerge{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[27]
+	mi := &file_raftlog_v1_command_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2812,7 +2881,7 @@ func (x *StartMerge) String() string {
 func (*StartMerge) ProtoMessage() {}
 
 func (x *StartMerge) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[27]
+	mi := &file_raftlog_v1_command_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2825,7 +2894,7 @@ func (x *StartMerge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartMerge.ProtoReflect.Descriptor instead.
 func (*StartMerge) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{27}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *StartMerge) GetRangeId() uint64 {
@@ -2870,7 +2939,7 @@ type StartMove struct {
 
 func (x *StartMove) Reset() {
 	*x = StartMove{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[28]
+	mi := &file_raftlog_v1_command_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2882,7 +2951,7 @@ func (x *StartMove) String() string {
 func (*StartMove) ProtoMessage() {}
 
 func (x *StartMove) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[28]
+	mi := &file_raftlog_v1_command_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2895,7 +2964,7 @@ func (x *StartMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartMove.ProtoReflect.Descriptor instead.
 func (*StartMove) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{28}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *StartMove) GetRangeId() uint64 {
@@ -2932,7 +3001,7 @@ type DecideMove struct {
 
 func (x *DecideMove) Reset() {
 	*x = DecideMove{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[29]
+	mi := &file_raftlog_v1_command_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2944,7 +3013,7 @@ func (x *DecideMove) String() string {
 func (*DecideMove) ProtoMessage() {}
 
 func (x *DecideMove) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[29]
+	mi := &file_raftlog_v1_command_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2957,7 +3026,7 @@ func (x *DecideMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecideMove.ProtoReflect.Descriptor instead.
 func (*DecideMove) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{29}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *DecideMove) GetOperationId() uint64 {
@@ -2984,7 +3053,7 @@ type EndMove struct {
 
 func (x *EndMove) Reset() {
 	*x = EndMove{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[30]
+	mi := &file_raftlog_v1_command_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2996,7 +3065,7 @@ func (x *EndMove) String() string {
 func (*EndMove) ProtoMessage() {}
 
 func (x *EndMove) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[30]
+	mi := &file_raftlog_v1_command_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3009,7 +3078,7 @@ func (x *EndMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndMove.ProtoReflect.Descriptor instead.
 func (*EndMove) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{30}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *EndMove) GetOperationId() uint64 {
@@ -3030,7 +3099,7 @@ type PauseMove struct {
 
 func (x *PauseMove) Reset() {
 	*x = PauseMove{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[31]
+	mi := &file_raftlog_v1_command_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3042,7 +3111,7 @@ func (x *PauseMove) String() string {
 func (*PauseMove) ProtoMessage() {}
 
 func (x *PauseMove) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[31]
+	mi := &file_raftlog_v1_command_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3055,7 +3124,7 @@ func (x *PauseMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseMove.ProtoReflect.Descriptor instead.
 func (*PauseMove) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{31}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *PauseMove) GetOperationId() uint64 {
@@ -3084,7 +3153,7 @@ type LeaveGroup struct {
 
 func (x *LeaveGroup) Reset() {
 	*x = LeaveGroup{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[32]
+	mi := &file_raftlog_v1_command_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3096,7 +3165,7 @@ func (x *LeaveGroup) String() string {
 func (*LeaveGroup) ProtoMessage() {}
 
 func (x *LeaveGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[32]
+	mi := &file_raftlog_v1_command_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3109,7 +3178,7 @@ func (x *LeaveGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveGroup.ProtoReflect.Descriptor instead.
 func (*LeaveGroup) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{32}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *LeaveGroup) GetGroupId() uint64 {
@@ -3136,7 +3205,7 @@ type RemoveGroup struct {
 
 func (x *RemoveGroup) Reset() {
 	*x = RemoveGroup{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[33]
+	mi := &file_raftlog_v1_command_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3148,7 +3217,7 @@ func (x *RemoveGroup) String() string {
 func (*RemoveGroup) ProtoMessage() {}
 
 func (x *RemoveGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[33]
+	mi := &file_raftlog_v1_command_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3161,7 +3230,7 @@ func (x *RemoveGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveGroup.ProtoReflect.Descriptor instead.
 func (*RemoveGroup) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{33}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RemoveGroup) GetGroupId() uint64 {
@@ -3183,7 +3252,7 @@ type FinishOperation struct {
 
 func (x *FinishOperation) Reset() {
 	*x = FinishOperation{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[34]
+	mi := &file_raftlog_v1_command_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3195,7 +3264,7 @@ func (x *FinishOperation) String() string {
 func (*FinishOperation) ProtoMessage() {}
 
 func (x *FinishOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[34]
+	mi := &file_raftlog_v1_command_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3208,7 +3277,7 @@ func (x *FinishOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishOperation.ProtoReflect.Descriptor instead.
 func (*FinishOperation) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{34}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *FinishOperation) GetOperationId() uint64 {
@@ -3237,7 +3306,7 @@ type ChangeSettings struct {
 
 func (x *ChangeSettings) Reset() {
 	*x = ChangeSettings{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[35]
+	mi := &file_raftlog_v1_command_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3249,7 +3318,7 @@ func (x *ChangeSettings) String() string {
 func (*ChangeSettings) ProtoMessage() {}
 
 func (x *ChangeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[35]
+	mi := &file_raftlog_v1_command_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3262,7 +3331,7 @@ func (x *ChangeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeSettings.ProtoReflect.Descriptor instead.
 func (*ChangeSettings) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{35}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ChangeSettings) GetSettings() *v1.Settings {
@@ -3291,7 +3360,7 @@ type ActivateFormat struct {
 
 func (x *ActivateFormat) Reset() {
 	*x = ActivateFormat{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[36]
+	mi := &file_raftlog_v1_command_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3303,7 +3372,7 @@ func (x *ActivateFormat) String() string {
 func (*ActivateFormat) ProtoMessage() {}
 
 func (x *ActivateFormat) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[36]
+	mi := &file_raftlog_v1_command_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3316,7 +3385,7 @@ func (x *ActivateFormat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivateFormat.ProtoReflect.Descriptor instead.
 func (*ActivateFormat) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{36}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ActivateFormat) GetFormat() uint32 {
@@ -3342,7 +3411,7 @@ type TakeOver struct {
 
 func (x *TakeOver) Reset() {
 	*x = TakeOver{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[37]
+	mi := &file_raftlog_v1_command_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3354,7 +3423,7 @@ func (x *TakeOver) String() string {
 func (*TakeOver) ProtoMessage() {}
 
 func (x *TakeOver) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[37]
+	mi := &file_raftlog_v1_command_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3367,7 +3436,7 @@ func (x *TakeOver) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOver.ProtoReflect.Descriptor instead.
 func (*TakeOver) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{37}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{38}
 }
 
 // DirectoryOutcome is the payload of the result of a DirectoryChange.
@@ -3385,7 +3454,7 @@ type DirectoryOutcome struct {
 
 func (x *DirectoryOutcome) Reset() {
 	*x = DirectoryOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[38]
+	mi := &file_raftlog_v1_command_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3397,7 +3466,7 @@ func (x *DirectoryOutcome) String() string {
 func (*DirectoryOutcome) ProtoMessage() {}
 
 func (x *DirectoryOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[38]
+	mi := &file_raftlog_v1_command_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3410,7 +3479,7 @@ func (x *DirectoryOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirectoryOutcome.ProtoReflect.Descriptor instead.
 func (*DirectoryOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{38}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *DirectoryOutcome) GetMapVersion() uint64 {
@@ -3465,7 +3534,7 @@ type CompactionDecision struct {
 
 func (x *CompactionDecision) Reset() {
 	*x = CompactionDecision{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[39]
+	mi := &file_raftlog_v1_command_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3477,7 +3546,7 @@ func (x *CompactionDecision) String() string {
 func (*CompactionDecision) ProtoMessage() {}
 
 func (x *CompactionDecision) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[39]
+	mi := &file_raftlog_v1_command_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3490,7 +3559,7 @@ func (x *CompactionDecision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactionDecision.ProtoReflect.Descriptor instead.
 func (*CompactionDecision) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{39}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *CompactionDecision) GetLeaderEpoch() uint64 {
@@ -3568,7 +3637,7 @@ type JobRef struct {
 
 func (x *JobRef) Reset() {
 	*x = JobRef{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[40]
+	mi := &file_raftlog_v1_command_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3580,7 +3649,7 @@ func (x *JobRef) String() string {
 func (*JobRef) ProtoMessage() {}
 
 func (x *JobRef) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[40]
+	mi := &file_raftlog_v1_command_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3593,7 +3662,7 @@ func (x *JobRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRef.ProtoReflect.Descriptor instead.
 func (*JobRef) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{40}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *JobRef) GetName() string {
@@ -3624,7 +3693,7 @@ type JobLease struct {
 
 func (x *JobLease) Reset() {
 	*x = JobLease{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[41]
+	mi := &file_raftlog_v1_command_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3636,7 +3705,7 @@ func (x *JobLease) String() string {
 func (*JobLease) ProtoMessage() {}
 
 func (x *JobLease) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[41]
+	mi := &file_raftlog_v1_command_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3649,7 +3718,7 @@ func (x *JobLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobLease.ProtoReflect.Descriptor instead.
 func (*JobLease) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{41}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *JobLease) GetJob() *JobRef {
@@ -3699,7 +3768,7 @@ type JobCompletion struct {
 
 func (x *JobCompletion) Reset() {
 	*x = JobCompletion{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[42]
+	mi := &file_raftlog_v1_command_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3711,7 +3780,7 @@ func (x *JobCompletion) String() string {
 func (*JobCompletion) ProtoMessage() {}
 
 func (x *JobCompletion) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[42]
+	mi := &file_raftlog_v1_command_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3724,7 +3793,7 @@ func (x *JobCompletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobCompletion.ProtoReflect.Descriptor instead.
 func (*JobCompletion) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{42}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *JobCompletion) GetJob() *JobRef {
@@ -3780,7 +3849,7 @@ type JobFailure struct {
 
 func (x *JobFailure) Reset() {
 	*x = JobFailure{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[43]
+	mi := &file_raftlog_v1_command_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3792,7 +3861,7 @@ func (x *JobFailure) String() string {
 func (*JobFailure) ProtoMessage() {}
 
 func (x *JobFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[43]
+	mi := &file_raftlog_v1_command_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3805,7 +3874,7 @@ func (x *JobFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFailure.ProtoReflect.Descriptor instead.
 func (*JobFailure) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{43}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *JobFailure) GetJob() *JobRef {
@@ -3833,7 +3902,7 @@ type JobRelease struct {
 
 func (x *JobRelease) Reset() {
 	*x = JobRelease{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[44]
+	mi := &file_raftlog_v1_command_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3845,7 +3914,7 @@ func (x *JobRelease) String() string {
 func (*JobRelease) ProtoMessage() {}
 
 func (x *JobRelease) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[44]
+	mi := &file_raftlog_v1_command_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3858,7 +3927,7 @@ func (x *JobRelease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRelease.ProtoReflect.Descriptor instead.
 func (*JobRelease) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{44}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *JobRelease) GetJob() *JobRef {
@@ -3890,7 +3959,7 @@ type BlockBatch struct {
 
 func (x *BlockBatch) Reset() {
 	*x = BlockBatch{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[45]
+	mi := &file_raftlog_v1_command_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3902,7 +3971,7 @@ func (x *BlockBatch) String() string {
 func (*BlockBatch) ProtoMessage() {}
 
 func (x *BlockBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[45]
+	mi := &file_raftlog_v1_command_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3915,7 +3984,7 @@ func (x *BlockBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockBatch.ProtoReflect.Descriptor instead.
 func (*BlockBatch) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{45}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *BlockBatch) GetBlocks() []string {
@@ -3967,7 +4036,7 @@ type CompactionJob struct {
 
 func (x *CompactionJob) Reset() {
 	*x = CompactionJob{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[46]
+	mi := &file_raftlog_v1_command_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3979,7 +4048,7 @@ func (x *CompactionJob) String() string {
 func (*CompactionJob) ProtoMessage() {}
 
 func (x *CompactionJob) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[46]
+	mi := &file_raftlog_v1_command_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3992,7 +4061,7 @@ func (x *CompactionJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactionJob.ProtoReflect.Descriptor instead.
 func (*CompactionJob) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{46}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *CompactionJob) GetName() string {
@@ -4076,7 +4145,7 @@ type MergeSavings struct {
 
 func (x *MergeSavings) Reset() {
 	*x = MergeSavings{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[47]
+	mi := &file_raftlog_v1_command_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4088,7 +4157,7 @@ func (x *MergeSavings) String() string {
 func (*MergeSavings) ProtoMessage() {}
 
 func (x *MergeSavings) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[47]
+	mi := &file_raftlog_v1_command_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4101,7 +4170,7 @@ func (x *MergeSavings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeSavings.ProtoReflect.Descriptor instead.
 func (*MergeSavings) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{47}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *MergeSavings) GetBlocks() int64 {
@@ -4136,7 +4205,7 @@ type JobState struct {
 
 func (x *JobState) Reset() {
 	*x = JobState{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[48]
+	mi := &file_raftlog_v1_command_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4148,7 +4217,7 @@ func (x *JobState) String() string {
 func (*JobState) ProtoMessage() {}
 
 func (x *JobState) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[48]
+	mi := &file_raftlog_v1_command_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4161,7 +4230,7 @@ func (x *JobState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobState.ProtoReflect.Descriptor instead.
 func (*JobState) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{48}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *JobState) GetJob() *CompactionJob {
@@ -4245,7 +4314,7 @@ type Tombstone struct {
 
 func (x *Tombstone) Reset() {
 	*x = Tombstone{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[49]
+	mi := &file_raftlog_v1_command_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4257,7 +4326,7 @@ func (x *Tombstone) String() string {
 func (*Tombstone) ProtoMessage() {}
 
 func (x *Tombstone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[49]
+	mi := &file_raftlog_v1_command_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4270,7 +4339,7 @@ func (x *Tombstone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tombstone.ProtoReflect.Descriptor instead.
 func (*Tombstone) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{49}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Tombstone) GetName() string {
@@ -4367,7 +4436,7 @@ type ConfirmDeletions struct {
 
 func (x *ConfirmDeletions) Reset() {
 	*x = ConfirmDeletions{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[50]
+	mi := &file_raftlog_v1_command_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4379,7 +4448,7 @@ func (x *ConfirmDeletions) String() string {
 func (*ConfirmDeletions) ProtoMessage() {}
 
 func (x *ConfirmDeletions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[50]
+	mi := &file_raftlog_v1_command_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4392,7 +4461,7 @@ func (x *ConfirmDeletions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmDeletions.ProtoReflect.Descriptor instead.
 func (*ConfirmDeletions) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{50}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ConfirmDeletions) GetGone() []*GoneObjects {
@@ -4414,7 +4483,7 @@ type GoneObjects struct {
 
 func (x *GoneObjects) Reset() {
 	*x = GoneObjects{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[51]
+	mi := &file_raftlog_v1_command_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4426,7 +4495,7 @@ func (x *GoneObjects) String() string {
 func (*GoneObjects) ProtoMessage() {}
 
 func (x *GoneObjects) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[51]
+	mi := &file_raftlog_v1_command_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4439,7 +4508,7 @@ func (x *GoneObjects) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GoneObjects.ProtoReflect.Descriptor instead.
 func (*GoneObjects) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{51}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *GoneObjects) GetTombstone() string {
@@ -4481,7 +4550,7 @@ type Transfer struct {
 
 func (x *Transfer) Reset() {
 	*x = Transfer{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[52]
+	mi := &file_raftlog_v1_command_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4493,7 +4562,7 @@ func (x *Transfer) String() string {
 func (*Transfer) ProtoMessage() {}
 
 func (x *Transfer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[52]
+	mi := &file_raftlog_v1_command_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4506,7 +4575,7 @@ func (x *Transfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transfer.ProtoReflect.Descriptor instead.
 func (*Transfer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{52}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Transfer) GetPrevious() uint64 {
@@ -4576,7 +4645,7 @@ type AcceptTransfers struct {
 
 func (x *AcceptTransfers) Reset() {
 	*x = AcceptTransfers{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[53]
+	mi := &file_raftlog_v1_command_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4588,7 +4657,7 @@ func (x *AcceptTransfers) String() string {
 func (*AcceptTransfers) ProtoMessage() {}
 
 func (x *AcceptTransfers) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[53]
+	mi := &file_raftlog_v1_command_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4601,7 +4670,7 @@ func (x *AcceptTransfers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptTransfers.ProtoReflect.Descriptor instead.
 func (*AcceptTransfers) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{53}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *AcceptTransfers) GetTransfers() []*OutgoingTransfer {
@@ -4632,7 +4701,7 @@ type OutgoingTransfer struct {
 
 func (x *OutgoingTransfer) Reset() {
 	*x = OutgoingTransfer{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[54]
+	mi := &file_raftlog_v1_command_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4644,7 +4713,7 @@ func (x *OutgoingTransfer) String() string {
 func (*OutgoingTransfer) ProtoMessage() {}
 
 func (x *OutgoingTransfer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[54]
+	mi := &file_raftlog_v1_command_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4657,7 +4726,7 @@ func (x *OutgoingTransfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutgoingTransfer.ProtoReflect.Descriptor instead.
 func (*OutgoingTransfer) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{54}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *OutgoingTransfer) GetStream() uint32 {
@@ -4719,7 +4788,7 @@ type AcceptOutcomes struct {
 
 func (x *AcceptOutcomes) Reset() {
 	*x = AcceptOutcomes{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[55]
+	mi := &file_raftlog_v1_command_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4731,7 +4800,7 @@ func (x *AcceptOutcomes) String() string {
 func (*AcceptOutcomes) ProtoMessage() {}
 
 func (x *AcceptOutcomes) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[55]
+	mi := &file_raftlog_v1_command_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4744,7 +4813,7 @@ func (x *AcceptOutcomes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptOutcomes.ProtoReflect.Descriptor instead.
 func (*AcceptOutcomes) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{55}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *AcceptOutcomes) GetOutcomes() []*AcceptOutcome {
@@ -4767,7 +4836,7 @@ type AcceptOutcome struct {
 
 func (x *AcceptOutcome) Reset() {
 	*x = AcceptOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[56]
+	mi := &file_raftlog_v1_command_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4779,7 +4848,7 @@ func (x *AcceptOutcome) String() string {
 func (*AcceptOutcome) ProtoMessage() {}
 
 func (x *AcceptOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[56]
+	mi := &file_raftlog_v1_command_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4792,7 +4861,7 @@ func (x *AcceptOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptOutcome.ProtoReflect.Descriptor instead.
 func (*AcceptOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{56}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *AcceptOutcome) GetIncarnation() uint64 {
@@ -4819,7 +4888,7 @@ type AckTransfers struct {
 
 func (x *AckTransfers) Reset() {
 	*x = AckTransfers{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[57]
+	mi := &file_raftlog_v1_command_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4831,7 +4900,7 @@ func (x *AckTransfers) String() string {
 func (*AckTransfers) ProtoMessage() {}
 
 func (x *AckTransfers) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[57]
+	mi := &file_raftlog_v1_command_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4844,7 +4913,7 @@ func (x *AckTransfers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AckTransfers.ProtoReflect.Descriptor instead.
 func (*AckTransfers) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{57}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *AckTransfers) GetAcks() []*TransferAck {
@@ -4867,7 +4936,7 @@ type TransferAck struct {
 
 func (x *TransferAck) Reset() {
 	*x = TransferAck{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[58]
+	mi := &file_raftlog_v1_command_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4879,7 +4948,7 @@ func (x *TransferAck) String() string {
 func (*TransferAck) ProtoMessage() {}
 
 func (x *TransferAck) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[58]
+	mi := &file_raftlog_v1_command_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4892,7 +4961,7 @@ func (x *TransferAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferAck.ProtoReflect.Descriptor instead.
 func (*TransferAck) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{58}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *TransferAck) GetStream() uint32 {
@@ -4935,7 +5004,7 @@ type ImportTombstones struct {
 
 func (x *ImportTombstones) Reset() {
 	*x = ImportTombstones{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[59]
+	mi := &file_raftlog_v1_command_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4947,7 +5016,7 @@ func (x *ImportTombstones) String() string {
 func (*ImportTombstones) ProtoMessage() {}
 
 func (x *ImportTombstones) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[59]
+	mi := &file_raftlog_v1_command_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4960,7 +5029,7 @@ func (x *ImportTombstones) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTombstones.ProtoReflect.Descriptor instead.
 func (*ImportTombstones) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{59}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ImportTombstones) GetTombstones() []*Tombstone {
@@ -4980,7 +5049,7 @@ type ForgetStrays struct {
 
 func (x *ForgetStrays) Reset() {
 	*x = ForgetStrays{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[60]
+	mi := &file_raftlog_v1_command_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4992,7 +5061,7 @@ func (x *ForgetStrays) String() string {
 func (*ForgetStrays) ProtoMessage() {}
 
 func (x *ForgetStrays) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[60]
+	mi := &file_raftlog_v1_command_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5005,7 +5074,7 @@ func (x *ForgetStrays) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetStrays.ProtoReflect.Descriptor instead.
 func (*ForgetStrays) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{60}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ForgetStrays) GetNames() []string {
@@ -5025,7 +5094,7 @@ type ImportOutcomes struct {
 
 func (x *ImportOutcomes) Reset() {
 	*x = ImportOutcomes{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[61]
+	mi := &file_raftlog_v1_command_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5037,7 +5106,7 @@ func (x *ImportOutcomes) String() string {
 func (*ImportOutcomes) ProtoMessage() {}
 
 func (x *ImportOutcomes) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[61]
+	mi := &file_raftlog_v1_command_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5050,7 +5119,7 @@ func (x *ImportOutcomes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportOutcomes.ProtoReflect.Descriptor instead.
 func (*ImportOutcomes) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{61}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ImportOutcomes) GetOutcomes() []ImportOutcome {
@@ -5077,7 +5146,7 @@ type RemoveBlocks struct {
 
 func (x *RemoveBlocks) Reset() {
 	*x = RemoveBlocks{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[62]
+	mi := &file_raftlog_v1_command_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5089,7 +5158,7 @@ func (x *RemoveBlocks) String() string {
 func (*RemoveBlocks) ProtoMessage() {}
 
 func (x *RemoveBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[62]
+	mi := &file_raftlog_v1_command_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5102,7 +5171,7 @@ func (x *RemoveBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBlocks.ProtoReflect.Descriptor instead.
 func (*RemoveBlocks) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{62}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *RemoveBlocks) GetTenant() string {
@@ -5147,7 +5216,7 @@ type RemovalOutcome struct {
 
 func (x *RemovalOutcome) Reset() {
 	*x = RemovalOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[63]
+	mi := &file_raftlog_v1_command_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5159,7 +5228,7 @@ func (x *RemovalOutcome) String() string {
 func (*RemovalOutcome) ProtoMessage() {}
 
 func (x *RemovalOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[63]
+	mi := &file_raftlog_v1_command_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5172,7 +5241,7 @@ func (x *RemovalOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovalOutcome.ProtoReflect.Descriptor instead.
 func (*RemovalOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{63}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *RemovalOutcome) GetRemoved() []string {
@@ -5208,7 +5277,7 @@ type RetentionDecision struct {
 
 func (x *RetentionDecision) Reset() {
 	*x = RetentionDecision{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[64]
+	mi := &file_raftlog_v1_command_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5220,7 +5289,7 @@ func (x *RetentionDecision) String() string {
 func (*RetentionDecision) ProtoMessage() {}
 
 func (x *RetentionDecision) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[64]
+	mi := &file_raftlog_v1_command_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5233,7 +5302,7 @@ func (x *RetentionDecision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionDecision.ProtoReflect.Descriptor instead.
 func (*RetentionDecision) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{64}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *RetentionDecision) GetLeaderEpoch() uint64 {
@@ -5266,7 +5335,7 @@ type RetentionSweep struct {
 
 func (x *RetentionSweep) Reset() {
 	*x = RetentionSweep{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[65]
+	mi := &file_raftlog_v1_command_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5278,7 +5347,7 @@ func (x *RetentionSweep) String() string {
 func (*RetentionSweep) ProtoMessage() {}
 
 func (x *RetentionSweep) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[65]
+	mi := &file_raftlog_v1_command_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5291,7 +5360,7 @@ func (x *RetentionSweep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionSweep.ProtoReflect.Descriptor instead.
 func (*RetentionSweep) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{65}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *RetentionSweep) GetDecision() *RetentionDecision {
@@ -5330,7 +5399,7 @@ type RetentionMark struct {
 
 func (x *RetentionMark) Reset() {
 	*x = RetentionMark{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[66]
+	mi := &file_raftlog_v1_command_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5342,7 +5411,7 @@ func (x *RetentionMark) String() string {
 func (*RetentionMark) ProtoMessage() {}
 
 func (x *RetentionMark) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[66]
+	mi := &file_raftlog_v1_command_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5355,7 +5424,7 @@ func (x *RetentionMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionMark.ProtoReflect.Descriptor instead.
 func (*RetentionMark) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{66}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *RetentionMark) GetAt() int64 {
@@ -5395,7 +5464,7 @@ type RetentionRecord struct {
 
 func (x *RetentionRecord) Reset() {
 	*x = RetentionRecord{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[67]
+	mi := &file_raftlog_v1_command_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5407,7 +5476,7 @@ func (x *RetentionRecord) String() string {
 func (*RetentionRecord) ProtoMessage() {}
 
 func (x *RetentionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[67]
+	mi := &file_raftlog_v1_command_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5420,7 +5489,7 @@ func (x *RetentionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionRecord.ProtoReflect.Descriptor instead.
 func (*RetentionRecord) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{67}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *RetentionRecord) GetRevision() uint64 {
@@ -5463,7 +5532,7 @@ type RetentionUndo struct {
 
 func (x *RetentionUndo) Reset() {
 	*x = RetentionUndo{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[68]
+	mi := &file_raftlog_v1_command_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5475,7 +5544,7 @@ func (x *RetentionUndo) String() string {
 func (*RetentionUndo) ProtoMessage() {}
 
 func (x *RetentionUndo) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[68]
+	mi := &file_raftlog_v1_command_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5488,7 +5557,7 @@ func (x *RetentionUndo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionUndo.ProtoReflect.Descriptor instead.
 func (*RetentionUndo) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{68}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *RetentionUndo) GetSince() int64 {
@@ -5515,7 +5584,7 @@ type RetentionUndone struct {
 
 func (x *RetentionUndone) Reset() {
 	*x = RetentionUndone{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[69]
+	mi := &file_raftlog_v1_command_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5527,7 +5596,7 @@ func (x *RetentionUndone) String() string {
 func (*RetentionUndone) ProtoMessage() {}
 
 func (x *RetentionUndone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[69]
+	mi := &file_raftlog_v1_command_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5540,7 +5609,7 @@ func (x *RetentionUndone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionUndone.ProtoReflect.Descriptor instead.
 func (*RetentionUndone) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{69}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *RetentionUndone) GetIndexShards() uint64 {
@@ -5586,7 +5655,7 @@ type RetentionApproval struct {
 
 func (x *RetentionApproval) Reset() {
 	*x = RetentionApproval{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[70]
+	mi := &file_raftlog_v1_command_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5598,7 +5667,7 @@ func (x *RetentionApproval) String() string {
 func (*RetentionApproval) ProtoMessage() {}
 
 func (x *RetentionApproval) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[70]
+	mi := &file_raftlog_v1_command_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5611,7 +5680,7 @@ func (x *RetentionApproval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionApproval.ProtoReflect.Descriptor instead.
 func (*RetentionApproval) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{70}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *RetentionApproval) GetPeriod() int64 {
@@ -5646,7 +5715,7 @@ type ControlCompaction struct {
 
 func (x *ControlCompaction) Reset() {
 	*x = ControlCompaction{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[71]
+	mi := &file_raftlog_v1_command_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5658,7 +5727,7 @@ func (x *ControlCompaction) String() string {
 func (*ControlCompaction) ProtoMessage() {}
 
 func (x *ControlCompaction) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[71]
+	mi := &file_raftlog_v1_command_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5671,7 +5740,7 @@ func (x *ControlCompaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlCompaction.ProtoReflect.Descriptor instead.
 func (*ControlCompaction) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{71}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ControlCompaction) GetAction() ControlCompaction_Action {
@@ -5701,7 +5770,7 @@ type DeleteTenant struct {
 
 func (x *DeleteTenant) Reset() {
 	*x = DeleteTenant{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[72]
+	mi := &file_raftlog_v1_command_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5713,7 +5782,7 @@ func (x *DeleteTenant) String() string {
 func (*DeleteTenant) ProtoMessage() {}
 
 func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[72]
+	mi := &file_raftlog_v1_command_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5726,7 +5795,7 @@ func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenant.ProtoReflect.Descriptor instead.
 func (*DeleteTenant) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{72}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *DeleteTenant) GetTenant() string {
@@ -5756,7 +5825,7 @@ type DeletionOutcome struct {
 
 func (x *DeletionOutcome) Reset() {
 	*x = DeletionOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[73]
+	mi := &file_raftlog_v1_command_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5768,7 +5837,7 @@ func (x *DeletionOutcome) String() string {
 func (*DeletionOutcome) ProtoMessage() {}
 
 func (x *DeletionOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[73]
+	mi := &file_raftlog_v1_command_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5781,7 +5850,7 @@ func (x *DeletionOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletionOutcome.ProtoReflect.Descriptor instead.
 func (*DeletionOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{73}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *DeletionOutcome) GetBlocks() uint64 {
@@ -5824,7 +5893,7 @@ type Deletion struct {
 
 func (x *Deletion) Reset() {
 	*x = Deletion{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[74]
+	mi := &file_raftlog_v1_command_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5836,7 +5905,7 @@ func (x *Deletion) String() string {
 func (*Deletion) ProtoMessage() {}
 
 func (x *Deletion) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[74]
+	mi := &file_raftlog_v1_command_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5849,7 +5918,7 @@ func (x *Deletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deletion.ProtoReflect.Descriptor instead.
 func (*Deletion) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{74}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Deletion) GetUntil() uint64 {
@@ -5907,7 +5976,7 @@ type ExpiredShard struct {
 
 func (x *ExpiredShard) Reset() {
 	*x = ExpiredShard{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[75]
+	mi := &file_raftlog_v1_command_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5919,7 +5988,7 @@ func (x *ExpiredShard) String() string {
 func (*ExpiredShard) ProtoMessage() {}
 
 func (x *ExpiredShard) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[75]
+	mi := &file_raftlog_v1_command_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5932,7 +6001,7 @@ func (x *ExpiredShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpiredShard.ProtoReflect.Descriptor instead.
 func (*ExpiredShard) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{75}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ExpiredShard) GetPartition() uint64 {
@@ -5992,7 +6061,7 @@ type RetentionOutcome struct {
 
 func (x *RetentionOutcome) Reset() {
 	*x = RetentionOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[76]
+	mi := &file_raftlog_v1_command_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6004,7 +6073,7 @@ func (x *RetentionOutcome) String() string {
 func (*RetentionOutcome) ProtoMessage() {}
 
 func (x *RetentionOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[76]
+	mi := &file_raftlog_v1_command_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6017,7 +6086,7 @@ func (x *RetentionOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionOutcome.ProtoReflect.Descriptor instead.
 func (*RetentionOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{76}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *RetentionOutcome) GetBlocks() uint64 {
@@ -6058,7 +6127,7 @@ type Results struct {
 
 func (x *Results) Reset() {
 	*x = Results{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[77]
+	mi := &file_raftlog_v1_command_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6070,7 +6139,7 @@ func (x *Results) String() string {
 func (*Results) ProtoMessage() {}
 
 func (x *Results) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[77]
+	mi := &file_raftlog_v1_command_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6083,7 +6152,7 @@ func (x *Results) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Results.ProtoReflect.Descriptor instead.
 func (*Results) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{77}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Results) GetResults() []*Result {
@@ -6110,7 +6179,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[78]
+	mi := &file_raftlog_v1_command_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6122,7 +6191,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[78]
+	mi := &file_raftlog_v1_command_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6135,7 +6204,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{78}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Result) GetStatus() Result_Status {
@@ -6183,7 +6252,7 @@ type IndexBlocks struct {
 
 func (x *IndexBlocks) Reset() {
 	*x = IndexBlocks{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[79]
+	mi := &file_raftlog_v1_command_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6195,7 +6264,7 @@ func (x *IndexBlocks) String() string {
 func (*IndexBlocks) ProtoMessage() {}
 
 func (x *IndexBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[79]
+	mi := &file_raftlog_v1_command_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6208,7 +6277,7 @@ func (x *IndexBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexBlocks.ProtoReflect.Descriptor instead.
 func (*IndexBlocks) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{79}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *IndexBlocks) GetPairs() []*TenantShard {
@@ -6229,7 +6298,7 @@ type TenantShard struct {
 
 func (x *TenantShard) Reset() {
 	*x = TenantShard{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[80]
+	mi := &file_raftlog_v1_command_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6241,7 +6310,7 @@ func (x *TenantShard) String() string {
 func (*TenantShard) ProtoMessage() {}
 
 func (x *TenantShard) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[80]
+	mi := &file_raftlog_v1_command_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6254,7 +6323,7 @@ func (x *TenantShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantShard.ProtoReflect.Descriptor instead.
 func (*TenantShard) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{80}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *TenantShard) GetTenant() string {
@@ -6280,7 +6349,11 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\vproposed_at\x18\x01 \x01(\x06R\n" +
 	"proposedAt\x12!\n" +
 	"\fleader_epoch\x18\x02 \x01(\x04R\vleaderEpoch\x126\n" +
-	"\bcommands\x18\x03 \x03(\v2\x1a.skerry.raftlog.v1.CommandR\bcommands\"\xa2\x01\n" +
+	"\bcommands\x18\x03 \x03(\v2\x1a.skerry.raftlog.v1.CommandR\bcommands\"T\n" +
+	"\bKeptScan\x12\x1c\n" +
+	"\tpartition\x18\x01 \x01(\x04R\tpartition\x12\x12\n" +
+	"\x04from\x18\x02 \x01(\x04R\x04from\x12\x16\n" +
+	"\x06result\x18\x03 \x01(\fR\x06result\"\xa2\x01\n" +
 	"\aCommand\x12+\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x17.skerry.raftlog.v1.KindR\x04kind\x12\x1d\n" +
 	"\n" +
@@ -6732,7 +6805,7 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x05pairs\x18\x01 \x03(\v2\x1e.skerry.raftlog.v1.TenantShardR\x05pairs\";\n" +
 	"\vTenantShard\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
-	"\x05shard\x18\x02 \x01(\rR\x05shard*\xf1\b\n" +
+	"\x05shard\x18\x02 \x01(\rR\x05shard*\x85\t\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fKIND_INIT_GROUP\x10\x01\x12\x19\n" +
@@ -6776,7 +6849,8 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x1bKIND_DELETE_FURTHER_SERVICE\x10&\x12\x1d\n" +
 	"\x19KIND_MERGE_COUNTED_BLOCKS\x10'\x12\x15\n" +
 	"\x11KIND_RETRY_FAILED\x10(\x12\x17\n" +
-	"\x13KIND_PURGE_RETAINED\x10)*{\n" +
+	"\x13KIND_PURGE_RETAINED\x10)\x12\x12\n" +
+	"\x0eKIND_KEEP_SCAN\x10**{\n" +
 	"\rImportOutcome\x12\x1e\n" +
 	"\x1aIMPORT_OUTCOME_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14IMPORT_OUTCOME_ADDED\x10\x01\x12\x17\n" +
@@ -6796,7 +6870,7 @@ func file_raftlog_v1_command_proto_rawDescGZIP() []byte {
 }
 
 var file_raftlog_v1_command_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_raftlog_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 81)
+var file_raftlog_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 82)
 var file_raftlog_v1_command_proto_goTypes = []any{
 	(Kind)(0),                     // 0: skerry.raftlog.v1.Kind
 	(ImportOutcome)(0),            // 1: skerry.raftlog.v1.ImportOutcome
@@ -6805,199 +6879,200 @@ var file_raftlog_v1_command_proto_goTypes = []any{
 	(ControlCompaction_Action)(0), // 4: skerry.raftlog.v1.ControlCompaction.Action
 	(Result_Status)(0),            // 5: skerry.raftlog.v1.Result.Status
 	(*Entry)(nil),                 // 6: skerry.raftlog.v1.Entry
-	(*Command)(nil),               // 7: skerry.raftlog.v1.Command
-	(*InitGroup)(nil),             // 8: skerry.raftlog.v1.InitGroup
-	(*ClaimLeadership)(nil),       // 9: skerry.raftlog.v1.ClaimLeadership
-	(*BootstrapDirectory)(nil),    // 10: skerry.raftlog.v1.BootstrapDirectory
-	(*ReplaceRanges)(nil),         // 11: skerry.raftlog.v1.ReplaceRanges
-	(*MoveStep)(nil),              // 12: skerry.raftlog.v1.MoveStep
-	(*MovedRow)(nil),              // 13: skerry.raftlog.v1.MovedRow
-	(*MovedSpan)(nil),             // 14: skerry.raftlog.v1.MovedSpan
-	(*MoveMarks)(nil),             // 15: skerry.raftlog.v1.MoveMarks
-	(*Move)(nil),                  // 16: skerry.raftlog.v1.Move
-	(*MoveOutcome)(nil),           // 17: skerry.raftlog.v1.MoveOutcome
-	(*DirectoryChange)(nil),       // 18: skerry.raftlog.v1.DirectoryChange
-	(*AddMarker)(nil),             // 19: skerry.raftlog.v1.AddMarker
-	(*RecoverGroups)(nil),         // 20: skerry.raftlog.v1.RecoverGroups
-	(*RecordComparison)(nil),      // 21: skerry.raftlog.v1.RecordComparison
-	(*SteerRebalance)(nil),        // 22: skerry.raftlog.v1.SteerRebalance
-	(*RegisterNode)(nil),          // 23: skerry.raftlog.v1.RegisterNode
-	(*AdmitNode)(nil),             // 24: skerry.raftlog.v1.AdmitNode
-	(*NodeStart)(nil),             // 25: skerry.raftlog.v1.NodeStart
-	(*SetNodeState)(nil),          // 26: skerry.raftlog.v1.SetNodeState
-	(*CreateGroup)(nil),           // 27: skerry.raftlog.v1.CreateGroup
-	(*ActivateGroup)(nil),         // 28: skerry.raftlog.v1.ActivateGroup
-	(*AddReplica)(nil),            // 29: skerry.raftlog.v1.AddReplica
-	(*SetReplicaRole)(nil),        // 30: skerry.raftlog.v1.SetReplicaRole
-	(*RemoveReplica)(nil),         // 31: skerry.raftlog.v1.RemoveReplica
-	(*StartSplit)(nil),            // 32: skerry.raftlog.v1.StartSplit
-	(*StartMerge)(nil),            // 33: skerry.raftlog.v1.StartMerge
-	(*StartMove)(nil),             // 34: skerry.raftlog.v1.StartMove
-	(*DecideMove)(nil),            // 35: skerry.raftlog.v1.DecideMove
-	(*EndMove)(nil),               // 36: skerry.raftlog.v1.EndMove
-	(*PauseMove)(nil),             // 37: skerry.raftlog.v1.PauseMove
-	(*LeaveGroup)(nil),            // 38: skerry.raftlog.v1.LeaveGroup
-	(*RemoveGroup)(nil),           // 39: skerry.raftlog.v1.RemoveGroup
-	(*FinishOperation)(nil),       // 40: skerry.raftlog.v1.FinishOperation
-	(*ChangeSettings)(nil),        // 41: skerry.raftlog.v1.ChangeSettings
-	(*ActivateFormat)(nil),        // 42: skerry.raftlog.v1.ActivateFormat
-	(*TakeOver)(nil),              // 43: skerry.raftlog.v1.TakeOver
-	(*DirectoryOutcome)(nil),      // 44: skerry.raftlog.v1.DirectoryOutcome
-	(*CompactionDecision)(nil),    // 45: skerry.raftlog.v1.CompactionDecision
-	(*JobRef)(nil),                // 46: skerry.raftlog.v1.JobRef
-	(*JobLease)(nil),              // 47: skerry.raftlog.v1.JobLease
-	(*JobCompletion)(nil),         // 48: skerry.raftlog.v1.JobCompletion
-	(*JobFailure)(nil),            // 49: skerry.raftlog.v1.JobFailure
-	(*JobRelease)(nil),            // 50: skerry.raftlog.v1.JobRelease
-	(*BlockBatch)(nil),            // 51: skerry.raftlog.v1.BlockBatch
-	(*CompactionJob)(nil),         // 52: skerry.raftlog.v1.CompactionJob
-	(*MergeSavings)(nil),          // 53: skerry.raftlog.v1.MergeSavings
-	(*JobState)(nil),              // 54: skerry.raftlog.v1.JobState
-	(*Tombstone)(nil),             // 55: skerry.raftlog.v1.Tombstone
-	(*ConfirmDeletions)(nil),      // 56: skerry.raftlog.v1.ConfirmDeletions
-	(*GoneObjects)(nil),           // 57: skerry.raftlog.v1.GoneObjects
-	(*Transfer)(nil),              // 58: skerry.raftlog.v1.Transfer
-	(*AcceptTransfers)(nil),       // 59: skerry.raftlog.v1.AcceptTransfers
-	(*OutgoingTransfer)(nil),      // 60: skerry.raftlog.v1.OutgoingTransfer
-	(*AcceptOutcomes)(nil),        // 61: skerry.raftlog.v1.AcceptOutcomes
-	(*AcceptOutcome)(nil),         // 62: skerry.raftlog.v1.AcceptOutcome
-	(*AckTransfers)(nil),          // 63: skerry.raftlog.v1.AckTransfers
-	(*TransferAck)(nil),           // 64: skerry.raftlog.v1.TransferAck
-	(*ImportTombstones)(nil),      // 65: skerry.raftlog.v1.ImportTombstones
-	(*ForgetStrays)(nil),          // 66: skerry.raftlog.v1.ForgetStrays
-	(*ImportOutcomes)(nil),        // 67: skerry.raftlog.v1.ImportOutcomes
-	(*RemoveBlocks)(nil),          // 68: skerry.raftlog.v1.RemoveBlocks
-	(*RemovalOutcome)(nil),        // 69: skerry.raftlog.v1.RemovalOutcome
-	(*RetentionDecision)(nil),     // 70: skerry.raftlog.v1.RetentionDecision
-	(*RetentionSweep)(nil),        // 71: skerry.raftlog.v1.RetentionSweep
-	(*RetentionMark)(nil),         // 72: skerry.raftlog.v1.RetentionMark
-	(*RetentionRecord)(nil),       // 73: skerry.raftlog.v1.RetentionRecord
-	(*RetentionUndo)(nil),         // 74: skerry.raftlog.v1.RetentionUndo
-	(*RetentionUndone)(nil),       // 75: skerry.raftlog.v1.RetentionUndone
-	(*RetentionApproval)(nil),     // 76: skerry.raftlog.v1.RetentionApproval
-	(*ControlCompaction)(nil),     // 77: skerry.raftlog.v1.ControlCompaction
-	(*DeleteTenant)(nil),          // 78: skerry.raftlog.v1.DeleteTenant
-	(*DeletionOutcome)(nil),       // 79: skerry.raftlog.v1.DeletionOutcome
-	(*Deletion)(nil),              // 80: skerry.raftlog.v1.Deletion
-	(*ExpiredShard)(nil),          // 81: skerry.raftlog.v1.ExpiredShard
-	(*RetentionOutcome)(nil),      // 82: skerry.raftlog.v1.RetentionOutcome
-	(*Results)(nil),               // 83: skerry.raftlog.v1.Results
-	(*Result)(nil),                // 84: skerry.raftlog.v1.Result
-	(*IndexBlocks)(nil),           // 85: skerry.raftlog.v1.IndexBlocks
-	(*TenantShard)(nil),           // 86: skerry.raftlog.v1.TenantShard
-	(*v1.RangeRef)(nil),           // 87: skerry.cluster.v1.RangeRef
-	(*v1.Range)(nil),              // 88: skerry.cluster.v1.Range
-	(*v1.RangeMap)(nil),           // 89: skerry.cluster.v1.RangeMap
-	(*v1.Rebalance)(nil),          // 90: skerry.cluster.v1.Rebalance
-	(*v1.BackupRecord)(nil),       // 91: skerry.cluster.v1.BackupRecord
-	(*v1.Restoration)(nil),        // 92: skerry.cluster.v1.Restoration
-	(*v1.Marker)(nil),             // 93: skerry.cluster.v1.Marker
-	(*v1.Comparison)(nil),         // 94: skerry.cluster.v1.Comparison
-	(v1.Rebalance_State)(0),       // 95: skerry.cluster.v1.Rebalance.State
-	(*v1.PlannedMove)(nil),        // 96: skerry.cluster.v1.PlannedMove
-	(*v1.Node)(nil),               // 97: skerry.cluster.v1.Node
-	(v1.NodeState)(0),             // 98: skerry.cluster.v1.NodeState
-	(v1.ReplicaRole)(0),           // 99: skerry.cluster.v1.ReplicaRole
-	(*v1.Settings)(nil),           // 100: skerry.cluster.v1.Settings
-	(*v11.BlockMeta)(nil),         // 101: metastore.v1.BlockMeta
-	(*DeletedService)(nil),        // 102: skerry.raftlog.v1.DeletedService
-	(*v1.RouteError)(nil),         // 103: skerry.cluster.v1.RouteError
+	(*KeptScan)(nil),              // 7: skerry.raftlog.v1.KeptScan
+	(*Command)(nil),               // 8: skerry.raftlog.v1.Command
+	(*InitGroup)(nil),             // 9: skerry.raftlog.v1.InitGroup
+	(*ClaimLeadership)(nil),       // 10: skerry.raftlog.v1.ClaimLeadership
+	(*BootstrapDirectory)(nil),    // 11: skerry.raftlog.v1.BootstrapDirectory
+	(*ReplaceRanges)(nil),         // 12: skerry.raftlog.v1.ReplaceRanges
+	(*MoveStep)(nil),              // 13: skerry.raftlog.v1.MoveStep
+	(*MovedRow)(nil),              // 14: skerry.raftlog.v1.MovedRow
+	(*MovedSpan)(nil),             // 15: skerry.raftlog.v1.MovedSpan
+	(*MoveMarks)(nil),             // 16: skerry.raftlog.v1.MoveMarks
+	(*Move)(nil),                  // 17: skerry.raftlog.v1.Move
+	(*MoveOutcome)(nil),           // 18: skerry.raftlog.v1.MoveOutcome
+	(*DirectoryChange)(nil),       // 19: skerry.raftlog.v1.DirectoryChange
+	(*AddMarker)(nil),             // 20: skerry.raftlog.v1.AddMarker
+	(*RecoverGroups)(nil),         // 21: skerry.raftlog.v1.RecoverGroups
+	(*RecordComparison)(nil),      // 22: skerry.raftlog.v1.RecordComparison
+	(*SteerRebalance)(nil),        // 23: skerry.raftlog.v1.SteerRebalance
+	(*RegisterNode)(nil),          // 24: skerry.raftlog.v1.RegisterNode
+	(*AdmitNode)(nil),             // 25: skerry.raftlog.v1.AdmitNode
+	(*NodeStart)(nil),             // 26: skerry.raftlog.v1.NodeStart
+	(*SetNodeState)(nil),          // 27: skerry.raftlog.v1.SetNodeState
+	(*CreateGroup)(nil),           // 28: skerry.raftlog.v1.CreateGroup
+	(*ActivateGroup)(nil),         // 29: skerry.raftlog.v1.ActivateGroup
+	(*AddReplica)(nil),            // 30: skerry.raftlog.v1.AddReplica
+	(*SetReplicaRole)(nil),        // 31: skerry.raftlog.v1.SetReplicaRole
+	(*RemoveReplica)(nil),         // 32: skerry.raftlog.v1.RemoveReplica
+	(*StartSplit)(nil),            // 33: skerry.raftlog.v1.StartSplit
+	(*StartMerge)(nil),            // 34: skerry.raftlog.v1.StartMerge
+	(*StartMove)(nil),             // 35: skerry.raftlog.v1.StartMove
+	(*DecideMove)(nil),            // 36: skerry.raftlog.v1.DecideMove
+	(*EndMove)(nil),               // 37: skerry.raftlog.v1.EndMove
+	(*PauseMove)(nil),             // 38: skerry.raftlog.v1.PauseMove
+	(*LeaveGroup)(nil),            // 39: skerry.raftlog.v1.LeaveGroup
+	(*RemoveGroup)(nil),           // 40: skerry.raftlog.v1.RemoveGroup
+	(*FinishOperation)(nil),       // 41: skerry.raftlog.v1.FinishOperation
+	(*ChangeSettings)(nil),        // 42: skerry.raftlog.v1.ChangeSettings
+	(*ActivateFormat)(nil),        // 43: skerry.raftlog.v1.ActivateFormat
+	(*TakeOver)(nil),              // 44: skerry.raftlog.v1.TakeOver
+	(*DirectoryOutcome)(nil),      // 45: skerry.raftlog.v1.DirectoryOutcome
+	(*CompactionDecision)(nil),    // 46: skerry.raftlog.v1.CompactionDecision
+	(*JobRef)(nil),                // 47: skerry.raftlog.v1.JobRef
+	(*JobLease)(nil),              // 48: skerry.raftlog.v1.JobLease
+	(*JobCompletion)(nil),         // 49: skerry.raftlog.v1.JobCompletion
+	(*JobFailure)(nil),            // 50: skerry.raftlog.v1.JobFailure
+	(*JobRelease)(nil),            // 51: skerry.raftlog.v1.JobRelease
+	(*BlockBatch)(nil),            // 52: skerry.raftlog.v1.BlockBatch
+	(*CompactionJob)(nil),         // 53: skerry.raftlog.v1.CompactionJob
+	(*MergeSavings)(nil),          // 54: skerry.raftlog.v1.MergeSavings
+	(*JobState)(nil),              // 55: skerry.raftlog.v1.JobState
+	(*Tombstone)(nil),             // 56: skerry.raftlog.v1.Tombstone
+	(*ConfirmDeletions)(nil),      // 57: skerry.raftlog.v1.ConfirmDeletions
+	(*GoneObjects)(nil),           // 58: skerry.raftlog.v1.GoneObjects
+	(*Transfer)(nil),              // 59: skerry.raftlog.v1.Transfer
+	(*AcceptTransfers)(nil),       // 60: skerry.raftlog.v1.AcceptTransfers
+	(*OutgoingTransfer)(nil),      // 61: skerry.raftlog.v1.OutgoingTransfer
+	(*AcceptOutcomes)(nil),        // 62: skerry.raftlog.v1.AcceptOutcomes
+	(*AcceptOutcome)(nil),         // 63: skerry.raftlog.v1.AcceptOutcome
+	(*AckTransfers)(nil),          // 64: skerry.raftlog.v1.AckTransfers
+	(*TransferAck)(nil),           // 65: skerry.raftlog.v1.TransferAck
+	(*ImportTombstones)(nil),      // 66: skerry.raftlog.v1.ImportTombstones
+	(*ForgetStrays)(nil),          // 67: skerry.raftlog.v1.ForgetStrays
+	(*ImportOutcomes)(nil),        // 68: skerry.raftlog.v1.ImportOutcomes
+	(*RemoveBlocks)(nil),          // 69: skerry.raftlog.v1.RemoveBlocks
+	(*RemovalOutcome)(nil),        // 70: skerry.raftlog.v1.RemovalOutcome
+	(*RetentionDecision)(nil),     // 71: skerry.raftlog.v1.RetentionDecision
+	(*RetentionSweep)(nil),        // 72: skerry.raftlog.v1.RetentionSweep
+	(*RetentionMark)(nil),         // 73: skerry.raftlog.v1.RetentionMark
+	(*RetentionRecord)(nil),       // 74: skerry.raftlog.v1.RetentionRecord
+	(*RetentionUndo)(nil),         // 75: skerry.raftlog.v1.RetentionUndo
+	(*RetentionUndone)(nil),       // 76: skerry.raftlog.v1.RetentionUndone
+	(*RetentionApproval)(nil),     // 77: skerry.raftlog.v1.RetentionApproval
+	(*ControlCompaction)(nil),     // 78: skerry.raftlog.v1.ControlCompaction
+	(*DeleteTenant)(nil),          // 79: skerry.raftlog.v1.DeleteTenant
+	(*DeletionOutcome)(nil),       // 80: skerry.raftlog.v1.DeletionOutcome
+	(*Deletion)(nil),              // 81: skerry.raftlog.v1.Deletion
+	(*ExpiredShard)(nil),          // 82: skerry.raftlog.v1.ExpiredShard
+	(*RetentionOutcome)(nil),      // 83: skerry.raftlog.v1.RetentionOutcome
+	(*Results)(nil),               // 84: skerry.raftlog.v1.Results
+	(*Result)(nil),                // 85: skerry.raftlog.v1.Result
+	(*IndexBlocks)(nil),           // 86: skerry.raftlog.v1.IndexBlocks
+	(*TenantShard)(nil),           // 87: skerry.raftlog.v1.TenantShard
+	(*v1.RangeRef)(nil),           // 88: skerry.cluster.v1.RangeRef
+	(*v1.Range)(nil),              // 89: skerry.cluster.v1.Range
+	(*v1.RangeMap)(nil),           // 90: skerry.cluster.v1.RangeMap
+	(*v1.Rebalance)(nil),          // 91: skerry.cluster.v1.Rebalance
+	(*v1.BackupRecord)(nil),       // 92: skerry.cluster.v1.BackupRecord
+	(*v1.Restoration)(nil),        // 93: skerry.cluster.v1.Restoration
+	(*v1.Marker)(nil),             // 94: skerry.cluster.v1.Marker
+	(*v1.Comparison)(nil),         // 95: skerry.cluster.v1.Comparison
+	(v1.Rebalance_State)(0),       // 96: skerry.cluster.v1.Rebalance.State
+	(*v1.PlannedMove)(nil),        // 97: skerry.cluster.v1.PlannedMove
+	(*v1.Node)(nil),               // 98: skerry.cluster.v1.Node
+	(v1.NodeState)(0),             // 99: skerry.cluster.v1.NodeState
+	(v1.ReplicaRole)(0),           // 100: skerry.cluster.v1.ReplicaRole
+	(*v1.Settings)(nil),           // 101: skerry.cluster.v1.Settings
+	(*v11.BlockMeta)(nil),         // 102: metastore.v1.BlockMeta
+	(*DeletedService)(nil),        // 103: skerry.raftlog.v1.DeletedService
+	(*v1.RouteError)(nil),         // 104: skerry.cluster.v1.RouteError
 }
 var file_raftlog_v1_command_proto_depIdxs = []int32{
-	7,   // 0: skerry.raftlog.v1.Entry.commands:type_name -> skerry.raftlog.v1.Command
+	8,   // 0: skerry.raftlog.v1.Entry.commands:type_name -> skerry.raftlog.v1.Command
 	0,   // 1: skerry.raftlog.v1.Command.kind:type_name -> skerry.raftlog.v1.Kind
-	87,  // 2: skerry.raftlog.v1.Command.range:type_name -> skerry.cluster.v1.RangeRef
-	88,  // 3: skerry.raftlog.v1.InitGroup.ranges:type_name -> skerry.cluster.v1.Range
-	89,  // 4: skerry.raftlog.v1.BootstrapDirectory.map:type_name -> skerry.cluster.v1.RangeMap
-	88,  // 5: skerry.raftlog.v1.ReplaceRanges.before:type_name -> skerry.cluster.v1.Range
-	88,  // 6: skerry.raftlog.v1.ReplaceRanges.after:type_name -> skerry.cluster.v1.Range
+	88,  // 2: skerry.raftlog.v1.Command.range:type_name -> skerry.cluster.v1.RangeRef
+	89,  // 3: skerry.raftlog.v1.InitGroup.ranges:type_name -> skerry.cluster.v1.Range
+	90,  // 4: skerry.raftlog.v1.BootstrapDirectory.map:type_name -> skerry.cluster.v1.RangeMap
+	89,  // 5: skerry.raftlog.v1.ReplaceRanges.before:type_name -> skerry.cluster.v1.Range
+	89,  // 6: skerry.raftlog.v1.ReplaceRanges.after:type_name -> skerry.cluster.v1.Range
 	2,   // 7: skerry.raftlog.v1.MoveStep.step:type_name -> skerry.raftlog.v1.MoveStep.Step
-	88,  // 8: skerry.raftlog.v1.MoveStep.before:type_name -> skerry.cluster.v1.Range
-	88,  // 9: skerry.raftlog.v1.MoveStep.after:type_name -> skerry.cluster.v1.Range
-	88,  // 10: skerry.raftlog.v1.MoveStep.kept:type_name -> skerry.cluster.v1.Range
-	13,  // 11: skerry.raftlog.v1.MoveStep.rows:type_name -> skerry.raftlog.v1.MovedRow
-	14,  // 12: skerry.raftlog.v1.MoveStep.whole:type_name -> skerry.raftlog.v1.MovedSpan
-	15,  // 13: skerry.raftlog.v1.MoveStep.marks:type_name -> skerry.raftlog.v1.MoveMarks
+	89,  // 8: skerry.raftlog.v1.MoveStep.before:type_name -> skerry.cluster.v1.Range
+	89,  // 9: skerry.raftlog.v1.MoveStep.after:type_name -> skerry.cluster.v1.Range
+	89,  // 10: skerry.raftlog.v1.MoveStep.kept:type_name -> skerry.cluster.v1.Range
+	14,  // 11: skerry.raftlog.v1.MoveStep.rows:type_name -> skerry.raftlog.v1.MovedRow
+	15,  // 12: skerry.raftlog.v1.MoveStep.whole:type_name -> skerry.raftlog.v1.MovedSpan
+	16,  // 13: skerry.raftlog.v1.MoveStep.marks:type_name -> skerry.raftlog.v1.MoveMarks
 	3,   // 14: skerry.raftlog.v1.Move.state:type_name -> skerry.raftlog.v1.Move.State
-	88,  // 15: skerry.raftlog.v1.Move.before:type_name -> skerry.cluster.v1.Range
-	88,  // 16: skerry.raftlog.v1.Move.after:type_name -> skerry.cluster.v1.Range
-	15,  // 17: skerry.raftlog.v1.Move.marks:type_name -> skerry.raftlog.v1.MoveMarks
-	16,  // 18: skerry.raftlog.v1.MoveOutcome.move:type_name -> skerry.raftlog.v1.Move
-	15,  // 19: skerry.raftlog.v1.MoveOutcome.marks:type_name -> skerry.raftlog.v1.MoveMarks
-	23,  // 20: skerry.raftlog.v1.DirectoryChange.register_node:type_name -> skerry.raftlog.v1.RegisterNode
-	26,  // 21: skerry.raftlog.v1.DirectoryChange.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
-	27,  // 22: skerry.raftlog.v1.DirectoryChange.create_group:type_name -> skerry.raftlog.v1.CreateGroup
-	28,  // 23: skerry.raftlog.v1.DirectoryChange.activate_group:type_name -> skerry.raftlog.v1.ActivateGroup
-	29,  // 24: skerry.raftlog.v1.DirectoryChange.add_replica:type_name -> skerry.raftlog.v1.AddReplica
-	30,  // 25: skerry.raftlog.v1.DirectoryChange.set_replica_role:type_name -> skerry.raftlog.v1.SetReplicaRole
-	31,  // 26: skerry.raftlog.v1.DirectoryChange.remove_replica:type_name -> skerry.raftlog.v1.RemoveReplica
-	32,  // 27: skerry.raftlog.v1.DirectoryChange.start_split:type_name -> skerry.raftlog.v1.StartSplit
-	33,  // 28: skerry.raftlog.v1.DirectoryChange.start_merge:type_name -> skerry.raftlog.v1.StartMerge
-	40,  // 29: skerry.raftlog.v1.DirectoryChange.finish_operation:type_name -> skerry.raftlog.v1.FinishOperation
-	41,  // 30: skerry.raftlog.v1.DirectoryChange.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
-	42,  // 31: skerry.raftlog.v1.DirectoryChange.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
-	24,  // 32: skerry.raftlog.v1.DirectoryChange.admit_node:type_name -> skerry.raftlog.v1.AdmitNode
-	43,  // 33: skerry.raftlog.v1.DirectoryChange.take_over:type_name -> skerry.raftlog.v1.TakeOver
-	34,  // 34: skerry.raftlog.v1.DirectoryChange.start_move:type_name -> skerry.raftlog.v1.StartMove
-	35,  // 35: skerry.raftlog.v1.DirectoryChange.decide_move:type_name -> skerry.raftlog.v1.DecideMove
-	36,  // 36: skerry.raftlog.v1.DirectoryChange.end_move:type_name -> skerry.raftlog.v1.EndMove
-	37,  // 37: skerry.raftlog.v1.DirectoryChange.pause_move:type_name -> skerry.raftlog.v1.PauseMove
-	38,  // 38: skerry.raftlog.v1.DirectoryChange.leave_group:type_name -> skerry.raftlog.v1.LeaveGroup
-	39,  // 39: skerry.raftlog.v1.DirectoryChange.remove_group:type_name -> skerry.raftlog.v1.RemoveGroup
-	90,  // 40: skerry.raftlog.v1.DirectoryChange.begin_rebalance:type_name -> skerry.cluster.v1.Rebalance
-	22,  // 41: skerry.raftlog.v1.DirectoryChange.steer_rebalance:type_name -> skerry.raftlog.v1.SteerRebalance
-	91,  // 42: skerry.raftlog.v1.DirectoryChange.record_backup:type_name -> skerry.cluster.v1.BackupRecord
-	20,  // 43: skerry.raftlog.v1.DirectoryChange.recover_groups:type_name -> skerry.raftlog.v1.RecoverGroups
-	92,  // 44: skerry.raftlog.v1.DirectoryChange.advance_restoration:type_name -> skerry.cluster.v1.Restoration
-	21,  // 45: skerry.raftlog.v1.DirectoryChange.record_comparison:type_name -> skerry.raftlog.v1.RecordComparison
-	19,  // 46: skerry.raftlog.v1.DirectoryChange.add_marker:type_name -> skerry.raftlog.v1.AddMarker
-	92,  // 47: skerry.raftlog.v1.DirectoryChange.declare_outdated:type_name -> skerry.cluster.v1.Restoration
-	93,  // 48: skerry.raftlog.v1.AddMarker.marker:type_name -> skerry.cluster.v1.Marker
-	92,  // 49: skerry.raftlog.v1.RecoverGroups.restoration:type_name -> skerry.cluster.v1.Restoration
-	27,  // 50: skerry.raftlog.v1.RecoverGroups.successors:type_name -> skerry.raftlog.v1.CreateGroup
-	94,  // 51: skerry.raftlog.v1.RecordComparison.comparison:type_name -> skerry.cluster.v1.Comparison
-	95,  // 52: skerry.raftlog.v1.SteerRebalance.state:type_name -> skerry.cluster.v1.Rebalance.State
-	96,  // 53: skerry.raftlog.v1.SteerRebalance.moves:type_name -> skerry.cluster.v1.PlannedMove
-	97,  // 54: skerry.raftlog.v1.RegisterNode.node:type_name -> skerry.cluster.v1.Node
-	97,  // 55: skerry.raftlog.v1.AdmitNode.node:type_name -> skerry.cluster.v1.Node
-	25,  // 56: skerry.raftlog.v1.AdmitNode.over:type_name -> skerry.raftlog.v1.NodeStart
-	98,  // 57: skerry.raftlog.v1.SetNodeState.state:type_name -> skerry.cluster.v1.NodeState
-	99,  // 58: skerry.raftlog.v1.SetReplicaRole.role:type_name -> skerry.cluster.v1.ReplicaRole
-	100, // 59: skerry.raftlog.v1.ChangeSettings.settings:type_name -> skerry.cluster.v1.Settings
-	100, // 60: skerry.raftlog.v1.ChangeSettings.before:type_name -> skerry.cluster.v1.Settings
-	47,  // 61: skerry.raftlog.v1.CompactionDecision.renew:type_name -> skerry.raftlog.v1.JobLease
-	48,  // 62: skerry.raftlog.v1.CompactionDecision.complete:type_name -> skerry.raftlog.v1.JobCompletion
-	49,  // 63: skerry.raftlog.v1.CompactionDecision.fail:type_name -> skerry.raftlog.v1.JobFailure
-	50,  // 64: skerry.raftlog.v1.CompactionDecision.release:type_name -> skerry.raftlog.v1.JobRelease
-	47,  // 65: skerry.raftlog.v1.CompactionDecision.assign:type_name -> skerry.raftlog.v1.JobLease
-	52,  // 66: skerry.raftlog.v1.CompactionDecision.create:type_name -> skerry.raftlog.v1.CompactionJob
-	46,  // 67: skerry.raftlog.v1.JobLease.job:type_name -> skerry.raftlog.v1.JobRef
-	46,  // 68: skerry.raftlog.v1.JobCompletion.job:type_name -> skerry.raftlog.v1.JobRef
-	101, // 69: skerry.raftlog.v1.JobCompletion.blocks:type_name -> metastore.v1.BlockMeta
-	51,  // 70: skerry.raftlog.v1.JobCompletion.return:type_name -> skerry.raftlog.v1.BlockBatch
-	46,  // 71: skerry.raftlog.v1.JobFailure.job:type_name -> skerry.raftlog.v1.JobRef
-	46,  // 72: skerry.raftlog.v1.JobRelease.job:type_name -> skerry.raftlog.v1.JobRef
-	51,  // 73: skerry.raftlog.v1.JobRelease.return:type_name -> skerry.raftlog.v1.BlockBatch
-	52,  // 74: skerry.raftlog.v1.JobState.job:type_name -> skerry.raftlog.v1.CompactionJob
-	57,  // 75: skerry.raftlog.v1.ConfirmDeletions.gone:type_name -> skerry.raftlog.v1.GoneObjects
-	60,  // 76: skerry.raftlog.v1.AcceptTransfers.transfers:type_name -> skerry.raftlog.v1.OutgoingTransfer
-	101, // 77: skerry.raftlog.v1.OutgoingTransfer.blocks:type_name -> metastore.v1.BlockMeta
-	62,  // 78: skerry.raftlog.v1.AcceptOutcomes.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcome
-	64,  // 79: skerry.raftlog.v1.AckTransfers.acks:type_name -> skerry.raftlog.v1.TransferAck
-	55,  // 80: skerry.raftlog.v1.ImportTombstones.tombstones:type_name -> skerry.raftlog.v1.Tombstone
+	89,  // 15: skerry.raftlog.v1.Move.before:type_name -> skerry.cluster.v1.Range
+	89,  // 16: skerry.raftlog.v1.Move.after:type_name -> skerry.cluster.v1.Range
+	16,  // 17: skerry.raftlog.v1.Move.marks:type_name -> skerry.raftlog.v1.MoveMarks
+	17,  // 18: skerry.raftlog.v1.MoveOutcome.move:type_name -> skerry.raftlog.v1.Move
+	16,  // 19: skerry.raftlog.v1.MoveOutcome.marks:type_name -> skerry.raftlog.v1.MoveMarks
+	24,  // 20: skerry.raftlog.v1.DirectoryChange.register_node:type_name -> skerry.raftlog.v1.RegisterNode
+	27,  // 21: skerry.raftlog.v1.DirectoryChange.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
+	28,  // 22: skerry.raftlog.v1.DirectoryChange.create_group:type_name -> skerry.raftlog.v1.CreateGroup
+	29,  // 23: skerry.raftlog.v1.DirectoryChange.activate_group:type_name -> skerry.raftlog.v1.ActivateGroup
+	30,  // 24: skerry.raftlog.v1.DirectoryChange.add_replica:type_name -> skerry.raftlog.v1.AddReplica
+	31,  // 25: skerry.raftlog.v1.DirectoryChange.set_replica_role:type_name -> skerry.raftlog.v1.SetReplicaRole
+	32,  // 26: skerry.raftlog.v1.DirectoryChange.remove_replica:type_name -> skerry.raftlog.v1.RemoveReplica
+	33,  // 27: skerry.raftlog.v1.DirectoryChange.start_split:type_name -> skerry.raftlog.v1.StartSplit
+	34,  // 28: skerry.raftlog.v1.DirectoryChange.start_merge:type_name -> skerry.raftlog.v1.StartMerge
+	41,  // 29: skerry.raftlog.v1.DirectoryChange.finish_operation:type_name -> skerry.raftlog.v1.FinishOperation
+	42,  // 30: skerry.raftlog.v1.DirectoryChange.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
+	43,  // 31: skerry.raftlog.v1.DirectoryChange.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
+	25,  // 32: skerry.raftlog.v1.DirectoryChange.admit_node:type_name -> skerry.raftlog.v1.AdmitNode
+	44,  // 33: skerry.raftlog.v1.DirectoryChange.take_over:type_name -> skerry.raftlog.v1.TakeOver
+	35,  // 34: skerry.raftlog.v1.DirectoryChange.start_move:type_name -> skerry.raftlog.v1.StartMove
+	36,  // 35: skerry.raftlog.v1.DirectoryChange.decide_move:type_name -> skerry.raftlog.v1.DecideMove
+	37,  // 36: skerry.raftlog.v1.DirectoryChange.end_move:type_name -> skerry.raftlog.v1.EndMove
+	38,  // 37: skerry.raftlog.v1.DirectoryChange.pause_move:type_name -> skerry.raftlog.v1.PauseMove
+	39,  // 38: skerry.raftlog.v1.DirectoryChange.leave_group:type_name -> skerry.raftlog.v1.LeaveGroup
+	40,  // 39: skerry.raftlog.v1.DirectoryChange.remove_group:type_name -> skerry.raftlog.v1.RemoveGroup
+	91,  // 40: skerry.raftlog.v1.DirectoryChange.begin_rebalance:type_name -> skerry.cluster.v1.Rebalance
+	23,  // 41: skerry.raftlog.v1.DirectoryChange.steer_rebalance:type_name -> skerry.raftlog.v1.SteerRebalance
+	92,  // 42: skerry.raftlog.v1.DirectoryChange.record_backup:type_name -> skerry.cluster.v1.BackupRecord
+	21,  // 43: skerry.raftlog.v1.DirectoryChange.recover_groups:type_name -> skerry.raftlog.v1.RecoverGroups
+	93,  // 44: skerry.raftlog.v1.DirectoryChange.advance_restoration:type_name -> skerry.cluster.v1.Restoration
+	22,  // 45: skerry.raftlog.v1.DirectoryChange.record_comparison:type_name -> skerry.raftlog.v1.RecordComparison
+	20,  // 46: skerry.raftlog.v1.DirectoryChange.add_marker:type_name -> skerry.raftlog.v1.AddMarker
+	93,  // 47: skerry.raftlog.v1.DirectoryChange.declare_outdated:type_name -> skerry.cluster.v1.Restoration
+	94,  // 48: skerry.raftlog.v1.AddMarker.marker:type_name -> skerry.cluster.v1.Marker
+	93,  // 49: skerry.raftlog.v1.RecoverGroups.restoration:type_name -> skerry.cluster.v1.Restoration
+	28,  // 50: skerry.raftlog.v1.RecoverGroups.successors:type_name -> skerry.raftlog.v1.CreateGroup
+	95,  // 51: skerry.raftlog.v1.RecordComparison.comparison:type_name -> skerry.cluster.v1.Comparison
+	96,  // 52: skerry.raftlog.v1.SteerRebalance.state:type_name -> skerry.cluster.v1.Rebalance.State
+	97,  // 53: skerry.raftlog.v1.SteerRebalance.moves:type_name -> skerry.cluster.v1.PlannedMove
+	98,  // 54: skerry.raftlog.v1.RegisterNode.node:type_name -> skerry.cluster.v1.Node
+	98,  // 55: skerry.raftlog.v1.AdmitNode.node:type_name -> skerry.cluster.v1.Node
+	26,  // 56: skerry.raftlog.v1.AdmitNode.over:type_name -> skerry.raftlog.v1.NodeStart
+	99,  // 57: skerry.raftlog.v1.SetNodeState.state:type_name -> skerry.cluster.v1.NodeState
+	100, // 58: skerry.raftlog.v1.SetReplicaRole.role:type_name -> skerry.cluster.v1.ReplicaRole
+	101, // 59: skerry.raftlog.v1.ChangeSettings.settings:type_name -> skerry.cluster.v1.Settings
+	101, // 60: skerry.raftlog.v1.ChangeSettings.before:type_name -> skerry.cluster.v1.Settings
+	48,  // 61: skerry.raftlog.v1.CompactionDecision.renew:type_name -> skerry.raftlog.v1.JobLease
+	49,  // 62: skerry.raftlog.v1.CompactionDecision.complete:type_name -> skerry.raftlog.v1.JobCompletion
+	50,  // 63: skerry.raftlog.v1.CompactionDecision.fail:type_name -> skerry.raftlog.v1.JobFailure
+	51,  // 64: skerry.raftlog.v1.CompactionDecision.release:type_name -> skerry.raftlog.v1.JobRelease
+	48,  // 65: skerry.raftlog.v1.CompactionDecision.assign:type_name -> skerry.raftlog.v1.JobLease
+	53,  // 66: skerry.raftlog.v1.CompactionDecision.create:type_name -> skerry.raftlog.v1.CompactionJob
+	47,  // 67: skerry.raftlog.v1.JobLease.job:type_name -> skerry.raftlog.v1.JobRef
+	47,  // 68: skerry.raftlog.v1.JobCompletion.job:type_name -> skerry.raftlog.v1.JobRef
+	102, // 69: skerry.raftlog.v1.JobCompletion.blocks:type_name -> metastore.v1.BlockMeta
+	52,  // 70: skerry.raftlog.v1.JobCompletion.return:type_name -> skerry.raftlog.v1.BlockBatch
+	47,  // 71: skerry.raftlog.v1.JobFailure.job:type_name -> skerry.raftlog.v1.JobRef
+	47,  // 72: skerry.raftlog.v1.JobRelease.job:type_name -> skerry.raftlog.v1.JobRef
+	52,  // 73: skerry.raftlog.v1.JobRelease.return:type_name -> skerry.raftlog.v1.BlockBatch
+	53,  // 74: skerry.raftlog.v1.JobState.job:type_name -> skerry.raftlog.v1.CompactionJob
+	58,  // 75: skerry.raftlog.v1.ConfirmDeletions.gone:type_name -> skerry.raftlog.v1.GoneObjects
+	61,  // 76: skerry.raftlog.v1.AcceptTransfers.transfers:type_name -> skerry.raftlog.v1.OutgoingTransfer
+	102, // 77: skerry.raftlog.v1.OutgoingTransfer.blocks:type_name -> metastore.v1.BlockMeta
+	63,  // 78: skerry.raftlog.v1.AcceptOutcomes.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcome
+	65,  // 79: skerry.raftlog.v1.AckTransfers.acks:type_name -> skerry.raftlog.v1.TransferAck
+	56,  // 80: skerry.raftlog.v1.ImportTombstones.tombstones:type_name -> skerry.raftlog.v1.Tombstone
 	1,   // 81: skerry.raftlog.v1.ImportOutcomes.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
-	81,  // 82: skerry.raftlog.v1.RetentionDecision.shards:type_name -> skerry.raftlog.v1.ExpiredShard
-	70,  // 83: skerry.raftlog.v1.RetentionSweep.decision:type_name -> skerry.raftlog.v1.RetentionDecision
-	72,  // 84: skerry.raftlog.v1.RetentionSweep.mark:type_name -> skerry.raftlog.v1.RetentionMark
-	76,  // 85: skerry.raftlog.v1.RetentionMark.standing:type_name -> skerry.raftlog.v1.RetentionApproval
-	72,  // 86: skerry.raftlog.v1.RetentionRecord.mark:type_name -> skerry.raftlog.v1.RetentionMark
-	76,  // 87: skerry.raftlog.v1.RetentionRecord.approvals:type_name -> skerry.raftlog.v1.RetentionApproval
+	82,  // 82: skerry.raftlog.v1.RetentionDecision.shards:type_name -> skerry.raftlog.v1.ExpiredShard
+	71,  // 83: skerry.raftlog.v1.RetentionSweep.decision:type_name -> skerry.raftlog.v1.RetentionDecision
+	73,  // 84: skerry.raftlog.v1.RetentionSweep.mark:type_name -> skerry.raftlog.v1.RetentionMark
+	77,  // 85: skerry.raftlog.v1.RetentionMark.standing:type_name -> skerry.raftlog.v1.RetentionApproval
+	73,  // 86: skerry.raftlog.v1.RetentionRecord.mark:type_name -> skerry.raftlog.v1.RetentionMark
+	77,  // 87: skerry.raftlog.v1.RetentionRecord.approvals:type_name -> skerry.raftlog.v1.RetentionApproval
 	4,   // 88: skerry.raftlog.v1.ControlCompaction.action:type_name -> skerry.raftlog.v1.ControlCompaction.Action
-	102, // 89: skerry.raftlog.v1.Deletion.services:type_name -> skerry.raftlog.v1.DeletedService
-	84,  // 90: skerry.raftlog.v1.Results.results:type_name -> skerry.raftlog.v1.Result
+	103, // 89: skerry.raftlog.v1.Deletion.services:type_name -> skerry.raftlog.v1.DeletedService
+	85,  // 90: skerry.raftlog.v1.Results.results:type_name -> skerry.raftlog.v1.Result
 	5,   // 91: skerry.raftlog.v1.Result.status:type_name -> skerry.raftlog.v1.Result.Status
-	103, // 92: skerry.raftlog.v1.Result.route:type_name -> skerry.cluster.v1.RouteError
-	86,  // 93: skerry.raftlog.v1.IndexBlocks.pairs:type_name -> skerry.raftlog.v1.TenantShard
+	104, // 92: skerry.raftlog.v1.Result.route:type_name -> skerry.cluster.v1.RouteError
+	87,  // 93: skerry.raftlog.v1.IndexBlocks.pairs:type_name -> skerry.raftlog.v1.TenantShard
 	94,  // [94:94] is the sub-list for method output_type
 	94,  // [94:94] is the sub-list for method input_type
 	94,  // [94:94] is the sub-list for extension type_name
@@ -7011,7 +7086,7 @@ func file_raftlog_v1_command_proto_init() {
 		return
 	}
 	file_raftlog_v1_services_proto_init()
-	file_raftlog_v1_command_proto_msgTypes[12].OneofWrappers = []any{
+	file_raftlog_v1_command_proto_msgTypes[13].OneofWrappers = []any{
 		(*DirectoryChange_RegisterNode)(nil),
 		(*DirectoryChange_SetNodeState)(nil),
 		(*DirectoryChange_CreateGroup)(nil),
@@ -7048,7 +7123,7 @@ func file_raftlog_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_command_proto_rawDesc), len(file_raftlog_v1_command_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   81,
+			NumMessages:   82,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

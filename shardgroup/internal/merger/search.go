@@ -89,8 +89,10 @@ type scan struct {
 	creates bool
 	// expires is the time at which a plan of the scan may change although its blocks do not, or 0.
 	expires planner.Time
-	after   index.ShardKey
-	rows    int
+	// from is the last Raft entry before the scan.
+	from  uint64
+	after index.ShardKey
+	rows  int
 	counts
 	// tenants lists those whose blocks wait. Of jobsMax tenants one has room if the group has, so no more are listed.
 	tenants []string
@@ -150,7 +152,8 @@ func (s *search) pass(c conditions) error {
 // noteChanges marks the partitions whose last scan is outdated.
 func (s *search) noteChanges(v statemachine.View, c conditions) error {
 	changed := v.ChangedAfter(s.applied)
-	if !v.HasRanges(s.ranges) || s.held && !c.held { // moves and restores bring blocks unnoticed
+	anew := !v.HasRanges(s.ranges) || s.held && !c.held // moves and restores bring blocks unnoticed
+	if anew {
 		clear(s.partitions)
 		changed = v.Index.PartitionStarts()
 	}
@@ -171,6 +174,9 @@ func (s *search) noteChanges(v statemachine.View, c conditions) error {
 	s.conditions = c
 	s.applied = v.Applied
 	s.ranges = v.Ranges
+	if anew {
+		return s.adopt(v)
+	}
 	return nil
 }
 
@@ -209,7 +215,7 @@ func (s *search) noteJobs(v statemachine.View) (unwanted []string, err error) {
 // due reports whether a partition has a scan that can advance. It starts one if there is a reason.
 func (s *search) due(start uint64, p *partition) bool {
 	age := s.now.Sub(endOf(start))
-	next := &scan{after: index.ShardKey{Partition: start}}
+	next := &scan{from: s.applied, after: index.ShardKey{Partition: start}}
 	switch {
 	case p.current != nil:
 		return s.room > 0 || !p.current.creates
@@ -269,7 +275,7 @@ func (s *search) advance(start uint64, p *partition) error {
 	if current.waiting+current.failed == 0 {
 		p.tries = map[string]int{}
 	}
-	return nil
+	return s.keep(start, current)
 }
 
 // count adds a plan to a partition's current scan, and returns the merges that the scan is to create.

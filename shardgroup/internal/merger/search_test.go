@@ -28,6 +28,8 @@ type testGroup struct {
 	machine *statemachine.Machine
 	applied uint64
 	search  search
+	format  uint32
+	bounds  bounds
 }
 
 func newTestGroup(t *testing.T) *testGroup {
@@ -78,7 +80,7 @@ func (g *testGroup) addToShard(tenant string, shard uint32, daysAgo, blocks int)
 // passes returns the number of rows that some passes read.
 func (g *testGroup) passes(enabled bool) (rows int) {
 	for range 5 {
-		if err := g.search.pass(conditions{now: now, enabled: enabled}); err != nil {
+		if err := g.search.pass(conditions{now: now, enabled: enabled, format: g.format, bounds: g.bounds}); err != nil {
 			g.t.Fatal(err)
 		}
 		rows += rowsPerPass - g.search.rows
@@ -107,6 +109,51 @@ func TestSearchReadsOnlyWhatHasChanged(t *testing.T) {
 		late := g.passes(false)
 		if first != 4*days || idle != 0 || late != 5 || g.search.report().totals.BlocksWaiting != uint64(3*days+1) {
 			t.Errorf("%d days: %d rows at first, %d without a change, %d after a late block; %v", days, first, idle, late, g.search.report().totals)
+		}
+	}
+}
+
+// This tests the invariants new-leaders-read-only-changes and kept-scans-are-current.
+func TestNewLeaderReadsOnlyWhatHasChanged(t *testing.T) {
+	const tenants, partitionRows = 25, 4 * 25
+	for _, days := range []int{2, 20} {
+		g := newTestGroup(t)
+		g.format = clusterv1.MaxFormat
+		for i := range days * tenants {
+			g.add(fmt.Sprint(i%tenants), 1+i/tenants, 3)
+		}
+		waiting, propose := 3*days*tenants, g.search.propose
+		elect := func(what string, want int) {
+			g.search = search{group: g, partitions: map[uint64]*partition{}, propose: propose}
+			rows, report := g.passes(false), g.search.report()
+			if rows != want || !report.totals.Counted || report.totals.BlocksWaiting != uint64(waiting) || len(report.partitions[0]) != tenants {
+				t.Errorf("%d days, %s: %d rows, want %d; %v", days, what, rows, want, report.totals)
+			}
+		}
+		late := func() {
+			g.add("0", 1, 1)
+			waiting++
+		}
+		elect("at first", days*partitionRows)
+		elect("without a change", 0)
+		g.bounds.job = 1 << 30
+		elect("with other settings", days*partitionRows)
+		// A block arrives just before the announcement or the result, and then the leader ends.
+		for step := range 2 {
+			late()
+			g.search.propose = func(c groups.Command) (*raftlogv1.Result, error) {
+				if hasResult := len(c.Payload.(*raftlogv1.KeptScan).Result) > 0; hasResult == (step == 1) {
+					late()
+				}
+				return propose(c)
+			}
+			if err := g.search.pass(g.search.conditions); err != nil {
+				t.Fatal(err)
+			}
+			elect("after a late block", partitionRows+2*(step+1))
+		}
+		if g.passes(true); len(g.jobs()) == 0 {
+			t.Error("the kept scans have led to no job")
 		}
 	}
 }
