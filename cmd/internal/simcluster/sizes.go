@@ -11,6 +11,7 @@ import (
 	"github.com/oklog/ulid/v2"
 
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -148,6 +149,9 @@ func (c *cluster) approveSize(ctx context.Context, t *tenant) (enforced bool, er
 
 // purge gives up the undo for a tenant. From then on, the bucket may lose each object that retention may have removed.
 func (o *operation) purge(ctx context.Context, t *tenant) error {
+	if state, err := o.live.Load().state(ctx); err != nil || !state.GetMap().GetCluster().Supports(clusterv1.FeaturePurge) {
+		return err
+	}
 	giveUp := func() {
 		o.model.noteAllDue(t)
 		for _, d := range t.data {
