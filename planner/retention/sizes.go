@@ -32,7 +32,8 @@ type SizeView interface {
 	BlocksAt(Place) ([]Block, error)
 }
 
-// Sizes holds the bytes of a tenant's blocks, by the start of their partition.
+// Sizes holds the bytes of a tenant's blocks, by the start of their partition. Blocks that are in no index shard yet
+// count at the current time, and not as growth, because their sizes cannot be checked.
 type Sizes map[planner.Time]uint64
 
 // SizePlan says what must go to bring a tenant below its size limit.
@@ -71,6 +72,9 @@ func PlanSize(view SizeView, config Config, tenant string, sizes Sizes, spent ui
 	}
 	partitions := slices.Sorted(maps.Keys(sizes))
 	newest := now.Add(-NewestKept)
+	if config.Record != nil { // A clock that has jumped makes the newest data look older.
+		newest = newest.Add(-max(config.Record.Jump, 0))
+	}
 	left, oldest := total, 0
 	for ; left > limit && partitions[oldest].Add(PartitionDuration) <= newest; oldest++ {
 		left -= min(sizes[partitions[oldest]], partitionBytesMax)
@@ -94,7 +98,11 @@ func PlanSize(view SizeView, config Config, tenant string, sizes Sizes, spent ui
 	if blocks == 0 {
 		return plan, nil
 	}
-	plan.Spends = min(total-limit, removed)
+	for _, r := range plan.Remove {
+		if r.Partition <= now.Add(-growthWindow) { // Newer partitions lower the growth itself when they go.
+			plan.Spends = min(total-limit, plan.Spends+min(r.Bytes, partitionBytesMax))
+		}
+	}
 	growth, largest, err := growthOf(view, tenant, sizes, removed/blocks, now)
 	switch {
 	case config.Record != nil && config.Record.Undone != 0:
@@ -141,7 +149,7 @@ func removalsIn(view SizeView, partition planner.Time, tenant string, before int
 // only as far as it is near that of the second largest block, or the given size of an old block.
 func growthOf(view SizeView, tenant string, sizes Sizes, ordinary uint64, now planner.Time) (growth, largest uint64, err error) {
 	for partition, bytes := range sizes {
-		if partition <= now.Add(-growthWindow) {
+		if partition <= now.Add(-growthWindow) || partition == now {
 			continue
 		}
 		growth += min(bytes, partitionBytesMax)

@@ -53,6 +53,7 @@ func TestSizeLimit(t *testing.T) {
 		"a large block":     {limit: 5000, extra: 4000, left: 10, asks: "growth of its last day"},
 		"a nameless tenant": {limit: 2000, left: 20, change: func(c *retention.Config) { c.Periods.Bytes[""] = 1 }},
 		"after an undo":     {limit: 1900, left: 19, asks: "undone", change: func(c *retention.Config) { c.Record = &retention.Record{Undone: 1} }},
+		"a clock jump":      {limit: 200, left: 6, asks: "growth", stays: "newest", change: func(c *retention.Config) { c.Record = &retention.Record{Jump: day} }},
 		"a wrong file":      {limit: 1900, left: 20, change: func(c *retention.Config) { c.Periods.Doubts = map[string]string{"a": "line 2"} }},
 		"an old format":     {limit: 1900, left: 20, stays: "format 11", change: func(c *retention.Config) { c.ByBlock = false }},
 	} {
@@ -92,6 +93,22 @@ func TestSizeLimitKeepsNewDataInOldBlocks(t *testing.T) {
 	}
 }
 
+func TestSteadyFloodNeverAsks(t *testing.T) {
+	g, _ := limitedGroup(t, 2, 150)
+	for i := range 12 {
+		g.now = g.now.Add(retention.PartitionDuration)
+		for range []int{1, 4, 6, 2}[i%4] {
+			g.add("a", 3, 0, 0)
+		}
+		all := g.planSizes()
+		if plan := all.plans["a"]; plan.Asks != "" || len(plan.Remove) != 1 {
+			t.Fatalf("partition %d: %v", i, plan)
+		}
+		g.apply(sweepCommand(retentionDecision(1, all.plans["a"].Remove), all.on, nil))
+		g.sizes.spent["a"] += all.plans["a"].Spends
+	}
+}
+
 func TestSlowImportAsks(t *testing.T) {
 	g, _ := limitedGroup(t, 20, 2000)
 	for imported := 1; imported <= 5; imported++ {
@@ -108,7 +125,7 @@ func TestSlowImportAsks(t *testing.T) {
 func TestSizeLimitCountsUnindexedBlocks(t *testing.T) {
 	g, _ := limitedGroup(t, 20, 2000)
 	block := &metastorev1.BlockMeta{
-		Id: ulid.MustNewDefault(g.now).String(), Tenant: 1, Shard: 1, CompactionLevel: 1, Size: 150, StringTable: []string{"", "a"},
+		Id: ulid.MustNewDefault(g.now).String(), Tenant: 1, Shard: 1, CompactionLevel: 1, Size: 450, StringTable: []string{"", "a"},
 		Datasets: []*metastorev1.Dataset{{Tenant: 1}},
 	}
 	transfer := &raftlogv1.OutgoingTransfer{Stream: 1, Incarnation: 1, Tenant: "a", Number: 1, Blocks: []*metastorev1.BlockMeta{block}}
@@ -116,7 +133,7 @@ func TestSizeLimitCountsUnindexedBlocks(t *testing.T) {
 		Kind: raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS, Range: &clusterv1.RangeRef{Keyspace: clusterv1.Keyspace_KEYSPACE_TENANT, Epoch: 1},
 		Payload: &raftlogv1.AcceptTransfers{Transfers: []*raftlogv1.OutgoingTransfer{transfer}},
 	})
-	if plan := g.planSizes().plans["a"]; len(g.listed()) != 40 || len(plan.Remove) != 2 {
+	if plan := g.planSizes().plans["a"]; len(g.listed()) != 40 || len(plan.Remove) != 5 || plan.Asks == "" {
 		t.Errorf("%d blocks are indexed, and the plan is %v", len(g.listed()), plan)
 	}
 }
