@@ -262,6 +262,11 @@ func (u *update) exchange(lost, gained *clusterv1.Range) error {
 	if err := u.settle(); err != nil {
 		return err
 	}
+	if u.tx.Bucket(scansBucket) != nil { // The scans are of other ranges, and name their tenants.
+		if err := u.tx.DeleteBucket(scansBucket); err != nil {
+			return err
+		}
+	}
 	if lost != nil {
 		u.cache.Forget(lost)
 		if err := ranges.Delete(u.tx, lost.GetRangeId()); err != nil {

@@ -24,7 +24,7 @@ const (
 	rulesVersion = 1
 )
 
-// basis is a checksum of all that a scan depends on, besides the partition's blocks and the time.
+// basis is a checksum of the settings and ranges on which a scan depends.
 func (s *search) basis() uint64 {
 	sum := xxhash.New()
 	fmt.Fprintln(sum, rulesVersion, s.bounds, s.periods.Default, s.periods.Overrides)
@@ -38,7 +38,7 @@ func (s *search) basis() uint64 {
 func (s *search) keep(start uint64, done *scan) error {
 	// Failures are counted by each leader, and the jobs of a scan are about to change the partition.
 	passing := done.skipped || done.failed > 0 || done.creates && done.waiting > 0
-	if passing || done.rows < keptRowsMin || s.held || !clusterv1.FeatureKeptScans.In(s.format) {
+	if passing || s.partitions[start].changed || done.rows < keptRowsMin || s.held || !clusterv1.FeatureKeptScans.In(s.format) {
 		return nil
 	}
 	kept := &raftlogv1.KeptScan{Partition: start, From: done.from}
