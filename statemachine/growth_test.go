@@ -252,12 +252,15 @@ func TestSampledSizesReadAPart(t *testing.T) {
 	g.apply(2*partitions, func(i int) *raftlogv1.Command {
 		return addCommand(serviceBlock(someTime+int64(i/2)*index.PartitionSeconds*1000, i%2, 3, "s"))
 	})
+	g.apply(4, func(i int) *raftlogv1.Command { // A new tenant is counted exactly.
+		return addCommand(serviceBlock(someTime+int64(partitions-1-i)*index.PartitionSeconds*1000, 2, 3, "s"))
+	})
 	rowsAt := func(oneIn uint64) int64 {
 		g.rows.Store(0)
 		g.lookup(statemachine.Inspect{Fn: func(v statemachine.View) error {
 			var sum uint64
 			_, err := v.Index.SampledSizes(v.Ranges[0], nil, math.MaxInt, oneIn, func(_, blocks, _ uint64) { sum += blocks })
-			if sum != 2*partitions {
+			if sum != 2*partitions+4 {
 				t.Errorf("one partition in %d gives %d blocks", oneIn, sum)
 			}
 			return err

@@ -144,6 +144,20 @@ func (r Reader) PartitionStarts() (starts []uint64) {
 	return starts
 }
 
+// newestPartition returns the start of the last partition that has an index shard, or 0.
+func (r Reader) newestPartition() uint64 {
+	rows := r.tx.Bucket(partitionsName)
+	if rows == nil {
+		return 0
+	}
+	cursor := rows.Cursor()
+	defer cursor.Release()
+	if row, _ := cursor.Last(); len(row) >= 8 {
+		return binary.BigEndian.Uint64(row)
+	}
+	return 0
+}
+
 // TenantsIn calls fn with the name and bounds of each tenant that has datasets in a segment shard. It goes in name order, and
 // stops when fn returns false.
 func (r Reader) TenantsIn(key ShardKey, fn func(tenant string, bounds Bounds) bool) error {

@@ -25,8 +25,12 @@ func (r Reader) Sizes(of *clusterv1.Range, from []byte, shards int, fn func(poin
 	return r.SampledSizes(of, from, shards, 1, fn)
 }
 
-// SampledSizes is like Sizes, but reads only every nth partition of each point, and multiplies its size by n.
-func (r Reader) SampledSizes(of *clusterv1.Range, from []byte, shards int, n uint64, fn func(point, blocks, bytes uint64)) ([]byte, error) {
+// sampledPartitions is roughly the number of partitions that a sample has of a point with a short history.
+const sampledPartitions = 6
+
+// SampledSizes is like Sizes, but reads only every nth partition of each point, and multiplies its size by n. It reads
+// more of a point whose first partition is recent.
+func (r Reader) SampledSizes(of *clusterv1.Range, from []byte, shards int, oneIn uint64, fn func(point, blocks, bytes uint64)) ([]byte, error) {
 	root := r.tx.Bucket(rootName(of.GetKeyspace()))
 	if root == nil {
 		return nil, nil
@@ -36,6 +40,10 @@ func (r Reader) SampledSizes(of *clusterv1.Range, from []byte, shards int, n uin
 	}
 	cursor := root.Cursor()
 	defer cursor.Release()
+	var newest, point, n uint64
+	if oneIn > 1 {
+		newest = r.newestPartition()
+	}
 	for name, _ := cursor.Seek(from); name != nil; {
 		key, err := decodeShardKey(of.GetKeyspace(), name)
 		if err != nil || !of.Contains(key.Point) {
@@ -44,6 +52,10 @@ func (r Reader) SampledSizes(of *clusterv1.Range, from []byte, shards int, n uin
 		shards--
 		if shards < 0 {
 			return slices.Clone(name), nil
+		}
+		if n == 0 || key.Point != point {
+			point = key.Point
+			n = min((newest-min(newest, key.Partition))/PartitionSeconds/sampledPartitions|1, oneIn)
 		}
 		if past := (key.Partition/PartitionSeconds + key.Point%n) % n; past > 0 {
 			name, _ = cursor.Seek(ShardKey{Point: key.Point, Partition: key.Partition + (n-past)*PartitionSeconds}.encode())

@@ -25,9 +25,9 @@ const (
 	// spends at most the fraction 1/busyOneIn of its time on recounting.
 	driftOneIn, busyOneIn = 50, 50
 	countLasts            = time.Hour
-	// After exactShards index shards of a tenant range, a count reads only a sample of the partitions: at least
-	// sampledPartitions of them, and at least one in sampledOneIn.
-	exactShards, sampledPartitions, sampledOneIn = 4096, 6, 17
+	// After exactShards index shards of a tenant range, a count reads as few as one in sampledOneIn partitions. That
+	// number is odd, so that the sample has all times of day.
+	exactShards, sampledOneIn = 4096, 17
 	// countKept is how long a count is cached after its last request.
 	countKept = 10 * time.Minute
 )
@@ -187,14 +187,13 @@ func (c *Census) count(ctx context.Context, r *clusterv1.Range) (points []point,
 	blocks = replica.Describe().GetBlocks()
 	oneIn, visited := uint64(1), 0
 	for next, reads := []byte(nil), c.reads(); ctx.Err() == nil; visited += shardsAtOnce {
+		if visited == exactShards && r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_TENANT {
+			oneIn = sampledOneIn
+		}
 		began := time.Now()
 		err := replica.Inspect(func(v statemachine.View) (err error) {
 			if !slices.ContainsFunc(v.Ranges, func(own *clusterv1.Range) bool { return own.GetRangeId() == r.GetRangeId() }) {
 				return errNotHere
-			}
-			if visited == exactShards && r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_TENANT {
-				// The number is odd, so that the sample has all times of day.
-				oneIn = min(uint64(len(v.Index.PartitionStarts()))/sampledPartitions|1, sampledOneIn)
 			}
 			next, err = v.Index.SampledSizes(r, next, shardsAtOnce, oneIn, func(at, blocks, bytes uint64) {
 				points = tally(points, point{at, blocks, bytes})
