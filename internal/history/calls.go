@@ -85,7 +85,7 @@ func (c *Calls) Judge(claim Claim) error {
 		failed := func(e endedCall) bool { return e.err != nil }
 		// Doctor asks one router, but also sees the failures of those in the nodes.
 		if claimed && !some(claim.Began.Add(-claimMemory), claim.Ended.Add(ClaimDelay), failed) {
-			if some(claim.Began.Add(-failingSlices*failingSlice), claim.Began, succeeded) {
+			if some(claim.Ended.Add(-failingSlices*failingSlice), claim.Began, succeeded) { // Doctor has counted that call.
 				return fmt.Errorf("no client's %s have failed, but doctor says: %s", kind, claim.Text)
 			}
 		}

@@ -88,24 +88,34 @@ func (f *failures) succeeded(route string) {
 	f.count(route, false)
 }
 
-// addCounts adds the recent calls to a report. A run of failures is not watered down by the successes before it.
+// addCounts adds the recent calls to a report. A run of failures is not watered down by the successes before it, unless
+// that would leave a kind of call without a count.
 func (f *failures) addCounts(report *nodev1.CallFailures) {
 	window := min(runGap, time.Since(f.started))
-	if time.Since(f.last) <= runGap {
-		window = min(window, time.Since(f.first))
-	}
-	counts := [callKinds]*nodev1.CallCount{{}, {}, {}}
-	for _, s := range f.seconds {
-		if s.unix < time.Now().Add(-window).Unix() {
-			continue
-		}
-		for kind, count := range counts {
-			count.Calls += s.calls[kind]
-			count.Failed += s.failed[kind]
+	counts, kinds := f.countsIn(window)
+	if run := time.Since(f.first); run < window {
+		if inRun, kindsInRun := f.countsIn(run); kindsInRun == kinds {
+			window = run
+			counts = inRun
 		}
 	}
 	report.Window = int64(window)
 	report.Adds, report.Queries, report.Polls = counts[adds], counts[queries], counts[polls]
+}
+
+// countsIn returns the calls of the last seconds, and which kinds there were.
+func (f *failures) countsIn(window time.Duration) (counts [callKinds]*nodev1.CallCount, kinds [callKinds]bool) {
+	for kind := range counts {
+		counts[kind] = &nodev1.CallCount{}
+		for _, s := range f.seconds {
+			if s.unix >= time.Now().Add(-window).Unix() {
+				counts[kind].Calls += s.calls[kind]
+				counts[kind].Failed += s.failed[kind]
+			}
+		}
+		kinds[kind] = counts[kind].Calls > 0
+	}
+	return counts, kinds
 }
 
 // tenantLimit matches the errors of the limits that the overrides file can set for a tenant.

@@ -65,6 +65,11 @@ func TestCountsNameTheirTime(t *testing.T) {
 		each(60, succeed, runGap, 21, 0)
 		each(5, func() { b.failures.note(t.Context(), add, nil, status.Error(codes.Unavailable, "")) }, 4*time.Second, 5, 5)
 		each(21, succeed, runGap, 21, 0)
+		time.Sleep(5 * time.Second)
+		b.failures.note(t.Context(), "GetTenant", nil, status.Error(codes.Unavailable, ""))
+		if got := b.Failures(); got.Adds.Calls == 0 || got.Queries.Failed != 1 {
+			t.Errorf("a failed query hides the adds: %v", got)
+		}
 	})
 }
 
