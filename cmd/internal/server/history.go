@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
@@ -27,7 +26,8 @@ func (s *server) noteStart() {
 			Text: "the process ended without a shutdown: it crashed or was killed, or its machine failed",
 		})
 	}
-	s.log.Info("starting", events.Process.Field(), zap.String("version", build.Read().Version))
+	// This is no log line, so that a refused start prints only its reason.
+	s.history.Add(&nodev1.Event{Kind: string(events.Process), Text: "starting", Fields: map[string]string{"version": build.Read().Version}})
 }
 
 // startHistory stores the events of a node on its disk, and those of a router on the nodes.
