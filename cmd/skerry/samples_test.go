@@ -20,7 +20,7 @@ func TestSamplesMoveToToday(t *testing.T) {
 	if lines := strings.Count(found, "\n"); lines != len(blocks)+1 {
 		t.Errorf("%d lines for %d blocks:\n%s", lines, len(blocks), found)
 	}
-	if plan := mustSkerry(t, "retention", "plan", "-addr", s.conn.Target()); !strings.HasPrefix(plan, "would remove 0 shards") {
+	if plan := mustSkerry(t, "retention", "plan", "-addr", s.conn.Target()); !strings.Contains(plan, "\nwould remove 0 shards") {
 		t.Error(plan)
 	}
 }

@@ -20,7 +20,7 @@ const More = " ..."
 // Sections groups the commands by task. Every command must appear here exactly once.
 var Sections = []section{
 	{"Serve", []string{"demo", "demo" + More, "serve", "node", "router", "init", "config check", "kubernetes"}},
-	{"Look at the cluster", []string{"doctor", "status", "nodes", "groups", "leaders", "ranges", "operations", "settings", "audit"}},
+	{"Look at the cluster", []string{"doctor", "events", "status", "nodes", "groups", "leaders", "ranges", "operations", "settings", "audit"}},
 	{"Change the cluster", []string{
 		"drain", "decommission", "replace", "leaders transfer", "groups" + More,
 		"rebalance", "ranges" + More, "operations" + More, "settings set", "upgrade",
