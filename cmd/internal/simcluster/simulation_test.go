@@ -17,7 +17,7 @@ import (
 )
 
 // Together these seeds run every operation.
-const fixedSeeds = "0,2,4,6,8,10"
+const fixedSeeds = "2,4,36,44,48,84"
 
 var (
 	length     = flag.Duration("sim", 15*time.Minute, "cluster time in which each run starts operations and faults")
