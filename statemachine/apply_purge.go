@@ -45,7 +45,8 @@ func (v View) Retained(tenant string) (*raftlogv1.RetentionUndone, error) {
 }
 
 // retained returns a tenant's tombstones that are still delayed, and counts them as an undo would.
-func retained(held tombstones.View, tenant string, logTime int64, most int) (delayed []*raftlogv1.Tombstone, _ *raftlogv1.RetentionUndone, _ error) {
+func retained(held tombstones.View, tenant string, logTime int64, most int) ([]*raftlogv1.Tombstone, *raftlogv1.RetentionUndone, error) {
+	var delayed []*raftlogv1.Tombstone
 	outcome := &raftlogv1.RetentionUndone{}
 	for t, err := range held.WaitingSince(logTime + 1) {
 		outcome.More = len(delayed) == most

@@ -31,7 +31,8 @@ func (d *diagnosis) retention() {
 		for _, tenant := range slices.Sorted(maps.Keys(r.GetOverLimit())) {
 			d.find(warning, "size-limit-exceeded", fmt.Sprintf("tenant %q", tenant), r.OverLimit[tenant],
 				"the tenant can take more of the bucket than its limit; its adds are still accepted",
-				"raise the limit, or make the tenant send less; to put it into one group: "+shell.Command("tenants isolate -dry-run", tenant))
+				"raise the limit, or make the tenant send less; to put it into one group: "+
+					shell.Command("tenants isolate -dry-run", tenant))
 		}
 		faults := strings.Join(r.GetFaults(), "; ")
 		if more := int(r.GetFaultCount()) - len(r.GetFaults()); more > 0 {

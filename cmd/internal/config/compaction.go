@@ -91,7 +91,8 @@ func (r *Retention) settings() settings {
 	return settings{
 		{"retention-period", "PERIOD", "how long tenants without an override keep their data, such as 31d or 2w; 0 for ever",
 			(*period)(&r.Period), between(&r.Period, 0, century)},
-		{"retention-max-stored-bytes", "BYTES", "size limit of each tenant without an override; above it, the tenant's oldest data is removed; 0 for none",
+		{"retention-max-stored-bytes", "BYTES",
+			"size limit of each tenant without an override; above it, the tenant's oldest data is removed; 0 for none",
 			(*byteCount)(&r.StoredBytes), between(&r.StoredBytes, 0, 1<<60)},
 		{"metastore.index.cleanup-interval", "DURATION", "how often to delete data that is past its retention period, 1s or more; 0 for never",
 			(*duration)(&r.Interval), noneOrBetween(&r.Interval, time.Second, 24*time.Hour)},

@@ -135,7 +135,8 @@ func run(ctx context.Context, settings config.Server, commands shell.Catalog, st
 			log.Info("the server was stopped before it was ready")
 			err = nil
 		default:
-			s.history.Add(&nodev1.Event{Kind: string(events.Process), Text: "the start has failed", Fields: map[string]string{"error": err.Error()}})
+			cause := map[string]string{"error": err.Error()}
+			s.history.Add(&nodev1.Event{Kind: string(events.Process), Text: "the start has failed", Fields: cause})
 		}
 		s.flushHistory()
 		return errors.Join(err, s.stop())

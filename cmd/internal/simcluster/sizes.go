@@ -139,7 +139,8 @@ func (c *cluster) approveSize(ctx context.Context, t *tenant) (enforced bool, er
 		for _, q := range g.GetPlan().GetQuestions() {
 			if q.SizeLimit > 0 {
 				approval := &raftlogv1.RetentionApproval{Tenant: t.name, Until: q.Until}
-				response, failed := ask(ctx, c.admin.ApproveRetention, &adminv1.ApproveRetentionRequest{Approval: approval, SizeLimit: q.SizeLimit})
+				request := &adminv1.ApproveRetentionRequest{Approval: approval, SizeLimit: q.SizeLimit}
+				response, failed := ask(ctx, c.admin.ApproveRetention, request)
 				err = errors.Join(err, failed, groupErrors(response.GetGroups()))
 			}
 		}

@@ -23,7 +23,8 @@ func (s *Service) ApproveRetention(ctx context.Context, request *adminv1.Approve
 	approval := request.GetApproval()
 	bySize := request.GetSizeLimit() > 0
 	if (approval.GetPeriod() > 0) == bySize || approval.GetUntil() <= 0 || !utf8.ValidString(approval.GetTenant()) {
-		return nil, status.Error(codes.InvalidArgument, "an approval needs a positive retention period or a size limit, an end time, and a tenant name in valid UTF-8")
+		return nil, status.Error(codes.InvalidArgument,
+			"an approval needs a positive retention period or a size limit, an end time, and a tenant name in valid UTF-8")
 	}
 	if err := s.needsFormat(ctx, clusterv1.FeatureRetentionApprovals, fanout.ApproveRetentionCall, "approving retention"); err != nil {
 		return nil, err
@@ -66,9 +67,10 @@ func (s *Service) PurgeRetained(ctx context.Context, request *nodev1.PurgeRetain
 	if err := s.needsFormat(ctx, clusterv1.FeaturePurge, fanout.UndoRetentionCall, "a purge"); err != nil {
 		return nil, err
 	}
-	return s.changeRetained(ctx, nil, func(ctx context.Context, node nodev1.NodeServiceClient, id uint64) (*nodev1.UndoRetentionResponse, error) {
-		return node.PurgeRetained(ctx, &nodev1.PurgeRetainedRequest{GroupId: id, Tenant: request.GetTenant(), DryRun: request.GetDryRun()})
-	})
+	return s.changeRetained(ctx, nil,
+		func(ctx context.Context, node nodev1.NodeServiceClient, id uint64) (*nodev1.UndoRetentionResponse, error) {
+			return node.PurgeRetained(ctx, &nodev1.PurgeRetainedRequest{GroupId: id, Tenant: request.GetTenant(), DryRun: request.GetDryRun()})
+		})
 }
 
 func (s *Service) changeRetained(

@@ -29,7 +29,9 @@ func (s *Sweeper) RetentionReport() *nodev1.RetentionReport {
 		report.Stopped, report.FaultCount, report.Faults = true, 1, []string{fault.Reportable(err.Error())}
 		return report
 	}
-	report.Tenants, report.Digest, report.UnchangedFor = uint32(len(parsed.Periods)), report.Digest+parsed.Digest, int64(time.Since(s.options.Overrides.Since()))
+	report.Tenants = uint32(len(parsed.Periods))
+	report.Digest += parsed.Digest
+	report.UnchangedFor = int64(time.Since(s.options.Overrides.Since()))
 	report.FaultCount, report.TenantsInDoubt = uint32(parsed.FaultCount), uint32(len(parsed.Doubts))
 	for _, what := range parsed.Faults {
 		report.Faults = append(report.Faults, fault.Reportable(what))

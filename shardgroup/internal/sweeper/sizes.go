@@ -169,7 +169,8 @@ func (p sizePlans) question(group uint64, tenant string) *nodev1.RetentionQuesti
 	plan := p.plans[tenant]
 	blocks, bytes := plan.Totals()
 	return &nodev1.RetentionQuestion{
-		GroupId: group, SizeLimit: p.limits.BytesOf(tenant), Until: int64(plan.Until), Tenants: []string{fault.Reportable(tenant)}, TenantCount: 1,
+		GroupId: group, SizeLimit: p.limits.BytesOf(tenant), Until: int64(plan.Until),
+		Tenants: []string{fault.Reportable(tenant)}, TenantCount: 1,
 		IndexShards: uint64(len(plan.Remove)), Blocks: blocks, ObjectBytes: bytes, Reason: "needs approval: " + plan.Asks,
 	}
 }
@@ -213,7 +214,8 @@ func (s *groupSweeper) sweepSizes(ctx context.Context, epoch uint64, now time.Ti
 
 // removeOldest proposes one partition after the other. It stops after one that has changed since the plan, so that no
 // newer data goes before it, and then returns false.
-func (s *groupSweeper) removeOldest(ctx context.Context, epoch uint64, remove []retention.Removal, on sweepBasis) (complete bool, err error) {
+func (s *groupSweeper) removeOldest(ctx context.Context, epoch uint64, remove []retention.Removal, on sweepBasis,
+) (complete bool, err error) {
 	for len(remove) > 0 {
 		n := 1
 		for n < min(len(remove), s.node.options.Retention.RemovalsMax) && remove[n].Partition == remove[0].Partition {
@@ -250,12 +252,15 @@ func (s *Sweeper) approveSize(ctx context.Context, request *nodev1.ApproveRetent
 	all, err := leader.planSizes(ctx, now)
 	tenant, until := request.GetApproval().GetTenant(), planner.Time(request.GetApproval().GetUntil())
 	plan := all.plans[tenant]
-	plan.Remove = slices.DeleteFunc(plan.Remove, func(r retention.Removal) bool { return r.Partition.Add(retention.PartitionDuration) > until })
+	plan.Remove = slices.DeleteFunc(plan.Remove, func(r retention.Removal) bool {
+		return r.Partition.Add(retention.PartitionDuration) > until
+	})
 	if err != nil || len(plan.Remove) == 0 {
 		return nil, err
 	}
 	if limit := all.limits.BytesOf(tenant); limit != request.GetSizeLimit() {
-		return nil, fmt.Errorf("%w: the tenant's size limit is %d bytes, not %d: see skerry retention plan", fault.ErrBadRequest, limit, request.GetSizeLimit())
+		return nil, fmt.Errorf("%w: the tenant's size limit is %d bytes, not %d: see skerry retention plan",
+			fault.ErrBadRequest, limit, request.GetSizeLimit())
 	}
 	all.plans[tenant] = plan
 	approved := []*nodev1.RetentionQuestion{all.question(request.GetGroupId(), tenant)}

@@ -90,7 +90,8 @@ func (s *Sweeper) Periods() (retention.Periods, error) {
 	}
 	defaults := s.options.Retention.Periods
 	return retention.Periods{
-		Default: defaults.Default, Overrides: parsed.Periods, Doubts: parsed.Doubts, DefaultBytes: defaults.DefaultBytes, Bytes: parsed.StoredBytes,
+		Default: defaults.Default, Overrides: parsed.Periods, Doubts: parsed.Doubts,
+		DefaultBytes: defaults.DefaultBytes, Bytes: parsed.StoredBytes,
 	}, nil
 }
 

@@ -49,6 +49,7 @@ func New(options Options, log *zap.Logger) *Sweeper {
 	m := newMetrics()
 	return &Sweeper{
 		options: options, metrics: m, log: log,
-		questions: questions{shards: m.asked}, overdue: overdue{groups: map[uint64]overdueTenants{}, overLimit: map[uint64]map[string]string{}},
+		questions: questions{shards: m.asked},
+		overdue:   overdue{groups: map[uint64]overdueTenants{}, overLimit: map[uint64]map[string]string{}},
 	}
 }

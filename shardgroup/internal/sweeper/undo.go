@@ -39,7 +39,8 @@ func (s *Sweeper) undoRetention(ctx context.Context, request *nodev1.UndoRetenti
 		})
 		return outcome, err
 	}
-	return s.proposeAll(ctx, group, groups.Command{Kind: raftlogv1.Kind_KIND_UNDO_RETENTION, Payload: &raftlogv1.RetentionUndo{Since: since}})
+	undo := groups.Command{Kind: raftlogv1.Kind_KIND_UNDO_RETENTION, Payload: &raftlogv1.RetentionUndo{Since: since}}
+	return s.proposeAll(ctx, group, undo)
 }
 
 // PurgeRetained ends the delay of the tombstones that retention has created for a tenant.

@@ -110,7 +110,8 @@ func writeRetention(std cli.Streams, c *client.Client, answer *adminv1.PlanReten
 	document := struct {
 		Groups []retentionView `json:"groups"`
 	}{views}
-	return client.Show(std, c, document, func(w io.Writer) error { return writeRetentionTables(w, answer, sizes, silent, limit) }, silent.Err())
+	tables := func(w io.Writer) error { return writeRetentionTables(w, answer, sizes, silent, limit) }
+	return client.Show(std, c, document, tables, silent.Err())
 }
 
 func writeRetentionTables(w io.Writer, answer *adminv1.PlanRetentionResponse, sizes *usage.Count, silent *client.FailedGroups, limit uint) error {
@@ -315,7 +316,8 @@ func writeQuestions(w io.Writer, questions []*nodev1.RetentionQuestion) error {
 		// Suggest one approval command for each retention period. The groups were queried at slightly different times, so their
 		// cutoff times differ. The command uses the earliest cutoff, which is valid for all groups.
 		if q.GetSizeLimit() > 0 {
-			approve := shell.Command("retention approve -tenant ? -size-limit ? -until ?", q.GetTenants()[0], fmt.Sprint(q.GetSizeLimit()), untilText(q))
+			approve := shell.Command("retention approve -tenant ? -size-limit ? -until ?",
+				q.GetTenants()[0], fmt.Sprint(q.GetSizeLimit()), untilText(q))
 			commands = append(commands, approve+"\n")
 		} else if i == 0 || q.GetPeriod() != questions[i-1].GetPeriod() {
 			commands = append(commands, shell.Command("retention approve -period ? -until ?", periodText(q.GetPeriod()), first(questions[i:]))+"\n")

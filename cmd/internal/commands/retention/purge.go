@@ -35,7 +35,8 @@ func setUpPurge(set *flag.FlagSet) cli.Action {
 			return flags.Usagef("give one tenant")
 		}
 		if !*dryRun && *confirm != args[0] {
-			return flags.Usagef("a purge gives up the undo of the tenant's removed data: repeat the tenant's name with -confirm, or use -dry-run")
+			return flags.Usagef("a purge gives up the undo of the tenant's removed data: " +
+				"repeat the tenant's name with -confirm, or use -dry-run")
 		}
 		request := &nodev1.PurgeRetainedRequest{Tenant: args[0], DryRun: *dryRun}
 		response, err := client.AskOperator(ctx, c, &client.GroupFlags{Limit: 1}, nil, adminv1.AdminServiceClient.PurgeRetained,
@@ -55,7 +56,8 @@ func setUpPurge(set *flag.FlagSet) cli.Action {
 		return client.Show(std, c, view, func(w io.Writer) error {
 			text := "workers now delete the objects of %s, which can no longer be undone\n"
 			if *dryRun {
-				text = "workers would delete the objects of %s, which could then no longer be undone; see them with: skerry tombstones list\n"
+				text = "workers would delete the objects of %s, which could then no longer be undone; " +
+					"see them with: skerry tombstones list\n"
 			}
 			fmt.Fprintf(w, text, output.Plural(view.Tombstones, "removal"))
 			return silent.Write(w)
