@@ -35,7 +35,14 @@ func TestFullBucketIsFreed(t *testing.T) {
 			s.t.Fatal("the deletion makes no room")
 		}
 		s.model.bucket.full.Store(false)
-		s.wantFinding(s.skerry, "deletion-not-recorded", false, "with room")
+		// The cluster may still have to claim the bucket, confirm its first marker, and then try the record again.
+		s.must(await(s.life, time.Minute, func() error {
+			state, err := s.skerry.state(s.life)
+			if finds(state, "deletion-not-recorded") {
+				return fmt.Errorf("with room, the findings are %v", state.GetFindings())
+			}
+			return err
+		}))
 		s.must(s.objects.Put(s.life, objectOf(first), content), s.loseAndRestore(b)) // A worker may fail to delete an object.
 		s.wantCopies("after a restore", 0, data...)
 	})
