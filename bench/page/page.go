@@ -33,6 +33,7 @@ func Write(w io.Writer, sides []result.Side, rows []result.Row) error {
 	for _, warning := range result.Warnings(sides) {
 		b.WriteString("<p class=\"bad\">" + html.EscapeString(warning) + ".</p>\n")
 	}
+	writeLoads(&b, sides)
 	writeRows(&b, sides, rows)
 	b.WriteString("<h2>Latency</h2>\n<p>Measured from the scheduled start of each call. Each line shows one target's median over all repetitions.</p>" +
 		"<div class=\"plots\">\n")

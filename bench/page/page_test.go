@@ -67,6 +67,19 @@ func report(t *testing.T) string {
 	return b.String()
 }
 
+func TestReportDrawsLoads(t *testing.T) {
+	f := &result.File{Targets: []result.Target{{Name: "<t>"}}, Loads: []result.Load{
+		{Target: "<t>", Rate: 100, AddP50: 1}, {Target: "<t>", Rate: 200, AddP50: 9, Missed: "1 calls failed", UsableCPUs: 2},
+	}}
+	var b strings.Builder
+	err := page.Write(&b, []result.Side{{Name: "<t>", Target: "<t>", File: f}}, nil)
+	for _, want := range []string{"An add, median", "Backlog of level 2", "&lt;t&gt; at 100/s</td><td>kept up", "calls failed"} {
+		if err != nil || !strings.Contains(b.String(), want) {
+			t.Errorf("the report lacks %q: %v", want, err)
+		}
+	}
+}
+
 func TestReport(t *testing.T) {
 	html := report(t)
 	// The page must be well-formed XML, so that it does not depend on a browser's error recovery.

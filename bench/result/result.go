@@ -42,6 +42,8 @@ type File struct {
 	// Capacities holds the highest rate that each cluster size reached, for each run. Scaling holds the medians of these rates.
 	Capacities []Capacity `json:"capacities,omitempty"`
 	Scaling    []Scaling  `json:"scaling,omitempty"`
+	// Loads holds the rates of a search for the highest load, in rising order.
+	Loads []Load `json:"loads,omitempty"`
 }
 
 // Target is a metastore that was measured.

@@ -75,14 +75,11 @@ const (
 // Frontend sends what query-frontends send to a deployment, one kind after another, and checks each response. It returns a run for each
 // kind, and for the adds and polls. After an error it also returns the runs so far.
 func (s *Session) Frontend(ctx context.Context, o FrontendOptions) (runs []result.Run, err error) {
-	if shape := s.g.Settings().Shape; !shape.Deployment() {
-		return nil, fmt.Errorf("the workload has the shape %s: want %s or %s", shape, generate.Dense, generate.Sparse)
-	}
-	if s.Added() < s.g.Settings().Blocks {
-		return nil, fmt.Errorf("the target has only %d of the workload's %d blocks: load the others first", s.Added(), s.g.Settings().Blocks)
+	f, err := s.newFrontend()
+	if err != nil {
+		return nil, err
 	}
 	// Calculate the expected responses first. Doing so between queries would add the server's idle CPU time to the cost of the queries.
-	f := &frontend{Session: s, young: newYoungSizes(s.g, s.Added())}
 	visits := make([][]visit, len(o.Kinds))
 	for k, kind := range o.Kinds {
 		if visits[k], err = f.draw(ctx, kind, &o); err != nil {
@@ -116,9 +113,19 @@ func (s *Session) Frontend(ctx context.Context, o FrontendOptions) (runs []resul
 	return runs, nil
 }
 
-type frontend struct {
-	*Session
-	young *youngSizes
+type frontend struct{ *Session }
+
+func (s *Session) newFrontend() (*frontend, error) {
+	if shape := s.g.Settings().Shape; !shape.Deployment() {
+		return nil, fmt.Errorf("the workload has the shape %s: want %s or %s", shape, generate.Dense, generate.Sparse)
+	}
+	if s.Added() < s.g.Settings().Blocks {
+		return nil, fmt.Errorf("the target has only %d of the workload's %d blocks: load the others first", s.Added(), s.g.Settings().Blocks)
+	}
+	if s.young == nil {
+		s.young = newYoungSizes(s.g, s.Added())
+	}
+	return &frontend{s}, nil
 }
 
 // visit is the work whose latency is measured: a single call, or a page load. Its stages run in order, and the calls of a stage run

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/skerrydb/skerry/bench/generate"
@@ -72,5 +73,21 @@ func TestFrontendChecksLiveData(t *testing.T) {
 			wrong && !strings.Contains(r.WrongExamples[0], "the recent datasets total") {
 			t.Errorf("%q, %s: %d calls failed, and %d of %d responses are called wrong: %v", b, r.Scenario, r.Failed, r.Wrong, r.Answered, r.WrongExamples)
 		}
+	}
+}
+
+// A server that takes all adds and answers all queries, but does not compact, has not kept up.
+func TestOfferNoticesABacklog(t *testing.T) {
+	slowtest.Skip(t)
+	for rate, want := range map[float64]string{1: "", 50: "the backlog of level 0 grows"} { // One a second fills no job.
+		synctest.Test(t, func(t *testing.T) {
+			session, _ := loaded(t, stalled, deployment)
+			load, runs, err := session.Offer(t.Context(), scenario.FrontendOptions{
+				AddRate: rate, Pace: pace.Options{Callers: 1, Rate: 1, Duration: 9 * time.Second},
+			})
+			if err != nil || load.Missed != want || runs[0].Answered != uint64(9*rate) {
+				t.Errorf("%g a second: %+v, %v", rate, load, err)
+			}
+		})
 	}
 }

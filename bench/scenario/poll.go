@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/skerrydb/skerry/bench/internal/merge"
 	"github.com/skerrydb/skerry/bench/pace"
 	"github.com/skerrydb/skerry/internal/retry"
@@ -50,6 +52,8 @@ type workers struct {
 	held     atomic.Int64
 	lastJob  atomic.Int64 // Unix nanoseconds
 	lastPoll atomic.Int64 // when the last completed poll started, in Unix nanoseconds
+	// failedReads counts the failed calls of GetBlockMetadata.
+	failedReads atomic.Uint64
 
 	mu   sync.Mutex
 	done Compacted
@@ -64,8 +68,16 @@ type heldJob struct {
 // Compact runs workers until nothing is left to compact, and measures their polls. Blocks that are too few to fill a job stay
 // uncompacted. If o.Stop is set, the workers instead run until o.Stop returns true.
 func (s *Session) Compact(ctx context.Context, c CompactOptions, o pace.Options) (*pace.Measurement, Compacted, error) {
+	return s.newWorkers(c).run(ctx, o)
+}
+
+func (s *Session) newWorkers(c CompactOptions) *workers {
 	w := &workers{Session: s, slots: max(1, c.Slots), quiet: c.Quiet, all: c.AllSegments, merging: c.Merges, began: time.Now()}
 	w.lastJob.Store(w.began.UnixNano())
+	return w
+}
+
+func (w *workers) run(ctx context.Context, o pace.Options) (*pace.Measurement, Compacted, error) {
 	if o.Stop == nil {
 		o.Stop = w.idle
 	}
@@ -192,28 +204,35 @@ func (w *workers) compactAll(ctx context.Context, caller int, jobs map[string]*h
 		retry.Pause(ctx, idlePause)
 		return nil
 	}
+	var slots errgroup.Group
+	slots.SetLimit(w.slots)
 	for _, job := range running {
-		if job.result != nil {
-			continue
+		if job.result == nil {
+			slots.Go(func() error { return w.compact(ctx, caller, job) })
 		}
-		list := &metastorev1.BlockList{Tenant: job.job.GetTenant(), Shard: job.job.GetShard(), Blocks: job.job.GetSourceBlocks()}
-		limited, cancel := context.WithTimeout(ctx, w.timeout)
-		answer, err := w.index(caller).GetBlockMetadata(limited, &metastorev1.GetBlockMetadataRequest{Blocks: list})
-		cancel()
-		if err != nil {
-			continue
+	}
+	return slots.Wait()
+}
+
+func (w *workers) compact(ctx context.Context, caller int, job *heldJob) error {
+	list := &metastorev1.BlockList{Tenant: job.job.GetTenant(), Shard: job.job.GetShard(), Blocks: job.job.GetSourceBlocks()}
+	limited, cancel := context.WithTimeout(ctx, w.timeout)
+	defer cancel()
+	answer, err := w.index(caller).GetBlockMetadata(limited, &metastorev1.GetBlockMetadataRequest{Blocks: list})
+	if err != nil {
+		w.failedReads.Add(1)
+		return nil
+	}
+	found := &metastorev1.BlockList{Tenant: list.Tenant, Shard: list.Shard}
+	for _, block := range answer.GetBlocks() {
+		if !slices.Contains(list.Blocks, block.GetId()) {
+			return fmt.Errorf("job %s: the server returned block %s, which was not requested", job.job.GetName(), block.GetId())
 		}
-		found := &metastorev1.BlockList{Tenant: list.Tenant, Shard: list.Shard}
-		for _, block := range answer.GetBlocks() {
-			if !slices.Contains(list.Blocks, block.GetId()) {
-				return fmt.Errorf("job %s: the server returned block %s, which was not requested", job.job.GetName(), block.GetId())
-			}
-			found.Blocks = append(found.Blocks, block.GetId())
-		}
-		job.result = &metastorev1.CompactedBlocks{SourceBlocks: found}
-		if len(found.Blocks) > 0 {
-			job.result.NewBlocks = merge.Blocks(job.job, job.token, answer.GetBlocks(), true)
-		}
+		found.Blocks = append(found.Blocks, block.GetId())
+	}
+	job.result = &metastorev1.CompactedBlocks{SourceBlocks: found}
+	if len(found.Blocks) > 0 {
+		job.result.NewBlocks = merge.Blocks(job.job, job.token, answer.GetBlocks(), true)
 	}
 	return nil
 }

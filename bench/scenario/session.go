@@ -34,6 +34,8 @@ type Session struct {
 	decoded decoded
 	// tally is nil unless Track was called.
 	tally *tally
+	// young is nil until the first queries of a deployment.
+	young *youngSizes
 	// bound is set by BindCallers.
 	bound bool
 }

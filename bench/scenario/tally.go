@@ -24,11 +24,11 @@ type tally struct {
 
 	mu     sync.Mutex
 	queued map[queueKey]int
-	// These fields are the compaction backlog. A job enters the backlog once enough blocks are queued to fill it. segmentJobs counts
-	// the level-0 jobs that are waiting or running. higherJobs has an element for each pending job of a higher level: the time at
-	// which the job entered the backlog.
-	segmentJobs int
-	higherJobs  []time.Time
+	// balance is 1 for each queued block. It is -1 for a block that was compacted before its arrival was noted, or that
+	// the server had before the tally started.
+	balance map[string]int
+	// backlog holds, by level, the time at which each waiting or running job got enough blocks to be full.
+	backlog [len(jobBlocks)][]time.Time
 	// Segments that are not compacted yet.
 	segments int
 	// progress is closed and replaced whenever a job completes.
@@ -61,7 +61,10 @@ type sizeBounds struct{ least, most uint64 }
 func (s *Session) Track() {
 	// Blocks added after the initial load are dated after End, one per millisecond. Extend the range by a minute to include them.
 	to := s.g.Settings().End + hour/60
-	s.tally = &tally{from: to - hour, to: to, queued: map[queueKey]int{}, progress: make(chan struct{}), sizes: map[serviceKey]sizeBounds{}}
+	s.tally = &tally{
+		from: to - hour, to: to, queued: map[queueKey]int{}, balance: map[string]int{},
+		progress: make(chan struct{}), sizes: map[serviceKey]sizeBounds{},
+	}
 }
 
 func (t *tally) sending(block *metastorev1.BlockMeta) {
@@ -82,7 +85,7 @@ func (t *tally) added(block *metastorev1.BlockMeta) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.queue(queueKey{block.TenantName(), block.GetShard(), block.GetCompactionLevel()}, 1)
+	t.queue(queueKey{block.TenantName(), block.GetShard(), block.GetCompactionLevel()}, block.GetId(), 1)
 	for _, d := range block.GetDatasets() {
 		if d.GetMaxTime() > t.from && d.GetMinTime() < t.to {
 			key := serviceKey{block.StringAt(d.GetTenant()), block.StringAt(d.GetName())}
@@ -97,38 +100,55 @@ func (t *tally) compacted(job *metastorev1.CompactionJob, result *metastorev1.Co
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	sources := len(result.GetSourceBlocks().GetBlocks())
-	t.queue(queueKey{job.GetTenant(), job.GetShard(), job.GetCompactionLevel()}, -sources)
+	sources := result.GetSourceBlocks().GetBlocks()
+	for _, id := range sources {
+		t.queue(queueKey{job.GetTenant(), job.GetShard(), job.GetCompactionLevel()}, id, -1)
+	}
 	for _, block := range result.GetNewBlocks() {
-		t.queue(queueKey{block.TenantName(), block.GetShard(), block.GetCompactionLevel()}, 1)
+		t.queue(queueKey{block.TenantName(), block.GetShard(), block.GetCompactionLevel()}, block.GetId(), 1)
 	}
 	t.done.Jobs[job.GetCompactionLevel()]++
 	if job.GetCompactionLevel() == 0 {
-		t.done.Segments += uint64(sources)
+		t.done.Segments += uint64(len(sources))
 	}
 	close(t.progress)
 	t.progress = make(chan struct{})
 }
 
-// queue adjusts the number of blocks in a queue, and updates the backlog. The caller holds the lock.
-func (t *tally) queue(key queueKey, blocks int) {
+// queue notes that a block enters (1) or leaves (-1) a queue, and updates the backlog. The caller holds the lock.
+func (t *tally) queue(key queueKey, id string, change int) {
 	if int(key.level) >= len(jobBlocks) {
 		return
 	}
-	was, size := t.queued[key], jobBlocks[key.level]
-	t.queued[key] = was + blocks
-	change := max(0, was+blocks)/size - max(0, was)/size
-	switch {
-	case key.level == 0:
-		t.segmentJobs += change
-		t.segments += blocks
-	case change > 0:
-		t.higherJobs = append(t.higherJobs, time.Now())
-	default:
-		// A job has completed. Drop the oldest entry, because servers assign the oldest jobs first, so that entry most likely belongs
-		// to this job.
-		t.higherJobs = t.higherJobs[-change:]
+	before := t.balance[id]
+	t.balance[id] += change
+	if t.balance[id] == 0 {
+		delete(t.balance, id)
 	}
+	if min(before, before+change) != 0 {
+		return
+	}
+	if key.level == 0 {
+		t.segments += change
+	}
+	size := jobBlocks[key.level]
+	jobs := t.queued[key] / size
+	t.queued[key] += change
+	switch t.queued[key] / size {
+	case jobs + 1:
+		t.backlog[key.level] = append(t.backlog[key.level], time.Now())
+	case jobs - 1:
+		// The oldest entry goes, whichever job has completed, so that a server's order of jobs does not matter.
+		t.backlog[key.level] = t.backlog[key.level][1:]
+	}
+}
+
+// lag returns how far the compaction of a level is behind. The caller holds the lock.
+func (t *tally) lag(level int) time.Duration {
+	if len(t.backlog[level]) == 0 {
+		return 0
+	}
+	return time.Since(t.backlog[level][0])
 }
 
 // drained reports whether the remaining blocks are too few to fill a job. If allSegments is set, it also requires that all segments
@@ -139,7 +159,7 @@ func (t *tally) drained(allSegments bool) bool {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.segmentJobs == 0 && len(t.higherJobs) == 0 && (!allSegments || t.segments <= 0)
+	return len(t.backlog[0])+len(t.backlog[1])+len(t.backlog[2]) == 0 && (!allSegments || t.segments <= 0)
 }
 
 // awaitRoom waits until the compaction backlog is small enough. There must be fewer level-0 jobs than the given number, and no job of
@@ -147,8 +167,8 @@ func (t *tally) drained(allSegments bool) bool {
 func (t *tally) awaitRoom(ctx context.Context, jobs int) error {
 	for {
 		t.mu.Lock()
-		late := len(t.higherJobs) > 0 && time.Since(t.higherJobs[0]) > higherJobsLag
-		room, progress := t.segmentJobs < jobs && !late, t.progress
+		late := max(t.lag(1), t.lag(2)) > higherJobsLag
+		room, progress := len(t.backlog[0]) < jobs && !late, t.progress
 		t.mu.Unlock()
 		if room {
 			return nil

@@ -16,6 +16,7 @@ type benchFrontend struct {
 	*benchRun
 	queries   int
 	writeRate float64
+	raise     float64
 }
 
 const frontendQueriesMax, frontendWriteRateMax = 1_000_000, 100_000
@@ -29,6 +30,11 @@ service, and end now, except those of the kinds past-*.
 With -pid, CPU is the target's CPU time for each query or page load. With
 -write-rate the target gets new blocks, so pass the result of that run to the next one as -data.
 In each repetition, several targets are measured one after the other.
+
+With -raise the command finds the highest load that each target keeps up with. It starts at -write-rate
+(100), holds each rate for -duration (1m), and loads -rate (2) pages a second. A rate counts if every add
+takes at most 2 s, no call fails, and the backlog of no compaction level grows. A target's search ends
+after two misses in a row, or after -repeat rates.
 `+zonesHelp, f.declareFrontend, f.measure)
 }
 
@@ -40,6 +46,7 @@ func (f *benchFrontend) declareFrontend(set *flag.FlagSet) {
 	set.DurationVar(&f.duration, "duration", 0, "`DURATION` repeat the queries of each kind for this long; 0 sends each query once")
 	set.Float64Var(&f.writeRate, "write-rate", 0,
 		"`N` segments added per second, while workers compact without writing objects; 0 for no adds and no workers")
+	set.Float64Var(&f.raise, "raise", 0, "`FACTOR` find the highest load: multiply -write-rate by this, such as 1.25, until a target falls behind")
 }
 
 func (f *benchFrontend) checkFrontend() error {
@@ -48,6 +55,9 @@ func (f *benchFrontend) checkFrontend() error {
 	}
 	if f.writeRate != 0 && !(f.writeRate >= 1 && f.writeRate <= frontendWriteRateMax) {
 		return flags.Usagef("-write-rate is %g: want 1 to %d, or 0 for no adds", f.writeRate, frontendWriteRateMax)
+	}
+	if f.raise != 0 {
+		return f.checkRaise()
 	}
 	if len(f.kinds) == 0 {
 		f.kinds = scenario.FrontendKinds()
@@ -68,6 +78,9 @@ func (f *benchFrontend) measure(ctx context.Context, m *benchMeasured) error {
 		return flags.Usagef("the workload has the shape %s: load the target with -shape dense or sparse, and pass that result file as -data", shape)
 	}
 	m.target.Compacted = m.target.Compacted || f.writeRate > 0
+	if f.raise != 0 {
+		return f.offer(ctx, m)
+	}
 	var pollInterval time.Duration
 	if m.cluster != nil {
 		pollInterval = time.Second

@@ -167,6 +167,9 @@ func benchDetail(name string, n uint64) string {
 }
 
 func writeBench(w io.Writer, f *result.File) error {
+	if len(f.Loads) > 0 {
+		return writeLoads(w, f)
+	}
 	if len(f.Scaling) > 0 {
 		return errors.Join(writeScaling(w, f.Scaling), writeFailures(w, f.Runs))
 	}

@@ -1,0 +1,94 @@
+package result
+
+import (
+	"fmt"
+	"time"
+)
+
+// AddTimeout is how long Pyroscope's segment-writers wait for an add.
+const AddTimeout = 2 * time.Second
+
+const (
+	// A backlog grows if compaction falls behind by more than lagGrowthMax of the time that passes. A lag of up to
+	// idleLag seconds says nothing, because a job takes up to three polls even on an idle server.
+	lagGrowthMax, idleLag = 0.05, 2
+	// busyShare is the use from which CPUs count as full.
+	busyShare = 0.85
+)
+
+// Load is how a target has coped with one rate of segments.
+type Load struct {
+	Target  string  `json:"target"`
+	Rate    float64 `json:"rate"`
+	Seconds float64 `json:"seconds"`
+	// These are latencies in milliseconds.
+	AddP50  float64 `json:"add_p50_ms"`
+	AddMax  float64 `json:"add_max_ms"`
+	PageP50 float64 `json:"page_p50_ms"`
+	// Failed counts the calls that failed, got a wrong response, or could not be sent.
+	Failed uint64       `json:"failed"`
+	Levels [3]LevelLoad `json:"levels"`
+	// These are the CPUs that the target, the benchmark and its whole machine used, and those that the benchmark may use.
+	TargetCPUs  float64 `json:"target_cpus"`
+	ClientCPUs  float64 `json:"client_cpus"`
+	MachineCPUs float64 `json:"machine_cpus"`
+	UsableCPUs  float64 `json:"usable_cpus"`
+	// Missed says why the rate does not count. It is empty if the target has kept up.
+	Missed string `json:"missed,omitempty"`
+}
+
+// LevelLoad describes the compaction of one level during a Load.
+type LevelLoad struct {
+	Jobs uint64 `json:"jobs"`
+	// Lag is the mean age in seconds of the oldest full job that was not done, in each third of the load.
+	Lag [3]float64 `json:"lag_seconds"`
+}
+
+// Judge takes the figures of a load's runs, and sets Missed.
+func (l *Load) Judge(adds, polls, pages Run) {
+	l.AddP50 = float64(adds.Latency.At(0.5)) / 1000
+	l.AddMax = float64(adds.Latency.At(1)) / 1000
+	l.PageP50 = float64(pages.Latency.At(0.5)) / 1000
+	for _, r := range []Run{adds, polls, pages} {
+		l.Failed += r.Failed + r.Wrong + r.Unsent
+	}
+	for level, of := range l.Levels {
+		if of.Lag[2] > idleLag && of.Lag[2]-of.Lag[0] > lagGrowthMax*l.Seconds*2/3 {
+			l.Missed = fmt.Sprintf("the backlog of level %d grows", level)
+			break
+		}
+	}
+	if l.Failed > 0 {
+		l.Missed = fmt.Sprintf("%d calls failed", l.Failed)
+	}
+	if l.AddMax > float64(AddTimeout.Milliseconds()) {
+		l.Missed = fmt.Sprintf("an add took %.1f s", l.AddMax/1000)
+	}
+}
+
+// Verdict says whether the target has kept up, and why not.
+func (l Load) Verdict() string {
+	full := l.MachineCPUs >= busyShare*l.UsableCPUs
+	switch {
+	case l.Missed == "":
+		return "kept up"
+	case l.ClientCPUs >= busyShare*l.UsableCPUs, full && l.ClientCPUs > l.MachineCPUs/2:
+		return l.Missed + "; the client was the limit"
+	}
+	return l.Missed
+}
+
+// HighestLoad returns the highest rate that a target has kept up with, or 0, and the number of higher rates that it missed.
+func (f *File) HighestLoad(target string) (rate float64, misses int) {
+	for _, l := range f.Loads {
+		if l.Target != target {
+			continue
+		}
+		misses++
+		if l.Missed == "" {
+			rate = l.Rate
+			misses = 0
+		}
+	}
+	return rate, misses
+}

@@ -1,0 +1,135 @@
+package scenario
+
+import (
+	"context"
+	"errors"
+	"os"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/skerrydb/skerry/bench/pace"
+	"github.com/skerrydb/skerry/bench/result"
+	"github.com/skerrydb/skerry/bench/usage"
+	"github.com/skerrydb/skerry/internal/retry"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+)
+
+const (
+	// A server gives a worker a job for each one that it reports, besides those for its slots, so slots limit no rate.
+	offerWorkers, offerSlots = 8, 16
+	offerPollsPerSecond      = 2 * offerWorkers
+	// The workers stop without having drained the backlog if they get no job for offerQuiet.
+	offerQuiet = 3 * time.Second
+	// offerWritersMax bounds the adds in flight.
+	offerWritersMax = 1 << 14
+	// lagSamples is the number of times that the backlog is read in each third of a load.
+	lagSamples = 40
+)
+
+// Offer adds segments at o.AddRate for o.Pace.Duration, while workers compact and pages load at o.Pace.Rate. It reports
+// whether the target has kept up. The workers then drain the backlog, so that the next call starts without one.
+func (s *Session) Offer(ctx context.Context, o FrontendOptions) (result.Load, []result.Run, error) {
+	load := result.Load{Rate: o.AddRate, Seconds: o.Pace.Duration.Seconds()}
+	f, err := s.newFrontend()
+	if err != nil {
+		return load, nil, err
+	}
+	o.Queries = queriesPerPage * (1 + int(o.Pace.Rate*load.Seconds))
+	visits, err := f.draw(ctx, FrontendPage, &o)
+	if err != nil {
+		return load, nil, err
+	}
+	compaction := CompactOptions{Slots: offerSlots, Quiet: offerQuiet}
+	polling := pace.Options{Callers: offerWorkers, Rate: offerPollsPerSecond}
+	if s.tally == nil { // Work that is due already must not count against the first rate.
+		if _, _, err := s.Compact(ctx, compaction, polling); err != nil {
+			return load, nil, err
+		}
+		s.Track()
+	}
+	var (
+		running                     sync.WaitGroup
+		added                       atomic.Bool
+		adds, polls, pages          result.Run
+		addsErr, pollsErr, pagesErr error
+	)
+	w := s.newWorkers(compaction)
+	polling.Stop = func() bool {
+		stuck := time.Since(time.Unix(0, w.lastJob.Load())) > retryTimeout
+		return added.Load() && (w.idle() || stuck)
+	}
+	running.Go(func() {
+		adds, addsErr = s.offerAdds(ctx, o)
+		added.Store(true)
+	})
+	running.Go(func() {
+		var m *pace.Measurement
+		if m, _, pollsErr = w.run(ctx, polling); pollsErr == nil {
+			polls, pollsErr = result.NewRun(result.Run{Scenario: "live poll", Callers: offerWorkers, Blocks: s.Added()}, m)
+		}
+	})
+	running.Go(func() {
+		loading := FrontendOptions{Pace: o.Pace}
+		loading.Pace.Progress = nil
+		pages, pagesErr = f.measure(ctx, "live "+FrontendPage, visits, &loading)
+	})
+	s.watchLoad(ctx, &load, o)
+	running.Wait()
+	if err := errors.Join(addsErr, pollsErr, pagesErr); err != nil {
+		return load, nil, err
+	}
+	load.Failed = w.failedReads.Load()
+	load.Judge(adds, polls, pages)
+	return load, []result.Run{adds, polls, pages}, nil
+}
+
+// offerAdds has so many callers that none is lacking while adds stay within their timeout. Unlike Write, it generates no
+// blocks in advance, because those of idle callers would keep queries from being checked against the newest adds.
+func (s *Session) offerAdds(ctx context.Context, o FrontendOptions) (result.Run, error) {
+	writers := o.Pace
+	writers.Rate = o.AddRate
+	writers.Callers = min(1+int(o.AddRate*result.AddTimeout.Seconds()), offerWritersMax)
+	writers.Grace = result.AddTimeout
+	run := result.Run{Scenario: "live write", Callers: writers.Callers, Rate: o.AddRate, Blocks: s.Added()}
+	m, err := pace.Run(ctx, writers, func(ctx context.Context, caller int, _ uint64) (func() error, error) {
+		i := s.ledger.begin()
+		err := s.add(ctx, caller, &metastorev1.AddBlockRequest{Block: s.g.Block(i)})
+		if err == nil {
+			s.ledger.acknowledged(i)
+		}
+		return nil, err
+	})
+	if err = errors.Join(err, s.settle(ctx)); err != nil {
+		return run, err
+	}
+	return result.NewRun(run, m)
+}
+
+// watchLoad records the backlog and the use of CPUs while a load runs.
+func (s *Session) watchLoad(ctx context.Context, load *result.Load, o FrontendOptions) {
+	cpu := o.CPU
+	if cpu == nil {
+		cpu = func() float64 { return 0 }
+	}
+	start := time.Now()
+	target := cpu()
+	client := usage.CPUSeconds(os.Getpid())
+	machine := usage.MachineCPUSeconds()
+	before := s.tally.work()
+	for n := range 3 * lagSamples {
+		retry.Pause(ctx, time.Until(start.Add(o.Pace.Duration*time.Duration(n+1)/(3*lagSamples))))
+		s.tally.mu.Lock()
+		for level := range load.Levels {
+			load.Levels[level].Lag[n/lagSamples] += s.tally.lag(level).Seconds() / lagSamples
+			load.Levels[level].Jobs = s.tally.done.Jobs[level] - before.Jobs[level]
+		}
+		s.tally.mu.Unlock()
+	}
+	seconds := time.Since(start).Seconds()
+	load.TargetCPUs = (cpu() - target) / seconds
+	load.ClientCPUs = (usage.CPUSeconds(os.Getpid()) - client) / seconds
+	load.MachineCPUs = (usage.MachineCPUSeconds() - machine) / seconds
+	load.UsableCPUs = float64(runtime.GOMAXPROCS(0))
+}

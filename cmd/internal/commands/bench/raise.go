@@ -1,0 +1,97 @@
+package bench
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"time"
+
+	"github.com/skerrydb/skerry/bench/result"
+	"github.com/skerrydb/skerry/bench/scenario"
+	"github.com/skerrydb/skerry/cmd/internal/base/flags"
+	"github.com/skerrydb/skerry/cmd/internal/base/output"
+)
+
+// This file has the search for the highest load: bench frontend -raise. Each repetition is one rate.
+
+const (
+	raiseMin, raiseMax = 1.05, 10
+	// A target's search ends after raiseMisses rates in a row that it has missed, because one miss may be noise.
+	raiseMisses = 2
+	// In less than raiseDurationMin, a backlog cannot be told from the time that jobs take anyway.
+	raiseDurationMin = 5 * time.Second
+)
+
+// checkRaise validates the flags, and sets the defaults of a search.
+func (f *benchFrontend) checkRaise() error {
+	f.duration = cmp.Or(f.duration, time.Minute)
+	f.writeRate = cmp.Or(f.writeRate, 100)
+	f.rate = cmp.Or(f.rate, 2)
+	if !f.hasFlag("callers") {
+		f.callers = 16
+	}
+	if !f.hasFlag("repeat") {
+		f.repeat = 1000
+	}
+	switch {
+	case !(f.raise >= raiseMin && f.raise <= raiseMax):
+		return flags.Usagef("-raise is %g: want a factor of %g to %d", f.raise, raiseMin, raiseMax)
+	case f.duration < raiseDurationMin:
+		return flags.Usagef("-duration is %s: with -raise, want at least %s", f.duration, raiseDurationMin)
+	case f.hasFlag("kind"), f.hasFlag("queries"):
+		return flags.Usagef("-raise sends page loads at the rate of -rate: leave out -kind and -queries")
+	}
+	return nil
+}
+
+// offer measures a target at the next rate, unless its search has ended.
+func (f *benchFrontend) offer(ctx context.Context, m *benchMeasured) error {
+	rate := math.Round(f.writeRate * math.Pow(f.raise, float64(m.repetition)))
+	if _, misses := m.file.HighestLoad(m.target.Name); misses >= raiseMisses || rate > frontendWriteRateMax {
+		return nil
+	}
+	load, runs, err := m.session.Offer(ctx, scenario.FrontendOptions{
+		Repetition: m.repetition, Pace: m.paced(m.progress), AddRate: rate, CPU: m.pids.cpu(m.target.Name),
+	})
+	if err != nil {
+		return fmt.Errorf("%s at %g segments per second: %w", m.target.Name, rate, err)
+	}
+	load.Target = m.target.Name
+	m.file.Loads = append(m.file.Loads, load)
+	for _, run := range runs {
+		run.Target = m.target.Name
+		run.Scenario += fmt.Sprintf(" at %g segments/s", rate)
+		m.file.Runs = append(m.file.Runs, run)
+	}
+	return nil
+}
+
+func writeLoads(w io.Writer, f *result.File) error {
+	rates := output.NewGrid("SEGMENTS/S", "TARGET", "ADD P50, MAX", "PAGE P50", "JOBS BY LEVEL", "BEHIND", "CPUS", "CLIENT", "RESULT")
+	for _, l := range f.Loads {
+		rates.Row(benchNumber(l.Rate), l.Target, benchNumber(l.AddP50)+", "+benchNumber(l.AddMax)+" ms", benchNumber(l.PageP50)+" ms",
+			fmt.Sprintf("%d, %d, %d", l.Levels[0].Jobs, l.Levels[1].Jobs, l.Levels[2].Jobs),
+			fmt.Sprintf("%.1f, %.1f, %.1f s", l.Levels[0].Lag[2], l.Levels[1].Lag[2], l.Levels[2].Lag[2]),
+			fmt.Sprintf("%.2f", l.TargetCPUs), fmt.Sprintf("%.2f", l.ClientCPUs), l.Verdict())
+	}
+	highest := output.NewGrid("TARGET", "HIGHEST LOAD", "RATIO")
+	first, _ := f.HighestLoad(f.Targets[0].Name)
+	for _, target := range f.Targets {
+		rate, misses := f.HighestLoad(target.Name)
+		text := benchNumber(rate) + " segments/s"
+		if rate == 0 {
+			text = "none: start with a lower -write-rate"
+		} else if misses == 0 {
+			text = "at least " + text
+		}
+		ratio := "-"
+		if min(first, rate) > 0 {
+			ratio = fmt.Sprintf("%.2f", rate/first)
+		}
+		highest.Row(target.Name, text, ratio)
+	}
+	return errors.Join(rates.Write(w), writeFailures(w, f.Runs), writeBelow(w, highest))
+}
