@@ -87,6 +87,7 @@ type countedGroup struct {
 	t       *testing.T
 	machine *statemachine.Machine
 	db      *kv.DB
+	cache   *statemachine.Cache
 	applied uint64
 	rows    atomic.Int64
 }
@@ -103,7 +104,8 @@ func newCountedGroup(t *testing.T) *countedGroup {
 	}
 	t.Cleanup(func() { _ = engine.Close() })
 	g.db = kvtest.Of(t, engine, group)
-	g.machine = statemachine.NewData(g.db, statemachine.NewCache(64<<20))
+	g.cache = statemachine.NewCache(64 << 20)
+	g.machine = statemachine.NewData(g.db, g.cache)
 	g.apply(1, func(int) *raftlogv1.Command { return initCommand() })
 	return g
 }
@@ -269,5 +271,32 @@ func TestSampledSizesReadAPart(t *testing.T) {
 	}
 	if sampled, all := rowsAt(17), rowsAt(1); sampled > all/8 {
 		t.Errorf("the sample reads %d rows, and the full count %d", sampled, all)
+	}
+}
+
+// This tests the invariant only-queried-shards-stay.
+func TestOnlyQueriedShardsStayCached(t *testing.T) {
+	cachedAfter := func(partitions int) int {
+		g := newCountedGroup(t)
+		query := func() { g.lookup(serviceQuery(t, "s", someTime)) }
+		g.apply(1, func(int) *raftlogv1.Command { return addCommand(serviceBlock(someTime, 0, 3, "s")) })
+		query()
+		var ids []ulid.ULID
+		g.apply(partitions, func(i int) *raftlogv1.Command {
+			block := serviceBlock(someTime+int64(1+i)*index.PartitionSeconds*1000, 0, 3, "s")
+			ids = append(ids, ulid.MustParse(block.Id))
+			return addCommand(block)
+		})
+		g.lookup(statemachine.Inspect{Fn: func(v statemachine.View) error {
+			return v.Index.Entries(t.Context(), "acme", 1, ids, nil, func([]byte) error { return nil })
+		}})
+		cached := g.cache.Bytes()
+		if query(); g.cache.Bytes() != cached {
+			t.Errorf("a load of %d partitions has evicted the queried shard", partitions)
+		}
+		return cached
+	}
+	if few, many := cachedAfter(10), cachedAfter(100); few != many {
+		t.Errorf("the cache has %d bytes after 10 partitions, and %d after 100", few, many)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
@@ -12,7 +13,8 @@ import (
 // again. It is an LRU cache with a limit in bytes, and is safe for concurrent use.
 //
 // The cache also holds state that is needed only for writing. That state is limited to a quarter of the cache, because a shard is
-// written for hours but read for weeks.
+// written for hours but read for weeks. A tenant's data shard has such state only for the partition that was written last. A
+// dictionary that no query has read leaves the cache with that state (invariant only-queried-shards-stay).
 //
 // A dictionary is identified by its shard and its generation (Record.Born). Each reader or writer extends the dictionary to match
 // the shard record in its own transaction. So a cached dictionary is never used by mistake after the shard was renumbered or
@@ -31,6 +33,8 @@ type Cache struct {
 	cached   map[cacheKey]*list.Element
 	// recent and writers are LRU lists of *cachedShard, newest first. writers holds only the shards that have writer state.
 	recent, writers *list.List
+	// written holds the index shard that has writer state, for each data shard of a tenant.
+	written map[cacheKey]*cachedShard
 }
 
 // The writers' state is limited to 1/writersPart of the cache, and to mostWriterBytes, which is enough for millions of series.
@@ -41,10 +45,21 @@ type cacheKey struct {
 	shard string
 }
 
+// dataShard returns the part of a tenant's key that is the same in all partitions: the keyspace and the point.
+func (k cacheKey) dataShard() (key cacheKey, ofTenant bool) {
+	const prefix = 1 + 8
+	if len(k.shard) < prefix || k.shard[0] != byte(clusterv1.Keyspace_KEYSPACE_TENANT) {
+		return key, false
+	}
+	return cacheKey{k.group, k.shard[:prefix]}, true
+}
+
 type cachedShard struct {
 	key        cacheKey
 	dictionary *dictionary
 	bytes      int
+	// queried is set once a query has read the shard.
+	queried bool
 	// record is the shard's cached Record. It is valid in every snapshot in which the shard's bucket has the kv.Stamp in the next field.
 	record Record
 	stamp  kv.Stamp
@@ -57,7 +72,10 @@ type cachedShard struct {
 
 // NewCache returns a cache that holds about limit bytes.
 func NewCache(limit int) *Cache {
-	return &Cache{limit: limit, cached: map[cacheKey]*list.Element{}, recent: list.New(), writers: list.New()}
+	return &Cache{
+		limit: limit, cached: map[cacheKey]*list.Element{}, written: map[cacheKey]*cachedShard{},
+		recent: list.New(), writers: list.New(),
+	}
 }
 
 // Group returns a new, empty part of the cache for one Raft group.
@@ -86,7 +104,8 @@ type GroupCache struct {
 }
 
 // dictionary returns the shard's dictionary for the given generation (Record.Born), or an empty dictionary if none is cached.
-func (g *GroupCache) dictionary(shard string, born uint64) *dictionary {
+// A new dictionary enters the cache only if it is for a query.
+func (g *GroupCache) dictionary(shard string, born uint64, query bool) *dictionary {
 	c := g.cache
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -94,6 +113,7 @@ func (g *GroupCache) dictionary(shard string, born uint64) *dictionary {
 	if element, ok := c.cached[key]; ok {
 		if known := element.Value.(*cachedShard); known.dictionary.born == born {
 			c.recent.MoveToFront(element)
+			known.queried = known.queried || query
 			return known.dictionary
 		} else if known.dictionary.born > born {
 			// The caller reads an older snapshot, so keep the newer dictionary in the cache.
@@ -101,8 +121,10 @@ func (g *GroupCache) dictionary(shard string, born uint64) *dictionary {
 		}
 	}
 	d := newDictionary(born)
-	cost, _ := d.cost()
-	c.put(&cachedShard{key: key, dictionary: d, bytes: cost})
+	if query {
+		cost, _ := d.cost()
+		c.put(&cachedShard{key: key, dictionary: d, bytes: cost, queried: true})
+	}
 	return d
 }
 
@@ -126,7 +148,7 @@ func (g *GroupCache) unchanged(shard []byte, stamp kv.Stamp, record *Record) *di
 
 // opened caches a shard's record that was just read from the store, and returns the matching dictionary.
 func (g *GroupCache) opened(shard string, stamp kv.Stamp, record Record) *dictionary {
-	d := g.dictionary(shard, record.Born)
+	d := g.dictionary(shard, record.Born, true)
 	c := g.cache
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -182,6 +204,7 @@ func (g *GroupCache) leave(shard string, d *dictionary, w *writing) {
 
 func (c *Cache) put(shard *cachedShard) {
 	if element, ok := c.cached[shard.key]; ok {
+		shard.queried = shard.queried || element.Value.(*cachedShard).queried
 		c.remove(element)
 	}
 	c.cached[shard.key] = c.recent.PushFront(shard)
@@ -189,18 +212,32 @@ func (c *Cache) put(shard *cachedShard) {
 	if shard.writing != nil {
 		shard.left = c.writers.PushFront(shard)
 		c.writerBytes += shard.writerBytes
+		if key, ofTenant := shard.key.dataShard(); ofTenant {
+			if earlier := c.written[key]; earlier != nil {
+				c.evictWriter(earlier)
+			}
+			c.written[key] = shard
+		}
 	}
 	c.shrink()
 }
 
 func (c *Cache) shrink() {
 	for c.writerBytes > min(c.limit/writersPart, mostWriterBytes) && c.writers.Len() > 0 {
-		oldest := c.writers.Back().Value.(*cachedShard)
-		c.forgetWriter(oldest)
-		oldest.dictionary.dropWriterIndex()
+		c.evictWriter(c.writers.Back().Value.(*cachedShard))
 	}
 	for c.bytes+c.writerBytes > c.limit && c.recent.Len() > 0 {
 		c.remove(c.recent.Back())
+	}
+}
+
+// evictWriter drops a shard's writer state. It keeps the dictionary if a query has read it, or if all queries of its
+// time need it, because it is that of segments.
+func (c *Cache) evictWriter(shard *cachedShard) {
+	c.forgetWriter(shard)
+	shard.dictionary.dropWriterIndex()
+	if _, ofTenant := shard.key.dataShard(); ofTenant && !shard.queried {
+		c.remove(c.cached[shard.key])
 	}
 }
 
@@ -208,6 +245,8 @@ func (c *Cache) shrink() {
 func (c *Cache) forgetWriter(shard *cachedShard) *writing {
 	w := shard.writing
 	if w != nil {
+		key, _ := shard.key.dataShard()
+		delete(c.written, key)
 		c.writers.Remove(shard.left)
 		c.writerBytes -= shard.writerBytes
 		shard.writing, shard.left = nil, nil

@@ -145,7 +145,7 @@ type BlockInfo struct {
 
 // EachBlock calls fn for each block of a shard, in order of arrival.
 func (r Reader) EachBlock(key ShardKey, fn func(BlockInfo)) error {
-	bucket := r.tx.BucketAt(rootName(key.Keyspace), key.encode())
+	bucket := r.tx.PresumedBucket(rootName(key.Keyspace), key.encode())
 	if bucket == nil {
 		return nil
 	}

@@ -87,7 +87,8 @@ func (r Reader) openCached(key ShardKey, into *shardView) (found bool, err error
 
 // open reads a shard's record. It returns nil if the shard does not exist.
 func (r Reader) open(key ShardKey) (*shardView, error) {
-	bucket := r.tx.BucketAt(rootName(key.Keyspace), key.encode())
+	// Reading the bucket's own row first would double the cost of a scan, and fill the store's cache of rows.
+	bucket := r.tx.PresumedBucket(rootName(key.Keyspace), key.encode())
 	if bucket == nil {
 		return nil, nil
 	}
@@ -96,13 +97,17 @@ func (r Reader) open(key ShardKey) (*shardView, error) {
 	bucket.Peek([]byte{tagRecord}, func(stored []byte) {
 		shard.record, err = DecodeRecord(stored)
 	})
+	if err != nil && r.tx.BucketAt(rootName(key.Keyspace), key.encode()) == nil {
+		return nil, nil
+	}
 	return shard, shard.wrap(err)
 }
 
 // loadTerms loads the shard's strings and series into s.terms, and returns the number of bytes read from the store.
 func (r Reader) loadTerms(s *shardView) (int, error) {
 	if s.dictionary == nil {
-		s.dictionary = r.cache.dictionary(shardName(s.key), s.record.Born)
+		// The dictionaries of segments are large, and every job of their stream needs them.
+		s.dictionary = r.cache.dictionary(shardName(s.key), s.record.Born, s.key.Segments())
 	}
 	d, read := s.dictionary, 0
 	defer s.release()

@@ -39,7 +39,7 @@ func (r Reader) Save(at func(clusterv1.Keyspace, uint64) bool) iter.Seq2[*raftlo
 }
 
 func (r Reader) saveShard(shard ShardInfo, yield func(*raftlogv1.Saved, error) bool) bool {
-	cursor := r.tx.BucketAt(rootName(shard.Keyspace), shard.ShardKey.encode()).Cursor()
+	cursor := r.tx.PresumedBucket(rootName(shard.Keyspace), shard.ShardKey.encode()).Cursor()
 	defer cursor.Release()
 	for k, v := cursor.First(); k != nil; {
 		rows := &raftlogv1.SavedRows{Partition: shard.Partition}

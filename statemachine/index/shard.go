@@ -95,7 +95,7 @@ func (s *openShard) load(cache *GroupCache) error {
 	if err := s.loadRecord(rows); err != nil {
 		return err
 	}
-	s.dictionary, s.writing = cache.dictionary(s.name, s.record.Born), newWriting()
+	s.dictionary, s.writing = cache.dictionary(s.name, s.record.Born, false), newWriting()
 	if _, err := s.dictionary.extend(rows, s.record); err != nil {
 		return err
 	}
