@@ -11,10 +11,27 @@ import (
 // This file keeps what a leader has found in a partition, until a block of that partition comes or goes (invariant
 // kept-scans-are-current). The rows only save work, so they are in no move or backup.
 
-// scansBucket has a raftlog.v1.KeptScan for each such partition.
+// scansBucket has a raftlog.v1.KeptScan for each ScanKey.
 var scansBucket = []byte("scans")
 
-func scanKey(partition uint64) []byte { return binary.BigEndian.AppendUint64(nil, partition) }
+// ScanKey names a kept scan. Partitions start at multiples of four seconds, so the last two bits hold the kind of scan.
+type ScanKey uint64
+
+// MergeScan names the search for merges in a partition.
+func MergeScan(partition uint64) ScanKey { return ScanKey(partition) }
+
+// SizeScan names the count of the tenants' bytes in a partition.
+func SizeScan(partition uint64) ScanKey { return ScanKey(partition | 1) }
+
+// RangeScan names the estimate of a tenant range's size. No block removes it, so its reader must judge its age.
+func RangeScan(r *clusterv1.Range) ScanKey { return ScanKey(r.GetLo() | 3) }
+
+// Covers reports whether a change of the partition outdates the scan.
+func (k ScanKey) Covers(partition uint64) bool {
+	return k == MergeScan(partition) || k == SizeScan(partition)
+}
+
+func (k ScanKey) row() []byte { return binary.BigEndian.AppendUint64(nil, uint64(k)) }
 
 // keepScan announces a scan, or stores its result if no block has come or gone since the announcement.
 func keepScan(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
@@ -26,14 +43,14 @@ func keepScan(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) 
 	if err != nil {
 		return nil, err
 	}
-	stored := bucket.Get(scanKey(request.Partition))
+	stored := bucket.Get(ScanKey(request.Partition).row())
 	if err := announced.UnmarshalVT(stored); err != nil {
 		return nil, err
 	}
 	if len(request.Result) > 0 && (stored == nil || announced.From != request.From) {
 		return results.Already(), nil
 	}
-	return results.OK(), bucket.Put(scanKey(request.Partition), command.GetPayload())
+	return results.OK(), bucket.Put(ScanKey(request.Partition).row(), command.GetPayload())
 }
 
 // noteChange records that a partition gets or loses a block.
@@ -42,17 +59,23 @@ func (u *update) noteChange(partition uint64) error {
 	if !clusterv1.FeatureKeptScans.In(u.header.format) {
 		return nil
 	}
-	if bucket := u.tx.Bucket(scansBucket); bucket != nil && bucket.Get(scanKey(partition)) != nil {
-		return bucket.Delete(scanKey(partition))
+	bucket := u.tx.Bucket(scansBucket)
+	for _, key := range []ScanKey{MergeScan(partition), SizeScan(partition)} {
+		if bucket == nil || bucket.Get(key.row()) == nil {
+			continue
+		}
+		if err := bucket.Delete(key.row()); err != nil {
+			return err
+		}
 	}
 	return nil
 }
 
-// KeptScan returns the result of a partition's last scan, or nil if the partition has changed since.
-func (v View) KeptScan(partition uint64) ([]byte, error) {
+// KeptScan returns the result of a scan, or nil if its partition has changed since.
+func (v View) KeptScan(key ScanKey) ([]byte, error) {
 	kept := &raftlogv1.KeptScan{}
 	if bucket := v.tx.Bucket(scansBucket); bucket != nil {
-		if err := kept.UnmarshalVT(bucket.Get(scanKey(partition))); err != nil {
+		if err := kept.UnmarshalVT(bucket.Get(key.row())); err != nil {
 			return nil, err
 		}
 	}

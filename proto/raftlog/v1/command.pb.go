@@ -635,11 +635,11 @@ func (x *Entry) GetCommands() []*Command {
 // only if the announcement is still there, and any block that comes or goes removes both.
 type KeptScan struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In Unix seconds.
+	// In Unix seconds, plus the kind of scan: see statemachine.ScanKey.
 	Partition uint64 `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
 	// The last Raft entry before the scan.
 	From uint64 `protobuf:"varint,2,opt,name=from,proto3" json:"from,omitempty"`
-	// A skerry.node.v1.MergeScan.
+	// Only leaders decode the result. For merges it is a skerry.node.v1.MergeScan.
 	Result        []byte `protobuf:"bytes,3,opt,name=result,proto3" json:"result,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -21,8 +21,8 @@ const (
 	shardsAtOnce, yieldFactor = 256, 19
 	// pointsMost limits how many points (positions in the hash space) of a range are counted separately. Beyond that, neighbours are merged.
 	pointsMost = 1 << 17
-	// A range is recounted when its group's block count has changed by the fraction 1/driftOneIn, or when the last count is older than countLasts. The Census
-	// spends at most the fraction 1/busyOneIn of its time on recounting.
+	// A range is recounted when its group's block count has changed by the fraction 1/driftOneIn, or at all
+	// after countLasts. The Census spends at most the fraction 1/busyOneIn of its time on recounting.
 	driftOneIn, busyOneIn = 50, 50
 	countLasts            = time.Hour
 	// After exactShards index shards of a tenant range, a count reads as few as one in sampledOneIn partitions. That
@@ -36,6 +36,8 @@ const (
 type Replica interface {
 	Inspect(func(statemachine.View) error) error
 	Describe() *nodev1.GroupReplica
+	// Keep stores a count in the group, if the cluster's data format allows that.
+	Keep(context.Context, statemachine.ScanKey, []byte) error
 }
 
 // Census measures the size of ranges in the background, one at a time, and caches the results while they are valid. A count reads two
@@ -58,16 +60,12 @@ type Census struct {
 }
 
 type counted struct {
-	of     *clusterv1.Range
-	points []point
-	// blocks is the group's block count when the range was last counted, and at is the time of that count, or zero if there is none.
-	blocks    uint64
-	at, asked time.Time
+	of *clusterv1.Range
+	size
+	asked time.Time
 	// done is closed when the pending count ends. It is nil if no count is pending.
 	done chan struct{}
 }
-
-type point struct{ at, blocks, bytes uint64 }
 
 // NewCensus returns a Census for a node's replicas. The caller must start Run.
 func NewCensus(replica func(group uint64) Replica, reads func() uint64) *Census {
@@ -143,8 +141,8 @@ func (c *Census) want(r *clusterv1.Range, blocks uint64) chan struct{} {
 		c.ranges[r.GetRangeId()] = known
 	}
 	known.asked = time.Now()
-	old := (max(blocks, known.blocks)-min(blocks, known.blocks))*driftOneIn > blocks || time.Since(known.at) > countLasts
-	if known.done == nil && (known.at.IsZero() || old && time.Now().After(c.rests)) {
+	recount := known.outdated(blocks) && time.Now().After(c.rests)
+	if known.done == nil && (known.at.IsZero() || recount) {
 		known.done, c.due = make(chan struct{}), append(c.due, known)
 	}
 	return known.done
@@ -157,10 +155,10 @@ func (c *Census) Run(ctx context.Context) {
 		began := time.Now()
 		c.worked = 0
 		for _, known := range c.takeDue() {
-			points, blocks, err := c.count(ctx, known.of)
+			size, err := c.measure(ctx, known.of)
 			c.mu.Lock()
 			if err == nil { // after an error, the next request schedules the count again
-				known.points, known.blocks, known.at = points, blocks, time.Now()
+				known.size = size
 			}
 			close(known.done)
 			known.done, c.rests = nil, began.Add(busyOneIn*c.worked)
@@ -179,13 +177,31 @@ func (c *Census) takeDue() (due []*counted) {
 
 var errNotHere = errors.New("the range is not on this node")
 
-func (c *Census) count(ctx context.Context, r *clusterv1.Range) (points []point, blocks uint64, err error) {
+// measure returns the size that the group has stored, if that is recent. Otherwise it counts, and stores a costly count.
+func (c *Census) measure(ctx context.Context, r *clusterv1.Range) (s size, err error) {
 	replica := c.replica(r.GetGroupId())
 	if replica == nil {
-		return nil, 0, errNotHere
+		return s, errNotHere
 	}
-	blocks = replica.Describe().GetBlocks()
-	oneIn, visited := uint64(1), 0
+	blocks := replica.Describe().GetBlocks()
+	err = replica.Inspect(func(v statemachine.View) error {
+		stored, err := v.KeptScan(statemachine.RangeScan(r))
+		s = decodeSize(r, stored)
+		return err
+	})
+	if err != nil || !s.outdated(blocks) {
+		return s, err
+	}
+	points, visited, err := c.count(ctx, replica, r)
+	s = size{points, blocks, time.Now()}
+	if err == nil && visited >= shardsAtOnce && r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_TENANT {
+		_ = replica.Keep(ctx, statemachine.RangeScan(r), s.encode(r)) // After an error, the next leader counts again.
+	}
+	return s, err
+}
+
+func (c *Census) count(ctx context.Context, replica Replica, r *clusterv1.Range) (points []point, visited int, err error) {
+	oneIn := uint64(1)
 	for next, reads := []byte(nil), c.reads(); ctx.Err() == nil; visited += shardsAtOnce {
 		if visited == exactShards && r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_TENANT {
 			oneIn = sampledOneIn
@@ -209,7 +225,7 @@ func (c *Census) count(ctx context.Context, r *clusterv1.Range) (points []point,
 				return err
 			})
 			c.worked += time.Since(began)
-			return points, blocks, err
+			return points, visited, err
 		}
 		took := time.Since(began)
 		c.worked += took

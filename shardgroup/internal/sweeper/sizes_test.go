@@ -2,6 +2,7 @@ package sweeper
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -138,7 +139,7 @@ func TestSizeLimitCountsUnindexedBlocks(t *testing.T) {
 	}
 }
 
-// This tests the invariant size-passes-read-only-changes.
+// This tests the invariants size-passes-read-only-changes and kept-scans-are-current.
 func TestSizePassReadsOnlyChanges(t *testing.T) {
 	for _, partitions := range []int{10, 100} {
 		g, _ := limitedGroup(t, partitions, 1<<30)
@@ -155,6 +156,27 @@ func TestSizePassReadsOnlyChanges(t *testing.T) {
 		count(0)
 		g.add("a", 3, 0, 0)
 		count(1)
+		elect := func() {
+			if err := g.sizes.keep(g.keeper()); err != nil {
+				t.Fatal(err)
+			}
+			g.sizes = tenantSizes{}
+		}
+		g.add("a", 3, day, 0) // This block arrives between the count and its storing.
+		elect()
+		count(1)
+		counted := g.sizes.tenants["a"]
+		elect()
+		count(0)
+		if !maps.Equal(counted, g.sizes.tenants["a"]) {
+			t.Errorf("the next leader has the sizes %v, want %v", g.sizes.tenants["a"], counted)
+		}
+		g.add("a", 3, day, 0)
+		elect()
+		count(1)
+		g.config.Periods.Bytes["b"] = 1 << 30
+		elect()
+		count(2 * partitions)
 	}
 }
 
