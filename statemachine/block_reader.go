@@ -283,6 +283,7 @@ func sameSpan(a, b *clusterv1.RangeRef) bool {
 
 // search starts a search in the index, and adds the other blocks that may overlap the query's time range.
 func search[S blockSink](r *blockReader, q BlockQuery, start func(context.Context, index.Query) (S, error)) (none S, err error) {
+	r.tx.GrowCache()
 	time := index.Bounds{Min: q.Start, Max: q.End}
 	shards, err := r.openForSearch(q, time)
 	if err != nil {
@@ -383,6 +384,7 @@ func (r *blockReader) tenants() ([]string, error) {
 
 // stats sets each element of into to the time range of one tenant's data.
 func (r *blockReader) stats(into []*metastorev1.TenantStats, tenants ...string) error {
+	r.tx.GrowCache()
 	wide, err := r.outline(tenants)
 	if err != nil {
 		return err

@@ -78,13 +78,18 @@ func OpenEngine(dir string, opts EngineOptions) (*Engine, error) {
 	if d.unlocked != nil {
 		opts.Logger.Warn("store opened without a lock", zap.String("directory", dir), zap.Error(d.unlocked))
 	}
-	store, err := compactions.OpenPaced(d.join(dirData), pebbleOptions(opts, fs.FS, events), opts.CompactAfter, opts.CompactPace)
+	blocks := newBlockCache(opts)
+	defer blocks.cache.Unref() // An open store has its own reference.
+	options := pebbleOptions(opts, fs.FS, events)
+	options.Cache = blocks.cache
+	store, err := compactions.OpenPaced(d.join(dirData), options, opts.CompactAfter, opts.CompactPace)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("kv: open %s: %w", dir, err), fs.free(), d.close())
 	}
+	blocks.fit(store)
 	e := newEngine(opts, d, events)
 	e.fs = fs
-	e.begin(&pebbleStore{Engine: e, pebble: store, tableOptions: tableOptions(opts, store, fs.FS, events)})
+	e.begin(&pebbleStore{Engine: e, pebble: store, cache: blocks, tableOptions: tableOptions(opts, store, fs.FS, events)})
 	return e, nil
 }
 

@@ -54,6 +54,10 @@ type EngineOptions struct {
 	// heap, but at most 32 MiB.
 	CacheBytes int64
 
+	// InitialCacheBytes, if set, is the part of CacheBytes that any read may fill, plus an eighth of the store's size.
+	// The cache grows beyond that only by the misses of transactions that call Tx.GrowCache.
+	InitialCacheBytes int64
+
 	// MemTableBytes is the size at which a memtable is flushed. With NoWAL, this size is also roughly how much data a crash loses.
 	// Up to four memtables are held when the disk is slow. The default is 32 MiB, and the maximum is 2 GiB.
 	MemTableBytes int64
@@ -104,6 +108,9 @@ func (o EngineOptions) Validate() error {
 	if o.CacheBytes < 0 {
 		fault("CacheBytes (%d) must not be negative", o.CacheBytes)
 	}
+	if o.InitialCacheBytes < 0 {
+		fault("InitialCacheBytes (%d) must not be negative", o.InitialCacheBytes)
+	}
 	if o.MemTableBytes != 0 && (o.MemTableBytes < minMemTableBytes || o.MemTableBytes > maxMemTableBytes) {
 		fault("MemTableBytes (%d) must be between %d and %d", o.MemTableBytes, minMemTableBytes, maxMemTableBytes)
 	}
@@ -122,6 +129,7 @@ func (o EngineOptions) Validate() error {
 
 func (o EngineOptions) withDefaults() EngineOptions {
 	o.CacheBytes = cmp.Or(o.CacheBytes, defaultCacheBytes)
+	o.InitialCacheBytes = cmp.Or(o.InitialCacheBytes, o.CacheBytes)
 	o.MemTableBytes = cmp.Or(o.MemTableBytes, defaultMemTableBytes)
 	o.MaxOpenFiles = cmp.Or(o.MaxOpenFiles, defaultMaxOpenFiles)
 	o.Logger = cmp.Or(o.Logger, zap.NewNop())
@@ -150,12 +158,10 @@ func pebbleOptions(o EngineOptions, fs vfs.FS, events *engineEvents) *pebble.Opt
 		ReadOnly:           o.ReadOnly,
 		ErrorIfNotExists:   o.ReadOnly,
 		DisableWAL:         o.Durability == NoWAL,
-		// Pebble counts its memtables, typically two, against the cache size, so add room for them. Otherwise a 64 MB cache would hold nothing.
-		CacheSize:     o.CacheBytes + 2*o.MemTableBytes,
-		MaxOpenFiles:  o.MaxOpenFiles,
-		MemTableSize:  uint64(o.MemTableBytes),
-		Logger:        events,
-		EventListener: events.listener(),
+		MaxOpenFiles:       o.MaxOpenFiles,
+		MemTableSize:       uint64(o.MemTableBytes),
+		Logger:             events,
+		EventListener:      events.listener(),
 
 		// Allow four memtables, so that a burst during a flush does not stall every group on the node.
 		MemTableStopWritesThreshold: 4,
@@ -194,15 +200,15 @@ func pebbleOptions(o EngineOptions, fs vfs.FS, events *engineEvents) *pebble.Opt
 		// Index blocks are large, so that most tables need only one index level.
 		l.BlockSize = 8 << 10
 		if i == 0 {
+		if i > 0 {
+			p.TargetFileSizes[i] = 2 * p.TargetFileSizes[i-1]
+		}
 			l.BlockSize = 32 << 10
 		}
 		l.IndexBlockSize = 512 << 10
 		// With 10 bits per key, only about 1% of the gets for a missing key have to read a data block. Pebble does not use the Bloom filter
 		// in the lowest level: most gets that reach that level find their key, so the filter would only cost a cache miss.
 		l.FilterPolicy = bloom.FilterPolicy(10)
-		if i > 0 {
-			p.TargetFileSizes[i] = 2 * p.TargetFileSizes[i-1]
-		}
 	}
 	// An ingest of tables must be durable when it returns. Pebble can queue ingested tables with the memtables (a "flushable
 	// ingest"), but durability then depends on the write-ahead log, and the mode NoWAL writes no such log.

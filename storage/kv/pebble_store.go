@@ -22,13 +22,14 @@ import (
 type pebbleStore struct {
 	*Engine
 	pebble       *pebble.DB
+	cache        *blockCache
 	tableOptions sstable.WriterOptions // options for the tables that a restore builds
 }
 
 // View takes a snapshot.
 func (s *pebbleStore) View(n rowstore.Namespace) (rowstore.View, error) {
 	snap := s.pebble.NewSnapshot()
-	return &pebbleView{rows: snap, snap: snap, of: n}, nil
+	return &pebbleView{rows: snap, snap: snap, of: n, cache: s.cache}, nil
 }
 
 // Begin starts a batch.
@@ -89,6 +90,7 @@ func (s *pebbleStore) Replace(n rowstore.Namespace, fill func(add func(key, valu
 	if err := swap(func() error { return s.pebble.Ingest(context.Background(), tables.paths) }); err != nil {
 		return fmt.Errorf("kv: restore: %w", err)
 	}
+	s.cache.fit(s.pebble)
 	return nil
 }
 
@@ -139,6 +141,7 @@ func (s *pebbleStore) flush() error {
 	}
 	select {
 	case <-done:
+		s.cache.fit(s.pebble)
 		return nil
 	case err := <-failed:
 		return err
@@ -163,6 +166,9 @@ type pebbleView struct {
 	snap *pebble.Snapshot // nil for a writer
 	of   rowstore.Namespace
 	gets getter
+	// query is set if the view's misses make the cache grow.
+	query bool
+	cache *blockCache
 }
 
 // Get returns a row.
@@ -194,7 +200,11 @@ func lookupIn(r pebble.Reader, key []byte) (value []byte, held io.Closer, found 
 
 // Iterate returns an iterator.
 func (v *pebbleView) Iterate(lower, upper []byte) (rowstore.Iterator, error) {
-	return pebbleIterate(v.rows, lower, upper)
+	it, err := pebbleIterate(v.rows, lower, upper)
+	if v.query && err == nil {
+		return queryIterator{it.(pebbleIterator), v.cache}, nil
+	}
+	return it, err
 }
 
 // Stable returns false, because the keys and values that Pebble returns are valid only until the iterator moves.
