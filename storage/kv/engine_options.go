@@ -172,8 +172,9 @@ func pebbleOptions(o EngineOptions, fs vfs.FS, events *engineEvents) *pebble.Opt
 		L0CompactionThreshold: 2,
 		L0StopWritesThreshold: 40,
 
-		// Make L1 as large as two full flushes, so that all of L0 merges into it at once.
-		LBaseMaxBytes: 64 << 20,
+		// A flush has rows from the whole key space, so each compaction of L0 rewrites all of the next level. That level
+		// is therefore only as large as one full memtable after compression.
+		LBaseMaxBytes: 8 << 20,
 
 		// Run one compaction normally, and more when they fall behind. Always leave some cores for Raft.
 		CompactionConcurrencyRange: func() (int, int) {
@@ -191,8 +192,8 @@ func pebbleOptions(o EngineOptions, fs vfs.FS, events *engineEvents) *pebble.Opt
 	p.ApplyCompressionSettings(func() pebble.DBCompressionSettings {
 		return pebble.DBCompressionBalanced
 	})
-	// With tables of 16 MB instead of 4 MB, random reads switch between tables less often.
-	p.TargetFileSizes[0] = 16 << 20
+	// Tables below L0 are small, so that short-lived rows can move down without the old rows that are their neighbours.
+	p.TargetFileSizes = [...]int64{16 << 20, 2 << 20, 4 << 20, 8 << 20, 32 << 20, 128 << 20, 256 << 20}
 	for i := range p.Levels {
 		l := &p.Levels[i]
 		// A query reads a few rows at each of many places, and must decompress a whole block for each place that is not cached. So blocks
@@ -200,9 +201,6 @@ func pebbleOptions(o EngineOptions, fs vfs.FS, events *engineEvents) *pebble.Opt
 		// Index blocks are large, so that most tables need only one index level.
 		l.BlockSize = 8 << 10
 		if i == 0 {
-		if i > 0 {
-			p.TargetFileSizes[i] = 2 * p.TargetFileSizes[i-1]
-		}
 			l.BlockSize = 32 << 10
 		}
 		l.IndexBlockSize = 512 << 10
