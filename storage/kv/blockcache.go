@@ -31,54 +31,49 @@ func (tx *Tx) GrowCache() {
 // blockCache decides how much of Pebble's block cache may be used.
 type blockCache struct {
 	cache            *pebble.Cache
+	store            *pebble.DB
 	initial, maximum int64
+	// memtables is the room for two memtables, which Pebble counts against the cache's size.
+	memtables int64
 	// missed is what queries have loaded since the last step.
 	missed atomic.Int64
 
-	mu                     sync.Mutex
-	forIndexes, forQueries int64
+	mu sync.Mutex
+	// limit is the room for blocks, and forQueries the part of it that queries have released.
+	limit, forQueries int64
 	// release ends the current reservation.
 	release func()
 }
 
 func newBlockCache(o EngineOptions) *blockCache {
-	// Pebble counts its memtables, typically two, against the cache's size, so they get room of their own.
-	c := &blockCache{cache: pebble.NewCache(o.CacheBytes + 2*o.MemTableBytes), initial: o.InitialCacheBytes, maximum: o.CacheBytes}
-	c.release = func() {}
-	c.resize()
+	c := &blockCache{initial: o.InitialCacheBytes, maximum: o.CacheBytes, memtables: 2 * o.MemTableBytes, release: func() {}}
+	c.cache = pebble.NewCache(c.maximum + c.memtables)
 	return c
 }
 
-func (c *blockCache) limit() int64 { return min(c.initial+c.forIndexes+c.forQueries, c.maximum) }
-
-func (c *blockCache) resize() {
-	c.release() // Two reservations at once would empty the cache.
-	c.release = c.cache.Reserve(int(c.maximum - c.limit()))
-}
-
-// fit makes room for the indexes of the store's tables.
-func (c *blockCache) fit(store *pebble.DB) {
-	size := store.Metrics().Total().TablesSize
+// fit sets the reservation. What queries have missed since the last call is released if the cache is nearly full.
+func (c *blockCache) fit() {
+	m := c.store.Metrics()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.forIndexes = size / tableIndexShare
-	c.resize()
+	if missed := c.missed.Swap(0); m.BlockCache.Size > c.limit*3/4 {
+		c.forQueries = min(c.forQueries+missed, c.maximum)
+	}
+	c.limit = min(c.initial+m.Total().TablesSize/tableIndexShare+c.forQueries, c.maximum)
+	// A slow flush or a long scan holds further memtables, which would leave a small cache no room at all.
+	further := max(0, int64(m.MemTable.Size+m.MemTable.ZombieSize)-c.memtables)
+	c.release() // Two reservations at once would empty the cache.
+	c.release = c.cache.Reserve(int(max(0, c.maximum-c.limit-further)))
 }
 
-// noteMisses makes room for the blocks that an iterator of a query has loaded, unless there is room already.
+// noteMisses counts the blocks that an iterator of a query has loaded.
 func (c *blockCache) noteMisses(it *pebble.Iterator) {
 	stats := it.Stats().InternalStats
 	loaded := blockExpansion * int64(stats.BlockBytes-stats.BlockBytesInCache)
 	if loaded == 0 || c.missed.Add(loaded) < c.initial/growthSteps {
 		return
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	missed := c.missed.Swap(0)
-	if limit := c.limit(); limit < c.maximum && c.cache.Size() > limit*3/4 {
-		c.forQueries += missed
-		c.resize()
-	}
+	c.fit()
 }
 
 // queryIterator reports its misses when it is closed.

@@ -86,7 +86,8 @@ func OpenEngine(dir string, opts EngineOptions) (*Engine, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("kv: open %s: %w", dir, err), fs.free(), d.close())
 	}
-	blocks.fit(store)
+	blocks.store = store
+	blocks.fit()
 	e := newEngine(opts, d, events)
 	e.fs = fs
 	e.begin(&pebbleStore{Engine: e, pebble: store, cache: blocks, tableOptions: tableOptions(opts, store, fs.FS, events)})

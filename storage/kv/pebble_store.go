@@ -90,7 +90,7 @@ func (s *pebbleStore) Replace(n rowstore.Namespace, fill func(add func(key, valu
 	if err := swap(func() error { return s.pebble.Ingest(context.Background(), tables.paths) }); err != nil {
 		return fmt.Errorf("kv: restore: %w", err)
 	}
-	s.cache.fit(s.pebble)
+	s.cache.fit()
 	return nil
 }
 
@@ -141,7 +141,7 @@ func (s *pebbleStore) flush() error {
 	}
 	select {
 	case <-done:
-		s.cache.fit(s.pebble)
+		s.cache.fit()
 		return nil
 	case err := <-failed:
 		return err
