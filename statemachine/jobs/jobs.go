@@ -211,32 +211,51 @@ func (v View) UnassignedFrom(level, failures uint32, createdAt int64, name strin
 	return v.from(append(first, name...))
 }
 
+// from reads each number of failures that the totals list as a queue of its own. One cursor over all of them would
+// step over the deleted rows between them in every poll.
 func (v View) from(first []byte) iter.Seq2[*raftlogv1.JobState, error] {
 	return func(yield func(*raftlogv1.JobState, error) bool) {
-		if v.order == nil {
+		if v.order != nil && v.order.Writable() { // The totals lack the transaction's own changes.
+			v.walk(first[:2], first, yield)
 			return
 		}
-		cursor := v.order.HeadCursor(first[:2])
-		defer cursor.Release()
-		k, _ := cursor.First()
-		if k != nil && bytes.Compare(k, first) < 0 {
-			k, _ = cursor.Seek(first)
+		totals, err := v.Totals()
+		if err != nil {
+			yield(nil, err)
 		}
-		for ; k != nil; k, _ = cursor.Next() {
-			if len(k) <= orderFixed {
-				yield(nil, errRow)
-				return
-			}
-			name := string(k[orderFixed:])
-			state, err := v.Get(name)
-			if err == nil && state == nil {
-				err = fmt.Errorf("%w: %q is listed in the order table, but does not exist", errRow, name)
-			}
-			if !yield(state, err) || err != nil {
+		for _, t := range totals {
+			prefix := orderPrefix(t.Level, t.InProgress, t.Failures)
+			wanted := bytes.HasPrefix(prefix, first[:2]) && bytes.Compare(prefix, first[:len(prefix)]) >= 0
+			if wanted && !v.walk(prefix, first, yield) {
 				return
 			}
 		}
 	}
+}
+
+// walk yields the jobs whose rows in "job-order" have a prefix, from the given row on. It reports whether the caller wants more.
+func (v View) walk(prefix, first []byte, yield func(*raftlogv1.JobState, error) bool) bool {
+	cursor := v.order.HeadCursor(prefix)
+	defer cursor.Release()
+	k, _ := cursor.First()
+	if k != nil && bytes.Compare(k, first) < 0 {
+		k, _ = cursor.Seek(first)
+	}
+	for ; k != nil; k, _ = cursor.Next() {
+		if len(k) <= orderFixed {
+			yield(nil, errRow)
+			return false
+		}
+		name := string(k[orderFixed:])
+		state, err := v.Get(name)
+		if err == nil && state == nil {
+			err = fmt.Errorf("%w: %q is listed in the order table, but does not exist", errRow, name)
+		}
+		if !yield(state, err) || err != nil {
+			return false
+		}
+	}
+	return true
 }
 
 // All calls fn for every job, in name order.
