@@ -48,12 +48,14 @@ func (r *blockReader) open(tenants []string) error {
 			continue
 		}
 		for mark, err := range r.outbox.ProgressAt(in, tenant) {
-			if err == nil {
-				mark.Incarnation, err = r.incarnations.of(r.outbox, mark.Stream)
-			}
 			if err != nil {
 				return err
 			}
+			stream, err := r.outbox.Stream(mark.Stream)
+			if err != nil {
+				return err
+			}
+			mark.Incarnation = stream.Incarnation
 			issued := outline.Issued(mark)
 			r.marks.Issued = append(r.marks.Issued, issued)
 			if mark.Issued != mark.Finished {

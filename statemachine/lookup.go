@@ -42,9 +42,7 @@ type view struct {
 	ranges ranges.Table
 	moves  []*raftlogv1.Move
 	index  index.Reader
-	// incarnations is nil if caching is turned off.
-	incarnations *incarnations
-	outbox       outbox.View
+	outbox outbox.View
 	// previous is set while several queries share the view, and is nil otherwise.
 	previous *previousSearch
 	memory   *memory
@@ -61,9 +59,7 @@ func newView(tx *kv.Tx, known *memory) (*view, error) {
 	if err != nil {
 		return nil, err
 	}
-	incarnations, settled := known.ofStreams(table)
-	transfers := outbox.NewView(tx).WithSettled(settled, h.applied)
-	return &view{tx, h, table, under, index.NewReader(tx, known.index), incarnations, transfers, nil, known, nil}, nil
+	return &view{tx, h, table, under, index.NewReader(tx, known.index), outbox.NewView(tx), nil, known, nil}, nil
 }
 
 func (v *view) owns(refs ...*clusterv1.RangeRef) error {
@@ -293,11 +289,13 @@ type View struct {
 	// Retention is the progress of retention. It is empty if retention has never run.
 	Retention *raftlogv1.RetentionRecord
 
-	group  uint64
-	table  ranges.Table
-	heads  heads.View
-	tx     *kv.Tx
-	memory *memory
+	group uint64
+	table ranges.Table
+	heads heads.View
+	// lastHead is the head row that was read last. The planner asks about all sources of a job in a row.
+	lastHead *heads.Head
+	tx       *kv.Tx
+	memory   *memory
 }
 
 // Owns returns nil if the group owns a position in the hash space and accepts writes for it, and a routing error otherwise.
@@ -328,7 +326,7 @@ func (q Inspect) read(v *view) (any, error) {
 		LogTime: v.header.logTime, LeaderEpoch: v.header.leaderEpoch,
 		LastToken: v.header.lastToken, JobsCount: int(v.header.jobs), Paused: v.header.paused,
 		Ranges: v.ranges.Rows(), Moves: v.moves, Applied: v.header.applied, Retention: retention,
-		group: v.header.groupID, table: v.ranges, heads: heads.NewView(v.tx), tx: v.tx, memory: v.memory,
+		group: v.header.groupID, table: v.ranges, heads: heads.NewView(v.tx), lastHead: &heads.Head{}, tx: v.tx, memory: v.memory,
 	})
 }
 

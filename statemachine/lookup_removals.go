@@ -32,7 +32,15 @@ func (v View) headOf(tenant string, shard uint32) (*heads.Head, error) {
 	if tenant == "" {
 		return &heads.Head{}, nil
 	}
-	return v.heads.Get(heads.Pair{Tenant: tenant, Shard: shard})
+	pair := heads.Pair{Tenant: tenant, Shard: shard}
+	if last := *v.lastHead; last.Pair == pair {
+		return &last, nil
+	}
+	head, err := v.heads.Get(pair)
+	if err == nil {
+		*v.lastHead = *head
+	}
+	return head, err
 }
 
 // Absent returns those of the given blocks that the group does not have.

@@ -26,8 +26,6 @@ import (
 //	cache                            valid for                     size limit
 //	group state                      the next update               8,192 to 16,384 keys per table; see also outbox.Issued
 //	ranges after the last update     readers of that state         all ranges
-//	incarnations of streams          states with the same ranges   1,024 streams
-//	finished transfers of streams    the same, from that state on  1,024 streams
 //	cutoff times in segments         states from their last change all deletions
 //	outlines of wide tenants         the same, for each part       the node's Cache
 //	contents of index shards         all states, by version        the node's Cache
@@ -44,34 +42,9 @@ type memory struct {
 	wide   int // the number of shards from which a tenant gets an outline
 	// Readers use the following fields concurrently with updates.
 	left     atomic.Pointer[leftRanges]
-	streams  atomic.Pointer[streamCaches] // nil if caching is turned off
-	cutoffs  atomic.Pointer[cutoffs]      // nil until the first update
-	outlines atomic.Pointer[outline.Set]  // nil if caching is turned off, and while a snapshot is installed
+	cutoffs  atomic.Pointer[cutoffs]     // nil until the first update
+	outlines atomic.Pointer[outline.Set] // nil if caching is turned off, and while a snapshot is installed
 	changes  changes
-}
-
-// streamCaches holds what readers have learned about streams while the group had certain ranges. It is valid for no other ranges,
-// because a stream that leaves may be recovered elsewhere, and return with a new incarnation and lower transfer numbers.
-type streamCaches struct {
-	ranges       ranges.Table
-	incarnations incarnations
-	settled      outbox.Settled
-}
-
-// ofStreams returns the stream caches for a reader whose state has the given ranges. When the ranges change, a reader replaces the
-// caches. An update cannot do that, because a reader of an older state could fill the new caches with stale values.
-func (m *memory) ofStreams(table ranges.Table) (*incarnations, *outbox.Settled) {
-	caches := m.streams.Load()
-	if caches == nil {
-		return nil, nil
-	}
-	if !slices.EqualFunc(caches.ranges.Rows(), table.Rows(), func(a, b *clusterv1.Range) bool {
-		return a == b || a.GetRangeId() == b.GetRangeId() && a.GetEpoch() == b.GetEpoch()
-	}) {
-		caches = &streamCaches{ranges: table}
-		m.streams.Store(caches)
-	}
-	return &caches.incarnations, &caches.settled
 }
 
 // leftRanges holds the ranges as of the last update. Readers can share the table of ranges, because an update replaces the table
@@ -112,16 +85,16 @@ func newMemory(db *kv.DB, cache *Cache) *memory {
 		[]kv.Rows{{Bucket: deletions.Name()}, {Bucket: scansBucket}},
 	)...)
 	m := &memory{db: db, index: cache.Group(), blocks: &metastorev1.BlockDecoder{}, wide: outline.Wide}
-	m.streams.Store(&streamCaches{})
 	m.outlines.Store(outline.NewSet(m.index, m.wide))
 	return m
 }
 
 // turnOff disables all caching.
 func (m *memory) turnOff() {
-	m.streams.Store(nil)
+	m.off = true
+	m.db.NoMemory = true
 	m.forget()
-	m.index, m.off, m.db.NoMemory = index.NewCache(0).Group(), true, true
+	m.index = index.NewCache(0).Group()
 }
 
 func (m *memory) forget() {
@@ -129,9 +102,8 @@ func (m *memory) forget() {
 	m.left.Store(nil)
 	m.cutoffs.Store(nil)
 	m.outlines.Swap(nil).Close()
-	if m.streams.Load() != nil {
+	if !m.off {
 		m.outlines.Store(outline.NewSet(m.index, m.wide))
-		m.streams.Store(&streamCaches{})
 	}
 	m.index.Clear()
 }

@@ -65,9 +65,6 @@ type Watermark struct {
 type View struct {
 	rows *kv.Bucket
 	*layouts
-	// The fields settled and applied are set by WithSettled.
-	settled *Settled
-	applied uint64
 }
 
 // NewView returns a view; the transaction must outlive it.
