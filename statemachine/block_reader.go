@@ -365,7 +365,7 @@ func (r *blockReader) tenants() ([]string, error) {
 	}
 	in, last, looked := points.Of(r.spans), "", turn.Counter(0)
 	if first, some := in.First(ofTenants); some {
-		for head, err := range headsWithBlocks(r.ctx, heads.NewView(r.tx), first) {
+		for head, err := range headsWithBlocks(r.ctx, heads.NewView(r.tx), first, 0) {
 			if err != nil {
 				return nil, err
 			}

@@ -3,6 +3,7 @@ package statemachine_test
 import (
 	"fmt"
 	"io"
+	"maps"
 	"math"
 	"sync"
 	"sync/atomic"
@@ -12,6 +13,7 @@ import (
 	"github.com/oklog/ulid/v2"
 	"github.com/prometheus/prometheus/model/labels"
 
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -299,4 +301,29 @@ func TestOnlyQueriedShardsStayCached(t *testing.T) {
 	if few, many := cachedAfter(10), cachedAfter(100); few != many {
 		t.Errorf("the cache has %d bytes after 10 partitions, and %d after 100", few, many)
 	}
+}
+
+func TestSizeOfATenantSkipsIdleTenants(t *testing.T) {
+	wantSameRows(t, func(idle int) int64 {
+		g := newCountedGroup(t)
+		g.apply(1+idle, func(i int) *raftlogv1.Command {
+			transfer := &raftlogv1.OutgoingTransfer{Stream: 1, Incarnation: 1, Tenant: fmt.Sprint(i), Number: 1}
+			if i == 0 {
+				transfer.Tenant = "acme"
+				transfer.Blocks = append(transfer.Blocks, serviceBlock(someTime, 0, 1, "s"))
+			}
+			command := acceptCommand(transfer)
+			command.Kind = raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS
+			return command
+		})
+		g.rows.Store(0)
+		g.lookup(statemachine.Inspect{Fn: func(v statemachine.View) error {
+			lo, hi := clusterv1.TenantSpan("acme")
+			if found := maps.Collect(v.UnindexedBetween(t.Context(), lo, hi)); len(found) != 1 {
+				t.Errorf("found %v", found)
+			}
+			return nil
+		}})
+		return g.rows.Load()
+	})
 }

@@ -3,6 +3,7 @@ package statemachine
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -17,6 +18,9 @@ import (
 
 // recentPartitions is the maximum age of a partition that counts as recent, measured from its start.
 const recentPartitions = 24 * time.Hour
+
+// A range is counted in one call if its kept sizes leave no more than unkeptPages pages of index shards to read.
+const unkeptPages = 8
 
 // TenantSizes returns the number and size of each tenant's blocks at the hash positions [lo, hi). If hi is 0, it means the end of the
 // keyspace. After the given number of index shards, it reads only the remaining shards at the current position. It then returns the
@@ -58,21 +62,29 @@ func (v View) Usage(ctx context.Context, request *nodev1.TenantSizesRequest, sha
 	if page.By == nodev1.Breakdown_BREAKDOWN_SERVICE {
 		services = count
 	}
-	next, err := v.Index.TenantShards(ctx, span.Lo, span.Hi, shards, services, func(key index.ShardKey, record index.Record) {
-		if services == nil {
-			count(key, "", record.Blocks, record.ObjectBytes)
-		}
+	next, err := uint64(0), errTooManyShards
+	wholeRange := slices.ContainsFunc(v.Ranges, func(r *clusterv1.Range) bool {
+		return r.Covers(span) && r.GetLo() == span.Lo && r.GetHi() == span.Hi
 	})
+	if wholeRange && page.By == nodev1.Breakdown_BREAKDOWN_TENANT && v.tx.Bucket(scansBucket) != nil {
+		err = v.eachKeptSize(ctx, span, unkeptPages*shards, count)
+	}
+	if errors.Is(err, errTooManyShards) {
+		clear(rows)
+		page.Tenants = nil
+		next, err = v.Index.TenantShards(ctx, span.Lo, span.Hi, shards, services, func(key index.ShardKey, record index.Record) {
+			if services == nil {
+				count(key, "", record.Blocks, record.ObjectBytes)
+			}
+		})
+	}
 	if err != nil {
 		return nil, err
 	}
 	page.Next, span.Hi = next, cmp.Or(next, span.Hi)
-	for head, err := range headsWithBlocks(ctx, v.heads, span.Lo) {
+	for head, err := range headsWithBlocks(ctx, v.heads, span.Lo, span.Hi) {
 		if err != nil {
 			return nil, err
-		}
-		if !span.Contains(head.Point()) {
-			break
 		}
 		if services == nil {
 			for _, block := range head.Blocks {

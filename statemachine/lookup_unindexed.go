@@ -12,11 +12,11 @@ import (
 // headsPerCheck is the number of lists of unindexed blocks (head rows) that a read handles between two checks of its context.
 const headsPerCheck = 1024
 
-// headsWithBlocks yields the non-empty lists of unindexed blocks in hash order, starting at the given position in the hash space.
-func headsWithBlocks(ctx context.Context, table heads.View, from uint64) iter.Seq2[*heads.Head, error] {
+// headsWithBlocks yields the non-empty lists of unindexed blocks in hash order, at the positions [lo, hi).
+func headsWithBlocks(ctx context.Context, table heads.View, lo, hi uint64) iter.Seq2[*heads.Head, error] {
 	return func(yield func(*heads.Head, error) bool) {
 		var looked turn.Counter
-		for head, err := range table.After(from) {
+		for head, err := range table.Between(lo, hi) {
 			err = looked.Step(ctx, headsPerCheck, err)
 			if head == nil && err == nil {
 				continue
@@ -42,8 +42,13 @@ type Unindexed struct {
 
 // Unindexed lists the tenants and shards that have unindexed blocks in hash order, starting at the given position in the hash space.
 func (v View) Unindexed(ctx context.Context, from uint64) iter.Seq2[Unindexed, error] {
+	return v.UnindexedBetween(ctx, from, 0)
+}
+
+// UnindexedBetween is like Unindexed, but ends before the position hi, unless that is 0.
+func (v View) UnindexedBetween(ctx context.Context, lo, hi uint64) iter.Seq2[Unindexed, error] {
 	return func(yield func(Unindexed, error) bool) {
-		for head, err := range headsWithBlocks(ctx, v.heads, from) {
+		for head, err := range headsWithBlocks(ctx, v.heads, lo, hi) {
 			if err != nil {
 				yield(Unindexed{}, err)
 				return

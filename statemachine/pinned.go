@@ -127,7 +127,7 @@ func (s *saving) shards() error {
 
 func (s *saving) unindexed() error {
 	table := heads.NewView(s.tx)
-	for head, err := range headsWithBlocks(context.Background(), table, 0) {
+	for head, err := range headsWithBlocks(context.Background(), table, 0, 0) {
 		if err != nil || s.stopped {
 			return err
 		}

@@ -3,12 +3,9 @@
 package kept
 
 import (
-	"fmt"
+	"bytes"
 	"slices"
 
-	"github.com/cespare/xxhash/v2"
-
-	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 	"github.com/skerrydb/skerry/statemachine"
@@ -26,33 +23,25 @@ type Group struct {
 // Store keeps the result of a scan that started after the given Raft entry, unless its partition has changed since. The
 // scan is announced first. The state machine notices the changes after the announcement, and Store those before.
 func (g Group) Store(key statemachine.ScanKey, from uint64, result []byte) error {
-	if len(result) > resultBytesMax {
-		return nil
+	var known, changed bool
+	look := func(v statemachine.View) error {
+		stored, err := v.KeptScan(key)
+		known = bytes.Equal(stored, result)
+		changed = slices.ContainsFunc(v.ChangedAfter(from), key.Covers)
+		return err
+	}
+	if err := g.Inspect(look); err != nil || known || changed || len(result) > resultBytesMax {
+		return err
 	}
 	scan := &raftlogv1.KeptScan{Partition: uint64(key), From: from}
 	command := groups.Command{Kind: raftlogv1.Kind_KIND_KEEP_SCAN, Payload: scan}
 	if _, err := g.Propose(command); err != nil {
 		return err
 	}
-	changed := false
-	err := g.Inspect(func(v statemachine.View) error {
-		changed = slices.ContainsFunc(v.ChangedAfter(from), key.Covers)
-		return nil
-	})
-	if changed || err != nil {
+	if err := g.Inspect(look); changed || err != nil {
 		return err
 	}
 	scan.Result = result
-	_, err = g.Propose(command)
+	_, err := g.Propose(command)
 	return err
-}
-
-// Basis returns a checksum of the settings and ranges on which a scan depends.
-func Basis(settings string, ranges []*clusterv1.Range) uint64 {
-	sum := xxhash.New()
-	fmt.Fprint(sum, settings)
-	for _, r := range ranges {
-		fmt.Fprintln(sum, r.GetRangeId(), r.GetEpoch())
-	}
-	return sum.Sum64()
 }

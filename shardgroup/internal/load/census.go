@@ -242,12 +242,9 @@ func withUnindexed(ctx context.Context, v statemachine.View, r *clusterv1.Range,
 	if r.GetKeyspace() != clusterv1.Keyspace_KEYSPACE_TENANT {
 		return indexed, nil
 	}
-	for blocks, err := range v.Unindexed(ctx, r.GetLo()) {
+	for blocks, err := range v.UnindexedBetween(ctx, r.GetLo(), r.GetHi()) {
 		if err != nil {
 			return nil, err
-		}
-		if !r.Contains(blocks.Point) {
-			break
 		}
 		for len(indexed) > 0 && indexed[0].at <= blocks.Point {
 			all, indexed = tally(all, indexed[0]), indexed[1:]

@@ -3,6 +3,8 @@ package merger
 import (
 	"fmt"
 
+	"github.com/cespare/xxhash/v2"
+
 	"github.com/skerrydb/skerry/planner"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -16,20 +18,34 @@ import (
 const (
 	// A scan of fewer than keptRowsMin rows is cheaper to repeat than to store.
 	keptRowsMin = 100
-	// rulesVersion must grow when compaction.PlanMerges changes its plans.
-	rulesVersion = 1
+	// rulesVersion must grow when compaction.PlanMerges changes its plans, or a scan stores more.
+	rulesVersion = 2
 )
 
 // basis is a checksum of the settings and ranges on which a scan depends.
 func (s *search) basis() uint64 {
-	return kept.Basis(fmt.Sprintln(rulesVersion, s.bounds, s.periods.Default, s.periods.Overrides), s.ranges)
+	sum := xxhash.New()
+	fmt.Fprintln(sum, rulesVersion, s.bounds, s.periods.Default, s.periods.Overrides)
+	for _, r := range s.ranges {
+		fmt.Fprintln(sum, r.GetRangeId(), r.GetEpoch())
+	}
+	return sum.Sum64()
 }
 
 // keep stores a finished scan.
 func (s *search) keep(start uint64, done *scan) error {
+	sizes, err := done.sizes.Encode(s.ranges)
+	done.sizes = statemachine.SizeCount{}
+	if err != nil || s.partitions[start].changed || s.held || !clusterv1.FeatureKeptScans.In(s.format) {
+		return err
+	}
+	group := kept.Group{Inspect: s.group.Inspect, Propose: s.propose}
+	if err := group.Store(statemachine.SizeScan(start), done.from, sizes); err != nil {
+		return err
+	}
 	// Failures are counted by each leader, and the jobs of a scan are about to change the partition.
 	passing := done.skipped || done.failed > 0 || done.creates && done.waiting > 0
-	if passing || s.partitions[start].changed || done.rows < keptRowsMin || s.held || !clusterv1.FeatureKeptScans.In(s.format) {
+	if passing || done.rows < keptRowsMin {
 		return nil
 	}
 	result := &nodev1.MergeScan{Basis: s.basis(), Expires: int64(done.expires), Waiting: done.tenants, Counts: &nodev1.MergeStatus{
@@ -40,7 +56,7 @@ func (s *search) keep(start uint64, done *scan) error {
 	if err != nil {
 		return err
 	}
-	return kept.Group{Inspect: s.group.Inspect, Propose: s.propose}.Store(statemachine.MergeScan(start), done.from, encoded)
+	return group.Store(statemachine.MergeScan(start), done.from, encoded)
 }
 
 // adopt takes over the scans of earlier leaders that are still valid.

@@ -94,6 +94,7 @@ type scan struct {
 	after index.ShardKey
 	rows  int
 	counts
+	sizes statemachine.SizeCount
 	// tenants lists those whose blocks wait. Of jobsMax tenants one has room if the group has, so no more are listed.
 	tenants []string
 	// skipped means that the scan did not read the blocks of a tenant without room.
@@ -248,6 +249,7 @@ func (s *search) advance(start uint64, p *partition) error {
 			}
 			plan, rows, err := s.plan(v, shard, current)
 			found = append(found, s.count(p, shard.Tenant, plan)...)
+			current.sizes.Add(v, shard)
 			s.rows -= rows
 			current.rows += rows
 			current.after = shard.ShardKey

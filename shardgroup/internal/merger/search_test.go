@@ -32,12 +32,14 @@ type testGroup struct {
 	bounds  bounds
 }
 
-func newTestGroup(t *testing.T) *testGroup {
+func newTestGroup(t *testing.T, ranges ...*clusterv1.Range) *testGroup {
 	db := kvtest.Of(t, kvtest.Engine(t, kv.EngineOptions{Durability: kv.NoWAL}), 2)
 	g := &testGroup{t: t, machine: statemachine.NewData(db, statemachine.NewCache(8<<20))}
 	g.search = search{group: g, partitions: map[uint64]*partition{}}
 	g.search.propose = func(c groups.Command) (*raftlogv1.Result, error) { return g.apply(c), nil }
-	ranges := []*clusterv1.Range{{RangeId: 1, Keyspace: whole.Keyspace, GroupId: 2, Epoch: 1}}
+	if ranges == nil {
+		ranges = []*clusterv1.Range{{RangeId: 1, Keyspace: whole.Keyspace, GroupId: 2, Epoch: 1}}
+	}
 	g.apply(groups.Command{Kind: raftlogv1.Kind_KIND_INIT_GROUP, Payload: &raftlogv1.InitGroup{ClusterId: "c", GroupId: 2, Ranges: ranges}})
 	g.apply(groups.Command{Kind: raftlogv1.Kind_KIND_CLAIM_LEADERSHIP, Payload: &raftlogv1.ClaimLeadership{NodeId: "n", Term: 1}})
 	return g
@@ -71,7 +73,9 @@ func (g *testGroup) addToShard(tenant string, shard uint32, daysAgo, blocks int)
 			Id: ulid.MustNewDefault(now.AddDate(0, 0, -daysAgo)).String(), Tenant: 1, Shard: shard, CompactionLevel: 3, Size: 10,
 			StringTable: []string{"", tenant}, Datasets: []*metastorev1.Dataset{{Tenant: 1, Size: 5}},
 		}
-		g.apply(groups.Command{Kind: raftlogv1.Kind_KIND_ADD_BLOCK, Range: whole, Payload: block})
+		point := clusterv1.TenantPoint(tenant, shard)
+		span := &clusterv1.RangeRef{Keyspace: whole.Keyspace, Lo: point, Hi: point + 1, Epoch: 1}
+		g.apply(groups.Command{Kind: raftlogv1.Kind_KIND_ADD_BLOCK, Range: span, Payload: block})
 		ids = append(ids, block.Id)
 	}
 	return ids
@@ -154,6 +158,44 @@ func TestNewLeaderReadsOnlyWhatHasChanged(t *testing.T) {
 		}
 		if g.passes(true); len(g.jobs()) == 0 {
 			t.Error("the kept scans have led to no job")
+		}
+	}
+}
+
+// A count that may read only a few index shards covers a whole range, however many the range has.
+func TestUsageReadsKeptSizes(t *testing.T) {
+	const tenants = 10
+	split := max(clusterv1.TenantPoint("split", 0), clusterv1.TenantPoint("split", 1))
+	for _, days := range []int{2, 20} {
+		g := newTestGroup(t,
+			&clusterv1.Range{RangeId: 1, Keyspace: whole.Keyspace, GroupId: 2, Epoch: 1, Hi: split},
+			&clusterv1.Range{RangeId: 2, Keyspace: whole.Keyspace, GroupId: 2, Epoch: 1, Lo: split})
+		g.format = clusterv1.MaxFormat
+		for i := range days * tenants {
+			g.add(fmt.Sprint(i%tenants), 1+i/tenants, 2)
+		}
+		g.addToShard("split", 0, 2, 1)
+		g.addToShard("split", 1, 2, 2)
+		g.passes(false)
+		g.add("0", 1, 1)
+		bytes := map[string]int{}
+		for _, r := range g.search.ranges {
+			err := g.Inspect(func(v statemachine.View) error {
+				sizes, next, err := v.TenantSizes(t.Context(), r.Lo, r.Hi, 2, now)
+				if next != 0 {
+					t.Errorf("%d days: range %d needs a second page", days, r.RangeId)
+				}
+				for _, size := range sizes {
+					bytes[size.Tenant] += int(size.ObjectBytes)
+				}
+				return err
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		if len(bytes) != tenants+1 || bytes["split"] != 30 || bytes["0"] != 20*days+10 || bytes["1"] != 20*days {
+			t.Errorf("%d days: got %v", days, bytes)
 		}
 	}
 }

@@ -12,15 +12,85 @@ import (
 	"github.com/skerrydb/skerry/planner/retention"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
-	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
-	"github.com/skerrydb/skerry/shardgroup/internal/kept"
 	"github.com/skerrydb/skerry/shardgroup/internal/planview"
+	"github.com/skerrydb/skerry/shardgroup/internal/turns"
 	"github.com/skerrydb/skerry/statemachine"
+	"github.com/skerrydb/skerry/statemachine/index"
 )
 
 // This file enforces the tenants' size limits.
+
+// tenantSizes is a leader's count of the tenants that have a size limit. After the first count, it reads only the
+// partitions that have changed (invariant size-passes-read-only-changes).
+type tenantSizes struct {
+	applied uint64
+	ranges  []*clusterv1.Range
+	limits  retention.Periods
+	// tenants is nil if everything must be counted.
+	tenants map[string]retention.Sizes
+	// spent has the growth that each tenant's removals have used up in the window that starts at spentSince.
+	spent      map[string]uint64
+	spentSince time.Time
+}
+
+// count brings the sizes up to date, and returns the number of index shards that it has read.
+func (t *tenantSizes) count(ctx context.Context, v statemachine.View, limits retention.Periods) (rows int, err error) {
+	tenants, changed := t.tenants, v.ChangedAfter(t.applied)
+	sameLimits := limits.DefaultBytes == t.limits.DefaultBytes && maps.Equal(limits.Bytes, t.limits.Bytes)
+	if tenants == nil || !sameLimits || !v.HasRanges(t.ranges) {
+		tenants = map[string]retention.Sizes{}
+		changed = v.Index.PartitionStarts()
+	}
+	t.tenants = nil // An error leaves the sizes half counted.
+	limited := slices.DeleteFunc(slices.Collect(maps.Keys(limits.Bytes)), func(tenant string) bool { return tenant == "" })
+	if limits.DefaultBytes > 0 {
+		limited = []string{""} // This selects all tenants.
+	}
+	for _, start := range changed {
+		partition := planner.Time(start) * planner.Time(time.Second)
+		for _, sizes := range tenants {
+			delete(sizes, partition)
+		}
+		note := func(tenant string, bytes uint64) {
+			if tenants[tenant] == nil {
+				tenants[tenant] = retention.Sizes{}
+			}
+			tenants[tenant][partition] += bytes
+		}
+		kept, err := v.KeptSizes(start)
+		if err != nil {
+			return rows, err
+		}
+		for _, size := range kept.GetTenants() {
+			if _, own := limits.Bytes[size.Tenant]; own || limits.DefaultBytes > 0 {
+				note(size.Tenant, size.ObjectBytes)
+			}
+		}
+		if kept != nil {
+			continue
+		}
+		add := func(shard index.ShardInfo) error {
+			rows++
+			if v.CountsAsTenants(shard) {
+				note(shard.Tenant, shard.ObjectBytes)
+			}
+			return turns.Await(ctx)
+		}
+		for _, tenant := range limited {
+			if err := v.Index.ShardsIn(start, tenant, add); err != nil {
+				return rows, err
+			}
+		}
+	}
+	maps.DeleteFunc(tenants, func(_ string, sizes retention.Sizes) bool { return len(sizes) == 0 })
+	t.tenants = tenants
+	t.applied = v.Applied
+	t.ranges = v.Ranges
+	t.limits = retention.Periods{DefaultBytes: limits.DefaultBytes, Bytes: maps.Clone(limits.Bytes)}
+	return rows, nil
+}
 
 // sizePlans is what a group must do for its tenants' size limits.
 type sizePlans struct {
@@ -39,7 +109,6 @@ func (t *tenantSizes) plan(ctx context.Context, v statemachine.View, config rete
 	}
 	if config.Periods.DefaultBytes == 0 && len(config.Periods.Bytes) == 0 {
 		t.tenants = nil
-		t.unkept = nil
 		return all, nil
 	}
 	if _, err := t.count(ctx, v, config.Periods); err != nil {
@@ -73,12 +142,9 @@ func (t *tenantSizes) plan(ctx context.Context, v statemachine.View, config rete
 func (t *tenantSizes) planTenant(ctx context.Context, v statemachine.View, config retention.Config, tenant string, now planner.Time,
 ) (retention.SizePlan, error) {
 	sizes, oldest, span := maps.Clone(t.tenants[tenant]), now, clusterv1.TenantRef(tenant)
-	for blocks, err := range v.Unindexed(ctx, span.Lo) {
+	for blocks, err := range v.UnindexedBetween(ctx, span.Lo, span.Hi) {
 		if err != nil {
 			return retention.SizePlan{}, err
-		}
-		if !span.Contains(blocks.Point) {
-			break
 		}
 		if blocks.Tenant == tenant {
 			sizes[now] += blocks.ObjectBytes
@@ -155,12 +221,7 @@ func (s *groupSweeper) sweepSizes(ctx context.Context, epoch uint64, now time.Ti
 			s.sizes.spent[tenant] += plan.Spends
 		}
 	}
-	if !s.node.options.Cluster.Supports(clusterv1.FeatureKeptScans) {
-		return nil
-	}
-	return s.sizes.keep(kept.Group{Inspect: s.group.Inspect, Propose: func(c groups.Command) (*raftlogv1.Result, error) {
-		return s.node.options.Groups.Propose(ctx, s.group, c)
-	}})
+	return nil
 }
 
 // removeOldest proposes one partition after the other. It stops after one that has changed since the plan, so that no

@@ -2,7 +2,7 @@ package sweeper
 
 import (
 	"cmp"
-	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -16,6 +16,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 	"github.com/skerrydb/skerry/statemachine"
+	"github.com/skerrydb/skerry/statemachine/index"
 )
 
 // limitedGroup has a block of 100 bytes in each partition for the tenants a and b, and a limit for a. It returns the
@@ -156,27 +157,23 @@ func TestSizePassReadsOnlyChanges(t *testing.T) {
 		count(0)
 		g.add("a", 3, 0, 0)
 		count(1)
-		elect := func() {
-			if err := g.sizes.keep(g.keeper()); err != nil {
-				t.Fatal(err)
+		g.inspect(func(v statemachine.View) (err error) {
+			for _, start := range v.Index.PartitionStarts() {
+				var sizes statemachine.SizeCount
+				readErr := v.Index.ShardsIn(start, "", func(shard index.ShardInfo) error { sizes.Add(v, shard); return nil })
+				encoded, _ := sizes.Encode(v.Ranges)
+				err = cmp.Or(err, readErr, g.keeper().Store(statemachine.SizeScan(start), v.Applied, encoded))
 			}
-			g.sizes = tenantSizes{}
-		}
-		g.add("a", 3, day, 0) // This block arrives between the count and its storing.
-		elect()
-		count(1)
-		counted := g.sizes.tenants["a"]
-		elect()
-		count(0)
-		if !maps.Equal(counted, g.sizes.tenants["a"]) {
-			t.Errorf("the next leader has the sizes %v, want %v", g.sizes.tenants["a"], counted)
-		}
+			return err
+		})
 		g.add("a", 3, day, 0)
-		elect()
 		count(1)
-		g.config.Periods.Bytes["b"] = 1 << 30
-		elect()
-		count(2 * partitions)
+		counted := g.sizes.tenants
+		g.sizes = tenantSizes{} // This is a new leader.
+		count(1)
+		if !reflect.DeepEqual(counted, g.sizes.tenants) {
+			t.Errorf("the next leader has the sizes %v, want %v", g.sizes.tenants, counted)
+		}
 	}
 }
 

@@ -76,9 +76,9 @@ func (v View) Of(in points.Set, tenant string) iter.Seq2[*Head, error] {
 	}
 }
 
-// After lists the heads in point order, starting at the given point. For a head without blocks it yields nil instead of skipping
+// Between lists the heads at the points [lo, hi) in order, where 0 is no end. For a head without blocks it yields nil instead of skipping
 // the head, so that the caller can count the rows read and stop after a limit.
-func (v View) After(point uint64) iter.Seq2[*Head, error] {
+func (v View) Between(lo, hi uint64) iter.Seq2[*Head, error] {
 	return func(yield func(*Head, error) bool) {
 		rows := v.tx.Bucket(accepted.Name())
 		if rows == nil || v.tx.Bucket(blocksName) == nil {
@@ -86,7 +86,10 @@ func (v View) After(point uint64) iter.Seq2[*Head, error] {
 		}
 		cursor := rows.LendingCursor()
 		defer cursor.Release()
-		for key, row := cursor.Seek(binary.BigEndian.AppendUint64(nil, point)); key != nil; key, row = cursor.Next() {
+		for key, row := cursor.Seek(binary.BigEndian.AppendUint64(nil, lo)); key != nil; key, row = cursor.Next() {
+			if hi != 0 && len(key) > pairFixed && binary.BigEndian.Uint64(key) >= hi {
+				return
+			}
 			var h *Head
 			var err error
 			if len(row) > startedBytes {
