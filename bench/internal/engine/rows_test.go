@@ -5,7 +5,6 @@ import (
 	"io"
 	"maps"
 	"runtime"
-	"runtime/metrics"
 	"slices"
 	"strings"
 	"testing"
@@ -271,10 +270,11 @@ func (j *jobs) apply(kind raftlogv1.Kind, span clusterv1.Keyspace, payload messa
 	return j.store.counts
 }
 
+// allocated uses ReadMemStats, because package runtime/metrics counts objects late, and so for other code.
 func allocated() uint64 {
-	sample := []metrics.Sample{{Name: "/gc/heap/allocs:objects"}, {Name: "/gc/heap/tiny/allocs:objects"}}
-	metrics.Read(sample)
-	return sample[0].Value.Uint64() + sample[1].Value.Uint64()
+	var stats runtime.MemStats
+	runtime.ReadMemStats(&stats)
+	return stats.Mallocs
 }
 
 func (j *jobs) decide(d *raftlogv1.CompactionDecision) rowCounts {
