@@ -17,11 +17,12 @@ import (
 )
 
 const (
-	// A server gives a worker a job for each one that it reports, besides those for its slots, so slots limit no rate.
-	offerWorkers, offerSlots = 8, 16
-	offerPollsPerSecond      = 2 * offerWorkers
+	// Each worker has offerSlots, and one more for each ratePerSlot segments a second. That is room for 1.6 jobs for each
+	// segment, which causes at most 0.6, so the slots limit no rate.
+	offerWorkers, offerSlots, ratePerSlot = 8, 8, 10
+	offerPollsPerSecond                   = 2 * offerWorkers
 	// The workers stop without having drained the backlog if they get no job for offerQuiet.
-	offerQuiet = 3 * time.Second
+	offerQuiet = higherJobsLag
 	// offerWritersMax bounds the adds in flight.
 	offerWritersMax = 1 << 14
 	// lagSamples is the number of times that the backlog is read in each third of a load.
@@ -41,12 +42,11 @@ func (s *Session) Offer(ctx context.Context, o FrontendOptions) (result.Load, []
 	if err != nil {
 		return load, nil, err
 	}
-	compaction := CompactOptions{Slots: offerSlots, Quiet: offerQuiet}
-	polling := pace.Options{Callers: offerWorkers, Rate: offerPollsPerSecond}
-	if s.tally == nil { // Work that is due already must not count against the first rate.
-		if _, _, err := s.Compact(ctx, compaction, polling); err != nil {
-			return load, nil, err
-		}
+	// Work that is due already must not count against this rate.
+	if _, _, err := s.offerPolls(ctx, o.AddRate, func() bool { return true }); err != nil {
+		return load, nil, err
+	}
+	if !s.tally.drained(false) {
 		s.Track()
 	}
 	var (
@@ -55,21 +55,11 @@ func (s *Session) Offer(ctx context.Context, o FrontendOptions) (result.Load, []
 		adds, polls, pages          result.Run
 		addsErr, pollsErr, pagesErr error
 	)
-	w := s.newWorkers(compaction)
-	polling.Stop = func() bool {
-		stuck := time.Since(time.Unix(0, w.lastJob.Load())) > retryTimeout
-		return added.Load() && (w.idle() || stuck)
-	}
 	running.Go(func() {
 		adds, addsErr = s.offerAdds(ctx, o)
 		added.Store(true)
 	})
-	running.Go(func() {
-		var m *pace.Measurement
-		if m, _, pollsErr = w.run(ctx, polling); pollsErr == nil {
-			polls, pollsErr = result.NewRun(result.Run{Scenario: "live poll", Callers: offerWorkers, Blocks: s.Added()}, m)
-		}
-	})
+	running.Go(func() { polls, load.Failed, pollsErr = s.offerPolls(ctx, o.AddRate, added.Load) })
 	running.Go(func() {
 		loading := FrontendOptions{Pace: o.Pace}
 		loading.Pace.Progress = nil
@@ -80,9 +70,22 @@ func (s *Session) Offer(ctx context.Context, o FrontendOptions) (result.Load, []
 	if err := errors.Join(addsErr, pollsErr, pagesErr); err != nil {
 		return load, nil, err
 	}
-	load.Failed = w.failedReads.Load()
 	load.Judge(adds, polls, pages)
 	return load, []result.Run{adds, polls, pages}, nil
+}
+
+// offerPolls runs workers until the adds have ended, and the backlog is drained or no longer shrinks.
+func (s *Session) offerPolls(ctx context.Context, rate float64, added func() bool,
+) (run result.Run, failedReads uint64, err error) {
+	w := s.newWorkers(CompactOptions{Slots: offerSlots + int(rate)/ratePerSlot, Quiet: offerQuiet})
+	m, _, err := w.run(ctx, pace.Options{Callers: offerWorkers, Rate: offerPollsPerSecond, Stop: func() bool {
+		stuck := time.Since(time.Unix(0, w.lastJob.Load())) > retryTimeout
+		return added() && (w.idle() || stuck)
+	}})
+	if err == nil {
+		run, err = result.NewRun(result.Run{Scenario: "live poll", Callers: offerWorkers, Blocks: s.Added()}, m)
+	}
+	return run, w.failedReads.Load(), err
 }
 
 // offerAdds has so many callers that none is lacking while adds stay within their timeout. Unlike Write, it generates no

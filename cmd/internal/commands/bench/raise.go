@@ -50,13 +50,16 @@ func (f *benchFrontend) checkRaise() error {
 // offer measures a target at the next rate, unless its search has ended.
 func (f *benchFrontend) offer(ctx context.Context, m *benchMeasured) error {
 	rate := math.Round(f.writeRate * math.Pow(f.raise, float64(m.repetition)))
-	if _, misses := m.file.HighestLoad(m.target.Name); misses >= raiseMisses || rate > frontendWriteRateMax {
+	highest, misses := m.file.HighestLoad(m.target.Name)
+	if misses >= raiseMisses || rate > frontendWriteRateMax {
 		return nil
 	}
 	load, runs, err := m.session.Offer(ctx, scenario.FrontendOptions{
 		Repetition: m.repetition, Pace: m.paced(m.progress), AddRate: rate, CPU: m.pids.cpu(m.target.Name),
 	})
-	if err != nil {
+	if err != nil && highest > 0 && ctx.Err() == nil { // A target that breaks down must not end the search of the others.
+		load.Missed = output.OneLine(err.Error())
+	} else if err != nil {
 		return fmt.Errorf("%s at %g segments per second: %w", m.target.Name, rate, err)
 	}
 	load.Target = m.target.Name
