@@ -98,6 +98,7 @@ extraInitContainers: []
 
 service:
   annotations: {}        # for the client service
+  trafficDistribution: ""   # PreferClose: clients of the service get a router in their own zone; needs Kubernetes 1.31
   internalAnnotations: {}   # for the headless service
 disruptionBudget:
   enabled: true          # with fewer than three nodes it allows no eviction
@@ -105,7 +106,8 @@ clusterDomain: cluster.local
 startupSeconds: 1800     # how long a node may take to open its data
 shutdown:
   delaySeconds: 5        # a pod that serves clients keeps running this long, so that Kubernetes can stop sending it connections
-  quorumWaitSeconds: 86400   # a node delays its shutdown for up to this long if stopping would cost a group its quorum
+  # Keep this well below the deadline for draining a machine, or Karpenter deletes pods without asking the disruption budget.
+  quorumWaitSeconds: 3000   # a node delays its shutdown for up to this long if stopping would cost a group its quorum
 terminationGracePeriodSeconds: 30   # added to the two shutdown times above; must exceed the setting shutdown.timeout
 
 # Runs routers in separate pods. Otherwise each node runs a built-in router.

@@ -116,7 +116,8 @@ func TestRoutineWorkKeepsTheMajority(t *testing.T) {
 	}
 	set := all[*appsv1.StatefulSet](skerry(t, "replicas: 4", nil))[0]
 	pod := set.Spec.Template.Spec
-	if !slices.Contains(pod.Containers[0].Args, "-shutdown.wait-for-quorum=86400s") || *pod.TerminationGracePeriodSeconds < 86400+5+10 {
+	grace := *pod.TerminationGracePeriodSeconds
+	if !slices.Contains(pod.Containers[0].Args, "-shutdown.wait-for-quorum=3000s") || grace < 3000+5+10 || grace >= 3600 {
 		t.Errorf("a node runs with %v, and is killed after %d s", pod.Containers[0].Args, *pod.TerminationGracePeriodSeconds)
 	}
 	_, err := render(chartDir, "skerry", "replicas: 2", set)
@@ -171,5 +172,13 @@ func TestUninstallDeletesLeftoverJobs(t *testing.T) {
 	}
 	if got := deleted(template); len(got) > 0 {
 		t.Errorf("kubectl apply would create %v", got)
+	}
+}
+
+func TestClientsCanPreferTheirZone(t *testing.T) {
+	for _, service := range all[*corev1.Service](skerry(t, "service: {trafficDistribution: PreferClose}", nil)) {
+		if set := service.Spec.TrafficDistribution != nil; set != (service.Name == "skerry") {
+			t.Errorf("service %s prefers a zone: %t", service.Name, set)
+		}
 	}
 }

@@ -29,6 +29,8 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
       annotations:
+        # Without this, the emptyDir would keep Cluster Autoscaler from removing the machine.
+        cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: run
         checksum/config: {{ toJson .Values.config | sha256sum }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}

@@ -28,6 +28,9 @@ metadata:
   annotations: {{ toJson . }}
   {{- end }}
 spec:
+  {{- with .Values.service.trafficDistribution }}
+  trafficDistribution: {{ . }}
+  {{- end }}
   # Select by a dedicated label, so that the nodes keep serving until separate routers take over, and vice versa.
   selector:
     app.kubernetes.io/name: skerry
