@@ -1,6 +1,7 @@
 package overrides
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"maps"
@@ -12,13 +13,17 @@ import (
 )
 
 // Paths splits a comma-separated list of files. If the whole string, commas included, is the name of an existing file, Paths returns only that file.
+//
+// It drops the parameters with which Pyroscope marks a file as optional. A node starts without any file and keeps the
+// last values anyway, and it must not delete data by the default period because a file is missing.
 func Paths(list string) []string {
-	if _, err := os.Stat(list); err == nil || !strings.Contains(list, ",") {
+	if _, err := os.Stat(list); err == nil || !strings.ContainsAny(list, ",;") {
 		return []string{list}
 	}
 	paths := strings.Split(list, ",")
 	for i, path := range paths {
-		paths[i] = strings.TrimSpace(path)
+		path = strings.TrimSuffix(strings.TrimSpace(path), ";optional-on-startup")
+		paths[i] = strings.TrimSuffix(path, ";optional-keep-last-value-on-failure")
 	}
 	return paths
 }
@@ -31,6 +36,36 @@ func Load(list string) (*Overrides, error) {
 		return nil, err
 	}
 	return parseAll(paths, contents)
+}
+
+// CheckWhole returns an error if one of the files looks half written.
+func CheckWhole(list string) error {
+	paths := Paths(list)
+	contents, err := readAll(paths)
+	for i := 0; i < len(contents) && err == nil; i++ {
+		if err = textfile.WholeYAML(contents[i]); err != nil {
+			err = fmt.Errorf("%s: %w", paths[i], err)
+		}
+	}
+	return err
+}
+
+// checkCut returns an error if a file has changed since its last good version, and now ends in the middle of an entry.
+// The tenants after the cut would lose their limits.
+func checkCut(paths []string, good, contents [][]byte) error {
+	for i, before := range good {
+		now := contents[i]
+		if bytes.Equal(bytes.TrimSpace(now), bytes.TrimSpace(before)) {
+			continue
+		}
+		if err := textfile.WholeYAML(now); err != nil {
+			return fmt.Errorf("%s: %w", paths[i], err)
+		}
+		if textfile.LostLineBreak(before, now) {
+			return fmt.Errorf("%s ends in the middle of a line, as if it were half written: end it with a line break", paths[i])
+		}
+	}
+	return nil
 }
 
 func readAll(paths []string) (contents [][]byte, err error) {

@@ -22,7 +22,7 @@ func TestSeveralFiles(t *testing.T) {
 		}
 	}
 	put("one", "a: {retention_period: 1y, skerry_max_reads: 2, adaptive_placement_tenant_shards: 3}, b: {retention_period: 1d}, c: {retention: 1y}")
-	file, err := overrides.Open("one, two", zap.NewNop(), prometheus.NewRegistry())
+	file, err := overrides.Open("one;optional-on-startup, two;optional-keep-last-value-on-failure", zap.NewNop(), prometheus.NewRegistry())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -50,5 +50,28 @@ func TestSeveralFiles(t *testing.T) {
 	put("with,comma", "")
 	if _, err := overrides.Load("with,comma"); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestHalfWrittenFileIsNotLoaded(t *testing.T) {
+	t.Chdir(t.TempDir())
+	const whole = "overrides:\n  a:\n    skerry_max_reads: 25\n"
+	put := func(content string) {
+		if err := os.WriteFile("file", []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	put(whole)
+	file, err := overrides.Open("file", zap.NewNop(), prometheus.NewRegistry())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for n := range len(whole) {
+		put(whole[:n])
+		file.Reload()
+		_, err := file.Periods()
+		if limit := file.Reads("a").AtATime; limit == nil || *limit != 25 || (err == nil) != (n == len(whole)-1) {
+			t.Fatalf("%q: %v, %v", whole[:n], limit, err)
+		}
 	}
 }

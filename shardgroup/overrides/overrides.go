@@ -52,6 +52,8 @@ type File struct {
 	reloading sync.Mutex
 	// seen holds the content that was last read, or nil if the read failed.
 	seen [][]byte
+	// good holds the last usable content.
+	good [][]byte
 
 	mu sync.Mutex
 	// failed says why the file is unusable, or is nil.
@@ -154,6 +156,12 @@ func (f *File) Reload() {
 	var parsed *Overrides
 	if changed && err == nil {
 		parsed, err = parseAll(f.paths, content) // a large file takes a second, and every query needs f.mu
+		if err == nil {
+			err = checkCut(f.paths, f.good, content)
+		}
+		if err == nil {
+			f.good = content
+		}
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()

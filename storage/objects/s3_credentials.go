@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"github.com/skerrydb/skerry/internal/textfile"
 )
 
 // s3Credentials returns the first credential source that the options configure. If there is none, it returns a chain that tries the
@@ -29,16 +31,38 @@ func s3Credentials(options S3Options, role *s3Role) *credentials.Credentials {
 // CheckS3Credentials reads a file for S3Options.CredentialsFile, and returns an error if it holds no key.
 func CheckS3Credentials(path string) error {
 	value, err := s3Credentials(S3Options{CredentialsFile: path}, nil).GetWithContext(nil)
-	if err == nil && (value.AccessKeyID == "" || value.SecretAccessKey == "") {
-		return fmt.Errorf("%s lacks aws_access_key_id or aws_secret_access_key in its section [default]", path)
+	if err != nil {
+		return err
 	}
-	return err
+	return checkKey(path, value)
 }
 
-// credentialsFile reloads the file when it changes, so that keys can be rotated without a restart.
+// amazonKeyID matches the id of a key from Amazon, whose secret has amazonSecretBytes.
+var amazonKeyID = regexp.MustCompile(`^A[KS]IA[A-Z0-9]{16}$`)
+
+const amazonSecretBytes = 40
+
+func checkKey(path string, key credentials.Value) error {
+	if key.AccessKeyID == "" || key.SecretAccessKey == "" {
+		return fmt.Errorf("%s lacks aws_access_key_id or aws_secret_access_key in its section [default]", path)
+	}
+	if amazonKeyID.MatchString(key.AccessKeyID) && len(key.SecretAccessKey) < amazonSecretBytes {
+		return fmt.Errorf("%s has a secret of fewer than %d characters, as if it were half written", path, amazonSecretBytes)
+	}
+	if amazonKeyID.MatchString(key.AccessKeyID) && key.AccessKeyID[:4] == "ASIA" && key.SessionToken == "" {
+		return fmt.Errorf("%s has a temporary key without its aws_session_token", path)
+	}
+	return nil
+}
+
+// credentialsFile reloads the file when it changes, so that keys can be rotated without a restart. While the
+// file is unusable or half written, the last good key stays in use.
 type credentialsFile struct {
 	credentials.FileAWSCredentials
 	modified time.Time
+	// good is the last good key, and content is the file that had it.
+	good    credentials.Value
+	content []byte
 }
 
 func (f *credentialsFile) Retrieve() (credentials.Value, error) {
@@ -46,6 +70,21 @@ func (f *credentialsFile) Retrieve() (credentials.Value, error) {
 }
 
 func (f *credentialsFile) RetrieveWithCredContext(cc *credentials.CredContext) (credentials.Value, error) {
+	content, _ := textfile.Read(f.Filename, 1<<20) // The next line reports a file that cannot be read.
+	key, err := f.read(cc)
+	length := func(v credentials.Value) int { return len(v.AccessKeyID + v.SecretAccessKey + v.SessionToken) }
+	cut := textfile.LostLineBreak(f.content, content) && length(key) < length(f.good)
+	if err == nil && !cut && checkKey(f.Filename, key) == nil {
+		f.good = key
+		f.content = content
+	} else if f.good.AccessKeyID != "" && f.good.Expiration.IsZero() {
+		f.modified = time.Time{} // The next request reads the file again.
+		return f.good, nil
+	}
+	return key, err
+}
+
+func (f *credentialsFile) read(cc *credentials.CredContext) (credentials.Value, error) {
 	info, err := os.Stat(f.Filename)
 	if err != nil {
 		return credentials.Value{}, CauseCredentials.Mark(err)

@@ -44,6 +44,15 @@ func TestCredentialsComeFromAFileThatChanges(t *testing.T) {
 	if err := bucket.Check(t.Context()); err != nil {
 		t.Errorf("with the right one: %v", err)
 	}
+	info, err := os.Stat(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, size := range []int64{info.Size() - 3, 32, 10, 0} {
+		if err := errors.Join(os.Truncate(file, size), bucket.Check(t.Context())); err != nil {
+			t.Errorf("with the first %d bytes of the file: %v", size, err)
+		}
+	}
 	write("old")
 	if err := bucket.Check(t.Context()); !errors.Is(err, objects.ErrRefused) {
 		t.Errorf("with a wrong secret again: %v", err)

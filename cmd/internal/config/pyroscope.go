@@ -69,10 +69,11 @@ var meaningless = []struct {
 	{"caches are set in bytes, by -store.*", keys("metastore.index", "shard-cache-size block-write-cache-size block-read-cache-size")},
 	{"Skerry chooses the batch sizes for deletion itself",
 		keys("metastore", "index.cleanup-max-partitions cleanupbatchsize cleanupjobminlevel cleanupjobmaxlevel")},
-	{"Skerry always compacts with these values", keys("metastore", "levels cleanupdelay")},
+	{"Skerry always compacts with these values", keys("metastore", "levels cleanupdelay max-compaction-level")},
+	{"new data formats are turned on by skerry upgrade finalize", []string{"metastore.fsm-version"}},
 	{"for Pyroscope's older storage; Skerry uses retention_period instead", []string{"limits.compactor-blocks-retention-period"}},
 	{"overrides are read from files only", keys("runtime-config", "http-client-timeout http-client-cluster-validation http-client-disable-keep-alives")},
-	{"the environment, ~/.aws/credentials and roles are always tried for credentials; ~/.aws/config is never read",
+	{"the environment, the files in ~/.aws and the pod's or machine's role are always tried; a profile's role_arn is ignored",
 		[]string{"storage.s3.native-aws-auth-enabled"}},
 	{"requests to the bucket are controlled by -objects.timeout and -objects.max-attempts", slices.Concat(
 		keys("storage.s3.http storage.gcs.http storage.cos.http", `idle-conn-timeout response-header-timeout tls-handshake-timeout expect-continue-timeout
@@ -123,6 +124,10 @@ func whyRefused(name string, value *yaml.Node) string {
 	case "metastore.cleanupdelay":
 		if delay, err := time.ParseDuration(value.Value); err != nil || delay != plan.TombstoneDelay {
 			return fmt.Sprintf("objects of compacted blocks are always deleted after %s: remove the key", plan.TombstoneDelay)
+		}
+	case "metastore.max-compaction-level":
+		if value.Value != fmt.Sprint(len(plan.Levels)) {
+			return "compaction always ends at level 3, and the cluster setting merging makes larger blocks: remove the key"
 		}
 	case "metastore.levels":
 		var levels []struct{ MaxBlocks, MaxAge int64 }

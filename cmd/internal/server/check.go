@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/cmd/internal/security/access"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -29,6 +30,15 @@ func checkParts(settings config.Server) error {
 	var err error
 	s.security, err = s.openSecurity()
 	defer s.security.close()
+	if err != nil {
+		return err
+	}
+	if settings.AccessFile != "" {
+		err = access.Validate(settings.AccessFile)
+	}
+	if s.security.certs != nil {
+		err = errors.Join(err, s.security.certs.CheckWhole())
+	}
 	if err != nil {
 		return err
 	}

@@ -9,11 +9,17 @@ import (
 // helpWidth is the number of columns at which help is wrapped.
 const helpWidth = 120
 
-// WriteHelp lists the flags of a set.
+// WriteHelp lists the flags of a set. The many flags for the bucket come last, so that they do not hide the others.
 func WriteHelp(w io.Writer, set *flag.FlagSet) error {
-	var text strings.Builder
-	set.VisitAll(func(f *flag.Flag) { text.WriteString(Help(f)) })
-	_, err := io.WriteString(w, text.String())
+	var own, bucket strings.Builder
+	set.VisitAll(func(f *flag.Flag) {
+		if strings.HasPrefix(f.Name, "storage.") || strings.HasPrefix(f.Name, "objects.") {
+			bucket.WriteString(Help(f))
+		} else {
+			own.WriteString(Help(f))
+		}
+	})
+	_, err := io.WriteString(w, own.String()+bucket.String())
 	return err
 }
 

@@ -2,6 +2,7 @@
 package configcheck
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -58,7 +59,7 @@ func setUp(set *flag.FlagSet) cli.Action {
 		}
 		server, settings, err := config.Explain(command, args[0], args[1:], std.Env)
 		if err != nil {
-			return err
+			return cmp.Or(otherKind(args[0]), err)
 		}
 		v := view{Command: server.Command, Settings: settings, Unused: append([]config.Unused{}, server.Unused...), Notes: []string{}}
 		if server.HasNode() {

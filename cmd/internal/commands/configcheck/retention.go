@@ -56,7 +56,7 @@ func (v *view) examineRetention(settings config.Retention) error {
 	if said.FaultCount > 0 {
 		return fmt.Errorf("the overrides have %s: %s", output.Plural(uint64(said.FaultCount), "error"), strings.Join(said.Faults, "; "))
 	}
-	return nil
+	return overrides.CheckWhole(settings.OverridesFile)
 }
 
 func newRetentionView(fallback time.Duration, said *overrides.Overrides) *retentionView {

@@ -467,24 +467,45 @@ func TestReload(t *testing.T) {
 	until("the right file", func() bool { return works(goes) })
 }
 
+func TestHalfWrittenFileIsNotLoaded(t *testing.T) {
+	for _, whole := range []string{
+		"# Who may call:\ncertificates:\n- name: node\n  roles:\n  - node",
+		"---\ntokens:\n- name: alice\n  sha256: " + HashToken("x") + "\n  roles: [read]",
+	} {
+		path := write(t, "access.yaml", whole)
+		g, err := New(Options{File: path, ReloadInterval: -1}, nil, nil)
+		must(t, err)
+		defer g.Close()
+		first := g.policy.Load()
+		for n := range len(whole) {
+			must(t, os.WriteFile(path, []byte(whole[:n]), 0o600))
+			if g.Reload() == nil || Validate(path) == nil || g.policy.Load() != first {
+				t.Fatalf("%q is accepted", whole[:n])
+			}
+		}
+	}
+}
+
 func TestFile(t *testing.T) {
 	hash := HashToken("x")
 	for name, test := range map[string]struct {
 		content string
 		want    []string
 	}{
-		"empty":          {"", nil},
-		"JSON":           {`{"tokens": [{"name": "a", "sha256": "` + hash + `", "roles": ["read", "write"]}]}`, nil},
-		"unknown key":    {"token: []", []string{"line 1"}},
-		"not YAML":       {"\xff\xfe{{{", []string{"invalid YAML"}},
-		"a list":         {"- a", []string{"line 1"}},
-		"two documents":  {"anonymous: []\n---\nanonymous: [read]", []string{"more than one"}},
-		"token for hash": {"tokens: [{name: a, sha256: secret-token, roles: [read]}]", []string{"sha256sum", `"a"`}},
-		"short hash":     {"tokens: [{name: a, sha256: abcd, roles: [read]}]", []string{"64 hexadecimal"}},
-		"empty token":    {"tokens: [{name: a, sha256: " + HashToken("") + ", roles: [read]}]", []string{"empty"}},
-		"empty line":     {"tokens: [{name: a, sha256: " + HashToken("\n") + ", roles: [read]}]", []string{"empty"}},
-		"other command":  {"tokens: [{name: a, sha256: 'SHA2-256(stdin)= " + hash + "', roles: [read]}]", []string{"printf", "sha256sum"}},
-		"no name":        {"tokens: [{sha256: " + hash + "}]", []string{"name is missing"}},
+		"empty":             {"# nobody\n", []string{"is empty"}},
+		"meant to be empty": {"{}", nil},
+		"no roles":          {"certificates: [{name: a, roles: []}]", nil},
+		"JSON":              {`{"tokens": [{"name": "a", "sha256": "` + hash + `", "roles": ["read", "write"]}]}`, nil},
+		"unknown key":       {"token: []", []string{"line 1"}},
+		"not YAML":          {"\xff\xfe{{{", []string{"invalid YAML"}},
+		"a list":            {"- a", []string{"line 1"}},
+		"two documents":     {"anonymous: []\n---\nanonymous: [read]", []string{"more than one"}},
+		"token for hash":    {"tokens: [{name: a, sha256: secret-token, roles: [read]}]", []string{"sha256sum", `"a"`}},
+		"short hash":        {"tokens: [{name: a, sha256: abcd, roles: [read]}]", []string{"64 hexadecimal"}},
+		"empty token":       {"tokens: [{name: a, sha256: " + HashToken("") + ", roles: [read]}]", []string{"empty"}},
+		"empty line":        {"tokens: [{name: a, sha256: " + HashToken("\n") + ", roles: [read]}]", []string{"empty"}},
+		"other command":     {"tokens: [{name: a, sha256: 'SHA2-256(stdin)= " + hash + "', roles: [read]}]", []string{"printf", "sha256sum"}},
+		"no name":           {"tokens: [{sha256: " + hash + "}]", []string{"name is missing"}},
 		"twice": {"tokens: [{name: a, sha256: " + hash + "}, {name: b, sha256: " + hash + "}, {name: a, sha256: " +
 			"" + HashToken("y") + "}]", []string{"has the same token as", "duplicate name"}},
 		"unknown roles":     {"tokens: [{name: a, sha256: " + hash + ", roles: [root, Read]}]", []string{`"root"`, `"Read"`}},
@@ -626,6 +647,17 @@ func TestGuestsHaveNoCredentialsAndMayNotWrite(t *testing.T) {
 	} {
 		if got := Guest(withIdentity(t.Context(), identity)); got != want {
 			t.Errorf("%#v: got %v", identity, got)
+		}
+	}
+}
+
+func TestHalfWrittenTokenIsNotSent(t *testing.T) {
+	f, now := &fileToken{path: write(t, "token", "")}, time.Now()
+	for _, step := range [][2]string{{"first\n", "first"}, {"", "first"}, {"ne", "first"}, {"new\n", "new"}} {
+		must(t, os.WriteFile(f.path, []byte(step[0]), 0o600))
+		now = now.Add(tokenAge)
+		if token, err := f.read(now); token != step[1] {
+			t.Errorf("the file %q gives %q, %v", step[0], token, err)
 		}
 	}
 }

@@ -91,7 +91,9 @@ type fileToken struct {
 
 	mu    sync.Mutex
 	token string
-	at    time.Time
+	// content is the file that had the token.
+	content []byte
+	at      time.Time
 }
 
 // RequireTransportSecurity returns false, because GetRequestMetadata decides for each connection whether the token may be sent.
@@ -130,19 +132,22 @@ func (f *fileToken) mayBeSent(ctx context.Context) error {
 	return errors.New("refusing to send the token over a connection that others could read: use TLS, or send the token anyway with -insecure-token")
 }
 
-// read returns the token. If the file has become invalid, it keeps returning the last valid token.
+// read returns the token. If the file has become invalid or looks half written, it keeps returning the last valid token.
 func (f *fileToken) read(now time.Time) (string, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.token != "" && now.Sub(f.at) < tokenAge {
 		return f.token, nil
 	}
+	content, _ := textfile.Read(f.path, tokenFileBytesMax) // The next line reports a file that cannot be read.
 	token, err := readToken(f.path)
 	if err != nil && f.token == "" {
 		return "", err
 	}
-	if err == nil {
+	cut := textfile.LostLineBreak(f.content, content) && len(token) < len(f.token)
+	if err == nil && !cut {
 		f.token = token
+		f.content = content
 	}
 	f.at = now
 	return f.token, nil

@@ -57,14 +57,17 @@ type fileContent struct {
 	Anonymous []string `yaml:"anonymous"`
 }
 
-// Validate reads an access file, and returns an error that lists all its problems.
+// Validate reads an access file, and returns an error that lists all its problems. Like a reload, and unlike a
+// start, it refuses a file that looks half written.
 func Validate(path string) error {
 	content, err := readFile(path)
 	if err != nil {
 		return err
 	}
-	_, err = parse(content)
-	return err
+	if _, err := parse(content); err != nil {
+		return err
+	}
+	return checkWhole(content)
 }
 
 // NewToken generates a token, and the hash to put in the access file.
@@ -161,6 +164,24 @@ func parse(content []byte) (*policy, error) {
 		fault("anonymous: has the roles %s, but anonymous callers may only have read and write", p.anonymous)
 	}
 	return p, errors.Join(faults...)
+}
+
+// checkWhole returns an error if a valid access file looks half written, and so would lock callers out.
+func checkWhole(content []byte) error {
+	if err := textfile.WholeYAML(content); err != nil {
+		return fmt.Errorf("access file: %w", err)
+	}
+	var file fileContent
+	err := yaml.Unmarshal(content, &file)
+	lacksRoles := len(file.Tokens) > 0 && file.Tokens[len(file.Tokens)-1].Roles == nil
+	if n := len(file.Certificates); n > 0 && file.Certificates[n-1].Roles == nil {
+		lacksRoles = true
+	}
+	if err != nil || lacksRoles {
+		return errors.New("access file: the last token or certificate has no roles, as if the file were half written: " +
+			"if that is meant, write roles: []")
+	}
+	return nil
 }
 
 // parseHash parses a hexadecimal SHA-256. It ignores the file name that sha256sum prints after the hash.

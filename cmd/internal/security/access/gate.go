@@ -164,6 +164,9 @@ func (g *Gate) Reload() error {
 		return nil
 	}
 	next, err := parse(content)
+	if err == nil {
+		err = checkWhole(content)
+	}
 	if err != nil {
 		return g.fail(err)
 	}

@@ -606,3 +606,17 @@ func TestEndsAreTold(t *testing.T) {
 		t.Errorf("the authority ends at %v in metrics, %v in the report", got, reports[1].GetNotAfter()/1e9)
 	}
 }
+
+// A CA file that is cut inside its second root would lock that root's callers out.
+func TestHalfWrittenFileIsNotLoaded(t *testing.T) {
+	ca, second, dir := certstest.NewCA(t), string(certstest.NewCA(t).PEM), t.TempDir()
+	pair := ca.Issue(t, certstest.Leaf{})
+	r := open(t, options(certstest.Write(t, dir, pair, []byte(string(ca.PEM)+second))))
+	wantOK(t, r.CheckWhole())
+	for _, n := range []int{3, len(second) / 2, len(second) - 3} {
+		files := certstest.Write(t, dir, pair, []byte(string(ca.PEM)+second[:n]))
+		if r.Reload() == nil || open(t, options(files)).CheckWhole() == nil {
+			t.Errorf("%d bytes of the second root are accepted", n)
+		}
+	}
+}

@@ -87,6 +87,19 @@ func readFile(what, path string, into *[]byte) error {
 	return nil
 }
 
+// checkWhole returns an error if a file ends inside a PEM block. The parser would ignore that block.
+func (o Options) checkWhole(read content) error {
+	for path, rest := range map[string][]byte{o.CertFile: read.cert, o.CAFile: read.ca} {
+		for block := new(pem.Block); block != nil; {
+			block, rest = pem.Decode(rest)
+		}
+		if bytes.HasPrefix(rest, []byte("-")) || bytes.Contains(rest, []byte("\n-----BEGIN")) {
+			return fmt.Errorf("%s ends inside a PEM block, as if it were half written: replace the file", path)
+		}
+	}
+	return nil
+}
+
 // parse parses the files' content, and returns an error that lists all problems.
 func (o Options) parse(read content, now time.Time) (*material, error) {
 	m := &material{content: read}

@@ -92,6 +92,9 @@ func Open(options Options, log *zap.Logger, registerer prometheus.Registerer) (*
 	return r, nil
 }
 
+// CheckWhole returns an error if a file in use looks half written. A start accepts such a file, and a reload does not.
+func (r *Reloader) CheckWhole() error { return r.options.checkWhole(r.current.Load().content) }
+
 // UseClock makes the Reloader check validity periods against the given clock, because this machine's clock may be wrong.
 func (r *Reloader) UseClock(now func() time.Time) { r.clock.Store(&now) }
 
@@ -146,7 +149,7 @@ func (r *Reloader) Reload() error {
 	if err != nil {
 		return r.fail(err)
 	}
-	if err := r.checkReplacement(used, next, now); err != nil {
+	if err := cmp.Or(r.options.checkWhole(read), r.checkReplacement(used, next, now)); err != nil {
 		return r.fail(err)
 	}
 	r.use(next)

@@ -1,0 +1,35 @@
+package configcheck
+
+import (
+	"regexp"
+
+	"github.com/skerrydb/skerry/cmd/internal/base/flags"
+	"github.com/skerrydb/skerry/internal/textfile"
+)
+
+// kinds lists the other files that operators write. Each is recognised by a line, or by its first key.
+var kinds = []struct{ pattern, name, check string }{
+	{`(?m)^-----BEGIN `, "a certificate or key", withFlags + "-tls.cert-file CERT -tls.key-file KEY -tls.ca-file CA"},
+	{`(?m)^\s*aws_access_key_id\s*=`, "a credentials file", withFlags + "-storage.s3.credentials-file FILE"},
+	{`(?m)^(image|replicas|config|configSecret):`, "values for the Helm chart", "helm template CHART -f FILE"},
+	{firstKey + `overrides"?\s*:`, "an overrides file", withFlags + "-runtime-config.file FILE"},
+	{firstKey + `(tokens|certificates|anonymous)"?\s*:`, "an access file", withFlags + "-auth.file FILE"},
+}
+
+const (
+	withFlags = "skerry config check CONFIG -- "
+	firstKey  = `^(\s|---|#.*\n)*\{?\s*"?`
+	// kindBytesMax is the size of the largest overrides file.
+	kindBytesMax = 32 << 20
+)
+
+// otherKind says how to check a file that is no config file, if it is of another known kind.
+func otherKind(path string) error {
+	content, _ := textfile.Read(path, kindBytesMax) // The caller reports a file that cannot be read.
+	for _, kind := range kinds {
+		if regexp.MustCompile(kind.pattern).Match(content) {
+			return flags.Usagef("%s looks like %s, not like a config file; to check it: %s", path, kind.name, kind.check)
+		}
+	}
+	return nil
+}

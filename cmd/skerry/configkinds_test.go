@@ -1,0 +1,45 @@
+package main
+
+import (
+	"os"
+	"strings"
+	"testing"
+)
+
+func TestConfigCheckOfOtherFiles(t *testing.T) {
+	config, other := t.TempDir()+"/config", t.TempDir()+"/other"
+	settings := "{data-dir: " + t.TempDir() + ", metastore: {max_compaction_level: 3, fsm_version: {max_version: 1}}}"
+	if err := os.WriteFile(config, []byte(settings), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	// Without a flag, the file is given in place of the config file.
+	for _, c := range []struct{ content, flag, want string }{
+		{"# limits\noverrides:\n  a: {retention_period: 1d}\n", "", "-runtime-config.file FILE"},
+		{`{"tokens": []}`, "", "-auth.file FILE"},
+		{"-----BEGIN CERTIFICATE-----\nAAAA\n", "", "-tls.cert-file CERT"},
+		{"[default]\naws_access_key_id = a\n", "", "credentials-file FILE"},
+		{"replicas: 3\noverrides: {}\n", "", "helm template"},
+		{"overrides:\n  a: {}\n", "-runtime-config.file", "accepts these settings"},
+		{"overrides:\n  a:\n", "-runtime-config.file", "half written"},
+		{"", "-auth.file", "is empty"},
+	} {
+		if err := os.WriteFile(other, []byte(c.content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		args := []string{"config", "check", other}
+		if c.flag != "" {
+			args = []string{"config", "check", config, "--", c.flag, other}
+		}
+		got, code := allOutput(t.Context(), args...)
+		if !strings.Contains(got, c.want) || (code == exitOK) != strings.HasPrefix(c.want, "accepts") {
+			t.Errorf("%q: exit %d, want %q in: %s", c.content, code, c.want, got)
+		}
+	}
+}
+
+func TestHelpListsTheBucketLast(t *testing.T) {
+	help, _ := allOutput(t.Context(), "mirror", "-help")
+	if own, _, _ := strings.Cut(help, "\n  -objects."); !strings.Contains(own, "\n  -to ") {
+		t.Errorf("-to comes after the bucket's flags:\n%s", help)
+	}
+}
