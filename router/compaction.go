@@ -30,7 +30,8 @@ const (
 )
 
 var errWindow = status.Error(codes.InvalidArgument, "Skerry deletes all that a service has sent so far, and cannot delete less: "+
-	"to do that, set min_time and min_compaction_level to 0, and max_time to 9223372036854775807; nothing was deleted")
+	"to do that, set min_time and min_compaction_level to 0, and max_time to 9223372036854775807, "+
+	"or give profilecli --from=1970-01-01T00:00:00Z --to=9223372036854775807; nothing was deleted")
 
 // compactionService adds the calls of operators to the service that workers poll.
 type compactionService struct {

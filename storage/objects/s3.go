@@ -81,6 +81,9 @@ func OpenS3(options S3Options, metrics prometheus.Registerer) (*S3, error) {
 		return nil, fmt.Errorf("the endpoint is %q: want HOST or HOST:PORT, without https://", options.Endpoint)
 	case options.Bucket == "" || strings.ContainsAny(options.Bucket, "/ "):
 		return nil, fmt.Errorf("the bucket's name is %q: want a non-empty name without slashes or spaces", options.Bucket)
+	case strings.HasSuffix(options.Bucket, "--x-s3"):
+		return nil, fmt.Errorf("%q is an S3 directory bucket, which lists objects neither in order nor by any prefix, "+
+			"as restores and dead letters need: use a general purpose bucket", options.Bucket)
 	case !known:
 		return nil, fmt.Errorf("unknown bucket lookup type %q", options.Lookup)
 	case (options.AccessKeyID == "") != (options.SecretAccessKey == ""):

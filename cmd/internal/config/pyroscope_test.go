@@ -118,6 +118,8 @@ func TestWhatCannotBeHonoured(t *testing.T) {
 		{"runtime_config: {file: 'a,https://u:shh@h/o?shh'}", "cannot be fetched"},
 		{"runtime_config: {file: 'a,,b'}", "empty item"},
 		{"metastore: {raft: {snapshots_import_dir: /s}}", "skerry import"},
+		{"metastore: {max_compaction_level: 4}", "ends at level 3"},
+		{"storage: {backend: s3, s3: {endpoint: h, bucket_name: b--use1-az4--x-s3}}", "directory bucket"},
 		{"metastore: {cleanupdelay: 1h}", "after 15m"},
 		{"metastore: {levels: [{maxblocks: 5}]}", "levels of compaction"},
 		{s3 + "sse: {type: SSE-C}}}", "want SSE-S3 or SSE-KMS"},

@@ -176,5 +176,6 @@ func (s *service) Keeps(ctx context.Context) []objects.Keeping {
 	if err = rest.Done(response, err); err != nil {
 		return versions.If(false, err)
 	}
-	return versions.If(response.Header.Get("X-History-Location")+response.Header.Get("X-Versions-Enabled") != "", nil)
+	h := response.Header
+	return versions.If(h.Get("X-History-Location")+h.Get("X-Versions-Location")+h.Get("X-Versions-Enabled") != "", nil)
 }

@@ -79,7 +79,16 @@ func openAs(path, source string) (_ *DB, err error) {
 	return d, nil
 }
 
+// fsmVersionMax is the last version of Pyroscope's state machine whose rows are known. Version 2 only adds levels.
+const fsmVersionMax = 2
+
 func checkKind(tx *bbolt.Tx) error {
+	if bucket := tx.Bucket([]byte("fsm_version")); bucket != nil {
+		if version := bucket.Get([]byte("version")); len(version) == 4 && binary.BigEndian.Uint32(version) > fsmVersionMax {
+			return fmt.Errorf("the metastore has an FSM version above %d, whose rows may differ: "+
+				"use skerry mirror, which reads through the API", fsmVersionMax)
+		}
+	}
 	if tx.Bucket(partitionName) != nil {
 		return nil
 	}

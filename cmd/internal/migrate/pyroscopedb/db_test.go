@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/oklog/ulid/v2"
+	"go.etcd.io/bbolt"
 	"google.golang.org/protobuf/testing/protocmp"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/pyroscopedb"
@@ -390,6 +391,30 @@ func TestOpenRefusals(t *testing.T) {
 	}
 	if failed == 0 {
 		t.Error("no damage was noticed")
+	}
+}
+
+func TestUnknownFSMVersionIsRefused(t *testing.T) {
+	for version, known := range map[byte]bool{2: true, 3: false} {
+		path := write(t, func(*pyroscopedbtest.Writer) {})
+		file, err := bbolt.Open(path, 0o600, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = file.Update(func(tx *bbolt.Tx) error {
+			bucket, _ := tx.CreateBucket([]byte("fsm_version"))
+			return bucket.Put([]byte("version"), []byte{0, 0, 0, version})
+		})
+		if err = errors.Join(err, file.Close()); err != nil {
+			t.Fatal(err)
+		}
+		db, err := pyroscopedb.Open(path)
+		if err == nil {
+			err = db.Close()
+		}
+		if (err == nil) != known {
+			t.Errorf("version %d: %v", version, err)
+		}
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// These are field numbers in a CompactionJobPlan. That of the filter is assumed to be the same as in a worker's job.
+// These are field numbers in a CompactionJobPlan.
 const (
 	planTenant protowire.Number = 2
 	planFilter protowire.Number = 7
