@@ -23,10 +23,13 @@ const (
 // GrowCache marks a read transaction as a query, whose data is likely to be read again. See
 // EngineOptions.InitialCacheBytes. Call it before the first cursor is used. bbolt has no such method.
 func (tx *Tx) GrowCache() {
-	if view, isPebble := tx.rows.(*pebbleView); isPebble {
-		view.query = true
+	// Naming pebbleView here would make each caller's package compile Pebble's generic code.
+	if view, isPebble := tx.rows.(interface{ markAsQuery() }); isPebble {
+		view.markAsQuery()
 	}
 }
+
+func (v *pebbleView) markAsQuery() { v.query = true }
 
 // blockCache decides how much of Pebble's block cache may be used.
 type blockCache struct {
