@@ -3,6 +3,7 @@ package simcluster
 import (
 	"context"
 	"errors"
+	"sync"
 	"testing"
 	"time"
 
@@ -29,6 +30,25 @@ func (s *mirrorScene) letter(data []*datum) string {
 	return name
 }
 
+// compactSegment runs a worker until a result has replaced the segment in the index.
+func (s *mirrorScene) compactSegment(segment *metastorev1.BlockMeta) {
+	s.t.Helper()
+	var running sync.WaitGroup
+	defer running.Wait()
+	ctx, cancel := context.WithTimeout(s.life, 10*time.Minute)
+	defer cancel()
+	running.Go(func() { (&worker{simulation: s.simulation, jobs: map[string]*job{}}).run(ctx) })
+	list := &metastorev1.BlockList{Shard: segment.Shard, Blocks: []string{segment.Id}}
+	for sleep(ctx, pollInterval) {
+		response, err := ask(s.life, s.skerry.index.GetBlockMetadata, &metastorev1.GetBlockMetadataRequest{Blocks: list})
+		s.must(err)
+		if len(response.GetBlocks()) == 0 {
+			return
+		}
+	}
+	s.t.Fatalf("segment %s is not compacted", segment.Id)
+}
+
 // keepAdding adds a block every second, until the returned function is called.
 func (s *mirrorScene) keepAdding() (stop func()) {
 	ctx, cancel := context.WithCancel(s.life)
@@ -53,7 +73,7 @@ func TestRollbackIsNoticedAndMended(t *testing.T) {
 		s.put(c, s.write(3, before))
 		doomed := s.put(c, s.write(3, deleted))
 		source := s.put(c, s.write(0, s.profiles(s.owner)))
-		s.work(false, 40*time.Second) // The snapshot has a tombstone that is not due yet.
+		s.compactSegment(source) // The snapshot has a tombstone that is not due yet.
 		s.must(c.takeSnapshot())
 		time.Sleep(recoveryTime)
 		after := s.profiles(s.owner)
@@ -78,8 +98,10 @@ func TestRollbackIsNoticedAndMended(t *testing.T) {
 		s.wantFinding(c, "rebuild-needed", false, "after the catch-up")
 		s.wantCopies("after the catch-up", 1, before[0], after[0], lettered[0])
 		s.wantCopies("after the catch-up", 0, deleted...)
-		if s.model.bucket.has(objectOf(source)) || s.model.bucket.has(objectOf(doomed)) {
-			s.t.Error("no objects are deleted after the catch-up")
+		for _, object := range []string{objectOf(source), objectOf(doomed)} {
+			if s.model.bucket.has(object) {
+				s.t.Errorf("%s is not deleted after the catch-up", object)
+			}
 		}
 		if err := s.loseAndRestore(abandoned); !errors.Is(err, recovery.ErrSkipped) {
 			s.t.Errorf("the restore of a backup from after the snapshot returns %v", err)
