@@ -14,6 +14,8 @@ const (
 	lagGrowthMax, idleLag = 0.05, 2
 	// busyShare is the use from which CPUs count as full.
 	busyShare = 0.85
+	// othersMax is the part of a full machine's work from which other processes, such as a waiting target, may explain a miss.
+	othersMax = 0.05
 )
 
 // Load is how a target has coped with one rate of segments.
@@ -69,11 +71,14 @@ func (l *Load) Judge(adds, polls, pages Run) {
 // Verdict says whether the target has kept up, and why not.
 func (l Load) Verdict() string {
 	full := l.MachineCPUs >= busyShare*l.UsableCPUs
+	others := l.MachineCPUs - l.TargetCPUs - l.ClientCPUs
 	switch {
 	case l.Missed == "":
 		return "kept up"
 	case l.ClientCPUs >= busyShare*l.UsableCPUs, full && l.ClientCPUs > l.MachineCPUs/2:
 		return l.Missed + "; the client was the limit"
+	case full && l.TargetCPUs > 0 && others > othersMax*l.MachineCPUs:
+		return fmt.Sprintf("%s; other processes took %.2f CPUs", l.Missed, others)
 	}
 	return l.Missed
 }
