@@ -222,6 +222,7 @@ func (v View) from(first []byte) iter.Seq2[*raftlogv1.JobState, error] {
 		totals, err := v.Totals()
 		if err != nil {
 			yield(nil, err)
+			return
 		}
 		for _, t := range totals {
 			prefix := orderPrefix(t.Level, t.InProgress, t.Failures)
