@@ -88,7 +88,7 @@ func (s *Session) offerPolls(ctx context.Context, rate float64, added func() boo
 	return run, w.failedReads.Load(), err
 }
 
-// offerAdds has so many callers that none is lacking while adds stay within their timeout. Unlike Write, it generates no
+// offerAdds starts enough goroutines to hold the rate while adds stay within their timeout. Unlike Write, it generates no
 // blocks in advance, because those of idle callers would keep queries from being checked against the newest adds.
 func (s *Session) offerAdds(ctx context.Context, o FrontendOptions) (result.Run, error) {
 	writers := o.Pace

@@ -46,7 +46,8 @@ func (f *benchFrontend) declareFrontend(set *flag.FlagSet) {
 	set.DurationVar(&f.duration, "duration", 0, "`DURATION` repeat the queries of each kind for this long; 0 sends each query once")
 	set.Float64Var(&f.writeRate, "write-rate", 0,
 		"`N` segments added per second, while workers compact without writing objects; 0 for no adds and no workers")
-	set.Float64Var(&f.raise, "raise", 0, "`FACTOR` find the highest load: multiply -write-rate by this, such as 1.25, until a target falls behind")
+	set.Float64Var(&f.raise, "raise", 0,
+		"`FACTOR` find the highest load: multiply -write-rate by this, such as 1.25, until a target falls behind")
 }
 
 func (f *benchFrontend) checkFrontend() error {
