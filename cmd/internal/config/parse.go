@@ -12,15 +12,8 @@ import (
 // exit successfully.
 var ErrPrinted = errors.New("printed what was asked for")
 
-// Parse reads a command's flags and the configuration file that they name. It returns ErrPrinted, a flags.UsageError for invalid
-// settings, or the error from reading the file.
-func Parse(command Command, args []string, env func(string) (string, bool), stdout io.Writer) (Server, error) {
-	server, err := ParseWithOrigins(command, args, env, stdout)
-	server.InForce = nil
-	return server, err
-}
-
-// ParseWithOrigins is like Parse, but also fills Server.InForce.
+// ParseWithOrigins reads a command's flags and the configuration file that they name, and fills Server.InForce. It returns
+// ErrPrinted, a flags.UsageError for invalid settings, or the error from reading the file.
 func ParseWithOrigins(command Command, args []string, env func(string) (string, bool), stdout io.Writer) (Server, error) {
 	// Flags are parsed twice: first to find the configuration file, and then again to override the values from that file.
 	scratch := Default(command)

@@ -267,3 +267,10 @@ func TestHelpTellsEverySetting(t *testing.T) {
 		}
 	}
 }
+
+// Parse is like ParseWithOrigins, but leaves out Server.InForce, so that settings of different origins can be compared.
+func Parse(command Command, args []string, env func(string) (string, bool), stdout io.Writer) (Server, error) {
+	server, err := ParseWithOrigins(command, args, env, stdout)
+	server.InForce = nil
+	return server, err
+}

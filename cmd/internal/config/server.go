@@ -38,7 +38,7 @@ type Server struct {
 	Founding
 	// Unused lists the settings that were given but have no effect.
 	Unused []Unused
-	// InForce lists the effective settings, with their origins and without secrets. ParseWithOrigins fills it, and Parse does not.
+	// InForce lists the effective settings, with their origins and without secrets. ParseWithOrigins fills it.
 	InForce []InForce
 }
 

@@ -115,12 +115,3 @@ func (c clientCredentials) Clone() credentials.TransportCredentials { return c }
 func (c clientCredentials) OverrideServerName(string) error {
 	return errors.New("overriding the server name is not supported: set Options.ServerName instead")
 }
-
-// DialContext connects and performs the TLS handshake, without ALPN. It suits http.Transport.DialTLSContext and custom protocols.
-func (r *Reloader) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
-	host, _, err := net.SplitHostPort(address)
-	if err != nil {
-		return nil, err
-	}
-	return (&tls.Dialer{Config: r.Client(host)}).DialContext(ctx, network, address)
-}

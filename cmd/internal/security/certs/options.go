@@ -36,12 +36,6 @@ type Options struct {
 // Enabled reports whether any file is configured.
 func (o Options) Enabled() bool { return o.CertFile != "" || o.KeyFile != "" || o.CAFile != "" }
 
-// Validate reads the files, and returns an error that lists all problems and how to fix them.
-func (o Options) Validate() error {
-	_, err := o.load(time.Now())
-	return err
-}
-
 // shape checks the combination of options, without reading any file.
 func (o Options) shape() error {
 	var faults []error

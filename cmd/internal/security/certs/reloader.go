@@ -4,7 +4,7 @@
 //
 //	files ──poll──► Reloader ──► Server config: gRPC, HTTP, Raft
 //	                    │
-//	                    └──────► Client config, gRPC credentials, DialContext
+//	                    └──────► Client config, gRPC credentials
 //
 // The package never creates certificates, and never accepts a peer without verifying it.
 package certs
