@@ -53,15 +53,7 @@ func Has(dataset *metastorev1.Dataset) bool {
 	return dataset.GetFormat() == 0 && len(dataset.GetTableOfContents()) == 3
 }
 
-// Read returns the rows of a dataset in an object.
-func Read(ctx context.Context, bucket Ranger, name string, dataset *metastorev1.Dataset) (rows []Row, err error) {
-	if err := Each(ctx, bucket, name, dataset, func(row Row) { rows = append(rows, row) }); err != nil {
-		return nil, err
-	}
-	return rows, nil
-}
-
-// Each calls found for each row, so that the caller can keep less than the whole rows. After an error the rows so far are meaningless.
+// Each calls found for each row of a dataset in an object. After an error the rows so far are meaningless.
 func Each(ctx context.Context, bucket Ranger, name string, dataset *metastorev1.Dataset, found func(Row)) error {
 	toc := dataset.GetTableOfContents()
 	if !Has(dataset) || !slices.IsSorted(toc) || int64(toc[2]) < 0 || toc[2]-toc[1] > indexBytesMax {

@@ -68,7 +68,7 @@ func library(t testing.TB) []byte {
 func TestRead(t *testing.T) {
 	check := func(name string, file, index []byte, want []profileids.Row, reads int) {
 		bucket, dataset := object(file, index)
-		got, err := profileids.Read(t.Context(), bucket, "x", dataset)
+		got, err := read(t.Context(), bucket, "x", dataset)
 		if err != nil || !slices.Equal(got, want) || bucket.reads > reads {
 			t.Errorf("%s: %d rows after %d reads, %v; want %d after at most %d", name, len(got), bucket.reads, err, len(want), reads)
 		}
@@ -89,7 +89,7 @@ func column(name string, width int) profileidstest.Column {
 func TestUnreadable(t *testing.T) {
 	good, index := written(counted(3)...)
 	want := func(name string, bucket *memory, dataset *metastorev1.Dataset) {
-		if rows, err := profileids.Read(t.Context(), bucket, "x", dataset); !errors.Is(err, profileids.ErrUnreadable) {
+		if rows, err := read(t.Context(), bucket, "x", dataset); !errors.Is(err, profileids.ErrUnreadable) {
 			t.Errorf("%s: %d rows, %v", name, len(rows), err)
 		}
 	}
@@ -124,16 +124,24 @@ func TestUnreadable(t *testing.T) {
 	}
 }
 
-// Objects are untrusted input. For any content, Read must return either rows or ErrUnreadable.
+// Objects are untrusted input. For any content, read must return either rows or ErrUnreadable.
 func FuzzRead(f *testing.F) {
 	f.Add(library(f), profileidstest.Index(series...))
 	file, index := written(counted(3)...)
 	f.Add(file, index)
 	f.Fuzz(func(t *testing.T, file, index []byte) {
 		bucket, dataset := object(file, index)
-		rows, err := profileids.Read(t.Context(), bucket, "x", dataset)
+		rows, err := read(t.Context(), bucket, "x", dataset)
 		if err != nil && !errors.Is(err, profileids.ErrUnreadable) || 16*len(rows) > len(file) {
 			t.Errorf("%d rows, %v", len(rows), err)
 		}
 	})
+}
+
+// read returns the rows of a dataset in an object.
+func read(ctx context.Context, bucket profileids.Ranger, name string, dataset *metastorev1.Dataset) (rows []profileids.Row, err error) {
+	if err := profileids.Each(ctx, bucket, name, dataset, func(row profileids.Row) { rows = append(rows, row) }); err != nil {
+		return nil, err
+	}
+	return rows, nil
 }
