@@ -22,7 +22,7 @@ const tenantsPerPage, servicesPerPage = 50, 50
 type tenantListView struct {
 	// Counted is when the tenants' sizes were last counted. It is zero while the first count runs.
 	Counted               time.Time
-	Tenants, Matches      int
+	Tenants               int
 	Blocks, ObjectBytes   uint64
 	Largest, Fastest      uint64
 	ByGrowth              bool
@@ -71,7 +71,7 @@ func (p *Pages) tenantList(ctx context.Context, f *frame) tenantListView {
 			}
 		}
 	}
-	v.Matches, v.Pages = len(matches), max(1, (len(matches)+tenantsPerPage-1)/tenantsPerPage)
+	v.Pages = max(1, (len(matches)+tenantsPerPage-1)/tenantsPerPage)
 	page, _ := strconv.Atoi(f.Param("page")) // Anything but a number is the first page.
 	v.Page = min(max(page, 1), v.Pages)
 	v.Rows = matches[(v.Page-1)*tenantsPerPage : min(v.Page*tenantsPerPage, len(matches))]
