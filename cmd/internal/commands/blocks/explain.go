@@ -80,7 +80,7 @@ bytes   %s returned, %s loaded
 
 `,
 		fine(e.GetElapsed()), output.Plural(uint64(e.GetGroupsAsked()), "group"), output.Plural(uint64(e.GetNodeCalls()), "call"),
-		tries(e.GetRetries(), "retry", "retries"), tries(e.GetReroutes(), "reroute", "reroutes"), rounds(e.GetExtraRounds()),
+		count(e.GetRetries(), "retry", "retries"), count(e.GetReroutes(), "reroute", "reroutes"), rounds(e.GetExtraRounds()),
 		output.Thousands(cost.GetShards()), output.Thousands(cost.GetShardsSkipped()),
 		output.Thousands(cost.GetBlocksTested()), output.Thousands(cost.GetBlocksDecoded()), output.Thousands(cost.GetBlocksReturned()),
 		output.Size(cost.GetBytesReturned()), output.Size(cost.GetBytesLoaded()))
@@ -117,19 +117,12 @@ func fine(nanoseconds int64) string {
 	}
 }
 
-func tries(n uint32, one, many string) string {
-	if n == 1 {
-		return "1 " + one
-	}
-	return fmt.Sprintf("%d %s", n, many)
-}
-
 // rounds formats the number of extra rounds of requests that a query needed. It returns "" if there were none, which is typical.
 func rounds(extra uint32) string {
 	if extra == 0 {
 		return ""
 	}
-	return ", " + tries(extra, "extra round", "extra rounds")
+	return ", " + count(extra, "extra round", "extra rounds")
 }
 
 // explanationView is the JSON form of a query explanation.

@@ -150,7 +150,7 @@ func writeImportSource(w io.Writer, s importer.SourceReport) {
 		output.Plural(s.BuriedBlocks, "block"), output.Plural(s.EmptyShards, "empty shard"), count(s.Queued, "queue entry", "queue entries"), s.QueuedStale)
 }
 
-func count(n uint64, one, many string) string {
+func count[N uint32 | uint64](n N, one, many string) string {
 	if n == 1 {
 		return "1 " + one
 	}
