@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -71,7 +72,7 @@ func (d *diagnosis) formats() {
 	case len(versions) > 1:
 		var parts []string
 		for _, version := range slices.Sorted(maps.Keys(versions)) {
-			parts = append(parts, fmt.Sprintf("%s running %s", count(versions[version], "node"), text(version, "an unknown version")))
+			parts = append(parts, fmt.Sprintf("%s running %s", count(versions[version], "node"), cmp.Or(version, "an unknown version")))
 		}
 		d.find(info, "mixed-versions", "cluster", strings.Join(parts, ", "),
 			"new features stay off until all nodes support them", "upgrade the remaining nodes, one by one")

@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -47,7 +48,7 @@ func (d *diagnosis) noQuorum(g placement.GroupHealth) {
 		}
 	}
 	subject := fmt.Sprintf("group %d", g.ID)
-	consequence := text(impact(d.picture.Map, g.ID), "the group accepts no blocks and serves no up-to-date queries, and its members cannot be changed")
+	consequence := cmp.Or(impact(d.picture.Map, g.ID), "the group accepts no blocks and serves no up-to-date queries, and its members cannot be changed")
 	if g.ID == placement.DirectoryGroup {
 		subject += " (the directory)"
 		consequence = "nodes, replicas and ranges stay as they are: nothing is repaired, moved or split"
@@ -147,7 +148,7 @@ func (d *diagnosis) replicas(g placement.GroupHealth) {
 		case r.Report.GetFailure() != nil:
 			d.replicaFailure(g, r, subject)
 		case r.Report.GetState() == nodev1.ReplicaState_REPLICA_STATE_FAILED:
-			d.find(critical, "replica-failed", subject, text(r.Report.GetError(), "the replica cannot be started"),
+			d.find(critical, "replica-failed", subject, cmp.Or(r.Report.GetError(), "the replica cannot be started"),
 				"the group runs without this replica; the replica is replaced if another node is available",
 				"look at the node's log; if the node's data is damaged, stop the node, and "+d.replacement(r.Node))
 		case r.Alive && r.Report.GetError() != "":
@@ -158,11 +159,4 @@ func (d *diagnosis) replicas(g placement.GroupHealth) {
 				"the replica cannot become the leader, and its queries are delayed", "look at the node's disk and network; the replica catches up by itself")
 		}
 	}
-}
-
-func text(s, otherwise string) string {
-	if s == "" {
-		return otherwise
-	}
-	return s
 }

@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -141,7 +142,7 @@ func (d *review) examineLeaders() {
 			d.find(&nodev1.Finding{
 				Severity: critical, Code: "no-leader", Subject: fmt.Sprintf("group %d", id),
 				Cause:       "no reachable node leads the group",
-				Consequence: text(impact(d.Status.GetMap(), id), "the group's data can be neither written nor queried"),
+				Consequence: cmp.Or(impact(d.Status.GetMap(), id), "the group's data can be neither written nor queried"),
 				Command:     "start the nodes that have replicas of the group; see: skerry status",
 			})
 		}

@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -60,7 +61,7 @@ func WithoutDirectory(m *clusterv1.Map, statuses []*adminv1.NodeStatus, reason s
 			}
 			lost[key] = append(lost[key], id)
 			leaderless[key].Subject = nodev1.GroupNames(lost[key])
-			leaderless[key].Consequence = text(impact(m.Proto(), lost[key]...), "reads and writes in these groups fail")
+			leaderless[key].Consequence = cmp.Or(impact(m.Proto(), lost[key]...), "reads and writes in these groups fail")
 		}
 	}
 	for _, node := range slices.Sorted(maps.Keys(full)) {

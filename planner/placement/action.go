@@ -156,9 +156,6 @@ func survive(failures int) string {
 
 func sortedChanges(in map[[2]int][]uint64) [][2]int {
 	return slices.SortedFunc(maps.Keys(in), func(a, b [2]int) int {
-		if c := compare(a[0], b[0]); c != 0 {
-			return c
-		}
-		return compare(a[1], b[1])
+		return slices.Compare(a[:], b[:])
 	})
 }
