@@ -3,6 +3,7 @@ package clusterv1
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -66,11 +67,7 @@ func diff[R proto.Message, K cmp.Ordered](old, new []R, key func(R) K) (changed 
 		}
 		delete(before, k)
 	}
-	for k := range before {
-		removed = append(removed, k)
-	}
-	slices.Sort(removed)
-	return changed, removed
+	return changed, slices.Sorted(maps.Keys(before))
 }
 
 func patch[R any, K cmp.Ordered](old, changed []R, removed []K, key func(R) K) ([]R, error) {
@@ -87,10 +84,7 @@ func patch[R any, K cmp.Ordered](old, changed []R, removed []K, key func(R) K) (
 	for _, record := range changed {
 		records[key(record)] = record
 	}
-	var patched []R
-	for _, record := range records {
-		patched = append(patched, record)
-	}
+	patched := slices.Collect(maps.Values(records))
 	slices.SortFunc(patched, func(a, b R) int { return cmp.Compare(key(a), key(b)) })
 	return patched, nil
 }
