@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/skerrydb/skerry/internal/fsync"
 )
 
 // makeRoot creates the missing directories of the folder's path. It does not touch existing ancestors, which may not even be
@@ -51,9 +53,5 @@ func (f *Folder) makeDirectories(existing, last string) error {
 }
 
 func syncDirectory(path string) error {
-	directory, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(directory.Sync(), directory.Close())
+	return fsync.Dir(os.Open, path)
 }
