@@ -147,7 +147,11 @@ type growth func(bytes uint64) error
 // error that is not retried, because it would be as slow on every replica.
 func (l *limits) within(ctx context.Context, who readKind, read func(context.Context, growth) (any, error)) (any, error) {
 	own := l.of(who)
-	turn, err := l.turns.Begin(ctx, who.tenant, own.time)
+	begin := l.turns.Begin
+	if who.kind == getBlocks {
+		begin = l.turns.BeginForJob
+	}
+	turn, err := begin(ctx, who.tenant, own.time)
 	if err != nil {
 		return nil, err
 	}

@@ -23,7 +23,7 @@ func (r *Reads) GetBlocks(ctx context.Context, request *nodev1.GetBlocksRequest)
 		}
 		ids[i] = id
 	}
-	what := reading{request.GetGroupId(), []*clusterv1.RangeRef{request.GetRange()}, readKind{request.GetTenant(), "metadata"}, nil}
+	what := reading{request.GetGroupId(), []*clusterv1.RangeRef{request.GetRange()}, readKind{request.GetTenant(), getBlocks}, nil}
 	blocks, err := read[[][]byte](ctx, r, what, func(ctx context.Context, grown growth) statemachine.Query {
 		return statemachine.GetBlocks{
 			Context: ctx, Range: request.GetRange(), Tenant: request.GetTenant(), Shard: request.GetShard(),

@@ -29,6 +29,7 @@ type readKind struct{ tenant, kind string }
 const (
 	queryBlocks = "blocks"
 	queryLabels = "labels"
+	getBlocks   = "metadata"
 )
 
 // readUsage tracks which tenants use the CPU time of a node's reads. It reports on the last completed period.

@@ -19,6 +19,9 @@
 //
 // Every eighth turn goes to the oldest read, so that no read starves.
 //
+// Every second turn goes to a compaction job's read, if one waits (invariant queries-do-not-starve-compaction). Blocks that
+// are not compacted make queries more expensive, so an overload that held up the workers would keep itself going.
+//
 // A read requests its next turn by calling AwaitTurn every few rows.
 package turns
 
@@ -73,6 +76,8 @@ type Turns struct {
 	mu      sync.Mutex
 	arrived uint64
 	given   uint64
+	// jobHad is set if the last turn of a kind went to a job's read.
+	jobHad  [kinds]bool
 	disk    diskBound
 	working [kinds]int
 	waiting [kinds][]*Read
@@ -136,6 +141,7 @@ type Read struct {
 	allowed time.Duration
 	number  uint64
 	kind    kind
+	forJob  bool
 	working bool
 	spent   time.Duration // time used in completed turns
 	begun   time.Time     // start of the current turn, moved forward by the time spent yielding
@@ -146,7 +152,17 @@ type Read struct {
 // Begin waits for the first turn of a tenant's read. The parameter allowed limits the total time of the read's turns. If Begin
 // succeeds, the caller must call End.
 func (t *Turns) Begin(ctx context.Context, name string, allowed time.Duration) (*Read, error) {
-	r := &Read{Context: ctx, turns: t, allowed: allowed, turn: make(chan struct{}, 1)}
+	return t.begin(&Read{Context: ctx, allowed: allowed}, name)
+}
+
+// BeginForJob is like Begin, for a read of the sources of a compaction job.
+func (t *Turns) BeginForJob(ctx context.Context, name string, allowed time.Duration) (*Read, error) {
+	return t.begin(&Read{Context: ctx, allowed: allowed, forJob: true}, name)
+}
+
+func (t *Turns) begin(r *Read, name string) (*Read, error) {
+	r.turns = t
+	r.turn = make(chan struct{}, 1)
 	t.mu.Lock()
 	t.arrived++
 	r.number = t.arrived
@@ -347,6 +363,7 @@ func (t *Turns) fill() {
 		}
 		r := t.take(t.next(shorts, longs))
 		t.working[r.kind]++
+		t.jobHad[r.kind] = r.forJob
 		t.level = max(t.level, r.tenant.had)
 		r.working, r.begun = true, t.now()
 		r.turn <- struct{}{}
@@ -359,6 +376,11 @@ func (t *Turns) next(shorts, longs bool) (kind, int) {
 	k := short
 	if !shorts {
 		k = long
+	}
+	if !t.jobHad[k] {
+		if i := t.first(k, (*Read).jobBefore); t.waiting[k][i].forJob {
+			return k, i
+		}
 	}
 	t.given++
 	if t.given%oldestEach != 0 {
@@ -385,6 +407,13 @@ func (t *Turns) first(k kind, before func(r, other *Read) bool) int {
 }
 
 func (r *Read) earlier(other *Read) bool { return r.number < other.number }
+
+func (r *Read) jobBefore(other *Read) bool {
+	if r.forJob != other.forJob {
+		return r.forJob
+	}
+	return r.earlier(other)
+}
 
 func (r *Read) before(other *Read) bool {
 	if r.tenant != other.tenant && r.tenant.had != other.tenant.had {

@@ -42,10 +42,12 @@ func newMachine(t *testing.T, processors int, busy bool) *machine {
 // step is the time that a simulated read works between two calls of AwaitTurn.
 const step = 100 * time.Microsecond
 
-func (m *machine) read(tenant, name string, cost time.Duration) {
+func (m *machine) read(tenant, name string, cost time.Duration) { m.run(m.Begin, tenant, name, cost) }
+
+func (m *machine) run(begin func(context.Context, string, time.Duration) (*Read, error), tenant, name string, cost time.Duration) {
 	m.ending.Go(func() {
 		begun := time.Now()
-		r, err := m.Begin(m.t.Context(), tenant, time.Minute)
+		r, err := begin(m.t.Context(), tenant, time.Minute)
 		if err != nil {
 			m.t.Error(err)
 			return
@@ -316,4 +318,39 @@ func TestPlacesOfWhoLeavesAreGivenAway(t *testing.T) {
 			m.ending.Wait()
 		})
 	}
+}
+
+// All segments belong to the empty tenant, which would otherwise get one share among all tenants.
+func TestQueriesDoNotStarveCompaction(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMachine(t, 2, true)
+		const jobs, cost = 20, 4 * time.Millisecond
+		for i := range 400 {
+			m.read(fmt.Sprint("tenant ", i%100), "query", cost)
+		}
+		synctest.Wait()
+		for range jobs {
+			m.run(m.BeginForJob, "", "job", cost)
+		}
+		m.ending.Wait()
+		if took := m.took["job"]; took > 3*jobs*cost {
+			t.Errorf("the last job's read took %s", took)
+		}
+	})
+}
+
+func TestCompactionDoesNotStarveQueries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMachine(t, 2, true)
+		const cost = 4 * time.Millisecond
+		for range 400 {
+			m.run(m.BeginForJob, "", "job", cost)
+		}
+		time.Sleep(50 * time.Millisecond)
+		m.read("a", "query", cost)
+		m.ending.Wait()
+		if took := m.took["query"]; took > 5*cost {
+			t.Errorf("the query took %s", took)
+		}
+	})
 }
