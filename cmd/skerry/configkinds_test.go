@@ -18,6 +18,7 @@ func TestConfigCheckOfOtherFiles(t *testing.T) {
 		{`{"tokens": []}`, "", "-auth.file FILE"},
 		{"-----BEGIN CERTIFICATE-----\nAAAA\n", "", "-tls.cert-file CERT"},
 		{"[default]\naws_access_key_id = a\n", "", "credentials-file FILE"},
+		{"0123456789abcdef0123456789abcdef\n", "", "-auth.token-file FILE"},
 		{"replicas: 3\noverrides: {}\n", "", "helm template"},
 		{"overrides:\n  a: {}\n", "-runtime-config.file", "accepts these settings"},
 		{"overrides:\n  a:\n", "-runtime-config.file", "half written"},
@@ -41,5 +42,16 @@ func TestHelpListsTheBucketLast(t *testing.T) {
 	help, _ := allOutput(t.Context(), "mirror", "-help")
 	if own, _, _ := strings.Cut(help, "\n  -objects."); !strings.Contains(own, "\n  -to ") {
 		t.Errorf("-to comes after the bucket's flags:\n%s", help)
+	}
+}
+
+func TestConfigCheckOfEmptyFile(t *testing.T) {
+	file := t.TempDir() + "/empty"
+	if err := os.WriteFile(file, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	got, code := allOutput(t.Context(), "config", "check", file, "--", "-data-dir", t.TempDir())
+	if code != exitOK || !strings.Contains(got, "the file is empty") {
+		t.Errorf("exit %d: %s", code, got)
 	}
 }

@@ -62,6 +62,9 @@ func setUp(set *flag.FlagSet) cli.Action {
 			return cmp.Or(otherKind(args[0]), err)
 		}
 		v := view{Command: server.Command, Settings: settings, Unused: append([]config.Unused{}, server.Unused...), Notes: []string{}}
+		if isEmpty(args[0]) {
+			v.Notes = append(v.Notes, emptyNote)
+		}
 		if server.HasNode() {
 			err = v.examine(server.Node)
 		}

@@ -1,6 +1,7 @@
 package configcheck
 
 import (
+	"os"
 	"regexp"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
@@ -14,6 +15,7 @@ var kinds = []struct{ pattern, name, check string }{
 	{`(?m)^(image|replicas|config|configSecret):`, "values for the Helm chart", "helm template CHART -f FILE"},
 	{firstKey + `overrides"?\s*:`, "an overrides file", withFlags + "-runtime-config.file FILE"},
 	{firstKey + `(tokens|certificates|anonymous)"?\s*:`, "an access file", withFlags + "-auth.file FILE"},
+	{`^\s*[\w.~+/=-]{16,}\s*$`, "a token", withFlags + "-auth.token-file FILE"},
 }
 
 const (
@@ -32,4 +34,13 @@ func otherKind(path string) error {
 		}
 	}
 	return nil
+}
+
+// emptyNote is needed because an empty file is a valid config file, but may have been meant as another kind.
+const emptyNote = "the file is empty, which only a config file may be; check another kind with its flag, such as: " +
+	withFlags + "-runtime-config.file FILE"
+
+func isEmpty(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Mode().IsRegular() && info.Size() == 0
 }
