@@ -46,7 +46,7 @@ const (
 	writing = 50 * time.Millisecond
 	// A long read yields the CPU after each time slice. The slice is 1/slicePart of the time that the last yield took, so that the
 	// read makes progress even in a busy process. A slice lasts at least leastSlice and at most longestSlice.
-	leastSlice, longestSlice = 250 * time.Microsecond, 2500 * time.Microsecond
+	leastSlice, longestSlice = 250 * time.Microsecond, longTurn
 	slicePart                = 4
 	// savedMost limits the scheduling credit that a tenant builds up while its reads use less time than those of other tenants.
 	savedMost = 100 * time.Millisecond
@@ -76,6 +76,9 @@ type Turns struct {
 	mu      sync.Mutex
 	arrived uint64
 	given   uint64
+	// sliceLeft is the unused part of the last long turn's time slice, with which the next long turn starts. In a busy
+	// process a yield takes far longer than a small query, so a yield for each turn would let few queries through.
+	sliceLeft time.Duration
 	// jobHad is set if the last turn of a kind went to a job's read.
 	jobHad  [kinds]bool
 	disk    diskBound
@@ -311,6 +314,9 @@ func (r *Read) stop() {
 	r.tenant.had += length
 	r.working = false
 	r.turns.working[r.kind]--
+	if r.kind == long {
+		r.turns.sliceLeft = max(0, r.slice-length)
+	}
 }
 
 // wait returns when it is the read's turn, or the context has ended.
@@ -326,7 +332,7 @@ func (r *Read) wait() error {
 		}
 	}
 	r.begun = r.turns.now() // time spent waiting for a CPU does not count as work
-	if r.kind == long {
+	if r.kind == long && r.slice == 0 {
 		r.yield(0) // without this yield, long reads that pass turns to each other would monopolize the CPU
 	}
 	return nil
@@ -364,6 +370,10 @@ func (t *Turns) fill() {
 		r := t.take(t.next(shorts, longs))
 		t.working[r.kind]++
 		t.jobHad[r.kind] = r.forJob
+		if r.kind == long {
+			r.slice = t.sliceLeft
+			t.sliceLeft = 0
+		}
 		t.level = max(t.level, r.tenant.had)
 		r.working, r.begun = true, t.now()
 		r.turn <- struct{}{}

@@ -143,7 +143,7 @@ func TestLongReadsYield(t *testing.T) {
 	for _, c := range []struct {
 		others      time.Duration
 		least, most int
-	}{{0, 300, 400}, {4 * time.Millisecond, 90, 110}, {time.Second, 40, 50}} {
+	}{{0, 300, 400}, {4 * time.Millisecond, 90, 110}, {time.Second, 9, 11}} {
 		synctest.Test(t, func(t *testing.T) {
 			m, yields := newMachine(t, 2, false), 0
 			m.yield = func() {
@@ -351,6 +351,23 @@ func TestCompactionDoesNotStarveQueries(t *testing.T) {
 		m.ending.Wait()
 		if took := m.took["query"]; took > 5*cost {
 			t.Errorf("the query took %s", took)
+		}
+	})
+}
+
+// Reads that just exceed their short turn share the time slices, and so get the same part of a busy process as one long read.
+func TestSmallReadsShareSlices(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMachine(t, 2, true)
+		m.yield = func() { time.Sleep(30 * time.Millisecond) }
+		const reads, beyond = 300, shortTurn / 2
+		for i := range reads {
+			m.read(fmt.Sprint("tenant ", i), "query", shortTurn+beyond)
+		}
+		m.ending.Wait()
+		want := reads * beyond * (1 + slicePart)
+		if took := m.took["query"]; took < want*9/10 || took > want*11/10 {
+			t.Errorf("the reads took %s, want about %s", took, want)
 		}
 	})
 }
