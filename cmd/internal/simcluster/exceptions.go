@@ -133,6 +133,14 @@ func (m *model) mayBeLeftOver(o *object) bool {
 // abandon stops requiring that an object is listed or deleted, for example because a worker reported a deletion that had failed (compaction.md).
 func (o *object) abandon() { o.owed = time.Time{} }
 
+// abandonIfBackdated is called for a block from before the run that a client has just added. After its tenant's deletion the
+// cluster ignores such an add, and so never knows the object (compaction.md).
+func (o *object) abandonIfBackdated(t *tenant) {
+	if slices.ContainsFunc(t.deletions, func(x *deletion) bool { return x.service == "" }) {
+		o.abandon()
+	}
+}
+
 // abandonIfExpired lets an object stay in the bucket if retention may remove any of its data. It is called for compaction results, and for objects
 // whose data a scan has found in other blocks. An undo brings back either a job's sources or its result, and leaves the rest over (recovery.md).
 func (m *model) abandonIfExpired(o *object) {

@@ -74,6 +74,7 @@ func (s *simulation) addPast(ctx context.Context, t *tenant, shard uint32, data 
 		return err
 	}
 	s.model.acknowledge(block, data)
+	s.model.locked(func() { s.model.objects[objectOf(block)].abandonIfBackdated(t) })
 	for _, d := range data {
 		s.model.steady.Add(history.Add{Datum: d.Datum, Point: shard, Call: call, Return: s.model.offset(time.Now())})
 	}
