@@ -82,6 +82,10 @@ func (o *operation) considerOverlaps(report *recovery.ScanReport) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	// No job has taken this attempt's segment, so its other profiles cannot be had without doubling the push.
+	onlyOtherAttemptListed := func(d *datum) bool {
+		return d.other != nil && listed[d.push()] && len(d.objects) == 1 && len(d.objects[0].results) == 0
+	}
 	decision := rebuild.SkipOverlapping
 	var all []*datum
 	var repeated, unexplained bool
@@ -96,7 +100,7 @@ func (o *operation) considerOverlaps(report *recovery.ScanReport) {
 			decision = rebuild.AddOverlapping
 			repeated = true
 		case !slices.ContainsFunc(data, func(d *datum) bool { return d.askedTwice || !listed[d.push()] && !m.mayLack(d) }):
-		case slices.ContainsFunc(data, (*datum).mustOverlap):
+		case slices.ContainsFunc(data, (*datum).mustOverlap), slices.ContainsFunc(data, onlyOtherAttemptListed):
 			decision = rebuild.AddOverlapping
 		default:
 			unexplained = true

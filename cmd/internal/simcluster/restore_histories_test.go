@@ -332,6 +332,26 @@ func TestRestoreHistoryInterruptedJobAndLostSegment(t *testing.T) {
 	})
 }
 
+// A writer has given a segment up, because the response to its upload was lost. One of its pushes was repeated with a new
+// id, and the other was not. So the segment brings one profile and doubles another, and the operator decides.
+func TestRestoreHistoryPartlyRepeatedSegment(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		earlier := s.profiles(s.owner) // Its segment is deleted already, so the result must stay.
+		givenUp := s.profiles(s.owner, s.model.tenants[3])
+		s.write(0, givenUp)
+		later := s.profiles(s.owner)
+		s.model.locked(func() { later = append(later, givenUp[0].again(time.Now(), true)) })
+		s.write(0, later)
+		s.put(s.skerry, s.write(1, earlier, later))
+		b := s.saved(s.skerry)
+		s.loseAll()
+		s.wantError(s.repeatRestore(b, recovery.TakeOver{}), "1 overlapping")
+		s.wantCopies("while the restore is open", 0, givenUp[1])
+		s.must(s.repeatRestore(b, recovery.TakeOver{Decisions: s.decisions}))
+		s.wantCopies("after the operator's decision", 1, earlier[0], givenUp[1], later[0])
+	})
+}
+
 // No query shows a segment that has only deleted data. If it stayed in the index, workers would get jobs without objects.
 func TestRestoreHistoryDeletedSegmentIsGone(t *testing.T) {
 	playHistory(t, func(s *mirrorScene) {
