@@ -203,3 +203,29 @@ func TestTenantsWithOwnLimitsShareNoCall(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+// This tests that workers' reads fall under the invariant queries-do-not-starve-compaction.
+func TestWorkersReadPassesAWaitingQuery(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := testLimits(func(o *Options) { o.MaxReads = 1 })
+		running := make(chan string)
+		for _, kind := range []string{queryLabels, queryBlocks, getBlocks} {
+			go func() {
+				_, err := l.within(t.Context(), readKind{"a", kind}, func(context.Context, growth) (any, error) {
+					running <- kind
+					return nil, nil
+				})
+				if err != nil {
+					t.Error(err)
+				}
+			}()
+			synctest.Wait()
+		}
+		for _, want := range []string{queryLabels, getBlocks, queryBlocks} {
+			if got := <-running; got != want {
+				t.Errorf("the read of %s runs, want that of %s", got, want)
+			}
+		}
+		synctest.Wait()
+	})
+}
