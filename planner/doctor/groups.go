@@ -48,7 +48,8 @@ func (d *diagnosis) noQuorum(g placement.GroupHealth) {
 		}
 	}
 	subject := fmt.Sprintf("group %d", g.ID)
-	consequence := cmp.Or(impact(d.picture.Map, g.ID), "the group accepts no blocks and serves no up-to-date queries, and its members cannot be changed")
+	consequence := cmp.Or(impact(d.picture.Map, g.ID),
+		"the group accepts no blocks and serves no up-to-date queries, and its members cannot be changed")
 	if g.ID == placement.DirectoryGroup {
 		subject += " (the directory)"
 		consequence = "nodes, replicas and ranges stay as they are: nothing is repaired, moved or split"
