@@ -100,7 +100,7 @@ func (e *estimate) write(w io.Writer) error {
 	_, err := fmt.Fprintf(w, `
 segments  %s
 sizing    %d nodes, each with %s, %d GB of memory (%d GB to cache a week) and %d GB of disk;
-          add a core to each node for every 1,000 small queries a second
+          add a core to each node for every 900 small queries a second
 
 %s
 `, rate, e.Sizing.Nodes, output.Plural(e.Sizing.Cores, "core"), e.Sizing.MemoryGB, e.Sizing.MemoryForWeekGB, e.Sizing.DiskGB, e.Verdict)

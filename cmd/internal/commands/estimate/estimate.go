@@ -78,7 +78,7 @@ func (e *estimate) conclude() {
 func size(t totals, segmentsPerSecond float64) sizing {
 	const nodes, baseGB, kB = 3, 2, 1e-6
 	up := func(x float64) uint64 { return uint64(math.Ceil(x)) }
-	cores := 2 * (0.8 + 0.0012*segmentsPerSecond + 0.00004*float64(t.shards))
+	cores := 2 * (0.8 + 0.0012*segmentsPerSecond + 0.00005*float64(t.shards))
 	// By default the store's cache gets an eighth of the memory, and the index's cache a sixteenth.
 	week := max(8*1.3*kB*float64(t.weekBlocks), 16*70*kB*float64(t.shards))
 	return sizing{
