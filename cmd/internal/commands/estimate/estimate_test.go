@@ -156,4 +156,8 @@ func TestVerdictAndSizing(t *testing.T) {
 	if want := (sizing{Nodes: 3, Cores: 1, MemoryGB: 2, MemoryForWeekGB: 7, DiskGB: 5}); got != want {
 		t.Errorf("the sizing is %+v, want %+v", got, want)
 	}
+	// Rounding hides the costs of segments and shards in that example. Here the manual gives 2 × (0.8 + 12 + 10) cores.
+	if got := size(totals{shards: 200_000}, 10_000); got.Cores != 16 {
+		t.Errorf("each of three nodes gets %d cores, want 16", got.Cores)
+	}
 }
