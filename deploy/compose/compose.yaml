@@ -42,7 +42,7 @@ services:
     restart: on-failure
     depends_on: [node-1, node-2, node-3]
 
-  # All Pyroscope components except the metastore.
+  # All components of Pyroscope v2 except the metastore. A bucket with profiles of v1 needs dual mode: see docs/pyroscope.md.
   pyroscope:
     image: grafana/pyroscope:2.2.1
     command:

@@ -1,6 +1,7 @@
 # Values for Pyroscope's Helm chart in its default mode, a single binary: it uses Skerry, and runs no metastore of its own.
 # This assumes that both releases are in one namespace, and that Skerry's release is named skerry.
 # Pyroscope and Skerry need the same bucket, so the chart's default of a local folder does not do.
+# If v1 has stored profiles, use pyroscope-single-dual-values.yaml instead: these targets cannot read them.
 pyroscope:
   extraArgs:
     # This overrides the chart's -target=all, which comes earlier among the arguments.

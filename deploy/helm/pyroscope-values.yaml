@@ -1,5 +1,6 @@
 # Values for Pyroscope's Helm chart: its components use Skerry, and its own metastore is turned off.
 # This assumes that both releases are in one namespace, and that Skerry's release is named skerry.
+# If v1 has stored profiles, also set architecture.storage.v1 to true. The chart then adds the components that read them.
 architecture:
   microservices:
     enabled: true

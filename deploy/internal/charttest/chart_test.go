@@ -289,6 +289,7 @@ func TestPyroscope(t *testing.T) {
 	}
 	checkPyroscope(t, dir, "pyroscope-values.yaml", 5)
 	checkPyroscope(t, dir, "pyroscope-single-values.yaml", 1)
+	checkPyroscope(t, dir, "pyroscope-single-dual-values.yaml", 1)
 }
 
 func checkPyroscope(t *testing.T, dir, file string, components int) {
