@@ -18,14 +18,19 @@ var byteUnits = []struct {
 	{"TiB", 1 << 40}, {"GiB", 1 << 30}, {"MiB", 1 << 20}, {"KiB", 1 << 10},
 	{"Ti", 1 << 40}, {"Gi", 1 << 30}, {"Mi", 1 << 20}, {"Ki", 1 << 10},
 	{"TB", 1e12}, {"GB", 1e9}, {"MB", 1e6}, {"KB", 1e3}, {"B", 1},
+	{"T", 1e12}, {"G", 1e9}, {"M", 1e6}, {"K", 1e3},
 }
 
 var decimal = regexp.MustCompile(`^\+?([0-9]+|[0-9]*\.[0-9]+)$`)
 
-// Parse reads a number with an optional unit: 512, 64MiB, 64Mi, 1 gb, 1.5GiB. A fraction of a byte is dropped.
+// Parse reads a number with an optional unit: 512, 64MiB, 64Mi, 1 gb, 1.5GiB, 500G. As in Kubernetes, G is decimal and Gi is
+// binary. A fraction of a byte is dropped.
 func Parse(text string) (int64, error) {
 	size := int64(1)
 	digits := strings.TrimSpace(text)
+	if strings.HasSuffix(digits, "m") {
+		return 0, errors.New("want M or MiB for megabytes: Kubernetes reads m as a thousandth")
+	}
 	for _, unit := range byteUnits {
 		if cut, ok := cutSuffixFold(digits, unit.suffix); ok {
 			digits, size = strings.TrimSpace(cut), unit.size

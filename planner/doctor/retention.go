@@ -18,7 +18,8 @@ const spreadAfter = 5 * time.Minute
 // retention reports problems with the nodes' retention settings. They can differ, because each node has its own copy of the
 // overrides file.
 func (d *diagnosis) retention() {
-	stopped, faulty, following := alike{}, alike{}, alike{}
+	stopped, faulty, following, concerned := alike{}, alike{}, alike{}, alike{}
+	concerns := map[string]*nodev1.LimitsConcern{}
 	tenants, spreading := map[string]uint32{}, false
 	for _, n := range d.Nodes {
 		r := n.Report.GetRetention()
@@ -33,6 +34,10 @@ func (d *diagnosis) retention() {
 				"the tenant can take more of the bucket than its limit; its adds are still accepted",
 				"raise the limit, or make the tenant send less; to put it into one group: "+
 					shell.Command("tenants isolate -dry-run", tenant))
+		}
+		for _, concern := range r.GetConcerns() {
+			concerned.add(n.ID, concern.GetCause())
+			concerns[concern.GetCause()] = concern
 		}
 		faults := strings.Join(r.GetFaults(), "; ")
 		if more := int(r.GetFaultCount()) - len(r.GetFaults()); more > 0 {
@@ -60,6 +65,9 @@ func (d *diagnosis) retention() {
 		}
 		d.find(warning, "overrides-wrong", same.subject(), same.text, consequence+" in the groups that these nodes lead",
 			"correct the overrides file: it is reloaded automatically")
+	}
+	for _, same := range concerned.all {
+		d.find(warning, "limits-doubtful", same.subject(), same.text, concerns[same.text].GetConsequence(), concerns[same.text].GetRemedy())
 	}
 	if len(following.all) > 1 && !spreading {
 		var parts []string

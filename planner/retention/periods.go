@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/patterns"
 	"github.com/skerrydb/skerry/planner"
 )
 
@@ -19,17 +20,33 @@ type Periods struct {
 	// DefaultBytes is the size limit of tenants that have none in Bytes. A limit of 0 means none.
 	DefaultBytes uint64
 	Bytes        map[string]uint64
+	// Patterns suspends Default and DefaultBytes for the tenants that it seems to mean. Their own overrides still apply.
+	Patterns patterns.Set
 }
 
 // Of returns a tenant's retention period. 0 means forever.
 func (p Periods) Of(tenant string) time.Duration {
-	if _, doubtful := p.Doubts[tenant]; doubtful {
+	if _, doubtful := p.DoubtOf(tenant); doubtful {
 		return 0
 	}
 	if period, overridden := p.Overrides[tenant]; overridden {
 		return period
 	}
 	return p.Default
+}
+
+// DoubtOf reports whether a tenant's retention period is unknown, and why.
+func (p Periods) DoubtOf(tenant string) (reason string, doubtful bool) {
+	if reason, doubtful := p.Doubts[tenant]; doubtful {
+		return reason, true
+	}
+	if _, overridden := p.Overrides[tenant]; overridden {
+		return "", false
+	}
+	if key := p.Patterns.For(tenant); key != "" {
+		return fmt.Sprintf("key %.64q: it seems to mean this tenant, but overrides take only exact names", key), true
+	}
+	return "", false
 }
 
 // BytesOf returns a tenant's size limit, or 0 if it has none or its settings are in doubt.
@@ -39,6 +56,9 @@ func (p Periods) BytesOf(tenant string) uint64 {
 	}
 	if limit, overridden := p.Bytes[tenant]; overridden {
 		return limit
+	}
+	if p.Patterns.For(tenant) != "" {
+		return 0
 	}
 	return p.DefaultBytes
 }

@@ -320,7 +320,7 @@ func (s *sweep) tenantExpired(partition planner.Time, tenant string, dataEnd int
 	period := s.config.Periods.Of(tenant)
 	marker, ends := marker(s.Now, period)
 	closes := s.closes(partition)
-	doubt, doubtful := s.config.Periods.Doubts[tenant]
+	doubt, doubtful := s.config.Periods.DoubtOf(tenant)
 	switch {
 	case doubtful:
 		return false, planner.Reason{Code: planner.PeriodInDoubt, Name: doubt}

@@ -87,7 +87,7 @@ func parseAll(paths []string, contents [][]byte) (all *Overrides, err error) {
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", path, err)
 		}
-		for _, messages := range [][]string{parsed.Faults, parsed.Warnings} {
+		for _, messages := range [][]string{parsed.Faults, parsed.Warnings, parsed.shared} {
 			for j := range messages {
 				messages[j] = path + ": " + messages[j]
 			}
@@ -109,9 +109,6 @@ func (o *Overrides) overlay(later *Overrides) {
 	maps.Copy(o.Doubts, later.Doubts)
 	maps.Copy(o.V1Retention, later.V1Retention)
 	maps.Copy(o.mistaken, later.mistaken)
-	for tenant := range o.Doubts {
-		o.Periods[tenant] = 0
-	}
 	for tenant, b := range later.Placement {
 		a := o.Placement[tenant]
 		o.Placement[tenant] = adaptive.Override{
@@ -128,5 +125,6 @@ func (o *Overrides) overlay(later *Overrides) {
 	o.Faults = append(o.Faults, later.Faults[:min(len(later.Faults), faultsMax-len(o.Faults))]...)
 	o.Warnings = append(o.Warnings, later.Warnings...)
 	o.FaultCount += later.FaultCount
-	o.Digest = digest(o.Periods) + digest(o.StoredBytes)
+	o.shared = append(o.shared, later.shared...)
+	o.finish()
 }

@@ -70,6 +70,10 @@ func probablyMeant(name string) []string {
 		guesses = append(guesses, strings.Join(parts, ""), strings.Join(parts, "-"), strings.Join(parts, "_"))
 	}
 	guesses = slices.DeleteFunc(guesses, func(guess string) bool { return whyImpossible(guess) != "" })
+	if strings.ContainsAny(name, `?+^$[{|\`) {
+		// The name is a pattern as a whole. A piece of it, such as a lone *, would pass for a much wider one.
+		guesses = slices.DeleteFunc(guesses, func(guess string) bool { return strings.Contains(guess, "*") })
+	}
 	slices.Sort(guesses)
 	return slices.Compact(guesses)
 }

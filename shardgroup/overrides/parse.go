@@ -7,11 +7,14 @@ import (
 	"fmt"
 	"hash/fnv"
 	"io"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/skerrydb/skerry/internal/patterns"
 	"github.com/skerrydb/skerry/internal/textfile"
 	"github.com/skerrydb/skerry/planner/adaptive"
 )
@@ -25,6 +28,8 @@ type Overrides struct {
 	// Doubts has the tenants whose retention period is uncertain because of an error in the file. It maps each tenant to the text
 	// of that error. No data of these tenants may expire.
 	Doubts map[string]string
+	// Patterns has the keys of Periods and StoredBytes that look like patterns. They are no errors, because a name may contain *.
+	Patterns patterns.Set
 	// Placement has the per-tenant limits of adaptive placement.
 	Placement map[string]adaptive.Override
 	// Reads has the per-tenant read limits.
@@ -41,6 +46,8 @@ type Overrides struct {
 
 	// mistaken is the set of tenants that have an error in some limit other than the retention period.
 	mistaken map[string]bool
+	// shared describes each file that has Skerry's own limits, although it seems to be read by Pyroscope too.
+	shared []string
 }
 
 // ReadLimits limits the resources that one tenant's queries may use on a node. A nil field means that the default applies.
@@ -93,11 +100,21 @@ func parse(content []byte) (*Overrides, error) {
 	if r.left <= 0 {
 		return nil, fmt.Errorf("the file has more than %d keys once its YAML aliases (*NAME) are expanded: use fewer keys or aliases", entriesMax)
 	}
-	for tenant := range r.parsed.Doubts {
-		r.parsed.Periods[tenant] = 0
+	if r.ofSkerry != "" && r.ofPyroscope != "" {
+		r.parsed.shared = []string{fmt.Sprintf("the file has both Pyroscope's limit %s and Skerry's limit %s, which Pyroscope refuses",
+			r.ofPyroscope, r.ofSkerry)}
 	}
-	r.parsed.Digest = digest(r.parsed.Periods) + digest(r.parsed.StoredBytes)
+	r.parsed.finish()
 	return r.parsed, nil
+}
+
+// finish sets what follows from the tenants' entries.
+func (o *Overrides) finish() {
+	for tenant := range o.Doubts {
+		o.Periods[tenant] = 0
+	}
+	o.Patterns = patterns.Among(slices.AppendSeq(slices.Collect(maps.Keys(o.Periods)), maps.Keys(o.StoredBytes)))
+	o.Digest = digest(o.Periods) + digest(o.StoredBytes)
 }
 
 // digest returns a checksum of the limits that does not depend on the iteration order.
@@ -215,6 +232,7 @@ func (r *reader) tenant(tenant string, entries []entry) {
 			r.strays(e)
 		default:
 			limits[e.name] = e.value
+			r.noteOwner(e.name)
 		}
 	}
 	if limits[v1Retention] != nil {

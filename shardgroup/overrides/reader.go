@@ -1,6 +1,7 @@
 package overrides
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -20,6 +21,8 @@ type reader struct {
 	left   int // number of keys that may still be visited
 	// hints caches the spelling suggestions for the first few unknown limits, because many tenants usually share such a limit.
 	hints map[string]string
+	// ofSkerry is the file's first limit that only Skerry knows, and ofPyroscope the first that only Pyroscope uses.
+	ofSkerry, ofPyroscope string
 }
 
 // entry is a key and its value, with aliases resolved.
@@ -95,6 +98,16 @@ func resolve(node *yaml.Node) *yaml.Node {
 		return node.Alias
 	}
 	return node
+}
+
+// noteOwner remembers a known limit if only one of the two programs has a use for it.
+func (r *reader) noteOwner(limit string) {
+	switch {
+	case !OfPyroscope(limit):
+		r.ofSkerry = cmp.Or(r.ofSkerry, limit)
+	case limit != "retention_period" && limit != "ingestion_tenant_shard_size" && !strings.HasPrefix(limit, "adaptive_placement_"):
+		r.ofPyroscope = cmp.Or(r.ofPyroscope, limit)
+	}
 }
 
 // fault records an error in a line.

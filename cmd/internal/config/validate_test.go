@@ -216,6 +216,7 @@ func TestBytes(t *testing.T) {
 		"0": 0, "512": 512, "1B": 1, "64MiB": 64 << 20, "64 mib": 64 << 20, "1KB": 1000, "2kib": 2048,
 		"3GB": 3e9, "1GiB": 1 << 30, "1TB": 1e12, " 7MB ": 7e6, "8388607TiB": 8388607 << 40,
 		"1.5GiB": 3 << 29, "0.5 Gi": 1 << 29, ".1GB": 1e8, "0.3KiB": 307, "010": 10,
+		"500G": 500e9, "2T": 2e12, "1.5M": 15e5, "8k": 8000, "500 g": 500e9, "2Ti": 2 << 40, "5mb": 5e6, "5mi": 5 << 20,
 	} {
 		got, err := bytesize.Parse(text)
 		if err != nil || got != want {
@@ -225,7 +226,7 @@ func TestBytes(t *testing.T) {
 			t.Errorf("%q: formatted as %s", text, bytesize.Format(want))
 		}
 	}
-	for _, text := range []string{"", "MiB", "-1", "-1MiB", "1,5GiB", "1.500", "1.2.3GB", "1e3", "1/2GB", "1XB", "8388608TiB", "9223372036854775808", "1 2"} {
+	for _, text := range []string{"", "MiB", "G", "500m", "1GG", "-1", "-1MiB", "1,5GiB", "1.500", "1.2.3GB", "1e3", "1/2GB", "1XB", "8388608TiB", "9223372036854775808", "1 2"} {
 		if got, err := bytesize.Parse(text); err == nil {
 			t.Errorf("%q: got %d", text, got)
 		}

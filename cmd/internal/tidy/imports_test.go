@@ -85,7 +85,7 @@ var borders = []border{
 		reason: "replicas stay equal only if the log entry is the only input and the transaction the only output",
 	},
 	{
-		folder: "planner", ours: []string{"planner", "proto", "internal/shell"},
+		folder: "planner", ours: []string{"planner", "proto", "internal/shell", "internal/patterns"},
 		// No external packages are allowed except the standard library.
 		deny: []string{
 			"net", "os", "log", "crypto/rand", "testing",
@@ -130,14 +130,14 @@ var borders = []border{
 		reason: "the binary wires the parts, the client that measures it among them; they know nothing of it",
 	},
 	{
-		folder: "cmd/internal/migrate/importer", ours: []string{"cmd/internal/migrate/pyroscopedb", "cmd/internal/migrate/merging", "proto"},
+		folder: "cmd/internal/migrate/importer", ours: []string{"cmd/internal/migrate/pyroscopedb", "cmd/internal/migrate/merging", "internal/patterns", "proto"},
 		reason: "it moves an index through the API, so that any cluster can take it",
 	},
 	{
 		folder: "cmd/internal/migrate/mirror",
 		ours: []string{
 			"cmd/internal/migrate/merging", "cmd/internal/migrate/copies", "internal/partial", "internal/profileids",
-			"storage/objects", "proto",
+			"internal/patterns", "storage/objects", "proto",
 		},
 		reason: "it knows both metastores only by their APIs, and the bucket that they share",
 	},

@@ -217,6 +217,9 @@ func (d *Drawing) node(id string, words []string) error {
 			}
 		case "oversized": // a tenant; must follow keeps=
 			view.Report.Retention.OverLimit = map[string]string{value: "REASON"}
+		case "doubtful": // the cause of a concern about limits; must follow keeps=
+			r := view.Report.Retention
+			r.Concerns = append(r.Concerns, &nodev1.LimitsConcern{Cause: value, Consequence: "SO-" + value, Remedy: "DO-" + value})
 		case "overdue": // the number of a cause, for one of three tenants; must follow keeps=
 			view.Report.Retention.OverdueTenants = 3
 			view.Report.Retention.Overdue = []*nodev1.OverdueData{{

@@ -360,7 +360,7 @@ func (x OverdueData_Cause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use OverdueData_Cause.Descriptor instead.
 func (OverdueData_Cause) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{52, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{53, 0}
 }
 
 type DiskReport_Level int32
@@ -414,7 +414,7 @@ func (x DiskReport_Level) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DiskReport_Level.Descriptor instead.
 func (DiskReport_Level) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{55, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{56, 0}
 }
 
 type DiskReport_Health int32
@@ -468,7 +468,7 @@ func (x DiskReport_Health) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DiskReport_Health.Descriptor instead.
 func (DiskReport_Health) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{55, 1}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{56, 1}
 }
 
 type Finding_Severity int32
@@ -523,7 +523,7 @@ func (x Finding_Severity) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Finding_Severity.Descriptor instead.
 func (Finding_Severity) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{59, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{60, 0}
 }
 
 type ControlOperationAction_Action int32
@@ -576,7 +576,7 @@ func (x ControlOperationAction_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlOperationAction_Action.Descriptor instead.
 func (ControlOperationAction_Action) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{66, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{67, 0}
 }
 
 type ChangeMembershipRequest_Change int32
@@ -629,7 +629,7 @@ func (x ChangeMembershipRequest_Change) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeMembershipRequest_Change.Descriptor instead.
 func (ChangeMembershipRequest_Change) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{75, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{76, 0}
 }
 
 type ControlCompactionRequest_Action int32
@@ -691,7 +691,7 @@ func (x ControlCompactionRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlCompactionRequest_Action.Descriptor instead.
 func (ControlCompactionRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{108, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{109, 0}
 }
 
 type AddBlockRequest struct {
@@ -4406,7 +4406,9 @@ type RetentionReport struct {
 	Overdue        []*OverdueData `protobuf:"bytes,11,rep,name=overdue,proto3" json:"overdue,omitempty"`
 	OverdueTenants uint32         `protobuf:"varint,12,opt,name=overdue_tenants,json=overdueTenants,proto3" json:"overdue_tenants,omitempty"`
 	// A few tenants that retention cannot bring below their size limit, each with the reason.
-	OverLimit     map[string]string `protobuf:"bytes,13,rep,name=over_limit,json=overLimit,proto3" json:"over_limit,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	OverLimit map[string]string `protobuf:"bytes,13,rep,name=over_limit,json=overLimit,proto3" json:"over_limit,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The first few limits that are valid, but probably not what the operator meant.
+	Concerns      []*LimitsConcern `protobuf:"bytes,14,rep,name=concerns,proto3" json:"concerns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4532,6 +4534,74 @@ func (x *RetentionReport) GetOverLimit() map[string]string {
 	return nil
 }
 
+func (x *RetentionReport) GetConcerns() []*LimitsConcern {
+	if x != nil {
+		return x.Concerns
+	}
+	return nil
+}
+
+// LimitsConcern is a warning about a node's overrides or its default size limit.
+type LimitsConcern struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cause         string                 `protobuf:"bytes,1,opt,name=cause,proto3" json:"cause,omitempty"`
+	Consequence   string                 `protobuf:"bytes,2,opt,name=consequence,proto3" json:"consequence,omitempty"`
+	Remedy        string                 `protobuf:"bytes,3,opt,name=remedy,proto3" json:"remedy,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LimitsConcern) Reset() {
+	*x = LimitsConcern{}
+	mi := &file_node_v1_node_proto_msgTypes[52]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LimitsConcern) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LimitsConcern) ProtoMessage() {}
+
+func (x *LimitsConcern) ProtoReflect() protoreflect.Message {
+	mi := &file_node_v1_node_proto_msgTypes[52]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LimitsConcern.ProtoReflect.Descriptor instead.
+func (*LimitsConcern) Descriptor() ([]byte, []int) {
+	return file_node_v1_node_proto_rawDescGZIP(), []int{52}
+}
+
+func (x *LimitsConcern) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
+func (x *LimitsConcern) GetConsequence() string {
+	if x != nil {
+		return x.Consequence
+	}
+	return ""
+}
+
+func (x *LimitsConcern) GetRemedy() string {
+	if x != nil {
+		return x.Remedy
+	}
+	return ""
+}
+
 // OverdueData reports that the index keeps data of a tenant well past its retention period.
 type OverdueData struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -4549,7 +4619,7 @@ type OverdueData struct {
 
 func (x *OverdueData) Reset() {
 	*x = OverdueData{}
-	mi := &file_node_v1_node_proto_msgTypes[52]
+	mi := &file_node_v1_node_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4561,7 +4631,7 @@ func (x *OverdueData) String() string {
 func (*OverdueData) ProtoMessage() {}
 
 func (x *OverdueData) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[52]
+	mi := &file_node_v1_node_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4574,7 +4644,7 @@ func (x *OverdueData) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverdueData.ProtoReflect.Descriptor instead.
 func (*OverdueData) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{52}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *OverdueData) GetTenant() string {
@@ -4626,7 +4696,7 @@ type UndeletedObjects struct {
 
 func (x *UndeletedObjects) Reset() {
 	*x = UndeletedObjects{}
-	mi := &file_node_v1_node_proto_msgTypes[53]
+	mi := &file_node_v1_node_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4638,7 +4708,7 @@ func (x *UndeletedObjects) String() string {
 func (*UndeletedObjects) ProtoMessage() {}
 
 func (x *UndeletedObjects) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[53]
+	mi := &file_node_v1_node_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4651,7 +4721,7 @@ func (x *UndeletedObjects) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndeletedObjects.ProtoReflect.Descriptor instead.
 func (*UndeletedObjects) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{53}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *UndeletedObjects) GetGroupId() uint64 {
@@ -4701,7 +4771,7 @@ type RetentionQuestion struct {
 
 func (x *RetentionQuestion) Reset() {
 	*x = RetentionQuestion{}
-	mi := &file_node_v1_node_proto_msgTypes[54]
+	mi := &file_node_v1_node_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4713,7 +4783,7 @@ func (x *RetentionQuestion) String() string {
 func (*RetentionQuestion) ProtoMessage() {}
 
 func (x *RetentionQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[54]
+	mi := &file_node_v1_node_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4726,7 +4796,7 @@ func (x *RetentionQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionQuestion.ProtoReflect.Descriptor instead.
 func (*RetentionQuestion) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{54}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *RetentionQuestion) GetGroupId() uint64 {
@@ -4817,7 +4887,7 @@ type DiskReport struct {
 
 func (x *DiskReport) Reset() {
 	*x = DiskReport{}
-	mi := &file_node_v1_node_proto_msgTypes[55]
+	mi := &file_node_v1_node_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4829,7 +4899,7 @@ func (x *DiskReport) String() string {
 func (*DiskReport) ProtoMessage() {}
 
 func (x *DiskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[55]
+	mi := &file_node_v1_node_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4842,7 +4912,7 @@ func (x *DiskReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskReport.ProtoReflect.Descriptor instead.
 func (*DiskReport) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{55}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *DiskReport) GetFreeBytes() uint64 {
@@ -4902,7 +4972,7 @@ type ClusterStateRequest struct {
 
 func (x *ClusterStateRequest) Reset() {
 	*x = ClusterStateRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[56]
+	mi := &file_node_v1_node_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4914,7 +4984,7 @@ func (x *ClusterStateRequest) String() string {
 func (*ClusterStateRequest) ProtoMessage() {}
 
 func (x *ClusterStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[56]
+	mi := &file_node_v1_node_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4927,7 +4997,7 @@ func (x *ClusterStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStateRequest.ProtoReflect.Descriptor instead.
 func (*ClusterStateRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{56}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{57}
 }
 
 type ClusterStateResponse struct {
@@ -4948,7 +5018,7 @@ type ClusterStateResponse struct {
 
 func (x *ClusterStateResponse) Reset() {
 	*x = ClusterStateResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[57]
+	mi := &file_node_v1_node_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4960,7 +5030,7 @@ func (x *ClusterStateResponse) String() string {
 func (*ClusterStateResponse) ProtoMessage() {}
 
 func (x *ClusterStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[57]
+	mi := &file_node_v1_node_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4973,7 +5043,7 @@ func (x *ClusterStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStateResponse.ProtoReflect.Descriptor instead.
 func (*ClusterStateResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{57}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ClusterStateResponse) GetMap() *v1.RangeMap {
@@ -5044,7 +5114,7 @@ type NodeLiveness struct {
 
 func (x *NodeLiveness) Reset() {
 	*x = NodeLiveness{}
-	mi := &file_node_v1_node_proto_msgTypes[58]
+	mi := &file_node_v1_node_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5056,7 +5126,7 @@ func (x *NodeLiveness) String() string {
 func (*NodeLiveness) ProtoMessage() {}
 
 func (x *NodeLiveness) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[58]
+	mi := &file_node_v1_node_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5069,7 +5139,7 @@ func (x *NodeLiveness) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLiveness.ProtoReflect.Descriptor instead.
 func (*NodeLiveness) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{58}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *NodeLiveness) GetNodeId() string {
@@ -5132,7 +5202,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_node_v1_node_proto_msgTypes[59]
+	mi := &file_node_v1_node_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5144,7 +5214,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[59]
+	mi := &file_node_v1_node_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5157,7 +5227,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{59}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Finding) GetSeverity() Finding_Severity {
@@ -5245,7 +5315,7 @@ type OperateRequest struct {
 
 func (x *OperateRequest) Reset() {
 	*x = OperateRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[60]
+	mi := &file_node_v1_node_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5257,7 +5327,7 @@ func (x *OperateRequest) String() string {
 func (*OperateRequest) ProtoMessage() {}
 
 func (x *OperateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[60]
+	mi := &file_node_v1_node_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5270,7 +5340,7 @@ func (x *OperateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateRequest.ProtoReflect.Descriptor instead.
 func (*OperateRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{60}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *OperateRequest) GetDryRun() bool {
@@ -5661,7 +5731,7 @@ type CreateGroupsAction struct {
 
 func (x *CreateGroupsAction) Reset() {
 	*x = CreateGroupsAction{}
-	mi := &file_node_v1_node_proto_msgTypes[61]
+	mi := &file_node_v1_node_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5673,7 +5743,7 @@ func (x *CreateGroupsAction) String() string {
 func (*CreateGroupsAction) ProtoMessage() {}
 
 func (x *CreateGroupsAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[61]
+	mi := &file_node_v1_node_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5686,7 +5756,7 @@ func (x *CreateGroupsAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGroupsAction.ProtoReflect.Descriptor instead.
 func (*CreateGroupsAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{61}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *CreateGroupsAction) GetCount() uint32 {
@@ -5715,7 +5785,7 @@ type SplitAction struct {
 
 func (x *SplitAction) Reset() {
 	*x = SplitAction{}
-	mi := &file_node_v1_node_proto_msgTypes[62]
+	mi := &file_node_v1_node_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5727,7 +5797,7 @@ func (x *SplitAction) String() string {
 func (*SplitAction) ProtoMessage() {}
 
 func (x *SplitAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[62]
+	mi := &file_node_v1_node_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5740,7 +5810,7 @@ func (x *SplitAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitAction.ProtoReflect.Descriptor instead.
 func (*SplitAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{62}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *SplitAction) GetRangeId() uint64 {
@@ -5767,7 +5837,7 @@ type MergeAction struct {
 
 func (x *MergeAction) Reset() {
 	*x = MergeAction{}
-	mi := &file_node_v1_node_proto_msgTypes[63]
+	mi := &file_node_v1_node_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5779,7 +5849,7 @@ func (x *MergeAction) String() string {
 func (*MergeAction) ProtoMessage() {}
 
 func (x *MergeAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[63]
+	mi := &file_node_v1_node_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5792,7 +5862,7 @@ func (x *MergeAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeAction.ProtoReflect.Descriptor instead.
 func (*MergeAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{63}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *MergeAction) GetRangeId() uint64 {
@@ -5813,7 +5883,7 @@ type MoveAction struct {
 
 func (x *MoveAction) Reset() {
 	*x = MoveAction{}
-	mi := &file_node_v1_node_proto_msgTypes[64]
+	mi := &file_node_v1_node_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5825,7 +5895,7 @@ func (x *MoveAction) String() string {
 func (*MoveAction) ProtoMessage() {}
 
 func (x *MoveAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[64]
+	mi := &file_node_v1_node_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5838,7 +5908,7 @@ func (x *MoveAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveAction.ProtoReflect.Descriptor instead.
 func (*MoveAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{64}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *MoveAction) GetRangeId() uint64 {
@@ -5867,7 +5937,7 @@ type RemoveGroupAction struct {
 
 func (x *RemoveGroupAction) Reset() {
 	*x = RemoveGroupAction{}
-	mi := &file_node_v1_node_proto_msgTypes[65]
+	mi := &file_node_v1_node_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5879,7 +5949,7 @@ func (x *RemoveGroupAction) String() string {
 func (*RemoveGroupAction) ProtoMessage() {}
 
 func (x *RemoveGroupAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[65]
+	mi := &file_node_v1_node_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5892,7 +5962,7 @@ func (x *RemoveGroupAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveGroupAction.ProtoReflect.Descriptor instead.
 func (*RemoveGroupAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{65}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *RemoveGroupAction) GetGroupId() uint64 {
@@ -5920,7 +5990,7 @@ type ControlOperationAction struct {
 
 func (x *ControlOperationAction) Reset() {
 	*x = ControlOperationAction{}
-	mi := &file_node_v1_node_proto_msgTypes[66]
+	mi := &file_node_v1_node_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5932,7 +6002,7 @@ func (x *ControlOperationAction) String() string {
 func (*ControlOperationAction) ProtoMessage() {}
 
 func (x *ControlOperationAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[66]
+	mi := &file_node_v1_node_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5945,7 +6015,7 @@ func (x *ControlOperationAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlOperationAction.ProtoReflect.Descriptor instead.
 func (*ControlOperationAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{66}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ControlOperationAction) GetOperationId() uint64 {
@@ -5972,7 +6042,7 @@ type StepMoveRequest struct {
 
 func (x *StepMoveRequest) Reset() {
 	*x = StepMoveRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[67]
+	mi := &file_node_v1_node_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5984,7 +6054,7 @@ func (x *StepMoveRequest) String() string {
 func (*StepMoveRequest) ProtoMessage() {}
 
 func (x *StepMoveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[67]
+	mi := &file_node_v1_node_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5997,7 +6067,7 @@ func (x *StepMoveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMoveRequest.ProtoReflect.Descriptor instead.
 func (*StepMoveRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{67}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *StepMoveRequest) GetGroupId() uint64 {
@@ -6027,7 +6097,7 @@ type StepMoveResponse struct {
 
 func (x *StepMoveResponse) Reset() {
 	*x = StepMoveResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[68]
+	mi := &file_node_v1_node_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6039,7 +6109,7 @@ func (x *StepMoveResponse) String() string {
 func (*StepMoveResponse) ProtoMessage() {}
 
 func (x *StepMoveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[68]
+	mi := &file_node_v1_node_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6052,7 +6122,7 @@ func (x *StepMoveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMoveResponse.ProtoReflect.Descriptor instead.
 func (*StepMoveResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{68}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *StepMoveResponse) GetOutcome() *v13.MoveOutcome {
@@ -6091,7 +6161,7 @@ type CopyRangeRequest struct {
 
 func (x *CopyRangeRequest) Reset() {
 	*x = CopyRangeRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[69]
+	mi := &file_node_v1_node_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6103,7 +6173,7 @@ func (x *CopyRangeRequest) String() string {
 func (*CopyRangeRequest) ProtoMessage() {}
 
 func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[69]
+	mi := &file_node_v1_node_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6116,7 +6186,7 @@ func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeRequest.ProtoReflect.Descriptor instead.
 func (*CopyRangeRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{69}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *CopyRangeRequest) GetOperation() *v1.Operation {
@@ -6162,7 +6232,7 @@ type CopyRangeResponse struct {
 
 func (x *CopyRangeResponse) Reset() {
 	*x = CopyRangeResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[70]
+	mi := &file_node_v1_node_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6174,7 +6244,7 @@ func (x *CopyRangeResponse) String() string {
 func (*CopyRangeResponse) ProtoMessage() {}
 
 func (x *CopyRangeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[70]
+	mi := &file_node_v1_node_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6187,7 +6257,7 @@ func (x *CopyRangeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeResponse.ProtoReflect.Descriptor instead.
 func (*CopyRangeResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{70}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *CopyRangeResponse) GetProgress() *v1.MoveProgress {
@@ -6229,7 +6299,7 @@ type DigestMoveRequest struct {
 
 func (x *DigestMoveRequest) Reset() {
 	*x = DigestMoveRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[71]
+	mi := &file_node_v1_node_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6241,7 +6311,7 @@ func (x *DigestMoveRequest) String() string {
 func (*DigestMoveRequest) ProtoMessage() {}
 
 func (x *DigestMoveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[71]
+	mi := &file_node_v1_node_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6254,7 +6324,7 @@ func (x *DigestMoveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestMoveRequest.ProtoReflect.Descriptor instead.
 func (*DigestMoveRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{71}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *DigestMoveRequest) GetGroupId() uint64 {
@@ -6289,7 +6359,7 @@ type DigestMoveResponse struct {
 
 func (x *DigestMoveResponse) Reset() {
 	*x = DigestMoveResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[72]
+	mi := &file_node_v1_node_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6301,7 +6371,7 @@ func (x *DigestMoveResponse) String() string {
 func (*DigestMoveResponse) ProtoMessage() {}
 
 func (x *DigestMoveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[72]
+	mi := &file_node_v1_node_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6314,7 +6384,7 @@ func (x *DigestMoveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestMoveResponse.ProtoReflect.Descriptor instead.
 func (*DigestMoveResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{72}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *DigestMoveResponse) GetDigest() []byte {
@@ -6343,7 +6413,7 @@ type TransferLeaderAction struct {
 
 func (x *TransferLeaderAction) Reset() {
 	*x = TransferLeaderAction{}
-	mi := &file_node_v1_node_proto_msgTypes[73]
+	mi := &file_node_v1_node_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6355,7 +6425,7 @@ func (x *TransferLeaderAction) String() string {
 func (*TransferLeaderAction) ProtoMessage() {}
 
 func (x *TransferLeaderAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[73]
+	mi := &file_node_v1_node_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6368,7 +6438,7 @@ func (x *TransferLeaderAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderAction.ProtoReflect.Descriptor instead.
 func (*TransferLeaderAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{73}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *TransferLeaderAction) GetGroupId() uint64 {
@@ -6404,7 +6474,7 @@ type OperateResponse struct {
 
 func (x *OperateResponse) Reset() {
 	*x = OperateResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[74]
+	mi := &file_node_v1_node_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6416,7 +6486,7 @@ func (x *OperateResponse) String() string {
 func (*OperateResponse) ProtoMessage() {}
 
 func (x *OperateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[74]
+	mi := &file_node_v1_node_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6429,7 +6499,7 @@ func (x *OperateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateResponse.ProtoReflect.Descriptor instead.
 func (*OperateResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{74}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *OperateResponse) GetChanged() bool {
@@ -6496,7 +6566,7 @@ type ChangeMembershipRequest struct {
 
 func (x *ChangeMembershipRequest) Reset() {
 	*x = ChangeMembershipRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[75]
+	mi := &file_node_v1_node_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6508,7 +6578,7 @@ func (x *ChangeMembershipRequest) String() string {
 func (*ChangeMembershipRequest) ProtoMessage() {}
 
 func (x *ChangeMembershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[75]
+	mi := &file_node_v1_node_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6521,7 +6591,7 @@ func (x *ChangeMembershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembershipRequest.ProtoReflect.Descriptor instead.
 func (*ChangeMembershipRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{75}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ChangeMembershipRequest) GetGroupId() uint64 {
@@ -6567,7 +6637,7 @@ type ChangeMembershipResponse struct {
 
 func (x *ChangeMembershipResponse) Reset() {
 	*x = ChangeMembershipResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[76]
+	mi := &file_node_v1_node_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6579,7 +6649,7 @@ func (x *ChangeMembershipResponse) String() string {
 func (*ChangeMembershipResponse) ProtoMessage() {}
 
 func (x *ChangeMembershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[76]
+	mi := &file_node_v1_node_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6592,7 +6662,7 @@ func (x *ChangeMembershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembershipResponse.ProtoReflect.Descriptor instead.
 func (*ChangeMembershipResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{76}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{77}
 }
 
 type GroupMembershipRequest struct {
@@ -6604,7 +6674,7 @@ type GroupMembershipRequest struct {
 
 func (x *GroupMembershipRequest) Reset() {
 	*x = GroupMembershipRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[77]
+	mi := &file_node_v1_node_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6616,7 +6686,7 @@ func (x *GroupMembershipRequest) String() string {
 func (*GroupMembershipRequest) ProtoMessage() {}
 
 func (x *GroupMembershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[77]
+	mi := &file_node_v1_node_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6629,7 +6699,7 @@ func (x *GroupMembershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupMembershipRequest.ProtoReflect.Descriptor instead.
 func (*GroupMembershipRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{77}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *GroupMembershipRequest) GetGroupId() uint64 {
@@ -6648,7 +6718,7 @@ type GroupMembershipResponse struct {
 
 func (x *GroupMembershipResponse) Reset() {
 	*x = GroupMembershipResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[78]
+	mi := &file_node_v1_node_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6660,7 +6730,7 @@ func (x *GroupMembershipResponse) String() string {
 func (*GroupMembershipResponse) ProtoMessage() {}
 
 func (x *GroupMembershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[78]
+	mi := &file_node_v1_node_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6673,7 +6743,7 @@ func (x *GroupMembershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupMembershipResponse.ProtoReflect.Descriptor instead.
 func (*GroupMembershipResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{78}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *GroupMembershipResponse) GetMembership() *Membership {
@@ -6693,7 +6763,7 @@ type TransferLeaderRequest struct {
 
 func (x *TransferLeaderRequest) Reset() {
 	*x = TransferLeaderRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[79]
+	mi := &file_node_v1_node_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6705,7 +6775,7 @@ func (x *TransferLeaderRequest) String() string {
 func (*TransferLeaderRequest) ProtoMessage() {}
 
 func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[79]
+	mi := &file_node_v1_node_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6718,7 +6788,7 @@ func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{79}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *TransferLeaderRequest) GetGroupId() uint64 {
@@ -6743,7 +6813,7 @@ type TransferLeaderResponse struct {
 
 func (x *TransferLeaderResponse) Reset() {
 	*x = TransferLeaderResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[80]
+	mi := &file_node_v1_node_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6755,7 +6825,7 @@ func (x *TransferLeaderResponse) String() string {
 func (*TransferLeaderResponse) ProtoMessage() {}
 
 func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[80]
+	mi := &file_node_v1_node_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6768,7 +6838,7 @@ func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeaderResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{80}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{81}
 }
 
 type ReplaceRangesRequest struct {
@@ -6781,7 +6851,7 @@ type ReplaceRangesRequest struct {
 
 func (x *ReplaceRangesRequest) Reset() {
 	*x = ReplaceRangesRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[81]
+	mi := &file_node_v1_node_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6793,7 +6863,7 @@ func (x *ReplaceRangesRequest) String() string {
 func (*ReplaceRangesRequest) ProtoMessage() {}
 
 func (x *ReplaceRangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[81]
+	mi := &file_node_v1_node_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6806,7 +6876,7 @@ func (x *ReplaceRangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceRangesRequest.ProtoReflect.Descriptor instead.
 func (*ReplaceRangesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{81}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ReplaceRangesRequest) GetGroupId() uint64 {
@@ -6835,7 +6905,7 @@ type ReplaceRangesResponse struct {
 
 func (x *ReplaceRangesResponse) Reset() {
 	*x = ReplaceRangesResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[82]
+	mi := &file_node_v1_node_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6847,7 +6917,7 @@ func (x *ReplaceRangesResponse) String() string {
 func (*ReplaceRangesResponse) ProtoMessage() {}
 
 func (x *ReplaceRangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[82]
+	mi := &file_node_v1_node_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6860,7 +6930,7 @@ func (x *ReplaceRangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceRangesResponse.ProtoReflect.Descriptor instead.
 func (*ReplaceRangesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{82}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ReplaceRangesResponse) GetRefusal() string {
@@ -6899,7 +6969,7 @@ type PollCompactionRequest struct {
 
 func (x *PollCompactionRequest) Reset() {
 	*x = PollCompactionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[83]
+	mi := &file_node_v1_node_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6911,7 +6981,7 @@ func (x *PollCompactionRequest) String() string {
 func (*PollCompactionRequest) ProtoMessage() {}
 
 func (x *PollCompactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[83]
+	mi := &file_node_v1_node_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6924,7 +6994,7 @@ func (x *PollCompactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollCompactionRequest.ProtoReflect.Descriptor instead.
 func (*PollCompactionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{83}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *PollCompactionRequest) GetGroupId() uint64 {
@@ -6993,7 +7063,7 @@ type PollCompactionResponse struct {
 
 func (x *PollCompactionResponse) Reset() {
 	*x = PollCompactionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[84]
+	mi := &file_node_v1_node_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7005,7 +7075,7 @@ func (x *PollCompactionResponse) String() string {
 func (*PollCompactionResponse) ProtoMessage() {}
 
 func (x *PollCompactionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[84]
+	mi := &file_node_v1_node_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7018,7 +7088,7 @@ func (x *PollCompactionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollCompactionResponse.ProtoReflect.Descriptor instead.
 func (*PollCompactionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{84}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *PollCompactionResponse) GetPoll() *v12.PollCompactionJobsResponse {
@@ -7072,7 +7142,7 @@ type DueWork struct {
 
 func (x *DueWork) Reset() {
 	*x = DueWork{}
-	mi := &file_node_v1_node_proto_msgTypes[85]
+	mi := &file_node_v1_node_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7084,7 +7154,7 @@ func (x *DueWork) String() string {
 func (*DueWork) ProtoMessage() {}
 
 func (x *DueWork) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[85]
+	mi := &file_node_v1_node_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7097,7 +7167,7 @@ func (x *DueWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DueWork.ProtoReflect.Descriptor instead.
 func (*DueWork) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{85}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *DueWork) GetLevels() []*DueLevel {
@@ -7135,7 +7205,7 @@ type DueLevel struct {
 
 func (x *DueLevel) Reset() {
 	*x = DueLevel{}
-	mi := &file_node_v1_node_proto_msgTypes[86]
+	mi := &file_node_v1_node_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7147,7 +7217,7 @@ func (x *DueLevel) String() string {
 func (*DueLevel) ProtoMessage() {}
 
 func (x *DueLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[86]
+	mi := &file_node_v1_node_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7160,7 +7230,7 @@ func (x *DueLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DueLevel.ProtoReflect.Descriptor instead.
 func (*DueLevel) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{86}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *DueLevel) GetLevel() uint32 {
@@ -7206,7 +7276,7 @@ type LevelBacklog struct {
 
 func (x *LevelBacklog) Reset() {
 	*x = LevelBacklog{}
-	mi := &file_node_v1_node_proto_msgTypes[87]
+	mi := &file_node_v1_node_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7218,7 +7288,7 @@ func (x *LevelBacklog) String() string {
 func (*LevelBacklog) ProtoMessage() {}
 
 func (x *LevelBacklog) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[87]
+	mi := &file_node_v1_node_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7231,7 +7301,7 @@ func (x *LevelBacklog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LevelBacklog.ProtoReflect.Descriptor instead.
 func (*LevelBacklog) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{87}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *LevelBacklog) GetLevel() uint32 {
@@ -7300,7 +7370,7 @@ type CompactionStatusRequest struct {
 
 func (x *CompactionStatusRequest) Reset() {
 	*x = CompactionStatusRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[88]
+	mi := &file_node_v1_node_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7312,7 +7382,7 @@ func (x *CompactionStatusRequest) String() string {
 func (*CompactionStatusRequest) ProtoMessage() {}
 
 func (x *CompactionStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[88]
+	mi := &file_node_v1_node_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7325,7 +7395,7 @@ func (x *CompactionStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactionStatusRequest.ProtoReflect.Descriptor instead.
 func (*CompactionStatusRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{88}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *CompactionStatusRequest) GetGroupId() uint64 {
@@ -7386,7 +7456,7 @@ type CompactionStatusResponse struct {
 
 func (x *CompactionStatusResponse) Reset() {
 	*x = CompactionStatusResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[89]
+	mi := &file_node_v1_node_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7398,7 +7468,7 @@ func (x *CompactionStatusResponse) String() string {
 func (*CompactionStatusResponse) ProtoMessage() {}
 
 func (x *CompactionStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[89]
+	mi := &file_node_v1_node_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7411,7 +7481,7 @@ func (x *CompactionStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactionStatusResponse.ProtoReflect.Descriptor instead.
 func (*CompactionStatusResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{89}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *CompactionStatusResponse) GetLevels() []*LevelBacklog {
@@ -7515,7 +7585,7 @@ type MergeStatus struct {
 
 func (x *MergeStatus) Reset() {
 	*x = MergeStatus{}
-	mi := &file_node_v1_node_proto_msgTypes[90]
+	mi := &file_node_v1_node_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7527,7 +7597,7 @@ func (x *MergeStatus) String() string {
 func (*MergeStatus) ProtoMessage() {}
 
 func (x *MergeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[90]
+	mi := &file_node_v1_node_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7540,7 +7610,7 @@ func (x *MergeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeStatus.ProtoReflect.Descriptor instead.
 func (*MergeStatus) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{90}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *MergeStatus) GetEnabled() bool {
@@ -7651,7 +7721,7 @@ type TenantMerging struct {
 
 func (x *TenantMerging) Reset() {
 	*x = TenantMerging{}
-	mi := &file_node_v1_node_proto_msgTypes[91]
+	mi := &file_node_v1_node_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7663,7 +7733,7 @@ func (x *TenantMerging) String() string {
 func (*TenantMerging) ProtoMessage() {}
 
 func (x *TenantMerging) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[91]
+	mi := &file_node_v1_node_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7676,7 +7746,7 @@ func (x *TenantMerging) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantMerging.ProtoReflect.Descriptor instead.
 func (*TenantMerging) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{91}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *TenantMerging) GetTenant() string {
@@ -7752,7 +7822,7 @@ type QueueKey struct {
 
 func (x *QueueKey) Reset() {
 	*x = QueueKey{}
-	mi := &file_node_v1_node_proto_msgTypes[92]
+	mi := &file_node_v1_node_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7764,7 +7834,7 @@ func (x *QueueKey) String() string {
 func (*QueueKey) ProtoMessage() {}
 
 func (x *QueueKey) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[92]
+	mi := &file_node_v1_node_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7777,7 +7847,7 @@ func (x *QueueKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueKey.ProtoReflect.Descriptor instead.
 func (*QueueKey) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{92}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *QueueKey) GetTenant() string {
@@ -7848,7 +7918,7 @@ type JobInfo struct {
 
 func (x *JobInfo) Reset() {
 	*x = JobInfo{}
-	mi := &file_node_v1_node_proto_msgTypes[93]
+	mi := &file_node_v1_node_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7860,7 +7930,7 @@ func (x *JobInfo) String() string {
 func (*JobInfo) ProtoMessage() {}
 
 func (x *JobInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[93]
+	mi := &file_node_v1_node_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7873,7 +7943,7 @@ func (x *JobInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobInfo.ProtoReflect.Descriptor instead.
 func (*JobInfo) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{93}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *JobInfo) GetName() string {
@@ -7980,7 +8050,7 @@ type ListTombstonesRequest struct {
 
 func (x *ListTombstonesRequest) Reset() {
 	*x = ListTombstonesRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[94]
+	mi := &file_node_v1_node_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7992,7 +8062,7 @@ func (x *ListTombstonesRequest) String() string {
 func (*ListTombstonesRequest) ProtoMessage() {}
 
 func (x *ListTombstonesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[94]
+	mi := &file_node_v1_node_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8005,7 +8075,7 @@ func (x *ListTombstonesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTombstonesRequest.ProtoReflect.Descriptor instead.
 func (*ListTombstonesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{94}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ListTombstonesRequest) GetGroupId() uint64 {
@@ -8048,7 +8118,7 @@ type ListTombstonesResponse struct {
 
 func (x *ListTombstonesResponse) Reset() {
 	*x = ListTombstonesResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[95]
+	mi := &file_node_v1_node_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8060,7 +8130,7 @@ func (x *ListTombstonesResponse) String() string {
 func (*ListTombstonesResponse) ProtoMessage() {}
 
 func (x *ListTombstonesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[95]
+	mi := &file_node_v1_node_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8073,7 +8143,7 @@ func (x *ListTombstonesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTombstonesResponse.ProtoReflect.Descriptor instead.
 func (*ListTombstonesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{95}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ListTombstonesResponse) GetTombstones() []*TombstoneInfo {
@@ -8133,7 +8203,7 @@ type TombstoneInfo struct {
 
 func (x *TombstoneInfo) Reset() {
 	*x = TombstoneInfo{}
-	mi := &file_node_v1_node_proto_msgTypes[96]
+	mi := &file_node_v1_node_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8145,7 +8215,7 @@ func (x *TombstoneInfo) String() string {
 func (*TombstoneInfo) ProtoMessage() {}
 
 func (x *TombstoneInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[96]
+	mi := &file_node_v1_node_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8158,7 +8228,7 @@ func (x *TombstoneInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TombstoneInfo.ProtoReflect.Descriptor instead.
 func (*TombstoneInfo) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{96}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *TombstoneInfo) GetTombstone() *v12.Tombstones {
@@ -8204,7 +8274,7 @@ type PlanRetentionRequest struct {
 
 func (x *PlanRetentionRequest) Reset() {
 	*x = PlanRetentionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[97]
+	mi := &file_node_v1_node_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8216,7 +8286,7 @@ func (x *PlanRetentionRequest) String() string {
 func (*PlanRetentionRequest) ProtoMessage() {}
 
 func (x *PlanRetentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[97]
+	mi := &file_node_v1_node_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8229,7 +8299,7 @@ func (x *PlanRetentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRetentionRequest.ProtoReflect.Descriptor instead.
 func (*PlanRetentionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{97}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *PlanRetentionRequest) GetGroupId() uint64 {
@@ -8275,7 +8345,7 @@ type TenantRetention struct {
 
 func (x *TenantRetention) Reset() {
 	*x = TenantRetention{}
-	mi := &file_node_v1_node_proto_msgTypes[98]
+	mi := &file_node_v1_node_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8287,7 +8357,7 @@ func (x *TenantRetention) String() string {
 func (*TenantRetention) ProtoMessage() {}
 
 func (x *TenantRetention) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[98]
+	mi := &file_node_v1_node_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8300,7 +8370,7 @@ func (x *TenantRetention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantRetention.ProtoReflect.Descriptor instead.
 func (*TenantRetention) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{98}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *TenantRetention) GetTenant() string {
@@ -8356,7 +8426,7 @@ type PlanRetentionResponse struct {
 
 func (x *PlanRetentionResponse) Reset() {
 	*x = PlanRetentionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[99]
+	mi := &file_node_v1_node_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8368,7 +8438,7 @@ func (x *PlanRetentionResponse) String() string {
 func (*PlanRetentionResponse) ProtoMessage() {}
 
 func (x *PlanRetentionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[99]
+	mi := &file_node_v1_node_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8381,7 +8451,7 @@ func (x *PlanRetentionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRetentionResponse.ProtoReflect.Descriptor instead.
 func (*PlanRetentionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{99}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *PlanRetentionResponse) GetNow() int64 {
@@ -8470,14 +8540,16 @@ type RetentionPeriods struct {
 	// More tenants have a period of their own.
 	Truncated bool `protobuf:"varint,3,opt,name=truncated,proto3" json:"truncated,omitempty"`
 	// The extra time for which a partition is kept after its retention period has expired.
-	Grace         int64 `protobuf:"varint,4,opt,name=grace,proto3" json:"grace,omitempty"`
+	Grace int64 `protobuf:"varint,4,opt,name=grace,proto3" json:"grace,omitempty"`
+	// Keys of the overrides that look like patterns. The default period does not apply to the tenants that they seem to mean.
+	Patterns      []string `protobuf:"bytes,5,rep,name=patterns,proto3" json:"patterns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RetentionPeriods) Reset() {
 	*x = RetentionPeriods{}
-	mi := &file_node_v1_node_proto_msgTypes[100]
+	mi := &file_node_v1_node_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8489,7 +8561,7 @@ func (x *RetentionPeriods) String() string {
 func (*RetentionPeriods) ProtoMessage() {}
 
 func (x *RetentionPeriods) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[100]
+	mi := &file_node_v1_node_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8502,7 +8574,7 @@ func (x *RetentionPeriods) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionPeriods.ProtoReflect.Descriptor instead.
 func (*RetentionPeriods) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{100}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *RetentionPeriods) GetDefaultPeriod() int64 {
@@ -8533,6 +8605,13 @@ func (x *RetentionPeriods) GetGrace() int64 {
 	return 0
 }
 
+func (x *RetentionPeriods) GetPatterns() []string {
+	if x != nil {
+		return x.Patterns
+	}
+	return nil
+}
+
 type TenantPeriod struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
@@ -8543,7 +8622,7 @@ type TenantPeriod struct {
 
 func (x *TenantPeriod) Reset() {
 	*x = TenantPeriod{}
-	mi := &file_node_v1_node_proto_msgTypes[101]
+	mi := &file_node_v1_node_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8555,7 +8634,7 @@ func (x *TenantPeriod) String() string {
 func (*TenantPeriod) ProtoMessage() {}
 
 func (x *TenantPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[101]
+	mi := &file_node_v1_node_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8568,7 +8647,7 @@ func (x *TenantPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantPeriod.ProtoReflect.Descriptor instead.
 func (*TenantPeriod) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{101}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *TenantPeriod) GetTenant() string {
@@ -8599,7 +8678,7 @@ type ApproveRetentionRequest struct {
 
 func (x *ApproveRetentionRequest) Reset() {
 	*x = ApproveRetentionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[102]
+	mi := &file_node_v1_node_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8611,7 +8690,7 @@ func (x *ApproveRetentionRequest) String() string {
 func (*ApproveRetentionRequest) ProtoMessage() {}
 
 func (x *ApproveRetentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[102]
+	mi := &file_node_v1_node_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8624,7 +8703,7 @@ func (x *ApproveRetentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApproveRetentionRequest.ProtoReflect.Descriptor instead.
 func (*ApproveRetentionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{102}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *ApproveRetentionRequest) GetGroupId() uint64 {
@@ -8668,7 +8747,7 @@ type UndoRetentionRequest struct {
 
 func (x *UndoRetentionRequest) Reset() {
 	*x = UndoRetentionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[103]
+	mi := &file_node_v1_node_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8680,7 +8759,7 @@ func (x *UndoRetentionRequest) String() string {
 func (*UndoRetentionRequest) ProtoMessage() {}
 
 func (x *UndoRetentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[103]
+	mi := &file_node_v1_node_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8693,7 +8772,7 @@ func (x *UndoRetentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoRetentionRequest.ProtoReflect.Descriptor instead.
 func (*UndoRetentionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{103}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *UndoRetentionRequest) GetGroupId() uint64 {
@@ -8730,7 +8809,7 @@ type PurgeRetainedRequest struct {
 
 func (x *PurgeRetainedRequest) Reset() {
 	*x = PurgeRetainedRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[104]
+	mi := &file_node_v1_node_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8742,7 +8821,7 @@ func (x *PurgeRetainedRequest) String() string {
 func (*PurgeRetainedRequest) ProtoMessage() {}
 
 func (x *PurgeRetainedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[104]
+	mi := &file_node_v1_node_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8755,7 +8834,7 @@ func (x *PurgeRetainedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeRetainedRequest.ProtoReflect.Descriptor instead.
 func (*PurgeRetainedRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{104}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *PurgeRetainedRequest) GetGroupId() uint64 {
@@ -8789,7 +8868,7 @@ type UndoRetentionResponse struct {
 
 func (x *UndoRetentionResponse) Reset() {
 	*x = UndoRetentionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[105]
+	mi := &file_node_v1_node_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8801,7 +8880,7 @@ func (x *UndoRetentionResponse) String() string {
 func (*UndoRetentionResponse) ProtoMessage() {}
 
 func (x *UndoRetentionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[105]
+	mi := &file_node_v1_node_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8814,7 +8893,7 @@ func (x *UndoRetentionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoRetentionResponse.ProtoReflect.Descriptor instead.
 func (*UndoRetentionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{105}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *UndoRetentionResponse) GetOutcome() *v13.RetentionUndone {
@@ -8834,7 +8913,7 @@ type ApproveRetentionResponse struct {
 
 func (x *ApproveRetentionResponse) Reset() {
 	*x = ApproveRetentionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[106]
+	mi := &file_node_v1_node_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8846,7 +8925,7 @@ func (x *ApproveRetentionResponse) String() string {
 func (*ApproveRetentionResponse) ProtoMessage() {}
 
 func (x *ApproveRetentionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[106]
+	mi := &file_node_v1_node_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8859,7 +8938,7 @@ func (x *ApproveRetentionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApproveRetentionResponse.ProtoReflect.Descriptor instead.
 func (*ApproveRetentionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{106}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *ApproveRetentionResponse) GetApproved() []*RetentionQuestion {
@@ -8885,7 +8964,7 @@ type RetentionVerdict struct {
 
 func (x *RetentionVerdict) Reset() {
 	*x = RetentionVerdict{}
-	mi := &file_node_v1_node_proto_msgTypes[107]
+	mi := &file_node_v1_node_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8897,7 +8976,7 @@ func (x *RetentionVerdict) String() string {
 func (*RetentionVerdict) ProtoMessage() {}
 
 func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[107]
+	mi := &file_node_v1_node_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8910,7 +8989,7 @@ func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionVerdict.ProtoReflect.Descriptor instead.
 func (*RetentionVerdict) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{107}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *RetentionVerdict) GetPartition() uint64 {
@@ -8967,7 +9046,7 @@ type ControlCompactionRequest struct {
 
 func (x *ControlCompactionRequest) Reset() {
 	*x = ControlCompactionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[108]
+	mi := &file_node_v1_node_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8979,7 +9058,7 @@ func (x *ControlCompactionRequest) String() string {
 func (*ControlCompactionRequest) ProtoMessage() {}
 
 func (x *ControlCompactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[108]
+	mi := &file_node_v1_node_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8992,7 +9071,7 @@ func (x *ControlCompactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlCompactionRequest.ProtoReflect.Descriptor instead.
 func (*ControlCompactionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{108}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *ControlCompactionRequest) GetGroupId() uint64 {
@@ -9026,7 +9105,7 @@ type ControlCompactionResponse struct {
 
 func (x *ControlCompactionResponse) Reset() {
 	*x = ControlCompactionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[109]
+	mi := &file_node_v1_node_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9038,7 +9117,7 @@ func (x *ControlCompactionResponse) String() string {
 func (*ControlCompactionResponse) ProtoMessage() {}
 
 func (x *ControlCompactionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[109]
+	mi := &file_node_v1_node_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9051,7 +9130,7 @@ func (x *ControlCompactionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlCompactionResponse.ProtoReflect.Descriptor instead.
 func (*ControlCompactionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{109}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *ControlCompactionResponse) GetChanged() bool {
@@ -9072,7 +9151,7 @@ type AcceptTransfersRequest struct {
 
 func (x *AcceptTransfersRequest) Reset() {
 	*x = AcceptTransfersRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[110]
+	mi := &file_node_v1_node_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9084,7 +9163,7 @@ func (x *AcceptTransfersRequest) String() string {
 func (*AcceptTransfersRequest) ProtoMessage() {}
 
 func (x *AcceptTransfersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[110]
+	mi := &file_node_v1_node_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9097,7 +9176,7 @@ func (x *AcceptTransfersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptTransfersRequest.ProtoReflect.Descriptor instead.
 func (*AcceptTransfersRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{110}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *AcceptTransfersRequest) GetGroupId() uint64 {
@@ -9130,7 +9209,7 @@ type AcceptTransfersResponse struct {
 
 func (x *AcceptTransfersResponse) Reset() {
 	*x = AcceptTransfersResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[111]
+	mi := &file_node_v1_node_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9142,7 +9221,7 @@ func (x *AcceptTransfersResponse) String() string {
 func (*AcceptTransfersResponse) ProtoMessage() {}
 
 func (x *AcceptTransfersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[111]
+	mi := &file_node_v1_node_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9155,7 +9234,7 @@ func (x *AcceptTransfersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptTransfersResponse.ProtoReflect.Descriptor instead.
 func (*AcceptTransfersResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{111}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *AcceptTransfersResponse) GetOutcomes() *v13.AcceptOutcomes {
@@ -9178,7 +9257,7 @@ type TransferStatusRequest struct {
 
 func (x *TransferStatusRequest) Reset() {
 	*x = TransferStatusRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[112]
+	mi := &file_node_v1_node_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9190,7 +9269,7 @@ func (x *TransferStatusRequest) String() string {
 func (*TransferStatusRequest) ProtoMessage() {}
 
 func (x *TransferStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[112]
+	mi := &file_node_v1_node_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9203,7 +9282,7 @@ func (x *TransferStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferStatusRequest.ProtoReflect.Descriptor instead.
 func (*TransferStatusRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{112}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *TransferStatusRequest) GetGroupId() uint64 {
@@ -9247,7 +9326,7 @@ type TransferStatusResponse struct {
 
 func (x *TransferStatusResponse) Reset() {
 	*x = TransferStatusResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[113]
+	mi := &file_node_v1_node_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9259,7 +9338,7 @@ func (x *TransferStatusResponse) String() string {
 func (*TransferStatusResponse) ProtoMessage() {}
 
 func (x *TransferStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[113]
+	mi := &file_node_v1_node_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9272,7 +9351,7 @@ func (x *TransferStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferStatusResponse.ProtoReflect.Descriptor instead.
 func (*TransferStatusResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{113}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *TransferStatusResponse) GetTransfers() uint64 {
@@ -9339,7 +9418,7 @@ type FullOutboxes struct {
 
 func (x *FullOutboxes) Reset() {
 	*x = FullOutboxes{}
-	mi := &file_node_v1_node_proto_msgTypes[114]
+	mi := &file_node_v1_node_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9351,7 +9430,7 @@ func (x *FullOutboxes) String() string {
 func (*FullOutboxes) ProtoMessage() {}
 
 func (x *FullOutboxes) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[114]
+	mi := &file_node_v1_node_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9364,7 +9443,7 @@ func (x *FullOutboxes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FullOutboxes.ProtoReflect.Descriptor instead.
 func (*FullOutboxes) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{114}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *FullOutboxes) GetStreams() []uint32 {
@@ -9411,7 +9490,7 @@ type OutboxInfo struct {
 
 func (x *OutboxInfo) Reset() {
 	*x = OutboxInfo{}
-	mi := &file_node_v1_node_proto_msgTypes[115]
+	mi := &file_node_v1_node_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9423,7 +9502,7 @@ func (x *OutboxInfo) String() string {
 func (*OutboxInfo) ProtoMessage() {}
 
 func (x *OutboxInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[115]
+	mi := &file_node_v1_node_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9436,7 +9515,7 @@ func (x *OutboxInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutboxInfo.ProtoReflect.Descriptor instead.
 func (*OutboxInfo) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{115}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *OutboxInfo) GetStream() uint32 {
@@ -9493,7 +9572,7 @@ type ImportTombstonesRequest struct {
 
 func (x *ImportTombstonesRequest) Reset() {
 	*x = ImportTombstonesRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[116]
+	mi := &file_node_v1_node_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9505,7 +9584,7 @@ func (x *ImportTombstonesRequest) String() string {
 func (*ImportTombstonesRequest) ProtoMessage() {}
 
 func (x *ImportTombstonesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[116]
+	mi := &file_node_v1_node_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9518,7 +9597,7 @@ func (x *ImportTombstonesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTombstonesRequest.ProtoReflect.Descriptor instead.
 func (*ImportTombstonesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{116}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *ImportTombstonesRequest) GetGroupId() uint64 {
@@ -9552,7 +9631,7 @@ type ImportTombstonesResponse struct {
 
 func (x *ImportTombstonesResponse) Reset() {
 	*x = ImportTombstonesResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[117]
+	mi := &file_node_v1_node_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9564,7 +9643,7 @@ func (x *ImportTombstonesResponse) String() string {
 func (*ImportTombstonesResponse) ProtoMessage() {}
 
 func (x *ImportTombstonesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[117]
+	mi := &file_node_v1_node_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9577,7 +9656,7 @@ func (x *ImportTombstonesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTombstonesResponse.ProtoReflect.Descriptor instead.
 func (*ImportTombstonesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{117}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *ImportTombstonesResponse) GetOutcomes() []v13.ImportOutcome {
@@ -9600,7 +9679,7 @@ type RemoveBlocksRequest struct {
 
 func (x *RemoveBlocksRequest) Reset() {
 	*x = RemoveBlocksRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[118]
+	mi := &file_node_v1_node_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9612,7 +9691,7 @@ func (x *RemoveBlocksRequest) String() string {
 func (*RemoveBlocksRequest) ProtoMessage() {}
 
 func (x *RemoveBlocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[118]
+	mi := &file_node_v1_node_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9625,7 +9704,7 @@ func (x *RemoveBlocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBlocksRequest.ProtoReflect.Descriptor instead.
 func (*RemoveBlocksRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{118}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *RemoveBlocksRequest) GetGroupId() uint64 {
@@ -9667,7 +9746,7 @@ type RemoveBlocksResponse struct {
 
 func (x *RemoveBlocksResponse) Reset() {
 	*x = RemoveBlocksResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[119]
+	mi := &file_node_v1_node_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9679,7 +9758,7 @@ func (x *RemoveBlocksResponse) String() string {
 func (*RemoveBlocksResponse) ProtoMessage() {}
 
 func (x *RemoveBlocksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[119]
+	mi := &file_node_v1_node_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9692,7 +9771,7 @@ func (x *RemoveBlocksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBlocksResponse.ProtoReflect.Descriptor instead.
 func (*RemoveBlocksResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{119}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *RemoveBlocksResponse) GetOutcome() *v13.RemovalOutcome {
@@ -9726,7 +9805,7 @@ type DeleteTenantRequest struct {
 
 func (x *DeleteTenantRequest) Reset() {
 	*x = DeleteTenantRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[120]
+	mi := &file_node_v1_node_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9738,7 +9817,7 @@ func (x *DeleteTenantRequest) String() string {
 func (*DeleteTenantRequest) ProtoMessage() {}
 
 func (x *DeleteTenantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[120]
+	mi := &file_node_v1_node_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9751,7 +9830,7 @@ func (x *DeleteTenantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenantRequest.ProtoReflect.Descriptor instead.
 func (*DeleteTenantRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{120}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *DeleteTenantRequest) GetGroupId() uint64 {
@@ -9808,7 +9887,7 @@ type DeleteTenantResponse struct {
 
 func (x *DeleteTenantResponse) Reset() {
 	*x = DeleteTenantResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[121]
+	mi := &file_node_v1_node_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9820,7 +9899,7 @@ func (x *DeleteTenantResponse) String() string {
 func (*DeleteTenantResponse) ProtoMessage() {}
 
 func (x *DeleteTenantResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[121]
+	mi := &file_node_v1_node_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9833,7 +9912,7 @@ func (x *DeleteTenantResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenantResponse.ProtoReflect.Descriptor instead.
 func (*DeleteTenantResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{121}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *DeleteTenantResponse) GetBlocks() uint64 {
@@ -9865,7 +9944,7 @@ type GetDLQStatusRequest struct {
 
 func (x *GetDLQStatusRequest) Reset() {
 	*x = GetDLQStatusRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[122]
+	mi := &file_node_v1_node_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9877,7 +9956,7 @@ func (x *GetDLQStatusRequest) String() string {
 func (*GetDLQStatusRequest) ProtoMessage() {}
 
 func (x *GetDLQStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[122]
+	mi := &file_node_v1_node_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9890,7 +9969,7 @@ func (x *GetDLQStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetDLQStatusRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{122}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{123}
 }
 
 type GetDLQStatusResponse struct {
@@ -9927,7 +10006,7 @@ type GetDLQStatusResponse struct {
 
 func (x *GetDLQStatusResponse) Reset() {
 	*x = GetDLQStatusResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[123]
+	mi := &file_node_v1_node_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9939,7 +10018,7 @@ func (x *GetDLQStatusResponse) String() string {
 func (*GetDLQStatusResponse) ProtoMessage() {}
 
 func (x *GetDLQStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[123]
+	mi := &file_node_v1_node_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9952,7 +10031,7 @@ func (x *GetDLQStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetDLQStatusResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{123}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *GetDLQStatusResponse) GetObjects() string {
@@ -10079,7 +10158,7 @@ type DLQSweep struct {
 
 func (x *DLQSweep) Reset() {
 	*x = DLQSweep{}
-	mi := &file_node_v1_node_proto_msgTypes[124]
+	mi := &file_node_v1_node_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10091,7 +10170,7 @@ func (x *DLQSweep) String() string {
 func (*DLQSweep) ProtoMessage() {}
 
 func (x *DLQSweep) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[124]
+	mi := &file_node_v1_node_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10104,7 +10183,7 @@ func (x *DLQSweep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQSweep.ProtoReflect.Descriptor instead.
 func (*DLQSweep) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{124}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *DLQSweep) GetGroupId() uint64 {
@@ -10198,7 +10277,7 @@ type DLQFailure struct {
 
 func (x *DLQFailure) Reset() {
 	*x = DLQFailure{}
-	mi := &file_node_v1_node_proto_msgTypes[125]
+	mi := &file_node_v1_node_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10210,7 +10289,7 @@ func (x *DLQFailure) String() string {
 func (*DLQFailure) ProtoMessage() {}
 
 func (x *DLQFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[125]
+	mi := &file_node_v1_node_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10223,7 +10302,7 @@ func (x *DLQFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQFailure.ProtoReflect.Descriptor instead.
 func (*DLQFailure) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{125}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *DLQFailure) GetKey() string {
@@ -10266,7 +10345,7 @@ type DLQEntry struct {
 
 func (x *DLQEntry) Reset() {
 	*x = DLQEntry{}
-	mi := &file_node_v1_node_proto_msgTypes[126]
+	mi := &file_node_v1_node_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10278,7 +10357,7 @@ func (x *DLQEntry) String() string {
 func (*DLQEntry) ProtoMessage() {}
 
 func (x *DLQEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[126]
+	mi := &file_node_v1_node_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10291,7 +10370,7 @@ func (x *DLQEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQEntry.ProtoReflect.Descriptor instead.
 func (*DLQEntry) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{126}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *DLQEntry) GetKey() string {
@@ -10329,7 +10408,7 @@ type ListDLQRequest struct {
 
 func (x *ListDLQRequest) Reset() {
 	*x = ListDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[127]
+	mi := &file_node_v1_node_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10341,7 +10420,7 @@ func (x *ListDLQRequest) String() string {
 func (*ListDLQRequest) ProtoMessage() {}
 
 func (x *ListDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[127]
+	mi := &file_node_v1_node_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10354,7 +10433,7 @@ func (x *ListDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDLQRequest.ProtoReflect.Descriptor instead.
 func (*ListDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{127}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *ListDLQRequest) GetRejected() bool {
@@ -10392,7 +10471,7 @@ type ListDLQResponse struct {
 
 func (x *ListDLQResponse) Reset() {
 	*x = ListDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[128]
+	mi := &file_node_v1_node_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10404,7 +10483,7 @@ func (x *ListDLQResponse) String() string {
 func (*ListDLQResponse) ProtoMessage() {}
 
 func (x *ListDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[128]
+	mi := &file_node_v1_node_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10417,7 +10496,7 @@ func (x *ListDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDLQResponse.ProtoReflect.Descriptor instead.
 func (*ListDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{128}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *ListDLQResponse) GetEntries() []*DLQEntry {
@@ -10450,7 +10529,7 @@ type GetDLQEntryRequest struct {
 
 func (x *GetDLQEntryRequest) Reset() {
 	*x = GetDLQEntryRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[129]
+	mi := &file_node_v1_node_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10462,7 +10541,7 @@ func (x *GetDLQEntryRequest) String() string {
 func (*GetDLQEntryRequest) ProtoMessage() {}
 
 func (x *GetDLQEntryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[129]
+	mi := &file_node_v1_node_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10475,7 +10554,7 @@ func (x *GetDLQEntryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQEntryRequest.ProtoReflect.Descriptor instead.
 func (*GetDLQEntryRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{129}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *GetDLQEntryRequest) GetKey() string {
@@ -10503,7 +10582,7 @@ type GetDLQEntryResponse struct {
 
 func (x *GetDLQEntryResponse) Reset() {
 	*x = GetDLQEntryResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[130]
+	mi := &file_node_v1_node_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10515,7 +10594,7 @@ func (x *GetDLQEntryResponse) String() string {
 func (*GetDLQEntryResponse) ProtoMessage() {}
 
 func (x *GetDLQEntryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[130]
+	mi := &file_node_v1_node_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10528,7 +10607,7 @@ func (x *GetDLQEntryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQEntryResponse.ProtoReflect.Descriptor instead.
 func (*GetDLQEntryResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{130}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *GetDLQEntryResponse) GetEntry() *DLQEntry {
@@ -10586,7 +10665,7 @@ type RetryDLQRequest struct {
 
 func (x *RetryDLQRequest) Reset() {
 	*x = RetryDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[131]
+	mi := &file_node_v1_node_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10598,7 +10677,7 @@ func (x *RetryDLQRequest) String() string {
 func (*RetryDLQRequest) ProtoMessage() {}
 
 func (x *RetryDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[131]
+	mi := &file_node_v1_node_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10611,7 +10690,7 @@ func (x *RetryDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryDLQRequest.ProtoReflect.Descriptor instead.
 func (*RetryDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{131}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *RetryDLQRequest) GetKeys() []string {
@@ -10655,7 +10734,7 @@ type RetryDLQResponse struct {
 
 func (x *RetryDLQResponse) Reset() {
 	*x = RetryDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[132]
+	mi := &file_node_v1_node_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10667,7 +10746,7 @@ func (x *RetryDLQResponse) String() string {
 func (*RetryDLQResponse) ProtoMessage() {}
 
 func (x *RetryDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[132]
+	mi := &file_node_v1_node_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10680,7 +10759,7 @@ func (x *RetryDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryDLQResponse.ProtoReflect.Descriptor instead.
 func (*RetryDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{132}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *RetryDLQResponse) GetMoved() uint64 {
@@ -10717,7 +10796,7 @@ type PurgeDLQRequest struct {
 
 func (x *PurgeDLQRequest) Reset() {
 	*x = PurgeDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[133]
+	mi := &file_node_v1_node_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10729,7 +10808,7 @@ func (x *PurgeDLQRequest) String() string {
 func (*PurgeDLQRequest) ProtoMessage() {}
 
 func (x *PurgeDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[133]
+	mi := &file_node_v1_node_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10742,7 +10821,7 @@ func (x *PurgeDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDLQRequest.ProtoReflect.Descriptor instead.
 func (*PurgeDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{133}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *PurgeDLQRequest) GetKeys() []string {
@@ -10787,7 +10866,7 @@ type PurgeDLQResponse struct {
 
 func (x *PurgeDLQResponse) Reset() {
 	*x = PurgeDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[134]
+	mi := &file_node_v1_node_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10799,7 +10878,7 @@ func (x *PurgeDLQResponse) String() string {
 func (*PurgeDLQResponse) ProtoMessage() {}
 
 func (x *PurgeDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[134]
+	mi := &file_node_v1_node_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10812,7 +10891,7 @@ func (x *PurgeDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDLQResponse.ProtoReflect.Descriptor instead.
 func (*PurgeDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{134}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *PurgeDLQResponse) GetDeleted() uint64 {
@@ -10854,7 +10933,7 @@ type DLQFault struct {
 
 func (x *DLQFault) Reset() {
 	*x = DLQFault{}
-	mi := &file_node_v1_node_proto_msgTypes[135]
+	mi := &file_node_v1_node_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10866,7 +10945,7 @@ func (x *DLQFault) String() string {
 func (*DLQFault) ProtoMessage() {}
 
 func (x *DLQFault) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[135]
+	mi := &file_node_v1_node_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10879,7 +10958,7 @@ func (x *DLQFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQFault.ProtoReflect.Descriptor instead.
 func (*DLQFault) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{135}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *DLQFault) GetKey() string {
@@ -10904,7 +10983,7 @@ type SweepDLQRequest struct {
 
 func (x *SweepDLQRequest) Reset() {
 	*x = SweepDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[136]
+	mi := &file_node_v1_node_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10916,7 +10995,7 @@ func (x *SweepDLQRequest) String() string {
 func (*SweepDLQRequest) ProtoMessage() {}
 
 func (x *SweepDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[136]
+	mi := &file_node_v1_node_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10929,7 +11008,7 @@ func (x *SweepDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SweepDLQRequest.ProtoReflect.Descriptor instead.
 func (*SweepDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{136}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{137}
 }
 
 type SweepDLQResponse struct {
@@ -10942,7 +11021,7 @@ type SweepDLQResponse struct {
 
 func (x *SweepDLQResponse) Reset() {
 	*x = SweepDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[137]
+	mi := &file_node_v1_node_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10954,7 +11033,7 @@ func (x *SweepDLQResponse) String() string {
 func (*SweepDLQResponse) ProtoMessage() {}
 
 func (x *SweepDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[137]
+	mi := &file_node_v1_node_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10967,7 +11046,7 @@ func (x *SweepDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SweepDLQResponse.ProtoReflect.Descriptor instead.
 func (*SweepDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{137}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *SweepDLQResponse) GetGroups() uint32 {
@@ -10989,7 +11068,7 @@ type PlacementSamplesRequest struct {
 
 func (x *PlacementSamplesRequest) Reset() {
 	*x = PlacementSamplesRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[138]
+	mi := &file_node_v1_node_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11001,7 +11080,7 @@ func (x *PlacementSamplesRequest) String() string {
 func (*PlacementSamplesRequest) ProtoMessage() {}
 
 func (x *PlacementSamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[138]
+	mi := &file_node_v1_node_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11014,7 +11093,7 @@ func (x *PlacementSamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementSamplesRequest.ProtoReflect.Descriptor instead.
 func (*PlacementSamplesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{138}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *PlacementSamplesRequest) GetAfter() uint64 {
@@ -11048,7 +11127,7 @@ type PlacementSamplesResponse struct {
 
 func (x *PlacementSamplesResponse) Reset() {
 	*x = PlacementSamplesResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[139]
+	mi := &file_node_v1_node_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11060,7 +11139,7 @@ func (x *PlacementSamplesResponse) String() string {
 func (*PlacementSamplesResponse) ProtoMessage() {}
 
 func (x *PlacementSamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[139]
+	mi := &file_node_v1_node_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11073,7 +11152,7 @@ func (x *PlacementSamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementSamplesResponse.ProtoReflect.Descriptor instead.
 func (*PlacementSamplesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{139}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *PlacementSamplesResponse) GetProcessId() string {
@@ -11128,7 +11207,7 @@ type PlacementCounter struct {
 
 func (x *PlacementCounter) Reset() {
 	*x = PlacementCounter{}
-	mi := &file_node_v1_node_proto_msgTypes[140]
+	mi := &file_node_v1_node_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11140,7 +11219,7 @@ func (x *PlacementCounter) String() string {
 func (*PlacementCounter) ProtoMessage() {}
 
 func (x *PlacementCounter) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[140]
+	mi := &file_node_v1_node_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11153,7 +11232,7 @@ func (x *PlacementCounter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementCounter.ProtoReflect.Descriptor instead.
 func (*PlacementCounter) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{140}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *PlacementCounter) GetNumber() uint64 {
@@ -11213,7 +11292,7 @@ type DescribePlacementRequest struct {
 
 func (x *DescribePlacementRequest) Reset() {
 	*x = DescribePlacementRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[141]
+	mi := &file_node_v1_node_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11225,7 +11304,7 @@ func (x *DescribePlacementRequest) String() string {
 func (*DescribePlacementRequest) ProtoMessage() {}
 
 func (x *DescribePlacementRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[141]
+	mi := &file_node_v1_node_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11238,7 +11317,7 @@ func (x *DescribePlacementRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribePlacementRequest.ProtoReflect.Descriptor instead.
 func (*DescribePlacementRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{141}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *DescribePlacementRequest) GetTenant() string {
@@ -11295,7 +11374,7 @@ type DescribePlacementResponse struct {
 
 func (x *DescribePlacementResponse) Reset() {
 	*x = DescribePlacementResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[142]
+	mi := &file_node_v1_node_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11307,7 +11386,7 @@ func (x *DescribePlacementResponse) String() string {
 func (*DescribePlacementResponse) ProtoMessage() {}
 
 func (x *DescribePlacementResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[142]
+	mi := &file_node_v1_node_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11320,7 +11399,7 @@ func (x *DescribePlacementResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribePlacementResponse.ProtoReflect.Descriptor instead.
 func (*DescribePlacementResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{142}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *DescribePlacementResponse) GetNodeId() string {
@@ -11417,7 +11496,7 @@ type PlacedDataset struct {
 
 func (x *PlacedDataset) Reset() {
 	*x = PlacedDataset{}
-	mi := &file_node_v1_node_proto_msgTypes[143]
+	mi := &file_node_v1_node_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11429,7 +11508,7 @@ func (x *PlacedDataset) String() string {
 func (*PlacedDataset) ProtoMessage() {}
 
 func (x *PlacedDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[143]
+	mi := &file_node_v1_node_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11442,7 +11521,7 @@ func (x *PlacedDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacedDataset.ProtoReflect.Descriptor instead.
 func (*PlacedDataset) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{143}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *PlacedDataset) GetTenant() string {
@@ -11499,7 +11578,7 @@ type PlacedShard struct {
 
 func (x *PlacedShard) Reset() {
 	*x = PlacedShard{}
-	mi := &file_node_v1_node_proto_msgTypes[144]
+	mi := &file_node_v1_node_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11511,7 +11590,7 @@ func (x *PlacedShard) String() string {
 func (*PlacedShard) ProtoMessage() {}
 
 func (x *PlacedShard) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[144]
+	mi := &file_node_v1_node_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11524,7 +11603,7 @@ func (x *PlacedShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacedShard.ProtoReflect.Descriptor instead.
 func (*PlacedShard) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{144}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *PlacedShard) GetId() uint32 {
@@ -11564,7 +11643,7 @@ type MergeScan struct {
 
 func (x *MergeScan) Reset() {
 	*x = MergeScan{}
-	mi := &file_node_v1_node_proto_msgTypes[145]
+	mi := &file_node_v1_node_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11576,7 +11655,7 @@ func (x *MergeScan) String() string {
 func (*MergeScan) ProtoMessage() {}
 
 func (x *MergeScan) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[145]
+	mi := &file_node_v1_node_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11589,7 +11668,7 @@ func (x *MergeScan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeScan.ProtoReflect.Descriptor instead.
 func (*MergeScan) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{145}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *MergeScan) GetBasis() uint64 {
@@ -11955,7 +12034,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\n" +
 	"not_before\x18\x02 \x01(\x03R\tnotBefore\x12\x1b\n" +
 	"\tnot_after\x18\x03 \x01(\x03R\bnotAfter\x12\x1c\n" +
-	"\tauthority\x18\x04 \x01(\tR\tauthority\"\xfa\x04\n" +
+	"\tauthority\x18\x04 \x01(\tR\tauthority\"\xb5\x05\n" +
 	"\x0fRetentionReport\x12%\n" +
 	"\x0edefault_period\x18\x01 \x01(\x03R\rdefaultPeriod\x12\x18\n" +
 	"\atenants\x18\x02 \x01(\rR\atenants\x12\x16\n" +
@@ -11972,10 +12051,15 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\aoverdue\x18\v \x03(\v2\x1b.skerry.node.v1.OverdueDataR\aoverdue\x12'\n" +
 	"\x0foverdue_tenants\x18\f \x01(\rR\x0eoverdueTenants\x12M\n" +
 	"\n" +
-	"over_limit\x18\r \x03(\v2..skerry.node.v1.RetentionReport.OverLimitEntryR\toverLimit\x1a<\n" +
+	"over_limit\x18\r \x03(\v2..skerry.node.v1.RetentionReport.OverLimitEntryR\toverLimit\x129\n" +
+	"\bconcerns\x18\x0e \x03(\v2\x1d.skerry.node.v1.LimitsConcernR\bconcerns\x1a<\n" +
 	"\x0eOverLimitEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x95\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"_\n" +
+	"\rLimitsConcern\x12\x14\n" +
+	"\x05cause\x18\x01 \x01(\tR\x05cause\x12 \n" +
+	"\vconsequence\x18\x02 \x01(\tR\vconsequence\x12\x16\n" +
+	"\x06remedy\x18\x03 \x01(\tR\x06remedy\"\x95\x02\n" +
 	"\vOverdueData\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x10\n" +
 	"\x03due\x18\x02 \x01(\x03R\x03due\x127\n" +
@@ -12327,12 +12411,13 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"moreBlocks\x12*\n" +
 	"\x11more_object_bytes\x18\n" +
 	" \x01(\x04R\x0fmoreObjectBytes\x129\n" +
-	"\atenants\x18\v \x03(\v2\x1f.skerry.node.v1.TenantRetentionR\atenants\"\xa5\x01\n" +
+	"\atenants\x18\v \x03(\v2\x1f.skerry.node.v1.TenantRetentionR\atenants\"\xc1\x01\n" +
 	"\x10RetentionPeriods\x12%\n" +
 	"\x0edefault_period\x18\x01 \x01(\x03R\rdefaultPeriod\x126\n" +
 	"\atenants\x18\x02 \x03(\v2\x1c.skerry.node.v1.TenantPeriodR\atenants\x12\x1c\n" +
 	"\ttruncated\x18\x03 \x01(\bR\ttruncated\x12\x14\n" +
-	"\x05grace\x18\x04 \x01(\x03R\x05grace\">\n" +
+	"\x05grace\x18\x04 \x01(\x03R\x05grace\x12\x1a\n" +
+	"\bpatterns\x18\x05 \x03(\tR\bpatterns\">\n" +
 	"\fTenantPeriod\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x16\n" +
 	"\x06period\x18\x02 \x01(\x03R\x06period\"\xae\x01\n" +
@@ -12664,7 +12749,7 @@ func file_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 153)
+var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 154)
 var file_node_v1_node_proto_goTypes = []any{
 	(ReplicaState)(0),                          // 0: skerry.node.v1.ReplicaState
 	(RemovalCause)(0),                          // 1: skerry.node.v1.RemovalCause
@@ -12730,181 +12815,182 @@ var file_node_v1_node_proto_goTypes = []any{
 	(*ReadReport)(nil),                         // 61: skerry.node.v1.ReadReport
 	(*CertificateReport)(nil),                  // 62: skerry.node.v1.CertificateReport
 	(*RetentionReport)(nil),                    // 63: skerry.node.v1.RetentionReport
-	(*OverdueData)(nil),                        // 64: skerry.node.v1.OverdueData
-	(*UndeletedObjects)(nil),                   // 65: skerry.node.v1.UndeletedObjects
-	(*RetentionQuestion)(nil),                  // 66: skerry.node.v1.RetentionQuestion
-	(*DiskReport)(nil),                         // 67: skerry.node.v1.DiskReport
-	(*ClusterStateRequest)(nil),                // 68: skerry.node.v1.ClusterStateRequest
-	(*ClusterStateResponse)(nil),               // 69: skerry.node.v1.ClusterStateResponse
-	(*NodeLiveness)(nil),                       // 70: skerry.node.v1.NodeLiveness
-	(*Finding)(nil),                            // 71: skerry.node.v1.Finding
-	(*OperateRequest)(nil),                     // 72: skerry.node.v1.OperateRequest
-	(*CreateGroupsAction)(nil),                 // 73: skerry.node.v1.CreateGroupsAction
-	(*SplitAction)(nil),                        // 74: skerry.node.v1.SplitAction
-	(*MergeAction)(nil),                        // 75: skerry.node.v1.MergeAction
-	(*MoveAction)(nil),                         // 76: skerry.node.v1.MoveAction
-	(*RemoveGroupAction)(nil),                  // 77: skerry.node.v1.RemoveGroupAction
-	(*ControlOperationAction)(nil),             // 78: skerry.node.v1.ControlOperationAction
-	(*StepMoveRequest)(nil),                    // 79: skerry.node.v1.StepMoveRequest
-	(*StepMoveResponse)(nil),                   // 80: skerry.node.v1.StepMoveResponse
-	(*CopyRangeRequest)(nil),                   // 81: skerry.node.v1.CopyRangeRequest
-	(*CopyRangeResponse)(nil),                  // 82: skerry.node.v1.CopyRangeResponse
-	(*DigestMoveRequest)(nil),                  // 83: skerry.node.v1.DigestMoveRequest
-	(*DigestMoveResponse)(nil),                 // 84: skerry.node.v1.DigestMoveResponse
-	(*TransferLeaderAction)(nil),               // 85: skerry.node.v1.TransferLeaderAction
-	(*OperateResponse)(nil),                    // 86: skerry.node.v1.OperateResponse
-	(*ChangeMembershipRequest)(nil),            // 87: skerry.node.v1.ChangeMembershipRequest
-	(*ChangeMembershipResponse)(nil),           // 88: skerry.node.v1.ChangeMembershipResponse
-	(*GroupMembershipRequest)(nil),             // 89: skerry.node.v1.GroupMembershipRequest
-	(*GroupMembershipResponse)(nil),            // 90: skerry.node.v1.GroupMembershipResponse
-	(*TransferLeaderRequest)(nil),              // 91: skerry.node.v1.TransferLeaderRequest
-	(*TransferLeaderResponse)(nil),             // 92: skerry.node.v1.TransferLeaderResponse
-	(*ReplaceRangesRequest)(nil),               // 93: skerry.node.v1.ReplaceRangesRequest
-	(*ReplaceRangesResponse)(nil),              // 94: skerry.node.v1.ReplaceRangesResponse
-	(*PollCompactionRequest)(nil),              // 95: skerry.node.v1.PollCompactionRequest
-	(*PollCompactionResponse)(nil),             // 96: skerry.node.v1.PollCompactionResponse
-	(*DueWork)(nil),                            // 97: skerry.node.v1.DueWork
-	(*DueLevel)(nil),                           // 98: skerry.node.v1.DueLevel
-	(*LevelBacklog)(nil),                       // 99: skerry.node.v1.LevelBacklog
-	(*CompactionStatusRequest)(nil),            // 100: skerry.node.v1.CompactionStatusRequest
-	(*CompactionStatusResponse)(nil),           // 101: skerry.node.v1.CompactionStatusResponse
-	(*MergeStatus)(nil),                        // 102: skerry.node.v1.MergeStatus
-	(*TenantMerging)(nil),                      // 103: skerry.node.v1.TenantMerging
-	(*QueueKey)(nil),                           // 104: skerry.node.v1.QueueKey
-	(*JobInfo)(nil),                            // 105: skerry.node.v1.JobInfo
-	(*ListTombstonesRequest)(nil),              // 106: skerry.node.v1.ListTombstonesRequest
-	(*ListTombstonesResponse)(nil),             // 107: skerry.node.v1.ListTombstonesResponse
-	(*TombstoneInfo)(nil),                      // 108: skerry.node.v1.TombstoneInfo
-	(*PlanRetentionRequest)(nil),               // 109: skerry.node.v1.PlanRetentionRequest
-	(*TenantRetention)(nil),                    // 110: skerry.node.v1.TenantRetention
-	(*PlanRetentionResponse)(nil),              // 111: skerry.node.v1.PlanRetentionResponse
-	(*RetentionPeriods)(nil),                   // 112: skerry.node.v1.RetentionPeriods
-	(*TenantPeriod)(nil),                       // 113: skerry.node.v1.TenantPeriod
-	(*ApproveRetentionRequest)(nil),            // 114: skerry.node.v1.ApproveRetentionRequest
-	(*UndoRetentionRequest)(nil),               // 115: skerry.node.v1.UndoRetentionRequest
-	(*PurgeRetainedRequest)(nil),               // 116: skerry.node.v1.PurgeRetainedRequest
-	(*UndoRetentionResponse)(nil),              // 117: skerry.node.v1.UndoRetentionResponse
-	(*ApproveRetentionResponse)(nil),           // 118: skerry.node.v1.ApproveRetentionResponse
-	(*RetentionVerdict)(nil),                   // 119: skerry.node.v1.RetentionVerdict
-	(*ControlCompactionRequest)(nil),           // 120: skerry.node.v1.ControlCompactionRequest
-	(*ControlCompactionResponse)(nil),          // 121: skerry.node.v1.ControlCompactionResponse
-	(*AcceptTransfersRequest)(nil),             // 122: skerry.node.v1.AcceptTransfersRequest
-	(*AcceptTransfersResponse)(nil),            // 123: skerry.node.v1.AcceptTransfersResponse
-	(*TransferStatusRequest)(nil),              // 124: skerry.node.v1.TransferStatusRequest
-	(*TransferStatusResponse)(nil),             // 125: skerry.node.v1.TransferStatusResponse
-	(*FullOutboxes)(nil),                       // 126: skerry.node.v1.FullOutboxes
-	(*OutboxInfo)(nil),                         // 127: skerry.node.v1.OutboxInfo
-	(*ImportTombstonesRequest)(nil),            // 128: skerry.node.v1.ImportTombstonesRequest
-	(*ImportTombstonesResponse)(nil),           // 129: skerry.node.v1.ImportTombstonesResponse
-	(*RemoveBlocksRequest)(nil),                // 130: skerry.node.v1.RemoveBlocksRequest
-	(*RemoveBlocksResponse)(nil),               // 131: skerry.node.v1.RemoveBlocksResponse
-	(*DeleteTenantRequest)(nil),                // 132: skerry.node.v1.DeleteTenantRequest
-	(*DeleteTenantResponse)(nil),               // 133: skerry.node.v1.DeleteTenantResponse
-	(*GetDLQStatusRequest)(nil),                // 134: skerry.node.v1.GetDLQStatusRequest
-	(*GetDLQStatusResponse)(nil),               // 135: skerry.node.v1.GetDLQStatusResponse
-	(*DLQSweep)(nil),                           // 136: skerry.node.v1.DLQSweep
-	(*DLQFailure)(nil),                         // 137: skerry.node.v1.DLQFailure
-	(*DLQEntry)(nil),                           // 138: skerry.node.v1.DLQEntry
-	(*ListDLQRequest)(nil),                     // 139: skerry.node.v1.ListDLQRequest
-	(*ListDLQResponse)(nil),                    // 140: skerry.node.v1.ListDLQResponse
-	(*GetDLQEntryRequest)(nil),                 // 141: skerry.node.v1.GetDLQEntryRequest
-	(*GetDLQEntryResponse)(nil),                // 142: skerry.node.v1.GetDLQEntryResponse
-	(*RetryDLQRequest)(nil),                    // 143: skerry.node.v1.RetryDLQRequest
-	(*RetryDLQResponse)(nil),                   // 144: skerry.node.v1.RetryDLQResponse
-	(*PurgeDLQRequest)(nil),                    // 145: skerry.node.v1.PurgeDLQRequest
-	(*PurgeDLQResponse)(nil),                   // 146: skerry.node.v1.PurgeDLQResponse
-	(*DLQFault)(nil),                           // 147: skerry.node.v1.DLQFault
-	(*SweepDLQRequest)(nil),                    // 148: skerry.node.v1.SweepDLQRequest
-	(*SweepDLQResponse)(nil),                   // 149: skerry.node.v1.SweepDLQResponse
-	(*PlacementSamplesRequest)(nil),            // 150: skerry.node.v1.PlacementSamplesRequest
-	(*PlacementSamplesResponse)(nil),           // 151: skerry.node.v1.PlacementSamplesResponse
-	(*PlacementCounter)(nil),                   // 152: skerry.node.v1.PlacementCounter
-	(*DescribePlacementRequest)(nil),           // 153: skerry.node.v1.DescribePlacementRequest
-	(*DescribePlacementResponse)(nil),          // 154: skerry.node.v1.DescribePlacementResponse
-	(*PlacedDataset)(nil),                      // 155: skerry.node.v1.PlacedDataset
-	(*PlacedShard)(nil),                        // 156: skerry.node.v1.PlacedShard
-	(*MergeScan)(nil),                          // 157: skerry.node.v1.MergeScan
-	nil,                                        // 158: skerry.node.v1.GroupReplica.SilentFollowersEntry
-	nil,                                        // 159: skerry.node.v1.Membership.VotersEntry
-	nil,                                        // 160: skerry.node.v1.Membership.LearnersEntry
-	nil,                                        // 161: skerry.node.v1.HeartbeatResponse.SilentEntry
-	nil,                                        // 162: skerry.node.v1.NodeReport.UnappliedDeletionsEntry
-	nil,                                        // 163: skerry.node.v1.RetentionReport.OverLimitEntry
-	nil,                                        // 164: skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
-	(*v1.RangeRef)(nil),                        // 165: skerry.cluster.v1.RangeRef
-	(*v11.Labels)(nil),                         // 166: types.v1.Labels
-	(*v12.TenantStats)(nil),                    // 167: metastore.v1.TenantStats
-	(*v1.RangeMap)(nil),                        // 168: skerry.cluster.v1.RangeMap
-	(*v1.Range)(nil),                           // 169: skerry.cluster.v1.Range
-	(*v13.Move)(nil),                           // 170: skerry.raftlog.v1.Move
-	(*v1.Node)(nil),                            // 171: skerry.cluster.v1.Node
-	(*v1.Markers)(nil),                         // 172: skerry.cluster.v1.Markers
-	(*v1.Operation)(nil),                       // 173: skerry.cluster.v1.Operation
-	(*RebalanceStatus)(nil),                    // 174: skerry.node.v1.RebalanceStatus
-	(*v13.SetNodeState)(nil),                   // 175: skerry.raftlog.v1.SetNodeState
-	(*v13.ChangeSettings)(nil),                 // 176: skerry.raftlog.v1.ChangeSettings
-	(*v13.ActivateFormat)(nil),                 // 177: skerry.raftlog.v1.ActivateFormat
-	(*v13.TakeOver)(nil),                       // 178: skerry.raftlog.v1.TakeOver
-	(*RebalanceAction)(nil),                    // 179: skerry.node.v1.RebalanceAction
-	(*v1.BackupRecord)(nil),                    // 180: skerry.cluster.v1.BackupRecord
-	(*v1.Restoration)(nil),                     // 181: skerry.cluster.v1.Restoration
-	(*v13.DeletedService)(nil),                 // 182: skerry.raftlog.v1.DeletedService
-	(*v1.RebalanceGoal)(nil),                   // 183: skerry.cluster.v1.RebalanceGoal
-	(*v13.MoveStep)(nil),                       // 184: skerry.raftlog.v1.MoveStep
-	(*v13.MoveOutcome)(nil),                    // 185: skerry.raftlog.v1.MoveOutcome
-	(*v1.MoveProgress)(nil),                    // 186: skerry.cluster.v1.MoveProgress
-	(*v13.MovedSpan)(nil),                      // 187: skerry.raftlog.v1.MovedSpan
-	(*v13.ReplaceRanges)(nil),                  // 188: skerry.raftlog.v1.ReplaceRanges
-	(*v12.PollCompactionJobsRequest)(nil),      // 189: metastore.v1.PollCompactionJobsRequest
-	(*v12.PollCompactionJobsResponse)(nil),     // 190: metastore.v1.PollCompactionJobsResponse
-	(*v12.ListCompactionJobsRequest)(nil),      // 191: metastore.v1.ListCompactionJobsRequest
-	(*v12.CompactionJob)(nil),                  // 192: metastore.v1.CompactionJob
-	(*v12.Tombstones)(nil),                     // 193: metastore.v1.Tombstones
-	(*v13.RetentionApproval)(nil),              // 194: skerry.raftlog.v1.RetentionApproval
-	(*v13.RetentionUndone)(nil),                // 195: skerry.raftlog.v1.RetentionUndone
-	(*v13.AcceptTransfers)(nil),                // 196: skerry.raftlog.v1.AcceptTransfers
-	(*v13.AcceptOutcomes)(nil),                 // 197: skerry.raftlog.v1.AcceptOutcomes
-	(v13.ImportOutcome)(0),                     // 198: skerry.raftlog.v1.ImportOutcome
-	(*v13.RemoveBlocks)(nil),                   // 199: skerry.raftlog.v1.RemoveBlocks
-	(*v13.RemovalOutcome)(nil),                 // 200: skerry.raftlog.v1.RemovalOutcome
-	(*Recording)(nil),                          // 201: skerry.node.v1.Recording
-	(*adaptiveplacement.DatasetPlacement)(nil), // 202: adaptive_placement.DatasetPlacement
-	(*DeleteServiceRequest)(nil),               // 203: skerry.node.v1.DeleteServiceRequest
-	(*ListServiceDeletionsRequest)(nil),        // 204: skerry.node.v1.ListServiceDeletionsRequest
-	(*MeasureLoadRequest)(nil),                 // 205: skerry.node.v1.MeasureLoadRequest
-	(*ActivityRequest)(nil),                    // 206: skerry.node.v1.ActivityRequest
-	(*ListEventsRequest)(nil),                  // 207: skerry.node.v1.ListEventsRequest
-	(*Event)(nil),                              // 208: skerry.node.v1.Event
-	(*TenantSizesRequest)(nil),                 // 209: skerry.node.v1.TenantSizesRequest
-	(*PlanRebalanceRequest)(nil),               // 210: skerry.node.v1.PlanRebalanceRequest
-	(*PinRequest)(nil),                         // 211: skerry.node.v1.PinRequest
-	(*ReadTableRequest)(nil),                   // 212: skerry.node.v1.ReadTableRequest
-	(*RestoreGroupRequest)(nil),                // 213: skerry.node.v1.RestoreGroupRequest
-	(*RetireRequest)(nil),                      // 214: skerry.node.v1.RetireRequest
-	(*DigestReplicaRequest)(nil),               // 215: skerry.node.v1.DigestReplicaRequest
-	(*DeleteServiceResponse)(nil),              // 216: skerry.node.v1.DeleteServiceResponse
-	(*ListServiceDeletionsResponse)(nil),       // 217: skerry.node.v1.ListServiceDeletionsResponse
-	(*v1.MapUpdate)(nil),                       // 218: skerry.cluster.v1.MapUpdate
-	(*MeasureLoadResponse)(nil),                // 219: skerry.node.v1.MeasureLoadResponse
-	(*ActivityResponse)(nil),                   // 220: skerry.node.v1.ActivityResponse
-	(*ListEventsResponse)(nil),                 // 221: skerry.node.v1.ListEventsResponse
-	(*RecordEventResponse)(nil),                // 222: skerry.node.v1.RecordEventResponse
-	(*TenantSizesResponse)(nil),                // 223: skerry.node.v1.TenantSizesResponse
-	(*PlanRebalanceResponse)(nil),              // 224: skerry.node.v1.PlanRebalanceResponse
-	(*PinResponse)(nil),                        // 225: skerry.node.v1.PinResponse
-	(*ReadTableResponse)(nil),                  // 226: skerry.node.v1.ReadTableResponse
-	(*RestoreGroupResponse)(nil),               // 227: skerry.node.v1.RestoreGroupResponse
-	(*RetireResponse)(nil),                     // 228: skerry.node.v1.RetireResponse
-	(*DigestReplicaResponse)(nil),              // 229: skerry.node.v1.DigestReplicaResponse
+	(*LimitsConcern)(nil),                      // 64: skerry.node.v1.LimitsConcern
+	(*OverdueData)(nil),                        // 65: skerry.node.v1.OverdueData
+	(*UndeletedObjects)(nil),                   // 66: skerry.node.v1.UndeletedObjects
+	(*RetentionQuestion)(nil),                  // 67: skerry.node.v1.RetentionQuestion
+	(*DiskReport)(nil),                         // 68: skerry.node.v1.DiskReport
+	(*ClusterStateRequest)(nil),                // 69: skerry.node.v1.ClusterStateRequest
+	(*ClusterStateResponse)(nil),               // 70: skerry.node.v1.ClusterStateResponse
+	(*NodeLiveness)(nil),                       // 71: skerry.node.v1.NodeLiveness
+	(*Finding)(nil),                            // 72: skerry.node.v1.Finding
+	(*OperateRequest)(nil),                     // 73: skerry.node.v1.OperateRequest
+	(*CreateGroupsAction)(nil),                 // 74: skerry.node.v1.CreateGroupsAction
+	(*SplitAction)(nil),                        // 75: skerry.node.v1.SplitAction
+	(*MergeAction)(nil),                        // 76: skerry.node.v1.MergeAction
+	(*MoveAction)(nil),                         // 77: skerry.node.v1.MoveAction
+	(*RemoveGroupAction)(nil),                  // 78: skerry.node.v1.RemoveGroupAction
+	(*ControlOperationAction)(nil),             // 79: skerry.node.v1.ControlOperationAction
+	(*StepMoveRequest)(nil),                    // 80: skerry.node.v1.StepMoveRequest
+	(*StepMoveResponse)(nil),                   // 81: skerry.node.v1.StepMoveResponse
+	(*CopyRangeRequest)(nil),                   // 82: skerry.node.v1.CopyRangeRequest
+	(*CopyRangeResponse)(nil),                  // 83: skerry.node.v1.CopyRangeResponse
+	(*DigestMoveRequest)(nil),                  // 84: skerry.node.v1.DigestMoveRequest
+	(*DigestMoveResponse)(nil),                 // 85: skerry.node.v1.DigestMoveResponse
+	(*TransferLeaderAction)(nil),               // 86: skerry.node.v1.TransferLeaderAction
+	(*OperateResponse)(nil),                    // 87: skerry.node.v1.OperateResponse
+	(*ChangeMembershipRequest)(nil),            // 88: skerry.node.v1.ChangeMembershipRequest
+	(*ChangeMembershipResponse)(nil),           // 89: skerry.node.v1.ChangeMembershipResponse
+	(*GroupMembershipRequest)(nil),             // 90: skerry.node.v1.GroupMembershipRequest
+	(*GroupMembershipResponse)(nil),            // 91: skerry.node.v1.GroupMembershipResponse
+	(*TransferLeaderRequest)(nil),              // 92: skerry.node.v1.TransferLeaderRequest
+	(*TransferLeaderResponse)(nil),             // 93: skerry.node.v1.TransferLeaderResponse
+	(*ReplaceRangesRequest)(nil),               // 94: skerry.node.v1.ReplaceRangesRequest
+	(*ReplaceRangesResponse)(nil),              // 95: skerry.node.v1.ReplaceRangesResponse
+	(*PollCompactionRequest)(nil),              // 96: skerry.node.v1.PollCompactionRequest
+	(*PollCompactionResponse)(nil),             // 97: skerry.node.v1.PollCompactionResponse
+	(*DueWork)(nil),                            // 98: skerry.node.v1.DueWork
+	(*DueLevel)(nil),                           // 99: skerry.node.v1.DueLevel
+	(*LevelBacklog)(nil),                       // 100: skerry.node.v1.LevelBacklog
+	(*CompactionStatusRequest)(nil),            // 101: skerry.node.v1.CompactionStatusRequest
+	(*CompactionStatusResponse)(nil),           // 102: skerry.node.v1.CompactionStatusResponse
+	(*MergeStatus)(nil),                        // 103: skerry.node.v1.MergeStatus
+	(*TenantMerging)(nil),                      // 104: skerry.node.v1.TenantMerging
+	(*QueueKey)(nil),                           // 105: skerry.node.v1.QueueKey
+	(*JobInfo)(nil),                            // 106: skerry.node.v1.JobInfo
+	(*ListTombstonesRequest)(nil),              // 107: skerry.node.v1.ListTombstonesRequest
+	(*ListTombstonesResponse)(nil),             // 108: skerry.node.v1.ListTombstonesResponse
+	(*TombstoneInfo)(nil),                      // 109: skerry.node.v1.TombstoneInfo
+	(*PlanRetentionRequest)(nil),               // 110: skerry.node.v1.PlanRetentionRequest
+	(*TenantRetention)(nil),                    // 111: skerry.node.v1.TenantRetention
+	(*PlanRetentionResponse)(nil),              // 112: skerry.node.v1.PlanRetentionResponse
+	(*RetentionPeriods)(nil),                   // 113: skerry.node.v1.RetentionPeriods
+	(*TenantPeriod)(nil),                       // 114: skerry.node.v1.TenantPeriod
+	(*ApproveRetentionRequest)(nil),            // 115: skerry.node.v1.ApproveRetentionRequest
+	(*UndoRetentionRequest)(nil),               // 116: skerry.node.v1.UndoRetentionRequest
+	(*PurgeRetainedRequest)(nil),               // 117: skerry.node.v1.PurgeRetainedRequest
+	(*UndoRetentionResponse)(nil),              // 118: skerry.node.v1.UndoRetentionResponse
+	(*ApproveRetentionResponse)(nil),           // 119: skerry.node.v1.ApproveRetentionResponse
+	(*RetentionVerdict)(nil),                   // 120: skerry.node.v1.RetentionVerdict
+	(*ControlCompactionRequest)(nil),           // 121: skerry.node.v1.ControlCompactionRequest
+	(*ControlCompactionResponse)(nil),          // 122: skerry.node.v1.ControlCompactionResponse
+	(*AcceptTransfersRequest)(nil),             // 123: skerry.node.v1.AcceptTransfersRequest
+	(*AcceptTransfersResponse)(nil),            // 124: skerry.node.v1.AcceptTransfersResponse
+	(*TransferStatusRequest)(nil),              // 125: skerry.node.v1.TransferStatusRequest
+	(*TransferStatusResponse)(nil),             // 126: skerry.node.v1.TransferStatusResponse
+	(*FullOutboxes)(nil),                       // 127: skerry.node.v1.FullOutboxes
+	(*OutboxInfo)(nil),                         // 128: skerry.node.v1.OutboxInfo
+	(*ImportTombstonesRequest)(nil),            // 129: skerry.node.v1.ImportTombstonesRequest
+	(*ImportTombstonesResponse)(nil),           // 130: skerry.node.v1.ImportTombstonesResponse
+	(*RemoveBlocksRequest)(nil),                // 131: skerry.node.v1.RemoveBlocksRequest
+	(*RemoveBlocksResponse)(nil),               // 132: skerry.node.v1.RemoveBlocksResponse
+	(*DeleteTenantRequest)(nil),                // 133: skerry.node.v1.DeleteTenantRequest
+	(*DeleteTenantResponse)(nil),               // 134: skerry.node.v1.DeleteTenantResponse
+	(*GetDLQStatusRequest)(nil),                // 135: skerry.node.v1.GetDLQStatusRequest
+	(*GetDLQStatusResponse)(nil),               // 136: skerry.node.v1.GetDLQStatusResponse
+	(*DLQSweep)(nil),                           // 137: skerry.node.v1.DLQSweep
+	(*DLQFailure)(nil),                         // 138: skerry.node.v1.DLQFailure
+	(*DLQEntry)(nil),                           // 139: skerry.node.v1.DLQEntry
+	(*ListDLQRequest)(nil),                     // 140: skerry.node.v1.ListDLQRequest
+	(*ListDLQResponse)(nil),                    // 141: skerry.node.v1.ListDLQResponse
+	(*GetDLQEntryRequest)(nil),                 // 142: skerry.node.v1.GetDLQEntryRequest
+	(*GetDLQEntryResponse)(nil),                // 143: skerry.node.v1.GetDLQEntryResponse
+	(*RetryDLQRequest)(nil),                    // 144: skerry.node.v1.RetryDLQRequest
+	(*RetryDLQResponse)(nil),                   // 145: skerry.node.v1.RetryDLQResponse
+	(*PurgeDLQRequest)(nil),                    // 146: skerry.node.v1.PurgeDLQRequest
+	(*PurgeDLQResponse)(nil),                   // 147: skerry.node.v1.PurgeDLQResponse
+	(*DLQFault)(nil),                           // 148: skerry.node.v1.DLQFault
+	(*SweepDLQRequest)(nil),                    // 149: skerry.node.v1.SweepDLQRequest
+	(*SweepDLQResponse)(nil),                   // 150: skerry.node.v1.SweepDLQResponse
+	(*PlacementSamplesRequest)(nil),            // 151: skerry.node.v1.PlacementSamplesRequest
+	(*PlacementSamplesResponse)(nil),           // 152: skerry.node.v1.PlacementSamplesResponse
+	(*PlacementCounter)(nil),                   // 153: skerry.node.v1.PlacementCounter
+	(*DescribePlacementRequest)(nil),           // 154: skerry.node.v1.DescribePlacementRequest
+	(*DescribePlacementResponse)(nil),          // 155: skerry.node.v1.DescribePlacementResponse
+	(*PlacedDataset)(nil),                      // 156: skerry.node.v1.PlacedDataset
+	(*PlacedShard)(nil),                        // 157: skerry.node.v1.PlacedShard
+	(*MergeScan)(nil),                          // 158: skerry.node.v1.MergeScan
+	nil,                                        // 159: skerry.node.v1.GroupReplica.SilentFollowersEntry
+	nil,                                        // 160: skerry.node.v1.Membership.VotersEntry
+	nil,                                        // 161: skerry.node.v1.Membership.LearnersEntry
+	nil,                                        // 162: skerry.node.v1.HeartbeatResponse.SilentEntry
+	nil,                                        // 163: skerry.node.v1.NodeReport.UnappliedDeletionsEntry
+	nil,                                        // 164: skerry.node.v1.RetentionReport.OverLimitEntry
+	nil,                                        // 165: skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
+	(*v1.RangeRef)(nil),                        // 166: skerry.cluster.v1.RangeRef
+	(*v11.Labels)(nil),                         // 167: types.v1.Labels
+	(*v12.TenantStats)(nil),                    // 168: metastore.v1.TenantStats
+	(*v1.RangeMap)(nil),                        // 169: skerry.cluster.v1.RangeMap
+	(*v1.Range)(nil),                           // 170: skerry.cluster.v1.Range
+	(*v13.Move)(nil),                           // 171: skerry.raftlog.v1.Move
+	(*v1.Node)(nil),                            // 172: skerry.cluster.v1.Node
+	(*v1.Markers)(nil),                         // 173: skerry.cluster.v1.Markers
+	(*v1.Operation)(nil),                       // 174: skerry.cluster.v1.Operation
+	(*RebalanceStatus)(nil),                    // 175: skerry.node.v1.RebalanceStatus
+	(*v13.SetNodeState)(nil),                   // 176: skerry.raftlog.v1.SetNodeState
+	(*v13.ChangeSettings)(nil),                 // 177: skerry.raftlog.v1.ChangeSettings
+	(*v13.ActivateFormat)(nil),                 // 178: skerry.raftlog.v1.ActivateFormat
+	(*v13.TakeOver)(nil),                       // 179: skerry.raftlog.v1.TakeOver
+	(*RebalanceAction)(nil),                    // 180: skerry.node.v1.RebalanceAction
+	(*v1.BackupRecord)(nil),                    // 181: skerry.cluster.v1.BackupRecord
+	(*v1.Restoration)(nil),                     // 182: skerry.cluster.v1.Restoration
+	(*v13.DeletedService)(nil),                 // 183: skerry.raftlog.v1.DeletedService
+	(*v1.RebalanceGoal)(nil),                   // 184: skerry.cluster.v1.RebalanceGoal
+	(*v13.MoveStep)(nil),                       // 185: skerry.raftlog.v1.MoveStep
+	(*v13.MoveOutcome)(nil),                    // 186: skerry.raftlog.v1.MoveOutcome
+	(*v1.MoveProgress)(nil),                    // 187: skerry.cluster.v1.MoveProgress
+	(*v13.MovedSpan)(nil),                      // 188: skerry.raftlog.v1.MovedSpan
+	(*v13.ReplaceRanges)(nil),                  // 189: skerry.raftlog.v1.ReplaceRanges
+	(*v12.PollCompactionJobsRequest)(nil),      // 190: metastore.v1.PollCompactionJobsRequest
+	(*v12.PollCompactionJobsResponse)(nil),     // 191: metastore.v1.PollCompactionJobsResponse
+	(*v12.ListCompactionJobsRequest)(nil),      // 192: metastore.v1.ListCompactionJobsRequest
+	(*v12.CompactionJob)(nil),                  // 193: metastore.v1.CompactionJob
+	(*v12.Tombstones)(nil),                     // 194: metastore.v1.Tombstones
+	(*v13.RetentionApproval)(nil),              // 195: skerry.raftlog.v1.RetentionApproval
+	(*v13.RetentionUndone)(nil),                // 196: skerry.raftlog.v1.RetentionUndone
+	(*v13.AcceptTransfers)(nil),                // 197: skerry.raftlog.v1.AcceptTransfers
+	(*v13.AcceptOutcomes)(nil),                 // 198: skerry.raftlog.v1.AcceptOutcomes
+	(v13.ImportOutcome)(0),                     // 199: skerry.raftlog.v1.ImportOutcome
+	(*v13.RemoveBlocks)(nil),                   // 200: skerry.raftlog.v1.RemoveBlocks
+	(*v13.RemovalOutcome)(nil),                 // 201: skerry.raftlog.v1.RemovalOutcome
+	(*Recording)(nil),                          // 202: skerry.node.v1.Recording
+	(*adaptiveplacement.DatasetPlacement)(nil), // 203: adaptive_placement.DatasetPlacement
+	(*DeleteServiceRequest)(nil),               // 204: skerry.node.v1.DeleteServiceRequest
+	(*ListServiceDeletionsRequest)(nil),        // 205: skerry.node.v1.ListServiceDeletionsRequest
+	(*MeasureLoadRequest)(nil),                 // 206: skerry.node.v1.MeasureLoadRequest
+	(*ActivityRequest)(nil),                    // 207: skerry.node.v1.ActivityRequest
+	(*ListEventsRequest)(nil),                  // 208: skerry.node.v1.ListEventsRequest
+	(*Event)(nil),                              // 209: skerry.node.v1.Event
+	(*TenantSizesRequest)(nil),                 // 210: skerry.node.v1.TenantSizesRequest
+	(*PlanRebalanceRequest)(nil),               // 211: skerry.node.v1.PlanRebalanceRequest
+	(*PinRequest)(nil),                         // 212: skerry.node.v1.PinRequest
+	(*ReadTableRequest)(nil),                   // 213: skerry.node.v1.ReadTableRequest
+	(*RestoreGroupRequest)(nil),                // 214: skerry.node.v1.RestoreGroupRequest
+	(*RetireRequest)(nil),                      // 215: skerry.node.v1.RetireRequest
+	(*DigestReplicaRequest)(nil),               // 216: skerry.node.v1.DigestReplicaRequest
+	(*DeleteServiceResponse)(nil),              // 217: skerry.node.v1.DeleteServiceResponse
+	(*ListServiceDeletionsResponse)(nil),       // 218: skerry.node.v1.ListServiceDeletionsResponse
+	(*v1.MapUpdate)(nil),                       // 219: skerry.cluster.v1.MapUpdate
+	(*MeasureLoadResponse)(nil),                // 220: skerry.node.v1.MeasureLoadResponse
+	(*ActivityResponse)(nil),                   // 221: skerry.node.v1.ActivityResponse
+	(*ListEventsResponse)(nil),                 // 222: skerry.node.v1.ListEventsResponse
+	(*RecordEventResponse)(nil),                // 223: skerry.node.v1.RecordEventResponse
+	(*TenantSizesResponse)(nil),                // 224: skerry.node.v1.TenantSizesResponse
+	(*PlanRebalanceResponse)(nil),              // 225: skerry.node.v1.PlanRebalanceResponse
+	(*PinResponse)(nil),                        // 226: skerry.node.v1.PinResponse
+	(*ReadTableResponse)(nil),                  // 227: skerry.node.v1.ReadTableResponse
+	(*RestoreGroupResponse)(nil),               // 228: skerry.node.v1.RestoreGroupResponse
+	(*RetireResponse)(nil),                     // 229: skerry.node.v1.RetireResponse
+	(*DigestReplicaResponse)(nil),              // 230: skerry.node.v1.DigestReplicaResponse
 }
 var file_node_v1_node_proto_depIdxs = []int32{
-	165, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	165, // 1: skerry.node.v1.GetBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	165, // 2: skerry.node.v1.QueryRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	166, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	166, // 1: skerry.node.v1.GetBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	166, // 2: skerry.node.v1.QueryRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
 	17,  // 3: skerry.node.v1.QueryBlocksResponse.blocks:type_name -> skerry.node.v1.EncodedBlock
 	29,  // 4: skerry.node.v1.QueryBlocksResponse.cost:type_name -> skerry.node.v1.QueryCost
 	26,  // 5: skerry.node.v1.QueryBlocksResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	165, // 6: skerry.node.v1.QueryStreamsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	166, // 6: skerry.node.v1.QueryStreamsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
 	20,  // 7: skerry.node.v1.QueryStreamsRequest.queries:type_name -> skerry.node.v1.StreamsQuery
 	16,  // 8: skerry.node.v1.StreamsQuery.query:type_name -> skerry.node.v1.QueryRequest
 	22,  // 9: skerry.node.v1.QueryStreamsResponse.responses:type_name -> skerry.node.v1.StreamsResponse
@@ -12912,45 +12998,45 @@ var file_node_v1_node_proto_depIdxs = []int32{
 	25,  // 11: skerry.node.v1.StreamsResponse.labels:type_name -> skerry.node.v1.QueryLabelsResponse
 	19,  // 12: skerry.node.v1.QueryGroupsRequest.requests:type_name -> skerry.node.v1.QueryStreamsRequest
 	21,  // 13: skerry.node.v1.QueryGroupsResponse.responses:type_name -> skerry.node.v1.QueryStreamsResponse
-	166, // 14: skerry.node.v1.QueryLabelsResponse.labels:type_name -> types.v1.Labels
+	167, // 14: skerry.node.v1.QueryLabelsResponse.labels:type_name -> types.v1.Labels
 	29,  // 15: skerry.node.v1.QueryLabelsResponse.cost:type_name -> skerry.node.v1.QueryCost
 	26,  // 16: skerry.node.v1.QueryLabelsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
 	27,  // 17: skerry.node.v1.Watermarks.issued:type_name -> skerry.node.v1.IssuedWatermark
 	28,  // 18: skerry.node.v1.Watermarks.accepted:type_name -> skerry.node.v1.AcceptedWatermark
-	165, // 19: skerry.node.v1.ListTenantsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	165, // 20: skerry.node.v1.TenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	167, // 21: skerry.node.v1.TenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
+	166, // 19: skerry.node.v1.ListTenantsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	166, // 20: skerry.node.v1.TenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	168, // 21: skerry.node.v1.TenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
 	26,  // 22: skerry.node.v1.TenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	165, // 23: skerry.node.v1.ListTenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	167, // 24: skerry.node.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
+	166, // 23: skerry.node.v1.ListTenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	168, // 24: skerry.node.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
 	26,  // 25: skerry.node.v1.ListTenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	168, // 26: skerry.node.v1.RangeMapResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	169, // 26: skerry.node.v1.RangeMapResponse.map:type_name -> skerry.cluster.v1.RangeMap
 	40,  // 27: skerry.node.v1.GroupStatusResponse.replicas:type_name -> skerry.node.v1.GroupReplica
-	67,  // 28: skerry.node.v1.GroupStatusResponse.disk:type_name -> skerry.node.v1.DiskReport
-	169, // 29: skerry.node.v1.GroupReplica.ranges:type_name -> skerry.cluster.v1.Range
+	68,  // 28: skerry.node.v1.GroupStatusResponse.disk:type_name -> skerry.node.v1.DiskReport
+	170, // 29: skerry.node.v1.GroupReplica.ranges:type_name -> skerry.cluster.v1.Range
 	42,  // 30: skerry.node.v1.GroupReplica.membership:type_name -> skerry.node.v1.Membership
 	0,   // 31: skerry.node.v1.GroupReplica.state:type_name -> skerry.node.v1.ReplicaState
-	170, // 32: skerry.node.v1.GroupReplica.moves:type_name -> skerry.raftlog.v1.Move
+	171, // 32: skerry.node.v1.GroupReplica.moves:type_name -> skerry.raftlog.v1.Move
 	41,  // 33: skerry.node.v1.GroupReplica.failure:type_name -> skerry.node.v1.ReplicaFailure
-	158, // 34: skerry.node.v1.GroupReplica.silent_followers:type_name -> skerry.node.v1.GroupReplica.SilentFollowersEntry
-	159, // 35: skerry.node.v1.Membership.voters:type_name -> skerry.node.v1.Membership.VotersEntry
-	160, // 36: skerry.node.v1.Membership.learners:type_name -> skerry.node.v1.Membership.LearnersEntry
-	171, // 37: skerry.node.v1.HelloRequest.node:type_name -> skerry.cluster.v1.Node
-	171, // 38: skerry.node.v1.HelloResponse.node:type_name -> skerry.cluster.v1.Node
-	171, // 39: skerry.node.v1.HelloResponse.nodes:type_name -> skerry.cluster.v1.Node
-	168, // 40: skerry.node.v1.HelloResponse.founding:type_name -> skerry.cluster.v1.RangeMap
+	159, // 34: skerry.node.v1.GroupReplica.silent_followers:type_name -> skerry.node.v1.GroupReplica.SilentFollowersEntry
+	160, // 35: skerry.node.v1.Membership.voters:type_name -> skerry.node.v1.Membership.VotersEntry
+	161, // 36: skerry.node.v1.Membership.learners:type_name -> skerry.node.v1.Membership.LearnersEntry
+	172, // 37: skerry.node.v1.HelloRequest.node:type_name -> skerry.cluster.v1.Node
+	172, // 38: skerry.node.v1.HelloResponse.node:type_name -> skerry.cluster.v1.Node
+	172, // 39: skerry.node.v1.HelloResponse.nodes:type_name -> skerry.cluster.v1.Node
+	169, // 40: skerry.node.v1.HelloResponse.founding:type_name -> skerry.cluster.v1.RangeMap
 	45,  // 41: skerry.node.v1.HelloResponse.clock:type_name -> skerry.node.v1.WallClock
-	168, // 42: skerry.node.v1.FoundRequest.map:type_name -> skerry.cluster.v1.RangeMap
-	171, // 43: skerry.node.v1.JoinRequest.node:type_name -> skerry.cluster.v1.Node
-	168, // 44: skerry.node.v1.JoinResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	169, // 42: skerry.node.v1.FoundRequest.map:type_name -> skerry.cluster.v1.RangeMap
+	172, // 43: skerry.node.v1.JoinRequest.node:type_name -> skerry.cluster.v1.Node
+	169, // 44: skerry.node.v1.JoinResponse.map:type_name -> skerry.cluster.v1.RangeMap
 	55,  // 45: skerry.node.v1.HeartbeatRequest.report:type_name -> skerry.node.v1.NodeReport
 	53,  // 46: skerry.node.v1.HeartbeatResponse.clock:type_name -> skerry.node.v1.ClockReference
-	161, // 47: skerry.node.v1.HeartbeatResponse.silent:type_name -> skerry.node.v1.HeartbeatResponse.SilentEntry
+	162, // 47: skerry.node.v1.HeartbeatResponse.silent:type_name -> skerry.node.v1.HeartbeatResponse.SilentEntry
 	58,  // 48: skerry.node.v1.HeartbeatResponse.owner_memory:type_name -> skerry.node.v1.OwnerMemory
 	2,   // 49: skerry.node.v1.ClockReport.verdict:type_name -> skerry.node.v1.ClockReport.Verdict
-	171, // 50: skerry.node.v1.NodeReport.node:type_name -> skerry.cluster.v1.Node
+	172, // 50: skerry.node.v1.NodeReport.node:type_name -> skerry.cluster.v1.Node
 	40,  // 51: skerry.node.v1.NodeReport.replicas:type_name -> skerry.node.v1.GroupReplica
-	67,  // 52: skerry.node.v1.NodeReport.disk:type_name -> skerry.node.v1.DiskReport
+	68,  // 52: skerry.node.v1.NodeReport.disk:type_name -> skerry.node.v1.DiskReport
 	63,  // 53: skerry.node.v1.NodeReport.retention:type_name -> skerry.node.v1.RetentionReport
 	54,  // 54: skerry.node.v1.NodeReport.clock:type_name -> skerry.node.v1.ClockReport
 	62,  // 55: skerry.node.v1.NodeReport.certificates:type_name -> skerry.node.v1.CertificateReport
@@ -12959,232 +13045,233 @@ var file_node_v1_node_proto_depIdxs = []int32{
 	58,  // 58: skerry.node.v1.NodeReport.owner_memory:type_name -> skerry.node.v1.OwnerMemory
 	57,  // 59: skerry.node.v1.NodeReport.broken_blocks:type_name -> skerry.node.v1.BrokenBlock
 	56,  // 60: skerry.node.v1.NodeReport.stalls:type_name -> skerry.node.v1.Stall
-	162, // 61: skerry.node.v1.NodeReport.unapplied_deletions:type_name -> skerry.node.v1.NodeReport.UnappliedDeletionsEntry
+	163, // 61: skerry.node.v1.NodeReport.unapplied_deletions:type_name -> skerry.node.v1.NodeReport.UnappliedDeletionsEntry
 	3,   // 62: skerry.node.v1.Stall.duty:type_name -> skerry.node.v1.Stall.Duty
 	4,   // 63: skerry.node.v1.BrokenBlock.problem:type_name -> skerry.node.v1.BrokenBlock.Problem
 	59,  // 64: skerry.node.v1.OwnerMemory.standing:type_name -> skerry.node.v1.Standing
-	172, // 65: skerry.node.v1.Standing.markers:type_name -> skerry.cluster.v1.Markers
-	66,  // 66: skerry.node.v1.RetentionReport.questions:type_name -> skerry.node.v1.RetentionQuestion
-	65,  // 67: skerry.node.v1.RetentionReport.undeleted:type_name -> skerry.node.v1.UndeletedObjects
-	64,  // 68: skerry.node.v1.RetentionReport.overdue:type_name -> skerry.node.v1.OverdueData
-	163, // 69: skerry.node.v1.RetentionReport.over_limit:type_name -> skerry.node.v1.RetentionReport.OverLimitEntry
-	5,   // 70: skerry.node.v1.OverdueData.cause:type_name -> skerry.node.v1.OverdueData.Cause
-	6,   // 71: skerry.node.v1.DiskReport.level:type_name -> skerry.node.v1.DiskReport.Level
-	7,   // 72: skerry.node.v1.DiskReport.health:type_name -> skerry.node.v1.DiskReport.Health
-	168, // 73: skerry.node.v1.ClusterStateResponse.map:type_name -> skerry.cluster.v1.RangeMap
-	173, // 74: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
-	70,  // 75: skerry.node.v1.ClusterStateResponse.nodes:type_name -> skerry.node.v1.NodeLiveness
-	71,  // 76: skerry.node.v1.ClusterStateResponse.findings:type_name -> skerry.node.v1.Finding
-	174, // 77: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
-	55,  // 78: skerry.node.v1.NodeLiveness.report:type_name -> skerry.node.v1.NodeReport
-	8,   // 79: skerry.node.v1.Finding.severity:type_name -> skerry.node.v1.Finding.Severity
-	175, // 80: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
-	73,  // 81: skerry.node.v1.OperateRequest.create_groups:type_name -> skerry.node.v1.CreateGroupsAction
-	74,  // 82: skerry.node.v1.OperateRequest.split:type_name -> skerry.node.v1.SplitAction
-	75,  // 83: skerry.node.v1.OperateRequest.merge:type_name -> skerry.node.v1.MergeAction
-	85,  // 84: skerry.node.v1.OperateRequest.transfer_leader:type_name -> skerry.node.v1.TransferLeaderAction
-	176, // 85: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
-	177, // 86: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
-	178, // 87: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
-	76,  // 88: skerry.node.v1.OperateRequest.move:type_name -> skerry.node.v1.MoveAction
-	78,  // 89: skerry.node.v1.OperateRequest.control_operation:type_name -> skerry.node.v1.ControlOperationAction
-	77,  // 90: skerry.node.v1.OperateRequest.remove_group:type_name -> skerry.node.v1.RemoveGroupAction
-	179, // 91: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
-	180, // 92: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
-	181, // 93: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
-	181, // 94: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
-	182, // 95: skerry.node.v1.OperateRequest.delete_until:type_name -> skerry.raftlog.v1.DeletedService
-	183, // 96: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
-	9,   // 97: skerry.node.v1.ControlOperationAction.action:type_name -> skerry.node.v1.ControlOperationAction.Action
-	184, // 98: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
-	185, // 99: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
-	173, // 100: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
-	186, // 101: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
-	170, // 102: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
-	187, // 103: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
-	182, // 104: skerry.node.v1.OperateResponse.recorded_deletion:type_name -> skerry.raftlog.v1.DeletedService
-	10,  // 105: skerry.node.v1.ChangeMembershipRequest.change:type_name -> skerry.node.v1.ChangeMembershipRequest.Change
-	42,  // 106: skerry.node.v1.GroupMembershipResponse.membership:type_name -> skerry.node.v1.Membership
-	188, // 107: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
-	169, // 108: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
-	189, // 109: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
-	190, // 110: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
-	99,  // 111: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
-	97,  // 112: skerry.node.v1.PollCompactionResponse.due:type_name -> skerry.node.v1.DueWork
-	98,  // 113: skerry.node.v1.DueWork.levels:type_name -> skerry.node.v1.DueLevel
-	191, // 114: skerry.node.v1.CompactionStatusRequest.only_jobs:type_name -> metastore.v1.ListCompactionJobsRequest
-	99,  // 115: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
-	104, // 116: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
-	105, // 117: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
-	102, // 118: skerry.node.v1.CompactionStatusResponse.merging:type_name -> skerry.node.v1.MergeStatus
-	56,  // 119: skerry.node.v1.CompactionStatusResponse.stalls:type_name -> skerry.node.v1.Stall
-	103, // 120: skerry.node.v1.MergeStatus.tenants:type_name -> skerry.node.v1.TenantMerging
-	192, // 121: skerry.node.v1.JobInfo.job:type_name -> metastore.v1.CompactionJob
-	108, // 122: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
-	164, // 123: skerry.node.v1.ListTombstonesResponse.deleted_tenants:type_name -> skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
-	182, // 124: skerry.node.v1.ListTombstonesResponse.deleted_services:type_name -> skerry.raftlog.v1.DeletedService
-	193, // 125: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
-	119, // 126: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
-	119, // 127: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
-	66,  // 128: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
-	112, // 129: skerry.node.v1.PlanRetentionResponse.periods:type_name -> skerry.node.v1.RetentionPeriods
-	110, // 130: skerry.node.v1.PlanRetentionResponse.tenants:type_name -> skerry.node.v1.TenantRetention
-	113, // 131: skerry.node.v1.RetentionPeriods.tenants:type_name -> skerry.node.v1.TenantPeriod
-	194, // 132: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
-	195, // 133: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
-	66,  // 134: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
-	11,  // 135: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
-	165, // 136: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	196, // 137: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
-	197, // 138: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
-	127, // 139: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
-	126, // 140: skerry.node.v1.TransferStatusResponse.full:type_name -> skerry.node.v1.FullOutboxes
-	165, // 141: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	193, // 142: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
-	198, // 143: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
-	165, // 144: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	199, // 145: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
-	1,   // 146: skerry.node.v1.RemoveBlocksRequest.cause:type_name -> skerry.node.v1.RemovalCause
-	200, // 147: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
-	165, // 148: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	201, // 149: skerry.node.v1.DeleteTenantResponse.recording:type_name -> skerry.node.v1.Recording
-	136, // 150: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
-	137, // 151: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
-	138, // 152: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
-	138, // 153: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
-	147, // 154: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	147, // 155: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	152, // 156: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
-	155, // 157: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
-	202, // 158: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
-	156, // 159: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
-	102, // 160: skerry.node.v1.MergeScan.counts:type_name -> skerry.node.v1.MergeStatus
-	182, // 161: skerry.node.v1.NodeReport.UnappliedDeletionsEntry.value:type_name -> skerry.raftlog.v1.DeletedService
-	12,  // 162: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
-	14,  // 163: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
-	16,  // 164: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
-	16,  // 165: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
-	19,  // 166: skerry.node.v1.NodeService.QueryStreams:input_type -> skerry.node.v1.QueryStreamsRequest
-	23,  // 167: skerry.node.v1.NodeService.QueryGroups:input_type -> skerry.node.v1.QueryGroupsRequest
-	30,  // 168: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
-	32,  // 169: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
-	34,  // 170: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
-	36,  // 171: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
-	38,  // 172: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
-	95,  // 173: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
-	100, // 174: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
-	106, // 175: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
-	109, // 176: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
-	114, // 177: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
-	115, // 178: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
-	116, // 179: skerry.node.v1.NodeService.PurgeRetained:input_type -> skerry.node.v1.PurgeRetainedRequest
-	132, // 180: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
-	203, // 181: skerry.node.v1.NodeService.DeleteService:input_type -> skerry.node.v1.DeleteServiceRequest
-	204, // 182: skerry.node.v1.NodeService.ListServiceDeletions:input_type -> skerry.node.v1.ListServiceDeletionsRequest
-	120, // 183: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
-	122, // 184: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
-	128, // 185: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
-	130, // 186: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	124, // 187: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
-	134, // 188: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
-	139, // 189: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
-	141, // 190: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
-	143, // 191: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
-	145, // 192: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
-	148, // 193: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
-	43,  // 194: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
-	46,  // 195: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
-	48,  // 196: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
-	50,  // 197: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
-	51,  // 198: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
-	68,  // 199: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
-	72,  // 200: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
-	87,  // 201: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
-	89,  // 202: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
-	91,  // 203: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
-	93,  // 204: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
-	79,  // 205: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
-	81,  // 206: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
-	83,  // 207: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
-	205, // 208: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
-	206, // 209: skerry.node.v1.NodeService.Activity:input_type -> skerry.node.v1.ActivityRequest
-	207, // 210: skerry.node.v1.NodeService.ListEvents:input_type -> skerry.node.v1.ListEventsRequest
-	208, // 211: skerry.node.v1.NodeService.RecordEvent:input_type -> skerry.node.v1.Event
-	209, // 212: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
-	210, // 213: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
-	211, // 214: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
-	212, // 215: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
-	213, // 216: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
-	130, // 217: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	214, // 218: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
-	215, // 219: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
-	150, // 220: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
-	153, // 221: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
-	13,  // 222: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
-	15,  // 223: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
-	18,  // 224: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
-	25,  // 225: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
-	21,  // 226: skerry.node.v1.NodeService.QueryStreams:output_type -> skerry.node.v1.QueryStreamsResponse
-	24,  // 227: skerry.node.v1.NodeService.QueryGroups:output_type -> skerry.node.v1.QueryGroupsResponse
-	31,  // 228: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
-	33,  // 229: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
-	35,  // 230: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
-	37,  // 231: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
-	39,  // 232: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
-	96,  // 233: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
-	101, // 234: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
-	107, // 235: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
-	111, // 236: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
-	118, // 237: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
-	117, // 238: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
-	117, // 239: skerry.node.v1.NodeService.PurgeRetained:output_type -> skerry.node.v1.UndoRetentionResponse
-	133, // 240: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
-	216, // 241: skerry.node.v1.NodeService.DeleteService:output_type -> skerry.node.v1.DeleteServiceResponse
-	217, // 242: skerry.node.v1.NodeService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
-	121, // 243: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
-	123, // 244: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
-	129, // 245: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
-	131, // 246: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	125, // 247: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
-	135, // 248: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
-	140, // 249: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
-	142, // 250: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
-	144, // 251: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
-	146, // 252: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
-	149, // 253: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
-	44,  // 254: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
-	47,  // 255: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
-	49,  // 256: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
-	218, // 257: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
-	52,  // 258: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
-	69,  // 259: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
-	86,  // 260: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
-	88,  // 261: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
-	90,  // 262: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
-	92,  // 263: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
-	94,  // 264: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
-	80,  // 265: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
-	82,  // 266: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
-	84,  // 267: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
-	219, // 268: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
-	220, // 269: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
-	221, // 270: skerry.node.v1.NodeService.ListEvents:output_type -> skerry.node.v1.ListEventsResponse
-	222, // 271: skerry.node.v1.NodeService.RecordEvent:output_type -> skerry.node.v1.RecordEventResponse
-	223, // 272: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
-	224, // 273: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
-	225, // 274: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
-	226, // 275: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
-	227, // 276: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
-	131, // 277: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	228, // 278: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
-	229, // 279: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
-	151, // 280: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
-	154, // 281: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
-	222, // [222:282] is the sub-list for method output_type
-	162, // [162:222] is the sub-list for method input_type
-	162, // [162:162] is the sub-list for extension type_name
-	162, // [162:162] is the sub-list for extension extendee
-	0,   // [0:162] is the sub-list for field type_name
+	173, // 65: skerry.node.v1.Standing.markers:type_name -> skerry.cluster.v1.Markers
+	67,  // 66: skerry.node.v1.RetentionReport.questions:type_name -> skerry.node.v1.RetentionQuestion
+	66,  // 67: skerry.node.v1.RetentionReport.undeleted:type_name -> skerry.node.v1.UndeletedObjects
+	65,  // 68: skerry.node.v1.RetentionReport.overdue:type_name -> skerry.node.v1.OverdueData
+	164, // 69: skerry.node.v1.RetentionReport.over_limit:type_name -> skerry.node.v1.RetentionReport.OverLimitEntry
+	64,  // 70: skerry.node.v1.RetentionReport.concerns:type_name -> skerry.node.v1.LimitsConcern
+	5,   // 71: skerry.node.v1.OverdueData.cause:type_name -> skerry.node.v1.OverdueData.Cause
+	6,   // 72: skerry.node.v1.DiskReport.level:type_name -> skerry.node.v1.DiskReport.Level
+	7,   // 73: skerry.node.v1.DiskReport.health:type_name -> skerry.node.v1.DiskReport.Health
+	169, // 74: skerry.node.v1.ClusterStateResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	174, // 75: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
+	71,  // 76: skerry.node.v1.ClusterStateResponse.nodes:type_name -> skerry.node.v1.NodeLiveness
+	72,  // 77: skerry.node.v1.ClusterStateResponse.findings:type_name -> skerry.node.v1.Finding
+	175, // 78: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
+	55,  // 79: skerry.node.v1.NodeLiveness.report:type_name -> skerry.node.v1.NodeReport
+	8,   // 80: skerry.node.v1.Finding.severity:type_name -> skerry.node.v1.Finding.Severity
+	176, // 81: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
+	74,  // 82: skerry.node.v1.OperateRequest.create_groups:type_name -> skerry.node.v1.CreateGroupsAction
+	75,  // 83: skerry.node.v1.OperateRequest.split:type_name -> skerry.node.v1.SplitAction
+	76,  // 84: skerry.node.v1.OperateRequest.merge:type_name -> skerry.node.v1.MergeAction
+	86,  // 85: skerry.node.v1.OperateRequest.transfer_leader:type_name -> skerry.node.v1.TransferLeaderAction
+	177, // 86: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
+	178, // 87: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
+	179, // 88: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
+	77,  // 89: skerry.node.v1.OperateRequest.move:type_name -> skerry.node.v1.MoveAction
+	79,  // 90: skerry.node.v1.OperateRequest.control_operation:type_name -> skerry.node.v1.ControlOperationAction
+	78,  // 91: skerry.node.v1.OperateRequest.remove_group:type_name -> skerry.node.v1.RemoveGroupAction
+	180, // 92: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
+	181, // 93: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
+	182, // 94: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
+	182, // 95: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
+	183, // 96: skerry.node.v1.OperateRequest.delete_until:type_name -> skerry.raftlog.v1.DeletedService
+	184, // 97: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
+	9,   // 98: skerry.node.v1.ControlOperationAction.action:type_name -> skerry.node.v1.ControlOperationAction.Action
+	185, // 99: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
+	186, // 100: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
+	174, // 101: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
+	187, // 102: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
+	171, // 103: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
+	188, // 104: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
+	183, // 105: skerry.node.v1.OperateResponse.recorded_deletion:type_name -> skerry.raftlog.v1.DeletedService
+	10,  // 106: skerry.node.v1.ChangeMembershipRequest.change:type_name -> skerry.node.v1.ChangeMembershipRequest.Change
+	42,  // 107: skerry.node.v1.GroupMembershipResponse.membership:type_name -> skerry.node.v1.Membership
+	189, // 108: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
+	170, // 109: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
+	190, // 110: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
+	191, // 111: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
+	100, // 112: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
+	98,  // 113: skerry.node.v1.PollCompactionResponse.due:type_name -> skerry.node.v1.DueWork
+	99,  // 114: skerry.node.v1.DueWork.levels:type_name -> skerry.node.v1.DueLevel
+	192, // 115: skerry.node.v1.CompactionStatusRequest.only_jobs:type_name -> metastore.v1.ListCompactionJobsRequest
+	100, // 116: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
+	105, // 117: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
+	106, // 118: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
+	103, // 119: skerry.node.v1.CompactionStatusResponse.merging:type_name -> skerry.node.v1.MergeStatus
+	56,  // 120: skerry.node.v1.CompactionStatusResponse.stalls:type_name -> skerry.node.v1.Stall
+	104, // 121: skerry.node.v1.MergeStatus.tenants:type_name -> skerry.node.v1.TenantMerging
+	193, // 122: skerry.node.v1.JobInfo.job:type_name -> metastore.v1.CompactionJob
+	109, // 123: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
+	165, // 124: skerry.node.v1.ListTombstonesResponse.deleted_tenants:type_name -> skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
+	183, // 125: skerry.node.v1.ListTombstonesResponse.deleted_services:type_name -> skerry.raftlog.v1.DeletedService
+	194, // 126: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
+	120, // 127: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
+	120, // 128: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
+	67,  // 129: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
+	113, // 130: skerry.node.v1.PlanRetentionResponse.periods:type_name -> skerry.node.v1.RetentionPeriods
+	111, // 131: skerry.node.v1.PlanRetentionResponse.tenants:type_name -> skerry.node.v1.TenantRetention
+	114, // 132: skerry.node.v1.RetentionPeriods.tenants:type_name -> skerry.node.v1.TenantPeriod
+	195, // 133: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
+	196, // 134: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
+	67,  // 135: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
+	11,  // 136: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
+	166, // 137: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	197, // 138: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
+	198, // 139: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
+	128, // 140: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
+	127, // 141: skerry.node.v1.TransferStatusResponse.full:type_name -> skerry.node.v1.FullOutboxes
+	166, // 142: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	194, // 143: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
+	199, // 144: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
+	166, // 145: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	200, // 146: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
+	1,   // 147: skerry.node.v1.RemoveBlocksRequest.cause:type_name -> skerry.node.v1.RemovalCause
+	201, // 148: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
+	166, // 149: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	202, // 150: skerry.node.v1.DeleteTenantResponse.recording:type_name -> skerry.node.v1.Recording
+	137, // 151: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
+	138, // 152: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
+	139, // 153: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
+	139, // 154: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
+	148, // 155: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	148, // 156: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	153, // 157: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
+	156, // 158: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
+	203, // 159: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
+	157, // 160: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
+	103, // 161: skerry.node.v1.MergeScan.counts:type_name -> skerry.node.v1.MergeStatus
+	183, // 162: skerry.node.v1.NodeReport.UnappliedDeletionsEntry.value:type_name -> skerry.raftlog.v1.DeletedService
+	12,  // 163: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
+	14,  // 164: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
+	16,  // 165: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
+	16,  // 166: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
+	19,  // 167: skerry.node.v1.NodeService.QueryStreams:input_type -> skerry.node.v1.QueryStreamsRequest
+	23,  // 168: skerry.node.v1.NodeService.QueryGroups:input_type -> skerry.node.v1.QueryGroupsRequest
+	30,  // 169: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
+	32,  // 170: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
+	34,  // 171: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
+	36,  // 172: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
+	38,  // 173: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
+	96,  // 174: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
+	101, // 175: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
+	107, // 176: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
+	110, // 177: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
+	115, // 178: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
+	116, // 179: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
+	117, // 180: skerry.node.v1.NodeService.PurgeRetained:input_type -> skerry.node.v1.PurgeRetainedRequest
+	133, // 181: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
+	204, // 182: skerry.node.v1.NodeService.DeleteService:input_type -> skerry.node.v1.DeleteServiceRequest
+	205, // 183: skerry.node.v1.NodeService.ListServiceDeletions:input_type -> skerry.node.v1.ListServiceDeletionsRequest
+	121, // 184: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
+	123, // 185: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
+	129, // 186: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
+	131, // 187: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	125, // 188: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
+	135, // 189: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
+	140, // 190: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
+	142, // 191: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
+	144, // 192: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
+	146, // 193: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
+	149, // 194: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
+	43,  // 195: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
+	46,  // 196: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
+	48,  // 197: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
+	50,  // 198: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
+	51,  // 199: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
+	69,  // 200: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
+	73,  // 201: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
+	88,  // 202: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
+	90,  // 203: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
+	92,  // 204: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
+	94,  // 205: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
+	80,  // 206: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
+	82,  // 207: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
+	84,  // 208: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
+	206, // 209: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
+	207, // 210: skerry.node.v1.NodeService.Activity:input_type -> skerry.node.v1.ActivityRequest
+	208, // 211: skerry.node.v1.NodeService.ListEvents:input_type -> skerry.node.v1.ListEventsRequest
+	209, // 212: skerry.node.v1.NodeService.RecordEvent:input_type -> skerry.node.v1.Event
+	210, // 213: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
+	211, // 214: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
+	212, // 215: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
+	213, // 216: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
+	214, // 217: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
+	131, // 218: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	215, // 219: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
+	216, // 220: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
+	151, // 221: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
+	154, // 222: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
+	13,  // 223: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
+	15,  // 224: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
+	18,  // 225: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
+	25,  // 226: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
+	21,  // 227: skerry.node.v1.NodeService.QueryStreams:output_type -> skerry.node.v1.QueryStreamsResponse
+	24,  // 228: skerry.node.v1.NodeService.QueryGroups:output_type -> skerry.node.v1.QueryGroupsResponse
+	31,  // 229: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
+	33,  // 230: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
+	35,  // 231: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
+	37,  // 232: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
+	39,  // 233: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
+	97,  // 234: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
+	102, // 235: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
+	108, // 236: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
+	112, // 237: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
+	119, // 238: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
+	118, // 239: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
+	118, // 240: skerry.node.v1.NodeService.PurgeRetained:output_type -> skerry.node.v1.UndoRetentionResponse
+	134, // 241: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
+	217, // 242: skerry.node.v1.NodeService.DeleteService:output_type -> skerry.node.v1.DeleteServiceResponse
+	218, // 243: skerry.node.v1.NodeService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
+	122, // 244: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
+	124, // 245: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
+	130, // 246: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
+	132, // 247: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	126, // 248: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
+	136, // 249: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
+	141, // 250: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
+	143, // 251: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
+	145, // 252: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
+	147, // 253: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
+	150, // 254: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
+	44,  // 255: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
+	47,  // 256: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
+	49,  // 257: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
+	219, // 258: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
+	52,  // 259: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
+	70,  // 260: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
+	87,  // 261: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
+	89,  // 262: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
+	91,  // 263: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
+	93,  // 264: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
+	95,  // 265: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
+	81,  // 266: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
+	83,  // 267: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
+	85,  // 268: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
+	220, // 269: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
+	221, // 270: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
+	222, // 271: skerry.node.v1.NodeService.ListEvents:output_type -> skerry.node.v1.ListEventsResponse
+	223, // 272: skerry.node.v1.NodeService.RecordEvent:output_type -> skerry.node.v1.RecordEventResponse
+	224, // 273: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
+	225, // 274: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	226, // 275: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
+	227, // 276: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
+	228, // 277: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
+	132, // 278: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	229, // 279: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
+	230, // 280: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
+	152, // 281: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
+	155, // 282: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
+	223, // [223:283] is the sub-list for method output_type
+	163, // [163:223] is the sub-list for method input_type
+	163, // [163:163] is the sub-list for extension type_name
+	163, // [163:163] is the sub-list for extension extendee
+	0,   // [0:163] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_node_proto_init() }
@@ -13197,7 +13284,7 @@ func file_node_v1_node_proto_init() {
 	file_node_v1_events_proto_init()
 	file_node_v1_rebalance_proto_init()
 	file_node_v1_services_proto_init()
-	file_node_v1_node_proto_msgTypes[60].OneofWrappers = []any{
+	file_node_v1_node_proto_msgTypes[61].OneofWrappers = []any{
 		(*OperateRequest_SetNodeState)(nil),
 		(*OperateRequest_CreateGroups)(nil),
 		(*OperateRequest_Split)(nil),
@@ -13226,7 +13313,7 @@ func file_node_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_node_proto_rawDesc), len(file_node_v1_node_proto_rawDesc)),
 			NumEnums:      12,
-			NumMessages:   153,
+			NumMessages:   154,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -29,7 +29,7 @@ func (c *covered) fits(v statemachine.View) bool {
 
 // holds is like fits, and also requires the same periods, and a clock that has not gone back.
 func (c *covered) holds(v statemachine.View, periods retention.Periods, now planner.Time) bool {
-	if !c.fits(v) || now < c.At || c.periods.Default != periods.Default {
+	if !c.fits(v) || now < c.At || c.periods.Default != periods.Default || !c.periods.Patterns.Equal(periods.Patterns) {
 		return false
 	}
 	return maps.Equal(c.periods.Overrides, periods.Overrides) && maps.Equal(c.periods.Doubts, periods.Doubts)

@@ -138,6 +138,9 @@ func (s *Sweeper) describePeriods(limit int) (*nodev1.RetentionPeriods, error) {
 	for _, tenant := range tenants[:min(limit, len(tenants))] {
 		described.Tenants = append(described.Tenants, &nodev1.TenantPeriod{Tenant: strings.ToValidUTF8(tenant, "?"), Period: int64(periods.Of(tenant))})
 	}
+	for _, key := range periods.Patterns.Keys {
+		described.Patterns = append(described.Patterns, strings.ToValidUTF8(key, "?"))
+	}
 	return described, nil
 }
 

@@ -5,6 +5,7 @@ import (
 
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/overrides"
 )
 
 // reportedQuestionsMax limits the requests for approval in one report.
@@ -20,8 +21,10 @@ func (s *Sweeper) RetentionReport() *nodev1.RetentionReport {
 		DefaultPeriod: int64(s.options.Retention.Periods.Default), Questions: s.questions.first(reportedQuestionsMax),
 	}
 	s.overdue.report(report)
-	report.Digest = s.options.Retention.Periods.DefaultBytes
+	defaultBytes := s.options.Retention.Periods.DefaultBytes
+	report.Digest = defaultBytes
 	if s.options.Overrides == nil {
+		report.Concerns = new(overrides.Overrides).Concerns(defaultBytes)
 		return report
 	}
 	parsed, err := s.options.Overrides.Now()
@@ -29,6 +32,7 @@ func (s *Sweeper) RetentionReport() *nodev1.RetentionReport {
 		report.Stopped, report.FaultCount, report.Faults = true, 1, []string{fault.Reportable(err.Error())}
 		return report
 	}
+	report.Concerns = parsed.Concerns(defaultBytes)
 	report.Tenants = uint32(len(parsed.Periods))
 	report.Digest += parsed.Digest
 	report.UnchangedFor = int64(time.Since(s.options.Overrides.Since()))

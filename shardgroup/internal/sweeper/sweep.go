@@ -90,7 +90,7 @@ func (s *Sweeper) Periods() (retention.Periods, error) {
 	}
 	defaults := s.options.Retention.Periods
 	return retention.Periods{
-		Default: defaults.Default, Overrides: parsed.Periods, Doubts: parsed.Doubts,
+		Default: defaults.Default, Overrides: parsed.Periods, Doubts: parsed.Doubts, Patterns: parsed.Patterns,
 		DefaultBytes: defaults.DefaultBytes, Bytes: parsed.StoredBytes,
 	}, nil
 }
@@ -102,7 +102,8 @@ func (s *Sweeper) RetentionOf(tenant string) *nodev1.TenantLimits {
 		return &nodev1.TenantLimits{RetentionError: fault.Reportable(err.Error())}
 	}
 	_, own := periods.Overrides[tenant]
-	return &nodev1.TenantLimits{Retention: int64(periods.Of(tenant)), OwnRetention: own, RetentionError: fault.Reportable(periods.Doubts[tenant])}
+	doubt, _ := periods.DoubtOf(tenant)
+	return &nodev1.TenantLimits{Retention: int64(periods.Of(tenant)), OwnRetention: own, RetentionError: fault.Reportable(doubt)}
 }
 
 // run sweeps under the given leader epoch, once per interval, until the context ends. The first sweep comes after a full interval.

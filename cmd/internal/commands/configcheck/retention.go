@@ -37,14 +37,17 @@ func (v *view) examineRetention(settings config.Retention) error {
 		v.Notes = append(v.Notes, "metastore.index.cleanup-interval is 0, so nothing expires, whatever the retention periods are")
 	}
 	if settings.OverridesFile == "" {
-		v.Retention = newRetentionView(settings.Period, &overrides.Overrides{})
+		v.showLimits(settings, &overrides.Overrides{})
 		return nil
 	}
 	said, err := overrides.Load(settings.OverridesFile)
 	if err != nil {
 		return fmt.Errorf("the overrides cannot be used, so nothing would expire: %w", err)
 	}
-	v.Retention = newRetentionView(settings.Period, said)
+	v.showLimits(settings, said)
+	if len(said.StoredBytes)+len(said.Reads) > 0 {
+		v.Notes = append(v.Notes, "overrides: keys that start with skerry_ must be in a file that Pyroscope does not read")
+	}
 	v.Notes = append(v.Notes, fmt.Sprintf("overrides: retention periods for %s, placement limits for %d, read limits for %d",
 		output.Plural(uint64(len(said.Periods)-len(said.Doubts)), "tenant"), len(said.Placement), len(said.Reads)))
 	for _, tenant := range slices.Sorted(maps.Keys(said.StoredBytes)) {
@@ -59,18 +62,27 @@ func (v *view) examineRetention(settings config.Retention) error {
 	return overrides.CheckWhole(settings.OverridesFile)
 }
 
+func (v *view) showLimits(settings config.Retention, said *overrides.Overrides) {
+	v.Retention = newRetentionView(settings.Period, said)
+	for _, c := range said.Concerns(uint64(settings.StoredBytes)) {
+		v.Notes = append(v.Notes, fmt.Sprintf("warning: %s; %s; %s", c.Cause, c.Consequence, c.Remedy))
+	}
+}
+
 func newRetentionView(fallback time.Duration, said *overrides.Overrides) *retentionView {
 	r := &retentionView{Default: periodText(fallback), Tenants: []tenantPeriod{}}
+	periods := retention.Periods{Overrides: said.Periods, Doubts: said.Doubts, Patterns: said.Patterns}
 	tenants := slices.AppendSeq(slices.Collect(maps.Keys(said.Periods)), maps.Keys(said.V1Retention))
 	for _, tenant := range slices.Compact(slices.Sorted(slices.Values(tenants))) {
 		period, own := said.Periods[tenant]
-		row := tenantPeriod{Tenant: tenant, Period: periodText(period), HeldBack: said.Doubts[tenant]}
+		row := tenantPeriod{Tenant: tenant, Period: periodText(period)}
+		row.HeldBack, _ = periods.DoubtOf(tenant)
 		switch {
-		case !own:
+		case !own && row.HeldBack == "":
 			row.Period = r.Default
 			row.Note = "compactor_blocks_retention_period is for Pyroscope v1 and has no effect, so the default applies: add retention_period"
 		case strings.Contains(tenant, "*"):
-			row.Note = "applies only to a tenant of exactly this name: * is not a wildcard"
+			row.Note = "applies only to a tenant of exactly this name: * is not a wildcard, so the tenants that it seems to mean are held back"
 		case period > 0 && period < retention.PartitionDuration:
 			row.Note = "the retention period is shorter than a partition (6h), so nothing is removed until you run: skerry retention approve"
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/pyroscopedb"
+	"github.com/skerrydb/skerry/internal/patterns"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -83,12 +84,13 @@ type expiry struct {
 	grace    time.Duration
 	fallback time.Duration
 	own      map[string]time.Duration
+	patterns patterns.Set
 }
 
 // past reports whether a tenant's data with the given end time is past the tenant's retention period.
 func (e expiry) past(tenant string, ended time.Time) bool {
 	period, overridden := e.own[tenant]
-	if !overridden {
+	if !overridden && e.patterns.For(tenant) == "" {
 		period = e.fallback
 	}
 	return period > 0 && ended.Before(e.now.Add(-period))
@@ -97,6 +99,7 @@ func (e expiry) past(tenant string, ended time.Time) bool {
 // countExpired counts the blocks in those shards of the source whose data is all past its retention period.
 func (i *Import) countExpired(ctx context.Context, periods *nodev1.RetentionPeriods) (blocks uint64) {
 	e := expiry{now: time.Now(), grace: time.Duration(periods.GetGrace()), fallback: time.Duration(periods.GetDefaultPeriod()), own: map[string]time.Duration{}}
+	e.patterns = patterns.Among(periods.GetPatterns())
 	for _, own := range periods.GetTenants() {
 		e.own[own.GetTenant()] = time.Duration(own.GetPeriod())
 	}

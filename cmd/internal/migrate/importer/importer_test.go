@@ -449,7 +449,10 @@ func TestExpiredDataIsAnnounced(t *testing.T) {
 		}
 	})
 	periods := &nodev1.RetentionPeriods{DefaultPeriod: int64(31 * 24 * time.Hour), Tenants: []*nodev1.TenantPeriod{{Tenant: "kept"}}}
-	for want, periods := range map[string]*nodev1.RetentionPeriods{"2 of the 4 blocks are already past": periods, "will not ask for approval": nil} {
+	pattern := &nodev1.RetentionPeriods{DefaultPeriod: periods.DefaultPeriod, Patterns: []string{"ac*"}}
+	for want, periods := range map[string]*nodev1.RetentionPeriods{
+		"2 of the 4 blocks are already past": periods, "1 of the 4 blocks are already past": pattern, "will not ask for approval": nil,
+	} {
 		f := newCluster()
 		f.plan = &nodev1.PlanRetentionResponse{Periods: periods, Questions: []*nodev1.RetentionQuestion{{IndexShards: 2, Blocks: 2}}}
 		var early []string

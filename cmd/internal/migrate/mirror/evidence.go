@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/copies"
+	"github.com/skerrydb/skerry/internal/patterns"
 	"github.com/skerrydb/skerry/internal/profileids"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -258,7 +259,7 @@ func (o *orphan) expired(periods *nodev1.RetentionPeriods) bool {
 		period := periods.GetDefaultPeriod()
 		if i := slices.IndexFunc(periods.GetTenants(), func(p *nodev1.TenantPeriod) bool { return p.GetTenant() == tenant }); i >= 0 {
 			period = periods.GetTenants()[i].GetPeriod()
-		} else if periods.GetTruncated() {
+		} else if periods.GetTruncated() || patterns.Among(periods.GetPatterns()).For(tenant) != "" {
 			return false
 		}
 		if period <= 0 || time.Since(o.newest) < time.Duration(period) {

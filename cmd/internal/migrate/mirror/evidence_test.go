@@ -88,6 +88,8 @@ func TestOrphansGoOnlyIfExpiredOrWithoutObject(t *testing.T) {
 		"one tenant keeps it longer":  {periods: &nodev1.RetentionPeriods{DefaultPeriod: hour, Tenants: ofB(day)}},
 		"one tenant keeps it forever": {periods: &nodev1.RetentionPeriods{DefaultPeriod: hour, Tenants: ofB(0)}},
 		"a period may be missing":     {periods: &nodev1.RetentionPeriods{DefaultPeriod: hour, Truncated: true}},
+		"a pattern means a tenant":    {periods: &nodev1.RetentionPeriods{DefaultPeriod: hour, Patterns: []string{"b*"}}},
+		"a pattern means others":      {periods: &nodev1.RetentionPeriods{DefaultPeriod: hour, Patterns: []string{"c*"}}, want: true},
 		"added by Skerry's client":    {periods: &nodev1.RetentionPeriods{DefaultPeriod: hour}, own: true},
 	} {
 		t.Run(name, func(t *testing.T) {
