@@ -57,6 +57,9 @@ type Block struct {
 	// DataEnd is in Unix milliseconds, inclusive.
 	DataEnd int64
 	Bytes   uint64
+	// Shrinks means that a compaction or a merge will replace the block, so its size is no reason to remove data
+	// (invariant backlog-removes-nothing). Only a SizeView needs to set it.
+	Shrinks bool
 }
 
 // Place is the position of an index shard in the order of View.Rows.

@@ -14,7 +14,7 @@ import (
 const (
 	// NewestKept is how long after its end a partition stays, and so does any data, whatever the size limit.
 	NewestKept = 6 * time.Hour
-	// A tenant's growth is the size of the partitions that have started within growthWindow.
+	// A tenant's growth is the size of its lasting blocks with profiles that were recorded within growthWindow.
 	growthWindow = 24 * time.Hour
 	// SpendWindow is so short that a tenant's growth covers all of it.
 	SpendWindow = 12 * time.Hour
@@ -32,9 +32,16 @@ type SizeView interface {
 	BlocksAt(Place) ([]Block, error)
 }
 
-// Sizes holds the bytes of a tenant's blocks, by the start of their partition. Blocks that are in no index shard yet
-// count at the current time, and not as growth, because their sizes cannot be checked.
+// Sizes holds the bytes of a tenant's blocks, by the start of their partition.
 type Sizes map[planner.Time]uint64
+
+// Total returns the sum of the sizes.
+func (s Sizes) Total() (total uint64) {
+	for _, bytes := range s {
+		total += min(bytes, partitionBytesMax)
+	}
+	return total
+}
 
 // SizePlan says what must go to bring a tenant below its size limit.
 type SizePlan struct {
@@ -60,13 +67,11 @@ func (p SizePlan) Totals() (blocks, bytes uint64) {
 }
 
 // PlanSize plans the removal of a tenant's oldest partitions, as long as the tenant is above its limit (invariant
-// oldest-goes-first). It reads nothing of a tenant that is below it. spent sums up Spends of the removals that were made
+// oldest-goes-first). sizes has all of the tenant's partitions, but counts only the lasting blocks: see Block.Shrinks.
+// PlanSize reads nothing of a tenant that is below its limit. spent sums up Spends of the removals that were made
 // without an approval in the current SpendWindow, so that a slow import cannot pass for growth.
 func PlanSize(view SizeView, config Config, tenant string, sizes Sizes, spent uint64, now planner.Time) (plan SizePlan, err error) {
-	limit, total := config.Periods.BytesOf(tenant), uint64(0)
-	for _, bytes := range sizes {
-		total += min(bytes, partitionBytesMax)
-	}
+	limit, total := config.Periods.BytesOf(tenant), sizes.Total()
 	if limit == 0 || total <= limit {
 		return SizePlan{}, nil
 	}
@@ -145,30 +150,48 @@ func removalsIn(view SizeView, partition planner.Time, tenant string, before int
 	return removals, nil
 }
 
-// growthOf returns the size of a tenant's recent blocks, and that of the largest one. That size may be absurd, so it counts
-// only as far as it is near that of the second largest block, or the given size of an old block.
+// growthOf returns the size of a tenant's lasting blocks with newly recorded profiles, and that of the largest one. That
+// size may be absurd, so it counts only as far as it is near that of the second largest block, or the given size of an
+// old block.
 func growthOf(view SizeView, tenant string, sizes Sizes, ordinary uint64, now planner.Time) (growth, largest uint64, err error) {
-	for partition, bytes := range sizes {
-		if partition <= now.Add(-growthWindow) || partition == now {
+	since := now.Add(-growthWindow)
+	for partition := range sizes {
+		if partition.Add(PartitionDuration) <= since {
 			continue
 		}
-		growth += min(bytes, partitionBytesMax)
-		rows, err := view.RowsIn(partition, tenant)
+		blocks, err := LastingBlocks(view, partition, tenant)
 		if err != nil {
 			return 0, 0, err
 		}
-		for _, row := range rows {
-			blocks, err := view.BlocksAt(row.Place)
-			if err != nil {
-				return 0, 0, err
-			}
-			for _, block := range blocks {
-				bytes := min(block.Bytes, partitionBytesMax)
-				ordinary = max(ordinary, min(bytes, largest))
-				largest = max(bytes, largest)
+		for _, block := range blocks {
+			if fromMillis(block.DataEnd) > since {
+				growth = min(growth+block.Bytes, 2*partitionBytesMax)
+				ordinary = max(ordinary, min(block.Bytes, largest))
+				largest = max(block.Bytes, largest)
 			}
 		}
 	}
 	doubtful := largest - min(largest, largestFactor*ordinary)
 	return growth - min(growth, doubtful), largest, nil
+}
+
+// LastingBlocks lists a tenant's blocks in one partition that compaction will not shrink. Absurd sizes are capped.
+func LastingBlocks(view SizeView, partition planner.Time, tenant string) (lasting []Block, err error) {
+	rows, err := view.RowsIn(partition, tenant)
+	if err != nil {
+		return nil, err
+	}
+	for _, row := range rows {
+		blocks, err := view.BlocksAt(row.Place)
+		if err != nil {
+			return nil, err
+		}
+		for _, block := range blocks {
+			if !block.Shrinks {
+				block.Bytes = min(block.Bytes, partitionBytesMax)
+				lasting = append(lasting, block)
+			}
+		}
+	}
+	return lasting, nil
 }

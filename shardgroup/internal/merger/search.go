@@ -15,6 +15,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/shardgroup/internal/planview"
 	"github.com/skerrydb/skerry/statemachine"
 	"github.com/skerrydb/skerry/statemachine/index"
 	"github.com/skerrydb/skerry/statemachine/jobs"
@@ -320,22 +321,15 @@ func (s *search) plan(v statemachine.View, shard index.ShardInfo, current *scan)
 	if shard.Blocks == 1 { // Nothing could be gained, and most shards are like this once they are merged.
 		return plan, 1, nil
 	}
-	p := compaction.Partition{
-		Tenant: shard.Tenant, Shard: shard.Shard, JobBytes: s.bounds.job, DatasetBytes: s.bounds.dataset,
-		End: planner.Time(endOf(shard.Partition).UnixNano()), Retention: s.periods.Of(shard.Tenant),
-	}
-	if p.Cutoffs, err = v.CutoffsOf(shard.Tenant); err != nil {
+	start := planner.Time(shard.Partition) * planner.Time(time.Second)
+	p, err := planview.View{View: v}.MergePartition(retention.Place{Partition: start, Tenant: shard.Tenant, Shard: shard.Shard})
+	if err != nil {
 		return plan, 0, err
 	}
-	err = v.Index.EachBlock(shard.ShardKey, func(b index.BlockInfo) {
-		p.Blocks = append(p.Blocks, compaction.Finished{
-			ID: b.ID.String(), Level: b.Level, MinTime: b.Min, MaxTime: b.Max,
-			Bytes: b.ObjectBytes, ProfileBytes: b.ProfileBytes, SymbolBytes: b.SymbolBytes,
-		})
-	})
-	if err == nil {
-		plan, err = compaction.PlanMerges(p, planner.Time(s.now.UnixNano()))
-	}
+	p.Retention = s.periods.Of(shard.Tenant)
+	p.JobBytes = s.bounds.job
+	p.DatasetBytes = s.bounds.dataset
+	plan, err = compaction.PlanMerges(p, planner.Time(s.now.UnixNano()))
 	return plan, 1 + len(p.Blocks), err
 }
 

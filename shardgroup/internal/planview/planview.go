@@ -356,6 +356,21 @@ func (v View) BlocksAt(at retention.Place) (blocks []retention.Block, err error)
 	return blocks, err
 }
 
+// MergePartition returns an index shard with its blocks, for the planner of merges. The caller adds the settings.
+func (v View) MergePartition(at retention.Place) (p compaction.Partition, err error) {
+	p = compaction.Partition{Tenant: at.Tenant, Shard: at.Shard, End: at.Partition.Add(retention.PartitionDuration)}
+	if p.Cutoffs, err = v.CutoffsOf(at.Tenant); err != nil {
+		return p, err
+	}
+	err = v.Index.EachBlock(placeKey(at.Partition, at.Tenant, at.Shard), func(b index.BlockInfo) {
+		p.Blocks = append(p.Blocks, compaction.Finished{
+			ID: b.ID.String(), Level: b.Level, MinTime: b.Min, MaxTime: b.Max,
+			Bytes: b.ObjectBytes, ProfileBytes: b.ProfileBytes, SymbolBytes: b.SymbolBytes,
+		})
+	})
+	return p, err
+}
+
 // partitionStart converts the state machine's partition id, in Unix seconds, into a time.
 func partitionStart(seconds uint64) planner.Time {
 	return planner.Time(seconds) * planner.Time(time.Second)

@@ -38,6 +38,7 @@ type sweptGroup struct {
 	passes  passes
 	overdue overdueTenants
 	sizes   tenantSizes
+	merging merging
 	// size is the size of the blocks that add adds.
 	size uint64
 }
@@ -73,9 +74,10 @@ func (g *sweptGroup) add(tenant string, level uint32, age, length time.Duration)
 	created := g.now.Add(-age)
 	block := &metastorev1.BlockMeta{
 		Id: ulid.MustNewDefault(created).String(), Tenant: int32(min(level, 1)), Shard: 1, CompactionLevel: level, Size: g.size,
-		MinTime: created.UnixMilli(), MaxTime: created.Add(length).UnixMilli(), StringTable: []string{"", tenant},
+		MinTime: created.Add(min(length, 0)).UnixMilli(), MaxTime: created.Add(length).UnixMilli(), StringTable: []string{"", tenant},
 	}
-	block.Datasets = []*metastorev1.Dataset{{Tenant: 1, MinTime: block.MinTime, MaxTime: block.MaxTime}}
+	block.Datasets = []*metastorev1.Dataset{{Tenant: 1, MinTime: block.MinTime, MaxTime: block.MaxTime, Size: g.size}}
+	block.Datasets[0].TableOfContents = []uint64{0, 0, 0}
 	keyspace, _ := clusterv1.BlockPoint(block.TenantName(), 1)
 	g.apply(groups.Command{Kind: raftlogv1.Kind_KIND_ADD_BLOCK, Range: &clusterv1.RangeRef{Keyspace: keyspace, Epoch: 1}, Payload: block})
 	return block.Id

@@ -54,7 +54,7 @@ func (s *Sweeper) explain(ctx context.Context, v statemachine.View, request *nod
 		if config.Periods, err = validPeriods(s.Periods); err != nil {
 			return nil, err
 		}
-		bySize, err := sizes.plan(ctx, v, config, s.options.Clock.Time())
+		bySize, err := sizes.plan(ctx, v, config, s.merging(), s.options.Clock.Time())
 		if err != nil {
 			return nil, err
 		}

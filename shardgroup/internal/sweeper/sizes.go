@@ -30,6 +30,10 @@ type tenantSizes struct {
 	limits  retention.Periods
 	// tenants is nil if everything must be counted.
 	tenants map[string]retention.Sizes
+	// lasting is like tenants, without the blocks that will shrink. That takes a read of each block, so it has only
+	// the tenants whose other count was above their limit. It holds for the settings in merging.
+	lasting map[string]retention.Sizes
+	merging merging
 	// spent has the growth that each tenant's removals have used up in the window that starts at spentSince.
 	spent      map[string]uint64
 	spentSince time.Time
@@ -43,6 +47,10 @@ func (t *tenantSizes) count(ctx context.Context, v statemachine.View, limits ret
 		tenants = map[string]retention.Sizes{}
 		changed = v.Index.PartitionStarts()
 	}
+	samePeriods := limits.Default == t.limits.Default && maps.Equal(limits.Overrides, t.limits.Overrides)
+	if len(tenants) == 0 || !samePeriods { // Blocks that expire soon are not merged.
+		t.lasting = map[string]retention.Sizes{}
+	}
 	t.tenants = nil // An error leaves the sizes half counted.
 	limited := slices.DeleteFunc(slices.Collect(maps.Keys(limits.Bytes)), func(tenant string) bool { return tenant == "" })
 	if limits.DefaultBytes > 0 {
@@ -50,8 +58,9 @@ func (t *tenantSizes) count(ctx context.Context, v statemachine.View, limits ret
 	}
 	for _, start := range changed {
 		partition := planner.Time(start) * planner.Time(time.Second)
-		for _, sizes := range tenants {
+		for tenant, sizes := range tenants {
 			delete(sizes, partition)
+			delete(t.lasting[tenant], partition)
 		}
 		note := func(tenant string, bytes uint64) {
 			if tenants[tenant] == nil {
@@ -85,10 +94,13 @@ func (t *tenantSizes) count(ctx context.Context, v statemachine.View, limits ret
 		}
 	}
 	maps.DeleteFunc(tenants, func(_ string, sizes retention.Sizes) bool { return len(sizes) == 0 })
+	maps.DeleteFunc(t.lasting, func(tenant string, _ retention.Sizes) bool { return tenants[tenant] == nil })
 	t.tenants = tenants
 	t.applied = v.Applied
 	t.ranges = v.Ranges
-	t.limits = retention.Periods{DefaultBytes: limits.DefaultBytes, Bytes: maps.Clone(limits.Bytes)}
+	t.limits = limits
+	t.limits.Bytes = maps.Clone(limits.Bytes) // A program that supplies the limits may change its maps.
+	t.limits.Overrides = maps.Clone(limits.Overrides)
 	return rows, nil
 }
 
@@ -102,7 +114,8 @@ type sizePlans struct {
 }
 
 // plan counts the sizes, and plans the removals.
-func (t *tenantSizes) plan(ctx context.Context, v statemachine.View, config retention.Config, now time.Time) (sizePlans, error) {
+func (t *tenantSizes) plan(ctx context.Context, v statemachine.View, config retention.Config, m merging, now time.Time,
+) (sizePlans, error) {
 	all := sizePlans{
 		on:     sweepBasis{asks: true, byBlock: true, record: v.Retention.GetRevision()},
 		limits: config.Periods, plans: map[string]retention.SizePlan{}, overLimit: map[string]string{},
@@ -118,8 +131,13 @@ func (t *tenantSizes) plan(ctx context.Context, v statemachine.View, config rete
 		t.spent = map[string]uint64{}
 		t.spentSince = since
 	}
+	if m != t.merging {
+		clear(t.lasting)
+		t.merging = m
+	}
+	view := lastingView{View: planview.Of(v), merging: m, periods: config.Periods, now: planner.Time(now.UnixNano())}
 	for tenant := range t.tenants {
-		plan, err := t.planTenant(ctx, v, config, tenant, planner.Time(now.UnixNano()))
+		plan, err := t.planTenant(ctx, view, config, tenant)
 		switch {
 		case err != nil:
 			return all, err
@@ -138,22 +156,70 @@ func (t *tenantSizes) plan(ctx context.Context, v statemachine.View, config rete
 	return all, nil
 }
 
-// planTenant counts a tenant's unindexed blocks too. They cannot be removed, so newer partitions wait until they are indexed.
-func (t *tenantSizes) planTenant(ctx context.Context, v statemachine.View, config retention.Config, tenant string, now planner.Time,
-) (retention.SizePlan, error) {
-	sizes, oldest, span := maps.Clone(t.tenants[tenant]), now, clusterv1.TenantRef(tenant)
-	for blocks, err := range v.UnindexedBetween(ctx, span.Lo, span.Hi) {
-		if err != nil {
-			return retention.SizePlan{}, err
+// planTenant plans the removals for one tenant, from the size of its lasting blocks.
+func (t *tenantSizes) planTenant(ctx context.Context, v lastingView, config retention.Config, tenant string,
+) (plan retention.SizePlan, err error) {
+	limit, listed := config.Periods.BytesOf(tenant), t.tenants[tenant]
+	if limit == 0 || listed.Total() <= limit {
+		return plan, nil
+	}
+	lasting, err := t.countLasting(ctx, v, tenant)
+	if err != nil {
+		return plan, err
+	}
+	if plan, err = retention.PlanSize(v, config, tenant, lasting, t.spent[tenant], v.now); err != nil {
+		return plan, err
+	}
+	// A partition is normally compacted and merged by the time that it may be removed.
+	overdue := retention.Sizes{}
+	for partition, bytes := range listed {
+		if partition.Add(retention.PartitionDuration+retention.NewestKept) > v.now {
+			bytes = lasting[partition]
 		}
-		if blocks.Tenant == tenant {
-			sizes[now] += blocks.ObjectBytes
-			oldest = min(oldest, planner.Time(blocks.Partition)*planner.Time(time.Second))
+		if partition >= plan.Until {
+			overdue[partition] = bytes
 		}
 	}
-	plan, err := retention.PlanSize(planview.Of(v), config, tenant, sizes, t.spent[tenant], now)
-	plan.Remove = slices.DeleteFunc(plan.Remove, func(r retention.Removal) bool { return r.Partition > oldest })
-	return plan, err
+	if plan.Stays == "" && overdue.Total() > limit {
+		plan.Stays = "its size limit waits for blocks that are over 6 hours old to be compacted or merged: " +
+			"see skerry compaction status"
+	}
+	if len(plan.Remove) == 0 {
+		return plan, nil
+	}
+	// Unindexed blocks cannot be removed, so newer partitions wait until they are indexed.
+	span := clusterv1.TenantRef(tenant)
+	for blocks, err := range v.UnindexedBetween(ctx, span.Lo, span.Hi) {
+		if err != nil {
+			return plan, err
+		}
+		plan.Remove = slices.DeleteFunc(plan.Remove, func(r retention.Removal) bool {
+			return blocks.Tenant == tenant && planview.PartitionSeconds(r.Partition) > blocks.Partition
+		})
+	}
+	return plan, nil
+}
+
+// countLasting returns the sizes of a tenant's lasting blocks. It reads only the partitions that have changed.
+func (t *tenantSizes) countLasting(ctx context.Context, v lastingView, tenant string) (retention.Sizes, error) {
+	if t.lasting[tenant] == nil {
+		t.lasting[tenant] = retention.Sizes{}
+	}
+	sizes := t.lasting[tenant]
+	for partition := range t.tenants[tenant] {
+		if _, counted := sizes[partition]; counted {
+			continue
+		}
+		blocks, err := retention.LastingBlocks(v, partition, tenant)
+		if err = cmp.Or(err, turns.Await(ctx)); err != nil {
+			return nil, err
+		}
+		sizes[partition] = 0
+		for _, block := range blocks {
+			sizes[partition] += block.Bytes
+		}
+	}
+	return sizes, nil
 }
 
 // moves reports whether a part of a tenant is being moved, so that the group may not see the tenant's oldest data.
@@ -192,7 +258,7 @@ func (s *groupSweeper) planSizes(ctx context.Context, now time.Time) (plans size
 	err = s.group.Inspect(func(v statemachine.View) (err error) {
 		config := s.node.retentionConfig(v)
 		if config.Periods, err = validPeriods(s.node.Periods); err == nil {
-			plans, err = s.sizes.plan(ctx, v, config, now)
+			plans, err = s.sizes.plan(ctx, v, config, s.node.merging(), now)
 		}
 		return err
 	})

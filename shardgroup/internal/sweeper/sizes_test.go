@@ -33,7 +33,7 @@ func limitedGroup(t *testing.T, partitions int, limit uint64) (g *sweptGroup, id
 
 func (g *sweptGroup) planSizes() (all sizePlans) {
 	g.inspect(func(v statemachine.View) (err error) {
-		all, err = g.sizes.plan(g.t.Context(), v, g.config, g.now)
+		all, err = g.sizes.plan(g.t.Context(), v, g.config, g.merging, g.now)
 		return err
 	})
 	return all
@@ -124,19 +124,100 @@ func TestSlowImportAsks(t *testing.T) {
 	}
 }
 
-func TestSizeLimitCountsUnindexedBlocks(t *testing.T) {
-	g, _ := limitedGroup(t, 20, 2000)
+// transfer gives the tenant a an unindexed block of level 1.
+func (g *sweptGroup) transfer(number uint64, age time.Duration) {
 	block := &metastorev1.BlockMeta{
-		Id: ulid.MustNewDefault(g.now).String(), Tenant: 1, Shard: 1, CompactionLevel: 1, Size: 450, StringTable: []string{"", "a"},
-		Datasets: []*metastorev1.Dataset{{Tenant: 1}},
+		Id: ulid.MustNewDefault(g.now.Add(-age)).String(), Tenant: 1, Shard: 1, CompactionLevel: 1, Size: 450,
+		StringTable: []string{"", "a"}, Datasets: []*metastorev1.Dataset{{Tenant: 1}},
 	}
-	transfer := &raftlogv1.OutgoingTransfer{Stream: 1, Incarnation: 1, Tenant: "a", Number: 1, Blocks: []*metastorev1.BlockMeta{block}}
+	transfer := &raftlogv1.OutgoingTransfer{Stream: 1, Incarnation: 1, Tenant: "a", Number: number, Blocks: []*metastorev1.BlockMeta{block}}
 	g.apply(groups.Command{
 		Kind: raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS, Range: &clusterv1.RangeRef{Keyspace: clusterv1.Keyspace_KEYSPACE_TENANT, Epoch: 1},
 		Payload: &raftlogv1.AcceptTransfers{Transfers: []*raftlogv1.OutgoingTransfer{transfer}},
 	})
-	if plan := g.planSizes().plans["a"]; len(g.listed()) != 40 || len(plan.Remove) != 5 || plan.Asks == "" {
-		t.Errorf("%d blocks are indexed, and the plan is %v", len(g.listed()), plan)
+}
+
+// This tests the invariant backlog-removes-nothing.
+func TestBacklogRemovesNothing(t *testing.T) {
+	for name, c := range map[string]struct {
+		level   uint32
+		age     time.Duration
+		merging merging
+		removed int
+		waits   bool
+	}{
+		"level 1":                    {level: 1},
+		"level 2":                    {level: 2},
+		"level 2, for too long":      {level: 2, age: 12 * time.Hour, waits: true},
+		"level 2, not yet too long":  {level: 2, age: 6 * time.Hour},
+		"level 3 without merging":    {level: 3, removed: 3},
+		"level 3 before its merge":   {level: 3, merging: merging{enabled: true}},
+		"level 3, for too long":      {level: 3, age: day, merging: merging{enabled: true}, waits: true},
+		"level 3, too large a merge": {level: 3, merging: merging{enabled: true, jobBytes: 200}, removed: 3},
+		"level 4":                    {level: 4, merging: merging{enabled: true}, removed: 3},
+	} {
+		g, _ := limitedGroup(t, 20, 2000)
+		g.transfer(1, 0)
+		if all := g.planSizes(); len(all.plans)+len(all.overLimit) > 0 {
+			t.Fatalf("%s: an unindexed block gives %v", name, all)
+		}
+		for range 3 {
+			g.add("a", c.level, c.age, 0)
+		}
+		g.planSizes() // What this pass counts must not outlast the settings.
+		g.merging = c.merging
+		all := g.planSizes()
+		if plan := all.plans["a"]; len(plan.Remove) != c.removed || plan.Asks != "" {
+			t.Errorf("%s: the plan is %v, want %d removals", name, plan, c.removed)
+		}
+		if waits := strings.Contains(all.overLimit["a"], "compaction status"); waits != c.waits {
+			t.Errorf("%s: the report is %q", name, all.overLimit["a"])
+		}
+	}
+}
+
+// Blocks that expire too soon to be merged keep their size.
+func TestExpiringBlocksLast(t *testing.T) {
+	g, _ := limitedGroup(t, 20, 2000)
+	g.merging.enabled = true
+	for range 3 {
+		g.add("a", 3, 0, 0)
+	}
+	before := g.planSizes().plans["a"]
+	g.config.Periods.Overrides = map[string]time.Duration{"a": day}
+	if after := g.planSizes().plans["a"]; len(before.Remove) != 0 || len(after.Remove) != 3 {
+		t.Errorf("the plans are %v and %v", before, after)
+	}
+}
+
+func TestOnlyNewProfilesAreGrowth(t *testing.T) {
+	for name, c := range map[string]struct {
+		level  uint32
+		length time.Duration
+		asks   bool
+	}{
+		"new profiles":             {level: 3},
+		"old profiles, new blocks": {level: 3, length: -2 * day, asks: true},
+		"a backlog":                {level: 1, asks: true},
+	} {
+		g, _ := limitedGroup(t, 40, 4000) // The last day has brought 400 bytes.
+		for range 5 {
+			g.add("a", c.level, 0, c.length)
+		}
+		if c.level < 3 {
+			g.config.Periods.Bytes["a"] = 3500
+		}
+		if plan := g.planSizes().plans["a"]; (plan.Asks != "") != c.asks || len(plan.Remove) == 0 {
+			t.Errorf("%s: the plan is %v", name, plan)
+		}
+	}
+}
+
+func TestOldUnindexedBlockHoldsNewerPartitions(t *testing.T) {
+	g, _ := limitedGroup(t, 20, 1700)
+	g.transfer(1, 18*retention.PartitionDuration)
+	if plan := g.planSizes().plans["a"]; len(plan.Remove) != 2 {
+		t.Errorf("the plan is %v", plan)
 	}
 }
 

@@ -53,7 +53,7 @@ func tenantTable(answer *adminv1.PlanRetentionResponse, sizes *usage.Count) *out
 		}
 		stays := "nothing else is past its limits"
 		if size.LimitShare() > 1 && plan.Blocks == 0 {
-			stays = "its size limit waits, for example for the end of a move"
+			stays = "its size limit waits for its newest blocks to be compacted, or for the end of a move"
 		}
 		limit, _, leaves := usage.Limit(size)
 		table.Row(cmp.Or(tenant, "(segments)"), stored, limit, leaves, removed,

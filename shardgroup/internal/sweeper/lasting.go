@@ -1,0 +1,62 @@
+package sweeper
+
+import (
+	"slices"
+
+	"github.com/skerrydb/skerry/planner"
+	"github.com/skerrydb/skerry/planner/compaction"
+	"github.com/skerrydb/skerry/planner/retention"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/planview"
+)
+
+// merging holds the cluster's settings that decide which blocks will be merged.
+type merging struct {
+	enabled                bool
+	jobBytes, datasetBytes uint64
+}
+
+func (s *Sweeper) merging() merging {
+	var settings *clusterv1.Settings
+	if known := s.options.Cluster.Map(); known != nil {
+		settings = known.Proto().GetCluster().GetSettings()
+	}
+	return merging{settings.GetMerging(), settings.GetJobBytes(), settings.GetMergeDatasetBytes()}
+}
+
+// lastingView is a retention.SizeView that knows which blocks compaction or merging will shrink.
+type lastingView struct {
+	planview.View
+	merging merging
+	periods retention.Periods
+	now     planner.Time
+}
+
+// BlocksAt implements retention.SizeView.
+func (v lastingView) BlocksAt(at retention.Place) (blocks []retention.Block, err error) {
+	p, err := v.MergePartition(at)
+	if err != nil {
+		return nil, err
+	}
+	var merged []string
+	if v.merging.enabled {
+		p.Retention = v.periods.Of(at.Tenant)
+		p.JobBytes = v.merging.jobBytes
+		p.DatasetBytes = v.merging.datasetBytes
+		// A young partition is judged as it will be once nothing delays its merges.
+		merges, err := compaction.Merges(p, max(v.now, p.End.Add(retention.NewestKept)))
+		if err != nil {
+			return nil, err
+		}
+		for _, merge := range merges {
+			merged = append(merged, merge.Sources...)
+		}
+		slices.Sort(merged)
+	}
+	for _, b := range p.Blocks {
+		_, merges := slices.BinarySearch(merged, b.ID)
+		shrinks := merges || b.Level < compaction.MergeLevel
+		blocks = append(blocks, retention.Block{ID: b.ID, DataEnd: b.MaxTime, Bytes: b.Bytes, Shrinks: shrinks})
+	}
+	return blocks, nil
+}
