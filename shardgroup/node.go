@@ -315,7 +315,7 @@ func (n *Node) control(ctx context.Context) {
 	c := controller.New(g, controller.Options{
 		Cluster: n.cluster, Clock: n.clock.Clock, HeartbeatInterval: n.options.HeartbeatInterval, RTT: n.options.RTT,
 		Steps: n.metrics.actions, Moves: n.metrics.moves, Balance: n.metrics.balance, Health: &n.metrics.health,
-		Peers: n.peers, Placement: &n.adaptive, SilentBefore: n.member.Silences(),
+		Peers: n.peers, Placement: &n.adaptive, SilentBefore: n.member.Silences(), Periods: n.features.Sweeper.Periods,
 	}, n.log.Named("controller"))
 	keeper := owner.NewKeeper(n.bucket, c)
 	n.keeper.Store(keeper)

@@ -130,18 +130,23 @@ func spread(load *nodev1.Load, among []*atom) {
 // tenant.
 const largeTenant = 0.5
 
-// wholeTenants keeps small tenants (see largeTenant) in one piece: it merges a small tenant's adjacent atoms if they belong to the
-// same group.
-func wholeTenants(atoms []*atom, share vector) (joined []*atom) {
+// wholeTenants keeps small tenants (see largeTenant), and those with a size limit, in one piece: it merges such a tenant's
+// adjacent atoms if they belong to the same group.
+func wholeTenants(atoms []*atom, share vector, survey Survey) (joined []*atom) {
 	for len(atoms) > 0 {
 		n, sum := 0, vector{}
 		for ; n < len(atoms) && clusterv1.TenantStart(atoms[n].lo) == clusterv1.TenantStart(atoms[0].lo); n++ {
 			sum = sum.plus(vectorOf(atoms[n].load))
 		}
+		divisible := sum.over(share).most() > largeTenant
+		if divisible {
+			_, limited := survey.sizeLimited(atoms[0].lo)
+			divisible = !limited
+		}
 		joined = append(joined, atoms[0])
 		for _, a := range atoms[1:n] {
 			last := joined[len(joined)-1]
-			divided := sum.over(share).most() > largeTenant && vectorOf(last.load) != vector{}
+			divided := divisible && vectorOf(last.load) != vector{}
 			if divided || a.server != last.server || a.home != last.home || a.pinned != last.pinned {
 				joined = append(joined, a)
 				continue

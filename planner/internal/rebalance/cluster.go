@@ -11,6 +11,7 @@
 package rebalance
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 
@@ -76,6 +77,23 @@ type Survey struct {
 	Samples []*nodev1.LoadSample
 	// Missing lists the groups whose size no node could report.
 	Missing []uint64
+	// SizeLimited reports whether the tenant with the given first point may have a size limit, and names the tenant
+	// if it can. It may be nil.
+	SizeLimited func(start uint64) (tenant string, limited bool)
+}
+
+// sizeLimited is like SizeLimited, for any point of the tenant. A size limit works only while all of the tenant's
+// shards are in one group, so plans do not divide such a tenant (invariant limited-tenants-stay-whole).
+func (s Survey) sizeLimited(point uint64) (description string, limited bool) {
+	if s.SizeLimited == nil {
+		return "", false
+	}
+	start := clusterv1.TenantStart(point)
+	tenant, limited := s.SizeLimited(start)
+	if tenant == "" {
+		return fmt.Sprintf("the tenant at hash %016x", start), limited
+	}
+	return fmt.Sprintf("tenant %.64q", tenant), limited
 }
 
 // reserved reports whether a group is set aside for one tenant. Plans neither fill, relieve nor count such a group.

@@ -87,7 +87,7 @@ func (c Cluster) Plan(survey Survey, goal *clusterv1.RebalanceGoal) Plan {
 	has := held(ofStreams, ofTenants)
 	m.choose(survey, has)
 	if len(m.groups) > 0 {
-		ofTenants = wholeTenants(ofTenants, m.mean)
+		ofTenants = wholeTenants(ofTenants, m.mean, survey)
 		m.evenStreams(ofStreams, count, held(ofTenants))
 		for _, a := range ofStreams {
 			a.width = 0 // a group's fraction of the stream hash space must not affect the balancing of tenants
@@ -107,7 +107,7 @@ func (c Cluster) Plan(survey Survey, goal *clusterv1.RebalanceGoal) Plan {
 	if asked := goal.GetStreamGroups(); asked > 0 && asked != c.ChosenStreamGroups() {
 		m.plan.Resizes = true
 	}
-	m.explain(ofTenants)
+	m.explain(ofTenants, survey)
 	c.predict(m.plan.RebalancePlan, slices.Concat(ofStreams, ofTenants))
 	uneven := max(m.plan.After.Load, m.plan.After.Size) > 1+tolerance
 	m.plan.Hindered = (m.plan.Hindered || len(m.full) > 0) && (uneven || goal.GetStreamGroups() > 0 || count.want != count.have)
@@ -222,7 +222,7 @@ func (m *planning) note(format string, args ...any) {
 }
 
 // explain adds notes about imbalances that the plan cannot fix.
-func (m *planning) explain(ofTenants []*atom) {
+func (m *planning) explain(ofTenants []*atom, survey Survey) {
 	if slices.ContainsFunc(m.Operations, copies) {
 		m.note("some ranges are moving, and are counted in their target groups: see skerry operations")
 	}
@@ -239,7 +239,14 @@ func (m *planning) explain(ofTenants []*atom) {
 		m.note("group %d: receives no more ranges, because the disk of node %s has no room", id, m.full[id])
 	}
 	for _, a := range ofTenants {
-		if times := vectorOf(a.load).over(m.mean).most(); times > 1+tolerance && !m.reserved(a.home) {
+		times := vectorOf(a.load).over(m.mean).most()
+		if times <= largeTenant || m.reserved(a.home) {
+			continue
+		}
+		if tenant, limited := survey.sizeLimited(a.lo); limited {
+			m.note("%s has %.1f times a group's fair share, and is not divided, because its size limit works only "+
+				"within one group", tenant, times)
+		} else if times > 1+tolerance {
 			m.note("one shard of a tenant, at hash %016x, is %.1f times a group's fair share and cannot be divided: "+
 				"have Pyroscope spread the tenant over more shards", a.lo, times)
 		}
@@ -296,6 +303,9 @@ func (c Cluster) Outdated(plan *nodev1.RebalancePlan, older *clusterv1.RangeMap,
 		if obstacle := c.obstacle(move); obstacle != "" {
 			return errors.New(obstacle)
 		}
+		if tenant := c.dividesLimited(move, survey); tenant != "" {
+			return fmt.Errorf("it would divide %s, which now has a size limit", tenant)
+		}
 		of := atoms[move.GetKeyspace()]
 		for _, a := range of[holder(of, move.GetLo()) : holder(of, move.GetHi()-1)+1] {
 			if a.lo >= move.GetLo() {
@@ -309,4 +319,18 @@ func (c Cluster) Outdated(plan *nodev1.RebalancePlan, older *clusterv1.RangeMap,
 		return fmt.Errorf("the load has changed: the plan would now change the load skew from %.2f to %.2f", today.Before.Load, worse)
 	}
 	return nil
+}
+
+// dividesLimited returns the tenant with a size limit that a move would cut within a range, or "".
+func (c Cluster) dividesLimited(move *clusterv1.PlannedMove, survey Survey) string {
+	for _, cut := range []uint64{move.GetLo(), move.GetHi()} {
+		if move.GetKeyspace() != tenants || cut == clusterv1.TenantStart(cut) {
+			continue
+		}
+		around := c.ranges(&clusterv1.RangeRef{Keyspace: tenants, Lo: cut - 1, Hi: cut + 1})
+		if tenant, limited := survey.sizeLimited(cut); limited && len(around) == 1 {
+			return tenant
+		}
+	}
+	return ""
 }

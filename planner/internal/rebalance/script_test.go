@@ -27,6 +27,7 @@ var rewrite = flag.Bool("rewrite", false, "write what the scripts print into the
 //   - modes.txt, day.txt: noise moves no ranges, and streams do not move back and forth.
 //   - modes.txt: replicas do not move with the daily load cycle.
 //   - steps.txt: a running move counts for its target group.
+//   - plans.txt: limited-tenants-stay-whole.
 //   - plans.txt (and world.tick): a range never moves to a less healthy group.
 //   - streams.txt: stream groups follow the adds, a lull or a peak changes nothing, a chosen number wins, and an upgrade moves nothing.
 //   - nodes.txt: a node that is temporarily down does not change the number of groups.
@@ -113,6 +114,8 @@ func (s *script) do(t *testing.T, words []string) {
 		s.crowd(int(n["count"]), n["load"], n["mib"]*mib)
 	case "tenant", "streams":
 		s.put(&source{name: text["name"], shards: int(n["shards"]), load: n["load"], adds: n["adds"], bytes: n["mib"] * mib})
+	case "size-limit":
+		s.limited = text["tenant"]
 	case "disk":
 		disk := &nodev1.DiskReport{FreeBytes: uint64(cmp.Or(n["mib"], mib) * mib), TotalBytes: 1 << 41, Sync: int64(time.Millisecond)}
 		if n["slow"] > 0 {

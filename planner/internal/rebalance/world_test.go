@@ -31,6 +31,8 @@ const (
 
 // world is a simulated cluster. It uses a real directory, and simulates the load, the nodes' reports and the duration of moves.
 type world struct {
+	// limited is the tenant that has a size limit.
+	limited string
 	t       testing.TB
 	random  *rand.Rand
 	machine *statemachine.Machine
@@ -191,6 +193,10 @@ func (w *world) crowd(count int, load, bytes float64) {
 }
 
 func (w *world) survey() (survey rebalance.Survey) {
+	survey.SizeLimited = func(start uint64) (string, bool) {
+		limited, _ := clusterv1.TenantSpan(w.limited)
+		return w.limited, w.limited != "" && start == limited
+	}
 	for _, s := range w.sources {
 		adds, load, shards := s.adds, s.load, float64(s.shards)
 		if w.waves { // noon has three times the load of midnight, with occasional spikes

@@ -16,6 +16,7 @@ import (
 	"github.com/skerrydb/skerry/internal/events"
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/placement"
+	"github.com/skerrydb/skerry/planner/retention"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/clock"
@@ -72,6 +73,8 @@ type Options struct {
 	Health    *Health
 	Peers     peers.Peers
 	Placement Placement
+	// Periods returns the tenants' retention limits.
+	Periods func() (retention.Periods, error)
 	// SilentBefore is how long each node had been silent under the previous leader, by node id.
 	SilentBefore map[string]time.Duration
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -12,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/skerrydb/skerry/planner/placement"
+	"github.com/skerrydb/skerry/planner/retention"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -74,7 +77,26 @@ func (c *Controller) survey(ctx context.Context, p placement.Picture, timeout ti
 	}
 	sizes, err := c.measure(ctx, requests)
 	survey.Samples = append(calls, sizes...)
+	survey.SizeLimited = sizeLimited(c.options.Periods())
 	return survey, err
+}
+
+// sizeLimited returns the function for Survey.SizeLimited. A tenant whose settings are unknown may have a limit.
+func sizeLimited(limits retention.Periods, unknown error) func(start uint64) (tenant string, limited bool) {
+	names := map[uint64]string{}
+	limited := func(tenant string) bool { return limits.BytesOf(tenant) > 0 || limits.Doubts[tenant] != "" }
+	for _, tenant := range slices.Concat(slices.Sorted(maps.Keys(limits.Bytes)), slices.Sorted(maps.Keys(limits.Doubts))) {
+		start, _ := clusterv1.TenantSpan(tenant)
+		if _, shared := names[start]; !shared || limited(tenant) {
+			names[start] = tenant
+		}
+	}
+	return func(start uint64) (string, bool) {
+		if tenant, named := names[start]; named {
+			return tenant, limited(tenant)
+		}
+		return "", limits.DefaultBytes > 0 || unknown != nil
+	}
 }
 
 // hotTenants returns the tenants whose load exceeds a quarter of the mean load per group. Each tenant is represented by its first
