@@ -90,6 +90,9 @@ var dataHandlers = map[raftlogv1.Kind]versionedHandler{
 	raftlogv1.Kind_KIND_RETRY_FAILED:         {clusterv1.FeatureRetryAll.Format(), retryFailed},
 	raftlogv1.Kind_KIND_PURGE_RETAINED:       {clusterv1.FeaturePurge.Format(), purgeRetained},
 	raftlogv1.Kind_KIND_KEEP_SCAN:            {clusterv1.FeatureKeptScans.Format(), keepScan},
+
+	raftlogv1.Kind_KIND_SWEEP_ORPHANS:         {clusterv1.FeatureOrphanCollection.Format(), sweepRetention},
+	raftlogv1.Kind_KIND_UNDO_TENANT_RETENTION: {clusterv1.FeatureTenantUndo.Format(), undoRetention},
 }
 
 var directoryHandlers = map[raftlogv1.Kind]versionedHandler{

@@ -66,7 +66,7 @@ func addBlock(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) 
 			return nil, err
 		}
 	}
-	if err := tables.tombstones.SparePartition(tenant, shard, index.PartitionOf(id)); err != nil {
+	if err := u.sparePartition(tenant, shard, id); err != nil {
 		return nil, err
 	}
 	added, err := u.fileBlock(index.KeyOf(id, tenant, shard), id, block)

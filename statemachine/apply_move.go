@@ -128,7 +128,7 @@ func (u *update) marks(keyspace clusterv1.Keyspace) (*raftlogv1.MoveMarks, error
 	if err != nil {
 		return nil, err
 	}
-	marks := &raftlogv1.MoveMarks{LastToken: u.header.lastToken, LogTime: u.header.logTime, RetainedAt: record.GetMark().GetAt(), Undone: record.GetUndone()}
+	marks := newMarks(u.header, record)
 	if keyspace == clusterv1.Keyspace_KEYSPACE_STREAM {
 		marks.DeletedAt, marks.Deletions, err = deletions.Summary(u.tx, keyspace)
 	}
@@ -225,6 +225,14 @@ func (u *update) cancelJob(state *raftlogv1.JobState) error {
 	return u.removeJob(state, nil)
 }
 
+// newMarks returns the facts about a whole group that go with its data into another group or a backup.
+func newMarks(h header, record *raftlogv1.RetentionRecord) *raftlogv1.MoveMarks {
+	return &raftlogv1.MoveMarks{
+		LastToken: h.lastToken, LogTime: h.logTime,
+		RetainedAt: record.GetMark().GetAt(), Undone: record.GetUndone(), TenantUndos: record.GetTenantUndos(),
+	}
+}
+
 // retainMoved updates the retention record when a range arrives, so that the range's data counts as already seen by an earlier
 // retention pass. Without this update, retention would remove the moved data without an operator's approval in two cases: if the
 // retention period was shortened in the meantime, or if an operator had undone the removal of that data.
@@ -234,6 +242,9 @@ func (u *update) retainMoved(marks *raftlogv1.MoveMarks) error {
 		return err
 	}
 	record.Undone = max(record.GetUndone(), marks.GetUndone())
+	for _, undo := range marks.GetTenantUndos() {
+		noteUndo(record, undo.GetTenant(), undo.GetAt())
+	}
 	at := marks.GetRetainedAt()
 	if seen := record.GetMark().GetAt(); seen != 0 {
 		at = seen
@@ -241,7 +252,7 @@ func (u *update) retainMoved(marks *raftlogv1.MoveMarks) error {
 	switch {
 	case at != 0:
 		record.Mark = &raftlogv1.RetentionMark{At: at, Seen: u.header.applied, Standing: record.GetMark().GetStanding()}
-	case record.GetUndone() == 0:
+	case record.GetUndone() == 0 && len(record.GetTenantUndos()) == 0:
 		return nil // retention has not run in either group
 	}
 	return storeRetention(u, record)

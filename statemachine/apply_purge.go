@@ -55,7 +55,7 @@ func retained(held tombstones.View, tenant string, logTime int64, most int) ([]*
 		}
 		if t.GetTenant() == tenant {
 			delayed = append(delayed, t)
-			outcome.IndexShards++
+			outcome.IndexShards += removalsOf(t)
 		}
 	}
 	return delayed, outcome, nil

@@ -3,7 +3,6 @@ package statemachine
 import (
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
@@ -15,7 +14,6 @@ import (
 	"github.com/skerrydb/skerry/statemachine/index"
 	"github.com/skerrydb/skerry/statemachine/internal/results"
 	"github.com/skerrydb/skerry/statemachine/jobs"
-	"github.com/skerrydb/skerry/statemachine/tombstones"
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
@@ -186,7 +184,41 @@ func expireBlocks(u *update, expired *raftlogv1.ExpiredShard, key index.ShardKey
 			return err
 		}
 	}
+	if whole && u.takesOrphans {
+		if err := u.buryOrphans(expired); err != nil {
+			return err
+		}
+	}
 	return u.tables.queue.Forget(key.Tenant, key.Shard, func(id ulid.ULID) bool { return gone[id] })
+}
+
+// buryOrphans adds a tombstone for a partition whose blocks were removed by name, so that the objects which the index
+// does not know are deleted too. That tombstone would also delete older objects, so it is left out if an older block stays.
+func (u *update) buryOrphans(expired *raftlogv1.ExpiredShard) error {
+	t := &raftlogv1.Tombstone{
+		Name: expired.GetTombstone(), Tenant: expired.GetTenant(), Shard: expired.GetShard(), Partition: expired.GetPartition(),
+		Since: u.header.logTime + int64(RetentionKept), Yields: true, Orphans: true,
+	}
+	if live, err := coversLiveBlock(u, t); live || err != nil {
+		return err
+	}
+	return u.addTombstone(t)
+}
+
+// sparePartition drops the yielding tombstones of partitions that would delete a new block's object. From data format 13
+// on, a vacant index shard takes the place of the newest one. Retention removes that shard once no older block is left,
+// and its tombstone then covers the same objects again (invariant late-blocks-leave-no-orphans).
+func (u *update) sparePartition(tenant string, shard uint32, id ulid.ULID) error {
+	key := index.KeyOf(id, tenant, shard)
+	newest, err := u.tables.tombstones.DropYielding(tenant, shard, key.Partition)
+	if newest == 0 || err != nil || !clusterv1.FeatureOrphanCollection.In(u.header.format) {
+		return err
+	}
+	key.Partition = newest
+	if err := u.noteChange(newest); err != nil {
+		return err
+	}
+	return u.index.Create(key, u.header.applied)
 }
 
 // ApprovalsMax is the maximum number of retention approvals that can be active at once.
@@ -231,7 +263,10 @@ func sweepRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, e
 		return nil, err
 	}
 	if sweep.GetMark() != nil && outcome.GetSkipped() == 0 {
-		if err := storeRetention(u, &raftlogv1.RetentionRecord{Mark: sweep.GetMark()}); err != nil {
+		undos := slices.DeleteFunc(record.GetTenantUndos(), func(undo *raftlogv1.TenantUndo) bool {
+			return undo.GetAt()+int64(RetentionKept) < u.header.logTime
+		})
+		if err := storeRetention(u, &raftlogv1.RetentionRecord{Mark: sweep.GetMark(), TenantUndos: undos}); err != nil {
 			return nil, err
 		}
 	}
@@ -289,98 +324,9 @@ func storeRetention(u *update, record *raftlogv1.RetentionRecord) error {
 	return bucket.Put(retentionKey, encoded)
 }
 
-const (
-	// RetentionKept is the extra delay before the tombstones of a retention sweep take effect. During this time the objects stay in
-	// the bucket, and the sweep can be undone.
-	RetentionKept = 24 * time.Hour
-	// undoneMax limits the tombstones that one command withdraws.
-	undoneMax = 1000
-)
-
-// undoRetention withdraws the tombstones that retention sweeps have created since a given time, so that their blocks can be added
-// again. After an undo, retention needs an operator's approval to continue. Otherwise it would remove the re-added blocks again,
-// because they are still expired.
-func undoRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
-	undo := &raftlogv1.RetentionUndo{}
-	if err := undo.UnmarshalVT(command.GetPayload()); err != nil {
-		return results.Invalid(err), nil
-	}
-	if len(u.moves) > 0 {
-		return results.Conflict("operation %d is moving data of this group: wait for it to end or cancel it, then repeat the undo", u.moves[0].GetOperationId()), nil
-	}
-	tables, err := u.openCompaction()
-	if err != nil {
-		return nil, err
-	}
-	withdrawn, outcome, err := undoable(tombstones.NewView(u.tx), undo.GetSince(), u.header.logTime, undoneMax)
-	if err != nil {
-		return nil, err
-	}
-	for _, t := range withdrawn {
-		if err := tables.tombstones.Delete(t); err != nil {
-			return nil, err
-		}
-	}
-	if len(withdrawn) > 0 {
-		record, err := loadRetention(u.tx)
-		if err != nil {
-			return nil, err
-		}
-		if err := storeRetention(u, &raftlogv1.RetentionRecord{Mark: record.GetMark(), Undone: u.header.logTime}); err != nil {
-			return nil, err
-		}
-	}
-	payload, err := outcome.MarshalVT()
-	result := results.OK()
-	result.Payload = payload
-	return result, err
-}
-
-// Undoable is a dry run of undoing retention sweeps at the given log time. It returns the tombstones that the undo would withdraw,
-// and the response that it would give. It considers only tombstones that are still delayed, that is, whose Since field is in the
-// future. Only retention sweeps create such tombstones, and none of them is assigned to a job yet.
-func Undoable(held tombstones.View, since, logTime int64) ([]*raftlogv1.Tombstone, *raftlogv1.RetentionUndone, error) {
-	return undoable(held, since, logTime, math.MaxInt)
-}
-
-func undoable(held tombstones.View, since, logTime int64, most int) ([]*raftlogv1.Tombstone, *raftlogv1.RetentionUndone, error) {
-	kept := int64(RetentionKept)
-	first := max(logTime+1, min(since, logTime)+kept)
-	var withdrawn []*raftlogv1.Tombstone
-	outcome := &raftlogv1.RetentionUndone{}
-	for t, err := range held.WaitingSince(first) {
-		if err != nil {
-			return nil, nil, err
-		}
-		if len(withdrawn) == most {
-			outcome.More = true
-			break
-		}
-		// A partition's tombstone deletes the objects of all earlier partitions too. So withdrawing t saves its objects only if the
-		// tombstones of all later partitions can be withdrawn as well.
-		late := false
-		partition := t.GetPartition()
-		if ids, _ := parseIDs(t.GetBlocks()); len(ids) > 0 && t.GetYields() { // stored tombstones hold only valid ids
-			partition = index.PartitionOf(ids[0])
-		}
-		for other, err := range held.Taking(t.GetTenant(), t.GetShard(), partition) {
-			if err != nil {
-				return nil, nil, err
-			}
-			late = late || other.GetJob() != "" || other.GetSince() < first
-		}
-		if late {
-			outcome.Late++
-			continue
-		}
-		withdrawn = append(withdrawn, t)
-		outcome.IndexShards++
-		if outcome.Oldest == 0 || partition < outcome.Oldest {
-			outcome.Oldest = partition
-		}
-	}
-	return withdrawn, outcome, nil
-}
+// RetentionKept is the extra delay before the tombstones of a retention sweep take effect. During this time the objects stay in
+// the bucket, and the sweep can be undone.
+const RetentionKept = 24 * time.Hour
 
 // sparing decides which expired index shards a retention sweep must keep even though they have not changed since the sweep was
 // planned. Sweeps of data format 1 keep no such shards, and use a nil *sparing.

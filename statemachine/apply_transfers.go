@@ -173,7 +173,7 @@ func (u *update) spare(tenant string, shard uint32, id ulid.ULID) error {
 	if err := u.tables.tombstones.SpareBlock(tenant, shard, id); err != nil {
 		return err
 	}
-	return u.tables.tombstones.SparePartition(tenant, shard, index.PartitionOf(id))
+	return u.sparePartition(tenant, shard, id)
 }
 
 // When a tenant's data shard has too many unindexed blocks, they are moved into the index. indexedPerAccept limits how many blocks one

@@ -46,7 +46,7 @@ func (p Pinned) Describe() (*nodev1.PinnedGroup, error) {
 	record, err := loadRetention(p.tx)
 	return &nodev1.PinnedGroup{
 		GroupId: h.groupID, Applied: h.applied, Blocks: h.blocks, Ranges: p.ranges.Rows(), Paused: h.paused,
-		Marks: &raftlogv1.MoveMarks{LastToken: h.lastToken, LogTime: h.logTime, RetainedAt: record.GetMark().GetAt(), Undone: record.GetUndone()},
+		Marks: newMarks(h, record),
 	}, err
 }
 

@@ -13,6 +13,7 @@ type rules struct {
 	yields        bool // an imported tombstone spares the object of a block that arrives later
 	keepsObjects  bool // removed blocks get no tombstones
 	expiresBlocks bool // a sweep may remove single blocks
+	takesOrphans  bool // a partition whose blocks a sweep removes by name gets a tombstone too
 	filters       bool // the result of a filtered job may have the level of its source
 }
 
@@ -35,7 +36,8 @@ var variants = map[raftlogv1.Kind]struct {
 	raftlogv1.Kind_KIND_FORGET_REPLACED_BLOCKS:        {rules: rules{keepsObjects: true, remembers: true}},
 	raftlogv1.Kind_KIND_MERGE_BLOCKS:                  {next: raftlogv1.Kind_KIND_MERGE_COUNTED_BLOCKS},
 	raftlogv1.Kind_KIND_SWEEP_RETENTION:               {next: raftlogv1.Kind_KIND_SWEEP_BLOCKS},
-	raftlogv1.Kind_KIND_SWEEP_BLOCKS:                  {rules: rules{expiresBlocks: true}},
+	raftlogv1.Kind_KIND_SWEEP_BLOCKS:                  {rules{expiresBlocks: true}, raftlogv1.Kind_KIND_SWEEP_ORPHANS},
+	raftlogv1.Kind_KIND_SWEEP_ORPHANS:                 {rules: rules{expiresBlocks: true, takesOrphans: true}},
 }
 
 // rulesOf returns the rules of a command. Once a group has reached data format 9, commands of older kinds use that format's outbox layout too.

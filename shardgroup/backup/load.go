@@ -161,6 +161,7 @@ func (l *loader) end(f *feed) *raftlogv1.RestoreEnd {
 	for _, part := range l.GetParts() {
 		m, saved := end.Marks, part.GetGroup().GetMarks()
 		m.LastToken, m.LogTime, m.Undone = max(m.LastToken, saved.GetLastToken()), max(m.LogTime, saved.GetLogTime()), max(m.Undone, saved.GetUndone())
+		m.TenantUndos = append(m.TenantUndos, saved.GetTenantUndos()...)
 		if at := saved.GetRetainedAt(); at != 0 {
 			m.RetainedAt = min(cmp.Or(m.RetainedAt, at), at)
 		}

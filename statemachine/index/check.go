@@ -154,7 +154,9 @@ func (c *checker) postings(s *shardView, h head, number uint32) {
 // owners records the timeline rows that the shard must have, so that the check can later compare them with the stored rows.
 func (c *checker) owners(s *shardView) {
 	live := s.record.Blocks > 0
-	c.places[string(timelineKey(s.key.Tenant, placeOf(s.record.Bounds, live), s.key))] = struct{}{}
+	if at := s.record.place(); at != nil {
+		c.places[string(timelineKey(s.key.Tenant, *at, s.key))] = struct{}{}
+	}
 	tenants, err := allTenants(s.bucket, s.terms, s.record)
 	if err != nil {
 		c.fault(s.key, "bounds", "tenants: %w", err)

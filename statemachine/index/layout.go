@@ -149,10 +149,14 @@ type Record struct {
 	Born uint64
 	// Revision is the index of the Raft entry that last changed the shard. Equal revisions mean equal contents on every replica.
 	Revision uint64
+	// Vacant means that the shard has never had a block: see Writer.Create.
+	Vacant bool
 }
 
 const (
 	recordFormat = 3
+	// vacantFormat replaces recordFormat in the record of a vacant shard.
+	vacantFormat = 4
 	recordSize   = 1 + 8 + 8 + 8 + 8 + 4 + 4 + 4 + 4 + 8 + 8
 	boundsSize   = 8 + 8
 )
@@ -161,6 +165,9 @@ var errRecord = errors.New("index: malformed shard record")
 
 func (r Record) encode() []byte {
 	b := append(make([]byte, 0, recordSize), recordFormat)
+	if r.Vacant {
+		b[0] = vacantFormat
+	}
 	b = r.Bounds.append(b)
 	for _, word := range []uint64{r.Blocks, r.ObjectBytes, r.Born, r.Revision} {
 		b = binary.BigEndian.AppendUint64(b, word)
@@ -173,9 +180,10 @@ func (r Record) encode() []byte {
 
 // DecodeRecord reads the value of a shard's record row.
 func DecodeRecord(b []byte) (Record, error) {
-	if len(b) != recordSize || b[0] != recordFormat {
+	if len(b) != recordSize || b[0] != recordFormat && b[0] != vacantFormat {
 		return Record{}, errRecord
 	}
+	vacant := b[0] == vacantFormat
 	bounds, err := decodeBounds(b[1 : 1+boundsSize])
 	b = b[1+boundsSize:]
 	return Record{
@@ -188,6 +196,7 @@ func DecodeRecord(b []byte) (Record, error) {
 		Series:      binary.BigEndian.Uint32(b[36:]),
 		Next:        binary.BigEndian.Uint32(b[40:]),
 		Settled:     binary.BigEndian.Uint32(b[44:]),
+		Vacant:      vacant,
 	}, err
 }
 

@@ -121,8 +121,16 @@ func (s *openShard) loadRecord(rows *rowCursor) error {
 // begun remembers an existing shard's record and timeline position as they were at the start of the transaction.
 func (s *openShard) begun(record Record) {
 	s.record, s.live = record, record.Blocks > 0
-	at := placeOf(record.Bounds, s.live)
-	s.place = &at
+	s.place = record.place()
+}
+
+// place returns the position of a shard's own row in the timeline, or nil for a vacant shard: see Writer.Create.
+func (r Record) place() *place {
+	if r.Vacant {
+		return nil
+	}
+	at := placeOf(r.Bounds, r.Blocks > 0)
+	return &at
 }
 
 // has reports whether the shard contains the block.
@@ -181,6 +189,7 @@ func (s *openShard) add(id ulid.ULID, block *metastorev1.BlockMeta, entry uint64
 		}
 	}
 	s.record.widen(bounds)
+	s.record.Vacant = false
 	s.record.Next++
 	s.record.Blocks++
 	s.record.ObjectBytes += objectBytes
@@ -247,8 +256,8 @@ func (s *openShard) flush(tx *kv.Tx) error {
 		return err
 	}
 	live := s.record.Blocks > 0
-	to := placeOf(s.record.Bounds, live)
-	if err := moveInTimeline(tx, s.key.Tenant, s.key, s.place, &to); err != nil {
+	to := s.record.place()
+	if err := moveInTimeline(tx, s.key.Tenant, s.key, s.place, to); err != nil {
 		return err
 	}
 	if live != s.live && s.place != nil {
@@ -274,7 +283,7 @@ func (s *openShard) flush(tx *kv.Tx) error {
 		}
 		t.moved = false
 	}
-	s.place, s.live, s.moved, s.dirty = &to, live, nil, false
+	s.place, s.live, s.moved, s.dirty = to, live, nil, false
 	s.writing.record = s.record
 	return nil
 }
@@ -283,7 +292,7 @@ func (s *openShard) flush(tx *kv.Tx) error {
 // transaction changed the shard.
 func (s *openShard) leaveTimeline(tx *kv.Tx) error {
 	if s.place == nil {
-		// The shard was never flushed, so it has no rows. Still create the timeline bucket, as a flush would have done.
+		// The shard is vacant or was never flushed, so it has no rows. Still create the timeline bucket, as a flush would have done.
 		_, err := tx.CreateBucketIfNotExists(timelineName(s.key.Keyspace))
 		return err
 	}

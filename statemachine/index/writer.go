@@ -42,6 +42,19 @@ func (w *Writer) Add(key ShardKey, id ulid.ULID, block *metastorev1.BlockMeta, e
 	return true, shard.wrap(shard.add(id, block, entry))
 }
 
+// Create creates a shard unless it exists. The shard is vacant until it gets its first block: it has no bounds and no
+// row in the timeline, so only scans of its partition find it.
+func (w *Writer) Create(key ShardKey, entry uint64) error {
+	if exists, err := w.exists(key); exists || err != nil {
+		return err
+	}
+	shard, err := w.open(key, entry)
+	if err == nil {
+		shard.record.Vacant = true
+	}
+	return err
+}
+
 // Has reports whether the shard contains the block.
 func (w *Writer) Has(key ShardKey, id ulid.ULID) bool {
 	if shard, open := w.shards[key]; open {

@@ -146,12 +146,18 @@ func (w *Writer) SpareBlock(tenant string, shard uint32, id ulid.ULID) error {
 // but only if all of these tombstones have the Yields flag (they give way to new blocks). All other objects that the dropped
 // tombstones covered then stay in the bucket too.
 func (w *Writer) SparePartition(tenant string, shard uint32, partition uint64) error {
+	_, err := w.DropYielding(tenant, shard, partition)
+	return err
+}
+
+// DropYielding is like SparePartition. It returns the newest partition whose tombstone it has dropped, or 0.
+func (w *Writer) DropYielding(tenant string, shard uint32, partition uint64) (newest uint64, err error) {
 	if w.later(tenant, shard, partition) {
-		return nil
+		return 0, nil
 	}
 	rows := w.tx.Bucket(buriedName)
 	if rows == nil {
-		return nil
+		return 0, nil
 	}
 	of := string(ownerKey(tenant, shard))
 	var yielding []*raftlogv1.Tombstone
@@ -160,16 +166,17 @@ func (w *Writer) SparePartition(tenant string, shard uint32, partition uint64) e
 	for k, name := cursor.Seek(buriedKey(tenant, shard, partition)); len(k) == len(of)+8 && string(k[:len(of)]) == of; k, name = cursor.Next() {
 		t, err := w.Get(string(name))
 		if err != nil || !t.GetYields() {
-			return err
+			return 0, err
 		}
 		yielding = append(yielding, t)
 	}
 	for _, t := range yielding {
 		if err := w.Delete(t); err != nil {
-			return err
+			return 0, err
 		}
+		newest = t.GetPartition()
 	}
-	return nil
+	return newest, nil
 }
 
 // Newest returns the greatest block id and the newest partition that have a tombstone in a tenant's shard. Each value is zero if

@@ -38,10 +38,13 @@ const FourthRelease = "24ed65ea2a074544e070f9501a7a127672d1e415"
 // FifthRelease is the commit of version 0.3.0. It uses data format 11.
 const FifthRelease = "f3b4bcc92c135c235bffcdbbbea868f4a8f81a09"
 
+// SixthRelease is the commit of version 0.4.0. It uses data format 12.
+const SixthRelease = "786feab42c828d6b001a1082f6e1dc2f9a7bf3bd"
+
 // releases lists the old commits that tests run alongside the current build.
 var releases = []string{
 	FirstRelease, SecondFormat, ThirdFormat, FourthFormat, FifthFormat, SixthFormat,
-	FixedGroups, ThirdRelease, FourthRelease, FifthRelease,
+	FixedGroups, ThirdRelease, FourthRelease, FifthRelease, SixthRelease,
 }
 
 // runsToday reports whether a process is running the current build, and not an old release.

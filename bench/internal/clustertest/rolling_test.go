@@ -184,6 +184,8 @@ func TestUpgradeOfTenthFormat(t *testing.T) { upgraded(t, FourthRelease, cluster
 
 func TestUpgradeOfEleventhFormat(t *testing.T) { upgraded(t, FifthRelease, clusterv1.EleventhFormat) }
 
+func TestUpgradeOfTwelfthFormat(t *testing.T) { upgraded(t, SixthRelease, clusterv1.TwelfthFormat) }
+
 func TestUpgradeRecordsEarlierDeletions(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds and runs processes")
@@ -251,7 +253,10 @@ func upgraded(t *testing.T, release string, format uint32) {
 		wantNoMove(t, today, c.RouterAddress)
 	}
 	skerry := operator(t, today, c.RouterAddress)
-	early := []string{"settings set partial-queries=on", "settings set stream-groups=1"}
+	var early []string
+	if format < clusterv1.TwelfthFormat {
+		early = append(early, "settings set partial-queries=on", "settings set stream-groups=1")
+	}
 	if format < clusterv1.NinthFormat {
 		early = append(early, "settings set job-segments=40")
 	}

@@ -95,6 +95,12 @@ const (
 	FeaturePurge Feature = TwelfthFormat
 	// FeatureKeptScans: a group stores what its leader has found in the search for merges.
 	FeatureKeptScans Feature = TwelfthFormat
+
+	// FeatureOrphanCollection: each partition that retention removes gets a tombstone in the end, even if its blocks were
+	// removed by name, or if a late block has cancelled its first tombstone.
+	FeatureOrphanCollection Feature = ThirteenthFormat
+	// FeatureTenantUndo: an undo of retention can be limited to one tenant.
+	FeatureTenantUndo Feature = ThirteenthFormat
 )
 
 // Format returns the first data format that has the feature.

@@ -34,15 +34,19 @@ const TenthFormat = 10
 // EleventhFormat lets single blocks expire, records isolated tenants, and merges blocks.
 const EleventhFormat = 11
 
-// TwelfthFormat keeps the outage of a group, and the backlog of a tenant, from harming others. New clusters start with it.
+// TwelfthFormat keeps the outage of a group, and the backlog of a tenant, from harming others.
 const TwelfthFormat = 12
+
+// ThirteenthFormat lets retention collect orphaned objects in more cases, and undo one tenant's removals. New clusters
+// start with it.
+const ThirteenthFormat = 13
 
 // MinFormat and MaxFormat are the oldest and newest data format (Cluster.active_version) that this build supports. A release that
 // stores or proposes something new raises MaxFormat, and uses the new behaviour only once that format is active. A release that drops
 // support for an old format raises MinFormat.
 const (
 	MinFormat = FirstFormat
-	MaxFormat = TwelfthFormat
+	MaxFormat = ThirteenthFormat
 )
 
 // FormatOrFirst returns the format in use.

@@ -119,6 +119,10 @@ const (
 	Kind_KIND_PURGE_RETAINED Kind = 41
 	// KeptScan. Format 12.
 	Kind_KIND_KEEP_SCAN Kind = 42
+	// RetentionSweep: like SWEEP_BLOCKS, and a partition whose blocks are all removed by name gets a tombstone too. Format 13.
+	Kind_KIND_SWEEP_ORPHANS Kind = 43
+	// RetentionUndo: like UNDO_RETENTION, for one tenant. Format 13.
+	Kind_KIND_UNDO_TENANT_RETENTION Kind = 44
 )
 
 // Enum value maps for Kind.
@@ -167,6 +171,8 @@ var (
 		40: "KIND_RETRY_FAILED",
 		41: "KIND_PURGE_RETAINED",
 		42: "KIND_KEEP_SCAN",
+		43: "KIND_SWEEP_ORPHANS",
+		44: "KIND_UNDO_TENANT_RETENTION",
 	}
 	Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":                   0,
@@ -212,6 +218,8 @@ var (
 		"KIND_RETRY_FAILED":                  40,
 		"KIND_PURGE_RETAINED":                41,
 		"KIND_KEEP_SCAN":                     42,
+		"KIND_SWEEP_ORPHANS":                 43,
+		"KIND_UNDO_TENANT_RETENTION":         44,
 	}
 )
 
@@ -498,7 +506,7 @@ func (x ControlCompaction_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlCompaction_Action.Descriptor instead.
 func (ControlCompaction_Action) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{72, 0}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{73, 0}
 }
 
 type Result_Status int32
@@ -565,7 +573,7 @@ func (x Result_Status) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Result_Status.Descriptor instead.
 func (Result_Status) EnumDescriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{79, 0}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{80, 0}
 }
 
 // Entry is the payload of one Raft entry. It holds a batch of commands, which are applied in order and each have their own result.
@@ -1246,7 +1254,8 @@ type MoveMarks struct {
 	// For streams: identifies the set of those deletions.
 	Deletions []byte `protobuf:"bytes,5,opt,name=deletions,proto3" json:"deletions,omitempty"`
 	// As in RetentionRecord: data that an operator has restored must not be removed again without an approval.
-	Undone        int64 `protobuf:"varint,6,opt,name=undone,proto3" json:"undone,omitempty"`
+	Undone        int64         `protobuf:"varint,6,opt,name=undone,proto3" json:"undone,omitempty"`
+	TenantUndos   []*TenantUndo `protobuf:"bytes,7,rep,name=tenant_undos,json=tenantUndos,proto3" json:"tenant_undos,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1321,6 +1330,13 @@ func (x *MoveMarks) GetUndone() int64 {
 		return x.Undone
 	}
 	return 0
+}
+
+func (x *MoveMarks) GetTenantUndos() []*TenantUndo {
+	if x != nil {
+		return x.TenantUndos
+	}
+	return nil
 }
 
 // Move is a group's state in a move that it takes part in. It is stored in the state machine, and is not a command.
@@ -4307,7 +4323,9 @@ type Tombstone struct {
 	// How often workers have reported the deletion as done without the bucket confirming it. Format 8.
 	Reports uint32 `protobuf:"varint,11,opt,name=reports,proto3" json:"reports,omitempty"`
 	// Sorted checksums of the services in the objects, or empty if they are not known. Format 11.
-	Services      []uint32 `protobuf:"fixed32,12,rep,packed,name=services,proto3" json:"services,omitempty"`
+	Services []uint32 `protobuf:"fixed32,12,rep,packed,name=services,proto3" json:"services,omitempty"`
+	// Set on a partition's tombstone that is only there for orphaned objects, because others name the blocks. Format 13.
+	Orphans       bool `protobuf:"varint,13,opt,name=orphans,proto3" json:"orphans,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4424,6 +4442,13 @@ func (x *Tombstone) GetServices() []uint32 {
 		return x.Services
 	}
 	return nil
+}
+
+func (x *Tombstone) GetOrphans() bool {
+	if x != nil {
+		return x.Orphans
+	}
+	return false
 }
 
 // ConfirmDeletions names objects that the bucket no longer has. Only tombstones with reports are changed.
@@ -5457,7 +5482,9 @@ type RetentionRecord struct {
 	// Approvals that apply until the next mark.
 	Approvals []*RetentionApproval `protobuf:"bytes,3,rep,name=approvals,proto3" json:"approvals,omitempty"`
 	// The log time of an undo since the last mark; 0 if there was none. While it is set, every removal needs an approval.
-	Undone        int64 `protobuf:"varint,4,opt,name=undone,proto3" json:"undone,omitempty"`
+	Undone int64 `protobuf:"varint,4,opt,name=undone,proto3" json:"undone,omitempty"`
+	// The undos for single tenants of the last day. Format 13.
+	TenantUndos   []*TenantUndo `protobuf:"bytes,5,rep,name=tenant_undos,json=tenantUndos,proto3" json:"tenant_undos,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5520,19 +5547,82 @@ func (x *RetentionRecord) GetUndone() int64 {
 	return 0
 }
 
+func (x *RetentionRecord) GetTenantUndos() []*TenantUndo {
+	if x != nil {
+		return x.TenantUndos
+	}
+	return nil
+}
+
+// TenantUndo records that an operator has undone a tenant's removals, so that they are not repeated without an approval.
+type TenantUndo struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// Log time, Unix nanoseconds.
+	At            int64 `protobuf:"varint,2,opt,name=at,proto3" json:"at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TenantUndo) Reset() {
+	*x = TenantUndo{}
+	mi := &file_raftlog_v1_command_proto_msgTypes[69]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TenantUndo) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TenantUndo) ProtoMessage() {}
+
+func (x *TenantUndo) ProtoReflect() protoreflect.Message {
+	mi := &file_raftlog_v1_command_proto_msgTypes[69]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TenantUndo.ProtoReflect.Descriptor instead.
+func (*TenantUndo) Descriptor() ([]byte, []int) {
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{69}
+}
+
+func (x *TenantUndo) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *TenantUndo) GetAt() int64 {
+	if x != nil {
+		return x.At
+	}
+	return 0
+}
+
 // RetentionUndo withdraws the tombstones of retention sweeps whose delay has not expired. Repeat the command while its outcome has
 // more set. It does not restore the index shards, so their blocks must be added again.
 type RetentionUndo struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Removals from this log time on are undone. Unix nanoseconds.
-	Since         int64 `protobuf:"varint,1,opt,name=since,proto3" json:"since,omitempty"`
+	Since int64 `protobuf:"varint,1,opt,name=since,proto3" json:"since,omitempty"`
+	// Only for UNDO_TENANT_RETENTION: the removals of this tenant are undone, and those of segments, which may hold its data.
+	Tenant        string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RetentionUndo) Reset() {
 	*x = RetentionUndo{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[69]
+	mi := &file_raftlog_v1_command_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5544,7 +5634,7 @@ func (x *RetentionUndo) String() string {
 func (*RetentionUndo) ProtoMessage() {}
 
 func (x *RetentionUndo) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[69]
+	mi := &file_raftlog_v1_command_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5557,7 +5647,7 @@ func (x *RetentionUndo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionUndo.ProtoReflect.Descriptor instead.
 func (*RetentionUndo) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{69}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *RetentionUndo) GetSince() int64 {
@@ -5565,6 +5655,13 @@ func (x *RetentionUndo) GetSince() int64 {
 		return x.Since
 	}
 	return 0
+}
+
+func (x *RetentionUndo) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
 }
 
 // RetentionUndone is the payload of the result of RetentionUndo.
@@ -5584,7 +5681,7 @@ type RetentionUndone struct {
 
 func (x *RetentionUndone) Reset() {
 	*x = RetentionUndone{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[70]
+	mi := &file_raftlog_v1_command_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5596,7 +5693,7 @@ func (x *RetentionUndone) String() string {
 func (*RetentionUndone) ProtoMessage() {}
 
 func (x *RetentionUndone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[70]
+	mi := &file_raftlog_v1_command_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5609,7 +5706,7 @@ func (x *RetentionUndone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionUndone.ProtoReflect.Descriptor instead.
 func (*RetentionUndone) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{70}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *RetentionUndone) GetIndexShards() uint64 {
@@ -5655,7 +5752,7 @@ type RetentionApproval struct {
 
 func (x *RetentionApproval) Reset() {
 	*x = RetentionApproval{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[71]
+	mi := &file_raftlog_v1_command_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5667,7 +5764,7 @@ func (x *RetentionApproval) String() string {
 func (*RetentionApproval) ProtoMessage() {}
 
 func (x *RetentionApproval) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[71]
+	mi := &file_raftlog_v1_command_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5680,7 +5777,7 @@ func (x *RetentionApproval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionApproval.ProtoReflect.Descriptor instead.
 func (*RetentionApproval) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{71}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *RetentionApproval) GetPeriod() int64 {
@@ -5715,7 +5812,7 @@ type ControlCompaction struct {
 
 func (x *ControlCompaction) Reset() {
 	*x = ControlCompaction{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[72]
+	mi := &file_raftlog_v1_command_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5727,7 +5824,7 @@ func (x *ControlCompaction) String() string {
 func (*ControlCompaction) ProtoMessage() {}
 
 func (x *ControlCompaction) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[72]
+	mi := &file_raftlog_v1_command_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5740,7 +5837,7 @@ func (x *ControlCompaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlCompaction.ProtoReflect.Descriptor instead.
 func (*ControlCompaction) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{72}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ControlCompaction) GetAction() ControlCompaction_Action {
@@ -5770,7 +5867,7 @@ type DeleteTenant struct {
 
 func (x *DeleteTenant) Reset() {
 	*x = DeleteTenant{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[73]
+	mi := &file_raftlog_v1_command_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5782,7 +5879,7 @@ func (x *DeleteTenant) String() string {
 func (*DeleteTenant) ProtoMessage() {}
 
 func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[73]
+	mi := &file_raftlog_v1_command_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5795,7 +5892,7 @@ func (x *DeleteTenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenant.ProtoReflect.Descriptor instead.
 func (*DeleteTenant) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{73}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *DeleteTenant) GetTenant() string {
@@ -5825,7 +5922,7 @@ type DeletionOutcome struct {
 
 func (x *DeletionOutcome) Reset() {
 	*x = DeletionOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[74]
+	mi := &file_raftlog_v1_command_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5837,7 +5934,7 @@ func (x *DeletionOutcome) String() string {
 func (*DeletionOutcome) ProtoMessage() {}
 
 func (x *DeletionOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[74]
+	mi := &file_raftlog_v1_command_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5850,7 +5947,7 @@ func (x *DeletionOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletionOutcome.ProtoReflect.Descriptor instead.
 func (*DeletionOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{74}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *DeletionOutcome) GetBlocks() uint64 {
@@ -5893,7 +5990,7 @@ type Deletion struct {
 
 func (x *Deletion) Reset() {
 	*x = Deletion{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[75]
+	mi := &file_raftlog_v1_command_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5905,7 +6002,7 @@ func (x *Deletion) String() string {
 func (*Deletion) ProtoMessage() {}
 
 func (x *Deletion) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[75]
+	mi := &file_raftlog_v1_command_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5918,7 +6015,7 @@ func (x *Deletion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deletion.ProtoReflect.Descriptor instead.
 func (*Deletion) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{75}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Deletion) GetUntil() uint64 {
@@ -5976,7 +6073,7 @@ type ExpiredShard struct {
 
 func (x *ExpiredShard) Reset() {
 	*x = ExpiredShard{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[76]
+	mi := &file_raftlog_v1_command_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5988,7 +6085,7 @@ func (x *ExpiredShard) String() string {
 func (*ExpiredShard) ProtoMessage() {}
 
 func (x *ExpiredShard) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[76]
+	mi := &file_raftlog_v1_command_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6001,7 +6098,7 @@ func (x *ExpiredShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpiredShard.ProtoReflect.Descriptor instead.
 func (*ExpiredShard) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{76}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ExpiredShard) GetPartition() uint64 {
@@ -6061,7 +6158,7 @@ type RetentionOutcome struct {
 
 func (x *RetentionOutcome) Reset() {
 	*x = RetentionOutcome{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[77]
+	mi := &file_raftlog_v1_command_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6073,7 +6170,7 @@ func (x *RetentionOutcome) String() string {
 func (*RetentionOutcome) ProtoMessage() {}
 
 func (x *RetentionOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[77]
+	mi := &file_raftlog_v1_command_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6086,7 +6183,7 @@ func (x *RetentionOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionOutcome.ProtoReflect.Descriptor instead.
 func (*RetentionOutcome) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{77}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *RetentionOutcome) GetBlocks() uint64 {
@@ -6127,7 +6224,7 @@ type Results struct {
 
 func (x *Results) Reset() {
 	*x = Results{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[78]
+	mi := &file_raftlog_v1_command_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6139,7 +6236,7 @@ func (x *Results) String() string {
 func (*Results) ProtoMessage() {}
 
 func (x *Results) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[78]
+	mi := &file_raftlog_v1_command_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6152,7 +6249,7 @@ func (x *Results) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Results.ProtoReflect.Descriptor instead.
 func (*Results) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{78}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Results) GetResults() []*Result {
@@ -6179,7 +6276,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[79]
+	mi := &file_raftlog_v1_command_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6191,7 +6288,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[79]
+	mi := &file_raftlog_v1_command_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6204,7 +6301,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{79}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Result) GetStatus() Result_Status {
@@ -6252,7 +6349,7 @@ type IndexBlocks struct {
 
 func (x *IndexBlocks) Reset() {
 	*x = IndexBlocks{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[80]
+	mi := &file_raftlog_v1_command_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6264,7 +6361,7 @@ func (x *IndexBlocks) String() string {
 func (*IndexBlocks) ProtoMessage() {}
 
 func (x *IndexBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[80]
+	mi := &file_raftlog_v1_command_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6277,7 +6374,7 @@ func (x *IndexBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexBlocks.ProtoReflect.Descriptor instead.
 func (*IndexBlocks) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{80}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *IndexBlocks) GetPairs() []*TenantShard {
@@ -6298,7 +6395,7 @@ type TenantShard struct {
 
 func (x *TenantShard) Reset() {
 	*x = TenantShard{}
-	mi := &file_raftlog_v1_command_proto_msgTypes[81]
+	mi := &file_raftlog_v1_command_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6310,7 +6407,7 @@ func (x *TenantShard) String() string {
 func (*TenantShard) ProtoMessage() {}
 
 func (x *TenantShard) ProtoReflect() protoreflect.Message {
-	mi := &file_raftlog_v1_command_proto_msgTypes[81]
+	mi := &file_raftlog_v1_command_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6323,7 +6420,7 @@ func (x *TenantShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantShard.ProtoReflect.Descriptor instead.
 func (*TenantShard) Descriptor() ([]byte, []int) {
-	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{81}
+	return file_raftlog_v1_command_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *TenantShard) GetTenant() string {
@@ -6408,7 +6505,7 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x04gone\x18\x03 \x01(\bR\x04gone\"1\n" +
 	"\tMovedSpan\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\fR\x05after\x12\x0e\n" +
-	"\x02to\x18\x02 \x01(\fR\x02to\"\xbb\x01\n" +
+	"\x02to\x18\x02 \x01(\fR\x02to\"\xfd\x01\n" +
 	"\tMoveMarks\x12\x1d\n" +
 	"\n" +
 	"last_token\x18\x01 \x01(\x04R\tlastToken\x12\x19\n" +
@@ -6418,7 +6515,8 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\n" +
 	"deleted_at\x18\x04 \x01(\x03R\tdeletedAt\x12\x1c\n" +
 	"\tdeletions\x18\x05 \x01(\fR\tdeletions\x12\x16\n" +
-	"\x06undone\x18\x06 \x01(\x03R\x06undone\"\xdf\x03\n" +
+	"\x06undone\x18\x06 \x01(\x03R\x06undone\x12@\n" +
+	"\ftenant_undos\x18\a \x03(\v2\x1d.skerry.raftlog.v1.TenantUndoR\vtenantUndos\"\xdf\x03\n" +
 	"\x04Move\x12!\n" +
 	"\foperation_id\x18\x01 \x01(\x04R\voperationId\x123\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x1d.skerry.raftlog.v1.Move.StateR\x05state\x120\n" +
@@ -6655,7 +6753,7 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x10lease_expires_at\x18\x05 \x01(\x03R\x0eleaseExpiresAt\x12\x1a\n" +
 	"\bfailures\x18\x06 \x01(\rR\bfailures\x12\x1d\n" +
 	"\n" +
-	"created_at\x18\a \x01(\x03R\tcreatedAt\"\xa5\x02\n" +
+	"created_at\x18\a \x01(\x03R\tcreatedAt\"\xbf\x02\n" +
 	"\tTombstone\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
@@ -6669,7 +6767,8 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x06yields\x18\n" +
 	" \x01(\bR\x06yields\x12\x18\n" +
 	"\areports\x18\v \x01(\rR\areports\x12\x1a\n" +
-	"\bservices\x18\f \x03(\aR\bservices\"F\n" +
+	"\bservices\x18\f \x03(\aR\bservices\x12\x18\n" +
+	"\aorphans\x18\r \x01(\bR\aorphans\"F\n" +
 	"\x10ConfirmDeletions\x122\n" +
 	"\x04gone\x18\x01 \x03(\v2\x1e.skerry.raftlog.v1.GoneObjectsR\x04gone\"C\n" +
 	"\vGoneObjects\x12\x1c\n" +
@@ -6733,14 +6832,20 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\rRetentionMark\x12\x0e\n" +
 	"\x02at\x18\x01 \x01(\x03R\x02at\x12\x12\n" +
 	"\x04seen\x18\x02 \x01(\x04R\x04seen\x12@\n" +
-	"\bstanding\x18\x03 \x03(\v2$.skerry.raftlog.v1.RetentionApprovalR\bstanding\"\xbf\x01\n" +
+	"\bstanding\x18\x03 \x03(\v2$.skerry.raftlog.v1.RetentionApprovalR\bstanding\"\x81\x02\n" +
 	"\x0fRetentionRecord\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x124\n" +
 	"\x04mark\x18\x02 \x01(\v2 .skerry.raftlog.v1.RetentionMarkR\x04mark\x12B\n" +
 	"\tapprovals\x18\x03 \x03(\v2$.skerry.raftlog.v1.RetentionApprovalR\tapprovals\x12\x16\n" +
-	"\x06undone\x18\x04 \x01(\x03R\x06undone\"%\n" +
+	"\x06undone\x18\x04 \x01(\x03R\x06undone\x12@\n" +
+	"\ftenant_undos\x18\x05 \x03(\v2\x1d.skerry.raftlog.v1.TenantUndoR\vtenantUndos\"4\n" +
+	"\n" +
+	"TenantUndo\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x0e\n" +
+	"\x02at\x18\x02 \x01(\x03R\x02at\"=\n" +
 	"\rRetentionUndo\x12\x14\n" +
-	"\x05since\x18\x01 \x01(\x03R\x05since\"t\n" +
+	"\x05since\x18\x01 \x01(\x03R\x05since\x12\x16\n" +
+	"\x06tenant\x18\x02 \x01(\tR\x06tenant\"t\n" +
 	"\x0fRetentionUndone\x12!\n" +
 	"\findex_shards\x18\x01 \x01(\x04R\vindexShards\x12\x12\n" +
 	"\x04late\x18\x02 \x01(\x04R\x04late\x12\x16\n" +
@@ -6805,7 +6910,7 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x05pairs\x18\x01 \x03(\v2\x1e.skerry.raftlog.v1.TenantShardR\x05pairs\";\n" +
 	"\vTenantShard\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
-	"\x05shard\x18\x02 \x01(\rR\x05shard*\x85\t\n" +
+	"\x05shard\x18\x02 \x01(\rR\x05shard*\xbd\t\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fKIND_INIT_GROUP\x10\x01\x12\x19\n" +
@@ -6850,7 +6955,9 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x19KIND_MERGE_COUNTED_BLOCKS\x10'\x12\x15\n" +
 	"\x11KIND_RETRY_FAILED\x10(\x12\x17\n" +
 	"\x13KIND_PURGE_RETAINED\x10)\x12\x12\n" +
-	"\x0eKIND_KEEP_SCAN\x10**{\n" +
+	"\x0eKIND_KEEP_SCAN\x10*\x12\x16\n" +
+	"\x12KIND_SWEEP_ORPHANS\x10+\x12\x1e\n" +
+	"\x1aKIND_UNDO_TENANT_RETENTION\x10,*{\n" +
 	"\rImportOutcome\x12\x1e\n" +
 	"\x1aIMPORT_OUTCOME_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14IMPORT_OUTCOME_ADDED\x10\x01\x12\x17\n" +
@@ -6870,7 +6977,7 @@ func file_raftlog_v1_command_proto_rawDescGZIP() []byte {
 }
 
 var file_raftlog_v1_command_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_raftlog_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 82)
+var file_raftlog_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 83)
 var file_raftlog_v1_command_proto_goTypes = []any{
 	(Kind)(0),                     // 0: skerry.raftlog.v1.Kind
 	(ImportOutcome)(0),            // 1: skerry.raftlog.v1.ImportOutcome
@@ -6947,137 +7054,140 @@ var file_raftlog_v1_command_proto_goTypes = []any{
 	(*RetentionSweep)(nil),        // 72: skerry.raftlog.v1.RetentionSweep
 	(*RetentionMark)(nil),         // 73: skerry.raftlog.v1.RetentionMark
 	(*RetentionRecord)(nil),       // 74: skerry.raftlog.v1.RetentionRecord
-	(*RetentionUndo)(nil),         // 75: skerry.raftlog.v1.RetentionUndo
-	(*RetentionUndone)(nil),       // 76: skerry.raftlog.v1.RetentionUndone
-	(*RetentionApproval)(nil),     // 77: skerry.raftlog.v1.RetentionApproval
-	(*ControlCompaction)(nil),     // 78: skerry.raftlog.v1.ControlCompaction
-	(*DeleteTenant)(nil),          // 79: skerry.raftlog.v1.DeleteTenant
-	(*DeletionOutcome)(nil),       // 80: skerry.raftlog.v1.DeletionOutcome
-	(*Deletion)(nil),              // 81: skerry.raftlog.v1.Deletion
-	(*ExpiredShard)(nil),          // 82: skerry.raftlog.v1.ExpiredShard
-	(*RetentionOutcome)(nil),      // 83: skerry.raftlog.v1.RetentionOutcome
-	(*Results)(nil),               // 84: skerry.raftlog.v1.Results
-	(*Result)(nil),                // 85: skerry.raftlog.v1.Result
-	(*IndexBlocks)(nil),           // 86: skerry.raftlog.v1.IndexBlocks
-	(*TenantShard)(nil),           // 87: skerry.raftlog.v1.TenantShard
-	(*v1.RangeRef)(nil),           // 88: skerry.cluster.v1.RangeRef
-	(*v1.Range)(nil),              // 89: skerry.cluster.v1.Range
-	(*v1.RangeMap)(nil),           // 90: skerry.cluster.v1.RangeMap
-	(*v1.Rebalance)(nil),          // 91: skerry.cluster.v1.Rebalance
-	(*v1.BackupRecord)(nil),       // 92: skerry.cluster.v1.BackupRecord
-	(*v1.Restoration)(nil),        // 93: skerry.cluster.v1.Restoration
-	(*v1.Marker)(nil),             // 94: skerry.cluster.v1.Marker
-	(*v1.Comparison)(nil),         // 95: skerry.cluster.v1.Comparison
-	(v1.Rebalance_State)(0),       // 96: skerry.cluster.v1.Rebalance.State
-	(*v1.PlannedMove)(nil),        // 97: skerry.cluster.v1.PlannedMove
-	(*v1.Node)(nil),               // 98: skerry.cluster.v1.Node
-	(v1.NodeState)(0),             // 99: skerry.cluster.v1.NodeState
-	(v1.ReplicaRole)(0),           // 100: skerry.cluster.v1.ReplicaRole
-	(*v1.Settings)(nil),           // 101: skerry.cluster.v1.Settings
-	(*v11.BlockMeta)(nil),         // 102: metastore.v1.BlockMeta
-	(*DeletedService)(nil),        // 103: skerry.raftlog.v1.DeletedService
-	(*v1.RouteError)(nil),         // 104: skerry.cluster.v1.RouteError
+	(*TenantUndo)(nil),            // 75: skerry.raftlog.v1.TenantUndo
+	(*RetentionUndo)(nil),         // 76: skerry.raftlog.v1.RetentionUndo
+	(*RetentionUndone)(nil),       // 77: skerry.raftlog.v1.RetentionUndone
+	(*RetentionApproval)(nil),     // 78: skerry.raftlog.v1.RetentionApproval
+	(*ControlCompaction)(nil),     // 79: skerry.raftlog.v1.ControlCompaction
+	(*DeleteTenant)(nil),          // 80: skerry.raftlog.v1.DeleteTenant
+	(*DeletionOutcome)(nil),       // 81: skerry.raftlog.v1.DeletionOutcome
+	(*Deletion)(nil),              // 82: skerry.raftlog.v1.Deletion
+	(*ExpiredShard)(nil),          // 83: skerry.raftlog.v1.ExpiredShard
+	(*RetentionOutcome)(nil),      // 84: skerry.raftlog.v1.RetentionOutcome
+	(*Results)(nil),               // 85: skerry.raftlog.v1.Results
+	(*Result)(nil),                // 86: skerry.raftlog.v1.Result
+	(*IndexBlocks)(nil),           // 87: skerry.raftlog.v1.IndexBlocks
+	(*TenantShard)(nil),           // 88: skerry.raftlog.v1.TenantShard
+	(*v1.RangeRef)(nil),           // 89: skerry.cluster.v1.RangeRef
+	(*v1.Range)(nil),              // 90: skerry.cluster.v1.Range
+	(*v1.RangeMap)(nil),           // 91: skerry.cluster.v1.RangeMap
+	(*v1.Rebalance)(nil),          // 92: skerry.cluster.v1.Rebalance
+	(*v1.BackupRecord)(nil),       // 93: skerry.cluster.v1.BackupRecord
+	(*v1.Restoration)(nil),        // 94: skerry.cluster.v1.Restoration
+	(*v1.Marker)(nil),             // 95: skerry.cluster.v1.Marker
+	(*v1.Comparison)(nil),         // 96: skerry.cluster.v1.Comparison
+	(v1.Rebalance_State)(0),       // 97: skerry.cluster.v1.Rebalance.State
+	(*v1.PlannedMove)(nil),        // 98: skerry.cluster.v1.PlannedMove
+	(*v1.Node)(nil),               // 99: skerry.cluster.v1.Node
+	(v1.NodeState)(0),             // 100: skerry.cluster.v1.NodeState
+	(v1.ReplicaRole)(0),           // 101: skerry.cluster.v1.ReplicaRole
+	(*v1.Settings)(nil),           // 102: skerry.cluster.v1.Settings
+	(*v11.BlockMeta)(nil),         // 103: metastore.v1.BlockMeta
+	(*DeletedService)(nil),        // 104: skerry.raftlog.v1.DeletedService
+	(*v1.RouteError)(nil),         // 105: skerry.cluster.v1.RouteError
 }
 var file_raftlog_v1_command_proto_depIdxs = []int32{
 	8,   // 0: skerry.raftlog.v1.Entry.commands:type_name -> skerry.raftlog.v1.Command
 	0,   // 1: skerry.raftlog.v1.Command.kind:type_name -> skerry.raftlog.v1.Kind
-	88,  // 2: skerry.raftlog.v1.Command.range:type_name -> skerry.cluster.v1.RangeRef
-	89,  // 3: skerry.raftlog.v1.InitGroup.ranges:type_name -> skerry.cluster.v1.Range
-	90,  // 4: skerry.raftlog.v1.BootstrapDirectory.map:type_name -> skerry.cluster.v1.RangeMap
-	89,  // 5: skerry.raftlog.v1.ReplaceRanges.before:type_name -> skerry.cluster.v1.Range
-	89,  // 6: skerry.raftlog.v1.ReplaceRanges.after:type_name -> skerry.cluster.v1.Range
+	89,  // 2: skerry.raftlog.v1.Command.range:type_name -> skerry.cluster.v1.RangeRef
+	90,  // 3: skerry.raftlog.v1.InitGroup.ranges:type_name -> skerry.cluster.v1.Range
+	91,  // 4: skerry.raftlog.v1.BootstrapDirectory.map:type_name -> skerry.cluster.v1.RangeMap
+	90,  // 5: skerry.raftlog.v1.ReplaceRanges.before:type_name -> skerry.cluster.v1.Range
+	90,  // 6: skerry.raftlog.v1.ReplaceRanges.after:type_name -> skerry.cluster.v1.Range
 	2,   // 7: skerry.raftlog.v1.MoveStep.step:type_name -> skerry.raftlog.v1.MoveStep.Step
-	89,  // 8: skerry.raftlog.v1.MoveStep.before:type_name -> skerry.cluster.v1.Range
-	89,  // 9: skerry.raftlog.v1.MoveStep.after:type_name -> skerry.cluster.v1.Range
-	89,  // 10: skerry.raftlog.v1.MoveStep.kept:type_name -> skerry.cluster.v1.Range
+	90,  // 8: skerry.raftlog.v1.MoveStep.before:type_name -> skerry.cluster.v1.Range
+	90,  // 9: skerry.raftlog.v1.MoveStep.after:type_name -> skerry.cluster.v1.Range
+	90,  // 10: skerry.raftlog.v1.MoveStep.kept:type_name -> skerry.cluster.v1.Range
 	14,  // 11: skerry.raftlog.v1.MoveStep.rows:type_name -> skerry.raftlog.v1.MovedRow
 	15,  // 12: skerry.raftlog.v1.MoveStep.whole:type_name -> skerry.raftlog.v1.MovedSpan
 	16,  // 13: skerry.raftlog.v1.MoveStep.marks:type_name -> skerry.raftlog.v1.MoveMarks
-	3,   // 14: skerry.raftlog.v1.Move.state:type_name -> skerry.raftlog.v1.Move.State
-	89,  // 15: skerry.raftlog.v1.Move.before:type_name -> skerry.cluster.v1.Range
-	89,  // 16: skerry.raftlog.v1.Move.after:type_name -> skerry.cluster.v1.Range
-	16,  // 17: skerry.raftlog.v1.Move.marks:type_name -> skerry.raftlog.v1.MoveMarks
-	17,  // 18: skerry.raftlog.v1.MoveOutcome.move:type_name -> skerry.raftlog.v1.Move
-	16,  // 19: skerry.raftlog.v1.MoveOutcome.marks:type_name -> skerry.raftlog.v1.MoveMarks
-	24,  // 20: skerry.raftlog.v1.DirectoryChange.register_node:type_name -> skerry.raftlog.v1.RegisterNode
-	27,  // 21: skerry.raftlog.v1.DirectoryChange.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
-	28,  // 22: skerry.raftlog.v1.DirectoryChange.create_group:type_name -> skerry.raftlog.v1.CreateGroup
-	29,  // 23: skerry.raftlog.v1.DirectoryChange.activate_group:type_name -> skerry.raftlog.v1.ActivateGroup
-	30,  // 24: skerry.raftlog.v1.DirectoryChange.add_replica:type_name -> skerry.raftlog.v1.AddReplica
-	31,  // 25: skerry.raftlog.v1.DirectoryChange.set_replica_role:type_name -> skerry.raftlog.v1.SetReplicaRole
-	32,  // 26: skerry.raftlog.v1.DirectoryChange.remove_replica:type_name -> skerry.raftlog.v1.RemoveReplica
-	33,  // 27: skerry.raftlog.v1.DirectoryChange.start_split:type_name -> skerry.raftlog.v1.StartSplit
-	34,  // 28: skerry.raftlog.v1.DirectoryChange.start_merge:type_name -> skerry.raftlog.v1.StartMerge
-	41,  // 29: skerry.raftlog.v1.DirectoryChange.finish_operation:type_name -> skerry.raftlog.v1.FinishOperation
-	42,  // 30: skerry.raftlog.v1.DirectoryChange.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
-	43,  // 31: skerry.raftlog.v1.DirectoryChange.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
-	25,  // 32: skerry.raftlog.v1.DirectoryChange.admit_node:type_name -> skerry.raftlog.v1.AdmitNode
-	44,  // 33: skerry.raftlog.v1.DirectoryChange.take_over:type_name -> skerry.raftlog.v1.TakeOver
-	35,  // 34: skerry.raftlog.v1.DirectoryChange.start_move:type_name -> skerry.raftlog.v1.StartMove
-	36,  // 35: skerry.raftlog.v1.DirectoryChange.decide_move:type_name -> skerry.raftlog.v1.DecideMove
-	37,  // 36: skerry.raftlog.v1.DirectoryChange.end_move:type_name -> skerry.raftlog.v1.EndMove
-	38,  // 37: skerry.raftlog.v1.DirectoryChange.pause_move:type_name -> skerry.raftlog.v1.PauseMove
-	39,  // 38: skerry.raftlog.v1.DirectoryChange.leave_group:type_name -> skerry.raftlog.v1.LeaveGroup
-	40,  // 39: skerry.raftlog.v1.DirectoryChange.remove_group:type_name -> skerry.raftlog.v1.RemoveGroup
-	91,  // 40: skerry.raftlog.v1.DirectoryChange.begin_rebalance:type_name -> skerry.cluster.v1.Rebalance
-	23,  // 41: skerry.raftlog.v1.DirectoryChange.steer_rebalance:type_name -> skerry.raftlog.v1.SteerRebalance
-	92,  // 42: skerry.raftlog.v1.DirectoryChange.record_backup:type_name -> skerry.cluster.v1.BackupRecord
-	21,  // 43: skerry.raftlog.v1.DirectoryChange.recover_groups:type_name -> skerry.raftlog.v1.RecoverGroups
-	93,  // 44: skerry.raftlog.v1.DirectoryChange.advance_restoration:type_name -> skerry.cluster.v1.Restoration
-	22,  // 45: skerry.raftlog.v1.DirectoryChange.record_comparison:type_name -> skerry.raftlog.v1.RecordComparison
-	20,  // 46: skerry.raftlog.v1.DirectoryChange.add_marker:type_name -> skerry.raftlog.v1.AddMarker
-	93,  // 47: skerry.raftlog.v1.DirectoryChange.declare_outdated:type_name -> skerry.cluster.v1.Restoration
-	94,  // 48: skerry.raftlog.v1.AddMarker.marker:type_name -> skerry.cluster.v1.Marker
-	93,  // 49: skerry.raftlog.v1.RecoverGroups.restoration:type_name -> skerry.cluster.v1.Restoration
-	28,  // 50: skerry.raftlog.v1.RecoverGroups.successors:type_name -> skerry.raftlog.v1.CreateGroup
-	95,  // 51: skerry.raftlog.v1.RecordComparison.comparison:type_name -> skerry.cluster.v1.Comparison
-	96,  // 52: skerry.raftlog.v1.SteerRebalance.state:type_name -> skerry.cluster.v1.Rebalance.State
-	97,  // 53: skerry.raftlog.v1.SteerRebalance.moves:type_name -> skerry.cluster.v1.PlannedMove
-	98,  // 54: skerry.raftlog.v1.RegisterNode.node:type_name -> skerry.cluster.v1.Node
-	98,  // 55: skerry.raftlog.v1.AdmitNode.node:type_name -> skerry.cluster.v1.Node
-	26,  // 56: skerry.raftlog.v1.AdmitNode.over:type_name -> skerry.raftlog.v1.NodeStart
-	99,  // 57: skerry.raftlog.v1.SetNodeState.state:type_name -> skerry.cluster.v1.NodeState
-	100, // 58: skerry.raftlog.v1.SetReplicaRole.role:type_name -> skerry.cluster.v1.ReplicaRole
-	101, // 59: skerry.raftlog.v1.ChangeSettings.settings:type_name -> skerry.cluster.v1.Settings
-	101, // 60: skerry.raftlog.v1.ChangeSettings.before:type_name -> skerry.cluster.v1.Settings
-	48,  // 61: skerry.raftlog.v1.CompactionDecision.renew:type_name -> skerry.raftlog.v1.JobLease
-	49,  // 62: skerry.raftlog.v1.CompactionDecision.complete:type_name -> skerry.raftlog.v1.JobCompletion
-	50,  // 63: skerry.raftlog.v1.CompactionDecision.fail:type_name -> skerry.raftlog.v1.JobFailure
-	51,  // 64: skerry.raftlog.v1.CompactionDecision.release:type_name -> skerry.raftlog.v1.JobRelease
-	48,  // 65: skerry.raftlog.v1.CompactionDecision.assign:type_name -> skerry.raftlog.v1.JobLease
-	53,  // 66: skerry.raftlog.v1.CompactionDecision.create:type_name -> skerry.raftlog.v1.CompactionJob
-	47,  // 67: skerry.raftlog.v1.JobLease.job:type_name -> skerry.raftlog.v1.JobRef
-	47,  // 68: skerry.raftlog.v1.JobCompletion.job:type_name -> skerry.raftlog.v1.JobRef
-	102, // 69: skerry.raftlog.v1.JobCompletion.blocks:type_name -> metastore.v1.BlockMeta
-	52,  // 70: skerry.raftlog.v1.JobCompletion.return:type_name -> skerry.raftlog.v1.BlockBatch
-	47,  // 71: skerry.raftlog.v1.JobFailure.job:type_name -> skerry.raftlog.v1.JobRef
-	47,  // 72: skerry.raftlog.v1.JobRelease.job:type_name -> skerry.raftlog.v1.JobRef
-	52,  // 73: skerry.raftlog.v1.JobRelease.return:type_name -> skerry.raftlog.v1.BlockBatch
-	53,  // 74: skerry.raftlog.v1.JobState.job:type_name -> skerry.raftlog.v1.CompactionJob
-	58,  // 75: skerry.raftlog.v1.ConfirmDeletions.gone:type_name -> skerry.raftlog.v1.GoneObjects
-	61,  // 76: skerry.raftlog.v1.AcceptTransfers.transfers:type_name -> skerry.raftlog.v1.OutgoingTransfer
-	102, // 77: skerry.raftlog.v1.OutgoingTransfer.blocks:type_name -> metastore.v1.BlockMeta
-	63,  // 78: skerry.raftlog.v1.AcceptOutcomes.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcome
-	65,  // 79: skerry.raftlog.v1.AckTransfers.acks:type_name -> skerry.raftlog.v1.TransferAck
-	56,  // 80: skerry.raftlog.v1.ImportTombstones.tombstones:type_name -> skerry.raftlog.v1.Tombstone
-	1,   // 81: skerry.raftlog.v1.ImportOutcomes.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
-	82,  // 82: skerry.raftlog.v1.RetentionDecision.shards:type_name -> skerry.raftlog.v1.ExpiredShard
-	71,  // 83: skerry.raftlog.v1.RetentionSweep.decision:type_name -> skerry.raftlog.v1.RetentionDecision
-	73,  // 84: skerry.raftlog.v1.RetentionSweep.mark:type_name -> skerry.raftlog.v1.RetentionMark
-	77,  // 85: skerry.raftlog.v1.RetentionMark.standing:type_name -> skerry.raftlog.v1.RetentionApproval
-	73,  // 86: skerry.raftlog.v1.RetentionRecord.mark:type_name -> skerry.raftlog.v1.RetentionMark
-	77,  // 87: skerry.raftlog.v1.RetentionRecord.approvals:type_name -> skerry.raftlog.v1.RetentionApproval
-	4,   // 88: skerry.raftlog.v1.ControlCompaction.action:type_name -> skerry.raftlog.v1.ControlCompaction.Action
-	103, // 89: skerry.raftlog.v1.Deletion.services:type_name -> skerry.raftlog.v1.DeletedService
-	85,  // 90: skerry.raftlog.v1.Results.results:type_name -> skerry.raftlog.v1.Result
-	5,   // 91: skerry.raftlog.v1.Result.status:type_name -> skerry.raftlog.v1.Result.Status
-	104, // 92: skerry.raftlog.v1.Result.route:type_name -> skerry.cluster.v1.RouteError
-	87,  // 93: skerry.raftlog.v1.IndexBlocks.pairs:type_name -> skerry.raftlog.v1.TenantShard
-	94,  // [94:94] is the sub-list for method output_type
-	94,  // [94:94] is the sub-list for method input_type
-	94,  // [94:94] is the sub-list for extension type_name
-	94,  // [94:94] is the sub-list for extension extendee
-	0,   // [0:94] is the sub-list for field type_name
+	75,  // 14: skerry.raftlog.v1.MoveMarks.tenant_undos:type_name -> skerry.raftlog.v1.TenantUndo
+	3,   // 15: skerry.raftlog.v1.Move.state:type_name -> skerry.raftlog.v1.Move.State
+	90,  // 16: skerry.raftlog.v1.Move.before:type_name -> skerry.cluster.v1.Range
+	90,  // 17: skerry.raftlog.v1.Move.after:type_name -> skerry.cluster.v1.Range
+	16,  // 18: skerry.raftlog.v1.Move.marks:type_name -> skerry.raftlog.v1.MoveMarks
+	17,  // 19: skerry.raftlog.v1.MoveOutcome.move:type_name -> skerry.raftlog.v1.Move
+	16,  // 20: skerry.raftlog.v1.MoveOutcome.marks:type_name -> skerry.raftlog.v1.MoveMarks
+	24,  // 21: skerry.raftlog.v1.DirectoryChange.register_node:type_name -> skerry.raftlog.v1.RegisterNode
+	27,  // 22: skerry.raftlog.v1.DirectoryChange.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
+	28,  // 23: skerry.raftlog.v1.DirectoryChange.create_group:type_name -> skerry.raftlog.v1.CreateGroup
+	29,  // 24: skerry.raftlog.v1.DirectoryChange.activate_group:type_name -> skerry.raftlog.v1.ActivateGroup
+	30,  // 25: skerry.raftlog.v1.DirectoryChange.add_replica:type_name -> skerry.raftlog.v1.AddReplica
+	31,  // 26: skerry.raftlog.v1.DirectoryChange.set_replica_role:type_name -> skerry.raftlog.v1.SetReplicaRole
+	32,  // 27: skerry.raftlog.v1.DirectoryChange.remove_replica:type_name -> skerry.raftlog.v1.RemoveReplica
+	33,  // 28: skerry.raftlog.v1.DirectoryChange.start_split:type_name -> skerry.raftlog.v1.StartSplit
+	34,  // 29: skerry.raftlog.v1.DirectoryChange.start_merge:type_name -> skerry.raftlog.v1.StartMerge
+	41,  // 30: skerry.raftlog.v1.DirectoryChange.finish_operation:type_name -> skerry.raftlog.v1.FinishOperation
+	42,  // 31: skerry.raftlog.v1.DirectoryChange.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
+	43,  // 32: skerry.raftlog.v1.DirectoryChange.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
+	25,  // 33: skerry.raftlog.v1.DirectoryChange.admit_node:type_name -> skerry.raftlog.v1.AdmitNode
+	44,  // 34: skerry.raftlog.v1.DirectoryChange.take_over:type_name -> skerry.raftlog.v1.TakeOver
+	35,  // 35: skerry.raftlog.v1.DirectoryChange.start_move:type_name -> skerry.raftlog.v1.StartMove
+	36,  // 36: skerry.raftlog.v1.DirectoryChange.decide_move:type_name -> skerry.raftlog.v1.DecideMove
+	37,  // 37: skerry.raftlog.v1.DirectoryChange.end_move:type_name -> skerry.raftlog.v1.EndMove
+	38,  // 38: skerry.raftlog.v1.DirectoryChange.pause_move:type_name -> skerry.raftlog.v1.PauseMove
+	39,  // 39: skerry.raftlog.v1.DirectoryChange.leave_group:type_name -> skerry.raftlog.v1.LeaveGroup
+	40,  // 40: skerry.raftlog.v1.DirectoryChange.remove_group:type_name -> skerry.raftlog.v1.RemoveGroup
+	92,  // 41: skerry.raftlog.v1.DirectoryChange.begin_rebalance:type_name -> skerry.cluster.v1.Rebalance
+	23,  // 42: skerry.raftlog.v1.DirectoryChange.steer_rebalance:type_name -> skerry.raftlog.v1.SteerRebalance
+	93,  // 43: skerry.raftlog.v1.DirectoryChange.record_backup:type_name -> skerry.cluster.v1.BackupRecord
+	21,  // 44: skerry.raftlog.v1.DirectoryChange.recover_groups:type_name -> skerry.raftlog.v1.RecoverGroups
+	94,  // 45: skerry.raftlog.v1.DirectoryChange.advance_restoration:type_name -> skerry.cluster.v1.Restoration
+	22,  // 46: skerry.raftlog.v1.DirectoryChange.record_comparison:type_name -> skerry.raftlog.v1.RecordComparison
+	20,  // 47: skerry.raftlog.v1.DirectoryChange.add_marker:type_name -> skerry.raftlog.v1.AddMarker
+	94,  // 48: skerry.raftlog.v1.DirectoryChange.declare_outdated:type_name -> skerry.cluster.v1.Restoration
+	95,  // 49: skerry.raftlog.v1.AddMarker.marker:type_name -> skerry.cluster.v1.Marker
+	94,  // 50: skerry.raftlog.v1.RecoverGroups.restoration:type_name -> skerry.cluster.v1.Restoration
+	28,  // 51: skerry.raftlog.v1.RecoverGroups.successors:type_name -> skerry.raftlog.v1.CreateGroup
+	96,  // 52: skerry.raftlog.v1.RecordComparison.comparison:type_name -> skerry.cluster.v1.Comparison
+	97,  // 53: skerry.raftlog.v1.SteerRebalance.state:type_name -> skerry.cluster.v1.Rebalance.State
+	98,  // 54: skerry.raftlog.v1.SteerRebalance.moves:type_name -> skerry.cluster.v1.PlannedMove
+	99,  // 55: skerry.raftlog.v1.RegisterNode.node:type_name -> skerry.cluster.v1.Node
+	99,  // 56: skerry.raftlog.v1.AdmitNode.node:type_name -> skerry.cluster.v1.Node
+	26,  // 57: skerry.raftlog.v1.AdmitNode.over:type_name -> skerry.raftlog.v1.NodeStart
+	100, // 58: skerry.raftlog.v1.SetNodeState.state:type_name -> skerry.cluster.v1.NodeState
+	101, // 59: skerry.raftlog.v1.SetReplicaRole.role:type_name -> skerry.cluster.v1.ReplicaRole
+	102, // 60: skerry.raftlog.v1.ChangeSettings.settings:type_name -> skerry.cluster.v1.Settings
+	102, // 61: skerry.raftlog.v1.ChangeSettings.before:type_name -> skerry.cluster.v1.Settings
+	48,  // 62: skerry.raftlog.v1.CompactionDecision.renew:type_name -> skerry.raftlog.v1.JobLease
+	49,  // 63: skerry.raftlog.v1.CompactionDecision.complete:type_name -> skerry.raftlog.v1.JobCompletion
+	50,  // 64: skerry.raftlog.v1.CompactionDecision.fail:type_name -> skerry.raftlog.v1.JobFailure
+	51,  // 65: skerry.raftlog.v1.CompactionDecision.release:type_name -> skerry.raftlog.v1.JobRelease
+	48,  // 66: skerry.raftlog.v1.CompactionDecision.assign:type_name -> skerry.raftlog.v1.JobLease
+	53,  // 67: skerry.raftlog.v1.CompactionDecision.create:type_name -> skerry.raftlog.v1.CompactionJob
+	47,  // 68: skerry.raftlog.v1.JobLease.job:type_name -> skerry.raftlog.v1.JobRef
+	47,  // 69: skerry.raftlog.v1.JobCompletion.job:type_name -> skerry.raftlog.v1.JobRef
+	103, // 70: skerry.raftlog.v1.JobCompletion.blocks:type_name -> metastore.v1.BlockMeta
+	52,  // 71: skerry.raftlog.v1.JobCompletion.return:type_name -> skerry.raftlog.v1.BlockBatch
+	47,  // 72: skerry.raftlog.v1.JobFailure.job:type_name -> skerry.raftlog.v1.JobRef
+	47,  // 73: skerry.raftlog.v1.JobRelease.job:type_name -> skerry.raftlog.v1.JobRef
+	52,  // 74: skerry.raftlog.v1.JobRelease.return:type_name -> skerry.raftlog.v1.BlockBatch
+	53,  // 75: skerry.raftlog.v1.JobState.job:type_name -> skerry.raftlog.v1.CompactionJob
+	58,  // 76: skerry.raftlog.v1.ConfirmDeletions.gone:type_name -> skerry.raftlog.v1.GoneObjects
+	61,  // 77: skerry.raftlog.v1.AcceptTransfers.transfers:type_name -> skerry.raftlog.v1.OutgoingTransfer
+	103, // 78: skerry.raftlog.v1.OutgoingTransfer.blocks:type_name -> metastore.v1.BlockMeta
+	63,  // 79: skerry.raftlog.v1.AcceptOutcomes.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcome
+	65,  // 80: skerry.raftlog.v1.AckTransfers.acks:type_name -> skerry.raftlog.v1.TransferAck
+	56,  // 81: skerry.raftlog.v1.ImportTombstones.tombstones:type_name -> skerry.raftlog.v1.Tombstone
+	1,   // 82: skerry.raftlog.v1.ImportOutcomes.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
+	83,  // 83: skerry.raftlog.v1.RetentionDecision.shards:type_name -> skerry.raftlog.v1.ExpiredShard
+	71,  // 84: skerry.raftlog.v1.RetentionSweep.decision:type_name -> skerry.raftlog.v1.RetentionDecision
+	73,  // 85: skerry.raftlog.v1.RetentionSweep.mark:type_name -> skerry.raftlog.v1.RetentionMark
+	78,  // 86: skerry.raftlog.v1.RetentionMark.standing:type_name -> skerry.raftlog.v1.RetentionApproval
+	73,  // 87: skerry.raftlog.v1.RetentionRecord.mark:type_name -> skerry.raftlog.v1.RetentionMark
+	78,  // 88: skerry.raftlog.v1.RetentionRecord.approvals:type_name -> skerry.raftlog.v1.RetentionApproval
+	75,  // 89: skerry.raftlog.v1.RetentionRecord.tenant_undos:type_name -> skerry.raftlog.v1.TenantUndo
+	4,   // 90: skerry.raftlog.v1.ControlCompaction.action:type_name -> skerry.raftlog.v1.ControlCompaction.Action
+	104, // 91: skerry.raftlog.v1.Deletion.services:type_name -> skerry.raftlog.v1.DeletedService
+	86,  // 92: skerry.raftlog.v1.Results.results:type_name -> skerry.raftlog.v1.Result
+	5,   // 93: skerry.raftlog.v1.Result.status:type_name -> skerry.raftlog.v1.Result.Status
+	105, // 94: skerry.raftlog.v1.Result.route:type_name -> skerry.cluster.v1.RouteError
+	88,  // 95: skerry.raftlog.v1.IndexBlocks.pairs:type_name -> skerry.raftlog.v1.TenantShard
+	96,  // [96:96] is the sub-list for method output_type
+	96,  // [96:96] is the sub-list for method input_type
+	96,  // [96:96] is the sub-list for extension type_name
+	96,  // [96:96] is the sub-list for extension extendee
+	0,   // [0:96] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_command_proto_init() }
@@ -7123,7 +7233,7 @@ func file_raftlog_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_command_proto_rawDesc), len(file_raftlog_v1_command_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   82,
+			NumMessages:   83,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

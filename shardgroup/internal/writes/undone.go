@@ -25,7 +25,7 @@ func (w *Writes) deleteUndone(ctx context.Context, request *nodev1.AddBlockReque
 	}
 	var deletion *raftlogv1.Deletion
 	err = group.Inspect(func(v statemachine.View) (err error) {
-		if v.Retention.GetUndone() != 0 {
+		if v.Retention.GetUndone() != 0 || len(v.Retention.GetTenantUndos()) > 0 {
 			deletion, err = v.Deletion(clusterv1.Keyspace_KEYSPACE_TENANT, block.TenantName())
 		}
 		return err
