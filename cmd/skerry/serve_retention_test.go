@@ -178,7 +178,9 @@ func TestServeLimitsSize(t *testing.T) {
 	run("block add "+metadata, "added 20 blocks")
 	eventuallySaid(t, `tenant "big": retention-asks`, "doctor", "-addr", s.conn.Target())
 	run("usage", `^big +10 .* 4.0 MiB +250 % +\d\.\d days$`)
-	approve := run("retention plan", `^skerry (retention approve -tenant big .*) -addr`)[1]
+	approve := run("retention plan", `^skerry (retention approve -plan \w+) -addr`)[1]
+	until := time.Now().UTC().Format(time.RFC3339)
+	run("retention approve -dry-run -tenant big -size-limit 4194304 -until "+until, ` 6\.0 MiB +big$`)
 	run(approve+" -dry-run", "would be approved")
 	run("tombstones list", "^0 tombstones")
 	run(approve, ` 6\.0 MiB +big$`)

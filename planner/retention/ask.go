@@ -21,6 +21,8 @@ type Record struct {
 	Approvals []Approval
 	// Undone is when an operator undid removals after the last pass, or 0 if there was no undo.
 	Undone planner.Time
+	// TenantUndone holds the times of the last day's undos for single tenants. These hold back only their own tenants.
+	TenantUndone map[string]planner.Time
 	// Jump is how far the wall clock has jumped ahead of the monotonic clock since the last pass.
 	Jump time.Duration
 	// Standing lists the earlier approvals of very short retention periods. These stay valid from one pass to the next; see Plan.Standing.
@@ -101,6 +103,8 @@ func (s *sweep) needsApproval(row Row, c claim, waited planner.Time) planner.Rea
 	switch {
 	case r.Undone != 0:
 		return planner.Reason{Code: planner.RemovalUndone, At: r.Undone, For: c.period}
+	case row.Blocks > 0 && c.due() <= r.TenantUndone[c.tenant]:
+		return planner.Reason{Code: planner.RemovalUndone, At: r.TenantUndone[c.tenant], For: c.period}
 	case r.Jump > jumpMax:
 		return planner.Reason{Code: planner.ClockJumped, Have: int64(r.Jump), For: c.period}
 	case s.lastPassUnreliable():

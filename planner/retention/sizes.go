@@ -109,9 +109,13 @@ func PlanSize(view SizeView, config Config, tenant string, sizes Sizes, spent ui
 		}
 	}
 	growth, largest, err := growthOf(view, tenant, sizes, removed/blocks, now)
+	var undone planner.Time
+	if config.Record != nil {
+		undone = max(config.Record.Undone, config.Record.TenantUndone[tenant])
+	}
 	switch {
-	case config.Record != nil && config.Record.Undone != 0:
-		plan.Asks = fmt.Sprintf("earlier removals were undone at %v", config.Record.Undone)
+	case undone != 0:
+		plan.Asks = fmt.Sprintf("earlier removals were undone at %v", undone)
 	case largest > limit:
 		plan.Asks = "a single block is larger than the size limit: the limit is mistyped, or the block has a wrong size"
 	case total-limit > growth, spent+plan.Spends > growth:

@@ -11,6 +11,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	"github.com/skerrydb/skerry/internal/retry"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
 // UndoOptions configure UndoRetention.
@@ -18,6 +19,8 @@ type UndoOptions struct {
 	// Since is the time of the earliest removal to undo.
 	Since  time.Time
 	DryRun bool
+	// Tenant, if it is set, limits the undo to one tenant. Scan must then have the same tenant.
+	Tenant string
 	// Overlapping is as in a rebuild.
 	Overlapping rebuild.Decision
 	// Cancelled, if it is set, receives the groups' responses before the bucket is scanned.
@@ -35,6 +38,20 @@ func (c *Client) UndoRetention(ctx context.Context, o UndoOptions) (*ScanReport,
 	}
 	defer conn.Close()
 	request := &adminv1.UndoRetentionRequest{Since: o.Since.UnixNano(), DryRun: o.DryRun}
+	if o.Tenant != "" {
+		err := admin.operating(ctx, func(_ operator, m *clusterv1.RangeMap) error {
+			if m.GetCluster().Supports(clusterv1.FeatureTenantUndo) {
+				request.Tenant = o.Tenant
+			} else {
+				c.Progress.Warn("below data format 13 the deletion of objects is cancelled for all tenants, " +
+					"and their removals need approvals for a day")
+			}
+			return nil
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
 	answer, err := call(ctx, admin, adminv1.NewAdminServiceClient(conn).UndoRetention, request)
 	if err == nil && o.Cancelled != nil {
 		err = o.Cancelled(answer)

@@ -1283,6 +1283,7 @@ type PlanRetentionRequest struct {
 	// As in the request to a node.
 	ByTenant      bool   `protobuf:"varint,3,opt,name=by_tenant,json=byTenant,proto3" json:"by_tenant,omitempty"`
 	Tenant        string `protobuf:"bytes,4,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	PlanId        string `protobuf:"bytes,5,opt,name=plan_id,json=planId,proto3" json:"plan_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1341,6 +1342,13 @@ func (x *PlanRetentionRequest) GetByTenant() bool {
 func (x *PlanRetentionRequest) GetTenant() string {
 	if x != nil {
 		return x.Tenant
+	}
+	return ""
+}
+
+func (x *PlanRetentionRequest) GetPlanId() string {
+	if x != nil {
+		return x.PlanId
 	}
 	return ""
 }
@@ -1459,6 +1467,7 @@ type ApproveRetentionRequest struct {
 	DryRun bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	// As in the request to a node.
 	SizeLimit     uint64 `protobuf:"varint,4,opt,name=size_limit,json=sizeLimit,proto3" json:"size_limit,omitempty"`
+	PlanId        string `protobuf:"bytes,5,opt,name=plan_id,json=planId,proto3" json:"plan_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1521,6 +1530,13 @@ func (x *ApproveRetentionRequest) GetSizeLimit() uint64 {
 	return 0
 }
 
+func (x *ApproveRetentionRequest) GetPlanId() string {
+	if x != nil {
+		return x.PlanId
+	}
+	return ""
+}
+
 type ApproveRetentionResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Sorted by group id.
@@ -1572,7 +1588,9 @@ type UndoRetentionRequest struct {
 	// Unix nanoseconds.
 	Since int64 `protobuf:"varint,2,opt,name=since,proto3" json:"since,omitempty"`
 	// Report what would be kept, and change nothing.
-	DryRun        bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// If set, other tenants' removals stay as they are. Format 13.
+	Tenant        string `protobuf:"bytes,4,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1626,6 +1644,13 @@ func (x *UndoRetentionRequest) GetDryRun() bool {
 		return x.DryRun
 	}
 	return false
+}
+
+func (x *UndoRetentionRequest) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
 }
 
 type UndoRetentionResponse struct {
@@ -3074,30 +3099,33 @@ const file_admin_v1_admin_proto_rawDesc = "" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12>\n" +
 	"\x06status\x18\x02 \x01(\v2&.skerry.node.v1.TransferStatusResponseR\x06status\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\x12\"\n" +
-	"\fdestinations\x18\x04 \x03(\x04R\fdestinations\"~\n" +
+	"\fdestinations\x18\x04 \x03(\x04R\fdestinations\"\x97\x01\n" +
 	"\x14PlanRetentionRequest\x12\x1b\n" +
 	"\tgroup_ids\x18\x01 \x03(\x04R\bgroupIds\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\rR\x05limit\x12\x1b\n" +
 	"\tby_tenant\x18\x03 \x01(\bR\bbyTenant\x12\x16\n" +
-	"\x06tenant\x18\x04 \x01(\tR\x06tenant\"P\n" +
+	"\x06tenant\x18\x04 \x01(\tR\x06tenant\x12\x17\n" +
+	"\aplan_id\x18\x05 \x01(\tR\x06planId\"P\n" +
 	"\x15PlanRetentionResponse\x127\n" +
 	"\x06groups\x18\x01 \x03(\v2\x1f.skerry.admin.v1.GroupRetentionR\x06groups\"|\n" +
 	"\x0eGroupRetention\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x129\n" +
 	"\x04plan\x18\x02 \x01(\v2%.skerry.node.v1.PlanRetentionResponseR\x04plan\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error\"\xb0\x01\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"\xc9\x01\n" +
 	"\x17ApproveRetentionRequest\x12\x1b\n" +
 	"\tgroup_ids\x18\x01 \x03(\x04R\bgroupIds\x12@\n" +
 	"\bapproval\x18\x02 \x01(\v2$.skerry.raftlog.v1.RetentionApprovalR\bapproval\x12\x17\n" +
 	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12\x1d\n" +
 	"\n" +
-	"size_limit\x18\x04 \x01(\x04R\tsizeLimit\"R\n" +
+	"size_limit\x18\x04 \x01(\x04R\tsizeLimit\x12\x17\n" +
+	"\aplan_id\x18\x05 \x01(\tR\x06planId\"R\n" +
 	"\x18ApproveRetentionResponse\x126\n" +
-	"\x06groups\x18\x01 \x03(\v2\x1e.skerry.admin.v1.GroupApprovalR\x06groups\"b\n" +
+	"\x06groups\x18\x01 \x03(\v2\x1e.skerry.admin.v1.GroupApprovalR\x06groups\"z\n" +
 	"\x14UndoRetentionRequest\x12\x1b\n" +
 	"\tgroup_ids\x18\x01 \x03(\x04R\bgroupIds\x12\x14\n" +
 	"\x05since\x18\x02 \x01(\x03R\x05since\x12\x17\n" +
-	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"M\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12\x16\n" +
+	"\x06tenant\x18\x04 \x01(\tR\x06tenant\"M\n" +
 	"\x15UndoRetentionResponse\x124\n" +
 	"\x06groups\x18\x01 \x03(\v2\x1c.skerry.admin.v1.GroupUndoneR\x06groups\"|\n" +
 	"\vGroupUndone\x12\x19\n" +

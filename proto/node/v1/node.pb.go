@@ -8267,7 +8267,9 @@ type PlanRetentionRequest struct {
 	// Also plans the removals for size limits, and sums up each tenant.
 	ByTenant bool `protobuf:"varint,3,opt,name=by_tenant,json=byTenant,proto3" json:"by_tenant,omitempty"`
 	// If set, the lists have only this tenant.
-	Tenant        string `protobuf:"bytes,4,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Tenant string `protobuf:"bytes,4,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// If set, the leader remembers under this id which removals for size limits wait for an approval.
+	PlanId        string `protobuf:"bytes,5,opt,name=plan_id,json=planId,proto3" json:"plan_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8326,6 +8328,13 @@ func (x *PlanRetentionRequest) GetByTenant() bool {
 func (x *PlanRetentionRequest) GetTenant() string {
 	if x != nil {
 		return x.Tenant
+	}
+	return ""
+}
+
+func (x *PlanRetentionRequest) GetPlanId() string {
+	if x != nil {
+		return x.PlanId
 	}
 	return ""
 }
@@ -8420,8 +8429,10 @@ type PlanRetentionResponse struct {
 	MoreBlocks      uint64             `protobuf:"varint,9,opt,name=more_blocks,json=moreBlocks,proto3" json:"more_blocks,omitempty"`
 	MoreObjectBytes uint64             `protobuf:"varint,10,opt,name=more_object_bytes,json=moreObjectBytes,proto3" json:"more_object_bytes,omitempty"`
 	Tenants         []*TenantRetention `protobuf:"bytes,11,rep,name=tenants,proto3" json:"tenants,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The id of the request, if the node has remembered the plan.
+	PlanId        string `protobuf:"bytes,12,opt,name=plan_id,json=planId,proto3" json:"plan_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PlanRetentionResponse) Reset() {
@@ -8529,6 +8540,13 @@ func (x *PlanRetentionResponse) GetTenants() []*TenantRetention {
 		return x.Tenants
 	}
 	return nil
+}
+
+func (x *PlanRetentionResponse) GetPlanId() string {
+	if x != nil {
+		return x.PlanId
+	}
+	return ""
 }
 
 // RetentionPeriods are the retention periods that a node applies, in nanoseconds; 0 means forever.
@@ -8671,7 +8689,9 @@ type ApproveRetentionRequest struct {
 	// Report what would be approved, and change nothing.
 	DryRun bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	// If not 0, the approval is for this size limit of its tenant, and has no period. The leader removes the data at once.
-	SizeLimit     uint64 `protobuf:"varint,4,opt,name=size_limit,json=sizeLimit,proto3" json:"size_limit,omitempty"`
+	SizeLimit uint64 `protobuf:"varint,4,opt,name=size_limit,json=sizeLimit,proto3" json:"size_limit,omitempty"`
+	// If set instead of an approval, the removals for size limits that the plan with this id has shown are approved.
+	PlanId        string `protobuf:"bytes,5,opt,name=plan_id,json=planId,proto3" json:"plan_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8734,13 +8754,22 @@ func (x *ApproveRetentionRequest) GetSizeLimit() uint64 {
 	return 0
 }
 
+func (x *ApproveRetentionRequest) GetPlanId() string {
+	if x != nil {
+		return x.PlanId
+	}
+	return ""
+}
+
 type UndoRetentionRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	// Unix nanoseconds.
 	Since int64 `protobuf:"varint,2,opt,name=since,proto3" json:"since,omitempty"`
 	// Report what would be kept, and change nothing.
-	DryRun        bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// If set, other tenants' removals stay as they are. Format 13.
+	Tenant        string `protobuf:"bytes,4,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8794,6 +8823,13 @@ func (x *UndoRetentionRequest) GetDryRun() bool {
 		return x.DryRun
 	}
 	return false
+}
+
+func (x *UndoRetentionRequest) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
 }
 
 type PurgeRetainedRequest struct {
@@ -12386,17 +12422,18 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\ttombstone\x18\x01 \x01(\v2\x18.metastore.v1.TombstonesR\ttombstone\x12\x14\n" +
 	"\x05since\x18\x02 \x01(\x03R\x05since\x12\x10\n" +
 	"\x03job\x18\x03 \x01(\tR\x03job\x12\x18\n" +
-	"\areports\x18\x04 \x01(\rR\areports\"|\n" +
+	"\areports\x18\x04 \x01(\rR\areports\"\x95\x01\n" +
 	"\x14PlanRetentionRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\rR\x05limit\x12\x1b\n" +
 	"\tby_tenant\x18\x03 \x01(\bR\bbyTenant\x12\x16\n" +
-	"\x06tenant\x18\x04 \x01(\tR\x06tenant\"z\n" +
+	"\x06tenant\x18\x04 \x01(\tR\x06tenant\x12\x17\n" +
+	"\aplan_id\x18\x05 \x01(\tR\x06planId\"z\n" +
 	"\x0fTenantRetention\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x16\n" +
 	"\x06blocks\x18\x02 \x01(\x04R\x06blocks\x12!\n" +
 	"\fobject_bytes\x18\x03 \x01(\x04R\vobjectBytes\x12\x14\n" +
-	"\x05stays\x18\x04 \x01(\tR\x05stays\"\xf7\x03\n" +
+	"\x05stays\x18\x04 \x01(\tR\x05stays\"\x90\x04\n" +
 	"\x15PlanRetentionResponse\x12\x10\n" +
 	"\x03now\x18\x01 \x01(\x03R\x03now\x128\n" +
 	"\x06remove\x18\x02 \x03(\v2 .skerry.node.v1.RetentionVerdictR\x06remove\x124\n" +
@@ -12411,7 +12448,8 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"moreBlocks\x12*\n" +
 	"\x11more_object_bytes\x18\n" +
 	" \x01(\x04R\x0fmoreObjectBytes\x129\n" +
-	"\atenants\x18\v \x03(\v2\x1f.skerry.node.v1.TenantRetentionR\atenants\"\xc1\x01\n" +
+	"\atenants\x18\v \x03(\v2\x1f.skerry.node.v1.TenantRetentionR\atenants\x12\x17\n" +
+	"\aplan_id\x18\f \x01(\tR\x06planId\"\xc1\x01\n" +
 	"\x10RetentionPeriods\x12%\n" +
 	"\x0edefault_period\x18\x01 \x01(\x03R\rdefaultPeriod\x126\n" +
 	"\atenants\x18\x02 \x03(\v2\x1c.skerry.node.v1.TenantPeriodR\atenants\x12\x1c\n" +
@@ -12420,17 +12458,19 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\bpatterns\x18\x05 \x03(\tR\bpatterns\">\n" +
 	"\fTenantPeriod\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x16\n" +
-	"\x06period\x18\x02 \x01(\x03R\x06period\"\xae\x01\n" +
+	"\x06period\x18\x02 \x01(\x03R\x06period\"\xc7\x01\n" +
 	"\x17ApproveRetentionRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12@\n" +
 	"\bapproval\x18\x02 \x01(\v2$.skerry.raftlog.v1.RetentionApprovalR\bapproval\x12\x17\n" +
 	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12\x1d\n" +
 	"\n" +
-	"size_limit\x18\x04 \x01(\x04R\tsizeLimit\"`\n" +
+	"size_limit\x18\x04 \x01(\x04R\tsizeLimit\x12\x17\n" +
+	"\aplan_id\x18\x05 \x01(\tR\x06planId\"x\n" +
 	"\x14UndoRetentionRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12\x14\n" +
 	"\x05since\x18\x02 \x01(\x03R\x05since\x12\x17\n" +
-	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"b\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12\x16\n" +
+	"\x06tenant\x18\x04 \x01(\tR\x06tenant\"b\n" +
 	"\x14PurgeRetainedRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x17\n" +

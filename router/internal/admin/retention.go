@@ -22,9 +22,13 @@ const removalMax = 1000
 func (s *Service) ApproveRetention(ctx context.Context, request *adminv1.ApproveRetentionRequest) (*adminv1.ApproveRetentionResponse, error) {
 	approval := request.GetApproval()
 	bySize := request.GetSizeLimit() > 0
-	if (approval.GetPeriod() > 0) == bySize || approval.GetUntil() <= 0 || !utf8.ValidString(approval.GetTenant()) {
-		return nil, status.Error(codes.InvalidArgument,
-			"an approval needs a positive retention period or a size limit, an end time, and a tenant name in valid UTF-8")
+	valid := (approval.GetPeriod() > 0) != bySize && approval.GetUntil() > 0 && utf8.ValidString(approval.GetTenant())
+	if request.GetPlanId() != "" {
+		valid = approval == nil && !bySize
+	}
+	if !valid {
+		return nil, status.Error(codes.InvalidArgument, "an approval needs either the id of a plan, "+
+			"or a positive retention period or a size limit, an end time, and a tenant name in valid UTF-8")
 	}
 	if err := s.needsFormat(ctx, clusterv1.FeatureRetentionApprovals, fanout.ApproveRetentionCall, "approving retention"); err != nil {
 		return nil, err
@@ -33,6 +37,7 @@ func (s *Service) ApproveRetention(ctx context.Context, request *adminv1.Approve
 		func(ctx context.Context, node nodev1.NodeServiceClient, id uint64) (*nodev1.ApproveRetentionResponse, error) {
 			return node.ApproveRetention(ctx, &nodev1.ApproveRetentionRequest{
 				GroupId: id, Approval: approval, DryRun: request.GetDryRun(), SizeLimit: request.GetSizeLimit(),
+				PlanId: request.GetPlanId(),
 			})
 		})
 	if err != nil {
@@ -53,9 +58,16 @@ func (s *Service) UndoRetention(ctx context.Context, request *adminv1.UndoRetent
 	if err := s.needsFormat(ctx, clusterv1.FeatureRetentionApprovals, fanout.UndoRetentionCall, "undoing removals"); err != nil {
 		return nil, err
 	}
+	if request.GetTenant() != "" {
+		if err := s.needsFormat(ctx, clusterv1.FeatureTenantUndo, fanout.UndoRetentionCall, "an undo for one tenant"); err != nil {
+			return nil, err
+		}
+	}
 	return s.changeRetained(ctx, request.GetGroupIds(),
 		func(ctx context.Context, node nodev1.NodeServiceClient, id uint64) (*nodev1.UndoRetentionResponse, error) {
-			return node.UndoRetention(ctx, &nodev1.UndoRetentionRequest{GroupId: id, Since: request.GetSince(), DryRun: request.GetDryRun()})
+			return node.UndoRetention(ctx, &nodev1.UndoRetentionRequest{
+				GroupId: id, Since: request.GetSince(), DryRun: request.GetDryRun(), Tenant: request.GetTenant(),
+			})
 		})
 }
 

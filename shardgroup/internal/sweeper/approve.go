@@ -22,8 +22,8 @@ func (s *Sweeper) ApproveRetention(ctx context.Context, request *nodev1.ApproveR
 }
 
 func (s *Sweeper) approveRetention(ctx context.Context, request *nodev1.ApproveRetentionRequest) ([]*nodev1.RetentionQuestion, error) {
-	if request.GetSizeLimit() > 0 {
-		return s.approveSize(ctx, request)
+	if request.GetSizeLimit() > 0 || request.GetPlanId() != "" {
+		return s.approveSizes(ctx, request)
 	}
 	approval := request.GetApproval()
 	if approval.GetPeriod() <= 0 || approval.GetUntil() <= 0 {

@@ -93,7 +93,7 @@ func (g *sweptGroup) inspect(fn func(statemachine.View) error) {
 func (g *sweptGroup) pass() (rows int) {
 	g.overdue = overdueTenants{}
 	for plan := (retention.Plan{}); ; {
-		on := sweepBasis{asks: true, byBlock: g.config.ByBlock}
+		on := sweepBasis{asks: true, format: clusterv1.MaxFormat}
 		g.inspect(func(v statemachine.View) (err error) {
 			on.record = v.Retention.GetRevision()
 			plan, err = g.passes.plan(g.t.Context(), v, g.config, planner.Time(g.now.UnixNano()), plan.Next)

@@ -21,23 +21,25 @@ import (
 // PlanRetention is a dry run of a retention sweep from the start of the index.
 func (s *Sweeper) PlanRetention(ctx context.Context, request *nodev1.PlanRetentionRequest) (*nodev1.PlanRetentionResponse, error) {
 	var response *nodev1.PlanRetentionResponse
-	sizes := &tenantSizes{} // Only the leader has a count that it can continue.
-	if leader := s.leader(request.GetGroupId()); leader != nil && request.GetByTenant() && !s.options.Cluster.Restoring() {
+	var leader *groupSweeper // Only the leader has a count that it can continue, and remembers plans.
+	if request.GetByTenant() && !s.options.Cluster.Restoring() {
+		leader = s.leader(request.GetGroupId())
+	}
+	if leader != nil {
 		if err := leader.busy.Acquire(ctx, 1); err != nil {
 			return nil, fault.ToStatus(err, request.GetGroupId())
 		}
 		defer leader.busy.Release(1)
-		sizes = &leader.sizes
 	}
 	err := s.options.Reads.Inspect(ctx, request.GetGroupId(), func(ctx context.Context, v statemachine.View) (err error) {
-		response, err = s.explain(ctx, v, request, sizes)
+		response, err = s.explain(ctx, v, request, leader)
 		return err
 	})
 	return response, err
 }
 
-// explain describes what a pass would remove, and why.
-func (s *Sweeper) explain(ctx context.Context, v statemachine.View, request *nodev1.PlanRetentionRequest, sizes *tenantSizes,
+// explain describes what a pass would remove, and why. leader may be nil.
+func (s *Sweeper) explain(ctx context.Context, v statemachine.View, request *nodev1.PlanRetentionRequest, leader *groupSweeper,
 ) (*nodev1.PlanRetentionResponse, error) {
 	groupID, limit := request.GetGroupId(), reads.ListLimit(request.GetLimit())
 	config := s.retentionConfig(v)
@@ -54,11 +56,18 @@ func (s *Sweeper) explain(ctx context.Context, v statemachine.View, request *nod
 		if config.Periods, err = validPeriods(s.Periods); err != nil {
 			return nil, err
 		}
+		sizes := &tenantSizes{}
+		if leader != nil {
+			sizes = &leader.sizes
+		}
 		bySize, err := sizes.plan(ctx, v, config, s.merging(), s.options.Clock.Time())
 		if err != nil {
 			return nil, err
 		}
 		addTenants(response, request, &plan, bySize)
+		if leader != nil && leader.remember(request.GetPlanId(), request.GetTenant(), bySize) {
+			response.PlanId = request.GetPlanId()
+		}
 	}
 	for _, r := range plan.Remove[:min(limit, len(plan.Remove))] {
 		response.Remove = append(response.Remove, verdict(r.Row, r.Reason))

@@ -42,6 +42,10 @@ func (s *Sweeper) retentionConfig(v statemachine.View) retention.Config {
 	if undone := v.Retention.GetUndone(); undone != 0 {
 		config.Record.Undone = planner.Time(undone).Add(s.options.Clock.Lag()) // convert the log time, because retention uses the wall clock
 	}
+	config.Record.TenantUndone = map[string]planner.Time{}
+	for _, undo := range v.Retention.GetTenantUndos() {
+		config.Record.TenantUndone[undo.GetTenant()] = planner.Time(undo.GetAt()).Add(s.options.Clock.Lag())
+	}
 	for _, a := range v.Retention.GetApprovals() {
 		config.Record.Approvals = append(config.Record.Approvals, planApproval(a))
 	}
@@ -103,7 +107,7 @@ func (p *pass) follow(plan retention.Plan, after retention.Place, v sweepBasis) 
 type sweepBasis struct {
 	// asks is set if the sweep uses the group's retention record, and so may require an operator's approval.
 	asks            bool
-	byBlock         bool // the data format allows removals of single blocks
+	format          uint32 // the cluster's data format
 	applied, record uint64
 	// seen is the index of the last Raft entry whose data the previous pass covered.
 	seen uint64
@@ -113,11 +117,8 @@ type sweepBasis struct {
 
 // sweepCommand returns the Raft command for a sweep. Data format 1 has no retention record, and uses an older command.
 func sweepCommand(decision *raftlogv1.RetentionDecision, on sweepBasis, mark *raftlogv1.RetentionMark) groups.Command {
-	kind := raftlogv1.Kind_KIND_SWEEP_RETENTION
-	if on.byBlock {
-		kind = raftlogv1.Kind_KIND_SWEEP_BLOCKS
-	}
 	if on.asks {
+		kind := statemachine.KindIn(on.format, raftlogv1.Kind_KIND_SWEEP_RETENTION)
 		return groups.Command{Kind: kind, Payload: &raftlogv1.RetentionSweep{Decision: decision, Record: on.record, Mark: mark}}
 	}
 	return groups.Command{Kind: raftlogv1.Kind_KIND_DECIDE_RETENTION, Payload: decision}

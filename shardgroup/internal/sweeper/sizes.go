@@ -3,7 +3,6 @@ package sweeper
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -13,7 +12,6 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
-	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 	"github.com/skerrydb/skerry/shardgroup/internal/planview"
 	"github.com/skerrydb/skerry/shardgroup/internal/turns"
 	"github.com/skerrydb/skerry/statemachine"
@@ -117,7 +115,7 @@ type sizePlans struct {
 func (t *tenantSizes) plan(ctx context.Context, v statemachine.View, config retention.Config, m merging, now time.Time,
 ) (sizePlans, error) {
 	all := sizePlans{
-		on:     sweepBasis{asks: true, byBlock: true, record: v.Retention.GetRevision()},
+		on:     sweepBasis{asks: true, record: v.Retention.GetRevision()},
 		limits: config.Periods, plans: map[string]retention.SizePlan{}, overLimit: map[string]string{},
 	}
 	if config.Periods.DefaultBytes == 0 && len(config.Periods.Bytes) == 0 {
@@ -260,6 +258,7 @@ func (s *groupSweeper) planSizes(ctx context.Context, now time.Time) (plans size
 		if config.Periods, err = validPeriods(s.node.Periods); err == nil {
 			plans, err = s.sizes.plan(ctx, v, config, s.node.merging(), now)
 		}
+		plans.on.format = s.node.options.Cluster.DataFormat()
 		return err
 	})
 	return plans, err
@@ -306,51 +305,6 @@ func (s *groupSweeper) removeOldest(ctx context.Context, epoch uint64, remove []
 		remove = remove[n:]
 	}
 	return true, nil
-}
-
-// approveSize makes the removals for a tenant's size limit that an operator has approved. Nothing is stored, so the
-// approval cannot cover a later mistake.
-func (s *Sweeper) approveSize(ctx context.Context, request *nodev1.ApproveRetentionRequest) ([]*nodev1.RetentionQuestion, error) {
-	leader := s.leader(request.GetGroupId())
-	if leader == nil {
-		return nil, s.options.Groups.WithLeader(groups.ErrNotLeading, request.GetGroupId())
-	}
-	if err := leader.busy.Acquire(ctx, 1); err != nil {
-		return nil, err
-	}
-	defer leader.busy.Release(1)
-	now, clockErr := s.options.Clock.Trusted()
-	held, err := leader.held()
-	if held {
-		err = fmt.Errorf("%w: %s", fault.ErrBadRequest, heldText)
-	}
-	if err = cmp.Or(err, clockErr); err != nil {
-		return nil, err
-	}
-	all, err := leader.planSizes(ctx, now)
-	tenant, until := request.GetApproval().GetTenant(), planner.Time(request.GetApproval().GetUntil())
-	plan := all.plans[tenant]
-	plan.Remove = slices.DeleteFunc(plan.Remove, func(r retention.Removal) bool {
-		return r.Partition.Add(retention.PartitionDuration) > until
-	})
-	if err != nil || len(plan.Remove) == 0 {
-		return nil, err
-	}
-	if limit := all.limits.BytesOf(tenant); limit != request.GetSizeLimit() {
-		return nil, fmt.Errorf("%w: the tenant's size limit is %d bytes, not %d: see skerry retention plan",
-			fault.ErrBadRequest, limit, request.GetSizeLimit())
-	}
-	all.plans[tenant] = plan
-	approved := []*nodev1.RetentionQuestion{all.question(request.GetGroupId(), tenant)}
-	if request.GetDryRun() {
-		return approved, nil
-	}
-	complete, err := leader.removeOldest(ctx, leader.epoch, plan.Remove, all.on)
-	delete(leader.sizes.spent, tenant)
-	if err == nil && !complete {
-		err = fmt.Errorf("%w: the tenant's oldest blocks have just changed: repeat the command", fault.ErrNotReady)
-	}
-	return approved, err
 }
 
 // leader returns nil unless this node leads the group.

@@ -36,6 +36,7 @@ func (g *sweptGroup) planSizes() (all sizePlans) {
 		all, err = g.sizes.plan(g.t.Context(), v, g.config, g.merging, g.now)
 		return err
 	})
+	all.on.format = clusterv1.MaxFormat
 	return all
 }
 
@@ -269,16 +270,17 @@ func TestPurgeKeepsTheGrace(t *testing.T) {
 		g.now = g.now.Add(time.Minute)
 		g.apply(groups.Command{Kind: raftlogv1.Kind_KIND_PURGE_RETAINED, Payload: &raftlogv1.DeleteTenant{Tenant: "a"}})
 	}
+	found := 0
 	g.inspect(func(v statemachine.View) error {
 		for tombstone := range v.Tombstones.Waiting() {
 			if !time.Unix(0, tombstone.GetSince()).Equal(want[tombstone.GetTenant()]) {
 				t.Errorf("got %v", tombstone)
 			}
-			delete(want, tombstone.GetTenant())
+			found++
 		}
 		return nil
 	})
-	if len(want) > 0 {
-		t.Errorf("no tombstones for %v", want)
+	if found != 4 { // Each tenant has one for its block, and one for the partition.
+		t.Errorf("%d tombstones wait", found)
 	}
 }

@@ -53,6 +53,7 @@ type groupSweeper struct {
 	indexed *covered
 	epoch   uint64
 	sizes   tenantSizes
+	shown   []shownPlan // the oldest first
 	// busy lets one sweep, or one call of an operator, use the fields at a time.
 	busy *semaphore.Weighted
 }
@@ -195,7 +196,7 @@ func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.
 			now = again
 		}
 		on = sweepBasis{
-			asks: config.Record != nil, byBlock: config.ByBlock, applied: v.Applied, record: v.Retention.GetRevision(),
+			asks: config.Record != nil, format: s.node.options.Cluster.DataFormat(), applied: v.Applied, record: v.Retention.GetRevision(),
 			seen: v.Retention.GetMark().GetSeen(), remembersApprovals: s.node.options.Cluster.Supports(clusterv1.FeatureStandingApprovals),
 		}
 		if config.Periods, err = validPeriods(s.node.Periods); err != nil {

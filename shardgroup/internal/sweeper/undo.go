@@ -30,17 +30,23 @@ func (s *Sweeper) undoRetention(ctx context.Context, request *nodev1.UndoRetenti
 	if err != nil {
 		return nil, err
 	}
-	since := s.options.Clock.LogTimeBefore(request.GetSince())
+	undo := &raftlogv1.RetentionUndo{Since: s.options.Clock.LogTimeBefore(request.GetSince()), Tenant: request.GetTenant()}
+	kind := raftlogv1.Kind_KIND_UNDO_RETENTION
+	if undo.Tenant != "" {
+		if !s.options.Cluster.Supports(clusterv1.FeatureTenantUndo) {
+			return nil, fmt.Errorf("%w: an undo for one tenant needs data format 13", fault.ErrNotReady)
+		}
+		kind = raftlogv1.Kind_KIND_UNDO_TENANT_RETENTION
+	}
 	if request.GetDryRun() {
 		var outcome *raftlogv1.RetentionUndone
 		err := s.options.Reads.Inspect(ctx, request.GetGroupId(), func(ctx context.Context, v statemachine.View) (err error) {
-			_, outcome, err = statemachine.Undoable(v.Tombstones, since, v.LogTime)
+			outcome, err = v.Undoable(undo)
 			return err
 		})
 		return outcome, err
 	}
-	undo := groups.Command{Kind: raftlogv1.Kind_KIND_UNDO_RETENTION, Payload: &raftlogv1.RetentionUndo{Since: since}}
-	return s.proposeAll(ctx, group, undo)
+	return s.proposeAll(ctx, group, groups.Command{Kind: kind, Payload: undo})
 }
 
 // PurgeRetained ends the delay of the tombstones that retention has created for a tenant.

@@ -38,7 +38,7 @@ skerry retention plan
 func setUpUndo(set *flag.FlagSet) cli.Action {
 	scan := recoverycli.ScanFlags(set)
 	set.Lookup("since").Usage = "`TIME` undo removals since this time, such as -2h or 2026-01-31T00:00:00Z"
-	set.Lookup("tenant").Usage = "`TENANT` restore only this tenant's blocks and segments; the deletion of objects is still cancelled for all tenants"
+	set.Lookup("tenant").Usage = "`TENANT` undo only this tenant's removals, so that other tenants' limits keep working"
 	dryRun := set.Bool("dry-run", false, "only show how many removed shards could be restored")
 	var overlapping rebuild.Decision
 	recoverycli.OverlappingFlag(set, &overlapping)
@@ -53,6 +53,7 @@ func setUpUndo(set *flag.FlagSet) cli.Action {
 		}
 		return scan.Show(std, args, func(c *recovery.Client) (*recovery.ScanReport, error) {
 			return c.UndoRetention(ctx, recovery.UndoOptions{Since: since, DryRun: *dryRun, Overlapping: overlapping, Scan: scan.Open,
+				Tenant:    set.Lookup("tenant").Value.String(),
 				Cancelled: func(answer *adminv1.UndoRetentionResponse) error { return writeUndone(std.Err, answer, *dryRun) }})
 		})
 	}

@@ -1,0 +1,57 @@
+package sweeper
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/skerrydb/skerry/planner/retention"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+func TestPlanApprovesOnlyWhatItShowed(t *testing.T) {
+	g, _ := limitedGroup(t, 20, 1000)
+	g.config.Periods.DefaultBytes = 1200
+	leader := &groupSweeper{}
+	leader.remember("all", "", g.planSizes())
+	leader.remember("one", "b", g.planSizes())
+	for range 20 {
+		g.add("a", 3, 5*retention.PartitionDuration, 0)
+		g.add("new", 3, 5*retention.PartitionDuration, 0)
+	}
+	approve := func(id string) string {
+		all := g.planSizes()
+		approvals, err := leader.approvals(&nodev1.ApproveRetentionRequest{PlanId: id}, all)
+		if err != nil {
+			return err.Error()
+		}
+		tenants, err := all.restrict(approvals)
+		var removals []string
+		for _, tenant := range tenants {
+			removals = append(removals, fmt.Sprint(tenant, len(all.plans[tenant].Remove)))
+		}
+		return fmt.Sprint(removals, err)
+	}
+	want := func(id, text string) {
+		t.Helper()
+		if got := approve(id); !strings.Contains(got, text) {
+			t.Errorf("plan %s: got %s, want %s", id, got, text)
+		}
+	}
+	want("all", "[a10 b8] <nil>")
+	want("one", "[b8] <nil>")
+	want("other", "does not know this plan")
+
+	g.config.Periods.DefaultBytes = 100
+	want("all", `[] bad request: the size limit of tenant "b" is 100 bytes, not 1200`)
+
+	leader.shown[0].at = leader.shown[0].at.Add(-shownFor)
+	want("all", "does not know this plan")
+	for i := range shownMax {
+		leader.remember(fmt.Sprint(i), "", g.planSizes())
+	}
+	if len(leader.shown) != shownMax || slices.ContainsFunc(leader.shown, func(p shownPlan) bool { return p.id == "one" }) {
+		t.Errorf("the leader remembers %d plans", len(leader.shown))
+	}
+}
