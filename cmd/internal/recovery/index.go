@@ -237,7 +237,12 @@ func (i *clusterIndex) tombstones(ctx context.Context) (rebuild.Tombstones, []st
 			warn("group %d has more than %d tombstones: upgrade the nodes and routers", group.GetGroupId(), tombstonesMax)
 		}
 		for _, info := range group.GetList().GetTombstones() {
-			all.Note(info.GetTombstone())
+			// Retention dates its tombstones a day ahead. The margin is for clocks that differ.
+			if time.Until(time.Unix(0, info.GetSince()+group.GetList().GetLag())) > time.Minute {
+				all.NoteUndoable(info.GetTombstone())
+			} else {
+				all.Note(info.GetTombstone())
+			}
 		}
 		for tenant, until := range group.GetList().GetDeletedTenants() {
 			all.NoteDeletion(backup.Deletion{Tenant: tenant, Until: until})

@@ -130,7 +130,7 @@ func (r *run) classify(o *object) {
 	if !o.indexed || restored {
 		o.removal = r.removalOf(o)
 	}
-	if !o.indexed && tombstones.blocks[o.location] {
+	if !o.indexed && (tombstones.blocks[o.location] || restored && tombstones.name(o.location)) {
 		o.bar(Tombstoned, "")
 	}
 	if o.removal != nil && !o.removal.Duplicate {
@@ -214,7 +214,7 @@ func (r *run) readFooter(ctx context.Context, o *object) error {
 		return report(Gone, err.Error())
 	case !errors.Is(err, blockobject.ErrFooter) && !errors.Is(err, errOtherBlock) && !errors.Is(err, objects.ErrUnreadable):
 		return err
-	case r.options.Tombstones.blocks[o.location]:
+	case r.options.Tombstones.name(o.location):
 		return report(Tombstoned, err.Error())
 	case r.removalOf(o) != nil:
 		return report(Excluded, "an operator has removed the block, and its object cannot be read")

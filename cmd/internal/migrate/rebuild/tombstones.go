@@ -15,6 +15,7 @@ import (
 
 // Tombstones records which objects a cluster has scheduled for deletion. The zero value is empty and ready to use.
 type Tombstones struct {
+	// blocks has the objects that a tombstone names. The value is false if an undo of retention may still withdraw it.
 	blocks map[blockobject.Location]bool
 	// before maps a directory to a time in Unix milliseconds. All older objects in the directory are to be deleted.
 	before map[directory]uint64
@@ -31,14 +32,20 @@ type directory struct {
 }
 
 // Note records a tombstone.
-func (t *Tombstones) Note(tombstone *metastorev1.Tombstones) {
+func (t *Tombstones) Note(tombstone *metastorev1.Tombstones) { t.note(tombstone, true) }
+
+// NoteUndoable records a tombstone that an undo of retention may still withdraw.
+func (t *Tombstones) NoteUndoable(tombstone *metastorev1.Tombstones) { t.note(tombstone, false) }
+
+func (t *Tombstones) note(tombstone *metastorev1.Tombstones, final bool) {
 	if t.blocks == nil {
 		t.blocks, t.before = map[blockobject.Location]bool{}, map[directory]uint64{}
 	}
 	if blocks := tombstone.GetBlocks(); blocks != nil {
 		for _, text := range blocks.GetBlocks() {
 			if id, err := metastorev1.ParseID(text); err == nil {
-				t.blocks[blockobject.Of(blocks.GetTenant(), blocks.GetShard(), blocks.GetCompactionLevel(), id)] = true
+				at := blockobject.Of(blocks.GetTenant(), blocks.GetShard(), blocks.GetCompactionLevel(), id)
+				t.blocks[at] = t.blocks[at] || final
 			}
 		}
 	}
@@ -54,8 +61,13 @@ func (t *Tombstones) Note(tombstone *metastorev1.Tombstones) {
 	}
 }
 
+func (t *Tombstones) name(location blockobject.Location) bool {
+	_, named := t.blocks[location]
+	return named
+}
+
 func (t *Tombstones) cover(location blockobject.Location) bool {
-	return t.blocks[location] || location.ID.Time() < t.before[directory{location.Kind, location.Shard, location.Directory}]
+	return t.name(location) || location.ID.Time() < t.before[directory{location.Kind, location.Shard, location.Directory}]
 }
 
 // NoteDeletion records the deletion of a tenant or a service.
