@@ -110,7 +110,8 @@ func (d *review) examineLetters() {
 			Severity: warning, Code: "dead-letters-rejected", Subject: "objects",
 			Cause:       "metadata below dlq-rejected/ in " + where + " was rejected, and cannot be indexed in its current form",
 			Consequence: "queries do not find the blocks that this metadata describes; this is harmless if their objects have already been deleted",
-			Command:     "inspect the rejected metadata: skerry dlq list -rejected; skerry dlq show KEY; then skerry dlq retry KEY, or skerry dlq purge KEY -confirm purge",
+			Command: "see why: skerry dlq list -rejected; skerry dlq show KEY; if an object is absent, check that the bucket is mounted " +
+				"and completely copied; then skerry dlq retry KEY; if the letter is rejected again: skerry dlq purge KEY -confirm purge",
 		})
 	}
 }

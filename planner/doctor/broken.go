@@ -1,12 +1,42 @@
 package doctor
 
 import (
+	"slices"
+
 	"github.com/skerrydb/skerry/internal/shell"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
+// otherBucket reports the nodes that do not find the newest segments.
+func (d *diagnosis) otherBucket() {
+	var differing alike
+	example := ""
+	for _, n := range d.Nodes {
+		for _, b := range n.Report.GetBrokenBlocks() {
+			if n.Alive && b.GetProblem() == nodev1.BrokenBlock_PROBLEM_ELSEWHERE {
+				differing.add(n.ID, "the storage settings differ from the segment-writers': the newest segments are not in "+b.GetBucket())
+				example = b.GetObject()
+			}
+		}
+	}
+	for _, same := range differing.all {
+		d.find(warning, "bucket-differs", same.subject(), same.text,
+			"dead letters are not recovered, placement rules do not reach Pyroscope, and lost objects go unnoticed",
+			"give the nodes and all of Pyroscope's components the same bucket and -storage.prefix, and check that a folder is "+
+				"mounted; the right place has "+example+"; remove no blocks")
+	}
+}
+
+// bucketDiffers reports whether otherBucket has found anything. Healthy blocks then look lost.
+func (d *diagnosis) bucketDiffers() bool {
+	return slices.ContainsFunc(d.findings, func(f *nodev1.Finding) bool { return f.GetCode() == "bucket-differs" })
+}
+
 // brokenBlocks reports the blocks whose objects are lost or damaged.
 func (d *diagnosis) brokenBlocks() {
+	if d.bucketDiffers() {
+		return
+	}
 	seen := map[string]bool{} // a block can be reported by several nodes that have led its group
 	for _, n := range d.Nodes {
 		for _, b := range n.Report.GetBrokenBlocks() {
@@ -23,14 +53,18 @@ func (d *diagnosis) brokenBlocks() {
 			switch b.GetProblem() {
 			case nodev1.BrokenBlock_PROBLEM_ABSENT:
 				d.find(warning, "object-absent", object, "the index lists this object, but the bucket of node "+n.ID+" does not have it",
-					"queries lack its profiles without an error, and its compaction fails", remedy)
+					"if it is lost, queries lack its profiles without an error, and its compaction fails",
+					"check that the nodes and all of Pyroscope's components have the same storage settings, with the prefix, and "+
+						"that the bucket is mounted and completely copied; if the object is really lost, "+remedy)
 			case nodev1.BrokenBlock_PROBLEM_RESIZED:
 				d.find(warning, "object-resized", object, "the object does not have the size that the index records",
-					"queries that read it may fail, and so may its compaction", remedy)
+					"queries that read it may fail, and so may its compaction",
+					"check the node's storage settings, and that no copy of the bucket is under way; if the object is really damaged, "+remedy)
 			case nodev1.BrokenBlock_PROBLEM_FAILS_COMPACTION:
 				d.find(warning, "block-fails-compaction", object, "compaction of this block keeps failing, even in a job of its own",
 					"the block is not compacted; if its object is damaged, queries that read it fail",
-					"look for the block's id in the logs of the compaction-workers; if the object is lost or damaged, "+remedy)
+					"look for the block's id in the logs of the compaction-workers, and check their memory and storage settings; "+
+						"if the object is lost or damaged, "+remedy)
 			}
 		}
 	}

@@ -49,8 +49,12 @@ func (d *diagnosis) bucket() {
 			"nothing while the mirror runs; to complete the switch: skerry mirror finish")
 	}
 	for _, same := range owned.all {
-		d.find(warning, "bucket-not-owned", same.subject(), same.text, held,
-			"nothing if this is a test copy; if this cluster replaces a lost one, restore a backup into new nodes, or run skerry rebuild; "+
+		d.find(warning, "bucket-not-owned", same.subject(), same.text,
+			held+"; if the owner serves another installation, it takes this cluster's dead letters, and its retention and "+
+				"deletions also delete this cluster's objects of tenants with the same name",
+			"nothing if this is a test copy; check the node's -storage settings; if two installations share the prefix, stop the "+
+				"owner's compaction-workers, and move this one to its own -storage.prefix (see docs/objects.md); "+
+				"if this cluster replaces a lost one, restore a backup into new nodes, or run skerry rebuild; "+
 				"once the other cluster is stopped for good: skerry dlq take-over")
 	}
 	for _, same := range missing.all {
@@ -83,13 +87,15 @@ func (d *diagnosis) claims() {
 		if object := n.Report.GetUnindexedObject(); object != "" {
 			d.find(warning, "bucket-not-indexed", "cluster", "this cluster has taken over a bucket with blocks that its index lacks, such as "+object,
 				"queries do not find their profiles, and retention never deletes them",
-				"add them with the nodes' -storage settings: skerry rebuild; or restore a backup into new nodes; "+
+				"if another installation writes them, move this one to its own -storage.prefix (see docs/objects.md); "+
+					"otherwise add them with the nodes' -storage settings: skerry rebuild; or restore a backup into new nodes; "+
 					"if the cluster starts without them on purpose: skerry dlq take-over -afresh")
 		}
 	}
 	for _, same := range failing.all {
 		d.find(warning, "bucket-claim-fails", same.subject(), same.text, "without the record, a second cluster on this bucket may delete objects too",
-			"run skerry check bucket with the node's settings; to write the record without a condition: skerry dlq take-over")
+			"run skerry check bucket with the node's settings; if no other cluster uses the bucket, "+
+				"write the record without a condition: skerry dlq take-over")
 	}
 }
 

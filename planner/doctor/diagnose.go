@@ -37,6 +37,7 @@ func Diagnose(p placement.Picture, operations []*clusterv1.Operation, c placemen
 	d.bucket()
 	d.claims()
 	d.records()
+	d.otherBucket()
 	d.brokenBlocks()
 	d.stalls()
 	d.adds()

@@ -11,5 +11,8 @@
 //
 // Survey.Verdict sums up the findings in one headline, for skerry doctor and the status page.
 //
+// Invariant causes-before-removals: a wrong setting or a passing outage often looks like a loss. So a remedy names that
+// cause before any command that deletes or hides data (TestRemediesNameHarmlessCausesFirst).
+//
 // The package changes nothing, and does not report problems that resolve themselves within seconds.
 package doctor

@@ -14,6 +14,7 @@ import (
 	"github.com/skerrydb/skerry/planner/placement"
 	"github.com/skerrydb/skerry/planner/placement/drawing"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write the findings into testdata")
@@ -49,6 +50,13 @@ func diagnose(lines string) string {
 	d, err := drawing.Read(lines)
 	if err != nil {
 		return "error: " + err.Error()
+	}
+	for _, view := range d.Nodes { // absent=OBJECT@BUCKET stands for a node that does not find the newest segments.
+		for _, b := range view.Report.GetBrokenBlocks() {
+			if object, bucket, found := strings.Cut(b.Object, "@"); found {
+				b.Object, b.Bucket, b.Problem = object, bucket, nodev1.BrokenBlock_PROBLEM_ELSEWHERE
+			}
+		}
 	}
 	findings := doctor.Diagnose(d.Picture, d.Operations, placement.Defaults())
 	if len(findings) == 0 {

@@ -18,7 +18,12 @@ func (d *diagnosis) stalls() {
 		}
 	}
 	for _, stall := range nodev1.LongestStalls(all) {
-		d.findings = append(d.findings, stallFinding(stall))
+		f := stallFinding(stall)
+		if stall.GetObject() != "" && !d.bucketDiffers() {
+			f.Command += "; if the logs show that the object is lost or damaged: " +
+				shell.Command("block remove -dry-run -delete-object", stall.GetObject())
+		}
+		d.findings = append(d.findings, f)
 	}
 }
 
@@ -27,7 +32,7 @@ func stallFinding(s *nodev1.Stall) *nodev1.Finding {
 	if s.GetTenant() != "" {
 		whose = fmt.Sprintf("tenant %q, and perhaps others", s.GetTenant())
 	}
-	const logs = "read the logs of the compaction-workers, and check their memory, temporary folder and access to the bucket"
+	const logs = "read the logs of the compaction-workers, and check their memory, temporary folder, storage settings and access to the bucket"
 	f := &nodev1.Finding{Severity: warning, Code: "deletion-stalled"}
 	switch s.GetDuty() {
 	case nodev1.Stall_DUTY_REWRITES:
@@ -37,7 +42,7 @@ func stallFinding(s *nodev1.Stall) *nodev1.Finding {
 		f.Command = "see why: " + shell.Command("tenants deletions", s.GetTenant()) + "; if it gives no reason, " + logs
 		if s.GetObject() != "" {
 			f.Cause = "workers have failed to rewrite " + s.GetObject()
-			f.Command = logs + "; to take the block out instead: " + shell.Command("block remove -dry-run -delete-object", s.GetObject())
+			f.Command = logs
 		}
 	case nodev1.Stall_DUTY_CLEANUP:
 		f.Subject = "deletion of objects"

@@ -54,7 +54,7 @@ func (d *diagnosis) noQuorum(g placement.GroupHealth) {
 		subject += " (the directory)"
 		consequence = "nodes, replicas and ranges stay as they are: nothing is repaired, moved or split"
 	}
-	remedy := "start the missing nodes again, with their data"
+	remedy := "start the missing nodes again, with their data, or repair the network to them"
 	if g.Creating {
 		consequence = "the group cannot start"
 		remedy += "; if they never come back, see the findings about these nodes"

@@ -12,7 +12,7 @@ import (
 // findings of their severity, because a warning that has stood for weeks must not hide them.
 var urgent = strings.Fields(`calls-failing
 	bucket-denied bucket-credentials bucket-clock bucket-region bucket-missing bucket-full bucket-throttled bucket-slow bucket-failing
-	bucket-mirrored bucket-not-owned bucket-owner-missing bucket-owner-unknown deletion-not-recorded dead-letters-unseen
+	bucket-differs bucket-mirrored bucket-not-owned bucket-owner-missing bucket-owner-unknown deletion-not-recorded dead-letters-unseen
 	other-metastore adds-by-dead-letters adds-stopped dead-letters-late
 	compaction-paused outbox-full transfers-late compaction-stalled compaction-late deletion-stalled`)
 

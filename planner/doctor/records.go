@@ -60,7 +60,7 @@ func (d *diagnosis) records() {
 		d.find(warning, "deletion-not-applied", fmt.Sprintf("tenant %q", deletion.GetTenant()),
 			"the bucket has the record "+id+", but the index still has data that this deletion covers",
 			"queries find deleted data; a rebuild of a new cluster would delete it",
-			"to delete the data, run "+DeleteUntil(deletion)+"; to keep it, as after a trial before a switch, run "+
-				shell.Command("rebuild -leave-out ?", id))
+			"check the nodes' -storage settings, because the record may be another installation's; to keep the data, as after "+
+				"a trial before a switch, run "+shell.Command("rebuild -leave-out ?", id)+"; to delete it, run "+DeleteUntil(deletion))
 	}
 }

@@ -101,7 +101,8 @@ func (d *review) routerFailed(failed *Failure) {
 		d.find(&nodev1.Finding{
 			Severity: critical, Code: "no-cluster", Subject: "router " + d.Router, Cause: failed.NoCluster,
 			Consequence: "nothing can be written or queried",
-			Command: "if there is a cluster, start its nodes; if not, create it once, with the -node.address of each initial node: " +
+			Command: "if there is a cluster, start its nodes, and check their volumes and the router's -join; " +
+				"if not, create it once, with the -node.address of each initial node: " +
 				"skerry init -nodes HOST:PORT,...; if a cluster has lost all its disks, add -restore BACKUP -take-over, " +
 				"or without a backup run skerry rebuild afterwards",
 		})

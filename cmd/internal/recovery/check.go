@@ -18,12 +18,16 @@ type CheckOptions struct{ Repair, DropAbsent, Leftovers, DeleteLeftovers, DryRun
 
 // remedies has the advice for each verdict that makes a check fail.
 var remedies = map[rebuild.Verdict]string{
-	rebuild.Missing: "add the blocks: skerry rebuild; but the writer of an upload that timed out may have sent the profiles again",
-	rebuild.Damaged: "the index does not list the object: replace it with a good copy and run skerry rebuild, or delete it from the bucket",
+	rebuild.Missing: "unless another installation writes below this prefix, add the blocks: skerry rebuild; " +
+		"but the writer of an upload that timed out may have sent the profiles again",
+	rebuild.Damaged: "the index does not list the object: unless it is still being copied, replace it with a good copy and run " +
+		"skerry rebuild, or delete it from the bucket",
 	rebuild.Unreadable: "see WHY; make the object readable, for example by restoring it from its archive, and run skerry rebuild; " +
 		"or delete it if the index does not list it and its data is not needed",
-	rebuild.Resized: "put a good copy back, or remove the block: skerry block remove -delete-object -dry-run OBJECT",
-	rebuild.Absent:  "put a copy back, or remove the blocks: skerry check objects -drop-absent -dry-run",
+	rebuild.Resized: "check the -storage settings, and that no copy of the bucket is under way; if the object is really damaged, " +
+		"put a good copy back, or remove the block: skerry block remove -delete-object -dry-run OBJECT",
+	rebuild.Absent: "check that the -storage settings, with the prefix, are Pyroscope's, and that the bucket is mounted and " +
+		"completely copied; if the objects are really lost, put copies back, or remove the blocks: skerry check objects -drop-absent -dry-run",
 	rebuild.Doubled: "remove the blocks: skerry check objects -repair -dry-run",
 	rebuild.Overlapping: "if the index lacks the block, delete its object, or add it with skerry rebuild -overlapping add; if it has the block, " +
 		"accept that some profiles count twice, or give up its other profiles: skerry block remove -dry-run OBJECT",

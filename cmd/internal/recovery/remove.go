@@ -54,6 +54,9 @@ func (c *Client) RemoveBlocks(ctx context.Context, lists []*metastorev1.BlockLis
 	}
 	defer conn.Close()
 	index, seen := newClusterIndex(c, conn, ""), map[string]bool{}
+	if err := index.checkSettings(ctx); err != nil {
+		return nil, nothingChanged(err)
+	}
 	var all []*Removal
 	for _, list := range lists {
 		for _, id := range list.GetBlocks() {
@@ -84,6 +87,18 @@ func (c *Client) RemoveBlocks(ctx context.Context, lists []*metastorev1.BlockLis
 		return all, nil
 	}
 	return all, index.takeOut(ctx, all, o.DeleteObjects)
+}
+
+// checkSettings fails while a node looks for objects in the wrong place, because healthy blocks then seem to be lost.
+func (i *clusterIndex) checkSettings(ctx context.Context) error {
+	// A removal needs no directory, so it goes on if this call fails.
+	state, _ := call(ctx, i.operator.Client, i.operator.Admin.ClusterState, &adminv1.ClusterStateRequest{})
+	for _, f := range state.GetState().GetFindings() {
+		if f.GetCode() == "bucket-differs" {
+			return fmt.Errorf("%s: %s, so healthy blocks may look lost; correct that first, see: skerry doctor", f.GetSubject(), f.GetCause())
+		}
+	}
+	return nil
 }
 
 // noteOverlap changes the cause of a removal if another indexed block lies within the block's times, or around them. It may
@@ -213,7 +228,7 @@ func (c census) check() error {
 // dropAbsent removes the blocks that a check has found without an object, and updates the report. A wrong or unmounted bucket lacks
 // objects too. So the bucket must pass census.check, and its owner record must still name this cluster after the scan.
 func (r *ScanReport) dropAbsent(ctx context.Context, index *clusterIndex, bucket objects.Bucket, absent []*Removal, folders census, dryRun bool) error {
-	const advice = "nothing was removed: check the -storage settings and the mount"
+	const advice = "nothing was removed: check that the -storage settings, with the prefix, are Pyroscope's, and check the mount"
 	if err := folders.check(); err != nil {
 		return fmt.Errorf("%s looks unmounted or wrong: %w; %s; if the objects are really lost, give their names to skerry block remove", bucket, err, advice)
 	}

@@ -259,6 +259,9 @@ const (
 	BrokenBlock_PROBLEM_RESIZED BrokenBlock_Problem = 2
 	// Compaction jobs fail even if the block is their only source.
 	BrokenBlock_PROBLEM_FAILS_COMPACTION BrokenBlock_Problem = 3
+	// The bucket lacks several new segments in a row, such as this one, so their writers use another bucket or prefix.
+	// The node then reports no other block. A leader of an older release ignores this value.
+	BrokenBlock_PROBLEM_ELSEWHERE BrokenBlock_Problem = 4
 )
 
 // Enum value maps for BrokenBlock_Problem.
@@ -268,12 +271,14 @@ var (
 		1: "PROBLEM_ABSENT",
 		2: "PROBLEM_RESIZED",
 		3: "PROBLEM_FAILS_COMPACTION",
+		4: "PROBLEM_ELSEWHERE",
 	}
 	BrokenBlock_Problem_value = map[string]int32{
 		"PROBLEM_UNSPECIFIED":      0,
 		"PROBLEM_ABSENT":           1,
 		"PROBLEM_RESIZED":          2,
 		"PROBLEM_FAILS_COMPACTION": 3,
+		"PROBLEM_ELSEWHERE":        4,
 	}
 )
 
@@ -3899,9 +3904,11 @@ func (x *Stall) GetObject() string {
 
 // BrokenBlock is an indexed block whose object is lost or seems to be damaged.
 type BrokenBlock struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Object        string                 `protobuf:"bytes,1,opt,name=object,proto3" json:"object,omitempty"`
-	Problem       BrokenBlock_Problem    `protobuf:"varint,2,opt,name=problem,proto3,enum=skerry.node.v1.BrokenBlock_Problem" json:"problem,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Object  string                 `protobuf:"bytes,1,opt,name=object,proto3" json:"object,omitempty"`
+	Problem BrokenBlock_Problem    `protobuf:"varint,2,opt,name=problem,proto3,enum=skerry.node.v1.BrokenBlock_Problem" json:"problem,omitempty"`
+	// With PROBLEM_ELSEWHERE, the bucket and prefix in which the node has looked.
+	Bucket        string `protobuf:"bytes,3,opt,name=bucket,proto3" json:"bucket,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3948,6 +3955,13 @@ func (x *BrokenBlock) GetProblem() BrokenBlock_Problem {
 		return x.Problem
 	}
 	return BrokenBlock_PROBLEM_UNSPECIFIED
+}
+
+func (x *BrokenBlock) GetBucket() string {
+	if x != nil {
+		return x.Bucket
+	}
+	return ""
 }
 
 // OwnerMemory is what a cluster remembers about its bucket. Each node stores a copy, and heartbeats spread the newest values.
@@ -12022,15 +12036,17 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x10DUTY_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fDUTY_COMPACTION\x10\x01\x12\x11\n" +
 	"\rDUTY_REWRITES\x10\x02\x12\x10\n" +
-	"\fDUTY_CLEANUP\x10\x03\"\xcf\x01\n" +
+	"\fDUTY_CLEANUP\x10\x03\"\xff\x01\n" +
 	"\vBrokenBlock\x12\x16\n" +
 	"\x06object\x18\x01 \x01(\tR\x06object\x12=\n" +
-	"\aproblem\x18\x02 \x01(\x0e2#.skerry.node.v1.BrokenBlock.ProblemR\aproblem\"i\n" +
+	"\aproblem\x18\x02 \x01(\x0e2#.skerry.node.v1.BrokenBlock.ProblemR\aproblem\x12\x16\n" +
+	"\x06bucket\x18\x03 \x01(\tR\x06bucket\"\x80\x01\n" +
 	"\aProblem\x12\x17\n" +
 	"\x13PROBLEM_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0ePROBLEM_ABSENT\x10\x01\x12\x13\n" +
 	"\x0fPROBLEM_RESIZED\x10\x02\x12\x1c\n" +
-	"\x18PROBLEM_FAILS_COMPACTION\x10\x03\"\xde\x01\n" +
+	"\x18PROBLEM_FAILS_COMPACTION\x10\x03\x12\x15\n" +
+	"\x11PROBLEM_ELSEWHERE\x10\x04\"\xde\x01\n" +
 	"\vOwnerMemory\x12\x16\n" +
 	"\x06record\x18\x01 \x01(\fR\x06record\x12\x17\n" +
 	"\aseen_at\x18\x02 \x01(\x03R\x06seenAt\x12%\n" +

@@ -4,6 +4,8 @@
 // Each group's leader walks through the group's index, and asks the bucket for the size of one object at a time. Every other request goes to a "suspect"
 // instead: a source block of a failed job, or a block that is known to be broken. A replica that stops leading keeps its place in the walk, and keeps checking
 // and reporting what it has found, so that leader changes cannot keep an alert from firing. Nothing is stored on disk.
+//
+// Every node also looks for the newest segments. While it does not find them, it reports that instead of any block.
 package objectcheck
 
 import (
@@ -16,6 +18,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/oklog/ulid/v2"
@@ -64,6 +67,11 @@ type Checker struct {
 	mu     sync.Mutex
 	broken map[block]nodev1.BrokenBlock_Problem
 
+	// missed holds the last new segments that were absent in a row. Only Run uses it.
+	missed []block
+	// elsewhere is set while the segment-writers seem to use another bucket or prefix.
+	elsewhere atomic.Pointer[nodev1.BrokenBlock]
+
 	// logged is when an error of the bucket was last logged. Only Run uses it.
 	logged time.Time
 }
@@ -102,6 +110,9 @@ func (c *Checker) Collectors() []prometheus.Collector {
 
 // Broken returns the broken blocks, sorted by object.
 func (c *Checker) Broken() (all []*nodev1.BrokenBlock) {
+	if report := c.elsewhere.Load(); report != nil {
+		return []*nodev1.BrokenBlock{report}
+	}
 	for b, problem := range c.known() {
 		all = append(all, &nodev1.BrokenBlock{Object: fault.Reportable(b.object()), Problem: problem})
 	}
@@ -164,7 +175,7 @@ type walk struct {
 // Errors are dropped here: the bucket's client and the replicas report their own, and the next walk or review repeats the work.
 func (c *Checker) Run(ctx context.Context, all groups.Groups, interval time.Duration) {
 	walks, reviews, turns := map[*raft.Replica]*walk{}, time.Tick(reviewInterval), time.Tick(interval)
-	for ctx.Err() == nil {
+	for turn := 0; ctx.Err() == nil; {
 		select {
 		case <-ctx.Done():
 		case <-reviews:
@@ -181,6 +192,11 @@ func (c *Checker) Run(ctx context.Context, all groups.Groups, interval time.Dura
 				w.keep(func(block) bool { return false })
 			}
 		case <-turns:
+			turn++
+			probed := turn%probeTurns == 0 && c.probe(ctx, all)
+			if probed || c.elsewhere.Load() != nil {
+				continue
+			}
 			for g, w := range walks { // The order is random, so no group starves.
 				if len(w.suspects) > 0 || g.Epoch() != 0 && time.Since(w.ended) >= w.rest {
 					_ = w.step(ctx) // A block that was skipped is checked in the next pass.
@@ -212,6 +228,9 @@ func serves(v statemachine.View, b block) bool {
 // review forgets the broken blocks that have left the index, finds those that keep failing, and chooses the next suspects.
 func (w *walk) review(v statemachine.View) error {
 	w.keep(func(b block) bool { return serves(v, b) })
+	if w.elsewhere.Load() != nil {
+		return nil
+	}
 	c, _ := w.cluster.Watch()
 	largest := queue.Full
 	largest[0] = max(largest[0], int(c.GetSettings().GetJobSegments()))

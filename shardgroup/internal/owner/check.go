@@ -224,7 +224,8 @@ func (g *Guard) succeed(s sighting, request *nodev1.OperateRequest) (*record, []
 	case old != nil && old.Mirror:
 		step += ", in place of Pyroscope's metastore, which must be stopped"
 	case old != nil:
-		step += fmt.Sprintf(", in place of cluster %s, which stops deleting objects and must receive no more blocks", old.ClusterID)
+		step += fmt.Sprintf(", in place of cluster %s, which stops deleting objects and must receive no more blocks; "+
+			"if it serves another installation, this cluster takes its dead letters, and may delete its objects", old.ClusterID)
 	}
 	next, restore := newRecord(s.cluster, request.GetActor(), request.GetReason()), s.cluster.GetRestoration()
 	if restore.Open() && s.cluster.Supersedes(restore.GetClusterId()) && old != nil && !old.Mirror {

@@ -35,8 +35,8 @@ const deletionPollInterval = 10 * time.Second
 const stallTime = time.Hour
 
 // stallAdvice tells the user how to find out why a deletion makes no progress.
-const stallAdvice = "see that compaction-workers run, and look for lost or damaged blocks with skerry doctor and skerry check objects; " +
-	"to take such a block out: skerry block remove -dry-run OBJECT"
+const stallAdvice = "see that compaction-workers run with the right storage settings, and look for lost or damaged blocks with " +
+	"skerry doctor and skerry check objects; to take such a block out: skerry block remove -dry-run OBJECT"
 
 // serviceDeletion is the progress of a deletion, as the commands print it.
 type serviceDeletion struct {

@@ -28,7 +28,8 @@ no access to the object store, because the nodes read it.
 
 // lettersLeft explains why a cluster does not recover dead letters.
 const lettersLeft = "dead letters are left to another metastore as long as no client has added a block to this cluster, " +
-	"or as long as another cluster owns the bucket; to take over now: skerry dlq take-over"
+	"or as long as another cluster owns the bucket; check the -storage settings, and once the other metastore is " +
+	"stopped for good: skerry dlq take-over"
 
 func dlqCommands() []cli.Command {
 	return []cli.Command{

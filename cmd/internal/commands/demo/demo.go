@@ -158,7 +158,8 @@ func (d *demo) start(ctx context.Context) (*load, error) {
 	fmt.Fprintf(d.std.Out, "Starting %d nodes in %s ...\n", zones, d.dir)
 	d.cluster, err = local.New(local.Options{
 		Executable: executable, Dir: d.dir, Nodes: zones, Zones: zones,
-		Args: []string{"-store.cache-bytes", "32MiB", "-store.memtable-bytes", "8MiB"},
+		// The generated blocks have no objects.
+		Args: []string{"-store.cache-bytes", "32MiB", "-store.memtable-bytes", "8MiB", "-object-check.interval", "0"},
 	})
 	if err != nil {
 		return nil, err

@@ -151,7 +151,8 @@ func (r *round) reconcileList(ctx context.Context, at place, ids []string) error
 		default:
 			err = fatalf("Pyroscope's metastore at %s has the compacted block %s, which Skerry lacks: "+
 				"either compaction-workers are connected to that metastore, or it holds unrelated data; "+
-				"stop the workers, empty that metastore, and before you start the mirror again, run: skerry dlq take-over", r.target, id)
+				"check the address; if it is right, stop the workers, empty that metastore, and before you start the mirror "+
+				"again, run: skerry dlq take-over", r.target, id)
 		}
 		if err != nil {
 			return err

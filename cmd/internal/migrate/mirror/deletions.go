@@ -52,6 +52,9 @@ func (m *Mirror) refreshDeletions(ctx context.Context) error {
 	return nil
 }
 
+// startAnew names the address first, because a cluster that is in use has deletions too.
+const startAnew = "check Skerry's address; if that cluster has only the data of a trial, install Skerry anew, with empty volumes"
+
 // checkEarlierDeletions fails if the source has a tenant that was deleted in Skerry before the mirror started, or that has a deleted
 // service. Such a deletion was meant for other data, as of a trial, but Skerry would apply it to the source's blocks too.
 func (m *Mirror) checkEarlierDeletions(ctx context.Context) error {
@@ -62,10 +65,10 @@ func (m *Mirror) checkEarlierDeletions(ctx context.Context) error {
 	for _, tenant := range tenants {
 		if _, deleted := m.deleted.of(tenant); deleted && !m.deletedSinceStart(tenant) {
 			return fmt.Errorf("tenant %q was deleted in Skerry before this mirror started, so Skerry would refuse that tenant's blocks: "+
-				"install Skerry anew, with empty volumes", tenant)
+				startAnew, tenant)
 		}
 		if slices.Contains(m.deleted.withServices(), tenant) {
-			return fmt.Errorf("a service of tenant %q was deleted in Skerry, so Skerry would hide its data: install Skerry anew, with empty volumes", tenant)
+			return fmt.Errorf("a service of tenant %q was deleted in Skerry, so Skerry would hide its data: "+startAnew, tenant)
 		}
 	}
 	return err

@@ -92,7 +92,8 @@ func (r *run) settleAbsent(ctx context.Context, shard uint32, all, absent []*obj
 		case r.options.Restored.DropAbsent:
 			going[Dropped] = append(going[Dropped], o)
 		default:
-			r.found(Absent, o, "no result and no deletion explains this; if the data has expired or is lost, remove the block with -drop-absent")
+			r.found(Absent, o, "no result and no deletion explains this; check the -storage settings, and that the bucket is "+
+				"completely copied; if the data has expired or is lost, remove the block with -drop-absent")
 		}
 	}
 	for verdict, blocks := range going {

@@ -314,14 +314,16 @@ groups:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrycompactionfailing
           summary: Compaction-workers do not finish their jobs ({{ $labels.code }}).
       - alert: SkerryBlockBroken
-        expr: max by (cluster, namespace, job, object, problem) (skerry_broken_block{job=~".*skerry.*"})
+        expr: |-
+          max by (cluster, namespace, job, object, problem) (skerry_broken_block{job=~".*skerry.*"})
+          unless on (cluster, namespace, job) skerry_cluster_findings{job=~".*skerry.*", code="bucket-differs"}
         for: 5m
         keep_firing_for: 2m
         labels:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryblockbroken
-          summary: The object {{ $labels.object }} is lost or damaged ({{ $labels.problem }}). Put a copy back, or take the block out with skerry block remove OBJECT.
+          summary: The object {{ $labels.object }} seems lost or damaged ({{ $labels.problem }}). Check the storage settings and mounts first, then see skerry doctor.
       - alert: SkerryTransfersLate
         expr: |-
           max by (cluster, namespace, job, group) (skerry_transfers_oldest_seconds{job=~".*skerry.*"}) > 300
@@ -389,6 +391,7 @@ groups:
       - alert: SkerrySettingWrong
         expr: |-
           max by (cluster, namespace, job, setting) (skerry_setting_missing{job=~".*skerry.*"}) == 1
+          or label_replace(max by (cluster, namespace, job) (skerry_cluster_findings{job=~".*skerry.*", code="bucket-differs"}), "setting", "storage.prefix", "", "")
           or label_replace(sum by (cluster, namespace, job) (rate(skerry_tls_reloads_total{job=~".*skerry.*", result="failure"}[5m])) > 0, "setting", "tls.cert-file", "", "")
             unless on (cluster, namespace, job) ALERTS{job=~".*skerry.*", alertname="SkerryCertificateExpired"}
           or label_replace(sum by (cluster, namespace, job) (rate(skerry_access_reloads_total{job=~".*skerry.*", result="failure"}[5m])) > 0, "setting", "auth.file", "", "")
@@ -400,7 +403,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrysettingwrong
-          summary: The setting {{ $labels.setting }} is missing, or its file cannot be used.
+          summary: The setting {{ $labels.setting }} is missing or wrong, or its file cannot be used.
       - alert: SkerryBackupOld
         expr: max by (cluster, namespace, job, code) (skerry_cluster_findings{job=~".*skerry.*", code=~"backup-old|backup-failed|backup-folder"})
         for: 30m

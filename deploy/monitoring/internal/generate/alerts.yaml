@@ -224,9 +224,12 @@ warning:
   summary: 'Compaction-workers do not finish their jobs ({{ $labels.code }}).'
 
 - alert: SkerryBlockBroken
-  expr: max by ($scope, object, problem) (skerry_broken_block)
+  # In the wrong bucket healthy objects look lost, and SkerrySettingWrong names that cause.
+  expr: |
+    max by ($scope, object, problem) (skerry_broken_block)
+    unless on ($scope) skerry_cluster_findings{code="bucket-differs"}
   for: 5m
-  summary: 'The object {{ $labels.object }} is lost or damaged ({{ $labels.problem }}). Put a copy back, or take the block out with skerry block remove OBJECT.'
+  summary: 'The object {{ $labels.object }} seems lost or damaged ({{ $labels.problem }}). Check the storage settings and mounts first, then see skerry doctor.'
 
 - alert: SkerryTransfersLate
   expr: |
@@ -271,13 +274,14 @@ warning:
 - alert: SkerrySettingWrong
   expr: |
     max by ($scope, setting) (skerry_setting_missing) == 1
+    or label_replace(max by ($scope) (skerry_cluster_findings{code="bucket-differs"}), "setting", "storage.prefix", "", "")
     or label_replace(sum by ($scope) (rate(skerry_tls_reloads_total{result="failure"}[5m])) > 0, "setting", "tls.cert-file", "", "")
       unless on ($scope) ALERTS{alertname="SkerryCertificateExpired"}
     or label_replace(sum by ($scope) (rate(skerry_access_reloads_total{result="failure"}[5m])) > 0, "setting", "auth.file", "", "")
     or label_replace(sum by ($scope) (rate(skerry_audit_failures_total[1h])) > 0, "setting", "audit.file", "", "")
     or label_replace(sum by ($scope) (increase(pyroscope_request_duration_seconds_count{route=~".*/ReadIndex"}[10m])) >= 5, "setting", "target", "", "")
   for: 15m
-  summary: The setting {{ $labels.setting }} is missing, or its file cannot be used.
+  summary: The setting {{ $labels.setting }} is missing or wrong, or its file cannot be used.
 
 - alert: SkerryBackupOld
   expr: max by ($scope, code) (skerry_cluster_findings{code=~"backup-old|backup-failed|backup-folder"})

@@ -158,6 +158,9 @@ var cases = []ruleCase{
 	{name: "deletion stalls", fires: "SkerryCompactionFailing", series: `a skerry_cluster_findings{code="deletion-stalled",severity="warning"} 1+0…`},
 	{name: "one job given up", series: `a skerry_compaction_given_up_jobs_total{level="0"} 0x10 1+0…`},
 	{name: "lost object", fires: "SkerryBlockBroken", series: `a skerry_broken_block{object="blocks/1/a/01J/block.bin",problem="absent"} 1+0…`},
+	{name: "wrong prefix", fires: "SkerrySettingWrong", series: `
+		a skerry_cluster_findings{code="bucket-differs",severity="warning"} 1+0…
+		b skerry_broken_block{object="blocks/1/a/01J/block.bin",problem="absent"} 1+0…`},
 	{name: "transfers", fires: "SkerryTransfersLate", series: `a skerry_transfers_oldest_seconds{group="2"} 0+60…`},
 	{name: "retention asks", fires: "SkerryRetentionStopped", series: `a skerry_cluster_findings{code="retention-asks",severity="warning"} 1+0…`},
 	{
