@@ -85,6 +85,23 @@ func TestWrongPrefixIsNotTakenForLostObjects(t *testing.T) {
 	})
 }
 
+// A node that has given its stream away sees no new segment, and must not report the old settings for ever.
+func TestWrongPrefixIsForgottenWithTheStream(t *testing.T) {
+	slowtest.Skip(t)
+	play(t, clusterv1.MaxFormat, func(s scene, c *cluster) {
+		for range 4 {
+			s.addElsewhere(c)
+		}
+		s.wantDiffers(c, 0, true, "at first")
+		for range 6 {
+			c.addNode().start()
+		}
+		time.Sleep(10 * time.Minute)
+		s.addSegment(c)
+		s.wantDiffers(c, 2*probeTime, false, "after a segment in the right place")
+	})
+}
+
 func TestRightPrefixRaisesNoAlarm(t *testing.T) {
 	slowtest.Skip(t)
 	play(t, clusterv1.MaxFormat, func(s scene, c *cluster) {
