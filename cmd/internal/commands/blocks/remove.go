@@ -26,8 +26,8 @@ func blockRemoveCommand() cli.Command {
 		Detail: blocksHelp + `
 Queries no longer find the blocks' profiles. A segment holds profiles of many tenants. If the index
 lacks one of the blocks, nothing is changed. The nodes record each removal in the bucket, so that
-restores and rebuilds leave the block out. The command refuses while skerry doctor reports that a
-node's storage settings differ from the segment-writers', because healthy blocks then look lost.
+restores and rebuilds leave the block out. The command refuses while a node's storage settings
+differ from the segment-writers' (the finding bucket-differs), because healthy blocks then look lost.
 
 By default the objects are kept, and compaction jobs that use the blocks are cancelled. With the
 nodes' -storage settings or -config.file the command says whether each object exists, has its size

@@ -323,7 +323,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryblockbroken
-          summary: The object {{ $labels.object }} seems lost or damaged ({{ $labels.problem }}). Check the storage settings and mounts first, then see skerry doctor.
+          summary: The object {{ $labels.object }} seems lost or damaged ({{ $labels.problem }}). Check the storage settings and mounts before you remove its block.
       - alert: SkerryTransfersLate
         expr: |-
           max by (cluster, namespace, job, group) (skerry_transfers_oldest_seconds{job=~".*skerry.*"}) > 300

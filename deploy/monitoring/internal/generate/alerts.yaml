@@ -229,7 +229,7 @@ warning:
     max by ($scope, object, problem) (skerry_broken_block)
     unless on ($scope) skerry_cluster_findings{code="bucket-differs"}
   for: 5m
-  summary: 'The object {{ $labels.object }} seems lost or damaged ({{ $labels.problem }}). Check the storage settings and mounts first, then see skerry doctor.'
+  summary: 'The object {{ $labels.object }} seems lost or damaged ({{ $labels.problem }}). Check the storage settings and mounts before you remove its block.'
 
 - alert: SkerryTransfersLate
   expr: |
