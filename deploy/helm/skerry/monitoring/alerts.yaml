@@ -338,7 +338,7 @@ groups:
       - alert: SkerryRetentionStopped
         expr: |-
           max by (cluster, namespace, job) (
-            skerry_cluster_findings{job=~".*skerry.*", code=~"overrides-unusable|overrides-wrong|retention-differs|retention-asks|retention-overdue|objects-not-deleted"}
+            skerry_cluster_findings{job=~".*skerry.*", code=~"overrides-unusable|overrides-wrong|limits-doubtful|retention-differs|retention-asks|retention-overdue|objects-not-deleted"}
             or increase(skerry_retention_sweeps_total{job=~".*skerry.*", outcome="failed"}[1h]) > 2 and on (cluster, namespace, job, instance) skerry_clock_trusted{job=~".*skerry.*"} == 1
           )
         for: 15m

@@ -241,7 +241,7 @@ warning:
 - alert: SkerryRetentionStopped
   expr: |
     max by ($scope) (
-      skerry_cluster_findings{code=~"overrides-unusable|overrides-wrong|retention-differs|retention-asks|retention-overdue|objects-not-deleted"}
+      skerry_cluster_findings{code=~"overrides-unusable|overrides-wrong|limits-doubtful|retention-differs|retention-asks|retention-overdue|objects-not-deleted"}
       or increase(skerry_retention_sweeps_total{outcome="failed"}[1h]) > 2 and on ($scope, instance) skerry_clock_trusted == 1
     )
   for: 15m
