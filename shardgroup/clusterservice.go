@@ -71,7 +71,7 @@ func (s service) Join(ctx context.Context, request *nodev1.JoinRequest) (*nodev1
 		return nil, fault.ToStatus(fmt.Errorf("%w: this node is not part of a cluster yet", fault.ErrNotReady), clusterv1.DirectoryGroup)
 	case request.GetClusterId() != "" && request.GetClusterId() != clusterID:
 		return nil, fault.ToStatus(fmt.Errorf("%w: the responding node is in cluster %s, but the joining node belongs to cluster %s: "+
-			"correct the joining node's -join, or start that node with an empty data directory",
+			"correct the joining node's -join; only if its cluster is gone for good, start that node with an empty data directory",
 			fault.ErrOtherCluster, clusterID, request.GetClusterId()), clusterv1.DirectoryGroup)
 	case request.GetNode().GetNodeId() == "":
 		return nil, fault.ToStatus(fmt.Errorf("%w: the request has no node id", fault.ErrBadRequest), clusterv1.DirectoryGroup)

@@ -32,7 +32,8 @@ func (d *diagnosis) retention() {
 		for _, tenant := range slices.Sorted(maps.Keys(r.GetOverLimit())) {
 			d.find(warning, "size-limit-exceeded", fmt.Sprintf("tenant %q", tenant), r.OverLimit[tenant],
 				"the tenant can take more of the bucket than its limit; its adds are still accepted",
-				"raise the limit, or make the tenant send less; to put it into one group: "+
+				"if the limit waits for compaction, add workers; otherwise raise the limit, or make the tenant send less; "+
+					"to put it into one group: "+
 					shell.Command("tenants isolate -dry-run", tenant))
 		}
 		for _, concern := range r.GetConcerns() {
@@ -108,7 +109,8 @@ func (d *diagnosis) overdue(node string, r *nodev1.RetentionReport) {
 		remedy := "see what holds it, and what needs an approval: skerry retention plan"
 		switch data.GetCause() {
 		case nodev1.OverdueData_CAUSE_WRONG_DATE:
-			remedy = "correct the sender's clock, and remove the block: " + shell.Command("block remove -dry-run -delete-object", data.GetObject())
+			remedy = "check the clocks of the nodes and of the sender; if the block's dates are really wrong, correct the " +
+				"sender's clock, and remove the block, with all its profiles: " + shell.Command("block remove -dry-run -delete-object", data.GetObject())
 		case nodev1.OverdueData_CAUSE_NOT_COMPACTED:
 			remedy = "the data is in segments, which tenants share; find out why they are not compacted: skerry compaction status"
 		case nodev1.OverdueData_CAUSE_NOT_SWEPT:

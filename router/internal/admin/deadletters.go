@@ -94,7 +94,7 @@ func (s *Service) takenOver(ctx context.Context) error {
 	if err == nil && !m.Proto().GetCluster().TakenOver() {
 		err = status.Error(codes.FailedPrecondition,
 			"this cluster has not taken over its bucket, so dead letters are left to another metastore until a client adds a block to this cluster; "+
-				"to take over now, run: skerry dlq take-over")
+				"once the other metastore is stopped for good, run: skerry dlq take-over")
 	}
 	return err
 }

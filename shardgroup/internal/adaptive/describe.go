@@ -113,7 +113,7 @@ func (m *Manager) Describe(request *nodev1.DescribePlacementRequest) *nodev1.Des
 		response.Error = fault.Error()
 	case !m.takenOver():
 		response.Error = "placement rules are not written, because no client has added a block to this cluster yet, or another cluster owns the bucket; " +
-			"see skerry doctor; to take over the bucket now, run skerry dlq take-over"
+			"see skerry doctor"
 	case idle:
 		response.Error = "no blocks have been added lately: the placement rules are not updated, because another metastore may be writing them"
 	}

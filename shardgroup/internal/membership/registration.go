@@ -195,7 +195,7 @@ func (r *registrar) checkTwin(ctx context.Context, request *nodev1.JoinRequest) 
 	answer, err := r.helloAt(ctx, address)
 	if err == nil && answer.GetNode().GetNodeId() == id && answer.GetProcessId() != request.GetProcessId() {
 		return fmt.Errorf("%w: another process runs as node %s at %s: two processes must not use copies of one data directory; "+
-			"stop one of them and empty its directory",
+			"stop the one that runs on the copy, and empty its directory",
 			fault.ErrUnwanted, id, address)
 	}
 	return nil

@@ -222,7 +222,7 @@ func (r *Recorder) LeaveOut(ctx context.Context, id, reason string) error {
 	}
 	store, err := r.options.Bucket.Owned(ctx)
 	if err != nil {
-		return fmt.Errorf("%w: only the bucket's owner can leave a record out, and %v: first run skerry dlq take-over", fault.ErrUnwise, err)
+		return fmt.Errorf("%w: only the bucket's owner can leave a record out, and %v: see skerry doctor", fault.ErrUnwise, err)
 	}
 	record.LeftOut = fault.Reportable(reason)
 	record.Damage = nil

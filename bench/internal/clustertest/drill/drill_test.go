@@ -89,6 +89,7 @@ func start(t *testing.T, binary string, f fault) *drill {
 	d := &drill{t: t, dir: filepath.Join(cmp.Or(*keep, t.TempDir()), filepath.Base(t.Name())), binary: binary, stopClients: func() {}}
 	d.must(os.MkdirAll(filepath.Join(d.dir, "bucket"), 0o755))
 	options := clustertest.ClusterOptions{Dir: d.dir, Binary: binary, RTT: 50 * time.Millisecond, Args: append([]string{
+		"-object-check.interval", "0", // The drill's segments have no objects.
 		"-storage.filesystem.dir", filepath.Join(d.dir, "bucket"), "-metastore.index.dlq-recovery-check-interval", "1s",
 		"-metastore.index.cleanup-interval", scaled(15 * time.Minute).String(), "-metastore.compaction-job-lease-duration", "5s",
 		"-runtime-config.file", d.write("overrides.yaml", "overrides: {}"), "-runtime-config.reload-period", "1s",

@@ -84,7 +84,8 @@ func newRetentionView(fallback time.Duration, said *overrides.Overrides) *retent
 		case strings.Contains(tenant, "*"):
 			row.Note = "applies only to a tenant of exactly this name: * is not a wildcard, so the tenants that it seems to mean are held back"
 		case period > 0 && period < retention.PartitionDuration:
-			row.Note = "the retention period is shorter than a partition (6h), so nothing is removed until you run: skerry retention approve"
+			row.Note = "the retention period is shorter than a partition (6h), and m means minutes; " +
+				"nothing is removed until you run: skerry retention approve"
 		}
 		r.Tenants = append(r.Tenants, row)
 	}

@@ -169,7 +169,7 @@ func writeQuestions(w io.Writer, questions []*nodev1.RetentionQuestion, planID s
 		}
 	}
 	return output.WriteAll(w, output.Titled("waits for approval", table), func(w io.Writer) error {
-		_, err := fmt.Fprintf(w, "\nto approve the removal:\n\n%s", strings.Join(commands, ""))
+		_, err := fmt.Fprintf(w, "\nfirst rule out a wrong period, size limit or clock; to approve the removal:\n\n%s", strings.Join(commands, ""))
 		return err
 	})
 }
