@@ -195,7 +195,8 @@ func (d *review) examineCalls() {
 				Consequence: "that metastore takes dead letters, so profiles that were acknowledged while Skerry was unavailable " +
 					"are in no query; it also overwrites the placement rules",
 				Command: "restart Pyroscope with -target=distributor,segment-writer,compaction-worker,query-frontend,query-backend," +
-					"admin,tenant-settings,ad-hoc-profiles; then add what is missing: skerry rebuild -config.file FILE",
+					"admin,tenant-settings,ad-hoc-profiles, and unless it has -architecture.storage=v2 also " +
+					"ingester,compactor,query-scheduler,querier,store-gateway; then add what is missing: skerry rebuild -config.file FILE",
 			})
 		}
 		for _, tenant := range failures.GetLimitedTenants() {
