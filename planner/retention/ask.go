@@ -103,7 +103,7 @@ func (s *sweep) needsApproval(row Row, c claim, waited planner.Time) planner.Rea
 	switch {
 	case r.Undone != 0:
 		return planner.Reason{Code: planner.RemovalUndone, At: r.Undone, For: c.period}
-	case row.Blocks > 0 && c.due() <= r.TenantUndone[c.tenant]:
+	case r.TenantUndone[c.tenant] != 0: // Even a newer partition's tombstone would cover the objects that the undo has saved.
 		return planner.Reason{Code: planner.RemovalUndone, At: r.TenantUndone[c.tenant], For: c.period}
 	case r.Jump > jumpMax:
 		return planner.Reason{Code: planner.ClockJumped, Have: int64(r.Jump), For: c.period}

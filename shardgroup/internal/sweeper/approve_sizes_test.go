@@ -55,3 +55,12 @@ func TestPlanApprovesOnlyWhatItShowed(t *testing.T) {
 		t.Errorf("the leader remembers %d plans", len(leader.shown))
 	}
 }
+
+func TestPlanNeedsAShortID(t *testing.T) {
+	leader := &groupSweeper{}
+	for _, id := range []string{"", strings.Repeat("x", planIDBytesMax+1)} {
+		if leader.remember(id, "", sizePlans{}) || len(leader.shown) > 0 {
+			t.Errorf("the id %q was accepted", id)
+		}
+	}
+}

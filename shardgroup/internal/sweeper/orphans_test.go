@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/retention"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -129,7 +131,7 @@ func TestUndoOfOneTenant(t *testing.T) {
 	}
 }
 
-// Data that had expired before its tenant's undo needs an approval, and data that expires later does not.
+// Data that an undo has restored needs an approval, and that of other tenants does not.
 func TestUndoHoldsBackWhatItRestored(t *testing.T) {
 	g := newSweptGroup(t, retention.Periods{Default: day})
 	g.add("a", 3, 36*time.Hour, 0)
@@ -155,5 +157,77 @@ func TestTooManyUndosHoldBackAllTenants(t *testing.T) {
 		if record := g.undone(); (record.Undone != 0) != (i == 100) || len(record.TenantUndone) != min(i+1, 100) {
 			t.Fatalf("after %d undos the record is %v", i+1, record)
 		}
+	}
+}
+
+// The scan that lists the saved objects again can take hours. A later partition's tombstone would cover them meanwhile.
+func TestUndoKeepsItsObjectsUntilTheyAreListed(t *testing.T) {
+	g := newSweptGroup(t, retention.Periods{Default: day})
+	for _, tenant := range []string{"a", "b"} {
+		g.add(tenant, 3, 36*time.Hour, 0)
+		g.add(tenant, 3, 30*time.Hour, 0)
+	}
+	g.pass()
+	g.undo("a")
+	g.config.Record = g.undone()
+	g.now = g.now.Add(retention.PartitionDuration)
+	g.pass()
+	if g.buried("a", 42*time.Hour) {
+		t.Error("the objects that the undo has saved have a tombstone again")
+	}
+	if !g.buried("b", 36*time.Hour) {
+		t.Error("the other tenant's retention has stopped")
+	}
+}
+
+// A vacant index shard neither counts as a partition of its tenant, nor keeps a later partition from its tombstone.
+func TestSizeLimitPassesVacantShards(t *testing.T) {
+	const partition = retention.PartitionDuration
+	g, _ := limitedGroup(t, 20, 1800)
+	g.limitSizes(clusterv1.MaxFormat)
+	g.add("a", 3, 30*partition, 0) // This block cancels the tombstones of two partitions.
+	g.add("a", 3, 0, 0)
+	g.limitSizes(clusterv1.MaxFormat)
+	g.planSizes()
+	if counted := len(g.sizes.tenants["a"]); counted != 17 || len(g.listed()) != 38 || !g.buried("a", 17*partition) {
+		t.Errorf("the tenant has %d partitions, want 17", counted)
+	}
+}
+
+// An undo counts each removal once, although a size limit makes two tombstones for it.
+func TestUndoCountsRemovals(t *testing.T) {
+	const partition = retention.PartitionDuration
+	g, _ := limitedGroup(t, 20, 1800)
+	g.limitSizes(clusterv1.MaxFormat)
+	want := func(since time.Time, want *raftlogv1.RetentionUndone) {
+		t.Helper()
+		g.inspect(func(v statemachine.View) error {
+			got, err := v.Undoable(&raftlogv1.RetentionUndo{Since: since.UnixNano(), Tenant: "a"})
+			if !proto.Equal(got, want) {
+				t.Errorf("got %v, want %v", got, want)
+			}
+			return err
+		})
+	}
+	oldest := g.now.Add(-19 * partition).Truncate(partition)
+	want(g.now, &raftlogv1.RetentionUndone{IndexShards: 2, Oldest: uint64(oldest.Unix())})
+
+	// A late block goes after the partitions that follow it.
+	g.now = g.now.Add(time.Minute)
+	g.add("a", 3, 30*partition, 0)
+	g.limitSizes(clusterv1.MaxFormat)
+	oldest = g.now.Add(-30 * partition).Truncate(partition)
+	want(time.Unix(1, 0), &raftlogv1.RetentionUndone{IndexShards: 3, Oldest: uint64(oldest.Unix())})
+}
+
+// Segments may hold the tenant's data, so its undo saves them too.
+func TestUndoOfOneTenantSavesSegments(t *testing.T) {
+	g := newSweptGroup(t, retention.Periods{Default: day})
+	g.add("a", 0, 2*day, 0)
+	g.pass()
+	removed := g.buried("", 2*day)
+	g.undo("a")
+	if !removed || g.buried("", 2*day) {
+		t.Errorf("removed: %t; the segment's object is not saved", removed)
 	}
 }
