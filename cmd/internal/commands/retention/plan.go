@@ -172,9 +172,13 @@ func writeRetentionTables(w io.Writer, answer *adminv1.PlanRetentionResponse, si
 }
 
 // planID returns the id with which all of a plan's removals for size limits can be approved. It is empty if none waits,
-// or if a group has not remembered them, as with an older release.
+// or if a group has not remembered them, as with an older release. It is also empty if a group's response is missing,
+// because that group may remember removals which the operator has not seen.
 func planID(response *adminv1.PlanRetentionResponse) (id string) {
 	for _, group := range response.GetGroups() {
+		if group.GetError() != "" {
+			return ""
+		}
 		if slices.ContainsFunc(group.GetPlan().GetQuestions(), bySize) {
 			if id = group.GetPlan().GetPlanId(); id == "" {
 				break
