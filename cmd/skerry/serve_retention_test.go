@@ -3,9 +3,11 @@ package main
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -166,15 +168,7 @@ func TestServeLimitsSize(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := startServe(t, t.TempDir(), "-groups", "1", "-metastore.index.cleanup-interval", "1s", "-runtime-config.file", overrides)
-	run := func(command, want string) []string {
-		t.Helper()
-		said := mustSkerry(t, append(strings.Fields(command), "-addr", s.conn.Target())...)
-		match := regexp.MustCompile("(?m)" + want).FindStringSubmatch(said)
-		if match == nil {
-			t.Fatalf("%s says\n%s\nwant %s", command, said, want)
-		}
-		return match
-	}
+	run := s.says
 	run("block add "+metadata, "added 20 blocks")
 	eventuallySaid(t, `tenant "big": retention-asks`, "doctor", "-addr", s.conn.Target())
 	run("usage", `^big +10 .* 4.0 MiB +250 % +\d\.\d days$`)
@@ -194,5 +188,116 @@ func TestServeLimitsSize(t *testing.T) {
 	if list := mustSkerry(t, "tombstones", "list", "-addr", s.conn.Target()); strings.Contains(list, "in 23h") {
 		t.Errorf("objects are still kept for a day: %s", list)
 	}
+	s.stop()
+}
+
+// says runs a command against the server, and returns the match of a pattern in its output.
+func (s *serverProcess) says(command, want string) []string {
+	s.t.Helper()
+	said := mustSkerry(s.t, append(strings.Fields(command), "-addr", s.conn.Target())...)
+	match := regexp.MustCompile("(?m)" + want).FindStringSubmatch(said)
+	if match == nil {
+		s.t.Fatalf("%s says\n%s\nwant %s", command, said, want)
+	}
+	return match
+}
+
+// history returns one block of 1 MiB for each of a tenant's last partitions, the newest first.
+func history(tenant string, shard uint32, partitions int) (blocks []*metastorev1.BlockMeta) {
+	for i := range time.Duration(partitions) {
+		created := time.Now().Add(-time.Minute - i*6*time.Hour)
+		at := created.UnixMilli()
+		blocks = append(blocks, &metastorev1.BlockMeta{
+			Id: ulid.MustNewDefault(created).String(), Tenant: 1, Shard: shard, CompactionLevel: 3, Size: 1 << 20,
+			MinTime: at, MaxTime: at, StringTable: []string{"", tenant},
+			Datasets: []*metastorev1.Dataset{{Tenant: 1, MinTime: at, MaxTime: at}},
+		})
+	}
+	return blocks
+}
+
+// addInOrder adds blocks one after the other.
+func (s *serverProcess) addInOrder(blocks []*metastorev1.BlockMeta) {
+	s.t.Helper()
+	for _, block := range blocks {
+		if err := s.add(block); err != nil {
+			s.t.Fatal(err)
+		}
+	}
+}
+
+// One command approves a new default limit for the tenants that the plan has shown, in all groups.
+func TestServeApprovesAPlan(t *testing.T) {
+	// No sweep runs, so only the approval removes blocks.
+	s := startServe(t, t.TempDir(), "-groups", "3", "-metastore.index.cleanup-interval", "1h", "-retention-max-stored-bytes", "4MiB")
+	const tenants = 8
+	for i := range tenants {
+		s.addInOrder(history(fmt.Sprint("t", i), 1, 12))
+	}
+	approve := s.says("retention plan", `^skerry (retention approve -plan \w+) -addr`)[1]
+	s.addInOrder(history("later", 1, 12))
+	approved := s.says(approve, `(?s).*`)[0]
+	groups := map[string]bool{}
+	for _, row := range regexp.MustCompile(`(?m)^ *(\d+) .* t\d$`).FindAllStringSubmatch(approved, -1) {
+		groups[row[1]] = true
+	}
+	if held := s.blocksHeld(); held != tenants*4+12 || len(groups) < 2 {
+		t.Errorf("%d blocks are left after:\n%s", held, approved)
+	}
+	s.says("usage", `^later +12 `)
+	s.stop()
+}
+
+// An undo for one tenant brings back only that tenant's blocks, and its neighbour's limit works without an approval.
+func TestServeUndoesOneTenant(t *testing.T) {
+	folder, err := objects.OpenFolder(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	// Both tenants' names are equally long, so all objects have the same size.
+	shop, news := history("shop", 1, 20), history("news", 1, 7)
+	recent := history("news", 1, 1)
+	for _, block := range slices.Concat(shop, news, recent) {
+		storeObject(t, folder, block)
+	}
+	limit := fmt.Sprint(6 * news[0].Size)
+	s := startServe(t, t.TempDir(), "-groups", "1", "-metastore.index.cleanup-interval", "1s", "-retention-max-stored-bytes", limit)
+	s.addInOrder(news)
+	s.await("removal for growth", func() bool { return s.blocksHeld() == 6 })
+	slices.Reverse(shop) // The oldest blocks come first, so that they do not pass for growth.
+	s.addInOrder(shop)
+	s.says(s.says("retention plan -tenant shop", `^skerry (retention approve -plan \w+) -addr`)[1], "shop$")
+	s.says("usage", `^shop +6 `)
+
+	undone := scanObjects(t, 0, "retention", "undo", "-tenant", "shop", "-since", "-1h", "-addr", s.conn.Target(),
+		"-o", "json", "-min-age", "0", "-storage.filesystem.dir", folder.Path())
+	if undone.Verdicts[rebuild.Added] != 14 {
+		t.Fatalf("%+v, want 14 added", undone)
+	}
+	s.addInOrder(recent)
+	s.await("removal for the other tenant", func() bool { return s.blocksHeld() == 20+6 })
+	s.says("usage", `^shop +20 .*\nnews +6 `)
+	s.says("retention plan", `shop .*earlier removals were undone`)
+	s.says("retention purge news -dry-run", "of 2 removals")
+	s.stop()
+}
+
+// A rebalance does not divide a tenant with a size limit, so the limit still works afterwards.
+func TestServeRebalanceKeepsALimitedTenantWhole(t *testing.T) {
+	s := startServe(t, t.TempDir(), "-groups", "4", "-metastore.index.cleanup-interval", "1s", "-retention-max-stored-bytes", "4000MiB")
+	add := func(partitions int) {
+		for shard := range uint32(8) {
+			blocks := history("big", 1+shard, partitions)
+			for _, block := range blocks {
+				block.Size = 50 << 20
+			}
+			s.addInOrder(blocks)
+		}
+	}
+	add(10)
+	s.says("rebalance plan", "is not divided, because its size limit works only within one group")
+	s.says("rebalance start -wait", "")
+	add(1)
+	s.await("removal", func() bool { return s.blocksHeld() == 80 })
 	s.stop()
 }
