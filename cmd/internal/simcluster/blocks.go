@@ -113,7 +113,7 @@ func encodeBlock(id ulid.ULID, tenant string, shard, level uint32, data content)
 		block.MinTime, block.MaxTime = min(block.MinTime, dataset.MinTime), max(block.MaxTime, dataset.MaxTime)
 		block.Datasets = append(block.Datasets, dataset)
 	}
-	object = append(object, make([]byte, data.padding())...)
+	object = append(object, make([]byte, bloat(level)*(data.padding()+smallProfile*uint64(len(data.all()))))...)
 	for _, owner := range tenantsOf(block) {
 		index := &metastorev1.Dataset{
 			Format: 1, Tenant: owner, MinTime: block.MinTime, MaxTime: block.MaxTime,

@@ -116,6 +116,15 @@ func (b *bucket) spoil(name string, damage func([]byte) []byte) {
 	}
 }
 
+// backdate sets the time at which an object was last modified.
+func (b *bucket) backdate(name string, modified time.Time) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if i, found := b.search(name); found {
+		b.files[i].modified = modified
+	}
+}
+
 // withhold makes all reads of an object return an error, or succeed again if it is nil. It reports whether any read of
 // the object may have been refused.
 func (b *bucket) withhold(name string, err error) bool {

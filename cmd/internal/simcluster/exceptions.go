@@ -127,7 +127,27 @@ func (m *model) undoable(d *datum, since time.Time) bool {
 // mayBeLeftOver reports whether an object may stay in the bucket although the index does not list it. That is allowed if an operator has kept it, or
 // if the cluster has not known it since the last restore or switch of metastores, as with the results of failed jobs (recovery.md, switching.md).
 func (m *model) mayBeLeftOver(o *object) bool {
-	return o.kept || m.restores.since(o.owed) || m.switches.since(o.owed)
+	return o.kept || m.restores.since(o.owed) || m.switches.since(o.owed) || m.mayLoseTombstone(o)
+}
+
+// mayLoseTombstone reports whether a block has expired, and a block of its folder that is in no later partition may have
+// arrived afterwards, below data format 13. That cancels the partition's tombstone for good (upgrades.md).
+func (m *model) mayLoseTombstone(o *object) bool {
+	at, _ := blockobject.Parse(o.name)
+	d := o.data.all()[0]
+	if m.noteDue(d); d.due.IsZero() || !m.keepsOrphans.since(d.due) {
+		return false
+	}
+	for name, late := range m.objects {
+		other, _ := blockobject.Parse(name)
+		sameFolder := other.Shard == at.Shard && other.Directory == at.Directory
+		notLater := !other.ID.Timestamp().Truncate(partition).After(at.ID.Timestamp())
+		arrives := late.written.Add(time.Minute) // A job reports its results only when it has written all of them.
+		if late != o && sameFolder && notLater && arrives.After(d.due) && m.keepsOrphans.since(late.written) {
+			return true
+		}
+	}
+	return false
 }
 
 // abandon stops requiring that an object is listed or deleted, for example because a worker reported a deletion that had failed (compaction.md).

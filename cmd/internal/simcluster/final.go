@@ -20,7 +20,8 @@ type unmet struct {
 
 func (u *unmet) Error() string { return u.detail }
 
-// finalCheck runs after writers and faults have stopped. It waits until all dead letters are added, and each object is listed or deleted.
+// finalCheck runs after writers and faults have stopped. It waits until all dead letters are added, size limits hold,
+// and each object is listed or deleted.
 func (s *simulation) finalCheck() {
 	rules, c := s.scale.compaction.Compaction, s.live.Load()
 	s.model.log("the final check starts")
@@ -30,13 +31,15 @@ func (s *simulation) finalCheck() {
 			owed = append(owed, o)
 		}
 	})
+	timeout := operationTimeout + 3*(rules.TombstoneDelay+rules.TombstoneRide) + s.scale.compactionTime()
 	// Compaction continues, so new objects keep getting tombstones. To make the wait end, an object passes for good once a query has listed it.
-	err := await(s.life, operationTimeout+3*(rules.TombstoneDelay+rules.TombstoneRide), func() (err error) {
-		if err := errors.Join(c.settled(s.life), s.idle(), s.rewritten(s.life)); err != nil {
+	err := await(s.life, timeout, func() (err error) {
+		if err := errors.Join(c.settled(s.life), s.idle(), s.rewritten(s.life), s.limitsHold()); err != nil {
 			return err
 		}
 		if owed, err = s.unaccounted(owed); err == nil && len(owed) > 0 {
-			return &unmet{RuleObjectGone, fmt.Sprintf("%s and %d more are neither listed nor deleted", owed[0].name, len(owed)-1), owed[:1]}
+			detail := fmt.Sprintf("%s and %d more are neither listed nor deleted", owed[0].name, len(owed)-1)
+			return errors.Join(&unmet{RuleObjectGone, detail, owed[:1]}, s.approveLateBlocks())
 		}
 		return errors.Join(err, s.model.lettersAdded(), s.silent())
 	})
@@ -45,6 +48,18 @@ func (s *simulation) finalCheck() {
 		errors.As(err, &left)
 		s.model.locked(func() { s.model.violate(left.rule, left.detail, nil, left.objects...) })
 	}
+}
+
+// approveLateBlocks approves the short retention periods again. A block that arrives expired waits for that, and the
+// objects of later partitions wait for the block.
+func (s *simulation) approveLateBlocks() error {
+	periods, err := s.model.periods()
+	for _, t := range s.model.tenants {
+		if period := periods.Of(t.name); period > 0 && period < partition {
+			err = errors.Join(err, s.live.Load().approvePeriod(s.life, t, period))
+		}
+	}
+	return err
 }
 
 // idle returns an error while an operation runs, a group is paused, or skerry doctor finds something broken.

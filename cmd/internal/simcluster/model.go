@@ -21,6 +21,8 @@ type Rule string
 const (
 	RuleKept         Rule = "acknowledged data is visible"
 	RuleOldestFirst  Rule = "a size limit removes the oldest data first"
+	RuleNearLimit    Rule = "a tenant ends near its size limit"
+	RuleWhole        Rule = "a rebalance keeps a tenant with a size limit whole"
 	RuleOnce         Rule = "data is visible once"
 	RuleRemoved      Rule = "removed data stays away"
 	RuleObjectKept   Rule = "a listed block has its object"
@@ -53,7 +55,7 @@ type datum struct {
 	due, expired time.Time
 	// bySize is set if the datum became due because of a size limit.
 	bySize bool
-	// padding is the size of a large profile.
+	// padding is the final size of a large profile.
 	padding uint64
 	// askedTwice is set if an operator has added a block with the datum by -overlapping add.
 	askedTwice bool
@@ -73,7 +75,8 @@ type tenant struct {
 	deletions []*deletion
 	// period is the retention period in the nodes' settings, and approved is the period that an operator has approved. 0 means none.
 	period, approved time.Duration
-	// limit is the size limit, or 0. bytes has, by the start of a partition, a size that the tenant's blocks never exceed there.
+	// limit is the size limit, or 0. bytes has, by the start of a partition, a size that the tenant's blocks never exceed
+	// there once they are fully compacted.
 	limit uint64
 	bytes map[time.Time]uint64
 	// silentUntil is the time until which writers send no data of this tenant.
@@ -140,6 +143,10 @@ type model struct {
 	// That target has all data that was stored before the time synced.
 	switches, rollovers activity
 	synced              time.Time
+	// moves is active while an operator moves ranges by other means than a rebalance.
+	moves activity
+	// keepsOrphans is active while the cluster may have a data format without clusterv1.FeatureOrphanCollection.
+	keepsOrphans activity
 	// paused is when the cluster acknowledged a pause of compaction. It is zero once an operator has started to resume compaction.
 	paused time.Time
 	// healthyShard is set during an outage of which the model knows the lost groups.

@@ -16,6 +16,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
 	"github.com/skerrydb/skerry/planner/retention"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -81,9 +82,7 @@ func (o *operation) expire(ctx context.Context) error {
 	o.model.locked(func() { t.approved = 20 * time.Second })
 	o.say("approves %s for %s", period, t.name)
 	return await(ctx, operationTimeout+8*o.scale.sweep, func() error {
-		approval := &raftlogv1.RetentionApproval{Tenant: t.name, Period: int64(period), Until: time.Now().Add(-period).Truncate(10 * time.Second).UnixNano()}
-		response, err := ask(ctx, o.live.Load().admin.ApproveRetention, &adminv1.ApproveRetentionRequest{Approval: approval})
-		err = errors.Join(err, groupErrors(response.GetGroups()))
+		err := o.live.Load().approvePeriod(ctx, t, period)
 		blocks, queryErr := o.queryBlocks(ctx, t)
 		for _, block := range blocks {
 			if block.CompactionLevel > 0 && o.model.pastPeriod(ulid.MustParse(block.Id).Timestamp(), time.UnixMilli(block.MaxTime), period) {
@@ -94,11 +93,33 @@ func (o *operation) expire(ctx context.Context) error {
 	})
 }
 
-// undo turns retention off for all tenants, and brings back the blocks that it has removed in the last half hour.
+func (c *cluster) approvePeriod(ctx context.Context, t *tenant, period time.Duration) error {
+	until := time.Now().Add(-period).Truncate(10 * time.Second)
+	approval := &raftlogv1.RetentionApproval{Tenant: t.name, Period: int64(period), Until: until.UnixNano()}
+	response, err := ask(ctx, c.admin.ApproveRetention, &adminv1.ApproveRetentionRequest{Approval: approval})
+	return errors.Join(err, groupErrors(response.GetGroups()))
+}
+
+// undo is for all tenants, or in one case of two only for the operation's tenant, if the data format allows that.
 func (o *operation) undo(ctx context.Context) error {
-	m := o.model
+	state, _ := o.live.Load().state(ctx) // Without a response the undo is for all tenants.
+	if state.GetMap().GetCluster().Supports(clusterv1.FeatureTenantUndo) && o.random.IntN(2) == 0 {
+		return o.undoFor(ctx, o.tenant)
+	}
+	return o.undoFor(ctx, nil)
+}
+
+// undoFor turns retention off for a tenant, or for all if it is nil, and brings back the blocks that retention has
+// removed in the last half hour.
+func (o *operation) undoFor(ctx context.Context, only *tenant) error {
+	m, tenants, scan := o.model, o.model.tenants, o.scan()
+	if only != nil {
+		tenants = []*tenant{only}
+		scan.Tenant = only.name
+		o.say("is only for %s", only.name)
+	}
 	eachDatum := func(change func(*datum)) {
-		for _, t := range m.tenants {
+		for _, t := range tenants {
 			for _, d := range t.data {
 				change(d)
 			}
@@ -106,7 +127,7 @@ func (o *operation) undo(ctx context.Context) error {
 	}
 	m.locked(func() {
 		eachDatum(m.noteDue)
-		for _, t := range m.tenants {
+		for _, t := range tenants {
 			t.period, t.approved = 0, 0
 			t.limit = 0
 		}
@@ -116,9 +137,14 @@ func (o *operation) undo(ctx context.Context) error {
 	since := time.Now().Add(-30 * time.Minute)
 	err := o.repeat(ctx, func(c *cluster) error {
 		report, err := o.commands(c).UndoRetention(ctx, recovery.UndoOptions{
-			Since: since, Overlapping: o.decisions.Overlapping, Scan: func() (recovery.Scan, error) { return o.scan(), nil },
+			Since: since, Tenant: scan.Tenant, Overlapping: o.decisions.Overlapping,
+			Scan: func() (recovery.Scan, error) { return scan, nil },
 		})
 		o.record(report)
+		o.forbid(report, RuleRemoved, func(f rebuild.Finding) bool {
+			added := m.objects[f.Object]
+			return only != nil && f.Verdict == rebuild.Added && added.level > 0 && added.data.all()[0].tenant != only
+		})
 		return err
 	})
 	if err != nil {

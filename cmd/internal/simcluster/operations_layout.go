@@ -73,6 +73,7 @@ func (o *operation) point() (clusterv1.Keyspace, uint64) {
 
 // move gives a range with data to another group. Sometimes it first splits or merges the range.
 func (o *operation) move(ctx context.Context) error {
+	defer o.model.begin(&o.model.moves)()
 	keyspace, point := o.point()
 	if keyspace == clusterv1.Keyspace_KEYSPACE_TENANT {
 		o.touched = 1 << o.tenant.lane
@@ -98,6 +99,7 @@ func (o *operation) move(ctx context.Context) error {
 
 // changeGroups creates a group and moves a range, or removes a group that has data.
 func (o *operation) changeGroups(ctx context.Context) error {
+	defer o.model.begin(&o.model.moves)()
 	creates := false
 	err := o.change(ctx, func(m *clusterv1.Map, request *nodev1.OperateRequest) {
 		creates = len(dataGroups(m)) <= 2+o.random.IntN(groupsMax-2)
@@ -119,11 +121,21 @@ func (o *operation) changeGroups(ctx context.Context) error {
 	return o.move(ctx)
 }
 
+// rebalance also checks that the plan splits no tenant with a size limit, because that would turn the limit off.
 func (o *operation) rebalance(ctx context.Context) error {
-	return o.change(ctx, func(_ *clusterv1.Map, request *nodev1.OperateRequest) {
+	var whole map[*tenant]uint64
+	began := time.Now()
+	return o.change(ctx, func(m *clusterv1.Map, request *nodev1.OperateRequest) {
+		whole = o.model.enforceableLimits(m.Proto())
 		goal := &clusterv1.RebalanceGoal{StreamGroups: 1 + o.random.Uint32N(2), Fill: true}
 		request.Action = &nodev1.OperateRequest_Rebalance{Rebalance: &nodev1.RebalanceAction{Action: nodev1.RebalanceAction_ACTION_START, Goal: goal}}
-	}, rebalanceLeft)
+	}, func(response *nodev1.OperateResponse, state *nodev1.ClusterStateResponse) error {
+		err := rebalanceLeft(response, state)
+		if err == nil {
+			o.model.judgeWhole(whole, began, state.GetMap())
+		}
+		return err
+	})
 }
 
 func rebalanceLeft(response *nodev1.OperateResponse, state *nodev1.ClusterStateResponse) error {
@@ -136,6 +148,7 @@ func rebalanceLeft(response *nodev1.OperateResponse, state *nodev1.ClusterStateR
 // isolate gives the tenant a group of its own. The operation changeGroups may undo that, by removing the group.
 func (o *operation) isolate(ctx context.Context) error {
 	o.touched = 1 << o.tenant.lane
+	defer o.model.begin(&o.model.moves)()
 	return o.change(ctx, func(_ *clusterv1.Map, request *nodev1.OperateRequest) {
 		request.Action = &nodev1.OperateRequest_IsolateTenant{IsolateTenant: o.tenant.name}
 	}, rebalanceLeft)

@@ -95,6 +95,14 @@ func (o Options) scale() scale {
 	return s
 }
 
+// compactionTime returns how long a segment's data may wait in the queues on its way to the last level.
+func (s scale) compactionTime() (total time.Duration) {
+	for _, level := range s.compaction.Compaction.Levels {
+		total += level.AgeMax
+	}
+	return total
+}
+
 // NewPlan returns the plan of a seed.
 func NewPlan(o Options) (Plan, error) {
 	for _, name := range o.Only {

@@ -145,7 +145,7 @@ func TestRestoreHistoryRetentionIsUndone(t *testing.T) {
 			}
 		}
 		b := s.saved(s.skerry)
-		if s.must(s.undo(s.life)); s.copies(data[0]) != 1 {
+		if s.must(s.undoFor(s.life, nil)); s.copies(data[0]) != 1 {
 			s.t.Fatal("no scene: the undo has not brought the block back")
 		}
 		s.must(s.loseAndRestore(b))

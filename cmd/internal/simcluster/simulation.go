@@ -20,6 +20,7 @@ import (
 	"github.com/skerrydb/skerry/internal/history"
 	"github.com/skerrydb/skerry/internal/retry"
 	"github.com/skerrydb/skerry/internal/simnet"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -125,6 +126,7 @@ func (s *simulation) run() {
 		return
 	}
 	s.processes.Go(func() { s.agePast(s.life) })
+	s.processes.Go(func() { s.watchFormat(s.life) })
 	s.processes.Go(func() { s.removeBroken(s.life) })
 	s.processes.Go(func() { s.watchAlarms(s.life) })
 	s.processes.Go(func() { s.judgeHeadlines(s.life) })
@@ -160,6 +162,18 @@ func (s *simulation) run() {
 	stopWriting()
 	flushing.Wait()
 	s.finalCheck()
+}
+
+// watchFormat keeps model.keepsOrphans up to date. Groups activate a data format a little later than the directory.
+func (s *simulation) watchFormat(ctx context.Context) {
+	for format := s.plan.Format; ctx.Err() == nil; sleep(ctx, recoveryTime) {
+		if !clusterv1.FeatureOrphanCollection.In(format) {
+			s.model.locked(func() { s.model.keepsOrphans.ended = time.Now().Add(2 * recoveryTime) })
+		}
+		if state, err := s.live.Load().state(ctx); err == nil {
+			format = state.GetMap().GetCluster().FormatOrFirst()
+		}
+	}
 }
 
 var sleep = retry.Pause

@@ -75,7 +75,7 @@ func (s *simulation) upload(ctx context.Context, id ulid.ULID, tenant string, sh
 		return nil, err
 	}
 	s.model.writing(objectOf(block), level, id.Timestamp(), data, why)
-	if level > 0 {
+	if level >= finalLevel {
 		s.model.locked(func() { data.all()[0].tenant.mayStore(id.Timestamp(), block.Size-data.padding()) })
 	}
 	return block, s.objects.Put(ctx, objectOf(block), object)
