@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/oklog/ulid/v2"
 
+	"github.com/skerrydb/skerry/planner/compaction"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -272,10 +273,21 @@ func (s *simulation) enforceLimit(ctx context.Context, t *tenant, tolerance uint
 	if !enforced {
 		return nil
 	}
-	if above := s.withinLimit(ctx, t, tolerance); above != nil {
+	if above := s.withinLimit(ctx, t, tolerance+s.awaitingMerges(ctx, t)); above != nil {
 		return errors.Join(above, err)
 	}
 	return nil
+}
+
+// awaitingMerges returns the size of a tenant's partitions that are too young to be merged, if merging is on. Their final
+// size is not known yet, so the limit need not count them.
+func (s *simulation) awaitingMerges(ctx context.Context, t *tenant) uint64 {
+	state, _ := s.live.Load().state(ctx) // Without a response the caller is stricter, and tries again.
+	if !state.GetMap().GetCluster().GetSettings().GetMerging() {
+		return 0
+	}
+	blocks, _ := s.queryBlocks(ctx, t)
+	return finalSize(blocks, time.Now().Add(-compaction.MergeAfter).Truncate(partition))
 }
 
 // limitsHold returns an error until each tenant with a size limit is near it, or below.
