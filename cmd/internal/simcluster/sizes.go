@@ -204,11 +204,26 @@ func (o *operation) backlog(ctx context.Context, t *tenant, bytes uint64) {
 		var d *datum
 		o.model.locked(func() { d = t.send(0, first.Add(time.Duration(i)*backlogLength/backlogSegments)) })
 		o.model.enlarge(d, bytes/backlogSegments)
-		id, shard := ulid.MustNewDefault(d.made), 1+uint32(i%shards)
-		o.flush(ctx, id, shard, []*datum{d})
-		o.model.bucket.backdate(objectName("", shard, 0, id.String()), d.made)
+		if err := o.addOldSegment(ctx, 1+uint32(i%shards), d); err != nil {
+			o.say("leaves a shorter backlog: %v", err)
+			break
+		}
 	}
 	o.linger(ctx, 30*time.Second)
+}
+
+// addOldSegment adds a segment as if that had happened when its profile was made. So it leaves no dead letter.
+func (s *simulation) addOldSegment(ctx context.Context, shard uint32, d *datum) error {
+	data := []*datum{d}
+	segment, err := s.upload(ctx, ulid.MustNewDefault(d.made), "", shard, 0, contentOf(data), d.String())
+	if err != nil {
+		return err
+	}
+	s.model.bucket.backdate(objectOf(segment), d.made)
+	if err = await(ctx, time.Minute, func() error { return s.add(ctx, segment) }); err == nil {
+		s.model.acknowledge(segment, data)
+	}
+	return err
 }
 
 // enlarge gives a profile that is not yet written its final size.
