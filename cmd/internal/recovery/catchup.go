@@ -76,6 +76,9 @@ func (i *clusterIndex) rebuild(ctx context.Context, bucket objects.Bucket, optio
 		if err := i.cancelJobs(ctx); err != nil {
 			return err
 		}
+		if err := i.withdrawRemovals(ctx, &options.Tombstones); err != nil {
+			return err
+		}
 		if options.Tombstones, report.Warnings, err = i.tombstones(ctx); err != nil {
 			return err
 		}
@@ -99,6 +102,22 @@ func (i *clusterIndex) rebuild(ctx context.Context, bucket objects.Bucket, optio
 	if err = deleted.addTombstones(ctx, i); noOperatorAccess(err) {
 		report.Warnings = append(report.Warnings, "the objects of deleted tenants got no tombstones, because that needs the role operate")
 		return nil
+	}
+	return err
+}
+
+// withdrawRemovals cancels the tombstones of retention if some name their blocks, because those would keep the blocks out.
+// An operator may have undone the removals after the restored state was taken. Backups omit such tombstones for that reason.
+func (i *clusterIndex) withdrawRemovals(ctx context.Context, held *rebuild.Tombstones) error {
+	if !held.NameUndoable() {
+		return nil
+	}
+	response, err := ask(ctx, i.operator.Client, i.operator.Admin.UndoRetention, &adminv1.UndoRetentionRequest{Since: 1})
+	for _, group := range response.GetGroups() {
+		if group.GetError() != "" {
+			return fmt.Errorf("group %d did not cancel the deletion of expired objects: %s; repeat this command",
+				group.GetGroupId(), group.GetError())
+		}
 	}
 	return err
 }

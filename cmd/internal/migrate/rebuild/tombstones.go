@@ -1,6 +1,7 @@
 package rebuild
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -60,6 +61,9 @@ func (t *Tombstones) note(tombstone *metastorev1.Tombstones, final bool) {
 		t.before[key] = max(t.before[key], uint64(max(0, end)))
 	}
 }
+
+// NameUndoable reports whether a tombstone that an undo of retention may still withdraw names a block.
+func (t *Tombstones) NameUndoable() bool { return slices.Contains(slices.Collect(maps.Values(t.blocks)), false) }
 
 func (t *Tombstones) name(location blockobject.Location) bool {
 	_, named := t.blocks[location]
