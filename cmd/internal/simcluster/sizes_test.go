@@ -170,3 +170,30 @@ func TestOneApprovalCoversOnlyThePlan(t *testing.T) {
 		}
 	})
 }
+
+// Rolled-back disks have the tombstones of a size limit again. The catch-up must neither give up their blocks, nor lose an undo.
+func TestCatchUpKeepsWhatASizeLimitRemoved(t *testing.T) {
+	for _, undo := range []string{"before the rollback", "after the catch-up"} {
+		t.Run("undo "+undo, func(t *testing.T) {
+			playSizes(t, func(s scene, c *cluster) {
+				s.cut(s.tenant)
+				time.Sleep(minAge)
+				s.processes.Go(func() { s.write(s.life, 1) }) // Only a cluster that gets adds writes markers.
+				s.must(s.snapshot(s.life))
+				if undo == "before the rollback" {
+					s.must(s.undoFor(s.life, nil))
+				}
+				s.must(s.disaster(s.life, &remains{}, func() error {
+					s.must(c.rollBack())
+					c.router.start()
+					s.must(s.awaitOutdated(s.life, c))
+					return s.catchUpByRebuild(s.life)
+				}))
+				if undo == "after the catch-up" {
+					s.must(s.undoFor(s.life, nil))
+				}
+				s.judge(s.tenant)
+			})
+		})
+	}
+}
