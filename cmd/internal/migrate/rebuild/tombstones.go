@@ -63,7 +63,9 @@ func (t *Tombstones) note(tombstone *metastorev1.Tombstones, final bool) {
 }
 
 // NameUndoable reports whether a tombstone that an undo of retention may still withdraw names a block.
-func (t *Tombstones) NameUndoable() bool { return slices.Contains(slices.Collect(maps.Values(t.blocks)), false) }
+func (t *Tombstones) NameUndoable() bool {
+	return slices.Contains(slices.Collect(maps.Values(t.blocks)), false)
+}
 
 func (t *Tombstones) name(location blockobject.Location) bool {
 	_, named := t.blocks[location]
