@@ -83,6 +83,7 @@ func (i *clusterIndex) rebuild(ctx context.Context, bucket objects.Bucket, optio
 			return err
 		}
 	}
+	options.DeletionsEnd = time.Now().Add(min(options.MinAge, rebuild.CleanupTime))
 	if err := i.applyRecords(ctx, bucket, &options, report); err != nil {
 		return err
 	}

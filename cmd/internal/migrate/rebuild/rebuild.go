@@ -58,6 +58,9 @@ type Options struct {
 	IgnoreSegment func(ctx context.Context, shard uint32, id string) error
 	// Tombstones holds the cluster's known tombstones.
 	Tombstones Tombstones
+	// DeletionsEnd is when workers have finished the tombstones that the cluster had forgotten before Tombstones was read.
+	// No block is added earlier.
+	DeletionsEnd time.Time
 	// Restored is set if the index was restored from a backup. Since and MinAge are then ignored.
 	Restored *Restored
 	// DryRun adds nothing.

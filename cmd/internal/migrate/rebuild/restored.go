@@ -64,6 +64,9 @@ func (r *run) apply(ctx context.Context, shard uint32, compared []*object) (bool
 	if r.options.DryRun || len(going)+len(coming) == 0 {
 		return true, nil
 	}
+	if left, err := r.outlastDeletions(ctx, coming); err != nil || len(left) < len(coming) {
+		return false, err
+	}
 	if err := r.mayChange(ctx); err != nil {
 		return false, err
 	}

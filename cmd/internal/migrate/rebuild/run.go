@@ -29,6 +29,8 @@ type run struct {
 	removals map[string]*backup.Removal
 	// checks is set by Check, which also examines the indexed blocks.
 	checks bool
+	// listedAt is when the listing of the current shard began.
+	listedAt time.Time
 
 	mu     sync.Mutex
 	counts Counts

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/oklog/ulid/v2"
 
@@ -15,6 +16,7 @@ import (
 
 // shard processes the objects of one shard. It holds the metadata of all the shard's blocks in memory.
 func (r *run) shard(ctx context.Context, shard uint32) error {
+	r.listedAt = time.Now()
 	all, absent, err := r.read(ctx, shard)
 	if err != nil {
 		return err
@@ -66,6 +68,10 @@ func (r *run) addMissing(ctx context.Context, shard uint32, all, absent []*objec
 	missing := filter(all, func(o *object) bool { return o.chosen && !o.counts() && r.selected(o) && !r.waits(o) })
 	if r.options.DryRun {
 		return nil
+	}
+	missing, err := r.outlastDeletions(ctx, missing)
+	if err != nil {
+		return err
 	}
 	if len(missing) > 0 {
 		if err := r.mayChange(ctx); err != nil {
