@@ -51,7 +51,7 @@ func (g *Generator) block(p *plan) *metastorev1.BlockMeta {
 		g: g, p: p,
 		block: &metastorev1.BlockMeta{
 			FormatVersion: 1, Id: p.ulid(), Shard: p.shard, CompactionLevel: p.level, MinTime: p.min, MaxTime: p.max,
-			StringTable: make([]string, 1, 32), Datasets: make([]*metastorev1.Dataset, 0, p.count+len(g.form.members)),
+			StringTable: make([]string, 1, 32), Datasets: make([]*metastorev1.Dataset, 0, len(p.datasets)+len(g.form.members)),
 		},
 	}
 	if p.level > 0 {
@@ -59,9 +59,9 @@ func (g *Generator) block(p *plan) *metastorev1.BlockMeta {
 	} else {
 		w.block.CreatedBy = w.ref(writerNames[p.writer])
 	}
-	for k := range p.count {
+	for k := range p.datasets {
 		w.dataset(&p.datasets[k])
-		if last := k+1 == p.count || p.datasets[k+1].tenant != p.datasets[k].tenant; last && g.form.index {
+		if last := k+1 == len(p.datasets) || p.datasets[k+1].tenant != p.datasets[k].tenant; last && g.form.index {
 			w.index(p.datasets[k].tenant)
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// The shapes Dense and Sparse model a running deployment. A slot is one shard of one tenant, and holds the same services at all times.
+// The shapes Dense, Sparse and Large model a running deployment. A slot is one shard of one tenant, and holds the same services at all times.
 // Blocks come in rounds, which have one block for each slot:
 //
 //	rounds of level 3         the history, from Begin until ten minutes before End
@@ -33,7 +33,7 @@ var youngRounds = [...]struct {
 }
 
 // Deployment reports whether the shape models a running deployment, whose blocks are mostly compacted.
-func (s Shape) Deployment() bool { return s == Dense || s == Sparse }
+func (s Shape) Deployment() bool { return s == Dense || s == Sparse || s == Large }
 
 func deploymentForm(tenants int, days, blocksPerDay float64) form {
 	return form{
@@ -45,7 +45,24 @@ func deploymentForm(tenants int, days, blocksPerDay float64) form {
 // datasetBytes is the size of a deployment's dataset, by level. The size at level 3 is an assumption, and the others are from a real Pyroscope.
 var datasetBytes = [...]uint64{20_567, 32_444, 43_731, 150_000}
 
-func (s Settings) slots() uint64 { return uint64(s.Tenants * s.TenantShards) }
+// services returns the number of services of each tenant, the largest tenant first.
+func (s Settings) services() []int {
+	if s.Shape == Large {
+		return unevenServices(s.Tenants)
+	}
+	f, _ := s.Shape.form()
+	return slices.Repeat([]int{f.services}, s.Tenants)
+}
+
+// width returns the number of shards over which a tenant's services are spread in turn.
+func (s Settings) width(services int) int { return min(services, cmp.Or(s.TenantShards, s.Shards)) }
+
+func (s Settings) slots() (slots uint64) {
+	for _, services := range s.services() {
+		slots += uint64(s.width(services))
+	}
+	return slots
+}
 
 // youngBlocks returns the minimum number of initial blocks below level 3: those of youngRounds, and the waiting segments.
 func (s Settings) youngBlocks() uint64 {
@@ -54,8 +71,10 @@ func (s Settings) youngBlocks() uint64 {
 
 // withDeploymentDefaults derives the number of blocks from the days and the tenants, so that scaling either keeps the shape's density.
 func (s Settings) withDeploymentDefaults(f *form) Settings {
-	s.TenantShards = cmp.Or(s.TenantShards, min(f.tenantShards, s.Shards))
-	if s.Blocks == 0 && min(s.Tenants, s.Shards, s.TenantShards) > 0 {
+	if s.Shape != Large {
+		s.TenantShards = cmp.Or(s.TenantShards, min(f.tenantShards, s.Shards))
+	}
+	if s.Blocks == 0 && min(s.Tenants, s.Shards) > 0 && s.Tenants <= tenantsMax && s.TenantShards >= 0 {
 		s.Blocks = uint64(max(1, math.Round(s.Days*f.blocksPerDay)))*s.slots() + s.youngBlocks()
 	}
 	return s
@@ -66,7 +85,10 @@ func (s Settings) validateDeployment(f *form) error {
 	switch least := s.slots() + s.youngBlocks(); {
 	case s.Days < daysMin:
 		return fmt.Errorf("days is %g: the shape %s needs at least %g", s.Days, s.Shape, daysMin)
-	case s.TenantShards*datasetsMax < f.services || s.TenantShards > f.services:
+	case s.Shape == Large && (s.TenantShards > 0 || s.LargeTenant > 0 || s.slots() < uint64(s.Shards)):
+		return fmt.Errorf("the shape %s places its tenants itself: leave out tenant-shards and large-tenant, "+
+			"and give it enough tenants for its shards", s.Shape)
+	case s.Shape != Large && (s.TenantShards*datasetsMax < f.services || s.TenantShards > f.services):
 		return fmt.Errorf("tenant-shards is %d: the shape %s needs %d to %d", s.TenantShards, s.Shape, f.services/datasetsMax, f.services)
 	case s.Blocks < least:
 		return fmt.Errorf("blocks is %d: the shape %s needs at least %d for %d tenants", s.Blocks, s.Shape, least, s.Tenants)
@@ -80,6 +102,10 @@ type deployment struct {
 	slots, history, segments uint64
 	// youngFrom is the end of the history in Unix milliseconds, and period is the length of a history block's time range.
 	youngFrom, period int64
+	// services and firstSlot are indexed by tenant, and tenantOf by slot. Slots take the shards in turn.
+	services, firstSlot, tenantOf []int
+	// senders is set only for the shape Large.
+	senders senders
 }
 
 func newDeployment(s Settings, begin int64) *deployment {
@@ -87,6 +113,14 @@ func newDeployment(s Settings, begin int64) *deployment {
 	d := &deployment{slots: s.slots(), history: rounds * s.slots(), youngFrom: s.End - youngSpan}
 	d.segments = d.history + uint64(len(youngRounds))*d.slots
 	d.period = max(1, (d.youngFrom-begin)/int64(rounds))
+	d.services = s.services()
+	for tenant, services := range d.services {
+		d.firstSlot = append(d.firstSlot, len(d.tenantOf))
+		d.tenantOf = append(d.tenantOf, slices.Repeat([]int{tenant}, s.width(services))...)
+	}
+	if s.Shape == Large {
+		d.senders = newSenders(s, d)
+	}
 	return d
 }
 
@@ -102,7 +136,7 @@ func (g *Generator) History() (blocks uint64, end int64) {
 // Lifetime returns the time of the oldest profile of a deployment's tenant, and a lower bound for the time of its newest profile.
 func (g *Generator) Lifetime(tenant int) (oldest, newest int64) {
 	_, end := g.History()
-	return g.At(uint64(tenant * g.settings.TenantShards)), end + segmentsFrom - 1
+	return g.At(uint64(g.deployment.firstSlot[tenant])), end + segmentsFrom - 1
 }
 
 // deploymentAt is At for the initial blocks of a deployment.
@@ -120,7 +154,7 @@ func (g *Generator) deploymentAt(i uint64) int64 {
 // excludes is a quick test that block i has no data of the given tenants. If it returns false, the block may or may not have such data.
 func (g *Generator) excludes(i uint64, tenants []int) bool {
 	d := g.deployment
-	return d != nil && i < d.segments && !slices.Contains(tenants, int(i%d.slots)/g.settings.TenantShards)
+	return d != nil && i < d.segments && !slices.Contains(tenants, d.tenantOf[i%d.slots])
 }
 
 // planDeployment fills in a plan whose ID and creation time are set.
@@ -139,7 +173,11 @@ func (g *Generator) planDeployment(p *plan, i uint64, random *draw) {
 	if p.level > 0 {
 		slot := int(i % d.slots)
 		p.shard = uint32(1 + slot%s.Shards)
-		g.planSlot(p, slot/s.TenantShards, random)
+		g.planSlot(p, d.tenantOf[slot], random)
+		return
+	}
+	if d.senders != nil {
+		g.planSent(p, i-d.segments, random)
 		return
 	}
 	residents := &g.residents[p.shard-1]
@@ -153,16 +191,21 @@ func (g *Generator) planDeployment(p *plan, i uint64, random *draw) {
 	}
 }
 
-// planSlot adds a dataset for each service that the tenant has in the plan's shard, as far as the plan has room. Only the history has
-// unsymbolized datasets, so adds never change the response to a label query.
+// planSlot adds a dataset for each service that the tenant has in the plan's shard, as far as a segment has room.
 func (g *Generator) planSlot(p *plan, tenant int, random *draw) {
-	s := &g.settings
-	first := (int(p.shard-1) + s.Shards - tenant*s.TenantShards%s.Shards) % s.Shards
-	for service := first; service < len(g.services) && p.count < datasetsMax; service += s.TenantShards {
-		p.datasets[p.count] = planned{
-			tenant: tenant, service: service, profiles: profiles{last: all}, min: p.min, max: p.max,
-			size: datasetBytes[p.level] + random.below(97), unsymbolized: p.level == 3 && random.below(g.form.unsymbolizedEach) == 0,
+	s, services := &g.settings, g.deployment.services[tenant]
+	first := (int(p.shard-1) + s.Shards - g.deployment.firstSlot[tenant]%s.Shards) % s.Shards
+	for service := first; service < services; service += s.width(services) {
+		if p.level > 0 || len(p.datasets) < datasetsMax {
+			g.planService(p, tenant, service, random)
 		}
-		p.count++
 	}
+}
+
+// planService adds one dataset. Only the history has unsymbolized datasets, so adds never change the response to a label query.
+func (g *Generator) planService(p *plan, tenant, service int, random *draw) {
+	p.datasets = append(p.datasets, planned{
+		tenant: tenant, service: service, profiles: profiles{last: all}, min: p.min, max: p.max,
+		size: datasetBytes[p.level] + random.below(97), unsymbolized: p.level == 3 && random.below(g.form.unsymbolizedEach) == 0,
+	})
 }

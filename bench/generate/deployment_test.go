@@ -1,6 +1,7 @@
 package generate_test
 
 import (
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -80,10 +81,43 @@ func TestInvalidDeployments(t *testing.T) {
 	for want, s := range map[string]generate.Settings{
 		"days is 0.01":       {Shape: generate.Dense, Days: 0.01},
 		"tenant-shards is 1": {Shape: generate.Dense, TenantShards: 1},
+		"places its tenants": {Shape: generate.Large, TenantShards: 2},
 		"at least 4048":      {Shape: generate.Dense, Blocks: 4047},
 	} {
 		if err := withDefaults(s).Validate(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: got %v, want %q", s, err, want)
+		}
+	}
+}
+
+// In one round of sends, each service of the shape large is in exactly one segment, and in the shard that has its history.
+func TestLargeFollowsItsSenders(t *testing.T) {
+	for shards, tenants := range map[int]int{0: 2000, 4: 250} {
+		g, err := generate.New(withDefaults(generate.Settings{Shape: generate.Large, Shards: shards, Days: 0.25}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		places := func(first, last uint64) map[[2]string][]uint32 {
+			found := map[[2]string][]uint32{}
+			for i := first; i < last; i++ {
+				b := g.Block(i)
+				for _, d := range b.GetDatasets() {
+					if service := [2]string{b.StringAt(d.GetTenant()), b.StringAt(d.GetName())}; service[1] != "" {
+						found[service] = append(found[service], b.GetShard())
+					}
+				}
+			}
+			return found
+		}
+		s := g.Settings()
+		history, _ := g.History()
+		sent := places(s.Blocks, s.Blocks+30*uint64(s.Shards))
+		if s.Tenants != tenants || !reflect.DeepEqual(sent, places(0, history)) {
+			t.Errorf("%d tenants; a round of sends has %d services, and the history others", s.Tenants, len(sent))
+		}
+		largest, smallest := len(g.ServicesOf(0)), len(g.ServicesOf(tenants-1))
+		if mean := float64(len(sent)) / float64(tenants); mean < 9.9 || mean > 10.1 || largest < 40*smallest {
+			t.Errorf("tenants have %d to %d services, and %.1f on average", smallest, largest, mean)
 		}
 	}
 }

@@ -50,7 +50,7 @@ func (g *Generator) candidates(q *check.Query, first, last uint64) iter.Seq2[uin
 			if p.min > q.To || p.max < q.From {
 				continue
 			}
-			if slices.ContainsFunc(p.datasets[:p.count], func(d planned) bool {
+			if slices.ContainsFunc(p.datasets, func(d planned) bool {
 				return slices.Contains(tenants, d.tenant) && (service < 0 || d.service == service) && (!unsymbolized || d.unsymbolized)
 			}) && !yield(i, g.block(&p)) {
 				return
@@ -108,9 +108,9 @@ func (g *Generator) Bytes(last uint64) map[string]map[string]uint64 {
 	}
 	for i := range last {
 		p := g.plan(i)
-		for k, d := range p.datasets[:p.count] {
+		for k, d := range p.datasets {
 			put(d.tenant, g.services[d.service], d.size)
-			if g.form.index && (k+1 == p.count || p.datasets[k+1].tenant != d.tenant) {
+			if g.form.index && (k+1 == len(p.datasets) || p.datasets[k+1].tenant != d.tenant) {
 				put(d.tenant, "", indexDatasetBytes)
 			}
 		}

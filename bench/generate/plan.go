@@ -22,8 +22,7 @@ type plan struct {
 	shard    uint32
 	level    uint32
 	writer   uint64
-	count    int
-	datasets [datasetsMax]planned
+	datasets []planned
 }
 
 // planned describes one dataset of a plan.
@@ -56,6 +55,7 @@ func (g *Generator) plan(i uint64) plan {
 	p.shard = 1 + uint32(d.below(uint64(g.settings.Shards)))
 	p.writer = d.below(writers)
 	if g.deployment != nil {
+		p.datasets = make([]planned, 0, datasetsMax)
 		g.planDeployment(&p, i, &d)
 		return p
 	}
@@ -64,7 +64,7 @@ func (g *Generator) plan(i uint64) plan {
 		p.min -= 1 + int64(d.below(uint64(lateMax)))
 	}
 	p.max = p.min + int64(g.form.span[p.level].pick(&d))
-	p.count = 1 + g.datasets[p.level].pick(&d)
+	p.datasets = make([]planned, 1+g.datasets[p.level].pick(&d))
 	g.assign(&p, &d)
 	return p
 }
@@ -80,7 +80,7 @@ func (g *Generator) assign(p *plan, d *draw) {
 	}
 	tenants := 1
 	if p.level == 0 {
-		tenants = min(1+g.members.pick(d), p.count, len(candidates.limits))
+		tenants = min(1+g.members.pick(d), len(p.datasets), len(candidates.limits))
 	}
 	if large := g.settings.LargeTenant; large > 0 && float64(d.below(1<<32)) < large*(1<<32) {
 		tenants = 1 // members[0] stays 0, which is the large tenant
@@ -92,7 +92,7 @@ func (g *Generator) assign(p *plan, d *draw) {
 	for k := 0; g.residents != nil && k < tenants; k++ {
 		members[k] = g.residents[p.shard-1].tenants[members[k]]
 	}
-	all := p.datasets[:p.count]
+	all := p.datasets
 	for k := range all {
 		all[k].tenant = members[k%tenants]
 		all[k].service = g.serviceOf.pick(d)

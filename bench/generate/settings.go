@@ -14,6 +14,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 )
 
@@ -56,8 +57,11 @@ func (s Settings) WithDefaults(now time.Time) Settings {
 	f, _ := s.Shape.form()
 	s.Days = cmp.Or(s.Days, f.days)
 	s.End = cmp.Or(s.End, DefaultEnd(now))
-	s.Tenants = cmp.Or(s.Tenants, f.tenants)
 	s.Shards = cmp.Or(s.Shards, f.shards)
+	if s.Shape == Large {
+		f.tenants = f.tenants * s.Shards / f.shards
+	}
+	s.Tenants = cmp.Or(s.Tenants, f.tenants)
 	if s.Shape.Deployment() {
 		return s.withDeploymentDefaults(&f)
 	}
@@ -73,7 +77,7 @@ func (s Settings) Validate() error {
 		}
 	}
 	f, known := s.Shape.form()
-	demand(known, "shape is %q: want %s, %s, %s or %s", s.Shape, Standard, Real, Dense, Sparse)
+	demand(known, "shape is %q: want %s, %s, %s, %s or %s", s.Shape, Standard, Real, Dense, Sparse, Large)
 	demand(s.Blocks >= 1 && s.Blocks <= blocksMax, "blocks is %d: want 1 to %d", s.Blocks, blocksMax)
 	demand(s.Days >= 0.001 && s.Days <= daysMax, "days is %g: want 0.001 to %d", s.Days, daysMax)
 	demand(s.Tenants >= 1 && s.Tenants <= tenantsMax, "tenants is %d: want 1 to %d", s.Tenants, tenantsMax)
@@ -145,6 +149,7 @@ func New(settings Settings) (*Generator, error) {
 	}
 	if settings.Shape.Deployment() {
 		g.deployment = newDeployment(settings, g.Begin())
+		f.services = g.deployment.services[0]
 	}
 	for level := range f.levels {
 		g.datasets[level] = newWeights(f.datasets[level])
@@ -168,6 +173,14 @@ func (g *Generator) Tenants() []string { return g.names[:len(g.names):len(g.name
 
 // Services returns the service names, the most frequent first. All tenants use the same names.
 func (g *Generator) Services() []string { return g.services[:len(g.services):len(g.services)] }
+
+// ServicesOf returns the names of the services that a tenant may have.
+func (g *Generator) ServicesOf(tenant int) []string {
+	if g.deployment == nil {
+		return g.Services()
+	}
+	return slices.Clip(g.services[:g.deployment.services[tenant]])
+}
 
 // Begin returns the creation time of the first block, in Unix milliseconds.
 func (g *Generator) Begin() int64 { return g.settings.End - int64(g.span) }

@@ -17,6 +17,9 @@ const (
 	Dense Shape = "dense"
 	// Sparse is a running deployment of 200 quiet tenants, with 28 days of compacted blocks: 15 a day for each tenant and shard.
 	Sparse Shape = "sparse"
+	// Large is a running deployment of 2,000 tenants of uneven size in 32 shards, with 30 days of merged blocks. A tenant has ten
+	// services on average, and each sends every 15 s, so a segment has 21 of them. With fewer shards it has fewer tenants.
+	Large Shape = "large"
 )
 
 // Label names and values that Pyroscope uses.
@@ -109,6 +112,10 @@ func (s Shape) form() (form, bool) {
 		return deploymentForm(36, 7, 83), true
 	case Sparse:
 		return deploymentForm(200, 28, 15), true
+	case Large:
+		f := deploymentForm(2000, 30, 4)
+		f.shards = 32
+		return f, true
 	}
 	return form{days: 7}, false
 }

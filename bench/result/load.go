@@ -23,6 +23,14 @@ type Load struct {
 	Target  string  `json:"target"`
 	Rate    float64 `json:"rate"`
 	Seconds float64 `json:"seconds"`
+	// ResultRate is the number of blocks per second that compaction has made.
+	ResultRate float64 `json:"results_per_second"`
+	// SegmentCPUSeconds is the target's CPU time until the backlog was drained, divided by the segments.
+	SegmentCPUSeconds float64 `json:"segment_cpu_seconds"`
+	// OutageSeconds is how long the workers stayed away at the start. ClearedSeconds is how long they then took to
+	// clear the backlog while the load went on, or 0 if they did not.
+	OutageSeconds  float64 `json:"outage_seconds,omitempty"`
+	ClearedSeconds float64 `json:"cleared_seconds,omitempty"`
 	// These are latencies in milliseconds.
 	AddP50  float64 `json:"add_p50_ms"`
 	AddMax  float64 `json:"add_max_ms"`
@@ -55,10 +63,13 @@ func (l *Load) Judge(adds, polls, pages Run) {
 		l.Failed += r.Failed + r.Wrong + r.Unsent
 	}
 	for level, of := range l.Levels {
-		if of.Lag[2] > idleLag && of.Lag[2]-of.Lag[0] > lagGrowthMax*l.Seconds*2/3 {
+		if l.OutageSeconds == 0 && of.Lag[2] > idleLag && of.Lag[2]-of.Lag[0] > lagGrowthMax*l.Seconds*2/3 {
 			l.Missed = fmt.Sprintf("the backlog of level %d grows", level)
 			break
 		}
+	}
+	if l.OutageSeconds > 0 && l.ClearedSeconds == 0 {
+		l.Missed = "the backlog outlasted the load"
 	}
 	if l.Failed > 0 {
 		l.Missed = fmt.Sprintf("%d calls failed", l.Failed)
@@ -73,6 +84,8 @@ func (l Load) Verdict() string {
 	full := l.MachineCPUs >= busyShare*l.UsableCPUs
 	others := l.MachineCPUs - l.TargetCPUs - l.ClientCPUs
 	switch {
+	case l.Missed == "" && l.OutageSeconds > 0:
+		return fmt.Sprintf("cleared the backlog in %.0f s", l.ClearedSeconds)
 	case l.Missed == "":
 		return "kept up"
 	case l.ClientCPUs >= busyShare*l.UsableCPUs, full && l.ClientCPUs > l.MachineCPUs/2:

@@ -54,6 +54,8 @@ type FrontendOptions struct {
 	AddRate float64
 	// PollInterval, if set, makes four workers poll at this interval, as Pyroscope's do. Otherwise two poll continuously.
 	PollInterval time.Duration
+	// Outage is how long the workers stay away at the start of Session.Offer.
+	Outage time.Duration
 	// CPU is optional, and returns the CPU seconds that the target has used so far.
 	CPU func() float64
 	// Prepared is optional, and is called once the expected responses are calculated, before the first call.
@@ -117,7 +119,7 @@ type frontend struct{ *Session }
 
 func (s *Session) newFrontend() (*frontend, error) {
 	if shape := s.g.Settings().Shape; !shape.Deployment() {
-		return nil, fmt.Errorf("the workload has the shape %s: want %s or %s", shape, generate.Dense, generate.Sparse)
+		return nil, fmt.Errorf("the workload has the shape %s: want %s, %s or %s", shape, generate.Dense, generate.Sparse, generate.Large)
 	}
 	if s.Added() < s.g.Settings().Blocks {
 		return nil, fmt.Errorf("the target has only %d of the workload's %d blocks: load the others first", s.Added(), s.g.Settings().Blocks)
@@ -155,7 +157,8 @@ func (f *frontend) draw(ctx context.Context, kind string, o *FrontendOptions) ([
 		timeRangeOf = func(length int64) timeRange { return f.drawPast(random, length) }
 	}
 	for n := 0; n < count && ctx.Err() == nil; n++ {
-		tenant, service := random.IntN(len(f.g.Tenants())), random.IntN(len(f.g.Services()))
+		tenant := random.IntN(len(f.g.Tenants()))
+		service := random.IntN(len(f.g.ServicesOf(tenant)))
 		switch base {
 		case FrontendService, FrontendFirst:
 			visits[n] = visit{{f.serviceQuery(tenant, service, timeRangeOf(hour))}}
@@ -179,7 +182,7 @@ func (f *frontend) page(tenant, service int) visit {
 	r := f.untilNow(hour / 2)
 	var panels []frontendCall
 	for n := range 10 {
-		panels = append(panels, f.serviceQuery(tenant, (service+n)%len(f.g.Services()), r))
+		panels = append(panels, f.serviceQuery(tenant, (service+n)%len(f.g.ServicesOf(tenant)), r))
 	}
 	panels = slices.Concat(panels, slices.Repeat(panels[:1], 8), slices.Repeat([]frontendCall{f.indexQuery(tenant, r)}, 2))
 	return visit{{f.getTenant(tenant)}, {f.labelsQuery(tenant, r)}, panels}

@@ -1,6 +1,7 @@
 package scenario_test
 
 import (
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -90,4 +91,26 @@ func TestOfferNoticesABacklog(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The workers stay away during an outage. A server that does not compact never clears the backlog.
+func TestOfferWithAnOutage(t *testing.T) {
+	slowtest.Skip(t)
+	synctest.Test(t, func(t *testing.T) {
+		session, _ := loaded(t, stalled, deployment)
+		start := time.Now()
+		load, runs, err := session.Offer(t.Context(), scenario.FrontendOptions{
+			AddRate: 20, Outage: 30 * time.Second, Pace: pace.Options{Callers: 1, Duration: 40 * time.Second},
+			CPU: func() float64 { return time.Since(start).Seconds() },
+		})
+		if err != nil || load.Verdict() != "the backlog outlasted the load" || load.ResultRate != 0 {
+			t.Fatalf("%+v, %v", load, err)
+		}
+		if polled := runs[1].Seconds; math.Abs(polled-10) > 1 {
+			t.Errorf("the workers polled for %g s, want 10", polled)
+		}
+		if math.Abs(20*load.SegmentCPUSeconds-1) > 0.1 {
+			t.Errorf("a segment took %g s, want a twentieth", load.SegmentCPUSeconds)
+		}
+	})
 }

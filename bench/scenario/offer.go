@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/skerrydb/skerry/bench/generate"
 	"github.com/skerrydb/skerry/bench/pace"
 	"github.com/skerrydb/skerry/bench/result"
 	"github.com/skerrydb/skerry/bench/usage"
@@ -20,7 +21,9 @@ const (
 	// Each worker has offerSlots, and one more for each ratePerSlot segments a second. That is room for 1.6 jobs for each
 	// segment, which causes at most 0.6, so the slots limit no rate.
 	offerWorkers, offerSlots, ratePerSlot = 8, 8, 10
-	offerPollsPerSecond                   = 2 * offerWorkers
+	// A segment of the shape large causes two jobs.
+	largeSlotsFactor    = 4
+	offerPollsPerSecond = 2 * offerWorkers
 	// The workers stop without having drained the backlog if they get no job for offerQuiet.
 	offerQuiet = higherJobsLag
 	// offerWritersMax bounds the adds in flight.
@@ -29,10 +32,10 @@ const (
 	lagSamples = 40
 )
 
-// Offer adds segments at o.AddRate for o.Pace.Duration, while workers compact and pages load at o.Pace.Rate. It reports
+// Offer adds segments at o.AddRate for o.Pace.Duration, while workers compact and pages load at o.Pace.Rate, which may be 0. It reports
 // whether the target has kept up. The workers then drain the backlog, so that the next call starts without one.
 func (s *Session) Offer(ctx context.Context, o FrontendOptions) (result.Load, []result.Run, error) {
-	load := result.Load{Rate: o.AddRate, Seconds: o.Pace.Duration.Seconds()}
+	load := result.Load{Rate: o.AddRate, Seconds: o.Pace.Duration.Seconds(), OutageSeconds: o.Outage.Seconds()}
 	f, err := s.newFrontend()
 	if err != nil {
 		return load, nil, err
@@ -49,6 +52,10 @@ func (s *Session) Offer(ctx context.Context, o FrontendOptions) (result.Load, []
 	if !s.tally.drained(false) {
 		s.Track()
 	}
+	if o.CPU == nil {
+		o.CPU = func() float64 { return 0 }
+	}
+	cpuBefore, blocksBefore := o.CPU(), s.Added()
 	var (
 		running                     sync.WaitGroup
 		added                       atomic.Bool
@@ -59,8 +66,14 @@ func (s *Session) Offer(ctx context.Context, o FrontendOptions) (result.Load, []
 		adds, addsErr = s.offerAdds(ctx, o)
 		added.Store(true)
 	})
-	running.Go(func() { polls, load.Failed, pollsErr = s.offerPolls(ctx, o.AddRate, added.Load) })
 	running.Go(func() {
+		retry.Pause(ctx, o.Outage)
+		polls, load.Failed, pollsErr = s.offerPolls(ctx, o.AddRate, added.Load)
+	})
+	running.Go(func() {
+		if o.Pace.Rate == 0 {
+			return
+		}
 		loading := FrontendOptions{Pace: o.Pace}
 		loading.Pace.Progress = nil
 		pages, pagesErr = f.measure(ctx, "live "+FrontendPage, visits, &loading)
@@ -70,13 +83,20 @@ func (s *Session) Offer(ctx context.Context, o FrontendOptions) (result.Load, []
 	if err := errors.Join(addsErr, pollsErr, pagesErr); err != nil {
 		return load, nil, err
 	}
+	load.SegmentCPUSeconds = (o.CPU() - cpuBefore) / float64(max(1, s.Added()-blocksBefore))
 	load.Judge(adds, polls, pages)
+	if o.Pace.Rate == 0 {
+		return load, []result.Run{adds, polls}, nil
+	}
 	return load, []result.Run{adds, polls, pages}, nil
 }
 
 // offerPolls runs workers until the adds have ended, and the backlog is drained or no longer shrinks.
 func (s *Session) offerPolls(ctx context.Context, rate float64, added func() bool,
 ) (run result.Run, failedReads uint64, err error) {
+	if s.g.Settings().Shape == generate.Large {
+		rate *= largeSlotsFactor
+	}
 	w := s.newWorkers(CompactOptions{Slots: offerSlots + int(rate)/ratePerSlot, Quiet: offerQuiet})
 	m, _, err := w.run(ctx, pace.Options{Callers: offerWorkers, Rate: offerPollsPerSecond, Stop: func() bool {
 		stuck := time.Since(time.Unix(0, w.lastJob.Load())) > retryTimeout
@@ -112,26 +132,28 @@ func (s *Session) offerAdds(ctx context.Context, o FrontendOptions) (result.Run,
 
 // watchLoad records the backlog and the use of CPUs while a load runs.
 func (s *Session) watchLoad(ctx context.Context, load *result.Load, o FrontendOptions) {
-	cpu := o.CPU
-	if cpu == nil {
-		cpu = func() float64 { return 0 }
-	}
 	start := time.Now()
-	target := cpu()
+	target := o.CPU()
 	client := usage.CPUSeconds(os.Getpid())
 	machine := usage.MachineCPUSeconds()
 	before := s.tally.work()
 	for n := range 3 * lagSamples {
 		retry.Pause(ctx, time.Until(start.Add(o.Pace.Duration*time.Duration(n+1)/(3*lagSamples))))
 		s.tally.mu.Lock()
+		var behind time.Duration
 		for level := range load.Levels {
+			behind = max(behind, s.tally.lag(level))
 			load.Levels[level].Lag[n/lagSamples] += s.tally.lag(level).Seconds() / lagSamples
 			load.Levels[level].Jobs = s.tally.done.Jobs[level] - before.Jobs[level]
 		}
 		s.tally.mu.Unlock()
+		if since := time.Since(start) - o.Outage; since > 0 && behind <= higherJobsLag && load.ClearedSeconds == 0 {
+			load.ClearedSeconds = since.Seconds()
+		}
 	}
 	seconds := time.Since(start).Seconds()
-	load.TargetCPUs = (cpu() - target) / seconds
+	load.ResultRate = float64(s.tally.work().Results-before.Results) / seconds
+	load.TargetCPUs = (o.CPU() - target) / seconds
 	load.ClientCPUs = (usage.CPUSeconds(os.Getpid()) - client) / seconds
 	load.MachineCPUs = (usage.MachineCPUSeconds() - machine) / seconds
 	load.UsableCPUs = float64(runtime.GOMAXPROCS(0))

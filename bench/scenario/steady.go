@@ -31,7 +31,8 @@ func (s *Session) SmallQueries(ctx context.Context, o pace.Options) (*pace.Measu
 }
 
 func (s *Session) smallQuery(ctx context.Context, caller int, n uint64) (func() error, error) {
-	tenants, services := s.g.Tenants(), s.g.Services()
+	tenants := s.g.Tenants()
+	services := s.g.ServicesOf(int(n % uint64(len(tenants))))
 	key := serviceKey{tenants[n%uint64(len(tenants))], services[n/uint64(len(tenants))%uint64(len(services))]}
 	query := check.Query{Matchers: []check.Matcher{{Name: generate.LabelService, Value: key.service}}}
 	least := s.tally.bounds(key).least
@@ -120,6 +121,7 @@ func (s *Session) Steady(ctx context.Context, o SteadyOptions) (SteadyResult, er
 	r.Seconds, r.Added, r.Work = time.Since(start).Seconds(), added.Load()-addedBefore, s.tally.work()
 	o.Ended()
 	r.Segments -= before.Segments
+	r.Results -= before.Results
 	for level := range r.Jobs {
 		r.Jobs[level] -= before.Jobs[level]
 	}

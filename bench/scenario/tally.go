@@ -42,6 +42,8 @@ type Work struct {
 	Segments uint64
 	// Jobs counts jobs by the level of their source blocks.
 	Jobs [len(jobBlocks)]uint64
+	// Results counts the blocks that the jobs have made.
+	Results uint64
 }
 
 // queueKey identifies a queue of blocks that can be compacted together.
@@ -108,6 +110,7 @@ func (t *tally) compacted(job *metastorev1.CompactionJob, result *metastorev1.Co
 		t.queue(queueKey{block.TenantName(), block.GetShard(), block.GetCompactionLevel()}, block.GetId(), 1)
 	}
 	t.done.Jobs[job.GetCompactionLevel()]++
+	t.done.Results += uint64(len(result.GetNewBlocks()))
 	if job.GetCompactionLevel() == 0 {
 		t.done.Segments += uint64(len(sources))
 	}

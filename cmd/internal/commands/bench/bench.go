@@ -86,19 +86,21 @@ type benchFlags struct {
 }
 
 func (f *benchFlags) declare(set *flag.FlagSet) {
-	f.shape = flags.NewChoice(string(generate.Standard), string(generate.Real), string(generate.Dense), string(generate.Sparse))
+	f.shape = flags.NewChoice(string(generate.Standard), string(generate.Real), string(generate.Dense), string(generate.Sparse),
+		string(generate.Large))
 	f.format = flags.NewChoice(client.FormatTable, client.FormatJSON)
 	set.Var(&f.targets, "target", "`[NAME=]HOST:PORT[,...]` the metastore to measure: an optional name, and its addresses")
 	set.DurationVar(&f.timeout, "timeout", 30*time.Second, "`DURATION` timeout of each call")
 	set.Uint64Var(&f.workload.Seed, "seed", 1, "`N` random seed of the workload")
 	set.Var(f.shape, "shape", "`WORD` kind of blocks: standard (uniform segments), real (distributed as in a capture of Pyroscope), "+
-		"dense or sparse (a running deployment, mostly compacted)")
-	set.Float64Var(&f.workload.Days, "days", 0, "`N` days over which blocks are spread; 0 means 7 for -shape standard and dense, 30 for real, 28 for sparse")
+		"dense, sparse or large (a running deployment, mostly compacted)")
+	set.Float64Var(&f.workload.Days, "days", 0, "`N` days over which blocks are spread; 0 means 7 for -shape standard and dense, 30 for real and large, 28 for sparse")
 	set.StringVar(&f.end, "end", "", "`TIME` end of the blocks' time span, in RFC 3339; default is the start of today, UTC")
-	set.IntVar(&f.workload.Tenants, "tenants", 0, "`N` number of tenants; 0 means 20 for -shape standard, 100 for real, 36 for dense, 200 for sparse")
+	set.IntVar(&f.workload.Tenants, "tenants", 0, "`N` number of tenants; 0 means 20 for -shape standard, 100 for real, 36 for dense, 200 for sparse, "+
+		"and 62.5 for each shard of large")
 	set.Float64Var(&f.workload.LargeTenant, "large-tenant", 0,
 		"`SHARE` fraction of blocks (0 to 1) that belong to one large tenant; queries of the kind tenant-24h then go to this tenant")
-	set.IntVar(&f.workload.Shards, "shards", 0, "`N` number of data shards; 0 means 16")
+	set.IntVar(&f.workload.Shards, "shards", 0, "`N` number of data shards; 0 means 16, or 32 for -shape large")
 	set.IntVar(&f.workload.TenantShards, "tenant-shards", 0, "`N` shards that each tenant writes to; 0 for all, or for 12 with -shape dense and sparse")
 	set.StringVar(&f.out, "out", "", "`FILE` write the results as JSON, for use with -data and skerry bench compare")
 	set.Var(f.format, "o", "`FORMAT` output: table, json")

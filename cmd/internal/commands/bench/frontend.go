@@ -17,6 +17,7 @@ type benchFrontend struct {
 	queries   int
 	writeRate float64
 	raise     float64
+	outage    time.Duration
 }
 
 const frontendQueriesMax, frontendWriteRateMax = 1_000_000, 100_000
@@ -25,7 +26,7 @@ func benchFrontendCommand() cli.Command {
 	f := &benchFrontend{benchRun: &benchRun{name: "frontend", inTurn: true}}
 	f.validate = f.checkFrontend
 	return f.command("measure the queries that query-frontends send, on the blocks of a running deployment",
-		`The target needs the blocks of skerry bench load -shape dense or sparse. Queries vary in tenant and
+		`The target needs the blocks of skerry bench load -shape dense, sparse or large. Queries vary in tenant and
 service, and end now, except those of the kinds past-*.
 With -pid, CPU is the target's CPU time for each query or page load. With
 -write-rate the target gets new blocks, so pass the result of that run to the next one as -data.
@@ -35,6 +36,10 @@ With -raise the command finds the highest load that each target keeps up with. I
 (100), holds each rate for -duration (1m), and loads -rate (2) pages a second. A rate counts if every add
 takes at most 2 s, no call fails, and the backlog of no compaction level grows. A target's search ends
 after two misses in a row, or after -repeat rates.
+
+With -outage the command measures what a segment costs, and how long a backlog takes to clear. It holds
+-write-rate for -duration, on all targets at the same time, and the workers stay away for the first
+-outage, which may be 0s. It loads pages only if -rate is given.
 `+zonesHelp, f.declareFrontend, f.measure)
 }
 
@@ -48,6 +53,7 @@ func (f *benchFrontend) declareFrontend(set *flag.FlagSet) {
 		"`N` segments added per second, while workers compact without writing objects; 0 for no adds and no workers")
 	set.Float64Var(&f.raise, "raise", 0,
 		"`FACTOR` find the highest load: multiply -write-rate by this, such as 1.25, until a target falls behind")
+	set.DurationVar(&f.outage, "outage", 0, "`DURATION` stop the workers for this long at the start, and measure how the backlog clears")
 }
 
 func (f *benchFrontend) checkFrontend() error {
@@ -57,7 +63,7 @@ func (f *benchFrontend) checkFrontend() error {
 	if f.writeRate != 0 && !(f.writeRate >= 1 && f.writeRate <= frontendWriteRateMax) {
 		return flags.Usagef("-write-rate is %g: want 1 to %d, or 0 for no adds", f.writeRate, frontendWriteRateMax)
 	}
-	if f.raise != 0 {
+	if f.offers() {
 		return f.checkRaise()
 	}
 	if len(f.kinds) == 0 {
@@ -76,10 +82,10 @@ func (f *benchFrontend) checkFrontend() error {
 
 func (f *benchFrontend) measure(ctx context.Context, m *benchMeasured) error {
 	if shape := m.g.Settings().Shape; !shape.Deployment() {
-		return flags.Usagef("the workload has the shape %s: load the target with -shape dense or sparse, and pass that result file as -data", shape)
+		return flags.Usagef("the workload has the shape %s: load the target with -shape dense, sparse or large, and pass that result file as -data", shape)
 	}
 	m.target.Compacted = m.target.Compacted || f.writeRate > 0
-	if f.raise != 0 {
+	if f.offers() {
 		return f.offer(ctx, m)
 	}
 	var pollInterval time.Duration

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/skerrydb/skerry/bench/result"
@@ -16,6 +18,7 @@ import (
 )
 
 // This file has the search for the highest load: bench frontend -raise. Each repetition is one rate.
+// With -outage, all repetitions have the same rate.
 
 const (
 	raiseMin, raiseMax = 1.05, 10
@@ -25,44 +28,58 @@ const (
 	raiseDurationMin = 5 * time.Second
 )
 
+func (f *benchFrontend) offers() bool { return f.raise != 0 || f.hasFlag("outage") }
+
 // checkRaise validates the flags, and sets the defaults of a search.
 func (f *benchFrontend) checkRaise() error {
-	f.duration = cmp.Or(f.duration, time.Minute)
+	f.duration = cmp.Or(f.duration, time.Minute+2*f.outage)
 	f.writeRate = cmp.Or(f.writeRate, 100)
-	f.rate = cmp.Or(f.rate, 2)
 	if !f.hasFlag("callers") {
 		f.callers = 16
 	}
-	if !f.hasFlag("repeat") {
+	searches := f.raise != 0
+	f.inTurn = searches
+	if searches {
+		f.rate = cmp.Or(f.rate, 2)
+	}
+	if searches && !f.hasFlag("repeat") {
 		f.repeat = 1000
 	}
 	switch {
-	case !(f.raise >= raiseMin && f.raise <= raiseMax):
+	case searches && !(f.raise >= raiseMin && f.raise <= raiseMax):
 		return flags.Usagef("-raise is %g: want a factor of %g to %d", f.raise, raiseMin, raiseMax)
+	case searches && f.hasFlag("outage"):
+		return flags.Usagef("give -raise or -outage, not both")
+	case f.outage < 0 || f.outage >= f.duration:
+		return flags.Usagef("-outage is %s: want at least 0s, and less than -duration", f.outage)
 	case f.duration < raiseDurationMin:
-		return flags.Usagef("-duration is %s: with -raise, want at least %s", f.duration, raiseDurationMin)
+		return flags.Usagef("-duration is %s: with -raise or -outage, want at least %s", f.duration, raiseDurationMin)
 	case f.hasFlag("kind"), f.hasFlag("queries"):
-		return flags.Usagef("-raise sends page loads at the rate of -rate: leave out -kind and -queries")
+		return flags.Usagef("-raise and -outage send only page loads, at the rate of -rate: leave out -kind and -queries")
 	}
 	return nil
 }
 
 // offer measures a target at the next rate, unless its search has ended.
 func (f *benchFrontend) offer(ctx context.Context, m *benchMeasured) error {
-	rate := math.Round(f.writeRate * math.Pow(f.raise, float64(m.repetition)))
+	rate := math.Round(f.writeRate * math.Pow(max(1, f.raise), float64(m.repetition)))
+	m.mu.Lock()
 	highest, misses := m.file.HighestLoad(m.target.Name)
-	if misses >= raiseMisses || rate > frontendWriteRateMax {
+	m.mu.Unlock()
+	if f.raise != 0 && misses >= raiseMisses || rate > frontendWriteRateMax {
 		return nil
 	}
 	load, runs, err := m.session.Offer(ctx, scenario.FrontendOptions{
-		Repetition: m.repetition, Pace: m.paced(m.progress), AddRate: rate, CPU: m.pids.cpu(m.target.Name),
+		Repetition: m.repetition, Pace: m.paced(m.progress), AddRate: rate, Outage: f.outage, CPU: m.pids.cpu(m.target.Name),
 	})
-	if err != nil && highest > 0 && ctx.Err() == nil { // A target that breaks down must not end the search of the others.
+	if err != nil && f.raise != 0 && highest > 0 && ctx.Err() == nil { // A target that breaks down must not end the search of the others.
 		load.Missed = output.OneLine(err.Error())
 	} else if err != nil {
 		return fmt.Errorf("%s at %g segments per second: %w", m.target.Name, rate, err)
 	}
 	load.Target = m.target.Name
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	m.file.Loads = append(m.file.Loads, load)
 	for _, run := range runs {
 		run.Target = m.target.Name
@@ -73,12 +90,17 @@ func (f *benchFrontend) offer(ctx context.Context, m *benchMeasured) error {
 }
 
 func writeLoads(w io.Writer, f *result.File) error {
-	rates := output.NewGrid("SEGMENTS/S", "TARGET", "ADD P50, MAX", "PAGE P50", "JOBS BY LEVEL", "BEHIND", "CPUS", "CLIENT", "RESULT")
+	rates := output.NewGrid("SEGMENTS/S", "RESULTS/S", "TARGET", "ADD P50, MAX", "PAGE P50", "JOBS BY LEVEL", "BEHIND",
+		"CPU/SEGMENT", "CPUS", "CLIENT", "RESULT")
 	for _, l := range f.Loads {
-		rates.Row(benchNumber(l.Rate), l.Target, benchNumber(l.AddP50)+", "+benchNumber(l.AddMax)+" ms", benchNumber(l.PageP50)+" ms",
+		rates.Row(benchNumber(l.Rate), benchNumber(l.ResultRate), l.Target,
+			benchNumber(l.AddP50)+", "+benchNumber(l.AddMax)+" ms", benchNumber(l.PageP50)+" ms",
 			fmt.Sprintf("%d, %d, %d", l.Levels[0].Jobs, l.Levels[1].Jobs, l.Levels[2].Jobs),
 			fmt.Sprintf("%.1f, %.1f, %.1f s", l.Levels[0].Lag[2], l.Levels[1].Lag[2], l.Levels[2].Lag[2]),
-			fmt.Sprintf("%.2f", l.TargetCPUs), fmt.Sprintf("%.2f", l.ClientCPUs), l.Verdict())
+			fmt.Sprintf("%.2f ms", 1000*l.SegmentCPUSeconds), fmt.Sprintf("%.2f", l.TargetCPUs), fmt.Sprintf("%.2f", l.ClientCPUs), l.Verdict())
+	}
+	if !slices.ContainsFunc(f.Command, func(arg string) bool { return strings.HasPrefix(arg, "-raise=") }) {
+		return errors.Join(rates.Write(w), writeFailures(w, f.Runs))
 	}
 	highest := output.NewGrid("TARGET", "HIGHEST LOAD", "RATIO")
 	first, _ := f.HighestLoad(f.Targets[0].Name)

@@ -52,7 +52,7 @@ func (r *benchRun) declareAll(set *flag.FlagSet) {
 	r.declare(set)
 	set.StringVar(&r.addr, "addr", "127.0.0.1:9095", "`HOST:PORT` gRPC address of the metastore, if there is no -target. Or set SKERRY_ADDR")
 	set.Uint64Var(&r.blocks, "blocks", 100_000, "`N` initial blocks in the workload, not counting those added during measurements; "+
-		"for -shape dense and sparse the default follows from -days and -tenants")
+		"for -shape dense, sparse and large the default follows from -days and -tenants")
 	set.StringVar(&r.data, "data", "", "`FILE` an earlier result file for the same targets, which records their workload and blocks")
 	callers := 16
 	if r.name == "frontend" {

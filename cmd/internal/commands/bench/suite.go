@@ -32,7 +32,7 @@ type benchSuite struct {
 func benchSuiteCommand() cli.Command {
 	return cli.Command{
 		Name: "bench suite", Summary: "run the standard suite, against local processes unless -target is given",
-		Detail: benchHelp + `With -shape dense or sparse, it loads a running deployment, and measures what query-frontends send:
+		Detail: benchHelp + `With -shape dense, sparse or large, it loads a running deployment, and measures what query-frontends send:
 alone, after a kill, and while segments are added and compacted. Start with this. With other shapes
 it loads blocks, runs each kind of query, compacts everything, adds fresh blocks at several levels
 of concurrency, and restarts the processes. It reports the resource usage of each step. In a cluster
@@ -50,9 +50,9 @@ func setUpBenchSuite(set *flag.FlagSet) cli.Action {
 	f.size = flags.NewChoice(append([]string{"small"}, slices.DeleteFunc(sizes, func(s string) bool { return s == "small" })...)...)
 	f.declareLocal(set, 1, "4")
 	set.Var(f.size, "size", "`WORD` size of the workload: tiny (2,000 blocks, only a smoke test), small (100,000), 1M, 5M; "+
-		"for -shape dense and sparse it sets only the length of the measurements, and tiny also shortens -days")
+		"for -shape dense, sparse and large it sets only the length of the measurements, and tiny also shortens -days")
 	f.pids = benchPids{}
-	set.Var(f.pids, "pid", "`PID[,PID...]` local processes of the -target, whose CPU time for each query is reported; for -shape dense and sparse")
+	set.Var(f.pids, "pid", "`PID[,PID...]` local processes of the -target, whose CPU time for each query is reported; for -shape dense, sparse and large")
 	set.StringVar(&f.engine, "engine", "", "`NAMES` measure only the state machine, on each of these storage engines in a separate process: "+
 		"pebble, bbolt, pebble-sync, bbolt-sync; the -sync variants sync to disk after each entry")
 	set.DurationVar(&f.quiet, "quiet", 10*time.Second, "`DURATION` compaction ends once no worker has had a job for this long")
@@ -116,7 +116,7 @@ func (f *benchSuite) chosenSize() (suite.Size, error) {
 	size := f.sized(suite.Sizes()[f.size.Value])
 	f.workload.Days = cmp.Or(f.workload.Days, size.Days)
 	if len(f.pids) > 0 && (len(f.targets) == 0 || !f.deployment()) {
-		return size, flags.Usagef("-pid needs a -target, and -shape dense or sparse")
+		return size, flags.Usagef("-pid needs a -target, and -shape dense, sparse or large")
 	}
 	return size, f.checkLocal()
 }

@@ -61,7 +61,7 @@ func (r *benchRun) checkZones() error {
 		return flags.Usagef("-start runs and loads its own targets: leave out -target, -pid, -data and -added")
 	}
 	if !r.deployment() {
-		return flags.Usagef("-start needs -shape dense or sparse")
+		return flags.Usagef("-start needs -shape dense, sparse or large")
 	}
 	if trip := r.zones.options.RoundTrip; trip < 0 || trip > roundTripMax {
 		return flags.Usagef("-round-trip is %s: want 0 to %s", trip, roundTripMax)
