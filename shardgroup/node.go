@@ -140,7 +140,7 @@ func (n *Node) openParts(id cluster.Identity, recordWork int64) error {
 		// The store needs no write-ahead log of its own, because the Raft log serves as one.
 		Durability: kv.NoWAL, MaxOpenFiles: n.options.TableFiles,
 		CacheBytes: n.options.CacheBytes, MemTableBytes: n.options.MemTableBytes, CompactAfter: raft.CompactAfter, CompactPace: raft.CompactPace,
-		InitialCacheBytes: initialCacheBytes, Logger: n.log.Named("store"),
+		InitialCacheBytes: initialCacheBytes, LongLived: statemachine.LongLived(), Logger: n.log.Named("store"),
 	})
 	if err != nil {
 		return fmt.Errorf("open the store: %w", err)

@@ -191,3 +191,6 @@ func loadMoves(tx *kv.Tx, h *header) ([]*raftlogv1.Move, uint64, error) {
 	}
 	return moves.Load(tx)
 }
+
+// LongLived returns the root buckets that grow with the history, for kv.EngineOptions.
+func LongLived() *kv.RootBuckets { return &kv.RootBuckets{Names: index.LongLived()} }

@@ -88,6 +88,12 @@ func rootName(keyspace clusterv1.Keyspace) []byte {
 	return []byte("tenant")
 }
 
+// LongLived returns the names of the root buckets whose rows stay until they expire.
+func LongLived() []string {
+	const tenants = clusterv1.Keyspace_KEYSPACE_TENANT
+	return []string{string(partitionsName), string(rootName(tenants)), string(timelineName(tenants))}
+}
+
 // Tags of the rows in a shard's bucket.
 const (
 	tagBlock    = 'b'

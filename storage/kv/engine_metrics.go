@@ -19,6 +19,10 @@ func readMetrics(m *pebble.Metrics, e *engineEvents) []prometheus.Metric {
 	if e.health.reason() != "" {
 		stalled = 1
 	}
+	var written uint64
+	for _, level := range m.Levels {
+		written += level.TableBytesFlushed + level.TableBytesCompacted
+	}
 	return []prometheus.Metric{
 		gauge("disk_usage_bytes", "Total size of the store's files.", float64(m.DiskSpaceUsage())),
 		gauge("memtable_bytes", "Total size of the memtables.", float64(m.MemTable.Size)),
@@ -33,6 +37,8 @@ func readMetrics(m *pebble.Metrics, e *engineEvents) []prometheus.Metric {
 		gauge("compactions_running", "Number of running compactions.", float64(m.Compact.NumInProgress)),
 		counter("compactions_total", "Completed compactions.", float64(m.Compact.Count)),
 		counter("flushes_total", "Completed memtable flushes.", float64(m.Flush.Count)),
+		counter("table_written_bytes_total", "Bytes that flushes and compactions have written to sstables, after compression.",
+			float64(written)),
 		counter("ingests_total", "Ingestions of sstables, one per restore.", float64(m.Ingest.Count)),
 		gauge("cache_bytes", "Bytes in the block cache.", float64(m.BlockCache.Size)),
 		counter("cache_hits_total", "Block cache hits.", float64(m.BlockCache.Hits)),

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"slices"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -68,6 +69,10 @@ type EngineOptions struct {
 
 	// CompactPace postpones compactions of little benefit. By default, each compaction runs as soon as it is due.
 	CompactPace compactions.Pace
+
+	// LongLived, if set, names the root buckets whose rows stay for long. These get tables of their own, so that
+	// short-lived rows are compacted without them. All other rows are then compressed only lightly.
+	LongLived *RootBuckets
 
 	// MaxOpenFiles limits the file descriptors held for tables. The default is 1000.
 	MaxOpenFiles int
@@ -207,6 +212,9 @@ func pebbleOptions(o EngineOptions, fs vfs.FS, events *engineEvents) *pebble.Opt
 		// With 10 bits per key, only about 1% of the gets for a missing key have to read a data block. Pebble does not use the Bloom filter
 		// in the lowest level: most gets that reach that level find their key, so the filter would only cost a cache miss.
 		l.FilterPolicy = bloom.FilterPolicy(10)
+	}
+	if o.LongLived != nil {
+		p.Experimental.SpanPolicyFunc = lifetimeSpans(slices.Sorted(slices.Values(o.LongLived.Names)))
 	}
 	// An ingest of tables must be durable when it returns. Pebble can queue ingested tables with the memtables (a "flushable
 	// ingest"), but durability then depends on the write-ahead log, and the mode NoWAL writes no such log.
