@@ -91,8 +91,9 @@ var dataHandlers = map[raftlogv1.Kind]versionedHandler{
 	raftlogv1.Kind_KIND_PURGE_RETAINED:       {clusterv1.FeaturePurge.Format(), purgeRetained},
 	raftlogv1.Kind_KIND_KEEP_SCAN:            {clusterv1.FeatureKeptScans.Format(), keepScan},
 
-	raftlogv1.Kind_KIND_SWEEP_ORPHANS:         {clusterv1.FeatureOrphanCollection.Format(), sweepRetention},
-	raftlogv1.Kind_KIND_UNDO_TENANT_RETENTION: {clusterv1.FeatureTenantUndo.Format(), undoRetention},
+	raftlogv1.Kind_KIND_SWEEP_ORPHANS:          {clusterv1.FeatureOrphanCollection.Format(), sweepRetention},
+	raftlogv1.Kind_KIND_UNDO_TENANT_RETENTION:  {clusterv1.FeatureTenantUndo.Format(), undoRetention},
+	raftlogv1.Kind_KIND_ACCEPT_PAGED_TRANSFERS: {clusterv1.FeatureLongQueues.Format(), acceptTransfers},
 }
 
 var directoryHandlers = map[raftlogv1.Kind]versionedHandler{

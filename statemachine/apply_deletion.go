@@ -199,7 +199,7 @@ func (d *deletion) indexOld(span *clusterv1.RangeRef) error {
 		if err != nil {
 			return err
 		}
-		*d.budget -= 1 + len(head.Blocks)/blocksPerShard
+		*d.budget -= 1 + head.Len()/blocksPerShard
 		err = d.indexBlocksOf(head)
 		if err != nil {
 			return err

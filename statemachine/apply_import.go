@@ -98,8 +98,11 @@ func importTombstone(u *update, t *raftlogv1.Tombstone, yield bool) (raftlogv1.I
 func coversLiveBlock(u *update, t *raftlogv1.Tombstone) (bool, error) {
 	if len(t.GetBlocks()) == 0 {
 		head, err := u.startedHead(t.GetTenant(), t.GetShard())
-		if err != nil || head != nil && head.HasUpTo(endOfPartition(t.GetPartition())) {
-			return err == nil, err
+		if err != nil {
+			return false, err
+		}
+		if found, err := head.HasUpTo(endOfPartition(t.GetPartition())); found || err != nil {
+			return found, err
 		}
 		oldest, found, err := u.index.OldestLive(t.GetTenant(), t.GetShard())
 		return found && oldest <= t.GetPartition(), err

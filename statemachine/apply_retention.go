@@ -107,7 +107,10 @@ func applyRetention(u *update, decision *raftlogv1.RetentionDecision, kept time.
 // removal without seeing that block. indexUpTo then indexes all unindexed blocks of the tenant and data shard, and returns true.
 func (u *update) indexUpTo(key index.ShardKey) (bool, error) {
 	head, err := u.headOf(key)
-	if head == nil || !head.HasUpTo(endOfPartition(key.Partition)) {
+	if err != nil {
+		return false, err
+	}
+	if found, err := head.HasUpTo(endOfPartition(key.Partition)); !found || err != nil {
 		return false, err
 	}
 	return true, u.indexBlocksOf(head)

@@ -186,11 +186,15 @@ func takeBlock(u *update, head *heads.Open, id ulid.ULID, block *metastorev1.Blo
 	if head.Has(id) {
 		return nil
 	}
-	if len(head.Blocks) < heads.UsualBlocks || u.indexed >= indexedPerAccept {
+	paging, usual := clusterv1.FeatureLongQueues.In(u.header.format), heads.UsualBlocks
+	if paging {
+		usual = heads.UsualPaged
+	}
+	if head.Len() < usual || u.indexed >= indexedPerAccept {
 		if err := u.noteChange(index.PartitionOf(id)); err != nil {
 			return err
 		}
-		listed, err := head.Add(id, block, u.blocks, u.header.logTime)
+		listed, err := head.Add(id, block, u.blocks, u.header.logTime, paging)
 		if listed || err != nil {
 			u.header.blocks++
 			u.header.objectBytes += block.GetSize()

@@ -125,6 +125,9 @@ func (u *update) hasBlock(tenant string, shard uint32, id ulid.ULID) (bool, erro
 
 // indexBlocksOf moves a head row's blocks into the index. Queued blocks also move to the queue table, and keep their order.
 func (u *update) indexBlocksOf(head *heads.Open) error {
+	if err := head.PageInAll(); err != nil {
+		return err
+	}
 	u.indexed += len(head.Blocks)
 	var decoder metastorev1.BlockDecoder // u.blocks may still hold the block that is being added
 	for _, entry := range slices.Clone(head.Blocks) {
@@ -206,8 +209,7 @@ func (u *update) dequeue(key queue.Key, ids []ulid.ULID) error {
 	if head == nil || head.Indexing {
 		return u.tables.queue.Take(key, ids)
 	}
-	head.Take(ids)
-	return nil
+	return head.Take(ids)
 }
 
 var errPairs = errors.New("malformed list of tenants and shards")

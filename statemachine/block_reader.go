@@ -227,11 +227,11 @@ func (r *blockReader) inTransfers(found map[ulid.ULID][]byte, tenant string, str
 
 func (r *blockReader) inHead(found map[ulid.ULID][]byte, tenant string, shard uint32, ids []ulid.ULID) error {
 	table := heads.NewView(r.tx)
-	head, err := table.Get(heads.Pair{Tenant: tenant, Shard: shard})
+	head, err := table.Row(heads.Pair{Tenant: tenant, Shard: shard})
 	if err != nil || len(head.Blocks) == 0 {
 		return err
 	}
-	wanted := slices.DeleteFunc(head.IDs(), func(id ulid.ULID) bool { return !slices.Contains(ids, id) })
+	wanted := slices.DeleteFunc(slices.Clone(ids), func(id ulid.ULID) bool { return !head.Has(id) })
 	return table.Read(head, wanted, func(id ulid.ULID, encoded []byte) error {
 		found[id] = slices.Clone(encoded)
 		return nil

@@ -27,7 +27,7 @@ func (v View) Deletion(keyspace clusterv1.Keyspace, tenant string) (*raftlogv1.D
 // Hidden returns, for each deleted tenant, the time in Unix milliseconds up to which its datasets in segments are hidden.
 func (v View) Hidden() (map[string]uint64, error) { return deletions.Hidden(v.tx) }
 
-// headOf returns the unindexed blocks of a tenant and shard. Segments are always indexed.
+// headOf returns the head row of a tenant and shard, which may lack the blocks in pages. Segments are always indexed.
 func (v View) headOf(tenant string, shard uint32) (*heads.Head, error) {
 	if tenant == "" {
 		return &heads.Head{}, nil
@@ -36,7 +36,19 @@ func (v View) headOf(tenant string, shard uint32) (*heads.Head, error) {
 	if last := *v.lastHead; last.Pair == pair {
 		return &last, nil
 	}
-	head, err := v.heads.Get(pair)
+	head, err := v.heads.Row(pair)
+	if err == nil {
+		*v.lastHead = *head
+	}
+	return head, err
+}
+
+// wholeHeadOf is like headOf, and lists all unindexed blocks.
+func (v View) wholeHeadOf(tenant string, shard uint32) (*heads.Head, error) {
+	head, err := v.headOf(tenant, shard)
+	if err == nil {
+		head, err = head.Whole()
+	}
 	if err == nil {
 		*v.lastHead = *head
 	}
@@ -59,15 +71,24 @@ func (v View) ObjectBytes(tenant string, shard uint32, id ulid.ULID) (uint64, er
 	if err != nil {
 		return 0, err
 	}
-	if i := slices.IndexFunc(head.Blocks, func(b heads.Block) bool { return b.ID == id }); i >= 0 {
+	if !head.Has(id) {
+		return v.Index.ObjectBytes(index.KeyOf(id, tenant, shard), id)
+	}
+	is := func(b heads.Block) bool { return b.ID == id }
+	if !slices.ContainsFunc(head.Blocks, is) {
+		if head, err = v.wholeHeadOf(tenant, shard); err != nil {
+			return 0, err
+		}
+	}
+	if i := slices.IndexFunc(head.Blocks, is); i >= 0 {
 		return head.Blocks[i].ObjectBytes, nil
 	}
-	return v.Index.ObjectBytes(index.KeyOf(id, tenant, shard), id)
+	return 0, nil
 }
 
 // HasUpTo reports whether the group has a block of a tenant and shard in the given partition or in an older one.
 func (v View) HasUpTo(tenant string, shard uint32, partition uint64) (bool, error) {
-	head, err := v.headOf(tenant, shard)
+	head, err := v.wholeHeadOf(tenant, shard)
 	if err != nil {
 		return false, err
 	}
@@ -84,8 +105,11 @@ func (v View) MayProduce(tenant string, shard, level uint32, id ulid.ULID) (bool
 			return found, err
 		}
 	}
-	head, err := v.headOf(tenant, shard)
-	return level > heads.Level && slices.ContainsFunc(head.Blocks, func(b heads.Block) bool { return b.ID.Time() == id.Time() }), err
+	head, err := v.wholeHeadOf(tenant, shard)
+	if err != nil {
+		return false, err
+	}
+	return level > heads.Level && slices.ContainsFunc(head.Blocks, func(b heads.Block) bool { return b.ID.Time() == id.Time() }), nil
 }
 
 // EachDeletion calls fn for each deletion that the group knows, once for each keyspace. The service is empty for a whole tenant.

@@ -83,6 +83,9 @@ func (v View) Usage(ctx context.Context, request *nodev1.TenantSizesRequest, sha
 	}
 	page.Next, span.Hi = next, cmp.Or(next, span.Hi)
 	for head, err := range headsWithBlocks(ctx, v.heads, span.Lo, span.Hi) {
+		if err == nil {
+			head, err = head.Whole()
+		}
 		if err != nil {
 			return nil, err
 		}

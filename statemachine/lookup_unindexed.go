@@ -49,6 +49,9 @@ func (v View) Unindexed(ctx context.Context, from uint64) iter.Seq2[Unindexed, e
 func (v View) UnindexedBetween(ctx context.Context, lo, hi uint64) iter.Seq2[Unindexed, error] {
 	return func(yield func(Unindexed, error) bool) {
 		for head, err := range headsWithBlocks(ctx, v.heads, lo, hi) {
+			if err == nil && v.Decides(head.Tenant, head.Shard) {
+				head, err = head.Whole()
+			}
 			if err != nil {
 				yield(Unindexed{}, err)
 				return

@@ -134,6 +134,9 @@ func (s *saving) unindexed() error {
 		if !s.in.Has(ofTenants, head.Point()) {
 			continue // rows outside the spans may belong to a range that is only partly moved
 		}
+		if head, err = head.Whole(); err != nil {
+			return err
+		}
 		err = table.Read(head, head.IDs(), func(_ ulid.ULID, encoded []byte) error {
 			block := &metastorev1.BlockMeta{}
 			err := block.UnmarshalVT(encoded)

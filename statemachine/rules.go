@@ -29,6 +29,7 @@ var variants = map[raftlogv1.Kind]struct {
 	raftlogv1.Kind_KIND_DECIDE_FILTERED_COMPACTION:    {rules: rules{packs: true, remembers: true, filters: true}},
 	raftlogv1.Kind_KIND_DELETE_SERVICE:                {next: raftlogv1.Kind_KIND_DELETE_FURTHER_SERVICE},
 	raftlogv1.Kind_KIND_ACCEPT_TRANSFERS:              {next: raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS},
+	raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS:    {next: raftlogv1.Kind_KIND_ACCEPT_PAGED_TRANSFERS},
 	raftlogv1.Kind_KIND_IMPORT_TOMBSTONES:             {next: raftlogv1.Kind_KIND_IMPORT_YIELDING_TOMBSTONES},
 	raftlogv1.Kind_KIND_IMPORT_YIELDING_TOMBSTONES:    {rules: rules{yields: true}},
 	raftlogv1.Kind_KIND_ADD_TENANT_BLOCK:              {rules: rules{remembers: true}},

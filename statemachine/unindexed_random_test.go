@@ -39,6 +39,8 @@ type layoutPair struct {
 	sent      []*raftlogv1.OutgoingTransfer
 	jobs      []*raftlogv1.CompactionJob
 	unindexed int // the highest number of unindexed blocks in any comparison
+	// backlog makes queues grow long: jobs of segments have many results, and little else indexes them.
+	backlog bool
 }
 
 var layoutTenants = []string{"acme", "a", "b"}
@@ -98,7 +100,7 @@ func (p *layoutPair) block(tenant string, shard, level uint32) *metastorev1.Bloc
 	block := randomBlock(p.random)
 	block.Id, block.Shard, block.CompactionLevel, block.Tenant = id.String(), shard, level, int32(len(block.StringTable))
 	block.StringTable = append(block.StringTable, tenant)
-	if p.random.IntN(40) == 0 {
+	if p.random.IntN(40) == 0 && !p.backlog {
 		block.StringTable = append(block.StringTable, strings.Repeat("x", heads.MaxBlockBytes))
 	}
 	// Add one dataset that every query of the tenant finds.
@@ -130,7 +132,11 @@ func (p *layoutPair) compactSegment() {
 		return
 	}
 	var results []*metastorev1.BlockMeta
-	for range 1 + p.random.IntN(5) {
+	count := 1 + p.random.IntN(5)
+	if p.backlog {
+		count *= 6
+	}
+	for range count {
 		tenant, _ := p.pair()
 		block := p.block(tenant, segment.Shard, 1)
 		if !slices.Contains(results, block) {
@@ -192,10 +198,14 @@ func (p *layoutPair) wasSent(ack *raftlogv1.TransferAck) bool {
 func (p *layoutPair) startTenantJob() {
 	tenant, shard := p.pair()
 	job := &raftlogv1.CompactionJob{Tenant: tenant, Shard: shard, Level: uint32(1 + p.random.IntN(5)/4)}
-	limit := 1 + p.random.IntN(12)
+	limit, skipped := 1+p.random.IntN(12), 0
+	if p.backlog && p.random.IntN(4) == 0 { // A leader may plan several jobs of a queue, or leave a part of one out.
+		skipped = p.random.IntN(60)
+	}
 	p.old.lookup(statemachine.Inspect{Fn: func(v statemachine.View) error {
 		for place := range v.Queue.Blocks(queue.Key{Tenant: tenant, Shard: shard, Level: job.Level}, queue.Place{}) {
-			if len(job.Sources) < limit {
+			skipped--
+			if skipped < 0 && len(job.Sources) < limit {
 				job.Sources = append(job.Sources, place.ID.String())
 			}
 		}
@@ -322,6 +332,7 @@ func (p *layoutPair) step() {
 		p.startTenantJob()
 	case n < 88:
 		p.endTenantJob()
+	case p.backlog && p.random.IntN(5) > 0:
 	case n < 96:
 		p.operate()
 	case n < 98:
@@ -367,6 +378,7 @@ func (p *layoutPair) visible(r *replica, requests []request) (lines []string) {
 				var after queue.Place
 				for place, err := range v.Queue.Blocks(key.Key, queue.Place{}) {
 					add(place, err)
+					add(v.ObjectBytes(key.Tenant, key.Shard, place.ID))
 					if after == (queue.Place{}) {
 						after = place
 					}
@@ -450,7 +462,7 @@ func switchedLayout(t *testing.T, formats ...uint32) []*raftlogv1.Entry {
 	return p.new.recorded
 }
 
-var layoutSeeds = flag.Uint64("layouts", 4, "seeds of TestLayoutsAgree")
+var layoutSeeds = flag.Uint64("layouts", 6, "seeds of TestLayoutsAgree")
 
 // Data format 9 changes only how blocks and transfers are stored. No matter when a group switches to it, every command has the
 // same result and every read the same response as in format 8. A backup restores to the same contents.
@@ -463,15 +475,16 @@ func TestLayoutsAgree(t *testing.T) {
 	for seed := range *layoutSeeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			p := newLayoutPair(t, seed, clusterv1.MaxFormat)
+			p.backlog = seed%6 >= 4
 			for step := range 400 {
-				p.switched = step >= int(seed%4)*40
+				p.switched = step >= int(seed%4)*40 || p.backlog
 				p.step()
-				if step%8 == 0 {
+				if step%8 == 0 && !p.backlog || step%40 == 0 {
 					p.compare()
 				}
 			}
 			p.compare()
-			if p.unindexed == 0 || p.old.unindexed() > 0 {
+			if p.unindexed == 0 || p.backlog && p.unindexed < 150 || p.old.unindexed() > 0 {
 				t.Errorf("format 9 had up to %d unindexed blocks, and format 8 has %d", p.unindexed, p.old.unindexed())
 			}
 			p.new.replayInBatches(p.random)

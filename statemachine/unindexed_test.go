@@ -3,6 +3,7 @@ package statemachine_test
 import (
 	"fmt"
 	"math"
+	"slices"
 	"testing"
 
 	"github.com/oklog/ulid/v2"
@@ -43,15 +44,32 @@ func (r *replica) acmeBlocks() int {
 // During a compaction backlog, the blocks of a head row move into the index and keep their queue order. Once the queue is empty,
 // new blocks stay unindexed again.
 func TestHeadsAreBounded(t *testing.T) {
-	r := claimed(t)
+	t.Run("format 12", func(t *testing.T) { testHeadIsBounded(t, claimed(t, clusterv1.TwelfthFormat), heads.UsualBlocks) })
+	t.Run("with pages", func(t *testing.T) {
+		slowtest.Skip(t)
+		testHeadIsBounded(t, claimed(t), heads.UsualPaged)
+	})
+}
+
+// queueUp gives the tenant acme blocks in shard 1, eight at each log time.
+func (r *replica) queueUp(blocks []*metastorev1.BlockMeta) {
+	r.t.Helper()
+	for some := range slices.Chunk(blocks, 8) {
+		c := acceptCommand(&raftlogv1.OutgoingTransfer{Stream: 1, Incarnation: 1, Tenant: "acme", Number: r.applied, Blocks: some})
+		wantStatus(r.t, r.applyEntry(&raftlogv1.Entry{ProposedAt: r.applied, Commands: []*raftlogv1.Command{c}}), raftlogv1.Result_STATUS_OK)
+	}
+}
+
+func testHeadIsBounded(t *testing.T, r *replica, usual int) {
 	var blocks []*metastorev1.BlockMeta
-	for n := range uint64(heads.UsualBlocks + 2) {
+	for n := range uint64(usual + 2) {
 		blocks = append(blocks, tenantBlock(1, 1, partitionMillis+n))
 	}
-	r.acceptUnindexed(blocks[:heads.UsualBlocks]...)
-	want(t, r.unindexed(), heads.UsualBlocks)
-	r.acceptUnindexed(blocks[heads.UsualBlocks])
-	r.acceptUnindexed(blocks[heads.UsualBlocks+1])
+	r.queueUp(blocks[:usual])
+	want(t, r.unindexed(), usual)
+	r.check()
+	r.acceptUnindexed(blocks[usual])
+	r.acceptUnindexed(blocks[usual+1])
 	want(t, r.unindexed(), 0)
 	want(t, r.acmeBlocks(), len(blocks))
 	r.check()
@@ -75,7 +93,7 @@ func TestHeadsAreBounded(t *testing.T) {
 // the hard limit, heads.MaxBlocks, always has its blocks indexed.
 func TestFullHeadsAreIndexedInSteps(t *testing.T) {
 	slowtest.Skip(t)
-	r := claimed(t)
+	r := claimed(t, clusterv1.TwelfthFormat)
 	const shards, perCommand = 40, 16
 	accept := func(from, to uint64) {
 		var transfers []*raftlogv1.OutgoingTransfer

@@ -52,16 +52,18 @@ func (v View) blocksOfHead(key Key, after Place, yield func(Place, error) bool) 
 	if key.Level != heads.Level || key.Tenant == "" {
 		return false
 	}
-	head, err := heads.NewView(v.tx).Get(heads.Pair{Tenant: key.Tenant, Shard: key.Shard})
+	head, err := heads.NewView(v.tx).Row(heads.Pair{Tenant: key.Tenant, Shard: key.Shard})
 	if err != nil {
 		yield(Place{}, err)
 		return true
 	}
-	for _, block := range head.Blocks {
+	err = head.Each(func(block heads.Block) bool {
 		later := after == Place{} || cmp.Or(cmp.Compare(block.At, after.At), block.ID.Compare(after.ID)) > 0
-		if block.Queued && later && !yield(Place{block.At, block.ID}, nil) {
-			break
-		}
+		return !block.Queued || !later || yield(Place{block.At, block.ID}, nil)
+	})
+	if err != nil {
+		yield(Place{}, err)
+		return true
 	}
 	return head.Started && !head.Indexing
 }

@@ -86,6 +86,8 @@ func (c rowCounts) String() string {
 type countingStore struct {
 	rowstore.Store
 	all [counted]int
+	// bytes is the size of the keys and values that were written.
+	bytes int
 	// counts is nil while heap allocations are being measured. Counting a row operation looks up the calling package, which allocates.
 	counts rowCounts
 }
@@ -132,6 +134,7 @@ func (w *countingWriter) Iterate(lower, upper []byte) (rowstore.Iterator, error)
 
 func (w *countingWriter) Set(key, value []byte) error {
 	w.store.add(written)
+	w.store.bytes += len(key) + len(value)
 	return w.Writer.Set(key, value)
 }
 
@@ -329,9 +332,9 @@ func TestRowsOfJobs(t *testing.T) {
 		tenants int
 		most    blockCost
 	}{
-		{20, blockCost{2.9, 11.5, 6.6, 0.6, 150}},
-		{200, blockCost{1.0, 8.6, 2.4, 0.35, 105}},
-		{2000, blockCost{1.0, 4.6, 0.8, 0.04, 55}},
+		{20, blockCost{read: 2.9, written: 11.5, deleted: 6.6, entries: 0.6, allocations: 150}},
+		{200, blockCost{read: 1.0, written: 8.6, deleted: 2.4, entries: 0.35, allocations: 105}},
+		{2000, blockCost{read: 1.0, written: 4.6, deleted: 0.8, entries: 0.04, allocations: 55}},
 	} {
 		t.Run(fmt.Sprint(limit.tenants, " tenants"), func(t *testing.T) {
 			if testing.Verbose() {
@@ -348,10 +351,35 @@ func TestRowsOfJobs(t *testing.T) {
 }
 
 // blockCost is the total work of compaction, divided by the number of level-1 blocks that it produced. A seek counts as a row read.
-type blockCost struct{ read, written, deleted, entries, allocations float64 }
+type blockCost struct{ read, written, deleted, bytes, entries, allocations float64 }
 
 func (c blockCost) String() string {
-	return fmt.Sprintf("%.1f rows read, %.1f written, %.1f deleted, %.2f Raft entries, %.0f allocations", c.read, c.written, c.deleted, c.entries, c.allocations)
+	return fmt.Sprintf("%.1f rows read, %.1f written with %.0f bytes, %.1f deleted, %.2f Raft entries, %.0f allocations",
+		c.read, c.written, c.bytes, c.deleted, c.entries, c.allocations)
+}
+
+// resetCounts starts a count for blockCost.add, and returns the index of the last entry.
+func (j *jobs) resetCounts() uint64 {
+	j.store.all = [counted]int{}
+	j.store.bytes = 0
+	j.allocations = 0
+	return j.applied
+}
+
+// add adds the work since resetCounts has returned the given index.
+func (c *blockCost) add(j *jobs, applied uint64) {
+	rows := j.store.all
+	c.read += float64(rows[read] + rows[sought])
+	c.written += float64(rows[written])
+	c.deleted += float64(rows[deleted] + rows[dropped])
+	c.bytes += float64(j.store.bytes)
+	c.entries += float64(j.applied - applied)
+	c.allocations += float64(j.allocations)
+}
+
+func (c blockCost) per(blocks int) blockCost {
+	n := float64(blocks)
+	return blockCost{c.read / n, c.written / n, c.deleted / n, c.bytes / n, c.entries / n, c.allocations / n}
 }
 
 // costOfBlocks runs 40 compaction jobs of 20 segments each, in one shard. It also runs a job whenever a tenant has ten blocks of one
@@ -369,7 +397,7 @@ func costOfBlocks(t *testing.T, format uint32, tenants int) blockCost {
 	}
 	waiting := map[key][]*metastorev1.BlockMeta{}
 	var sum blockCost
-	blocks := 0.0
+	blocks := 0
 	// Add one extra segment first, so that there is always an uncompacted segment. The index shard is then never empty, as is the case
 	// when segments arrive steadily.
 	j.apply(raftlogv1.Kind_KIND_ADD_BLOCK, clusterv1.Keyspace_KEYSPACE_STREAM, g.Block(0))
@@ -379,8 +407,7 @@ func costOfBlocks(t *testing.T, format uint32, tenants int) blockCost {
 			segments = append(segments, g.Block(20*job+n))
 			j.apply(raftlogv1.Kind_KIND_ADD_BLOCK, clusterv1.Keyspace_KEYSPACE_STREAM, g.Block(20*job+n+1))
 		}
-		j.store.all, j.allocations = [counted]int{}, 0
-		applied := j.applied
+		applied := j.resetCounts()
 		made, _ := j.compact(segments)
 		results := len(made)
 		for ; len(made) > 0; made = made[1:] {
@@ -392,16 +419,11 @@ func costOfBlocks(t *testing.T, format uint32, tenants int) blockCost {
 			}
 		}
 		if job >= 20 {
-			rows := j.store.all
-			blocks += float64(results)
-			sum.read += float64(rows[read] + rows[sought])
-			sum.written += float64(rows[written])
-			sum.deleted += float64(rows[deleted] + rows[dropped])
-			sum.entries += float64(j.applied - applied)
-			sum.allocations += float64(j.allocations)
+			blocks += results
+			sum.add(j, applied)
 		}
 	}
-	return blockCost{sum.read / blocks, sum.written / blocks, sum.deleted / blocks, sum.entries / blocks, sum.allocations / blocks}
+	return sum.per(blocks)
 }
 
 // testSteps counts the rows of each step of a job, by package, in a group that has done some jobs before.

@@ -101,6 +101,8 @@ const (
 	FeatureOrphanCollection Feature = ThirteenthFormat
 	// FeatureTenantUndo: an undo of retention can be limited to one tenant.
 	FeatureTenantUndo Feature = ThirteenthFormat
+	// FeatureLongQueues: blocks of level 1 stay outside the index during a backlog too.
+	FeatureLongQueues Feature = ThirteenthFormat
 )
 
 // Format returns the first data format that has the feature.

@@ -37,8 +37,8 @@ const EleventhFormat = 11
 // TwelfthFormat keeps the outage of a group, and the backlog of a tenant, from harming others.
 const TwelfthFormat = 12
 
-// ThirteenthFormat lets retention collect orphaned objects in more cases, and undo one tenant's removals. New clusters
-// start with it.
+// ThirteenthFormat lets retention collect orphaned objects in more cases, and undo one tenant's removals. It also keeps
+// a backlog of compaction out of the index. New clusters start with it.
 const ThirteenthFormat = 13
 
 // MinFormat and MaxFormat are the oldest and newest data format (Cluster.active_version) that this build supports. A release that

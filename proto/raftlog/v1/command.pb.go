@@ -123,6 +123,8 @@ const (
 	Kind_KIND_SWEEP_ORPHANS Kind = 43
 	// RetentionUndo: like UNDO_RETENTION, for one tenant. Format 13.
 	Kind_KIND_UNDO_TENANT_RETENTION Kind = 44
+	// AcceptTransfers: like ACCEPT_UNINDEXED_TRANSFERS. From the first one on, long queues are not indexed either. Format 13.
+	Kind_KIND_ACCEPT_PAGED_TRANSFERS Kind = 45
 )
 
 // Enum value maps for Kind.
@@ -173,6 +175,7 @@ var (
 		42: "KIND_KEEP_SCAN",
 		43: "KIND_SWEEP_ORPHANS",
 		44: "KIND_UNDO_TENANT_RETENTION",
+		45: "KIND_ACCEPT_PAGED_TRANSFERS",
 	}
 	Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":                   0,
@@ -220,6 +223,7 @@ var (
 		"KIND_KEEP_SCAN":                     42,
 		"KIND_SWEEP_ORPHANS":                 43,
 		"KIND_UNDO_TENANT_RETENTION":         44,
+		"KIND_ACCEPT_PAGED_TRANSFERS":        45,
 	}
 )
 
@@ -6910,7 +6914,7 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x05pairs\x18\x01 \x03(\v2\x1e.skerry.raftlog.v1.TenantShardR\x05pairs\";\n" +
 	"\vTenantShard\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
-	"\x05shard\x18\x02 \x01(\rR\x05shard*\xbd\t\n" +
+	"\x05shard\x18\x02 \x01(\rR\x05shard*\xde\t\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fKIND_INIT_GROUP\x10\x01\x12\x19\n" +
@@ -6957,7 +6961,8 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x13KIND_PURGE_RETAINED\x10)\x12\x12\n" +
 	"\x0eKIND_KEEP_SCAN\x10*\x12\x16\n" +
 	"\x12KIND_SWEEP_ORPHANS\x10+\x12\x1e\n" +
-	"\x1aKIND_UNDO_TENANT_RETENTION\x10,*{\n" +
+	"\x1aKIND_UNDO_TENANT_RETENTION\x10,\x12\x1f\n" +
+	"\x1bKIND_ACCEPT_PAGED_TRANSFERS\x10-*{\n" +
 	"\rImportOutcome\x12\x1e\n" +
 	"\x1aIMPORT_OUTCOME_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14IMPORT_OUTCOME_ADDED\x10\x01\x12\x17\n" +

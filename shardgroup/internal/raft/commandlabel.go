@@ -19,9 +19,11 @@ func commandLabel(entries []dbsm.Entry) string {
 			label = max(label, "1")
 		case raftlogv1.Kind_KIND_DECIDE_COMPACTION, raftlogv1.Kind_KIND_DECIDE_PACKED_COMPACTION, raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION,
 			raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION, raftlogv1.Kind_KIND_DECIDE_FILTERED_COMPACTION,
-			raftlogv1.Kind_KIND_ACCEPT_TRANSFERS, raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS, raftlogv1.Kind_KIND_ACK_TRANSFERS:
+			raftlogv1.Kind_KIND_ACCEPT_TRANSFERS, raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS, raftlogv1.Kind_KIND_ACK_TRANSFERS,
+			raftlogv1.Kind_KIND_ACCEPT_PAGED_TRANSFERS:
 			label = max(label, "3")
-		case raftlogv1.Kind_KIND_DECIDE_RETENTION, raftlogv1.Kind_KIND_SWEEP_RETENTION, raftlogv1.Kind_KIND_SWEEP_BLOCKS:
+		case raftlogv1.Kind_KIND_DECIDE_RETENTION, raftlogv1.Kind_KIND_SWEEP_RETENTION, raftlogv1.Kind_KIND_SWEEP_BLOCKS,
+			raftlogv1.Kind_KIND_SWEEP_ORPHANS:
 			label = max(label, "4")
 		}
 	}

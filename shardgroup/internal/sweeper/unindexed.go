@@ -16,16 +16,23 @@ import (
 // indexedPerSweep limits the (tenant, shard) pairs whose blocks one sweep adds to the index. Later sweeps take the rest.
 const indexedPerSweep = 10_000
 
-// indexOld adds to the index those unindexed blocks that are old enough to expire, because retention looks only at index shards.
+// blocksPerCommand limits the blocks that one command indexes, unless one pair has more, so that applying it is quick.
+const blocksPerCommand = 2048
+
+// indexOld adds to the index those unindexed blocks that retention may remove, because it looks only at index shards.
 // Unindexed blocks are that old only if data arrived late or compaction has been stopped for hours.
 func (s *groupSweeper) indexOld(ctx context.Context, now time.Time) error {
-	newest := now.Add(-retention.PartitionDuration - min(s.node.options.Retention.Grace, retention.NewestKept)).Unix()
-	newest -= newest % index.PartitionSeconds
+	periods, err := validPeriods(s.node.Periods)
+	if err != nil {
+		return err
+	}
+	closed := now.Add(-retention.PartitionDuration - min(s.node.options.Retention.Grace, retention.NewestKept))
+	newest := closed.Unix() - closed.Unix()%index.PartitionSeconds
 	var search *covered
-	var pairs []*raftlogv1.TenantShard
-	err := s.group.Inspect(func(v statemachine.View) error {
+	var due []statemachine.Unindexed
+	err = s.group.Inspect(func(v statemachine.View) error {
 		// The search reads a row of every tenant and shard. It is repeated only if a partition has become old, or an old
-		// partition has got a block.
+		// partition has got a block, or had one.
 		search = &covered{Since: retention.Since{At: planner.Time(newest) * planner.Time(time.Second)}, applied: v.Applied, ranges: v.Ranges}
 		old := func(partition uint64) bool { return int64(partition) <= newest }
 		if s.indexed.fits(v) && s.indexed.At == search.At && !slices.ContainsFunc(v.ChangedAfter(s.indexed.applied), old) {
@@ -35,11 +42,15 @@ func (s *groupSweeper) indexOld(ctx context.Context, now time.Time) error {
 			search = nil
 		}
 		for blocks, err := range v.Unindexed(ctx, 0) {
-			if err != nil || len(pairs) == indexedPerSweep {
+			if err != nil || len(due) == indexedPerSweep {
 				return err
 			}
-			if old(blocks.Partition) && v.Decides(blocks.Tenant, blocks.Shard) {
-				pairs = append(pairs, &raftlogv1.TenantShard{Tenant: blocks.Tenant, Shard: blocks.Shard})
+			if !old(blocks.Partition) || !v.Decides(blocks.Tenant, blocks.Shard) {
+				continue
+			}
+			search = nil
+			if mayRemove(periods, blocks, closed) {
+				due = append(due, blocks)
 			}
 		}
 		return nil
@@ -47,16 +58,26 @@ func (s *groupSweeper) indexOld(ctx context.Context, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	s.indexed = nil
-	if len(pairs) == 0 {
-		s.indexed = search
-	}
-	for some := range slices.Chunk(pairs, statemachine.IndexPairsMax) {
-		command := groups.Command{Kind: raftlogv1.Kind_KIND_INDEX_BLOCKS, Payload: &raftlogv1.IndexBlocks{Pairs: some}}
-		_, err := s.node.options.Groups.Propose(ctx, s.group, command)
-		if err != nil {
+	s.indexed = search
+	for len(due) > 0 {
+		request := &raftlogv1.IndexBlocks{}
+		for blocks := uint64(0); len(due) > 0 && len(request.Pairs) < statemachine.IndexPairsMax && blocks < blocksPerCommand; {
+			request.Pairs = append(request.Pairs, &raftlogv1.TenantShard{Tenant: due[0].Tenant, Shard: due[0].Shard})
+			blocks += due[0].Blocks
+			due = due[1:]
+		}
+		command := groups.Command{Kind: raftlogv1.Kind_KIND_INDEX_BLOCKS, Payload: request}
+		if _, err := s.node.options.Groups.Propose(ctx, s.group, command); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// mayRemove reports whether a size limit or a period may remove some of a pair's unindexed blocks, given the start of
+// the newest partition that could be closed. Indexing other blocks would only make a long backlog dearer.
+func mayRemove(periods retention.Periods, blocks statemachine.Unindexed, closed time.Time) bool {
+	period := periods.Of(blocks.Tenant)
+	expired := period > 0 && int64(blocks.Partition) <= closed.Add(-period).Unix()
+	return expired || periods.BytesOf(blocks.Tenant) > 0
 }

@@ -18,9 +18,14 @@ import (
 // head against other tables. Check returns an error only if the context ends.
 func Check(ctx context.Context, tx *kv.Tx, also func(*Head) error, report func(error)) error {
 	v := NewView(tx)
-	blocks, queued, ordered := 0, 0, map[string]bool{}
+	var blocks, pages, queued int
+	ordered := map[string]bool{}
 	each(tx, accepted.Name(), func(key, row []byte) bool {
-		h, err := decodeRow(key, row)
+		h, err := decodeRow(tx, key, row)
+		if err == nil {
+			pages += h.pages.count
+			h, err = h.checkPages()
+		}
 		if err == nil && h.Started {
 			queue := h.Queue()
 			blocks, queued = blocks+len(h.Blocks), queued+queue.Blocks
@@ -47,8 +52,9 @@ func Check(ctx context.Context, tx *kv.Tx, also func(*Head) error, report func(e
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	if rows != blocks {
-		report(fmt.Errorf("heads: %d unindexed blocks are stored, but the head rows (lists of unindexed blocks) name %d blocks", rows, blocks))
+	if rows != blocks+pages {
+		report(fmt.Errorf("heads: %d unindexed blocks are stored, but the head rows (lists of unindexed blocks) name %d blocks",
+			rows-pages, blocks))
 	}
 	if v.Queued() != uint64(queued) {
 		report(fmt.Errorf("heads: the stored total of queued blocks is %d, but the head rows list %d", v.Queued(), queued))
@@ -79,6 +85,21 @@ func each(tx *kv.Tx, name []byte, fn func(key, row []byte) bool) {
 	}
 }
 
+// checkPages compares a head row with its pages, and returns the whole head.
+func (h *Head) checkPages() (*Head, error) {
+	whole, err := h.Whole()
+	if err != nil || h.pages.count == 0 {
+		return whole, err
+	}
+	unbounded := slices.ContainsFunc(whole.Blocks[h.pages.split:][:h.pages.blocks()], func(b Block) bool {
+		return b.ID.Compare(h.pages.newest) > 0
+	})
+	if unbounded || whole.Queue() != h.Queue() || whole.objectBytes() != h.objectBytes() {
+		return nil, fmt.Errorf("heads: the head row of tenant %q, shard %d differs from its pages", h.Tenant, h.Shard)
+	}
+	return whole, nil
+}
+
 // checkBlock compares a block with its entry in the head.
 func (h *Head) checkBlock(id ulid.ULID, encoded []byte) error {
 	block, err := metastorev1.DecodeBlock(encoded)
@@ -102,6 +123,9 @@ func Describe(bucket string, key, row []byte) (keyText, valueText string, ok boo
 	switch {
 	case bucket == string(accepted.Name()):
 		return describeHead(key, row)
+	case bucket == string(blocksName) && isPage(key):
+		page, ok := decodeEntries(nil, row)
+		return fmt.Sprintf("page %d", binary.BigEndian.Uint64(key[len(key)-8:])), fmt.Sprint((&Head{Blocks: page}).IDs()), ok
 	case bucket == string(blocksName):
 		block, err := metastorev1.DecodeBlock(row)
 		return fmt.Sprintf("block %s of tenant %q, shard %d", block.GetId(), block.TenantName(), block.GetShard()), block.String(), err == nil
@@ -117,15 +141,24 @@ func Describe(bucket string, key, row []byte) (keyText, valueText string, ok boo
 	return fmt.Sprintf("tenant %q, shard %d", pair.Tenant, pair.Shard), fmt.Sprintf("at least %d blocks queued since %d", Order(key[0]).least(), oldest), true
 }
 
+// isPage reports whether a key has a number after the tenant, where that of a block has an id.
+func isPage(key []byte) bool {
+	length, size := binary.Uvarint(key[min(len(key), pairFixed):])
+	return size > 0 && len(key) >= pairFixed+size+8 && uint64(len(key)-pairFixed-size-8) == length
+}
+
 func describeHead(key, row []byte) (keyText, valueText string, ok bool) {
 	keyText, valueText, err := accepted.Describe(key, row)
 	if err != nil {
 		return "", "", false
 	}
-	h, err := decodeRow(key, row)
+	h, err := decodeRow(nil, key, row)
 	if err == nil && h.Started {
 		valueText += fmt.Sprintf("; no indexed block has an id above %s; new blocks go straight to the index: %t; %d blocks wait for a job; unindexed blocks: %v",
 			h.Floor, h.Indexing, h.Queue().Blocks, h.IDs())
+	}
+	if err == nil && h.pages.count > 0 {
+		valueText += fmt.Sprintf(", and those in %d pages", h.pages.count)
 	}
 	return keyText, valueText, err == nil
 }

@@ -4,13 +4,14 @@
 //
 //	"accepted"         point (8) shard (4) tenant                   the head row
 //	"unindexed"        point (8) shard (4) length, tenant ULID (16) an encoded metastore.v1.BlockMeta
+//	                   point (8) shard (4) length, tenant number (8)  a page: see pages.go
 //	"unindexed-order"  'o' time (8) shard (4) tenant                heads by their oldest queued block
 //	                   'f' time (8) shard (4) tenant                the same, only for heads with at least Full queued blocks
 //	                   'n'                                          queued blocks of all heads (8)
 //
 // A head row starts with an accepted.Mark, which identifies the last accepted transfer. Before data format 9 that is the whole row.
 // From then on the row continues with flags (1), the number of queued blocks (1), Head.Floor (16), and for each block its ULID (16)
-// and five varints.
+// and five varints. In a long head, the description of its pages comes before the blocks.
 package heads
 
 import (
@@ -24,6 +25,7 @@ import (
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/statemachine/accepted"
+	"github.com/skerrydb/skerry/storage/kv"
 )
 
 // These numbers decide which rows replicas write, so they cannot change within a data format.
@@ -34,6 +36,8 @@ const (
 	Full = 10
 	// UsualBlocks is a soft limit: once a head lists this many blocks, they are normally moved to the index.
 	UsualBlocks = 128
+	// From data format 13 on, UsualPaged and MaxPaged replace UsualBlocks and MaxBlocks. UsualPaged is about a day of backlog.
+	UsualPaged, MaxPaged = 8192, 16384
 	// MaxBlocks and MaxBlockBytes limit the number and size of a head's blocks, which also limits the work of a query. MaxBlocks
 	// must fit in a byte.
 	MaxBlocks     = 255
@@ -118,23 +122,31 @@ type Head struct {
 	// Floor is an upper bound on the ids of the pair's blocks that are indexed, have a tombstone, or are recorded as replaced. A
 	// new block with a greater id needs no lookup in those tables.
 	Floor ulid.ULID
-	// Blocks lists the unindexed blocks in queue order.
+	// Blocks lists the unindexed blocks in queue order. It lacks those in pages, unless the head is whole: see Whole.
 	Blocks []Block
+	pages  pages
+	tx     *kv.Tx
 }
 
 const (
 	markBytes    = 3 * 8
 	startedBytes = markBytes + 2 + len(ulid.ULID{})
 	flagIndexing = 1
+	flagLong     = 2
 )
 
 // Has reports whether the head lists a block. A nil head lists none.
-func (h *Head) Has(id ulid.ULID) bool { return h != nil && h.find(id) >= 0 }
+func (h *Head) Has(id ulid.ULID) bool { return h != nil && (h.find(id) >= 0 || h.paged(id)) }
+
+// Len returns the number of the head's blocks.
+func (h *Head) Len() int { return len(h.Blocks) + h.pages.blocks() }
 
 // Queues reports whether the head lists a block that is still waiting for a compaction job.
 func (h *Head) Queues(id ulid.ULID) bool {
-	at := h.find(id)
-	return at >= 0 && h.Blocks[at].Queued
+	if at := h.find(id); at >= 0 {
+		return h.Blocks[at].Queued
+	}
+	return h.paged(id)
 }
 
 func (h *Head) find(id ulid.ULID) int {
@@ -146,7 +158,7 @@ func (h *Head) find(id ulid.ULID) int {
 	return -1
 }
 
-// HasUpTo reports whether the head lists a block that was created at or before a time in Unix milliseconds.
+// HasUpTo reports whether a whole head lists a block that was created at or before a time in Unix milliseconds.
 func (h *Head) HasUpTo(millis uint64) bool {
 	return h != nil && slices.ContainsFunc(h.Blocks, func(b Block) bool { return b.ID.Time() <= millis })
 }
@@ -169,6 +181,7 @@ func (h *Head) Queue() (q Queue) {
 		}
 		q.Blocks++
 	}
+	q.Blocks += h.pages.blocks()
 	return q
 }
 
@@ -184,10 +197,22 @@ func (h *Head) append(to []byte) []byte {
 	if h.Indexing {
 		flags = flagIndexing
 	}
-	to = append(append(to, flags, byte(h.Queue().Blocks)), h.Floor[:]...)
+	queued := h.Queue().Blocks
+	long := h.pages.count > 0 || queued > MaxBlocks
+	if long {
+		flags |= flagLong
+	}
+	to = append(append(to, flags, byte(min(queued, MaxBlocks))), h.Floor[:]...)
+	if long {
+		to = h.pages.append(binary.BigEndian.AppendUint32(to, uint32(queued)))
+	}
+	return appendEntries(to, h.Blocks)
+}
+
+func appendEntries(to []byte, blocks []Block) []byte {
 	previous := int64(0)
-	for i := range h.Blocks {
-		b := &h.Blocks[i]
+	for i := range blocks {
+		b := &blocks[i]
 		to = append(to, b.ID[:]...)
 		to = binary.AppendVarint(to, b.At-previous)
 		to = binary.AppendVarint(to, b.MinTime-int64(b.ID.Time()))
@@ -222,13 +247,30 @@ func (h *Head) decode(row []byte) error {
 		return nil
 	}
 	h.Started, h.Indexing, h.Floor = true, row[markBytes]&flagIndexing != 0, ulid.ULID(row[markBytes+2:])
-	rest, previous := row[startedBytes:], int64(0)
+	rest := row[startedBytes:]
+	if row[markBytes]&flagLong != 0 {
+		if len(row) < longBytes {
+			return h.malformed()
+		}
+		h.pages = decodePages(row[startedBytes+4:])
+		rest = row[longBytes:]
+	}
 	if len(rest) > 0 {
 		h.Blocks = make([]Block, 0, len(rest)/smallEntryBytes+2)
 	}
+	var ok bool
+	if h.Blocks, ok = decodeEntries(h.Blocks, rest); !ok || h.pages.split > len(h.Blocks) {
+		return h.malformed()
+	}
+	return nil
+}
+
+// decodeEntries appends the entries of a head row or a page to a list. It returns false if they are malformed.
+func decodeEntries(blocks []Block, rest []byte) ([]Block, bool) {
+	previous := int64(0)
 	for len(rest) > 0 {
 		if len(rest) < len(ulid.ULID{}) {
-			return h.malformed()
+			return nil, false
 		}
 		b := Block{ID: ulid.ULID(rest)}
 		rest = rest[len(b.ID):]
@@ -237,7 +279,7 @@ func (h *Head) decode(row []byte) error {
 			var size int
 			numbers[i], size = binary.Uvarint(rest)
 			if size <= 0 {
-				return h.malformed()
+				return nil, false
 			}
 			rest = rest[size:]
 		}
@@ -245,9 +287,10 @@ func (h *Head) decode(row []byte) error {
 		b.MinTime = int64(b.ID.Time()) + signed(numbers[1])
 		b.MaxTime = b.MinTime + signed(numbers[2])
 		b.ObjectBytes, b.Bytes, b.Queued = numbers[3], uint32(numbers[4]>>1), numbers[4]&1 != 0
-		h.Blocks, previous = append(h.Blocks, b), b.At
+		blocks = append(blocks, b)
+		previous = b.At
 	}
-	return nil
+	return blocks, true
 }
 
 // signed undoes the zigzag encoding of binary.AppendVarint.
@@ -257,11 +300,11 @@ func (h *Head) malformed() error {
 	return fmt.Errorf("%w: the head row (list of unindexed blocks) of tenant %q, shard %d", errRow, h.Tenant, h.Shard)
 }
 
-func decodeRow(key, row []byte) (*Head, error) {
+func decodeRow(tx *kv.Tx, key, row []byte) (*Head, error) {
 	pair, err := decodePair(key)
 	if err != nil {
 		return nil, err
 	}
-	h := &Head{Pair: pair}
+	h := &Head{Pair: pair, tx: tx}
 	return h, h.decode(row)
 }

@@ -26,9 +26,18 @@ type View struct{ tx *kv.Tx }
 // NewView returns a view. The transaction must outlive it.
 func NewView(tx *kv.Tx) View { return View{tx} }
 
-// Get returns the head row of a tenant and data shard. If there is no such row, it returns a head with a zero Mark.
+// Get returns the whole head of a tenant and data shard. If there is no such row, it returns a head with a zero Mark.
 func (v View) Get(pair Pair) (*Head, error) {
-	h := &Head{Pair: pair}
+	h, err := v.Row(pair)
+	if err != nil {
+		return nil, err
+	}
+	return h.Whole()
+}
+
+// Row is like Get, but reads no pages.
+func (v View) Row(pair Pair) (*Head, error) {
+	h := &Head{Pair: pair, tx: v.tx}
 	return h, h.read(v.tx.Bucket(accepted.Name()))
 }
 
@@ -37,7 +46,9 @@ func (v View) QueuedOf(pair Pair) (blocks int, err error) {
 	rows := v.tx.Bucket(accepted.Name())
 	if rows != nil {
 		rows.Peek(pair.key(), func(row []byte) {
-			if len(row) >= startedBytes {
+			if len(row) >= longBytes && row[markBytes]&flagLong != 0 {
+				blocks = int(binary.BigEndian.Uint32(row[startedBytes:]))
+			} else if len(row) >= startedBytes {
 				blocks = int(row[markBytes+1])
 			}
 		})
@@ -48,7 +59,7 @@ func (v View) QueuedOf(pair Pair) (blocks int, err error) {
 	return blocks, err
 }
 
-// Of lists those heads of a tenant whose points in the hash space are in the given set.
+// Of lists those whole heads of a tenant whose points in the hash space are in the given set.
 func (v View) Of(in points.Set, tenant string) iter.Seq2[*Head, error] {
 	return func(yield func(*Head, error) bool) {
 		rows := v.tx.Bucket(accepted.Name())
@@ -68,7 +79,10 @@ func (v View) Of(in points.Set, tenant string) iter.Seq2[*Head, error] {
 					continue
 				}
 			}
-			h, err := decodeRow(key, row)
+			h, err := decodeRow(v.tx, key, row)
+			if err == nil {
+				h, err = h.Whole()
+			}
 			if !yield(h, err) || err != nil {
 				return
 			}
@@ -77,7 +91,8 @@ func (v View) Of(in points.Set, tenant string) iter.Seq2[*Head, error] {
 }
 
 // Between lists the heads at the points [lo, hi) in order, where 0 is no end. For a head without blocks it yields nil instead of skipping
-// the head, so that the caller can count the rows read and stop after a limit.
+// the head, so that the caller can count the rows read and stop after a limit. It reads no pages, because a range that is
+// being moved may lack them.
 func (v View) Between(lo, hi uint64) iter.Seq2[*Head, error] {
 	return func(yield func(*Head, error) bool) {
 		rows := v.tx.Bucket(accepted.Name())
@@ -93,7 +108,7 @@ func (v View) Between(lo, hi uint64) iter.Seq2[*Head, error] {
 			var h *Head
 			var err error
 			if len(row) > startedBytes {
-				h, err = decodeRow(key, row)
+				h, err = decodeRow(v.tx, key, row)
 			}
 			if !yield(h, err) || err != nil {
 				return
@@ -139,7 +154,7 @@ func (v View) Read(h *Head, ids []ulid.ULID, fn func(id ulid.ULID, encoded []byt
 	return nil
 }
 
-// IDs returns the ids of the head's blocks.
+// IDs returns the ids of a whole head's blocks.
 func (h *Head) IDs() []ulid.ULID {
 	ids := make([]ulid.ULID, len(h.Blocks))
 	for i := range h.Blocks {

@@ -41,7 +41,7 @@ func (w *Writer) Open(pair Pair) (*Open, error) {
 	if h != nil {
 		return h, nil
 	}
-	h = &Open{Head: Head{Pair: pair}, writer: w}
+	h = &Open{Head: Head{Pair: pair, tx: w.tx}, writer: w}
 	err := h.read(w.tx.Bucket(accepted.Name()))
 	if err != nil {
 		return nil, err
@@ -82,9 +82,11 @@ func (h *Open) blockKey(id ulid.ULID) []byte {
 }
 
 // Add stores a new block and queues it at the given log time. It returns false, and changes nothing, if the block must be indexed
-// instead. The given decoder must be the one that produced the block.
-func (h *Open) Add(id ulid.ULID, block *metastorev1.BlockMeta, decoder *metastorev1.BlockDecoder, at int64) (bool, error) {
-	if !h.Started || h.Indexing || len(h.Blocks) >= MaxBlocks || block.GetCompactionLevel() != Level {
+// instead. The given decoder must be the one that produced the block. paging says whether the data format has pages.
+func (h *Open) Add(id ulid.ULID, block *metastorev1.BlockMeta, decoder *metastorev1.BlockDecoder, at int64, paging bool,
+) (bool, error) {
+	full := h.Len() >= MaxPaged || !paging && h.Len() >= MaxBlocks
+	if !h.Started || h.Indexing || full || block.GetCompactionLevel() != Level {
 		return false, nil
 	}
 	encoded, err := decoder.Encode(block)
@@ -95,24 +97,34 @@ func (h *Open) Add(id ulid.ULID, block *metastorev1.BlockMeta, decoder *metastor
 	if err != nil {
 		return false, err
 	}
+	if paging {
+		if err := h.pageOut(at); err != nil {
+			return false, err
+		}
+	}
 	entry := Block{
 		ID: id, At: at, MinTime: block.GetMinTime(), MaxTime: block.GetMaxTime(),
 		ObjectBytes: block.GetSize(), Bytes: uint32(len(encoded)), Queued: true,
 	}
-	place, _ := slices.BinarySearchFunc(h.Blocks, entry, compareBlocks)
-	h.Blocks = slices.Insert(h.Blocks, place, entry)
+	place, _ := slices.BinarySearchFunc(h.Blocks[h.pages.split:], entry, compareBlocks)
+	h.Blocks = slices.Insert(h.Blocks, h.pages.split+place, entry)
 	h.Changed()
 	return true, rows.Put(h.blockKey(id), encoded)
 }
 
 // Take removes blocks from the compaction queue. The head still lists them, as not queued, until Remove is called.
-func (h *Open) Take(ids []ulid.ULID) {
-	for i := range h.Blocks {
-		if slices.Contains(ids, h.Blocks[i].ID) {
-			h.Blocks[i].Queued = false
+func (h *Open) Take(ids []ulid.ULID) error {
+	for _, id := range ids {
+		at, err := h.locate(id)
+		if err != nil {
+			return err
+		}
+		if at >= 0 {
+			h.Blocks[at].Queued = false
 			h.Changed()
 		}
 	}
+	return h.refill()
 }
 
 // Read returns a listed block, encoded. The bytes are valid until the transaction ends.
@@ -134,13 +146,23 @@ func (h *Head) missing(id ulid.ULID) error {
 
 // Remove deletes a listed block, and returns its entry.
 func (h *Open) Remove(id ulid.ULID) (Block, error) {
-	at, rows := h.find(id), h.writer.tx.Bucket(blocksName)
+	at, err := h.locate(id)
+	if err != nil {
+		return Block{}, err
+	}
+	rows := h.writer.tx.Bucket(blocksName)
 	if at < 0 || rows == nil {
 		return Block{}, h.missing(id)
 	}
 	entry := h.Blocks[at]
 	h.Blocks = slices.Delete(h.Blocks, at, at+1)
+	if at < h.pages.split {
+		h.pages.split--
+	}
 	h.Changed()
+	if err := h.refill(); err != nil {
+		return Block{}, err
+	}
 	return entry, rows.Delete(h.blockKey(id))
 }
 
@@ -201,13 +223,13 @@ func (w *Writer) reorder(pair Pair, before, after Queue) error {
 // Installed describes the effect of Install. Blocks and ObjectBytes are changes to the group's totals, modulo 2^64.
 type Installed struct {
 	Blocks, ObjectBytes uint64
-	// Started is true if the new row needs data format 9.
-	Started bool
+	// Started is true if the new row needs data format 9, and Long if it needs format 13.
+	Started, Long bool
 }
 
 // Install stores a head row of a moving range, or deletes it if row is nil. The writer must not have opened this head.
 func (w *Writer) Install(key, row []byte) (Installed, error) {
-	after, err := decodeRow(key, row)
+	after, err := decodeRow(w.tx, key, row)
 	if err != nil {
 		return Installed{}, err
 	}
@@ -217,7 +239,10 @@ func (w *Writer) Install(key, row []byte) (Installed, error) {
 	if err != nil || rows == nil && row == nil {
 		return Installed{}, err
 	}
-	effect := Installed{uint64(len(after.Blocks) - len(before.Blocks)), after.objectBytes() - before.objectBytes(), after.Started}
+	effect := Installed{
+		Blocks: uint64(after.Len() - before.Len()), ObjectBytes: after.objectBytes() - before.objectBytes(),
+		Started: after.Started, Long: after.Started && row[markBytes]&flagLong != 0,
+	}
 	err = w.reorder(after.Pair, before.Queue(), after.Queue())
 	if err != nil {
 		return effect, err
@@ -236,5 +261,5 @@ func (h *Head) objectBytes() (sum uint64) {
 	for i := range h.Blocks {
 		sum += h.Blocks[i].ObjectBytes
 	}
-	return sum
+	return sum + h.pages.objectBytes
 }

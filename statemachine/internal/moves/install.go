@@ -234,6 +234,9 @@ func (w *Writer) installHead(key, value []byte) error {
 	if effect.Started {
 		w.needs(clusterv1.FeatureUnindexedBlocks)
 	}
+	if effect.Long {
+		w.needs(clusterv1.FeatureLongQueues)
+	}
 	return err
 }
 

@@ -84,6 +84,9 @@ func (r *Reader) summarize(key layerKey, shard uint32) (s *summary, err error) {
 	}
 	if key.keyspace == ofTenants {
 		head, err := r.Heads.Get(heads.Pair{Tenant: tenant, Shard: shard})
+		if err != nil {
+			return nil, err
+		}
 		if head.Started || head.Mark != (accepted.Mark{}) {
 			s.accepted = Accepted(head)
 		}

@@ -1,0 +1,68 @@
+package statemachine_test
+
+import (
+	"slices"
+	"testing"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine"
+	"github.com/skerrydb/skerry/storage/kv"
+)
+
+func longQueue() (blocks []*metastorev1.BlockMeta) {
+	for n := range uint64(300) {
+		blocks = append(blocks, tenantBlock(1, 1, 3*partitionMillis+n))
+	}
+	blocks[150] = tenantBlock(1, 1, partitionMillis) // Only a page knows of this old block.
+	return blocks
+}
+
+func TestLongQueueMoves(t *testing.T) {
+	e := newExchange(t, 1, [][]span{{{tenants, 0, 0}}, {{streams, 0, 0}}}, clusterv1.MaxFormat)
+	source, target, blocks := e.groups[0], e.groups[1], longQueue()
+	for some := range slices.Chunk(blocks, 10) { // The target owns the stream.
+		segment := tenantBlock(1, 0, 3*partitionMillis+target.applied)
+		segment.Tenant = 0
+		target.finishJob([]*metastorev1.BlockMeta{segment}, some)
+		transfer := target.outgoing()[0]
+		accept := &raftlogv1.Entry{ProposedAt: source.applied, Commands: []*raftlogv1.Command{acceptCommand(transfer)}}
+		wantStatus(t, source.applyEntry(accept), raftlogv1.Result_STATUS_OK)
+		wantStatus(t, target.apply(ackCommand(ackOf(transfer))), raftlogv1.Result_STATUS_OK)
+	}
+	for _, block := range blocks {
+		e.alive[block.Id] = made{tenant: "acme", stream: 1} // The mover checks that these blocks stay visible.
+	}
+	m := &mover{}
+	t.Cleanup(func() { m.end(e) })
+	m.start(e, source, target, source.status().Ranges[0])
+	for !m.whole {
+		m.sendWhole(e)
+		target.unindexed() // A scan must not fail while pages are missing.
+	}
+	m.finish(e)
+	want(t, source.status().Blocks, 0)
+	want(t, target.status().ObjectBytes, 100*len(blocks))
+	want(t, target.unindexed(), len(blocks))
+	target.read(func(tx *kv.Tx) error {
+		return statemachine.Check(t.Context(), tx, func(fault error) { t.Error(fault) })
+	})
+}
+
+// This tests the invariant "seen by retention" for a block in a page.
+func TestTombstonesSpareBlocksInPages(t *testing.T) {
+	r, blocks := claimed(t), longQueue()
+	wantStatus(t, r.apply(addCommand(tenantBlock(1, 3, 2*partitionMillis))), raftlogv1.Result_STATUS_OK)
+	r.queueUp(blocks)
+	r.lookup(statemachine.Inspect{Fn: func(v statemachine.View) error {
+		live, err := v.HasUpTo("acme", 1, partitionMillis/1000)
+		want(t, live, true)
+		absent, _ := v.Absent("acme", 1, []string{blocks[150].Id})
+		want(t, len(absent), 0)
+		return err
+	}})
+	wantStatus(t, r.apply(expireOldest(r, "acme", 1)), raftlogv1.Result_STATUS_OK)
+	want(t, r.acmeBlocks(), len(blocks)+1)
+	r.check()
+}
