@@ -26,6 +26,8 @@ type Engine struct {
 	durable durable
 	syncer  *syncer
 	gate    gate // counts calls in flight, and rejects new ones after Close
+	// opened counts the open handles, for Pebble's callbacks, which must not wait for mu.
+	opened atomic.Int64
 
 	mu         sync.Mutex
 	handles    map[uint64]*DB        // open handles
@@ -82,13 +84,16 @@ func OpenEngine(dir string, opts EngineOptions) (*Engine, error) {
 	defer blocks.cache.Unref() // An open store has its own reference.
 	options := pebbleOptions(opts, fs.FS, events)
 	options.Cache = blocks.cache
+	e := newEngine(opts, d, events)
+	if opts.LongLived != nil {
+		options.Experimental.SpanPolicyFunc = lifetimeSpans(opts.LongLived, &e.opened)
+	}
 	store, err := compactions.OpenPaced(d.join(dirData), options, opts.CompactAfter, opts.CompactPace)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("kv: open %s: %w", dir, err), fs.free(), d.close())
 	}
 	blocks.store = store
 	blocks.fit()
-	e := newEngine(opts, d, events)
 	e.fs = fs
 	e.begin(&pebbleStore{Engine: e, pebble: store, cache: blocks, tableOptions: tableOptions(opts, store, fs.FS, events)})
 	return e, nil
@@ -149,6 +154,7 @@ func (e *Engine) DB(namespace uint64) (*DB, error) {
 	}
 	db := newDB(e, ns, e.dir.path)
 	e.handles[namespace] = db
+	e.opened.Add(1)
 	return db, nil
 }
 
@@ -298,6 +304,7 @@ func (e *Engine) forget(db *DB) {
 	defer e.mu.Unlock()
 	if e.handles[db.ns.id] == db {
 		delete(e.handles, db.ns.id)
+		e.opened.Add(-1)
 	}
 }
 

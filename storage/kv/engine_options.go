@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
-	"slices"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -212,9 +211,6 @@ func pebbleOptions(o EngineOptions, fs vfs.FS, events *engineEvents) *pebble.Opt
 		// With 10 bits per key, only about 1% of the gets for a missing key have to read a data block. Pebble does not use the Bloom filter
 		// in the lowest level: most gets that reach that level find their key, so the filter would only cost a cache miss.
 		l.FilterPolicy = bloom.FilterPolicy(10)
-	}
-	if o.LongLived != nil {
-		p.Experimental.SpanPolicyFunc = lifetimeSpans(slices.Sorted(slices.Values(o.LongLived.Names)))
 	}
 	// An ingest of tables must be durable when it returns. Pebble can queue ingested tables with the memtables (a "flushable
 	// ingest"), but durability then depends on the write-ahead log, and the mode NoWAL writes no such log.

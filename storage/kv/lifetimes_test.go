@@ -7,17 +7,22 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Invariant lifetimes-share-no-table.
-func TestLongLivedRowsHaveTheirOwnTables(t *testing.T) {
+func splitEngine(t *testing.T, namespaces uint64) *Engine {
 	e, err := OpenEngine("store", EngineOptions{FS: vfs.NewMem(), LongLived: &RootBuckets{Names: []string{"m", "c"}}})
 	must(t, err)
-	defer func() { must(t, e.Close()) }()
-	for id := range uint64(2) {
+	t.Cleanup(func() { must(t, e.Close()) })
+	for id := range namespaces {
 		for _, name := range []string{"a", "c", "c\x00", "cc", "m", "z"} {
 			fill(t, namespaceDB(t, e, id+1), name, 10, 100)
 		}
 	}
 	must(t, e.Sync())
+	return e
+}
+
+// Invariant lifetimes-share-no-table.
+func TestLongLivedRowsHaveTheirOwnTables(t *testing.T) {
+	e := splitEngine(t, 2)
 	levels, err := e.store.(*pebbleStore).pebble.SSTables()
 	must(t, err)
 	own := 0
@@ -38,5 +43,35 @@ func TestLongLivedRowsHaveTheirOwnTables(t *testing.T) {
 	}
 	if own != 4 {
 		t.Errorf("%d tables have only long-lived rows, want one for each bucket", own)
+	}
+}
+
+func TestManyNamespacesShareTables(t *testing.T) {
+	e := splitEngine(t, splitNamespacesMax+1)
+	if tables := e.store.(*pebbleStore).pebble.Metrics().Total().TablesCount; tables > splitNamespacesMax {
+		t.Errorf("the store has %d tables", tables)
+	}
+}
+
+// A range deletion is cut at the end of each span, so Pebble also asks about keys that no row has.
+func TestSplitTablesTakeRangeDeletions(t *testing.T) {
+	e := splitEngine(t, 3)
+	var stream bytes.Buffer
+	var before string
+	must(t, namespaceDB(t, e, 1).View(func(tx *Tx) error {
+		before = dumpOurs(tx)
+		_, err := tx.WriteTo(&stream)
+		return err
+	}))
+	must(t, e.Drop(1))
+	must(t, namespaceDB(t, e, 2).Restore(&stream))
+	must(t, e.store.(*pebbleStore).pebble.Compact(t.Context(), []byte{0}, []byte{0xff}, false))
+	for _, id := range []uint64{2, 3} {
+		must(t, namespaceDB(t, e, id).View(func(tx *Tx) error {
+			if dumpOurs(tx) != before {
+				t.Errorf("namespace %d has changed", id)
+			}
+			return nil
+		}))
 	}
 }
