@@ -125,12 +125,10 @@ func (u *update) hasBlock(tenant string, shard uint32, id ulid.ULID) (bool, erro
 
 // indexBlocksOf moves a head row's blocks into the index. Queued blocks also move to the queue table, and keep their order.
 func (u *update) indexBlocksOf(head *heads.Open) error {
-	if err := head.PageInAll(); err != nil {
-		return err
-	}
-	u.indexed += len(head.Blocks)
+	u.indexed += head.Len()
 	var decoder metastorev1.BlockDecoder // u.blocks may still hold the block that is being added
-	for _, entry := range slices.Clone(head.Blocks) {
+	for range head.Len() {
+		entry := head.Blocks[0] // Removing a block brings the next page into the head row.
 		encoded, err := head.Read(entry.ID)
 		if err != nil {
 			return err

@@ -83,6 +83,9 @@ func (v View) Usage(ctx context.Context, request *nodev1.TenantSizesRequest, sha
 	}
 	page.Next, span.Hi = next, cmp.Or(next, span.Hi)
 	for head, err := range headsWithBlocks(ctx, v.heads, span.Lo, span.Hi) {
+		if err == nil && page.Partial && !v.ownsTenantPoint(head.Point()) {
+			continue // A range that is moving here may still lack pages and blocks.
+		}
 		if err == nil {
 			head, err = head.Whole()
 		}

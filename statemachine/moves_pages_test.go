@@ -3,9 +3,11 @@ package statemachine_test
 import (
 	"slices"
 	"testing"
+	"time"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine"
 	"github.com/skerrydb/skerry/storage/kv"
@@ -27,6 +29,7 @@ func TestLongQueueMoves(t *testing.T) {
 		segment.Tenant = 0
 		target.finishJob([]*metastorev1.BlockMeta{segment}, some)
 		transfer := target.outgoing()[0]
+		e.issued["1acme"]++
 		accept := &raftlogv1.Entry{ProposedAt: source.applied, Commands: []*raftlogv1.Command{acceptCommand(transfer)}}
 		wantStatus(t, source.applyEntry(accept), raftlogv1.Result_STATUS_OK)
 		wantStatus(t, target.apply(ackCommand(ackOf(transfer))), raftlogv1.Result_STATUS_OK)
@@ -39,7 +42,13 @@ func TestLongQueueMoves(t *testing.T) {
 	m.start(e, source, target, source.status().Ranges[0])
 	for !m.whole {
 		m.sendWhole(e)
-		target.unindexed() // A scan must not fail while pages are missing.
+		// No scan may fail while pages are missing.
+		target.unindexed()
+		target.saved()
+		target.lookup(statemachine.Inspect{Fn: func(v statemachine.View) error {
+			_, err := v.Usage(t.Context(), &nodev1.TenantSizesRequest{}, 100, time.Now())
+			return err
+		}})
 	}
 	m.finish(e)
 	want(t, source.status().Blocks, 0)

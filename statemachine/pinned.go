@@ -198,6 +198,9 @@ func (s *saving) queue() error {
 }
 
 func (s *saving) queued(table queue.View, key queue.Key) error {
+	if !s.in.Has(clusterv1.BlockPoint(key.Tenant, key.Shard)) {
+		return nil // A range that is moving here may still lack the pages of its queues.
+	}
 	var blocks []string
 	var since []int64
 	for place, err := range table.Blocks(key, queue.Place{}) {

@@ -195,9 +195,6 @@ func (h *Open) refill() error {
 	return h.pageIn(func() bool { return countQueued(h.Blocks[:h.pages.split]) < frontBlocks })
 }
 
-// PageInAll moves all pages back into the head row, so that Blocks lists every block.
-func (h *Open) PageInAll() error { return h.pageIn(func() bool { return true }) }
-
 // HasUpTo is like Head.HasUpTo, and also reads the pages. A nil head lists no block.
 func (h *Open) HasUpTo(millis uint64) (found bool, err error) {
 	if h == nil {
