@@ -38,7 +38,7 @@ func TestUnindexedBlocksExpire(t *testing.T) {
 		wait.For(t, "sweeps", func() bool { return node.Sweeps() >= from+2 })
 	}
 	sweeps()
-	if blocksLeft(t, node) != "anna" || node.Proposed("accept_unindexed_transfers") != 1 || node.Proposed("index_blocks") != 0 {
+	if blocksLeft(t, node) != "anna" || node.Proposed("accept_paged_transfers") != 1 || node.Proposed("index_blocks") != 0 {
 		t.Fatal("the new block is missing, or was indexed")
 	}
 	clock.advance(32 * 24 * time.Hour)

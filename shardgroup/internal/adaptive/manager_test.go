@@ -408,7 +408,7 @@ func TestManagerLeavesObjectsToOthers(t *testing.T) {
 		defer m.end()
 		c.write(3)
 		if page := m.Describe(&nodev1.DescribePlacementRequest{}); bucket.written() != 0 || m.Finding() != nil ||
-			!strings.Contains(page.Error, "skerry dlq take-over") {
+			!strings.Contains(page.Error, "or another cluster owns the bucket; see skerry doctor") {
 			t.Errorf("%d objects written, %v, %v", bucket.written(), m.Finding(), page)
 		}
 		c.mu.Lock()
