@@ -66,7 +66,8 @@ func (c *commandChecker) check(line string, exact bool) error {
 			continue
 		}
 		if set == nil {
-			set = command.FlagSet()
+			fresh, _ := cli.Find(commands(), words) // A command remembers the values of repeatable flags.
+			set = fresh.FlagSet()
 		}
 		name, value, given := strings.Cut(strings.TrimLeft(word, "-"), "=")
 		known := set.Lookup(name)
