@@ -117,13 +117,20 @@ func (o *operation) considerOverlaps(report *recovery.ScanReport) {
 }
 
 // mustOverlap reports whether a profile was added twice before, or is in the result of an interrupted job that also has
-// the last copy of a lost segment's profile. The job's other segments are then needed for its missing results.
+// the last usable copy of a profile: its segment is lost, or has a repeated push that another job has taken. The job's
+// other segments are then needed for its missing results.
 func (d *datum) mustOverlap() bool {
-	ofLostSegment := func(other *datum) bool {
-		return other.objects[0].lost && other.objects[0].level == 0
+	takenElsewhere := func(x *datum) bool {
+		return x.other != nil && slices.ContainsFunc(x.other.objects, func(o *object) bool {
+			return o.level > 0 && !slices.Contains(x.objects, o)
+		})
+	}
+	ofUnusableSegment := func(other *datum) bool {
+		segment := other.objects[0]
+		return segment.level == 0 && (segment.lost || slices.ContainsFunc(segment.data.all(), takenElsewhere))
 	}
 	return d.askedTwice || slices.ContainsFunc(d.objects[1:], func(result *object) bool {
-		return !slices.Contains(d.objects[0].results, result) && result.level == 1 && slices.ContainsFunc(result.data.all(), ofLostSegment)
+		return !slices.Contains(d.objects[0].results, result) && result.level == 1 && slices.ContainsFunc(result.data.all(), ofUnusableSegment)
 	})
 }
 

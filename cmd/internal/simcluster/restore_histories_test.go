@@ -387,3 +387,31 @@ func TestRebuildSeesAllTombstones(t *testing.T) {
 		s.wantCopies("after the rebuild", 0, data...)
 	})
 }
+
+// A segment repeats a push that an earlier result has, so only an interrupted job's result can bring its other profile.
+// That result overlaps the job's second segment, which is needed for the first tenant. The operator decides.
+func TestRestoreHistoryInterruptedJobAndRepeatedPush(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		addSegment := func(data []*datum) {
+			s.put(s.skerry, s.write(0, data))
+			time.Sleep(time.Second) // The order of the objects' times decides which blocks the catch-up prefers.
+		}
+		earlier := s.profiles(s.owner, s.owner)
+		s.put(s.skerry, s.write(1, earlier))
+		time.Sleep(time.Second)
+		first := s.profiles(s.model.tenants[3])
+		s.model.locked(func() { first = append(first, earlier[0].again(time.Now(), false)) })
+		addSegment(first)
+		second := s.profiles(s.model.tenants[3], s.owner)
+		addSegment(second)
+		newest := s.profiles(s.model.tenants[3])
+		addSegment(newest)
+		b := s.saved(s.skerry)
+		s.write(1, first[:1], second[:1], newest)
+		s.loseAll()
+		s.wantError(s.repeatRestore(b, recovery.TakeOver{}), "1 overlapping")
+		s.wantCopies("while the restore is open", 1, first[0], second[0], newest[0])
+		s.must(s.repeatRestore(b, recovery.TakeOver{Decisions: s.decisions}))
+		s.wantCopies("after the operator's decision", 1, earlier[1], first[0], second[1])
+	})
+}
