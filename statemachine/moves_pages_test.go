@@ -41,7 +41,13 @@ func TestLongQueueMoves(t *testing.T) {
 	t.Cleanup(func() { m.end(e) })
 	m.start(e, source, target, source.status().Ranges[0])
 	for !m.whole {
-		m.sendWhole(e)
+		rows, span, err := m.state.Whole(m.after, 500) // The parts are small, so that the head arrives before its pages.
+		if err != nil {
+			t.Fatal(err)
+		}
+		m.sendRows(e, rows, span)
+		m.after = span.To
+		m.whole = len(span.To) == 0
 		// No scan may fail while pages are missing.
 		target.unindexed()
 		target.saved()
