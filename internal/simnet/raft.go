@@ -56,25 +56,32 @@ func (e *endpoint) Close() error {
 	return nil
 }
 
-func (e *endpoint) GetConnection(_ context.Context, to string) (raftio.IConnection, error) {
-	return link{e.host, to}, nil
+func (e *endpoint) GetConnection(ctx context.Context, to string) (raftio.IConnection, error) {
+	return link{e.host, to, ctx.Done()}, nil
 }
 
-func (e *endpoint) GetSnapshotConnection(_ context.Context, to string) (raftio.ISnapshotConnection, error) {
-	return link{e.host, to}, nil
+func (e *endpoint) GetSnapshotConnection(ctx context.Context, to string) (raftio.ISnapshotConnection, error) {
+	return link{e.host, to, ctx.Done()}, nil
 }
 
 // link carries messages and snapshots to one address. It encodes and decodes them, so that nodes share no memory.
 type link struct {
 	from *Host
 	to   string
+	// closing ends the wait of a message in flight. Dragonboat holds a mutex while it waits for its senders to stop, and
+	// simulated time stands still while another goroutine waits for that mutex.
+	closing <-chan struct{}
 }
 
 func (link) Close() {}
 
 // deliver waits for the network's latency, and calls handle with the receiver. It does nothing if either host is down or the traffic is blocked.
 func (l link) deliver(handle func(*endpoint)) {
-	time.Sleep(Latency)
+	select {
+	case <-time.After(Latency):
+	case <-l.closing:
+		return
+	}
 	n := l.from.network
 	n.mu.Lock()
 	peer := n.endpoints[l.to]
