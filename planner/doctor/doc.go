@@ -9,7 +9,8 @@
 //	a router that cannot reach it     WithoutDirectory  the router's map, and the nodes' responses
 //	the command skerry doctor         Survey.Findings   the responses of one router
 //
-// Survey.Verdict sums up the findings in one headline, for skerry doctor and the status page.
+// Survey.Verdict sums up the findings in one headline, for skerry doctor and the status page. Fold shows the equal findings of
+// many nodes as one. Only text for people is folded: JSON, metrics and events have a finding for each node.
 //
 // Invariant causes-before-removals: a wrong setting or a passing outage often looks like a loss. So a remedy names that
 // cause before any command that deletes or hides data (TestRemediesNameHarmlessCausesFirst).

@@ -177,13 +177,16 @@ func (a *alike) add(node, text string) {
 	a.all = append(a.all, &nodesAlike{text, []string{node}})
 }
 
-func (n *nodesAlike) subject() string {
-	if len(n.nodes) == 1 {
-		return "node " + n.nodes[0]
+func (n *nodesAlike) subject() string { return nodeNames(n.nodes, namesMax) }
+
+// nodeNames names at most limit nodes, and counts the others.
+func nodeNames(nodes []string, limit int) string {
+	if len(nodes) == 1 {
+		return "node " + nodes[0]
 	}
-	named := min(len(n.nodes), namesMax)
-	subject := "nodes " + strings.Join(n.nodes[:named], ", ")
-	if more := len(n.nodes) - named; more > 0 {
+	named := min(len(nodes), limit)
+	subject := "nodes " + strings.Join(nodes[:named], ", ")
+	if more := len(nodes) - named; more > 0 {
 		subject += fmt.Sprintf(" and %d more", more)
 	}
 	return subject

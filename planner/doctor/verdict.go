@@ -43,7 +43,7 @@ type Verdict struct {
 
 // Verdict summarizes the survey and its findings in one headline.
 func (s Survey) Verdict() Verdict {
-	findings := s.Findings()
+	findings := Fold(s.Findings())
 	isFailing := func(f *nodev1.Finding) bool { return f.GetCode() == "calls-failing" }
 	slices.SortStableFunc(findings, CompareFindings)
 	v := Verdict{Level: Good, Cause: "the cluster is healthy", Effect: "nothing needs to be done"}
@@ -185,6 +185,23 @@ func CompactionVerdict(response *adminv1.CompactionStatusResponse) Verdict {
 		}
 	}
 	return Verdict{Level: Good, Cause: "compaction keeps up", Effect: "no work has waited for a worker for " + count(int(compactionLate.Minutes()), "minute")}
+}
+
+// CompactionTrouble names the worst problem of a group's compaction. It is empty if the group keeps up.
+func CompactionTrouble(g *adminv1.GroupCompaction) string {
+	switch status := g.GetStatus(); {
+	case g.GetError() != "":
+		return "no answer"
+	case status.GetPaused():
+		return "paused"
+	case longestDue(status, false).waits >= compactionLate:
+		return "late"
+	case len(status.GetStalls()) > 0:
+		return "stalled"
+	case hasFailedJobs(g):
+		return "failed jobs"
+	}
+	return ""
 }
 
 func hasFailedJobs(g *adminv1.GroupCompaction) bool {

@@ -81,6 +81,14 @@ func WriteAll(w io.Writer, parts ...func(io.Writer) error) error {
 	return nil
 }
 
+// Text returns a function that writes a text.
+func Text(text string) func(io.Writer) error {
+	return func(w io.Writer) error {
+		_, err := io.WriteString(w, text)
+		return err
+	}
+}
+
 // Titled returns a function that writes a table below a title. For an empty table it writes "title: none".
 func Titled(title string, table *Grid) func(io.Writer) error {
 	return func(w io.Writer) error {
@@ -88,12 +96,8 @@ func Titled(title string, table *Grid) func(io.Writer) error {
 			return table.Write(w)
 		}
 		if len(table.Rows) == 0 {
-			_, err := fmt.Fprintf(w, "\n%s: none\n", title)
-			return err
+			return Text("\n" + title + ": none\n")(w)
 		}
-		if _, err := fmt.Fprintf(w, "\n%s:\n\n", title); err != nil {
-			return err
-		}
-		return table.Write(w)
+		return WriteAll(w, Text("\n"+title+":\n\n"), table.Write)
 	}
 }

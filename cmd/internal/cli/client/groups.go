@@ -83,10 +83,7 @@ func (s *FailedGroups) Write(w io.Writer) error {
 	if len(s.Table.Rows) == 0 {
 		return nil
 	}
-	if _, err := fmt.Fprint(w, "\ndid not answer:\n\n"); err != nil {
-		return err
-	}
-	return s.Table.Write(w)
+	return output.WriteAll(w, output.Text("\ndid not answer:\n\n"), s.Table.Write)
 }
 
 // Err returns an error unless all groups responded.

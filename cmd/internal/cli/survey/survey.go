@@ -44,7 +44,7 @@ func (d *collector) examine() error {
 	d.survey.Router = d.client.Addr
 	status, err := client.Call(d.ctx, d.client, d.admin().Status, &adminv1.StatusRequest{Probe: true})
 	if err != nil {
-		failure := failureOf(err)
+		failure := FailureOf(err)
 		if failure == nil || failure.Unimplemented {
 			return err // an error, not a finding: a router that has no admin API, or rejects this caller, may still be healthy
 		}
@@ -56,7 +56,7 @@ func (d *collector) examine() error {
 	if err == nil {
 		d.survey.State = state.ClusterStateResponse
 	} else {
-		d.survey.StateFailure = failureOf(err)
+		d.survey.StateFailure = FailureOf(err)
 		if d.survey.StateFailure == nil {
 			return err
 		}
@@ -73,8 +73,8 @@ func (d *collector) examine() error {
 	return d.askMapsAgain()
 }
 
-// failureOf describes a failed call. It returns nil if the cause lies with the caller, not with the cluster.
-func failureOf(err error) *diagnosis.Failure {
+// FailureOf describes a failed call. It returns nil if the cause lies with the caller, not with the cluster.
+func FailureOf(err error) *diagnosis.Failure {
 	var failed *client.Error
 	if !errors.As(err, &failed) || failed.Status.Code() == codes.Unauthenticated || failed.Status.Code() == codes.PermissionDenied {
 		return nil

@@ -13,11 +13,14 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/findings"
 	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
+	"github.com/skerrydb/skerry/cmd/internal/cli/survey"
+	diagnosis "github.com/skerrydb/skerry/planner/doctor"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -26,7 +29,11 @@ import (
 func statusCommand() cli.Command {
 	return cli.Command{
 		Name: "status", Summary: "show the cluster's nodes, groups and ranges",
-		Detail: `The router queries every node, and asks the directory's leader which nodes are alive. The
+		Advises: true,
+		Detail: `Starts with a summary: how many nodes and replicas work, and the five most urgent
+warnings. It checks less than skerry doctor, and warnings do not change the exit code.
+
+The router queries every node, and asks the directory's leader which nodes are alive. The
 command also works when the directory has no leader. Range bounds in the tenant and stream
 keyspaces are shortened to four digits, and ~ marks omitted digits. The JSON output has the full
 values.
@@ -45,8 +52,10 @@ func setUpStatus(set *flag.FlagSet) cli.Action {
 			return err
 		}
 		view := newStatusView(answer)
-		view.addLiveness(<-seen)
-		return client.Show(std, c, view, func(w io.Writer) error { return writeStatus(w, view) }, nil)
+		live := <-seen
+		view.addLiveness(live)
+		found := diagnosis.Survey{Router: c.Addr, Status: answer, State: live.ClusterStateResponse, StateFailure: live.failure}
+		return client.Show(std, c, view, func(w io.Writer) error { return writeStatus(w, view, found) }, nil)
 	})
 }
 
@@ -57,7 +66,8 @@ const livenessTimeout = 3 * time.Second
 // router sees it, and the field fault says why.
 type livenessView struct {
 	clusterstate.State
-	fault string
+	fault   string
+	failure *diagnosis.Failure
 }
 
 func seeCluster(ctx context.Context, c *client.Client, conn grpc.ClientConnInterface) livenessView {
@@ -71,36 +81,52 @@ func seeCluster(ctx context.Context, c *client.Client, conn grpc.ClientConnInter
 	case err == nil:
 		return livenessView{State: state}
 	case errors.As(err, &failed):
-		return livenessView{fault: failed.Short()}
+		return livenessView{fault: failed.Short(), failure: survey.FailureOf(err)}
 	}
 	return livenessView{fault: err.Error()}
 }
 
-func writeStatus(w io.Writer, view statusView) error {
-	_, err := fmt.Fprintf(w, "cluster %s, map version %d, router version %s\n\n",
-		output.Printable(view.ClusterID), view.MapVersion, output.Printable(view.Version))
-	if err != nil {
-		return err
+// The summary shows at most summaryFindings findings, so that it fits 24 lines of 80 columns.
+const summaryFindings = 5
+
+// summary says whether anything needs attention, and where. It uses only the two responses that the tables need, so that status
+// stays fast in an outage.
+func (v statusView) summary(found diagnosis.Survey) string {
+	var text strings.Builder
+	fmt.Fprintf(&text, "cluster %s, map version %d, router version %s\n\n",
+		output.Printable(v.ClusterID), v.MapVersion, output.Printable(v.Version))
+	if v.Incomplete {
+		fmt.Fprintf(&text, "%s\n\n", operation.IncompleteText)
 	}
-	if view.Incomplete {
-		if _, err := fmt.Fprintf(w, "%s\n\n", operation.IncompleteText); err != nil {
-			return err
-		}
+	if v.DirectoryError != "" {
+		fmt.Fprintf(&text, "the directory does not answer: %s\n\n", output.OneLine(v.DirectoryError))
 	}
-	if view.DirectoryError != "" {
-		if _, err := fmt.Fprintf(w, "the directory does not answer: %s\n\n", output.OneLine(view.DirectoryError)); err != nil {
-			return err
-		}
+	present := slices.DeleteFunc(slices.Clone(v.Nodes), func(n nodeView) bool { return n.State == "removed" })
+	responding := slices.DeleteFunc(slices.Clone(present), func(n nodeView) bool { return n.Error != "" })
+	running := slices.DeleteFunc(slices.Clone(v.Replicas), func(r replicaView) bool { return r.Error != "" })
+	fmt.Fprintf(&text, "%d of %d nodes respond; %d of %d replicas run, in %s\n", len(responding), len(present),
+		len(running), len(v.Replicas), output.Plural(uint64(len(found.Status.GetMap().GetGroups())), "group"))
+	warnings := slices.DeleteFunc(diagnosis.Fold(found.Findings()), func(f *nodev1.Finding) bool {
+		return f.GetSeverity() < nodev1.Finding_SEVERITY_WARNING
+	})
+	slices.SortStableFunc(warnings, diagnosis.CompareFindings)
+	for _, f := range warnings[:min(len(warnings), summaryFindings)] {
+		title := strings.TrimPrefix(f.Severity.String(), "SEVERITY_") + ": " + f.Subject + ": " + f.Code
+		fmt.Fprintln(&text, output.Printable(findings.Readable(found.Status.GetMap())(title)))
 	}
+	advice := "for causes and remedies"
+	if more := len(warnings) - summaryFindings; more > 0 {
+		advice = fmt.Sprintf("for %d more, and %s", more, advice)
+	} else if len(warnings) == 0 && v.DirectoryError == "" {
+		advice = "no warnings; to check calls, compaction and the bucket too"
+	}
+	return text.String() + advice + ": skerry doctor\n\n"
+}
+
+func writeStatus(w io.Writer, view statusView, found diagnosis.Survey) error {
 	nodes := output.NewGrid("NODE", "ZONE", "STATE", "ALIVE", "API", "RAFT", "ERROR")
 	for _, n := range view.Nodes {
 		nodes.Row(n.ID, n.Zone, n.State, n.aliveText(), n.APIAddress, n.RaftAddress, output.OneLine(n.Error))
-	}
-	if err := nodes.Write(w); err != nil {
-		return err
-	}
-	if _, err := fmt.Fprintln(w); err != nil {
-		return err
 	}
 	replicas := output.NewGrid("GROUP", "NODE", "REPLICA", "LEADER", "TERM", "APPLIED", "BLOCKS", "SIZE", "RANGES", "ERROR")
 	for _, r := range view.Replicas {
@@ -111,7 +137,7 @@ func writeStatus(w io.Writer, view statusView) error {
 		replicas.Row(r.GroupID, output.Short(r.NodeID), r.ReplicaID, r.leadership(), r.Term, r.AppliedIndex,
 			r.Blocks, output.Size(r.ObjectBytes), owned(r.GroupID, r.Ranges), output.OneLine(r.Error))
 	}
-	return replicas.Write(w)
+	return output.WriteAll(w, output.Text(view.summary(found)), nodes.Write, output.Text("\n"), replicas.Write)
 }
 
 // statusView is the output of skerry status. The order of its fields is part of the JSON output format. It lists every replica

@@ -7,6 +7,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 
@@ -29,7 +30,10 @@ func queueCommands() []cli.Command {
 		{
 			Name: "compaction status", Summary: "show the compaction backlog, its age, and why it is waiting",
 			Advises: true,
-			Detail: `Jobs wait for a worker, and queued blocks wait to be put into a job. Returned blocks come from
+			Detail: `The first lines name the groups that need attention, each under its worst problem. The rows "all"
+of the first table sum up the backlog.
+
+Jobs wait for a worker, and queued blocks wait to be put into a job. Returned blocks come from
 jobs that failed. The age is that of the block that has waited longest.
 
 The last table shows what merging has saved for each tenant, and why other blocks are not merged.
@@ -180,16 +184,15 @@ func writeCompactionStatus(w io.Writer, view compactionView, answer *adminv1.Com
 	rows := []listed[*nodev1.QueueKey]{}
 	var truncated client.TruncatedGroups
 	var tombstones, waiting uint64
-	var paused []uint64
+	troubled := map[string][]uint64{}
 	for _, group := range answer.GetGroups() {
 		status := group.GetStatus()
 		now = max(now, status.GetNow())
 		truncated.Note(group.GetGroupId(), status.GetTruncated())
 		tombstones += status.GetTombstones()
 		waiting += status.GetTombstonesWaiting()
-		if status.GetPaused() {
-			paused = append(paused, group.GetGroupId())
-		}
+		trouble := doctor.CompactionTrouble(group)
+		troubled[trouble] = append(troubled[trouble], group.GetGroupId())
 		for _, key := range status.GetKeys() {
 			rows = append(rows, listed[*nodev1.QueueKey]{group.GetGroupId(), status.GetNow(), key})
 		}
@@ -206,22 +209,26 @@ func writeCompactionStatus(w io.Writer, view compactionView, answer *adminv1.Com
 			r.group, output.OneLine(r.row.GetReason()))
 	}
 	state := "running"
+	paused := troubled["paused"]
 	switch verdict := doctor.CompactionVerdict(answer); {
 	case len(paused) > 0 && len(paused) == len(answer.GetGroups()):
 		state = "paused: no jobs are created or assigned; resume with: skerry compaction resume"
 	case len(paused) > 0:
-		state = fmt.Sprintf("paused in groups %v; resume with: skerry compaction resume", paused)
+		state = "paused in " + nodev1.GroupNames(paused) + "; resume with: skerry compaction resume"
 	case verdict.Remedy != "":
 		state = strings.TrimPrefix(verdict.Cause, "compaction is ") + "; " + verdict.Remedy
 	}
-	_, err := fmt.Fprintf(w, "compaction  %s\ntombstones  %s held, %s not assigned to a job\n", state, output.Thousands(tombstones), output.Thousands(waiting))
-	if err == nil && answer.GetMerging() != nil {
-		_, err = fmt.Fprintf(w, "merging     %s\n", output.Merging(answer.GetMerging()))
+	summary := fmt.Sprintf("compaction  %s\ngroups      %d of %d keep up\n", state, len(troubled[""]), len(answer.GetGroups()))
+	delete(troubled, "")
+	for _, trouble := range slices.Sorted(maps.Keys(troubled)) {
+		summary += fmt.Sprintf("            %s: %s\n", trouble, nodev1.GroupNames(troubled[trouble]))
 	}
-	if err != nil {
-		return err
+	summary += fmt.Sprintf("tombstones  %s held, %s not assigned to a job\n", output.Thousands(tombstones), output.Thousands(waiting))
+	if answer.GetMerging() != nil {
+		summary += "merging     " + output.Merging(answer.GetMerging()) + "\n"
 	}
-	return output.WriteAll(w, output.Titled("backlog", levels), output.Titled("waiting blocks, oldest first", queue), view.Merging.writeTenants,
+	return output.WriteAll(w, output.Text(summary), output.Titled("backlog", levels),
+		output.Titled("waiting blocks, oldest first", queue), view.Merging.writeTenants,
 		func(w io.Writer) error { return truncated.Write(w, limit) }, view.silent.Write)
 }
 
@@ -254,10 +261,8 @@ func writeCompactionJobs(w io.Writer, view compactionView, answer *adminv1.Compa
 		table.Row(j.GetLevel(), jobState(j), output.Age(r.now, j.GetCreatedAt()), j.GetName(), j.GetSources(), j.GetTombstones(), j.GetFailures(),
 			leaseText(r.now, j.GetLeaseExpiresAt()), r.group, output.OneLine(j.GetReason()))
 	}
-	if _, err := fmt.Fprintf(w, "%d of %s\n", len(rows), output.Plural(max(total, uint64(len(rows))), "job")); err != nil {
-		return err
-	}
-	return output.WriteAll(w, output.Titled("jobs, oldest first", table),
+	summary := fmt.Sprintf("%d of %s\n", len(rows), output.Plural(max(total, uint64(len(rows))), "job"))
+	return output.WriteAll(w, output.Text(summary), output.Titled("jobs, oldest first", table),
 		func(w io.Writer) error { return truncated.Write(w, limit) }, view.silent.Write)
 }
 

@@ -33,7 +33,8 @@ func Command() cli.Command {
 not known, it lists what is abnormal, and the latest events. Then it reports the findings of the
 directory's leader, and problems that the client can see: a router that does not respond, nodes
 that the router cannot reach, failing calls, stale copies of the map, and mixed releases. The
-codes of findings are stable.
+codes of findings are stable. Equal findings of three or more nodes are shown as one; -o json has
+one for each node.
 
 Exit codes: 0 no critical finding; 1 a critical finding, a group that does not serve, or with
 -strict a warning; 2 wrong usage.
@@ -72,6 +73,7 @@ type doctorView struct {
 	Headline headlineView `json:"headline"`
 
 	headline diagnosis.Verdict
+	folded   []*nodev1.Finding
 }
 
 type headlineView struct {
@@ -114,6 +116,7 @@ func newDoctorView(found *diagnosis.Survey) doctorView {
 	slices.SortStableFunc(findings, func(a, b *nodev1.Finding) int {
 		return cmp.Or(diagnosis.CompareFindings(a, b), strings.Compare(a.GetSubject(), b.GetSubject()))
 	})
+	view.folded = diagnosis.Fold(findings)
 	for _, f := range findings {
 		switch f.GetSeverity() {
 		case nodev1.Finding_SEVERITY_CRITICAL:
@@ -168,8 +171,9 @@ func writeDiagnosis(w io.Writer, view doctorView, readable func(string) string) 
 		part("do", v.Remedy)
 		text.WriteString("\n")
 	}
-	for _, f := range view.Findings {
-		fmt.Fprintf(&text, "%s: %s: %s\n", strings.ToUpper(f.Severity), output.Printable(readable(f.Subject)), output.Printable(output.OneLine(f.Code)))
+	for _, f := range view.folded {
+		severity := strings.TrimPrefix(f.Severity.String(), "SEVERITY_")
+		fmt.Fprintf(&text, "%s: %s: %s\n", severity, output.Printable(readable(f.Subject)), output.Printable(output.OneLine(f.Code)))
 		part("cause", f.Cause)
 		part("consequence", f.Consequence)
 		part("do", f.Command)

@@ -184,3 +184,31 @@ func TestAnOutageFailsWithoutACriticalFinding(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestEqualWarningsAreOneInTextOnly(t *testing.T) {
+	status, state := routertest.Large()
+	routertest.SlowDisks(status, 21)
+	view := newDoctorView(&diagnosis.Survey{Status: status, State: state})
+	var text strings.Builder
+	if err := writeDiagnosis(&text, view, findings.Readable(status.Map)); err != nil {
+		t.Fatal(err)
+	}
+	const nodes = "00000020, 00000019, 00000018, 00000017, 00000016 and 16 more"
+	const cause = "on 00000020, for example, a sync of the node's disk takes 400ms"
+	want := "Nodes " + nodes + ": " + cause + `. Writes and elections are slow.
+  do           give the node a faster disk
+
+WARNING: nodes ` + nodes + `: disk-slow
+  cause        ` + cause + `
+  consequence  writes and elections are slow
+  do           give the node a faster disk
+
+cluster c0ffee: 0 critical, 21 warnings, 0 for information; 30 of 30 nodes alive
+`
+	if text.String() != want {
+		t.Errorf("got:\n%s\nwant:\n%s", &text, want)
+	}
+	if len(view.Findings) != 21 || view.Findings[0].Subject != "node 00000000-1111" {
+		t.Errorf("JSON has the findings %v", view.Findings)
+	}
+}

@@ -133,7 +133,7 @@ func (p *Pages) survey(ctx context.Context) diagnosis.Survey {
 
 var (
 	// nameless matches the subject of a finding if it names only nodes or groups, such as "group 3", and so cannot reveal a tenant name.
-	nameless = regexp.MustCompile(`^(nodes?|groups?) [0-9a-f, -]+$`)
+	nameless = regexp.MustCompile(`^(nodes?|groups?) [0-9a-f, -]+( and \d+ more)?$`)
 )
 
 // readable returns a function that prepares the text of a finding for display, and completes its commands.
@@ -172,7 +172,7 @@ func cardsOf(findings []*nodev1.Finding, details bool, readable func(string) str
 			cmp.Compare(a.GetConsequence(), b.GetConsequence()), cmp.Compare(a.GetCommand(), b.GetCommand()), cmp.Compare(a.GetSubject(), b.GetSubject()))
 	})
 	c := &card{}
-	for _, found := range findings {
+	for _, found := range diagnosis.Fold(findings) {
 		if severity := enumWord(found.GetSeverity(), "SEVERITY_"); c.Severity != severity || c.Code != found.GetCode() {
 			c = &card{Severity: severity, Code: found.GetCode()}
 			cards = append(cards, c)

@@ -57,6 +57,23 @@ func TestFindings(t *testing.T) {
 	}
 }
 
+func TestEqualFindingsOfManyNodesAreOne(t *testing.T) {
+	var found []*nodev1.Finding
+	for i := range 21 {
+		id := fmt.Sprintf("%02x", i)
+		found = append(found, &nodev1.Finding{Subject: "node " + id, Cause: fmt.Sprintf("takes %dms", 200+i), Command: "skerry replace " + id})
+	}
+	const subject = "nodes 14, 13, 12, 11, 10 and 16 more"
+	for details, want := range map[bool]finding{
+		true:  {Subject: subject, Cause: "on 14, for example, takes 220ms", Remedy: "skerry replace NODE"},
+		false: {Subject: subject},
+	} {
+		if c := cardsOf(found, details, strings.Clone)[0]; c.More != 0 || !slices.Equal(c.Findings, []finding{want}) {
+			t.Errorf("with details %t, the card is %+v", details, c)
+		}
+	}
+}
+
 func TestAnyForwardingHeaderIsRemote(t *testing.T) {
 	for header, want := range map[string]bool{
 		"Accept": true, "Via": false, "Forwarded": false, "X-Forwarded-Proto": false, "X-Forwarded-Prefix": false, "X-Real-Ip": false,
