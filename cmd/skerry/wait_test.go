@@ -2,6 +2,8 @@ package main
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -87,6 +89,60 @@ func TestRemovedNodeNeedsNothing(t *testing.T) {
 	}
 	if len(r.cluster.Wanted) > 0 {
 		t.Errorf("asked for %v", r.cluster.Wanted)
+	}
+}
+
+func TestDecommissionSeveralNodes(t *testing.T) {
+	r := newFakeRun(t)
+	for _, line := range []string{"decommission n2 n9 n3", "decommission -off n2 " + routertest.NodeE} {
+		if code := r.run(t.Context(), line); code != exitFailure || len(r.cluster.Wanted) > 0 {
+			t.Fatalf("%s: code %d, asked for %v", line, code, r.cluster.Wanted)
+		}
+	}
+	r.cluster.OneNodeOnly = true
+	if code := r.run(t.Context(), "decommission n2 n3"); code != exitFailure || !strings.Contains(r.screen.String(), "takes one node at a time") {
+		t.Fatalf("an older release: code %d, %q", code, r.screen.String())
+	}
+	r.cluster.OneNodeOnly = false
+	// A repeated, a removed and an absent node are skipped.
+	for _, line := range []string{"-off n2 n3", "-wait -if-present n2 n3 n9 " + routertest.NodeB + " " + routertest.NodeE} {
+		r.cluster.Wanted = nil
+		if code := r.run(t.Context(), "decommission "+line); code != exitOK || len(r.cluster.Wanted) != 1 {
+			t.Fatalf("%s: code %d, %q, asked for %v", line, code, r.screen.String(), r.cluster.Wanted)
+		}
+		action := r.cluster.Wanted[0].GetDecommission()
+		if !slices.Equal(action.GetNodeIds(), []string{routertest.NodeB, routertest.NodeC}) || action.GetCancel() != strings.HasPrefix(line, "-off") {
+			t.Errorf("%s: asked for %v", line, action)
+		}
+	}
+	if code := r.run(t.Context(), "decommission n2 "+routertest.NodeC); code != exitOK || strings.Count(r.out.String(), "REMOVED already") != 2 {
+		t.Errorf("-wait has returned before both were removed: code %d, %q", code, r.out.String())
+	}
+}
+
+// The chart's job names the running nodes at once, or in turn to an older release. Then it replaces the node that is down.
+func TestShrinkDecommissionsTogether(t *testing.T) {
+	for _, old := range []bool{false, true} {
+		r := newFakeRun(t)
+		r.cluster.OneNodeOnly = old
+		r.cluster.State.Map.Cluster.Settings = &clusterv1.Settings{ReplicationFactor: 1, DirectoryReplicas: 1}
+		for i, node := range r.cluster.State.Map.Nodes {
+			node.ApiAddress = fmt.Sprintf("pod-%d:9097", i)
+		}
+		env := func(name string) (string, bool) { return r.addr, name == "SKERRY_ADDR" }
+		line := "kubernetes shrink -statefulset pod -hosts pod-# -replicas 1 -wait-timeout 1ns"
+		run(t.Context(), cli.Streams{Out: &r.out, Err: &r.screen, Env: env}, strings.Fields(line))
+		var got []string
+		for _, request := range r.cluster.Wanted {
+			got = append(got, strings.Join(request.GetDecommission().GetNodeIds(), "+")+request.GetSetNodeState().GetNodeId())
+		}
+		want := []string{routertest.NodeC + "+" + routertest.NodeD, routertest.NodeB}
+		if old {
+			want = slices.Insert(want, 1, routertest.NodeC, routertest.NodeD)
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("older release %t: asked for %q, want %q: %s", old, got, want, r.screen.String())
+		}
 	}
 }
 

@@ -22,33 +22,51 @@ type Verdict struct {
 
 // Check reports whether it is safe to change a node's state, and what the consequences are.
 func Check(p Picture, c Config, id string, to clusterv1.NodeState) Verdict {
+	return CheckTogether(p, c, []string{id}, to)
+}
+
+// CheckTogether is like Check, for distinct nodes that become DECOMMISSIONING or UP at once. The other states take only one node.
+func CheckTogether(p Picture, c Config, ids []string, to clusterv1.NodeState) Verdict {
 	v := &verdict{to: to}
 	w := newWorld(p, c)
 	if w == nil {
 		v.impossible("there is no cluster map yet")
 		return v.Verdict
 	}
-	n := w.byID[id]
-	if n == nil {
-		v.impossible("there is no node %s", id)
-		return v.Verdict
+	var nodes []*node
+	for _, id := range ids {
+		n := w.byID[id]
+		if n == nil {
+			v.impossible("there is no node %s", id)
+			return v.Verdict
+		}
+		v.transition(n)
+		nodes = append(nodes, n)
 	}
-	v.transition(n)
-	if len(v.Impossible) > 0 || n.state == to {
+	if len(v.Impossible) > 0 || !slices.ContainsFunc(nodes, func(n *node) bool { return n.state != to }) {
 		return v.Verdict
 	}
 	switch to {
 	case clusterv1.NodeState_NODE_STATE_UP:
-		v.step("the node can receive leaders and replicas again; leaders and replicas that were moved away do not return immediately")
+		v.step("%s can receive leaders and replicas again; leaders and replicas that were moved away do not return immediately",
+			byNumber(nodes, "the node", "the nodes"))
 	case clusterv1.NodeState_NODE_STATE_DRAINING:
-		v.drain(w, n)
+		v.drain(w, nodes[0])
 	default:
-		v.retire(w, newWorld(withState(p, id, to), c), n)
+		v.retire(w, newWorld(withState(p, ids, to), c), nodes)
 	}
 	if len(v.Impossible) > 0 {
 		v.Steps = nil
 	}
 	return v.Verdict
+}
+
+// byNumber chooses between the words for one node and those for several.
+func byNumber(nodes []*node, one, several string) string {
+	if len(nodes) == 1 {
+		return one
+	}
+	return several
 }
 
 type verdict struct {
@@ -84,12 +102,12 @@ func (v *verdict) transition(n *node) {
 	}
 }
 
-// withState returns a copy of the picture in which the node has the given state.
-func withState(p Picture, id string, to clusterv1.NodeState) Picture {
+// withState returns a copy of the picture in which the nodes have the given state.
+func withState(p Picture, ids []string, to clusterv1.NodeState) Picture {
 	nodes := slices.Clone(p.Map.GetNodes())
 	for i, row := range nodes {
-		if row.GetNodeId() == id {
-			nodes[i] = &clusterv1.Node{NodeId: id, State: to, Zone: row.GetZone()}
+		if slices.Contains(ids, row.GetNodeId()) {
+			nodes[i] = &clusterv1.Node{NodeId: row.GetNodeId(), State: to, Zone: row.GetZone()}
 		}
 	}
 	p.Map = &clusterv1.RangeMap{Cluster: p.Map.GetCluster(), Nodes: nodes, Groups: p.Map.GetGroups(), Ranges: p.Map.GetRanges()}
@@ -175,30 +193,32 @@ func missed(g *group, r *replica) string {
 	return fmt.Sprintf("%d voters while the node is stopped: %s", voters, strings.Join(without, ", "))
 }
 
-// retire checks that the node's replicas can be placed on other nodes.
-func (v *verdict) retire(w, after *world, n *node) {
+// retire checks that the nodes' replicas can be placed on other nodes.
+func (v *verdict) retire(w, after *world, nodes []*node) {
 	lost := v.to == clusterv1.NodeState_NODE_STATE_LOST
-	if lost && n.alive {
-		v.obstacle("the node is alive, and last reported %v ago: decommission it instead, so that it hands over its replicas",
-			rounded(w.Now.Sub(w.Nodes[n.id].LastHeard)))
-	}
-	if !lost && !n.alive {
-		v.obstacle("the node has been silent for %v: if it does not come back, replace it", rounded(n.silent))
+	for _, n := range nodes {
+		switch {
+		case lost && n.alive:
+			v.obstacle("the node is alive, and last reported %v ago: decommission it instead, so that it hands over its replicas",
+				rounded(w.Now.Sub(w.Nodes[n.id].LastHeard)))
+		case !lost && !n.alive && n.state != v.to:
+			v.obstacle("%s has been silent for %v: if it does not come back, replace it", byNumber(nodes, "the node", "node "+n.id), rounded(n.silent))
+		}
 	}
 	moves := 0
 	fewer := map[[2]int][]uint64{}
 	nowhere := map[string][]uint64{} // groups that have no target node, by reason
 	for i, g := range w.groups {
-		r := g.rowOn(n.id)
-		if r == nil {
+		leaving := slices.DeleteFunc(slices.Clone(g.rows), func(r *replica) bool { return !slices.Contains(nodes, r.node) })
+		if len(leaving) == 0 {
 			continue
 		}
-		moves++
+		moves += len(leaving)
 		switch now, then := w.goal(g, true), after.goal(after.groups[i], true); {
 		case then == 0:
 			why := after.noTarget(after.groups[i])[len(noTarget):]
 			nowhere[why] = append(nowhere[why], g.id)
-		case !v.changeable(g, r, lost) || then >= now:
+		case !v.changeable(g, leaving[0], lost) || then >= now:
 		case !lost && g.id == DirectoryGroup && w.settings.GetDirectoryReplicas() == 0 && then >= max(3, Factor(w.settings, 0)):
 			// Reducing the directory's voters is acceptable here, because its extra voters were added automatically and not by an operator.
 			v.step("the directory has %d voters instead of %d, until there are more nodes again", then, now)
@@ -215,13 +235,13 @@ func (v *verdict) retire(w, after *world, n *node) {
 	}
 	switch {
 	case moves == 0:
-		v.step("the node has no replicas")
+		v.step("%s no replicas", byNumber(nodes, "the node has", "the nodes have"))
 	case lost:
 		v.step("%s rebuilt on other nodes from the remaining copies", are(moves, "replica"))
 	default:
 		v.step("%s moved to other nodes, %d at a time", are(moves, "replica"), w.c.AddsMax)
 	}
-	v.step("then the node is REMOVED, and can never rejoin")
+	v.step("then %s REMOVED, and can never rejoin", byNumber(nodes, "the node is", fmt.Sprintf("the %d nodes are", len(nodes))))
 }
 
 // intended returns advice for groups that would be left with only the given number of voters. The advice is to add a node, or to

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -125,6 +126,8 @@ type Controller struct {
 	stops sync.Mutex
 	// pausing is a lock that holds a value while the controller pauses or resumes compaction.
 	pausing chan struct{}
+	// heldUntil is the controller's time before which placement takes no step, because several nodes are being decommissioned.
+	heldUntil atomic.Int64
 }
 
 type transfer struct {
@@ -351,6 +354,10 @@ func (c *Controller) step(ctx context.Context) bool {
 	c.clearLeftovers(ctx, picture, operations)
 	if c.emptyGroups(ctx, picture, operations) {
 		return true
+	}
+	// A picture from the middle of a hold that has ended is harmless: the directory refuses changes that expect its map version.
+	if c.now() < planner.Time(c.heldUntil.Load()) {
+		return false
 	}
 	actions, notes := placement.Plan(picture, c.placement())
 	c.mu.Lock()

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -32,17 +33,18 @@ func (c *Controller) Operate(ctx context.Context, request *nodev1.OperateRequest
 	judges := false // whether the action depends on which nodes are alive
 	switch request.GetAction().(type) {
 	case *nodev1.OperateRequest_SetNodeState, *nodev1.OperateRequest_CreateGroups, *nodev1.OperateRequest_TransferLeader, *nodev1.OperateRequest_ActivateFormat,
-		*nodev1.OperateRequest_Move, *nodev1.OperateRequest_RecoverGroups, *nodev1.OperateRequest_IsolateTenant:
+		*nodev1.OperateRequest_Move, *nodev1.OperateRequest_RecoverGroups, *nodev1.OperateRequest_IsolateTenant, *nodev1.OperateRequest_Decommission:
 		judges = true
 		c.awaitReports(ctx)
 	}
-	if state := request.GetSetNodeState(); state != nil && !request.GetForce() {
+	changesNodes := request.GetSetNodeState() != nil || request.GetDecommission() != nil
+	if state := request.GetSetNodeState(); changesNodes && !request.GetForce() {
 		if state.GetState() == clusterv1.NodeState_NODE_STATE_LOST {
 			c.awaitHeartbeat(ctx, state.GetNodeId())
 		}
 		c.awaitMembers(ctx)
 	}
-	if (request.GetSetNodeState() != nil || request.GetTransferLeader() != nil) && !request.GetForce() {
+	if (changesNodes || request.GetTransferLeader() != nil) && !request.GetForce() {
 		c.awaitFollowers(ctx)
 	}
 	picture, operations, err := c.picture()
@@ -58,7 +60,13 @@ func (c *Controller) Operate(ctx context.Context, request *nodev1.OperateRequest
 	}
 	switch action := request.GetAction().(type) {
 	case *nodev1.OperateRequest_SetNodeState:
-		return o.setNodeState(ctx, action.SetNodeState)
+		return o.setNodeStates(ctx, []string{action.SetNodeState.GetNodeId()}, action.SetNodeState.GetState())
+	case *nodev1.OperateRequest_Decommission:
+		state := clusterv1.NodeState_NODE_STATE_DECOMMISSIONING
+		if action.Decommission.GetCancel() {
+			state = clusterv1.NodeState_NODE_STATE_UP
+		}
+		return o.setNodeStates(ctx, slices.Compact(slices.Sorted(slices.Values(action.Decommission.GetNodeIds()))), state)
 	case *nodev1.OperateRequest_CreateGroups:
 		if action.CreateGroups.GetFill() != nil {
 			return o.createAndFill(ctx, action.CreateGroups)
@@ -156,22 +164,42 @@ func (o *operating) refusal(err error, expected uint64) error {
 	return fmt.Errorf("%w: %w", fault.ErrUnwise, err)
 }
 
-func (o *operating) setNodeState(ctx context.Context, want *raftlogv1.SetNodeState) (*nodev1.OperateResponse, error) {
-	if want.GetState() == clusterv1.NodeState_NODE_STATE_REMOVED || want.GetState() == clusterv1.NodeState_NODE_STATE_UNSPECIFIED {
+// setNodeStates checks the nodes together, and gives each the state with a directory change of its own, which every data format has.
+func (o *operating) setNodeStates(ctx context.Context, ids []string, state clusterv1.NodeState) (*nodev1.OperateResponse, error) {
+	if len(ids) == 0 {
+		return nil, fmt.Errorf("%w: the request names no node", fault.ErrBadRequest)
+	}
+	if state == clusterv1.NodeState_NODE_STATE_REMOVED || state == clusterv1.NodeState_NODE_STATE_UNSPECIFIED {
 		return nil, fmt.Errorf("%w: the node state must be UP, DRAINING, DECOMMISSIONING or LOST; REMOVED is set automatically", fault.ErrBadRequest)
 	}
-	verdict := placement.Check(o.picture, o.placement(), want.GetNodeId(), want.GetState())
+	verdict := placement.CheckTogether(o.picture, o.placement(), ids, state)
 	if len(verdict.Impossible) > 0 {
 		return nil, fmt.Errorf("%w: %s", fault.ErrUnwise, strings.Join(verdict.Impossible, "; "))
 	}
 	if len(verdict.Obstacles) > 0 && !o.request.GetForce() {
 		return nil, fmt.Errorf("%w: %s (use -force to skip this check)", fault.ErrUnwise, strings.Join(verdict.Obstacles, "; "))
 	}
-	return o.change(ctx, verdict.Steps, &raftlogv1.DirectoryChange{
-		// The safety check was made at this map version, and a later change of the map may invalidate the check.
-		ExpectedMapVersion: o.picture.Map.GetCluster().GetMapVersion(),
-		Change:             &raftlogv1.DirectoryChange_SetNodeState{SetNodeState: want},
-	})
+	// Placement is held until the last node is marked, or it would copy replicas to that node. After a failure the hold stays for the
+	// router's retry. A new controller needs none, because it starts no copy for as long.
+	hold := int64(o.now().Add(o.placement().Settle))
+	if len(ids) > 1 && !o.request.GetDryRun() {
+		o.heldUntil.Store(hold)
+	}
+	response := &nodev1.OperateResponse{Steps: verdict.Steps, MapVersion: o.picture.Map.GetCluster().GetMapVersion()}
+	for _, id := range ids {
+		marked, err := o.change(ctx, nil, &raftlogv1.DirectoryChange{
+			// The safety check was made at this map version, and a change of the map by anybody else may invalidate the check.
+			ExpectedMapVersion: response.GetMapVersion(),
+			Change:             &raftlogv1.DirectoryChange_SetNodeState{SetNodeState: &raftlogv1.SetNodeState{NodeId: id, State: state}},
+		})
+		if err != nil {
+			return nil, err
+		}
+		response.Changed = response.Changed || marked.GetChanged()
+		response.MapVersion = marked.GetMapVersion()
+	}
+	o.heldUntil.CompareAndSwap(hold, 0)
+	return response, nil
 }
 
 func (o *operating) createGroups(ctx context.Context, want *nodev1.CreateGroupsAction) (*nodev1.OperateResponse, error) {

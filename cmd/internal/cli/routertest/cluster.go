@@ -52,6 +52,8 @@ type Cluster struct {
 	DueSince int64
 	// Paused makes CompactionStatus report that compaction is paused in group 3.
 	Paused bool
+	// OneNodeOnly makes the leader refuse the decommissioning of several nodes, as older releases do.
+	OneNodeOnly bool
 }
 
 // Heal makes the cluster report a healthy state.
@@ -233,6 +235,18 @@ func (f *Cluster) operate(request *nodev1.OperateRequest, outcome *nodev1.Operat
 		}
 		node.State = state
 		f.carryOut(id, state)
+	case *nodev1.OperateRequest_Decommission:
+		if f.OneNodeOnly {
+			return status.Error(codes.InvalidArgument, "the request has no action that this release supports")
+		}
+		state := clusterv1.NodeState_NODE_STATE_DECOMMISSIONING
+		if action.Decommission.GetCancel() {
+			state = clusterv1.NodeState_NODE_STATE_UP
+		}
+		for _, id := range action.Decommission.GetNodeIds() {
+			f.node(id).State = state
+			f.carryOut(id, state)
+		}
 	case *nodev1.OperateRequest_CreateGroups:
 		for range action.CreateGroups.GetCount() {
 			group := &clusterv1.Group{GroupId: uint64(len(f.State.Map.Groups) + 1), State: clusterv1.GroupState_GROUP_STATE_CREATING}

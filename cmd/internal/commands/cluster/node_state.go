@@ -5,6 +5,8 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
@@ -20,11 +22,11 @@ import (
 func nodeStateCommands() []cli.Command {
 	return []cli.Command{
 		nodeStateCommand(nodeChange{
-			name: "drain", summary: "move all leadership off a node before a restart",
+			name: "drain", args: oneNode, summary: "move all leadership off a node before a restart",
 			detail: "The node keeps its replicas, gets no new ones, and other nodes lead its groups. End the drain with -off.\n",
 			state:  clusterv1.NodeState_NODE_STATE_DRAINING, canEnd: true,
-			left: func(state clusterstate.State, node string) string {
-				if n := len(state.Led(node)); n > 0 {
+			left: func(state clusterstate.State, nodes []string) string {
+				if n := len(state.Led(nodes[0])); n > 0 {
 					return output.Plural(uint64(n), "group") + " still led by the node"
 				}
 				return ""
@@ -32,13 +34,14 @@ func nodeStateCommands() []cli.Command {
 			unsafe: stillNeeded,
 		}),
 		nodeStateCommand(nodeChange{
-			name: "decommission", summary: "move a node's replicas elsewhere and remove it",
-			detail: "The node keeps serving while its replicas are recreated on other nodes. Once it is removed, " +
-				"it can be\nstopped and can never rejoin. Until then, -off cancels the decommissioning.\n",
+			name: "decommission", args: severalNodes, summary: "move the replicas of nodes elsewhere and remove the nodes",
+			detail: "A node keeps serving while its replicas are recreated on other nodes. Once it is removed, " +
+				"it can be\nstopped and can never rejoin. Until then, -off cancels the decommissioning. Name all nodes that\n" +
+				"leave in one command: they are checked together, and no replica is copied to any of them.\n",
 			state: clusterv1.NodeState_NODE_STATE_DECOMMISSIONING, canEnd: true, removes: true, left: replicasLeft,
 		}),
 		nodeStateCommand(nodeChange{
-			name: "replace", summary: "remove a node that is permanently lost, and recreate its replicas",
+			name: "replace", args: oneNode, summary: "remove a node that is permanently lost, and recreate its replicas",
 			detail: "The node's replicas are recreated immediately from the surviving ones, and the node is removed. If it\nstarts again, " +
 				"it is rejected. To remove a node that still works, use: skerry decommission\n",
 			state: clusterv1.NodeState_NODE_STATE_LOST, removes: true, left: replicasLeft,
@@ -71,36 +74,43 @@ func stillNeeded(state clusterstate.State, node string) string {
 	return ""
 }
 
-// warnOfZones warns if new settings, or the departure of a node, would put the majority of a group's voters in one zone.
-func warnOfZones(std cli.Streams, state clusterstate.State, settings *clusterv1.Settings, leaving string) {
+// warnOfZones warns if new settings, or the departure of nodes, would put the majority of a group's voters in one zone.
+func warnOfZones(std cli.Streams, state clusterstate.State, settings *clusterv1.Settings, leaving ...string) {
 	nodes := state.GetMap().GetNodes()
-	if after := doctor.ZoneMajority(nodes, settings, leaving); after != "" && after != doctor.ZoneMajority(nodes, state.GetMap().GetCluster().GetSettings(), "") {
+	staying := slices.DeleteFunc(slices.Clone(nodes), func(n *clusterv1.Node) bool { return slices.Contains(leaving, n.GetNodeId()) })
+	if after := doctor.ZoneMajority(staying, settings, ""); after != "" && after != doctor.ZoneMajority(nodes, state.GetMap().GetCluster().GetSettings(), "") {
 		fmt.Fprintf(std.Err, "warning: after this change %s; a group loses its quorum if that zone fails\n", after)
 	}
 }
 
-// replicasLeft describes what remains to be done before a node is removed. It returns "" once the node is removed.
-func replicasLeft(state clusterstate.State, node string) string {
-	record := state.Node(node)
-	if record == nil || record.GetState() == clusterv1.NodeState_NODE_STATE_REMOVED {
-		return ""
+// replicasLeft describes what remains to be done before the nodes are removed. It returns "" once all are removed.
+func replicasLeft(state clusterstate.State, nodes []string) string {
+	replicas, left := 0, ""
+	for _, node := range nodes {
+		replicas += state.Replicas(node)
+		if record := state.Node(node); record != nil && record.GetState() != clusterv1.NodeState_NODE_STATE_REMOVED {
+			left = "no replicas left, but the node is not removed yet"
+		}
 	}
-	if n := state.Replicas(node); n > 0 {
-		return output.Plural(uint64(n), "replica") + " left"
+	if left != "" && replicas > 0 {
+		return output.Plural(uint64(replicas), "replica") + " left"
 	}
-	return "no replicas left, but the node is not removed yet"
+	return left
 }
+
+// These are the arguments that a command may take.
+const oneNode, severalNodes = "NODE", "NODE..."
 
 // nodeChange defines a command that changes the state of a node.
 type nodeChange struct {
-	name, summary, detail string
-	state                 clusterv1.NodeState
+	name, args, summary, detail string
+	state                       clusterv1.NodeState
 	// canEnd is true if the flag -off can revert the change.
 	canEnd bool
 	// removes is true if the change ends with the node's removal. There is then nothing to do for a node that is already removed.
 	removes bool
 	// The function in the field left describes the remaining work. It returns "" when the change is complete.
-	left func(state clusterstate.State, node string) string
+	left func(state clusterstate.State, nodes []string) string
 	// The field unsafe is an optional function. It explains why the node is still needed even though no work remains. -force skips
 	// this check.
 	unsafe func(state clusterstate.State, node string) string
@@ -108,7 +118,7 @@ type nodeChange struct {
 
 func nodeStateCommand(n nodeChange) cli.Command {
 	return cli.Command{
-		Name: n.name, Args: "NODE", Summary: n.summary, Detail: n.detail + "\n" + nodeHelp + "\n" + change.Help,
+		Name: n.name, Args: n.args, Summary: n.summary, Detail: n.detail + "\n" + nodeHelp + "\n" + change.Help,
 		Advises: true,
 		Setup:   n.setUp,
 	}
@@ -124,50 +134,77 @@ func (n nodeChange) setUp(set *flag.FlagSet) cli.Action {
 		set.BoolVar(off, "off", false, "cancel the change, and return the node to the state UP")
 	}
 	return func(ctx context.Context, std cli.Streams, args []string) error {
-		if len(args) != 1 || args[0] == "" {
+		if len(args) == 0 || slices.Contains(args, "") || len(args) > 1 && n.args == oneNode {
 			return flags.Usagef("give one node; see: skerry nodes")
 		}
-		return ch.RunOnState(ctx, std, func(state clusterstate.State) (*change.Plan, error) {
-			node, err := state.Find(args[0])
-			if *ifPresent && errors.Is(err, clusterstate.ErrNoNode) {
-				return &change.Plan{Nothing: err.Error()}, nil
-			}
-			if err != nil {
+		err := ch.RunOnState(ctx, std, func(state clusterstate.State) (*change.Plan, error) {
+			ids, skipped, err := n.find(state, args, *off, *ifPresent)
+			switch {
+			case err != nil:
 				return nil, err
+			case len(ids) == 0:
+				return &change.Plan{Nothing: strings.Join(skipped, "; ")}, nil
+			case *off:
+				return &change.Plan{Action: setNodeState(ids, clusterv1.NodeState_NODE_STATE_UP)}, nil
+			case n.removes:
+				warnOfZones(std, state, state.GetMap().GetCluster().GetSettings(), ids...)
 			}
-			id := node.GetNodeId()
-			if n.removes && !*off && node.GetState() == clusterv1.NodeState_NODE_STATE_REMOVED {
-				return &change.Plan{Nothing: fmt.Sprintf("node %s is REMOVED already", id)}, nil
+			left := func(state clusterstate.State, _ *nodev1.OperateResponse) (string, error) {
+				return n.progress(state, ids, ch.Force)
 			}
-			if !*off {
-				if n.removes {
-					warnOfZones(std, state, state.GetMap().GetCluster().GetSettings(), id)
-				}
-				return &change.Plan{
-					Action: setNodeState(id, n.state),
-					Watch:  "skerry nodes",
-					Left: func(state clusterstate.State, _ *nodev1.OperateResponse) (string, error) {
-						if now := state.Node(id).GetState(); now != n.state && now != clusterv1.NodeState_NODE_STATE_REMOVED && state.Node(id) != nil {
-							return "", fmt.Errorf("node %s is %s now: somebody else changed its state", id, nodeState(now))
-						}
-						left := n.left(state, id)
-						if left == "" && n.unsafe != nil && !ch.Force {
-							left = n.unsafe(state, id)
-						}
-						return left, nil
-					},
-				}, nil
-			}
-			if now := node.GetState(); now != n.state && now != clusterv1.NodeState_NODE_STATE_UP {
-				return nil, fmt.Errorf("node %s is %s, not %s: there is nothing for -off to cancel", id, nodeState(now), nodeState(n.state))
-			}
-			return &change.Plan{Action: setNodeState(id, clusterv1.NodeState_NODE_STATE_UP)}, nil
+			return &change.Plan{Action: setNodeState(ids, n.state), Watch: "skerry nodes", Left: left}, nil
 		})
+		// Older releases mark an action that they do not know only by this message.
+		if err != nil && strings.Contains(err.Error(), "no action that this release") {
+			return change.ErrOneNodeOnly
+		}
+		return err
 	}
 }
 
-func setNodeState(id string, state clusterv1.NodeState) func(*nodev1.OperateRequest) {
+// find returns the distinct ids of the named nodes that the command applies to, and the reasons why it skips the others.
+func (n nodeChange) find(state clusterstate.State, names []string, off, ifPresent bool) (ids, skipped []string, _ error) {
+	for _, name := range names {
+		node, err := state.Find(name)
+		id, now := node.GetNodeId(), node.GetState()
+		switch {
+		case ifPresent && errors.Is(err, clusterstate.ErrNoNode):
+			skipped = append(skipped, err.Error())
+		case err != nil:
+			return nil, nil, err
+		case off && now != n.state && now != clusterv1.NodeState_NODE_STATE_UP:
+			return nil, nil, fmt.Errorf("node %s is %s, not %s: there is nothing for -off to cancel", id, nodeState(now), nodeState(n.state))
+		case n.removes && now == clusterv1.NodeState_NODE_STATE_REMOVED:
+			skipped = append(skipped, fmt.Sprintf("node %s is REMOVED already", id))
+		case !slices.Contains(ids, id):
+			ids = append(ids, id)
+		}
+	}
+	return ids, skipped, nil
+}
+
+// progress describes the remaining work, or returns "" when the change is complete for all nodes.
+func (n nodeChange) progress(state clusterstate.State, ids []string, force bool) (string, error) {
+	for _, id := range ids {
+		if now := state.Node(id).GetState(); now != n.state && now != clusterv1.NodeState_NODE_STATE_REMOVED && state.Node(id) != nil {
+			return "", fmt.Errorf("node %s is %s now: somebody else changed its state", id, nodeState(now))
+		}
+	}
+	left := n.left(state, ids)
+	if left == "" && n.unsafe != nil && !force {
+		left = n.unsafe(state, ids[0])
+	}
+	return left, nil
+}
+
+// setNodeState returns the action for the nodes. One node gets the action that every release knows.
+func setNodeState(ids []string, state clusterv1.NodeState) func(*nodev1.OperateRequest) {
 	return func(request *nodev1.OperateRequest) {
-		request.Action = &nodev1.OperateRequest_SetNodeState{SetNodeState: &raftlogv1.SetNodeState{NodeId: id, State: state}}
+		if len(ids) == 1 {
+			request.Action = &nodev1.OperateRequest_SetNodeState{SetNodeState: &raftlogv1.SetNodeState{NodeId: ids[0], State: state}}
+			return
+		}
+		action := &nodev1.DecommissionAction{NodeIds: ids, Cancel: state == clusterv1.NodeState_NODE_STATE_UP}
+		request.Action = &nodev1.OperateRequest_Decommission{Decommission: action}
 	}
 }

@@ -79,7 +79,7 @@ func setUpSettingsSet(set *flag.FlagSet) cli.Action {
 			if proto.Equal(settings, before) {
 				return &change.Plan{Nothing: "the settings already have these values"}, nil
 			}
-			warnOfZones(std, state, settings, "")
+			warnOfZones(std, state, settings)
 			return &change.Plan{Action: func(request *nodev1.OperateRequest) {
 				request.Action = &nodev1.OperateRequest_ChangeSettings{ChangeSettings: &raftlogv1.ChangeSettings{Settings: settings, Before: before}}
 			}}, nil

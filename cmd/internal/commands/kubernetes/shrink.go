@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/cli/change"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
@@ -57,12 +59,9 @@ func (s *shrink) run(ctx context.Context, std cli.Streams, args []string) error 
 	if err != nil {
 		return fmt.Errorf("%w; nothing was changed", err)
 	}
-	// Start the removal of all nodes before waiting for any, so that no replica moves to a node that is about to leave.
-	for _, node := range leaving {
-		err = retry(ctx, settleTimeout, func() error { return s.remove(ctx, node.GetNodeId()) })
-		if err != nil {
-			return err
-		}
+	err = retry(ctx, settleTimeout, func() error { return s.remove(ctx) })
+	if err != nil {
+		return err
 	}
 	err = retry(ctx, s.timeout, func() error { return s.left(ctx) })
 	if err != nil {
@@ -138,22 +137,40 @@ func checkRemaining(state clusterstate.State, leaving []*clusterv1.Node) error {
 	return nil
 }
 
-// remove starts the removal of a node. A node that is down cannot hand over its replicas, so it is replaced instead of
-// decommissioned.
-func (s *shrink) remove(ctx context.Context, id string) error {
+// remove starts the removal of the nodes that must leave. The running ones are decommissioned first and together, so that no replica
+// is copied to any of them. A node that is down cannot hand over its replicas, so it is replaced instead.
+func (s *shrink) remove(ctx context.Context) error {
 	state, err := s.state(ctx)
 	if err != nil {
 		return err
 	}
-	node, command := state.Node(id), "decommission"
-	if node.Gone() || node.GetState() == clusterv1.NodeState_NODE_STATE_DECOMMISSIONING {
-		return nil
+	var running, down []string
+	for _, node := range s.leaving(state) {
+		switch id := node.GetNodeId(); {
+		case node.Gone() || node.GetState() == clusterv1.NodeState_NODE_STATE_DECOMMISSIONING:
+		case state.Live(id).GetAlive():
+			running = append(running, id)
+		default:
+			down = append(down, id)
+		}
 	}
-	if !state.Live(id).GetAlive() {
-		command = "replace"
+	run := func(command string, ids ...string) error {
+		s.say("skerry %s %s", command, strings.Join(ids, " "))
+		return s.release.run(ctx, append([]string{command, "-reason", shrinkReason}, ids...)...)
 	}
-	s.say("skerry %s %s", command, node.GetApiAddress())
-	return s.release.run(ctx, command, id, "-reason", shrinkReason)
+	if len(running) > 0 {
+		err = run("decommission", running...)
+	}
+	if errors.Is(err, change.ErrOneNodeOnly) { // The job runs before the upgrade, so the nodes may have an older release.
+		err = nil
+		for _, id := range running {
+			err = errors.Join(err, run("decommission", id))
+		}
+	}
+	for _, id := range down {
+		err = errors.Join(err, run("replace", id))
+	}
+	return err
 }
 
 // left returns nil once all nodes that must leave are removed.
@@ -167,15 +184,10 @@ func (s *shrink) left(ctx context.Context) error {
 		return nil
 	}
 	for _, node := range leaving {
-		for _, g := range state.GetMap().GetGroups() {
-			if g.ReplicaOn(node.GetNodeId()) != nil {
-				replicas++
-			}
-		}
-		// Remove the node again if needed: a pod that was recreated meanwhile has joined as a new node.
-		err = errors.Join(err, s.remove(ctx, node.GetNodeId()))
+		replicas += state.Replicas(node.GetNodeId())
 	}
 	progress := fmt.Errorf("nodes to be removed: %d, replicas still on them: %d", len(leaving), replicas)
 	s.say("%v", progress)
-	return errors.Join(progress, err)
+	// Remove nodes again if needed: a pod that was recreated meanwhile has joined as a new node.
+	return errors.Join(progress, s.remove(ctx))
 }
