@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -45,8 +46,10 @@ type joiner struct {
 	become   func(func(cluster.Identity) (cluster.Identity, error), *clusterv1.RangeMap) error
 	attempts attempts
 	missed   missedAddresses
-	// greeting is set while the node is sending Hello calls to all other nodes.
+	// greeting is set while a round of greetBeside runs.
 	greeting atomic.Bool
+	// greeted holds the addresses that greetBeside has called since the node has a cluster. Only the running round uses it.
+	greeted map[string]bool
 }
 
 // run contacts other nodes until this node has joined a cluster and has registered its current addresses. After that it only sends
@@ -99,15 +102,26 @@ func (j *joiner) greet(ctx context.Context, addresses []string) {
 	j.refused(j.hello(ctx, j.cluster.Record, addresses))
 }
 
-// greetBeside greets all known nodes in the background, so that hung nodes do not delay the registration. Only one such round runs at
+// greetBeside greets other nodes in the background, so that hung nodes do not delay the registration. Only one such round runs at
 // a time.
+//
+// Of the nodes that have already responded, a round greets at most one. Otherwise the calls after a restart of the whole cluster would
+// grow with the square of the nodes. That one call reaches nodes that have restarted since, and no longer know this node's address.
 func (j *joiner) greetBeside(ctx context.Context) {
 	if !j.greeting.CompareAndSwap(false, true) {
 		return
 	}
 	j.background.Go(func() {
 		defer j.greeting.Store(false)
-		j.greet(ctx, j.allAddresses(ctx))
+		member := j.cluster.ClusterID() != ""
+		var due []string
+		for i, address := range sample(j.allAddresses(ctx), math.MaxInt) {
+			if i == 0 || !j.greeted[address] || j.missed.has(address) {
+				due = append(due, address)
+			}
+			j.greeted[address] = member
+		}
+		j.greet(ctx, due)
 	})
 }
 
@@ -184,7 +198,7 @@ func (j *joiner) askAround(ctx context.Context) error {
 // register records the node's current addresses in the directory.
 func (j *joiner) register(ctx context.Context) error {
 	if g := j.host.Replica(clusterv1.DirectoryGroup); g != nil {
-		attempt, cancel := context.WithTimeout(ctx, meetTimeout)
+		attempt, cancel := context.WithTimeout(ctx, j.host.Stretch(meetTimeout))
 		defer cancel()
 		_, err := j.registrar.admitNode(attempt, &nodev1.JoinRequest{Node: j.cluster.Record, ClusterId: j.cluster.ClusterID(), ProcessId: j.options.ProcessID})
 		if err == nil {

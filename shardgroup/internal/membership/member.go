@@ -114,7 +114,7 @@ func New(life context.Context, options Options, c *cluster.Cluster, host *raft.H
 		common: shared, follower: follower{shared}, reporter: reporter{common: shared}, reconciler: reconciler{common: shared, faults: map[uint64]error{}},
 		registrar: registrar{shared}, handover: handover{common: shared},
 	}
-	m.joiner = joiner{common: shared, registrar: m.registrar, become: m.becomeMember}
+	m.joiner = joiner{common: shared, registrar: m.registrar, become: m.becomeMember, greeted: map[string]bool{}}
 	return m
 }
 

@@ -35,6 +35,12 @@ func (m *missedAddresses) note(address string, missed bool) {
 	m.set[address] = true
 }
 
+func (m *missedAddresses) has(address string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.set[address]
+}
+
 // among returns the missed addresses that are still known, and forgets the others. The given function lists the known addresses.
 func (m *missedAddresses) among(ctx context.Context, known func(context.Context) []string) []string {
 	m.mu.Lock()
