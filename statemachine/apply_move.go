@@ -268,7 +268,7 @@ func (u *update) marksOf(operation uint64) *raftlogv1.MoveMarks {
 }
 
 // exchange removes one range from the group and adds another; either range may be nil. It also drops the group's caches, because a
-// move writes and deletes rows without updating the caches.
+// move writes and deletes rows without updating the caches. Only the dictionaries that were loaded during the copy stay.
 func (u *update) exchange(lost, gained *clusterv1.Range) error {
 	if err := u.settle(); err != nil {
 		return err
@@ -285,7 +285,7 @@ func (u *update) exchange(lost, gained *clusterv1.Range) error {
 		}
 	}
 	if gained != nil {
-		u.cache.Forget(gained)
+		u.cache.Adopt(u.tx, gained)
 		if err := ranges.Put(u.tx, gained); err != nil {
 			return err
 		}
@@ -317,7 +317,7 @@ func (u *update) changeRows(step *raftlogv1.MoveStep, change func(*moves.Writer)
 		return err
 	}
 	w := &moves.Writer{
-		Tx: u.tx, Of: step.GetBefore(), Operation: step.GetOperationId(), Entry: u.header.applied, Now: u.header.logTime,
+		Tx: u.tx, Of: step.GetBefore(), Operation: step.GetOperationId(), Entry: u.header.applied, Now: u.header.logTime, Cache: u.cache,
 		Queue: tables.queue, Jobs: tables.jobs, Tombstones: tables.tombstones, Replaced: tables.replaced, Heads: u.heads,
 	}
 	if err := change(w); err != nil {

@@ -2,6 +2,7 @@ package index
 
 import (
 	"encoding/binary"
+	"math"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/storage/kv"
@@ -127,8 +128,11 @@ func Sweep(tx *kv.Tx, keyspace clusterv1.Keyspace, shard []byte) error {
 	return root.DeleteBucket(shard)
 }
 
-// Forget evicts the index shards of a range from the cache. Call it when the range moves into or out of the group.
-func (g *GroupCache) Forget(r *clusterv1.Range) {
+// Forget evicts the index shards of a range from the cache. Call it when the range moves out of the group.
+func (g *GroupCache) Forget(r *clusterv1.Range) { g.evict(r) }
+
+// evict removes the index shards of a range from the cache, and returns them.
+func (g *GroupCache) evict(r *clusterv1.Range) (evicted []*cachedShard) {
 	c := g.cache
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -136,8 +140,83 @@ func (g *GroupCache) Forget(r *clusterv1.Range) {
 		next := element.Next()
 		key := element.Value.(*cachedShard).key
 		if key.group == g.group && clusterv1.Keyspace(key.shard[0]) == r.GetKeyspace() && r.Contains(binary.BigEndian.Uint64([]byte(key.shard[1:9]))) {
+			evicted = append(evicted, element.Value.(*cachedShard))
 			c.remove(element)
 		}
 		element = next
 	}
+	return evicted
+}
+
+// arriving is the generation of a dictionary whose shard is still being copied. No record has it, so nobody uses that dictionary yet.
+const arriving = math.MaxUint64
+
+// Preload builds the dictionaries of a moving stream from its rows as they arrive, so that the first adds after the move need not load
+// them. Call it for every row that a move installs. Only the segments of a partition that has not ended at now, in Unix seconds, are
+// preloaded, because adds go there.
+//
+// The dictionary is always a prefix of the stored one: a row that follows a gap is skipped, and a row that replaces a loaded one,
+// as after a renumbering at the source, restarts the dictionary.
+func (g *GroupCache) Preload(keyspace clusterv1.Keyspace, shard, key, value []byte, now uint64) {
+	if len(key) != 1+4 || key[0] != tagStrings && key[0] != tagSeries {
+		return
+	}
+	of, err := decodeShardKey(keyspace, shard)
+	if err != nil || !of.Segments() {
+		return
+	}
+	name, number := shardName(of), int(binary.BigEndian.Uint32(key[1:]))
+	current := of.Partition+PartitionSeconds > now
+	d := g.dictionary(name, arriving, current)
+	if number < d.count(key[0]) {
+		d = newDictionary(arriving)
+		g.keep(name, d)
+	}
+	if !current || number != d.count(key[0]) {
+		return
+	}
+	// A malformed row leaves the dictionary unchanged. The first add then reads the row from the store, and reports it.
+	d.mu.Lock()
+	d.indexStrings()
+	d.indexSeries()
+	if key[0] == tagStrings {
+		_ = d.appendStrings(value)
+	} else {
+		_ = d.appendSeries(value, 0)
+	}
+	d.mu.Unlock()
+	g.grown(name, d)
+}
+
+// count returns the number of strings or of series, depending on the tag.
+func (d *dictionary) count(tag byte) int {
+	if tag == tagStrings {
+		return len(d.strings)
+	}
+	return d.series.len()
+}
+
+// Adopt evicts the index shards of a range that has moved into the group, except the dictionaries that Preload has built.
+func (g *GroupCache) Adopt(tx *kv.Tx, r *clusterv1.Range) {
+	for _, cached := range g.evict(r) {
+		d := cached.dictionary
+		key, err := decodeShardKey(r.GetKeyspace(), []byte(cached.key.shard[1:]))
+		if err != nil || d.born != arriving {
+			continue
+		}
+		// Errors are left to the first add, because what is cached must not change the result of a command.
+		shard, err := NewReader(tx, g).open(key)
+		if err == nil && shard != nil && len(d.strings) <= int(shard.record.Strings)+1 && d.series.len() <= int(shard.record.Series) {
+			d.born = shard.record.Born
+			g.keep(cached.key.shard, d)
+		}
+	}
+}
+
+// keep puts a dictionary into the cache, in place of the shard's previous one.
+func (g *GroupCache) keep(shard string, d *dictionary) {
+	cost, _ := d.cost()
+	g.cache.mu.Lock()
+	defer g.cache.mu.Unlock()
+	g.cache.put(&cachedShard{key: cacheKey{g.group, shard}, dictionary: d, bytes: cost})
 }

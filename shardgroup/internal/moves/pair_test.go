@@ -29,6 +29,7 @@ type pair struct {
 	t              *testing.T
 	source, target *group
 	options        moves.CopyOptions
+	keyspace       clusterv1.Keyspace
 	// changing is the kind of step at which clients add blocks to the source.
 	changing raftlogv1.MoveStep_Step
 	// These hooks run before a step is applied. If a hook returns an error, the sender gets that error instead of a response.
@@ -45,6 +46,7 @@ type group struct {
 	*pair
 	id      uint64
 	machine *statemachine.Machine
+	cache   *statemachine.Cache
 	index   uint64
 	of      *clusterv1.Range
 	serial  int
@@ -54,12 +56,19 @@ type group struct {
 
 func newPair(t *testing.T) *pair {
 	t.Helper()
+	p := newEmptyPair(t, clusterv1.Keyspace_KEYSPACE_TENANT)
+	p.source.add(50)
+	return p
+}
+
+func newEmptyPair(t *testing.T, keyspace clusterv1.Keyspace) *pair {
+	t.Helper()
 	engine, err := kv.OpenEngine("store", kv.EngineOptions{FS: vfs.NewMem()})
 	if err != nil {
 		t.Fatal(err)
 	}
 	p := &pair{
-		t: t, options: moves.CopyDefaults(), changing: rows,
+		t: t, options: moves.CopyDefaults(), changing: rows, keyspace: keyspace,
 		reading: func() error { return nil },
 		wait:    func(context.Context, *raftlogv1.MoveStep) error { return nil }, event: func(*raftlogv1.MoveStep, func()) error { return nil },
 	}
@@ -72,7 +81,6 @@ func newPair(t *testing.T) *pair {
 			t.Error(err)
 		}
 	})
-	p.source.add(50)
 	return p
 }
 
@@ -82,7 +90,8 @@ func (p *pair) group(engine *kv.Engine, id uint64, owned *clusterv1.Range) *grou
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	g := &group{pair: p, id: id, machine: statemachine.NewData(db, statemachine.NewCache(1<<20)), of: owned}
+	cache := statemachine.NewCache(256 << 20)
+	g := &group{pair: p, id: id, machine: statemachine.NewData(db, cache), cache: cache, of: owned}
 	if _, err := g.machine.Open(nil); err != nil {
 		p.t.Fatal(err)
 	}
@@ -102,7 +111,7 @@ func (p *pair) group(engine *kv.Engine, id uint64, owned *clusterv1.Range) *grou
 }
 
 func (p *pair) before() *clusterv1.Range {
-	return &clusterv1.Range{RangeId: 1, Keyspace: clusterv1.Keyspace_KEYSPACE_TENANT, GroupId: 2, Epoch: 1}
+	return &clusterv1.Range{RangeId: 1, Keyspace: p.keyspace, GroupId: 2, Epoch: 1}
 }
 
 func (p *pair) step(kind raftlogv1.MoveStep_Step, number uint64) *raftlogv1.MoveStep {

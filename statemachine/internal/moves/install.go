@@ -29,6 +29,7 @@ type Writer struct {
 	// Now is the log time.
 	Now int64
 
+	Cache      *index.GroupCache
 	Queue      *queue.Writer
 	Jobs       *jobs.Writer
 	Tombstones *tombstones.Writer
@@ -187,6 +188,7 @@ func (w *Writer) put(name, value []byte) error {
 		if err != nil {
 			return err
 		}
+		w.Cache.Preload(w.Of.GetKeyspace(), shard, row, value, uint64(w.Now)/1e9)
 		return index.Install(w.Tx, w.Of.GetKeyspace(), shard, row, value, w.Entry, &w.Sums)
 	case tagQueue:
 		return w.Queue.Install(key, present(value)) // an empty value comes out of the Raft log as nil, which would delete the row
