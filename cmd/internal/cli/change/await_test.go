@@ -1,12 +1,16 @@
 package change
 
 import (
+	"context"
 	"errors"
 	"flag"
+	"io"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -14,6 +18,8 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/cli/routertest"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -115,4 +121,75 @@ func startCluster(t *testing.T) (cluster *routertest.Cluster, addr string) {
 	}
 	t.Cleanup(stop)
 	return cluster, addr
+}
+
+// Without -wait-timeout the wait outlasts the timeout while there is progress. With the flag, or without progress, it does not.
+func TestWaitFollowsProgress(t *testing.T) {
+	const timeout = 10 * time.Minute
+	moving := func(waits string) func(*nodev1.ClusterStateResponse, uint64) {
+		return func(s *nodev1.ClusterStateResponse, minute uint64) {
+			s.Operations = []*clusterv1.Operation{{Progress: &clusterv1.MoveProgress{Rows: 1 + minute, Waits: waits}}}
+		}
+	}
+	voter := func(s *nodev1.ClusterStateResponse, id uint64) {
+		s.Map.Groups[0].Replicas[0].ReplicaId, s.Map.Groups[0].Replicas[0].Role = 100+id, clusterv1.ReplicaRole_REPLICA_ROLE_VOTER
+	}
+	for name, test := range map[string]struct {
+		args   []string
+		change func(s *nodev1.ClusterStateResponse, minute uint64)
+		took   time.Duration
+		want   string
+	}{
+		"a move":     {nil, moving(""), time.Hour, ""},
+		"new voters": {nil, voter, time.Hour, ""},
+		"new ranges": {nil, func(s *nodev1.ClusterStateResponse, minute uint64) { s.Map.Ranges[0].RangeId = 100 + minute }, time.Hour, ""},
+		"the flag":   {[]string{"-wait-timeout", "10m"}, moving(""), timeout, "not complete after 10m0s: work"},
+		"blocked":    {nil, moving("no leader"), timeout, "not complete after 10m0s without progress: work"},
+		"back and forth": {nil, func(s *nodev1.ClusterStateResponse, minute uint64) {
+			s.Map.Cluster.MapVersion++
+			voter(s, minute%2)
+		}, timeout + time.Minute, "without progress"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				set := flag.NewFlagSet("", flag.ContinueOnError)
+				ch := Flags(set)
+				if err := set.Parse(test.args); err != nil {
+					t.Fatal(err)
+				}
+				began, state := time.Now(), routertest.NewCluster().State
+				state.Operations = nil
+				conn := stateConn{state: func() *nodev1.ClusterStateResponse {
+					test.change(state, uint64(time.Since(began)/time.Minute))
+					return state
+				}}
+				err := ch.Await(&Asker{t.Context(), ch.Client, conn}, cli.Streams{Err: io.Discard}, &Plan{
+					Left: func(clusterstate.State, *nodev1.OperateResponse) (string, error) {
+						if time.Since(began) >= time.Hour {
+							return "", nil
+						}
+						return "work", nil
+					},
+				}, &nodev1.OperateResponse{})
+				_, pending := errors.AsType[*cli.PendingError](err)
+				if test.want == "" && err != nil || test.want != "" && (!pending || !strings.Contains(err.Error(), test.want)) {
+					t.Errorf("got %v, want %q", err, test.want)
+				}
+				if took := time.Since(began).Truncate(time.Minute); took != test.took {
+					t.Errorf("waited %s, want %s", took, test.took)
+				}
+			})
+		})
+	}
+}
+
+// stateConn responds to ClusterState without a network, so that it works in simulated time.
+type stateConn struct {
+	grpc.ClientConnInterface
+	state func() *nodev1.ClusterStateResponse
+}
+
+func (c stateConn) Invoke(_ context.Context, _ string, _, reply any, _ ...grpc.CallOption) error {
+	reply.(*adminv1.ClusterStateResponse).State = c.state()
+	return nil
 }

@@ -27,7 +27,8 @@ import (
 // Help is appended to the help of commands that change the cluster.
 const Help = `A long-running change continues in the cluster whether or not this command waits for it. Exit
 codes: 0 done, accepted, or nothing to do; 1 failed or refused; 2 wrong usage; 3 accepted, but
-not complete within -wait-timeout. With -dry-run, 0 means that the change would be accepted.
+not complete within -wait-timeout or, without that flag, no progress for 10 minutes. With -dry-run,
+0 means that the change would be accepted.
 `
 
 // Runner carries out a Plan as the flags of the command ask.
@@ -36,9 +37,11 @@ type Runner struct {
 	dryRun      bool
 	Wait        bool
 	waitTimeout time.Duration
-	Force       bool
-	reason      string
-	actor       string
+	// flagSet tells whether -wait-timeout was given. It is nil if the timeout always limits the whole wait.
+	flagSet *flag.FlagSet
+	Force   bool
+	reason  string
+	actor   string
 	// routerTimeout is how long -wait tolerates a router that does not respond.
 	routerTimeout time.Duration
 	// lines is the interval at which the progress of a long change is printed when there is no terminal.
@@ -55,6 +58,8 @@ func WaitFlags(set *flag.FlagSet, timeout time.Duration, moreFormats ...string) 
 // Flags declares the flags of commands that change the cluster.
 func Flags(set *flag.FlagSet) *Runner {
 	ch := WaitFlags(set, 10*time.Minute)
+	ch.flagSet = set
+	set.Lookup("wait-timeout").Usage = "`DURATION` how long to wait in all; without this flag, only time without progress counts"
 	set.BoolVar(&ch.dryRun, "dry-run", false, "check and show what would happen, but change nothing")
 	set.BoolVar(&ch.Wait, "wait", false, "return only when the effect is complete; shows progress on a terminal")
 	set.BoolVar(&ch.Force, "force", false, "proceed even if safety checks fail")
@@ -231,8 +236,14 @@ const (
 
 // Await polls the cluster until the change is complete.
 func (ch *Runner) Await(ask *Asker, std cli.Streams, w *Plan, answer *nodev1.OperateResponse) error {
-	limited, cancel := context.WithTimeout(ask.Context, ch.waitTimeout)
+	limited, cancel := context.WithCancel(ask.Context)
 	defer cancel()
+	timeout := time.AfterFunc(ch.waitTimeout, cancel)
+	defer timeout.Stop()
+	patient, waited, reached := ch.flagSet != nil, ch.waitTimeout.String(), milestones{}
+	if patient {
+		ch.flagSet.Visit(func(given *flag.Flag) { patient = patient && given.Name != "wait-timeout" })
+	}
 	progress := cli.ProgressLine{Std: std, Told: time.Now()}
 	if w.Long {
 		progress.Lines = ch.lines
@@ -262,6 +273,10 @@ func (ch *Runner) Await(ask *Asker, std cli.Streams, w *Plan, answer *nodev1.Ope
 			if left, err = w.Left(state, answer); err != nil || left == "" {
 				return err
 			}
+			if patient && reached.advance(state) {
+				timeout.Reset(ch.waitTimeout)
+				waited = ch.waitTimeout.String() + " without progress"
+			}
 		case limited.Err() == nil && !isTransient(err):
 			return err
 		case limited.Err() == nil:
@@ -273,7 +288,7 @@ func (ch *Runner) Await(ask *Asker, std cli.Streams, w *Plan, answer *nodev1.Ope
 				return fmt.Errorf("%w, but the change continues: see: %s", client.ErrInterrupted, w.Watch)
 			}
 			return &cli.PendingError{Text: fmt.Sprintf("not complete after %s: %s; the change continues: see: %s, or keep waiting with %s",
-				ch.waitTimeout, output.OneLine(left), w.Watch, again)}
+				waited, output.OneLine(left), w.Watch, again)}
 		}
 	}
 }
@@ -288,4 +303,28 @@ func silent(err error) bool {
 func isTransient(err error) bool {
 	failed, ok := errors.AsType[*client.Error](err)
 	return ok && retry.IsTransient(failed.Status.Err())
+}
+
+// milestones holds the ranges, voters and leaders that a waiting command has seen.
+type milestones map[string]bool
+
+// advance reports whether the cluster makes progress: a move is at work, or the state has a range, a voter or a leader that was not seen
+// before. So leaders that only go back and forth, and nodes that keep restarting, do not keep a command waiting.
+func (m milestones) advance(state clusterstate.State) bool {
+	known := len(m)
+	for _, r := range state.GetMap().GetRanges() {
+		m[fmt.Sprint("range ", r.GetRangeId())] = true
+	}
+	for _, group := range state.GetMap().GetGroups() {
+		m[fmt.Sprint("group ", group.GetGroupId(), " led by ", state.Leader(group.GetGroupId()).Node)] = true
+		for _, voter := range group.Voters() {
+			m[fmt.Sprint("voter ", group.GetGroupId(), voter.GetReplicaId())] = true
+		}
+	}
+	for _, o := range state.GetOperations() {
+		if p := o.GetProgress(); p.GetRows() > 0 && p.GetWaits() == "" {
+			return true
+		}
+	}
+	return len(m) > known
 }
