@@ -213,7 +213,7 @@ const mapTimeout = 5 * time.Second
 // RangeMap reads the map from the directory. The read is linearizable, so the request's min_version matters only if the directory was
 // rolled back. The node's limits on reads do not apply, so that routers can get the map even from an overloaded node.
 func (s service) RangeMap(ctx context.Context, request *nodev1.RangeMapRequest) (*nodev1.RangeMapResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, mapTimeout)
+	ctx, cancel := context.WithTimeout(ctx, s.node.host.Stretch(mapTimeout))
 	defer cancel()
 	g := s.node.host.Replica(clusterv1.DirectoryGroup)
 	if g == nil && !request.GetForwarded() {

@@ -20,6 +20,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/disk"
 	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/shardgroup/internal/reads"
 	"github.com/skerrydb/skerry/shardgroup/overrides"
 	"github.com/skerrydb/skerry/statemachine/queue"
@@ -147,7 +148,7 @@ type Options struct {
 const (
 	defaultRaftAddress = "127.0.0.1:9099"
 	defaultGroups      = 4
-	defaultRTT         = 50 * time.Millisecond
+	defaultRTT         = raft.DefaultRTT
 	defaultIndexCache  = 64 << 20
 	maxGroups          = 1024
 

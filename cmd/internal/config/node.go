@@ -203,7 +203,8 @@ func (n *Node) node() settings {
 			"10ms to 1h; 0 for never",
 			(*duration)(&n.ObjectCheck), noneOrBetween(&n.ObjectCheck, 10*time.Millisecond, time.Hour)},
 		{"raft.rtt", "DURATION", "Raft's unit of time, not the network's round trip: an election starts after 12 to 20 units " +
-			"without a leader; the default suits round trips up to 40ms",
+			"without a leader; the default suits round trips up to 40ms; above 50ms the node's timeouts grow in proportion; " +
+			"tested up to 2s",
 			(*duration)(&n.RaftRTT), wholeMilliseconds(&n.RaftRTT, 10*time.Second)},
 		{"limits.max-reads", "N", "concurrent reads in the node's store, 1 to 65536; up to 16 times as many are queued, and further reads are refused",
 			(*number)(&n.ReadsMax), between(&n.ReadsMax, 1, 1<<16)},

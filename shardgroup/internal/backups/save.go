@@ -35,7 +35,7 @@ func (b *Backups) Pin(ctx context.Context, request *nodev1.PinRequest) (*nodev1.
 	if err != nil {
 		return nil, fault.ToStatus(err, 0)
 	}
-	ctx, cancel := context.WithTimeout(ctx, pinTimeout)
+	ctx, cancel := context.WithTimeout(ctx, b.options.Host.Stretch(pinTimeout))
 	defer cancel()
 	response := &nodev1.PinResponse{Groups: make([]*nodev1.PinnedGroup, len(request.GetGroupIds()))}
 	var pinning errgroup.Group

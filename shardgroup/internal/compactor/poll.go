@@ -137,7 +137,7 @@ func (p *polls) addSecond(w *waiter) {
 
 // serve sets the response or the error of each poll. It continues even if the callers give up, so that it learns which jobs it has assigned.
 func (p *polls) serve(batch []*waiter) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(batch[0].ctx), 2*raft.ProposalTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(batch[0].ctx), p.group.Stretch(2*raft.ProposalTimeout))
 	defer cancel()
 	d, err := p.carryOut(ctx, batch)
 	if errors.Is(err, fault.ErrRefused) && len(batch) > 1 {

@@ -37,7 +37,7 @@ func (c *Controller) act(ctx context.Context, picture placement.Picture, a place
 		_, err := client.TransferLeader(ctx, &nodev1.TransferLeaderRequest{GroupId: a.Group, ReplicaId: a.Replica})
 		if err == nil {
 			c.mu.Lock()
-			c.transfers[a.Group] = c.transfers[a.Group].next(leader)
+			c.transfers[a.Group] = c.transfers[a.Group].next(leader, c.stretch(transferTimeout))
 			c.mu.Unlock()
 		}
 		return version, err

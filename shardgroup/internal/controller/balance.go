@@ -87,7 +87,7 @@ func (b *balancer) balance(ctx context.Context) bool {
 	if step == nil {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	ctx, cancel := context.WithTimeout(ctx, b.stretch(stepTimeout))
 	defer cancel()
 	_, changed, err := Change(ctx, b.group, step.RequestID, step.DirectoryChange)
 	if changed {

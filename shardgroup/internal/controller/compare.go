@@ -175,7 +175,7 @@ func (c *Controller) digest(ctx context.Context, nodeID string, request *nodev1.
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, raft.ProposalTimeout)
+	ctx, cancel := context.WithTimeout(ctx, c.stretch(raft.ProposalTimeout))
 	defer cancel()
 	return node.DigestReplica(ctx, request)
 }

@@ -43,9 +43,10 @@ const (
 	// small, because routers try another node after 2 s.
 	gatherBeats = 1.5
 	// After a leadership transfer is requested, the group is left alone until a new leader is reported or transferTimeout passes. The
-	// timeout doubles after each failed transfer, because the group accepts no writes during an attempt.
-	transferTimeout    = 4 * time.Second
-	maxTransferTimeout = 2 * time.Minute
+	// timeout doubles after each failed transfer, up to maxTransferFactor times its first value, because
+	// the group accepts no writes during an attempt.
+	transferTimeout   = 4 * time.Second
+	maxTransferFactor = 30
 )
 
 // Node is the part of the node API that the controller calls, on other nodes or on its own node.
@@ -140,11 +141,14 @@ type transfer struct {
 // node returns the client for a node, which may be the local node.
 func (c *Controller) node(nodeID string) (Node, error) { return c.options.Peers.Node(nodeID) }
 
+// stretch lengthens a timeout for Options.RTT.
+func (c *Controller) stretch(d time.Duration) time.Duration { return raft.Stretch(d, c.options.RTT) }
+
 // next returns the record of a new transfer in the same group. The timeout doubles if the previous transfer has just failed.
-func (t transfer) next(leader string) transfer {
-	next := transfer{time.Now(), leader, transferTimeout}
+func (t transfer) next(leader string, first time.Duration) transfer {
+	next := transfer{time.Now(), leader, first}
 	if t.leader == leader && time.Since(t.at) < 2*t.timeout {
-		next.timeout = min(2*t.timeout, maxTransferTimeout)
+		next.timeout = min(2*t.timeout, maxTransferFactor*first)
 	}
 	return next
 }
@@ -298,6 +302,7 @@ func (c *Controller) placement() placement.Config {
 	// Scale the timeouts with the heartbeat interval, which is shorter in tests and small clusters.
 	beat := c.options.HeartbeatInterval
 	config.AliveWithin = max(5*beat, 10*raft.ElectionRTT*c.options.RTT/2)
+	config.LearnerSilence = c.stretch(config.LearnerSilence) // It must stay longer than AliveWithin.
 	if beat < time.Second {
 		scale := func(d time.Duration) time.Duration { return d * beat / time.Second }
 		config.LearnerSilence, config.Settle, config.Seasoned = scale(config.LearnerSilence), scale(config.Settle), scale(config.Seasoned)
@@ -380,7 +385,7 @@ func (c *Controller) step(ctx context.Context) bool {
 			})
 		default:
 			// Directory changes run one at a time, because each expects the map version that the previous change produced.
-			attempt, cancel := context.WithTimeout(ctx, stepTimeout)
+			attempt, cancel := context.WithTimeout(ctx, c.stretch(stepTimeout))
 			next, err := c.act(attempt, picture, action, version)
 			cancel()
 			if c.taken(action, err) {

@@ -59,7 +59,7 @@ func TestHandoversSettle(t *testing.T) {
 		}
 		picture := placement.Picture{Nodes: map[string]placement.NodeView{"x": leadBy("x", 7)}}
 		action := placement.Action{Kind: placement.TransferLeader, Group: 2}
-		c := &Controller{transfers: map[uint64]transfer{2: transfer{}.next("x")}}
+		c := &Controller{transfers: map[uint64]transfer{2: transfer{}.next("x", transferTimeout)}}
 		if !c.settling(picture, action) || !c.settling(placement.Picture{}, action) {
 			t.Error("it is not known yet")
 		}
@@ -68,7 +68,7 @@ func TestHandoversSettle(t *testing.T) {
 			t.Error("another one leads")
 		}
 		delete(picture.Nodes, "y")
-		c.transfers[2] = transfer{}.next("x")
+		c.transfers[2] = transfer{}.next("x", transferTimeout)
 		for timeout := transferTimeout; timeout < time.Minute; timeout *= 2 {
 			time.Sleep(timeout)
 			if !c.settling(picture, action) {
@@ -78,7 +78,7 @@ func TestHandoversSettle(t *testing.T) {
 			if c.settling(picture, action) {
 				t.Errorf("it was asked more than %v ago", timeout)
 			}
-			c.transfers[2] = c.transfers[2].next("x")
+			c.transfers[2] = c.transfers[2].next("x", transferTimeout)
 		}
 	})
 }

@@ -58,7 +58,7 @@ func (c *Controller) launch(ctx context.Context, p *pace, w work, nodeID string,
 	}
 	c.running[w] = underway{nodeID, p}
 	c.steps.Go(func() {
-		attempt, cancel := context.WithTimeout(ctx, p.timeout)
+		attempt, cancel := context.WithTimeout(ctx, c.stretch(p.timeout))
 		done := take(attempt)
 		cancel()
 		c.mu.Lock()

@@ -50,7 +50,7 @@ func (c *Controller) emptyGroups(ctx context.Context, picture placement.Picture,
 			continue
 		}
 		change.Actor, change.Reason = "controller", fmt.Sprintf("group %d is to be removed", group.GetGroupId())
-		attempt, cancel := context.WithTimeout(ctx, stepTimeout)
+		attempt, cancel := context.WithTimeout(ctx, c.stretch(stepTimeout))
 		_, changed, err := Change(attempt, c.group, raft.NewRequestID(), change)
 		cancel()
 		if id := fmt.Sprint(group.GetGroupId()); c.count("empty-group", id, "empty group "+id, err) && changed {

@@ -29,7 +29,8 @@ const (
 func (c *Controller) move(ctx context.Context, picture placement.Picture, all []*clusterv1.Operation, operation *clusterv1.Operation) {
 	_, rate := recorded(picture, all).Pace(operation)
 	m := &mover{
-		operation: operation, bytesPerSecond: rate, ledger: c.ledger, look: c.picture, aliveWithin: c.placement().AliveWithin, node: c.node,
+		operation: operation, bytesPerSecond: rate, ledger: c.ledger, look: c.picture, node: c.node,
+		aliveWithin: c.placement().AliveWithin, rtt: c.options.RTT,
 		change: func(ctx context.Context, change *raftlogv1.DirectoryChange) (bool, error) {
 			_, changed, err := Change(ctx, c.group, raft.NewRequestID(), change)
 			return changed, err
@@ -76,6 +77,8 @@ type mover struct {
 	// waits is the reason why the copy is not making progress.
 	waits string
 
+	// rtt is Options.RTT.
+	rtt time.Duration
 	// look returns the current view of the cluster, and all operations in the directory.
 	look func() (placement.Picture, []*clusterv1.Operation, error)
 	// aliveWithin is how long a node may be silent before the mover stops calling it.
@@ -172,7 +175,7 @@ func (m *mover) copy(ctx context.Context) error {
 	if !m.operation.GetPaused() {
 		m.ledger.begin(m.operation)
 	}
-	copying, cancel := context.WithTimeout(ctx, copyTimeout)
+	copying, cancel := context.WithTimeout(ctx, raft.Stretch(copyTimeout, m.rtt))
 	answer, err := client.CopyRange(copying, &nodev1.CopyRangeRequest{
 		Operation: m.operation, Slice: int64(copySlice), Rest: m.rest(picture, source, target), BytesPerSecond: m.bytesPerSecond,
 	})
@@ -219,7 +222,7 @@ func (m *mover) rest(p placement.Picture, groups ...uint64) (rest float64) {
 
 // decide records the outcome of the move in the directory, and in the mover's own copy of the operation.
 func (m *mover) decide(ctx context.Context, refusal string) error {
-	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	ctx, cancel := context.WithTimeout(ctx, raft.Stretch(stepTimeout, m.rtt))
 	defer cancel()
 	_, err := m.change(ctx, &raftlogv1.DirectoryChange{Actor: "controller", Change: &raftlogv1.DirectoryChange_DecideMove{
 		DecideMove: &raftlogv1.DecideMove{OperationId: m.operation.GetOperationId(), Error: refusal},
@@ -259,7 +262,7 @@ func (m *mover) tidy(ctx context.Context) error {
 	if more, err := m.purge(ctx, other, m.operation); more || err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	ctx, cancel := context.WithTimeout(ctx, raft.Stretch(stepTimeout, m.rtt))
 	defer cancel()
 	changed, err := m.change(ctx, &raftlogv1.DirectoryChange{Actor: "controller", Change: &raftlogv1.DirectoryChange_EndMove{
 		EndMove: &raftlogv1.EndMove{OperationId: m.operation.GetOperationId()},

@@ -14,6 +14,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 	"github.com/skerrydb/skerry/shardgroup/internal/moves"
+	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
 
 // replicaTimeout is how long a replica may take to respond before the next replica is tried.
@@ -123,7 +124,7 @@ func (m *mover) sendTo(ctx context.Context, nodeID string, request *nodev1.StepM
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, replicaTimeout)
+	ctx, cancel := context.WithTimeout(ctx, raft.Stretch(replicaTimeout, m.rtt))
 	defer cancel()
 	answer, err := client.StepMove(ctx, request)
 	if err != nil {

@@ -64,7 +64,7 @@ func (c *Controller) activate(ctx context.Context, a placement.Action) error {
 
 // allPaused reports whether compaction is paused in all groups that own ranges and respond. At least one must respond.
 func (c *Controller) allPaused(ctx context.Context, p placement.Picture) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	ctx, cancel := context.WithTimeout(ctx, c.stretch(stepTimeout))
 	defer cancel()
 	owners := map[uint64]bool{}
 	for _, r := range p.Map.GetRanges() {
@@ -111,7 +111,7 @@ func (c *Controller) callGroups(ctx context.Context, p placement.Picture, chosen
 		if err != nil {
 			return err
 		}
-		ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+		ctx, cancel := context.WithTimeout(ctx, c.stretch(stepTimeout))
 		defer cancel()
 		return call(ctx, node, id)
 	}

@@ -24,7 +24,7 @@ func (c *Controller) takeOver(ctx context.Context, p placement.Picture) bool {
 	if p.Map.GetCluster().TakenOver() || !servesClients(p) {
 		return false
 	}
-	attempt, cancel := context.WithTimeout(ctx, stepTimeout)
+	attempt, cancel := context.WithTimeout(ctx, c.stretch(stepTimeout))
 	defer cancel()
 	_, _, err := Change(attempt, c.group, raft.NewRequestID(), &raftlogv1.DirectoryChange{
 		Actor: "controller", Reason: "clients add blocks", Change: &raftlogv1.DirectoryChange_TakeOver{TakeOver: &raftlogv1.TakeOver{}},

@@ -72,7 +72,7 @@ func (d *Deletions) sendStraysOnce(ctx context.Context, g *raft.Replica, m *clus
 			if failed[owner.GetGroupId()] {
 				continue
 			}
-			if err := d.sendStray(ctx, g.GroupID, owner, t); err != nil {
+			if err := d.sendStray(ctx, g, owner, t); err != nil {
 				failed[owner.GetGroupId()], first = true, cmp.Or(first, fmt.Errorf("group %d: %w", owner.GetGroupId(), err))
 				continue
 			}
@@ -87,17 +87,17 @@ func (d *Deletions) sendStraysOnce(ctx context.Context, g *raft.Replica, m *clus
 
 // sendStray imports a tombstone into the owning group, through any of its voters. The owner ignores the tombstone if the blocks that
 // it names are in the owner's index. That is correct, because the blocks get a new tombstone when they leave that index.
-func (d *Deletions) sendStray(ctx context.Context, from uint64, owner *clusterv1.Range, t *raftlogv1.Tombstone) error {
+func (d *Deletions) sendStray(ctx context.Context, from *raft.Replica, owner *clusterv1.Range, t *raftlogv1.Tombstone) error {
 	request := &nodev1.ImportTombstonesRequest{
 		GroupId: owner.GetGroupId(), Range: &clusterv1.RangeRef{Keyspace: owner.GetKeyspace(), Lo: owner.GetLo(), Hi: owner.GetHi(), Epoch: owner.GetEpoch()},
 	}
 	for blocks := range slices.Chunk(t.GetBlocks(), strayBlocks) {
 		request.Tombstones = append(request.Tombstones, &metastorev1.Tombstones{Blocks: &metastorev1.BlockTombstones{
-			Name:   fmt.Sprintf("of group %d, part %d: %s", from, len(request.Tombstones)+1, t.GetName()),
+			Name:   fmt.Sprintf("of group %d, part %d: %s", from.GroupID, len(request.Tombstones)+1, t.GetName()),
 			Tenant: t.GetTenant(), Shard: t.GetShard(), CompactionLevel: t.GetLevel(), Blocks: blocks,
 		}})
 	}
-	ctx, cancel := context.WithTimeout(ctx, peers.ProposalTimeout)
+	ctx, cancel := context.WithTimeout(ctx, from.Stretch(peers.ProposalTimeout))
 	defer cancel()
 	attempt := 0
 	if _, err := d.options.Groups.Replica(owner.GetGroupId()); err != nil {

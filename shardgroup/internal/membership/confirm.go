@@ -41,7 +41,7 @@ func (r *reconciler) removeSurplus(ctx context.Context, surplus map[uint64]uint6
 // confirmRemovals returns the replicas that have permanently left their groups. Both an up-to-date read of the directory and the group
 // itself must confirm the removal. The groups are queried in parallel.
 func (r *reconciler) confirmRemovals(ctx context.Context, surplus map[uint64]uint64) map[uint64]uint64 {
-	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
+	ctx, cancel := context.WithTimeout(ctx, r.host.Stretch(confirmTimeout))
 	defer cancel()
 	confirmed := map[uint64]uint64{}
 	m, err := r.directoryMap(ctx, r.cluster.Maps.Version())
@@ -105,7 +105,7 @@ func (r *reconciler) confirmRemoval(ctx context.Context, record *clusterv1.Group
 // longer places one on this node, because a replica that has left its group would never complete the read.
 func (r *reconciler) directoryMap(ctx context.Context, version uint64) (*clusterv1.Map, error) {
 	if r.cluster.Map().Group(clusterv1.DirectoryGroup).ReplicaOn(r.cluster.ID()) != nil {
-		attempt, cancel := context.WithTimeout(ctx, askTimeout)
+		attempt, cancel := context.WithTimeout(ctx, r.host.Stretch(askTimeout))
 		defer cancel()
 		answer, err := r.options.Directory.RangeMap(attempt, &nodev1.RangeMapRequest{MinVersion: version, Forwarded: true})
 		if err == nil {
@@ -130,7 +130,7 @@ func (r *reconciler) checkedMap(answer *nodev1.RangeMapResponse) (*clusterv1.Map
 }
 
 func (r *reconciler) askMembership(ctx context.Context, nodeID string, groupID uint64) (*nodev1.Membership, error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, r.host.Stretch(askTimeout))
 	defer cancel()
 	client, err := r.cluster.Peer(nodeID)
 	if err != nil {

@@ -38,9 +38,9 @@ func (h *handover) handOverAll(ctx context.Context) error {
 	var mu sync.Mutex
 	var faults []error
 	hand := func(g *raft.Replica) {
-		ctx, cancel := context.WithTimeout(ctx, handoverLimit)
+		ctx, cancel := context.WithTimeout(ctx, h.host.Stretch(handoverLimit))
 		defer cancel()
-		if err := handOver(ctx, h.successors(g, phases), g.Leads, g.TransferLeader); err != nil {
+		if err := handOver(ctx, h.successors(g, phases), g.Stretch(handoverTimeout), g.Leads, g.TransferLeader); err != nil {
 			mu.Lock()
 			defer mu.Unlock()
 			faults = append(faults, fmt.Errorf("this node still leads group %d: %w", g.GroupID, err))
@@ -119,9 +119,9 @@ func (h *handover) successors(g *raft.Replica, phases map[string]string) []uint6
 	return nil
 }
 
-// handOver asks the voters in turn to take over the leadership. It returns nil once this replica no longer leads, or if there are no
-// voters to ask.
-func handOver(ctx context.Context, voters []uint64, leads func() bool, ask func(uint64) error) error {
+// handOver asks the voters in turn to take over the leadership, and gives each the same time. It returns nil once this replica no
+// longer leads, or if there are no voters to ask.
+func handOver(ctx context.Context, voters []uint64, each time.Duration, leads func() bool, ask func(uint64) error) error {
 	if len(voters) == 0 {
 		return nil
 	}
@@ -133,7 +133,7 @@ func handOver(ctx context.Context, voters []uint64, leads func() bool, ask func(
 		if err := ask(voters[turn%len(voters)]); err != nil {
 			refusal = err
 		}
-		for deadline := time.Now().Add(handoverTimeout); leads() && time.Now().Before(deadline); {
+		for deadline := time.Now().Add(each); leads() && time.Now().Before(deadline); {
 			if !loops.Pause(ctx, 5*time.Millisecond) {
 				return errors.Join(ctx.Err(), refusal)
 			}

@@ -25,7 +25,7 @@ func TestHandOverEnds(t *testing.T) {
 			return fmt.Errorf("refusal %d", voter)
 		}
 		begin := time.Now()
-		err := handOver(t.Context(), []uint64{2, 3}, always, refuse)
+		err := handOver(t.Context(), []uint64{2, 3}, handoverTimeout, always, refuse)
 		if !errors.Is(err, fault.ErrNotReady) || !strings.Contains(err.Error(), "refusal 3") {
 			t.Errorf("nobody takes it: %v", err)
 		}
@@ -34,14 +34,14 @@ func TestHandOverEnds(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 1500*time.Millisecond)
 		defer cancel()
-		if err := handOver(ctx, []uint64{2, 3}, always, refuse); !errors.Is(err, context.DeadlineExceeded) {
+		if err := handOver(ctx, []uint64{2, 3}, handoverTimeout, always, refuse); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("no time is left: %v", err)
 		}
-		if err := handOver(t.Context(), nil, always, refuse); err != nil {
+		if err := handOver(t.Context(), nil, handoverTimeout, always, refuse); err != nil {
 			t.Errorf("nobody can be asked: %v", err)
 		}
 		asked = nil
-		err = handOver(t.Context(), []uint64{2, 3}, always, func(voter uint64) error {
+		err = handOver(t.Context(), []uint64{2, 3}, handoverTimeout, always, func(voter uint64) error {
 			asked = append(asked, voter)
 			if voter == 3 {
 				time.AfterFunc(10*time.Millisecond, func() { gone.Store(true) })

@@ -191,7 +191,7 @@ func forward[A any](ctx context.Context, c *common, call func(context.Context, n
 	var none A
 	faults := []error{fmt.Errorf("%w: this node has no replica of the directory", fault.ErrNotReady)}
 	for _, address := range c.directoryAddresses() {
-		attempt, cancel := context.WithTimeout(ctx, meetTimeout)
+		attempt, cancel := context.WithTimeout(ctx, c.host.Stretch(meetTimeout))
 		client, err := c.cluster.PeerAt(address)
 		var answer A
 		if err == nil {

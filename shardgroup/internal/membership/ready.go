@@ -111,7 +111,7 @@ func (m *Member) judge() error {
 	if r.leaderless.IsZero() {
 		r.leaderless = time.Now()
 	}
-	if leaderless := time.Since(r.leaderless); leaderless > cutOff {
+	if leaderless := time.Since(r.leaderless); leaderless > m.host.Stretch(cutOff) {
 		return fmt.Errorf("%w: no group has had a leader for %s: the node is cut off, or a majority of the nodes is down", fault.ErrNotReady,
 			leaderless.Round(time.Second))
 	}

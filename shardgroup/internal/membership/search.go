@@ -145,7 +145,7 @@ func (j *joiner) askToJoin(ctx context.Context, address string) (*clusterv1.Rang
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, meetTimeout)
+	ctx, cancel := context.WithTimeout(ctx, j.host.Stretch(meetTimeout))
 	defer cancel()
 	answer, err := client.Join(ctx, &nodev1.JoinRequest{Node: j.cluster.Record, ClusterId: j.cluster.ClusterID(), ProcessId: j.options.ProcessID})
 	if err != nil {

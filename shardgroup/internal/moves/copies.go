@@ -69,13 +69,14 @@ func (c *copies) enter(ctx context.Context, operation *clusterv1.Operation) (*co
 	tenure, id := c.tenure, operation.GetOperationId()
 	one := c.known[id]
 	if one == nil {
-		target := &other{peers: c.moves.options.Peers, group: operation.GetAfter()[0].GetGroupId()}
+		target := &other{peers: c.moves.options.Peers, group: operation.GetAfter()[0].GetGroupId(), timeout: c.group.Stretch(peers.ProposalTimeout)}
 		options := CopyDefaults()
+		options.FenceTimeout = c.group.Stretch(options.FenceTimeout)
 		if !c.moves.options.Cluster.Map().Proto().GetCluster().Supports(clusterv1.FeatureFollowingCopies) {
 			options.FollowEach = 0 // nodes of the previous release may crash if a partly copied index shard is removed
 		}
 		one = &copied{turn: make(chan struct{}, 1), copier: NewCopier(tenure, operation, own{c.moves, c.group}, target, options)}
-		one.idle = time.AfterFunc(copyIdleTimeout, func() { c.forget(id, one) })
+		one.idle = time.AfterFunc(c.group.Stretch(copyIdleTimeout), func() { c.forget(id, one) })
 		c.known[id] = one
 	}
 	c.calls.Add(1)
@@ -92,7 +93,7 @@ func (c *copies) enter(ctx context.Context, operation *clusterv1.Operation) (*co
 }
 
 func (c *copies) leave(one *copied) {
-	one.idle.Reset(copyIdleTimeout)
+	one.idle.Reset(c.group.Stretch(copyIdleTimeout))
 	<-one.turn
 	c.calls.Done()
 }
@@ -180,9 +181,10 @@ func (o own) Digest(ctx context.Context, operation uint64, span *raftlogv1.Moved
 
 // other is the target group of a copy. Any of its replicas can serve the calls, and the next replica is tried after a failure.
 type other struct {
-	peers  peers.Peers
-	group  uint64
-	failed int
+	peers   peers.Peers
+	group   uint64
+	timeout time.Duration
+	failed  int
 }
 
 func (o *other) Step(ctx context.Context, step *raftlogv1.MoveStep) (*nodev1.StepMoveResponse, error) {
@@ -204,7 +206,7 @@ func ask[T any](ctx context.Context, o *other, call func(context.Context, peers.
 		var none T
 		return none, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, peers.ProposalTimeout)
+	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
 	answer, err := call(ctx, node)
 	if err != nil {

@@ -29,7 +29,7 @@ const (
 func (h *Host) catchUp(ctx context.Context, g *Replica, record *clusterv1.Group) {
 	began, told := time.Now(), false
 	for wait := catchUpRetry; ctx.Err() == nil; wait = min(2*wait, catchUpRetryMax) {
-		attempt, cancel := context.WithTimeout(ctx, ProposalTimeout)
+		attempt, cancel := context.WithTimeout(ctx, g.Stretch(ProposalTimeout))
 		err := h.identify(attempt, g, record)
 		cancel()
 		if err == nil {
@@ -47,7 +47,7 @@ func (h *Host) catchUp(ctx context.Context, g *Replica, record *clusterv1.Group)
 			return
 		}
 		g.catchUpErr.Store(&err)
-		if !told && ctx.Err() == nil && time.Since(began) > catchUpWarnAfter {
+		if !told && ctx.Err() == nil && time.Since(began) > g.Stretch(catchUpWarnAfter) {
 			told = true
 			h.log.Warn("a replica has not caught up since its start, still retrying",
 				zap.Uint64("group", g.GroupID), zap.Duration("for", time.Since(began)), zap.Error(err))

@@ -19,6 +19,7 @@ const durableWait = time.Second
 //
 // With several voters, messages never have to wait: a commit then needs a follower's response, which the leader reads only after its own sync.
 type durableIndexes struct {
+	rtt    time.Duration // Options.RTT
 	mu     sync.Mutex
 	groups map[uint64]durableIndex
 	// changed is closed by the next save. It is nil while no message waits.
@@ -59,7 +60,7 @@ func (d *durableIndexes) await(ctx context.Context, messages []raftpb.Message) b
 	if changed == nil {
 		return true
 	}
-	ctx, cancel := context.WithTimeout(ctx, durableWait)
+	ctx, cancel := context.WithTimeout(ctx, Stretch(durableWait, d.rtt))
 	defer cancel()
 	for ; changed != nil; changed = d.pending(messages) {
 		select {

@@ -100,6 +100,7 @@ func NewHost(life context.Context, options Options, log *zap.Logger) *Host {
 	h.Eraser = eraser{h}
 	if options.Transport != nil {
 		h.mailbox = &mailbox{TransportFactory: options.Transport, intake: newIntake(h), dropped: options.Metrics.undelivered, log: log.Named("raft")}
+		h.mailbox.durable.rtt = options.RTT
 		h.registry.named = true
 	}
 	return h

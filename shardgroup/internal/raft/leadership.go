@@ -20,6 +20,7 @@ import (
 // leadership tracks the leader of a group. When this replica becomes the leader, it claims a new leader epoch through the log before
 // it starts any leader task. A tenure is the period during which this replica leads in one Raft term.
 type leadership struct {
+	rtt       time.Duration // Options.RTT
 	replicaID uint64
 	// claimTerm proposes this replica's claim to be the leader of a Raft term, and returns the resulting leader epoch.
 	claimTerm func(ctx context.Context, term uint64) (uint64, error)
@@ -73,7 +74,7 @@ func (l *leadership) observe(info raftio.LeaderInfo) {
 	l.done.Go(func() { l.tenure(ctx, info.Term) })
 }
 
-// leaderlessAfter is how long a group may have no leader before that is logged. It is longer than an election takes.
+// leaderlessAfter is how long a group may have no leader before that is logged. It is longer than an election takes by default.
 const leaderlessAfter = 5 * time.Second
 
 // logLeaderless logs the start and the end of a time without a leader. The caller holds the lock.
@@ -136,7 +137,7 @@ const claimRetry = 100 * time.Millisecond
 // that.
 func (l *leadership) tenure(ctx context.Context, term uint64) {
 	for {
-		attempt, cancel := context.WithTimeout(ctx, ProposalTimeout)
+		attempt, cancel := context.WithTimeout(ctx, Stretch(ProposalTimeout, l.rtt))
 		epoch, err := l.claimTerm(attempt, term)
 		cancel()
 		switch {

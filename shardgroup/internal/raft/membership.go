@@ -30,7 +30,7 @@ type membershipCache struct {
 
 // Membership returns the group's members, with a linearizable read.
 func (g *Replica) Membership(ctx context.Context) (*nodev1.Membership, error) {
-	ctx, cancel := context.WithTimeout(ctx, membershipTimeout)
+	ctx, cancel := context.WithTimeout(ctx, g.Stretch(membershipTimeout))
 	defer cancel()
 	m, err := g.host.SyncGetShardMembership(ctx, g.GroupID)
 	if err = cmp.Or(g.stopped(), err); err != nil {
@@ -58,7 +58,7 @@ func (h *Host) recentMembership(ctx context.Context, g *Replica, configID uint64
 		reading = make(chan struct{})
 		c.reading = reading
 		h.background.Go(func() {
-			attempt, cancel := context.WithTimeout(h.life, membershipReadTimeout)
+			attempt, cancel := context.WithTimeout(h.life, g.Stretch(membershipReadTimeout))
 			defer cancel()
 			m, err := g.Membership(attempt)
 			c.mu.Lock()
@@ -86,14 +86,15 @@ func (g *Replica) ChangeMembership(ctx context.Context, request *nodev1.ChangeMe
 	g.sole.possible.Store(false)
 	var state *dragonboat.RequestState
 	var err error
+	timeout := g.Stretch(membershipTimeout)
 	replica, config := request.GetReplicaId(), request.GetConfigId()
 	switch request.GetChange() {
 	case nodev1.ChangeMembershipRequest_CHANGE_ADD_LEARNER:
-		state, err = g.host.RequestAddNonVoting(g.GroupID, replica, request.GetNodeId(), config, membershipTimeout)
+		state, err = g.host.RequestAddNonVoting(g.GroupID, replica, request.GetNodeId(), config, timeout)
 	case nodev1.ChangeMembershipRequest_CHANGE_ADD_VOTER:
-		state, err = g.host.RequestAddReplica(g.GroupID, replica, request.GetNodeId(), config, membershipTimeout)
+		state, err = g.host.RequestAddReplica(g.GroupID, replica, request.GetNodeId(), config, timeout)
 	case nodev1.ChangeMembershipRequest_CHANGE_REMOVE:
-		state, err = g.host.RequestDeleteReplica(g.GroupID, replica, config, membershipTimeout)
+		state, err = g.host.RequestDeleteReplica(g.GroupID, replica, config, timeout)
 	default:
 		return fmt.Errorf("%w: unknown change of membership %v", fault.ErrBadRequest, request.GetChange())
 	}
@@ -112,7 +113,7 @@ func (g *Replica) ChangeMembership(ctx context.Context, request *nodev1.ChangeMe
 			return fmt.Errorf("group %d has no leader: %w", g.GroupID, fault.ErrNotReady)
 		}
 		return fmt.Errorf("group %d: %w", g.GroupID, fault.ErrAmbiguous)
-	case <-time.After(membershipTimeout): // dragonboat's own timeout does not fire while the disk hangs
+	case <-time.After(timeout): // dragonboat's own timeout does not fire while the disk hangs
 		return fmt.Errorf("group %d: %w", g.GroupID, fault.ErrAmbiguous)
 	case <-ctx.Done():
 		return ctx.Err()

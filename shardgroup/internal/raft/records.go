@@ -168,7 +168,7 @@ func (g *Replica) RequestRecord(ctx context.Context, option dragonboat.SnapshotO
 	if err := ctx.Err(); err != nil {
 		return 0, err
 	}
-	request, err := g.host.RequestSnapshot(g.GroupID, option, recordTimeout)
+	request, err := g.host.RequestSnapshot(g.GroupID, option, g.Stretch(recordTimeout))
 	if errors.Is(err, dragonboat.ErrShardNotFound) || errors.Is(err, dragonboat.ErrShardNotReady) {
 		return 0, nil // the replica is stopping or has not started
 	}
@@ -185,7 +185,7 @@ func (g *Replica) RequestRecord(ctx context.Context, option dragonboat.SnapshotO
 			return 0, nil
 		}
 		return 0, fault.ErrAmbiguous
-	case <-time.After(recordTimeout): // dragonboat's own timeout does not fire while the disk hangs
+	case <-time.After(g.Stretch(recordTimeout)): // dragonboat's own timeout does not fire while the disk hangs
 		return 0, fault.ErrAmbiguous
 	case <-ctx.Done():
 		return 0, ctx.Err()

@@ -84,6 +84,8 @@ type Replica struct {
 	// followers tracks which members respond while this replica leads. A voter counts as silent after followerTimeout.
 	followers       followers
 	followerTimeout time.Duration
+	// rtt is Options.RTT.
+	rtt time.Duration
 	// roundTimeout is the timeout of a ReadIndex round.
 	roundTimeout time.Duration
 	// lostAfter is how much longer a proposal waits for its result once the leader has changed.
@@ -122,7 +124,7 @@ func (h *Host) newReplica(id, replicaID uint64) *Replica {
 	g := &Replica{
 		GroupID: id, ID: replicaID, host: h.raft, indexer: h.raft, session: h.raft.GetNoOPSession(id),
 		metrics: h.metrics.group(id), roundTimeout: readIndexTimeout(h.options.RTT), followerTimeout: followerTimeout(h.options.RTT),
-		tracing:   newTracing(h.options.Tracing, id),
+		tracing: newTracing(h.options.Tracing, id), rtt: h.options.RTT,
 		lostAfter: max(100*time.Millisecond, 2*h.options.RTT),
 		Clock:     h.options.Clock.Group(),
 	}
@@ -135,7 +137,9 @@ func (h *Host) newReplica(id, replicaID uint64) *Replica {
 	g.life, g.cancel = context.WithCancel(context.Background())
 	g.reads = &barrier{ask: g.readIndex, limit: roundsMax}
 	g.batcher = newBatcher(g.sendEntry, g.Clock.Now, g.metrics, g.tracing)
-	g.leader = &leadership{replicaID: replicaID, claimTerm: g.claim(h.nodeID), metrics: g.metrics, log: h.log.With(zap.Uint64("group", id))}
+	g.leader = &leadership{
+		replicaID: replicaID, claimTerm: g.claim(h.nodeID), rtt: g.rtt, metrics: g.metrics, log: h.log.With(zap.Uint64("group", id)),
+	}
 	g.leader.duties, g.leader.led = h.options.Listener.Starts(g), g.Clock.Led
 	return g
 }
@@ -284,7 +288,7 @@ func (g *Replica) sendEntry(entry *raftlogv1.Entry) (*raftlogv1.Results, error) 
 	}
 	defer request.Release()
 	// Use our own timer, because dragonboat's timeout does not fire while the disk hangs.
-	over := time.NewTimer(ProposalTimeout)
+	over := time.NewTimer(g.Stretch(ProposalTimeout))
 	defer over.Stop()
 	var outcome dragonboat.RequestResult
 	select {
@@ -329,7 +333,7 @@ func (g *Replica) submit(entry *raftlogv1.Entry) (*dragonboat.RequestState, erro
 	if _, err := entry.MarshalToSizedBufferVT(*buffer); err != nil {
 		return nil, err
 	}
-	request, err := g.host.Propose(g.session, *buffer, ProposalTimeout)
+	request, err := g.host.Propose(g.session, *buffer, g.Stretch(ProposalTimeout))
 	if err != nil {
 		return nil, fmt.Errorf("group %d: %w", g.GroupID, fromRaft(err))
 	}

@@ -27,7 +27,7 @@ func (t *tenure) send(batch *delivery.Batch, attempt int, gentleFor time.Duratio
 		gentleFor = 0
 	}
 	err = inParts(t.ctx, t.node.turns, gentleFor, batch.Transfers, t.size.part.first, t.size.overduePart.first, func(part []*raftlogv1.OutgoingTransfer) error {
-		ctx, cancel := context.WithTimeout(t.ctx, peers.ProposalTimeout)
+		ctx, cancel := context.WithTimeout(t.ctx, t.group.Stretch(peers.ProposalTimeout))
 		defer cancel()
 		request := &nodev1.AcceptTransfersRequest{GroupId: batch.Group, Range: batch.Range, Transfers: &raftlogv1.AcceptTransfers{Transfers: part}}
 		node, err := t.node.options.Peers.ForGroup(batch.Group, attempt)
