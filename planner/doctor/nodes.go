@@ -38,14 +38,18 @@ func (d *diagnosis) reads(n placement.NodeHealth) {
 	}
 	cause := fmt.Sprintf("reads use %.1f of %.1f CPU cores; the largest part, %.1f cores, goes to queries for %s of %s",
 		processors(r.GetMillicoresAll()), processors(r.GetMillicoresMost()), processors(r.GetMillicores()), r.GetKind(), who)
+	grow := "add nodes"
+	if streams, _ := shares(d.picture.Map, d.groupsOn(n.ID)); streams > 0 {
+		grow = "give the nodes more cores, because every query reads this node's streams, however many nodes there are"
+	}
 	if r.GetRefused() == 0 {
 		d.find(info, "reads-heavy", "node "+n.ID, cause, "large queries are queued; small queries and AddBlock calls are not delayed",
-			"look for dashboards that query long time ranges, or add nodes")
+			"look for dashboards that query long time ranges, or "+grow)
 		return
 	}
 	d.find(warning, "reads-refused", "node "+n.ID, fmt.Sprintf("%d reads were refused in the last minute; %s", r.GetRefused(), cause),
 		"large queries fail; small queries and AddBlock calls are not affected",
-		"narrow the tenant's queries, raise limits.max-answers-bytes, or add nodes")
+		"narrow the tenant's queries, raise limits.max-answers-bytes, or "+grow)
 }
 
 func processors(millicores uint32) float64 { return float64(millicores) / 1000 }
@@ -137,7 +141,7 @@ func (d *diagnosis) forgotten(n placement.NodeHealth) {
 	case clusterv1.NodeState_NODE_STATE_DECOMMISSIONING, clusterv1.NodeState_NODE_STATE_LOST:
 		state := strings.TrimPrefix(n.State.String(), "NODE_STATE_")
 		d.find(warning, "node-leaving", "node "+n.ID,
-			fmt.Sprintf("the node has been %s for %s%s, with %s left", state, span(lasting), why(row), count(d.replicasOn(n.ID), "replica")),
+			fmt.Sprintf("the node has been %s for %s%s, with %s left", state, span(lasting), why(row), count(len(d.groupsOn(n.ID)), "replica")),
 			"the node becomes REMOVED only after its last replica has moved", "to see what each group is waiting for: skerry operations")
 	}
 }
@@ -149,12 +153,12 @@ func why(row *clusterv1.Node) string {
 	return fmt.Sprintf(" (%s)", row.GetStateReason())
 }
 
-func (d *diagnosis) replicasOn(id string) int {
-	n := 0
+// groupsOn returns the groups that have a replica on a node.
+func (d *diagnosis) groupsOn(id string) (groups []uint64) {
 	for _, g := range d.Groups {
 		if slices.ContainsFunc(g.Replicas, func(r placement.ReplicaHealth) bool { return r.Node == id }) {
-			n++
+			groups = append(groups, g.ID)
 		}
 	}
-	return n
+	return groups
 }
