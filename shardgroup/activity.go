@@ -3,7 +3,6 @@ package shardgroup
 import (
 	"context"
 	"runtime"
-	"syscall"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -24,12 +23,8 @@ const (
 // Activity returns the node's counters. It asks no other node, so it also works without a quorum.
 func (s service) Activity(_ context.Context, request *nodev1.ActivityRequest) (*nodev1.ActivityResponse, error) {
 	n := s.node
-	var usage syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
-		return nil, err
-	}
 	response := &nodev1.ActivityResponse{
-		ProcessId: n.processID, CpuSeconds: time.Duration(usage.Utime.Nano() + usage.Stime.Nano()).Seconds(), Cpus: uint32(runtime.GOMAXPROCS(0)),
+		ProcessId: n.processID, CpuSeconds: load.CPUSeconds(), Cpus: uint32(runtime.GOMAXPROCS(0)),
 		Adds: n.brake.Latencies(load.Add), Queries: n.brake.Latencies(load.Query),
 		CompactionLag: int64(s.SegmentLag()), DeadLetters: s.PendingDeadLetters(), JobFailures: s.JobFailures(),
 	}

@@ -47,6 +47,7 @@ type Node struct {
 	member   *membership.Member
 	brake    load.Brake
 	meter    *load.Meter
+	cpu      load.CPU
 	census   *load.Census
 	scans    *backups.Scans
 	engine   *kv.Engine

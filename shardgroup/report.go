@@ -12,8 +12,11 @@ import (
 
 // report builds the node's report for a heartbeat.
 func (n *Node) report(ctx context.Context) *nodev1.NodeReport {
+	var cpu *nodev1.CPUReport
 	if m := n.cluster.Map(); m != nil {
-		n.meter.Fade(time.Now(), m.Proto().GetCluster().GetSettings().LoadWindow())
+		window := m.Proto().GetCluster().GetSettings().LoadWindow()
+		n.meter.Fade(time.Now(), window)
+		cpu = n.cpu.Report(time.Now(), window)
 	}
 	adds, lastAdd := n.brake.Done(load.Add)
 	report := &nodev1.NodeReport{
@@ -23,6 +26,7 @@ func (n *Node) report(ctx context.Context) *nodev1.NodeReport {
 		ServesClients:   n.features.Writes.ServesClients(),
 		Clock:           n.clock.Report(),
 		Reads:           n.features.Reads.Usage(),
+		Cpu:             cpu,
 		MoveRest:        n.features.Moves.Rest(),
 		Bucket:          n.bucket.Report(),
 		OwnerMemory:     n.bucket.State(), BucketClaimError: n.bucket.ClaimError(), UnindexedObject: n.features.gaps.Gap(),

@@ -431,10 +431,19 @@ groups:
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryreplicadiffered
           summary: A replica's data differed from the majority of its group.
+      - alert: SkerryIngestionNearLimit
+        expr: max by (cluster, namespace, job) (skerry_cluster_findings{job=~".*skerry.*", code=~"groups-too-few|nodes-busy"})
+        for: 10m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryingestionnearlimit
+          summary: The groups with streams are near the load that they can take.
       - alert: SkerryChangeStuck
         expr: |-
           max by (cluster, namespace, job, code) (
-            skerry_cluster_findings{job=~".*skerry.*", code=~"operation-stuck|rebalance-stuck|drain-forgotten|node-leaving|groups-too-few|old-router"}
+            skerry_cluster_findings{job=~".*skerry.*", code=~"operation-stuck|rebalance-stuck|drain-forgotten|node-leaving|old-router"}
           )
         for: 15m
         keep_firing_for: 2m

@@ -5,6 +5,7 @@ import (
 
 	"github.com/skerrydb/skerry/planner/internal/rebalance"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
 // These aliases expose the planner that places ranges on groups; see ../internal/rebalance/DESIGN.md.
@@ -26,7 +27,12 @@ func JudgeRanges(p Picture, c Config, operations []*clusterv1.Operation) Ranges 
 	if w == nil {
 		return out
 	}
+	out.AliveWithin = c.AliveWithin
+	out.CPUs = map[string]*nodev1.CPUReport{}
 	for _, n := range w.nodes {
+		if cpu := n.report.GetCpu(); cpu != nil && n.alive {
+			out.CPUs[n.id] = cpu
+		}
 		// A node can take range data up to a quarter of its free disk space. Half of the free space is kept in reserve. The other
 		// half must hold the copied data twice for a while: in the Raft log and in the store.
 		if disk := n.report.GetDisk(); disk.GetTotalBytes() > 0 {

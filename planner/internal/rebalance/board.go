@@ -13,11 +13,13 @@ import (
 const (
 	// loadWeight says how much more load counts than data size, when a group has more than its share of them.
 	loadWeight = 2
-	// copyCost is the cost of copying one share of data. cutCost is the cost of splitting a range, and tenantCutCost is the cost of
-	// splitting a range inside a tenant.
-	copyCost, cutCost, tenantCutCost = 0.2, 0.005, 0.02
-	// The gain of a move must exceed its cost by at least gainLeast, or by fillGainLeast in a plan that fills new groups.
-	gainLeast, fillGainLeast = 0.05, 0.001
+	// copyCost is the cost of copying one share of data. cutCost is the cost of a further range, and the gain of merging two.
+	// tenantCutCost is the cost of splitting a range inside a tenant.
+	copyCost, cutCost, tenantCutCost = 0.2, 0.05, 0.065
+	// The gain of a move must exceed its cost by at least gainLeast.
+	gainLeast = 0.05
+	// A group lacks data or load until it has this part of a share of either.
+	filled = 0.9
 	// A plan is worthwhile if it brings an unbalanced group closer to its share. The constant tolerance is how far a group may be
 	// from its share without counting as unbalanced. The constant relief is the least improvement that the plan must achieve.
 	tolerance, relief = 0.2, 0.1
@@ -31,9 +33,9 @@ var countsFrom = vector{byLoad: 0.01, bySize: 64 << 10}
 
 // board assigns the atoms (the smallest movable parts) of one keyspace to groups.
 //
-// Invariant ExcessFalls: a group's excess is what it has beyond its fair share. Each reassignment lowers the total excess of all
-// groups by at least gainLeast, and the fair share does not depend on the assignment. So the algorithm terminates, and a second run
-// on its result changes nothing (TestNothingIsLeftAfterAPlan).
+// Invariant ExcessFalls: each reassignment lowers the sum of the groups' imbalances and of the cost of the ranges by at least
+// gainLeast, and the fair share does not depend on the assignment. So the algorithm terminates, and a second run on its result
+// changes nothing (TestNothingIsLeftAfterAPlan).
 type board struct {
 	*planning
 	keyspace clusterv1.Keyspace
@@ -74,6 +76,9 @@ func (m *planning) newBoard(keyspace clusterv1.Keyspace, atoms []*atom, groups [
 			b.share[measure] = fairShare(whole, measure, len(groups))
 		}
 	}
+	if keyspace == tenants {
+		b.share[byLoad] = m.beyondNoise(b.share[byLoad])
+	}
 	for _, h := range b.groupShares {
 		h.has = h.has.over(b.share)
 		h.had = h.has
@@ -106,6 +111,11 @@ func excess(has vector) float64 {
 	return loadWeight*max(0, has[byLoad]-1) + max(0, has[bySize]-1) + max(0, has[byWidth]-1)
 }
 
+// lack lets a new group be filled from a few others, even if none of them has much excess.
+func lack(has vector) float64 { return max(0, filled-has.most()) }
+
+func imbalance(has vector) float64 { return excess(has) + lack(has) }
+
 // reassignment is a proposed move of adjacent atoms to another group. The moved atoms are atoms[first:end] of the source group.
 type reassignment struct {
 	to         *groupShare
@@ -115,13 +125,20 @@ type reassignment struct {
 	gain       float64
 }
 
-// even reassigns atoms, starting with the fullest groups, until no reassignment improves the balance enough.
+// even removes the groups' excess, and then fills groups that still lack much. In the opposite order, the first groups would give
+// away more than their excess, and the others would have to make up for it.
 func (b *board) even() {
+	b.lower(excess)
+	b.lower(imbalance)
+}
+
+// lower reassigns atoms, starting with the fullest groups, until no reassignment gains enough. The function rates the targets.
+func (b *board) lower(rate func(vector) float64) {
 	for dealt := true; dealt; {
 		dealt = false
 		for _, from := range slices.SortedStableFunc(slices.Values(b.groupShares), func(x, y *groupShare) int { return cmp.Compare(excess(y.has), excess(x.has)) }) {
-			for excess(from.has) > b.gainLeast && b.reassignments < clusterv1.MaxPlannedMoves {
-				d := b.best(from)
+			for excess(from.has) > 0 && b.reassignments < clusterv1.MaxPlannedMoves {
+				d := b.best(from, rate)
 				if d.to == nil {
 					break
 				}
@@ -183,28 +200,55 @@ func (b *board) takers(from *groupShare) (takers []*groupShare) {
 	return takers
 }
 
+// neighbour returns the group that has the atom with the given index and may receive atoms, or nil.
+func (b *board) neighbour(index int) *groupShare {
+	if index < 0 || index == len(b.atoms) || b.atoms[index].pinned {
+		return nil
+	}
+	at := slices.IndexFunc(b.groupShares, func(h *groupShare) bool { return h.id == b.atoms[index].owner })
+	if at < 0 || b.groupShares[at].Closed != "" || b.full[b.groupShares[at].id] != "" {
+		return nil
+	}
+	return b.groupShares[at]
+}
+
 // best returns the reassignment that improves the balance most. Its target is nil if none improves it enough.
-func (b *board) best(from *groupShare) reassignment {
-	best, takers := reassignment{gain: b.gainLeast}, b.takers(from)
+func (b *board) best(from *groupShare, rate func(vector) float64) reassignment {
+	best, takers := reassignment{gain: gainLeast}, b.takers(from)
+	lacking := 0.0 // the most that any target can gain
+	for _, h := range b.groupShares {
+		lacking = max(lacking, rate(h.has)-excess(h.has))
+	}
 	for _, cuts := range b.stretches(from) {
-		for i := 0; i < len(cuts); i += 1 + len(cuts)/startsMost {
-			for _, end := range cuts[i+1 : min(len(cuts), i+1+4*cutsPerShare)] {
-				piece := end.before.minus(cuts[i].before)
+		last := len(cuts) - 1
+		left, right := b.neighbour(from.atoms[cuts[0].at]-1), b.neighbour(from.atoms[cuts[last].at-1]+1)
+		targets := slices.DeleteFunc(append(slices.Clone(takers), left, right), func(h *groupShare) bool { return h == nil })
+		for i := 0; i < last; i += 1 + len(cuts)/startsMost {
+			for j := i + 1; j <= min(last, i+4*cutsPerShare); j++ {
+				piece, bytes := cuts[j].before.minus(cuts[i].before), cuts[j].bytes-cuts[i].bytes
 				// Charge a small cost for the moved load as well as for the copied data, so that the smaller of two equally good moves wins.
-				eased := excess(from.has) - excess(from.has.minus(piece)) - copyCost*max(piece[bySize], piece[byWidth], piece[byLoad]/4) - cuts[i].cost - end.cost
-				for _, to := range takers {
-					if eased <= best.gain {
-						break
+				cost := copyCost*max(piece[bySize], piece[byWidth], piece[byLoad]/4) + cuts[i].cost + cuts[j].cost
+				eased := imbalance(from.has) - imbalance(from.has.minus(piece)) - cost
+				if eased+lacking+2*cutCost <= best.gain {
+					continue
+				}
+				for _, to := range targets {
+					gain := eased + rate(to.has) - rate(to.has.plus(piece))
+					if i == 0 && to == left {
+						gain += cutCost
 					}
-					if gain := eased + excess(to.has) - excess(to.has.plus(piece)); gain > best.gain+1e-9 && b.fits(to.id, end.bytes-cuts[i].bytes) {
-						best = reassignment{to, cuts[i].at, end.at, piece, end.bytes - cuts[i].bytes, gain}
+					if j == last && to == right {
+						gain += cutCost
+					}
+					if gain > best.gain+1e-9 && b.fits(to.id, bytes) {
+						best = reassignment{to, cuts[i].at, cuts[j].at, piece, bytes, gain}
 					}
 				}
 			}
 		}
 	}
 	if best.to == nil && slices.ContainsFunc(takers, func(h *groupShare) bool { return b.full[h.id] != "" }) {
-		return b.best(from) // a target had no disk space, so try again with other targets
+		return b.best(from, rate) // a target had no disk space, so try again with other targets
 	}
 	return best
 }

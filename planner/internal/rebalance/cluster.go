@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/skerrydb/skerry/planner"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -36,6 +37,10 @@ type Cluster struct {
 	Groups map[uint64]Group
 	// Room is how many more bytes of range data each node has disk space for. Nodes that have not reported their disk space are missing.
 	Room map[string]uint64
+	// AliveWithin is how long a live node may be silent. It grows with the time that elections take.
+	AliveWithin time.Duration
+	// CPUs holds the live nodes that report their CPU.
+	CPUs map[string]*nodev1.CPUReport
 	// Busy is set while replicas catch up or groups are being removed. Such work takes priority over a rebalance.
 	Busy bool
 	// Capacity says how many groups suit the nodes.

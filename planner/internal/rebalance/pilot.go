@@ -23,7 +23,7 @@ const (
 	restFactor, stuckFactor = 6, 2
 	// newGroupsTimeout is how long planning waits for all groups to become healthy. Newly created groups need a moment for that.
 	newGroupsTimeout = 30 * time.Second
-	// shortWarnsAfter limits how long a large rebalance-after can delay the warning that too few groups own streams.
+	// shortWarnsAfter limits how long a large rebalance-after can delay the warning that ingestion is near its limit.
 	shortWarnsAfter = 5 * time.Minute
 )
 
@@ -40,7 +40,7 @@ type Pilot struct {
 	// Each of these fields holds the time at which a condition became true:
 	//   - uneven: a group is unbalanced.
 	//   - spreading: the streams must be spread over more groups.
-	//   - short: too few groups own streams.
+	//   - short: ingestion is near its limit.
 	//   - resizing: the number of groups should change.
 	//   - waiting: the rebalance is blocked.
 	uneven                              map[uint64]planner.Time
@@ -90,11 +90,11 @@ func (p *Pilot) Look(c Cluster, survey Survey) {
 		was, p.resizing = nil, 0
 	}
 	p.plan, p.looked, p.version, p.uneven = p.Plan(c, survey, goal), c.Now, c.Map.GetCluster().GetMapVersion(), map[uint64]planner.Time{}
-	p.history.record(c, p.plan.count.adds)
+	p.history.record(c, p.plan.count.work)
 	for _, id := range p.plan.uneven {
 		p.uneven[id] = cmp.Or(was[id], c.Now)
 	}
-	p.short, p.spreading = c.since(p.short, p.plan.short != ""), c.since(p.spreading, p.plan.spreads)
+	p.short, p.spreading = c.since(p.short, p.plan.short != nil), c.since(p.spreading, p.plan.spreads)
 	p.resizing = c.since(p.resizing, p.plan.resizeReason != "")
 	existing := p.plan.GetGroups()[:len(p.plan.GetGroups())-len(p.plan.GetCreatedGroups())]
 	p.weightTracker.weigh(c, existing, survey.Missing)
@@ -129,7 +129,7 @@ func (p *Pilot) holdsBack(c Cluster) string {
 		return "the cluster was restored from a backup; first run: skerry rebuild"
 	case c.Busy:
 		return "waiting for replicas to catch up, or for a group to be removed"
-	case p.plan.spreads: // urgent: the groups that own streams are near their limit of AddBlock calls per second
+	case p.plan.spreads: // urgent: the groups that own streams are near their capacity
 		return ""
 	case p.plan.GetResizes() && c.mixedReleases():
 		// If a node of an earlier release became the directory's leader, it would create no groups, and would move the streams
@@ -169,7 +169,7 @@ func (p *Pilot) Next(c Cluster) *Step {
 	case c.unplanned():
 		p.waiting = waiting
 		unhealthy := slices.ContainsFunc(slices.Collect(maps.Values(c.Groups)), func(g Group) bool { return g.Refusal() != "" })
-		if !fresh || p.looked != c.Now || unhealthy && c.Now.Sub(waiting) < newGroupsTimeout {
+		if !fresh || p.looked != c.Now || unhealthy && c.Now.Sub(waiting) < max(newGroupsTimeout, 3*c.AliveWithin) {
 			return nil
 		}
 		return p.adoptPlan(c)
@@ -182,7 +182,7 @@ func (p *Pilot) Next(c Cluster) *Step {
 		p.asked = progress.step.GetExpectedMapVersion()
 	}
 	if c.Rebalance.GetAutomatic() && fresh && !progress.streams && p.spreading != 0 && p.looked.Sub(p.spreading) >= c.settings().RebalanceAfterOrDefault() {
-		return c.steer(clusterv1.Rebalance_STATE_STOPPED, "the groups that own streams are near their AddBlock rate limit, so the streams must be spread first")
+		return c.steer(clusterv1.Rebalance_STATE_STOPPED, "the groups that own streams are near their capacity, so the streams must be spread first")
 	}
 	// Stop a stuck automatic rebalance: no operator is watching it, and it blocks the next one.
 	if p.stuck(c) && c.Rebalance.GetAutomatic() {
@@ -263,9 +263,11 @@ func (p *Pilot) findings(c Cluster, waits string) (all []*nodev1.Finding) {
 		return manual
 	}
 	if p.knows(c) && p.short != 0 && p.looked.Sub(p.short) >= min(c.settings().RebalanceAfterOrDefault(), shortWarnsAfter) {
-		find(warning, "groups-too-few", "cluster", p.plan.short, "AddBlock calls and compaction may fall behind",
-			cmp.Or(p.plan.shortCommand, command("skerry rebalance start -wait"))+
-				"; or, if the groups handle the load, raise their AddBlock rate limit: skerry settings set group-adds=N")
+		remedy := cmp.Or(p.plan.short.Command, command("skerry rebalance start -wait"))
+		if c.settings().GetGroupAdds() > 0 {
+			remedy += "; or, if the groups handle the load: skerry settings set group-adds=auto"
+		}
+		find(warning, p.plan.short.Code, "cluster", p.plan.short.Cause, "AddBlock calls and compaction may fall behind", remedy)
 	}
 	const stays = "groups stay uneven, and no other rebalance can start"
 	switch subject := fmt.Sprintf("rebalance %d", c.Rebalance.GetId()); {

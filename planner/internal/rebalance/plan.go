@@ -18,12 +18,12 @@ type Plan struct {
 	// uneven lists the groups that are unbalanced enough to justify an automatic rebalance.
 	uneven []uint64
 	// spreads is set if the plan spreads the streams over more groups. The plan does that when the groups that own the streams are
-	// near their AddBlock rate limit.
+	// near their capacity.
 	spreads bool
 	// count is the number of groups with streams that the plan aims at.
 	count streamCount
-	// short and shortCommand are the results of Cluster.shortage.
-	short, shortCommand string
+	// short is the result of Cluster.shortage.
+	short *nodev1.Finding
 	// resizeReason says why the plan changes the total number of groups, or the number of groups that own streams. It is empty if
 	// the plan changes neither.
 	resizeReason string
@@ -40,7 +40,6 @@ func (p Plan) reason() string {
 // planning holds the state of a plan under construction.
 type planning struct {
 	Cluster
-	gainLeast float64
 	// groups holds the sorted ids of the groups that take part in the plan, and mean is their mean load and size.
 	groups []uint64
 	mean   vector
@@ -54,20 +53,23 @@ type planning struct {
 }
 
 // urgentFrom returns the load and the size below which an imbalance does not matter: the fullest group must reach one of them. The
-// load threshold is the CPU cost of AddBlock calls at a fifth of their rate limit (the setting group-adds). The size threshold is
-// 128 MiB.
+// load is an eighth of what a group's streams may take, or the cost of a fifth of the setting group-adds.
 func (c Cluster) urgentFrom() vector {
-	return vector{(&nodev1.Load{Adds: float64(c.settings().GroupAddsOrDefault()) / 5}).Processors(), 128 << 20, math.Inf(1)}
+	load := (&nodev1.Load{Adds: float64(c.settings().GroupAddsOrDefault()) / 5}).Processors()
+	return vector{cmp.Or(c.groupCores()/8, load), 128 << 20, math.Inf(1)}
 }
+
+// beyondNoise raises a group's share of the load to a level that matters, so that plans do not even out the noise of light loads.
+func (c Cluster) beyondNoise(share float64) float64 { return max(share, c.urgentFrom()[byLoad]/2) }
 
 // Plan returns the changes that would balance the groups. goal is nil unless an operator asks for the plan.
 func (c Cluster) Plan(survey Survey, goal *clusterv1.RebalanceGoal) Plan {
 	c, created := c.withNewGroups()
-	m := &planning{Cluster: c, gainLeast: gainLeast, room: maps.Clone(c.Room), full: map[uint64]string{}, plan: Plan{RebalancePlan: &nodev1.RebalancePlan{}}}
+	m := &planning{Cluster: c, room: maps.Clone(c.Room), full: map[uint64]string{}, plan: Plan{RebalancePlan: &nodev1.RebalancePlan{}}}
 	ofStreams, ofTenants := c.atoms(streams, survey, 0), c.atoms(tenants, survey, 0)
-	count := c.countStreamGroups(goal, len(held(ofStreams)), sum(ofStreams).GetAdds())
+	count := c.countStreamGroups(goal, ofStreams, ofTenants)
 	m.plan.count = count
-	m.plan.short, m.plan.shortCommand = c.shortage(count)
+	m.plan.short = c.shortage(count)
 	if goal.GetFill() && !count.chosen {
 		count = count.filling(sum(ofStreams).GetBytes(), sum(ofTenants).GetBytes(), len(c.Shared()))
 	}
@@ -75,9 +77,6 @@ func (c Cluster) Plan(survey Survey, goal *clusterv1.RebalanceGoal) Plan {
 		return c.Groups[id].Unfit != "" || slices.Contains(survey.Missing, id)
 	})
 	fills := goal.GetFill() || len(created)+len(m.surplus) > 0
-	if fills {
-		m.gainLeast = fillGainLeast
-	}
 	if float64(sum(ofTenants).GetBytes()) <= max(countsFrom[bySize], float64(sum(ofStreams).GetBytes())/100) {
 		ofTenants = c.atoms(tenants, survey, 16*(len(c.Shared())-len(m.surplus)))
 	}
@@ -165,6 +164,7 @@ func (m *planning) choose(survey Survey, has map[uint64]vector) {
 		}
 	}
 	m.mean, m.plan.Hindered = mean(m.groups), len(left) > 0
+	m.mean[byLoad] = m.beyondNoise(m.mean[byLoad])
 	for _, why := range slices.Sorted(maps.Keys(left)) {
 		m.note("%s: %s", nodev1.GroupNames(left[why]), why)
 	}

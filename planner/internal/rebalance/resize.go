@@ -124,10 +124,14 @@ func (c Cluster) groupStep(group uint64, change *raftlogv1.DirectoryChange) *Ste
 }
 
 // vacate takes all atoms away from the groups for which the given function returns true. Each run of adjacent atoms goes to the
-// emptiest group that can take it. A later stage of planning may reassign the atoms again to balance the groups. No data is copied
+// group before it until that has its share, so that the ranges can be merged, and otherwise to the emptiest group. A later stage of planning may reassign the atoms again to balance the groups. No data is copied
 // twice as a result, because a plan moves each atom directly from its first owner to its last.
 func (m *planning) vacate(atoms []*atom, takers []uint64, leaves func(group uint64) bool) {
 	has := held(atoms)
+	var share vector
+	for _, id := range slices.Sorted(maps.Keys(has)) {
+		share = share.plus(has[id].over(vector{float64(len(takers)), float64(len(takers)), float64(len(takers))}))
+	}
 	for first, end := 0, 0; first < len(atoms); first = end {
 		from := atoms[first]
 		for end < len(atoms) && atoms[end].owner == from.owner && atoms[end].pinned == from.pinned {
@@ -138,7 +142,11 @@ func (m *planning) vacate(atoms []*atom, takers []uint64, leaves func(group uint
 		}
 		run := atoms[first:end]
 		bytes := sum(run).GetBytes()
-		for _, to := range slices.SortedStableFunc(slices.Values(takers), m.lighter(has)) {
+		targets := slices.SortedStableFunc(slices.Values(takers), m.lighter(has))
+		if before := atoms[max(first-1, 0)].owner; slices.Contains(takers, before) && has[before].over(share).most() < 1 {
+			targets = slices.Insert(targets, 0, before)
+		}
+		for _, to := range targets {
 			if m.Groups[to].Closed != "" || !m.fits(to, bytes) {
 				continue
 			}

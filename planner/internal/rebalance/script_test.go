@@ -30,6 +30,7 @@ var rewrite = flag.Bool("rewrite", false, "write what the scripts print into the
 //   - plans.txt: limited-tenants-stay-whole.
 //   - plans.txt (and world.tick): a range never moves to a less healthy group.
 //   - streams.txt: stream groups follow the adds, a lull or a peak changes nothing, a chosen number wins, and an upgrade moves nothing.
+//   - capacity.txt: stream groups follow their work and their nodes' CPU, and the advice names what would help.
 //   - nodes.txt: a node that is temporarily down does not change the number of groups.
 func TestScripts(t *testing.T) {
 	slowtest.Skip(t)
@@ -113,7 +114,9 @@ func (s *script) do(t *testing.T, words []string) {
 	case "tenants":
 		s.crowd(int(n["count"]), n["load"], n["mib"]*mib)
 	case "tenant", "streams":
-		s.put(&source{name: text["name"], shards: int(n["shards"]), load: n["load"], adds: n["adds"], bytes: n["mib"] * mib})
+		s.put(&source{name: text["name"], shards: int(n["shards"]), load: n["load"], adds: n["adds"], results: n["results"], bytes: n["mib"] * mib})
+	case "cpu":
+		s.cores, s.slowness, s.other = n["cores"], cmp.Or(n["slowness"], 1), n["other"]
 	case "size-limit":
 		s.limited = text["tenant"]
 	case "disk":

@@ -6,22 +6,21 @@ import (
 
 	"github.com/skerrydb/skerry/planner"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
 const (
-	// usableAdds is the fraction of a group's AddBlock rate limit (the setting group-adds) that plans may use.
-	usableAdds = 0.75
-	// Streams are gathered only into as many groups as could take headroom times the peak rate of adds.
+	// Streams are gathered only into as many groups as could take headroom times the peak of their work.
 	headroom = 3
-	// A peak rate of adds is remembered for at least peakFactor times the setting rebalance-after, or for fallsAfter if that is
+	// A peak is remembered for at least peakFactor times the setting rebalance-after, or for fallsAfter if that is
 	// shorter. By default the two are equal.
 	peakFactor = 300
 )
 
-// addsHistory is what the directory's leader has seen of the streams' rate of adds.
+// addsHistory is what the directory's leader has seen of the streams' work.
 type addsHistory struct {
-	// peak is the highest rate of the period that started at the time since, and earlierPeak is that of the period before.
-	peak, earlierPeak float64
+	// peak is the most work of the period that started at the time since, and earlierPeak is that of the period before.
+	peak, earlierPeak demand
 	since             planner.Time
 	// complete is set once a whole period has been observed.
 	complete bool
@@ -29,30 +28,28 @@ type addsHistory struct {
 	mostNeeded int
 }
 
-func (h *addsHistory) record(c Cluster, adds float64) {
+func (h *addsHistory) record(c Cluster, work demand) {
 	period := min(peakFactor*c.settings().RebalanceAfterOrDefault(), fallsAfter)
 	h.since = c.since(h.since, true)
 	if c.Now.Sub(h.since) >= period {
 		*h = addsHistory{earlierPeak: h.peak, since: c.Now, complete: true, mostNeeded: h.mostNeeded}
 	}
-	h.peak = max(h.peak, adds)
-	h.mostNeeded = max(h.mostNeeded, c.groupsFor(adds))
-}
-
-// groupsFor returns how many groups a rate of adds needs.
-func (c Cluster) groupsFor(adds float64) int {
-	return max(1, int(math.Ceil(adds/(usableAdds*float64(c.settings().GroupAddsOrDefault())))))
+	h.peak = h.peak.atLeast(work)
+	h.mostNeeded = max(h.mostNeeded, c.groupsFor(work))
 }
 
 // streamCount is the number of groups that should share the streams.
 type streamCount struct {
 	have, want int
 	why        string
-	// adds is the streams' current rate of AddBlock calls.
-	adds float64
+	// work is the streams' current work, and need describes it.
+	work demand
+	need string
+	// crowded is set if a leader of streams is short of CPU, whether or not the streams are the cause.
+	crowded string
 	// chosen is set if want is an operator's number.
 	chosen bool
-	// overloaded is set if want is above have because the groups are near their AddBlock rate limit.
+	// overloaded is set if want is above have because the groups are near their capacity.
 	overloaded bool
 	// spare says why fewer groups would do, if only a rebalance that an operator starts may gather the streams.
 	spare string
@@ -60,46 +57,46 @@ type streamCount struct {
 
 // countStreamGroups returns how many groups should own streams: an operator's number, or else as few as the adds need, because each
 // such group makes all queries dearer and can stop them all. The goal is nil unless an operator asks for the plan.
-func (c Cluster) countStreamGroups(goal *clusterv1.RebalanceGoal, have int, adds float64) streamCount {
-	count := streamCount{have: have, want: have, adds: adds}
+func (c Cluster) countStreamGroups(goal *clusterv1.RebalanceGoal, ofStreams, ofTenants []*atom) streamCount {
+	have := len(held(ofStreams))
+	work, crowded := c.demandOf(ofStreams, ofTenants)
+	count := streamCount{have: have, want: have, work: work, crowded: crowded, need: c.describe(work, sum(ofStreams).GetAdds())}
 	chosen := goal.GetStreamGroups()
 	count.why = fmt.Sprintf("the rebalance request asks for %d of the groups to own streams", chosen)
 	if chosen == 0 {
 		chosen = c.ChosenStreamGroups()
 		count.why = fmt.Sprintf("an operator chose to have %d of the groups own streams", chosen)
 	}
-	switch needed := c.groupsFor(adds); {
+	switch needed := min(c.groupsFor(work), c.usefulGroups()); {
 	case chosen > 0:
 		count.want = int(chosen)
 		count.chosen = true
 	case needed > have:
 		count.want = needed
-		count.why = fmt.Sprintf("%.0f AddBlock calls per second need %d groups", adds, needed)
+		count.why = count.need
 		count.overloaded = true
 	default:
-		return c.gathering(have, adds, goal != nil)
+		return c.gathering(count, goal != nil)
 	}
 	return count
 }
 
 // gathering returns the count for streams that have at least the groups that their adds need.
-func (c Cluster) gathering(have int, adds float64, manual bool) streamCount {
-	count := streamCount{have: have, want: have, adds: adds}
-	peak := max(adds, c.history.peak, c.history.earlierPeak)
-	enough := c.groupsFor(headroom * peak)
+func (c Cluster) gathering(count streamCount, manual bool) streamCount {
+	have := count.have
+	count.why = ""
+	peak := count.work.atLeast(c.history.peak).atLeast(c.history.earlierPeak)
+	enough := c.groupsFor(peak.times(headroom))
 	if c.Capacity.Nodes == 1 {
 		enough = max(enough, 2) // skerry serve starts with two stream groups
 	}
-	if enough >= have {
-		return count
-	}
-	why := fmt.Sprintf("%d groups own streams, but the recent peak of %.0f AddBlock calls per second leaves room in %d", have, peak, enough)
+	why := fmt.Sprintf("%d groups own streams, but the recent peak of %.0f AddBlock calls per second leaves room in %d", have, peak.adds, enough)
 	// The cluster undoes by itself only what it has seen the adds need. Any other number may come from an earlier release, and an
 	// upgrade must move nothing. If there never was a rebalance, the cluster was even created with this number.
-	spare := c.history.complete && c.Rebalance != nil
-	capped := max(enough, c.Capacity.StreamGroups)
+	spare := enough < have && c.history.complete && c.Rebalance != nil
+	capped := max(min(enough, c.usefulGroups()), c.Capacity.StreamGroups)
 	switch {
-	case c.history.mostNeeded >= have || spare && manual:
+	case enough < have && c.history.mostNeeded >= have || spare && manual:
 		count.want = enough
 		count.why = why
 	case capped < have && len(c.surplusGroups(0)) > 0: // nodes have left
@@ -119,25 +116,35 @@ func (c Cluster) ChosenStreamGroups() uint32 {
 	return c.streamGroupsOfLastRebalance()
 }
 
-// shortage returns a cause and a command for operators if the adds are near what the groups with streams can take. The command is
-// empty if a rebalance without options spreads the streams.
-func (c Cluster) shortage(count streamCount) (cause, command string) {
-	needed, groups := c.groupsFor(count.adds), len(c.Shared())
-	cause = fmt.Sprintf("%.0f AddBlock calls per second need %d groups", count.adds, needed)
-	switch {
-	case needed <= count.have:
-		return "", ""
-	case count.have >= groups:
-		command = fmt.Sprintf("skerry groups create -count %d -fill", needed-groups)
-		if count.chosen {
-			command += fmt.Sprintf(" -streams.groups %d", needed)
-		}
-		return fmt.Sprintf("%s, but the cluster has only %d", cause, groups), command
-	case count.want < min(needed, groups):
-		return fmt.Sprintf("%s, but an operator chose %d", cause, count.want),
-			fmt.Sprintf("skerry rebalance start -wait -streams.groups %d", min(needed, groups))
+// shortage returns a finding that says what limits the streams: their groups or the nodes. It returns nil if they are not near a
+// limit. The finding has no command if a rebalance without options helps.
+func (c Cluster) shortage(count streamCount) *nodev1.Finding {
+	needed, useful, groups := c.groupsFor(count.work), c.usefulGroups(), len(c.Shared())
+	more := min(needed, useful)
+	tooFew := &nodev1.Finding{Code: "groups-too-few", Cause: fmt.Sprintf("%s, but the streams are in %d", count.need, count.have)}
+	busy := &nodev1.Finding{
+		Code: "nodes-busy", Cause: count.crowded,
+		Command: "give the nodes more cores; or add nodes, as many in each zone, and run skerry rebalance start -wait",
 	}
-	return fmt.Sprintf("%s, but the streams are in %d", cause, count.have), ""
+	switch {
+	case needed > useful && count.have >= useful:
+		busy.Cause = fmt.Sprintf("%s, but the nodes have CPU for only %d", count.need, useful)
+		return busy
+	case needed <= count.have && count.crowded != "" && c.nodeCores() > 0:
+		return busy
+	case needed <= count.have:
+		return nil
+	case count.have >= groups:
+		tooFew.Cause = fmt.Sprintf("%s, but the cluster has only %d", count.need, groups)
+		tooFew.Command = fmt.Sprintf("skerry groups create -count %d -fill", more-groups)
+		if count.chosen {
+			tooFew.Command += fmt.Sprintf(" -streams.groups %d", more)
+		}
+	case count.want < min(more, groups):
+		tooFew.Cause = fmt.Sprintf("%s, but an operator chose %d", count.need, count.want)
+		tooFew.Command = fmt.Sprintf("skerry rebalance start -wait -streams.groups %d", min(more, groups))
+	}
+	return tooFew
 }
 
 // filling raises the number of groups that own streams, for a rebalance that fills newly created groups with data. If segments make

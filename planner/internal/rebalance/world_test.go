@@ -52,6 +52,9 @@ type world struct {
 	// silent marks the nodes that send no reports.
 	silent map[string]bool
 
+	// If cores is set, the nodes report their CPU. They use slowness times the estimated cost of their work, and the cores of other.
+	cores, slowness, other float64
+
 	// left holds the bytes that each move still has to copy. The next two fields count the moves so far and the bytes that they moved.
 	left         map[uint64]float64
 	moves, moved uint64
@@ -63,6 +66,8 @@ type source struct {
 	shards int
 	// These fields are the CPU cores used by queries, the AddBlock calls per second, and the data size in bytes.
 	load, adds, bytes float64
+	// results is the number of compacted blocks for each add.
+	results float64
 	// phase shifts the source's daily load cycle, in radians.
 	phase float64
 }
@@ -209,7 +214,7 @@ func (w *world) survey() (survey rebalance.Survey) {
 		for shard := range s.shards {
 			keyspace, point := clusterv1.BlockPoint(s.name, uint32(shard+1))
 			survey.Samples = append(survey.Samples, &nodev1.LoadSample{Keyspace: keyspace, First: point, Last: point, Load: &nodev1.Load{
-				Blocks: uint64(s.bytes / shards / 1024), Bytes: uint64(s.bytes / shards), Adds: adds / shards,
+				Blocks: uint64(s.bytes / shards / 1024), Bytes: uint64(s.bytes / shards), Adds: adds / shards, Results: s.results * adds / shards,
 			}})
 		}
 		if lo, hi := clusterv1.TenantSpan(s.name); s.name != "" {
@@ -239,11 +244,31 @@ func (w *world) told() rebalance.Survey {
 	return survey
 }
 
+// cost returns the cores that a replica of a group uses.
+func (w *world) cost(g *clusterv1.Group, leads bool) (cores float64) {
+	for _, s := range w.survey().Samples {
+		owns := func(r *clusterv1.Range) bool {
+			return r.GroupId == g.GroupId && r.Keyspace == s.Keyspace && r.Contains(s.First)
+		}
+		if !slices.ContainsFunc(w.Map.Ranges, owns) {
+			continue
+		}
+		cores += s.Load.QuerySeconds/3 + w.slowness*s.Load.WriteProcessors()/2
+		if leads {
+			cores += w.slowness * s.Load.WriteProcessors() / 2
+		}
+	}
+	return cores
+}
+
 // cluster builds the rebalancer's view of the cluster from simulated node reports.
 func (w *world) cluster() rebalance.Cluster {
 	p := placement.Picture{Map: w.Map, Rebalance: w.Rebalance, Now: w.now, Nodes: map[string]placement.NodeView{}}
 	for id, disk := range w.disks {
 		p.Nodes[id] = placement.NodeView{LastHeard: w.now, Report: &nodev1.NodeReport{Disk: disk}}
+		if w.cores > 0 {
+			p.Nodes[id].Report.Cpu = &nodev1.CPUReport{Cores: w.cores, Busy: w.other}
+		}
 	}
 	for _, g := range w.Map.Groups {
 		members, state := &nodev1.Membership{Voters: map[uint64]string{}}, nodev1.ReplicaState_REPLICA_STATE_RUNNING
@@ -257,6 +282,9 @@ func (w *world) cluster() rebalance.Cluster {
 			report.Replicas = append(report.Replicas, &nodev1.GroupReplica{
 				GroupId: g.GroupId, ReplicaId: r.ReplicaId, LeaderReplicaId: leader.ReplicaId, State: state, Membership: members,
 			})
+			if w.cores > 0 {
+				report.Cpu.Busy = min(w.cores, report.Cpu.Busy+w.cost(g, r == leader))
+			}
 		}
 	}
 	maps.DeleteFunc(p.Nodes, func(id string, _ placement.NodeView) bool { return w.silent[id] })

@@ -8,10 +8,8 @@ import (
 const (
 	// replicasPerNode is the target number of data replicas on a node. It is high enough that replicas can be spread evenly over the
 	// nodes, and low enough that each group gets enough commands to batch many into one Raft entry.
-	replicasPerNode = 4
-	// maxStreamGroupsByNodes caps Capacity.StreamGroups, because every query calls all stream groups.
-	maxStreamGroupsByNodes = 8
-	maxGroupsByNodes       = 1024
+	replicasPerNode  = 4
+	maxGroupsByNodes = 1024
 )
 
 // Capacity is the recommended number of groups for a set of nodes.
@@ -53,8 +51,8 @@ func CapacityOf(nodes []*Node, replicationFactor int) Capacity {
 	}
 	spread := newZoneSpread(slices.AppendSeq(sizes, maps.Values(zones)), min(max(replicationFactor, 1), capacity.Nodes))
 	capacity.Groups = spread.groups(replicasPerNode, maxGroupsByNodes)
-	capacity.StreamGroups = spread.groups(1, maxStreamGroupsByNodes)
-	possible := min(capacity.Nodes/spread.replicas, maxStreamGroupsByNodes)
+	capacity.StreamGroups = spread.groups(1, maxGroupsByNodes)
+	possible := capacity.Nodes / spread.replicas
 	for _, zone := range slices.Sorted(maps.Keys(zones)) {
 		if capacity.StreamGroups < possible && zones[zone] < possible*max(1, spread.perZone-1) {
 			capacity.SmallZones = append(capacity.SmallZones, zone)

@@ -34,7 +34,7 @@ func TestCapacityOf(t *testing.T) {
 		{"aaabbbcd.", 3, 12, 3, ""},
 		{"aaaabbbccc", 5, 8, 2, ""},
 		{"abc", 1, 12, 3, ""},
-		{strings.Repeat("abc", 10), 3, 40, 8, ""},
+		{strings.Repeat("abc", 10), 3, 40, 10, ""},
 	} {
 		var nodes []*clusterv1.Node
 		for _, zone := range test.nodes {

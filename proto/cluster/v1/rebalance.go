@@ -68,7 +68,8 @@ func (s *Settings) RebalanceRateOrDefault() uint64 { return cmp.Or(s.GetRebalanc
 // RebalanceMovesOrDefault returns how many ranges a rebalance moves at a time.
 func (s *Settings) RebalanceMovesOrDefault() uint32 { return cmp.Or(s.GetRebalanceMoves(), 2) }
 
-// GroupAddsOrDefault returns how many AddBlock calls per second one group is assumed to handle.
+// GroupAddsOrDefault returns how many AddBlock calls per second one group is assumed to handle. The default applies only
+// while no node reports its CPU.
 func (s *Settings) GroupAddsOrDefault() uint32 { return cmp.Or(s.GetGroupAdds(), 2000) }
 
 // CheckRebalancing validates the rebalancing settings for a cluster with the given data format.

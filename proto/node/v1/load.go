@@ -12,6 +12,9 @@ const (
 	querySeconds = 100e-6
 )
 
+// FollowerShare is what a write costs a follower, as a fraction of the leader's cost, which WriteProcessors estimates.
+const FollowerShare = 0.5
+
 // Processors estimates how many CPU cores the load keeps busy.
 func (l *Load) Processors() float64 {
 	return l.WriteProcessors() + l.GetQueries()*querySeconds + l.GetQuerySeconds()

@@ -376,11 +376,11 @@ func settingsChanged(before, after *clusterv1.Settings) []string {
 		}
 		return size
 	}
-	streamGroups := func(s *clusterv1.Settings) string {
-		if s.GetStreamGroups() == 0 {
+	orAuto := func(n uint32) string {
+		if n == 0 {
 			return "auto"
 		}
-		return fmt.Sprint(s.GetStreamGroups())
+		return fmt.Sprint(n)
 	}
 	var steps []string
 	for _, setting := range []struct{ name, was, is string }{
@@ -392,8 +392,8 @@ func settingsChanged(before, after *clusterv1.Settings) []string {
 		{"rebalance-after", before.RebalanceAfterOrDefault().String(), after.RebalanceAfterOrDefault().String()},
 		{"rebalance-rate", rateText(before.RebalanceRateOrDefault()), rateText(after.RebalanceRateOrDefault())},
 		{"rebalance-moves", fmt.Sprint(before.RebalanceMovesOrDefault()), fmt.Sprint(after.RebalanceMovesOrDefault())},
-		{"group-adds", fmt.Sprint(before.GroupAddsOrDefault()), fmt.Sprint(after.GroupAddsOrDefault())},
-		{"stream-groups", streamGroups(before), streamGroups(after)},
+		{"group-adds", orAuto(before.GetGroupAdds()), orAuto(after.GetGroupAdds())},
+		{"stream-groups", orAuto(before.GetStreamGroups()), orAuto(after.GetStreamGroups())},
 		{"backup-to", cmp.Or(before.GetBackupTo(), "off"), cmp.Or(after.GetBackupTo(), "off")},
 		{"backup-every", period(before.BackupEveryOrDefault()), period(after.BackupEveryOrDefault())},
 		{"backup-keep", fmt.Sprint(before.BackupKeepOrDefault()), fmt.Sprint(after.BackupKeepOrDefault())},

@@ -193,7 +193,7 @@ var faults = []fault{
 	}},
 	{name: "one replica", fires: "ReplicasAtRisk", verdict: degraded, strike: setting("replication-factor", "1 -force")},
 	{name: "too few nodes", fires: "Advice", verdict: well, strike: setting("replication-factor", "5 -force")},
-	{name: "too few groups", fires: "ChangeStuck", verdict: degraded, strike: setting("group-adds", "1 rebalance=auto rebalance-after=5s")},
+	{name: "too few groups", fires: "IngestionNearLimit", verdict: degraded, strike: setting("group-adds", "1 rebalance=auto rebalance-after=5s")},
 	{name: "wrong join", fires: "ProcessNotReady", verdict: degraded, strike: func(d *drill) func() {
 		p := d.extra("http", "drill", "router", "-join", d.address(extraNodePort))
 		return func() { p.Args[2] = d.Nodes[0].Advertised(); d.restart(p) }

@@ -117,22 +117,17 @@ func All() []Setting {
 			func(s *clusterv1.Settings) { s.RebalanceMoves = 0 },
 		},
 		{
-			"group-adds", "segments per second that one group can add and compact; near this rate, streams are spread over more groups",
-			unlessZero(unset.GroupAddsOrDefault()),
+			"group-adds", "narrow segments per second that one group can add and compact; auto: measured by the nodes' CPU", "auto",
 			func(s *clusterv1.Settings) string { return unlessZero(s.GetGroupAdds()) },
-			func(s *clusterv1.Settings, value string) error { return SetNumber(&s.GroupAdds, 1_000_000)(value) },
+			func(s *clusterv1.Settings, value string) error {
+				return setNumberOrAuto(&s.GroupAdds, 1_000_000, value)
+			},
 			func(s *clusterv1.Settings) { s.GroupAdds = 0 },
 		},
 		{
 			"stream-groups", "groups that own streams; auto: as few as the adds need. The flag -streams.groups sets it too", "auto",
 			func(s *clusterv1.Settings) string { return unlessZero(s.GetStreamGroups()) },
-			func(s *clusterv1.Settings, value string) error {
-				if value == "auto" {
-					s.StreamGroups = 0
-					return nil
-				}
-				return SetNumber(&s.StreamGroups, 4096)(value)
-			},
+			func(s *clusterv1.Settings, value string) error { return setNumberOrAuto(&s.StreamGroups, 4096, value) },
 			func(s *clusterv1.Settings) { s.StreamGroups = 0 },
 		},
 		{
@@ -379,4 +374,13 @@ func unknownSetting(known []Setting, name string) error {
 		return flags.Usagef("%q is not a setting: did you mean %s?", name, near)
 	}
 	return flags.Usagef("%q is not a setting: want one of %s", name, strings.Join(names, ", "))
+}
+
+// setNumberOrAuto is like SetNumber, but also takes the word auto, which is stored as 0.
+func setNumberOrAuto(field *uint32, most uint64, value string) error {
+	if value == "auto" {
+		*field = 0
+		return nil
+	}
+	return SetNumber(field, most)(value)
 }

@@ -123,7 +123,7 @@ func (p *Pages) cluster(ctx context.Context, f *frame) (v clusterView) {
 	v.Ribbons = drawRibbons(status.GetMap(), activity.GetNodes(), data)
 	// Judge balance and capacity only while the cluster serves normally. With failed nodes or failing calls, the measured load is misleading.
 	if v.Verdict.Level == diagnosis.Good || v.Verdict.Level == diagnosis.Warning && len(v.Verdict.Nodes) == 0 && v.Verdict.Code != "calls-failing" {
-		v.Balance, v.Capacity = judgeBalance(f, state, data), judgeCapacity(f, nodes)
+		v.Balance, v.Capacity = judgeBalance(f, state, data), judgeCapacity(f, state, nodes)
 	}
 	v.Rebalance, v.Operations = rebalanceOf(state.GetRebalance()), operationsOf(state.GetOperations())
 	if state.GetRebalance().GetRebalance().GetState() == clusterv1.Rebalance_STATE_RUNNING || len(v.Operations) > 0 && v.Operations[0].Running {
@@ -253,7 +253,7 @@ func judgeBalance(f *frame, state *nodev1.ClusterStateResponse, groups []*groupV
 	return verdict{Severity: "good", Headline: "The load is even", Reason: reason}
 }
 
-func judgeCapacity(f *frame, nodes []nodeView) verdict {
+func judgeCapacity(f *frame, state *nodev1.ClusterStateResponse, nodes []nodeView) verdict {
 	var cpu, disk, measured float64
 	for _, node := range nodes {
 		disk = max(disk, node.Disk)
@@ -266,13 +266,21 @@ func judgeCapacity(f *frame, nodes []nodeView) verdict {
 	switch {
 	case disk > fullDisk:
 		return verdict{"warning", "Add disk space or nodes", reason + " After adding nodes, run:", f.Command("rebalance start")}
+	case slices.ContainsFunc(state.GetFindings(), limitsIngestion):
+		return verdict{"warning", "Ingestion is near its limit", reason + " To see whether stream groups, nodes or cores would help, run:",
+			f.Command("doctor")}
 	case measured == 0:
 		return verdict{Severity: "unknown", Headline: "CPU usage is not known yet",
 			Reason: "CPU usage is measured every few seconds, but not on nodes that run an older release."}
 	case cpu > busyCPU:
-		return verdict{"warning", "Add nodes", reason + " After adding nodes, run:", f.Command("rebalance start")}
+		return verdict{"warning", "Add cores or nodes", reason + " Only more cores help with small queries. After adding nodes, run:",
+			f.Command("rebalance start")}
 	}
 	return verdict{Severity: "good", Headline: "No more nodes are needed", Reason: reason}
+}
+
+func limitsIngestion(f *nodev1.Finding) bool {
+	return f.GetCode() == "groups-too-few" || f.GetCode() == "nodes-busy"
 }
 
 func rebalanceOf(status *nodev1.RebalanceStatus) *rebalanceView {

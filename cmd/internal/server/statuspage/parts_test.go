@@ -203,8 +203,17 @@ func TestRibbonsShowTheHotGroup(t *testing.T) {
 		t.Errorf("got %+v of %+v", last, last.Group)
 	}
 	balance := judgeBalance(&frame{}, &nodev1.ClusterStateResponse{LeaderNodeId: "a"}, groups)
-	capacity := judgeCapacity(&frame{}, []nodeView{{CPU: 0.9}, {CPU: 0.5}})
-	if !strings.Contains(balance.Headline, "uneven") || !strings.Contains(balance.Reason, "group, 5, has 2.8 times") || capacity.Headline != "Add nodes" {
+	capacity := judgeCapacity(&frame{}, nil, []nodeView{{CPU: 0.9}, {CPU: 0.5}})
+	if !strings.Contains(balance.Headline, "uneven") || !strings.Contains(balance.Reason, "group, 5, has 2.8 times") || capacity.Headline != "Add cores or nodes" {
 		t.Errorf("got %q and %q", balance, capacity)
+	}
+}
+
+// The mean CPU usage of a large cluster is low while its one stream group is full.
+func TestPageShowsAFullStreamGroup(t *testing.T) {
+	state := &nodev1.ClusterStateResponse{Findings: []*nodev1.Finding{{Code: "groups-too-few"}}}
+	got := judgeCapacity(&frame{}, state, []nodeView{{CPU: 0.8}, {CPU: 0.1}, {CPU: 0.1}})
+	if got.Severity != "warning" || !strings.Contains(got.Headline, "Ingestion") {
+		t.Errorf("the verdict is %+v", got)
 	}
 }

@@ -298,10 +298,15 @@ warning:
   for: 5m
   summary: A replica's data differed from the majority of its group.
 
+- alert: SkerryIngestionNearLimit
+  expr: max by ($scope) (skerry_cluster_findings{code=~"groups-too-few|nodes-busy"})
+  for: 10m
+  summary: The groups with streams are near the load that they can take.
+
 - alert: SkerryChangeStuck
   expr: |
     max by ($scope, code) (
-      skerry_cluster_findings{code=~"operation-stuck|rebalance-stuck|drain-forgotten|node-leaving|groups-too-few|old-router"}
+      skerry_cluster_findings{code=~"operation-stuck|rebalance-stuck|drain-forgotten|node-leaving|old-router"}
     )
   for: 15m
   summary: 'A cluster change is stuck and needs operator action: {{ $labels.code }}.'

@@ -171,6 +171,7 @@ var cases = []ruleCase{
 	{name: "retention off", fires: "SkerrySettingWrong", series: `abc skerry_setting_missing{setting="metastore.index.cleanup-interval"} 1+0…`},
 	{name: "access file broken", fires: "SkerrySettingWrong", series: `r skerry_access_reloads_total{result="failure"} 0+6…`},
 	{name: "bucket", fires: "SkerryBucketFailing", series: `b skerry_objects_operation_failures_total{operation="list"} 0+40…`},
+	{name: "stream group full", fires: "SkerryIngestionNearLimit", series: `a skerry_cluster_findings{code="groups-too-few",severity="warning"} 1+0…`},
 	{name: "drain forgotten", fires: "SkerryChangeStuck", series: `a skerry_cluster_findings{code="drain-forgotten",severity="warning"} 1+0…`},
 	{name: "backup old", fires: "SkerryBackupOld", minutes: 45, series: `a skerry_cluster_findings{code="backup-old",severity="warning"} 1+0…`},
 	{
