@@ -167,6 +167,9 @@ func (g *Generator) planDeployment(p *plan, i uint64, random *draw) {
 	case i < d.segments:
 		round := youngRounds[(i-d.history)/d.slots]
 		p.level, p.max = round.level, d.youngFrom+round.to-1
+		if s.Shape == Large {
+			p.level = d.staggeredLevel(i, s.Shards)
+		}
 	default:
 		p.level, p.max = 0, p.at+SegmentSpan-1
 	}
@@ -189,6 +192,16 @@ func (g *Generator) planDeployment(p *plan, i uint64, random *draw) {
 	for _, member := range members {
 		g.planSlot(p, residents.tenants[member], random)
 	}
+}
+
+// staggeredLevel returns the level of a young block. It fills the queues of a shard's slots to different depths, as a long run
+// does, so that jobs of all levels fall due evenly.
+func (d *deployment) staggeredLevel(i uint64, shards int) uint32 {
+	round := int((i - d.history) / d.slots)
+	if round < int(i%d.slots)/shards%(len(youngRounds)+1) {
+		return 2
+	}
+	return 1
 }
 
 // planSlot adds a dataset for each service that the tenant has in the plan's shard, as far as a segment has room.

@@ -2,6 +2,7 @@ package local
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"time"
@@ -63,23 +64,48 @@ func (c *Cluster) awaitCalm(ctx context.Context) (even time.Time, err error) {
 	return even, nil
 }
 
-// ScaleOut starts more nodes, and runs skerry rebalance start -wait. It asks for as many stream groups as give each node one stream
-// replica. The cluster could not choose that number itself, because it has not yet seen the load that will saturate its nodes.
+// ScaleOut starts more nodes, and runs skerry rebalance start -wait.
 func (c *Cluster) ScaleOut(ctx context.Context, nodes int) error {
 	if err := c.Join(ctx, nodes); err != nil {
 		return err
 	}
-	var capacity clusterv1.Capacity
 	err := c.await(ctx, "the map has all nodes", func(state *nodev1.ClusterStateResponse) bool {
-		m := state.GetMap()
-		capacity = clusterv1.CapacityOf(m.GetNodes(), m.GetCluster().GetSettings().ReplicationFactorOrDefault())
-		return capacity.Nodes >= len(c.nodes)
+		return len(state.GetMap().GetNodes()) >= len(c.nodes)
 	})
 	if err != nil {
 		return err
 	}
-	return c.command(ctx, "rebalance", "start", "-streams.groups", strconv.Itoa(capacity.StreamGroups),
-		"-wait", "-wait-timeout", growthLimit.String(), "-addr", c.nodes[0].public)
+	return c.rebalance(ctx)
+}
+
+// Adapt fits the cluster to a load that runs meanwhile, and returns the number of groups that then own streams. It repeats skerry
+// rebalance start -wait until the cluster chooses no further such group. A shorter rebalance-after lets the nodes measure the load sooner.
+func (c *Cluster) Adapt(ctx context.Context) (streamGroups int, err error) {
+	const after = time.Minute
+	if err := c.command(ctx, "settings", "set", "rebalance-after="+after.String(), "-addr", c.nodes[0].public); err != nil {
+		return 0, err
+	}
+	for streamGroups = 1; retry.Pause(ctx, after/2); {
+		unfinished := c.rebalance(ctx) // It fails if the load has meanwhile risen to need another group.
+		owners := map[uint64]bool{}
+		err := c.await(ctx, "a node returns the map", func(state *nodev1.ClusterStateResponse) bool {
+			for _, r := range state.GetMap().GetRanges() {
+				if r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM {
+					owners[r.GetGroupId()] = true
+				}
+			}
+			return true
+		})
+		if err != nil || len(owners) <= streamGroups {
+			return len(owners), errors.Join(err, unfinished)
+		}
+		streamGroups = len(owners)
+	}
+	return 0, context.Cause(ctx)
+}
+
+func (c *Cluster) rebalance(ctx context.Context) error {
+	return c.command(ctx, "rebalance", "start", "-wait", "-addr", c.nodes[0].public)
 }
 
 // spread returns a fingerprint of the cluster state, which changes whenever the map or a leader changes.

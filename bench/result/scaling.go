@@ -14,6 +14,8 @@ type Capacity struct {
 	Utilization
 	// Jobs counts the compaction jobs that were completed during the run, by level.
 	Jobs []uint64 `json:"jobs,omitempty"`
+	// StreamGroups is the number of groups with streams that the cluster chose.
+	StreamGroups int `json:"stream_groups,omitempty"`
 	CallCounts
 }
 
@@ -46,6 +48,8 @@ type Scaling struct {
 	Ratio float64 `json:"ratio"`
 	// Jobs counts the compaction jobs of all runs together, by level.
 	Jobs []uint64 `json:"jobs,omitempty"`
+	// StreamGroups lists the number of groups with streams in each run.
+	StreamGroups []int `json:"stream_groups,omitempty"`
 	// The calls are those of all runs together, because a median would hide the failures of one run.
 	CallCounts
 }
@@ -100,6 +104,9 @@ func scalingOf(runs []Capacity) Scaling {
 		ClientCPUs:  middle(sorted(func(c Capacity) float64 { return c.ClientCPUs })),
 	}
 	for _, run := range runs {
+		if run.StreamGroups > 0 {
+			s.StreamGroups = append(s.StreamGroups, run.StreamGroups)
+		}
 		s.Calls += run.Calls
 		s.Failed += run.Failed
 		for level, jobs := range run.Jobs {

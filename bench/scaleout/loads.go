@@ -19,12 +19,13 @@ const (
 	adds      = "adds"
 	lives     = "segments added and compacted"
 	queries   = "small queries"
+	adapting  = "steady mix, while the cluster adapts"
 	steadyMix = "steady mix, segments"
 )
 
 const (
-	// slots is the number of jobs that a worker holds at a time.
-	slots = 1
+	// slots is the number of jobs that a worker holds at a time. A real worker has one for each core.
+	slots = 8
 	// quiet is a timeout for the compaction step. The step ends if the server hands out no job for this long, even if enough blocks
 	// for a job are still waiting. The timeout is longer than a job's lease, so that a job whose worker never received it is
 	// reassigned before the step ends.
@@ -47,23 +48,44 @@ func (r *run) workers() int { return r.Nodes * max(1, r.Callers/16) }
 
 // measure runs the loads in sequence. Each load starts from the data that the previous one left.
 func (r *run) measure(ctx context.Context) error {
+	if err := r.adapt(ctx); err != nil {
+		return err
+	}
+	if err := r.measureSteady(ctx); err != nil {
+		return err
+	}
 	if err := r.measureLives(ctx); err != nil {
 		return err
 	}
 	if err := r.prepareQueries(ctx); err != nil {
 		return err
 	}
-	if err := r.measureQueries(ctx); err != nil {
-		return err
-	}
-	return r.measureSteady(ctx)
+	return r.measureQueries(ctx)
 }
 
-// measureLives adds the rest of the blocks, and then compacts them.
+// adapt runs the steady load until the cluster has chosen its number of stream groups.
+func (r *run) adapt(ctx context.Context) error {
+	if r.cluster == nil {
+		return nil
+	}
+	r.Step(adapting)
+	done, err := r.session.Steady(ctx, scenario.SteadyOptions{
+		Callers: r.workers(), Workers: r.workers(), Slots: slots, Started: func() {}, Ended: func() {},
+		Prepare: func() (err error) {
+			r.streamGroups, err = r.cluster.Adapt(ctx)
+			return err
+		},
+	})
+	err = r.noteCalls(adapting, r.workers(), done.Calls, err)
+	r.calls = result.CallCounts{}
+	return err
+}
+
+// measureLives adds a backlog of segments, and then compacts them.
 func (r *run) measureLives(ctx context.Context) error {
 	r.Step(adds)
-	blocks, start := r.blocks-r.session.Added(), r.cpuNow()
-	m, err := r.session.Load(ctx, r.blocks, r.paced(r.Nodes*r.Callers))
+	blocks, start := r.backlog, r.cpuNow()
+	m, err := r.session.Load(ctx, r.session.Added()+blocks, r.paced(r.Nodes*r.Callers))
 	adding := r.cpuNow().since(start)
 	if err := r.noteCalls(adds, r.Nodes*r.Callers, m, err); err != nil {
 		return err
@@ -115,9 +137,9 @@ func (r *run) prepareQueries(ctx context.Context) error {
 	return errors.Join(r.noteCalls(queries+", warm-up", o.Callers, m, err), r.limit())
 }
 
-// restart restarts all nodes to make them flush their memtables. Clusters of all sizes get the same blocks, so at this point a cluster
-// of three nodes has flushed most of its data, while a cluster of nine nodes has flushed none. Without a restart the larger cluster
-// would be at a disadvantage, because a read from a memtable must skip every earlier version of a row.
+// restart restarts all nodes to make them flush their memtables. At this point a small cluster has flushed more of its data than a
+// large one. Without a restart the larger cluster would be at a disadvantage, because a read from a memtable must skip every earlier
+// version of a row.
 func (r *run) restart(ctx context.Context) error {
 	if r.cluster == nil {
 		return nil
@@ -167,9 +189,9 @@ func (r *run) measureQueries(ctx context.Context) error {
 func (r *run) measureSteady(ctx context.Context) error {
 	r.Step(steadyMix)
 	var start, used cpuTimes
-	callers := r.queryCallers()
+	callers := r.workers()
 	done, err := r.session.Steady(ctx, scenario.SteadyOptions{
-		Callers: callers, Workers: r.workers(), Slots: slots, Warmup: r.Duration, Duration: 2 * r.Duration,
+		Callers: callers, Workers: r.workers(), Slots: slots, Warmup: r.Duration, Duration: 6 * r.Duration,
 		Started: func() { start = r.cpuNow() }, Ended: func() { used = r.cpuNow().since(start) },
 	})
 	if err := errors.Join(r.noteCalls(steadyMix, callers, done.Calls, err), r.noteCalls("steady mix, polls", r.workers(), done.Polls, nil)); err != nil {
@@ -202,6 +224,7 @@ func (r *run) note(load string, count float64, used cpuTimes, jobs []uint64) {
 	}
 	r.file.Capacities = append(r.file.Capacities, result.Capacity{
 		Load: load, Target: r.Target, Nodes: r.Nodes, Repetition: r.Repetition, Utilization: u, Jobs: jobs, CallCounts: r.calls,
+		StreamGroups: r.streamGroups,
 	})
 	r.calls = result.CallCounts{}
 }

@@ -1,9 +1,9 @@
 // Package scaleout measures the throughput of a cluster whose nodes each have a fixed CPU quota. This allows clusters of different
 // sizes to be compared on one machine.
 //
-//	three nodes ─► some blocks, compacted ─► more nodes, skerry rebalance start -wait ─► quotas ─► loads ─► check
+//	three nodes ─► some blocks, compacted ─► more nodes, skerry rebalance start -wait ─► quotas ─► rebalances under load ─► loads ─► check
 //
-// Each run creates a new cluster. All sizes get the same blocks, so that they do the same work and return the same query results.
+// Each run creates a new cluster. All sizes start with the same blocks, and get the same kinds of load.
 //
 // Only the Skerry benchmark needs this package. Names that a release has exported stay, so that existing programs still compile.
 package scaleout
@@ -29,6 +29,9 @@ import (
 // FirstNodes is the number of nodes with which each cluster is created. It is also the number of zones.
 const FirstNodes = 3
 
+// backlogPerShard is the number of segments that each shard of a deployment gets before compaction starts: two jobs.
+const backlogPerShard = 40
+
 // Options describe one run.
 type Options struct {
 	// The name of the cluster in results, and the number of the run.
@@ -47,9 +50,10 @@ type Options struct {
 	Addresses []string
 	PIDs      []int
 
-	// Callers is the number of writers per node. There is also one reader for every 4 writers, and one compaction worker for every 16.
+	// Callers is the number of writers per node. There is also one reader for every 4 writers, and for every 16 one compaction worker
+	// and one caller of the steady load.
 	Callers int
-	// Duration is how long queries are measured. The mixed load of adds, queries and compaction runs three times as long.
+	// Duration is how long queries are measured. The mixed load of adds, queries and compaction is measured six times as long.
 	Duration time.Duration
 
 	Dial    func(address string) (*grpc.ClientConn, error)
@@ -61,7 +65,12 @@ type Options struct {
 
 // Run measures one cluster and appends the results to file. After an error, file holds the partial results.
 func Run(ctx context.Context, g *generate.Generator, o Options, file *result.File) (err error) {
-	r := &run{Options: o, blocks: g.Settings().Blocks, file: file}
+	s := g.Settings()
+	r := &run{Options: o, initial: s.Blocks / 5, backlog: s.Blocks - s.Blocks/5, file: file}
+	if s.Shape.Deployment() {
+		r.initial = s.Blocks
+		r.backlog = backlogPerShard * uint64(s.Shards)
+	}
 	defer func() { err = errors.Join(err, r.close()) }()
 	if len(o.Addresses) == 0 {
 		if err := r.start(ctx); err != nil {
@@ -87,13 +96,16 @@ func Run(ctx context.Context, g *generate.Generator, o Options, file *result.Fil
 // run is the state of one cluster's measurement.
 type run struct {
 	Options
-	blocks  uint64
-	file    *result.File
-	dir     string
-	cluster *local.Cluster // nil if the benchmark did not start the metastore
-	conns   []*grpc.ClientConn
-	quotas  []*cgroup.Quota
-	session *scenario.Session
+	// initial is the number of blocks with which the cluster grows, and backlog the number of segments that are added at once.
+	initial, backlog uint64
+	// streamGroups is the number of groups with streams that the cluster has chosen, or 0 if that is unknown.
+	streamGroups int
+	file         *result.File
+	dir          string
+	cluster      *local.Cluster // nil if the benchmark did not start the metastore
+	conns        []*grpc.ClientConn
+	quotas       []*cgroup.Quota
+	session      *scenario.Session
 	// calls counts the calls since the last load was recorded.
 	calls result.CallCounts
 }
@@ -119,7 +131,7 @@ func (r *run) start(ctx context.Context) (err error) {
 	return nil
 }
 
-// prepare loads a fifth of the blocks and compacts them, so that the cluster has data and load when it grows. To save time, no quota
+// prepare loads the initial blocks and compacts them, so that the cluster has data and load when it grows. To save time, no quota
 // applies yet.
 func (r *run) prepare(ctx context.Context, g *generate.Generator) error {
 	// Try the quotas once, so that missing permissions are reported before any work is done.
@@ -136,7 +148,7 @@ func (r *run) prepare(ctx context.Context, g *generate.Generator) error {
 	r.session.Track()
 	r.session.BindCallers()
 	r.Step("first blocks")
-	if _, err := r.session.Load(ctx, r.blocks/5, r.paced(r.Callers)); err != nil {
+	if _, err := r.session.Load(ctx, r.initial, r.paced(FirstNodes*r.Callers)); err != nil {
 		return err
 	}
 	if _, _, err := r.session.Compact(ctx, scenario.CompactOptions{Slots: slots, Quiet: quiet}, r.paced(FirstNodes)); err != nil {

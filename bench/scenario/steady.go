@@ -67,6 +67,8 @@ type SteadyOptions struct {
 	Warmup, Duration time.Duration
 	// Started and Ended are called at the start and the end of the measured time.
 	Started, Ended func()
+	// Prepare, if set, is called while the load runs, before the warm-up.
+	Prepare func() error
 }
 
 // SteadyResult is what a steady load achieved.
@@ -84,7 +86,7 @@ func (r SteadyResult) Rate() float64 { return float64(min(r.Added, r.Segments)) 
 
 // Steady runs adds, queries and compaction workers together, at the highest rate at which the compaction backlog does not grow. It
 // finds that rate by backpressure. Callers run as fast as they can, but pause in two cases: while there are enough uncompacted
-// segments to fill all job slots of the workers, and while a job above level 0 is overdue.
+// segments to give each worker a job, and while a job above level 0 is overdue.
 func (s *Session) Steady(ctx context.Context, o SteadyOptions) (SteadyResult, error) {
 	if s.tally == nil {
 		return SteadyResult{}, errUntracked
@@ -108,12 +110,16 @@ func (s *Session) Steady(ctx context.Context, o SteadyOptions) (SteadyResult, er
 			}
 			limited, cancel := context.WithTimeout(ctx, retryTimeout)
 			defer cancel()
-			if err := s.tally.awaitRoom(limited, o.Workers*o.Slots); err != nil {
+			if err := s.tally.awaitRoom(limited, o.Workers); err != nil {
 				return nil, fmt.Errorf("the compaction backlog does not shrink: %w", err)
 			}
 			return write(ctx, caller, n)
 		})
 	})
+	var unprepared error
+	if o.Prepare != nil {
+		unprepared = o.Prepare()
+	}
 	retry.Pause(ctx, o.Warmup)
 	o.Started()
 	start, addedBefore, before := time.Now(), added.Load(), s.tally.work()
@@ -130,7 +136,7 @@ func (s *Session) Steady(ctx context.Context, o SteadyOptions) (SteadyResult, er
 	callers.Wait()
 	workersEnd.Store(true)
 	workers.Wait()
-	if err := errors.Join(callersErr, workersErr, ctx.Err()); err != nil {
+	if err := errors.Join(unprepared, callersErr, workersErr, ctx.Err()); err != nil {
 		return r, err
 	}
 	return r, s.settle(ctx)

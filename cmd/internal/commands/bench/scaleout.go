@@ -1,10 +1,12 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
 	"io"
+	"maps"
 	"runtime"
 	"slices"
 	"strconv"
@@ -23,14 +25,15 @@ const scaleOutHelp = `With -cpu-per-node, or several numbers of -nodes, the comm
 
   skerry bench scale -nodes 3,6,9 -cpu-per-node 0.15
 
-Each run creates a cluster of three nodes, and grows it with skerry rebalance start -wait, with one
-stream group for every three nodes. Each node then gets its CPU quota, and each caller keeps to
-one shard. The command measures three loads: adding blocks, adding and compacting segments,
-and small queries. It then finds the highest rate of a steady mix of all three at which the
-compaction backlog stays flat. The runs alternate between the cluster sizes, and the table shows
-the medians. In this mode -callers is per node, and the defaults are
--blocks 10000 -days 0.04 -tenants 200 -shards 64 -repeat 3 -duration 10s. With -target and -pid it
-measures an empty metastore that runs on this machine instead, once, under the same quotas.
+Each run creates a cluster of three nodes, loads it, and grows it with skerry rebalance start -wait.
+Each node then gets its CPU quota. Under a steady mix of adds, compaction and queries, further rebalances
+choose the number of stream groups. The command then measures the highest rate of that mix at which
+the compaction backlog stays flat, and three single loads: adding segments, adding and compacting
+them, and small queries. The runs alternate between the cluster sizes, and the table shows the
+medians. In this mode -callers is per node, and the defaults are -shape large -days 0.05 -repeat 3
+-duration 10s. The shapes standard and real have -blocks 10000 -days 0.04 -tenants 200 -shards 64.
+With -target and -pid it measures an empty metastore that runs on this machine instead, once, under
+the same quotas.
 `
 
 const (
@@ -71,14 +74,11 @@ func (f *benchScale) scaleOut(ctx context.Context, std cli.Streams, set *flag.Fl
 	if err := f.checkScaleOut(); err != nil {
 		return err
 	}
-	sizes, err := f.sizes()
-	if err != nil {
-		return err
-	}
-	if len(sizes) > 1 || sizes[0] < 100 {
+	blocks, err := strconv.ParseUint(f.blocks, 10, 64)
+	if err != nil || blocks < 100 && !f.deployment() {
 		return flags.Usagef("-blocks is %q: comparing cluster sizes needs a single block count of at least 100", f.blocks)
 	}
-	settings, err := f.settings(sizes[0])
+	settings, err := f.settings(blocks)
 	if err != nil {
 		return err
 	}
@@ -101,7 +101,14 @@ func (f *benchScale) scaleOutDefaults(set *flag.FlagSet) error {
 			return flags.Usagef("-%s cannot be combined with -cpu-per-node, -pid or several numbers of -nodes: leave it out", name)
 		}
 	}
-	defaults := map[string]string{"blocks": "10000", "days": "0.04", "tenants": "200", "shards": "64", "repeat": "3", "duration": "10s", "nodes": "3"}
+	// A number of blocks without a shape means uniform segments, as it does in all other commands.
+	if !given["shape"] && !given["blocks"] {
+		f.shape.Value = string(generate.Large)
+	}
+	defaults := map[string]string{"blocks": "0", "days": "0.05", "repeat": "3", "duration": "10s", "nodes": "3"}
+	if !f.deployment() {
+		maps.Copy(defaults, map[string]string{"blocks": "10000", "days": "0.04", "tenants": "200", "shards": "64"})
+	}
 	if len(f.targets) > 0 {
 		if given["nodes"] || given["repeat"] {
 			return flags.Usagef("a -target is measured once, with its existing nodes: leave out -nodes and -repeat")
@@ -181,18 +188,21 @@ func (f *benchScale) runScaleOut(ctx context.Context, show *benchProgress, g *ge
 // writeScaling prints the medians of the scale-out runs. The utilization columns are in CPUs.
 func writeScaling(w io.Writer, rows []result.Scaling) error {
 	table := output.NewGrid("LOAD", "TARGET", "RUNS", "RATE", "LEAST", "MOST", "RATIO", "BUSIEST NODE", "IDLEST NODE", "CLIENT", "CPU EACH",
-		"FAILED CALLS", "JOBS BY LEVEL")
+		"FAILED CALLS", "STREAM GROUPS", "JOBS BY LEVEL")
 	cpus := func(n float64) string { return fmt.Sprintf("%.3f CPU", n) }
 	for _, s := range rows {
-		each, jobs := "-", "-"
+		each := "-"
 		if s.Rate > 0 {
 			each = fmt.Sprintf("%.2f ms", 1000*s.AllCPUs/s.Rate)
 		}
-		if len(s.Jobs) > 0 {
-			jobs = strings.Trim(fmt.Sprint(s.Jobs), "[]")
-		}
 		table.Row(s.Load, s.Target, s.Runs, benchNumber(s.Rate)+"/s", benchNumber(s.Least), benchNumber(s.Most), fmt.Sprintf("%.2f", s.Ratio),
-			cpus(s.BusiestCPUs), cpus(s.IdlestCPUs), cpus(s.ClientCPUs), each, output.Thousands(s.Failed)+" of "+output.Thousands(s.Calls), jobs)
+			cpus(s.BusiestCPUs), cpus(s.IdlestCPUs), cpus(s.ClientCPUs), each, output.Thousands(s.Failed)+" of "+output.Thousands(s.Calls),
+			spaced(s.StreamGroups), spaced(s.Jobs))
 	}
 	return table.Write(w)
+}
+
+// spaced returns the numbers with spaces between them, or a dash if there are none.
+func spaced[T int | uint64](numbers []T) string {
+	return cmp.Or(strings.Trim(fmt.Sprint(numbers), "[]"), "-")
 }
