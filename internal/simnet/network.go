@@ -9,6 +9,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/test/bufconn"
@@ -31,6 +32,8 @@ type Network struct {
 	cuts      map[*Cut]bool
 	// healed is closed and replaced whenever a network partition (a Cut) ends.
 	healed chan struct{}
+	// raftDelay is added to the Latency of Raft messages.
+	raftDelay atomic.Int64
 }
 
 // New returns a network without hosts. It must be called inside the bubble that uses the network.

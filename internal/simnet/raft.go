@@ -16,6 +16,9 @@ var errSnapshot = errors.New("a chunk of the snapshot was lost or refused")
 // Raft returns the transport for the Raft messages of a node on this host.
 func (h *Host) Raft() config.TransportFactory { return factory{h} }
 
+// DelayRaft makes each Raft message take this much longer from now on.
+func (n *Network) DelayRaft(delay time.Duration) { n.raftDelay.Store(int64(delay)) }
+
 type factory struct{ host *Host }
 
 func (factory) Validate(string) bool { return true }
@@ -78,7 +81,7 @@ func (link) Close() {}
 // deliver waits for the network's latency, and calls handle with the receiver. It does nothing if either host is down or the traffic is blocked.
 func (l link) deliver(handle func(*endpoint)) {
 	select {
-	case <-time.After(Latency):
+	case <-time.After(Latency + time.Duration(l.from.network.raftDelay.Load())):
 	case <-l.closing:
 		return
 	}

@@ -100,6 +100,9 @@ func addressesOf(machines []*machine) (addresses []string) {
 func (c *cluster) addNode() *machine {
 	m := c.newMachine()
 	m.hasNode = true
+	if c.plan.Zones > 0 {
+		m.zone = fmt.Sprint("zone-", len(c.members())%c.plan.Zones)
+	}
 	c.nodes.Store(new(append(c.members(), m)))
 	return m
 }
@@ -136,7 +139,8 @@ func (c *cluster) bootstrap(p Plan) error {
 	for _, m := range c.members() {
 		m.founderID = uuid.NewString()
 		layout.Nodes = append(layout.Nodes, &clusterv1.Node{
-			NodeId: m.founderID, RaftAddress: m.address + "0", ApiAddress: m.address, MinFormat: clusterv1.MinFormat, MaxFormat: p.Format,
+			NodeId: m.founderID, RaftAddress: m.address + "0", ApiAddress: m.address, Zone: m.zone,
+			MinFormat: clusterv1.MinFormat, MaxFormat: p.Format,
 		})
 	}
 	first, err := shardgroup.NewFounding(layout)

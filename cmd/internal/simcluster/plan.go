@@ -41,6 +41,10 @@ type Plan struct {
 	Faults []Fault
 	// Outages is the number of groups that lose their majority in turn, after the steps and faults.
 	Outages int
+	// Zones is the number of zones that get the nodes in turn, or 0 for nodes without zones.
+	Zones int
+	// NoObjects is set if blocks are added without their objects, so that nodes must not look for these.
+	NoObjects bool
 }
 
 // Step is one operation.

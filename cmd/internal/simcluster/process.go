@@ -32,6 +32,7 @@ type machine struct {
 	// address is also the machine's name in the network. suffix is appended to the name of its data directory.
 	address, suffix string
 	hasNode         bool
+	zone            string
 	// playsPyroscope is set if the node stands in for Pyroscope's metastore. It then ignores the owner record, and applies no retention.
 	playsPyroscope bool
 	// join returns the addresses that the process's -join resolves to.
@@ -115,6 +116,9 @@ func (m *machine) serve(ctx context.Context) (err error) {
 	if m.playsPyroscope {
 		settings.Periods = nil
 	}
+	if m.plan.NoObjects {
+		settings.ObjectCheckInterval = 0
+	}
 	node, err := shardgroup.Open(ctx, settings, log, prometheus.NewRegistry())
 	if err != nil {
 		return err
@@ -172,7 +176,7 @@ func (r readiness) Check(context.Context, *healthv1.HealthCheckRequest) (*health
 
 func (m *machine) nodeOptions(host *simnet.Host, pool *router.Pool) shardgroup.Options {
 	return shardgroup.Options{
-		DataDir: m.dataDir(), RaftAddress: m.address + "0", APIAddress: m.address, Founding: m.founding, NodeID: m.founderID,
+		DataDir: m.dataDir(), RaftAddress: m.address + "0", APIAddress: m.address, Zone: m.zone, Founding: m.founding, NodeID: m.founderID,
 		Transport: host.Raft(), Peers: pool.Client, NamedPeers: pool.NamedClient,
 		Join: []string{"nodes:1"}, Resolve: func(context.Context, []string) []string { return m.join() },
 		RTT: m.scale.rtt, HeartbeatInterval: m.scale.heartbeat, Disk: disk.Options{Interval: time.Minute},

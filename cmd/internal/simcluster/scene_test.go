@@ -21,8 +21,12 @@ type scene struct {
 }
 
 func play(t *testing.T, format uint32, script func(scene, *cluster)) {
+	playPlan(t, Plan{Format: format, Groups: 2}, script)
+}
+
+func playPlan(t *testing.T, plan Plan, script func(scene, *cluster)) {
+	plan.Start = time.Date(2030, 1, 1, 11, 55, 0, 0, time.UTC)
 	simnet.Test(t, func(t *testing.T) {
-		plan := Plan{Start: time.Date(2030, 1, 1, 11, 55, 0, 0, time.UTC), Format: format, Groups: 2}
 		_, err := runWith(t.Context(), plan, t.TempDir(), func(s *simulation) {
 			done := make(chan struct{})
 			go func() { // A fatal error ends only this goroutine, so the cluster is still shut down.
