@@ -11,9 +11,8 @@ import (
 const (
 	// usableAdds is the fraction of the setting group-adds that plans may use.
 	usableAdds = 0.75
-	// A group's streams may take usableShare of the cores of the leader's node, which needs the rest for tenants' groups, queries
-	// and peaks. They may take at most usableCores, because much of a group's work is serial.
-	usableShare, usableCores = 1.0 / 3, 1.5
+	// usableCores is the most that one group's streams may take on its leader, because much of a group's work is serial.
+	usableCores = 1.5
 	// Adds and compaction of all groups may take crowdedShare of the cores of a node that leads streams.
 	crowdedShare = 0.7
 	// A node's measured CPU time counts for at most slowestNode times the estimate for its load. More than that has other causes,
@@ -92,7 +91,7 @@ func (c Cluster) nodeCores() (least float64) {
 }
 
 // groupCores returns the cores that one group's streams may take on its leader, or 0 like nodeCores.
-func (c Cluster) groupCores() float64 { return min(usableShare*c.nodeCores(), usableCores) }
+func (c Cluster) groupCores() float64 { return min(nodev1.StreamsShare*c.nodeCores(), usableCores) }
 
 // groupsFor returns how many groups the work needs.
 func (c Cluster) groupsFor(d demand) int {
@@ -110,7 +109,7 @@ func (c Cluster) usefulGroups() int {
 	if cores == 0 {
 		return math.MaxInt
 	}
-	return c.Capacity.StreamGroups * int(math.Ceil(usableShare*c.nodeCores()/cores))
+	return c.Capacity.StreamGroups * int(math.Ceil(nodev1.StreamsShare*c.nodeCores()/cores))
 }
 
 // describe says what the work is, and how many groups it needs. The rate is that of the AddBlock calls.

@@ -9,11 +9,14 @@ const (
 	// resultSeconds is the cost of one compacted block: validating it, storing it in the outbox, and delivering it to its tenant's group.
 	resultSeconds = 60e-6
 	// querySeconds is the overhead of a query, in addition to its measured time in the store.
-	querySeconds = 100e-6
+	querySeconds = 250e-6
 )
 
 // FollowerShare is what a write costs a follower, as a fraction of the leader's cost, which WriteProcessors estimates.
 const FollowerShare = 0.5
+
+// StreamsShare is the fraction of a node's cores that leading streams may take. The rest is for tenants' groups, queries and peaks.
+const StreamsShare = 1.0 / 3
 
 // Processors estimates how many CPU cores the load keeps busy.
 func (l *Load) Processors() float64 {

@@ -6,6 +6,8 @@ import (
 	"math"
 	"slices"
 	"strings"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
 const (
@@ -78,11 +80,17 @@ func (e *estimate) conclude() {
 func size(t totals, segmentsPerSecond float64) sizing {
 	const nodes, baseGB, kB = 3, 2, 1e-6
 	up := func(x float64) uint64 { return uint64(math.Ceil(x)) }
-	cores := 2 * (0.8 + 0.0012*segmentsPerSecond + 0.00005*float64(t.shards))
+	// Each pair of a tenant and a shard gets a block of level 1 every ten seconds. The costs are those with which rebalances plan.
+	const segmentBytes, blockBytes = 3 << 10, 600
+	blocks := float64(t.shards) / 10
+	streams := (&nodev1.Load{Adds: segmentsPerSecond, AddedBytes: segmentBytes * segmentsPerSecond, Results: blocks}).WriteProcessors()
+	tenants := (&nodev1.Load{Adds: blocks, AddedBytes: blockBytes * blocks, Results: 0.11 * blocks}).WriteProcessors()
+	all := 2 * (0.8 + (1+2*nodev1.FollowerShare)*(streams+tenants))
+	cores := max(all/nodes, streams/nodev1.StreamsShare)
 	// By default the store's cache gets an eighth of the memory, and the index's cache a sixteenth.
 	week := max(8*1.3*kB*float64(t.weekBlocks), 16*70*kB*float64(t.shards))
 	return sizing{
-		Nodes: nodes, Cores: up(cores / nodes), MemoryGB: baseGB, MemoryForWeekGB: up(max(baseGB, week)),
+		Nodes: nodes, Cores: up(cores), MemoryGB: baseGB, MemoryForWeekGB: up(max(baseGB, week)),
 		DiskGB: up(baseGB + kB*float64(t.Blocks)),
 	}
 }

@@ -156,8 +156,12 @@ func TestVerdictAndSizing(t *testing.T) {
 	if want := (sizing{Nodes: 3, Cores: 1, MemoryGB: 2, MemoryForWeekGB: 7, DiskGB: 5}); got != want {
 		t.Errorf("the sizing is %+v, want %+v", got, want)
 	}
-	// Rounding hides the costs of segments and shards in that example. Here the manual gives 2 × (0.8 + 12 + 10) cores.
-	if got := size(totals{shards: 200_000}, 10_000); got.Cores != 16 {
-		t.Errorf("each of three nodes gets %d cores, want 16", got.Cores)
+	// Rounding hides the costs of segments and shards in that example. Here the manual gives 2 × (0.8 + 0.7 + 60) cores in all.
+	if got := size(totals{shards: 1_000_000}, 1000); got.Cores != 41 {
+		t.Errorf("each of three nodes gets %d cores, want 41", got.Cores)
+	}
+	// Here the streams decide: they need 3 × 3.5 cores on their leader's node.
+	if got := size(totals{}, 10_000); got.Cores != 11 {
+		t.Errorf("each of three nodes gets %d cores, want 11", got.Cores)
 	}
 }
