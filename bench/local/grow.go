@@ -79,14 +79,17 @@ func (c *Cluster) ScaleOut(ctx context.Context, nodes int) error {
 }
 
 // Adapt fits the cluster to a load that runs meanwhile, and returns the number of groups that then own streams. It repeats skerry
-// rebalance start -wait until the cluster chooses no further such group. A shorter rebalance-after lets the nodes measure the load sooner.
-func (c *Cluster) Adapt(ctx context.Context) (streamGroups int, err error) {
-	const after = time.Minute
+// rebalance start -wait until the cluster chooses no further such group. It sets rebalance-after, which determines how soon the
+// nodes have measured the load, and waits half of that before each rebalance.
+func (c *Cluster) Adapt(ctx context.Context, after time.Duration) (streamGroups int, err error) {
 	if err := c.command(ctx, "settings", "set", "rebalance-after="+after.String(), "-addr", c.nodes[0].public); err != nil {
 		return 0, err
 	}
-	for streamGroups = 1; retry.Pause(ctx, after/2); {
-		unfinished := c.rebalance(ctx) // It fails if the load has meanwhile risen to need another group.
+	// A rebalance fails if the load has meanwhile risen to need another group, or if an overloaded group has lost its leader.
+	const failuresMax = 5
+	streamGroups = 1
+	for failures := 0; retry.Pause(ctx, after/2); {
+		unfinished := c.rebalance(ctx)
 		owners := map[uint64]bool{}
 		err := c.await(ctx, "a node returns the map", func(state *nodev1.ClusterStateResponse) bool {
 			for _, r := range state.GetMap().GetRanges() {
@@ -96,7 +99,10 @@ func (c *Cluster) Adapt(ctx context.Context) (streamGroups int, err error) {
 			}
 			return true
 		})
-		if err != nil || len(owners) <= streamGroups {
+		if unfinished != nil {
+			failures++
+		}
+		if err != nil || failures > failuresMax || unfinished == nil && len(owners) <= streamGroups {
 			return len(owners), errors.Join(err, unfinished)
 		}
 		streamGroups = len(owners)

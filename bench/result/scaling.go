@@ -46,6 +46,8 @@ type Scaling struct {
 	Most  float64 `json:"most_per_second"`
 	// Ratio is this target's rate divided by the first target's rate.
 	Ratio float64 `json:"ratio"`
+	// RatioByCPU is like Ratio, but for the rates divided by the CPU usage of the busiest node.
+	RatioByCPU float64 `json:"ratio_by_cpu,omitempty"`
 	// Jobs counts the compaction jobs of all runs together, by level.
 	Jobs []uint64 `json:"jobs,omitempty"`
 	// StreamGroups lists the number of groups with streams in each run.
@@ -67,7 +69,7 @@ func Scalings(runs []Capacity) []Scaling {
 	}
 	var all []Scaling
 	for _, load := range loads {
-		base := 0.0
+		base, baseByCPU := 0.0, 0.0
 		for _, target := range targets {
 			same := slices.DeleteFunc(slices.Clone(runs), func(run Capacity) bool { return run.Load != load || run.Target != target })
 			if len(same) == 0 {
@@ -77,6 +79,10 @@ func Scalings(runs []Capacity) []Scaling {
 			base = cmp.Or(base, s.Rate)
 			if base > 0 {
 				s.Ratio = s.Rate / base
+			}
+			if s.Rate > 0 && s.BusiestCPUs > 0 {
+				baseByCPU = cmp.Or(baseByCPU, s.Rate/s.BusiestCPUs)
+				s.RatioByCPU = s.Rate / s.BusiestCPUs / baseByCPU
 			}
 			all = append(all, s)
 		}

@@ -25,7 +25,7 @@ const (
 
 const (
 	// slots is the number of jobs that a worker holds at a time. A real worker has one for each core.
-	slots = 8
+	slots = 4
 	// quiet is a timeout for the compaction step. The step ends if the server hands out no job for this long, even if enough blocks
 	// for a job are still waiting. The timeout is longer than a job's lease, so that a job whose worker never received it is
 	// reassigned before the step ends.
@@ -70,9 +70,9 @@ func (r *run) adapt(ctx context.Context) error {
 	}
 	r.Step(adapting)
 	done, err := r.session.Steady(ctx, scenario.SteadyOptions{
-		Callers: r.workers(), Workers: r.workers(), Slots: slots, Started: func() {}, Ended: func() {},
+		Callers: r.workers(), Workers: r.workers(), Slots: slots, Rate: r.Rate, Started: func() {}, Ended: func() {},
 		Prepare: func() (err error) {
-			r.streamGroups, err = r.cluster.Adapt(ctx)
+			r.streamGroups, err = r.cluster.Adapt(ctx, max(6*r.Duration, time.Second))
 			return err
 		},
 	})
@@ -84,6 +84,7 @@ func (r *run) adapt(ctx context.Context) error {
 // measureLives adds a backlog of segments, and then compacts them.
 func (r *run) measureLives(ctx context.Context) error {
 	r.Step(adds)
+	r.session.BindCallers() // Until now all shards got the same rate, as in a deployment.
 	blocks, start := r.backlog, r.cpuNow()
 	m, err := r.session.Load(ctx, r.session.Added()+blocks, r.paced(r.Nodes*r.Callers))
 	adding := r.cpuNow().since(start)
@@ -191,7 +192,7 @@ func (r *run) measureSteady(ctx context.Context) error {
 	var start, used cpuTimes
 	callers := r.workers()
 	done, err := r.session.Steady(ctx, scenario.SteadyOptions{
-		Callers: callers, Workers: r.workers(), Slots: slots, Warmup: r.Duration, Duration: 6 * r.Duration,
+		Callers: callers, Workers: r.workers(), Slots: slots, Rate: r.Rate, Warmup: r.Duration, Duration: 6 * r.Duration,
 		Started: func() { start = r.cpuNow() }, Ended: func() { used = r.cpuNow().since(start) },
 	})
 	if err := errors.Join(r.noteCalls(steadyMix, callers, done.Calls, err), r.noteCalls("steady mix, polls", r.workers(), done.Polls, nil)); err != nil {

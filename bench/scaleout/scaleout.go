@@ -53,6 +53,8 @@ type Options struct {
 	// Callers is the number of writers per node. There is also one reader for every 4 writers, and for every 16 one compaction worker
 	// and one caller of the steady load.
 	Callers int
+	// Rate limits the segments per second of the steady load, or is 0 for the highest rate.
+	Rate float64
 	// Duration is how long queries are measured. The mixed load of adds, queries and compaction is measured six times as long.
 	Duration time.Duration
 
@@ -146,7 +148,6 @@ func (r *run) prepare(ctx context.Context, g *generate.Generator) error {
 		return err
 	}
 	r.session.Track()
-	r.session.BindCallers()
 	r.Step("first blocks")
 	if _, err := r.session.Load(ctx, r.initial, r.paced(FirstNodes*r.Callers)); err != nil {
 		return err

@@ -63,6 +63,8 @@ type SteadyOptions struct {
 	// Callers is the number of clients that add and query. Workers is the number of compaction workers, and Slots is the number of
 	// jobs that each worker holds at a time.
 	Callers, Workers, Slots int
+	// Rate, if not 0, limits the segments that are added in a second.
+	Rate float64
 	// The load runs for Warmup before it is measured for Duration.
 	Warmup, Duration time.Duration
 	// Started and Ended are called at the start and the end of the measured time.
@@ -103,7 +105,7 @@ func (s *Session) Steady(ctx context.Context, o SteadyOptions) (SteadyResult, er
 		r.Polls, _, workersErr = s.Compact(ctx, CompactOptions{Slots: o.Slots}, pace.Options{Callers: o.Workers, Stop: workersEnd.Load, Pause: retryPause})
 	})
 	callers.Go(func() {
-		options := pace.Options{Callers: o.Callers, Stop: callersEnd.Load, Pause: retryPause}
+		options := pace.Options{Callers: o.Callers, Rate: o.Rate * (AddsPerQuery + 1) / AddsPerQuery, Stop: callersEnd.Load, Pause: retryPause}
 		r.Calls, callersErr = pace.Run(ctx, options, func(ctx context.Context, caller int, n uint64) (func() error, error) {
 			if n%(AddsPerQuery+1) == AddsPerQuery {
 				return s.smallQuery(ctx, caller, n/(AddsPerQuery+1))

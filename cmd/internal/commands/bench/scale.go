@@ -56,7 +56,7 @@ the command checks that no acknowledged block was lost.
 			set.DurationVar(&f.duration, "duration", 5*time.Second, "`DURATION` length of each measurement")
 			set.IntVar(&f.growth.Groups, "add-groups", 0, "`N` groups that are created and filled under load")
 			set.IntVar(&f.growth.Nodes, "add-nodes", 0, "`N` nodes that join under load")
-			set.Float64Var(&f.addRate, "write-rate", 0, "`N` blocks added per second while a cluster grows (open loop); 0 for as fast as possible")
+			set.Float64Var(&f.addRate, "write-rate", 0, "`N` blocks added per second while a cluster grows, or in the steady mix (open loop); 0 for as fast as possible")
 			set.Float64Var(&f.askRate, "rate", 20, "`N` queries per second while a cluster grows, of the kind "+benchSmallKind+" (open loop)")
 			return f.action(set, func(ctx context.Context, std cli.Streams) error {
 				f.nodes = f.nodeCounts[0]

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -23,7 +22,7 @@ import (
 
 const scaleOutHelp = `With -cpu-per-node, or several numbers of -nodes, the command measures the gain from more nodes:
 
-  skerry bench scale -nodes 3,6,9 -cpu-per-node 0.15
+  skerry bench scale -nodes 3,9 -cpu-per-node 0.19 -shards 12
 
 Each run creates a cluster of three nodes, loads it, and grows it with skerry rebalance start -wait.
 Each node then gets its CPU quota. Under a steady mix of adds, compaction and queries, further rebalances
@@ -33,15 +32,13 @@ them, and small queries. The runs alternate between the cluster sizes, and the t
 medians. In this mode -callers is per node, and the defaults are -shape large -days 0.05 -repeat 3
 -duration 10s. The shapes standard and real have -blocks 10000 -days 0.04 -tenants 200 -shards 64.
 With -target and -pid it measures an empty metastore that runs on this machine instead, once, under
-the same quotas.
+the same quotas. If the quotas exceed this machine's CPUs, the rates show the machine's limit: then
+limit the mix with -write-rate, and read BY CPU: the ratio of the rates for each second of the
+busiest node's CPU time.
 `
 
-const (
-	// clientCPUs is the minimum number of CPUs that the quotas must leave for the benchmark itself.
-	clientCPUs = 0.25
-	// scaleOutNodesMax is the largest number of node processes that are started on one machine.
-	scaleOutNodesMax = 99
-)
+// scaleOutNodesMax is the largest number of node processes that are started on one machine.
+const scaleOutNodesMax = 99
 
 // nodeCounts is the value of -nodes.
 type nodeCounts []int
@@ -96,7 +93,7 @@ func (f *benchScale) scaleOut(ctx context.Context, std cli.Streams, set *flag.Fl
 func (f *benchScale) scaleOutDefaults(set *flag.FlagSet) error {
 	given := map[string]bool{}
 	set.Visit(func(one *flag.Flag) { given[one.Name] = true })
-	for _, name := range []string{"groups", "streams.groups", "dense", "add-groups", "add-nodes", "write-rate", "rate"} {
+	for _, name := range []string{"groups", "streams.groups", "dense", "add-groups", "add-nodes", "rate"} {
 		if given[name] {
 			return flags.Usagef("-%s cannot be combined with -cpu-per-node, -pid or several numbers of -nodes: leave it out", name)
 		}
@@ -127,7 +124,7 @@ func (f *benchScale) scaleOutDefaults(set *flag.FlagSet) error {
 }
 
 func (f *benchScale) checkScaleOut() error {
-	most, cpus := slices.Max(f.nodeCounts), float64(runtime.GOMAXPROCS(0))
+	most := slices.Max(f.nodeCounts)
 	switch {
 	case len(f.targets) > 1:
 		return flags.Usagef("give only one -target, because several would compete for this machine's CPUs")
@@ -139,9 +136,6 @@ func (f *benchScale) checkScaleOut() error {
 		return flags.Usagef("-nodes is %s: want numbers from %d to %d", &f.nodeCounts, scaleout.FirstNodes, scaleOutNodesMax)
 	case f.cpuPerNode != 0 && !(f.cpuPerNode >= cgroup.MinCPUs):
 		return flags.Usagef("-cpu-per-node is %g: want %g or more", f.cpuPerNode, cgroup.MinCPUs)
-	case float64(most)*f.cpuPerNode > cpus-clientCPUs:
-		return flags.Usagef("%d nodes with %g CPUs each leave the benchmark less than %g of this machine's %g CPUs: use fewer nodes, or -cpu-per-node %.2f at most",
-			most, f.cpuPerNode, clientCPUs, cpus, (cpus-clientCPUs)/float64(most)-0.005)
 	case f.repeat < 1 || f.duration <= 0 || f.callers < 1 || f.callers > 512:
 		return flags.Usagef("-repeat is %d, -duration %s, -callers %d: want more than 0, and 512 callers at most", f.repeat, f.duration, f.callers)
 	}
@@ -164,7 +158,7 @@ func (f *benchScale) runScaleOut(ctx context.Context, show *benchProgress, g *ge
 			o := scaleout.Options{
 				Target: output.Plural(uint64(nodes), "node"), Repetition: repetition, Nodes: nodes, CPUPerNode: f.cpuPerNode,
 				Executable: processes.Executable, Args: processes.Args, WorkDir: f.workDir,
-				Callers: f.callers, Duration: f.duration, Dial: f.dial, Timeout: f.timeout,
+				Callers: f.callers, Rate: f.addRate, Duration: f.duration, Dial: f.dial, Timeout: f.timeout,
 			}
 			if len(f.targets) > 0 {
 				o.Target, o.Addresses, o.PIDs = f.targets[0].name, f.targets[0].addresses, f.targetPIDs()
@@ -187,7 +181,7 @@ func (f *benchScale) runScaleOut(ctx context.Context, show *benchProgress, g *ge
 
 // writeScaling prints the medians of the scale-out runs. The utilization columns are in CPUs.
 func writeScaling(w io.Writer, rows []result.Scaling) error {
-	table := output.NewGrid("LOAD", "TARGET", "RUNS", "RATE", "LEAST", "MOST", "RATIO", "BUSIEST NODE", "IDLEST NODE", "CLIENT", "CPU EACH",
+	table := output.NewGrid("LOAD", "TARGET", "RUNS", "RATE", "LEAST", "MOST", "RATIO", "BY CPU", "BUSIEST NODE", "IDLEST NODE", "CLIENT", "CPU EACH",
 		"FAILED CALLS", "STREAM GROUPS", "JOBS BY LEVEL")
 	cpus := func(n float64) string { return fmt.Sprintf("%.3f CPU", n) }
 	for _, s := range rows {
@@ -196,7 +190,7 @@ func writeScaling(w io.Writer, rows []result.Scaling) error {
 			each = fmt.Sprintf("%.2f ms", 1000*s.AllCPUs/s.Rate)
 		}
 		table.Row(s.Load, s.Target, s.Runs, benchNumber(s.Rate)+"/s", benchNumber(s.Least), benchNumber(s.Most), fmt.Sprintf("%.2f", s.Ratio),
-			cpus(s.BusiestCPUs), cpus(s.IdlestCPUs), cpus(s.ClientCPUs), each, output.Thousands(s.Failed)+" of "+output.Thousands(s.Calls),
+			fmt.Sprintf("%.2f", s.RatioByCPU), cpus(s.BusiestCPUs), cpus(s.IdlestCPUs), cpus(s.ClientCPUs), each, output.Thousands(s.Failed)+" of "+output.Thousands(s.Calls),
 			spaced(s.StreamGroups), spaced(s.Jobs))
 	}
 	return table.Write(w)
