@@ -137,6 +137,7 @@ func (g *diskGuard) report() *nodev1.DiskReport {
 		Folder:    fault.Reportable(folder),
 		FreeBytes: status.FreeBytes, TotalBytes: status.TotalBytes,
 		Level: nodev1.DiskReport_LEVEL_NORMAL, Health: nodev1.DiskReport_HEALTH_GOOD, Sync: int64(status.Sync),
+		CpuDelay: int64(status.Delay), Exhausted: status.Exhausted,
 	}
 	switch status.Level {
 	case disk.Low:

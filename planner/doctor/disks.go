@@ -62,6 +62,10 @@ func suspended(r placement.ReplicaHealth) bool {
 
 // slowDisk reports a slow disk. The advice depends on whether most other disks are slow too.
 func (d *diagnosis) slowDisk(n placement.NodeHealth) {
+	if disk := n.Report.GetDisk(); disk.Starved() {
+		d.findings = append(d.findings, starvedFinding(n.ID, disk))
+		return
+	}
 	cause := "a write to the node's disk takes seconds"
 	if sync := time.Duration(n.Report.GetDisk().GetSync()); sync > 0 {
 		cause = fmt.Sprintf("a sync of the node's disk takes %s, while the median of the live nodes is %s", short(sync), short(d.UsualSync))
@@ -75,6 +79,15 @@ func (d *diagnosis) slowDisk(n placement.NodeHealth) {
 	d.find(warning, "disk-slow", "node "+n.ID, cause,
 		"the node leads only groups that no other node can lead; groups that need this node for a quorum wait for its disk",
 		"look for a failing or overloaded disk, or "+decommission(n.ID))
+}
+
+func starvedFinding(node string, disk *nodev1.DiskReport) *nodev1.Finding {
+	return &nodev1.Finding{
+		Severity: warning, Code: "cpu-starved", Subject: "node " + node,
+		Cause:       "the node waits " + short(time.Duration(disk.GetCpuDelay())) + " for a CPU each time it wakes",
+		Consequence: "its calls and writes are slow; its groups get other leaders, if other nodes are faster",
+		Command:     "raise the node's CPU limit, or move other work off its machine",
+	}
 }
 
 // short formats a latency, rounded to milliseconds.

@@ -15,7 +15,9 @@ import (
 // examineResources reports the nodes that have a slow disk, or that have used up nine tenths of something.
 func (d *review) examineResources() {
 	for _, node := range d.Status.GetNodes() {
-		if disk := node.GetDisk(); disk.GetHealth() == nodev1.DiskReport_HEALTH_SLOW {
+		if disk := node.GetDisk(); disk.Starved() {
+			d.find(starvedFinding(node.GetNodeId(), disk))
+		} else if disk.GetHealth() == nodev1.DiskReport_HEALTH_SLOW {
 			d.find(&nodev1.Finding{
 				Severity: warning, Code: "disk-slow", Subject: "node " + node.GetNodeId(), Consequence: "writes and elections are slow",
 				Cause: "a sync of the node's disk takes " + short(time.Duration(disk.GetSync())), Command: "give the node a faster disk",
@@ -64,7 +66,7 @@ func (s Survey) addEvidence(v *Verdict, findings []*nodev1.Finding, lost []uint6
 	}
 	slow, slowest := 0, time.Duration(0)
 	for _, node := range s.Status.GetNodes() {
-		if node.GetDisk().GetHealth() == nodev1.DiskReport_HEALTH_SLOW {
+		if node.GetDisk().GetHealth() == nodev1.DiskReport_HEALTH_SLOW && !node.GetDisk().Starved() {
 			slow++
 			slowest = max(slowest, time.Duration(node.GetDisk().GetSync()))
 		}

@@ -134,6 +134,9 @@ func (s Survey) nodesVerdict() Verdict {
 				state = "unreachable from this router"
 			}
 		} else if status.GetDisk().GetLevel() == nodev1.DiskReport_LEVEL_FULL {
+			if status.GetDisk().GetExhausted() {
+				name += " (out of inodes or over its quota)"
+			}
 			full = append(full, name)
 		}
 	}

@@ -199,7 +199,7 @@ func (w *world) successor(g *group, from *replica) *replica {
 		return nil
 	}
 	return slices.MinFunc(successors, func(a, b *replica) int {
-		return cmp.Or(g.leadsLess(a.node, b.node), compare(a.id, b.id))
+		return cmp.Or(yes(b.node.seasoned)-yes(a.node.seasoned), g.leadsLess(a.node, b.node), compare(a.id, b.id))
 	})
 }
 

@@ -25,7 +25,7 @@ type node struct {
 	replaced bool
 	// cutOff is set if one of the node's replicas runs, but does not respond to its leader.
 	cutOff bool
-	// seasoned is set if the node has been reporting for long enough that balancing may move leaders to it.
+	// seasoned is set if the node has been reporting, and has kept its leaders, for long enough that balancing may move leaders to it.
 	seasoned bool
 	// slow is set if the disk is much slower than most others. The node then gets leaders and replicas only as a last resort.
 	slow bool
@@ -58,6 +58,7 @@ func newNode(row *clusterv1.Node, p Picture, c Config, repairAfter time.Duration
 	// has reported continuously since it joined does not have to wait.
 	fresh := row.GetJoinedAt() != 0 && view.HeardSince.Sub(planner.Time(row.GetJoinedAt())).Abs() <= 2*c.AliveWithin
 	n.seasoned = n.alive && (view.HeardSince == 0 || fresh || p.Now.Sub(view.HeardSince) >= c.Seasoned)
+	n.seasoned = n.seasoned && (view.Deposed == 0 || p.Now.Sub(view.Deposed) >= c.Seasoned)
 	return n
 }
 
@@ -141,6 +142,8 @@ func (n *node) noLeader() string {
 		return fmt.Sprintf("the disk of node %s is short of space", n.id)
 	case n.diskStalled():
 		return fmt.Sprintf("the disk of node %s stalls", n.id)
+	case n.slow && n.report.GetDisk().Starved():
+		return fmt.Sprintf("node %s is starved of CPU", n.id)
 	case n.slow:
 		return fmt.Sprintf("the disk of node %s is slow", n.id)
 	case n.clockWrong():

@@ -228,6 +228,8 @@ type NodeView struct {
 	LastHeard planner.Time
 	// HeardSince is the time since which the node has reported without a gap. 0 means unknown, and counts as long ago.
 	HeardSince planner.Time
+	// Deposed is when the node last lost the leadership of a group without a transfer by the controller, or 0.
+	Deposed planner.Time
 	// Report is the node's last report.
 	Report *nodev1.NodeReport
 }

@@ -26,6 +26,9 @@ type FS interface {
 	Clean(directory string) error
 }
 
+// errNoInodes comes with valid results of Space, if the disk has too few inodes left.
+var errNoInodes = errors.New("the disk has run out of inodes")
+
 type systemFS struct{}
 
 // Probe reopens the file each time, because writes to an open file would not reveal that its directory or mount is gone. It

@@ -38,8 +38,12 @@ type Status struct {
 	Err error
 	// Sync is how long syncs have been taking, ignoring short spikes. While a probe is overdue, Sync is at least as long as that
 	// probe has been running. Sync is 0 until enough syncs have been measured.
-	Sync  time.Duration
+	Sync time.Duration
+	// Delay is how long the process has been waiting for a CPU when it wakes, ignoring short spikes. Sync is at least as long.
+	Delay time.Duration
 	Level Level
+	// Exhausted is set if the level is Full although enough bytes are free: the disk lacks inodes, or a probe failed for lack of space.
+	Exhausted bool
 	// FreeBytes is the space that the node may still use. TotalBytes is the size of the disk, or 0 if the size is not known yet.
 	FreeBytes, TotalBytes uint64
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -53,4 +54,32 @@ func TestRealFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	level(disk.Normal)
+}
+
+// A disk without inodes is full, however many bytes are free.
+func TestRealDiskWithoutInodes(t *testing.T) {
+	directory := t.TempDir()
+	if err := syscall.Mount("tmpfs", directory, "tmpfs", 0, "size=8m,nr_inodes=300"); err != nil {
+		t.Skipf("no tmpfs can be mounted here: %v", err)
+	}
+	defer func() {
+		if err := syscall.Unmount(directory, 0); err != nil {
+			t.Error(err)
+		}
+	}()
+	options := disk.Options{Interval: 5 * time.Millisecond, SlowAfter: time.Minute, StallAfter: time.Hour, SoftBytes: 4 << 20, HardBytes: 1 << 20}
+	w, err := disk.Watch([]string{directory}, options, zap.NewNop(), prometheus.NewRegistry())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer w.Close()
+	other := filepath.Join(directory, "other")
+	if err := os.MkdirAll(filepath.Join(other, strings.Repeat("a/", 100)), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	until(t, w, directory, func(s disk.Status) bool { return s.Level == disk.Full && s.Exhausted && s.FreeBytes > 4<<20 })
+	if err := os.RemoveAll(other); err != nil {
+		t.Fatal(err)
+	}
+	until(t, w, directory, func(s disk.Status) bool { return s.Level == disk.Normal && !s.Exhausted })
 }

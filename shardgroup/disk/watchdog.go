@@ -198,8 +198,8 @@ func (w *Watchdog) logChange(directory string, before, now Status) {
 		case Healthy:
 			log.Info("the disk is healthy again", zap.Stringer("before", before.State), zap.Duration("for", now.Since.Sub(before.Since)))
 		case Slow:
-			log.Warn("the disk is slow: leadership moves to nodes with faster disks, if there are any; check for a failing or overloaded disk",
-				zap.Duration("sync_takes", now.Sync))
+			log.Warn("the disk is slow: leadership moves to nodes with faster disks, if there are any; check for a failing or overloaded disk, "+
+				"or for a lack of CPU time if waits_for_cpu is long too", zap.Duration("sync_takes", now.Sync), zap.Duration("waits_for_cpu", now.Delay))
 		case Stalled:
 			log.Error("the disk is stalled: the sync of a small probe write has not completed", zap.Duration("after", w.options.StallAfter))
 		case Failed:
@@ -217,6 +217,8 @@ func (w *Watchdog) logChange(directory string, before, now Status) {
 		log.Info("the disk has space again", zap.Stringer("level", now.Level))
 	case now.Level == Low:
 		log.Warn("the disk is almost full: free up space, or enlarge the disk")
+	case now.Exhausted:
+		log.Error("the disk is out of inodes or over its quota: delete files on it, or enlarge it")
 	case now.Level == Full:
 		log.Error("the disk is full: free up space, or enlarge the disk")
 	}

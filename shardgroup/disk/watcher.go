@@ -17,6 +17,8 @@ type watcher struct {
 	status    Status
 	// noSpace is true if the last probe failed for lack of space, regardless of the free space that the file system reports.
 	noSpace bool
+	// noInodes is true if the last free space check found too few inodes.
+	noInodes bool
 	// counted is the space level (Normal, Low or Full) according to the file system's free space alone, ignoring noSpace.
 	counted        Level
 	spaceFailed    bool
@@ -27,6 +29,8 @@ type watcher struct {
 	// syncs collects the sync times since the last tick. lasting derives the sustained sync time from them.
 	syncs   *syncs
 	lasting lasting
+	// delays derives the sustained wait for a CPU from how late the ticks arrive.
+	delays lasting
 	// late is true while the running probe has taken longer than SlowAfter.
 	late bool
 }
@@ -88,7 +92,8 @@ func (w *watcher) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-ticker.C:
+		case due := <-ticker.C:
+			w.delays.add(time.Since(due))
 			if probing {
 				w.tick(time.Since(began))
 			} else {
@@ -142,7 +147,8 @@ func (w *watcher) tick(probing time.Duration) {
 	case probing > 0:
 		w.lasting.add(probing)
 	}
-	w.status.Sync = w.lasting.worst()
+	w.status.Delay = w.delays.worst()
+	w.status.Sync = w.sustained()
 	switch {
 	case w.late:
 		w.status.Sync = max(w.status.Sync, probing)
@@ -152,16 +158,19 @@ func (w *watcher) tick(probing time.Duration) {
 	w.publish(w.directory, w.status)
 }
 
+// sustained returns the sustained sync time. A process that waits long for a CPU is as slow as one with a slow disk.
+func (w *watcher) sustained() time.Duration { return max(w.lasting.worst(), w.delays.worst()) }
+
 // working returns the state of a disk whose probes succeed: Slow or Healthy.
 func (w *watcher) working() State {
-	if w.lasting.worst() >= slowSync {
+	if w.sustained() >= slowSync {
 		return Slow
 	}
 	return Healthy
 }
 
 func (w *watcher) probed(found answer) {
-	w.late, w.status.Sync = false, w.lasting.worst()
+	w.late, w.status.Sync = false, w.sustained()
 	if found.err == nil {
 		w.syncs.add(found.took)
 	}
@@ -221,7 +230,8 @@ func (w *watcher) enter(state State, err error) {
 }
 
 func (w *watcher) measured(found answer) {
-	if found.err == nil {
+	if found.err == nil || errors.Is(found.err, errNoInodes) {
+		w.noInodes = found.err != nil
 		w.status.FreeBytes, w.status.TotalBytes = found.free, found.total
 		w.counted = w.options.level(w.counted, found.free, found.total)
 		w.spaceFailed = false
@@ -241,7 +251,8 @@ func (w *watcher) measured(found answer) {
 
 func (w *watcher) judgeSpace() {
 	w.status.Level = w.counted
-	if w.noSpace {
+	w.status.Exhausted = (w.noSpace || w.noInodes) && w.counted != Full
+	if w.status.Exhausted {
 		w.status.Level = Full
 	}
 	w.publish(w.directory, w.status)

@@ -150,6 +150,10 @@ func (d *Drawing) node(id string, words []string) error {
 			disk.Health = nodev1.DiskReport_Health(nodev1.DiskReport_Health_value["HEALTH_"+upper])
 		case "damage": // name of a damaged file in the store
 			disk.Damage = "the file " + value + " is damaged"
+		case "deposed": // when the node lost a leader in an election
+			view.Deposed = ago(value)
+		case "delay": // wait for a CPU
+			disk.CpuDelay = int64(span(value))
 		case "sync": // disk sync time
 			disk.Sync = int64(span(value))
 		case "clock":

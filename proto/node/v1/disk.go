@@ -32,7 +32,16 @@ func (x *DiskReport) Space() string {
 	if folder == "" {
 		folder = "its data"
 	}
-	return fmt.Sprintf("the disk of %s has %s free of %s", folder, bytes(x.GetFreeBytes()), bytes(x.GetTotalBytes()))
+	space := fmt.Sprintf("the disk of %s has %s free of %s", folder, bytes(x.GetFreeBytes()), bytes(x.GetTotalBytes()))
+	if x.GetExhausted() {
+		space += ", but is out of inodes or over its quota"
+	}
+	return space
+}
+
+// Starved reports whether slow syncs are due to a lack of CPU time. Each sync waits for a CPU several times.
+func (x *DiskReport) Starved() bool {
+	return x.GetHealth() == DiskReport_HEALTH_SLOW && x.GetCpuDelay() > 0 && 4*x.GetCpuDelay() >= x.GetSync()
 }
 
 func bytes(n uint64) string {

@@ -4956,7 +4956,11 @@ type DiskReport struct {
 	// The folder whose disk is measured, for display.
 	Folder string `protobuf:"bytes,6,opt,name=folder,proto3" json:"folder,omitempty"`
 	// Describes a file of the store or the Raft log with a wrong checksum, for as long as the file exists.
-	Damage        string `protobuf:"bytes,7,opt,name=damage,proto3" json:"damage,omitempty"`
+	Damage string `protobuf:"bytes,7,opt,name=damage,proto3" json:"damage,omitempty"`
+	// How long the process waits for a CPU when it wakes, in nanoseconds, ignoring short spikes. The sync latency includes such waits.
+	CpuDelay int64 `protobuf:"varint,8,opt,name=cpu_delay,json=cpuDelay,proto3" json:"cpu_delay,omitempty"`
+	// The level is FULL whatever the free bytes, because the disk has run out of inodes or refuses writes.
+	Exhausted     bool `protobuf:"varint,9,opt,name=exhausted,proto3" json:"exhausted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5038,6 +5042,20 @@ func (x *DiskReport) GetDamage() string {
 		return x.Damage
 	}
 	return ""
+}
+
+func (x *DiskReport) GetCpuDelay() int64 {
+	if x != nil {
+		return x.CpuDelay
+	}
+	return 0
+}
+
+func (x *DiskReport) GetExhausted() bool {
+	if x != nil {
+		return x.Exhausted
+	}
+	return false
 }
 
 type ClusterStateRequest struct {
@@ -12276,7 +12294,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x06reason\x18\t \x01(\tR\x06reason\x12\x1d\n" +
 	"\n" +
 	"size_limit\x18\n" +
-	" \x01(\x04R\tsizeLimit\"\xac\x03\n" +
+	" \x01(\x04R\tsizeLimit\"\xe7\x03\n" +
 	"\n" +
 	"DiskReport\x12\x1d\n" +
 	"\n" +
@@ -12287,7 +12305,9 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x06health\x18\x04 \x01(\x0e2!.skerry.node.v1.DiskReport.HealthR\x06health\x12\x12\n" +
 	"\x04sync\x18\x05 \x01(\x03R\x04sync\x12\x16\n" +
 	"\x06folder\x18\x06 \x01(\tR\x06folder\x12\x16\n" +
-	"\x06damage\x18\a \x01(\tR\x06damage\"O\n" +
+	"\x06damage\x18\a \x01(\tR\x06damage\x12\x1b\n" +
+	"\tcpu_delay\x18\b \x01(\x03R\bcpuDelay\x12\x1c\n" +
+	"\texhausted\x18\t \x01(\bR\texhausted\"O\n" +
 	"\x05Level\x12\x15\n" +
 	"\x11LEVEL_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fLEVEL_NORMAL\x10\x01\x12\r\n" +

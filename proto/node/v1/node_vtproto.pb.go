@@ -3955,6 +3955,21 @@ func (m *DiskReport) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Exhausted {
+		i--
+		if m.Exhausted {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x48
+	}
+	if m.CpuDelay != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.CpuDelay))
+		i--
+		dAtA[i] = 0x40
+	}
 	if len(m.Damage) > 0 {
 		i -= len(m.Damage)
 		copy(dAtA[i:], m.Damage)
@@ -11868,6 +11883,12 @@ func (m *DiskReport) SizeVT() (n int) {
 	l = len(m.Damage)
 	if l > 0 {
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
+	if m.CpuDelay != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.CpuDelay))
+	}
+	if m.Exhausted {
+		n += 2
 	}
 	n += len(m.unknownFields)
 	return n
@@ -24722,6 +24743,45 @@ func (m *DiskReport) UnmarshalVT(dAtA []byte) error {
 			}
 			m.Damage = string(dAtA[iNdEx:postIndex])
 			iNdEx = postIndex
+		case 8:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field CpuDelay", wireType)
+			}
+			m.CpuDelay = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.CpuDelay |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 9:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Exhausted", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Exhausted = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -34,13 +34,7 @@ func (c *Controller) act(ctx context.Context, picture placement.Picture, a place
 		return version, err
 	}
 	if a.Kind == placement.TransferLeader {
-		_, err := client.TransferLeader(ctx, &nodev1.TransferLeaderRequest{GroupId: a.Group, ReplicaId: a.Replica})
-		if err == nil {
-			c.mu.Lock()
-			c.transfers[a.Group] = c.transfers[a.Group].next(leader, c.stretch(transferTimeout))
-			c.mu.Unlock()
-		}
-		return version, err
+		return version, c.requestTransfer(ctx, leader, client, a)
 	}
 	request := &nodev1.ChangeMembershipRequest{GroupId: a.Group, ReplicaId: a.Replica, NodeId: a.Node, ConfigId: a.ConfigID}
 	switch a.Kind {

@@ -113,6 +113,7 @@ type Controller struct {
 	notes []string
 	// transfers has the pending leadership transfers, by group id.
 	transfers map[uint64]transfer
+	leaders   map[uint64]leadership
 	// running has the steps in flight.
 	running   map[work]underway
 	directory raft.Cached[statemachine.Directory]
@@ -158,6 +159,7 @@ func New(g *raft.Replica, options Options, log *zap.Logger) *Controller {
 	c := &Controller{
 		options: options, group: g, since: planner.Time(g.Clock.Now().UnixNano()), began: time.Now(), reference: options.Clock.Reference(), log: log,
 		wake: make(chan struct{}, 1), gathered: make(chan struct{}), views: map[string]placement.NodeView{}, transfers: map[uint64]transfer{},
+		leaders: map[uint64]leadership{},
 		running: map[work]underway{}, logged: map[string]time.Time{}, ledger: newLedger(), pausing: make(chan struct{}, 1),
 	}
 	c.balancer = &balancer{Controller: c, due: make(chan struct{}, 1), measured: c.began}
@@ -205,11 +207,12 @@ func (c *Controller) Hear(report *nodev1.NodeReport) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	before := c.views[id]
-	view := placement.NodeView{LastHeard: now, HeardSince: before.HeardSince, Report: report}
+	view := placement.NodeView{LastHeard: now, HeardSince: before.HeardSince, Deposed: before.Deposed, Report: report}
 	if before.Report == nil || now.Sub(before.LastHeard) > c.placement().AliveWithin || before.Report.GetProcessId() != report.GetProcessId() {
 		view.HeardSince = now
 	}
 	c.views[id] = view
+	c.noteLeaders(report, now)
 	c.gather(m)
 	if !slices.EqualFunc(before.Report.GetReplicas(), report.GetReplicas(), sameStanding) {
 		loops.Wake(c.wake)
@@ -381,6 +384,9 @@ func (c *Controller) step(ctx context.Context) bool {
 		case directoryChange(action) == nil:
 			c.launch(ctx, brief, work{group: action.Group}, leaderOf(picture, action.Group), func(ctx context.Context) bool {
 				_, err := c.act(ctx, picture, action, 0)
+				if err == nil && action.Kind == placement.TransferLeader {
+					err = c.awaitLeader(ctx, action)
+				}
 				return c.taken(action, err)
 			})
 		default:
