@@ -57,6 +57,8 @@ func kinds() []kind {
 		{name: "kill router", class: process, least: 50 * ms, most: second, strike: killRouter},
 		{name: "pause", class: process, least: second, most: 8 * second, strike: pause},
 		{name: "little memory", class: process, least: second, most: 6 * second, needs: needsMemory, strike: limitMemory},
+		{name: "starved of CPU", class: process, least: 2 * second, most: 12 * second, strike: starve},
+		{name: "blocked log", class: process, alone: true, least: second, most: 4 * second, strike: blockLog},
 		{name: "partition", class: network, least: 500 * ms, most: 6 * second, strike: partition},
 		{name: "partition one way", class: network, least: 500 * ms, most: 6 * second, strike: oneWay},
 		{name: "bridge", class: network, least: 500 * ms, most: 6 * second, strike: bridge},
