@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
@@ -44,9 +45,10 @@ type Router struct {
 	log        *zap.Logger
 	metrics    *queryMetrics
 	// requests limits the memory of requests on all ports.
-	requests  *receive.Budget
-	anonymous func(context.Context) bool // see SetAnonymous
-	closing   sync.Once
+	requests     *receive.Budget
+	anonymous    func(context.Context) bool         // see SetAnonymous
+	certificates func() []*nodev1.ClientCertificate // see SetClientCertificates
+	closing      sync.Once
 }
 
 // New starts a router, which then reads the range map from the seeds in the background. Requests that arrive before the first map wait
@@ -121,11 +123,28 @@ func (r *Router) Workers() []*nodev1.Worker { return r.compaction.Workers() }
 func (r *Router) CallFailures() *nodev1.CallFailures {
 	failures := r.requests.Failures()
 	failures.OtherMetastore = r.readiness.caller()
+	if r.certificates != nil {
+		failures.ClientCertificates = r.certificates()
+	}
 	return failures
 }
 
 // CountDenied counts a call of Pyroscope's API that access control has denied, and that the router therefore never saw.
 func (r *Router) CountDenied(fullMethod string) { r.requests.CountDenied(fullMethod) }
+
+// SetClientCertificates sets the source of the certificates that CallFailures reports. Call it before the router serves.
+func (r *Router) SetClientCertificates(list func() []*nodev1.ClientCertificate) {
+	r.certificates = list
+}
+
+// CountRejected counts a client whose connection was rejected, such as for its certificate, as a failed call.
+func (r *Router) CountRejected(reason string) { r.requests.CountRejected(reason) }
+
+// Failing reports whether the router has lately failed many calls that another router might have served.
+func (r *Router) Failing() bool { return r.requests.Failing() }
+
+// Silence returns how long no node has responded to the router's checks of its map. It is 0 before the first response.
+func (r *Router) Silence() time.Duration { return r.watcher.Silence() }
 
 // ListEvents merges the histories of all nodes that respond.
 func (r *Router) ListEvents(ctx context.Context, request *nodev1.ListEventsRequest) (*nodev1.ListEventsResponse, error) {

@@ -1,17 +1,29 @@
 package main
 
 import (
+	"errors"
 	"fmt"
+	"io"
+	"log"
+	"os"
+	"os/signal"
 	"strings"
+	"syscall"
 	"time"
 
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
+	"google.golang.org/grpc/grpclog"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
+	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/cmd/internal/server/logqueue"
 	"github.com/skerrydb/skerry/internal/netfault"
 )
+
+// serverLog is where a server's log goes.
+var serverLog io.Writer = os.Stderr
 
 // newLogger creates a logger that writes to standard error. Standard output is reserved for the results of commands.
 func newLogger(settings config.Server) (*zap.Logger, error) {
@@ -19,18 +31,33 @@ func newLogger(settings config.Server) (*zap.Logger, error) {
 	if err != nil {
 		return nil, fmt.Errorf("log.level: %w", err)
 	}
-	options := zap.NewProductionConfig()
-	options.Level = zap.NewAtomicLevelAt(level)
-	options.Encoding = settings.LogFormat
-	options.EncoderConfig.EncodeTime = zapcore.ISO8601TimeEncoder
-	options.EncoderConfig.EncodeDuration = func(d time.Duration, out zapcore.PrimitiveArrayEncoder) {
+	options := zap.NewProductionEncoderConfig()
+	options.EncodeTime = zapcore.ISO8601TimeEncoder
+	options.EncodeDuration = func(d time.Duration, out zapcore.PrimitiveArrayEncoder) {
 		out.AppendString(output.Roughly(d).String())
 	}
-	options.DisableCaller = true
-	options.DisableStacktrace = true
-	return options.Build(zap.WrapCore(func(core zapcore.Core) zapcore.Core {
-		return readableCore{core, settings.LogFormat == "console"}
-	}))
+	console := settings.LogFormat == "console"
+	encoder := zapcore.NewJSONEncoder(options)
+	if console {
+		encoder = zapcore.NewConsoleEncoder(options)
+	}
+	out := zapcore.AddSync(serverLog)
+	return zap.New(readableCore{zapcore.NewCore(encoder, out, level), console}, zap.ErrorOutput(out)), nil
+}
+
+// queueOutput makes all output of a server go through queues, so that a reader that hangs or has gone stops nothing. The returned
+// function gives the readers a moment to take the rest.
+func queueOutput(std *cli.Streams) (flush func()) {
+	stdout, stderr := &logqueue.Writer{Out: std.Out}, &logqueue.Writer{Out: std.Err}
+	std.Out = stdout
+	std.Err = stderr
+	serverLog = stderr
+	signal.Ignore(syscall.SIGPIPE)
+	log.SetOutput(stderr)
+	if _, debugs := std.Env("GRPC_GO_LOG_SEVERITY_LEVEL"); !debugs {
+		grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, stderr))
+	}
+	return func() { _ = errors.Join(stderr.Sync(), stdout.Sync()) }
 }
 
 // readableCore rewrites errors and byte counts in log fields to make them easier to read.

@@ -57,7 +57,13 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	// Restore the default signal handling after the first signal, so that a second one ends a slow shutdown.
 	context.AfterFunc(ctx, stop)
-	code := run(ctx, cli.Streams{In: os.Stdin, Out: os.Stdout, Err: os.Stderr, Env: os.LookupEnv, Terminal: isTerminal(os.Stderr)}, os.Args[1:])
+	std := cli.Streams{In: os.Stdin, Out: os.Stdout, Err: os.Stderr, Env: os.LookupEnv, Terminal: isTerminal(os.Stderr)}
+	flush := func() {}
+	if len(os.Args) > 1 && slices.ContainsFunc(serverCommands(), func(c cli.Command) bool { return c.Name == os.Args[1] }) {
+		flush = queueOutput(&std)
+	}
+	code := run(ctx, std, os.Args[1:])
+	flush()
 	os.Exit(code)
 }
 

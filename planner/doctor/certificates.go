@@ -49,3 +49,20 @@ func ends(c *nodev1.CertificateReport, left time.Duration) string {
 	}
 	return fmt.Sprintf("%s %s at %s", c.Name(), word, time.Unix(0, c.GetNotAfter()).UTC().Format("2006-01-02 15:04 MST"))
 }
+
+// clientFinding reports a client's certificate that a router refuses, or that expires soon.
+func clientFinding(c *nodev1.ClientCertificate) *nodev1.Finding {
+	subject := fmt.Sprintf("client %q", c.GetSubject())
+	if c.GetRefusal() != "" {
+		return &nodev1.Finding{
+			Severity: critical, Code: "client-refused", Subject: subject, Cause: "its certificate is refused: " + c.GetRefusal(),
+			Consequence: "all calls of this client fail", Command: "give the client a new certificate; the routers' logs have its address",
+		}
+	}
+	return &nodev1.Finding{
+		Severity: warning, Code: "client-certificate-ends", Subject: subject,
+		Cause:       "it is connected with a certificate that is valid until " + time.Unix(0, c.GetNotAfter()).UTC().Format("2006-01-02 15:04 MST"),
+		Consequence: "after that time, all its calls fail once it has to reconnect",
+		Command:     "give the client a new certificate, and restart it",
+	}
+}

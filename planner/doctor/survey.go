@@ -199,6 +199,9 @@ func (d *review) examineCalls() {
 					"ingester,compactor,query-scheduler,querier,store-gateway; then add what is missing: skerry rebuild -config.file FILE",
 			})
 		}
+		for _, certificate := range failures.GetClientCertificates() {
+			d.find(clientFinding(certificate))
+		}
 		for _, tenant := range failures.GetLimitedTenants() {
 			d.find(&nodev1.Finding{
 				Severity: info, Code: "tenant-limited", Subject: fmt.Sprintf("tenant %q", tenant),

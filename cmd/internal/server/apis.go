@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/signpost"
+	"github.com/skerrydb/skerry/cmd/internal/security/certs"
 	"github.com/skerrydb/skerry/cmd/internal/server/connections"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -22,6 +24,18 @@ type api struct {
 	name     string
 	listener net.Listener
 	server   *grpc.Server
+	// renew replaces the listener and the server of the public port with new ones. It is nil for other ports.
+	renew func() error
+}
+
+func (a *api) serve(failed chan<- error) {
+	server, listener := a.server, a.listener
+	go func() {
+		err := server.Serve(listener)
+		if err != nil && !errors.Is(err, grpc.ErrServerStopped) && !errors.Is(err, net.ErrClosed) {
+			failed <- fmt.Errorf("serve %s: %w", a.name, err)
+		}
+	}()
 }
 
 // serveAPIs starts the gRPC ports. The admin API is on admin.address if that is set. Otherwise it is on the node's port, and also
@@ -35,11 +49,7 @@ func (s *server) serveAPIs(failed chan<- error) error {
 		return err
 	}
 	for _, a := range s.apis {
-		go func() {
-			if err := a.server.Serve(a.listener); err != nil {
-				failed <- fmt.Errorf("serve %s: %w", a.name, err)
-			}
-		}()
+		a.serve(failed)
 	}
 	return nil
 }
@@ -52,17 +62,28 @@ func (s *server) addPublicAPI() error {
 	if err != nil {
 		return err
 	}
-	a, err := s.addAPI("the public API", s.bounded(s.ports.public), options)
-	if err != nil {
+	s.clients = s.bounded(s.ports.public)
+	nextListener := connections.Turns(s.streams, s.clients)
+	s.public = &api{name: "the public API", renew: func() error {
+		server, err := s.newGRPC(s.clients, certs.Port{Refused: s.router.CountRejected}, options)
+		if err != nil {
+			return err
+		}
+		s.router.RegisterPublic(server)
+		if s.adminIsPublic() {
+			s.router.RegisterAdmin(s.router.PublicRegistrar(server))
+		} else {
+			signpost.Refer(server, &adminv1.AdminService_ServiceDesc, s.whereIsAdmin)
+		}
+		signpost.Refer(server, &nodev1.NodeService_ServiceDesc, s.whereIsNode)
+		s.public.server = server
+		s.public.listener = nextListener()
+		return nil
+	}}
+	if err := s.public.renew(); err != nil {
 		return err
 	}
-	s.router.RegisterPublic(a.server)
-	if s.adminIsPublic() {
-		s.router.RegisterAdmin(s.router.PublicRegistrar(a.server))
-	} else {
-		signpost.Refer(a.server, &adminv1.AdminService_ServiceDesc, s.whereIsAdmin)
-	}
-	signpost.Refer(a.server, &nodev1.NodeService_ServiceDesc, s.whereIsNode)
+	s.apis = append(s.apis, s.public)
 	return nil
 }
 
@@ -110,7 +131,17 @@ func (s *server) addInnerAPIs() error {
 }
 
 func (s *server) addAPI(name string, listener *connections.Listener, options []grpc.ServerOption) (*api, error) {
-	secured, err := s.security.serverOptions()
+	server, err := s.newGRPC(listener, certs.Port{}, options)
+	if err != nil {
+		return nil, err
+	}
+	a := &api{name: name, listener: listener, server: server}
+	s.apis = append(s.apis, a)
+	return a, nil
+}
+
+func (s *server) newGRPC(listener *connections.Listener, port certs.Port, options []grpc.ServerOption) (*grpc.Server, error) {
+	secured, err := s.security.serverOptions(port)
 	if err != nil {
 		return nil, err
 	}
@@ -118,9 +149,7 @@ func (s *server) addAPI(name string, listener *connections.Listener, options []g
 		grpc.ChainUnaryInterceptor(signpost.Identify(s.processIdentity), s.reportOpenPorts, s.markIncomplete, s.answers.Unary, s.redactEvents),
 		experimental.BufferPool(s.answers.Pool()),
 	}
-	a := &api{name, listener, grpc.NewServer(slices.Concat(listener.ServerOptions(), secured, answers, options)...)}
-	s.apis = append(s.apis, a)
-	return a, nil
+	return grpc.NewServer(slices.Concat(listener.ServerOptions(), secured, answers, options)...), nil
 }
 
 // endWithProcess cancels streams when the process stops. Watches of the map and of health would otherwise never end.

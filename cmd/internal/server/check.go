@@ -14,6 +14,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/cmd/internal/security/access"
+	"github.com/skerrydb/skerry/cmd/internal/security/certs"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -42,7 +43,7 @@ func checkParts(settings config.Server) error {
 	if err != nil {
 		return err
 	}
-	if _, err := s.security.serverOptions(); err != nil {
+	if _, err := s.security.serverOptions(certs.Port{}); err != nil {
 		return err
 	}
 	if err := s.openPool(); err != nil {

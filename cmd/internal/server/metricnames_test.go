@@ -104,7 +104,7 @@ func TestMetricConventions(t *testing.T) {
 	few := strings.Fields(`address call cause code command direction directory group kind level limit method node_id node_zone object of
 		operation outcome phase port problem reason result route severity side state status status_code step what ws`)
 	// These metrics limit their own number of series, as docs/metrics.md states.
-	bounded := regexp.MustCompile(`^(skerry_(node_busiest_reads_processors|group_replica_stopped|tenant_(stored_bytes|size_limit_used_ratio))|` +
+	bounded := regexp.MustCompile(`^(skerry_(node_busiest_reads_processors|group_replica_stopped|tls_client_certificate_problems|tenant_(stored_bytes|size_limit_used_ratio))|` +
 		`pyroscope_adaptive_placement_dataset_shard_.*)$`)
 	for name, metric := range metrics {
 		for _, label := range metric.labels {

@@ -49,6 +49,9 @@ func (s *server) startNode(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := checkRoom(s.settings.DataDir); err != nil {
+		return err
+	}
 	backups := backup.NewSchedule(s.settings.Place, s.settings.DataDir, options.Version, s.log.Named("backup"))
 	options.BackupFolderError = backups.FolderError
 	node, err := shardgroup.Open(ctx, options, s.log, s.metrics)

@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/build"
+	"github.com/skerrydb/skerry/cmd/internal/server/logqueue"
 )
 
 // gauge registers and returns a gauge with a single series.
@@ -29,6 +30,9 @@ func (s *server) describeProcess() {
 	s.metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "skerry_uptime_seconds", Help: "Seconds since the process started, by the monotonic clock.",
 	}, func() float64 { return time.Since(began).Seconds() }))
+	s.metrics.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
+		Name: "skerry_log_dropped_lines_total", Help: "Lines of output that were dropped, because their reader did not keep up or has gone.",
+	}, func() float64 { return float64(logqueue.Dropped()) }))
 	s.readiness = s.gauge("skerry_ready", "1 if the process can serve. Otherwise /readyz gives the reason.", nil)
 }
 

@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 
+	"github.com/skerrydb/skerry/cmd/internal/server/logqueue"
 	"github.com/skerrydb/skerry/router"
 )
 
@@ -21,18 +22,33 @@ type readyWatch struct {
 	greeted bool
 	ready   bool
 	said    time.Time
+	// failed receives the errors of the public port's servers.
+	failed     chan<- error
+	reconnects reconnects
+	// dropped is the number of dropped log lines at the time of the last warning about them.
+	dropped uint64
+	warned  time.Time
 }
 
 // look checks readiness once. It must always be called from the same goroutine.
 func (w *readyWatch) look(now time.Time, stdout io.Writer) error {
 	s := w.server
-	s.router.SetServing(s.router.Ready() && !s.leaving.Load())
+	w.warnOfDroppedLines(now)
 	// A router exits here only if the process has no node. If it has one, the node triggers the exit, after recording in its data
 	// directory that its cluster was superseded.
 	if err := s.router.Fault(); errors.Is(err, router.ErrSuperseded) && s.node == nil {
 		return err
 	}
 	fault := s.probe()
+	// During the start, the router can serve before the node has caught up.
+	serving := fault == nil || !w.greeted && s.router.Ready() && !s.leaving.Load()
+	s.router.SetServing(serving)
+	troubled := !s.leaving.Load() && (fault != nil && w.greeted || s.failsClients())
+	if troubled && s.public != nil && !s.clients.Empty() && w.reconnects.due(now) {
+		if err := s.askToReconnect(w.failed); err != nil {
+			return err
+		}
+	}
 	if ready := fault == nil; ready != w.ready {
 		w.ready = ready
 		s.setHealth(ready)
@@ -57,6 +73,15 @@ func (w *readyWatch) look(now time.Time, stdout io.Writer) error {
 		s.log.Info("not ready yet", zap.Error(fault))
 	}
 	return nil
+}
+
+// warnOfDroppedLines leaves a warning in the history, and in the log once that is read again.
+func (w *readyWatch) warnOfDroppedLines(now time.Time) {
+	if dropped := logqueue.Dropped(); dropped > w.dropped && now.Sub(w.warned) >= time.Minute {
+		w.server.log.Warn("log lines were dropped, because whatever reads the log does not keep up", zap.Uint64("lines", dropped-w.dropped))
+		w.dropped = dropped
+		w.warned = now
+	}
 }
 
 // probe returns nil if load balancers should send calls to the process, and otherwise the reason.

@@ -102,7 +102,7 @@ func (s security) dialOptions(settings config.Server) ([]grpc.DialOption, error)
 
 // serverOptions returns the options for TLS, access control and auditing on a gRPC port. They must come before other interceptors, so
 // that unauthorized calls never enter a queue.
-func (s security) serverOptions() ([]grpc.ServerOption, error) {
+func (s security) serverOptions(port certs.Port) ([]grpc.ServerOption, error) {
 	var options []grpc.ServerOption
 	if s.gate != nil || s.certs != nil {
 		options = s.gate.ServerOptions() // even without roles, this identifies callers by their certificates
@@ -112,7 +112,7 @@ func (s security) serverOptions() ([]grpc.ServerOption, error) {
 	if s.certs == nil {
 		return options, nil
 	}
-	transport, err := s.certs.GRPC(certs.Port{})
+	transport, err := s.certs.GRPC(port)
 	if err != nil {
 		return nil, err
 	}

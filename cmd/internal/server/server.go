@@ -51,6 +51,9 @@ const (
 	readyLookInterval = time.Second
 )
 
+// routerCutOff is how long a router stays ready while no node responds. It leaves time to try several nodes that hang.
+const routerCutOff = 30 * time.Second
+
 // server is a running process. Fields are set in the order of the start.
 type server struct {
 	settings  config.Server
@@ -78,6 +81,9 @@ type server struct {
 	objects  objects.Bucket // nil in a router
 	router   *router.Router
 	apis     []*api
+	// public and clients are the API and the connections of the public port, or nil without one.
+	public  *api
+	clients *connections.Listener
 	// page is the status page. It is nil until the router has started, so other goroutines also use it to see whether s.router is set.
 	page atomic.Pointer[statuspage.Pages]
 	// health serves the node and admin ports. The router has its own health service.
@@ -217,7 +223,7 @@ func (s *server) start(ctx context.Context, failed chan<- error) error {
 }
 
 // serve tracks readiness until the process is told to stop or a part fails.
-func (s *server) serve(ctx context.Context, stdout io.Writer, failed <-chan error) error {
+func (s *server) serve(ctx context.Context, stdout io.Writer, failed chan error) error {
 	var faults <-chan error
 	if s.node != nil {
 		faults = s.node.Failed()
@@ -227,7 +233,7 @@ func (s *server) serve(ctx context.Context, stdout io.Writer, failed <-chan erro
 	}
 	look := time.NewTimer(lookInterval)
 	defer look.Stop()
-	watch := readyWatch{server: s}
+	watch := readyWatch{server: s, failed: failed}
 	mayStop, cancel := s.awaitStop(ctx)
 	defer cancel()
 	var delayStarts <-chan struct{}
@@ -297,6 +303,9 @@ func (s *server) startRouter() error {
 		return err
 	}
 	s.router.SetAnonymous(access.Guest)
+	if s.security.certs != nil {
+		s.router.SetClientCertificates(s.security.certs.Clients)
+	}
 	s.router.SetServing(false) // not serving until the router has a range map
 	s.describeIndex()
 	s.startWatchingNames()
@@ -354,6 +363,9 @@ func (s *server) ready() error {
 	}
 	if !s.router.Ready() {
 		return fmt.Errorf("the router has no map of the cluster yet: %s", s.whoIsAsked())
+	}
+	if silence := s.router.Silence(); silence > routerCutOff {
+		return fmt.Errorf("no node has responded for %s: the router is cut off, or all nodes are down", silence.Round(time.Second))
 	}
 	return nil
 }

@@ -11,8 +11,10 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/signpost"
+	"github.com/skerrydb/skerry/cmd/internal/server/logqueue"
 	"github.com/skerrydb/skerry/internal/retry"
 )
 
@@ -74,7 +76,8 @@ func (s *server) stop() error {
 			zap.Duration("timeout", s.settings.ShutdownTimeout))
 		s.flushHistory()
 		// Dump the goroutines, grouped by stack, to show what blocked the shutdown.
-		_ = pprof.Lookup("goroutine").WriteTo(os.Stderr, 1)
+		stacks := &logqueue.Writer{Out: os.Stderr}
+		_ = errors.Join(s.log.Sync(), pprof.Lookup("goroutine").WriteTo(stacks, 1), stacks.Sync())
 		os.Exit(1)
 	})
 	defer deadline.Stop()
@@ -123,13 +126,17 @@ func (s *server) drainNode(timeout time.Duration) {
 func (s *server) stopAPIs(timeout time.Duration) {
 	var stopping sync.WaitGroup
 	for _, a := range s.apis {
-		stopping.Go(func() {
-			force := time.AfterFunc(timeout, a.server.Stop)
-			defer force.Stop()
-			a.server.GracefulStop()
-		})
+		stopping.Go(func() { stopGracefully(context.Background(), a.server, timeout) })
 	}
 	stopping.Wait()
+}
+
+// stopGracefully stops a server, and cancels the calls that remain after the timeout, or when the context ends.
+func stopGracefully(ctx context.Context, server *grpc.Server, timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	defer context.AfterFunc(ctx, server.Stop)()
+	server.GracefulStop()
 }
 
 // flushSpans exports the remaining trace spans, with a timeout.

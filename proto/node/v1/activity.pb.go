@@ -466,12 +466,14 @@ type CallFailures struct {
 	LimitedTenants []string `protobuf:"bytes,9,rep,name=limited_tenants,json=limitedTenants,proto3" json:"limited_tenants,omitempty"`
 	// The calls that ended in the last window nanoseconds. The window is at most 20 s long, and starts no earlier than
 	// the router or the current run of failures. Queries are all calls that are neither adds nor polls.
-	Window        int64      `protobuf:"varint,10,opt,name=window,proto3" json:"window,omitempty"`
-	Adds          *CallCount `protobuf:"bytes,11,opt,name=adds,proto3" json:"adds,omitempty"`
-	Queries       *CallCount `protobuf:"bytes,12,opt,name=queries,proto3" json:"queries,omitempty"`
-	Polls         *CallCount `protobuf:"bytes,13,opt,name=polls,proto3" json:"polls,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Window  int64      `protobuf:"varint,10,opt,name=window,proto3" json:"window,omitempty"`
+	Adds    *CallCount `protobuf:"bytes,11,opt,name=adds,proto3" json:"adds,omitempty"`
+	Queries *CallCount `protobuf:"bytes,12,opt,name=queries,proto3" json:"queries,omitempty"`
+	Polls   *CallCount `protobuf:"bytes,13,opt,name=polls,proto3" json:"polls,omitempty"`
+	// Some of the certificates of the router's clients that are refused, or that expire soon.
+	ClientCertificates []*ClientCertificate `protobuf:"bytes,14,rep,name=client_certificates,json=clientCertificates,proto3" json:"client_certificates,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *CallFailures) Reset() {
@@ -595,6 +597,76 @@ func (x *CallFailures) GetPolls() *CallCount {
 	return nil
 }
 
+func (x *CallFailures) GetClientCertificates() []*ClientCertificate {
+	if x != nil {
+		return x.ClientCertificates
+	}
+	return nil
+}
+
+// ClientCertificate is a client's certificate from an authority that the router trusts.
+type ClientCertificate struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Subject string                 `protobuf:"bytes,1,opt,name=subject,proto3" json:"subject,omitempty"`
+	// Unix nanoseconds.
+	NotAfter int64 `protobuf:"varint,2,opt,name=not_after,json=notAfter,proto3" json:"not_after,omitempty"`
+	// Why handshakes with the certificate fail; empty if a client is connected with it.
+	Refusal       string `protobuf:"bytes,3,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClientCertificate) Reset() {
+	*x = ClientCertificate{}
+	mi := &file_node_v1_activity_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClientCertificate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClientCertificate) ProtoMessage() {}
+
+func (x *ClientCertificate) ProtoReflect() protoreflect.Message {
+	mi := &file_node_v1_activity_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClientCertificate.ProtoReflect.Descriptor instead.
+func (*ClientCertificate) Descriptor() ([]byte, []int) {
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ClientCertificate) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *ClientCertificate) GetNotAfter() int64 {
+	if x != nil {
+		return x.NotAfter
+	}
+	return 0
+}
+
+func (x *ClientCertificate) GetRefusal() string {
+	if x != nil {
+		return x.Refusal
+	}
+	return ""
+}
+
 type JobFailure struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Job   string                 `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
@@ -607,7 +679,7 @@ type JobFailure struct {
 
 func (x *JobFailure) Reset() {
 	*x = JobFailure{}
-	mi := &file_node_v1_activity_proto_msgTypes[5]
+	mi := &file_node_v1_activity_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -619,7 +691,7 @@ func (x *JobFailure) String() string {
 func (*JobFailure) ProtoMessage() {}
 
 func (x *JobFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[5]
+	mi := &file_node_v1_activity_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -632,7 +704,7 @@ func (x *JobFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFailure.ProtoReflect.Descriptor instead.
 func (*JobFailure) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{5}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *JobFailure) GetJob() string {
@@ -673,7 +745,7 @@ type Worker struct {
 
 func (x *Worker) Reset() {
 	*x = Worker{}
-	mi := &file_node_v1_activity_proto_msgTypes[6]
+	mi := &file_node_v1_activity_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -685,7 +757,7 @@ func (x *Worker) String() string {
 func (*Worker) ProtoMessage() {}
 
 func (x *Worker) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[6]
+	mi := &file_node_v1_activity_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -698,7 +770,7 @@ func (x *Worker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Worker.ProtoReflect.Descriptor instead.
 func (*Worker) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{6}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Worker) GetAddress() string {
@@ -752,7 +824,7 @@ type TenantSizesRequest struct {
 
 func (x *TenantSizesRequest) Reset() {
 	*x = TenantSizesRequest{}
-	mi := &file_node_v1_activity_proto_msgTypes[7]
+	mi := &file_node_v1_activity_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -764,7 +836,7 @@ func (x *TenantSizesRequest) String() string {
 func (*TenantSizesRequest) ProtoMessage() {}
 
 func (x *TenantSizesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[7]
+	mi := &file_node_v1_activity_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -777,7 +849,7 @@ func (x *TenantSizesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantSizesRequest.ProtoReflect.Descriptor instead.
 func (*TenantSizesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{7}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *TenantSizesRequest) GetGroupId() uint64 {
@@ -832,7 +904,7 @@ type TenantSizesResponse struct {
 
 func (x *TenantSizesResponse) Reset() {
 	*x = TenantSizesResponse{}
-	mi := &file_node_v1_activity_proto_msgTypes[8]
+	mi := &file_node_v1_activity_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -844,7 +916,7 @@ func (x *TenantSizesResponse) String() string {
 func (*TenantSizesResponse) ProtoMessage() {}
 
 func (x *TenantSizesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[8]
+	mi := &file_node_v1_activity_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -857,7 +929,7 @@ func (x *TenantSizesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantSizesResponse.ProtoReflect.Descriptor instead.
 func (*TenantSizesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{8}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *TenantSizesResponse) GetTenants() []*TenantSize {
@@ -918,7 +990,7 @@ type TenantSize struct {
 
 func (x *TenantSize) Reset() {
 	*x = TenantSize{}
-	mi := &file_node_v1_activity_proto_msgTypes[9]
+	mi := &file_node_v1_activity_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -930,7 +1002,7 @@ func (x *TenantSize) String() string {
 func (*TenantSize) ProtoMessage() {}
 
 func (x *TenantSize) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[9]
+	mi := &file_node_v1_activity_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -943,7 +1015,7 @@ func (x *TenantSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantSize.ProtoReflect.Descriptor instead.
 func (*TenantSize) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{9}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *TenantSize) GetTenant() string {
@@ -1021,7 +1093,7 @@ type TenantLimits struct {
 
 func (x *TenantLimits) Reset() {
 	*x = TenantLimits{}
-	mi := &file_node_v1_activity_proto_msgTypes[10]
+	mi := &file_node_v1_activity_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1033,7 +1105,7 @@ func (x *TenantLimits) String() string {
 func (*TenantLimits) ProtoMessage() {}
 
 func (x *TenantLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[10]
+	mi := &file_node_v1_activity_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1046,7 +1118,7 @@ func (x *TenantLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantLimits.ProtoReflect.Descriptor instead.
 func (*TenantLimits) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{10}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *TenantLimits) GetRetention() int64 {
@@ -1105,7 +1177,7 @@ type TenantLoads struct {
 
 func (x *TenantLoads) Reset() {
 	*x = TenantLoads{}
-	mi := &file_node_v1_activity_proto_msgTypes[11]
+	mi := &file_node_v1_activity_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1117,7 +1189,7 @@ func (x *TenantLoads) String() string {
 func (*TenantLoads) ProtoMessage() {}
 
 func (x *TenantLoads) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[11]
+	mi := &file_node_v1_activity_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1130,7 +1202,7 @@ func (x *TenantLoads) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantLoads.ProtoReflect.Descriptor instead.
 func (*TenantLoads) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{11}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *TenantLoads) GetTenants() []*TenantLoad {
@@ -1177,7 +1249,7 @@ type TenantLoad struct {
 
 func (x *TenantLoad) Reset() {
 	*x = TenantLoad{}
-	mi := &file_node_v1_activity_proto_msgTypes[12]
+	mi := &file_node_v1_activity_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1189,7 +1261,7 @@ func (x *TenantLoad) String() string {
 func (*TenantLoad) ProtoMessage() {}
 
 func (x *TenantLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[12]
+	mi := &file_node_v1_activity_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1202,7 +1274,7 @@ func (x *TenantLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantLoad.ProtoReflect.Descriptor instead.
 func (*TenantLoad) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{12}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TenantLoad) GetTenant() string {
@@ -1306,7 +1378,7 @@ const file_node_v1_activity_proto_rawDesc = "" +
 	"\x05limit\x18\x03 \x01(\x04R\x05limit\"9\n" +
 	"\tCallCount\x12\x14\n" +
 	"\x05calls\x18\x01 \x01(\x04R\x05calls\x12\x16\n" +
-	"\x06failed\x18\x02 \x01(\x04R\x06failed\"\xc9\x03\n" +
+	"\x06failed\x18\x02 \x01(\x04R\x06failed\"\x9d\x04\n" +
 	"\fCallFailures\x12\x1b\n" +
 	"\trouter_id\x18\x01 \x01(\tR\brouterId\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\x04R\arefused\x12\x16\n" +
@@ -1322,7 +1394,12 @@ const file_node_v1_activity_proto_rawDesc = "" +
 	" \x01(\x03R\x06window\x12-\n" +
 	"\x04adds\x18\v \x01(\v2\x19.skerry.node.v1.CallCountR\x04adds\x123\n" +
 	"\aqueries\x18\f \x01(\v2\x19.skerry.node.v1.CallCountR\aqueries\x12/\n" +
-	"\x05polls\x18\r \x01(\v2\x19.skerry.node.v1.CallCountR\x05polls\"F\n" +
+	"\x05polls\x18\r \x01(\v2\x19.skerry.node.v1.CallCountR\x05polls\x12R\n" +
+	"\x13client_certificates\x18\x0e \x03(\v2!.skerry.node.v1.ClientCertificateR\x12clientCertificates\"d\n" +
+	"\x11ClientCertificate\x12\x18\n" +
+	"\asubject\x18\x01 \x01(\tR\asubject\x12\x1b\n" +
+	"\tnot_after\x18\x02 \x01(\x03R\bnotAfter\x12\x18\n" +
+	"\arefusal\x18\x03 \x01(\tR\arefusal\"F\n" +
 	"\n" +
 	"JobFailure\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x0e\n" +
@@ -1404,7 +1481,7 @@ func file_node_v1_activity_proto_rawDescGZIP() []byte {
 }
 
 var file_node_v1_activity_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_node_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_node_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_node_v1_activity_proto_goTypes = []any{
 	(Breakdown)(0),              // 0: skerry.node.v1.Breakdown
 	(*ActivityRequest)(nil),     // 1: skerry.node.v1.ActivityRequest
@@ -1412,36 +1489,38 @@ var file_node_v1_activity_proto_goTypes = []any{
 	(*Resource)(nil),            // 3: skerry.node.v1.Resource
 	(*CallCount)(nil),           // 4: skerry.node.v1.CallCount
 	(*CallFailures)(nil),        // 5: skerry.node.v1.CallFailures
-	(*JobFailure)(nil),          // 6: skerry.node.v1.JobFailure
-	(*Worker)(nil),              // 7: skerry.node.v1.Worker
-	(*TenantSizesRequest)(nil),  // 8: skerry.node.v1.TenantSizesRequest
-	(*TenantSizesResponse)(nil), // 9: skerry.node.v1.TenantSizesResponse
-	(*TenantSize)(nil),          // 10: skerry.node.v1.TenantSize
-	(*TenantLimits)(nil),        // 11: skerry.node.v1.TenantLimits
-	(*TenantLoads)(nil),         // 12: skerry.node.v1.TenantLoads
-	(*TenantLoad)(nil),          // 13: skerry.node.v1.TenantLoad
-	(*LoadSample)(nil),          // 14: skerry.node.v1.LoadSample
+	(*ClientCertificate)(nil),   // 6: skerry.node.v1.ClientCertificate
+	(*JobFailure)(nil),          // 7: skerry.node.v1.JobFailure
+	(*Worker)(nil),              // 8: skerry.node.v1.Worker
+	(*TenantSizesRequest)(nil),  // 9: skerry.node.v1.TenantSizesRequest
+	(*TenantSizesResponse)(nil), // 10: skerry.node.v1.TenantSizesResponse
+	(*TenantSize)(nil),          // 11: skerry.node.v1.TenantSize
+	(*TenantLimits)(nil),        // 12: skerry.node.v1.TenantLimits
+	(*TenantLoads)(nil),         // 13: skerry.node.v1.TenantLoads
+	(*TenantLoad)(nil),          // 14: skerry.node.v1.TenantLoad
+	(*LoadSample)(nil),          // 15: skerry.node.v1.LoadSample
 }
 var file_node_v1_activity_proto_depIdxs = []int32{
-	14, // 0: skerry.node.v1.ActivityResponse.load:type_name -> skerry.node.v1.LoadSample
-	7,  // 1: skerry.node.v1.ActivityResponse.workers:type_name -> skerry.node.v1.Worker
-	6,  // 2: skerry.node.v1.ActivityResponse.job_failures:type_name -> skerry.node.v1.JobFailure
+	15, // 0: skerry.node.v1.ActivityResponse.load:type_name -> skerry.node.v1.LoadSample
+	8,  // 1: skerry.node.v1.ActivityResponse.workers:type_name -> skerry.node.v1.Worker
+	7,  // 2: skerry.node.v1.ActivityResponse.job_failures:type_name -> skerry.node.v1.JobFailure
 	5,  // 3: skerry.node.v1.ActivityResponse.call_failures:type_name -> skerry.node.v1.CallFailures
-	12, // 4: skerry.node.v1.ActivityResponse.tenants:type_name -> skerry.node.v1.TenantLoads
+	13, // 4: skerry.node.v1.ActivityResponse.tenants:type_name -> skerry.node.v1.TenantLoads
 	3,  // 5: skerry.node.v1.ActivityResponse.resources:type_name -> skerry.node.v1.Resource
 	4,  // 6: skerry.node.v1.CallFailures.adds:type_name -> skerry.node.v1.CallCount
 	4,  // 7: skerry.node.v1.CallFailures.queries:type_name -> skerry.node.v1.CallCount
 	4,  // 8: skerry.node.v1.CallFailures.polls:type_name -> skerry.node.v1.CallCount
-	0,  // 9: skerry.node.v1.TenantSizesRequest.by:type_name -> skerry.node.v1.Breakdown
-	10, // 10: skerry.node.v1.TenantSizesResponse.tenants:type_name -> skerry.node.v1.TenantSize
-	11, // 11: skerry.node.v1.TenantSizesResponse.limits:type_name -> skerry.node.v1.TenantLimits
-	0,  // 12: skerry.node.v1.TenantSizesResponse.by:type_name -> skerry.node.v1.Breakdown
-	13, // 13: skerry.node.v1.TenantLoads.tenants:type_name -> skerry.node.v1.TenantLoad
-	14, // [14:14] is the sub-list for method output_type
-	14, // [14:14] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	6,  // 9: skerry.node.v1.CallFailures.client_certificates:type_name -> skerry.node.v1.ClientCertificate
+	0,  // 10: skerry.node.v1.TenantSizesRequest.by:type_name -> skerry.node.v1.Breakdown
+	11, // 11: skerry.node.v1.TenantSizesResponse.tenants:type_name -> skerry.node.v1.TenantSize
+	12, // 12: skerry.node.v1.TenantSizesResponse.limits:type_name -> skerry.node.v1.TenantLimits
+	0,  // 13: skerry.node.v1.TenantSizesResponse.by:type_name -> skerry.node.v1.Breakdown
+	14, // 14: skerry.node.v1.TenantLoads.tenants:type_name -> skerry.node.v1.TenantLoad
+	15, // [15:15] is the sub-list for method output_type
+	15, // [15:15] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_activity_proto_init() }
@@ -1450,14 +1529,14 @@ func file_node_v1_activity_proto_init() {
 		return
 	}
 	file_node_v1_rebalance_proto_init()
-	file_node_v1_activity_proto_msgTypes[10].OneofWrappers = []any{}
+	file_node_v1_activity_proto_msgTypes[11].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_activity_proto_rawDesc), len(file_node_v1_activity_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   13,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -60,6 +60,8 @@ type Watcher struct {
 	version uint64
 	// fresh is when a node last sent the map or confirmed that it is current.
 	fresh time.Time
+	// contact is when a node last responded to a poll or a health check.
+	contact time.Time
 	// successor is the id of a cluster that has superseded the router's cluster. foreign is the id of any other cluster that responds in its place.
 	successor, foreign string
 
@@ -106,6 +108,7 @@ func (w *Watcher) poll(ctx context.Context) {
 		// Also poll until the first map arrives, because a node without a cluster accepts a watch but sends nothing.
 		if turn%watchedPollTurns == 0 || !w.watching() || !w.source.Ready() {
 			err = w.source.Refresh(ctx)
+			w.contacted(err)
 			w.suspectWatch(ctx)
 		}
 		if turn > 0 && w.source.ownNode() == nil {
@@ -293,6 +296,7 @@ func (w *Watcher) checkHealth(ctx context.Context, client nodev1.NodeServiceClie
 	misses, late := 0, false
 	for {
 		response, err := hello(ctx, client)
+		w.contacted(err)
 		switch code := nodeclient.AsStatus(err).Code(); {
 		case ctx.Err() != nil:
 			return
@@ -355,6 +359,24 @@ func (w *Watcher) heard(base *clusterv1.RangeMap) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.version, w.fresh, w.foreign = base.GetCluster().GetMapVersion(), time.Now(), ""
+}
+
+func (w *Watcher) contacted(err error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if err == nil {
+		w.contact = time.Now()
+	}
+}
+
+// Silence returns how long no node has responded, or 0 if none ever has.
+func (w *Watcher) Silence() time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.contact.IsZero() {
+		return 0
+	}
+	return time.Since(w.contact)
 }
 
 func (w *Watcher) confirmed() {

@@ -26,6 +26,8 @@ const (
 	runGap = 20 * time.Second
 	// A run is reported once it has runFailures failures, because two errors within runGap may be unrelated.
 	runFailures = 3
+	// A router is failing if a run has lasted for failingAfter, and one in failingShare of the calls of that time was not served.
+	failingAfter, failingShare = 5 * time.Second, 4
 	// runTenants limits how many affected tenants are recorded for a run of failures.
 	runTenants = 20
 	// A client that cancels a call within cancelMargin of the call's deadline has timed out.
@@ -36,6 +38,8 @@ const (
 type second struct {
 	unix          int64
 	calls, failed [callKinds]uint64
+	// unserved counts the failed calls that another router might have served.
+	unserved uint64
 }
 
 const (
@@ -61,8 +65,8 @@ type failures struct {
 	seconds [runGap/time.Second + 1]second
 }
 
-// count counts a call that has just ended. The caller holds the lock.
-func (f *failures) count(route string, failed bool) {
+// count counts a call that has just ended, and returns the counts of the current second. The caller holds the lock.
+func (f *failures) count(route string, failed bool) *second {
 	now := time.Now().Unix()
 	s := &f.seconds[now%int64(len(f.seconds))]
 	if s.unix != now {
@@ -79,6 +83,7 @@ func (f *failures) count(route string, failed bool) {
 	if failed {
 		s.failed[kind]++
 	}
+	return s
 }
 
 // succeeded counts a call that the router has served.
@@ -125,7 +130,8 @@ var tenantLimit = regexp.MustCompile(`skerry_max_reads|skerry_max_answer_bytes|s
 // mean that a component of Pyroscope cannot work.
 func (f *failures) note(ctx context.Context, route string, request any, err error) {
 	atOwnLimit := tenantLimit.MatchString(err.Error())
-	switch deadline, limited := ctx.Deadline(); status.Code(err) {
+	code := status.Code(err)
+	switch deadline, limited := ctx.Deadline(); code {
 	case codes.NotFound, codes.Unimplemented:
 		return
 	case codes.InvalidArgument, codes.ResourceExhausted:
@@ -159,7 +165,10 @@ func (f *failures) note(ctx context.Context, route string, request any, err erro
 		f.methods = append(f.methods, path.Base(route))
 	}
 	f.inRun++
-	f.count(route, true)
+	now := f.count(route, true)
+	if !fanout.IsOverload(err) && (code == codes.Unavailable || code == codes.DeadlineExceeded || code == codes.Canceled) {
+		now.unserved++
+	}
 	f.last, f.lastError = time.Now(), fmt.Sprintf("%.300s", status.Convert(err).Message())
 	if tenant != "" && len(f.tenants) < runTenants && !slices.Contains(f.tenants, tenant) {
 		f.tenants = append(f.tenants, tenant)
@@ -183,6 +192,26 @@ func (f *failures) forgetLimited() {
 // CountDenied counts a denied call as failed.
 func (b *Budget) CountDenied(route string) {
 	b.failures.note(context.Background(), route, nil, status.Error(codes.PermissionDenied, "access control has denied the call: the log names the caller"))
+}
+
+// CountRejected counts a connection that was rejected as a failed call.
+func (b *Budget) CountRejected(reason string) {
+	b.failures.note(context.Background(), "TLS handshake", nil, status.Error(codes.Unauthenticated, reason))
+}
+
+// Failing reports whether many of the recent calls have timed out, or have found their groups unavailable.
+func (b *Budget) Failing() bool {
+	f := &b.failures
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	var calls, unserved uint64
+	for _, s := range f.seconds {
+		if s.unix >= time.Now().Add(-failingAfter).Unix() {
+			calls += s.calls[adds] + s.calls[queries] + s.calls[polls]
+			unserved += s.unserved
+		}
+	}
+	return f.last.Sub(f.first) >= failingAfter && unserved > 0 && failingShare*unserved >= calls
 }
 
 // Failures returns the failures of the calls that were received on public ports.

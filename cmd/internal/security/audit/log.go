@@ -15,7 +15,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"sync"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
@@ -32,6 +32,11 @@ const (
 	DefaultKeep     = 5
 	keepMax         = 100
 )
+
+// writeTimeout is how long a line may take to be written and synced, including the wait for other lines.
+const writeTimeout = 5 * time.Second
+
+var errHangs = fmt.Errorf("the file has not taken a write for %s", writeTimeout)
 
 // Options configure the audit log.
 type Options struct {
@@ -99,7 +104,8 @@ type Log struct {
 	denied  chan Record
 	drained chan struct{}
 
-	mu     sync.Mutex
+	// turn is a lock that holds a value while the following fields are in use.
+	turn   chan struct{}
 	closed bool
 	// file is nil if there is no path, and after a rotation that failed halfway.
 	file *os.File
@@ -118,7 +124,7 @@ func Open(options Options, log *zap.Logger, registerer prometheus.Registerer) (*
 	log = cmp.Or(log, zap.NewNop())
 	set := new(collectors.Set)
 	l := &Log{
-		options: options.withDefaults(), log: log, registerer: registerer, metrics: set,
+		options: options.withDefaults(), log: log, registerer: registerer, metrics: set, turn: make(chan struct{}, 1),
 		records: set.CounterVec("skerry_audit_records_total", "Lines of the audit log, by phase of the action.", "phase"),
 		failures: set.CounterVec("skerry_audit_failures_total",
 			"Lines of the audit log that could not be written, by phase of the action. A failure in the attempt phase means that the action was rejected.",
@@ -152,21 +158,25 @@ func (l *Log) Close() error {
 		return nil
 	}
 	l.denials.close(l.denied)
-	<-l.drained
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.closed {
-		return nil
+	select {
+	case <-l.drained:
+	case <-time.After(writeTimeout):
+		return errHangs
 	}
-	l.closed = true
-	l.metrics.Unregister(l.registerer)
-	return l.closeFile()
+	return l.inTime(func() error {
+		if l.closed {
+			return nil
+		}
+		l.closed = true
+		l.metrics.Unregister(l.registerer)
+		return l.closeFile()
+	})
 }
 
 // write appends a record and syncs the file. Records of denied calls are not synced, because unauthorized callers could cause
 // many of them.
 func (l *Log) write(record Record) error {
-	err := l.append(record)
+	err := l.inTime(func() error { return l.append(record) })
 	if err != nil {
 		l.failures.WithLabelValues(string(record.Phase)).Inc()
 		l.log.Error("audit log not written", zap.Error(err), zap.String("phase", string(record.Phase)), zap.String("request_id", record.RequestID),
@@ -177,9 +187,28 @@ func (l *Log) write(record Record) error {
 	return nil
 }
 
+// inTime runs a function that uses the file, and gives up if the file hangs. The function may still succeed later. At most one
+// runs at a time, so a file that hangs holds only one goroutine.
+func (l *Log) inTime(use func() error) error {
+	timeout, done := time.After(writeTimeout), make(chan error, 1)
+	select {
+	case l.turn <- struct{}{}:
+	case <-timeout:
+		return errHangs
+	}
+	go func() {
+		done <- use()
+		<-l.turn
+	}()
+	select {
+	case err := <-done:
+		return err
+	case <-timeout:
+		return errHangs
+	}
+}
+
 func (l *Log) append(record Record) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
 	if l.closed {
 		return errors.New("the audit log is closed: the server is shutting down")
 	}

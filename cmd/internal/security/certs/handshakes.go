@@ -64,19 +64,28 @@ func (h handshakes) failed(peer, message string) {
 // reportingCredentials reports failed handshakes, which gRPC drops silently.
 type reportingCredentials struct {
 	credentials.TransportCredentials
-	handshakes handshakes
+	reloader *Reloader
+	refused  func(reason string)
 }
 
 func (c reportingCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	conn, info, err := c.TransportCredentials.ServerHandshake(raw)
 	if err != nil {
-		c.handshakes.failed(raw.RemoteAddr().String(), err.Error())
+		c.reloader.handshakes.failed(raw.RemoteAddr().String(), err.Error())
+	}
+	if c.refused == nil {
+		return conn, info, err
+	}
+	if secured, ok := info.(credentials.TLSInfo); ok && len(secured.State.VerifiedChains) > 0 {
+		conn = c.reloader.clients.connected(conn, secured.State.VerifiedChains[0][0])
+	} else if reason := c.reloader.noteRefusal(err); reason != "" {
+		c.refused(reason)
 	}
 	return conn, info, err
 }
 
 func (c reportingCredentials) Clone() credentials.TransportCredentials {
-	return reportingCredentials{c.TransportCredentials.Clone(), c.handshakes}
+	return reportingCredentials{c.TransportCredentials.Clone(), c.reloader, c.refused}
 }
 
 // HTTPErrorLog is for http.Server.ErrorLog. Without it, net/http writes every failed handshake to standard error.

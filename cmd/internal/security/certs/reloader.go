@@ -27,15 +27,17 @@ import (
 
 // Reloader watches the certificate files. All methods are safe for concurrent use.
 type Reloader struct {
-	options    Options
-	log        *zap.Logger
-	registerer prometheus.Registerer
-	metrics    *collectors.Set
-	reloads    *prometheus.CounterVec
-	expiry     prometheus.Gauge
-	caExpiry   prometheus.Gauge
-	handshakes handshakes
-	called     calledNames
+	options        Options
+	log            *zap.Logger
+	registerer     prometheus.Registerer
+	metrics        *collectors.Set
+	reloads        *prometheus.CounterVec
+	expiry         prometheus.Gauge
+	caExpiry       prometheus.Gauge
+	handshakes     handshakes
+	called         calledNames
+	clients        clients
+	clientProblems *prometheus.GaugeVec
 
 	current atomic.Pointer[material]
 	clock   atomic.Pointer[func() time.Time]
@@ -64,6 +66,9 @@ func Open(options Options, log *zap.Logger, registerer prometheus.Registerer) (*
 		options: options, log: log, registerer: registerer, metrics: set, stopped: make(chan struct{}), handshakes: newHandshakes(log, set),
 		reloads: set.CounterVec("skerry_tls_reloads_total",
 			"Reloads of changed certificate files (success), and attempts that found unusable files (failure).", "result"),
+		clients: clients{seen: map[clientName]*client{}},
+		clientProblems: set.GaugeVec("skerry_tls_client_certificate_problems",
+			"1 for each of up to ten clients' certificates that are refused, or are in use and expiring.", "subject", "problem"),
 		expiry: set.Gauge("skerry_tls_certificate_expiry_seconds",
 			"Expiry time of the certificate in use, in Unix seconds; 0 if there is no certificate."),
 		caExpiry: set.Gauge("skerry_tls_ca_expiry_seconds",
@@ -125,6 +130,7 @@ func (r *Reloader) follow(ctx context.Context) {
 			return
 		case <-ticker.C:
 			_ = r.Reload() // logged and counted
+			r.showClients()
 		}
 	}
 }

@@ -30,6 +30,9 @@ type Port struct {
 	// Peer, if not nil, is called with each verified client certificate, and rejects the connection by returning an error. It is
 	// not called for clients without a certificate. It may be called concurrently.
 	Peer func(*x509.Certificate) error
+	// Refused, if not nil, makes a gRPC port track its clients' certificates; see Reloader.Clients. It is called with the reason whenever
+	// a certificate of a trusted authority is refused.
+	Refused func(reason string)
 }
 
 // Server returns a TLS config for a listener. Each handshake uses the most recently loaded certificate and CAs. Server fails if
@@ -58,7 +61,7 @@ func (r *Reloader) GRPC(port Port) (credentials.TransportCredentials, error) {
 	if err != nil {
 		return nil, err
 	}
-	return reportingCredentials{credentials.NewTLS(config), r.handshakes}, nil
+	return reportingCredentials{credentials.NewTLS(config), r, port.Refused}, nil
 }
 
 func (r *Reloader) serverNow(port Port) *tls.Config {

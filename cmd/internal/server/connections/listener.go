@@ -182,3 +182,10 @@ func (l *Listener) end(peer net.Addr) {
 		c.since, c.place = time.Now(), l.idle.PushBack(c)
 	}
 }
+
+// Empty reports whether the port has no connections.
+func (l *Listener) Empty() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.conns) == 0
+}

@@ -91,6 +91,15 @@ groups:
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrycertificateexpired
           summary: A TLS certificate of {{ or $labels.pod $labels.instance }} has expired, so new connections fail.
+      - alert: SkerryClientRefused
+        expr: max by (cluster, namespace, job, subject) (skerry_tls_client_certificate_problems{job=~".*skerry.*", problem="refused"})
+        for: 2m
+        keep_firing_for: 2m
+        labels:
+          severity: critical
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryclientrefused
+          summary: The certificate of the client {{ $labels.subject }} is refused, so all its calls fail.
       - alert: SkerryReplicasDiffer
         expr: max by (cluster, namespace, job) (skerry_cluster_findings{job=~".*skerry.*", code="replicas-differ", severity="critical"})
         for: 2m
@@ -141,6 +150,7 @@ groups:
       - alert: SkerryProcessNotReady
         expr: |-
           skerry_ready{job=~".*skerry.*"} == 0
+          unless on (cluster, namespace, job, instance) ALERTS{job=~".*skerry.*", alertname="SkerryRouterCutOff"}
           unless on (cluster, namespace, job, instance) skerry_disk_level{job=~".*skerry.*"} > 0
           unless on (cluster, namespace, job, instance) (skerry_node_info{job=~".*skerry.*"} and on (cluster, namespace, job, node_id) skerry_cluster_node_alive{job=~".*skerry.*"} == 0)
           unless on (cluster, namespace, job) ALERTS{job=~".*skerry.*", alertname=~"SkerryDown|SkerryGroupUnavailable", alertstate="firing"}
@@ -291,6 +301,15 @@ groups:
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrycertificateexpiring
           summary: A TLS certificate of {{ or $labels.pod $labels.instance }} expires soon, and is overdue for renewal.
+      - alert: SkerryClientCertificateExpiring
+        expr: max by (cluster, namespace, job, subject) (skerry_tls_client_certificate_problems{job=~".*skerry.*", problem="expiring"})
+        for: 10m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryclientcertificateexpiring
+          summary: The certificate of the client {{ $labels.subject }} expires soon.
       - alert: SkerryCompactionLate
         expr: max by (cluster, namespace, job) (skerry_compaction_overdue_seconds{job=~".*skerry.*"} > 300 or skerry_compaction_paused{job=~".*skerry.*"} == 1)
         for: 15m

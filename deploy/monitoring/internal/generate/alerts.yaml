@@ -73,6 +73,11 @@ critical:
   for: 1m
   summary: A TLS certificate of {{ $process }} has expired, so new connections fail.
 
+- alert: SkerryClientRefused
+  expr: max by ($scope, subject) (skerry_tls_client_certificate_problems{problem="refused"})
+  for: 2m
+  summary: 'The certificate of the client {{ $labels.subject }} is refused, so all its calls fail.'
+
 - alert: SkerryReplicasDiffer
   expr: max by ($scope) (skerry_cluster_findings{code="replicas-differ", severity="critical"})
   for: 2m
@@ -107,6 +112,7 @@ warning:
 - alert: SkerryProcessNotReady
   expr: |
     skerry_ready == 0
+    unless on ($scope, instance) ALERTS{alertname="SkerryRouterCutOff"}
     unless on ($scope, instance) skerry_disk_level > 0
     unless on ($scope, instance) (skerry_node_info and on ($scope, node_id) skerry_cluster_node_alive == 0)
     unless on ($scope) ALERTS{alertname=~"SkerryDown|SkerryGroupUnavailable", alertstate="firing"}
@@ -207,6 +213,11 @@ warning:
     unless on ($scope, instance) ALERTS{alertname="SkerryCertificateExpired"}
   for: 10m
   summary: A TLS certificate of {{ $process }} expires soon, and is overdue for renewal.
+
+- alert: SkerryClientCertificateExpiring
+  expr: max by ($scope, subject) (skerry_tls_client_certificate_problems{problem="expiring"})
+  for: 10m
+  summary: 'The certificate of the client {{ $labels.subject }} expires soon.'
 
 - alert: SkerryCompactionLate
   expr: max by ($scope) (skerry_compaction_overdue_seconds > 300 or skerry_compaction_paused == 1)

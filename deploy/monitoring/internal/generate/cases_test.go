@@ -133,6 +133,9 @@ var cases = []ruleCase{
 	{name: "disk slow", fires: "SkerryDiskSlow", series: `b skerry_disk_state{directory="d"} 1+0…`},
 	{name: "store fails", fires: "SkerryDiskSlow", series: `b skerry_kv_background_failures_total 0x10 1+0…`},
 	{name: "certificate due", fires: "SkerryCertificateExpiring", series: `r skerry_tls_renewal_due_timestamp_seconds 60+0…`},
+	{name: "client refused", fires: "SkerryClientRefused", series: `r skerry_tls_client_certificate_problems{subject="CN=a",problem="refused"} 1+0…`},
+	{name: "client due", fires: "SkerryClientCertificateExpiring",
+		series: `r skerry_tls_client_certificate_problems{subject="CN=a",problem="expiring"} 1+0…`},
 	{name: "authority ended", fires: "SkerryCertificateExpired", series: `
 		r skerry_tls_renewal_due_timestamp_seconds 1+0…
 		r skerry_tls_ca_expiry_seconds 60+0…

@@ -64,9 +64,13 @@ func (ca *CA) Intermediate(t testing.TB, notAfter time.Time) *CA {
 func newCA(t testing.TB, issuer *CA, name string, notAfter time.Time) *CA {
 	t.Helper()
 	key := newKey(t)
+	start := notAfter.Add(-48 * time.Hour)
+	if start.After(time.Now()) {
+		start = time.Now().Add(-time.Hour)
+	}
 	template := &x509.Certificate{
 		SerialNumber: serial(t), Subject: pkix.Name{CommonName: name},
-		NotBefore: notAfter.Add(-48 * time.Hour), NotAfter: notAfter,
+		NotBefore: start, NotAfter: notAfter,
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
 	}
 	if issuer == nil {

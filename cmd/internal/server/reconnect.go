@@ -1,0 +1,69 @@
+package server
+
+import (
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+const (
+	// A balancer needs some seconds to notice an unready process, and sends its clients back until then. So the process asks them to
+	// reconnect every reconnectSoon during the first reconnectLater of its trouble. After that it asks only every reconnectLater,
+	// because the other routers are evidently no better.
+	reconnectSoon, reconnectLater = 5 * time.Second, time.Minute
+	// reconnectGrace is how long calls may go on over a connection whose client was asked to reconnect.
+	reconnectGrace = 10 * time.Minute
+)
+
+// reconnects decides when a process asks its clients to reconnect.
+type reconnects struct {
+	// began is the start of the trouble, and asked is the last request. A trouble ends when there was none for reconnectLater.
+	began, seen, asked time.Time
+}
+
+// due is called while the process cannot serve its clients.
+func (r *reconnects) due(now time.Time) bool {
+	if now.Sub(r.seen) > reconnectLater {
+		r.began = now
+	}
+	r.seen = now
+	pause := reconnectSoon
+	if now.Sub(r.began) > reconnectLater {
+		pause = reconnectLater
+	}
+	if now.Sub(r.asked) < pause {
+		return false
+	}
+	r.asked = now
+	return true
+}
+
+// failsClients reports whether the clients of a ready process would do better elsewhere. With an expired certificate they would not,
+// because only their open connections still work.
+func (s *server) failsClients() bool {
+	if !s.router.Failing() {
+		return false
+	}
+	if s.security.certs == nil {
+		return true
+	}
+	now := time.Now().UnixNano()
+	return !slices.ContainsFunc(s.security.certs.Report(), func(c *nodev1.CertificateReport) bool { return c.GetNotAfter() < now }) &&
+		!slices.ContainsFunc(s.security.certs.Clients(), func(c *nodev1.ClientCertificate) bool { return c.GetNotAfter() < now })
+}
+
+// askToReconnect ends the connections of the public port gracefully, so that a balancer can send their clients to another router.
+// Pyroscope's client never reconnects by itself. gRPC can do this only by stopping a server, so a new one takes over the port.
+func (s *server) askToReconnect(failed chan<- error) error {
+	old := s.public.server
+	if err := s.public.renew(); err != nil {
+		return err
+	}
+	s.public.serve(failed)
+	s.log.Info("asking the clients to reconnect, because this process cannot serve them", zap.NamedError("unready", s.ready()))
+	s.background.Go(func() { stopGracefully(s.streams, old, reconnectGrace) })
+	return nil
+}
