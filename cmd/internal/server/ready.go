@@ -43,8 +43,11 @@ func (w *readyWatch) look(now time.Time, stdout io.Writer) error {
 	// During the start, the router can serve before the node has caught up.
 	serving := fault == nil || !w.greeted && s.router.Ready() && !s.leaving.Load()
 	s.router.SetServing(serving)
-	troubled := !s.leaving.Load() && (fault != nil && w.greeted || s.failsClients())
-	if troubled && s.public != nil && !s.clients.Empty() && w.reconnects.due(now) {
+	if fault != nil && w.ready {
+		w.reconnects = reconnects{} // Only now can a balancer notice, however long calls have been failing.
+	}
+	troubled := !s.leaving.Load() && (fault != nil && w.greeted || s.router.Failing())
+	if troubled && s.public != nil && !s.clients.Empty() && w.reconnects.due(now) && s.clientsCanReturn() {
 		if err := s.askToReconnect(w.failed); err != nil {
 			return err
 		}

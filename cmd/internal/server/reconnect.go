@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"slices"
 	"time"
 
@@ -41,18 +42,15 @@ func (r *reconnects) due(now time.Time) bool {
 	return true
 }
 
-// failsClients reports whether the clients of a ready process would do better elsewhere. With an expired certificate they would not,
-// because only their open connections still work.
-func (s *server) failsClients() bool {
-	if !s.router.Failing() {
-		return false
-	}
+// clientsCanReturn reports whether clients could open new connections. With an expired certificate only their open ones still work.
+func (s *server) clientsCanReturn() bool {
 	if s.security.certs == nil {
 		return true
 	}
 	now := time.Now().UnixNano()
-	return !slices.ContainsFunc(s.security.certs.Report(), func(c *nodev1.CertificateReport) bool { return c.GetNotAfter() < now }) &&
-		!slices.ContainsFunc(s.security.certs.Clients(), func(c *nodev1.ClientCertificate) bool { return c.GetNotAfter() < now })
+	ended := func(c *nodev1.CertificateReport) bool { return c.GetNotAfter() < now }
+	endedInUse := func(c *nodev1.ClientCertificate) bool { return c.GetNotAfter() < now && c.GetRefusal() == "" }
+	return !slices.ContainsFunc(s.security.certs.Report(), ended) && !slices.ContainsFunc(s.security.certs.Clients(), endedInUse)
 }
 
 // askToReconnect ends the connections of the public port gracefully, so that a balancer can send their clients to another router.
@@ -64,6 +62,10 @@ func (s *server) askToReconnect(failed chan<- error) error {
 	}
 	s.public.serve(failed)
 	s.log.Info("asking the clients to reconnect, because this process cannot serve them", zap.NamedError("unready", s.ready()))
-	s.background.Go(func() { stopGracefully(s.streams, old, reconnectGrace) })
+	s.background.Go(func() {
+		ctx, cancel := context.WithTimeout(s.calls, reconnectGrace)
+		defer cancel()
+		stopGracefully(ctx, old)
+	})
 	return nil
 }

@@ -99,6 +99,9 @@ type server struct {
 	// streams is cancelled at shutdown, to end long-running streams and background work.
 	streams    context.Context
 	endStreams context.CancelFunc
+	// calls is cancelled once the calls have had their time to finish at shutdown.
+	calls    context.Context
+	endCalls context.CancelFunc
 	// background tracks the goroutines that must finish before the node is closed.
 	background sync.WaitGroup
 }
@@ -172,6 +175,7 @@ func newServer(settings config.Server, log *zap.Logger) *server {
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	s.describeProcess()
 	s.streams, s.endStreams = context.WithCancel(context.Background())
+	s.calls, s.endCalls = context.WithCancel(context.Background())
 	s.setPhase("starting")
 	s.setHealth(false)
 	return s

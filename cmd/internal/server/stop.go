@@ -90,7 +90,8 @@ func (s *server) stop() error {
 	}
 	s.endStreams()
 	s.health.Shutdown()
-	s.stopAPIs(s.settings.ShutdownTimeout / 4)
+	defer time.AfterFunc(s.settings.ShutdownTimeout/4, s.endCalls).Stop()
+	s.stopAPIs()
 	s.background.Wait()
 	if s.router != nil {
 		s.router.Close()
@@ -122,19 +123,17 @@ func (s *server) drainNode(timeout time.Duration) {
 	}
 }
 
-// stopAPIs stops the gRPC servers gracefully, and cancels any calls that remain after the timeout.
-func (s *server) stopAPIs(timeout time.Duration) {
+// stopAPIs stops the gRPC servers gracefully, and cancels any calls that remain when s.calls ends.
+func (s *server) stopAPIs() {
 	var stopping sync.WaitGroup
 	for _, a := range s.apis {
-		stopping.Go(func() { stopGracefully(context.Background(), a.server, timeout) })
+		stopping.Go(func() { stopGracefully(s.calls, a.server) })
 	}
 	stopping.Wait()
 }
 
-// stopGracefully stops a server, and cancels the calls that remain after the timeout, or when the context ends.
-func stopGracefully(ctx context.Context, server *grpc.Server, timeout time.Duration) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
+// stopGracefully stops a server, and cancels the calls that remain when the context ends.
+func stopGracefully(ctx context.Context, server *grpc.Server) {
 	defer context.AfterFunc(ctx, server.Stop)()
 	server.GracefulStop()
 }

@@ -26,7 +26,8 @@ const (
 	runGap = 20 * time.Second
 	// A run is reported once it has runFailures failures, because two errors within runGap may be unrelated.
 	runFailures = 3
-	// A router is failing if a run has lasted for failingAfter, and one in failingShare of the calls of that time was not served.
+	// A router is failing if a run has lasted for failingAfter, and if in that last time several calls, and one in failingShare,
+	// were not served.
 	failingAfter, failingShare = 5 * time.Second, 4
 	// runTenants limits how many affected tenants are recorded for a run of failures.
 	runTenants = 20
@@ -211,7 +212,7 @@ func (b *Budget) Failing() bool {
 			unserved += s.unserved
 		}
 	}
-	return f.last.Sub(f.first) >= failingAfter && unserved > 0 && failingShare*unserved >= calls
+	return f.last.Sub(f.first) >= failingAfter && unserved > 1 && failingShare*unserved >= calls
 }
 
 // Failures returns the failures of the calls that were received on public ports.

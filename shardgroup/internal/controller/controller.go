@@ -383,10 +383,10 @@ func (c *Controller) step(ctx context.Context) bool {
 			})
 		case directoryChange(action) == nil:
 			c.launch(ctx, brief, work{group: action.Group}, leaderOf(picture, action.Group), func(ctx context.Context) bool {
-				_, err := c.act(ctx, picture, action, 0)
-				if err == nil && action.Kind == placement.TransferLeader {
-					err = c.awaitLeader(ctx, action)
+				if action.Kind == placement.TransferLeader {
+					return c.takeTransfer(ctx, picture, action)
 				}
+				_, err := c.act(ctx, picture, action, 0)
 				return c.taken(action, err)
 			})
 		default:

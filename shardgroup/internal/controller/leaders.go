@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/events"
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/placement"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 )
@@ -39,20 +41,40 @@ func (c *Controller) noteLeaders(report *nodev1.NodeReport, now planner.Time) {
 	}
 }
 
-// requestTransfer asks a group's leader to hand over. The group takes no writes until the target responds or an election timeout has
-// passed. So the target must first complete a linearizable read, which shows that it runs, reaches the leader, and has caught up.
-func (c *Controller) requestTransfer(ctx context.Context, leader string, client Node, a placement.Action) error {
+// takeTransfer carries out a transfer of the plan, and reports whether it was seen to succeed.
+//
+// The group takes no writes until the target responds or an election timeout has passed. So the target must first complete a
+// linearizable read, which shows that it runs, reaches the leader, and has caught up.
+func (c *Controller) takeTransfer(ctx context.Context, picture placement.Picture, a placement.Action) bool {
 	target, err := c.node(a.Node)
 	if err == nil {
 		_, err = target.GroupMembership(ctx, &nodev1.GroupMembershipRequest{GroupId: a.Group})
 	}
 	if err != nil {
-		return fmt.Errorf("node %s is not fit to lead: %w", a.Node, err)
+		return c.taken(a, fmt.Errorf("node %s is not fit to lead: %w", a.Node, err))
 	}
+	if _, err := c.act(ctx, picture, a, 0); err != nil {
+		return c.taken(a, err)
+	}
+	if a.Group == clusterv1.DirectoryGroup { // Success ends this controller, so it cannot see it.
+		c.log.Info("the controller began a step: "+a.String(), events.Layout.Field())
+	}
+	return c.taken(a, c.awaitLeader(ctx, a))
+}
+
+// requestTransfer asks a group's leader to hand over. It records the transfer first, because the new leader may report before the
+// call returns.
+func (c *Controller) requestTransfer(ctx context.Context, leader string, client Node, a placement.Action) error {
 	c.mu.Lock()
-	c.transfers[a.Group] = c.transfers[a.Group].next(leader, c.stretch(transferTimeout))
+	before := c.transfers[a.Group]
+	c.transfers[a.Group] = before.next(leader, c.stretch(transferTimeout))
 	c.mu.Unlock()
-	_, err = client.TransferLeader(ctx, &nodev1.TransferLeaderRequest{GroupId: a.Group, ReplicaId: a.Replica})
+	_, err := client.TransferLeader(ctx, &nodev1.TransferLeaderRequest{GroupId: a.Group, ReplicaId: a.Replica})
+	if err != nil {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.transfers[a.Group] = before
+	}
 	return err
 }
 

@@ -84,7 +84,7 @@ func (r *Reloader) noteRefusal(err error) string {
 	if !is || len(failed.UnverifiedCertificates) == 0 {
 		return ""
 	}
-	// Only the signatures matter here, so the chain is checked as if it had not expired.
+	// The chain is checked as if it had not expired. It must be meant for clients, because anyone can get a server's certificate.
 	var chain []*x509.Certificate
 	for _, c := range failed.UnverifiedCertificates {
 		timeless := *c
@@ -93,7 +93,7 @@ func (r *Reloader) noteRefusal(err error) string {
 		chain = append(chain, &timeless)
 	}
 	shown := &material{leaf: chain[0], intermediates: chain[1:]}
-	if _, err := shown.verify(r.current.Load().authorities, x509.ExtKeyUsageAny, r.now()); err != nil {
+	if _, err := shown.verify(r.current.Load().authorities, x509.ExtKeyUsageClientAuth, r.now()); err != nil {
 		return ""
 	}
 	now, refusal := time.Now(), strings.ToValidUTF8(fmt.Sprintf("%.300s", explain(failed.Err, r.now())), "?")

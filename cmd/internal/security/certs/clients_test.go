@@ -115,9 +115,9 @@ func TestOnlyOwnClientsRaiseAnAlarm(t *testing.T) {
 			}
 			time.Sleep(time.Minute)
 		}
-		p.want("CN=server refused=true; CN=older than its CA refused=true")
-		if p.refused != 4 {
-			t.Errorf("%d refusals were counted, want 4", p.refused)
+		p.want("CN=older than its CA refused=true")
+		if p.refused != 2 {
+			t.Errorf("%d refusals were counted, want 2", p.refused)
 		}
 	})
 }
