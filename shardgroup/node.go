@@ -235,6 +235,9 @@ func (n *Node) newHost(nodeID string, recordWork int64) *raft.Host {
 // LeaderUpdated implements raftio.IRaftEventListener.
 func (n *Node) LeaderUpdated(info raftio.LeaderInfo) { n.host.LeaderUpdated(info) }
 
+// Starved reports whether the node has lately waited so long for a CPU that its writes are slow.
+func (n *Node) Starved() bool { return n.disk.report().Starved() }
+
 // ID returns the node's identity.
 func (n *Node) ID() string { return n.cluster.ID() }
 

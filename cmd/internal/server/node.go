@@ -28,6 +28,8 @@ type clusterNode interface {
 	Ready() error
 	// ClockFault returns an error if the node's clock is not trusted. Such a node can still serve.
 	ClockFault() error
+	// Starved reports whether the node lacks CPU time. Such a node can still serve, but slowly.
+	Starved() bool
 	// AwaitStop returns nil once the node can stop without causing any group to lose its quorum.
 	AwaitStop(ctx context.Context) error
 	// Drain transfers the node's leaderships until the context ends.

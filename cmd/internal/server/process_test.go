@@ -273,6 +273,7 @@ type brokenNode struct {
 func (n *brokenNode) Service() nodev1.NodeServiceServer                      { return n }
 func (n *brokenNode) Ready() error                                           { return n.ready }
 func (n *brokenNode) ClockFault() error                                      { return nil }
+func (n *brokenNode) Starved() bool                                          { return false }
 func (n *brokenNode) Drain(context.Context) error                            { n.drains++; return nil }
 func (n *brokenNode) Failed() <-chan error                                   { return n.failed }
 func (n *brokenNode) ClusterID() string                                      { return "" }

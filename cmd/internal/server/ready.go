@@ -46,8 +46,8 @@ func (w *readyWatch) look(now time.Time, stdout io.Writer) error {
 	if fault != nil && w.ready {
 		w.reconnects = reconnects{} // Only now can a balancer notice, however long calls have been failing.
 	}
-	troubled := !s.leaving.Load() && (fault != nil && w.greeted || s.router.Failing())
-	if troubled && s.public != nil && !s.clients.Empty() && w.reconnects.due(now) && s.clientsCanReturn() {
+	troubled := fault != nil && w.greeted || s.router.Failing() || s.node != nil && s.node.Starved()
+	if troubled && !s.leaving.Load() && s.public != nil && !s.clients.Empty() && w.reconnects.due(now) && s.clientsCanReturn() {
 		if err := s.askToReconnect(w.failed); err != nil {
 			return err
 		}
