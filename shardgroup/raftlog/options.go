@@ -30,7 +30,7 @@ func pebbleOptions(fs *paced.FS, events *events) *pebble.Options {
 			BackgroundError: events.background,
 			CompactionEnd:   events.compacted,
 			DataCorruption:  events.corrupted,
-			FlushEnd:        func(i pebble.FlushInfo) { events.ended(i.Err) },
+			FlushEnd:        events.flushed,
 			WriteStallBegin: events.stalled,
 			WriteStallEnd:   func() { events.damage.Stalled("") },
 		},
@@ -84,6 +84,11 @@ func (e *events) ended(err error) {
 	if err == nil {
 		e.pace.Succeeded()
 	}
+}
+
+func (e *events) flushed(info pebble.FlushInfo) {
+	e.pace.SetFlushFails(info.Err != nil)
+	e.ended(info.Err)
 }
 
 func (e *events) compacted(info pebble.CompactionInfo) {

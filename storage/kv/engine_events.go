@@ -90,6 +90,7 @@ func (e *engineEvents) backgroundError(err error) {
 		e.health.failed(&e.health.compaction, err)
 		return
 	}
+	e.health.pace.SetFlushFails(true)
 	e.health.failed(&e.health.flush, err)
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -133,6 +134,7 @@ func (e *engineEvents) flushEnd(i pebble.FlushInfo) {
 	defer e.mu.Unlock()
 	e.flushEnded = i.Err
 	if i.Err == nil {
+		e.health.pace.SetFlushFails(false)
 		e.health.succeeded(&e.health.flush)
 	}
 }

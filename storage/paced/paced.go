@@ -22,7 +22,17 @@ const (
 )
 
 // Pace counts consecutive failures of background work. It is safe for concurrent use, and the zero value is ready to use.
-type Pace struct{ failures atomic.Int64 }
+type Pace struct {
+	failures   atomic.Int64
+	flushFails atomic.Bool
+}
+
+// flushCategory is the category with which Pebble creates the tables of a flush.
+const flushCategory = "pebble-memtable-flush"
+
+// SetFlushFails records whether the last flush has failed. Only then are flushes delayed. A flush may write dozens of tables, so a
+// compaction that keeps failing on a corrupt file would otherwise make each flush, and a shutdown, take as many seconds.
+func (p *Pace) SetFlushFails(fails bool) { p.flushFails.Store(fails) }
 
 // Failed records a failure of background work.
 func (p *Pace) Failed() { p.failures.Add(1) }
@@ -66,7 +76,8 @@ func (f *FS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, erro
 			return nil, err
 		}
 	}
-	if delay := f.pace.Delay(); delay > 0 && strings.HasSuffix(name, ".sst") {
+	paced := strings.HasSuffix(name, ".sst") && (category != flushCategory || f.pace.flushFails.Load())
+	if delay := f.pace.Delay(); delay > 0 && paced {
 		timer := time.NewTimer(delay)
 		defer timer.Stop()
 		select {

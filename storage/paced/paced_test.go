@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -101,4 +103,25 @@ func TestCompactionMeetsDamage(t *testing.T) {
 	if blocksWrites, err := damage.Check(disk); blocksWrites || err != nil {
 		t.Errorf("without the file: %t, %v", blocksWrites, err)
 	}
+}
+
+// Compactions that keep failing do not slow down flushes. Flushes that fail do.
+func TestOnlyFailingFlushesAreDelayed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		pace := &Pace{}
+		db, err := pebble.Open("db", &pebble.Options{FS: New(vfs.NewMem(), pace), Logger: silent{}})
+		must(t, err)
+		for range 20 {
+			pace.Failed()
+		}
+		for fails, want := range map[bool]time.Duration{false: 0, true: DelayMax} {
+			pace.SetFlushFails(fails)
+			began := time.Now()
+			must(t, errors.Join(db.Set([]byte("key"), nil, pebble.NoSync), db.Flush()))
+			if took := time.Since(began); took != want {
+				t.Errorf("after a flush that failed (%t), the next took %v", fails, took)
+			}
+		}
+		must(t, db.Close())
+	})
 }
