@@ -5,11 +5,14 @@ import (
 	"time"
 
 	"github.com/lni/dragonboat/v4/raftpb"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
 const (
-	// A group is steady once it has sent untoldEntriesMax entries, none more than steadyGap after the one before.
-	steadyGap = 100 * time.Millisecond
+	// A group is steady once it has sent untoldEntriesMax entries, none more than steadyGap after the one before. The gap
+	// is long, because a large cluster spreads its load so that each group gets only a few entries a second.
+	steadyGap = 500 * time.Millisecond
 	// These bound the entries that a follower has yet to apply when a read arrives.
 	untoldEntriesMax = 8
 	untoldBytesMax   = 32 << 10
@@ -22,7 +25,7 @@ const (
 // commits tells the followers of a steady group only of every eighth commit. They save and acknowledge each entry as
 // before, but apply several in one transaction, and get no message in between. A lower commit index and a late message
 // are both safe in Raft. A follower learns the rest from the next heartbeat, and so before it serves a read
-// (invariant reads-learn-every-commit).
+// (invariant reads-learn-every-commit). The directory's followers learn each commit at once, because their nodes act on it.
 type commits struct {
 	followers map[replica]*follower
 	proposers *proposers
@@ -96,7 +99,10 @@ func (f *follower) note(m raftpb.Message, now time.Time) {
 // canWait reports whether the commit index of a Replicate message may stay untold. It may not if it is no news, because
 // the message is then a probe, or if it covers the message's own entries, because the follower is then catching up.
 func (f *follower) canWait(m raftpb.Message) bool {
-	if f.streak < untoldEntriesMax || m.Commit <= f.told || m.Commit > m.LogIndex {
+	if f.streak < untoldEntriesMax || m.ShardID == clusterv1.DirectoryGroup {
+		return false
+	}
+	if m.Commit <= f.told || m.Commit > m.LogIndex {
 		return false
 	}
 	return m.Commit-f.told < untoldEntriesMax && f.untoldBytes < untoldBytesMax

@@ -5,12 +5,15 @@ import (
 	"time"
 
 	"github.com/lni/dragonboat/v4/raftpb"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
 // leader sends what dragonboat sends to one follower, and keeps track of what that follower learns.
 type leader struct {
 	commits
 	t                 *testing.T
+	group             uint64
 	now               time.Time
 	last, committed   uint64
 	saved, known      uint64
@@ -18,11 +21,11 @@ type leader struct {
 }
 
 func newLeader(t *testing.T) *leader {
-	return &leader{commits: commits{proposers: &proposers{}}, t: t, now: time.Now()}
+	return &leader{commits: commits{proposers: &proposers{}}, t: t, group: 2, now: time.Now()}
 }
 
 func (l *leader) send(m raftpb.Message) {
-	m.ShardID = 2
+	m.ShardID = l.group
 	m.To = 3
 	for _, got := range l.thin([]raftpb.Message{m}, l.now) {
 		l.messages++
@@ -58,6 +61,7 @@ func TestSteadyFollowersApplyTogether(t *testing.T) {
 		applies  int
 	}{
 		"steady":        {1500, 10 * time.Millisecond, false, 7 + 10},
+		"moderate":      {1500, 300 * time.Millisecond, false, 7 + 10},
 		"quiet":         {1500, time.Second, false, 87},
 		"large entries": {untoldBytesMax, 10 * time.Millisecond, false, 87},
 		"a proposer":    {1500, 10 * time.Millisecond, true, 87},
@@ -69,6 +73,14 @@ func TestSteadyFollowersApplyTogether(t *testing.T) {
 		if l.commit(87, test.bytes, test.gap); l.applies != test.applies || l.messages != 87+test.applies {
 			t.Errorf("%s: the follower gets %d messages, and applies %d times, want %d", name, l.messages, l.applies, test.applies)
 		}
+	}
+}
+
+func TestDirectoryFollowersLearnEachCommit(t *testing.T) {
+	l := newLeader(t)
+	l.group = clusterv1.DirectoryGroup
+	if l.commit(87, 1500, 10*time.Millisecond); l.applies != 87 {
+		t.Errorf("a follower of the directory learns of 87 commits in %d steps, want one step for each", l.applies)
 	}
 }
 
