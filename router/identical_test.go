@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/internal/partial"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/router/internal/backoff"
@@ -91,6 +92,7 @@ func TestOnlyIdenticalQueriesShareAResult(t *testing.T) {
 		"a label query":    {forLabels: true},
 		"several tenants":  {both: &request{TenantId: []string{"b"}}},
 		"strict":           {header: StrictHeader},
+		"complete":         {header: partial.RefuseHeader},
 		"explained":        {header: ExplainHeader},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -191,6 +192,39 @@ func TestDroppedIsLikeCrashed(t *testing.T) {
 			o.t.Errorf("%v results count as dropped", n)
 		}
 	})
+}
+
+func TestCompleteQuerySharesNoPartialResult(t *testing.T) {
+	for _, header := range []string{StrictHeader, partial.RefuseHeader} {
+		withOutage(t, true, func(o *outage) {
+			o.lose(streamGroup)
+			tenant, cpu := tenantIn(o.truth, healthyGroup), make(chan struct{})
+			o.router.identical.inProgress.Add(1) // Only a busy router shares results.
+			o.router.identical.yield = func() { <-cpu }
+			var queries sync.WaitGroup
+			for range 2 {
+				queries.Go(func() {
+					ctx, trailer := o.caller()
+					if _, err := query(ctx, o.router, tenant); err != nil || len(trailer.md[partial.Trailer]) == 0 {
+						o.t.Errorf("a frontend gets %v with the trailer %v, want a partial response", err, trailer.md)
+					}
+				})
+			}
+			synctest.Wait()
+			var err error
+			queries.Go(func() {
+				ctx, _ := o.caller(header, "1")
+				_, err = query(ctx, o.router, tenant)
+			})
+			synctest.Wait()
+			close(cpu)
+			queries.Wait()
+			wantCode(o.t, err, codes.Unavailable)
+			if n := counter(o.t, o.registry, "skerry_router_shared_queries_total", "outcome", "identical"); n != 1 {
+				o.t.Errorf("%v queries got a shared result, want only the second frontend's", n)
+			}
+		})
+	}
 }
 
 func TestPartialIsASubset(t *testing.T) {
