@@ -9,7 +9,9 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -23,6 +25,10 @@ import (
 // RestoreHeader, set to "1", marks an AddBlock call that restores a block from its object in the bucket. A new cluster takes over
 // its bucket at the first AddBlock call from a live writer. Restores, like imports, do not trigger that takeover.
 const RestoreHeader = receive.RestoreHeader
+
+// IgnoredTrailer is the gRPC trailer in which AddBlock says why the index does not list the block. The call succeeds all
+// the same, because a writer can do nothing about it.
+const IgnoredTrailer = "skerry-ignored"
 
 type indexService struct {
 	metastorev1.UnimplementedIndexServiceServer
@@ -46,32 +52,37 @@ func (s *indexService) AddBlock(ctx context.Context, request *metastorev1.AddBlo
 			return nil, status.Errorf(codes.Internal, "encode block %s: %v", block.GetId(), err)
 		}
 	}
-	if _, err := s.router.addBlock(ctx, block, encoded, !receive.HeaderSet(ctx, RestoreHeader), s.router.options.AddBlockBudget); err != nil {
+	outcome, err := s.router.addBlock(ctx, block, encoded, !receive.HeaderSet(ctx, RestoreHeader), s.router.options.AddBlockBudget)
+	if err != nil {
 		return nil, err
+	}
+	if reason := outcome.GetIgnored(); reason != "" {
+		// SetTrailer fails only outside a gRPC call, where trailers are not read.
+		_ = grpc.SetTrailer(ctx, metadata.Pairs(IgnoredTrailer, reason))
 	}
 	return &metastorev1.AddBlockResponse{}, nil
 }
 
-// addBlock adds an already validated block, and reports whether the block is new. The parameter budget is the timeout of the call. If
+// addBlock adds an already validated block, and returns the response of its group. The parameter budget is the timeout of the call. If
 // fromClient is true and the cluster has not taken over its bucket yet, the call also triggers that takeover: the cluster becomes
 // responsible for the dead letters and placement rules in the bucket.
-func (r *Router) addBlock(ctx context.Context, block *metastorev1.BlockMeta, encoded []byte, fromClient bool, budget time.Duration) (bool, error) {
+func (r *Router) addBlock(ctx context.Context, block *metastorev1.BlockMeta, encoded []byte, fromClient bool, budget time.Duration,
+) (outcome *nodev1.AddBlockResponse, err error) {
 	// All attempts share one request id, so that the group recognizes the retry of an attempt whose response was lost.
 	requestID := binary.LittleEndian.AppendUint64(make([]byte, 0, 16), rand.Uint64())
 	requestID = binary.LittleEndian.AppendUint64(requestID, rand.Uint64())
-	var added bool
 	spans := []fanout.Span{fanout.PointSpan(block.TenantName(), block.GetShard())}
-	err := r.fanout.Run(ctx, fanout.AddBlockCall, budget, spans,
+	err = r.fanout.Run(ctx, fanout.AddBlockCall, budget, spans,
 		func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
 			answer, err := nodeclient.AddChecked(ctx, node, &nodev1.AddBlockRequest{
 				GroupId: p.Group, Range: p.Refs[0], RequestId: requestID, Block: encoded, FromClient: fromClient,
 			}, block)
 			return func() error {
-				added = answer.GetAdded()
+				outcome = answer
 				return nil
 			}, err
 		})
-	return added, err
+	return outcome, err
 }
 
 // GetBlockMetadata returns the blocks in the order of the ids, and omits unknown ids. It also finds a tenant's compacted blocks that are still in their

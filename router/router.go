@@ -78,7 +78,8 @@ func New(options Options, nodes Nodes, seeds Seeds, log *zap.Logger, registerer 
 		AllowDeletion: options.AllowTenantDeletion, CallFailures: r.CallFailures, Tenants: &tenantService{router: r},
 	}, func(ctx context.Context, block *metastorev1.BlockMeta, encoded []byte) (bool, error) {
 		// Imports are not latency-sensitive, so each block gets the long timeout.
-		return r.addBlock(ctx, block, encoded, false, options.QueryBudget)
+		outcome, err := r.addBlock(ctx, block, encoded, false, options.QueryBudget)
+		return outcome.GetAdded(), err
 	})
 	if err := register(registerer, slices.Concat(
 		background.Collectors(), watcher.Collectors(), fanout.Collectors(), r.reader.Collectors(),

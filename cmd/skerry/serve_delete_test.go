@@ -1,10 +1,16 @@
 package main
 
 import (
+	"fmt"
 	"math"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/oklog/ulid/v2"
 
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
@@ -60,6 +66,38 @@ func TestServeDeletesTenants(t *testing.T) {
 	check()
 	deleteOneService(t, s, other)
 	s.stop()
+}
+
+func TestBlockAddReportsIgnoredBlocks(t *testing.T) {
+	s := startServe(t, t.TempDir(), "-groups", "1", "-retention-period", "0", "-tenants.allow-delete")
+	write := func(tenant string, created time.Time) (id, file string) {
+		id = ulid.MustNewDefault(created).String()
+		file = filepath.Join(t.TempDir(), "block.json")
+		text := fmt.Sprintf(`{"id":%q,"tenant":1,"shard":1,"compactionLevel":3,"stringTable":["",%q]}`, id, tenant)
+		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return id, file
+	}
+	add := func(code int, files []string, texts ...string) {
+		t.Helper()
+		got, said := skerry(t, append([]string{"block", "add", "-addr", s.conn.Target()}, files...)...)
+		if got != code || slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(said, text) }) {
+			t.Errorf("block add exits with %d, want %d and %q: %s", got, code, texts, said)
+		}
+	}
+	hourAgo := time.Now().Add(-time.Hour)
+	removedID, removed := write("other", hourAgo)
+	_, listed := write("other", hourAgo)
+	add(0, []string{removed, listed, listed}, "added 3 blocks")
+	s.says("tenants delete gone -confirm gone", "gone")
+	s.says("block remove -confirm remove -delete-object -tenant other -shard 1 "+removedID, "removed")
+
+	oldID, old := write("gone", hourAgo)
+	_, later := write("gone", time.Now().Add(time.Minute))
+	add(1, []string{old, later, removed, listed}, "added 2 blocks", "2 failed",
+		oldID+": ignored, because its id is older than the deletion of its tenant",
+		removedID+": ignored, because it was already compacted into another block, or removed")
 }
 
 // deleteOneService checks that only the complete command deletes a service, and that no mistake deletes its tenant.

@@ -780,8 +780,10 @@ func (x *AddBlockRequest) GetFromClient() bool {
 
 type AddBlockResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// False if the block was indexed before.
-	Added         bool `protobuf:"varint,1,opt,name=added,proto3" json:"added,omitempty"`
+	// False if the block was indexed before, or is ignored.
+	Added bool `protobuf:"varint,1,opt,name=added,proto3" json:"added,omitempty"`
+	// Why the group has neither added the block nor lists it. Nodes up to 0.4.0 leave it empty.
+	Ignored       string `protobuf:"bytes,2,opt,name=ignored,proto3" json:"ignored,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -821,6 +823,13 @@ func (x *AddBlockResponse) GetAdded() bool {
 		return x.Added
 	}
 	return false
+}
+
+func (x *AddBlockResponse) GetIgnored() string {
+	if x != nil {
+		return x.Ignored
+	}
+	return ""
 }
 
 type GetBlocksRequest struct {
@@ -11911,9 +11920,10 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"request_id\x18\x03 \x01(\fR\trequestId\x12\x14\n" +
 	"\x05block\x18\x04 \x01(\fR\x05block\x12\x1f\n" +
 	"\vfrom_client\x18\x05 \x01(\bR\n" +
-	"fromClient\"(\n" +
+	"fromClient\"B\n" +
 	"\x10AddBlockResponse\x12\x14\n" +
-	"\x05added\x18\x01 \x01(\bR\x05added\"\xbd\x01\n" +
+	"\x05added\x18\x01 \x01(\bR\x05added\x12\x18\n" +
+	"\aignored\x18\x02 \x01(\tR\aignored\"\xbd\x01\n" +
 	"\x10GetBlocksRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x121\n" +
 	"\x05range\x18\x02 \x01(\v2\x1b.skerry.cluster.v1.RangeRefR\x05range\x12\x16\n" +

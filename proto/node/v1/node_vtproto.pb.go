@@ -127,6 +127,13 @@ func (m *AddBlockResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if len(m.Ignored) > 0 {
+		i -= len(m.Ignored)
+		copy(dAtA[i:], m.Ignored)
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Ignored)))
+		i--
+		dAtA[i] = 0x12
+	}
 	if m.Added {
 		i--
 		if m.Added {
@@ -10332,6 +10339,10 @@ func (m *AddBlockResponse) SizeVT() (n int) {
 	if m.Added {
 		n += 2
 	}
+	l = len(m.Ignored)
+	if l > 0 {
+		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -14696,6 +14707,38 @@ func (m *AddBlockResponse) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.Added = bool(v != 0)
+		case 2:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Ignored", wireType)
+			}
+			var stringLen uint64
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				stringLen |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			intStringLen := int(stringLen)
+			if intStringLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + intStringLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			m.Ignored = string(dAtA[iNdEx:postIndex])
+			iNdEx = postIndex
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

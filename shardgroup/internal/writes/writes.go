@@ -65,8 +65,9 @@ func (w *Writes) AddBlock(ctx context.Context, request *nodev1.AddBlockRequest) 
 func (w *Writes) AddCheckedBlock(ctx context.Context, request *nodev1.AddBlockRequest, block *metastorev1.BlockMeta) (*nodev1.AddBlockResponse, error) {
 	began := time.Now()
 	added, err := w.ProposeBlock(ctx, request, w.options.Placement.Counting(block))
-	if err == nil && !added && !request.GetFromClient() && block.TenantName() != "" {
-		err = w.deleteUndone(ctx, request, block)
+	response := &nodev1.AddBlockResponse{Added: added}
+	if err == nil && !added {
+		response.Ignored, err = w.settleIgnored(ctx, request, block)
 	}
 	if err != nil {
 		return nil, fault.ToStatus(err, request.GetGroupId())
@@ -82,7 +83,7 @@ func (w *Writes) AddCheckedBlock(ctx context.Context, request *nodev1.AddBlockRe
 		}
 		w.options.Brake.Took(load.Add, began, time.Now())
 	}
-	return &nodev1.AddBlockResponse{Added: added}, nil
+	return response, nil
 }
 
 // ProposeBlock adds a validated block, and reports whether it is new. The callback, if not nil, is called with the result even if the

@@ -11,12 +11,16 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/blockfile"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/router"
 )
 
 // listedMax is the number of failures or ids that are listed individually. The rest are only counted.
@@ -37,6 +41,9 @@ func blockAddCommand() cli.Command {
 big-endian length; a single protobuf message; JSON objects, concatenated or in an array; or the
 output of block get. For an example, run block get with -o json. Give - as FILE to read the
 standard input. Adding a block twice has no effect, so the command can be repeated after a failure.
+
+The cluster ignores a block that is older than its tenant's deletion, was already compacted, or was
+removed together with its object. Such a block counts as failed, and the command gives the reason.
 
 -end shifts the times of the blocks and gives them matching IDs, which is useful for sample
 data. Their objects are not moved. Each run with -end adds new blocks.
@@ -75,7 +82,11 @@ func setUpBlockAdd(set *flag.FlagSet) cli.Action {
 						return err
 					}
 				}
-				_, err := client.Call(ctx, c, index.AddBlock, &metastorev1.AddBlockRequest{Block: block})
+				var trailer metadata.MD
+				_, err := client.Call(ctx, c, index.AddBlock, &metastorev1.AddBlockRequest{Block: block}, grpc.Trailer(&trailer))
+				if reasons := trailer.Get(router.IgnoredTrailer); len(reasons) > 0 {
+					return fmt.Errorf("ignored, because %s: leave it out", reasons[0])
+				}
 				return err
 			},
 		}

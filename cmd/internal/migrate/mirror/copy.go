@@ -200,11 +200,13 @@ func (m *Mirror) add(ctx context.Context, at place, all []*metastorev1.BlockMeta
 	if err := m.checkSides(ctx); err != nil {
 		return err
 	}
-	send := m.addToStock
+	var err error
 	if m.toSkerry() {
-		send = m.addToSkerry
+		_, err = m.addToSkerry(ctx, all)
+	} else {
+		err = m.addToStock(ctx, all)
 	}
-	if err := send(ctx, all); err != nil {
+	if err != nil {
 		return err
 	}
 	stored, err := m.target.lookUp(ctx, at, idsOf(all))
@@ -269,24 +271,27 @@ func whyRejected(block *metastorev1.BlockMeta) string {
 	return "the target has already compacted, expired or deleted that block"
 }
 
-func (m *Mirror) addToSkerry(ctx context.Context, all []*metastorev1.BlockMeta) error {
+// addToSkerry returns the number of blocks that Skerry has added, without those that it knew, ignored or refused.
+func (m *Mirror) addToSkerry(ctx context.Context, all []*metastorev1.BlockMeta) (added int, err error) {
 	request, size := &adminv1.ImportBlocksRequest{}, 0
 	for i, block := range all {
 		encoded, err := block.MarshalVT()
 		if err != nil {
-			return err
+			return added, err
 		}
 		request.Blocks = append(request.Blocks, encoded)
 		size += len(encoded)
 		if i+1 < len(all) && size+all[i+1].SizeVT() <= importBytes {
 			continue
 		}
-		if _, err := m.target.admin.ImportBlocks(ctx, request); err != nil {
-			return err
+		response, err := m.target.admin.ImportBlocks(ctx, request)
+		if err != nil {
+			return added, err
 		}
+		added += int(response.GetAdded())
 		request, size = &adminv1.ImportBlocksRequest{}, 0
 	}
-	return nil
+	return added, nil
 }
 
 func (m *Mirror) addToStock(ctx context.Context, all []*metastorev1.BlockMeta) error {

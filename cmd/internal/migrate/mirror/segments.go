@@ -108,10 +108,11 @@ func (m *Mirror) addSegments(ctx context.Context, all []*metastorev1.BlockMeta) 
 		if err := m.checkSkerry(ctx); err != nil {
 			return err
 		}
-		if err := m.addToSkerry(ctx, segments); err != nil {
+		added, err := m.addToSkerry(ctx, segments)
+		if err != nil {
 			return err
 		}
-		m.count(&m.totals.Added, len(segments))
+		m.count(&m.totals.Added, added)
 	}
 	return nil
 }
