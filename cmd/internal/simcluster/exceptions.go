@@ -1,62 +1,74 @@
 package simcluster
 
 import (
+	"context"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/oklog/ulid/v2"
 	"google.golang.org/grpc/metadata"
 
 	"github.com/skerrydb/skerry/internal/partial"
+	"github.com/skerrydb/skerry/planner/compaction"
 	"github.com/skerrydb/skerry/proto/blockobject"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// This file has all exceptions to the model's rules. The manual states each of them, on the page that its comment names.
+// This file has all exceptions to the model's rules. Each section is a line under "Exceptions" in docs/guarantees.md,
+// which TestExceptionsAreDocumented checks. A function's comment names the page that has the details.
+
+// # Outages
+
+// mayFail reports whether a client's call may fail, because a fault or a restore may have kept a group from having a
+// leader since shortly before the call. Staged outages judge exactly which calls fail.
+func (s *simulation) mayFail(call time.Time) bool {
+	calm := call.Add(-recoveryTime)
+	return s.faults.since(calm) || s.model.restores.since(calm)
+}
+
+// mayBeLeftOut reports whether a partial response may lack a profile: the response names a group that owns the stream of
+// the profile's segment, and the profile is not known to have reached its tenant's group. All rules against doubled and
+// deleted data still apply to such a response.
+func (m *model) mayBeLeftOut(d *datum, call time.Time, trailer metadata.MD) bool {
+	if len(trailer[partial.Trailer]) == 0 || m.arrivedBefore(d, call) {
+		return false
+	}
+	return slices.ContainsFunc(d.objects, func(o *object) bool {
+		at, _ := blockobject.Parse(o.name)
+		return o.level == 0 && m.streamIn(trailer[partial.Trailer], at.Shard, call)
+	})
+}
+
+// # Restores
 
 // incomplete reports whether a query overlapped a restore or recovery. Results are incomplete until the index has caught up with the
 // bucket (recovery.md).
 func (m *model) incomplete(call time.Time) bool { return m.restores.since(call) }
 
-// mayBeLeftOut reports whether a response is marked as partial, and the profile came through a stream that may be
-// lost (guarantees.md). All rules against doubled and deleted data still apply to such a response.
-func (m *model) mayBeLeftOut(d *datum, trailer metadata.MD) bool {
-	return len(trailer[partial.Trailer]) > 0 && slices.ContainsFunc(d.objects, func(o *object) bool {
-		at, _ := blockobject.Parse(o.name)
-		return o.level == 0 && (m.healthyShard == nil || !m.healthyShard(at.Shard))
+// certainlySaved returns a time up to which a restored state certainly has all changes. After a recent fault that is earlier than
+// the state's own time, because a recovery may have used a replica that was behind without knowing it (recovery.md).
+func (o *operation) certainlySaved(saved, lost time.Time) time.Time {
+	behind := false
+	o.model.locked(func() {
+		behind = strings.HasPrefix(o.name, "recover-") && o.faults.since(lost.Add(-reactionTime-recoveryTime))
 	})
+	if behind {
+		return saved.Add(-2 * time.Minute)
+	}
+	return saved
 }
 
-// mayLag reports whether a query may have gone to a mirror's target before the profile was copied there (switching.md).
-func (m *model) mayLag(d *datum, call time.Time) bool {
-	return m.rollovers.since(call) && !d.stored.Before(m.synced)
-}
-
-// forgetDeletions marks the completed deletions of tenants, or with ofServices those of services, as forgotten, because a switch of
-// metastores does not copy them. It returns the tenants or services that must be deleted again (switching.md).
-func (m *model) forgetDeletions(ofServices bool) (again []target) {
+// forgetPause records that a restore has lost a pause that an operator made between two times (recovery.md).
+func (m *model) forgetPause(saved, lost time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, t := range m.tenants {
-		for _, x := range t.deletions {
-			if !x.done.IsZero() && (x.service != "") == ofServices {
-				x.forgotten, again = true, append(again, x.target)
-			}
-		}
+	if !m.paused.Before(saved) && !m.paused.After(lost) {
+		m.paused = time.Time{}
 	}
-	return slices.Compact(again)
 }
 
-// mayBeDeleted reports whether a profile was sent before a deletion of its tenant or service had succeeded. Only data that arrives
-// after the deletion is sure to be kept (compaction.md).
-func (d *datum) mayBeDeleted() bool {
-	return slices.ContainsFunc(d.tenant.deletions, func(x *deletion) bool { return x.concerns(d) && (x.done.IsZero() || !d.made.After(x.done)) })
-}
-
-// mayLookAlive reports whether queries may still list a tenant and its time range although all its data is deleted. They count a
-// deleted service until its blocks are gone (compaction.md).
-func (t *tenant) mayLookAlive() bool {
-	return slices.ContainsFunc(t.deletions, func(x *deletion) bool { return x.service != "" })
-}
+// # Expired data
 
 // mayReturn reports whether a profile that retention has removed may be visible again. An undo brings it back (compaction.md). So do
 // the restore of an older backup, and a rebuild that finds its object without a tombstone (recovery.md).
@@ -70,11 +82,21 @@ func (m *model) mayLoseTombstones(call time.Time) bool {
 	return m.readds.running > 1 || !m.readds.ended.Before(call) || m.restores.since(call)
 }
 
+// mayPrecedeOlderBlocks reports whether a profile that is beyond a size limit may be gone while older blocks are listed.
+// Those may have come back, or retention by time may have removed the profile (compaction.md).
+func (m *model) mayPrecedeOlderBlocks(d *datum) bool {
+	return m.refilled(d.due) || d.tenant.period != firstPeriod && d.tenant.period != 0
+}
+
+// # Second copies
+
 // mayCountTwice reports whether two listed blocks may share a profile. They may if an operator has added a second copy on
 // purpose, or if one of them cannot be read anyway (objects.md).
 func (d *datum) mayCountTwice(a, b *object) bool {
 	return d.askedTwice || a.twin || b.twin || a.lost || b.lost
 }
+
+// # Lost objects and removed blocks
 
 // giveUp records that an operator is about to remove a block. Queries may miss its profiles from then on, or find them
 // once, in an object that the index did not know (objects.md).
@@ -90,39 +112,75 @@ func (o *object) lose() {
 	o.giveUp()
 }
 
+// mayBeAbsent reports whether a listed block may lack its object, or have a damaged one (objects.md).
+func (o *object) mayBeAbsent() bool { return o.lost }
+
+// mayBeGone reports whether a deletion, the loss of an object or the removal of a block may have taken a profile.
+func (d *datum) mayBeGone() bool { return d.givenUp || d.mayBeDeleted() }
+
+// mayLack reports whether the index may lack a profile, because it has expired, is lost, or was deleted or removed.
+func (m *model) mayLack(d *datum) bool {
+	m.noteDue(d)
+	return d.mayBeGone() || !d.due.IsZero()
+}
+
+// mayGoWithOtherAttempt reports whether the other attempt of a repeated push was lost, removed or due to expire.
+// Compaction may have kept only that attempt.
+func (d *datum) mayGoWithOtherAttempt() bool {
+	return d.other != nil && (d.other.givenUp || !d.other.due.IsZero())
+}
+
 // addedAgain reports whether a block's removal may have ended, because a job has written its object anew, or its writer has
 // added it again by a dead letter (objects.md).
 func (o *object) addedAgain() bool {
 	return o.written.After(o.removing) || o.level == 0 && o.data.all()[0].lettered
 }
 
-// forgetPause records that a restore has lost a pause that an operator made between two times (recovery.md).
-func (m *model) forgetPause(saved, lost time.Time) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if !m.paused.Before(saved) && !m.paused.After(lost) {
-		m.paused = time.Time{}
-	}
+// # Deletions
+
+// mayBeDeleted reports whether a profile was sent before a deletion of its tenant or service had succeeded. Only data that arrives
+// after the deletion is sure to be kept (compaction.md).
+func (d *datum) mayBeDeleted() bool {
+	return slices.ContainsFunc(d.tenant.deletions, func(x *deletion) bool { return x.concerns(d) && (x.done.IsZero() || !d.made.After(x.done)) })
 }
 
-// certainlySaved returns a time up to which a restored state certainly has all changes. After a recent fault that is earlier than
-// the state's own time, because a recovery may have used a replica that was behind without knowing it (recovery.md).
-func (o *operation) certainlySaved(saved, lost time.Time) time.Time {
-	behind := false
-	o.model.locked(func() {
-		behind = strings.HasPrefix(o.name, "recover-") && o.faults.since(lost.Add(-reactionTime-recoveryTime))
-	})
-	if behind {
-		return saved.Add(-2 * time.Minute)
-	}
-	return saved
+// mayLookAlive reports whether queries may still list a tenant and its time range although all its data is deleted. They count a
+// deleted service until its blocks are gone (compaction.md).
+func (t *tenant) mayLookAlive() bool {
+	return slices.ContainsFunc(t.deletions, func(x *deletion) bool { return x.service != "" })
 }
 
-// undoable reports whether an undo of retention since the given time must bring a profile back. It need not after a
-// switch of metastores, because a mirror does not copy the removals that can still be undone (switching.md).
-func (m *model) undoable(d *datum, since time.Time) bool {
-	return d.due.After(since) && !m.switches.since(d.due)
+// # Size limits
+
+// mayOutlastLimit reports whether a block is of the newest hours, which no size limit removes (compaction.md).
+func mayOutlastLimit(block *metastorev1.BlockMeta) bool {
+	end := ulid.MustParse(block.Id).Timestamp().Truncate(partition).Add(partition)
+	return min(time.Since(end), time.Since(time.UnixMilli(block.MaxTime))) < partition
 }
+
+// awaitingMerges returns the size of a tenant's partitions that are too young to be merged, if merging is on. Their final
+// size is not known yet, so the limit need not count them.
+func (s *simulation) awaitingMerges(ctx context.Context, t *tenant) uint64 {
+	state, _ := s.live.Load().state(ctx) // Without a response the caller is stricter, and tries again.
+	if !state.GetMap().GetCluster().GetSettings().GetMerging() {
+		return 0
+	}
+	blocks, _ := s.queryBlocks(ctx, t)
+	return finalSize(blocks, time.Now().Add(-compaction.MergeAfter).Truncate(partition))
+}
+
+// mayExceedLimit reports whether a plan's reason for keeping a tenant's data is that the cluster cannot enforce the
+// tenant's size limit (compaction.md).
+func mayExceedLimit(reason string) bool {
+	return strings.Contains(reason, "several groups") || strings.Contains(reason, "needs data format")
+}
+
+// mayBeSplit reports whether something other than a rebalance may have split a tenant since a time (compaction.md).
+func (m *model) mayBeSplit(since time.Time) bool {
+	return m.moves.since(since) || m.restores.since(since) || m.switches.since(since)
+}
+
+// # Leftover objects
 
 // mayBeLeftOver reports whether an object may stay in the bucket although the index does not list it. That is allowed if an operator has kept it, or
 // if the cluster has not known it since the last restore or switch of metastores, as with the results of failed jobs (recovery.md, switching.md).
@@ -150,16 +208,14 @@ func (m *model) mayLoseTombstone(o *object) bool {
 	return false
 }
 
+// mayKeepOrphan reports whether an orphaned object may get no tombstone when its partition is emptied after a time. Only
+// retention collects orphans, and only from data format 13 on (compaction.md).
+func (m *model) mayKeepOrphan(o *object, since time.Time) bool {
+	return o.data.all()[0].mayBeGone() || m.restores.since(since) || m.keepsOrphans.since(since)
+}
+
 // abandon stops requiring that an object is listed or deleted, for example because a worker reported a deletion that had failed (compaction.md).
 func (o *object) abandon() { o.owed = time.Time{} }
-
-// abandonIfBackdated is called for a block from before the run that a client has just added. After its tenant's deletion the
-// cluster ignores such an add, and so never knows the object (compaction.md).
-func (o *object) abandonIfBackdated(t *tenant) {
-	if slices.ContainsFunc(t.deletions, func(x *deletion) bool { return x.service == "" }) {
-		o.abandon()
-	}
-}
 
 // abandonIfExpired lets an object stay in the bucket if retention may remove any of its data. It is called for compaction results, and for objects
 // whose data a scan has found in other blocks. An undo brings back either a job's sources or its result, and leaves the rest over (recovery.md).
@@ -193,4 +249,35 @@ func (m *model) abandonCancelled(segment *object, made time.Time) {
 			}
 		}
 	}
+}
+
+// # A switch of metastores
+
+// mayBeStale reports whether a query may have gone to a mirror's target, which lags behind its source (switching.md).
+func (m *model) mayBeStale(call time.Time) bool { return m.rollovers.since(call) }
+
+// mayLag reports whether a query may have gone to a mirror's target before the profile was copied there (switching.md).
+func (m *model) mayLag(d *datum, call time.Time) bool {
+	return m.mayBeStale(call) && !d.stored.Before(m.synced)
+}
+
+// forgetDeletions marks the completed deletions of tenants, or with ofServices those of services, as forgotten, because a switch of
+// metastores does not copy them. It returns the tenants or services that must be deleted again (switching.md).
+func (m *model) forgetDeletions(ofServices bool) (again []target) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, t := range m.tenants {
+		for _, x := range t.deletions {
+			if !x.done.IsZero() && (x.service != "") == ofServices {
+				x.forgotten, again = true, append(again, x.target)
+			}
+		}
+	}
+	return slices.Compact(again)
+}
+
+// undoable reports whether an undo of retention since the given time must bring a profile back. It need not after a
+// switch of metastores, because a mirror does not copy the removals that can still be undone (switching.md).
+func (m *model) undoable(d *datum, since time.Time) bool {
+	return d.due.After(since) && !m.switches.since(d.due)
 }

@@ -147,7 +147,7 @@ func (m *model) lettersAdded() error {
 	for _, t := range m.tenants {
 		for _, d := range t.data {
 			found := !d.stored.IsZero() || (d.other != nil && !d.other.stored.IsZero())
-			if d.lettered && !found && d.due.IsZero() && !d.mayBeDeleted() && !d.givenUp {
+			if d.lettered && !found && d.due.IsZero() && !d.mayBeGone() {
 				return &unmet{RuleKept, fmt.Sprintf("the dead letter of %s was never added", d), d.objects}
 			}
 		}

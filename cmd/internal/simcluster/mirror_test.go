@@ -351,6 +351,27 @@ func TestFinishAddsOnlyNeededSegments(t *testing.T) {
 	})
 }
 
+func TestFinishCountsNoIgnoredSegment(t *testing.T) {
+	playMirror(t, toSkerry, func(s *mirrorScene) {
+		s.copyAll()
+		var added uint64
+		finish := func(m *mirror.Mirror, ctx context.Context) (string, error) {
+			defer func() { added = m.Totals().Added }()
+			return m.Finish(ctx)
+		}
+		s.must(s.until(finish, s.prints("verified:"), do(func() {
+			s.stopStock()
+			s.write(0, s.profiles(s.owner))
+			compacted := &raftlogv1.RemoveBlocks{Shard: 1, Blocks: []string{s.write(0, s.profiles(s.owner)).Id}, Replaced: true}
+			_, err := ask(s.life, s.skerry.admin.ForgetBlocks, &adminv1.RemoveBlocksRequest{Blocks: compacted})
+			s.must(err)
+		}), s.ends))
+		if added != 1 {
+			t.Errorf("the mirror reports %d added blocks, but Skerry has ignored one of the two", added)
+		}
+	})
+}
+
 // TestFooterDecides tests the invariant footer-decides.
 func TestFooterDecides(t *testing.T) {
 	playMirror(t, toSkerry, func(s *mirrorScene) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skerrydb/skerry/internal/history"
 	"github.com/skerrydb/skerry/internal/partial"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
@@ -49,6 +50,8 @@ type datum struct {
 	made, oldest time.Time
 	// stored is the time from which queries must find the datum. It is zero while the outcome of the add is unknown.
 	stored time.Time
+	// arrived is when a query first showed that the push had left its stream for its tenant's group.
+	arrived time.Time
 	// lettered is set if the writer has left a dead letter, so that queries must find the datum eventually.
 	lettered bool
 	// due is when retention was first allowed to remove the datum, and expired is when a query showed that it had done so.
@@ -149,8 +152,8 @@ type model struct {
 	keepsOrphans activity
 	// paused is when the cluster acknowledged a pause of compaction. It is zero once an operator has started to resume compaction.
 	paused time.Time
-	// healthyShard is set during an outage of which the model knows the lost groups.
-	healthyShard func(shard uint32) bool
+	// layouts holds the maps that routers have lately used, each with the time at which it was last seen.
+	layouts map[*clusterv1.Map]time.Time
 }
 
 // activity records how many tasks of one kind are running, and when the last one ended.
@@ -162,8 +165,13 @@ type activity struct {
 // since reports whether such a task has been running at any time from t on.
 func (a activity) since(t time.Time) bool { return a.running > 0 || !a.ended.Before(t) }
 
+// refilled reports whether an operation may have brought blocks back into the index at any time from t on.
+func (m *model) refilled(t time.Time) bool {
+	return m.readds.since(t) || m.restores.since(t) || m.switches.since(t)
+}
+
 func newModel(j *journal, b *bucket, grace time.Duration) *model {
-	m := &model{journal: j, bucket: b, grace: grace, objects: map[string]*object{}}
+	m := &model{journal: j, bucket: b, grace: grace, objects: map[string]*object{}, layouts: map[*clusterv1.Map]time.Time{}}
 	for lane := range uint32(tenantCount) {
 		m.tenants = append(m.tenants, &tenant{name: fmt.Sprint("tenant-", lane), lane: lane, bytes: map[time.Time]uint64{}})
 	}
@@ -239,9 +247,7 @@ func (m *model) expect(d *datum, call time.Time) expectation {
 	switch {
 	case slices.ContainsFunc(d.tenant.deletions, deleted):
 		return absent
-	case d.mayBeDeleted() || d.givenUp:
-		return either
-	case d.other != nil && (d.other.givenUp || !d.other.due.IsZero()): // The index may have had only that attempt.
+	case d.mayBeGone() || d.mayGoWithOtherAttempt():
 		return either
 	case !d.expired.IsZero() && d.expired.Before(call) && !m.mayReturn(d):
 		return absent
@@ -281,7 +287,7 @@ func (m *model) judgeBlocks(t *tenant, call time.Time, blocks []*metastorev1.Blo
 		if !o.removed.IsZero() && o.removed.Before(call) && !o.addedAgain() {
 			m.violate(RuleRemoved, o.name+" was removed, but is listed", t, o)
 		}
-		if !o.lost && !m.bucket.has(o.name) {
+		if !o.mayBeAbsent() && !m.bucket.has(o.name) {
 			m.violate(RuleObjectKept, o.name+" is listed, but is not in the bucket", t, o)
 		}
 		o.owe()
@@ -294,6 +300,7 @@ func (m *model) judgeBlocks(t *tenant, call time.Time, blocks []*metastorev1.Blo
 				m.violate(RuleOnce, fmt.Sprintf("%s is in %s and in %s", d, first.name, o.name), t, d.objects...)
 			}
 			in[d.Serial] = o
+			m.noteArrival(d, o, call)
 		}
 	}
 	m.judgeOrder(t, call, blocks, in)
@@ -301,8 +308,8 @@ func (m *model) judgeBlocks(t *tenant, call time.Time, blocks []*metastorev1.Blo
 		switch {
 		case in[d.Serial] != nil:
 			m.judgeDatum(d, call, in[d.Serial])
-		case d.other != nil && (in[d.other.Serial] != nil || m.mayBeLeftOut(d.other, trailer)):
-		case !m.mayBeLeftOut(d, trailer):
+		case d.other != nil && (in[d.other.Serial] != nil || m.mayBeLeftOut(d.other, call, trailer)):
+		case !m.mayBeLeftOut(d, call, trailer):
 			m.judgeDatum(d, call, nil)
 		}
 	}
@@ -328,7 +335,7 @@ func (m *model) judgeDatum(d *datum, call time.Time, in *object) {
 
 // recordQuery passes the newest data of a response to package history. Including older data would take too much memory in a long run.
 func (m *model) recordQuery(t *tenant, call time.Time, in []*object) {
-	if t.lane >= steadyTenants || len(in) == 0 || m.rollovers.since(call) {
+	if t.lane >= steadyTenants || len(in) == 0 || m.mayBeStale(call) {
 		return
 	}
 	query := history.Query{Lane: t.lane, Call: m.offset(call), Return: m.offset(time.Now()), First: uint32(max(0, len(in)-100)), Last: uint32(len(in) - 1)}
@@ -352,7 +359,7 @@ func (m *model) judgeSummary(
 	possible := map[string]bool{}
 	for _, d := range t.data {
 		want := m.expect(d, call)
-		if want == present && !shown[key(d)] && !m.mayBeLeftOut(d, trailer) {
+		if want == present && !shown[key(d)] && !m.mayBeLeftOut(d, call, trailer) {
 			m.violate(RuleAgree, fmt.Sprintf("%s omits %s", what, d), t, d.objects...)
 		}
 		possible[key(d)] = possible[key(d)] || want != absent || what != labelQuery && t.mayLookAlive()

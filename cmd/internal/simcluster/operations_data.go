@@ -265,7 +265,7 @@ func (o *operation) check(ctx context.Context, c *cluster, options recovery.Chec
 	o.record(report)
 	o.forbid(report, RuleCommand, func(f rebuild.Finding) bool {
 		return slices.Contains([]rebuild.Verdict{rebuild.Absent, rebuild.Dropped, rebuild.Damaged}, f.Verdict) &&
-			!o.model.incomplete(call) && !o.model.objects[f.Object].lost
+			!o.model.incomplete(call) && !o.model.objects[f.Object].mayBeAbsent()
 	})
 	if errors.Is(err, recovery.ErrProblems) {
 		return report, nil

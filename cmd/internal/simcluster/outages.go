@@ -91,8 +91,6 @@ func (o *operation) loseGroup(ctx context.Context, nth int) error {
 		defer start()
 	}
 	x := &outage{cluster: c, layout: m, lost: lost}
-	o.model.locked(func() { o.model.healthyShard = func(shard uint32) bool { return !x.needs("", shard) } })
-	defer o.model.locked(func() { o.model.healthyShard = nil })
 	sleep(ctx, noticeTime)
 	err = errors.Join(x.judgeCalls(ctx), x.judgeCompaction(ctx))
 	if err == nil && !lost[clusterv1.DirectoryGroup] {

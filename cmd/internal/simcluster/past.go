@@ -7,11 +7,14 @@ import (
 	"time"
 
 	"github.com/oklog/ulid/v2"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/skerrydb/skerry/internal/history"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/router"
 )
 
 // This file gives a run the weeks of compacted blocks that a real cluster has.
@@ -70,11 +73,16 @@ func (s *simulation) addPast(ctx context.Context, t *tenant, shard uint32, data 
 		return err
 	}
 	call := s.model.offset(time.Now())
-	if err := await(ctx, time.Minute, func() error { return s.add(ctx, block) }); err != nil {
+	var trailer metadata.MD
+	if err := await(ctx, time.Minute, func() error { return s.add(ctx, block, grpc.Trailer(&trailer)) }); err != nil {
 		return err
 	}
-	s.model.acknowledge(block, data)
-	s.model.locked(func() { s.model.objects[objectOf(block)].abandonIfBackdated(t) })
+	if reasons := trailer.Get(router.IgnoredTrailer); len(reasons) > 0 {
+		// The cluster has not taken the object. Queries must still find the data, unless a deletion or removal explains its absence.
+		s.model.touch(objectOf(block), "is ignored, because "+reasons[0], func(*object) { markStored(data) })
+	} else {
+		s.model.acknowledge(block, data)
+	}
 	for _, d := range data {
 		s.model.steady.Add(history.Add{Datum: d.Datum, Point: shard, Call: call, Return: s.model.offset(time.Now())})
 	}

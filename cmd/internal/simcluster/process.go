@@ -135,6 +135,7 @@ func (m *machine) serve(ctx context.Context) (err error) {
 		return err
 	}
 	defer routing.Close()
+	defer m.watchLayout(routing)()
 	options, err := router.NodeServerOptions(nil, log, nil)
 	if err != nil {
 		return err
@@ -193,6 +194,7 @@ func (m *machine) serveRouter(ctx context.Context, host *simnet.Host, pool *rout
 		return err
 	}
 	defer routing.Close()
+	defer m.watchLayout(routing)()
 	options, err := router.ServerOptions(settings, log, nil)
 	if err != nil {
 		return err

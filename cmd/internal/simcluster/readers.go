@@ -29,11 +29,11 @@ const (
 func (s *simulation) call(ctx context.Context, by client, kind string, timeout time.Duration, send func(context.Context, *cluster) error) error {
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	calm := time.Now().Add(-recoveryTime)
+	call := time.Now()
 	err := send(limited, s.metastoreOf(by))
 	s.model.locked(func() {
 		switch {
-		case s.faults.since(calm) || s.model.restores.since(calm):
+		case s.mayFail(call):
 			s.failures = nil
 		case err != nil && ctx.Err() == nil:
 			s.failures = append(s.failures, s.model.log("%s fail: %v", kind, err).text)

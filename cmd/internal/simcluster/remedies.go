@@ -17,12 +17,6 @@ import (
 // This file has what an operator does about the problems that a scan reports. The model stands in for the operator's
 // knowledge: an overriding flag is given only for the reason that the manual names (recovery.md).
 
-// mayLack reports whether the index may lack a profile, because it has expired, is lost, or was deleted or removed.
-func (m *model) mayLack(d *datum) bool {
-	m.noteDue(d)
-	return d.givenUp || d.mayBeDeleted() || !d.due.IsZero()
-}
-
 // consider decides about the problems of a scan's report, before the operator repeats the command.
 func (o *operation) consider(report *recovery.ScanReport) {
 	if report.Verdicts[rebuild.Unreadable] > 0 { // The other problems may follow from these objects.

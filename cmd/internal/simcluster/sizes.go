@@ -6,13 +6,11 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/google/uuid"
 	"github.com/oklog/ulid/v2"
 
-	"github.com/skerrydb/skerry/planner/compaction"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -45,8 +43,8 @@ func (c content) padding() (bytes uint64) {
 	return bytes
 }
 
-// mayStore raises the bound of a tenant's final size. A large profile counts once, so a copy that Skerry counted would show.
-func (t *tenant) mayStore(idTime time.Time, bytes uint64) {
+// raiseBound raises the bound of a tenant's final size. A large profile counts once, so a copy that Skerry counted would show.
+func (t *tenant) raiseBound(idTime time.Time, bytes uint64) {
 	t.bytes[idTime.Truncate(partition).UTC()] += bytes
 }
 
@@ -69,11 +67,8 @@ func (d *datum) beyondLimit() bool {
 func (m *model) judgeOrder(t *tenant, call time.Time, blocks []*metastorev1.BlockMeta, in []*object) {
 	for _, d := range t.data {
 		missing := in[d.Serial] == nil && !d.stored.IsZero() && d.stored.Before(call)
-		if !missing || !d.bySize || d.due.IsZero() || d.givenUp || d.mayBeDeleted() {
+		if !missing || !d.bySize || d.due.IsZero() || d.mayBeGone() || m.mayPrecedeOlderBlocks(d) {
 			continue
-		}
-		if m.readds.since(d.due) || m.restores.since(d.due) || m.switches.since(d.due) || t.period != firstPeriod && t.period != 0 {
-			continue // Older blocks may have come back, or retention by time has removed the datum.
 		}
 		for _, block := range blocks {
 			o := m.objects[objectOf(block)]
@@ -100,7 +95,7 @@ func (m *model) enforceableLimits(layout *clusterv1.RangeMap) map[*tenant]uint64
 func (m *model) judgeWhole(before map[*tenant]uint64, began time.Time, layout *clusterv1.RangeMap) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.moves.since(began) || m.restores.since(began) || m.switches.since(began) {
+	if m.mayBeSplit(began) {
 		return
 	}
 	for t, limit := range before {
@@ -178,11 +173,7 @@ func (o *operation) collects(ctx context.Context, t *tenant, orphan *metastorev1
 		return block.Shard == orphan.Shard && ulid.MustParse(block.Id).Timestamp().Before(end)
 	})
 	m, name := o.model, objectOf(orphan)
-	m.locked(func() {
-		d := m.objects[name].data.all()[0]
-		otherCause := m.restores.since(o.began) || d.mayBeDeleted() || d.givenUp
-		waits = waits || otherCause || m.keepsOrphans.since(o.began)
-	})
+	m.locked(func() { waits = waits || m.mayKeepOrphan(m.objects[name], o.began) })
 	if err != nil || waits {
 		return err
 	}
@@ -231,7 +222,7 @@ func (m *model) enlarge(d *datum, bytes uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	d.padding = bytes
-	d.tenant.mayStore(d.made, bytes)
+	d.tenant.raiseBound(d.made, bytes)
 	m.noteAllDue(d.tenant)
 }
 
@@ -272,10 +263,7 @@ func finalSize(blocks []*metastorev1.BlockMeta, since time.Time) (bytes uint64) 
 func (s *simulation) withinLimit(ctx context.Context, t *tenant, tolerance uint64) error {
 	blocks, err := s.queryBlocks(ctx, t)
 	size, limit := finalSize(blocks, time.Time{}), s.model.limitOf(t)
-	old := slices.DeleteFunc(blocks, func(block *metastorev1.BlockMeta) bool {
-		end := ulid.MustParse(block.Id).Timestamp().Truncate(partition).Add(partition)
-		return min(time.Since(end), time.Since(time.UnixMilli(block.MaxTime))) < partition
-	})
+	old := slices.DeleteFunc(blocks, mayOutlastLimit)
 	if size > limit+tolerance && finalSize(old, time.Time{}) > tolerance {
 		return &unmet{rule: RuleNearLimit, detail: fmt.Sprintf("%s keeps %d bytes, with a limit of %d", t.name, size, limit)}
 	}
@@ -292,17 +280,6 @@ func (s *simulation) enforceLimit(ctx context.Context, t *tenant, tolerance uint
 		return errors.Join(above, err)
 	}
 	return nil
-}
-
-// awaitingMerges returns the size of a tenant's partitions that are too young to be merged, if merging is on. Their final
-// size is not known yet, so the limit need not count them.
-func (s *simulation) awaitingMerges(ctx context.Context, t *tenant) uint64 {
-	state, _ := s.live.Load().state(ctx) // Without a response the caller is stricter, and tries again.
-	if !state.GetMap().GetCluster().GetSettings().GetMerging() {
-		return 0
-	}
-	blocks, _ := s.queryBlocks(ctx, t)
-	return finalSize(blocks, time.Now().Add(-compaction.MergeAfter).Truncate(partition))
 }
 
 // limitsHold returns an error until each tenant with a size limit is near it, or below.
@@ -331,7 +308,7 @@ func (c *cluster) approveSize(ctx context.Context, t *tenant) (enforced bool, er
 	plans, err := ask(ctx, c.admin.PlanRetention, &adminv1.PlanRetentionRequest{ByTenant: true, Tenant: t.name})
 	for _, g := range plans.GetGroups() {
 		for _, sum := range g.GetPlan().GetTenants() {
-			if strings.Contains(sum.Stays, "several groups") || strings.Contains(sum.Stays, "needs data format") {
+			if mayExceedLimit(sum.Stays) {
 				return false, nil
 			}
 		}

@@ -110,6 +110,14 @@ func TestLateBlockLeavesNoObjects(t *testing.T) {
 	})
 }
 
+// Each block that the cluster takes must leave the bucket with its tenant, so it must say which ones it ignores.
+func TestIgnoredBlockIsReported(t *testing.T) {
+	playSizes(t, func(s scene, _ *cluster) {
+		s.must(s.deleteTenant(s.life), s.addPast(s.life, s.tenant, 1, s.model.sentBefore(s.tenant, day)))
+		s.finalCheck()
+	})
+}
+
 // A rebuild must not put an orphaned source in the place of a removed block, because an undo would then overlap it.
 func TestUndoAfterRebuildWithOrphanedSource(t *testing.T) {
 	playSizes(t, func(s scene, _ *cluster) {

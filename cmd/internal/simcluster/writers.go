@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/oklog/ulid/v2"
+	"google.golang.org/grpc"
 
 	"github.com/skerrydb/skerry/internal/history"
 	"github.com/skerrydb/skerry/proto/blockobject"
@@ -62,10 +63,15 @@ func (t *tenant) send(service int, made time.Time) *datum {
 func (m *model) acknowledge(block *metastorev1.BlockMeta, data []*datum) {
 	m.touch(objectOf(block), "is acknowledged", func(o *object) {
 		o.owe()
-		for _, d := range data {
-			d.stored = time.Now()
-		}
+		markStored(data)
 	})
+}
+
+// markStored makes queries from now on find the profiles. The caller holds the model's lock.
+func markStored(data []*datum) {
+	for _, d := range data {
+		d.stored = time.Now()
+	}
 }
 
 // upload writes a block's object, and returns the block's metadata.
@@ -76,7 +82,7 @@ func (s *simulation) upload(ctx context.Context, id ulid.ULID, tenant string, sh
 	}
 	s.model.writing(objectOf(block), level, id.Timestamp(), data, why)
 	if level >= finalLevel {
-		s.model.locked(func() { data.all()[0].tenant.mayStore(id.Timestamp(), block.Size-data.padding()) })
+		s.model.locked(func() { data.all()[0].tenant.raiseBound(id.Timestamp(), block.Size-data.padding()) })
 	}
 	return block, s.objects.Put(ctx, objectOf(block), object)
 }
@@ -111,9 +117,9 @@ func (s *simulation) flush(ctx context.Context, id ulid.ULID, shard uint32, data
 	}
 }
 
-func (s *simulation) add(ctx context.Context, block *metastorev1.BlockMeta) error {
+func (s *simulation) add(ctx context.Context, block *metastorev1.BlockMeta, options ...grpc.CallOption) error {
 	return s.call(ctx, writers, fmt.Sprint("adds to shard ", block.Shard), addTimeout, func(ctx context.Context, c *cluster) error {
-		_, err := c.index.AddBlock(ctx, &metastorev1.AddBlockRequest{Block: block})
+		_, err := c.index.AddBlock(ctx, &metastorev1.AddBlockRequest{Block: block}, options...)
 		return err
 	})
 }
