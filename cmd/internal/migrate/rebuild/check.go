@@ -27,23 +27,21 @@ func Check(ctx context.Context, bucket objects.Bucket, index Catalog, options Op
 	return r.counted(), err
 }
 
-// check reports a shard's absent blocks, and corrects the verdicts of doubled blocks and of leftovers.
-func (r *run) check(ctx context.Context, all, absent []*object, found []*judged) error {
-	for _, o := range absent {
+// check reports a shard's absent blocks, and corrects the findings of doubled blocks and of leftovers.
+func (r *run) check(ctx context.Context, all []*object, findings []Finding) error {
+	for _, o := range filter(all, func(o *object) bool { return o.absent }) {
 		r.found(Absent, o, "")
 		if r.options.Absent != nil {
 			r.options.Absent(o.block)
 		}
 	}
-	indexed := newCover(filter(all, func(o *object) bool { return o.indexed }))
-	c := &comparison{run: r, cover: indexed, gone: map[*object]bool{}}
-	err := c.findDoubled(ctx, filter(found, func(j *judged) bool { return j.indexed && !r.young(j.object) }))
+	err := r.findDoubled(ctx, all, findings)
 	if err == nil && r.options.Leftover != nil {
-		err = r.findLeftovers(ctx, indexed, found)
+		err = r.findLeftovers(ctx, all, findings)
 	}
-	for _, j := range found {
-		if j.verdict == Indexed && j.withheld != nil {
-			j.verdict, j.detail = Unreadable, j.withheld.Error()
+	for i, o := range all {
+		if findings[i].Verdict == Indexed && o.storeErr != nil {
+			findings[i].Verdict, findings[i].Detail = Unreadable, o.storeErr.Error()
 		}
 	}
 	return err

@@ -2,6 +2,7 @@ package rebuild
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"sort"
 
@@ -16,14 +17,14 @@ type datasetKey struct{ tenant, name string }
 
 // span is a dataset with its block. The spans of a service are sorted by their start.
 type span struct {
-	of      *object
+	of      *candidate
 	dataset *metastorev1.Dataset
 	// reach is the latest end of this span and of those before it.
 	reach int64
 }
 
-// newCover builds a cover from objects that have metadata.
-func newCover(all []*object) cover {
+// newCover builds a cover from blocks that have metadata.
+func newCover(all []*candidate) cover {
 	c := cover{}
 	for _, o := range all {
 		for _, dataset := range o.block.Datasets {
@@ -43,7 +44,7 @@ func newCover(all []*object) cover {
 
 // beside returns the datasets of other blocks that have the same tenant and name, and overlap this dataset in time. It never
 // pairs two segments, because segments share only what a client has sent twice, and compaction drops that.
-func (c cover) beside(o *object, dataset *metastorev1.Dataset) (found []span) {
+func (c cover) beside(o *candidate, dataset *metastorev1.Dataset) (found []span) {
 	spans := c[datasetOf(o.block, dataset)]
 	end := sort.Search(len(spans), func(i int) bool { return spans[i].dataset.MinTime > dataset.MaxTime })
 	start := sort.Search(end, func(i int) bool { return spans[i].reach >= dataset.MinTime })
@@ -55,11 +56,22 @@ func (c cover) beside(o *object, dataset *metastorev1.Dataset) (found []span) {
 	return found
 }
 
+// neighbours returns the blocks that have a dataset beside one of this block's, each once.
+func (c cover) neighbours(o *candidate) []*candidate {
+	found := map[*candidate]bool{}
+	for _, dataset := range o.block.Datasets {
+		for _, s := range c.beside(o, dataset) {
+			found[s.of] = true
+		}
+	}
+	return slices.Collect(maps.Keys(found))
+}
+
 // around returns the results that may have been made from one tenant's datasets of a block, as far as times can show:
 // they span each of the datasets, and their level is not lower. A block with late data also lies within other blocks.
-func (c cover) around(o *object, datasets []*metastorev1.Dataset) (found []*object) {
+func (c cover) around(o *candidate, datasets []*metastorev1.Dataset) (found []*candidate) {
 	for i, d := range datasets {
-		var left []*object
+		var left []*candidate
 		for _, s := range c.beside(o, d) {
 			spans := s.of.level() >= o.level() && s.dataset.MinTime <= d.MinTime && s.dataset.MaxTime >= d.MaxTime
 			if spans && (i == 0 || slices.Contains(found, s.of)) {
@@ -82,6 +94,13 @@ func (o *object) byTenant() map[string][]*metastorev1.Dataset {
 			all[key.tenant] = append(all[key.tenant], dataset)
 		}
 	}
+	return all
+}
+
+// profileDatasets returns the datasets that have profiles, the largest first.
+func profileDatasets(block *metastorev1.BlockMeta) []*metastorev1.Dataset {
+	all := filter(block.Datasets, func(d *metastorev1.Dataset) bool { return text(block, d.Name) != "" })
+	slices.SortStableFunc(all, func(a, b *metastorev1.Dataset) int { return cmp.Compare(b.Size, a.Size) })
 	return all
 }
 

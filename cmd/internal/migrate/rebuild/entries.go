@@ -49,7 +49,7 @@ func (r *run) unlisted(ctx context.Context, shard uint32, listed []*object) (exi
 	for location, tenant := range r.entries[shard] {
 		o := &object{location: location, entry: objects.Entry{Name: location.Name()}}
 		ofOtherTenant := r.options.Tenant != "" && tenant != "" && tenant != r.options.Tenant
-		if !shown[location] && !ofOtherTenant && (r.asked(o) || location.Kind == blockobject.Block) {
+		if !shown[location] && !ofOtherTenant && (r.options.asked(o) || location.Kind == blockobject.Block) {
 			byTenant[tenant] = append(byTenant[tenant], o)
 		}
 	}
@@ -62,7 +62,7 @@ func (r *run) unlisted(ctx context.Context, shard uint32, listed []*object) (exi
 			return nil, nil, err
 		}
 		existing = append(existing, filter(some, func(o *object) bool { return !o.absent })...)
-		absent = append(absent, filter(some, func(o *object) bool { return o.absent && o.indexed && r.asked(o) })...)
+		absent = append(absent, filter(some, func(o *object) bool { return o.absent && o.indexed() && r.options.asked(o) })...)
 	}
 	return existing, absent, nil
 }
@@ -72,9 +72,9 @@ func (r *run) stat(ctx context.Context, o *object) error {
 	o.entry.Size, o.entry.Modified = attributes.Size, attributes.Modified
 	o.absent = errors.Is(err, objects.ErrNotFound) || errors.Is(err, objects.ErrName)
 	if errors.Is(err, objects.ErrUnreadable) {
-		o.withheld = err
+		o.storeErr = err
 	}
-	if o.absent || o.withheld != nil {
+	if o.absent || o.storeErr != nil {
 		return nil
 	}
 	return err

@@ -13,27 +13,27 @@ import (
 // report a job without waiting for its deletions, which Pyroscope limits to 15 seconds by default.
 const CleanupTime = 20 * time.Second
 
-// outlastDeletions waits for the deletions that may be in flight, and bars those of the given blocks that have lost
+// outlastDeletions waits for the deletions that may be in flight, and rejects those of the given blocks that have lost
 // their objects. It returns the others. It does nothing if the shard was listed after such deletions had ended.
-func (r *run) outlastDeletions(ctx context.Context, blocks []*object) ([]*object, error) {
+func (r *run) outlastDeletions(ctx context.Context, blocks []*candidate) ([]*candidate, error) {
 	if len(blocks) == 0 || !r.listedAt.Before(r.options.DeletionsEnd) {
 		return blocks, nil
 	}
 	if !retry.Pause(ctx, time.Until(r.options.DeletionsEnd)) {
 		return nil, ctx.Err()
 	}
-	err := each(ctx, r.options.Concurrency, blocks, func(ctx context.Context, o *object) error {
-		if err := r.pace.wait(ctx); err != nil {
+	err := each(ctx, r.options.Concurrency, blocks, func(ctx context.Context, o *candidate) error {
+		if err := r.pace(ctx); err != nil {
 			return err
 		}
 		_, err := r.bucket.Attributes(ctx, o.entry.Name)
 		switch {
 		case errors.Is(err, objects.ErrNotFound):
-			o.bar(Gone, err.Error())
+			o.reject(Gone, err.Error())
 		case !errors.Is(err, objects.ErrUnreadable):
 			return err
 		}
 		return nil
 	})
-	return filter(blocks, func(o *object) bool { return o.barred != Gone }), err
+	return filter(blocks, func(o *candidate) bool { return o.rejection.verdict != Gone }), err
 }

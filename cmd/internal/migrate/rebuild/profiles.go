@@ -4,30 +4,75 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/copies"
 	"github.com/skerrydb/skerry/internal/profileids"
-	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// profiles reads the profiles of a dataset. If the store does not return the object, it notes the reason.
-func (r *run) profiles(ctx context.Context, o *object, dataset *metastorev1.Dataset) (copies.Profiles, error) {
-	if err := r.pace.wait(ctx); err != nil {
-		return nil, err
-	}
-	all, err := copies.Read(ctx, r.bucket, o.entry.Name, dataset)
-	r.update(func(counts *Counts) {
-		counts.Compared++
-		if errors.Is(err, objects.ErrUnreadable) {
-			o.withheld = err
-		}
+const (
+	// comparedMax limits the services that are compared concurrently, because the digests of a large dataset take about 100 MB.
+	comparedMax = 8
+	// readAhead is the number of one service's datasets that are read concurrently.
+	readAhead = 4
+)
+
+// readProfiles reads each dataset that a comparison wants once, and has it divided into lots.
+func (r *run) readProfiles(ctx context.Context, c *comparison) error {
+	services := slices.Collect(maps.Values(c.cover))
+	return each(ctx, min(r.options.Concurrency, comparedMax), services, func(ctx context.Context, spans []span) error {
+		return r.sweep(ctx, c, filter(spans, func(s span) bool { return c.wanted[s.dataset] }))
 	})
-	if errors.Is(err, objects.ErrUnreadable) {
-		return nil, fmt.Errorf("%w: %w", profileids.ErrUnreadable, err)
-	}
-	return all, err
 }
 
-// intact reports whether an object has the size that its metadata records. Only an intact copy justifies deleting another copy.
-func (o *object) intact() bool { return o.block.Size == 0 || o.block.Size == uint64(o.entry.Size) }
+// sweep reads one service's datasets in the order of their start. It keeps a dataset in memory only until no later one
+// can overlap it.
+func (r *run) sweep(ctx context.Context, c *comparison, spans []span) error {
+	var open []*loaded
+	for len(spans) > 0 {
+		n := min(len(spans), readAhead, r.options.Concurrency)
+		for _, next := range spans[:n] {
+			open = append(open, &loaded{span: next})
+		}
+		spans = spans[n:]
+		if err := each(ctx, n, open[len(open)-n:], r.load); err != nil {
+			return err
+		}
+		slices.SortFunc(open, func(a, b *loaded) int { return a.of.number - b.of.number })
+		ended := func(d *loaded) bool { return len(spans) == 0 || d.dataset.MaxTime < spans[0].dataset.MinTime }
+		for _, d := range filter(open, ended) {
+			c.divide(d, open)
+		}
+		open = slices.DeleteFunc(open, ended)
+	}
+	return nil
+}
+
+// load reads the profiles of a dataset, or marks its block as unreadable.
+func (r *run) load(ctx context.Context, d *loaded) error {
+	o, err := d.of, profileids.ErrUnreadable
+	if !o.absent {
+		if err := r.pace(ctx); err != nil {
+			return err
+		}
+		d.profiles, err = copies.Read(ctx, r.bucket, o.entry.Name, d.dataset)
+		d.done = make([]bool, len(d.profiles))
+		r.update(func(c *Counts) { c.Compared++ })
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch gone := errors.Is(err, objects.ErrNotFound); {
+	case gone && o.indexed() && r.options.Restored != nil:
+		return fmt.Errorf("%w; the object was deleted during the scan: make sure that the old cluster is stopped", err)
+	case gone && o.state == unindexed:
+		o.reject(Gone, "")
+	case errors.Is(err, objects.ErrUnreadable):
+		o.storeErr = err
+	case !gone && !errors.Is(err, profileids.ErrUnreadable):
+		return err
+	}
+	o.unreadable = true
+	return nil
+}

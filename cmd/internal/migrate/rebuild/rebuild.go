@@ -5,13 +5,13 @@
 //	                          └─► footers of the others ──► verdicts ──► Index.Add
 //
 // Not every unindexed object is a lost block. A compacted block stays in the bucket until a worker deletes it, and adding it
-// again would duplicate its data. Footers do not name a block's sources. So the package reads which blocks have which profiles
-// (lots.go), and selects blocks that have each profile once (selection.go).
+// again would duplicate its data. Footers do not name a block's sources. So the package decides in three steps, none of which
+// does I/O: it collects the facts about each object (facts.go), compares which blocks have which profiles (comparison.go), and
+// selects blocks that have each profile once (selection.go).
 package rebuild
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -113,16 +113,6 @@ func (d Decision) Unsettled() []Verdict {
 	return []Verdict{Absent, Busy, Refused}
 }
 
-func (o *Options) validate() error {
-	switch {
-	case o.Concurrency < 1:
-		return errors.New("the concurrency must be at least 1")
-	case o.Rate < 0:
-		return errors.New("the rate must not be negative")
-	}
-	return nil
-}
-
 // Verdict classifies an object in relation to the index.
 type Verdict string
 
@@ -206,15 +196,6 @@ type Counts struct {
 	// Shards counts the finished shards, out of ShardsAll.
 	Shards    int `json:"shards"`
 	ShardsAll int `json:"shards_all"`
-}
-
-func (c Counts) clone() Counts {
-	verdicts := make(map[Verdict]uint64, len(c.Verdicts))
-	for verdict, n := range c.Verdicts {
-		verdicts[verdict] = n
-	}
-	c.Verdicts = verdicts
-	return c
 }
 
 // Run adds the blocks that the index lacks. It stops at the first error from the index or the whole bucket. It can safely be run again,

@@ -23,24 +23,14 @@ type Ref struct {
 	ID     string
 }
 
-func refOf(o *object) Ref { return Ref{blockobject.Tenant(o.block), o.block.Id} }
+func refOf(o *candidate) Ref { return Ref{blockobject.Tenant(o.block), o.block.Id} }
 
-func repeatOf(o *object, in []*object) Repeat {
+func repeatOf(o *candidate, in []*candidate) Repeat {
 	repeat := Repeat{Shard: o.block.Shard, Object: o.entry.Name, Block: refOf(o)}
 	for _, holder := range in {
 		repeat.In = append(repeat.In, refOf(holder))
 	}
 	return repeat
-}
-
-// doubled reports a duplicate block that can be removed.
-func (r *run) doubled(repeat Repeat) {
-	if r.options.Doubled == nil {
-		return
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.options.Doubled(repeat)
 }
 
 // holds reports whether the duplicate and all blocks that hold its profiles (the holders) are indexed at the same time.

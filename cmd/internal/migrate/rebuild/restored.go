@@ -26,65 +26,38 @@ type Restored struct {
 
 const busyText = "the block could not be removed, because it was just compacted or is in a transfer between groups: repeat the command"
 
-// catchUp brings one shard of a restored index up to date with the bucket.
-func (r *run) catchUp(ctx context.Context, shard uint32, all, absent []*object) error {
-	compared, lots, err := r.findLots(ctx, all)
-	if err != nil {
-		return err
+// catchUp brings one shard of a restored index up to date with the bucket, and returns the selection that it has applied.
+func (r *run) catchUp(ctx context.Context, shard uint32, s *selection) (*selection, error) {
+	applied, err := r.apply(ctx, shard, s)
+	for !applied && err == nil { // Each round that fails marks a block as rejected or busy, so the rounds end.
+		s = selectBlocks(s.comparison, s.decision)
+		applied, err = r.apply(ctx, shard, s)
 	}
-	// Each round that fails marks a block as barred or busy, so the rounds end.
-	for applied := false; !applied; {
-		r.selectBlocks(compared, lots)
-		if applied, err = r.apply(ctx, shard, compared); err != nil {
-			return err
-		}
+	if err != nil {
+		return nil, err
 	}
 	// A writer may still repeat the add of a replaced block, or its dead letter may be recovered. The index must ignore
 	// that. But while the shard is unsettled, the next run must be free to choose other blocks.
-	unsettled := func(o *object) bool {
-		verdict, _ := r.judge(o)
-		return slices.Contains(r.options.Overlapping.Unsettled(), verdict)
-	}
-	if !slices.ContainsFunc(compared, unsettled) {
-		replaced := filter(compared, func(o *object) bool {
-			return !o.chosen && o.barred == "" && (o.level() == 0 || o.listed) && len(r.lacking(o)) == 0
+	unsettled := func(o *candidate) bool { return slices.Contains(s.decision.Unsettled(), s.judge(o).Verdict) }
+	if !slices.ContainsFunc(s.compared(), unsettled) {
+		replaced := filter(s.compared(), func(o *candidate) bool {
+			return !s.chosen(o) && !o.rejected() && (o.level() == 0 || o.listed) && s.complete(o)
 		})
-		if err := errors.Join(r.forget(ctx, shard, replaced, true), r.ignoreLetters(ctx, shard, compared)); err != nil {
-			return err
+		if err := errors.Join(r.forget(ctx, shard, replaced, true), r.ignoreLetters(ctx, shard, s)); err != nil {
+			return nil, err
 		}
 	}
-	return r.settleAbsent(ctx, shard, all, absent)
-}
-
-// apply makes the index have the chosen blocks, and reports whether it does. It removes before it adds, so that an
-// interrupted run leaves no profile twice. The removed blocks keep their objects, so the next run finds them.
-func (r *run) apply(ctx context.Context, shard uint32, compared []*object) (bool, error) {
-	going := filter(compared, func(o *object) bool { return o.indexed && !o.chosen })
-	coming := filter(compared, func(o *object) bool { return !o.indexed && o.chosen })
-	if r.options.DryRun || len(going)+len(coming) == 0 {
-		return true, nil
-	}
-	if left, err := r.outlastDeletions(ctx, coming); err != nil || len(left) < len(coming) {
-		return false, err
-	}
-	if err := r.mayChange(ctx); err != nil {
-		return false, err
-	}
-	err := r.forget(ctx, shard, going, false)
-	if err != nil || slices.ContainsFunc(going, func(o *object) bool { return o.busy }) {
-		return false, err
-	}
-	err = r.add(ctx, shard, coming)
-	return !slices.ContainsFunc(coming, func(o *object) bool { return !o.indexed }), err
+	return s, r.settleAbsent(ctx, shard, s)
 }
 
 // settleAbsent removes the blocks without an object whose absence has an explanation, and reports the others.
-func (r *run) settleAbsent(ctx context.Context, shard uint32, all, absent []*object) error {
+func (r *run) settleAbsent(ctx context.Context, shard uint32, s *selection) error {
+	absent := filter(s.all, func(o *candidate) bool { return o.absent })
 	if len(absent) == 0 {
 		return nil
 	}
-	results := newCover(filter(all, func(o *object) bool { return len(r.lacking(o)) == 0 }))
-	going := map[Verdict][]*object{}
+	results := newCover(filter(s.all, func(o *candidate) bool { return !o.absent && s.complete(o) }))
+	going := map[Verdict][]*candidate{}
 	for _, o := range absent {
 		until, deleted := r.options.Tombstones.Tenants[o.block.TenantName()]
 		switch {
@@ -95,7 +68,7 @@ func (r *run) settleAbsent(ctx context.Context, shard uint32, all, absent []*obj
 		case r.options.Restored.DropAbsent:
 			going[Dropped] = append(going[Dropped], o)
 		default:
-			r.found(Absent, o, "no result and no deletion explains this; check the -storage settings, and that the bucket is "+
+			r.found(Absent, o.object, "no result and no deletion explains this; check the -storage settings, and that the bucket is "+
 				"completely copied; if the data has expired or is lost, remove the block with -drop-absent")
 		}
 	}
@@ -107,10 +80,10 @@ func (r *run) settleAbsent(ctx context.Context, shard uint32, all, absent []*obj
 			return err
 		}
 		for _, o := range blocks {
-			if o.busy {
-				r.found(Busy, o, busyText)
+			if o.state == busy {
+				r.found(Busy, o.object, busyText)
 			} else {
-				r.found(verdict, o, "")
+				r.found(verdict, o.object, "")
 			}
 		}
 	}
@@ -119,8 +92,8 @@ func (r *run) settleAbsent(ctx context.Context, shard uint32, all, absent []*obj
 
 // compactedInto reports whether all of an absent block's data is deleted, or lies within results. Only times can show
 // that, so a result that the backup has long listed beside the block does not count.
-func (r *run) compactedInto(results cover, o *object) bool {
-	mayReplace := func(result *object) bool {
+func (r *run) compactedInto(results cover, o *candidate) bool {
+	mayReplace := func(result *candidate) bool {
 		if !o.precedes(result) { // Only another job over the same first source gives such a block.
 			return !result.listed && result.location.ID.Time() == o.location.ID.Time()
 		}
@@ -135,7 +108,7 @@ func (r *run) compactedInto(results cover, o *object) bool {
 }
 
 // forget removes blocks from the index, and marks those that stay as busy. See Restored.Index.
-func (r *run) forget(ctx context.Context, shard uint32, blocks []*object, replaced bool) error {
+func (r *run) forget(ctx context.Context, shard uint32, blocks []*candidate, replaced bool) error {
 	if r.options.DryRun {
 		return nil
 	}
@@ -149,16 +122,16 @@ func (r *run) forget(ctx context.Context, shard uint32, blocks []*object, replac
 			if err != nil {
 				return err
 			}
-			unsure := filter(some, func(o *object) bool { return o.indexed && !slices.Contains(removed, o.block.Id) })
+			unsure := filter(some, func(o *object) bool { return o.indexed() && !slices.Contains(removed, o.block.Id) })
 			for _, o := range some {
-				o.indexed = false
+				o.state = unindexed
 			}
 			// An attempt whose response was lost may have removed these blocks.
 			if err := r.lookUp(ctx, tenant, shard, unsure); err != nil {
 				return err
 			}
-			for _, o := range unsure {
-				o.busy = o.indexed
+			for _, o := range filter(unsure, (*object).indexed) {
+				o.state = busy
 			}
 		}
 	}

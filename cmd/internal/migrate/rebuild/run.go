@@ -3,6 +3,7 @@ package rebuild
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"strconv"
@@ -10,23 +11,18 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
+	"github.com/skerrydb/skerry/internal/retry"
 	"github.com/skerrydb/skerry/proto/blockobject"
-	"github.com/skerrydb/skerry/shardgroup/backup"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
 // run is one pass over a bucket.
 type run struct {
-	bucket  objects.Bucket
-	index   Index
-	options Options
-	pace    *pace
-	// entries lists, for each shard, the objects that the index referred to at the start, with the tenant of each.
-	entries map[uint32]map[blockobject.Location]string
-	// quarantined lists the ids of blocks that must not be added.
-	quarantined []string
-	// removals holds the operators' removals of blocks, by object name.
-	removals map[string]*backup.Removal
+	facts
+	bucket objects.Bucket
+	index  Index
 	// checks is set by Check, which also examines the indexed blocks.
 	checks bool
 	// listedAt is when the listing of the current shard began.
@@ -34,17 +30,21 @@ type run struct {
 
 	mu     sync.Mutex
 	counts Counts
+	// nextRead is the earliest time at which Options.Rate allows another read.
+	nextRead time.Time
 }
 
 func newRun(bucket objects.Bucket, index Index, options Options) (*run, error) {
-	if err := options.validate(); err != nil {
-		return nil, err
-	}
-	if options.Restored != nil {
+	switch {
+	case options.Concurrency < 1:
+		return nil, errors.New("the concurrency must be at least 1")
+	case options.Rate < 0:
+		return nil, errors.New("the rate must not be negative")
+	case options.Restored != nil:
 		options.Since = time.Time{}
 	}
 	return &run{
-		bucket: newProbing(bucket), index: index, options: options, pace: newPace(options.Rate),
+		facts: facts{options: &options}, bucket: newProbing(bucket), index: index,
 		counts: Counts{Verdicts: map[Verdict]uint64{}},
 	}, nil
 }
@@ -52,7 +52,9 @@ func newRun(bucket objects.Bucket, index Index, options Options) (*run, error) {
 func (r *run) counted() Counts {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.counts.clone()
+	counts := r.counts
+	counts.Verdicts = maps.Clone(counts.Verdicts)
+	return counts
 }
 
 func (r *run) update(change func(*Counts)) {
@@ -64,20 +66,33 @@ func (r *run) update(change func(*Counts)) {
 	}
 }
 
-// found reports the verdict of an object.
+// found reports a verdict that no comparison has led to.
 func (r *run) found(verdict Verdict, o *object, detail string) {
-	finding := Finding{verdict, o.entry.Name, cmp.Or(detail, o.doubt), o.doubt != ""}
+	r.report(Finding{Verdict: verdict, Object: o.entry.Name, Detail: detail})
+}
+
+func (r *run) report(finding Finding) {
 	r.update(func(c *Counts) {
-		c.Verdicts[verdict]++
+		c.Verdicts[finding.Verdict]++
 		if finding.Unproven {
 			c.Unproven++
 		}
+		if r.options.Found != nil {
+			r.options.Found(finding)
+		}
 	})
-	if r.options.Found != nil {
+}
+
+// pace waits until Options.Rate allows another read.
+func (r *run) pace(ctx context.Context) error {
+	if r.options.Rate > 0 {
 		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.options.Found(finding)
+		pause := max(0, time.Until(r.nextRead))
+		r.nextRead = time.Now().Add(pause + time.Duration(float64(time.Second)/r.options.Rate))
+		r.mu.Unlock()
+		retry.Pause(ctx, pause)
 	}
+	return context.Cause(ctx)
 }
 
 // mayChange calls Options.MayChange, if that is set.
@@ -131,59 +146,17 @@ func shardPrefix(prefix string, shard uint32) string {
 	return prefix + strconv.FormatUint(uint64(shard), 10) + "/"
 }
 
-// objects lists the block objects in one directory.
-func (r *run) objects(ctx context.Context, kind blockobject.Kind, shard uint32, directory string) ([]*object, error) {
-	prefix := blockobject.BlockPrefix
-	if kind == blockobject.Segment {
-		prefix = blockobject.SegmentPrefix
-	}
-	prefix = shardPrefix(prefix, shard) + directory + "/"
-	var all []*object
-	strays := uint64(0)
-	for entry, err := range r.bucket.List(ctx, objects.ListOptions{Prefix: prefix}) {
-		if err != nil {
-			return nil, err
-		}
-		location, ok := blockobject.Parse(entry.Name)
-		if !ok {
-			strays++
-			continue
-		}
-		location.Directory = directory // share one string among all objects, to save memory
-		all = append(all, &object{location: location, entry: entry})
-	}
-	r.update(func(c *Counts) { c.Strays += strays })
-	return all, nil
-}
-
 // each calls a function for every element, with at most atATime calls in flight. It stops at the first error.
 func each[T any](ctx context.Context, atATime int, all []T, do func(context.Context, T) error) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	next := make(chan T)
-	var workers sync.WaitGroup
-	for range min(atATime, len(all)) {
-		workers.Go(func() {
-			for one := range next {
-				if err := do(ctx, one); err != nil {
-					cancel(err)
-					return
-				}
-			}
-		})
-	}
+	group, running := errgroup.WithContext(ctx)
+	group.SetLimit(atATime)
 	for _, one := range all {
-		select {
-		case next <- one:
-		case <-ctx.Done():
-		}
-		if ctx.Err() != nil {
+		if running.Err() != nil {
 			break
 		}
+		group.Go(func() error { return do(running, one) })
 	}
-	close(next)
-	workers.Wait()
-	return context.Cause(ctx)
+	return cmp.Or(group.Wait(), context.Cause(ctx))
 }
 
 // filter returns a new slice with the elements that a function selects.

@@ -17,83 +17,81 @@ import (
 // shard processes the objects of one shard. It holds the metadata of all the shard's blocks in memory.
 func (r *run) shard(ctx context.Context, shard uint32) error {
 	r.listedAt = time.Now()
-	all, absent, err := r.read(ctx, shard)
+	all, err := r.read(ctx, shard) // step 1: facts
 	if err != nil {
 		return err
 	}
+	c := compareChanges(r.options, all) // step 2: comparison
+	if err := r.readProfiles(ctx, c); err != nil {
+		return err
+	}
+	c.findRivals()
+	s := selectBlocks(c, r.options.Overlapping) // step 3: selection
 	if r.options.Restored != nil {
-		err = r.catchUp(ctx, shard, all, absent)
-	} else {
-		err = r.addMissing(ctx, shard, all, absent)
+		s, err = r.catchUp(ctx, shard, s)
+	} else if _, err = r.apply(ctx, shard, s); err == nil {
+		// If a running index ignores a block, no other one takes its place, because the block may just have been compacted.
+		err = r.ignoreLetters(ctx, shard, s)
 	}
 	if err != nil {
 		return err
 	}
-	var found []*judged
-	for _, o := range filter(all, r.selected) {
-		verdict, detail := r.judge(o)
-		found = append(found, &judged{o, verdict, detail})
+	reported := filter(c.all, func(o *candidate) bool { return !o.absent && r.options.selected(o.object) })
+	findings := make([]Finding, len(all))
+	for _, o := range reported {
+		findings[o.number] = s.judge(o)
 	}
 	if r.checks {
-		if err := r.check(ctx, all, absent, found); err != nil {
+		if err := r.check(ctx, all, findings); err != nil {
 			return err
 		}
 	}
-	for _, j := range found {
-		r.found(j.verdict, j.object, j.detail)
-		if j.deleted && r.options.Deleted != nil {
-			r.options.Deleted(j.leftover())
+	for _, o := range reported {
+		r.report(findings[o.number])
+		if o.deleted && r.options.Deleted != nil {
+			r.options.Deleted(o.leftover())
 		}
 	}
 	return ctx.Err()
 }
 
-// addMissing adds the blocks whose profiles a running index lacks. If the index ignores a block, no other one takes its
-// place, because the block may just have been compacted.
-func (r *run) addMissing(ctx context.Context, shard uint32, all, absent []*object) error {
-	if r.options.Doubtful {
-		for _, o := range all {
-			o.chosen = o.barred == ""
-		}
-	} else {
-		// Absent blocks have rivals too, because their objects may come back.
-		live := filter(slices.Concat(all, absent), func(o *object) bool { return o.barred != Tombstoned })
-		compared, lots, err := r.findLots(ctx, live)
-		if err != nil {
-			return err
-		}
-		r.selectBlocks(compared, lots)
-	}
+// apply makes the index have the chosen blocks, and reports whether it does. It removes before it adds, so that an
+// interrupted run leaves no profile twice. The removed blocks keep their objects, so the next run finds them.
+func (r *run) apply(ctx context.Context, shard uint32, s *selection) (bool, error) {
+	going := filter(s.compared(), func(o *candidate) bool { return o.indexed() && !s.chosen(o) })
 	// Young blocks take part in the selection. Otherwise an older copy of their profiles would be added.
-	missing := filter(all, func(o *object) bool { return o.chosen && !o.counts() && r.selected(o) && !r.waits(o) })
-	if r.options.DryRun {
-		return nil
+	coming := filter(s.all, func(o *candidate) bool {
+		return o.state == unindexed && s.chosen(o) && r.options.selected(o.object) && !s.waits(o)
+	})
+	if r.options.DryRun || len(going)+len(coming) == 0 {
+		return true, nil
 	}
-	missing, err := r.outlastDeletions(ctx, missing)
-	if err != nil {
-		return err
+	left, err := r.outlastDeletions(ctx, coming)
+	if err != nil || len(left) < len(coming) && r.options.Restored != nil {
+		return false, err
 	}
-	if len(missing) > 0 {
-		if err := r.mayChange(ctx); err != nil {
-			return err
-		}
+	if err := r.mayChange(ctx); err != nil {
+		return false, err
 	}
-	if err := r.add(ctx, shard, missing); err != nil {
-		return err
+	err = r.forget(ctx, shard, going, false)
+	if err != nil || slices.ContainsFunc(going, func(o *candidate) bool { return o.state == busy }) {
+		return false, err
 	}
-	return r.ignoreLetters(ctx, shard, all)
+	err = r.add(ctx, shard, left)
+	return !slices.ContainsFunc(coming, func(o *candidate) bool { return !o.indexed() }), err
 }
 
 // ignoreLetters has the index ignore the compacted segments that still have a dead letter. A new cluster does not
 // remember their compaction, and would add them beside their results.
-func (r *run) ignoreLetters(ctx context.Context, shard uint32, all []*object) error {
+func (r *run) ignoreLetters(ctx context.Context, shard uint32, s *selection) error {
+	counts := func(o *candidate) bool { return o.state != unindexed }
 	compacted := map[ulid.ULID]bool{}
-	for _, o := range all {
-		settled := len(r.lacking(o)) == 0 || r.options.Overlapping == SkipOverlapping
-		inResult := slices.ContainsFunc(o.rivals, (*object).counts) || slices.ContainsFunc(o.holds, func(l *lot) bool {
-			return slices.ContainsFunc(l.similar, func(s similar) bool { return s.in.counts() && s.answer() != copies.No })
+	for _, o := range s.compared() {
+		settled := s.complete(o) || r.options.Overlapping == SkipOverlapping
+		inResult := slices.ContainsFunc(o.rivals, counts) || slices.ContainsFunc(o.holds, func(l *lot) bool {
+			return slices.ContainsFunc(l.similar, func(other similar) bool { return counts(other.in) && other.answer() != copies.No })
 		})
-		if o.level() == 0 && !o.chosen && settled && r.asked(o) && inResult {
+		if o.level() == 0 && !s.chosen(o) && settled && r.options.asked(o.object) && inResult {
 			compacted[o.location.ID] = true
 		}
 	}
@@ -111,8 +109,8 @@ func (r *run) ignoreLetters(ctx context.Context, shard uint32, all []*object) er
 	return nil
 }
 
-// add adds blocks to the index, and bars those that it does not list afterwards.
-func (r *run) add(ctx context.Context, shard uint32, missing []*object) error {
+// add adds blocks to the index, and rejects those that it does not list afterwards.
+func (r *run) add(ctx context.Context, shard uint32, missing []*candidate) error {
 	for some := range slices.Chunk(missing, r.options.Concurrency) {
 		blocks := make([]*metastorev1.BlockMeta, len(some))
 		for i, o := range some {
@@ -135,7 +133,7 @@ func (r *run) add(ctx context.Context, shard uint32, missing []*object) error {
 		}
 		for _, o := range some {
 			if reason, refused := refusals[o.footer]; refused {
-				o.bar(Refused, reason)
+				o.reject(Refused, reason)
 			}
 		}
 	}
@@ -145,8 +143,8 @@ func (r *run) add(ctx context.Context, shard uint32, missing []*object) error {
 		}
 	}
 	for _, o := range missing {
-		if !o.indexed {
-			o.bar(Tombstoned, "the block was submitted to the index, but is not listed there: "+
+		if !o.indexed() {
+			o.reject(Tombstoned, "the block was submitted to the index, but is not listed there: "+
 				"the block is scheduled for deletion, is older than its tenant's deletion, or was compacted; "+
 				"the index accepts a compacted block again only 25 hours after its compaction, not counting downtime")
 		}
@@ -155,11 +153,11 @@ func (r *run) add(ctx context.Context, shard uint32, missing []*object) error {
 }
 
 // byOwner groups blocks by their tenant, which is empty for segments.
-func byOwner(all []*object) map[string][]*object {
+func byOwner(all []*candidate) map[string][]*object {
 	groups := map[string][]*object{}
 	for _, o := range all {
 		tenant := blockobject.Tenant(o.block)
-		groups[tenant] = append(groups[tenant], o)
+		groups[tenant] = append(groups[tenant], o.object)
 	}
 	return groups
 }

@@ -1,0 +1,170 @@
+package rebuild
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skerrydb/skerry/internal/shell"
+	"github.com/skerrydb/skerry/proto/blockobject"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/shardgroup/backup"
+	"github.com/skerrydb/skerry/storage/objects"
+)
+
+// This file is step 1 of the decision: what is known of each object, without looking at any other.
+
+// state says whether the index has a block now.
+type state int
+
+const (
+	unindexed state = iota
+	// An expired block was removed by retention. An undo may bring it back, so no other copy of its profiles may be added.
+	expired
+	indexed
+	// A busy block is indexed, and the index has declined to remove it.
+	busy
+)
+
+// object holds the facts about a block and its object in the bucket.
+type object struct {
+	location blockobject.Location
+	entry    objects.Entry
+	// block is the metadata from the index or, for an unindexed object, from its footer, or nil. It omits deleted
+	// datasets. footer is the footer's metadata, including those datasets.
+	block, footer *metastorev1.BlockMeta
+	// absent is set if the object does not exist. storeErr is the reason why the store does not return one that exists.
+	absent   bool
+	storeErr error
+
+	state state
+	// listed is set if the index had the block when the run started.
+	listed bool
+	// deleted is set if the block has only data of a deleted tenant. rewritable is set if it is older than the deletion
+	// of one of its tenant's services.
+	deleted, rewritable bool
+	// removal is set if an operator has removed the block.
+	removal *backup.Removal
+	// rejection is set if the block cannot be added, whatever profiles it has.
+	rejection rejection
+}
+
+type rejection struct {
+	verdict Verdict
+	reason  string
+}
+
+func (o *object) level() uint32  { return o.block.CompactionLevel }
+func (o *object) indexed() bool  { return o.state == indexed || o.state == busy }
+func (o *object) rejected() bool { return o.rejection.verdict != "" }
+
+// reject keeps a block out of the index. The first reason counts.
+func (o *object) reject(verdict Verdict, reason string) {
+	o.rejection = cmp.Or(o.rejection, rejection{verdict, reason})
+}
+
+// intact reports whether an object has the size that its metadata records. Only an intact copy justifies deleting another.
+func (o *object) intact() bool { return o.block.Size == 0 || o.block.Size == uint64(o.entry.Size) }
+
+// facts holds what the cluster and the bucket's records say about all objects.
+type facts struct {
+	options *Options
+	// entries lists, for each shard, the objects that the index referred to at the start, with the tenant of each.
+	entries map[uint32]map[blockobject.Location]string
+	// quarantined lists the ids of blocks that must not be added.
+	quarantined []string
+	// removals holds the operators' removals of blocks, by object name.
+	removals map[string]*backup.Removal
+}
+
+// classify completes the facts about an object that has metadata.
+func (f *facts) classify(o *object) {
+	tombstones, restored := &f.options.Tombstones, f.options.Restored != nil
+	if f.wasIndexed(o) {
+		o.state = indexed
+	}
+	o.listed = o.indexed()
+	o.rewritable = o.level() > 0 && tombstones.Services.Covers(o.block.TenantName(), o.location.ID.Time())
+	if !o.listed || restored {
+		o.removal = f.removalOf(o)
+	}
+	if !o.listed && (tombstones.blocks[o.location] || restored && tombstones.name(o.location)) {
+		o.reject(Tombstoned, "")
+	}
+	if o.removal != nil && !o.removal.Duplicate {
+		o.reject(Excluded, removedText(o.removal))
+	}
+	if o.listed {
+		return
+	}
+	// A catch-up does not trust the tombstones of retention, because an undo may have withdrawn them after the backup.
+	if !restored && !o.rejected() && tombstones.cover(o.location) {
+		o.state = expired
+	} else if until, deleted := tombstones.Tenants[o.block.TenantName()]; deleted && o.location.ID.Time() <= until {
+		o.noteTenantDeleted(time.UnixMilli(int64(until)))
+	}
+	if slices.Contains(f.quarantined, o.location.ID.String()) {
+		letter := blockobject.DeadLetterOf(o.block.TenantName(), o.location.Shard, o.level(), o.location.ID)
+		o.reject(Quarantined, "an earlier attempt to add this block made a replica stop; once the cause is fixed, run: "+
+			shell.Command("dlq retry", "dlq-rejected/"+strings.TrimPrefix(letter.Name(), "dlq/")))
+	}
+}
+
+func (o *object) noteTenantDeleted(cutoff time.Time) {
+	// An object from well before the cutoff has no later data, whatever dates its clients gave.
+	if o.level() > 0 && o.block.MaxTime > cutoff.UnixMilli() && o.entry.Modified.After(cutoff.Add(-time.Minute)) {
+		o.reject(Refused, fmt.Sprintf("the block has data from after its tenant's deletion at %s, but its id is older than the "+
+			"deletion: move the object out of the bucket, or see docs/recovery.md", cutoff.UTC().Format(time.RFC3339Nano)))
+	}
+	o.reject(Excluded, "its tenant was deleted")
+	o.deleted = o.rejection.verdict == Excluded
+}
+
+// wasIndexed reports whether a block has left the index during the run. It counts as still indexed, because the listing
+// may lack the results that replaced it. No block is compacted during a catch-up.
+func (f *facts) wasIndexed(o *object) bool {
+	_, was := f.entries[o.location.Shard][o.location]
+	return was && f.options.Restored == nil
+}
+
+// removalOf returns the operator's removal that applies to an object, or nil.
+func (f *facts) removalOf(o *object) *backup.Removal {
+	if removal := f.removals[o.entry.Name]; removal != nil && removal.Covers(o.entry.Size) {
+		return removal
+	}
+	return nil
+}
+
+func removedText(removal *backup.Removal) string {
+	return "an operator has removed the block; to add it again: " + shell.Command("rebuild -leave-out ?", backup.Record{Removal: removal}.ID())
+}
+
+// asked reports whether Since and Tenant select an object, as far as its name shows.
+func (o *Options) asked(x *object) bool {
+	ofTenant := o.Tenant == "" || x.location.Kind == blockobject.Segment || x.location.Directory == o.Tenant
+	return ofTenant && !x.location.ID.Timestamp().Before(o.Since)
+}
+
+// selected is like asked, but also leaves out the segments without data of Tenant.
+func (o *Options) selected(x *object) bool {
+	if o.Tenant == "" || x.location.Kind == blockobject.Block {
+		return o.asked(x)
+	}
+	block := cmp.Or(x.footer, x.block)
+	return o.asked(x) && slices.ContainsFunc(block.Datasets, func(d *metastorev1.Dataset) bool { return text(block, d.Tenant) == o.Tenant })
+}
+
+// young reports whether an object's writer may be about to add it.
+func (o *Options) young(x *object) bool {
+	return o.Restored == nil && o.Now.Sub(x.entry.Modified) < o.MinAge
+}
+
+// lastUsed returns the time of the backup that lists a block, or else the time at which its object was written.
+func (o *Options) lastUsed(x *object) time.Time {
+	if x.listed && o.Restored != nil && x.entry.Modified.Before(o.Restored.At) {
+		return o.Restored.At
+	}
+	return x.entry.Modified
+}
