@@ -97,6 +97,9 @@ func (i *clusterIndex) rebuild(ctx context.Context, bucket objects.Bucket, optio
 		return err
 	}
 	report.advise(i.notRebuilt(), rebuildRemedies)
+	if options.Overlapping == rebuild.Undecided && report.Verdicts[rebuild.Overlapping] > 0 {
+		report.adviseOnOverlaps()
+	}
 	if options.DryRun {
 		return nil
 	}

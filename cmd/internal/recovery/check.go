@@ -29,8 +29,9 @@ var remedies = map[rebuild.Verdict]string{
 	rebuild.Absent: "check that the -storage settings, with the prefix, are Pyroscope's, and that the bucket is mounted and " +
 		"completely copied; if the objects are really lost, put copies back, or remove the blocks: skerry check objects -drop-absent -dry-run",
 	rebuild.Doubled: "remove the blocks: skerry check objects -repair -dry-run",
-	rebuild.Overlapping: "if the index lacks the block, delete its object, or add it with skerry rebuild -overlapping add; if it has the block, " +
-		"accept that some profiles count twice, or give up its other profiles: skerry block remove -dry-run OBJECT",
+	rebuild.Overlapping: "see WHY for the numbers; to lose no profile, let the shared ones count twice: if the index lacks the block, " +
+		"run skerry rebuild -overlapping add; to double none, give up the others: delete the object, or if the index has the block, " +
+		"run skerry block remove -dry-run OBJECT",
 	rebuild.Quarantined: "fix what made the replica stop, then: skerry dlq retry KEY",
 	rebuild.Superfluous: "delete the objects: skerry check objects -delete-leftovers -dry-run",
 }

@@ -146,10 +146,19 @@ func (r *ScanReport) advise(problems []rebuild.Verdict, remedies map[rebuild.Ver
 	}
 }
 
-// rebuildRemedies has the advice for the verdicts that make a rebuild or a catch-up fail.
+// adviseOnOverlaps offers both decisions about overlapping blocks, first the one that loses nothing.
+func (r *ScanReport) adviseOnOverlaps() {
+	text := fmt.Sprintf("repeat the command with -overlapping add, which loses no profile and counts %d twice; or with "+
+		"-overlapping skip, which doubles none and loses %d: that is right only if those were deleted or retried, or have expired",
+		r.OverlapDoubles, r.OverlapLoses)
+	if r.Unproven > 0 {
+		text += "; both numbers omit the profiles that cannot be read"
+	}
+	r.Remedies[rebuild.Overlapping] = text
+}
+
+// rebuildRemedies has the advice for the other verdicts that make a rebuild or a catch-up fail.
 var rebuildRemedies = map[rebuild.Verdict]string{
-	rebuild.Overlapping: "if the lacking profiles were deleted, lost, repeated or have expired, repeat the command with -overlapping skip; " +
-		"to keep them, and have the shared ones count twice, with -overlapping add",
 	rebuild.Refused:    "see WHY; to go on without the block, move its object out of the bucket, and repeat the command",
 	rebuild.Damaged:    remedies[rebuild.Damaged],
 	rebuild.Unreadable: remedies[rebuild.Unreadable],

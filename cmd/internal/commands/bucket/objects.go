@@ -63,7 +63,8 @@ as Pyroscope would. It skips compacted, unfinished, repeated and overlapping blo
 The command first applies the bucket's records of deleted tenants and services, and leaves out
 the blocks that operators have removed. It prints the id of each record for -leave-out.
 
-An overlapping block makes the command fail, until you decide with -overlapping.
+Blocks that share only retried pushes are all added. Any other overlapping block makes the command
+fail, until you decide with -overlapping. The report says what each choice would double or lose.
 
 If no metadata was lost, check with -dry-run first. Blocks that are past their retention
 period stay until their removal is approved; see: skerry retention plan

@@ -45,7 +45,7 @@ func (o *candidate) precedes(result *candidate) bool {
 // comparison says which blocks of a shard have which profiles. It names the datasets that it wants, and
 // run.readProfiles hands it their profiles.
 type comparison struct {
-	options *Options
+	*facts
 	// all has a candidate for each object. The cover has only those that take part.
 	all    []*candidate
 	cover  cover
@@ -56,8 +56,8 @@ type comparison struct {
 	lots  []*lot
 }
 
-func newComparison(options *Options, all []*object, takesPart func(*candidate) bool) *comparison {
-	c := &comparison{options: options, wanted: map[*metastorev1.Dataset]bool{}, byKey: map[string]*lot{}}
+func newComparison(f *facts, all []*object, takesPart func(*candidate) bool) *comparison {
+	c := &comparison{facts: f, wanted: map[*metastorev1.Dataset]bool{}, byKey: map[string]*lot{}}
 	for i, o := range all {
 		c.all = append(c.all, &candidate{object: o, number: i})
 	}
@@ -87,17 +87,17 @@ func (c *comparison) wantAll(o *candidate) {
 }
 
 // compareChanges starts the comparison of all blocks that may have to enter or leave the index.
-func compareChanges(options *Options, all []*object) *comparison {
+func compareChanges(f *facts, all []*object) *comparison {
 	takesPart := func(o *candidate) bool {
-		if options.Restored != nil {
+		if f.options.Restored != nil {
 			return !o.absent
 		}
 		// Absent blocks have rivals too, because their objects may come back.
-		return !options.Doubtful && o.rejection.verdict != Tombstoned
+		return !f.options.Doubtful && o.rejection.verdict != Tombstoned
 	}
-	c := newComparison(options, all, takesPart)
+	c := newComparison(f, all, takesPart)
 	for _, o := range filter(c.all, takesPart) {
-		if o.state == unindexed || options.Restored != nil && c.mayBeReplaced(o) {
+		if o.state == unindexed || f.options.Restored != nil && c.mayBeReplaced(o) {
 			c.want(o, o.block.Datasets)
 		}
 	}

@@ -15,7 +15,7 @@ const finalLevel = 3
 // findDoubled corrects the findings of the indexed blocks whose profiles are also in other indexed blocks. It reads a
 // block's largest dataset if the times make a copy likely, and the others only if that dataset shares profiles.
 func (r *run) findDoubled(ctx context.Context, all []*object, findings []Finding) error {
-	largest, whole := newComparison(r.options, all, (*candidate).served), newComparison(r.options, all, (*candidate).served)
+	largest, whole := newComparison(&r.facts, all, (*candidate).served), newComparison(&r.facts, all, (*candidate).served)
 	for _, o := range largest.all {
 		if o.served() && r.options.selected(o.object) && !r.options.young(o.object) && largest.cover.hasCloseNeighbour(o) {
 			largest.want(o, profileDatasets(o.block)[:1])

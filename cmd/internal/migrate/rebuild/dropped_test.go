@@ -73,7 +73,7 @@ func TestRepeatedPushesCountOnce(t *testing.T) {
 	}
 }
 
-// A client has repeated a push with the same id, and two jobs each took one attempt. The lost index had both results.
+// Invariant retries-keep-both. A client has repeated a push with the same id, and two jobs each took one attempt. The lost index had both results.
 func TestPushRepeatedAcrossTwoJobs(t *testing.T) {
 	push := func(n int) profileids.Row {
 		return profileids.Row{ID: profileids.ID{byte(n)}, Series: 1, TimeNanos: uint64(n), Total: 5}
@@ -90,10 +90,9 @@ func TestPushRepeatedAcrossTwoJobs(t *testing.T) {
 			second := storeRows(t, bucket, 1, 4, rows{"a/x": {push(3), push(4)}})
 			index := newFakeIndex()
 			found := catchUp(t, bucket, index, false)
-			if asks := found[nameOf(first)] == overlapping || found[nameOf(second)] == overlapping; asks == attemptsRemain {
-				t.Errorf("the catch-up asks: %t; verdicts: %v", asks, found)
+			if slices.Contains(slices.Collect(maps.Values(found)), overlapping) {
+				t.Errorf("the catch-up needs a decision: %v", found)
 			}
-			catchUp(t, bucket, index, false, func(o *rebuild.Options) { o.Overlapping = rebuild.AddOverlapping })
 			if len(index.blocks) != 2 || index.blocks[nameOf(first)] == nil || index.blocks[nameOf(second)] == nil {
 				t.Errorf("the index has %v; want only the two results", slices.Sorted(maps.Keys(index.blocks)))
 			}

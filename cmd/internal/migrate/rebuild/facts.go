@@ -77,6 +77,8 @@ type facts struct {
 	quarantined []string
 	// removals holds the operators' removals of blocks, by object name.
 	removals map[string]*backup.Removal
+	// losses lists the blocks that an operator has given up, and the results whose footers cannot be read.
+	losses []blockobject.Location
 }
 
 // classify completes the facts about an object that has metadata.

@@ -30,7 +30,7 @@ func (r *run) findLeftovers(ctx context.Context, all []*object, findings []Findi
 		verdict := findings[o.number].Verdict
 		return o.deleted && verdict != "" || verdict == Compacted || verdict == Unfinished || verdict == Repeated
 	}
-	c := newComparison(r.options, all, func(o *candidate) bool { return o.served() || unneeded(o) })
+	c := newComparison(&r.facts, all, func(o *candidate) bool { return o.served() || unneeded(o) })
 	candidates := filter(c.all, unneeded)
 	for _, o := range candidates {
 		if !r.options.young(o.object) {

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"maps"
 	"slices"
+	"strconv"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/copies"
 )
@@ -19,6 +20,8 @@ type lot struct {
 	// index needs one keeper of each lot.
 	holders, keepers []*candidate
 	similar          []similar
+	// ambiguous is set if a block that is no holder has other profiles with the same series and times.
+	ambiguous bool
 }
 
 // similar is a later block that lacks a lot's profiles, but has others with the same series and times.
@@ -89,9 +92,13 @@ func (c *comparison) divide(d *loaded, open []*loaded) {
 	}
 }
 
-// noteSimilar notes a block that has a profile with the series and time of the lot's, if a holder may be its source.
+// noteSimilar notes a block that has a profile with the series and time of the lot's. It is similar if a holder may be its source.
 func (l *lot) noteSimilar(in *candidate, likeness copies.Likeness) {
-	if slices.Contains(l.holders, in) || len(l.sourcesOf(in)) == 0 {
+	if slices.Contains(l.holders, in) {
+		return
+	}
+	l.ambiguous = true
+	if len(l.sourcesOf(in)) == 0 {
 		return
 	}
 	at, known := slices.BinarySearchFunc(l.similar, in, func(s similar, o *candidate) int { return s.in.number - o.number })
@@ -114,12 +121,12 @@ func (c *comparison) note(l lot, service datasetKey) {
 	for _, s := range l.similar {
 		key = append(binary.AppendUvarint(key, uint64(s.in.number)), byte(s.likeness))
 	}
-	key = append(key, service.tenant...)
+	key = append(strconv.AppendBool(key, l.ambiguous), service.tenant...)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	known := c.byKey[string(key)]
 	if known == nil {
-		known = &lot{tenant: service.tenant, holders: l.holders, keepers: l.keepers, similar: l.similar}
+		known = &lot{tenant: service.tenant, holders: l.holders, keepers: l.keepers, similar: l.similar, ambiguous: l.ambiguous}
 		c.byKey[string(key)] = known
 	}
 	known.profiles += l.profiles

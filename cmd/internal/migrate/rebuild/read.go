@@ -131,6 +131,11 @@ func (r *run) readFooter(ctx context.Context, o *object) error {
 		r.update(func(c *Counts) { c.Objects++ })
 	}
 	report := func(verdict Verdict, detail string) error {
+		if o.location.Kind == blockobject.Block && (verdict == Damaged || verdict == Unreadable) {
+			r.mu.Lock()
+			r.losses = append(r.losses, o.location)
+			r.mu.Unlock()
+		}
 		if asked {
 			r.found(verdict, o, detail)
 		}

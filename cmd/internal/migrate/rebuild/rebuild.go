@@ -191,6 +191,10 @@ type Counts struct {
 	Unproven uint64 `json:"unproven,omitempty"`
 	// Entries counts the blocks listed from the index.
 	Entries uint64 `json:"entries_read,omitempty"`
+	// OverlapDoubles and OverlapLoses count the profiles that AddOverlapping would double, and that SkipOverlapping would
+	// lose. They are set only if the operator has yet to decide, and omit the profiles that cannot be read.
+	OverlapDoubles uint64 `json:"overlapping_add_doubles,omitempty"`
+	OverlapLoses   uint64 `json:"overlapping_skip_loses,omitempty"`
 	// Verdicts counts the objects by verdict.
 	Verdicts map[Verdict]uint64 `json:"verdicts"`
 	// Shards counts the finished shards, out of ShardsAll.
@@ -225,6 +229,11 @@ func (r *run) all(ctx context.Context) error {
 	if r.options.Removals != nil {
 		if r.removals, err = r.options.Removals(ctx); err != nil {
 			return err
+		}
+	}
+	for name, removal := range r.removals {
+		if location, ok := blockobject.Parse(name); ok && !removal.Duplicate {
+			r.losses = append(r.losses, location)
 		}
 	}
 	r.update(func(c *Counts) { c.ShardsAll = len(shards) })

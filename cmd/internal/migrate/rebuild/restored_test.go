@@ -102,7 +102,12 @@ func (l *life) compact(completed bool) {
 		for _, source := range sources {
 			pushes = append(pushes, source.pushes...)
 		}
-		pushes = slices.DeleteFunc(pushes, func(p push) bool { return !strings.HasPrefix(p.dataset, tenant) })
+		seen := map[push]bool{} // Workers keep one attempt of a retried push.
+		pushes = slices.DeleteFunc(pushes, func(p push) bool {
+			again := seen[p]
+			seen[p] = true
+			return again || !strings.HasPrefix(p.dataset, tenant)
+		})
 		if len(pushes) == 0 || !completed && l.IntN(3) == 0 {
 			continue
 		}
@@ -349,7 +354,7 @@ func TestCatchUpDoesNotGuess(t *testing.T) {
 	}
 	t.Run("a block of the backup goes before an older stranger", func(t *testing.T) {
 		bucket := folder(t)
-		listed, stranger := storeRows(t, bucket, 2, 1, rows{"a/x": {p, q}}), storeRows(t, bucket, 3, 2, rows{"a/x": {q, r}})
+		listed, stranger := storeRows(t, bucket, 2, 1, rows{"a/x": {p, q}}), storeRows(t, bucket, 3, 1, rows{"a/x": {q, r}})
 		found := catchUp(t, bucket, newFakeIndex(listed), false, deciding(rebuild.SkipOverlapping))
 		if found[nameOf(listed)] != indexed || found[nameOf(stranger)] != overlapping {
 			t.Error(found)

@@ -289,12 +289,11 @@ func (s *script) scan(command string, w words) {
 	if command == "restore" {
 		o.Restored = &rebuild.Restored{Index: s, At: atSecond(w.number("backup", 0)), DropAbsent: w.has("drop-absent")}
 	}
-	var err error
+	scan := func() (rebuild.Counts, error) { return rebuild.Run(s.t.Context(), s, s, o) }
 	if command == "check" {
-		_, err = rebuild.Check(s.t.Context(), s, s, o)
-	} else {
-		_, err = rebuild.Run(s.t.Context(), s, s, o)
+		scan = func() (rebuild.Counts, error) { return rebuild.Check(s.t.Context(), s, s, o) }
 	}
+	counts, err := scan()
 	s.must(err)
 	for _, repeat := range repeats {
 		if w.has("repair") {
@@ -305,6 +304,9 @@ func (s *script) scan(command string, w words) {
 		}
 	}
 	s.print(found)
+	if counts.OverlapDoubles+counts.OverlapLoses > 0 {
+		fmt.Fprintf(&s.out, "add doubles %d, skip loses %d\n", counts.OverlapDoubles, counts.OverlapLoses)
+	}
 }
 
 var recordID = regexp.MustCompile(`removal-\S+`)

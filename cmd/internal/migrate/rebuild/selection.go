@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/copies"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
 // This file is step 3 of the decision. It selects the blocks that the index is to have: a keeper for each lot, and no
@@ -22,12 +23,18 @@ const (
 	deferred
 )
 
-// selection holds a choice for each block of a comparison, by the block's number. It never changes the comparison.
+// selection holds a choice for each block of a comparison, by the block's number.
 type selection struct {
 	*comparison
 	decision Decision
 	choices  []choice
+	// retried marks the rivals that may both be chosen, because they share only retried pushes.
+	retried map[pair]bool
 }
+
+type pair struct{ first, second int }
+
+func pairOf(a, b *candidate) pair { return pair{min(a.number, b.number), max(a.number, b.number)} }
 
 // selectBlocks chooses the blocks that the index is to have. Without a restore, all blocks of the index stay.
 func selectBlocks(c *comparison, decision Decision) *selection {
@@ -40,6 +47,7 @@ func selectBlocks(c *comparison, decision Decision) *selection {
 }
 
 func (s *selection) selectKeepers() {
+	s.retried = map[pair]bool{}
 	for _, o := range s.all {
 		if s.choices[o.number] != deferred {
 			s.set(o, s.mustStay(o) || !o.compared && !o.rejected())
@@ -71,6 +79,11 @@ func (s *selection) mayChoose(o *candidate) bool {
 // mustStay reports whether the run cannot take a block out of the index.
 func (s *selection) mustStay(o *candidate) bool {
 	return o.state == busy || o.state != unindexed && s.options.Restored == nil
+}
+
+// conflicts returns a block's chosen rivals, except those that share only retried pushes with it.
+func (s *selection) conflicts(o *candidate) []*candidate {
+	return filter(o.rivals, func(rival *candidate) bool { return s.chosen(rival) && !s.retried[pairOf(o, rival)] })
 }
 
 func (s *selection) kept(l *lot) bool { return slices.ContainsFunc(l.keepers, s.chosen) }
@@ -172,7 +185,7 @@ func (s *selection) selectOverlapping(lots []*lot) {
 		// Only a block that the backup has beside a similar one is known not to be its source.
 		mayBeSource := s.undecided(l) && slices.ContainsFunc(l.similar, func(other similar) bool { return isNew(other.in) })
 		allowed := filter(l.holders, func(o *candidate) bool {
-			stays := o.listed && !mayBeSource && !slices.ContainsFunc(o.rivals, isNew)
+			stays := o.listed && !mayBeSource && !slices.ContainsFunc(s.conflicts(o), isNew)
 			return !o.rejected() && s.options.asked(o.object) && (stays || s.decision == AddOverlapping)
 		})
 		if len(allowed) == 0 {
@@ -213,4 +226,35 @@ func (s *selection) madeRedundant(o *candidate) []*candidate {
 			!slices.ContainsFunc(rival.holds, func(l *lot) bool { return !slices.Contains(l.holders, o) }) &&
 			!slices.ContainsFunc(rival.keeps, func(l *lot) bool { return !slices.Contains(l.keepers, o) })
 	})
+}
+
+// stakes returns how many profiles AddOverlapping would double, and how many SkipOverlapping would lose.
+func (c *comparison) stakes() (doubled, lost uint64) {
+	add, skip := selectBlocks(c, AddOverlapping), selectBlocks(c, SkipOverlapping)
+	for _, l := range c.lots {
+		more := len(filter(l.keepers, add.chosen)) - max(1, len(filter(l.keepers, skip.chosen)))
+		doubled += uint64(max(0, more) * l.profiles)
+		if skip.lacks(l) && !add.lacks(l) {
+			lost += uint64(l.profiles)
+		}
+	}
+	return doubled, lost
+}
+
+// wantUncounted asks for the datasets that overlap nothing, if their blocks are overlapping, or the rivals of such blocks.
+// Their profiles must be counted, but belong to known lots. It reports whether there are any.
+func (s *selection) wantUncounted() bool {
+	read := s.wanted
+	s.wanted = map[*metastorev1.Dataset]bool{}
+	overlaps := func(o *candidate) bool { return !s.complete(o) || o.listed && s.chosen(o) && len(s.conflicts(o)) > 0 }
+	for _, o := range filter(s.all, func(o *candidate) bool { return !o.rejected() && !o.unreadable && overlaps(o) }) {
+		for _, block := range append(s.conflicts(o), o) {
+			for _, dataset := range profileDatasets(block.block) {
+				if !read[dataset] {
+					s.wanted[dataset] = true
+				}
+			}
+		}
+	}
+	return len(s.wanted) > 0
 }

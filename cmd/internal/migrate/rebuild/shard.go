@@ -21,12 +21,18 @@ func (r *run) shard(ctx context.Context, shard uint32) error {
 	if err != nil {
 		return err
 	}
-	c := compareChanges(r.options, all) // step 2: comparison
+	c := compareChanges(&r.facts, all) // step 2: comparison
 	if err := r.readProfiles(ctx, c); err != nil {
 		return err
 	}
 	c.findRivals()
 	s := selectBlocks(c, r.options.Overlapping) // step 3: selection
+	if s.wantUncounted() {
+		if err := r.readProfiles(ctx, c); err != nil {
+			return err
+		}
+		s = selectBlocks(c, r.options.Overlapping)
+	}
 	if r.options.Restored != nil {
 		s, err = r.catchUp(ctx, shard, s)
 	} else if _, err = r.apply(ctx, shard, s); err == nil {
@@ -45,6 +51,12 @@ func (r *run) shard(ctx context.Context, shard uint32) error {
 		if err := r.check(ctx, all, findings); err != nil {
 			return err
 		}
+	} else if s.decision == Undecided && slices.ContainsFunc(findings, func(f Finding) bool { return f.Verdict == Overlapping }) {
+		doubled, lost := c.stakes()
+		r.update(func(counts *Counts) {
+			counts.OverlapDoubles += doubled
+			counts.OverlapLoses += lost
+		})
 	}
 	for _, o := range reported {
 		r.report(findings[o.number])

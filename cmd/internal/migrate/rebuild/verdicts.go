@@ -20,7 +20,7 @@ func (s *selection) judge(o *candidate) Finding {
 	case o.state == busy:
 		f.Verdict, f.Detail = Busy, busyText
 	case o.listed && s.chosen(o):
-		f.Verdict, f.Detail = s.judgeStaying(o, rivals)
+		f.Verdict, f.Detail = s.judgeStaying(o, s.conflicts(o))
 	case o.deleted && !s.options.DryRun: // See Options.Deleted.
 		f.Verdict, f.Detail = Tombstoned, o.rejection.reason
 	case o.state == expired:
@@ -61,6 +61,9 @@ func (s *selection) judgeNew(o *candidate, rivals []*candidate) (_ Verdict, deta
 	}
 	if len(rivals) > 0 {
 		detail = "the profiles that it shares with " + names(rivals) + " count twice"
+	}
+	if len(rivals) > 0 && len(s.conflicts(o)) == 0 {
+		detail += "; these pushes seem to have been retried"
 	}
 	if o.indexed() {
 		return Added, detail
@@ -111,27 +114,20 @@ func (s *selection) judgeLeftOut(o *candidate, rivals []*candidate) Finding {
 	return f
 }
 
-// overlapText says what adding a block would double, and what is missing without it.
+// overlapText says what adding a block would double, and what skipping it would lose.
 func (s *selection) overlapText(o *candidate, rivals []*candidate, unproven bool) string {
 	lacking := filter(o.holds, s.lacks)
 	first := lacking[0]
-	if len(filter(lacking, s.undecided)) == len(lacking) {
-		return fmt.Sprintf("%s has profiles of service %q of tenant %q with the same series, time and total value, "+
-			"but other ids; if a client has repeated its pushes, skip the block, and otherwise add it",
-			first.similar[0].in.block.Id, first.services[0], first.tenant)
-	}
-	if unproven {
+	lost := fmt.Sprintf("skipping it loses %d, such as those of service %q of tenant %q",
+		countProfiles(lacking), first.services[0], first.tenant)
+	switch {
+	case len(filter(lacking, s.undecided)) == len(lacking):
+		return fmt.Sprintf("%s has profiles with the same series, time and total value, but other ids; if a client has retried its "+
+			"pushes, adding the block doubles %d; otherwise %s", first.similar[0].in.block.Id, countProfiles(lacking), lost)
+	case unproven:
 		return fmt.Sprintf("it may share profiles with %s; %s", names(rivals), byTimes)
 	}
-	tenants, more := map[string]bool{}, ""
-	for _, l := range lacking {
-		tenants[l.tenant] = true
-	}
-	if len(tenants) > 1 {
-		more = fmt.Sprintf(" (%d tenants in all)", len(tenants))
-	}
-	return fmt.Sprintf("%d of its profiles are in %s, but the index lacks others, such as those of service %q of tenant %q%s",
-		countProfiles(filter(o.holds, s.kept)), names(rivals), first.services[0], first.tenant, more)
+	return fmt.Sprintf("adding it doubles %d of the profiles in %s; %s", countProfiles(filter(o.holds, s.kept)), names(rivals), lost)
 }
 
 // names returns the ids of the first few blocks.
@@ -141,6 +137,7 @@ func names(blocks []*candidate) string {
 	for _, o := range blocks {
 		ids = append(ids, o.block.Id)
 	}
+	slices.Sort(ids)
 	ids = slices.Compact(ids)
 	if len(ids) > few {
 		ids = append(ids[:few], fmt.Sprintf("%d more", len(ids)-few))
