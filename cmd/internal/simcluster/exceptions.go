@@ -96,6 +96,44 @@ func (d *datum) mayCountTwice(a, b *object) bool {
 	return d.askedTwice || a.twin || b.twin || a.lost || b.lost
 }
 
+// # Overlapping blocks
+
+// mayNeedDecision reports whether a scan may leave it to the operator to add a block beside a rival (recovery.md). The map
+// holds the pushes that queries find.
+func (m *model) mayNeedDecision(o *object, listed map[*datum]bool) bool {
+	// No job has taken the segment of a retry with a new id, so its other profiles cannot be had without doubling the push.
+	onlyOtherAttemptListed := func(d *datum) bool {
+		return d.other != nil && !d.sentTwiceAlike() && listed[d.push()] && len(d.objects) == 1 && len(d.objects[0].results) == 0
+	}
+	data := o.data.all()
+	return m.mayHideRetry(o) || slices.ContainsFunc(data, onlyOtherAttemptListed) || slices.ContainsFunc(data, m.mustOverlap)
+}
+
+// mayHideRetry reports whether a block shares a retried push with another one, but the bucket looks the same as after a
+// failed job and a loss (recovery.md).
+func (m *model) mayHideRetry(o *object) bool {
+	return slices.ContainsFunc(o.data.all(), func(d *datum) bool {
+		return d.sentTwiceAlike() && slices.ContainsFunc(d.other.objects, func(other *object) bool {
+			rivals := o.level+other.level > 0 && !slices.Contains(d.objects, other) && m.bucket.has(other.name)
+			return rivals && (!m.showsRetry(o, other) || !m.showsRetry(other, o))
+		})
+	})
+}
+
+// mustOverlap reports whether a profile was added twice before, or is in the result of an interrupted job that also has
+// the last usable copy of a profile: its segment is lost, or has a retry that the bucket does not show. The job's other
+// segments are then needed for its missing results (recovery.md).
+func (m *model) mustOverlap(d *datum) bool {
+	retriedWithNewID := func(x *datum) bool { return x.takenElsewhere() && !x.sentTwiceAlike() }
+	ofUnusableSegment := func(other *datum) bool {
+		segment := other.objects[0]
+		return segment.level == 0 && (segment.lost || m.mayHideRetry(segment) || slices.ContainsFunc(segment.data.all(), retriedWithNewID))
+	}
+	return d.askedTwice || slices.ContainsFunc(d.objects[1:], func(result *object) bool {
+		return !slices.Contains(d.objects[0].results, result) && result.level == 1 && slices.ContainsFunc(result.data.all(), ofUnusableSegment)
+	})
+}
+
 // # Lost objects and removed blocks
 
 // giveUp records that an operator is about to remove a block. Queries may miss its profiles from then on, or find them

@@ -249,23 +249,23 @@ func TestRemovalEndsWhenTheBlockIsAddedAgain(t *testing.T) {
 	})
 }
 
-// Invariant complete-means-complete. A client has sent a profile twice, and the copies are in two results.
+// Invariant complete-means-complete. Two jobs had the same first source, and each result has the last copy of another.
 func TestRestoreStaysOpenUntilTheOperatorDecides(t *testing.T) {
 	playHistory(t, func(s *mirrorScene) {
-		first, retried, last := s.profiles(s.owner), s.profiles(s.owner), s.profiles(s.owner)
+		shared, first, last := s.profiles(s.owner), s.profiles(s.owner), s.profiles(s.owner)
 		lost := s.put(s.skerry, s.write(3, s.aged(fiveDays)))
 		b := s.saved(s.skerry)
-		s.write(3, first, retried)
-		s.write(3, retried, last)
+		s.write(3, shared, first)
+		s.write(3, shared, last)
 		s.must(s.objects.Delete(s.life, objectOf(lost)))
 		s.wantError(s.loseAndRestore(b), "1 absent, 1 overlapping")
 		for range 2 {
 			s.wantError(s.repeatRestore(b, recovery.TakeOver{DropAbsent: true}), "found: 1 overlapping")
 		}
-		s.wantCopies("while the restore is open", 1, retried...)
+		s.wantCopies("while the restore is open", 1, shared...)
 		s.must(s.repeatRestore(b, recovery.TakeOver{Decisions: recovery.Decisions{Overlapping: rebuild.AddOverlapping}}))
 		s.wantCopies("with -overlapping add", 1, first[0], last[0])
-		s.wantCopies("with -overlapping add", 2, retried...)
+		s.wantCopies("with -overlapping add", 2, shared...)
 	})
 }
 

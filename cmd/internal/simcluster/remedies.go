@@ -51,7 +51,7 @@ func (o *operation) consider(report *recovery.ScanReport) {
 }
 
 // considerOverlaps looks at which profiles of the overlapping blocks the index lacks. If none of them is wanted, it skips
-// the blocks. It adds them only if a client has sent one twice, or no choice of blocks can have each once. Otherwise the command keeps failing.
+// the blocks. It adds them only if an exception explains each overlap. Otherwise the command keeps failing.
 func (o *operation) considerOverlaps(report *recovery.ScanReport) {
 	nodes := o.live.Load().addresses() // After recover -from the router does not serve until it is restarted.
 	if len(nodes) == 0 {
@@ -76,55 +76,50 @@ func (o *operation) considerOverlaps(report *recovery.ScanReport) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	// No job has taken this attempt's segment, so its other profiles cannot be had without doubling the push.
-	onlyOtherAttemptListed := func(d *datum) bool {
-		return d.other != nil && listed[d.push()] && len(d.objects) == 1 && len(d.objects[0].results) == 0
-	}
-	decision := rebuild.SkipOverlapping
-	var all []*datum
-	var repeated, unexplained bool
+	wanted := func(d *datum) bool { return d.askedTwice || !listed[d.push()] && !m.mayLack(d) }
+	var all, explained, unexplained []*object
 	for _, f := range report.Findings {
 		if f.Verdict != rebuild.Overlapping {
 			continue
 		}
-		data := m.objects[f.Object].data.all()
-		all = append(all, data...)
-		switch {
-		case slices.ContainsFunc(data, (*datum).sentTwiceAlike):
-			decision = rebuild.AddOverlapping
-			repeated = true
-		case !slices.ContainsFunc(data, func(d *datum) bool { return d.askedTwice || !listed[d.push()] && !m.mayLack(d) }):
-		case slices.ContainsFunc(data, (*datum).mustOverlap), slices.ContainsFunc(data, onlyOtherAttemptListed):
-			decision = rebuild.AddOverlapping
-		default:
-			unexplained = true
+		found := m.objects[f.Object]
+		all = append(all, found)
+		if m.mayNeedDecision(found, listed) {
+			explained = append(explained, found)
+		} else if slices.ContainsFunc(found.data.all(), wanted) {
+			unexplained = append(unexplained, found)
 		}
 	}
-	if unexplained && !repeated { // The sources of a result with a repeated push are overlapping with it.
+	// A block that is left out leaves other blocks of the same segments overlapping too.
+	for i := 0; i < len(explained); i++ {
+		unexplained = slices.DeleteFunc(unexplained, func(other *object) bool {
+			related := other.sharesSegment(explained[i])
+			if related {
+				explained = append(explained, other)
+			}
+			return related
+		})
+	}
+	if len(unexplained) > 0 {
 		return
 	}
-	for _, d := range all {
-		d.askedTwice = d.askedTwice || decision == rebuild.AddOverlapping
+	decision := rebuild.SkipOverlapping
+	if len(explained) > 0 {
+		decision = rebuild.AddOverlapping
+		for _, found := range all {
+			for _, d := range found.data.all() {
+				d.askedTwice = true
+			}
+		}
 	}
 	m.log("#%d adds -overlapping %s", o.number, decision)
 	o.decisions.Overlapping = decision
 }
 
-// mustOverlap reports whether a profile was added twice before, or is in the result of an interrupted job that also has
-// the last usable copy of a profile: its segment is lost, or has a repeated push that another job has taken. The job's
-// other segments are then needed for its missing results.
-func (d *datum) mustOverlap() bool {
-	takenElsewhere := func(x *datum) bool {
-		return x.other != nil && slices.ContainsFunc(x.other.objects, func(o *object) bool {
-			return o.level > 0 && !slices.Contains(x.objects, o)
-		})
-	}
-	ofUnusableSegment := func(other *datum) bool {
-		segment := other.objects[0]
-		return segment.level == 0 && (segment.lost || slices.ContainsFunc(segment.data.all(), takenElsewhere))
-	}
-	return d.askedTwice || slices.ContainsFunc(d.objects[1:], func(result *object) bool {
-		return !slices.Contains(d.objects[0].results, result) && result.level == 1 && slices.ContainsFunc(result.data.all(), ofUnusableSegment)
+// sharesSegment reports whether two blocks have profiles that came in the same segment.
+func (o *object) sharesSegment(other *object) bool {
+	return slices.ContainsFunc(o.data.all(), func(d *datum) bool {
+		return slices.ContainsFunc(other.data.all(), func(x *datum) bool { return x.objects[0] == d.objects[0] })
 	})
 }
 

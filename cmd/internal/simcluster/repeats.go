@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
+
+	"github.com/skerrydb/skerry/proto/blockobject"
 )
 
 // This file has clients that repeat a push. Each attempt is a datum, because it has its own segment. Queries find both
@@ -46,6 +48,45 @@ func (d *datum) push() *datum {
 
 // sentTwiceAlike reports whether the datum's push has two attempts with the same id.
 func (d *datum) sentTwiceAlike() bool { return d.other != nil && !d.newID && !d.other.newID }
+
+// takenElsewhere reports whether a job has taken the push's other attempt without this one.
+func (d *datum) takenElsewhere() bool {
+	return d.other != nil && slices.ContainsFunc(d.other.objects, func(o *object) bool {
+		return o.level > 0 && !slices.Contains(d.objects, o)
+	})
+}
+
+// showsRetry reports whether the bucket shows that a block has its own attempt of the pushes that it shares with another.
+// A segment needs one other profile of a service that the other block has. A result must also share at most half of its
+// profiles, in a shard without losses. The caller holds the model's lock.
+func (m *model) showsRetry(o, other *object) bool {
+	theirs := other.data.all()
+	var shared, live, own int
+	for _, d := range o.data.all() {
+		isShared := slices.ContainsFunc(theirs, func(x *datum) bool { return x.push() == d.push() })
+		ofService := slices.ContainsFunc(theirs, func(x *datum) bool { return x.tenant == d.tenant && x.service == d.service && !m.mayLack(x) })
+		switch {
+		case isShared:
+			shared++
+		case m.mayLack(d):
+		case ofService && d.other == nil:
+			own++
+			fallthrough
+		default:
+			live++
+		}
+	}
+	if o.level == 0 || other.level == 0 {
+		return o.level > 0 || own > 0
+	}
+	at, _ := blockobject.Parse(o.name)
+	for name, x := range m.objects {
+		if lost, _ := blockobject.Parse(name); lost.Shard == at.Shard && (x.lost || !x.removing.IsZero()) {
+			return false
+		}
+	}
+	return own > 0 && shared <= live
+}
 
 // dropRepeats returns the data that a worker writes, and the attempts that it drops. All workers drop equal rows.
 func dropRepeats(data content, keepsNewIDs bool) (kept content, dropped []*datum) {

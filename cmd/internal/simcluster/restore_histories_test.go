@@ -389,29 +389,57 @@ func TestRebuildSeesAllTombstones(t *testing.T) {
 }
 
 // A segment repeats a push that an earlier result has, so only an interrupted job's result can bring its other profile.
-// That result overlaps the job's second segment, which is needed for the first tenant. The operator decides.
+// That result overlaps the job's second segment, which is needed for the first tenant. The operator decides, unless the
+// backup shows that the index had the segment beside the earlier result.
 func TestRestoreHistoryInterruptedJobAndRepeatedPush(t *testing.T) {
+	for name, inBackup := range map[string]bool{"in the backup": true, "after the backup": false} {
+		t.Run(name, func(t *testing.T) {
+			playHistory(t, func(s *mirrorScene) {
+				addSegment := func(data []*datum) {
+					s.put(s.skerry, s.write(0, data))
+					time.Sleep(time.Second) // The order of the objects' times decides which blocks the catch-up prefers.
+				}
+				b := s.saved(s.skerry)
+				earlier := s.profiles(s.owner, s.owner)
+				s.put(s.skerry, s.write(1, earlier))
+				time.Sleep(time.Second)
+				first := s.profiles(s.model.tenants[3])
+				s.model.locked(func() { first = append(first, earlier[0].again(time.Now(), false)) })
+				addSegment(first)
+				second := s.profiles(s.model.tenants[3], s.owner)
+				addSegment(second)
+				newest := s.profiles(s.model.tenants[3])
+				addSegment(newest)
+				if inBackup {
+					b = s.saved(s.skerry)
+				}
+				s.write(1, first[:1], second[:1], newest)
+				s.loseAll()
+				if !inBackup {
+					s.wantError(s.repeatRestore(b, recovery.TakeOver{}), "1 overlapping")
+					s.wantCopies("while the restore is open", 1, first[0], second[0], newest[0])
+				}
+				s.must(s.repeatRestore(b, recovery.TakeOver{Decisions: s.decisions}))
+				s.wantCopies("after the restore", 1, earlier[1], first[0], second[1])
+			})
+		})
+	}
+}
+
+// Invariant retries-keep-both. Two jobs each took one attempt of a push, and their sources are deleted.
+func TestRestoreHistoryRetriedPush(t *testing.T) {
 	playHistory(t, func(s *mirrorScene) {
-		addSegment := func(data []*datum) {
-			s.put(s.skerry, s.write(0, data))
-			time.Sleep(time.Second) // The order of the objects' times decides which blocks the catch-up prefers.
-		}
-		earlier := s.profiles(s.owner, s.owner)
-		s.put(s.skerry, s.write(1, earlier))
-		time.Sleep(time.Second)
-		first := s.profiles(s.model.tenants[3])
-		s.model.locked(func() { first = append(first, earlier[0].again(time.Now(), false)) })
-		addSegment(first)
-		second := s.profiles(s.model.tenants[3], s.owner)
-		addSegment(second)
-		newest := s.profiles(s.model.tenants[3])
-		addSegment(newest)
 		b := s.saved(s.skerry)
-		s.write(1, first[:1], second[:1], newest)
-		s.loseAll()
-		s.wantError(s.repeatRestore(b, recovery.TakeOver{}), "1 overlapping")
-		s.wantCopies("while the restore is open", 1, first[0], second[0], newest[0])
-		s.must(s.repeatRestore(b, recovery.TakeOver{Decisions: s.decisions}))
-		s.wantCopies("after the operator's decision", 1, earlier[1], first[0], second[1])
+		first, second := s.profiles(s.owner, s.owner), s.profiles(s.owner)
+		s.model.locked(func() { second = append(second, first[1].again(time.Now(), false)) })
+		s.put(s.skerry, s.write(3, first))
+		later := s.put(s.skerry, s.write(3, second))
+		s.model.locked(func() {
+			if s.model.mayNeedDecision(s.model.objects[objectOf(later)], nil) {
+				s.t.Error("the model would excuse a decision")
+			}
+		})
+		s.must(s.loseAndRestore(b))
+		s.wantCopies("after the restore", 1, slices.Concat(first, second)...)
 	})
 }
