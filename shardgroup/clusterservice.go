@@ -175,7 +175,7 @@ func (s service) Operate(ctx context.Context, request *nodev1.OperateRequest) (*
 			return nil, err
 		}
 		var steps []string
-		steps, err = keeper.TakeOver(ctx, request.GetDryRun())
+		steps, err = keeper.TakeOver(ctx, request)
 		answer.Steps = append(answer.Steps, steps...)
 		answer.Changed = answer.Changed || (len(steps) > 0 && !request.GetDryRun())
 	}

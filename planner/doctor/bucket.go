@@ -117,17 +117,21 @@ func (d *diagnosis) outdated() bool {
 	if r.Open() {
 		cause += "; they have all changes until " + time.Unix(0, r.GetTakenAt()).UTC().Format(time.RFC3339)
 	}
-	remedy := "skerry rebuild, with the nodes' -storage settings"
-	if !cluster.Supports(clusterv1.FeatureMarkers) {
-		remedy = "skerry upgrade finalize, and then " + remedy
-	}
-	remedy = "nothing if this is a test copy; otherwise restart the routers, and run " + remedy
+	consequence := "results are incomplete: newer blocks are missing, and deleted data may be back; " +
+		"compaction, deletions and dead letters wait"
+	remedy := "otherwise restart the routers, and run skerry rebuild, with the nodes' -storage settings"
 	if copyRuns {
 		cause = "another copy of this cluster runs, and uses the bucket"
-		remedy = "nothing if this is a test copy; if it is to replace the other one, stop that, and run skerry rebuild"
 	}
-	d.find(critical, "rebuild-needed", "cluster", cause, "results are incomplete: newer blocks are missing, and deleted data "+
-		"may be back; compaction, deletions and dead letters wait", remedy)
+	if !cluster.Supports(clusterv1.FeatureMarkers) {
+		remedy = "after a rollback, restart the routers, and run skerry upgrade finalize, and then skerry rebuild, with the nodes' " +
+			"-storage settings; if a clone has rehearsed an upgrade, stop it, and a minute later run only: skerry dlq take-over -afresh"
+	} else if copyRuns {
+		consequence += "; adds are rejected, and the other copy takes their dead letters"
+		remedy = "if writers have reached this copy, stop it, and run skerry rebuild on the other one; " +
+			"if it is to replace the other one, stop that, and run skerry rebuild here"
+	}
+	d.find(critical, "rebuild-needed", "cluster", cause, consequence, "nothing if this is a test copy; "+remedy)
 	return true
 }
 

@@ -46,9 +46,10 @@ func (d *diagnosis) records() {
 	}
 	for _, same := range withoutRoom.all {
 		d.find(warning, "deletion-not-recorded", same.subject(), same.text,
-			"until the record is written, a restore would bring back what is left of the deleted data",
-			"keep compaction-workers running: they start to delete the objects 15 minutes after the deletion, "+
-				"and the nodes write the record once there is room")
+			"the bucket takes no writes and may be full, so objects are deleted without the record; "+
+				"until it is written, a restore would bring back what is left of the deleted data",
+			"if the bucket is full, keep compaction-workers running: they start to delete the objects 15 minutes after the deletion, "+
+				"and the nodes write the record once there is room; otherwise run skerry check bucket with the node's settings")
 	}
 	for _, same := range unreadable.all {
 		d.find(warning, "records-unreadable", same.subject(), same.text, "no restore, recovery or rebuild can complete",

@@ -52,6 +52,7 @@ func (s Store) locked(ctx context.Context, cluster string, progress Progress, do
 			break
 		}
 		release()
+		own = rand.Text() // A deletion that has timed out must not remove the next lock.
 		progress("waiting for another backup of the cluster to finish; the lock of a killed backup expires after a minute", 0, 0)
 		if !retry.Pause(ctx, mathrand.N(2*time.Second)) {
 			return ctx.Err()

@@ -125,6 +125,54 @@ func TestLaggingListings(t *testing.T) {
 	wantNewest(first)
 }
 
+func TestLateManifestDisplacesNoBackup(t *testing.T) {
+	s, cluster := newStore(t), &clusterv1.Cluster{ClusterId: clusterA}
+	first, failed := publishAt(t, s, cluster, 1), publishAt(t, s, cluster, 2)
+	check(t, s.Remove(t.Context(), Entry{clusterA, failed.GetId()}, quietly))
+	check(t, failed.publish(t.Context()))
+	third := publishAt(t, s, cluster, 3)
+	check(t, third.prune(t.Context(), 2, quietly))
+	check(t, first.Verify(t.Context(), quietly))
+	fourth := publishAt(t, s, cluster, 4)
+	check(t, fourth.prune(t.Context(), 2, quietly))
+	wantOnly(t, s, third, fourth)
+}
+
+// lateDeletes is a bucket whose deletions time out. It collects their names.
+type lateDeletes struct {
+	objects.Bucket
+	names []string
+}
+
+func (b *lateDeletes) Delete(_ context.Context, name string) error {
+	b.names = append(b.names, name)
+	return context.DeadlineExceeded
+}
+
+func TestLateReleaseSparesTheNextLock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStore(t)
+		other := locksOf(clusterA) + "OTHER"
+		check(t, s.Bucket.Put(t.Context(), other, []byte("\n")))
+		late := &lateDeletes{Bucket: s.Bucket}
+		land := func() {
+			for _, name := range append(late.names, other) {
+				check(t, s.delete(t.Context(), name))
+			}
+		}
+		// The store's client has repeated the deletion, so it takes effect twice.
+		waiting := func(string, uint64, uint64) { land() }
+		check(t, Store{late, s.Place}.locked(t.Context(), clusterA, waiting, func(ctx context.Context) error {
+			land()
+			locks, err := s.below(ctx, locksOf(clusterA))
+			if len(locks) != 1 {
+				t.Errorf("the holder has the locks %v", locks)
+			}
+			return err
+		}))
+	})
+}
+
 // slowHolder delays writes of the holder object, so that writers that start together all find the lock free.
 type slowHolder struct {
 	objects.Bucket

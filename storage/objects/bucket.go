@@ -37,7 +37,7 @@ var (
 // adds to them. Methods are safe for concurrent use; among concurrent Puts of one name, the last to finish wins.
 //
 // Any error not named here is a failure of the store, and the same call may succeed later. A write that returned an error may
-// still have taken effect.
+// still have taken effect, or take effect later, even after newer writes.
 type Bucket interface {
 	// Get returns the whole object. It returns ErrNotFound if the object is missing, and ErrTooLarge if it is larger than limit
 	// bytes. limit must be positive.

@@ -37,7 +37,7 @@ var remedies = map[Cause]string{
 		"or delete a tenant; or lower its retention or size limit, and end the wait for an undo with skerry retention purge",
 	CauseThrottled: "check what else uses the bucket, or have the bucket's rate limits raised; to retry for longer, raise -objects.max-attempts",
 	CauseSlow:      "check the store's load and the network; if the latency is expected, raise -objects.timeout",
-	CauseFailing:   "check the endpoint, the network, the certificates, and whether the store is up",
+	CauseFailing:   "check the endpoint, the network, the certificates, and that the store is up; if only writes fail, it may be full",
 }
 
 // Remedy returns advice for the operator, or "" if c is not a known cause.

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/skerrydb/skerry/proto/blockobject"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -29,6 +30,8 @@ type bucketFault struct {
 	// failed is the fraction of calls that fail without an effect. lost is the fraction that take effect, but return an error.
 	failed, lost float64
 	lagging      bool
+	// late makes the writes of all objects but blocks time out. They take effect when landLate is called.
+	late bool
 	// full makes all writes fail for lack of space.
 	full bool
 	// denied is a prefix of names that cannot be written, and unlisted one that cannot be listed, unless they are empty.
@@ -41,10 +44,14 @@ type bucket struct {
 	fault atomic.Pointer[bucketFault]
 	// full is like bucketFault.full, but outlasts the faults.
 	full atomic.Bool
+	// vague makes a full bucket give an error that does not say so.
+	vague atomic.Bool
 
 	mu sync.Mutex
 	// files is sorted by name. It keeps deleted objects for a while, because lagging listings still show them.
 	files []*file
+	// held has the writes that have timed out and not landed yet, oldest first.
+	held []func()
 }
 
 type file struct {
@@ -162,11 +169,33 @@ func (b *bucket) GetRange(ctx context.Context, name string, offset, length int64
 }
 
 func (b *bucket) Put(ctx context.Context, name string, content []byte) error {
-	return b.call(ctx, func() error { return b.put(name, content, true) })
+	return b.write(ctx, name, content, true)
 }
 
 func (b *bucket) PutIfAbsent(ctx context.Context, name string, content []byte) error {
-	return b.call(ctx, func() error { return b.put(name, content, false) })
+	return b.write(ctx, name, content, false)
+}
+
+func (b *bucket) write(ctx context.Context, name string, content []byte, replace bool) error {
+	if _, isBlock := blockobject.Parse(name); isBlock || !b.fault.Load().late {
+		return b.call(ctx, func() error { return b.put(name, content, replace) })
+	}
+	content = slices.Clone(content)
+	b.mu.Lock()
+	b.held = append(b.held, func() { _ = b.put(name, content, replace) }) // No caller waits for the result.
+	b.mu.Unlock()
+	sleep(ctx, time.Minute)
+	return cmp.Or(ctx.Err(), errBucket)
+}
+
+// landLate carries out the writes that have timed out, in the worst order: the oldest comes last.
+func (b *bucket) landLate() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, write := range slices.Backward(b.held) {
+		write()
+	}
+	b.held = nil
 }
 
 func (b *bucket) put(name string, content []byte, replace bool) error {
@@ -174,6 +203,9 @@ func (b *bucket) put(name string, content []byte, replace bool) error {
 		return errBucket
 	}
 	if b.full.Load() || b.fault.Load().full {
+		if b.vague.Load() {
+			return errBucket
+		}
 		return objects.CauseFull.Mark(fmt.Errorf("%w, because it is full", objects.ErrRefused))
 	}
 	written := &file{name: name, content: slices.Clone(content), created: time.Now(), modified: time.Now()}

@@ -22,7 +22,13 @@ import (
 
 // Invariant full-buckets-can-be-freed.
 func TestFullBucketIsFreed(t *testing.T) {
+	t.Run("clear error", func(t *testing.T) { freeFullBucket(t, false) })
+	t.Run("vague error", func(t *testing.T) { freeFullBucket(t, true) })
+}
+
+func freeFullBucket(t *testing.T, vague bool) {
 	playHistory(t, func(s *mirrorScene) {
+		s.model.bucket.vague.Store(vague)
 		data := s.profiles(s.owner)
 		first := s.put(s.skerry, s.write(3, data))
 		b := s.saved(s.skerry)

@@ -173,6 +173,89 @@ func TestCloneLeavesTheBucketAlone(t *testing.T) {
 	})
 }
 
+// Some writers reach the old copy. Its rejections must last while the live copy is idle, and end when it takes its place.
+func TestOutdatedCopyRejectsAdds(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		time.Sleep(markerTime)
+		s.must(s.skerry.takeSnapshot())
+		stop := s.keepAdding()
+		time.Sleep(markerTime)
+		old, err := s.skerry.startSnapshot()
+		s.must(err)
+		time.Sleep(time.Minute)
+		stop()
+		time.Sleep(2 * time.Minute)
+		s.wantError(s.addBlock(old, "", 0), "a newer copy of this cluster uses the bucket")
+
+		s.skerry.lose(append(s.skerry.members(), s.skerry.router)...)
+		lettered := s.profiles(s.owner)
+		letter := s.letter(lettered)
+		if time.Sleep(2 * time.Minute); !s.model.bucket.has(letter) {
+			s.t.Error("the outdated copy has taken a dead letter")
+		}
+		s.takeOver(old, &nodev1.OperateRequest{})
+		time.Sleep(time.Minute)
+		s.must(s.addBlock(old, "", 0))
+		s.skerry = old
+		s.wantCopies("after the takeover", 1, lettered...)
+	})
+}
+
+// The clone gets a block after its upgrade, and so writes a marker. The live cluster must keep its way back.
+func TestRehearsalForcesNoUpgrade(t *testing.T) {
+	slowtest.Skip(t)
+	play(t, clusterv1.EleventhFormat, func(base scene, c *cluster) {
+		s := &mirrorScene{scene: base, skerry: c, owner: base.model.tenants[steadyTenants]}
+		s.put(c, s.write(3, s.profiles(s.owner)))
+		s.must(c.takeSnapshot())
+		clone, err := c.startSnapshot()
+		s.must(err)
+		time.Sleep(recoveryTime)
+		s.live.Store(clone)
+		s.must(s.finalize(s.life))
+		s.live.Store(c)
+		for range 3 {
+			s.put(clone, s.write(3, s.profiles(s.owner)))
+			time.Sleep(markerTime)
+		}
+		s.wantFinding(c, "rebuild-needed", true, "beside the clone")
+		segment := s.put(c, s.write(0, s.profiles(s.owner)))
+		s.must(clone.uninstall(), clone.conn.Close())
+		time.Sleep(time.Minute)
+
+		s.takeOver(c, &nodev1.OperateRequest{Afresh: true})
+		s.must(c.whileDown(0, func(*machine) error { return nil }))
+		time.Sleep(recoveryTime)
+		s.wantFinding(c, "rebuild-needed", false, "after the takeover")
+		s.compactSegment(segment)
+		if format := s.layout(c).GetCluster().FormatOrFirst(); format != clusterv1.EleventhFormat {
+			s.t.Errorf("the live cluster has format %d", format)
+		}
+	})
+}
+
+// Invariant own-markers-raise-no-alarm. More writes time out than the directory keeps markers.
+func TestLateMarkersRaiseNoAlarm(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		defer s.keepAdding()()
+		time.Sleep(markerTime)
+		_, end := s.disturb(bucketFault{late: true})
+		time.Sleep(5 * time.Minute)
+		s.model.bucket.landLate()
+		time.Sleep(markerTime)
+		end()
+		s.wantFinding(s.skerry, "rebuild-needed", false, "after the stall")
+		time.Sleep(time.Minute)
+		s.model.bucket.landLate()
+		landed := time.Now()
+		time.Sleep(time.Minute)
+		s.wantFinding(s.skerry, "rebuild-needed", false, "after writes have landed on newer ones")
+		if !s.model.bucket.markedAfter(landed) {
+			s.t.Error("the cluster writes no more markers")
+		}
+	})
+}
+
 // The live cluster is stopped here, so that only the clone could take the letter.
 func TestCloneOfAnOlderFormatWaits(t *testing.T) {
 	slowtest.Skip(t)

@@ -30,6 +30,7 @@ var faultKinds = []faultKind{
 	{"lost responses", func(s *simulation, _ []*machine) (string, func()) { return s.disturb(bucketFault{lost: 0.4}) }},
 	{"full bucket", func(s *simulation, _ []*machine) (string, func()) { return s.disturb(bucketFault{full: true}) }},
 	{"lagging listings", func(s *simulation, _ []*machine) (string, func()) { return s.disturb(bucketFault{lagging: true}) }},
+	{"late writes", func(s *simulation, _ []*machine) (string, func()) { return s.delayWrites() }},
 }
 
 // injectFaults injects the planned faults until the context ends, and then ends those that are still active.
@@ -84,6 +85,18 @@ func (s *simulation) disturb(fault bucketFault) (string, func()) {
 		for _, b := range buckets {
 			b.fault.CompareAndSwap(&fault, &bucketFault{})
 		}
+	}
+}
+
+// delayWrites lets writes time out. They land up to a minute after the bucket has recovered, and so after newer writes.
+func (s *simulation) delayWrites() (string, func()) {
+	_, end := s.disturb(bucketFault{late: true})
+	delay := rand.N(time.Minute)
+	return fmt.Sprintf("that land %s after its end", delay.Round(time.Second)), func() {
+		end()
+		sleep(s.life, delay)
+		s.model.bucket.landLate()
+		s.backupBucket.landLate()
 	}
 }
 

@@ -32,6 +32,7 @@ func (o *operation) fillBucket(ctx context.Context) error {
 		return err
 	}
 	o.say("finds the bucket full")
+	m.bucket.vague.Store(o.random.IntN(2) == 0)
 	m.bucket.full.Store(true)
 	defer m.bucket.full.Store(false)
 	x := &deletion{target: target{tenant: t}, started: time.Now().Truncate(time.Millisecond)}

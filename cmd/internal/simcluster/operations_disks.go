@@ -2,6 +2,7 @@ package simcluster
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -71,20 +72,20 @@ func (c *cluster) startSnapshot() (*cluster, error) {
 	return clone, nil
 }
 
-// markers returns the contents of the markers of all clusters. No injected fault applies.
-func (b *bucket) markers() (all string) {
+// markedAfter reports whether the bucket has a marker that was made after a time, and no late write can replace it with an
+// earlier one. No injected fault applies.
+func (b *bucket) markedAfter(at time.Time) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, f := range b.files {
-		if strings.HasPrefix(f.name, "skerry-marker-") && f.deleted.IsZero() {
-			all += string(f.content)
-		}
-	}
-	return all
+	return len(b.held) == 0 && slices.ContainsFunc(b.files, func(f *file) bool {
+		var marker struct{ Made time.Time }
+		isMarker := strings.HasPrefix(f.name, "skerry-marker-") && f.deleted.IsZero()
+		return isMarker && json.Unmarshal(f.content, &marker) == nil && marker.Made.After(at)
+	})
 }
 
-// snapshot copies the disks, perhaps in an older data format, and lets the cluster go on until it has written two markers.
-// The first of them may have been made before the snapshot.
+// snapshot copies the disks, perhaps in an older data format, and lets the cluster go on until it has written a marker
+// that the copy does not know.
 func (o *operation) snapshot(ctx context.Context) error {
 	if err := o.repeat(ctx, func(c *cluster) error { return c.settled(ctx) }); err != nil {
 		return err
@@ -93,22 +94,16 @@ func (o *operation) snapshot(ctx context.Context) error {
 	if err := o.live.Load().takeSnapshot(); err != nil {
 		return errors.Join(errStuck, err)
 	}
+	taken := time.Now()
 	if err := o.repeat(ctx, func(*cluster) error { return o.finalize(ctx) }); err != nil {
 		return err
 	}
-	for range 2 {
-		before := o.model.bucket.markers()
-		err := o.repeat(ctx, func(*cluster) error {
-			if o.model.bucket.markers() == before {
-				return errors.New("the cluster writes no marker")
-			}
-			return nil
-		})
-		if err != nil {
-			return err
+	return o.repeat(ctx, func(*cluster) error {
+		if !o.model.bucket.markedAfter(taken) {
+			return errors.New("the cluster writes no marker")
 		}
-	}
-	return nil
+		return nil
+	})
 }
 
 // awaitOutdated waits until skerry doctor says that a cluster is behind its bucket.

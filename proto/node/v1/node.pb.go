@@ -3565,7 +3565,7 @@ type NodeReport struct {
 	IndexChanges uint64 `protobuf:"varint,35,opt,name=index_changes,json=indexChanges,proto3" json:"index_changes,omitempty"`
 	// Why the directory's leader has been unable to write the cluster's marker for a minute.
 	MarkerError string `protobuf:"bytes,36,opt,name=marker_error,json=markerError,proto3" json:"marker_error,omitempty"`
-	// With record_error: the bucket is full, so objects are deleted without waiting for the record.
+	// With record_error: the bucket may be full, so objects are deleted without waiting for the record.
 	RecordLacksRoom bool `protobuf:"varint,37,opt,name=record_lacks_room,json=recordLacksRoom,proto3" json:"record_lacks_room,omitempty"`
 	// Why a restore could not read the bucket's records.
 	RecordsError string `protobuf:"bytes,38,opt,name=records_error,json=recordsError,proto3" json:"records_error,omitempty"`

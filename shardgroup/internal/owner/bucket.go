@@ -212,13 +212,10 @@ func (b *Bucket) CompleteTakeOver(ctx context.Context, request *nodev1.OperateRe
 	}
 	steps, err := guard.TakeOver(ctx, request)
 	if err != nil {
-		remedy := "run skerry check bucket with the node's settings"
-		if objects.CauseOf(err) == objects.CauseFull {
-			remedy = "the bucket is full: raise its quota, or delete old versions or other programs' objects"
-		}
 		return nil, status.Errorf(codes.FailedPrecondition,
-			"node %s cannot record this cluster as the bucket's owner in %s: %v; %s, then repeat the command",
-			b.cluster.ID(), RecordName, err, remedy)
+			"node %s cannot record this cluster as the bucket's owner in %s: %v; run skerry check bucket with the node's settings; "+
+				"if the bucket is full, raise its quota, or delete old versions or other programs' objects; then repeat the command, "+
+				"which may also still take effect by itself", b.cluster.ID(), RecordName, err)
 	}
 	if len(steps) > 0 {
 		response.Steps = append(response.Steps, steps...)

@@ -2,6 +2,7 @@ package owner
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -74,7 +75,8 @@ func isCopy(c *clusterv1.Cluster) bool {
 // format does not record whether clients have added blocks.
 func mayClaim(c *clusterv1.Cluster) bool { return c.GetTakenOverAt() != 0 && !isCopy(c) }
 
-// Check reads the owner record. It claims a bucket that has never had an owner, and rewrites this cluster's record if that has just vanished.
+// Check reads the owner record. It claims a bucket that has never had an owner. It rewrites this cluster's record if that
+// has just vanished, or if a late write of the previous owner has replaced it.
 func (g *Guard) Check(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
@@ -84,7 +86,13 @@ func (g *Guard) Check(ctx context.Context) {
 	defer g.leave()
 	s := g.look(ctx)
 	var err error
-	switch {
+	switch own := cmp.Or(g.last, s.remembered); { // Nodes of older releases spread a late write through the Memory.
+	case own.isOf(s.cluster) && own.succeeds(s.found):
+		g.log.Warn("a late write of the previous owner has replaced the bucket's owner record, which is written again")
+		if s, err = g.claim(ctx, s, own); err != nil {
+			s.found = nil
+			s.err = err
+		}
 	case s.err != nil || s.found.owns() || s.undecided():
 	case s.owner().isOf(s.cluster):
 		if time.Since(g.ownSeen) < lease && g.seesBlocks(ctx) {
@@ -111,8 +119,9 @@ func (g *Guard) seesBlocks(ctx context.Context) bool {
 	return false
 }
 
-// claim writes the owner record only if none exists. It writes unconditionally if the existing record is marked Released, or if the store has no conditional
-// writes. It then reads the record back, because another cluster may have claimed the bucket at the same time.
+// claim writes the owner record only if none exists. It writes unconditionally if the existing record is released or late,
+// or if the store has no conditional writes. It then reads the record back, because another cluster may have claimed the
+// bucket at the same time.
 func (g *Guard) claim(ctx context.Context, before sighting, r *record) (sighting, error) {
 	content, err := r.encode()
 	if err == nil && before.found == nil {
@@ -138,9 +147,9 @@ func (g *Guard) adopt(s sighting, claimErr error) {
 		// from this node's previous read. Otherwise nodes with different buckets would keep overwriting each other's Memory.
 		// The exception is the cluster's own record, which replaces what a node with a wrong bucket has spread.
 		misled := s.found.isOf(s.cluster) && !s.remembered.isOf(s.cluster)
-		if s.cluster != nil && (misled || !bytes.Equal(s.found.content, g.lastContent)) {
+		if s.cluster != nil && (misled || g.last == nil || !bytes.Equal(s.found.content, g.last.content)) {
 			g.memory.remember(s.found, s.started)
-			g.lastContent = s.found.content
+			g.last = s.found
 		}
 	}
 	g.mu.Lock()
@@ -168,6 +177,8 @@ func (g *Guard) adopt(s sighting, claimErr error) {
 		successor = &g.owner.ClusterID
 	}
 	g.successor.Store(successor)
+	// A cluster in an older data format writes no markers, so the other copy need not be the newer one.
+	g.copySeen.Store(!g.marker.replaced.IsZero() && s.cluster.Supports(clusterv1.FeatureMarkers))
 }
 
 // TakeOver makes this cluster the bucket's owner, replacing any other owner. It returns descriptions of the changes for the operator,
@@ -220,7 +231,10 @@ func (g *Guard) succeed(s sighting, request *nodev1.OperateRequest) (*record, []
 	case s.found.isOf(s.cluster):
 		return nil, nil
 	case old.isOf(s.cluster):
-		return old, []string{step}
+		again := *old
+		again.content = nil
+		again.Since = time.Now().UTC() // Another owner must not take this record for a late write.
+		return &again, []string{step}
 	case old != nil && old.Mirror:
 		step += ", in place of Pyroscope's metastore, which must be stopped"
 	case old != nil:
@@ -228,6 +242,10 @@ func (g *Guard) succeed(s sighting, request *nodev1.OperateRequest) (*record, []
 			"if it serves another installation, this cluster takes its dead letters, and may delete its objects", old.ClusterID)
 	}
 	next, restore := newRecord(s.cluster, request.GetActor(), request.GetReason()), s.cluster.GetRestoration()
+	if old != nil {
+		next.Replaces = old.ClusterID
+		next.ReplacesSince = old.Since
+	}
 	if restore.Open() && s.cluster.Supersedes(restore.GetClusterId()) && old != nil && !old.Mirror {
 		next.supersede(old) // the command that created the cluster may not have seen this owner
 	}
@@ -250,7 +268,7 @@ func endsMirror(request *nodev1.OperateRequest) bool {
 
 func newRecord(c *clusterv1.Cluster, actor, reason string) *record {
 	return &record{
-		ClusterID: c.GetClusterId(), Since: time.Now().UTC().Truncate(time.Second),
+		ClusterID: c.GetClusterId(), Since: time.Now().UTC(),
 		Actor: fault.Reportable(actor), Reason: fault.Reportable(reason), Predecessors: c.GetPredecessors(),
 	}
 }

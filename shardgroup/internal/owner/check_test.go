@@ -198,3 +198,58 @@ func TestWhichTakeOversAreChecked(t *testing.T) {
 		}
 	}
 }
+
+func TestLateWriteUndoesNoTakeOver(t *testing.T) {
+	for _, test := range []string{"running", "restarted", "misled by an older node", "stalled"} {
+		bucket, dir, c := newBucket(t), t.TempDir(), serving()
+		old := checked(t, bucket, serving())
+		late, err := read(t.Context(), bucket)
+		check(t, err)
+		g := started(t, bucket, c, dir)
+		_, err = g.TakeOver(t.Context(), &nodev1.OperateRequest{})
+		check(t, err)
+		put(t, bucket, *late)
+		switch test {
+		case "restarted":
+			g = started(t, bucket, c, dir)
+		case "misled by an older node":
+			g.memory.remember(late, time.Now())
+		case "stalled":
+			bucket.stalled = true
+			g.Check(t.Context())
+			bucket.stalled = false
+		}
+		g.Check(t.Context())
+		if old.Check(t.Context()); !g.Allows() || old.Allows() {
+			t.Errorf("%s: the new owner reports %v, and the old one %v", test, g.Report(), old.Report())
+		}
+	}
+}
+
+func TestPreviousOwnerCanTakeTheBucketBack(t *testing.T) {
+	for _, vanished := range []bool{false, true} {
+		bucket := newBucket(t)
+		old, g := checked(t, bucket, serving()), checked(t, bucket, serving())
+		_, err := g.TakeOver(t.Context(), &nodev1.OperateRequest{})
+		check(t, err)
+		if vanished {
+			expire(t, bucket)
+		}
+		_, err = old.TakeOver(t.Context(), &nodev1.OperateRequest{})
+		check(t, err)
+		g.Check(t.Context())
+		if old.Check(t.Context()); g.Allows() || !old.Allows() {
+			t.Errorf("vanished: %t: the previous owner reports %v, and the other one %v", vanished, old.Report(), g.Report())
+		}
+	}
+}
+
+func TestWrongBucketIsRememberedOnlyOnce(t *testing.T) {
+	c, wrong := serving(), newBucket(t)
+	put(t, wrong, record{ClusterID: uuid.NewString()})
+	stray, right := checked(t, wrong, c), checked(t, newBucket(t), c)
+	stray.memory.Learn(right.memory.State())
+	if stray.Check(t.Context()); !stray.memory.record().isOf(c) {
+		t.Error("a node with the wrong bucket spreads its record again")
+	}
+}

@@ -46,12 +46,15 @@ type Guard struct {
 	// turn is a lock that is held while the record is read or written, so that an older read cannot overwrite the result of a
 	// takeover.
 	turn chan struct{}
-	// ownSeen is when this process last found the cluster's own record, and lastContent is the last record that it stored in the Memory. Both are guarded by
-	// turn.
-	ownSeen     time.Time
-	lastContent []byte
+	// ownSeen is when this process last found the cluster's own record, and last is the last record that it stored in
+	// the Memory. Both are guarded by turn.
+	ownSeen time.Time
+	last    *record
 	// successor is the id of the bucket's owner, if that cluster has superseded this one. It is atomic because every AddBlock reads it.
 	successor atomic.Pointer[string]
+	// copySeen is set once this process has seen a newer copy of the cluster run. It stays set, because that copy may only
+	// be idle or restarting.
+	copySeen atomic.Bool
 
 	mu sync.Mutex
 	// owner is the owner's record according to the last read, or nil if there is no owner. readAt is when that read started.
@@ -92,14 +95,17 @@ func (g *Guard) Mirrored() bool {
 	return g.owner != nil && g.owner.Mirror
 }
 
-// CheckAdds returns an error if the last record that was read says that another cluster has superseded this one. That cluster would never see a block that is
-// acknowledged here, but it does recover the dead letter that a writer leaves after a refusal.
+// CheckAdds returns an error if another cluster has superseded this one, or a newer copy of it runs. The other one would
+// never see a block that is acknowledged here, but it does recover the dead letter that a writer leaves after a refusal.
 func (g *Guard) CheckAdds() error {
 	if g == nil {
 		return nil
 	}
 	if successor := g.successor.Load(); successor != nil {
 		return fmt.Errorf("%w: cluster %s has superseded this cluster: send blocks there, and see skerry doctor", fault.ErrUnwanted, *successor)
+	}
+	if g.copySeen.Load() && g.memory.standing.Load().GetOutdated() {
+		return fmt.Errorf("%w: a newer copy of this cluster uses the bucket: send blocks there, and see skerry doctor", fault.ErrUnwanted)
 	}
 	return nil
 }

@@ -28,6 +28,17 @@ type flakyBucket struct {
 	down atomic.Bool
 	// refusal is the error of conditional writes, if it is set.
 	refusal error
+	// stalled makes plain writes fail. Their contents are collected in late.
+	stalled bool
+	late    [][]byte
+}
+
+func (b *flakyBucket) Put(ctx context.Context, name string, content []byte) error {
+	if b.stalled {
+		b.late = append(b.late, content)
+		return context.DeadlineExceeded
+	}
+	return b.Bucket.Put(ctx, name, content)
 }
 
 func (b *flakyBucket) PutIfAbsent(ctx context.Context, name string, content []byte) error {

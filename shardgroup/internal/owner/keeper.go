@@ -16,7 +16,6 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
-	"github.com/skerrydb/skerry/storage/objects"
 )
 
 // Directory is the directory group, as its leader uses it.
@@ -35,9 +34,7 @@ type Keeper struct {
 	directory Directory
 	// turn is a lock that is held while a marker is judged or written.
 	turn chan struct{}
-	// claiming is set from the start of a takeover from another copy until its marker is written. The turn protects it.
-	claiming bool
-	wake     chan struct{}
+	wake chan struct{}
 
 	mu sync.Mutex
 	// markers is nil until they have been read.
@@ -105,12 +102,12 @@ func (k *Keeper) Run(ctx context.Context) {
 			if guard == nil || k.bucket.awaited() {
 				return k.load(ctx, nil)
 			}
-			if !k.isDue() || !guard.Settled() || time.Since(tried) < guard.interval {
+			if !k.isDue(guard) || !guard.Settled() || time.Since(tried) < guard.interval {
 				return k.judge(ctx, guard)
 			}
 			tried = time.Now()
 			guard.Check(ctx)
-			if err := k.judge(ctx, guard); err != nil || k.Standing().GetOutdated() {
+			if err := k.judge(ctx, guard); err != nil || !k.isDue(guard) {
 				return err
 			}
 			return k.mark(ctx, guard, false)
@@ -135,11 +132,32 @@ func (k *Keeper) inTurn(ctx context.Context, work func(context.Context) error) e
 	}
 }
 
-func (k *Keeper) isDue() bool {
+// isDue reports whether a marker must be written.
+func (k *Keeper) isDue(guard *Guard) bool {
 	cluster, _ := k.bucket.cluster.Watch()
+	found, _ := guard.lastMarker()
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.due && !k.outdated && cluster.Supports(clusterv1.FeatureMarkers)
+	return (k.due || lags(found, k.markers)) && !k.outdated && cluster.Supports(clusterv1.FeatureMarkers)
+}
+
+// lags reports whether the bucket has an older marker than the cluster's newest, because a write has failed or is late.
+func lags(found *clusterv1.Marker, markers *clusterv1.Markers) bool {
+	return found != nil && found.GetNumber() < markers.Newest().GetNumber()
+}
+
+// stateTime returns the time until which a cluster with these markers is known to have all changes.
+func stateTime(c *clusterv1.Cluster, markers *clusterv1.Markers) int64 {
+	return max(markers.Newest().GetMadeAt(), c.GetCreatedAt())
+}
+
+// isOutdated reports whether another copy has used the bucket last. Once the directory has recorded that, it holds until
+// a takeover makes a marker, even if the other copy's marker vanishes, or a late write replaces it with a known one.
+func (k *Keeper) isOutdated(found *clusterv1.Marker, markers *clusterv1.Markers) bool {
+	cluster, _ := k.bucket.cluster.Watch()
+	r := cluster.GetRestoration()
+	recorded := r.Open() && r.GetOutdated() && r.GetTakenAt() == stateTime(cluster, markers)
+	return recorded || (found != nil && !markers.Include(found))
 }
 
 // load judges a marker that was read from the bucket, or nil. It reads the cluster's markers unless the last result
@@ -148,17 +166,17 @@ func (k *Keeper) isDue() bool {
 func (k *Keeper) load(ctx context.Context, found *clusterv1.Marker) (err error) {
 	known := k.Standing()
 	markers := known.GetMarkers()
-	foreign := func() bool { return found != nil && !markers.Include(found) }
-	if known == nil || foreign() != known.GetOutdated() {
+	if known == nil || k.isOutdated(found, markers) != known.GetOutdated() {
 		if markers, err = k.directory.Markers(ctx); err != nil {
 			return err
 		}
 	}
-	if foreign() && !known.GetOutdated() {
+	outdated := k.isOutdated(found, markers)
+	if outdated && !known.GetOutdated() {
 		k.bucket.log.Warn("the cluster is behind its bucket: its disks were rolled back, or it is a copy; see: skerry doctor",
 			zap.Uint64("own", markers.Newest().GetNumber()), zap.Uint64("bucket", found.GetNumber()))
 	}
-	k.publish(markers, foreign())
+	k.publish(markers, outdated)
 	return nil
 }
 
@@ -182,38 +200,46 @@ func (k *Keeper) judge(ctx context.Context, guard *Guard) error {
 	if !standing.GetOutdated() || cluster.GetRestoration().Open() || !cluster.Supports(clusterv1.FeatureMarkers) {
 		return nil
 	}
-	since := max(standing.GetMarkers().Newest().GetMadeAt(), cluster.GetCreatedAt())
-	return k.directory.DeclareOutdated(ctx, time.Unix(0, since))
+	return k.directory.DeclareOutdated(ctx, time.Unix(0, stateTime(cluster, standing.GetMarkers())))
 }
 
-// mark commits a new marker, and writes it into the bucket, if the guard has just seen the cluster as the owner.
-func (k *Keeper) mark(ctx context.Context, guard *Guard, afresh bool) error {
+// mark writes a marker into the bucket, if the guard has just seen the cluster as the owner. It makes no new marker while
+// the bucket lacks the newest one, so that each number has one marker, however many writes fail.
+func (k *Keeper) mark(ctx context.Context, guard *Guard, afresh bool) (err error) {
 	found, owns := guard.lastMarker()
 	if !owns {
 		k.noteWrite(nil) // Other findings explain this.
 		return errors.New("the cluster is not known to own the bucket")
 	}
+	if afresh || !lags(found, k.Standing().GetMarkers()) {
+		err = k.commit(ctx, found, afresh)
+	}
+	if err == nil {
+		cluster, _ := k.bucket.cluster.Watch()
+		err = writeMarker(ctx, guard.bucket, cluster.GetClusterId(), k.Standing().GetMarkers().Newest())
+	}
+	k.noteWrite(err)
+	return err
+}
+
+// commit adds a new marker to the directory.
+func (k *Keeper) commit(ctx context.Context, found *clusterv1.Marker, afresh bool) error {
 	k.mu.Lock()
 	k.due = false
-	number := max(found.GetNumber()+1, k.markers.Newest().GetNumber())
-	if found == nil { // The bucket may have a marker that cannot be read now. It must count as an older one later.
-		number = k.markers.Newest().GetNumber() + 1
-	}
+	number := max(found.GetNumber(), k.markers.Newest().GetNumber()) + 1
 	k.mu.Unlock()
+	if afresh {
+		number++ // The other copy's next marker may still land, and must then count as an older one.
+	}
 	var random [8]byte
 	rand.Read(random[:])
 	marker := &clusterv1.Marker{Number: number, Id: binary.BigEndian.Uint64(random[:]), MadeAt: time.Now().UnixNano()}
 	err := k.directory.AddMarker(ctx, &raftlogv1.AddMarker{Marker: marker, Afresh: afresh})
 	markers, unread := k.directory.Markers(ctx)
 	if unread == nil {
-		k.publish(markers, found != nil && !markers.Include(found))
+		k.publish(markers, k.isOutdated(found, markers))
 	}
-	if err = errors.Join(err, unread); err == nil {
-		cluster, _ := k.bucket.cluster.Watch()
-		err = writeMarker(ctx, guard.bucket, cluster.GetClusterId(), marker)
-	}
-	k.noteWrite(err)
-	return err
+	return errors.Join(err, unread)
 }
 
 func (k *Keeper) noteWrite(err error) {
@@ -229,7 +255,7 @@ func (k *Keeper) noteWrite(err error) {
 // TakeOver lets this copy of the cluster act without writers, and takes the bucket from another copy if that has
 // written the marker. The cluster must be the owner already. It stays outdated until it has caught up. The result
 // describes the change for the operator.
-func (k *Keeper) TakeOver(ctx context.Context, dryRun bool) (steps []string, err error) {
+func (k *Keeper) TakeOver(ctx context.Context, request *nodev1.OperateRequest) (steps []string, err error) {
 	guard := k.bucket.guard.Load()
 	if guard == nil {
 		return nil, nil
@@ -238,10 +264,10 @@ func (k *Keeper) TakeOver(ctx context.Context, dryRun bool) (steps []string, err
 		if err := k.judge(ctx, guard); err != nil {
 			return err
 		}
-		if k.claiming || k.Standing().GetOutdated() {
-			steps, err = k.claim(ctx, guard, dryRun)
+		if k.Standing().GetOutdated() {
+			steps, err = k.claim(ctx, guard, request)
 		}
-		if err != nil || dryRun {
+		if err != nil || request.GetDryRun() {
 			return err
 		}
 		k.mu.Lock()
@@ -249,7 +275,7 @@ func (k *Keeper) TakeOver(ctx context.Context, dryRun bool) (steps []string, err
 		k.due = true
 		k.mu.Unlock()
 		k.bucket.standing.Store(k.Standing())
-		if found, _ := guard.lastMarker(); found == nil && k.isDue() {
+		if found, _ := guard.lastMarker(); found == nil && k.isDue(guard) {
 			_ = k.mark(ctx, guard, false) // With a marker the cluster needs no writer after a restart. Run retries.
 		}
 		return nil
@@ -257,28 +283,33 @@ func (k *Keeper) TakeOver(ctx context.Context, dryRun bool) (steps []string, err
 	return steps, err
 }
 
-// claim replaces another copy's marker.
-func (k *Keeper) claim(ctx context.Context, guard *Guard, dryRun bool) (steps []string, err error) {
+// claim replaces another copy's marker. An older data format has no markers of its own, so there it can only delete it.
+func (k *Keeper) claim(ctx context.Context, guard *Guard, request *nodev1.OperateRequest) (steps []string, err error) {
 	cluster, _ := k.bucket.cluster.Watch()
-	format := clusterv1.FeatureMarkers.Format()
-	if err := clusterv1.NeedsFormat("catching up after a rollback", format, cluster.FormatOrFirst()); err != nil {
-		return nil, fmt.Errorf("%w: %w", fault.ErrUnwise, err)
+	tooOld := clusterv1.NeedsFormat("catching up after a rollback", clusterv1.FeatureMarkers.Format(), cluster.FormatOrFirst())
+	if tooOld != nil && !request.GetAfresh() {
+		return nil, fmt.Errorf("%w: %w; if the disks were not rolled back, see skerry doctor", fault.ErrUnwise, tooOld)
 	}
 	if err := guard.checkCopyStopped(); err != nil {
 		return nil, err
 	}
+	if tooOld != nil {
+		if !request.GetDryRun() {
+			err = guard.bucket.Delete(ctx, MarkerName(cluster.GetClusterId()))
+			guard.Check(ctx)
+		}
+		return []string{"the other copy's marker is deleted; to add the dead letters that it has taken, run: skerry rebuild"}, err
+	}
 	steps = []string{"this cluster takes the bucket from all other copies of its disks, which stop deleting objects; " +
 		"its index is behind the bucket until you run: skerry rebuild"}
-	if dryRun {
+	if request.GetDryRun() {
 		return steps, nil
 	}
-	k.claiming = true
 	switch err := k.mark(ctx, guard, true); {
-	case objects.CauseOf(err) == objects.CauseFull: // Only a cluster that has caught up can make room.
-		steps = append(steps, "the bucket is full, so other copies learn of this only once it has room")
-	case err != nil:
-		return nil, fmt.Errorf("%w: the cluster's marker cannot be written into the bucket: %v", fault.ErrNotReady, err)
+	case k.Standing().GetOutdated():
+		return nil, fmt.Errorf("%w: the cluster cannot make a new marker: %v", fault.ErrNotReady, err)
+	case err != nil: // The bucket may be full, and only a cluster that has caught up can make room. Run retries.
+		steps = append(steps, "other copies learn of this only once the marker can be written: "+fault.Reportable(err.Error()))
 	}
-	k.claiming = false
 	return steps, nil
 }

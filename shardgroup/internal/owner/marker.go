@@ -1,6 +1,7 @@
 package owner
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -61,7 +62,7 @@ type markerWatch struct {
 	firstRead, lastRead time.Time
 	// confirmed is the time of the last earlier read whose marker has turned out to be the cluster's own.
 	confirmed time.Time
-	// replaced is when a read last found that one foreign marker had replaced another.
+	// replaced is when a read last found that a newer marker had replaced a foreign one.
 	replaced time.Time
 }
 
@@ -73,12 +74,10 @@ func (w *markerWatch) own(s *nodev1.Standing) bool {
 func (w *markerWatch) note(found *clusterv1.Marker, at time.Time, s *nodev1.Standing) {
 	if w.own(s) {
 		w.confirmed = w.lastRead
-	} else if found.GetId() != w.last.GetId() && s.GetOutdated() {
+	} else if found.GetNumber() > w.last.GetNumber() && s.GetOutdated() {
 		w.replaced = at
 	}
-	if w.firstRead.IsZero() {
-		w.firstRead = at
-	}
+	w.firstRead = cmp.Or(w.firstRead, at)
 	w.last = found
 	w.lastRead = at
 }
@@ -86,7 +85,7 @@ func (w *markerWatch) note(found *clusterv1.Marker, at time.Time, s *nodev1.Stan
 // current reports whether the node may take its cluster for the latest copy. A node can read a new marker before the
 // directory's leader has reported it. So an unknown marker counts like a failed read, until the leader has judged it.
 func (w *markerWatch) current(s *nodev1.Standing) bool {
-	return w.own(s) || (!s.GetOutdated() && time.Since(w.confirmed) < lease)
+	return !s.GetOutdated() && (w.own(s) || time.Since(w.confirmed) < lease)
 }
 
 // report explains why the node does not take its cluster for the latest copy. It is nil while that may be a matter of

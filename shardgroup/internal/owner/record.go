@@ -41,6 +41,9 @@ type record struct {
 	Reason string `json:"reason,omitempty"`
 	// Predecessors lists the clusters that the owner has superseded.
 	Predecessors []string `json:"predecessors,omitempty"`
+	// Replaces and ReplacesSince are the ClusterID and Since of the record that a takeover has replaced.
+	Replaces      string    `json:"replaces,omitempty"`
+	ReplacesSince time.Time `json:"replaces_since,omitzero"`
 	// Mirror is set by `skerry mirror`, which reserves the bucket for Pyroscope's metastore. ClusterID is then set to an id that
 	// belongs to no real cluster, so that older releases also leave the bucket alone.
 	Mirror bool `json:"mirror,omitempty"`
@@ -60,6 +63,12 @@ func (r *record) isOf(c *clusterv1.Cluster) bool { return r.owns() && r.ClusterI
 
 // owns reports whether the record names an owner. A nil record names none.
 func (r *record) owns() bool { return r != nil && !r.Released }
+
+// succeeds reports whether the other record, which may be nil, is the one that r has replaced, or an earlier one of that
+// owner. Both times come from that owner's clocks, so a new takeover by it is told apart even if the clusters' clocks differ.
+func (r *record) succeeds(other *record) bool {
+	return other != nil && other.ClusterID == r.Replaces && !other.Since.After(r.ReplacesSince)
+}
 
 // errDamaged means that the record exists but names no valid owner.
 var errDamaged = errors.New("the owner record is damaged")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -55,12 +56,14 @@ type fixture struct {
 type failingBucket struct {
 	objects.Bucket
 	down, full atomic.Bool
+	// refused is the prefix of the names whose writes fail with an error that has no known cause, or nil.
+	refused atomic.Pointer[string]
 }
 
 var errDown = errors.New("the bucket is down")
 
 func (b *failingBucket) Put(ctx context.Context, name string, content []byte) error {
-	if b.down.Load() {
+	if prefix := b.refused.Load(); b.down.Load() || (prefix != nil && strings.HasPrefix(name, *prefix)) {
 		return errDown
 	}
 	if b.full.Load() {

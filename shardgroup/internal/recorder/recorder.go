@@ -48,9 +48,11 @@ type Recorder struct {
 	mu sync.Mutex
 	// known holds the records of the last listing, and those that this node has written since.
 	known records.Set
-	// complete is true for the led groups whose deletions all have a record. failure is why others have none.
-	complete map[uint64]bool
-	failure  error
+	// complete is true for the led groups whose deletions all have a record. failure is why others have none, and
+	// lacksRoom is set if that may be a full bucket.
+	complete  map[uint64]bool
+	failure   error
+	lacksRoom bool
 	// unreadable is why a restore could not read the records. unapplied holds the recorded deletions whose data the led
 	// groups serve, by the id of their record.
 	unreadable error
@@ -225,6 +227,7 @@ func (r *Recorder) LeaveOut(ctx context.Context, id, reason string) error {
 		return fmt.Errorf("%w: only the bucket's owner can leave a record out, and %v: see skerry doctor", fault.ErrUnwise, err)
 	}
 	record.LeftOut = fault.Reportable(reason)
+	record.Written = time.Now().UTC()
 	record.Damage = nil
 	r.mu.Lock()
 	delete(r.unapplied, id)

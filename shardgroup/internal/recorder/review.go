@@ -32,6 +32,8 @@ const (
 	unappliedMax = 10
 	// removalKept is how long the record of a block without an object stays. It only explains why the object is absent.
 	removalKept = 31 * 24 * time.Hour
+	// probeName is the object that shows whether the bucket has room. It is larger than a deletion's record.
+	probeName, probeBytes = "skerry-check-room", 4 << 10
 )
 
 // Complete reports whether all deletions of a led group have their records. Until then the group must have no objects
@@ -40,11 +42,22 @@ const (
 func (r *Recorder) Complete(group uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.complete[group] || r.lacksRoom() || r.options.Bucket.Store() == nil
+	return r.complete[group] || r.lacksRoom || r.options.Bucket.Store() == nil
 }
 
-// lacksRoom reports whether the last write has found the bucket full. The caller holds r.mu.
-func (r *Recorder) lacksRoom() bool { return objects.CauseOf(r.failure) == objects.CauseFull }
+// mayBeFull reports whether a record may have failed for lack of room. Stores have no common error for that, and some give
+// a plain status 500. So a bucket counts as full if it responds to a read, but does not take another object either.
+func (r *Recorder) mayBeFull(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	defer cancel()
+	store := r.options.Bucket.Store()
+	if _, err := store.Attributes(ctx, probeName); err != nil && !errors.Is(err, objects.ErrNotFound) {
+		return false
+	}
+	err := store.Put(ctx, probeName, make([]byte, probeBytes))
+	_ = store.Delete(ctx, probeName) // If this fails, one small object stays.
+	return err != nil
+}
 
 // Report enters the problems with records in the node's report.
 func (r *Recorder) Report(report *nodev1.NodeReport) {
@@ -52,7 +65,7 @@ func (r *Recorder) Report(report *nodev1.NodeReport) {
 	defer r.mu.Unlock()
 	if r.failure != nil {
 		report.RecordError = fault.Reportable(r.failure.Error())
-		report.RecordLacksRoom = r.lacksRoom()
+		report.RecordLacksRoom = r.lacksRoom
 	}
 	if !r.options.Bucket.Allows() {
 		return // The other fields are from the last listing, and only the owner lists.
@@ -102,8 +115,10 @@ func (r *Recorder) Run(ctx context.Context) {
 		for _, g := range r.options.Groups.Led() {
 			failure = cmp.Or(failure, r.writeMissing(ctx, g))
 		}
+		lacksRoom := failure != nil && r.mayBeFull(ctx)
 		r.mu.Lock()
 		r.failure = failure
+		r.lacksRoom = lacksRoom
 		r.mu.Unlock()
 		if due {
 			r.reviewAll(ctx)
@@ -131,6 +146,7 @@ func (r *Recorder) list(ctx context.Context, reread bool) error {
 		earlier = nil
 	}
 	all, err := records.Read(limited, r.options.Bucket.Store(), earlier)
+	r.keepLeftOut(limited, all)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.unreadable == nil {
@@ -141,6 +157,18 @@ func (r *Recorder) list(ctx context.Context, reread bool) error {
 		r.known = all
 	}
 	return err
+}
+
+// keepLeftOut marks the records again whose mark a late write has replaced, in the bucket and in its listing.
+func (r *Recorder) keepLeftOut(ctx context.Context, listed records.Set) {
+	for id, found := range listed {
+		known, _ := r.lookUp(id)
+		applies := found.LeftOut == "" && found.Damage == nil
+		if known.LeftOut != "" && applies && !found.Written.After(known.Written) {
+			listed[id] = known
+			r.warn(ctx, r.asOwner(ctx, func(ctx context.Context, store objects.Bucket) error { return r.put(ctx, store, id, known) }))
+		}
+	}
 }
 
 // writeMissing records the group's deletions that have no valid record: those from before an upgrade or a takeover, those

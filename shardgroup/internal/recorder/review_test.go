@@ -179,6 +179,49 @@ func TestFullBucketHoldsNoDeletionBack(t *testing.T) {
 	})
 }
 
+// A bucket that takes no writes may be full. One that only refuses records is not.
+func TestWhichFailuresHoldDeletionsBack(t *testing.T) {
+	for prefix, full := range map[string]bool{"": true, records.Prefix: false} {
+		simulated(t, func(t *testing.T, f *fixture) {
+			f.lead()
+			f.run()
+			f.store.refused.Store(&prefix)
+			f.delete(records.Deletion{Tenant: "acme", Until: 10})
+			pass(3 * interval)
+			if report := f.report(); f.Complete(f.group.GroupID) != full || report.RecordLacksRoom != full || report.RecordError == "" {
+				t.Errorf("writes of %q fail: complete: %t, report: %v", prefix, f.Complete(f.group.GroupID), report)
+			}
+			if _, err := f.store.Attributes(t.Context(), probeName); err == nil {
+				t.Error("the probe stays in the bucket")
+			}
+		})
+	}
+}
+
+func TestLateWriteKeepsARecordLeftOut(t *testing.T) {
+	simulated(t, func(t *testing.T, f *fixture) {
+		f.lead()
+		f.run()
+		record := records.Record{Written: time.Now(), Deletion: &records.Deletion{Tenant: "acme", Until: 10}}
+		f.write(record)
+		record.Written = record.Written.Add(time.Second) // This second attempt times out.
+		pass(interval)
+		check(t, f.LeaveOut(t.Context(), record.ID(), "a mistake"))
+		f.write(record)
+		f.store.full.Store(true)
+		pass(reviewInterval)
+		f.store.full.Store(false)
+		if pass(reviewInterval); f.applies(record) {
+			t.Error("a late write has undone the operator's decision")
+		}
+		record.Written = time.Now()
+		f.write(record)
+		if pass(reviewInterval); !f.applies(record) {
+			t.Error("a new deletion with the same cutoff is left out")
+		}
+	})
+}
+
 func TestDamagedRecordIsReported(t *testing.T) {
 	simulated(t, func(t *testing.T, f *fixture) {
 		f.lead()

@@ -32,7 +32,8 @@ const (
 // damaged. Readers ignore unknown fields, so later releases can add some.
 type Record struct {
 	// Cluster is the id of the cluster that wrote the record.
-	Cluster  string    `json:"cluster_id"`
+	Cluster string `json:"cluster_id"`
+	// Written is when the record was made, or left out.
 	Written  time.Time `json:"written"`
 	Deletion *Deletion `json:"deletion,omitempty"`
 	Removal  *Removal  `json:"removal,omitempty"`

@@ -60,7 +60,8 @@ makes the cluster handle them immediately. Stop the other metastore first.
 The command also writes this cluster's id to the bucket's owner record. Another Skerry cluster
 that owned the bucket then stops deleting objects, recovering dead letters and writing placement
 rules. Afterwards skerry doctor warns while the bucket holds blocks that the index lacks. Add
-them with skerry rebuild, or repeat this command with -afresh.
+them with skerry rebuild, or repeat this command with -afresh. Before data format 12, -afresh
+also deletes a marker that an upgraded clone has left in the bucket.
 
 ` + change.Help, Setup: setUpDLQTakeOver,
 		},
