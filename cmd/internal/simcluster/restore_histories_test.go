@@ -11,6 +11,7 @@ import (
 
 	"github.com/oklog/ulid/v2"
 
+	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
 	"github.com/skerrydb/skerry/internal/slowtest"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
@@ -286,8 +287,12 @@ func TestRestoreHistoryRebuildAfterBlockRemove(t *testing.T) {
 		s.must(err)
 		s.work(false, 4*time.Minute)
 		s.wantCopies("no scene: before the rebuild", 1, kept...)
-		_, err = s.commands(s.skerry).Rebuild(s.life, s.scan(), recovery.RebuildOptions{})
+		report, err := s.commands(s.skerry).Rebuild(s.life, s.scan(), recovery.RebuildOptions{})
 		s.wantError(err, "1 overlapping")
+		want := "add, which loses no profile and counts 1 twice; or with -overlapping skip, which doubles none and loses 1:"
+		if got := report.Remedies[rebuild.Overlapping]; !strings.Contains(got, want) {
+			s.t.Errorf("the remedy is %q, want %q in it", got, want)
+		}
 		s.wantCopies("after the rebuild", 1, kept...)
 		s.wantCopies("after the rebuild", 0, given...)
 	})

@@ -140,7 +140,8 @@ func (f *facts) removalOf(o *object) *backup.Removal {
 }
 
 func removedText(removal *backup.Removal) string {
-	return "an operator has removed the block; to add it again: " + shell.Command("rebuild -leave-out ?", backup.Record{Removal: removal}.ID())
+	return "an operator has removed the block; to add it again: " +
+		shell.Command("rebuild -leave-out ?", backup.Record{Removal: removal}.ID())
 }
 
 // asked reports whether Since and Tenant select an object, as far as its name shows.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"iter"
 	"maps"
 	"math"
 	"os"
@@ -230,7 +231,7 @@ func (s *script) block(name string, level, second int, flags words) {
 			s.must(s.Put(ctx, blockobject.QuarantinePrefix+b.Id+"/note", nil))
 		case "letter": // The block has a dead letter.
 			s.must(s.Put(ctx, blockobject.DeadLetterOf(tenant, b.Shard, b.CompactionLevel, ulid.MustParse(b.Id)).Name(), nil))
-		case "resized", "archived", "vanishing", "busy", "opaque", "damaged", "shard", "written":
+		case "resized", "archived", "vanishing", "unlisted", "busy", "opaque", "damaged", "shard", "written":
 		default:
 			if !slices.Contains(datasets, key) {
 				s.t.Fatalf("%s has the unknown flag %s", name, key)
@@ -251,6 +252,17 @@ func (s *script) GetRange(ctx context.Context, name string, offset, length int64
 		return nil, 0, objects.ErrNotFound
 	}
 	return s.Folder.GetRange(ctx, name, offset, length)
+}
+
+// List leaves out the unlisted objects, as a listing that lags does.
+func (s *script) List(ctx context.Context, options objects.ListOptions) iter.Seq2[objects.Entry, error] {
+	var bucket objects.Bucket = s.Folder
+	for name, flags := range s.flags {
+		if flags.has("unlisted") {
+			bucket = lagging{bucket, name}
+		}
+	}
+	return bucket.List(ctx, options)
 }
 
 // Forget leaves busy blocks in the index.
