@@ -391,3 +391,47 @@ func TestLeaderWithoutABucketReportsItsStanding(t *testing.T) {
 		}
 	})
 }
+
+// With a marker the cluster needs no writer after a restart, which may come before the next heartbeat.
+func TestTakeOverOfAnEmptyBucketWritesAMarker(t *testing.T) {
+	withSite(t, clusterv1.MaxFormat, func(t *testing.T, other *site) {
+		m := proto.CloneOf(other.bucket.cluster.Map().Proto())
+		m.Cluster.TakenOverAt = 0
+		s := startSite(t, newBucket(t), m, nil)
+		if !s.bucket.LeftAlone() {
+			t.Error("the dead letters are the cluster's before a takeover")
+		}
+		_, err := s.guard.TakeOver(t.Context(), &nodev1.OperateRequest{})
+		check(t, err)
+		if _, err := s.takeOver(&nodev1.OperateRequest{}); err != nil || s.stored() == "" {
+			t.Errorf("the takeover returns %v, and the marker is %q", err, s.stored())
+		}
+	})
+}
+
+// A deletion must fail if it may need a record, and not pass as one that needs none.
+func TestUnknownOwnerIsNoOtherOwner(t *testing.T) {
+	withSite(t, clusterv1.MaxFormat, func(t *testing.T, s *site) {
+		s.store.down.Store(true)
+		_, err := s.clone().bucket.Owned(t.Context())
+		if _, notOwned := errors.AsType[NotOwned](err); notOwned || err == nil {
+			t.Errorf("a write gets the error %v", err)
+		}
+	})
+}
+
+// A leader of an older release sends no standing. The watch starts anew when the cluster has lost the bucket.
+func TestWatchUnderAnOlderLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		bucket := newBucket(t)
+		g := checked(t, bucket, serving())
+		if time.Sleep(watchIntervals * MaxInterval); !g.Settled() {
+			t.Error("the node still waits")
+		}
+		put(t, bucket, record{ClusterID: serving().ClusterId})
+		_, err := g.TakeOver(t.Context(), &nodev1.OperateRequest{})
+		if err != nil || g.Settled() {
+			t.Errorf("the takeover returns %v, and the node waits: %t", err, !g.Settled())
+		}
+	})
+}
