@@ -57,7 +57,7 @@ func (b *unwritableRecords) Put(ctx context.Context, name string, content []byte
 }
 
 // onSingle runs a test in simulated time, a day after blockTime. Jobs and tombstones are due after a second.
-func onSingle(t *testing.T, test func(*testing.T, *single)) {
+func onSingle(t *testing.T, test func(*testing.T, *single), changes ...func(*shardgroup.Options)) {
 	t.Helper()
 	simnet.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(blockTime.Add(24 * time.Hour)))
@@ -72,6 +72,9 @@ func onSingle(t *testing.T, test func(*testing.T, *single)) {
 			o.Compaction.Compaction.Levels[0].AgeMax = time.Second
 			o.Compaction.Compaction.TombstoneDelay = time.Second
 			o.Compaction.Compaction.TombstoneRide = time.Second
+			for _, change := range changes {
+				change(o)
+			}
 		})
 		wait.For(t, "the leader's claim", func() bool { return node.LeaderEpoch(dataGroup) > 0 })
 		s := &single{Node: node, t: t, ranges: rangeMap(t, node), bucket: &unwritableRecords{Bucket: openBucket(t)}}
