@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -151,6 +152,21 @@ func TestDeleteTenantDeletesOnlyWhenItMay(t *testing.T) {
 					t.Errorf("the groups got %q, want %q", sent, test.sent)
 				}
 			})
+		})
+	}
+}
+
+func TestUnrecordedDeletionHasATrailer(t *testing.T) {
+	for reason, want := range map[string][]string{"": nil, "no bucket": {"no bucket"}} {
+		synctest.Test(t, func(t *testing.T) {
+			c, stream := deletingCluster(t, nil, nil), &trailers{}
+			c.recording = &nodev1.Recording{Skipped: reason}
+			s := &tenantService{router: c.start(t, Options{AllowTenantDeletion: true})}
+			ctx := grpc.NewContextWithServerTransportStream(t.Context(), stream)
+			_, err := s.DeleteTenant(ctx, &metastorev1.DeleteTenantRequest{TenantId: "acme"})
+			if err != nil || !slices.Equal(stream.md[UnrecordedTrailer], want) {
+				t.Errorf("got %v and the trailer %v, want %q", err, stream.md, want)
+			}
 		})
 	}
 }

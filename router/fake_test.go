@@ -46,6 +46,10 @@ type fakeCluster struct {
 	// beforePoll runs before a group handles a poll. If it returns an error, the poll fails with it.
 	beforePoll func(ctx context.Context, group uint64) error
 	noHints    bool
+	// ignored, if set, is the reason for which the groups ignore all adds.
+	ignored string
+	// recording is what the groups say about the record of a tenant's deletion.
+	recording *nodev1.Recording
 	// watchable holds the map streams of the nodes that support WatchMap.
 	watchable map[string]*fakeWatch
 	log       []entry
@@ -278,6 +282,9 @@ func (n *fakeNode) AddBlock(ctx context.Context, in *nodev1.AddBlockRequest) (*n
 	block := &metastorev1.BlockMeta{}
 	if err := block.UnmarshalVT(in.GetBlock()); err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
+	}
+	if n.cluster.ignored != "" {
+		return &nodev1.AddBlockResponse{Ignored: n.cluster.ignored}, nil
 	}
 	n.cluster.add(block)
 	return &nodev1.AddBlockResponse{Added: true}, nil

@@ -138,6 +138,36 @@ func TestIdenticalQueriesOutliveTheFirstCaller(t *testing.T) {
 	})
 }
 
+// lateContext has a deadline that it has not noticed yet, as if its timer waited for a CPU.
+type lateContext struct {
+	context.Context
+	deadline time.Time
+}
+
+func (c lateContext) Deadline() (time.Time, bool) { return c.deadline, true }
+
+// A node may report the first caller's deadline before that caller's context has ended.
+func TestIdenticalQueriesKeepTheirOwnDeadlines(t *testing.T) {
+	withBusyRouter(t, func(r *busyRouter) {
+		short := lateContext{r.t.Context(), time.Now().Add(time.Second)}
+		r.setBefore(func(e entry) error {
+			if deadline, _ := e.ctx.Deadline(); deadline.Equal(short.deadline) {
+				time.Sleep(time.Until(deadline))
+				return status.Error(codes.DeadlineExceeded, "too late")
+			}
+			return nil
+		})
+		r.queries.Go(func() {
+			if _, err := query(short, r.router, "a"); status.Code(err) != codes.DeadlineExceeded {
+				r.t.Errorf("the caller with the short deadline gets %v", err)
+			}
+		})
+		synctest.Wait()
+		r.ask("a", 1)
+		close(r.cpu)
+	})
+}
+
 func TestNoQueryWaitsForAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const network = 20 * time.Millisecond

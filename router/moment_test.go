@@ -16,7 +16,8 @@ import (
 
 // DeleteTenant records the call.
 func (n *fakeNode) DeleteTenant(ctx context.Context, in *nodev1.DeleteTenantRequest) (*nodev1.DeleteTenantResponse, error) {
-	return &nodev1.DeleteTenantResponse{}, n.check(ctx, "DeleteTenant", in.GetGroupId(), in, in.GetRanges()...)
+	response := &nodev1.DeleteTenantResponse{Recording: n.cluster.recording}
+	return response, n.check(ctx, "DeleteTenant", in.GetGroupId(), in, in.GetRanges()...)
 }
 
 // The time of a deletion comes from a node with a trusted clock, not from the router, and is the same in all groups.

@@ -2,14 +2,20 @@ package router
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/proto/raftnode"
 )
 
@@ -35,6 +41,43 @@ func TestProbesOfAnotherMetastore(t *testing.T) {
 		_, err := client.ReadIndex(t.Context(), &raftnode.ReadIndexRequest{})
 		if host := r.CallFailures().GetOtherMetastore(); err != nil || (host != "") != (calls == probeCalls) {
 			t.Errorf("after %d calls: %q, %v", calls, host, err)
+		}
+	}
+}
+
+func TestOtherMetastoreIsForgotten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var probes readinessCalls
+		for range probeCalls {
+			probes.note(t.Context())
+		}
+		before := probes.caller()
+		time.Sleep(probeGap + time.Second)
+		after := probes.caller()
+		probes.note(t.Context())
+		if before == "" || after != "" || probes.caller() != "" {
+			t.Errorf("the caller is %q, after a pause %q, and after one more call %q", before, after, probes.caller())
+		}
+	})
+}
+
+func TestClientCertificatesAreReported(t *testing.T) {
+	r := newFakeCluster(t, 1, 1, 1).start(t, Options{})
+	r.SetClientCertificates(func() []*nodev1.ClientCertificate { return []*nodev1.ClientCertificate{{}} })
+	if got := r.CallFailures().GetClientCertificates(); len(got) != 1 {
+		t.Errorf("the router reports the certificates %v", got)
+	}
+}
+
+func TestIgnoredAddHasATrailer(t *testing.T) {
+	for reason, want := range map[string][]string{"": nil, "it was compacted": {"it was compacted"}} {
+		c := newFakeCluster(t, 1, 1, 1)
+		c.ignored = reason
+		client := metastorev1.NewIndexServiceClient(public(t, c.start(t, Options{}), Options{}, nil))
+		var trailer metadata.MD
+		_, err := client.AddBlock(t.Context(), &metastorev1.AddBlockRequest{Block: newBlock("", 1, 1)}, grpc.Trailer(&trailer))
+		if err != nil || !slices.Equal(trailer[IgnoredTrailer], want) {
+			t.Errorf("got %v and the trailer %v, want %q", err, trailer, want)
 		}
 	}
 }

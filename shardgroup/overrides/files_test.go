@@ -75,3 +75,20 @@ func TestHalfWrittenFileIsNotLoaded(t *testing.T) {
 		}
 	}
 }
+
+func TestCheckWholeLooksAtEachFile(t *testing.T) {
+	t.Chdir(t.TempDir())
+	for name, content := range map[string]string{"whole": "overrides: {}\n", "cut": "overrides:\n  a:\n"} {
+		if err := os.WriteFile(name, []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := overrides.CheckWhole("whole,whole"); err != nil {
+		t.Error(err)
+	}
+	for _, list := range []string{"whole,cut", "cut,whole"} {
+		if err := overrides.CheckWhole(list); err == nil || !strings.HasPrefix(err.Error(), "cut: line 2") {
+			t.Errorf("%s: got %v", list, err)
+		}
+	}
+}

@@ -259,6 +259,13 @@ func TestSizePassReadsOnlyChanges(t *testing.T) {
 	}
 }
 
+func TestTenantWithinItsLimitCostsNoReadOfBlocks(t *testing.T) {
+	g, _ := limitedGroup(t, 3, 300)
+	if g.planSizes(); len(g.sizes.lasting) > 0 {
+		t.Errorf("the pass has read the blocks of %v", g.sizes.lasting)
+	}
+}
+
 // A purge leaves the time that queries get, and a repeated one does not shorten it.
 func TestPurgeKeepsTheGrace(t *testing.T) {
 	g, _ := limitedGroup(t, 20, 1900)

@@ -1,0 +1,110 @@
+package router
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc/codes"
+
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+)
+
+// withDatasets has a segment and two blocks with the service shop of the tenant acme. Only the first block has nothing else.
+func withDatasets(t *testing.T, test func(*testing.T, *fakeCluster, *compactionService)) {
+	synctest.Test(t, func(t *testing.T) {
+		c := deletingCluster(t, nil, nil)
+		add := func(block *metastorev1.BlockMeta, datasets ...string) {
+			for _, name := range datasets {
+				tenant, service, _ := strings.Cut(name, "/")
+				at := int32(len(block.StringTable))
+				block.StringTable = append(block.StringTable, tenant, service)
+				block.Datasets = append(block.Datasets, &metastorev1.Dataset{Tenant: at, Name: at + 1, MinTime: 1, MaxTime: 2, Size: 10})
+			}
+			c.add(block)
+		}
+		// A dataset without a name is a tenant-wide index.
+		add(newBlock("", 1, 1), "acme/shop", "other/cart")
+		add(newBlock("acme", 1, 2), "acme/shop", "acme/")
+		add(newBlock("acme", 2, 3), "acme/shop", "acme/cart", "acme/")
+		test(t, c, &compactionService{router: c.start(t, Options{AllowTenantDeletion: true})})
+	})
+}
+
+// shopDeletion has a filter that also matches the empty name.
+func shopDeletion() *metastorev1.DeleteDatasetsRequest {
+	return &metastorev1.DeleteDatasetsRequest{
+		Tenant: "acme", MaxTime: math.MaxInt64, Filter: &metastorev1.DeleteFilter{ServiceNameRegex: "(shop)?"},
+	}
+}
+
+func TestDeleteDatasetsDescribesWhatItDeletes(t *testing.T) {
+	withDatasets(t, func(t *testing.T, c *fakeCluster, s *compactionService) {
+		for _, dryRun := range []bool{true, false} {
+			request := shopDeletion()
+			request.DryRun = dryRun
+			r, err := s.DeleteDatasets(t.Context(), request)
+			if err != nil {
+				t.Fatal(err)
+			}
+			got := fmt.Sprintf("%d blocks, %d datasets, %d bytes, %d whole, %d rewrites, from %s to %s",
+				r.MatchedBlocksCount, r.MatchedDatasetsCount, r.MatchedBytes, r.PlannedFullBlockDeletionsCount, r.PlannedBlockRewritesCount,
+				time.Duration(r.EffectiveMatchedMinTime), time.Duration(r.EffectiveMatchedMaxTime))
+			for _, b := range r.Blocks {
+				got += fmt.Sprintf("; %q goes, %d stay", b.MatchedServices, b.RemainingDatasetsCount)
+			}
+			const want = `3 blocks, 3 datasets, 30 bytes, 1 whole, 2 rewrites, from 1ms to 2ms; ` +
+				`["shop"] goes, 1 stay; ["shop"] goes, 0 stay; ["shop"] goes, 1 stay`
+			if got != want {
+				t.Errorf("got %s, want %s", got, want)
+			}
+			var deletions []string
+			if !dryRun {
+				deletions = []string{"streams: acme/shop until 9000, recorded false", "tenant: acme/shop until 9000, recorded false"}
+			}
+			if sent := c.deleted(); !slices.Equal(sent, deletions) {
+				t.Errorf("the groups got %q, want %q", sent, deletions)
+			}
+		}
+	})
+}
+
+func TestDeleteDatasetsRefusesToDeleteMoreThanAsked(t *testing.T) {
+	type request = metastorev1.DeleteDatasetsRequest
+	withDatasets(t, func(t *testing.T, c *fakeCluster, s *compactionService) {
+		for _, test := range []struct {
+			change func(*request)
+			want   string
+		}{
+			{func(r *request) { r.Tenant = "" }, "are required"},
+			{func(r *request) { r.Filter = nil }, "are required"},
+			{func(r *request) { r.Filter.ServiceNameRegex = "(" }, "service_name_regex"},
+			{func(r *request) { r.MinTime = 1 }, "cannot delete less"},
+			{func(r *request) { r.MaxTime = time.Now().UnixNano() }, "cannot delete less"},
+			{func(r *request) { r.MinCompactionLevel = 1 }, "cannot delete less"},
+		} {
+			r := shopDeletion()
+			test.change(r)
+			_, err := s.DeleteDatasets(t.Context(), r)
+			if got := wantCode(t, err, codes.InvalidArgument).Message(); !strings.Contains(got, test.want) || len(c.deleted()) > 0 {
+				t.Errorf("%v: got %q and the deletions %q, want %q", r, got, c.deleted(), test.want)
+			}
+		}
+	})
+}
+
+func TestDeleteDatasetsSparesBlocksAfterItsWindow(t *testing.T) {
+	withDatasets(t, func(t *testing.T, c *fakeCluster, s *compactionService) {
+		c.blocks[blockKey(newBlock("acme", 2, 3))].MinTime = time.Now().Add(3 * futureMargin).UnixMilli()
+		request := shopDeletion()
+		request.MaxTime = time.Now().Add(2 * futureMargin).UnixNano()
+		if _, err := s.DeleteDatasets(t.Context(), request); !errors.Is(err, errWindow) || len(c.deleted()) > 0 {
+			t.Errorf("got %v and the deletions %q", err, c.deleted())
+		}
+	})
+}
