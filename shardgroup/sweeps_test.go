@@ -125,7 +125,8 @@ func TestPassWithSkippedRemovalIsNotRecorded(t *testing.T) {
 		before := lastPass()
 		s.passes(8)
 		if !s.lists(changing) || s.lists(last) || lastPass() != before {
-			t.Errorf("the changing block is listed: %t; the last: %t; a pass is recorded: %t", s.lists(changing), s.lists(last), lastPass() != before)
+			t.Errorf("the changing block is listed: %t; the last: %t; a pass is recorded: %t",
+				s.lists(changing), s.lists(last), lastPass() != before)
 		}
 		p.meanwhile.Store(nil)
 		s.passes(4)

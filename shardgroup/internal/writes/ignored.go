@@ -18,8 +18,7 @@ import (
 // It creates a tombstone for a block that an undo of retention could not add back, because its tenant was deleted
 // meanwhile. Otherwise the object would never be deleted: the tenant's deletion did not find the block in the index,
 // and the undo has withdrawn its old tombstone.
-func (w *Writes) settleIgnored(ctx context.Context, request *nodev1.AddBlockRequest, block *metastorev1.BlockMeta,
-) (reason string, err error) {
+func (w *Writes) settleIgnored(ctx context.Context, request *nodev1.AddBlockRequest, block *metastorev1.BlockMeta) (string, error) {
 	group, err := w.options.Groups.Data(request.GetGroupId())
 	if err != nil {
 		return "", err
@@ -34,24 +33,22 @@ func (w *Writes) settleIgnored(ctx context.Context, request *nodev1.AddBlockRequ
 		}
 		return err
 	})
-	if err != nil || len(absent) == 0 {
+	const deleted = "its id is older than the deletion of its tenant"
+	switch {
+	case err != nil || len(absent) == 0:
 		return "", err
-	}
-	id := absent[0]
-	if deletion == nil || id.Time() > deletion.GetUntil() {
+	case deletion == nil || absent[0].Time() > deletion.GetUntil():
 		return "it was already compacted into another block, or removed together with its object", nil
-	}
-	reason = "its id is older than the deletion of its tenant"
-	if request.GetFromClient() || !undone {
-		return reason, nil
+	case request.GetFromClient() || !undone:
+		return deleted, nil
 	}
 	tombstone := &raftlogv1.Tombstone{
-		Name:   fmt.Sprintf("undone %s: T%s-S%d", id, block.TenantName(), block.GetShard()),
+		Name:   fmt.Sprintf("undone %s: T%s-S%d", absent[0], block.TenantName(), block.GetShard()),
 		Tenant: block.TenantName(), Shard: block.GetShard(), Level: block.GetCompactionLevel(), Blocks: []string{block.GetId()},
 	}
 	_, err = w.options.Groups.Propose(ctx, group, groups.Command{ // The group skips the tombstone if the block is in its index.
 		Kind:  statemachine.KindIn(w.options.Cluster.DataFormat(), raftlogv1.Kind_KIND_IMPORT_TOMBSTONES),
 		Range: request.GetRange(), Payload: &raftlogv1.ImportTombstones{Tombstones: []*raftlogv1.Tombstone{tombstone}},
 	})
-	return reason, err
+	return deleted, err
 }

@@ -41,9 +41,7 @@ func blockAddCommand() cli.Command {
 big-endian length; a single protobuf message; JSON objects, concatenated or in an array; or the
 output of block get. For an example, run block get with -o json. Give - as FILE to read the
 standard input. Adding a block twice has no effect, so the command can be repeated after a failure.
-
-The cluster ignores a block that is older than its tenant's deletion, was already compacted, or was
-removed together with its object. Such a block counts as failed, and the command gives the reason.
+A block counts as failed if the cluster ignores it, because it was compacted, removed or deleted.
 
 -end shifts the times of the blocks and gives them matching IDs, which is useful for sample
 data. Their objects are not moved. Each run with -end adds new blocks.

@@ -200,13 +200,11 @@ func (m *Mirror) add(ctx context.Context, at place, all []*metastorev1.BlockMeta
 	if err := m.checkSides(ctx); err != nil {
 		return err
 	}
-	var err error
+	send := m.addToStock
 	if m.toSkerry() {
-		_, err = m.addToSkerry(ctx, all)
-	} else {
-		err = m.addToStock(ctx, all)
+		send = m.addToSkerry
 	}
-	if err != nil {
+	if _, err := send(ctx, all); err != nil {
 		return err
 	}
 	stored, err := m.target.lookUp(ctx, at, idsOf(all))
@@ -294,7 +292,8 @@ func (m *Mirror) addToSkerry(ctx context.Context, all []*metastorev1.BlockMeta) 
 	return added, nil
 }
 
-func (m *Mirror) addToStock(ctx context.Context, all []*metastorev1.BlockMeta) error {
+// addToStock is like addToSkerry, but counts nothing, because Pyroscope's metastore does not report what it has added.
+func (m *Mirror) addToStock(ctx context.Context, all []*metastorev1.BlockMeta) (int, error) {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(parallelAdds)
 	for _, block := range all {
@@ -306,7 +305,7 @@ func (m *Mirror) addToStock(ctx context.Context, all []*metastorev1.BlockMeta) e
 			return err
 		})
 	}
-	return group.Wait()
+	return 0, group.Wait()
 }
 
 // forget removes blocks from Skerry's index because the source no longer has them. Their objects stay. Set replaced if compaction
