@@ -2,7 +2,6 @@
 package subprocess
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
@@ -12,7 +11,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -257,42 +255,4 @@ func (p *Process) Tail(lines int) string {
 	}
 	all := strings.Split(strings.TrimSuffix(string(content), "\n"), "\n")
 	return strings.Join(all[max(0, len(all)-lines):], "\n")
-}
-
-// crashes are the prefixes of log lines that indicate a crash.
-var crashes = []string{"panic: ", "fatal error: ", "WARNING: DATA RACE", "unexpected fault address", "SIGSEGV", "[signal SIG"}
-
-// crashLines limits the lines that are quoted for one crash.
-const crashLines = 30
-
-// Crashes returns the first lines of each panic, fatal error or data race in the log.
-func (p *Process) Crashes() ([]string, error) {
-	file, err := os.Open(p.LogPath)
-	if errors.Is(err, os.ErrNotExist) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	defer file.Close()
-	var found []string
-	quoted := crashLines
-	lines := bufio.NewScanner(file)
-	lines.Buffer(nil, 16<<20)
-	for lines.Scan() {
-		line := lines.Text()
-		switch {
-		case quoted < crashLines:
-			quoted++
-			found[len(found)-1] += "\n" + line
-		case isCrash(line):
-			quoted = 1
-			found = append(found, p.Name+": "+line)
-		}
-	}
-	return found, lines.Err()
-}
-
-func isCrash(line string) bool {
-	return slices.ContainsFunc(crashes, func(prefix string) bool { return strings.HasPrefix(line, prefix) })
 }

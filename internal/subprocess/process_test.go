@@ -139,21 +139,6 @@ func TestAwaitReady(t *testing.T) {
 	}
 }
 
-func TestCrashes(t *testing.T) {
-	p := shell(t, `echo 'a panic: in the middle'; echo 'panic: at the begin'; echo; echo 'goroutine 1'; `+
-		`for i in $(seq 100); do echo line $i; done; echo 'WARNING: DATA RACE'; echo x`)
-	if crashes, err := p.Crashes(); crashes != nil || err != nil {
-		t.Errorf("before it was started: %q, %v", crashes, err)
-	}
-	p.wantStart(t)
-	<-p.Exited()
-	crashes, err := p.Crashes()
-	if err != nil || len(crashes) != 2 || !strings.HasPrefix(crashes[0], "script: panic: at the begin\n\ngoroutine 1\nline 1\n") ||
-		strings.Contains(crashes[0], "line 50") || crashes[1] != "script: WARNING: DATA RACE\nx" {
-		t.Errorf("crashes are %q, %v", crashes, err)
-	}
-}
-
 // A child process must die when its parent process ends, in whatever way. It must not die when only the thread that started it ends.
 func TestProcessesDieWithTheirParent(t *testing.T) {
 	slowtest.Skip(t)

@@ -231,7 +231,7 @@ func (c *Cluster) Close() error {
 func (c *Cluster) Crashes() ([]string, error) {
 	var found []string
 	for _, p := range c.Processes() {
-		crashes, err := p.Crashes()
+		crashes, err := crashesOf(p)
 		if err != nil {
 			return nil, err
 		}

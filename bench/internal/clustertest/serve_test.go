@@ -69,7 +69,7 @@ func TestServeSurvivesLossOfPower(t *testing.T) {
 		start()
 	}
 	w.judge(t)
-	if crashes, err := p.Crashes(); err != nil {
+	if crashes, err := crashesOf(p); err != nil {
 		t.Error(err)
 	} else {
 		t.Logf("%d crashes while the disk failed", len(crashes))
