@@ -13,6 +13,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/routertest"
 	"github.com/skerrydb/skerry/cmd/internal/security/access"
+	"github.com/skerrydb/skerry/cmd/internal/security/access/accesstest"
 	"github.com/skerrydb/skerry/cmd/internal/security/certs"
 	"github.com/skerrydb/skerry/cmd/internal/security/certs/certstest"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
@@ -29,7 +30,7 @@ func TestClientSecurity(t *testing.T) {
 		}
 		return path
 	}
-	token, hash := access.NewToken()
+	token, hash := accesstest.NewToken()
 	gate, err := access.New(access.Options{File: write("access.yaml", "tokens:\n  - name: alice\n    sha256: "+hash+"\n    roles: [read]\n")}, nil, nil)
 	if err != nil {
 		t.Fatal(err)

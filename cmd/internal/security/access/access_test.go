@@ -30,6 +30,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	"github.com/skerrydb/skerry/cmd/internal/security/access/accesstest"
 	"github.com/skerrydb/skerry/cmd/internal/security/certs"
 	"github.com/skerrydb/skerry/cmd/internal/security/certs/certstest"
 	"github.com/skerrydb/skerry/internal/textfile/textfiletest"
@@ -187,14 +188,14 @@ func check(t *testing.T, got map[string]codes.Code, other codes.Code, allowed ..
 }
 
 func tokenEntry(name, token, roles string) string {
-	return fmt.Sprintf("- {name: %s, sha256: %s, roles: [%s]}\n", name, HashToken(token), roles)
+	return fmt.Sprintf("- {name: %s, sha256: %s, roles: [%s]}\n", name, accesstest.HashToken(token), roles)
 }
 
 func TestTokens(t *testing.T) {
 	tokens := map[string]string{}
 	content := "tokens:\n"
 	for _, name := range []string{"read", "write", "operate", "node", "none"} {
-		tokens[name], _ = NewToken()
+		tokens[name], _ = accesstest.NewToken()
 		roles := name
 		if name == "none" {
 			roles = ""
@@ -222,7 +223,7 @@ func TestTokens(t *testing.T) {
 		"bare":      {tokens["read"]},
 		"empty":     {""},
 		"no token":  {"Bearer "},
-		"hash":      {"Bearer " + HashToken(tokens["read"])},
+		"hash":      {"Bearer " + accesstest.HashToken(tokens["read"])},
 		"two":       {"Bearer " + tokens["read"], "Bearer " + tokens["operate"]},
 		"joined":    {"Bearer " + tokens["read"] + ",Bearer " + tokens["read"]},
 		"name":      {"Bearer read"},
@@ -246,7 +247,8 @@ func TestTokens(t *testing.T) {
 	}
 	for _, entry := range logs.All() {
 		for _, token := range tokens {
-			if text := fmt.Sprint(entry.Message, entry.ContextMap()); strings.Contains(text, token) || strings.Contains(text, HashToken(token)) {
+			text := fmt.Sprint(entry.Message, entry.ContextMap())
+			if strings.Contains(text, token) || strings.Contains(text, accesstest.HashToken(token)) {
 				t.Errorf("logged: %s", text)
 			}
 		}
@@ -263,7 +265,7 @@ func TestTokens(t *testing.T) {
 
 // An oversized header fails the call, but does not harm the server.
 func TestHugeHeader(t *testing.T) {
-	token, _ := NewToken()
+	token, _ := accesstest.NewToken()
 	g, _, _ := gate(t, "tokens:\n"+tokenEntry("a", token, "read"))
 	_, address := serve(t, g.ServerOptions(), nil)
 	ctx := limited(t)
@@ -304,7 +306,7 @@ func TestBeforeTheMessage(t *testing.T) {
 
 // The interceptors also enforce access on a server that has no tap handler.
 func TestInterceptorsAlone(t *testing.T) {
-	token, _ := NewToken()
+	token, _ := accesstest.NewToken()
 	g, _, _ := gate(t, "tokens:\n"+tokenEntry("a", token, "read"))
 	b, address := serve(t, []grpc.ServerOption{grpc.UnaryInterceptor(g.Unary), grpc.StreamInterceptor(g.Stream)}, nil)
 	conn, ctx := dial(t, address, Client{}), limited(t)
@@ -317,7 +319,7 @@ func TestInterceptorsAlone(t *testing.T) {
 
 func TestCertificates(t *testing.T) {
 	ca := certstest.NewCA(t)
-	token, _ := NewToken()
+	token, _ := accesstest.NewToken()
 	g, _, _ := gate(t, `
 certificates:
 - {name: writer-0, roles: [write]}
@@ -470,7 +472,7 @@ func TestReload(t *testing.T) {
 func TestHalfWrittenFileIsNotLoaded(t *testing.T) {
 	for _, whole := range []string{
 		"# Who may call:\ncertificates:\n- name: node\n  roles:\n  - node",
-		"---\ntokens:\n- name: alice\n  sha256: " + HashToken("x") + "\n  roles: [read]",
+		"---\ntokens:\n- name: alice\n  sha256: " + accesstest.HashToken("x") + "\n  roles: [read]",
 	} {
 		path := write(t, "access.yaml", whole)
 		g, err := New(Options{File: path, ReloadInterval: -1}, nil, nil)
@@ -487,7 +489,7 @@ func TestHalfWrittenFileIsNotLoaded(t *testing.T) {
 }
 
 func TestFile(t *testing.T) {
-	hash := HashToken("x")
+	hash := accesstest.HashToken("x")
 	for name, test := range map[string]struct {
 		content string
 		want    []string
@@ -502,12 +504,12 @@ func TestFile(t *testing.T) {
 		"two documents":     {"anonymous: []\n---\nanonymous: [read]", []string{"more than one"}},
 		"token for hash":    {"tokens: [{name: a, sha256: secret-token, roles: [read]}]", []string{"sha256sum", `"a"`}},
 		"short hash":        {"tokens: [{name: a, sha256: abcd, roles: [read]}]", []string{"64 hexadecimal"}},
-		"empty token":       {"tokens: [{name: a, sha256: " + HashToken("") + ", roles: [read]}]", []string{"empty"}},
-		"empty line":        {"tokens: [{name: a, sha256: " + HashToken("\n") + ", roles: [read]}]", []string{"empty"}},
+		"empty token":       {"tokens: [{name: a, sha256: " + accesstest.HashToken("") + ", roles: [read]}]", []string{"empty"}},
+		"empty line":        {"tokens: [{name: a, sha256: " + accesstest.HashToken("\n") + ", roles: [read]}]", []string{"empty"}},
 		"other command":     {"tokens: [{name: a, sha256: 'SHA2-256(stdin)= " + hash + "', roles: [read]}]", []string{"printf", "sha256sum"}},
 		"no name":           {"tokens: [{sha256: " + hash + "}]", []string{"name is missing"}},
 		"twice": {"tokens: [{name: a, sha256: " + hash + "}, {name: b, sha256: " + hash + "}, {name: a, sha256: " +
-			"" + HashToken("y") + "}]", []string{"has the same token as", "duplicate name"}},
+			"" + accesstest.HashToken("y") + "}]", []string{"has the same token as", "duplicate name"}},
 		"unknown roles":     {"tokens: [{name: a, sha256: " + hash + ", roles: [root, Read]}]", []string{`"root"`, `"Read"`}},
 		"many faults":       {"tokens: [{name: a, sha256: x, roles: [q]}]\ncertificates: [{name: '', roles: [z]}]", []string{"sha256", `"q"`, "missing", `"z"`}},
 		"certificate twice": {"certificates: [{name: a}, {name: a, roles: [read]}]", []string{"duplicate name"}},
@@ -551,9 +553,9 @@ func TestFile(t *testing.T) {
 // The output of sha256sum for a token file is accepted unchanged.
 func TestHashesOfFiles(t *testing.T) {
 	for name, entry := range map[string]string{
-		"of the standard input": HashToken("secret-token") + "  -",
-		"of a file":             HashToken("secret-token\n") + "  token.txt",
-		"of a binary file":      strings.ToUpper(HashToken("secret-token\r\n")) + " *token.txt",
+		"of the standard input": accesstest.HashToken("secret-token") + "  -",
+		"of a file":             accesstest.HashToken("secret-token\n") + "  token.txt",
+		"of a binary file":      strings.ToUpper(accesstest.HashToken("secret-token\r\n")) + " *token.txt",
 	} {
 		p, err := parse([]byte("tokens: [{name: a, roles: [read], sha256: \"" + entry + "\"}]"))
 		must(t, err)
@@ -569,7 +571,7 @@ func TestHashesOfFiles(t *testing.T) {
 }
 
 func FuzzParse(f *testing.F) {
-	f.Add([]byte("tokens: [{name: a, sha256: " + HashToken("x") + ", roles: [read]}]\nanonymous: [read]"))
+	f.Add([]byte("tokens: [{name: a, sha256: " + accesstest.HashToken("x") + ", roles: [read]}]\nanonymous: [read]"))
 	f.Fuzz(func(t *testing.T, content []byte) {
 		if p, err := parse(content); err == nil && p.anonymous&^(Read|Write) != 0 {
 			t.Error("strangers may do more than read and write")

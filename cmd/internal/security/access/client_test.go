@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/cmd/internal/security/access/accesstest"
 	"github.com/skerrydb/skerry/cmd/internal/security/certs"
 	"github.com/skerrydb/skerry/cmd/internal/security/certs/certstest"
 	"github.com/skerrydb/skerry/internal/textfile/textfiletest"
@@ -38,8 +39,8 @@ func status1(t *testing.T, address string, client Client, more ...grpc.DialOptio
 }
 
 func TestClient(t *testing.T) {
-	token, hash := NewToken()
-	if hash != HashToken(token) || len(token) < 40 {
+	token, hash := accesstest.NewToken()
+	if hash != accesstest.HashToken(token) || len(token) < 40 {
 		t.Fatal("not what a file would keep")
 	}
 	g, _, _ := gate(t, "tokens:\n"+tokenEntry("a", token, "read"))

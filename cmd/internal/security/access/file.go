@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"crypto/subtle"
-	"encoding/base64"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -68,20 +67,6 @@ func Validate(path string) error {
 		return err
 	}
 	return checkWhole(content)
-}
-
-// NewToken generates a token, and the hash to put in the access file.
-func NewToken() (token, sha256Hex string) {
-	var random [32]byte
-	rand.Read(random[:]) // never fails
-	token = "skerry_" + base64.RawURLEncoding.EncodeToString(random[:])
-	return token, HashToken(token)
-}
-
-// HashToken returns the hash of a token, as it is stored in an access file.
-func HashToken(token string) string {
-	hash := sha256.Sum256([]byte(token))
-	return hex.EncodeToString(hash[:])
 }
 
 func readFile(path string) ([]byte, error) {

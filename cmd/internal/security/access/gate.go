@@ -24,6 +24,7 @@ import (
 	"go.uber.org/zap/zapcore"
 
 	"github.com/skerrydb/skerry/internal/collectors"
+	"github.com/skerrydb/skerry/internal/retry"
 )
 
 // DefaultReloadInterval is how often the access file is re-read by default.
@@ -136,15 +137,8 @@ func (g *Gate) follow(ctx context.Context) {
 	if g.options.File == "" || g.options.ReloadInterval < 0 {
 		return
 	}
-	ticker := time.NewTicker(g.options.ReloadInterval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-			_ = g.Reload() // logged and counted
-		}
+	for retry.Pause(ctx, g.options.ReloadInterval) {
+		_ = g.Reload() // logged and counted
 	}
 }
 

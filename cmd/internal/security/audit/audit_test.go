@@ -29,6 +29,7 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"github.com/skerrydb/skerry/cmd/internal/security/access"
+	"github.com/skerrydb/skerry/cmd/internal/security/access/accesstest"
 	"github.com/skerrydb/skerry/cmd/internal/security/certs"
 	"github.com/skerrydb/skerry/cmd/internal/security/certs/certstest"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
@@ -140,8 +141,8 @@ func split(dryRun bool) *adminv1.OperateRequest {
 // This is an end-to-end test with TLS, tokens, a gate and a log. The log must hold each action with its caller and outcome, and
 // each denied call, but no reads.
 func TestWho(t *testing.T) {
-	alice, aliceHash := access.NewToken()
-	bob, bobHash := access.NewToken()
+	alice, aliceHash := accesstest.NewToken()
+	bob, bobHash := accesstest.NewToken()
 	dir := t.TempDir()
 	path, file := filepath.Join(dir, "audit.log"), filepath.Join(dir, "access.yaml")
 	must(t, os.WriteFile(file, []byte(fmt.Sprintf("tokens: [{name: alice, sha256: %s, roles: [operate]}, {name: bob, sha256: %s, "+

@@ -23,6 +23,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/skerrydb/skerry/internal/collectors"
+	"github.com/skerrydb/skerry/internal/retry"
 )
 
 // Reloader watches the certificate files. All methods are safe for concurrent use.
@@ -122,16 +123,9 @@ func (r *Reloader) follow(ctx context.Context) {
 	if r.options.ReloadInterval < 0 {
 		return
 	}
-	ticker := time.NewTicker(r.options.ReloadInterval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-			_ = r.Reload() // logged and counted
-			r.showClients()
-		}
+	for retry.Pause(ctx, r.options.ReloadInterval) {
+		_ = r.Reload() // logged and counted
+		r.showClients()
 	}
 }
 
