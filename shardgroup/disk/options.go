@@ -70,14 +70,8 @@ func (o Options) withDefaults() Options {
 
 // limits returns the soft and the hard limit for a disk of the given size. The hard limit never exceeds the soft one.
 func (o Options) limits(total uint64) (soft, hard uint64) {
-	soft = o.SoftBytes
-	if soft == 0 {
-		soft = max(min(total/softShare, softBytesMax), softBytesMin, o.HardBytes)
-	}
-	hard = o.HardBytes
-	if hard == 0 {
-		hard = min(max(soft/hardShare, hardBytesMin), soft)
-	}
+	soft = cmp.Or(o.SoftBytes, max(min(total/softShare, softBytesMax), softBytesMin, o.HardBytes))
+	hard = cmp.Or(o.HardBytes, min(max(soft/hardShare, hardBytesMin), soft))
 	return soft, hard
 }
 

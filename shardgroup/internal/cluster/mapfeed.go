@@ -27,16 +27,11 @@ func newMapFeed(save func(*clusterv1.RangeMap) error) *mapFeed {
 	return &mapFeed{save: save, changed: make(chan struct{})}
 }
 
-// get returns the map, or nil, and a channel that is closed when it changes.
-func (f *mapFeed) get() (*clusterv1.Map, <-chan struct{}) {
+// known returns the map, or nil.
+func (f *mapFeed) known() *clusterv1.Map {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.current, f.changed
-}
-
-func (f *mapFeed) known() *clusterv1.Map {
-	m, _ := f.get()
-	return m
+	return f.current
 }
 
 // Version returns the version of the node's map, or 0 if the node has no map.

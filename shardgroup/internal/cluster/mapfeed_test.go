@@ -30,7 +30,7 @@ func TestMapFeed(t *testing.T) {
 		}
 	}
 	offer(first)
-	_, changed := feed.get()
+	_, _, changed := feed.Since(first)
 	offer(first) // not newer, so it is ignored
 	select {
 	case <-changed:

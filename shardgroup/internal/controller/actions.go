@@ -12,6 +12,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/peers"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
 
@@ -79,7 +80,7 @@ func directoryChange(a placement.Action) *raftlogv1.DirectoryChange {
 }
 
 // refresh reads a group's membership, so that the next plan need not wait for a report from the group's leader.
-func (c *Controller) refresh(ctx context.Context, client Node, leader string, groupID uint64) error {
+func (c *Controller) refresh(ctx context.Context, client peers.Node, leader string, groupID uint64) error {
 	answer, err := client.GroupMembership(ctx, &nodev1.GroupMembershipRequest{GroupId: groupID})
 	if err != nil {
 		return err

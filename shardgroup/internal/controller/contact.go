@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/placement"
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 )
@@ -13,9 +14,14 @@ import (
 // election, the leader's last report may predate the voter's first response.
 func (c *Controller) awaitFollowers(ctx context.Context) {
 	deadline := c.now().Add(time.Duration(gatherBeats * float64(max(c.options.HeartbeatInterval, time.Second))))
+	c.awaitGroups(ctx, deadline, placement.GroupHealth.Undecided)
+}
+
+// awaitGroups waits until no group is unclear, or until the deadline.
+func (c *Controller) awaitGroups(ctx context.Context, deadline planner.Time, unclear func(placement.GroupHealth) bool) {
 	for ctx.Err() == nil && c.now() <= deadline {
 		picture, _, err := c.picture()
-		if err != nil || !slices.ContainsFunc(placement.Judge(picture, c.placement()).Groups, placement.GroupHealth.Undecided) {
+		if err != nil || !slices.ContainsFunc(placement.Judge(picture, c.placement()).Groups, unclear) {
 			return
 		}
 		loops.Pause(ctx, c.options.HeartbeatInterval/10)

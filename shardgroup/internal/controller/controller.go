@@ -49,18 +49,6 @@ const (
 	maxTransferFactor = 30
 )
 
-// Node is the part of the node API that the controller calls, on other nodes or on its own node.
-type Node interface {
-	ChangeMembership(context.Context, *nodev1.ChangeMembershipRequest) (*nodev1.ChangeMembershipResponse, error)
-	GroupMembership(context.Context, *nodev1.GroupMembershipRequest) (*nodev1.GroupMembershipResponse, error)
-	TransferLeader(context.Context, *nodev1.TransferLeaderRequest) (*nodev1.TransferLeaderResponse, error)
-	ReplaceRanges(context.Context, *nodev1.ReplaceRangesRequest) (*nodev1.ReplaceRangesResponse, error)
-	StepMove(context.Context, *nodev1.StepMoveRequest) (*nodev1.StepMoveResponse, error)
-	CopyRange(context.Context, *nodev1.CopyRangeRequest) (*nodev1.CopyRangeResponse, error)
-	MeasureLoad(context.Context, *nodev1.MeasureLoadRequest) (*nodev1.MeasureLoadResponse, error)
-	DigestReplica(context.Context, *nodev1.DigestReplicaRequest) (*nodev1.DigestReplicaResponse, error)
-}
-
 // Options holds the settings and dependencies of a Controller.
 type Options struct {
 	Cluster *cluster.Cluster
@@ -140,7 +128,7 @@ type transfer struct {
 }
 
 // node returns the client for a node, which may be the local node.
-func (c *Controller) node(nodeID string) (Node, error) { return c.options.Peers.Node(nodeID) }
+func (c *Controller) node(nodeID string) (peers.Node, error) { return c.options.Peers.Node(nodeID) }
 
 // stretch lengthens a timeout for Options.RTT.
 func (c *Controller) stretch(d time.Duration) time.Duration { return raft.Stretch(d, c.options.RTT) }
@@ -251,13 +239,7 @@ func (c *Controller) awaitReports(ctx context.Context) {
 // while leaders move off a node that was just decommissioned.
 func (c *Controller) awaitMembers(ctx context.Context) {
 	deadline := max(c.since.Add(c.placement().AliveWithin), c.now().Add(c.options.HeartbeatInterval))
-	for ctx.Err() == nil && c.now() <= deadline {
-		picture, _, err := c.picture()
-		if err != nil || !slices.ContainsFunc(placement.Judge(picture, c.placement()).Groups, func(g placement.GroupHealth) bool { return g.MembersUnknown }) {
-			return
-		}
-		loops.Pause(ctx, c.options.HeartbeatInterval/10)
-	}
+	c.awaitGroups(ctx, deadline, func(g placement.GroupHealth) bool { return g.MembersUnknown })
 }
 
 // awaitHeartbeat waits for a node's next report, or until the node counts as silent. The wait is needed because a node that has just

@@ -11,6 +11,7 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
+	"github.com/skerrydb/skerry/shardgroup/internal/peers"
 )
 
 // leaderPoll is the interval at which a transfer checks whether its target has reported as the leader.
@@ -64,7 +65,7 @@ func (c *Controller) takeTransfer(ctx context.Context, picture placement.Picture
 
 // requestTransfer asks a group's leader to hand over. It records the transfer first, because the new leader may report before the
 // call returns.
-func (c *Controller) requestTransfer(ctx context.Context, leader string, client Node, a placement.Action) error {
+func (c *Controller) requestTransfer(ctx context.Context, leader string, client peers.Node, a placement.Action) error {
 	c.mu.Lock()
 	before := c.transfers[a.Group]
 	c.transfers[a.Group] = before.next(leader, c.stretch(transferTimeout))

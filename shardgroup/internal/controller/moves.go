@@ -15,6 +15,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/peers"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
 
@@ -83,7 +84,7 @@ type mover struct {
 	look func() (placement.Picture, []*clusterv1.Operation, error)
 	// aliveWithin is how long a node may be silent before the mover stops calling it.
 	aliveWithin time.Duration
-	node        func(nodeID string) (Node, error)
+	node        func(nodeID string) (peers.Node, error)
 	// change proposes a directory change, and returns false if nothing had to change.
 	change func(context.Context, *raftlogv1.DirectoryChange) (bool, error)
 	// ended is called when this mover has ended a move, to count it.

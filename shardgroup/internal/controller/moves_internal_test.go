@@ -18,6 +18,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/peers"
 	machines "github.com/skerrydb/skerry/statemachine"
 	"github.com/skerrydb/skerry/storage/kv"
 )
@@ -172,7 +173,7 @@ func (w *moving) change(_ context.Context, change *raftlogv1.DirectoryChange) (c
 
 // movingNode is a fake node of the simulated cluster.
 type movingNode struct {
-	Node
+	peers.Node
 	*moving
 	id string
 }
@@ -228,7 +229,7 @@ func (n movingNode) StepMove(_ context.Context, request *nodev1.StepMoveRequest)
 func (w *moving) mover(l *ledger) *mover {
 	return &mover{
 		operation: w.operation(), ledger: l, look: w.look, aliveWithin: time.Second, change: w.change, ended: func(*clusterv1.Operation) {},
-		node: func(id string) (Node, error) { return movingNode{moving: w, id: id}, nil },
+		node: func(id string) (peers.Node, error) { return movingNode{moving: w, id: id}, nil },
 	}
 }
 

@@ -13,11 +13,12 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/peers"
 )
 
 // blocked is a fake group that refuses all steps while it still has state left over from another move.
 type blocked struct {
-	Node
+	peers.Node
 	obstacle uint64
 	told     []string
 }
@@ -77,7 +78,7 @@ func TestLeftoversGo(t *testing.T) {
 		m := &mover{
 			operation: mine, ledger: newLedger(), aliveWithin: time.Second,
 			look: func() (placement.Picture, []*clusterv1.Operation, error) { return picture, known, nil },
-			node: func(string) (Node, error) { return group, nil },
+			node: func(string) (peers.Node, error) { return group, nil },
 		}
 		err := m.settle(t.Context())
 		if got := strings.Join(group.told, ", "); got != test.want {

@@ -144,7 +144,7 @@ func (r *reporter) sendHeartbeat(ctx context.Context) bool {
 		if r.refused(err) {
 			break // the refusal is final, because the directory's leader decides from committed state
 		}
-		if hint := leaderHint(err); hint != "" {
+		if hint := fault.RouteDetail(err).GetLeaderNodeId(); hint != "" {
 			candidates = append([]string{hint}, candidates...)
 		}
 	}
@@ -194,9 +194,4 @@ func (r *reporter) heard(ctx context.Context, leader string, response *nodev1.He
 		return
 	}
 	r.takeMap(answer.GetMap())
-}
-
-// leaderHint returns the leader that a routing error names, or "".
-func leaderHint(err error) string {
-	return fault.RouteDetail(err).GetLeaderNodeId()
 }
