@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -162,8 +163,5 @@ func (o Options) withDefaults() Options {
 }
 
 func orDefault[T comparable](setting *T, value T) {
-	var zero T
-	if *setting == zero {
-		*setting = value
-	}
+	*setting = cmp.Or(*setting, value)
 }

@@ -77,7 +77,7 @@ func (m *Measurement) record(at, latency, service time.Duration, err error) {
 }
 
 // unsent counts a call that was dropped because it could not start in time.
-func (m *Measurement) unsent(at, late time.Duration) {
+func (m *Measurement) unsent(late time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.notSent++

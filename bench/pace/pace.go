@@ -20,6 +20,8 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/skerrydb/skerry/internal/retry"
 )
 
 // Call makes call number n for the given caller. It may return a check function, which runs after the latency has been recorded. An
@@ -111,7 +113,7 @@ func (r *run) work(ctx context.Context, caller int) {
 		}
 		begun := time.Now()
 		if r.options.Rate > 0 && r.options.Duration > 0 && begun.Sub(r.began) > r.options.Duration+r.options.Grace {
-			r.m.unsent(begun.Sub(r.began), begun.Sub(intended))
+			r.m.unsent(begun.Sub(intended))
 			continue
 		}
 		check, err := r.call(ctx, caller, n)
@@ -148,14 +150,7 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	if d <= 0 {
 		return true
 	}
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
+	return retry.Pause(ctx, d)
 }
 
 // take waits until the next call is due. Only one caller waits at a time. If all idle callers waited, each would claim a later call in

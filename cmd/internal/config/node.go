@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -92,10 +93,7 @@ func defaultFounding() Founding { return Founding{Groups: 4} }
 
 // RaftAdvertised returns the address at which other nodes reach this node's Raft transport.
 func (n Node) RaftAdvertised() string {
-	if n.RaftAdvertiseAddress != "" {
-		return n.RaftAdvertiseAddress
-	}
-	return n.RaftAddress
+	return cmp.Or(n.RaftAdvertiseAddress, n.RaftAddress)
 }
 
 // StreamGroupCount returns the number of groups that share the streams in a new single-process cluster. The default is two, because

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -55,10 +56,7 @@ func defaultObjects() Objects {
 
 // ObjectsPath is the folder used as object store.
 func (n Node) ObjectsPath() string {
-	if n.ObjectsDir != "" {
-		return n.ObjectsDir
-	}
-	return filepath.Join(n.DataDir, "objects")
+	return cmp.Or(n.ObjectsDir, filepath.Join(n.DataDir, "objects"))
 }
 
 // ObjectsChosen reports whether an object store is configured. If not, the node uses a folder inside its data folder, which

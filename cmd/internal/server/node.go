@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"path/filepath"
 	"time"
@@ -15,7 +16,6 @@ import (
 	"github.com/skerrydb/skerry/shardgroup"
 	"github.com/skerrydb/skerry/shardgroup/backup"
 	"github.com/skerrydb/skerry/shardgroup/disk"
-	"github.com/skerrydb/skerry/storage/objects"
 )
 
 // clusterNode is the part of shardgroup.Node that the server uses.
@@ -41,8 +41,6 @@ type clusterNode interface {
 	ID() string
 	// LeaderEpoch returns 0 unless the node leads the group.
 	LeaderEpoch(group uint64) uint64
-	// RecoverDeadLetters starts indexing the dead letters that segment-writers left in the object store.
-	RecoverDeadLetters(bucket objects.Bucket, interval time.Duration) error
 	Close() error
 }
 
@@ -137,8 +135,5 @@ func diskOptions(settings config.Disk) disk.Options {
 
 // sweepInterval converts the setting into the node's option. "Never" is 0 in the setting, but a negative value in the option.
 func sweepInterval(interval time.Duration) time.Duration {
-	if interval == 0 {
-		return -1
-	}
-	return interval
+	return cmp.Or(interval, -1)
 }

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -40,10 +41,7 @@ func (p *ports) open(settings config.Server) error {
 	if !settings.HasNode() {
 		return nil
 	}
-	p.nodeAdvertised = settings.NodeAdvertiseAddress
-	if p.nodeAdvertised == "" {
-		p.nodeAdvertised = withPort(settings.NodeAddress, p.node.Addr())
-	}
+	p.nodeAdvertised = cmp.Or(settings.NodeAdvertiseAddress, withPort(settings.NodeAddress, p.node.Addr()))
 	return probe("raft.address", settings.RaftAddress)
 }
 

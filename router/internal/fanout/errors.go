@@ -124,8 +124,7 @@ func Overloaded(cause error) error { return &overloadError{cause} }
 
 // IsOverload reports whether a request failed because of overload.
 func IsOverload(err error) bool {
-	overload := (*overloadError)(nil)
-	return errors.As(err, &overload)
+	return errors.As(err, new(*overloadError))
 }
 
 // GRPCStatus returns UNAVAILABLE, which all clients understand and retry.

@@ -132,6 +132,5 @@ func retry(ctx context.Context, timeout time.Duration, attempt func() error) err
 
 // final reports whether an error is permanent, so that a retry cannot help.
 func final(err error) bool {
-	var usage *flags.UsageError
-	return errors.As(err, &usage) || recovery.Refused(err)
+	return errors.As(err, new(*flags.UsageError)) || recovery.Refused(err)
 }

@@ -13,8 +13,7 @@ import (
 
 // ignoreDamage returns nil for an error about a damaged row, and any other error unchanged.
 func ignoreDamage(err error) error {
-	var damage *pyroscopedb.DamageError
-	if errors.As(err, &damage) {
+	if errors.As(err, new(*pyroscopedb.DamageError)) {
 		return nil
 	}
 	return err

@@ -1,6 +1,7 @@
 package importer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,10 +36,7 @@ type survey struct {
 
 // directoryOf returns the name under which the source stores a tenant.
 func directoryOf(tenant string) string {
-	if tenant == "" {
-		return "-"
-	}
-	return tenant
+	return cmp.Or(tenant, "-")
 }
 
 // surveySource reads the whole source, to count its rows and find damage and tombstones.

@@ -1,6 +1,7 @@
 package pyroscopedb
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"iter"
@@ -82,10 +83,7 @@ func (l lookup) has(entry Queued) bool {
 		start, _, _ := decodePartition(name)
 		return start.Compare(at.Add(1))
 	})
-	directory := entry.Tenant
-	if directory == "" {
-		directory = anonymous
-	}
+	directory := cmp.Or(entry.Tenant, anonymous)
 	// Search backwards from the last partition that starts at or before the block. An earlier, longer partition may also cover
 	// it.
 	for i := from - 1; i >= 0 && i >= from-maxOverlap; i-- {
