@@ -9,11 +9,11 @@ import (
 
 	"github.com/oklog/ulid/v2"
 	"go.uber.org/zap"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/skerrydb/skerry/internal/events"
 	"github.com/skerrydb/skerry/internal/once"
 	"github.com/skerrydb/skerry/proto/blockobject"
-	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -26,9 +26,10 @@ type sweep struct {
 	ctx    context.Context
 	stop   context.CancelCauseFunc
 	log    *zap.Logger
-	slots  chan struct{} // limits the entries in progress
-	access chan struct{} // limits concurrent object operations
-	budget *budget
+	slots  chan struct{}       // limits the entries in progress
+	access chan struct{}       // limits concurrent object operations
+	memory *semaphore.Weighted // limits the bytes of the entries in progress
+	bytes  int64               // the size of memory
 	// quarantine lists the quarantined blocks. The listing runs once per sweep, before the first add.
 	quarantine func() (map[string]bool, error)
 
@@ -45,7 +46,8 @@ type sweep struct {
 func newSweep(l *lane, workers int, bytes int64) *sweep {
 	s := &sweep{
 		lane: l, log: l.recovery.log.With(zap.Uint64("group", l.group)),
-		slots: make(chan struct{}, entriesPerWorker*workers), access: make(chan struct{}, workers), budget: newBudget(bytes),
+		slots: make(chan struct{}, entriesPerWorker*workers), access: make(chan struct{}, workers),
+		memory: semaphore.NewWeighted(bytes), bytes: bytes,
 		result: Result{Started: l.recovery.options.Now()},
 	}
 	s.ctx, s.stop = context.WithCancelCause(l.ctx)
@@ -97,8 +99,8 @@ func (s *sweep) meet(e objects.Entry) {
 	case <-s.ctx.Done():
 		return
 	}
-	weight, ok := s.budget.take(s.ctx, e.Size)
-	if !ok {
+	weight := min(max(e.Size, 1), s.bytes) // An entry that exceeds the limit is processed alone.
+	if s.memory.Acquire(s.ctx, weight) != nil {
 		<-s.slots
 		return
 	}
@@ -106,7 +108,7 @@ func (s *sweep) meet(e objects.Entry) {
 	s.working.Go(func() {
 		defer func() {
 			s.recovery.metrics.inProgress.Dec()
-			s.budget.give(weight)
+			s.memory.Release(weight)
 			<-s.slots
 		}()
 		o, err := s.recover(e, k)
@@ -181,44 +183,6 @@ func (s *sweep) logResult(result string) {
 		return
 	}
 	s.log.Info("recovered dead letters", append(fields, events.Data.Field())...)
-}
-
-// budget is a semaphore that counts bytes. A request for more than the total capacity waits until all of the capacity is free.
-type budget struct {
-	mu    sync.Mutex
-	size  int64
-	free  int64
-	freed chan struct{}
-}
-
-func newBudget(bytes int64) *budget {
-	return &budget{size: bytes, free: bytes, freed: make(chan struct{}, 1)}
-}
-
-// take waits until the bytes are available. Only one goroutine may call it at a time.
-func (b *budget) take(ctx context.Context, bytes int64) (weight int64, ok bool) {
-	weight = min(max(bytes, 1), b.size)
-	for {
-		b.mu.Lock()
-		if b.free >= weight {
-			b.free -= weight
-			b.mu.Unlock()
-			return weight, true
-		}
-		b.mu.Unlock()
-		select {
-		case <-b.freed:
-		case <-ctx.Done():
-			return 0, false
-		}
-	}
-}
-
-func (b *budget) give(weight int64) {
-	b.mu.Lock()
-	b.free += weight
-	b.mu.Unlock()
-	loops.Wake(b.freed)
 }
 
 var errStopped = errors.New("the sweep was stopped")
