@@ -35,8 +35,12 @@ func (n *Node) report(ctx context.Context) *nodev1.NodeReport {
 		Stalls:       n.stalls(), Adds: adds, SinceAdd: int64(time.Since(lastAdd)),
 	}
 	n.features.recorder.Report(report)
+	sampled := n.features.objects.Undeleted()
+	if report.Retention == nil && len(sampled) > 0 { // A program that supplies the periods reports no retention settings.
+		report.Retention = &nodev1.RetentionReport{}
+	}
 	if report.Retention != nil {
-		report.Retention.Undeleted = n.features.Deletions.Undeleted()
+		report.Retention.Undeleted = append(n.features.Deletions.Undeleted(), sampled...)
 	}
 	if n.options.OpenPorts != nil {
 		report.OpenPorts = n.options.OpenPorts()

@@ -124,12 +124,14 @@ func (d *diagnosis) overdue(node string, r *nodev1.RetentionReport) {
 	}
 }
 
-// undeleted reports the objects of deleted tenants that still exist, or cannot be checked, although a worker has reported them as deleted.
+// undeleted reports objects that still exist, or cannot be checked, although a worker has reported them as deleted. Nodes
+// check all objects of deleted tenants, and samples of the others.
 func (d *diagnosis) undeleted(groups []*nodev1.UndeletedObjects) {
-	const consequence = "data of a deleted tenant may remain in the bucket; the tenant's tombstones are kept, and are handed to the workers again"
+	const consequence = "replaced, expired and deleted data may remain in the bucket; only a deleted tenant's tombstones are handed out again"
 	for _, u := range groups {
 		cause := fmt.Sprintf("a worker reported objects as deleted, but %s still exists", u.GetObject())
-		remedy := `look for "failed to delete block" in the compaction-workers' logs, and grant the workers permission to delete objects`
+		remedy := `look for "failed to delete block" in the compaction-workers' logs, and grant the workers permission to delete objects` +
+			"; then, with the nodes' storage settings, find what they have left: skerry check objects -leftovers"
 		if u.GetError() != "" {
 			cause = "a worker reported objects as deleted, but the bucket cannot be checked: " + u.GetError()
 			remedy = "grant the nodes permission to read and list blocks/ and segments/ in the bucket; see: skerry check bucket"

@@ -17,7 +17,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// walkTime covers two walks of the object check over a few blocks, with their rests. A replica's first walk may skip blocks.
+// walkTime covers two samples of the object check, with their rests. A sample has all blocks of a small index.
 const walkTime = 6 * time.Minute
 
 // addBlocks adds blocks of one level, and returns the names of all objects in the order of their creation.

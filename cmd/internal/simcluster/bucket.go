@@ -46,6 +46,8 @@ type bucket struct {
 	full atomic.Bool
 	// vague makes a full bucket give an error that does not say so.
 	vague atomic.Bool
+	// keeps makes all deletions fail, like a missing permission.
+	keeps atomic.Bool
 
 	mu sync.Mutex
 	// files is sorted by name. It keeps deleted objects for a while, because lagging listings still show them.
@@ -61,6 +63,8 @@ type file struct {
 	// withheld is the error of each read, or nil. everWithheld stays set.
 	withheld     error
 	everWithheld bool
+	// looks counts the requests for the attributes.
+	looks int
 }
 
 func newBucket(name string) *bucket {
@@ -223,6 +227,9 @@ func (b *bucket) put(name string, content []byte, replace bool) error {
 }
 
 func (b *bucket) Delete(ctx context.Context, name string) error {
+	if b.keeps.Load() {
+		return errBucket
+	}
 	return b.existing(ctx, name, func(f *file) {
 		f.deleted = time.Now()
 		b.files = slices.DeleteFunc(b.files, func(f *file) bool { return !f.deleted.IsZero() && time.Since(f.deleted) > listingLag })
@@ -275,7 +282,10 @@ func (b *bucket) list(options objects.ListOptions) (entries []objects.Entry) {
 }
 
 func (b *bucket) Attributes(ctx context.Context, name string) (attributes objects.Attributes, err error) {
-	err = b.existing(ctx, name, func(f *file) { attributes = objects.Attributes{Size: int64(len(f.content)), Modified: f.modified} })
+	err = b.existing(ctx, name, func(f *file) {
+		attributes = objects.Attributes{Size: int64(len(f.content)), Modified: f.modified}
+		f.looks++
+	})
 	return attributes, err
 }
 

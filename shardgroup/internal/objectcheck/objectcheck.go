@@ -1,18 +1,20 @@
 // Package objectcheck finds broken blocks: indexed blocks whose object is absent or has the wrong size, and blocks that keep failing in compaction. It only
 // reports them, because a wrong or unmounted bucket looks like lost objects.
 //
-// Each group's leader walks through the group's index, and asks the bucket for the size of one object at a time. Every other request goes to a "suspect"
-// instead: a source block of a failed job, or a block that is known to be broken. A replica that stops leading keeps its place in the walk, and keeps checking
-// and reporting what it has found, so that leader changes cannot keep an alert from firing. Nothing is stored on disk.
+// Each group's leader draws random samples of the group's unexpired blocks, and asks the bucket for the size of one object
+// at a time. Every other request goes to a "suspect" instead: a source block of a failed job, or a block that is known to
+// be broken. A replica that stops leading keeps checking and reporting what it has found, so that leader changes cannot
+// keep an alert from firing. Nothing is stored on disk.
 //
-// Every node also looks for the newest segments. While it does not find them, it reports that instead of any block.
+// Every node also looks for the newest segments. While it does not find them, it reports that instead of any block. And it
+// checks that the objects of finished tombstones are gone.
 package objectcheck
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"maps"
+	"math"
 	"math/bits"
 	"math/rand/v2"
 	"slices"
@@ -42,12 +44,13 @@ import (
 const (
 	// reviewInterval is the time between two searches for the source blocks of failed jobs. These searches read only the local state.
 	reviewInterval = 5 * time.Second
-	// restIntervals is the pause before each walk through the index, and between two checks of one suspect block, as a multiple of the request interval.
+	// restIntervals is the least time between two samples of a group, and between two checks of one suspect block, as a
+	// multiple of the request interval.
 	restIntervals = 300
 	// reviewedMax bounds the blocks of failed jobs that a review reads at each level, and brokenMax the blocks that a node reports.
 	reviewedMax, brokenMax = 2000, 10
-	// A replica's first walk starts at blocks of a random age up to startAgeMax. Otherwise, with frequent restarts, newer blocks would never be reached.
-	startAgeMax = 31 * 24 * time.Hour
+	// sampleMax is the number of blocks in a sample.
+	sampleMax = 1000
 
 	none, absent, resized = nodev1.BrokenBlock_PROBLEM_UNSPECIFIED, nodev1.BrokenBlock_PROBLEM_ABSENT, nodev1.BrokenBlock_PROBLEM_RESIZED
 	failing               = nodev1.BrokenBlock_PROBLEM_FAILS_COMPACTION
@@ -71,6 +74,8 @@ type Checker struct {
 	missed []block
 	// elsewhere is set while the segment-writers seem to use another bucket or prefix.
 	elsewhere atomic.Pointer[nodev1.BrokenBlock]
+
+	deletions deletions
 
 	// logged is when an error of the bucket was last logged. Only Run uses it.
 	logged time.Time
@@ -157,38 +162,38 @@ func (c *Checker) note(b block, problem nodev1.BrokenBlock_Problem) {
 	}
 }
 
-// walk is the state of the checks in one group.
-type walk struct {
+// checks is the state of the checks in one group.
+type checks struct {
 	*Checker
 	group *raft.Replica
 	rest  time.Duration
-	// pending holds the unchecked blocks of the index shard at position. ended is when the last walk ended and the pause began.
-	suspects, pending []block
-	position          index.ShardKey
-	ended             time.Time
+	// sample holds the unchecked blocks of the last sample, and drawn is when that was drawn.
+	suspects, sample []block
+	drawn            time.Time
 	// checked has the time of each suspect's last check. An entry is kept for 100 times rest, which is longer than a round through all suspects.
 	checked map[block]time.Time
-	walked  bool // The last request checked the next block of the index, and not a suspect.
+	sampled bool // The last request checked a block of the sample, and not a suspect.
 }
 
 // Run checks blocks until the context ends. It makes one request to the bucket per interval at most, and none if the interval is 0.
-// Errors are dropped here: the bucket's client and the replicas report their own, and the next walk or review repeats the work.
+// Errors are dropped here: the bucket's client and the replicas report their own, and the next sample or review repeats the work.
 func (c *Checker) Run(ctx context.Context, all groups.Groups, interval time.Duration) {
-	walks, reviews, turns := map[*raft.Replica]*walk{}, time.Tick(reviewInterval), time.Tick(interval)
+	led, reviews, turns := map[*raft.Replica]*checks{}, time.Tick(reviewInterval), time.Tick(interval)
 	for turn := 0; ctx.Err() == nil; {
 		select {
 		case <-ctx.Done():
 		case <-reviews:
 			for _, g := range all.Led() {
-				start := index.ShardKey{Partition: uint64(time.Now().Add(-rand.N(startAgeMax)).Unix())}
-				walks[g] = cmp.Or(walks[g], &walk{Checker: c, group: g, rest: restIntervals * interval, position: start, ended: time.Now(), checked: map[block]time.Time{}})
+				if led[g] == nil {
+					led[g] = &checks{Checker: c, group: g, rest: restIntervals * interval, drawn: time.Now(), checked: map[block]time.Time{}}
+				}
 			}
-			for g, w := range walks {
+			for g, w := range led {
 				if running, _ := all.Data(g.GroupID); running == g {
 					_ = g.Inspect(w.review) // After an error the next review reads the same rows.
 					continue
 				}
-				delete(walks, g)
+				delete(led, g)
 				w.keep(func(block) bool { return false })
 			}
 		case <-turns:
@@ -197,18 +202,40 @@ func (c *Checker) Run(ctx context.Context, all groups.Groups, interval time.Dura
 			if probed || c.elsewhere.Load() != nil {
 				continue
 			}
-			for g, w := range walks { // The order is random, so no group starves.
-				if len(w.suspects) > 0 || g.Epoch() != 0 && time.Since(w.ended) >= w.rest {
-					_ = w.step(ctx) // A block that was skipped is checked in the next pass.
-					break
+			// During a restore, or unless this cluster owns the bucket, index and bucket may differ.
+			if c.bucket.Store() == nil || !c.bucket.TakenOver() || c.cluster.Restoring() {
+				c.deletions.reset()
+			} else if !c.deletions.step(ctx, c.bucket.Store()) {
+				if w := anyDue(led); w != nil {
+					_ = w.step(ctx) // A block that was skipped may be in a later sample.
 				}
 			}
 		}
 	}
 }
 
+// anyDue returns one of the groups that have a block to check, each with the same probability, or nil.
+func anyDue(led map[*raft.Replica]*checks) *checks {
+	for _, w := range shuffled(slices.Collect(maps.Values(led))) { // The order of a map is not uniformly random.
+		if len(w.suspects) > 0 || w.samples() {
+			return w
+		}
+	}
+	return nil
+}
+
+func shuffled[T any](all []T) []T {
+	rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+	return all
+}
+
+// samples reports whether the replica leads, and has a sample to check or may draw one.
+func (w *checks) samples() bool {
+	return (len(w.sample) > 0 || time.Since(w.drawn) >= w.rest) && w.group.Epoch() != 0
+}
+
 // keep resets the suspects to the group's broken blocks for which selected returns true, and forgets its other broken blocks.
-func (w *walk) keep(selected func(block) bool) {
+func (w *checks) keep(selected func(block) bool) {
 	w.suspects = nil
 	for b := range w.known() {
 		if b.group == w.group && selected(b) {
@@ -226,11 +253,12 @@ func serves(v statemachine.View, b block) bool {
 }
 
 // review forgets the broken blocks that have left the index, finds those that keep failing, and chooses the next suspects.
-func (w *walk) review(v statemachine.View) error {
+func (w *checks) review(v statemachine.View) error {
 	w.keep(func(b block) bool { return serves(v, b) })
 	if w.elsewhere.Load() != nil {
 		return nil
 	}
+	w.deletions.follow(v, w.group)
 	c, _ := w.cluster.Watch()
 	largest := queue.Full
 	largest[0] = max(largest[0], int(c.GetSettings().GetJobSegments()))
@@ -258,24 +286,22 @@ func (w *walk) review(v statemachine.View) error {
 	return nil
 }
 
-// step checks the next block. It does nothing during a restore or unless this cluster owns the bucket, because index and bucket may then differ.
-func (w *walk) step(ctx context.Context) error {
-	c, _ := w.cluster.Watch()
-	if w.bucket.Store() == nil || !w.bucket.TakenOver() || c.GetRestoration().Open() {
-		return nil
-	}
-	w.walked = len(w.suspects) == 0 || !w.walked && w.group.Epoch() != 0 && time.Since(w.ended) >= w.rest
-	if w.walked && len(w.pending) == 0 {
-		if err := w.group.Inspect(w.advance); len(w.pending) == 0 {
+// step checks the next block.
+func (w *checks) step(ctx context.Context) error {
+	w.sampled = len(w.suspects) == 0 || !w.sampled && w.samples()
+	if w.sampled && len(w.sample) == 0 {
+		err := w.group.Inspect(w.draw)
+		w.sample = slices.Clone(shuffled(w.sample)[:min(len(w.sample), sampleMax)])
+		if len(w.sample) == 0 {
 			return err
 		}
 	}
 	var b block
-	if !w.walked {
+	if !w.sampled {
 		b, w.suspects = w.suspects[0], w.suspects[1:]
 		w.checked[b] = time.Now()
 	} else {
-		b, w.pending = w.pending[0], w.pending[1:]
+		b, w.sample = w.sample[0], w.sample[1:]
 	}
 	object, err := w.bucket.Store().Attributes(ctx, b.object())
 	lost := errors.Is(err, objects.ErrNotFound) || errors.Is(err, objects.ErrName)
@@ -304,33 +330,135 @@ func (w *walk) step(ctx context.Context) error {
 	})
 }
 
+// expiredUntil returns the last millisecond of a tenant's data that is past its period.
+func (c *Checker) expiredUntil(tenant string) int64 {
+	limits := c.limits(tenant)
+	if tenant == "" || limits.GetRetention() == 0 || limits.GetRetentionError() != "" {
+		return math.MinInt64
+	}
+	return time.Now().Add(-time.Duration(limits.GetRetention())).UnixMilli()
+}
+
 // expired reports whether all data of a tenant's block is past its period. A lifecycle rule may then remove the object
 // some hours before retention removes the block.
-func (w *walk) expired(v statemachine.View, b block) (expired bool) {
-	limits := w.limits(b.Tenant)
-	if b.Tenant == "" || limits.GetRetention() == 0 || limits.GetRetentionError() != "" {
-		return false
-	}
+func (w *checks) expired(v statemachine.View, b block) (expired bool) {
 	err := v.Index.EachBlock(index.KeyOf(b.id, b.Tenant, b.Shard), func(info index.BlockInfo) {
 		if info.ID == b.id {
-			expired = time.Since(time.UnixMilli(info.Max)) >= time.Duration(limits.GetRetention())
+			expired = info.Max <= w.expiredUntil(b.Tenant)
 		}
 	})
 	return expired && err == nil
 }
 
-// advance goes to the next index shard that has blocks. After the last one the walk rests, and then starts again.
-func (w *walk) advance(v statemachine.View) error {
-	err := v.Index.Partitions(w.position, func(shard index.ShardInfo) (bool, error) {
-		listed, err := v.Index.List(shard.ShardKey)
-		for _, l := range listed {
-			w.pending = append(w.pending, block{w.group, queue.Key{Tenant: shard.Tenant, Shard: shard.Shard, Level: l.Level}, l.ID})
+// draw collects the unexpired blocks of random index shards, until it has enough for a sample.
+func (w *checks) draw(v statemachine.View) error {
+	w.drawn = time.Now()
+	for _, partition := range shuffled(v.Index.PartitionStarts()) {
+		var shards []index.ShardInfo
+		err := v.Index.ShardsIn(partition, "", func(shard index.ShardInfo) error {
+			shards = append(shards, shard)
+			return nil
+		})
+		for _, shard := range shuffled(shards) {
+			if until := w.expiredUntil(shard.Tenant); err == nil && shard.Max > until && len(w.sample) < sampleMax {
+				err = v.Index.EachBlock(shard.ShardKey, func(info index.BlockInfo) {
+					if info.Max > until {
+						w.sample = append(w.sample, block{w.group, queue.Key{Tenant: shard.Tenant, Shard: shard.Shard, Level: info.Level}, info.ID})
+					}
+				})
+			}
 		}
-		w.position = shard.ShardKey
-		return len(listed) == 0, err
-	})
-	if len(w.pending) == 0 {
-		w.position, w.ended = index.ShardKey{}, time.Now()
+		if err != nil || len(w.sample) >= sampleMax {
+			return err
+		}
 	}
-	return err
+	return nil
+}
+
+const (
+	// deletionTime is how long a worker may go on deleting after its report. Pyroscope's give up after 15 s.
+	deletionTime = time.Minute
+	// Deletions fail if keptMin of the last 16 sampled objects exist. If 1 % of the deletions fail independently, a node
+	// sees that once in 600 years.
+	keptMin = 6
+	// followMax ends the wait for a tombstone whose job hangs, or whose replica has stopped.
+	followMax = time.Hour
+	// forgetAfter ends the report of a node that gets no more samples, and so could not see a repair.
+	forgetAfter = 6 * time.Hour
+)
+
+// deletions follows one object at a time from its tombstone to its deletion, because workers report success even if they
+// may not delete. Only Run changes it.
+type deletions struct {
+	object block
+	// since is the start of the tombstone's delay, in log time.
+	since int64
+	// chosen is zero while no object is followed, and finished is zero while the object has its tombstone.
+	chosen, finished time.Time
+	// kept has one bit for each of the last samples, which is set if the object still existed.
+	kept   uint16
+	asked  time.Time
+	report atomic.Pointer[nodev1.UndeletedObjects]
+}
+
+// Undeleted returns an example of the objects that workers have not deleted, if that happens often.
+func (c *Checker) Undeleted() []*nodev1.UndeletedObjects {
+	if report := c.deletions.report.Load(); report != nil {
+		return []*nodev1.UndeletedObjects{report}
+	}
+	return nil
+}
+
+// follow notes when the object's tombstone is finished. It changes to an object of this group if that is due sooner.
+func (d *deletions) follow(v statemachine.View, g *raft.Replica) {
+	following := time.Since(d.chosen) < followMax
+	if b := d.object; following && b.group == g {
+		t, err := v.Tombstones.Naming(b.Tenant, b.Shard, b.id)
+		switch {
+		case err != nil, v.Owns(clusterv1.BlockPoint(b.Tenant, b.Shard)) != nil, serves(v, b):
+			d.chosen = time.Time{} // The tombstone has moved to another group, or the block is back.
+		case t == nil && d.finished.IsZero():
+			d.finished = time.Now()
+		}
+		return
+	}
+	for t := range v.Tombstones.Waiting() {
+		sooner := d.finished.IsZero() && t.GetSince() < d.since
+		// A tombstone that yields may be cancelled, and that of a partition names no object.
+		if names := t.GetBlocks(); len(names) > 0 && !t.GetYields() && (!following || sooner) {
+			id, _ := ulid.Parse(names[rand.N(len(names))]) // A tombstone has no invalid id.
+			d.object = block{g, queue.Key{Tenant: t.GetTenant(), Shard: t.GetShard(), Level: t.GetLevel()}, id}
+			d.since, d.chosen, d.finished = t.GetSince(), time.Now(), time.Time{}
+		}
+		break
+	}
+}
+
+// step looks for the object once its worker has had enough time, and reports whether it has made a request.
+func (d *deletions) step(ctx context.Context, store objects.Bucket) bool {
+	if d.kept != 0 && time.Since(d.asked) >= forgetAfter {
+		d.reset()
+	}
+	if d.chosen.IsZero() || d.finished.IsZero() || time.Since(d.finished) < deletionTime {
+		return false
+	}
+	d.chosen, d.asked = time.Time{}, time.Now()
+	_, err := store.Attributes(ctx, d.object.object())
+	if err == nil {
+		d.kept = d.kept<<1 | 1
+	} else if errors.Is(err, objects.ErrNotFound) {
+		d.kept <<= 1
+	}
+	if bits.OnesCount16(d.kept) < keptMin {
+		d.report.Store(nil)
+	} else if err == nil {
+		d.report.Store(&nodev1.UndeletedObjects{GroupId: d.object.group.GroupID, Object: fault.Reportable(d.object.object())})
+	}
+	return true
+}
+
+// reset forgets all samples.
+func (d *deletions) reset() {
+	d.chosen, d.kept = time.Time{}, 0
+	d.report.Store(nil)
 }

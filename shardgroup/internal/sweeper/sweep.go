@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"iter"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,6 +17,7 @@ import (
 	"github.com/skerrydb/skerry/internal/events"
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/retention"
+	"github.com/skerrydb/skerry/proto/blockobject"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -26,6 +28,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/shardgroup/internal/turns"
 	"github.com/skerrydb/skerry/statemachine"
+	"github.com/skerrydb/skerry/storage/objects"
 )
 
 // sweepPause is the time between sweeps while more data has expired than one sweep may remove.
@@ -208,6 +211,14 @@ func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.
 	if err != nil {
 		return after, err
 	}
+	plan.Remove = s.spareDeadLetters(ctx, s.node.options.Bucket.Store(), plan.Remove)
+	err = s.group.Inspect(func(v statemachine.View) error {
+		spareRecovered(&plan, v.ChangedAfter(on.applied))
+		return nil
+	})
+	if err != nil {
+		return after, err
+	}
 	if on.asks {
 		mark = s.pass.follow(plan, after, on)
 	}
@@ -236,6 +247,51 @@ func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.
 	s.metrics.sweeps.WithLabelValues(outcome).Inc()
 	s.metrics.lastSweep.Set(float64(now.UnixMilli()) / 1000)
 	return plan.Next, nil
+}
+
+// lettersTimeout limits the time that one sweep spends on listing dead letters.
+const lettersTimeout = 30 * time.Second
+
+// spareDeadLetters drops the removals whose tombstones would delete the segment of a waiting dead letter (invariant
+// waiting-letters-keep-their-segments). The next pass plans them again. The store may be nil.
+func (s *groupSweeper) spareDeadLetters(ctx context.Context, store objects.Bucket, remove []retention.Removal) []retention.Removal {
+	ctx, cancel := context.WithTimeout(ctx, lettersTimeout)
+	defer cancel()
+	oldest := map[uint32]planner.Time{}
+	return slices.DeleteFunc(remove, func(r retention.Removal) bool {
+		if r.Tenant != "" || store == nil {
+			return false
+		}
+		if _, listed := oldest[r.Shard]; !listed {
+			oldest[r.Shard] = s.oldestLetter(ctx, store, r.Shard)
+		}
+		return oldest[r.Shard] < r.Partition.Add(retention.PartitionDuration)
+	})
+}
+
+// spareRecovered drops the removals of segments that cover a partition which has changed since the plan. A letter that was
+// recovered between the plan and the listing is in neither. The pass is then not recorded, so approvals stay valid.
+func spareRecovered(plan *retention.Plan, changed []uint64) {
+	plan.Remove = slices.DeleteFunc(plan.Remove, func(r retention.Removal) bool {
+		covers := r.Tenant == "" && len(changed) > 0 && slices.Min(changed) <= planview.PartitionSeconds(r.Partition)
+		plan.Doubtful = plan.Doubtful || covers
+		return covers
+	})
+}
+
+// oldestLetter returns the time of a shard's oldest segment that has a dead letter: Never for none, and 0 if it is unknown.
+func (s *groupSweeper) oldestLetter(ctx context.Context, store objects.Bucket, shard uint32) planner.Time {
+	folder := fmt.Sprintf("%s%d/%s/", blockobject.DeadLetterPrefix, shard, blockobject.AnonymousDirectory)
+	for entry, err := range store.List(ctx, objects.ListOptions{Prefix: folder}) { // Names sort by time.
+		if err != nil {
+			s.log.Warn("old segments stay, because their dead letters cannot be listed", zap.Uint32("shard", shard), zap.Error(err))
+			return 0
+		}
+		if letter, ok := blockobject.ParseDeadLetter(entry.Name); ok {
+			return planner.Time(letter.ID.Timestamp().UnixNano())
+		}
+	}
+	return planner.Never
 }
 
 const heldText = "retention waits for the end of a restore or a mirror, or for the bucket's owner record"
@@ -291,6 +347,11 @@ func (v yieldingView) Rows(after retention.Place) iter.Seq2[retention.Row, error
 		for row, err := range v.BlockView.Rows(after) {
 			if err == nil {
 				err = turns.Await(v.ctx)
+			}
+			// An empty shard of segments may have waited for a dead letter. It has no period that could have been shortened,
+			// so it counts as new, and needs no approval for being late.
+			if row.Tenant == "" && row.Blocks == 0 {
+				row.Born = math.MaxUint64
 			}
 			if !yield(row, err) || err != nil {
 				return

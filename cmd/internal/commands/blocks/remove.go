@@ -34,6 +34,9 @@ nodes' -storage settings or -config.file the command says whether each object ex
 and a readable footer, and whether skerry rebuild would bring the block back. With -delete-object
 compaction-workers delete the objects after the deletion delay, and a block stays while a job uses it.
 
+Retention collects kept objects later: segments about 8.5 days after they were written, even with
+unlimited retention, and other blocks with their tenant's data of that time.
+
 The command requires the role operate; -dry-run only the role read.
 `,
 		Setup: setUpBlockRemove,
@@ -72,9 +75,12 @@ func setUpBlockRemove(set *flag.FlagSet) cli.Action {
 	}
 }
 
+const keptText = "no object is deleted now, but retention collects them later: segments about 8.5 days after they were " +
+	"written, and blocks with their tenant's data of that time; copy what you want to keep"
+
 func writeRemovals(w io.Writer, all []*recovery.Removal, options recovery.RemoveOptions) error {
 	table := output.NewGrid("OBJECT", "SIZE", "IN THE BUCKET", "WOULD A REBUILD BRING IT BACK")
-	verb, fate, bytes := "removed", "no object is deleted", uint64(0)
+	verb, fate, bytes := "removed", keptText, uint64(0)
 	for _, r := range all {
 		if r.Removed || options.DryRun {
 			table.Row(r.Object, output.Bytes(r.Bytes), r.State, r.Rebuild)

@@ -343,6 +343,15 @@ groups:
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryblockbroken
           summary: The object {{ $labels.object }} seems lost or damaged ({{ $labels.problem }}). Check the storage settings and mounts before you remove its block.
+      - alert: SkerryObjectsNotDeleted
+        expr: max by (cluster, namespace, job) (skerry_cluster_findings{job=~".*skerry.*", code="objects-not-deleted"})
+        for: 15m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryobjectsnotdeleted
+          summary: Compaction-workers report objects as deleted, but the bucket still has them. Check their permission to delete.
       - alert: SkerryTransfersLate
         expr: |-
           max by (cluster, namespace, job, group) (skerry_transfers_oldest_seconds{job=~".*skerry.*"}) > 300
@@ -357,7 +366,7 @@ groups:
       - alert: SkerryRetentionStopped
         expr: |-
           max by (cluster, namespace, job) (
-            skerry_cluster_findings{job=~".*skerry.*", code=~"overrides-unusable|overrides-wrong|limits-doubtful|retention-differs|retention-asks|retention-overdue|objects-not-deleted"}
+            skerry_cluster_findings{job=~".*skerry.*", code=~"overrides-unusable|overrides-wrong|limits-doubtful|retention-differs|retention-asks|retention-overdue"}
             or increase(skerry_retention_sweeps_total{job=~".*skerry.*", outcome="failed"}[1h]) > 2 and on (cluster, namespace, job, instance) skerry_clock_trusted{job=~".*skerry.*"} == 1
           )
         for: 15m

@@ -242,6 +242,11 @@ warning:
   for: 5m
   summary: 'The object {{ $labels.object }} seems lost or damaged ({{ $labels.problem }}). Check the storage settings and mounts before you remove its block.'
 
+- alert: SkerryObjectsNotDeleted
+  expr: max by ($scope) (skerry_cluster_findings{code="objects-not-deleted"})
+  for: 15m
+  summary: Compaction-workers report objects as deleted, but the bucket still has them. Check their permission to delete.
+
 - alert: SkerryTransfersLate
   expr: |
     max by ($scope, group) (skerry_transfers_oldest_seconds) > 300
@@ -252,7 +257,7 @@ warning:
 - alert: SkerryRetentionStopped
   expr: |
     max by ($scope) (
-      skerry_cluster_findings{code=~"overrides-unusable|overrides-wrong|limits-doubtful|retention-differs|retention-asks|retention-overdue|objects-not-deleted"}
+      skerry_cluster_findings{code=~"overrides-unusable|overrides-wrong|limits-doubtful|retention-differs|retention-asks|retention-overdue"}
       or increase(skerry_retention_sweeps_total{outcome="failed"}[1h]) > 2 and on ($scope, instance) skerry_clock_trusted == 1
     )
   for: 15m

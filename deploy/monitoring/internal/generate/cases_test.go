@@ -164,6 +164,9 @@ var cases = []ruleCase{
 	{name: "wrong prefix", fires: "SkerrySettingWrong", series: `
 		a skerry_cluster_findings{code="bucket-differs",severity="warning"} 1+0…
 		b skerry_broken_block{object="blocks/1/a/01J/block.bin",problem="absent"} 1+0…`},
+	{name: "objects stay", fires: "SkerryObjectsNotDeleted",
+		series: `a skerry_cluster_findings{code="objects-not-deleted",severity="warning"} 1+0…`},
+	{name: "objects go late", series: `a skerry_cluster_findings{code="objects-not-deleted",severity="warning"} 1x5 stale`},
 	{name: "transfers", fires: "SkerryTransfersLate", series: `a skerry_transfers_oldest_seconds{group="2"} 0+60…`},
 	{name: "retention asks", fires: "SkerryRetentionStopped", series: `a skerry_cluster_findings{code="retention-asks",severity="warning"} 1+0…`},
 	{
