@@ -30,6 +30,8 @@ type bucketFault struct {
 	// failed is the fraction of calls that fail without an effect. lost is the fraction that take effect, but return an error.
 	failed, lost float64
 	lagging      bool
+	// slower is added to the latency of each call.
+	slower time.Duration
 	// late makes the writes of all objects but blocks time out. They take effect when landLate is called.
 	late bool
 	// full makes all writes fail for lack of space.
@@ -75,7 +77,7 @@ func newBucket(name string) *bucket {
 
 // call runs one request under the lock, with the bucket's latency and faults.
 func (b *bucket) call(ctx context.Context, request func() error) error {
-	if !sleep(ctx, bucketLatency) {
+	if !sleep(ctx, bucketLatency+b.fault.Load().slower) {
 		return ctx.Err()
 	}
 	fault := b.fault.Load()

@@ -1,7 +1,10 @@
 package simcluster
 
 import (
+	"encoding/json"
 	"errors"
+	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -312,5 +315,62 @@ func TestRebuildSkipsEarlierBackups(t *testing.T) {
 		s.wantError(s.loseAndRestore(earlier), "an index was rebuilt from the bucket after backup")
 		s.must(s.loseAndRestore(later))
 		s.wantCopies("after the restore of the later backup", 1, data...)
+	})
+}
+
+// The bucket has 50,000 records, and takes 30 ms for each request. Most records are left out, because each deletion that
+// a restore applies costs the test several Raft entries.
+func TestManyRecordsInASlowBucket(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		const all, applied = 50_000, 100
+		gone := s.profiles(s.model.tenants[3])
+		s.put(s.skerry, s.write(3, gone))
+		b := s.saved(s.skerry)
+		contents := map[string][]byte{}
+		for i := range all {
+			deletion := &backup.Deletion{Tenant: fmt.Sprint("trial-", i), Until: uint64(time.Now().UnixMilli())}
+			record := backup.Record{Cluster: b.Cluster(), Written: time.Now(), Deletion: deletion}
+			if i >= applied {
+				record.LeftOut = "a mistake"
+			}
+			content, err := json.Marshal(record)
+			s.must(err)
+			contents[backup.RecordName(record.ID())] = content
+		}
+		s.model.bucket.mu.Lock()
+		for _, name := range slices.Sorted(maps.Keys(contents)) {
+			s.must(s.model.bucket.put(name, contents[name], true))
+		}
+		s.model.bucket.mu.Unlock()
+		_, end := s.disturb(bucketFault{slower: 30*time.Millisecond - bucketLatency})
+		defer end()
+		timed := func(what string, limit time.Duration, do func() error) {
+			began := time.Now()
+			s.must(do())
+			s.t.Logf("%s takes %s", what, time.Since(began))
+			if time.Since(began) > limit {
+				s.t.Errorf("%s takes longer than %s", what, limit)
+			}
+		}
+		s.wantFinding(s.skerry, "records-unreadable", false, "with many records")
+		timed("a deletion", 2*time.Second, func() error { return s.deleteWhole(s.skerry, s.model.tenants[3]) })
+		timed("doctor", time.Second, func() error {
+			_, err := s.skerry.state(s.life)
+			return err
+		})
+		timed("tenants deletions", time.Second, func() error {
+			_, err := ask(s.life, s.skerry.admin.ListServiceDeletions, &adminv1.ListServiceDeletionsRequest{Tenant: s.owner.name})
+			return err
+		})
+		timed("a restore", 5*time.Minute, func() error { return s.loseAndRestore(b) })
+		s.wantCopies("after the restore", 0, gone[0])
+		s.startAnew()
+		timed("a rebuild", 2*time.Minute, func() error {
+			if report := s.rebuildAll(); len(report.Deletions) != applied+1 {
+				return fmt.Errorf("the rebuild has applied %d deletions", len(report.Deletions))
+			}
+			return nil
+		})
+		s.wantCopies("after the rebuild", 0, gone[0])
 	})
 }

@@ -33,6 +33,8 @@ const (
 	// finds as many as the one before.
 	rescanUnfinished = 5 * time.Minute
 	stallTime        = 30 * time.Minute
+	// restMax is the time between two passes while all deletions are old and finished (invariant finished-deletions-rest).
+	restMax = 5 * time.Minute
 )
 
 // rewriter creates the jobs that rewrite a group's blocks without their deleted services. A new leader rebuilds all its state by scanning.
@@ -46,6 +48,9 @@ type rewriter struct {
 	stalled []*nodev1.Stall
 	// jobs counts the rewrites of each tenant.
 	jobs map[string]int
+	// Passes are skipped until restsUntil, while the group's deletions keep this version.
+	restsUntil time.Time
+	version    uint64
 }
 
 // backlog holds the blocks with deleted services that the last scan of a tenant has found, and that have not been handled yet.
@@ -85,8 +90,13 @@ func (r *rewriter) pass(ctx context.Context) error {
 	records, now := map[string]*raftlogv1.Deletion{}, int64(0)
 	r.ranges, r.room, r.jobs = nil, rewritesMax, map[string]int{}
 	err := r.group.Inspect(func(v statemachine.View) error {
-		err := v.EachServiceDeletion(func(tenant string, record *raftlogv1.Deletion) { records[tenant] = record })
-		if v.Paused || len(records) == 0 || err != nil {
+		version, err := v.DeletionsVersion()
+		if v.Paused || err != nil || version == r.version && time.Now().Before(r.restsUntil) {
+			return err
+		}
+		r.version = version
+		r.restsUntil = time.Now().Add(restMax)
+		if err := v.EachServiceDeletion(func(tenant string, record *raftlogv1.Deletion) { records[tenant] = record }); err != nil {
 			return err
 		}
 		now = int64(r.group.LogTime(v))
@@ -114,6 +124,9 @@ func (r *rewriter) pass(ctx context.Context) error {
 			r.tenants[tenant] = &backlog{deletedAt: record.GetServicesAt()}
 		}
 		b := r.tenants[tenant]
+		if b.found > 0 || time.Duration(now-b.deletedAt) < rescanMax {
+			r.restsUntil = time.Time{}
+		}
 		stopped := record.GetFutileRewrites() >= statemachine.FutileRewritesMax
 		if b.found > 0 && len(b.blocks) == 0 && (stopped || time.Since(b.since) >= stallTime) {
 			r.stalled = append(r.stalled, &nodev1.Stall{
@@ -128,6 +141,7 @@ func (r *rewriter) pass(ctx context.Context) error {
 		pause := min(time.Duration(now-b.deletedAt)/4, rescanMax)
 		if b.found > 0 {
 			pause = min(pause, rescanUnfinished)
+			r.restsUntil = time.Time{}
 		}
 		b.nextScan = time.Now().Add(pause)
 		if failed != nil {

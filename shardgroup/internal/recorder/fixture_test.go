@@ -50,6 +50,8 @@ type fixture struct {
 	guard *owner.Guard
 	// group is nil until lead is called.
 	group *raft.Replica
+	// metrics has the metrics of the Raft host.
+	metrics *raft.Metrics
 }
 
 // failingBucket is a bucket whose writes and lookups of sizes can be made to fail.
@@ -138,11 +140,12 @@ func (f *fixture) lead() {
 	first := f.options.Cluster.Map().Proto()
 	node := quietNode{f.t, first}
 	const address = "127.0.0.1:1"
+	f.metrics = raft.NewMetrics()
 	host := raft.NewHost(f.t.Context(), raft.Options{
 		DataDir: f.t.TempDir(), NodeID: nodeID, RaftAddress: address, Transport: simnet.New().Host("a").Raft(),
 		RTT: 250 * time.Millisecond, RecordWork: raft.DefaultRecordWork,
 		Engine: kvtest.Engine(f.t, kv.EngineOptions{Durability: kv.NoWAL}), Cache: statemachine.NewCache(1 << 20),
-		Clock: clock.New(time.Now, nil, func() bool { return true }), Metrics: raft.NewMetrics(), Registerer: prometheus.NewRegistry(),
+		Clock: clock.New(time.Now, nil, func() bool { return true }), Metrics: f.metrics, Registerer: prometheus.NewRegistry(),
 		Disk: node, Cluster: node, Listener: node,
 	}, zap.NewNop())
 	raft.LogTo(zap.NewNop())

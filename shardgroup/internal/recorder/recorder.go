@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -44,6 +45,10 @@ type Recorder struct {
 	wake    chan struct{}
 	// checked holds the version of each group's deletions that was compared with the last listing. Only Run uses it.
 	checked map[*raft.Replica]uint64
+	// listings counts the listings. Only Run uses it.
+	listings uint32
+	// eager is the number of listings that still follow the last change at the shortest interval, if it is positive.
+	eager atomic.Int64
 
 	mu sync.Mutex
 	// known holds the records of the last listing, and those that this node has written since.
@@ -81,6 +86,7 @@ func (r *Recorder) lookUp(id string) (records.Record, bool) {
 
 // asOwner calls write if the cluster owns the node's bucket. Otherwise its error may be an owner.NotOwned.
 func (r *Recorder) asOwner(ctx context.Context, write func(context.Context, objects.Bucket) error) error {
+	r.eager.Store(eagerListings)
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 	store, err := r.options.Bucket.Owned(ctx)
@@ -229,6 +235,7 @@ func (r *Recorder) LeaveOut(ctx context.Context, id, reason string) error {
 	record.LeftOut = fault.Reportable(reason)
 	record.Written = time.Now().UTC()
 	record.Damage = nil
+	r.eager.Store(eagerListings)
 	r.mu.Lock()
 	delete(r.unapplied, id)
 	r.mu.Unlock()

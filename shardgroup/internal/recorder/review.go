@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"hash/crc32"
 	"maps"
 	"slices"
 	"time"
@@ -23,11 +24,16 @@ import (
 )
 
 const (
-	// reviewInterval is the time between two listings of the records. It is much longer than a removal takes.
+	// reviewInterval is the shortest time between two listings. It is much longer than a removal takes.
 	reviewInterval = time.Minute
-	// relistPause is that time after a failure. rereadInterval is the time between two reads of all records, which find
-	// those that a lifecycle rule has archived.
-	relistPause, rereadInterval = 15 * time.Second, 6 * time.Hour
+	// relistPause is that time after a failure.
+	relistPause = 15 * time.Second
+	// restPerRecord spreads the listings at rest, so that they cost one page of 1,000 records a minute on average.
+	restPerRecord = reviewInterval / 1000
+	// eagerListings follow a change without a rest. They outlast the 15 minutes for which a deletion's objects stay.
+	eagerListings = 20
+	// Each record is read again in one of rereadTurns listings, to find those that a lifecycle rule has archived.
+	rereadTurns = 360
 	// unappliedMax bounds the deletions in a node's report.
 	unappliedMax = 10
 	// removalKept is how long the record of a block without an object stays. It only explains why the object is absent.
@@ -79,13 +85,8 @@ func (r *Recorder) Report(report *nodev1.NodeReport) {
 // Lead has a group's deletions checked at once, because the node has become its leader.
 func (r *Recorder) Lead(g *raft.Replica) {
 	r.setComplete(g, false)
+	r.eager.Store(eagerListings)
 	loops.Wake(r.wake)
-}
-
-func (r *Recorder) isComplete(g *raft.Replica) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.complete[g.GroupID]
 }
 
 func (r *Recorder) setComplete(g *raft.Replica, complete bool) {
@@ -96,19 +97,17 @@ func (r *Recorder) setComplete(g *raft.Replica, complete bool) {
 
 // Run writes missing records and ends outdated ones, until the context ends.
 func (r *Recorder) Run(ctx context.Context) {
-	ticker := time.NewTicker(r.options.Interval)
-	defer ticker.Stop()
-	var nextListing, nextReread time.Time
+	ticks := time.Tick(r.options.Interval)
+	var nextListing, restsUntil time.Time
 	for r.options.Bucket.Store() != nil && ctx.Err() == nil {
-		due := !time.Now().Before(nextListing) && r.options.Bucket.Allows()
+		rests := r.eager.Load() <= 0 && time.Now().Before(restsUntil)
+		due := !rests && !time.Now().Before(nextListing) && r.options.Bucket.Allows()
 		if due {
 			nextListing = time.Now().Add(reviewInterval)
+			r.eager.Add(-1)
 			clear(r.checked)
-			reread := time.Now().After(nextReread)
-			if err := r.list(ctx, reread); err != nil {
+			if err := r.list(ctx); err != nil {
 				nextListing = time.Now().Add(relistPause)
-			} else if reread {
-				nextReread = time.Now().Add(rereadInterval)
 			}
 		}
 		var failure error
@@ -121,12 +120,12 @@ func (r *Recorder) Run(ctx context.Context) {
 		r.lacksRoom = lacksRoom
 		r.mu.Unlock()
 		if due {
-			r.reviewAll(ctx)
+			restsUntil = time.Now().Add(r.reviewAll(ctx))
 		}
 		select {
 		case <-ctx.Done():
 		case <-r.wake:
-		case <-ticker.C:
+		case <-ticks:
 		}
 	}
 }
@@ -137,14 +136,15 @@ func (r *Recorder) snapshot() records.Set {
 	return maps.Clone(r.known)
 }
 
-// list reads the records that have changed, or all of them, and notes whether a restore could do that.
-func (r *Recorder) list(ctx context.Context, reread bool) error {
+// list reads the records that have changed, are damaged or have their turn, and notes whether a restore could do that.
+func (r *Recorder) list(ctx context.Context) error {
 	limited, cancel := context.WithTimeout(ctx, reviewInterval)
 	defer cancel()
 	earlier := r.snapshot()
-	if reread {
-		earlier = nil
-	}
+	r.listings++
+	maps.DeleteFunc(earlier, func(id string, record records.Record) bool {
+		return record.Damage != nil || crc32.ChecksumIEEE([]byte(id))%rereadTurns == r.listings%rereadTurns
+	})
 	all, err := records.Read(limited, r.options.Bucket.Store(), earlier)
 	r.keepLeftOut(limited, all)
 	r.mu.Lock()
@@ -154,8 +154,9 @@ func (r *Recorder) list(ctx context.Context, reread bool) error {
 	}
 	r.unreadable = cmp.Or(err, all.Damaged())
 	if err == nil {
-		r.known = all
+		clear(r.known) // Only a whole listing shows that a record is gone.
 	}
+	maps.Copy(r.known, all)
 	return err
 }
 
@@ -175,9 +176,10 @@ func (r *Recorder) keepLeftOut(ctx context.Context, listed records.Set) {
 // that failed halfway, and those whose record the bucket has lost.
 func (r *Recorder) writeMissing(ctx context.Context, g *raft.Replica) error {
 	missing := map[records.Deletion]bool{}
+	complete := r.Complete(g.GroupID) && !r.lacksRoom // Only Run writes lacksRoom, so it needs no lock to read it.
 	err := g.Inspect(func(v statemachine.View) error {
 		version, err := v.DeletionsVersion()
-		if known, found := r.checked[g]; err != nil || found && known == version && r.isComplete(g) {
+		if known, found := r.checked[g]; err != nil || found && known == version && complete {
 			return err
 		}
 		r.checked[g] = version
@@ -192,7 +194,11 @@ func (r *Recorder) writeMissing(ctx context.Context, g *raft.Replica) error {
 	if err != nil || !r.options.Bucket.Allows() {
 		return nil // A stopped replica and a foreign bucket have findings of their own.
 	}
+	began := time.Now()
 	for deletion := range missing {
+		if time.Since(began) > r.options.Interval {
+			return nil // Other groups get their turn, and a listing that has failed may yet find the other records.
+		}
 		err := r.Deleted(ctx, deletion)
 		if _, skipped := errors.AsType[owner.NotOwned](err); skipped {
 			return nil
@@ -205,8 +211,9 @@ func (r *Recorder) writeMissing(ctx context.Context, g *raft.Replica) error {
 	return nil
 }
 
-// reviewAll compares the records with the led groups, unless the index is being restored.
-func (r *Recorder) reviewAll(ctx context.Context) {
+// reviewAll compares the records with the led groups, unless the index is being restored. It returns how long the
+// next listing can wait if nothing changes (invariant finished-deletions-rest).
+func (r *Recorder) reviewAll(ctx context.Context) time.Duration {
 	unapplied := map[string]*raftlogv1.DeletedService{}
 	if r.cluster() != nil && !r.options.Cluster.Restoring() {
 		r.Origin(ctx)
@@ -217,6 +224,10 @@ func (r *Recorder) reviewAll(ctx context.Context) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.unapplied = unapplied
+	if r.unreadable != nil || len(unapplied) > 0 {
+		return 0
+	}
+	return time.Duration(len(r.known)) * restPerRecord
 }
 
 // review finds the records whose data the group serves. It ends those of removals, because the block was added again.
@@ -241,9 +252,10 @@ func (r *Recorder) review(ctx context.Context, g *raft.Replica, unapplied map[st
 		case record.LeftOut != "" || time.Since(record.Written) < reviewInterval:
 		case record.Removal != nil:
 			err = r.reviewRemoval(ctx, g, ranges, record)
-		case d != nil && len(unapplied) < unappliedMax && cutoffs[[2]string{d.Tenant, d.Service}] < d.Until:
+		case d != nil && len(unapplied) < unappliedMax && cutoffs[[2]string{d.Tenant, d.Service}] < d.Until && mayHold(ranges, d.Tenant):
+			query := statemachine.WouldDelete{Context: ctx, Ranges: ranges, Tenant: d.Tenant, Service: d.Service, Until: d.Until}
 			var served bool
-			if served, err = r.serves(ctx, g, ranges, *d); served {
+			if served, err = finds(ctx, g, query, func(served bool) bool { return served }); served {
 				unapplied[id] = &raftlogv1.DeletedService{Tenant: d.Tenant, Service: d.Service, Until: d.Until}
 			}
 		}
@@ -251,10 +263,22 @@ func (r *Recorder) review(ctx context.Context, g *raft.Replica, unapplied map[st
 	return err
 }
 
-func (r *Recorder) serves(ctx context.Context, g *raft.Replica, ranges []*clusterv1.RangeRef, d records.Deletion) (bool, error) {
-	query := statemachine.WouldDelete{Context: ctx, Ranges: ranges, Tenant: d.Tenant, Service: d.Service, Until: d.Until}
-	served, err := g.Read(ctx, query)
-	return err == nil && served.(bool), err
+// mayHold reports whether any of the ranges can have data of a tenant.
+func mayHold(ranges []*clusterv1.RangeRef, tenant string) bool {
+	start, _ := clusterv1.TenantSpan(tenant)
+	return slices.ContainsFunc(ranges, func(ref *clusterv1.RangeRef) bool {
+		return ref.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM || ref.Contains(start) || clusterv1.TenantStart(ref.GetLo()) == start
+	})
+}
+
+// finds reports whether a query finds data. It confirms a local find, because only a linearizable read is sure to see a
+// deletion or a removal.
+func finds[T any](ctx context.Context, g *raft.Replica, query statemachine.Query, hasData func(T) bool) (bool, error) {
+	answer, err := g.ReadStale(query)
+	if err == nil && hasData(answer.(T)) {
+		answer, err = g.Read(ctx, query)
+	}
+	return err == nil && hasData(answer.(T)), err
 }
 
 func (r *Recorder) reviewRemoval(ctx context.Context, g *raft.Replica, ranges []*clusterv1.RangeRef, record records.Record) error {
@@ -269,11 +293,8 @@ func (r *Recorder) reviewRemoval(ctx context.Context, g *raft.Replica, ranges []
 		return r.end(ctx, record.ID())
 	}
 	query := statemachine.GetBlocks{Context: ctx, Range: ranges[at], Tenant: removal.Tenant, Shard: removal.Shard, IDs: []ulid.ULID{block}}
-	found, err := g.ReadStale(query)
-	if err == nil && len(found.([][]byte)) > 0 { // Only a linearizable read is sure to see the removal.
-		found, err = g.Read(ctx, query)
-	}
-	if err != nil || len(found.([][]byte)) == 0 || r.options.Cluster.Restoring() {
+	listed, err := finds(ctx, g, query, func(blocks [][]byte) bool { return len(blocks) > 0 })
+	if !listed || r.options.Cluster.Restoring() {
 		return err
 	}
 	return r.end(ctx, record.ID())

@@ -12,6 +12,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -25,7 +26,7 @@ const (
 	Prefix = "skerry-record-"
 	suffix = ".json"
 	// bytesMax bounds the size of a record, and readsMax the concurrent reads of records.
-	bytesMax, readsMax = 64 << 10, 16
+	bytesMax, readsMax = 64 << 10, 64
 )
 
 // Record is the content of one object. Exactly one of Deletion, Removal and Restore is set, unless the record is or was
@@ -165,6 +166,7 @@ func (s Set) Damaged() error {
 }
 
 // Read returns all records of a bucket. It takes those that have not changed from an earlier result, which may be nil.
+// With an error it may return some of the records, so that the next attempt need not read them again.
 func Read(ctx context.Context, bucket objects.Bucket, earlier Set) (Set, error) {
 	all := Set{}
 	var changed []objects.Entry
@@ -180,29 +182,25 @@ func Read(ctx context.Context, bucket objects.Bucket, earlier Set) (Set, error) 
 			changed = append(changed, entry)
 		}
 	}
-	read := make([]*Record, len(changed))
+	var mu sync.Mutex
 	reads, ctx := errgroup.WithContext(ctx)
 	reads.SetLimit(readsMax)
-	for i, entry := range changed {
+	for _, entry := range changed {
 		reads.Go(func() error {
 			r, err := Get(ctx, bucket, idOf(entry))
 			if errors.Is(err, objects.ErrNotFound) { // The record has ended since the listing.
 				return nil
 			}
-			r.listed = entry
-			read[i] = &r
+			if err == nil {
+				r.listed = entry
+				mu.Lock()
+				defer mu.Unlock()
+				all[idOf(entry)] = r
+			}
 			return err
 		})
 	}
-	if err := reads.Wait(); err != nil {
-		return nil, err
-	}
-	for _, r := range read {
-		if r != nil {
-			all[idOf(r.listed)] = *r
-		}
-	}
-	return all, nil
+	return all, reads.Wait()
 }
 
 func idOf(entry objects.Entry) string {
