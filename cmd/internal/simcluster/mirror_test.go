@@ -399,6 +399,18 @@ func TestFooterDecides(t *testing.T) {
 	})
 }
 
+func TestLateStateDoesNotReopenTheWayBack(t *testing.T) {
+	playMirror(t, toPyroscope, func(s *mirrorScene) {
+		s.copyAll()
+		late, err := s.objects.Get(s.life, "skerry-mirror.json", 1<<20)
+		s.must(err, s.finish(), s.objects.Put(s.life, "skerry-mirror.json", late))
+		next, err := s.install(s.life, nodesMin, Plan{Format: clusterv1.MaxFormat, Groups: 1})
+		s.must(err)
+		s.sw = s.newSwitchover(s.stock, next)
+		s.copyAll()
+	})
+}
+
 func TestWayBackFailsIfTheTargetIsWrong(t *testing.T) {
 	playMirror(t, toPyroscope, func(s *mirrorScene) {
 		s.copyAll()

@@ -24,6 +24,8 @@ type ownerRecord struct {
 	Mirror    bool      `json:"mirror,omitempty"`
 	// Incomplete is set until the target has all blocks, and again if the mirror needs an operator. skerry doctor shows it.
 	Incomplete bool `json:"incomplete,omitempty"`
+	// Finished repeats that field of the state object, where a late write of an earlier state could clear it.
+	Finished bool `json:"finished,omitempty"`
 	// Released marks the record of a mirror that could not start. Deleting the record would not be enough, because nodes remember a vanished one.
 	Released bool `json:"released,omitempty"`
 }

@@ -32,6 +32,7 @@ func (m *Mirror) start(ctx context.Context, finishing bool) error {
 	if err != nil {
 		return err
 	}
+	record.Finished = record.Finished || (owner.Finished && owner.ClusterID == record.ID)
 	same := record.Cluster == cluster && record.ToSkerry == m.toSkerry()
 	if ownerContent == nil && same && !record.Finished {
 		// The owner record may have vanished while no mirror ran. If the nodes remember it, the next write of the state restores it.

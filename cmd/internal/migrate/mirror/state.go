@@ -196,6 +196,7 @@ func (s *state) checkHeld(ctx context.Context) error {
 	s.mu.Lock()
 	own, wanted := s.record, s.owner
 	s.mu.Unlock()
+	wanted.Finished = own.Finished
 	vanished := owner.ClusterID == "" && found.ID == own.ID
 	switch {
 	case owner.ClusterID != own.ID && !vanished:
@@ -216,7 +217,7 @@ func (s *state) checkHeld(ctx context.Context) error {
 		}
 		s.mirror.notef("%s has vanished, and is written again: check the bucket's lifecycle rules", ownerName)
 	}
-	if vanished || owner.Incomplete != wanted.Incomplete {
+	if vanished || owner.Incomplete != wanted.Incomplete || owner.Finished != wanted.Finished {
 		return writeJSON(ctx, s.bucket, ownerName, &wanted)
 	}
 	return nil
