@@ -68,6 +68,11 @@ func TestRewriterRestsAfterOldDeletions(t *testing.T) {
 		deleteService("bolt")
 		time.Sleep(rescanMax + time.Minute)
 		wantReads("with a block left of an old deletion", 10)
+
+		pause := &raftlogv1.ControlCompaction{Action: raftlogv1.ControlCompaction_ACTION_PAUSE}
+		_, err := groups.Propose(t.Context(), r.group, groups.Command{Kind: raftlogv1.Kind_KIND_CONTROL_COMPACTION, Payload: pause})
+		check(t, err)
+		wantReads("while compaction is paused", 0)
 	})
 }
 

@@ -158,7 +158,8 @@ func TestIdleWorkDoesNotGrowWithDeletions(t *testing.T) {
 			if time.Since(began) > 100*time.Millisecond {
 				t.Errorf("%d records: a new one is slow", n)
 			}
-			t.Logf("%d records: start %s, new record %s; %d pages and %d reads in %d minutes", n, start, time.Since(began), pages, gets, minutes)
+			t.Logf("%d records: start %s, new record %s; %d pages and %d reads in %d minutes",
+				n, start, time.Since(began), pages, gets, minutes)
 		})
 	}
 }
