@@ -187,9 +187,7 @@ func (d *review) examineRecovery(node string, status *nodev1.GetDLQStatusRespons
 		if stuck {
 			cause += ", not decreasing for " + age(status.GetNow(), g.GetStuckSince())
 		}
-		if why := g.GetError(); why != "" {
-			cause += ": " + why
-		}
+		cause += because(g.GetError())
 		d.find(&nodev1.Finding{
 			Severity: warning, Code: "dead-letters-late", Subject: fmt.Sprintf("group %d", g.GetGroupId()), Cause: strings.TrimSpace(cause),
 			Consequence: "blocks that writers could not add are not found by queries yet",
@@ -259,9 +257,7 @@ func (d *review) examineOutboxes(group *adminv1.GroupTransfers, now int64) {
 	}
 	cause := fmt.Sprintf("compacted blocks of %s %s are not being transferred; the oldest transfer has waited %s (stream %d, tenant %.128q, to %s)",
 		noun, strings.Join(streams, ", "), age(now, first.GetOldest()), first.GetStream(), first.GetTenant(), to)
-	if why := first.GetError(); why != "" {
-		cause += ": " + why
-	}
+	cause += because(first.GetError())
 	d.find(&nodev1.Finding{
 		Severity: warning, Code: "transfers-late", Subject: fmt.Sprintf("group %d", group.GetGroupId()), Cause: cause,
 		Consequence: "queries can still find the waiting blocks, but the blocks are not compacted further; " +

@@ -19,12 +19,10 @@ func (d *diagnosis) otherBucket() {
 			}
 		}
 	}
-	for _, same := range differing.all {
-		d.find(warning, "bucket-differs", same.subject(), same.text,
-			"dead letters are not recovered, placement rules do not reach Pyroscope, and lost objects go unnoticed",
-			"give the nodes and all of Pyroscope's components the same bucket and -storage.prefix, and check that a folder is "+
-				"mounted; the right place has "+example+"; remove no blocks")
-	}
+	d.findAlike(differing, warning, "bucket-differs",
+		"dead letters are not recovered, placement rules do not reach Pyroscope, and lost objects go unnoticed",
+		"give the nodes and all of Pyroscope's components the same bucket and -storage.prefix, and check that a folder is "+
+			"mounted; the right place has "+example+"; remove no blocks")
 }
 
 // bucketDiffers reports whether otherBucket has found anything. Healthy blocks then look lost.

@@ -2,9 +2,11 @@ package doctor
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
 // bucket reports nodes that have suspended deletions because the bucket's owner record (skerry-owner.json) does not allow this cluster to delete.
@@ -36,46 +38,31 @@ func (d *diagnosis) bucket() {
 		}
 	}
 	const held = "this cluster deletes no objects, recovers no dead letters and writes no placement rules"
-	for _, same := range superseded.all {
-		d.find(critical, "cluster-superseded", same.subject(), same.text, "blocks that are added here are missing in the new cluster; "+held,
-			"stop this cluster's nodes and routers, then run skerry rebuild on the new cluster")
-	}
-	for _, same := range copying.all {
-		d.find(warning, "bucket-mirrored", same.subject(), same.text, "the mirror's target may lack blocks; compaction and retention do not run; "+held,
-			"keep skerry mirror running until it reports a full pass; if it has stopped, follow its last message")
-	}
-	for _, same := range mirrored.all {
-		d.find(warning, "bucket-mirrored", same.subject(), same.text, "compaction and retention do not run; "+held,
-			"nothing while the mirror runs; to complete the switch: skerry mirror finish")
-	}
-	for _, same := range owned.all {
-		d.find(warning, "bucket-not-owned", same.subject(), same.text,
-			held+"; if the owner serves another installation, it takes this cluster's dead letters, and its retention and "+
-				"deletions also delete this cluster's objects of tenants with the same name",
-			"nothing if this is a test copy; check the node's -storage settings; if two installations share the prefix, stop the "+
-				"owner's compaction-workers, and move this one to its own -storage.prefix (see docs/objects.md); "+
-				"if this cluster replaces a lost one, restore a backup into new nodes, or run skerry rebuild; "+
-				"once the other cluster is stopped for good: skerry dlq take-over")
-	}
-	for _, same := range missing.all {
-		d.find(warning, "bucket-owner-missing", same.subject(), same.text, held+"; AddBlock calls and queries still work",
-			"check the node's -storage settings, that its folder is mounted, and that no lifecycle rule removes the record; "+
-				"then, if the bucket is this cluster's: skerry dlq take-over")
-	}
-	for _, same := range unreadable.all {
-		d.find(warning, "bucket-owner-unknown", same.subject(), same.text, held+"; AddBlock calls and queries still work",
-			"run skerry check bucket with the node's settings; if the record is damaged and the bucket is this cluster's: skerry dlq take-over")
-	}
+	d.findAlike(superseded, critical, "cluster-superseded", "blocks that are added here are missing in the new cluster; "+held,
+		"stop this cluster's nodes and routers, then run skerry rebuild on the new cluster")
+	d.findAlike(copying, warning, "bucket-mirrored", "the mirror's target may lack blocks; compaction and retention do not run; "+held,
+		"keep skerry mirror running until it reports a full pass; if it has stopped, follow its last message")
+	d.findAlike(mirrored, warning, "bucket-mirrored", "compaction and retention do not run; "+held,
+		"nothing while the mirror runs; to complete the switch: skerry mirror finish")
+	d.findAlike(owned, warning, "bucket-not-owned",
+		held+"; if the owner serves another installation, it takes this cluster's dead letters, and its retention and "+
+			"deletions also delete this cluster's objects of tenants with the same name",
+		"nothing if this is a test copy; check the node's -storage settings; if two installations share the prefix, stop the "+
+			"owner's compaction-workers, and move this one to its own -storage.prefix (see docs/objects.md); "+
+			"if this cluster replaces a lost one, restore a backup into new nodes, or run skerry rebuild; "+
+			"once the other cluster is stopped for good: skerry dlq take-over")
+	d.findAlike(missing, warning, "bucket-owner-missing", held+"; AddBlock calls and queries still work",
+		"check the node's -storage settings, that its folder is mounted, and that no lifecycle rule removes the record; "+
+			"then, if the bucket is this cluster's: skerry dlq take-over")
+	d.findAlike(unreadable, warning, "bucket-owner-unknown", held+"; AddBlock calls and queries still work",
+		"run skerry check bucket with the node's settings; if the record is damaged and the bucket is this cluster's: skerry dlq take-over")
 }
 
 // claims reports that the bucket's owner record or the cluster's marker cannot be written, or that
 // the cluster has taken over a bucket with blocks that its index lacks.
 func (d *diagnosis) claims() {
 	var failing alike
-	for _, n := range d.Nodes {
-		if !n.Alive {
-			continue
-		}
+	for _, n := range d.live() {
 		if why := n.Report.GetBucketClaimError(); why != "" {
 			failing.add(n.ID, "the bucket's owner record, skerry-owner.json, cannot be written: "+why)
 		}
@@ -92,11 +79,9 @@ func (d *diagnosis) claims() {
 					"if the cluster starts without them on purpose: skerry dlq take-over -afresh")
 		}
 	}
-	for _, same := range failing.all {
-		d.find(warning, "bucket-claim-fails", same.subject(), same.text, "without the record, a second cluster on this bucket may delete objects too",
-			"run skerry check bucket with the node's settings; if no other cluster uses the bucket, "+
-				"write the record without a condition: skerry dlq take-over")
-	}
+	d.findAlike(failing, warning, "bucket-claim-fails", "without the record, a second cluster on this bucket may delete objects too",
+		"run skerry check bucket with the node's settings; if no other cluster uses the bucket, "+
+			"write the record without a condition: skerry dlq take-over")
 }
 
 // outdated reports a cluster that is behind its bucket. It returns false if the cluster is not.
@@ -104,11 +89,9 @@ func (d *diagnosis) outdated() bool {
 	cluster := d.picture.Map.GetCluster()
 	r := cluster.GetRestoration()
 	behind, copyRuns := r.Open() && r.GetOutdated(), false
-	for _, n := range d.Nodes {
-		if n.Alive {
-			behind = behind || n.Report.GetBucket().GetOutdated()
-			copyRuns = copyRuns || n.Report.GetBucket().GetCopyRuns()
-		}
+	for _, n := range d.live() {
+		behind = behind || n.Report.GetBucket().GetOutdated()
+		copyRuns = copyRuns || n.Report.GetBucket().GetCopyRuns()
 	}
 	if !behind || r.Loading() {
 		return false
@@ -137,10 +120,7 @@ func (d *diagnosis) outdated() bool {
 
 // mirrored reports whether any live node has found the bucket reserved by the command `skerry mirror`.
 func (d *review) mirrored() bool {
-	for _, n := range d.State.GetNodes() {
-		if n.GetAlive() && n.GetReport().GetBucket().GetMirror() {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(d.State.GetNodes(), func(n *nodev1.NodeLiveness) bool {
+		return n.GetAlive() && n.GetReport().GetBucket().GetMirror()
+	})
 }

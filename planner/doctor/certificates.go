@@ -14,10 +14,7 @@ const shortlyAfter = 7 * 24 * time.Hour
 // certificates reports expired and expiring certificates. It uses the cluster's time, because a node's own clock may be wrong.
 func (d *diagnosis) certificates() {
 	ended, due, young := alike{}, alike{}, alike{}
-	for _, n := range d.Nodes {
-		if !n.Alive {
-			continue
-		}
+	for _, n := range d.live() {
 		for _, c := range n.Report.GetCertificates() {
 			left := time.Duration(c.GetNotAfter() - int64(d.picture.Now))
 			switch text := ends(c, left); {
@@ -31,15 +28,9 @@ func (d *diagnosis) certificates() {
 		}
 	}
 	const consequence = "existing connections keep working, but new ones fail after the expiry: restarted nodes and clients cannot connect"
-	for _, same := range ended.all {
-		d.find(critical, "certificate-ended", same.subject(), same.text, consequence, "renew the certificate: the file is reloaded automatically")
-	}
-	for _, same := range due.all {
-		d.find(warning, "certificate-ends", same.subject(), same.text, consequence, "renew the certificate: the file is reloaded automatically")
-	}
-	for _, same := range young.all {
-		d.find(info, "certificate-ends", same.subject(), same.text, consequence, "nothing, if the certificate will be renewed in time")
-	}
+	d.findAlike(ended, critical, "certificate-ended", consequence, "renew the certificate: the file is reloaded automatically")
+	d.findAlike(due, warning, "certificate-ends", consequence, "renew the certificate: the file is reloaded automatically")
+	d.findAlike(young, info, "certificate-ends", consequence, "nothing, if the certificate will be renewed in time")
 }
 
 func ends(c *nodev1.CertificateReport, left time.Duration) string {

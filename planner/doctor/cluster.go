@@ -90,10 +90,8 @@ func (d *diagnosis) formats() {
 // format 2 and later.
 func (d *diagnosis) namelessCallers() []string {
 	var hosts []string
-	for _, node := range d.Nodes {
-		if node.Alive {
-			hosts = append(hosts, node.Report.GetNamelessCallers()...)
-		}
+	for _, node := range d.live() {
+		hosts = append(hosts, node.Report.GetNamelessCallers()...)
 	}
 	slices.Sort(hosts)
 	return slices.Compact(hosts)

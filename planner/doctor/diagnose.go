@@ -78,6 +78,13 @@ func (d *diagnosis) find(severity nodev1.Finding_Severity, code, subject, cause,
 	})
 }
 
+// findAlike adds a finding for each text that nodes have in common. The text is the cause.
+func (d *diagnosis) findAlike(nodes alike, severity nodev1.Finding_Severity, code, consequence, command string) {
+	for _, same := range nodes.all {
+		d.find(severity, code, same.subject(), same.text, consequence, command)
+	}
+}
+
 // findTogether adds a finding about a group. Findings with the same code and cause are merged into one.
 func (d *diagnosis) findTogether(group uint64, severity nodev1.Finding_Severity, code, cause, consequence, command string) {
 	key := code + "\x00" + cause
@@ -100,6 +107,11 @@ func (d *diagnosis) join() {
 		}
 		d.findings = append(d.findings, about.finding)
 	}
+}
+
+// live returns the nodes that are alive. The reports of the others are out of date.
+func (d *diagnosis) live() []placement.NodeHealth {
+	return slices.DeleteFunc(slices.Clone(d.Nodes), func(n placement.NodeHealth) bool { return !n.Alive })
 }
 
 func (d *diagnosis) row(id string) *clusterv1.Node {

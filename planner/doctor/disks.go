@@ -48,13 +48,7 @@ func (d *diagnosis) halted(node string) []uint64 {
 }
 
 // waitForSpace counts the voters that will resume once their nodes have free disk space.
-func waitForSpace(g placement.GroupHealth) int {
-	n := 0
-	for _, r := range g.Replicas {
-		n += one(suspended(r))
-	}
-	return n
-}
+func waitForSpace(g placement.GroupHealth) int { return countFunc(g.Replicas, suspended) }
 
 func suspended(r placement.ReplicaHealth) bool {
 	return r.Voter && r.Report.GetState() == nodev1.ReplicaState_REPLICA_STATE_SUSPENDED

@@ -12,10 +12,8 @@ import (
 
 func (d *diagnosis) stalls() {
 	var all []*nodev1.Stall
-	for _, n := range d.Nodes {
-		if n.Alive {
-			all = append(all, n.Report.GetStalls()...)
-		}
+	for _, n := range d.live() {
+		all = append(all, n.Report.GetStalls()...)
 	}
 	for _, stall := range nodev1.LongestStalls(all) {
 		f := stallFinding(stall)

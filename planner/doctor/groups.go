@@ -73,19 +73,12 @@ func (d *diagnosis) noQuorum(g placement.GroupHealth) {
 
 // lost counts the voters on nodes that have permanently left the cluster.
 func (d *diagnosis) lost(g placement.GroupHealth) int {
-	n := 0
-	for _, r := range g.Replicas {
-		n += one(r.Voter && d.row(r.Node).Gone())
-	}
-	return n
+	return countFunc(g.Replicas, func(r placement.ReplicaHealth) bool { return r.Voter && d.row(r.Node).Gone() })
 }
 
 // redundancy reports groups that survive fewer failures than they should.
 func (d *diagnosis) redundancy(g placement.GroupHealth) {
-	nodes := 0
-	for _, n := range d.Nodes {
-		nodes += one(n.State == clusterv1.NodeState_NODE_STATE_UP)
-	}
+	nodes := countFunc(d.Nodes, func(n placement.NodeHealth) bool { return n.State == clusterv1.NodeState_NODE_STATE_UP })
 	switch {
 	case g.Alive < g.Voters && g.Alive+waitForSpace(g) >= g.Voters: // the disk-full finding covers it
 	case slices.ContainsFunc(g.Replicas, func(r placement.ReplicaHealth) bool { return r.Voter && r.CutOff }):
@@ -133,6 +126,13 @@ func fails(n int) string {
 		return "no voter failure can be tolerated"
 	}
 	return count(n, "voter failure") + " can be tolerated"
+}
+
+func countFunc[T any](all []T, counts func(T) bool) (n int) {
+	for _, item := range all {
+		n += one(counts(item))
+	}
+	return n
 }
 
 func one(b bool) int {

@@ -28,14 +28,10 @@ func (d *diagnosis) openPorts() {
 			open.add(n.ID, cause)
 		}
 	}
-	for _, same := range open.all {
-		d.find(info, "ports-open", same.subject(), same.text,
-			"anybody who reaches these ports can read, change and delete data, or do whatever -auth.file allows anonymous callers", portsRemedy)
-	}
-	for _, same := range onlyHTTP.all {
-		d.find(info, "ports-open", same.subject(), same.text,
-			"anybody who reaches this port can read metrics, which include tenant names, and can profile the process", portsRemedy)
-	}
+	d.findAlike(open, info, "ports-open",
+		"anybody who reaches these ports can read, change and delete data, or do whatever -auth.file allows anonymous callers", portsRemedy)
+	d.findAlike(onlyHTTP, info, "ports-open",
+		"anybody who reaches this port can read metrics, which include tenant names, and can profile the process", portsRemedy)
 }
 
 // examineRouterPorts reports the open ports of the router that the client called. The directory reports the nodes' open ports.

@@ -24,10 +24,7 @@ func DeleteUntil(d *raftlogv1.DeletedService) string {
 func (d *diagnosis) records() {
 	var unrecorded, withoutRoom, unreadable alike
 	unapplied := map[string]*raftlogv1.DeletedService{}
-	for _, n := range d.Nodes {
-		if !n.Alive {
-			continue
-		}
+	for _, n := range d.live() {
 		const unwritten = "the record of a deletion cannot be written into the bucket: "
 		if why := n.Report.GetRecordError(); n.Report.GetRecordLacksRoom() {
 			withoutRoom.add(n.ID, unwritten+why)
@@ -39,23 +36,17 @@ func (d *diagnosis) records() {
 		}
 		maps.Copy(unapplied, n.Report.GetUnappliedDeletions())
 	}
-	for _, same := range unrecorded.all {
-		d.find(warning, "deletion-not-recorded", same.subject(), same.text,
-			"a restore would bring the deleted data back, and the groups that know the deletion have no objects deleted",
-			"let the nodes write the objects skerry-record-*; run skerry check bucket with the node's settings")
-	}
-	for _, same := range withoutRoom.all {
-		d.find(warning, "deletion-not-recorded", same.subject(), same.text,
-			"the bucket takes no writes and may be full, so objects are deleted without the record; "+
-				"until it is written, a restore would bring back what is left of the deleted data",
-			"if the bucket is full, keep compaction-workers running: they start to delete the objects 15 minutes after the deletion, "+
-				"and the nodes write the record once there is room; otherwise run skerry check bucket with the node's settings")
-	}
-	for _, same := range unreadable.all {
-		d.find(warning, "records-unreadable", same.subject(), same.text, "no restore, recovery or rebuild can complete",
-			"let the nodes list and read the objects skerry-record-*, and exempt them from lifecycle rules; replace a damaged "+
-				"record with a good copy; run skerry check bucket with the node's settings")
-	}
+	d.findAlike(unrecorded, warning, "deletion-not-recorded",
+		"a restore would bring the deleted data back, and the groups that know the deletion have no objects deleted",
+		"let the nodes write the objects skerry-record-*; run skerry check bucket with the node's settings")
+	d.findAlike(withoutRoom, warning, "deletion-not-recorded",
+		"the bucket takes no writes and may be full, so objects are deleted without the record; "+
+			"until it is written, a restore would bring back what is left of the deleted data",
+		"if the bucket is full, keep compaction-workers running: they start to delete the objects 15 minutes after the deletion, "+
+			"and the nodes write the record once there is room; otherwise run skerry check bucket with the node's settings")
+	d.findAlike(unreadable, warning, "records-unreadable", "no restore, recovery or rebuild can complete",
+		"let the nodes list and read the objects skerry-record-*, and exempt them from lifecycle rules; replace a damaged "+
+			"record with a good copy; run skerry check bucket with the node's settings")
 	for _, id := range slices.Sorted(maps.Keys(unapplied)) {
 		deletion := unapplied[id]
 		d.find(warning, "deletion-not-applied", fmt.Sprintf("tenant %q", deletion.GetTenant()),

@@ -55,10 +55,8 @@ func (d *diagnosis) retention() {
 		following.add(n.ID, periods(r))
 		spreading = spreading || r.GetUnchangedFor() > 0 && r.GetUnchangedFor() < int64(spreadAfter)
 	}
-	for _, same := range stopped.all {
-		d.find(warning, "overrides-unusable", same.subject(), same.text,
-			"no data expires in the groups that these nodes lead", "correct the overrides file: it is reloaded automatically")
-	}
+	d.findAlike(stopped, warning, "overrides-unusable",
+		"no data expires in the groups that these nodes lead", "correct the overrides file: it is reloaded automatically")
 	for _, same := range faulty.all {
 		consequence := "these limits are not enforced"
 		if n := tenants[same.text]; n > 0 {

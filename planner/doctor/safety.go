@@ -50,12 +50,10 @@ func (d *diagnosis) backupFolders() {
 			failing.add(n.ID, n.Report.GetBackupFolderError())
 		}
 	}
-	for _, same := range failing.all {
-		d.find(warning, "backup-folder", same.subject(), same.text,
-			"backups fail while an affected node leads the directory, and existing backups may be on the local disk of a single node",
-			"mount one shared volume at that path on all nodes, and if the volume is new, make a first backup there: skerry backup -to FOLDER; "+
-				"or use a bucket: skerry settings set backup-to=s3://BUCKET/PREFIX")
-	}
+	d.findAlike(failing, warning, "backup-folder",
+		"backups fail while an affected node leads the directory, and existing backups may be on the local disk of a single node",
+		"mount one shared volume at that path on all nodes, and if the volume is new, make a first backup there: skerry backup -to FOLDER; "+
+			"or use a bucket: skerry settings set backup-to=s3://BUCKET/PREFIX")
 }
 
 func (d *diagnosis) restoration() {

@@ -110,12 +110,8 @@ func directoryFinding(m *clusterv1.Map, alive, full map[string]bool, reason stri
 // directoryRecovery returns advice on how to recover the directory if its unreachable voters are permanently lost. It returns ""
 // while a majority of the voters responds, because `skerry recover` is rejected in that case.
 func directoryRecovery(m *clusterv1.Map, alive map[string]bool) string {
-	voters, answering := m.Group(clusterv1.DirectoryGroup).Voters(), 0
-	for _, voter := range voters {
-		if alive[voter.GetNodeId()] {
-			answering++
-		}
-	}
+	voters := m.Group(clusterv1.DirectoryGroup).Voters()
+	answering := countFunc(voters, func(voter *clusterv1.Replica) bool { return alive[voter.GetNodeId()] })
 	if 2*answering > len(voters) {
 		return ""
 	}
@@ -162,8 +158,5 @@ func members(m *clusterv1.Map, group *clusterv1.Group, alive, full map[string]bo
 
 // whereIs returns a node's address for use in a message. A node has no known address once another node has taken its address over.
 func whereIs(node *clusterv1.Node) string {
-	if address := node.GetApiAddress(); address != "" {
-		return address
-	}
-	return "an unknown address"
+	return cmp.Or(node.GetApiAddress(), "an unknown address")
 }
