@@ -1,10 +1,10 @@
 package bench
 
 import (
+	"cmp"
 	"flag"
 	"time"
 
-	"github.com/skerrydb/skerry/bench/result"
 	"github.com/skerrydb/skerry/bench/suite"
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
@@ -95,40 +95,24 @@ func (f *benchLives) parts() ([]benchPart, error) {
 	if f.dataDir != "" && f.nodes > 1 || f.data != "" && f.dataDir == "" {
 		return nil, flags.Usagef("-data-dir works only with a single server, and -data needs -data-dir")
 	}
-	counts, err := f.groupCounts()
+	if err := f.parseGroups(); err != nil {
+		return nil, err
+	}
+	settings, added, err := f.stored(f.blocks, f.data)
 	if err != nil {
 		return nil, err
 	}
-	settings, err := f.settings(f.blocks)
-	if err != nil {
-		return nil, err
-	}
-	o := suite.Options{Target: "serve", Steps: []string{suite.Load, f.step}, AddRate: f.rate, AskRate: f.rate}
-	if f.dataDir != "" {
-		o.Added = f.blocks
-	}
-	if f.data != "" {
-		earlier, err := result.Read(f.data)
-		if err != nil {
-			return nil, err
-		}
-		if len(earlier.Targets) != 1 || earlier.Targets[0].Compacted {
-			return nil, flags.Usagef("-data %s: want a result file with exactly one target, whose blocks were not compacted", f.data)
-		}
-		settings, o.Added = earlier.Workload, earlier.Targets[0].Added
-	}
+	o := suite.Options{Steps: []string{suite.Load, f.step}, AddRate: f.rate, AskRate: f.rate, Added: added}
 	o.Size = f.sized(suite.Size{Blocks: settings.Blocks})
-	var parts []benchPart
-	for _, groups := range counts {
-		part := benchPart{settings, o}
-		if f.dataDir == "" { // -groups does not apply to an existing data directory
-			part.options.Target = f.localName(groups)
+	if f.dataDir != "" {
+		o.Target = "serve" // -groups does not apply to an existing data directory
+		if f.data == "" {
+			o.Added = f.blocks
 		}
-		if part.options.Local, err = f.local(groups); err != nil {
-			return nil, err
-		}
-		part.options.Local.DataDir = f.dataDir
-		parts = append(parts, part)
 	}
-	return parts, f.checkLocal()
+	parts, err := f.localParts(settings, o)
+	for i := range parts {
+		parts[i].options.Local.DataDir = f.dataDir
+	}
+	return parts, cmp.Or(err, f.checkLocal())
 }

@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -26,6 +27,7 @@ type benchLocal struct {
 	name     string
 	nodes    int
 	groups   string
+	counts   []int // the numbers in groups, after parseGroups
 	streams  int
 	rtt      time.Duration
 	workDir  string
@@ -50,7 +52,7 @@ func (f *benchLocal) declareProcesses(set *flag.FlagSet, groups string) {
 
 // action turns the given function into a cli.Action. Before calling the function, the action records the command line's flags for
 // the result file.
-func (f *benchLocal) action(set *flag.FlagSet, run func(context.Context, cli.Streams) error) cli.Action {
+func (f *benchFlags) action(set *flag.FlagSet, run func(context.Context, cli.Streams) error) cli.Action {
 	return cli.NoArgs(func(ctx context.Context, std cli.Streams) error {
 		set.Visit(func(given *flag.Flag) { f.args = append(f.args, "-"+given.Name+"="+given.Value.String()) })
 		return run(ctx, std)
@@ -64,27 +66,26 @@ func (f *benchLocal) measure(set *flag.FlagSet, parts func() ([]benchPart, error
 	})
 }
 
-func (f *benchLocal) groupCounts() ([]int, error) {
-	var counts []int
+func (f *benchLocal) parseGroups() error {
+	f.counts = nil
 	for text := range strings.SplitSeq(f.groups, ",") {
 		n, err := strconv.Atoi(text)
-		if err != nil || n < 1 || n > 1024 || slices.Contains(counts, n) {
-			return nil, flags.Usagef("-groups is %q: want different numbers from 1 to 1024", f.groups)
+		if err != nil || n < 1 || n > 1024 || slices.Contains(f.counts, n) {
+			return flags.Usagef("-groups is %q: want different numbers from 1 to 1024", f.groups)
 		}
-		counts = append(counts, n)
+		f.counts = append(f.counts, n)
 	}
-	return counts, nil
+	return nil
 }
 
 func (f *benchLocal) checkLocal() error {
 	if !slices.Contains([]int{1, 3, 5}, f.nodes) {
 		return flags.Usagef("-nodes is %d: want 1, 3 or 5", f.nodes)
 	}
-	counts, err := f.groupCounts()
-	if err != nil {
+	if err := f.parseGroups(); err != nil {
 		return err
 	}
-	if f.streams < -1 || f.streams > slices.Min(counts) {
+	if f.streams < -1 || f.streams > slices.Min(f.counts) {
 		return flags.Usagef("-streams.groups is %d: want no more than -groups, or 0 for the default, or -1 for all groups", f.streams)
 	}
 	if f.rtt < 0 || f.rtt%time.Millisecond != 0 {
@@ -135,6 +136,36 @@ type benchPart struct {
 	options  suite.Options
 }
 
+// localParts returns a local target for each number in -groups. It names them, unless the options have a name.
+func (f *benchLocal) localParts(settings generate.Settings, o suite.Options) (parts []benchPart, err error) {
+	for _, groups := range f.counts {
+		part := benchPart{settings, o}
+		part.options.Target = cmp.Or(o.Target, f.localName(groups))
+		if part.options.Local, err = f.local(groups); err != nil {
+			return nil, err
+		}
+		parts = append(parts, part)
+	}
+	return parts, nil
+}
+
+// stored returns the workload, and the number of its blocks that the target has already. Both come from the result
+// file of an earlier run if data names one.
+func (f *benchLocal) stored(blocks uint64, data string) (settings generate.Settings, added uint64, err error) {
+	settings, err = f.settings(blocks)
+	if err != nil || data == "" {
+		return settings, 0, err
+	}
+	earlier, err := result.Read(data)
+	if err != nil {
+		return settings, 0, err
+	}
+	if len(earlier.Targets) != 1 || earlier.Targets[0].Compacted {
+		return settings, 0, flags.Usagef("-data %s: want a result file with exactly one target, whose blocks were not compacted", data)
+	}
+	return earlier.Workload, earlier.Targets[0].Added, nil
+}
+
 // runParts measures the targets one after another, and writes one result file.
 func (f *benchLocal) runParts(ctx context.Context, std cli.Streams, targets func() ([]benchPart, error)) error {
 	parts, err := targets()
@@ -157,7 +188,6 @@ func (f *benchLocal) runParts(ctx context.Context, std cli.Streams, targets func
 		part.options.Dial, part.options.Timeout, part.options.WorkDir, part.options.Quiet = f.dial, f.timeout, f.workDir, f.quiet
 		runs, steps, target, failed := suite.Run(ctx, g, part.options)
 		stop()
-		show.clear()
 		file.Runs, file.Steps, file.Targets = append(file.Runs, runs...), append(file.Steps, steps...), append(file.Targets, target)
 		if err = failed; err != nil {
 			if len(parts) > 1 {

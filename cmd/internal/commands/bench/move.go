@@ -2,9 +2,9 @@ package bench
 
 import (
 	"flag"
+	"slices"
 	"time"
 
-	"github.com/skerrydb/skerry/bench/result"
 	"github.com/skerrydb/skerry/bench/suite"
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
@@ -50,43 +50,20 @@ func (f *benchMove) parts() ([]benchPart, error) {
 	if err := f.checkLocal(); err != nil {
 		return nil, err
 	}
-	settings, err := f.settings(f.blocks)
+	settings, added, err := f.stored(f.blocks, f.data)
 	if err != nil {
 		return nil, err
 	}
-	o := suite.Options{Steps: []string{suite.Load, suite.Move}, AddRate: f.addRate, AskRate: f.askRate}
-	if f.data != "" {
-		earlier, err := result.Read(f.data)
-		if err != nil {
-			return nil, err
-		}
-		if len(earlier.Targets) != 1 || earlier.Targets[0].Compacted {
-			return nil, flags.Usagef("-data %s: want a result file with exactly one target, whose blocks were not compacted", f.data)
-		}
-		settings, o.Added = earlier.Workload, earlier.Targets[0].Added
-	}
+	o := suite.Options{Steps: []string{suite.Load, suite.Move}, AddRate: f.addRate, AskRate: f.askRate, Added: added}
 	o.Size = f.sized(suite.Size{Blocks: settings.Blocks})
 	if len(f.targets) == 1 {
 		o.Target, o.Addresses = f.targets[0].name, f.targets[0].addresses
 		return []benchPart{{settings, o}}, nil
 	}
-	counts, err := f.groupCounts()
-	if err != nil {
-		return nil, err
+	if slices.Min(f.counts) < 2 {
+		return nil, flags.Usagef("-groups is %q: moving a range needs at least 2 groups", f.groups)
 	}
-	var parts []benchPart
-	for _, groups := range counts {
-		if groups < 2 {
-			return nil, flags.Usagef("-groups is %q: moving a range needs at least 2 groups", f.groups)
-		}
-		part := benchPart{settings, o}
-		part.options.Target = f.localName(groups)
-		if part.options.Local, err = f.local(groups); err != nil {
-			return nil, err
-		}
-		parts = append(parts, part)
-	}
-	return parts, nil
+	return f.localParts(settings, o)
 }
 
 const moveRateMax = 100_000

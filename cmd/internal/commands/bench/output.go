@@ -2,6 +2,7 @@ package bench
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -17,6 +18,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/internal/retry"
 )
 
 // benchProgress prints the progress of measurements: every second on a terminal, and less often otherwise. It is safe for concurrent
@@ -71,23 +73,17 @@ type benchSteps struct {
 // steps returns a benchSteps that prints until stop is called.
 func (p *benchProgress) steps(prefix string) (s *benchSteps, stop func()) {
 	s = &benchSteps{benchProgress: p, prefix: prefix}
-	done := make(chan struct{})
+	ctx, cancel := context.WithCancel(context.Background())
 	var saying sync.WaitGroup
 	saying.Go(func() {
-		ticker := time.NewTicker(time.Second)
-		defer ticker.Stop()
-		for {
-			select {
-			case <-ticker.C:
-				s.still()
-			case <-done:
-				return
-			}
+		for retry.Pause(ctx, time.Second) {
+			s.still()
 		}
 	})
 	return s, func() {
-		close(done)
+		cancel()
 		saying.Wait()
+		p.clear()
 	}
 }
 

@@ -81,8 +81,7 @@ func (r *benchRun) command(summary, detail string, more func(*flag.FlagSet), mea
 			if more != nil {
 				more(set)
 			}
-			return cli.NoArgs(func(ctx context.Context, std cli.Streams) error {
-				set.Visit(func(given *flag.Flag) { r.args = append(r.args, "-"+given.Name+"="+given.Value.String()) })
+			return r.action(set, func(ctx context.Context, std cli.Streams) error {
 				return r.run(ctx, std, measure)
 			})
 		},
@@ -196,8 +195,8 @@ func (r *benchRun) check() error {
 }
 
 // hasFlag reports whether the command line has a flag.
-func (r *benchRun) hasFlag(name string) bool {
-	return slices.ContainsFunc(r.args, func(arg string) bool { return strings.HasPrefix(arg, "-"+name+"=") })
+func (f *benchFlags) hasFlag(name string) bool {
+	return slices.ContainsFunc(f.args, func(arg string) bool { return strings.HasPrefix(arg, "-"+name+"=") })
 }
 
 // known returns the workload settings. With -data, it reads the settings from the result file of an earlier run, and also returns
@@ -331,14 +330,12 @@ func (r *benchRun) kindFlag(set *flag.FlagSet) {
 // chosen returns the kinds of query that -kind selects.
 func (m *benchMeasured) chosen(labels bool) ([]scenario.Kind, error) {
 	var chosen []scenario.Kind
-	found := 0
 	for _, kind := range scenario.Kinds(m.g) {
 		if kind.Labels == labels && (len(m.kinds) == 0 || slices.Contains(m.kinds, kind.Name)) {
 			chosen = append(chosen, kind)
-			found++
 		}
 	}
-	if len(m.kinds) > 0 && found != len(m.kinds) {
+	if len(m.kinds) > 0 && len(chosen) != len(m.kinds) {
 		return nil, flags.Usagef("-kind is %s: want query kinds that this command supports; see: skerry bench %s -help", strings.Join(m.kinds, ","), m.name)
 	}
 	return chosen, nil

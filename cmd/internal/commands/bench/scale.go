@@ -95,8 +95,7 @@ func (f *benchScale) parts() ([]benchPart, error) {
 	if err != nil {
 		return nil, err
 	}
-	counts, err := f.groupCounts()
-	if err != nil {
+	if err := f.parseGroups(); err != nil {
 		return nil, err
 	}
 	days := cmp.Or(f.workload.Days, 1)
@@ -110,7 +109,7 @@ func (f *benchScale) parts() ([]benchPart, error) {
 		if err != nil {
 			return nil, err
 		}
-		for _, groups := range counts {
+		for _, groups := range f.counts {
 			o := suite.Options{
 				Target: fmt.Sprintf("%s blocks, %s", output.Thousands(blocks), f.localName(groups)), Steps: []string{suite.Load, suite.Ask, suite.Write},
 				Size: f.sized(suite.Size{Blocks: blocks, Writers: []int{f.callers}, Askers: max(1, f.callers/8)}),

@@ -91,15 +91,13 @@ func (f *benchScale) scaleOut(ctx context.Context, std cli.Streams, set *flag.Fl
 
 // scaleOutDefaults applies the defaults of the scale-out mode, and rejects the flags that do not apply to it.
 func (f *benchScale) scaleOutDefaults(set *flag.FlagSet) error {
-	given := map[string]bool{}
-	set.Visit(func(one *flag.Flag) { given[one.Name] = true })
 	for _, name := range []string{"groups", "streams.groups", "dense", "add-groups", "add-nodes", "rate"} {
-		if given[name] {
+		if f.hasFlag(name) {
 			return flags.Usagef("-%s cannot be combined with -cpu-per-node, -pid or several numbers of -nodes: leave it out", name)
 		}
 	}
 	// A number of blocks without a shape means uniform segments, as it does in all other commands.
-	if !given["shape"] && !given["blocks"] {
+	if !f.hasFlag("shape") && !f.hasFlag("blocks") {
 		f.shape.Value = string(generate.Large)
 	}
 	defaults := map[string]string{"blocks": "0", "days": "0.05", "repeat": "3", "duration": "10s", "nodes": "3"}
@@ -107,13 +105,13 @@ func (f *benchScale) scaleOutDefaults(set *flag.FlagSet) error {
 		maps.Copy(defaults, map[string]string{"blocks": "10000", "days": "0.04", "tenants": "200", "shards": "64"})
 	}
 	if len(f.targets) > 0 {
-		if given["nodes"] || given["repeat"] {
+		if f.hasFlag("nodes") || f.hasFlag("repeat") {
 			return flags.Usagef("a -target is measured once, with its existing nodes: leave out -nodes and -repeat")
 		}
 		defaults["nodes"], defaults["repeat"] = strconv.Itoa(len(f.targets[0].addresses)), "1"
 	}
 	for name, value := range defaults {
-		if given[name] {
+		if f.hasFlag(name) {
 			continue
 		}
 		if err := set.Set(name, value); err != nil {
@@ -170,7 +168,6 @@ func (f *benchScale) runScaleOut(ctx context.Context, show *benchProgress, g *ge
 			o.Step, o.Progress = steps.step, steps.progress
 			err := scaleout.Run(ctx, g, o, file)
 			stop()
-			show.clear()
 			if err != nil {
 				return fmt.Errorf("%s: %w", o.Target, err)
 			}

@@ -73,10 +73,6 @@ func (f *benchSuite) parts() ([]benchPart, error) {
 	if err != nil {
 		return nil, err
 	}
-	counts, err := f.groupCounts()
-	if err != nil {
-		return nil, err
-	}
 	steps := suite.Standard(len(f.targets) == 0, f.nodes)
 	if f.deployment() {
 		steps, size.Blocks = suite.Deployment(len(f.targets) == 0), 0
@@ -89,7 +85,7 @@ func (f *benchSuite) parts() ([]benchPart, error) {
 	if err := errors.Join(checkSlots(f.slots), f.pids.check(f.targets)); err != nil {
 		return nil, err
 	}
-	o := suite.Options{Size: size, Slots: f.slots, Target: "serve", Steps: steps}
+	o := suite.Options{Size: size, Slots: f.slots, Steps: steps}
 	if len(f.targets) > 1 {
 		return nil, flags.Usagef("the suite measures one target: run it separately for %s and %s, and compare the results", f.targets[0].name, f.targets[1].name)
 	}
@@ -97,18 +93,10 @@ func (f *benchSuite) parts() ([]benchPart, error) {
 		o.Target, o.Addresses, o.TargetCPU = f.targets[0].name, f.targets[0].addresses, f.pids.cpu(f.targets[0].name)
 		return []benchPart{{settings, o}}, nil
 	}
-	var parts []benchPart
-	for _, groups := range counts {
-		part := benchPart{settings, o}
-		if f.nodes > 1 || len(counts) > 1 {
-			part.options.Target = f.localName(groups)
-		}
-		if part.options.Local, err = f.local(groups); err != nil {
-			return nil, err
-		}
-		parts = append(parts, part)
+	if f.nodes == 1 && len(f.counts) == 1 {
+		o.Target = "serve"
 	}
-	return parts, nil
+	return f.localParts(settings, o)
 }
 
 // chosenSize returns the -size preset, adjusted by the other flags.
@@ -162,7 +150,6 @@ func (f *benchSuite) runEngines(ctx context.Context, std cli.Streams) error {
 		Engine: engines[0], Target: engines[0], Size: size, WorkDir: f.workDir, Step: said.step, Progress: said.progress,
 	})
 	stop()
-	show.clear()
 	file.Runs, file.Steps, file.Targets = runs, steps, []result.Target{target}
 	return f.finish(ctx, std, file, err)
 }
