@@ -1,6 +1,7 @@
 package generate
 
 import (
+	"cmp"
 	"slices"
 	"time"
 )
@@ -112,12 +113,7 @@ func (g *Generator) assign(p *plan, d *draw) {
 			all[k].max -= int64(d.below(uint64(length / 2)))
 		}
 	}
-	slices.SortFunc(all, func(a, b planned) int {
-		if a.tenant != b.tenant {
-			return a.tenant - b.tenant
-		}
-		return a.service - b.service
-	})
+	slices.SortFunc(all, func(a, b planned) int { return cmp.Or(a.tenant-b.tenant, a.service-b.service) })
 }
 
 // another picks a random tenant that is not one of the tenants already taken.

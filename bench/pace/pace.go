@@ -189,29 +189,22 @@ func (r *run) showProgress() (stop func()) {
 	if r.options.Progress == nil || r.options.ProgressEach <= 0 {
 		return func() {}
 	}
-	done := make(chan struct{})
+	ctx, cancel := context.WithCancel(context.Background())
 	var showing sync.WaitGroup
 	showing.Go(func() {
-		ticker := time.NewTicker(r.options.ProgressEach)
-		defer ticker.Stop()
 		var last Progress
-		for {
-			select {
-			case <-ticker.C:
-				now := r.m.progress(time.Since(r.began))
-				now.Calls = r.options.Calls
-				span := (now.Elapsed - last.Elapsed).Seconds()
-				now.RecentRate = float64(now.Answered-last.Answered) / span
-				now.RecentErrorRate = float64(now.Failed-last.Failed) / span
-				r.options.Progress(now)
-				last = now
-			case <-done:
-				return
-			}
+		for retry.Pause(ctx, r.options.ProgressEach) {
+			now := r.m.progress(time.Since(r.began))
+			now.Calls = r.options.Calls
+			span := (now.Elapsed - last.Elapsed).Seconds()
+			now.RecentRate = float64(now.Answered-last.Answered) / span
+			now.RecentErrorRate = float64(now.Failed-last.Failed) / span
+			r.options.Progress(now)
+			last = now
 		}
 	})
 	return func() {
-		close(done)
+		cancel()
 		showing.Wait()
 	}
 }

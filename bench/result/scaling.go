@@ -99,7 +99,6 @@ func scalingOf(runs []Capacity) Scaling {
 		slices.Sort(values)
 		return values
 	}
-	middle := func(values []float64) float64 { return (values[(len(values)-1)/2] + values[len(values)/2]) / 2 }
 	rates := sorted(func(c Capacity) float64 { return c.Rate })
 	s := Scaling{Load: runs[0].Load, Target: runs[0].Target, Runs: len(runs), Least: rates[0], Most: rates[len(rates)-1]}
 	s.Utilization = Utilization{

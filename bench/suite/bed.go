@@ -3,6 +3,7 @@ package suite
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"google.golang.org/grpc"
@@ -106,6 +107,17 @@ func (b *bed) step(name string, do func() (map[string]uint64, error)) error {
 	}
 	b.steps = append(b.steps, step)
 	return err
+}
+
+// rounds runs a function as Size.Rounds numbered steps.
+func (b *bed) rounds(name string, do func(round int) (map[string]uint64, error)) error {
+	for round := range b.Size.Rounds {
+		err := b.step(fmt.Sprintf("%s %d", name, round+1), func() (map[string]uint64, error) { return do(round) })
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (b *bed) paced(callers int) pace.Options {

@@ -23,11 +23,8 @@ const (
 func (b *bed) crashes() error {
 	kind := scenario.Kinds(b.g)[0]
 	kind.Queries = kind.Queries[:1]
-	for round := range b.Size.Rounds {
-		err := b.step(fmt.Sprintf("%s %d", Crash, round+1), func() (map[string]uint64, error) { return b.crash(kind, round) })
-		if err != nil {
-			return err
-		}
+	if err := b.rounds(Crash, func(round int) (map[string]uint64, error) { return b.crash(kind, round) }); err != nil {
+		return err
 	}
 	return b.session.CheckBytes(b.ctx)
 }
@@ -82,17 +79,7 @@ func (b *bed) answered(kind scenario.Kind) error {
 	}
 }
 
-// failovers repeatedly kills the node that leads the most groups, while callers add blocks. No acknowledged block may be lost.
-func (b *bed) failovers() error {
-	for round := range b.Size.Rounds {
-		err := b.step(fmt.Sprintf("%s %d", Failover, round+1), func() (map[string]uint64, error) { return b.failover(round) })
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
+// failover kills the node that leads the most groups, while callers add blocks. No acknowledged block may be lost.
 func (b *bed) failover(round int) (map[string]uint64, error) {
 	// The leader is killed halfway through the run. Calls that are in flight at the end of the run are awaited.
 	leader, err := b.cluster.Leader(b.ctx)

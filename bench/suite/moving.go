@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"sync/atomic"
 
@@ -55,12 +54,7 @@ func (b *bed) moves() error {
 		return err
 	}
 	blocks := b.session.Added()
-	for round := range b.Size.Rounds {
-		err = b.step(fmt.Sprintf("%s %d", Move, round+1), func() (map[string]uint64, error) { return both.round(moved) })
-		if err != nil {
-			break
-		}
-	}
+	err = b.rounds(Move, func(int) (map[string]uint64, error) { return both.round(moved) })
 	if err := errors.Join(err, both.note(blocks)); err != nil {
 		return err
 	}

@@ -179,7 +179,7 @@ func (b *bed) all() error {
 		case name == Crash:
 			err = b.crashes()
 		case name == Failover:
-			err = b.failovers()
+			err = b.rounds(Failover, b.failover)
 		case name == Move:
 			err = b.moves()
 		case name == Backup:
