@@ -30,9 +30,9 @@ import (
 // DefaultReloadInterval is how often the access file is re-read by default.
 const DefaultReloadInterval = 10 * time.Second
 
-// Options configure a Gate. With the zero value, callers are identified only by certificates.
+// Options configure a Gate.
 type Options struct {
-	// File is the path of the access file, or empty for none. The file is reloaded periodically, and a change applies to calls
+	// File is the path of the access file. The file is reloaded periodically, and a change applies to calls
 	// that start afterwards. An invalid file is ignored.
 	File string
 	// ReloadInterval is how often the file is re-read. 0 means DefaultReloadInterval, and a negative value disables reloading.
@@ -94,12 +94,9 @@ func New(options Options, log *zap.Logger, registerer prometheus.Registerer) (*G
 	}
 	g.reloads.WithLabelValues("success")
 	g.reloads.WithLabelValues("failure")
-	var content []byte
-	if options.File != "" {
-		var err error
-		if content, err = readFile(options.File); err != nil {
-			return nil, err
-		}
+	content, err := readFile(options.File)
+	if err != nil {
+		return nil, err
 	}
 	first, err := parse(content)
 	if err != nil {
@@ -134,7 +131,7 @@ func (g *Gate) Close() {
 
 func (g *Gate) follow(ctx context.Context) {
 	defer close(g.stopped)
-	if g.options.File == "" || g.options.ReloadInterval < 0 {
+	if g.options.ReloadInterval < 0 {
 		return
 	}
 	for retry.Pause(ctx, g.options.ReloadInterval) {
@@ -144,7 +141,7 @@ func (g *Gate) follow(ctx context.Context) {
 
 // Reload re-reads the access file now, without waiting for the next periodic reload. It returns an error if the file is rejected.
 func (g *Gate) Reload() error {
-	if g == nil || g.options.File == "" {
+	if g == nil {
 		return nil
 	}
 	g.looking.Lock()

@@ -109,7 +109,7 @@ func Read(path string, limit int) ([]Record, error) {
 	if limit <= 0 {
 		return nil, fmt.Errorf("limit is %d: want 1 or more", limit)
 	}
-	var newestFirst [][]Record
+	var all []Record
 	var last os.FileInfo
 	missing, left := 0, limit
 	for i := 0; i <= keepMax && left > 0 && missing < 2; i++ {
@@ -121,15 +121,11 @@ func Read(path string, limit int) ([]Record, error) {
 		if err != nil {
 			return nil, fmt.Errorf("read audit log: %w", err)
 		}
-		newestFirst = append(newestFirst, records)
+		all = append(records, all...)
 		last, left = info, left-len(records)
 	}
-	if newestFirst == nil {
+	if last == nil {
 		return nil, fmt.Errorf("read audit log: %s: %w", path, os.ErrNotExist)
-	}
-	var all []Record
-	for i := len(newestFirst) - 1; i >= 0; i-- {
-		all = append(all, newestFirst[i]...)
 	}
 	return all, nil
 }
@@ -152,25 +148,18 @@ func readFile(path string, last os.FileInfo, limit int) ([]Record, os.FileInfo, 
 
 func lastRecords(file io.Reader, limit int) ([]Record, error) {
 	reader := bufio.NewReaderSize(file, lineBytesMax)
-	var ring []Record
-	next := 0
+	var records []Record
 	for {
 		line, err := reader.ReadSlice('\n')
-		cut := errors.Is(err, bufio.ErrBufferFull)
 		if len(line) > 0 {
-			record := parseLine(line)
-			if len(ring) < limit {
-				ring = append(ring, record)
-			} else {
-				ring[next] = record
-				next = (next + 1) % limit
-			}
+			records = append(records, parseLine(line))
+			records = records[max(0, len(records)-limit):]
 		}
-		for cut && errors.Is(err, bufio.ErrBufferFull) {
+		for errors.Is(err, bufio.ErrBufferFull) {
 			_, err = reader.ReadSlice('\n')
 		}
 		if errors.Is(err, io.EOF) {
-			return append(ring[next:len(ring):len(ring)], ring[:next]...), nil
+			return records, nil
 		}
 		if err != nil {
 			return nil, err
