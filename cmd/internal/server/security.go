@@ -160,10 +160,7 @@ func (s security) raftTransport(settings config.Server, connectionsMax int, log 
 		options.LocalIP = ip.Unmap()
 	}
 	if s.certs != nil {
-		port := certs.Port{ClientCert: certs.Required}
-		if s.gate != nil {
-			port.Peer = s.gate.CheckPeer
-		}
+		port := certs.Port{ClientCert: certs.Required, Peer: s.gate.CheckPeer} // a nil gate requires no role
 		var err error
 		if options.ServerTLS, err = s.certs.Server(port); err != nil {
 			return nil, err
@@ -174,9 +171,7 @@ func (s security) raftTransport(settings config.Server, connectionsMax int, log 
 }
 
 func (s security) close() {
-	if s.gate != nil {
-		s.gate.Close()
-	}
+	s.gate.Close()
 	// Ignoring the error loses nothing, because the audit file is synced after every line.
 	_ = s.audit.Close()
 	if s.certs != nil {

@@ -8,6 +8,8 @@
 // collector run more often before that happens. Without a container limit the caches and the memory for responses depend on the machine.
 package memory
 
+import "cmp"
+
 // Sizes holds the settings that determine a node's peak memory. 0 means automatic.
 type Sizes struct {
 	// The block cache and each memtable are outside the Go heap.
@@ -103,15 +105,13 @@ func (s Sizes) stores() int64 { return max(s.StoreCache+2*s.Memtable, 4*s.Memtab
 
 // Or replaces each automatic (zero) size with the corresponding size from the argument.
 func (s Sizes) Or(other Sizes) Sizes {
-	for _, pair := range [][2]*int64{
-		{&s.StoreCache, &other.StoreCache}, {&s.Memtable, &other.Memtable}, {&s.IndexCache, &other.IndexCache}, {&s.Answers, &other.Answers},
-		{&s.Requests, &other.Requests},
-	} {
-		if *pair[0] == 0 {
-			*pair[0] = *pair[1]
-		}
+	return Sizes{
+		StoreCache: cmp.Or(s.StoreCache, other.StoreCache),
+		Memtable:   cmp.Or(s.Memtable, other.Memtable),
+		IndexCache: cmp.Or(s.IndexCache, other.IndexCache),
+		Answers:    cmp.Or(s.Answers, other.Answers),
+		Requests:   cmp.Or(s.Requests, other.Requests),
 	}
-	return s
 }
 
 // part returns one size: the explicit setting if there is one, and otherwise the default. If the available memory is less than the

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -63,13 +64,9 @@ func (p *Pages) tenantList(ctx context.Context, f *frame) tenantListView {
 		matches = c.byGrowth
 	}
 	if search := strings.ToLower(strings.TrimSpace(f.Param("search"))); search != "" {
-		all := matches
-		matches = nil
-		for _, size := range all {
-			if strings.Contains(strings.ToLower(size.GetTenant()), search) {
-				matches = append(matches, size)
-			}
-		}
+		matches = slices.DeleteFunc(slices.Clone(matches), func(size *nodev1.TenantSize) bool {
+			return !strings.Contains(strings.ToLower(size.GetTenant()), search)
+		})
 	}
 	v.Pages = max(1, (len(matches)+tenantsPerPage-1)/tenantsPerPage)
 	page, _ := strconv.Atoi(f.Param("page")) // Anything but a number is the first page.

@@ -10,6 +10,7 @@
 package tracing
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -50,7 +51,8 @@ func wanted(env func(string) string) (bool, error) {
 	if strings.EqualFold(env("OTEL_SDK_DISABLED"), "true") {
 		return false, nil
 	}
-	if protocol := protocolOf(env); protocol != "" && protocol != "grpc" {
+	protocol := cmp.Or(env("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL"), env("OTEL_EXPORTER_OTLP_PROTOCOL"))
+	if protocol != "" && protocol != "grpc" {
 		return false, fmt.Errorf("tracing: OTEL_EXPORTER_OTLP_PROTOCOL is %q: want grpc", protocol)
 	}
 	switch exporter := env("OTEL_TRACES_EXPORTER"); exporter {
@@ -63,11 +65,4 @@ func wanted(env func(string) string) (bool, error) {
 	default:
 		return false, fmt.Errorf("tracing: OTEL_TRACES_EXPORTER is %q: want otlp or none", exporter)
 	}
-}
-
-func protocolOf(env func(string) string) string {
-	if protocol := env("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL"); protocol != "" {
-		return protocol
-	}
-	return env("OTEL_EXPORTER_OTLP_PROTOCOL")
 }
