@@ -62,7 +62,8 @@ func rebalancing(ask *change.Asker) (*clusterv1.Rebalance, error) {
 }
 
 func limitFlags(set *flag.FlagSet, action *nodev1.RebalanceAction) {
-	set.Func("rate", "`BYTES` maximum bytes to copy per second; overrides the setting rebalance-rate", clustersettings.SetRate(&action.BytesPerSecond))
+	set.Func("rate", "`BYTES` maximum bytes to copy per second; overrides the setting rebalance-rate",
+		func(text string) error { return clustersettings.SetRate(&action.BytesPerSecond, text) })
 	set.Func("moves", "`N` number of concurrent range moves; overrides the setting rebalance-moves", clustersettings.SetNumber(&action.MovesAtOnce, clusterv1.MaxMovesAtOnce))
 }
 

@@ -2,6 +2,7 @@
 package clustersettings
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -26,42 +27,35 @@ type Setting struct {
 	reset func(*clusterv1.Settings)
 }
 
+// A parser checks a text, and stores its value.
+type parser[T any] = func(to *T, text string) error
+
+// inField describes a setting that is one field of the settings, in which the zero value stands for the default.
+func inField[T comparable](
+	name, meaning, standard string, field func(*clusterv1.Settings) *T, format func(T) string, parse parser[T],
+) Setting {
+	return Setting{
+		name, meaning, standard,
+		func(s *clusterv1.Settings) string { return ifSet(*field(s), format(*field(s))) },
+		func(s *clusterv1.Settings, text string) error { return parse(field(s), text) },
+		func(s *clusterv1.Settings) { *field(s) = *new(T) },
+	}
+}
+
 // All returns the settings that skerry settings set can change.
 func All() []Setting {
 	var unset *clusterv1.Settings
 	return []Setting{
-		{
-			"replication-factor", "voters of each data group, if there are enough nodes; must be odd", "3",
-			func(s *clusterv1.Settings) string { return unlessZero(s.GetReplicationFactor()) },
-			func(s *clusterv1.Settings, value string) (err error) {
-				s.ReplicationFactor, err = oddNumber(value)
-				return err
-			},
-			func(s *clusterv1.Settings) { s.ReplicationFactor = 0 },
-		},
-		{
-			"directory-replicas", "voters of the directory, if there are enough nodes; must be odd", "5",
-			func(s *clusterv1.Settings) string { return unlessZero(s.GetDirectoryReplicas()) },
-			func(s *clusterv1.Settings, value string) (err error) {
-				s.DirectoryReplicas, err = oddNumber(value)
-				return err
-			},
-			func(s *clusterv1.Settings) { s.DirectoryReplicas = 0 },
-		},
-		{
-			"repair-after", "time without heartbeats after which a node's replicas are recreated elsewhere; or never", "5m0s",
-			func(s *clusterv1.Settings) string { return periodText(s.GetRepairAfter()) },
-			setRepairAfter,
-			func(s *clusterv1.Settings) { s.RepairAfter = 0 },
-		},
+		inField("replication-factor", "voters of each data group, if there are enough nodes; must be odd", "3",
+			func(s *clusterv1.Settings) *uint32 { return &s.ReplicationFactor }, decimal, setOdd),
+		inField("directory-replicas", "voters of the directory, if there are enough nodes; must be odd", "5",
+			func(s *clusterv1.Settings) *uint32 { return &s.DirectoryReplicas }, decimal, setOdd),
+		inField("repair-after", "time without heartbeats after which a node's replicas are recreated elsewhere; or never",
+			"5m0s",
+			func(s *clusterv1.Settings) *int64 { return &s.RepairAfter }, periodText, orWord("never", -1, setRepairAfter)),
 		{
 			"leader-balance", "on: leaders are spread over the nodes; off: they are moved only to drain a node", "on",
-			func(s *clusterv1.Settings) string {
-				if s.GetLeaderBalanceOff() {
-					return "off"
-				}
-				return ""
-			},
+			func(s *clusterv1.Settings) string { return ifSet(s.GetLeaderBalanceOff(), "off") },
 			func(s *clusterv1.Settings, value string) error {
 				if value != "on" && value != "off" {
 					return fmt.Errorf("want on or off")
@@ -71,19 +65,10 @@ func All() []Setting {
 			},
 			func(s *clusterv1.Settings) { s.LeaderBalanceOff = false },
 		},
-		{
-			"rebalance", "if groups are uneven: auto moves ranges, advise only adds a doctor finding, off does nothing", "advise",
-			func(s *clusterv1.Settings) string { return ifSet(s.GetRebalance(), s.GetRebalance().Word()) },
-			func(s *clusterv1.Settings, value string) error {
-				mode, known := clusterv1.RebalanceMode_value["REBALANCE_MODE_"+strings.ToUpper(value)]
-				s.Rebalance = clusterv1.RebalanceMode(mode)
-				if !known {
-					return fmt.Errorf("want auto, advise or off")
-				}
-				return nil
-			},
-			func(s *clusterv1.Settings) { s.Rebalance = 0 },
-		},
+		inField("rebalance", "if groups are uneven: auto moves ranges, advise only adds a doctor finding, off does nothing",
+			"advise",
+			func(s *clusterv1.Settings) *clusterv1.RebalanceMode { return &s.Rebalance },
+			clusterv1.RebalanceMode.Word, setMode),
 		{
 			"rebalance-after", "how long groups must be uneven before rebalance=auto or advise acts; load is averaged over a fifth of this time",
 			unset.RebalanceAfterOrDefault().String(),
@@ -100,36 +85,17 @@ func All() []Setting {
 			},
 			func(s *clusterv1.Settings) { s.RebalanceAfter = 0 },
 		},
-		{
-			"rebalance-rate", "maximum bytes per second that a rebalance copies", bytesize.Format(int64(unset.RebalanceRateOrDefault())),
-			func(s *clusterv1.Settings) string {
-				return ifSet(s.GetRebalanceRate(), bytesize.Format(int64(s.GetRebalanceRate())))
-			},
-			func(s *clusterv1.Settings, value string) error { return SetRate(&s.RebalanceRate)(value) },
-			func(s *clusterv1.Settings) { s.RebalanceRate = 0 },
-		},
-		{
-			"rebalance-moves", "ranges that a rebalance moves at a time", unlessZero(unset.RebalanceMovesOrDefault()),
-			func(s *clusterv1.Settings) string { return unlessZero(s.GetRebalanceMoves()) },
-			func(s *clusterv1.Settings, value string) error {
-				return SetNumber(&s.RebalanceMoves, clusterv1.MaxMovesAtOnce)(value)
-			},
-			func(s *clusterv1.Settings) { s.RebalanceMoves = 0 },
-		},
-		{
-			"group-adds", "narrow segments per second that one group can add and compact; auto: measured by the nodes' CPU", "auto",
-			func(s *clusterv1.Settings) string { return unlessZero(s.GetGroupAdds()) },
-			func(s *clusterv1.Settings, value string) error {
-				return setNumberOrAuto(&s.GroupAdds, 1_000_000, value)
-			},
-			func(s *clusterv1.Settings) { s.GroupAdds = 0 },
-		},
-		{
-			"stream-groups", "groups that own streams; auto: as few as the adds need. The flag -streams.groups sets it too", "auto",
-			func(s *clusterv1.Settings) string { return unlessZero(s.GetStreamGroups()) },
-			func(s *clusterv1.Settings, value string) error { return setNumberOrAuto(&s.StreamGroups, 4096, value) },
-			func(s *clusterv1.Settings) { s.StreamGroups = 0 },
-		},
+		inField("rebalance-rate", "maximum bytes per second that a rebalance copies",
+			bytesize.Format(int64(unset.RebalanceRateOrDefault())),
+			func(s *clusterv1.Settings) *uint64 { return &s.RebalanceRate }, sizeText, SetRate),
+		inField("rebalance-moves", "ranges that a rebalance moves at a time", decimal(unset.RebalanceMovesOrDefault()),
+			func(s *clusterv1.Settings) *uint32 { return &s.RebalanceMoves }, decimal, within(1, clusterv1.MaxMovesAtOnce)),
+		inField("group-adds", "narrow segments per second that one group can add and compact; auto: measured by the nodes' CPU",
+			"auto",
+			func(s *clusterv1.Settings) *uint32 { return &s.GroupAdds }, decimal, orWord("auto", 0, within(1, 1_000_000))),
+		inField("stream-groups", "groups that own streams; auto: as few as the adds need. The flag -streams.groups sets it too",
+			"auto",
+			func(s *clusterv1.Settings) *uint32 { return &s.StreamGroups }, decimal, orWord("auto", 0, within(1, 4096))),
 		{
 			"backup-to", "where the cluster puts backups: s3://BUCKET/PREFIX, a folder shared by all nodes, or off", "off",
 			(*clusterv1.Settings).GetBackupTo,
@@ -142,47 +108,21 @@ func All() []Setting {
 			},
 			func(s *clusterv1.Settings) { s.BackupTo = "" },
 		},
-		{
-			"backup-every", "time between scheduled backups", unset.BackupEveryOrDefault().String(),
-			func(s *clusterv1.Settings) string { return periodText(s.GetBackupEvery()) },
-			func(s *clusterv1.Settings, value string) error { return setPeriod(&s.BackupEvery, value) },
-			func(s *clusterv1.Settings) { s.BackupEvery = 0 },
-		},
-		{
-			"backup-keep", "number of scheduled backups to keep", unlessZero(unset.BackupKeepOrDefault()),
-			func(s *clusterv1.Settings) string { return unlessZero(s.GetBackupKeep()) },
-			func(s *clusterv1.Settings, value string) error {
-				return SetNumber(&s.BackupKeep, clusterv1.MaxBackupsKept)(value)
-			},
-			func(s *clusterv1.Settings) { s.BackupKeep = 0 },
-		},
-		{
-			"compare-every", "time between comparisons of a group's replicas; or never", unset.CompareEveryOrDefault().String(),
-			func(s *clusterv1.Settings) string { return periodText(s.GetCompareEvery()) },
-			func(s *clusterv1.Settings, value string) error {
-				s.CompareEvery = -1
-				if value == "never" {
-					return nil
-				}
-				return setPeriod(&s.CompareEvery, value)
-			},
-			func(s *clusterv1.Settings) { s.CompareEvery = 0 },
-		},
-		{
-			"job-segments", "segments in one compaction job; larger jobs make fewer objects", unlessZero(unset.JobSegmentsOrDefault()),
-			func(s *clusterv1.Settings) string { return unlessZero(s.GetJobSegments()) },
-			setJobSegments,
-			func(s *clusterv1.Settings) { s.JobSegments = 0 },
-		},
-		{
-			"job-bytes",
-			"size limit of the sources of one compaction job; auto means 4GiB, but for segments none, or 512MiB if job-segments is above 20", "auto",
-			func(s *clusterv1.Settings) string {
-				return ifSet(s.GetJobBytes(), bytesize.Format(int64(s.GetJobBytes())))
-			},
-			setJobBytes,
-			func(s *clusterv1.Settings) { s.JobBytes = 0 },
-		},
+		inField("backup-every", "time between scheduled backups", unset.BackupEveryOrDefault().String(),
+			func(s *clusterv1.Settings) *int64 { return &s.BackupEvery }, periodText, setPeriod),
+		inField("backup-keep", "number of scheduled backups to keep", decimal(unset.BackupKeepOrDefault()),
+			func(s *clusterv1.Settings) *uint32 { return &s.BackupKeep }, decimal, within(1, clusterv1.MaxBackupsKept)),
+		inField("compare-every", "time between comparisons of a group's replicas; or never",
+			unset.CompareEveryOrDefault().String(),
+			func(s *clusterv1.Settings) *int64 { return &s.CompareEvery }, periodText, orWord("never", -1, setPeriod)),
+		inField("job-segments", "segments in one compaction job; larger jobs make fewer objects",
+			decimal(unset.JobSegmentsOrDefault()),
+			func(s *clusterv1.Settings) *uint32 { return &s.JobSegments },
+			decimal, within(clusterv1.MinJobSegments, clusterv1.MaxJobSegments)),
+		inField("job-bytes",
+			"size limit of the sources of one compaction job; auto means 4GiB, but for segments none, or 512MiB if job-segments is above 20",
+			"auto",
+			func(s *clusterv1.Settings) *uint64 { return &s.JobBytes }, sizeText, orWord("auto", 0, setJobBytes)),
 		{
 			"merging", "on: small finished blocks are merged, which speeds up long queries; off after an upgrade or import", "on",
 			func(s *clusterv1.Settings) string { return ifSet(!s.GetMerging(), "off") },
@@ -215,25 +155,21 @@ func setSwitch(on *bool, value string) error {
 	return nil
 }
 
-func setJobSegments(s *clusterv1.Settings, value string) error {
-	n, err := strconv.ParseUint(value, 10, 32)
-	if err != nil || n < clusterv1.MinJobSegments || n > clusterv1.MaxJobSegments {
-		return fmt.Errorf("want a number from %d to %d", clusterv1.MinJobSegments, clusterv1.MaxJobSegments)
+func setMode(to *clusterv1.RebalanceMode, value string) error {
+	mode, known := clusterv1.RebalanceMode_value["REBALANCE_MODE_"+strings.ToUpper(value)]
+	if !known {
+		return fmt.Errorf("want auto, advise or off")
 	}
-	s.JobSegments = uint32(n)
+	*to = clusterv1.RebalanceMode(mode)
 	return nil
 }
 
-func setJobBytes(s *clusterv1.Settings, value string) error {
-	if value == "auto" {
-		s.JobBytes = 0
-		return nil
-	}
+func setJobBytes(to *uint64, value string) error {
 	n, err := bytesize.Parse(value)
 	if err != nil || n < clusterv1.MinJobBytes {
 		return fmt.Errorf("want a size of at least 1MiB, or auto")
 	}
-	s.JobBytes = uint64(n)
+	*to = uint64(n)
 	return nil
 }
 
@@ -250,7 +186,7 @@ func periodText(nanoseconds int64) string {
 	if nanoseconds < 0 {
 		return "never"
 	}
-	return ifSet(nanoseconds, time.Duration(nanoseconds).String())
+	return time.Duration(nanoseconds).String()
 }
 
 func setPeriod(to *int64, value string) error {
@@ -270,50 +206,51 @@ func ifSet[T comparable](value T, text string) string {
 	return text
 }
 
-func unlessZero(n uint32) string { return ifSet(n, strconv.FormatUint(uint64(n), 10)) }
+func decimal(n uint32) string { return strconv.FormatUint(uint64(n), 10) }
+
+func sizeText(n uint64) string { return bytesize.Format(int64(n)) }
 
 // SetNumber returns a parser for a setting or flag whose value is a number between 1 and the given maximum.
 func SetNumber(to *uint32, most uint64) func(string) error {
-	return func(text string) error {
+	return func(text string) error { return within(1, most)(to, text) }
+}
+
+func within(least, most uint64) parser[uint32] {
+	return func(to *uint32, text string) error {
 		n, err := strconv.ParseUint(text, 10, 32)
 		*to = uint32(n)
-		if err != nil || n < 1 || n > most {
-			return fmt.Errorf("want a number from 1 to %d", most)
+		if err != nil || n < least || n > most {
+			return fmt.Errorf("want a number from %d to %d", least, most)
 		}
 		return nil
 	}
 }
 
-// SetRate returns a parser for the bytes per second of a rebalance.
-func SetRate(to *uint64) func(string) error {
-	return func(text string) error {
-		n, err := bytesize.Parse(strings.TrimSuffix(text, "/s"))
-		*to = uint64(n)
-		if err != nil || n < clusterv1.MinRebalanceRate {
-			return fmt.Errorf("want bytes such as 16MiB, at least %s", bytesize.Format(clusterv1.MinRebalanceRate))
-		}
-		return nil
+// SetRate parses the bytes per second of a rebalance.
+func SetRate(to *uint64, text string) error {
+	n, err := bytesize.Parse(strings.TrimSuffix(text, "/s"))
+	*to = uint64(n)
+	if err != nil || n < clusterv1.MinRebalanceRate {
+		return fmt.Errorf("want bytes such as 16MiB, at least %s", bytesize.Format(clusterv1.MinRebalanceRate))
 	}
+	return nil
 }
 
-func oddNumber(text string) (uint32, error) {
+func setOdd(to *uint32, text string) error {
 	n, err := strconv.ParseUint(text, 10, 32)
 	if err != nil || n%2 == 0 || n > 9 {
-		return 0, fmt.Errorf("want an odd number from 1 to 9")
+		return fmt.Errorf("want an odd number from 1 to 9")
 	}
-	return uint32(n), nil
+	*to = uint32(n)
+	return nil
 }
 
-func setRepairAfter(s *clusterv1.Settings, value string) error {
-	if value == "never" {
-		s.RepairAfter = -1
-		return nil
-	}
+func setRepairAfter(to *int64, value string) error {
 	after, err := time.ParseDuration(value)
 	if err != nil || after < 10*time.Second {
 		return fmt.Errorf("want a duration such as 10m, at least 10s, or never")
 	}
-	s.RepairAfter = int64(after)
+	*to = int64(after)
 	return nil
 }
 
@@ -328,7 +265,7 @@ type View struct {
 // Views lists all settings of the cluster.
 func Views(settings *clusterv1.Settings) (rows []View) {
 	for _, s := range All() {
-		value := s.read(settings)
+		value := s.read(cmp.Or(settings, &clusterv1.Settings{}))
 		row := View{s.Name, value, value == "", s.Meaning}
 		if row.IsDefault {
 			row.Value = s.standard
@@ -376,11 +313,13 @@ func unknownSetting(known []Setting, name string) error {
 	return flags.Usagef("%q is not a setting: want one of %s", name, strings.Join(names, ", "))
 }
 
-// setNumberOrAuto is like SetNumber, but also takes the word auto, which is stored as 0.
-func setNumberOrAuto(field *uint32, most uint64, value string) error {
-	if value == "auto" {
-		*field = 0
-		return nil
+// orWord extends a parser with a word that stands for one value.
+func orWord[T any](word string, value T, parse parser[T]) parser[T] {
+	return func(to *T, text string) error {
+		if text == word {
+			*to = value
+			return nil
+		}
+		return parse(to, text)
 	}
-	return SetNumber(field, most)(value)
 }
