@@ -101,3 +101,8 @@ func Titled(title string, table *Grid) func(io.Writer) error {
 		return WriteAll(w, Text("\n"+title+":\n\n"), table.Write)
 	}
 }
+
+// Textf is like Text, with a format.
+func Textf(format string, args ...any) func(io.Writer) error {
+	return Text(fmt.Sprintf(format, args...))
+}

@@ -2,7 +2,6 @@ package output
 
 import (
 	"fmt"
-	"io"
 	"strconv"
 	"strings"
 	"time"
@@ -156,15 +155,14 @@ func EnumName(name, prefix string) string {
 	return strings.ToLower(strings.TrimPrefix(name, prefix))
 }
 
-// WritePlan writes the cluster's planned next steps, if there are any.
-func WritePlan(w io.Writer, before string, plan []string, after string) error {
+// Plan formats the cluster's planned next steps. It returns "" if there are none.
+func Plan(before string, plan []string, after string) string {
 	if len(plan) == 0 {
-		return nil
+		return ""
 	}
 	text := before + "next:\n\n"
 	for _, line := range plan {
 		text += "  " + OneLine(line) + "\n"
 	}
-	_, err := io.WriteString(w, text+after)
-	return err
+	return text + after
 }

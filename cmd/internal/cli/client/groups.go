@@ -99,17 +99,16 @@ func (c *TruncatedGroups) Note(group uint64, truncated bool) {
 	}
 }
 
-// Write explains how to see the rest of the truncated lists, if there are any.
-func (c TruncatedGroups) Write(w io.Writer, limit uint) error {
+// Advice returns a function that explains how to see the rest of the truncated lists, if there are any.
+func (c TruncatedGroups) Advice(limit uint) func(io.Writer) error {
 	if len(c) == 0 {
-		return nil
+		return output.Text("")
 	}
 	remedy := "the rest cannot be listed"
 	if limit < 10_000 {
 		remedy = fmt.Sprintf("see more with: -limit %d -group %s", min(10*limit, 10_000), strings.Join(c, ","))
 	}
-	_, err := fmt.Fprintf(w, "\nThe list is truncated for %s; %s\n", output.Plural(uint64(len(c)), "group"), remedy)
-	return err
+	return output.Textf("\nThe list is truncated for %s; %s\n", output.Plural(uint64(len(c)), "group"), remedy)
 }
 
 // AskOperator calls a method of the admin API for the groups that the flags select.

@@ -130,29 +130,25 @@ func writeReport(w io.Writer, r *recovery.ScanReport) error {
 			named.Row(string(finding.Verdict), finding.Object, finding.Detail)
 		}
 	}
-	err := output.WriteAll(w, output.Titled("verdicts", counts), output.Titled("the first objects of each verdict", named))
-	if err == nil && len(r.Remedies) > 0 {
+	parts := []func(io.Writer) error{output.Titled("verdicts", counts), output.Titled("the first objects of each verdict", named)}
+	if len(r.Remedies) > 0 {
 		remedies := output.NewGrid("VERDICT", "REMEDY")
 		for _, verdict := range slices.Sorted(maps.Keys(r.Remedies)) {
 			remedies.Row(string(verdict), r.Remedies[verdict])
 		}
-		err = output.Titled("what to do", remedies)(w)
+		parts = append(parts, output.Titled("what to do", remedies))
 	}
-	if err == nil && r.Droppable > 0 {
-		_, err = fmt.Fprintf(w, "\n-drop-absent: %s (%s) to remove, %d removed\n",
-			output.Plural(r.Droppable, "block"), output.Size(r.DroppableBytes), r.Verdicts[rebuild.Dropped])
+	if r.Droppable > 0 {
+		parts = append(parts, output.Textf("\n-drop-absent: %s (%s) to remove, %d removed\n",
+			output.Plural(r.Droppable, "block"), output.Size(r.DroppableBytes), r.Verdicts[rebuild.Dropped]))
 	}
-	if left := r.Removable - int(r.Verdicts[rebuild.Removed]); err == nil && left > 0 {
-		_, err = fmt.Fprintf(w, "\n%d of the doubled blocks can be removed: skerry check objects -repair\n", left)
+	if left := r.Removable - int(r.Verdicts[rebuild.Removed]); left > 0 {
+		parts = append(parts, output.Textf("\n%d of the doubled blocks can be removed: skerry check objects -repair\n", left))
 	}
-	if err == nil && r.Restore != "" {
-		_, err = fmt.Fprintf(w, "\n%s\n", r.Restore)
+	if r.Restore != "" {
+		parts = append(parts, output.Textf("\n%s\n", r.Restore))
 	}
-	if err != nil {
-		return err
-	}
-	_, err = io.WriteString(w, leftoversText(r))
-	return err
+	return output.WriteAll(w, append(parts, output.Text(leftoversText(r)))...)
 }
 
 // leftoversText summarizes the leftovers, which are objects that the index neither lists nor needs.

@@ -4,8 +4,6 @@ package backups
 import (
 	"context"
 	"flag"
-	"fmt"
-	"io"
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
@@ -83,9 +81,7 @@ func setUpBackup(set *flag.FlagSet) cli.Action {
 
 func showSaved(std cli.Streams, c *client.Client, b backup.Backup, began time.Time) error {
 	v := viewOf(b)
-	return client.Show(std, c, v, func(w io.Writer) error {
-		_, err := fmt.Fprintf(w, "%s: %s saved and read back in %s; %s stored, %s of it new\n", output.OneLine(b.Name()), output.Plural(v.Blocks, "block"),
-			output.Roughly(time.Since(began)), output.Size(v.StoredBytes), output.Size(v.NewBytes))
-		return err
-	}, nil)
+	text := output.Textf("%s: %s saved and read back in %s; %s stored, %s of it new\n", output.OneLine(b.Name()),
+		output.Plural(v.Blocks, "block"), output.Roughly(time.Since(began)), output.Size(v.StoredBytes), output.Size(v.NewBytes))
+	return client.Show(std, c, v, text, nil)
 }

@@ -45,10 +45,7 @@ func (l look) write(document any, text func(io.Writer) error) error {
 }
 
 func (l look) say(document any, format string, args ...any) error {
-	return l.write(document, func(w io.Writer) error {
-		_, err := fmt.Fprintln(w, output.OneLine(fmt.Sprintf(format, args...)))
-		return err
-	})
+	return l.write(document, output.Text(output.OneLine(fmt.Sprintf(format, args...))+"\n"))
 }
 
 // view describes a backup. The order of its fields is part of the JSON output format.

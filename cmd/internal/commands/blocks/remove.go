@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"flag"
-	"fmt"
 	"io"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -96,9 +95,6 @@ func writeRemovals(w io.Writer, all []*recovery.Removal, options recovery.Remove
 	if options.DryRun {
 		verb = "with -confirm remove instead of -dry-run, this removes"
 	}
-	if err := table.Write(w); err != nil {
-		return err
-	}
-	_, err := fmt.Fprintf(w, "\n%s %s (%s) from the index; %s\n", verb, output.Plural(uint64(len(table.Rows)), "block"), output.Size(bytes), fate)
-	return err
+	return output.WriteAll(w, table.Write, output.Textf("\n%s %s (%s) from the index; %s\n",
+		verb, output.Plural(uint64(len(table.Rows)), "block"), output.Size(bytes), fate))
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"io"
 	"math"
 	"slices"
 	"strings"
@@ -114,7 +113,7 @@ func deleteService(ctx context.Context, std cli.Streams, c *client.Client, reque
 	if !request.DryRun && !wait {
 		text += "; to follow the progress, run: " + shell.Command("tenants deletions", request.Tenant)
 	}
-	err = client.Show(std, c, d, func(w io.Writer) error { _, err := fmt.Fprintln(w, text); return err }, nil)
+	err = client.Show(std, c, d, output.Text(text+"\n"), nil)
 	if err == nil && wait {
 		err = awaitDeletion(ctx, std, c, admin, request.Tenant, request.Service)
 	}

@@ -188,9 +188,5 @@ func (v usageView) write(w io.Writer) error {
 		}
 		table.Row(cells...)
 	}
-	if err := table.Write(w); err != nil {
-		return err
-	}
-	_, err := fmt.Fprintf(w, "\n%s\n", total)
-	return err
+	return output.WriteAll(w, table.Write, output.Textf("\n%s\n", total))
 }

@@ -80,14 +80,7 @@ func (t *trial) write(w io.Writer) error {
 	for _, kept := range t.Keeps {
 		fmt.Fprintf(&failures, "\n%s\n", output.OneLine(kept.String()))
 	}
-	if _, err := fmt.Fprintf(w, "%s\n\n", output.OneLine(t.Bucket)); err != nil {
-		return err
-	}
-	if err := grid.Write(w); err != nil {
-		return err
-	}
-	_, err := io.WriteString(w, failures.String())
-	return err
+	return output.WriteAll(w, output.Text(output.OneLine(t.Bucket)+"\n\n"), grid.Write, output.Text(failures.String()))
 }
 
 func (t *trial) verdict() error {

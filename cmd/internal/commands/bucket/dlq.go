@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"flag"
-	"fmt"
 	"io"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
@@ -211,13 +210,9 @@ func (v *dlqView) write(w io.Writer) error {
 	if len(v.Entries) == 0 {
 		summary = "no " + what + "s"
 	}
-	if _, err := fmt.Fprintf(w, "%s in %s\n", summary, output.Printable(output.OneLine(v.Objects))); err != nil {
-		return err
-	}
+	summary += " in " + output.Printable(output.OneLine(v.Objects)) + "\n"
 	if v.LeftAlone && !v.Rejected {
-		if _, err := fmt.Fprintln(w, lettersLeft); err != nil {
-			return err
-		}
+		summary += lettersLeft + "\n"
 	}
 	columns := []any{"AGE", "SIZE", "KEY", "FAILURES", "WHY"}
 	if v.Rejected {
@@ -248,7 +243,7 @@ func (v *dlqView) write(w io.Writer) error {
 			silent.Row(node.NodeID, "recovery is off: -metastore.index.dlq-recovery-check-interval is 0")
 		}
 	}
-	parts := []func(io.Writer) error{output.Titled("sorted by key", entries)}
+	parts := []func(io.Writer) error{output.Text(summary), output.Titled("sorted by key", entries)}
 	if !v.Rejected {
 		parts = append(parts, output.Titled("last sweeps", sweeps))
 	}
@@ -338,6 +333,6 @@ func writeLetter(w io.Writer, view letterView, block *metastorev1.BlockMeta) err
 	if err := table.Write(w); err != nil || block == nil {
 		return err
 	}
-	return output.WriteAll(w, func(w io.Writer) error { _, err := fmt.Fprintln(w); return err },
+	return output.WriteAll(w, output.Text("\n"),
 		func(w io.Writer) error { return blockview.WriteTable(w, []*metastorev1.BlockMeta{block}, true) })
 }

@@ -73,26 +73,18 @@ func (v *dlqChangeView) err() error {
 }
 
 func (v *dlqChangeView) write(w io.Writer, lines ...string) error {
-	for _, line := range lines {
-		if _, err := fmt.Fprintln(w, line); err != nil {
-			return err
-		}
-	}
+	parts := []func(io.Writer) error{output.Text(strings.Join(lines, "\n") + "\n")}
 	if len(v.Faults) > 0 {
 		table := output.NewGrid("KEY", "ERROR")
 		for _, f := range v.Faults {
 			table.Row(f.Key, output.OneLine(f.Error))
 		}
-		if err := output.Titled("failed to process", table)(w); err != nil {
-			return err
-		}
+		parts = append(parts, output.Titled("failed to process", table))
 	}
 	for _, node := range v.Silent {
-		if _, err := fmt.Fprintf(w, "not swept: %s\n", output.Printable(output.OneLine(node))); err != nil {
-			return err
-		}
+		parts = append(parts, output.Textf("not swept: %s\n", output.Printable(output.OneLine(node))))
 	}
-	return nil
+	return output.WriteAll(w, parts...)
 }
 
 func setUpDLQRetry(set *flag.FlagSet) cli.Action {

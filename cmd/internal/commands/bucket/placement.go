@@ -153,10 +153,9 @@ func writePlacement(w io.Writer, answer *nodev1.DescribePlacementResponse) error
 	if fault := answer.GetError(); fault != "" {
 		facts = append(facts, [2]string{"problem", output.OneLine(fault)})
 	}
+	var head, foot string
 	for _, fact := range facts {
-		if _, err := fmt.Fprintf(w, "%-12s%s\n", fact[0]+":", output.Printable(fact[1])); err != nil {
-			return err
-		}
+		head += fmt.Sprintf("%-12s%s\n", fact[0]+":", output.Printable(fact[1]))
 	}
 	table := output.NewGrid("TENANT", "DATASET", "SHARDS", "OF TENANT", "BALANCING", "IN", "USAGE", "DEVIATION", "PUBLISHED")
 	for _, d := range answer.GetDatasets() {
@@ -173,12 +172,9 @@ func writePlacement(w io.Writer, answer *nodev1.DescribePlacementResponse) error
 		table.Row(d.GetTenant(), d.GetName(), output.Count(d.GetRule().GetDatasetShardLimit()), ofTenant,
 			balancingText(d.GetRule().GetLoadBalancing()), len(d.GetShards()), usage, deviation, published)
 	}
-	return output.WriteAll(w, output.Titled("datasets", table), func(w io.Writer) error {
-		if !answer.GetMore() {
-			return nil
-		}
-		_, err := fmt.Fprintf(w, "\n%s of %s are listed; see more with -limit, or -tenant\n", output.Thousands(uint64(len(answer.GetDatasets()))),
-			output.Thousands(answer.GetDatasetsTotal()))
-		return err
-	})
+	if answer.GetMore() {
+		foot = fmt.Sprintf("\n%s of %s are listed; see more with -limit, or -tenant\n",
+			output.Thousands(uint64(len(answer.GetDatasets()))), output.Thousands(answer.GetDatasetsTotal()))
+	}
+	return output.WriteAll(w, output.Text(head), output.Titled("datasets", table), output.Text(foot))
 }

@@ -110,9 +110,6 @@ func newRaftGroupView(state clusterstate.State, group *clusterv1.Group) raftGrou
 
 func writeGroups(w io.Writer, view groupsView, state clusterstate.State) error {
 	shorten := state.Shortener()
-	if err := writeClusterLine(w, state, shorten); err != nil {
-		return err
-	}
 	table := output.NewGrid("GROUP", "STATE", "VOTERS", "LEARNERS", "LEAVING", "LEADER", "TERM", "APPLIED", "LAG", "BLOCKS", "SIZE", "RANGES", "ERROR")
 	for _, g := range view.Groups {
 		ranges := owned(g.ID, g.Ranges)
@@ -122,7 +119,7 @@ func writeGroups(w io.Writer, view groupsView, state clusterstate.State) error {
 		table.Row(g.ID, g.State, g.nodes("voter", shorten), g.nodes("learner", shorten), g.nodes("leaving", shorten), shorten(g.Leader),
 			g.Term, g.Applied, g.Lag, output.Count(g.Blocks), output.Bytes(g.Bytes), ranges, g.faults(shorten))
 	}
-	return table.Write(w)
+	return output.WriteAll(w, clusterLine(state), table.Write)
 }
 
 func (g raftGroupView) nodes(role string, shorten func(string) string) string {

@@ -68,9 +68,6 @@ func newLeadersView(state clusterstate.State) leadersView {
 
 func writeLeaders(w io.Writer, view leadersView, state clusterstate.State) error {
 	shorten := state.Shortener()
-	if err := writeClusterLine(w, state, shorten); err != nil {
-		return err
-	}
 	groups := output.NewGrid("GROUP", "LEADER", "REPLICA", "TERM")
 	for _, g := range view.Groups {
 		if g.NodeID == "" {
@@ -83,7 +80,7 @@ func writeLeaders(w io.Writer, view leadersView, state clusterstate.State) error
 	for _, n := range view.Nodes {
 		nodes.Row(shorten(n.NodeID), n.Leaders, n.Voters)
 	}
-	return output.WriteAll(w, groups.Write, output.Titled("per node", nodes))
+	return output.WriteAll(w, clusterLine(state), groups.Write, output.Titled("per node", nodes))
 }
 
 func leadersTransferCommand() cli.Command {

@@ -168,9 +168,6 @@ func (n nodeDetailView) why() string {
 
 func writeNodes(w io.Writer, view nodesView, state clusterstate.State, all bool) error {
 	shorten := state.Shortener()
-	if err := writeClusterLine(w, state, shorten); err != nil {
-		return err
-	}
 	table := output.NewGrid("NODE", "ZONE", "STATE", "ALIVE", "SILENT", "API", "RAFT", "VERSION", "REPLICAS", "LEADERS", "DISK FREE", "DISK", "BOOTS", "WHY")
 	for _, n := range view.Nodes {
 		if n.State == nodeState(clusterv1.NodeState_NODE_STATE_REMOVED) && !all {
@@ -179,16 +176,16 @@ func writeNodes(w io.Writer, view nodesView, state clusterstate.State, all bool)
 		table.Row(shorten(n.ID), n.Zone, n.State, n.aliveText(), n.silentText(), n.APIAddress, n.RaftAddress, n.Version,
 			n.Replicas, n.Leaders, n.diskFreeText(), n.diskText(), n.Boots, output.OneLine(n.why()))
 	}
-	return table.Write(w)
+	return output.WriteAll(w, clusterLine(state), table.Write)
 }
 
-// writeClusterLine writes the header line: the cluster's id, the map version, and the source of the state.
-func writeClusterLine(w io.Writer, state clusterstate.State, shorten func(string) string) error {
+// clusterLine returns a function that writes the header line: the cluster's id, the map version, and the source of the state.
+func clusterLine(state clusterstate.State) func(io.Writer) error {
 	who := "by the router alone: the directory does not answer, see: skerry doctor"
 	if state.Whole() {
-		who = "by node " + output.Printable(shorten(state.GetLeaderNodeId()))
+		who = "by node " + output.Printable(state.Shortener()(state.GetLeaderNodeId()))
 	}
-	_, err := fmt.Fprintf(w, "cluster %s, map version %d, as seen %s\n\n", output.Printable(state.GetMap().GetCluster().GetClusterId()),
-		state.GetMap().GetCluster().GetMapVersion(), who)
-	return err
+	cluster := state.GetMap().GetCluster()
+	return output.Textf("cluster %s, map version %d, as seen %s\n\n",
+		output.Printable(cluster.GetClusterId()), cluster.GetMapVersion(), who)
 }

@@ -71,9 +71,6 @@ func rangeViews(ranges []*clusterv1.Range) []rangeView {
 }
 
 func writeOperations(w io.Writer, view operationsView, state clusterstate.State) error {
-	if err := writeClusterLine(w, state, state.Shortener()); err != nil {
-		return err
-	}
 	table := output.NewGrid("OPERATION", "KIND", "STATE", "GROUP", "BEFORE", "AFTER", "STARTED", "TOOK", "ACTOR", "REASON", "ERROR")
 	for i, o := range view.Operations {
 		record := state.GetOperations()[i]
@@ -93,15 +90,10 @@ func writeOperations(w io.Writer, view operationsView, state clusterstate.State)
 		table.Row(o.ID, o.Kind, stage, group, spans(o.Before), spans(o.After), started, took, output.OneLine(o.Actor), output.OneLine(o.Reason),
 			output.OneLine(o.Error))
 	}
+	list := table.Write
 	if len(table.Rows) == 0 && !output.WantsCSV(w) {
-		if _, err := fmt.Fprintln(w, "operations: none"); err != nil {
-			return err
-		}
-	} else if err := table.Write(w); err != nil {
-		return err
+		list = output.Text("operations: none\n")
 	}
-	if err := writeMoves(w, state.GetOperations()); err != nil {
-		return err
-	}
-	return output.WritePlan(w, "\n", view.Plan, "")
+	return output.WriteAll(w, clusterLine(state), list, output.Text(movesText(state.GetOperations())),
+		output.Text(output.Plan("\n", view.Plan, "")))
 }

@@ -3,7 +3,6 @@ package cluster
 import (
 	"cmp"
 	"fmt"
-	"io"
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
@@ -148,8 +147,8 @@ func remedy(o *clusterv1.Operation) string {
 	return "nothing, if this is temporary; see: skerry doctor"
 }
 
-// writeMoves writes the progress of all unfinished moves.
-func writeMoves(w io.Writer, operations []*clusterv1.Operation) error {
+// movesText describes the progress of all unfinished moves.
+func movesText(operations []*clusterv1.Operation) string {
 	text := ""
 	for _, o := range operations {
 		if o.GetKind() != clusterv1.Operation_KIND_MOVE || o.Ended() {
@@ -161,8 +160,7 @@ func writeMoves(w io.Writer, operations []*clusterv1.Operation) error {
 		}
 	}
 	if text == "" {
-		return nil
+		return ""
 	}
-	_, err := io.WriteString(w, "\nmoves:\n\n"+text)
-	return err
+	return "\nmoves:\n\n" + text
 }

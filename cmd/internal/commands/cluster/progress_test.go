@@ -64,9 +64,8 @@ func TestMovesAreTold(t *testing.T) {
 		if want != "" {
 			want = "\nmoves:\n\n" + want
 		}
-		var got strings.Builder
-		if err := writeMoves(&got, []*clusterv1.Operation{c.move}); err != nil || got.String() != want {
-			t.Errorf("%s: got %q, %v; want %q", name, got.String(), err, want)
+		if got := movesText([]*clusterv1.Operation{c.move}); got != want {
+			t.Errorf("%s: got %q; want %q", name, got, want)
 		}
 	}
 }

@@ -49,9 +49,6 @@ func newRangesView(state clusterstate.State) rangesView {
 }
 
 func writeRanges(w io.Writer, view rangesView, state clusterstate.State) error {
-	if err := writeClusterLine(w, state, state.Shortener()); err != nil {
-		return err
-	}
 	table := output.NewGrid("RANGE", "KEYSPACE", "LO", "HI", "SHARE", "GROUP", "EPOCH", "OPERATION")
 	for _, r := range view.Ranges {
 		operation := ""
@@ -60,7 +57,7 @@ func writeRanges(w io.Writer, view rangesView, state clusterstate.State) error {
 		}
 		table.Row(r.ID, r.Keyspace, r.Lo, endText(r.Hi), share(state.Range(r.ID)), r.GroupID, r.Epoch, operation)
 	}
-	return table.Write(w)
+	return output.WriteAll(w, clusterLine(state), table.Write)
 }
 
 func endText(hi string) string {

@@ -50,11 +50,7 @@ divided by the mean of all groups, so 1 is perfectly even.
 					last = hindered
 				}
 				return client.Show(std, c, view, func(w io.Writer) error {
-					if err := view.write(w); err != nil {
-						return err
-					}
-					_, err := fmt.Fprintln(w, last)
-					return err
+					return output.WriteAll(w, view.write, output.Text(last+"\n"))
 				}, nil)
 			})
 		},

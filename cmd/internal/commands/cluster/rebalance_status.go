@@ -98,9 +98,6 @@ func (v balanceView) write(w io.Writer, state clusterstate.State) error {
 	if _, err := fmt.Fprintln(w, text); err != nil || !open || len(r.Moves) == 0 {
 		return err
 	}
-	fmt.Fprintln(w)
-	if err := movesTable(r.Moves, "STAGE", func(m plannedMoveView) string { return m.Stage }).Write(w); err != nil {
-		return err
-	}
-	return writeMoves(w, state.OperationsOf(r.ID))
+	table := movesTable(r.Moves, "STAGE", func(m plannedMoveView) string { return m.Stage })
+	return output.WriteAll(w, output.Text("\n"), table.Write, output.Text(movesText(state.OperationsOf(r.ID))))
 }

@@ -100,17 +100,13 @@ func writeUpgrade(w io.Writer, v upgradeView, state clusterstate.State) error {
 	for _, n := range v.Nodes {
 		table.Row(shorten(n.NodeID), n.State, n.Version, fmt.Sprintf("%d to %d", n.MinFormat, n.MaxFormat))
 	}
-	if err := table.Write(w); err != nil {
-		return err
-	}
 	verdict := "this is the highest format that all nodes support"
 	if err := heldBack(state); err != nil {
 		verdict = output.OneLine(err.Error())
 	} else if v.CommonFormat > v.ActiveFormat {
 		verdict = fmt.Sprintf("all nodes support format %d: once you no longer need a rollback, run: skerry upgrade finalize", v.CommonFormat)
 	}
-	_, err := fmt.Fprintf(w, "\nformat %d is active; %s\n", v.ActiveFormat, verdict)
-	return err
+	return output.WriteAll(w, table.Write, output.Textf("\nformat %d is active; %s\n", v.ActiveFormat, verdict))
 }
 
 func upgradeFinalizeCommand() cli.Command {

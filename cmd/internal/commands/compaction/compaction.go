@@ -229,7 +229,7 @@ func writeCompactionStatus(w io.Writer, view compactionView, answer *adminv1.Com
 	}
 	return output.WriteAll(w, output.Text(summary), output.Titled("backlog", levels),
 		output.Titled("waiting blocks, oldest first", queue), view.Merging.writeTenants,
-		func(w io.Writer) error { return truncated.Write(w, limit) }, view.silent.Write)
+		truncated.Advice(limit), view.silent.Write)
 }
 
 // listed is a table row, together with the id and the current time of the group that reported the row.
@@ -263,7 +263,7 @@ func writeCompactionJobs(w io.Writer, view compactionView, answer *adminv1.Compa
 	}
 	summary := fmt.Sprintf("%d of %s\n", len(rows), output.Plural(max(total, uint64(len(rows))), "job"))
 	return output.WriteAll(w, output.Text(summary), output.Titled("jobs, oldest first", table),
-		func(w io.Writer) error { return truncated.Write(w, limit) }, view.silent.Write)
+		truncated.Advice(limit), view.silent.Write)
 }
 
 func leaseText(now, ends int64) string {
@@ -362,5 +362,5 @@ func writeControl(std cli.Streams, c *client.Client, act nodev1.ControlCompactio
 	document := struct {
 		Groups []controlView `json:"groups"`
 	}{views}
-	return client.Show(std, c, document, func(w io.Writer) error { return table.Write(w) }, incomplete)
+	return client.Show(std, c, document, table.Write, incomplete)
 }

@@ -122,11 +122,8 @@ func writeTombstones(std cli.Streams, c *client.Client, answer *adminv1.ListTomb
 		if len(truncated) > 0 {
 			shown = "the first " + shown
 		}
-		if _, err := fmt.Fprintln(w, shown); err != nil {
-			return err
-		}
-		return output.WriteAll(w, output.Titled("tombstones, oldest first", table),
-			func(w io.Writer) error { return truncated.Write(w, limit) }, silent.Write)
+		return output.WriteAll(w, output.Text(shown+"\n"), output.Titled("tombstones, oldest first", table),
+			truncated.Advice(limit), silent.Write)
 	}, silent.Err())
 }
 

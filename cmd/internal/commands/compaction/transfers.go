@@ -153,16 +153,13 @@ func writeTransfers(w io.Writer, view transfersView, answer *adminv1.TransferSta
 		summary = fmt.Sprintf("%s%s with %s waiting, the oldest for %s", atLeast, output.Plural(view.Transfers, "transfer"),
 			output.Plural(view.Blocks, "block"), output.Age(answer.GetNow(), oldest))
 	}
-	if _, err := fmt.Fprintln(w, summary); err != nil {
-		return err
-	}
-	return output.WriteAll(w, output.Titled("by group", groups), output.Titled("outboxes (queues of transfers), oldest first", table),
-		func(w io.Writer) error { return writeLargeOutboxes(w, answer) },
-		func(w io.Writer) error { return truncated.Write(w, limit) }, view.silent.Write)
+	return output.WriteAll(w, output.Text(summary+"\n"), output.Titled("by group", groups),
+		output.Titled("outboxes (queues of transfers), oldest first", table),
+		output.Text(largeOutboxes(answer)), truncated.Advice(limit), view.silent.Write)
 }
 
-// writeLargeOutboxes says which groups have counted only some transfers, and whose compaction has stopped.
-func writeLargeOutboxes(w io.Writer, answer *adminv1.TransferStatusResponse) error {
+// largeOutboxes says which groups have counted only some transfers, and whose compaction has stopped.
+func largeOutboxes(answer *adminv1.TransferStatusResponse) string {
 	var notes string
 	for _, group := range answer.GetGroups() {
 		if group.GetStatus().GetOldestOnly() {
@@ -174,6 +171,5 @@ func writeLargeOutboxes(w io.Writer, answer *adminv1.TransferStatusResponse) err
 				group.GetGroupId(), full.StreamNames(), full.TenantNames())
 		}
 	}
-	_, err := io.WriteString(w, notes)
-	return err
+	return notes
 }

@@ -105,18 +105,15 @@ func (v view) write(w io.Writer) error {
 	for _, u := range v.Unused {
 		unused.Row(u.Key, u.Why)
 	}
-	if err := output.WriteAll(w, output.Titled("Defaults", defaults), output.Titled("Without effect", unused), output.Titled("Set", given)); err != nil {
-		return err
+	tables := []func(io.Writer) error{
+		output.Titled("Defaults", defaults), output.Titled("Without effect", unused), output.Titled("Set", given),
 	}
 	if v.Retention != nil {
-		if err := output.Titled("Retention", v.Retention.table())(w); err != nil {
-			return err
-		}
+		tables = append(tables, output.Titled("Retention", v.Retention.table()))
 	}
 	notes := v.Notes
 	if !v.unusable {
 		notes = append(notes, fmt.Sprintf("skerry %s accepts these settings", v.Command))
 	}
-	_, err := fmt.Fprintf(w, "\n%s\n", strings.Join(notes, "\n"))
-	return err
+	return output.WriteAll(w, append(tables, output.Textf("\n%s\n", strings.Join(notes, "\n")))...)
 }

@@ -179,13 +179,7 @@ func writeDiagnosis(w io.Writer, view doctorView, readable func(string) string) 
 		part("do", f.Command)
 		text.WriteString("\n")
 	}
-	if _, err := io.WriteString(w, text.String()); err != nil {
-		return err
-	}
-	if err := output.WritePlan(w, "", view.Plan, "\n"); err != nil {
-		return err
-	}
-	_, err := fmt.Fprintln(w, view.summary())
+	_, err := fmt.Fprintln(w, text.String()+output.Plan("", view.Plan, "\n")+view.summary())
 	return err
 }
 

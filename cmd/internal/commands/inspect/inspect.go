@@ -144,14 +144,8 @@ func writeTree(w io.Writer, group uint64, tx *kv.Tx) error {
 	if err != nil {
 		return err
 	}
-	if _, err := fmt.Fprintf(w, "group %d: %d buckets, %d keys, %s\n\n", group, total.buckets, total.keys, output.Size(total.bytes)); err != nil {
-		return err
-	}
-	if err := rows.Write(w); err != nil {
-		return err
-	}
-	_, err = fmt.Fprintln(w)
-	return err
+	title := output.Textf("group %d: %d buckets, %d keys, %s\n\n", group, total.buckets, total.keys, output.Size(total.bytes))
+	return output.WriteAll(w, title, rows.Write, output.Text("\n"))
 }
 
 func treeRows(rows *output.Grid, path [][]byte, bucket *kv.Bucket) (sizes, error) {

@@ -127,13 +127,9 @@ func writeApproval(std cli.Streams, c *client.Client, answer *adminv1.ApproveRet
 	}{dry, views}
 	return client.Show(std, c, document, func(w io.Writer) error {
 		if len(table.Rows) == 0 {
-			_, err := fmt.Fprintln(w, "no group is waiting for this approval; see: skerry retention plan")
-			return cmp.Or(err, silent.Write(w))
+			return output.WriteAll(w, output.Text("no group is waiting for this approval; see: skerry retention plan\n"), silent.Write)
 		}
-		if _, err := fmt.Fprintf(w, "%s:\n\n", title); err != nil {
-			return err
-		}
-		return output.WriteAll(w, table.Write, silent.Write)
+		return output.WriteAll(w, output.Text(title+":\n\n"), table.Write, silent.Write)
 	}, silent.Err())
 }
 
@@ -168,10 +164,8 @@ func writeQuestions(w io.Writer, questions []*nodev1.RetentionQuestion, planID s
 			commands = append(commands, shell.Command("retention approve -period ? -until ?", periodText(q.GetPeriod()), first(questions[i:]))+"\n")
 		}
 	}
-	return output.WriteAll(w, output.Titled("waits for approval", table), func(w io.Writer) error {
-		_, err := fmt.Fprintf(w, "\nfirst rule out a wrong period, size limit or clock; to approve the removal:\n\n%s", strings.Join(commands, ""))
-		return err
-	})
+	return output.WriteAll(w, output.Titled("waits for approval", table),
+		output.Text("\nfirst rule out a wrong period, size limit or clock; to approve the removal:\n\n"+strings.Join(commands, "")))
 }
 
 // first returns the earliest cutoff time among the pending approvals that have the same retention period as questions[0].

@@ -121,6 +121,7 @@ func writeRetention(std cli.Streams, c *client.Client, answer *adminv1.PlanReten
 func writeRetentionTables(w io.Writer, answer *adminv1.PlanRetentionResponse, sizes *usage.Count, silent *client.FailedGroups, limit uint) error {
 	var truncated client.TruncatedGroups
 	var shards, blocks, bytes uint64
+	var asked []*nodev1.RetentionQuestion
 	removed, kept := []groupVerdict{}, []groupVerdict{}
 	stops := output.NewGrid("GROUP", "WHY")
 	// Releases up to 0.3.0 list only index shards.
@@ -134,6 +135,7 @@ func writeRetentionTables(w io.Writer, answer *adminv1.PlanRetentionResponse, si
 		shards += uint64(len(plan.GetRemove())) + plan.GetMoreShards()
 		blocks += plan.GetMoreBlocks()
 		bytes += plan.GetMoreObjectBytes()
+		asked = append(asked, plan.GetQuestions()...)
 		for _, v := range plan.GetRemove() {
 			removed = append(removed, groupVerdict{group.GetGroupId(), plan.GetNow(), v})
 			blocks, bytes = blocks+v.GetBlocks(), bytes+v.GetObjectBytes()
@@ -149,26 +151,19 @@ func writeRetentionTables(w io.Writer, answer *adminv1.PlanRetentionResponse, si
 	if len(truncated) > 0 || silent.Err() != nil {
 		atLeast = "at least "
 	}
+	var parts []func(io.Writer) error
 	if !unsummed {
-		if err := tenantTable(answer, sizes).Write(w); err != nil {
-			return err
-		}
+		parts = append(parts, tenantTable(answer, sizes).Write)
 	}
-	_, err := fmt.Fprintf(w, "\nwould remove %s%s with %s, %s\n", atLeast, output.Plural(shards, "shard"),
-		output.Plural(blocks, "block"), output.Size(bytes))
-	if err != nil {
-		return err
+	parts = append(parts, output.Textf("\nwould remove %s%s with %s, %s\n",
+		atLeast, output.Plural(shards, "shard"), output.Plural(blocks, "block"), output.Size(bytes)),
+		func(w io.Writer) error { return writeQuestions(w, asked, planID(answer)) })
+	if detailed {
+		parts = append(parts, output.Titled("would be removed, oldest first", verdictTable(removed)),
+			output.Titled("stays", verdictTable(kept)), output.Titled("why each group's sweep would stop", stops),
+			truncated.Advice(limit))
 	}
-	var asked []*nodev1.RetentionQuestion
-	for _, group := range answer.GetGroups() {
-		asked = append(asked, group.GetPlan().GetQuestions()...)
-	}
-	if !detailed {
-		return output.WriteAll(w, func(w io.Writer) error { return writeQuestions(w, asked, planID(answer)) }, silent.Write)
-	}
-	return output.WriteAll(w, func(w io.Writer) error { return writeQuestions(w, asked, planID(answer)) }, output.Titled("would be removed, oldest first",
-		verdictTable(removed)), output.Titled("stays", verdictTable(kept)), output.Titled("why each group's sweep would stop", stops),
-		func(w io.Writer) error { return truncated.Write(w, limit) }, silent.Write)
+	return output.WriteAll(w, append(parts, silent.Write)...)
 }
 
 // planID returns the id with which all of a plan's removals for size limits can be approved. It is empty if none waits,

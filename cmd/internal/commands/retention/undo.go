@@ -71,14 +71,10 @@ func writeUndone(w io.Writer, answer *adminv1.UndoRetentionResponse, dry bool) e
 	if dry {
 		verb = "could be kept"
 	}
-	if _, err := fmt.Fprintf(w, "objects of %s %s\n", output.Plural(kept, "removed shard"), verb); err != nil {
-		return err
-	}
+	text := fmt.Sprintf("objects of %s %s\n", output.Plural(kept, "removed shard"), verb)
 	if late > 0 {
-		if _, err := fmt.Fprintf(w, "too late to restore %s: the objects will be deleted together with those of earlier removals\n",
-			output.Plural(late, "removed shard")); err != nil {
-			return err
-		}
+		text += fmt.Sprintf("too late to restore %s: the objects will be deleted together with those of earlier removals\n",
+			output.Plural(late, "removed shard"))
 	}
-	return silent.Write(w)
+	return output.WriteAll(w, output.Text(text), silent.Write)
 }
