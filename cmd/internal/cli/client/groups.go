@@ -29,7 +29,7 @@ type GroupFlags struct {
 
 // GroupIDFlag declares the flag -group.
 func GroupIDFlag(set *flag.FlagSet) *GroupFlags {
-	g := &GroupFlags{}
+	g := &GroupFlags{Limit: 1} // Without the flag -limit, the value must still be valid.
 	set.Var(&g.names, "group", "`GROUP` query only this group; may be repeated or comma separated")
 	return g
 }
@@ -51,13 +51,6 @@ func (g *GroupFlags) ids() ([]uint64, error) {
 		ids = append(ids, id)
 	}
 	return ids, nil
-}
-
-func (g *GroupFlags) check() error {
-	if g.Limit < 1 || g.Limit > 10_000 {
-		return flags.Usagef("-limit is %d: want 1 to 10000", g.Limit)
-	}
-	return nil
 }
 
 // FailedGroups collects the groups that did not respond. It provides a table of them, and an error that marks the output as incomplete.
@@ -122,16 +115,22 @@ func AskOperator[Request, Response any](ctx context.Context, c *Client, g *Group
 	if err != nil {
 		return nil, err
 	}
-	if err := g.check(); err != nil {
-		return nil, err
+	if g.Limit < 1 || g.Limit > 10_000 {
+		return nil, flags.Usagef("-limit is %d: want 1 to 10000", g.Limit)
 	}
+	return AskAdmin(ctx, c, method, request(ids))
+}
+
+// AskAdmin connects, and makes one call of the admin API.
+func AskAdmin[Request, Response any](ctx context.Context, c *Client,
+	method func(adminv1.AdminServiceClient, context.Context, *Request, ...grpc.CallOption) (*Response, error), request *Request,
+) (*Response, error) {
 	conn, err := c.Dial()
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Close()
-	client := adminv1.NewAdminServiceClient(conn)
 	return Call(ctx, c, func(ctx context.Context, request *Request, options ...grpc.CallOption) (*Response, error) {
-		return method(client, ctx, request, options...)
-	}, request(ids))
+		return method(adminv1.NewAdminServiceClient(conn), ctx, request, options...)
+	}, request)
 }

@@ -3,7 +3,6 @@ package blocks
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"time"
@@ -28,12 +27,6 @@ standard error, so that the results stay parseable.
 type explainer struct {
 	on      bool
 	trailer metadata.MD
-}
-
-func explainFlag(set *flag.FlagSet) *explainer {
-	e := new(explainer)
-	set.BoolVar(&e.on, "explain", false, "also show what the query cost")
-	return e
 }
 
 // prepare returns the context and call options that make the server report the query's cost.

@@ -6,9 +6,8 @@ import (
 	"flag"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
+	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/migrate/importer"
@@ -95,14 +94,24 @@ func (f *importFlags) run(ctx context.Context, std cli.Streams, args []string) (
 	if err := f.check(args); err != nil {
 		return err
 	}
-	cluster, hangUp, err := f.connect()
+	public, err := f.client.Dial()
 	if err != nil {
 		return err
 	}
-	defer hangUp()
+	defer public.Close()
+	admin := public
+	if f.adminAddr != "" {
+		other := *f.client
+		other.Addr = f.adminAddr
+		if admin, err = other.Dial(); err != nil {
+			return err
+		}
+		defer admin.Close()
+	}
+	cluster := importer.Cluster{Index: metastorev1.NewIndexServiceClient(public), Admin: adminv1.NewAdminServiceClient(admin)}
 	db, err := f.open(ctx)
 	if err != nil {
-		return interrupted(ctx, err)
+		return operation.Interrupted(ctx, err)
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
 	show := newImportProgress(std, f.client.Format.Value == client.FormatJSON)
@@ -123,27 +132,4 @@ func (f *importFlags) open(ctx context.Context) (*pyroscopedb.DB, error) {
 		return pyroscopedb.Open(f.file)
 	}
 	return pyroscopedb.OpenSnapshot(ctx, f.snapshot, pyroscopedb.Unpacking{Directory: f.unpackDir, MaxBytes: int64(f.unpackMax) << 30})
-}
-
-// connect creates clients for the index API and the admin API. It does not contact the servers yet.
-func (f *importFlags) connect() (importer.Cluster, func(), error) {
-	public, err := f.client.Dial()
-	if err != nil {
-		return importer.Cluster{}, nil, err
-	}
-	admin, conns := public, []*grpc.ClientConn{public}
-	if f.adminAddr != "" {
-		other := *f.client
-		other.Addr = f.adminAddr
-		if admin, err = other.Dial(); err != nil {
-			return importer.Cluster{}, nil, errors.Join(err, public.Close())
-		}
-		conns = append(conns, admin)
-	}
-	hangUp := func() {
-		for _, conn := range conns {
-			_ = conn.Close()
-		}
-	}
-	return importer.Cluster{Index: metastorev1.NewIndexServiceClient(public), Admin: adminv1.NewAdminServiceClient(admin)}, hangUp, nil
 }

@@ -67,14 +67,6 @@ func importLine(now importer.Progress) string {
 	return line
 }
 
-// interrupted returns client.ErrInterrupted if ctx has ended, and err otherwise.
-func interrupted(ctx context.Context, err error) error {
-	if ctx.Err() != nil {
-		return client.ErrInterrupted
-	}
-	return err
-}
-
 // explained adds the same hints to a failed call's error that other commands give.
 func (f *importFlags) explained(ctx context.Context, err error) error {
 	if err == nil {

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
@@ -32,36 +33,25 @@ func queryCommand() cli.Command {
 
 func setUpQuery(set *flag.FlagSet) cli.Action {
 	c := client.Flags(set, client.FormatCSV, client.FormatProto)
-	s := searchFlags(set)
-	e := explainFlag(set)
-	strict := strictFlag(set)
+	s := searchFlags(set, c)
 	var labels flags.List
 	set.Var(&labels, "labels", "`NAME` label to show; repeat the flag or separate several with commas")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if len(args) != 1 || args[0] == "" {
 			return flags.Usagef("give one selector ('{}' selects all)")
 		}
-		from, to, err := s.span(time.Now())
-		if err != nil {
-			return err
-		}
-		conn, err := c.Dial()
-		if err != nil {
-			return err
-		}
-		defer conn.Close()
-		defer c.WarnIfIncomplete(std.Err)
-		ctx, options := e.prepare(strict.prepare(ctx))
-		answer, err := client.Call(ctx, c, metastorev1.NewMetadataQueryServiceClient(conn).QueryMetadata, &metastorev1.QueryMetadataRequest{
-			TenantId: s.tenants, StartTime: from, EndTime: to, Query: args[0], Labels: labels,
-		}, options...)
-		if err == nil {
-			err = writeBlocks(c.Out(std), c.Format.Value, answer.GetBlocks(), len(labels) > 0)
-			if len(answer.GetBlocks()) == 0 && c.Format.Value == client.FormatTable {
-				nothingFound(std.Err, "blocks", from, to)
+		return s.run(ctx, std, func(ctx context.Context, q prepared) error {
+			answer, err := client.Call(ctx, c, q.service.QueryMetadata, &metastorev1.QueryMetadataRequest{
+				TenantId: s.tenants, StartTime: q.from, EndTime: q.to, Query: args[0], Labels: labels,
+			}, q.options...)
+			if err == nil {
+				err = writeBlocks(c.Out(std), c.Format.Value, answer.GetBlocks(), len(labels) > 0)
+				if len(answer.GetBlocks()) == 0 && c.Format.Value == client.FormatTable {
+					nothingFound(std.Err, "blocks", q.from, q.to)
+				}
 			}
-		}
-		return e.finish(std, c.Format.Value, err)
+			return err
+		})
 	}
 }
 
@@ -75,9 +65,7 @@ func labelsCommand() cli.Command {
 
 func setUpLabels(set *flag.FlagSet) cli.Action {
 	c := client.Flags(set, client.FormatCSV)
-	s := searchFlags(set)
-	e := explainFlag(set)
-	strict := strictFlag(set)
+	s := searchFlags(set, c)
 	selector := set.String("query", "{}", "`SELECTOR` look only at the datasets that match")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		var names flags.List
@@ -89,31 +77,22 @@ func setUpLabels(set *flag.FlagSet) cli.Action {
 		if len(names) == 0 {
 			return flags.Usagef("give at least one label name")
 		}
-		from, to, err := s.span(time.Now())
-		if err != nil {
-			return err
-		}
-		conn, err := c.Dial()
-		if err != nil {
-			return err
-		}
-		defer conn.Close()
-		defer c.WarnIfIncomplete(std.Err)
-		ctx, options := e.prepare(strict.prepare(ctx))
-		answer, err := client.Call(ctx, c, metastorev1.NewMetadataQueryServiceClient(conn).QueryMetadataLabels, &metastorev1.QueryMetadataLabelsRequest{
-			TenantId: s.tenants, StartTime: from, EndTime: to, Query: *selector, Labels: names,
-		}, options...)
-		if err == nil {
-			err = writeLabels(c.Out(std), c.Format.Value, names, answer)
-			switch {
-			case c.Format.Value != client.FormatTable:
-			case len(answer.GetLabels()) == 0:
-				nothingFound(std.Err, "labels", from, to)
-			case unlabelled(answer):
-				fmt.Fprintf(std.Err, "there is data, but none with the label %s\n", output.OneLine(strings.Join(names, " or ")))
+		return s.run(ctx, std, func(ctx context.Context, q prepared) error {
+			answer, err := client.Call(ctx, c, q.service.QueryMetadataLabels, &metastorev1.QueryMetadataLabelsRequest{
+				TenantId: s.tenants, StartTime: q.from, EndTime: q.to, Query: *selector, Labels: names,
+			}, q.options...)
+			if err == nil {
+				err = writeLabels(c.Out(std), c.Format.Value, names, answer)
+				switch {
+				case c.Format.Value != client.FormatTable:
+				case len(answer.GetLabels()) == 0:
+					nothingFound(std.Err, "labels", q.from, q.to)
+				case unlabelled(answer):
+					fmt.Fprintf(std.Err, "there is data, but none with the label %s\n", output.OneLine(strings.Join(names, " or ")))
+				}
 			}
-		}
-		return e.finish(std, c.Format.Value, err)
+			return err
+		})
 	}
 }
 
@@ -156,18 +135,30 @@ func writeLabels(w io.Writer, format string, names []string, answer *metastorev1
 	return table.Write(w)
 }
 
-// search holds the flags that select tenants and a time range.
+// search holds the flags that skerry query and skerry labels share.
 type search struct {
+	client   *client.Client
 	tenants  flags.List
 	from, to string
+	strict   bool
+	explain  explainer
+}
+
+// prepared is what a search's call needs. The times are in Unix milliseconds.
+type prepared struct {
+	service  metastorev1.MetadataQueryServiceClient
+	from, to int64
+	options  []grpc.CallOption
 }
 
 const timesHelp = `A time is now, an offset (-1h, now-2d; units ms, s, m, h, d, w), a date (the start of that day),
 a date and a time (2026-01-31T12:00; UTC unless it has a zone), or Unix seconds or milliseconds.
 `
 
-func searchFlags(set *flag.FlagSet) *search {
-	s := new(search)
+func searchFlags(set *flag.FlagSet, c *client.Client) *search {
+	s := &search{client: c}
+	set.BoolVar(&s.strict, "strict", false, "read one consistent snapshot across streams (slower)")
+	set.BoolVar(&s.explain.on, "explain", false, "also show what the query cost")
 	set.Var(&s.tenants, "tenant", "`TENANT` tenant to search; repeat the flag or separate several with commas")
 	set.StringVar(&s.from, "from", "-1h", "`TIME` start of the search, inclusive")
 	set.StringVar(&s.to, "to", "now", "`TIME` end of the search, inclusive")
@@ -204,18 +195,22 @@ also includes all earlier writes. This reads all data at least twice. Without -s
 stream is consistent on its own.
 `
 
-// strictness implements -strict, which requests one consistent snapshot across streams.
-type strictness struct{ on bool }
-
-func strictFlag(set *flag.FlagSet) *strictness {
-	s := new(strictness)
-	set.BoolVar(&s.on, "strict", false, "read one consistent snapshot across streams (slower)")
-	return s
-}
-
-func (s *strictness) prepare(ctx context.Context) context.Context {
-	if !s.on {
-		return ctx
+// run connects, lets a function make its call and print the results, and then prints the call's cost and warnings.
+func (s *search) run(ctx context.Context, std cli.Streams, ask func(context.Context, prepared) error) error {
+	from, to, err := s.span(time.Now())
+	if err != nil {
+		return err
 	}
-	return metadata.AppendToOutgoingContext(ctx, router.StrictHeader, "1")
+	conn, err := s.client.Dial()
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	defer s.client.WarnIfIncomplete(std.Err)
+	if s.strict {
+		ctx = metadata.AppendToOutgoingContext(ctx, router.StrictHeader, "1")
+	}
+	ctx, options := s.explain.prepare(ctx)
+	err = ask(ctx, prepared{metastorev1.NewMetadataQueryServiceClient(conn), from, to, options})
+	return s.explain.finish(std, s.client.Format.Value, err)
 }

@@ -225,13 +225,8 @@ func setUpTenantsDeletions(set *flag.FlagSet) cli.Action {
 		if len(args) != 1 || args[0] == "" {
 			return flags.Usagef("give one tenant")
 		}
-		conn, err := c.Dial()
-		if err != nil {
-			return err
-		}
-		defer conn.Close()
 		request := &adminv1.ListServiceDeletionsRequest{Tenant: args[0], WithBucket: true}
-		response, err := client.Call(ctx, c, adminv1.NewAdminServiceClient(conn).ListServiceDeletions, request)
+		response, err := client.AskAdmin(ctx, c, adminv1.AdminServiceClient.ListServiceDeletions, request)
 		if err != nil {
 			return err
 		}

@@ -6,6 +6,8 @@ import (
 	"flag"
 	"io"
 
+	"google.golang.org/grpc"
+
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
@@ -78,15 +80,10 @@ func setUpDLQList(set *flag.FlagSet) cli.Action {
 	c := client.Flags(set, client.FormatCSV)
 	rejected := set.Bool("rejected", false, "list the rejected dead letters instead")
 	limit := set.Uint("limit", 100, "`N` maximum number to list, 1 or more")
-	return cli.NoArgs(func(ctx context.Context, std cli.Streams) error {
+	return c.Connected(func(ctx context.Context, std cli.Streams, conn *grpc.ClientConn) error {
 		if *limit < 1 {
 			return flags.Usagef("-limit is 0: want 1 or more")
 		}
-		conn, err := c.Dial()
-		if err != nil {
-			return err
-		}
-		defer conn.Close()
 		admin := adminv1.NewAdminServiceClient(conn)
 		view := dlqView{Rejected: *rejected, Entries: []dlqEntryView{}, Nodes: []dlqNodeView{}}
 		status, err := client.Call(ctx, c, admin.GetDLQStatus, &adminv1.GetDLQStatusRequest{})
@@ -259,12 +256,7 @@ func setUpDLQShow(set *flag.FlagSet) cli.Action {
 		if len(args) != 1 || args[0] == "" {
 			return flags.Usagef("give one key; see: skerry dlq list")
 		}
-		conn, err := c.Dial()
-		if err != nil {
-			return err
-		}
-		defer conn.Close()
-		answer, err := client.Call(ctx, c, adminv1.NewAdminServiceClient(conn).GetDLQEntry, &adminv1.GetDLQEntryRequest{Key: args[0]})
+		answer, err := client.AskAdmin(ctx, c, adminv1.AdminServiceClient.GetDLQEntry, &adminv1.GetDLQEntryRequest{Key: args[0]})
 		if err != nil {
 			return err
 		}

@@ -39,15 +39,10 @@ func setUpPlacement(set *flag.FlagSet) cli.Action {
 	c := client.Flags(set, client.FormatCSV)
 	tenant := set.String("tenant", "", "`TENANT` list only this tenant's datasets; empty for all")
 	limit := set.Uint("limit", 1000, fmt.Sprintf("`N` how many datasets to list, 1 to %d", placementLimit))
-	return cli.NoArgs(func(ctx context.Context, std cli.Streams) error {
+	return c.Connected(func(ctx context.Context, std cli.Streams, conn *grpc.ClientConn) error {
 		if *limit < 1 || *limit > placementLimit {
 			return flags.Usagef("-limit is %d: want 1 to %d", *limit, placementLimit)
 		}
-		conn, err := c.Dial()
-		if err != nil {
-			return err
-		}
-		defer conn.Close()
 		answer, err := askPlacement(ctx, c, conn, *tenant, int(*limit))
 		if err != nil {
 			return err

@@ -31,9 +31,7 @@ func Commands() []cli.Command {
 		leadersTransferCommand(),
 	}, rebalanceCommands(), nodeStateCommands(), []cli.Command{
 		operationsCommand(),
-		operationsPauseCommand(),
-		operationsResumeCommand(),
-		operationsCancelCommand(),
+	}, controlCommands(), []cli.Command{
 		settingsCommand(),
 		settingsSetCommand(),
 		upgradeStatusCommand(),

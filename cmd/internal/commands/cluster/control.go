@@ -13,41 +13,28 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-func operationsPauseCommand() cli.Command {
-	return cli.Command{
-		Name: "operations pause", Args: "OPERATION", Summary: "pause the move of a range",
-		Advises: true,
-		Detail:  "The range is still served by its current group. To resume the copy: skerry operations resume\n\n" + change.Help,
-		Setup: func(set *flag.FlagSet) cli.Action {
-			return setUpControl(set, func(o *clusterv1.Operation) (*change.Plan, error) {
+func controlCommands() []cli.Command {
+	return []cli.Command{
+		controlCommand("operations pause", "pause the move of a range",
+			"The range is still served by its current group. To resume the copy: skerry operations resume",
+			func(o *clusterv1.Operation) (*change.Plan, error) {
 				return control(o, nodev1.ControlOperationAction_ACTION_PAUSE, nil), checkControllable(o)
-			})
-		},
-	}
-}
-
-func operationsResumeCommand() cli.Command {
-	return cli.Command{
-		Name: "operations resume", Args: "OPERATION", Summary: "resume a paused move",
-		Advises: true,
-		Detail:  "With -wait the command returns when the range has moved.\n\n" + change.Help,
-		Setup: func(set *flag.FlagSet) cli.Action {
-			return setUpControl(set, func(o *clusterv1.Operation) (*change.Plan, error) {
+			}),
+		controlCommand("operations resume", "resume a paused move", "With -wait the command returns when the range has moved.",
+			func(o *clusterv1.Operation) (*change.Plan, error) {
 				return control(o, nodev1.ControlOperationAction_ACTION_RESUME, operationLeft), checkControllable(o)
-			})
-		},
+			}),
+		controlCommand("operations cancel", "cancel a move: the range stays in its group",
+			"The range gets a new id, and the partial copy in the target group is removed. Once the\ntarget group serves the range, "+
+				"the move cannot be cancelled: move the range back instead.", planCancel),
 	}
 }
 
-func operationsCancelCommand() cli.Command {
+func controlCommand(name, summary, detail string, plan func(*clusterv1.Operation) (*change.Plan, error)) cli.Command {
 	return cli.Command{
-		Name: "operations cancel", Args: "OPERATION", Summary: "cancel a move: the range stays in its group",
+		Name: name, Args: "OPERATION", Summary: summary, Detail: detail + "\n\n" + change.Help,
 		Advises: true,
-		Detail: "The range gets a new id, and the partial copy in the target group is removed. Once the\ntarget group serves the range, " +
-			"the move cannot be cancelled: move the range back instead.\n\n" + change.Help,
-		Setup: func(set *flag.FlagSet) cli.Action {
-			return setUpControl(set, planCancel)
-		},
+		Setup:   func(set *flag.FlagSet) cli.Action { return setUpControl(set, plan) },
 	}
 }
 

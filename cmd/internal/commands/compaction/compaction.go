@@ -312,7 +312,6 @@ func setUpControl(set *flag.FlagSet, act nodev1.ControlCompactionRequest_Action,
 	g := &client.GroupFlags{Limit: 1}
 	if !ofJob {
 		g = client.GroupIDFlag(set)
-		g.Limit = 1 // these commands have no -limit, but the value must be valid
 	}
 	all := false
 	if act == nodev1.ControlCompactionRequest_ACTION_RETRY_JOB {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -28,20 +29,10 @@ const (
 // inCluster completes the names of tenants, nodes, groups, ranges and operations. It returns nothing if the cluster does not
 // respond in time.
 func (c *completer) inCluster(placeholder, word string) []candidate {
-	var names func(*client.Client, *grpc.ClientConn, context.Context, string) []candidate
-	switch placeholder {
-	case "TENANT":
-		names = tenantNames
-	case "NODE":
-		names = nodeNames
-	case "GROUP":
-		names = groupNames
-	case "RANGE":
-		names = rangeNames
-	case "OPERATION":
-		names = moveNames
-	}
-	if names == nil || c.set.Lookup("addr") == nil {
+	ofState := map[string]func(clusterstate.State, string) []candidate{
+		"NODE": nodeNames, "GROUP": groupNames, "RANGE": rangeNames, "OPERATION": moveNames,
+	}[placeholder]
+	if ofState == nil && placeholder != "TENANT" || c.set.Lookup("addr") == nil {
 		return nil
 	}
 	client := clientLike(c.set)
@@ -52,7 +43,13 @@ func (c *completer) inCluster(placeholder, word string) []candidate {
 	defer conn.Close()
 	ctx, cancel := context.WithTimeout(c.ctx, completionTimeout)
 	defer cancel()
-	all := names(client, conn, ctx, word)
+	var all []candidate
+	if ofState == nil {
+		all = tenantNames(client, conn, ctx)
+	} else if state, err := clusterstate.Ask(ctx, client, conn); err == nil {
+		all = ofState(state, word)
+	}
+	all = shown(beginning(all, word))
 	if len(all) > completionNamesMax {
 		return nil
 	}
@@ -71,26 +68,19 @@ func clientLike(set *flag.FlagSet) *client.Client {
 	return c
 }
 
-func tenantNames(c *client.Client, conn *grpc.ClientConn, ctx context.Context, word string) []candidate {
+func tenantNames(c *client.Client, conn *grpc.ClientConn, ctx context.Context) []candidate {
 	answer, err := client.Call(ctx, c, metastorev1.NewTenantServiceClient(conn).GetTenants, &metastorev1.GetTenantsRequest{})
 	if err != nil {
 		return nil
 	}
-	return shown(beginning(plain(answer.GetTenantIds()), word))
+	return plain(answer.GetTenantIds())
 }
 
 // nodeNames completes node ids, or node addresses if no id matches the word.
-func nodeNames(c *client.Client, conn *grpc.ClientConn, ctx context.Context, word string) []candidate {
-	state, err := clusterstate.Ask(ctx, c, conn)
-	if err != nil {
-		return nil
-	}
+func nodeNames(state clusterstate.State, word string) []candidate {
 	var ids, addresses []candidate
 	short := state.Shortener()
-	for _, node := range state.GetMap().GetNodes() {
-		if node.GetState() == clusterv1.NodeState_NODE_STATE_REMOVED {
-			continue
-		}
+	for _, node := range state.Present() {
 		id := short(node.GetNodeId())
 		if strings.HasPrefix(node.GetNodeId(), word) && len(word) > len(id) {
 			id = node.GetNodeId()
@@ -100,16 +90,12 @@ func nodeNames(c *client.Client, conn *grpc.ClientConn, ctx context.Context, wor
 	}
 	ids = beginning(ids, word)
 	if len(ids) > 0 {
-		return shown(ids)
+		return ids
 	}
-	return shown(beginning(addresses, word))
+	return addresses
 }
 
-func groupNames(c *client.Client, conn *grpc.ClientConn, ctx context.Context, word string) []candidate {
-	state, err := clusterstate.Ask(ctx, c, conn)
-	if err != nil {
-		return nil
-	}
+func groupNames(state clusterstate.State, _ string) []candidate {
 	var all []candidate
 	for _, group := range state.GetMap().GetGroups() {
 		about := "no leader known"
@@ -118,43 +104,30 @@ func groupNames(c *client.Client, conn *grpc.ClientConn, ctx context.Context, wo
 		}
 		all = append(all, candidate{strconv.FormatUint(group.GetGroupId(), 10), about})
 	}
-	return shown(beginning(all, word))
+	return all
 }
 
-func rangeNames(c *client.Client, conn *grpc.ClientConn, ctx context.Context, word string) []candidate {
-	state, err := clusterstate.Ask(ctx, c, conn)
-	if err != nil {
-		return nil
-	}
+func rangeNames(state clusterstate.State, _ string) []candidate {
 	var all []candidate
 	for _, r := range state.GetMap().GetRanges() {
 		all = append(all, candidate{strconv.FormatUint(r.GetRangeId(), 10), fmt.Sprintf("of group %d", r.GetGroupId())})
 	}
-	return shown(beginning(all, word))
+	return all
 }
 
 // moveNames completes the ids of running moves, which are the operations that can be paused, resumed and cancelled.
-func moveNames(c *client.Client, conn *grpc.ClientConn, ctx context.Context, word string) []candidate {
-	state, err := clusterstate.Ask(ctx, c, conn)
-	if err != nil {
-		return nil
-	}
+func moveNames(state clusterstate.State, _ string) []candidate {
 	var all []candidate
 	for _, o := range state.GetOperations() {
 		if o.GetKind() == clusterv1.Operation_KIND_MOVE && o.GetState() == clusterv1.Operation_STATE_RUNNING {
 			all = append(all, candidate{strconv.FormatUint(o.GetOperationId(), 10), fmt.Sprintf("moves a range of group %d", o.GetGroupId())})
 		}
 	}
-	return shown(beginning(all, word))
+	return all
 }
 
 // shown drops names with unprintable characters, because each shell would need them escaped differently.
 func shown(all []candidate) []candidate {
-	var kept []candidate
-	for _, one := range all {
-		if one.text != "" && strings.IndexFunc(one.text, func(r rune) bool { return !unicode.IsPrint(r) || r == unicode.ReplacementChar }) < 0 {
-			kept = append(kept, one)
-		}
-	}
-	return kept
+	unprintable := func(r rune) bool { return !unicode.IsPrint(r) || r == unicode.ReplacementChar }
+	return slices.DeleteFunc(all, func(one candidate) bool { return one.text == "" || strings.ContainsFunc(one.text, unprintable) })
 }

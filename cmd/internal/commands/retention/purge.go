@@ -39,8 +39,7 @@ func setUpPurge(set *flag.FlagSet) cli.Action {
 				"repeat the tenant's name with -confirm, or use -dry-run")
 		}
 		request := &nodev1.PurgeRetainedRequest{Tenant: args[0], DryRun: *dryRun}
-		response, err := client.AskOperator(ctx, c, &client.GroupFlags{Limit: 1}, nil, adminv1.AdminServiceClient.PurgeRetained,
-			func([]uint64) *nodev1.PurgeRetainedRequest { return request })
+		response, err := client.AskAdmin(ctx, c, adminv1.AdminServiceClient.PurgeRetained, request)
 		if err != nil {
 			return err
 		}
