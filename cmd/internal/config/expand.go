@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 )
 
@@ -63,7 +64,7 @@ var errReference = errors.New("write ${NAME} or ${NAME:-default}")
 
 func lookUp(reference string, env func(string) (string, bool)) (string, error) {
 	name, fallback, hasFallback := strings.Cut(reference, ":")
-	if !validName(name) {
+	if !validName.MatchString(name) {
 		return "", fmt.Errorf("${%s}: %q is not a valid name for an environment variable: %w", reference, name, errReference)
 	}
 	operator := ""
@@ -86,15 +87,7 @@ func lookUp(reference string, env func(string) (string, bool)) (string, error) {
 	return expand(fallback, env)
 }
 
-func validName(name string) bool {
-	for i, c := range name {
-		letter := c == '_' || c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z'
-		if !letter && (i == 0 || c < '0' || c > '9') {
-			return false
-		}
-	}
-	return name != ""
-}
+var validName = regexp.MustCompile(`^[A-Za-z_]\w*$`)
 
 // escape is the inverse of expand.
 func escape(text string) string { return strings.ReplaceAll(text, "${", "$${") }

@@ -24,11 +24,9 @@ func ObjectFlags(set *flag.FlagSet) func() (objects.Options, error) {
 	all.register(set)
 	file := set.String("config.file", "", "`FILE` read the storage settings from this YAML file of a node or of Pyroscope; flags override it")
 	return func() (objects.Options, error) {
-		var given []string
-		set.Visit(func(f *flag.Flag) { given = append(given, f.Name) })
 		reader := newYAMLReader(all, os.LookupEnv)
 		reader.skip = func(name string) bool {
-			return slices.Contains(given, name) || !within(name, "storage", "objects")
+			return flags.Given(set, name) || !within(name, "storage", "objects")
 		}
 		if err := reader.file(*file); err != nil {
 			return objects.Options{}, fmt.Errorf("read configuration: %w", err)

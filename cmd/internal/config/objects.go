@@ -196,7 +196,6 @@ const hidden = redact.Hidden
 type secret string
 
 func (v *secret) Set(s string) error { *v = secret(s); return nil }
-func (v *secret) yamlTag() string    { return "!!str" }
 
 func (v *secret) String() string {
 	if *v == "" {

@@ -64,12 +64,10 @@ func (f *serverFlags) parse(args []string) error {
 		return flags.Usagef("unexpected argument %q", rest[0])
 	}
 	// Reject an empty -config.file. Otherwise an unset variable in a script would start the server with default settings.
-	f.set.Visit(func(given *flag.Flag) {
-		if given.Name == "config.file" && f.file == "" {
-			err = flags.Usagef("-config.file is empty: name a file, or leave the flag out")
-		}
-	})
-	return err
+	if flags.Given(f.set, "config.file") && f.file == "" {
+		return flags.Usagef("-config.file is empty: name a file, or leave the flag out")
+	}
+	return nil
 }
 
 func printed(err error) error {

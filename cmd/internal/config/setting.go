@@ -21,15 +21,20 @@ type setting struct {
 	unit string
 	// doc is the help text, without a final full stop.
 	doc   string
-	value value
+	value flag.Value
 	// check validates the value. If it is nil, every value that parses is valid.
 	check func() error
 }
 
-// value is a flag.Value that also knows its YAML tag.
-type value interface {
-	flag.Value
-	yamlTag() string
+// yamlTag returns the type that the value has in YAML.
+func (s setting) yamlTag() string {
+	switch s.value.(type) {
+	case *number:
+		return "!!int"
+	case *toggle:
+		return "!!bool"
+	}
+	return "!!str"
 }
 
 // shown returns the value for display, with secrets redacted.

@@ -17,7 +17,6 @@ type text string
 
 func (v *text) Set(s string) error { *v = text(s); return nil }
 func (v *text) String() string     { return string(*v) }
-func (v *text) yamlTag() string    { return "!!str" }
 
 // word is a setting with a fixed set of lower-case values. Input is case-insensitive.
 type word struct {
@@ -29,7 +28,6 @@ func oneOf(v *string, among ...string) *word { return &word{v, among} }
 
 func (v *word) Set(s string) error { *v.value = strings.ToLower(s); return nil }
 func (v *word) String() string     { return *v.value }
-func (v *word) yamlTag() string    { return "!!str" }
 
 // Words returns the allowed values.
 func (v *word) Words() []string { return v.among }
@@ -59,15 +57,13 @@ func (v *list) Set(s string) error {
 	return nil
 }
 
-func (v *list) String() string  { return strings.Join(*v, ",") }
-func (v *list) yamlTag() string { return "!!str" }
+func (v *list) String() string { return strings.Join(*v, ",") }
 
 // fileList is a comma-separated list of file names. It is not split here, because a single name may contain a comma.
 type fileList string
 
 func (v *fileList) Set(s string) error { *v = fileList(s); return nil }
 func (v *fileList) String() string     { return string(*v) }
-func (v *fileList) yamlTag() string    { return "!!str" }
 
 type number int
 
@@ -80,8 +76,7 @@ func (v *number) Set(s string) error {
 	return nil
 }
 
-func (v *number) String() string  { return strconv.Itoa(int(*v)) }
-func (v *number) yamlTag() string { return "!!int" }
+func (v *number) String() string { return strconv.Itoa(int(*v)) }
 
 type toggle bool
 
@@ -101,8 +96,7 @@ func (v *toggle) Set(s string) error {
 	return nil
 }
 
-func (v *toggle) String() string  { return strconv.FormatBool(bool(*v)) }
-func (v *toggle) yamlTag() string { return "!!bool" }
+func (v *toggle) String() string { return strconv.FormatBool(bool(*v)) }
 
 // IsBoolFlag allows the flag to be given without a value.
 func (v *toggle) IsBoolFlag() bool { return true }
@@ -118,8 +112,7 @@ func (v *duration) Set(s string) error {
 	return nil
 }
 
-func (v *duration) String() string  { return time.Duration(*v).String() }
-func (v *duration) yamlTag() string { return "!!str" }
+func (v *duration) String() string { return time.Duration(*v).String() }
 
 type byteCount int64
 
@@ -132,8 +125,7 @@ func (v *byteCount) Set(s string) error {
 	return nil
 }
 
-func (v *byteCount) String() string  { return bytesize.Format(int64(*v)) }
-func (v *byteCount) yamlTag() string { return "!!str" }
+func (v *byteCount) String() string { return bytesize.Format(int64(*v)) }
 
 // period is a duration that also accepts years (365 days), weeks and days, in that order, before Go's usual units.
 type period time.Duration
@@ -185,5 +177,3 @@ func (v *period) String() string {
 	}
 	return time.Duration(*v).String()
 }
-
-func (v *period) yamlTag() string { return "!!str" }

@@ -19,7 +19,7 @@ func (all settings) writeYAML(w io.Writer) error {
 		}
 		section.Content = append(section.Content,
 			&yaml.Node{Kind: yaml.ScalarNode, Value: parts[len(parts)-1], HeadComment: s.doc},
-			&yaml.Node{Kind: yaml.ScalarNode, Value: escape(s.value.String()), Tag: s.value.yamlTag()})
+			&yaml.Node{Kind: yaml.ScalarNode, Value: escape(s.value.String()), Tag: s.yamlTag()})
 	}
 	encoder := yaml.NewEncoder(w)
 	encoder.SetIndent(2)

@@ -138,14 +138,8 @@ func nameOf(arg string) string {
 
 // width returns the number of arguments that a flag occupies, including the flag itself.
 func width(set *flag.FlagSet, arg string) int {
-	if strings.Contains(arg, "=") {
-		return 1
-	}
 	known := set.Lookup(nameOf(arg))
-	if known == nil {
-		return 1
-	}
-	if IsSwitch(known) {
+	if strings.Contains(arg, "=") || known == nil || IsSwitch(known) {
 		return 1
 	}
 	return 2
@@ -155,4 +149,10 @@ func width(set *flag.FlagSet, arg string) int {
 func IsSwitch(f *flag.Flag) bool {
 	boolean, ok := f.Value.(interface{ IsBoolFlag() bool })
 	return ok && boolean.IsBoolFlag()
+}
+
+// Given reports whether a flag was set, even if to its default or to an empty value.
+func Given(set *flag.FlagSet, name string) (given bool) {
+	set.Visit(func(f *flag.Flag) { given = given || f.Name == name })
+	return given
 }

@@ -36,7 +36,7 @@ func Refer(server grpc.ServiceRegistrar, service *grpc.ServiceDesc, where func(c
 		referral.Addresses = all
 		if !sameMachine(ctx) {
 			// Drop loopback addresses, because they would make a CLI command on another machine connect to its own machine.
-			referral.Addresses = slices.DeleteFunc(slices.Clone(all), onLoopback)
+			referral.Addresses = slices.DeleteFunc(slices.Clone(all), OnLoopback)
 		}
 		if len(referral.Addresses) == 0 {
 			return referral.refusal(service.ServiceName, "the service is reachable only from the server's own machine, at "+strings.Join(all, ", "))
@@ -91,11 +91,6 @@ func sameMachine(ctx context.Context) bool {
 	}
 	from := addrPort(caller.Addr).Addr()
 	return from.IsLoopback() || from == addrPort(caller.LocalAddr).Addr()
-}
-
-func onLoopback(address string) bool {
-	host, _, _ := net.SplitHostPort(address)
-	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }
 
 // ForCommands returns a registrar whose services accept calls only from CLI commands. This is not a security measure. It catches a

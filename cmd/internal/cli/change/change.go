@@ -240,10 +240,8 @@ func (ch *Runner) Await(ask *Asker, std cli.Streams, w *Plan, answer *nodev1.Ope
 	defer cancel()
 	timeout := time.AfterFunc(ch.waitTimeout, cancel)
 	defer timeout.Stop()
-	patient, waited, reached := ch.flagSet != nil, ch.waitTimeout.String(), milestones{}
-	if patient {
-		ch.flagSet.Visit(func(given *flag.Flag) { patient = patient && given.Name != "wait-timeout" })
-	}
+	patient := ch.flagSet != nil && !flags.Given(ch.flagSet, "wait-timeout")
+	waited, reached := ch.waitTimeout.String(), milestones{}
 	progress := cli.ProgressLine{Std: std, Told: time.Now()}
 	if w.Long {
 		progress.Lines = ch.lines

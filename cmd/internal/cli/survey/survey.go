@@ -125,24 +125,16 @@ func (d *collector) askOpenPorts() {
 
 // askBacklogs fetches the status of dead letters, transfers, compaction and calls. It ignores all errors except an interruption: older
 // routers lack these calls, and other checks report unreachable nodes.
-func (d *collector) askBacklogs() (err error) {
+func (d *collector) askBacklogs() error {
 	s := &d.survey
-	s.DeadLetters, err = client.Call(d.ctx, d.client, d.admin().GetDLQStatus, &adminv1.GetDLQStatusRequest{})
-	if errors.Is(err, client.ErrInterrupted) {
-		return err
-	}
+	s.DeadLetters, _ = client.Call(d.ctx, d.client, d.admin().GetDLQStatus, &adminv1.GetDLQStatusRequest{})
 	s.BucketFaults = findings.BucketFaults(s.DeadLetters.GetNodes())
-	s.Transfers, err = client.Call(d.ctx, d.client, d.admin().TransferStatus, &adminv1.TransferStatusRequest{Limit: findings.LateOutboxes})
-	if errors.Is(err, client.ErrInterrupted) {
-		return err
-	}
-	s.Compaction, err = client.Call(d.ctx, d.client, d.admin().CompactionStatus, &adminv1.CompactionStatusRequest{Limit: 1})
-	if errors.Is(err, client.ErrInterrupted) {
-		return err
-	}
-	s.Activity, err = client.Call(d.ctx, d.client, d.admin().GetActivity, &nodev1.ActivityRequest{})
-	if errors.Is(err, client.ErrInterrupted) {
-		return err
+	s.Transfers, _ = client.Call(d.ctx, d.client, d.admin().TransferStatus,
+		&adminv1.TransferStatusRequest{Limit: findings.LateOutboxes})
+	s.Compaction, _ = client.Call(d.ctx, d.client, d.admin().CompactionStatus, &adminv1.CompactionStatusRequest{Limit: 1})
+	s.Activity, _ = client.Call(d.ctx, d.client, d.admin().GetActivity, &nodev1.ActivityRequest{})
+	if d.ctx.Err() != nil { // After an interruption, the remaining calls have failed at once.
+		return client.ErrInterrupted
 	}
 	return nil
 }

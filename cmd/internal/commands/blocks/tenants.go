@@ -9,14 +9,15 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
+	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/base/usage"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
@@ -137,34 +138,16 @@ func servedTogether(err error) bool {
 
 // askEach fills in the tenants' statistics like askStats, but makes a separate call for each tenant.
 func askEach(ctx context.Context, c *client.Client, service metastorev1.TenantServiceClient, tenants []tenant) error {
-	calls, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	next := make(chan *tenant)
-	var workers sync.WaitGroup
-	for range min(tenantCallsMax, len(tenants)) {
-		workers.Go(func() {
-			for t := range next {
-				answer, err := client.Call(calls, c, service.GetTenant, &metastorev1.GetTenantRequest{TenantId: t.Tenant})
-				if err != nil {
-					cancel(err) // only the first error is kept
-					continue
-				}
-				t.Stats = newTenantStats(answer.GetStats())
-			}
+	calls, limited := errgroup.WithContext(ctx)
+	calls.SetLimit(tenantCallsMax)
+	for i := 0; i < len(tenants) && limited.Err() == nil; i++ {
+		calls.Go(func() error {
+			answer, err := client.Call(limited, c, service.GetTenant, &metastorev1.GetTenantRequest{TenantId: tenants[i].Tenant})
+			tenants[i].Stats = newTenantStats(answer.GetStats())
+			return err
 		})
 	}
-	for i := range tenants {
-		if calls.Err() != nil {
-			break
-		}
-		next <- &tenants[i]
-	}
-	close(next)
-	workers.Wait()
-	if ctx.Err() != nil {
-		return client.ErrInterrupted
-	}
-	return context.Cause(calls)
+	return operation.Interrupted(ctx, calls.Wait())
 }
 
 func newTenantStats(stats *metastorev1.TenantStats) *tenantStats {
@@ -235,10 +218,9 @@ func setUpTenantsDelete(set *flag.FlagSet) cli.Action {
 		if len(args) != 1 || args[0] == "" {
 			return flags.Usagef("give one tenant")
 		}
-		given := false // An empty -service, such as that of an unset shell variable, must never mean the whole tenant.
-		set.Visit(func(f *flag.Flag) { given = given || f.Name == "service" })
-		bounded := false // Neither must an empty -until mean now.
-		set.Visit(func(f *flag.Flag) { bounded = bounded || f.Name == "until" })
+		// An empty -service, such as that of an unset shell variable, must never mean the whole tenant.
+		// Neither must an empty -until mean now.
+		given, bounded := flags.Given(set, "service"), flags.Given(set, "until")
 		if bounded && (ofService.DryRun || ofService.Retry || ofService.Force || *wait || (given && ofService.Service == "")) {
 			return flags.Usagef("-until excludes -dry-run, -force, -retry, -wait and an empty -service; nothing was deleted")
 		}

@@ -71,13 +71,9 @@ func setUpAudit(set *flag.FlagSet) cli.Action {
 }
 
 func ofCaller(records []audit.Record, who string) []audit.Record {
-	var found []audit.Record
-	for _, record := range records {
-		if record.Who == who || record.Actor == who || strings.HasPrefix(record.Actor, who+" (") {
-			found = append(found, record)
-		}
-	}
-	return found
+	return slices.DeleteFunc(records, func(r audit.Record) bool {
+		return r.Who != who && r.Actor != who && !strings.HasPrefix(r.Actor, who+" (")
+	})
 }
 
 // auditAction is one action from the audit log, with its result and duration.

@@ -50,10 +50,8 @@ func newLeadersView(state clusterstate.State) leadersView {
 	for _, group := range state.GetMap().GetGroups() {
 		lead := state.Leader(group.GetGroupId())
 		view.Groups = append(view.Groups, groupLeaderView{group.GetGroupId(), lead.Node, lead.Replica, lead.Term})
-		for _, replica := range group.GetReplicas() {
-			if replica.GetRole() == clusterv1.ReplicaRole_REPLICA_ROLE_VOTER {
-				voters[replica.GetNodeId()]++
-			}
+		for _, voter := range group.Voters() {
+			voters[voter.GetNodeId()]++
 		}
 	}
 	for _, node := range state.GetMap().GetNodes() {
@@ -110,9 +108,8 @@ func setUpLeadersTransfer(set *flag.FlagSet) cli.Action {
 					return nil, fmt.Errorf("-to: %w", err)
 				}
 				target = node.GetNodeId()
-				if !slices.ContainsFunc(state.Group(group).GetReplicas(), func(r *clusterv1.Replica) bool {
-					return r.GetNodeId() == target && r.GetRole() == clusterv1.ReplicaRole_REPLICA_ROLE_VOTER
-				}) {
+				onTarget := func(r *clusterv1.Replica) bool { return r.GetNodeId() == target }
+				if !slices.ContainsFunc(state.Group(group).Voters(), onTarget) {
 					return nil, fmt.Errorf("node %s is not a voter of group %d: see: skerry groups", target, group)
 				}
 			}

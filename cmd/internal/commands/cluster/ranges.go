@@ -135,14 +135,8 @@ func parsePoint(digits string) (uint64, error) {
 		return 0, nil
 	}
 	hex := strings.TrimPrefix(digits, "0x")
-	point := uint64(0)
-	if len(hex) <= 16 {
-		hex += strings.Repeat("0", 16-len(hex))
-		if parsed, err := strconv.ParseUint(hex, 16, 64); err == nil {
-			point = parsed
-		}
-	}
-	if point == 0 {
+	point, err := strconv.ParseUint(hex+strings.Repeat("0", max(0, 16-len(hex))), 16, 64)
+	if err != nil || len(hex) > 16 || point == 0 {
 		return 0, flags.Usagef("-at is %q: want 1 to 16 hexadecimal digits, not all 0", digits)
 	}
 	return point, nil

@@ -91,8 +91,8 @@ func (i *initialization) run(ctx context.Context, std cli.Streams, args []string
 	if i.TakeOver, err = i.takeOver(); err != nil {
 		return err
 	}
-	i.Nodes, i.NoWait, i.DefaultStreamGroups = addresses, !i.wait, i.given()["streams.groups"]
-	if !i.given()["replication-factor"] {
+	i.Nodes, i.NoWait, i.DefaultStreamGroups = addresses, !i.wait, flags.Given(i.flags, "streams.groups")
+	if !flags.Given(i.flags, "replication-factor") {
 		i.ReplicationFactor = 0
 	}
 	join, err := recoverycli.Client(&i.client, i.places, std).Init(ctx, i.InitOptions)
@@ -103,13 +103,6 @@ func (i *initialization) run(ctx context.Context, std cli.Streams, args []string
 }
 
 const maxGroups = 1024
-
-// given returns the names of the flags on the command line.
-func (i *initialization) given() map[string]bool {
-	given := map[string]bool{}
-	i.flags.Visit(func(f *flag.Flag) { given[f.Name] = true })
-	return given
-}
 
 // check validates the flags and returns the addresses of the nodes.
 func (i *initialization) check(args []string) ([]string, error) {
@@ -132,7 +125,7 @@ func (i *initialization) check(args []string) ([]string, error) {
 	if err := checkAddresses(addresses); err != nil {
 		return nil, flags.Usagef("-nodes: %w", err)
 	}
-	if i.Groups < 0 || i.Groups > maxGroups || i.Groups == 0 && i.given()["groups"] {
+	if i.Groups < 0 || i.Groups > maxGroups || i.Groups == 0 && flags.Given(i.flags, "groups") {
 		return nil, flags.Usagef("-groups is %d: want 1 to 1024", i.Groups)
 	}
 	if most := cmp.Or(i.Groups, maxGroups); i.StreamGroups < 0 || i.StreamGroups > most {
