@@ -112,7 +112,7 @@ func (d *diagnosis) outdated() bool {
 	} else if copyRuns {
 		consequence += "; adds are rejected, and the other copy takes their dead letters"
 		remedy = "if writers have reached this copy, stop it, and run skerry rebuild on the other one; " +
-			"if it is to replace the other one, stop that, and run skerry rebuild here"
+			"if it is to replace the other one, stop that, and on this copy run: skerry rebuild"
 	}
 	d.find(critical, "rebuild-needed", "cluster", cause, consequence, "nothing if this is a test copy; "+remedy)
 	return true
