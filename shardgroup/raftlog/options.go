@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 
+	"github.com/skerrydb/skerry/storage/compactions"
 	"github.com/skerrydb/skerry/storage/paced"
 )
 
@@ -41,6 +42,7 @@ func pebbleOptions(fs *paced.FS, events *events) *pebble.Options {
 		L0CompactionThreshold:       32,
 		L0StopWritesThreshold:       64,
 		LBaseMaxBytes:               64 << 20,
+		MaxManifestFileSize:         compactions.ManifestBytes,
 		// Sync tables incrementally, so that a flush does not delay the log's own syncs.
 		BytesPerSync: 512 << 10,
 		CompactionConcurrencyRange: func() (int, int) {

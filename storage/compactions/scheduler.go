@@ -47,6 +47,11 @@ var (
 // pollInterval is how often the scheduler checks, while compactions are running, whether more are allowed.
 const pollInterval = 100 * time.Millisecond
 
+// ManifestBytes is the size at which a store starts a new manifest. Each flush and compaction appends to the manifest, and
+// opening the store replays all of it, so with Pebble's default of 128 MiB a restart gets slower for months. If the list of
+// tables alone is larger, Pebble waits until the edits have named as many tables as that list.
+const ManifestBytes = 256 << 10
+
 // New returns a scheduler for one store. It starts no compaction until the store has been open for the given duration.
 func New(after time.Duration) *Scheduler {
 	s := &Scheduler{after: after}

@@ -87,6 +87,7 @@ type EngineOptions struct {
 	FS vfs.FS
 
 	slowDiskAfter time.Duration // lets tests enable slow-disk detection on a custom FS; zero disables it
+	manifestBytes int64         // lets a benchmark replace compactions.ManifestBytes
 }
 
 const (
@@ -187,6 +188,8 @@ func pebbleOptions(o EngineOptions, fs vfs.FS, events *engineEvents) *pebble.Opt
 
 		// Sync tables incrementally while they are written, so that the Raft log's small fsyncs do not queue behind one large sync.
 		BytesPerSync: 512 << 10,
+
+		MaxManifestFileSize: cmp.Or(o.manifestBytes, compactions.ManifestBytes),
 
 		// Reclaim the space of a dropped bucket even if the memtable does not fill up.
 		FlushDelayDeleteRange: flushDelayDeleteRange,
