@@ -6,6 +6,7 @@ import (
 	"github.com/oklog/ulid/v2"
 	"google.golang.org/protobuf/proto"
 
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine/index"
 	"github.com/skerrydb/skerry/statemachine/internal/results"
@@ -48,6 +49,20 @@ func (u *update) ofDeletedTenant(t *raftlogv1.Tombstone) bool {
 		}
 	}
 	return false
+}
+
+// lastChanceAttempts bounds how often workers get a folder's last tombstone, so that such tombstones do not pile up
+// while workers may not delete.
+const lastChanceAttempts = 10
+
+// isLastChance reports whether a tombstone covers a partition of a folder without live blocks, and has attempts left.
+// No later tombstone may then collect the objects that a worker fails to delete (invariant retries-yield).
+func (u *update) isLastChance(t *raftlogv1.Tombstone) (bool, error) {
+	if len(t.GetBlocks()) > 0 || t.GetReports()+1 >= lastChanceAttempts || !clusterv1.FeatureOrphanCollection.In(u.header.format) {
+		return false, nil
+	}
+	_, live, err := u.index.OldestLive(t.GetTenant(), t.GetShard())
+	return !live, err
 }
 
 // confirmDeletions updates tombstones whose objects are confirmed to be gone from the bucket. It takes these objects off the

@@ -160,6 +160,11 @@ func (d *deletion) run(span *clusterv1.RangeRef) error {
 		err := d.tables.queue.Forget(d.tenant, shard, func(id ulid.ULID) bool {
 			return gone.ids[id] || gone.partitions[index.PartitionOf(id)]
 		})
+		if err == nil && len(gone.partitions) > 0 { // The deletion's tombstones name only the listed blocks.
+			newest := index.KeyOf(ulid.Zero, d.tenant, shard)
+			newest.Partition = slices.Max(slices.Collect(maps.Keys(gone.partitions)))
+			err = d.keepDue(newest)
+		}
 		if err != nil {
 			return err
 		}

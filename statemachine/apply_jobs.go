@@ -97,6 +97,13 @@ func (d *decided) retire(completion *raftlogv1.JobCompletion, job *raftlogv1.Com
 	if len(sources) == 0 {
 		return nil
 	}
+	// Unindexed sources have no index shard, and the result is in the partition of the oldest one.
+	last := index.KeyOf(slices.MaxFunc(sources, ulid.ULID.Compare), job.GetTenant(), job.GetShard())
+	if last.Partition != index.PartitionOf(slices.MinFunc(sources, ulid.ULID.Compare)) {
+		if err := d.keepDue(last); err != nil {
+			return err
+		}
+	}
 	if d.remembers {
 		if err := d.replaced.Remember(replaced.Owner{Tenant: job.GetTenant(), Shard: job.GetShard()}, sources, d.header.logTime); err != nil {
 			return err
@@ -238,7 +245,7 @@ func (u *update) addLateTombstone(tenant string, shard, level uint32, ids []stri
 
 // dropTombstones removes the tombstones of a completed job. Workers report success before they delete the objects, so the objects
 // may still exist. Tombstones of deleted tenants are therefore queued again, until their objects are confirmed to be gone from the
-// bucket (see confirmDeletions).
+// bucket (see confirmDeletions). So is the last tombstone of a folder, which then yields to new blocks again.
 func (d *decided) dropTombstones(job *raftlogv1.CompactionJob) error {
 	for _, name := range job.GetTombstones() {
 		held, err := d.tombstones.Get(name)
@@ -248,8 +255,13 @@ func (d *decided) dropTombstones(job *raftlogv1.CompactionJob) error {
 		if held.GetJob() != job.GetName() {
 			continue
 		}
-		if d.awaitsConfirmation && d.ofDeletedTenant(held) {
+		last, err := d.isLastChance(held)
+		if err != nil {
+			return err
+		}
+		if deleted := d.ofDeletedTenant(held); d.awaitsConfirmation && (deleted || last) {
 			held.Reports++
+			held.Yields = !deleted
 			err = d.tombstones.Release(held, d.header.logTime)
 		} else {
 			err = d.tombstones.Delete(held)

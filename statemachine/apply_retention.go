@@ -214,11 +214,20 @@ func (u *update) buryOrphans(expired *raftlogv1.ExpiredShard) error {
 func (u *update) sparePartition(tenant string, shard uint32, id ulid.ULID) error {
 	key := index.KeyOf(id, tenant, shard)
 	newest, err := u.tables.tombstones.DropYielding(tenant, shard, key.Partition)
-	if newest == 0 || err != nil || !clusterv1.FeatureOrphanCollection.In(u.header.format) {
+	if newest == 0 || err != nil {
 		return err
 	}
 	key.Partition = newest
-	if err := u.noteChange(newest); err != nil {
+	return u.keepDue(key)
+}
+
+// keepDue creates a vacant index shard unless the shard exists, so that retention will give its partition a tombstone,
+// which collects the orphaned objects. It deletes nothing itself, so all rules of retention apply.
+func (u *update) keepDue(key index.ShardKey) error {
+	if !clusterv1.FeatureOrphanCollection.In(u.header.format) {
+		return nil
+	}
+	if err := u.noteChange(key.Partition); err != nil {
 		return err
 	}
 	return u.index.Create(key, u.header.applied)

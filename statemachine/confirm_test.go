@@ -24,7 +24,7 @@ func (r *replica) heldNames() (names []string) {
 
 // A tombstone is kept after its job has completed only if two conditions hold. First, its objects are older than a tenant's deletion. Second,
 // the compaction decision has data format 8 and asks for a confirmation that the objects are gone. Such a confirmation drops a
-// tombstone only if a worker has already reported the tombstone as done.
+// tombstone only if a worker has already reported the tombstone as done. From data format 13 on, a folder's last tombstone is kept too.
 func TestTombstonesAwaitConfirmation(t *testing.T) {
 	before, after := []string{inPartition(10, 1, "", 0).Id}, []string{inPartition(12, 1, "", 0).Id}
 	all := map[string]*raftlogv1.Tombstone{
@@ -42,12 +42,13 @@ func TestTombstonesAwaitConfirmation(t *testing.T) {
 		awaits bool
 		kept   []string
 	}{
-		{clusterv1.MaxFormat, true, []string{"blocks", "partition", "segments"}},
+		{clusterv1.MaxFormat, true, []string{"blocks", "open partition", "partition", "segments", "shared partition"}},
+		{clusterv1.TwelfthFormat, true, []string{"blocks", "partition", "segments"}},
 		{clusterv1.EighthFormat, true, []string{"blocks", "partition", "segments"}},
 		{clusterv1.MaxFormat, false, nil},
 		{clusterv1.SeventhFormat, true, nil},
 	} {
-		r := claimed(t, test.format)
+		r := claimed(t, test.format).swept()
 		confirm := &raftlogv1.ConfirmDeletions{}
 		job := &raftlogv1.CompactionJob{Name: "cleanup", Tombstones: slices.Sorted(maps.Keys(all))}
 		for _, name := range job.Tombstones {

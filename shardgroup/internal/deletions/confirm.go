@@ -40,9 +40,9 @@ const (
 	unconfirmedMax = 100
 )
 
-// confirmer checks in the bucket that the objects of deleted tenants are gone. Each time a worker reports a tombstone as done, the
-// confirmer checks that tombstone once. A tombstone that fails the check is kept, so that it is handed to a worker again and then
-// rechecked.
+// confirmer checks in the bucket that the objects of deleted tenants are gone, and those of a folder's last tombstone.
+// Each time a worker reports a tombstone as done, the confirmer checks that tombstone once. A tombstone that fails
+// the check is kept, so that it is handed to a worker again and then rechecked.
 type confirmer struct {
 	groups groups.Groups
 	group  *raft.Replica
@@ -122,7 +122,9 @@ func (c *confirmer) confirmNext(ctx context.Context, bucket objects.Bucket) (mor
 		if ctx.Err() != nil {
 			return false, ctx.Err()
 		}
-		c.note(t, left, err)
+		if !t.GetYields() { // Only a folder's last tombstone yields here, and its failure is no fault of a tenant's deletion.
+			c.note(t, left, err)
+		}
 		if len(gone) > 0 || left == "" && err == nil {
 			command.Gone = append(command.Gone, &raftlogv1.GoneObjects{Tombstone: t.GetName(), Blocks: gone})
 		}
@@ -244,6 +246,9 @@ func findObjects(ctx context.Context, bucket objects.Bucket, t *raftlogv1.Tombst
 func findInPartition(ctx context.Context, bucket objects.Bucket, t *raftlogv1.Tombstone) (left string, err error) {
 	end := time.Unix(int64(t.GetPartition()), 0).Add(retention.PartitionDuration)
 	prefix := fmt.Sprintf("%s%d/%s/", blockobject.BlockPrefix, t.GetShard(), t.GetTenant())
+	if t.GetTenant() == "" {
+		prefix = fmt.Sprintf("%s%d/", blockobject.SegmentPrefix, t.GetShard())
+	}
 	for entry, err := range bucket.List(ctx, objects.ListOptions{Prefix: prefix}) {
 		if errors.Is(err, objects.ErrName) {
 			break

@@ -43,6 +43,8 @@ func TestChecksFindOnlyTheObjectsOfTheirTombstone(t *testing.T) {
 		{&raftlogv1.Tombstone{Tenant: "bolt", Shard: 7, Level: 3, Blocks: both}, both, ""},
 		{&raftlogv1.Tombstone{Tenant: "acme", Shard: 7, Partition: partition}, nil, block},
 		{&raftlogv1.Tombstone{Tenant: "acme", Shard: 8, Partition: partition}, nil, ""},
+		{&raftlogv1.Tombstone{Shard: 7, Partition: partition}, nil, segment},
+		{&raftlogv1.Tombstone{Shard: 8, Partition: partition}, nil, ""},
 		{&raftlogv1.Tombstone{Tenant: "acm", Shard: 7, Partition: partition}, nil, ""},
 	} {
 		gone, left, err := findObjects(t.Context(), bucket, test.tombstone)
