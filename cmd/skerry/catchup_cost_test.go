@@ -20,6 +20,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
 	"github.com/skerrydb/skerry/cmd/internal/recovery/localnode"
+	"github.com/skerrydb/skerry/cmd/internal/recovery/recoverytest"
 	"github.com/skerrydb/skerry/internal/profileids"
 	"github.com/skerrydb/skerry/internal/profileids/profileidstest"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
@@ -144,7 +145,7 @@ func (v *virtualBucket) List(_ context.Context, o objects.ListOptions) iter.Seq2
 
 // keptReport keeps the report of a take-over.
 type keptReport struct {
-	recovery.Log
+	recoverytest.Log
 	*recovery.ScanReport
 }
 

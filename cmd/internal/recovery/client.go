@@ -49,20 +49,6 @@ type Progress interface {
 	CaughtUp(*ScanReport) error
 }
 
-// Log is a Progress that passes steps and warnings to a function, and drops the rest.
-type Log func(text string)
-
-func (l Log) Step(text string) error { l(text); return nil }
-func (l Log) Warn(line string)       { l(line) }
-func (Log) Copying(work func(backup.Progress) error) error {
-	return work(func(string, uint64, uint64) {})
-}
-func (Log) Scanning(work func(func(rebuild.Counts)) error) error {
-	return work(func(rebuild.Counts) {})
-}
-func (Log) Survived(*backup.Cut) error { return nil }
-func (Log) CaughtUp(*ScanReport) error { return nil }
-
 // at returns a copy of the client that calls another address.
 func (c *Client) at(address string) *Client {
 	other := *c

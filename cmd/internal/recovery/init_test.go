@@ -106,7 +106,7 @@ func TestInitInMemory(t *testing.T) {
 		go server.Serve(listener) //nolint:errcheck // ends with the server
 		defer server.Stop()
 		var steps string
-		c := &Client{Timeout: time.Second, Progress: Log(func(text string) { steps += text })}
+		c := &Client{Timeout: time.Second, Progress: transcript{text: &steps}}
 		c.Dial = func(address string) (*grpc.ClientConn, error) {
 			return signpost.Dial(address, grpc.WithTransportCredentials(insecure.NewCredentials()),
 				grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }),
@@ -140,4 +140,17 @@ func TestNewClusterKeepsChosenStreamGroups(t *testing.T) {
 			t.Errorf("%+v: got %d stream groups, and the setting %d", test, groups, stored)
 		}
 	}
+}
+
+// transcript is a Progress that collects steps and warnings.
+type transcript struct {
+	Progress
+	text *string
+}
+
+func (t transcript) Warn(line string) { *t.text += line }
+
+func (t transcript) Step(text string) error {
+	*t.text += text
+	return nil
 }

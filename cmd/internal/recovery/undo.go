@@ -37,22 +37,21 @@ func (c *Client) UndoRetention(ctx context.Context, o UndoOptions) (*ScanReport,
 		return nil, err
 	}
 	defer conn.Close()
+	service := adminv1.NewAdminServiceClient(conn)
 	request := &adminv1.UndoRetentionRequest{Since: o.Since.UnixNano(), DryRun: o.DryRun}
 	if o.Tenant != "" {
-		err := admin.operating(ctx, func(_ operator, m *clusterv1.RangeMap) error {
-			if m.GetCluster().Supports(clusterv1.FeatureTenantUndo) {
-				request.Tenant = o.Tenant
-			} else {
-				c.Progress.Warn("below data format 13 the deletion of objects is cancelled for all tenants, " +
-					"and their removals need approvals for a day")
-			}
-			return nil
-		})
+		m, err := operator{admin, service}.Map(ctx)
 		if err != nil {
 			return nil, err
 		}
+		if m.GetCluster().Supports(clusterv1.FeatureTenantUndo) {
+			request.Tenant = o.Tenant
+		} else {
+			c.Progress.Warn("below data format 13 the deletion of objects is cancelled for all tenants, " +
+				"and their removals need approvals for a day")
+		}
 	}
-	answer, err := call(ctx, admin, adminv1.NewAdminServiceClient(conn).UndoRetention, request)
+	answer, err := call(ctx, admin, service.UndoRetention, request)
 	if err == nil && o.Cancelled != nil {
 		err = o.Cancelled(answer)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
+	"github.com/skerrydb/skerry/cmd/internal/recovery/recoverytest"
 	"github.com/skerrydb/skerry/shardgroup/backup"
 )
 
@@ -202,13 +203,13 @@ func (o *operation) repeat(ctx context.Context, command func(*cluster) error) er
 
 // commands returns a recovery.Client that runs commands against a cluster.
 func (o *operation) commands(c *cluster) *recovery.Client {
-	log := recovery.Log(func(text string) { o.model.log("#%d prints: %s", o.number, text) })
+	log := recoverytest.Log(func(text string) { o.model.log("#%d prints: %s", o.number, text) })
 	return &recovery.Client{Dial: o.dialWithRoles, Addr: c.router.address, Timeout: commandTimeout, Actor: o.name, Places: o.places, Progress: progress{log, o}}
 }
 
 // progress writes all that a command reports to the history.
 type progress struct {
-	recovery.Log
+	recoverytest.Log
 	operation *operation
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
+	"github.com/skerrydb/skerry/cmd/internal/recovery/recoverytest"
 	"github.com/skerrydb/skerry/internal/slowtest"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	"github.com/skerrydb/skerry/proto/blockobject"
@@ -70,7 +71,7 @@ func (s *mirrorScene) wantCopies(when string, want int, data ...*datum) {
 }
 
 type loggedCatchUp struct {
-	recovery.Log
+	recoverytest.Log
 	t *testing.T
 }
 
