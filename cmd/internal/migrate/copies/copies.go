@@ -131,6 +131,3 @@ func (all Profiles) Find(p Profile) (best Likeness) {
 	}
 	return best
 }
-
-// Has reports whether a profile is among these with the same id. Only that justifies deleting its other copy.
-func (all Profiles) Has(p Profile) bool { return all.Find(p) == Same }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"sync"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/pyroscopedb"
@@ -11,12 +12,15 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// ignoreDamage returns nil for an error about a damaged row, and any other error unchanged.
-func ignoreDamage(err error) error {
-	if errors.As(err, new(*pyroscopedb.DamageError)) {
-		return nil
+// undamaged leaves out the damaged rows, which the survey has already reported.
+func undamaged[T any](rows iter.Seq2[T, error]) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		for row, err := range rows {
+			if !errors.As(err, new(*pyroscopedb.DamageError)) && !yield(row, err) {
+				return
+			}
+		}
 	}
-	return err
 }
 
 // add sends the source's blocks to the cluster. If the boolean parameter is true, the cluster already has some of these blocks. In

@@ -1,11 +1,11 @@
 package importer
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"sync"
 
-	"github.com/cespare/xxhash/v2"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/pyroscopedb"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -19,9 +19,8 @@ type list struct {
 	place  pyroscopedb.Place
 	tenant string
 	ids    []string
-	// The field blocks holds the encoded metadata of each block, and the field sums holds each block's checksum.
+	// blocks holds the encoded metadata of each block.
 	blocks [][]byte
-	sums   []uint64
 }
 
 // batch is the set of blocks that one worker sends or looks up in one step.
@@ -42,7 +41,6 @@ func (b *batch) add(place pyroscopedb.Place, block *metastorev1.BlockMeta, encod
 	}
 	last.ids = append(last.ids, block.GetId())
 	last.blocks = append(last.blocks, encoded)
-	last.sums = append(last.sums, xxhash.Sum64(encoded))
 	b.blocks++
 	b.bytes += len(encoded)
 }
@@ -50,53 +48,25 @@ func (b *batch) add(place pyroscopedb.Place, block *metastorev1.BlockMeta, encod
 // each reads the source's blocks in batches, and calls the work function for each batch, with the given concurrency. It stops at
 // the first error.
 func (i *Import) each(ctx context.Context, concurrency int, work func(context.Context, *batch) error) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	batches := make(chan *batch)
-	var workers sync.WaitGroup
-	for range concurrency {
-		workers.Go(func() {
-			for b := range batches {
-				if err := work(ctx, b); err != nil {
-					cancel(err)
-				}
-			}
-		})
-	}
-	err := i.read(ctx, batches)
-	close(batches)
-	workers.Wait()
-	if cause := context.Cause(ctx); cause != nil {
-		return cause
-	}
-	return err
+	workers, working := errgroup.WithContext(ctx)
+	workers.SetLimit(concurrency)
+	err := i.read(working, func(b *batch) {
+		workers.Go(func() error { return work(working, b) })
+	})
+	failure := workers.Wait()
+	return cmp.Or(context.Cause(ctx), failure, err)
 }
 
-// read splits the source into batches. It skips damaged rows, which the survey has already reported.
-func (i *Import) read(ctx context.Context, batches chan<- *batch) error {
+// read splits the source into batches. It stops when the context ends.
+func (i *Import) read(ctx context.Context, send func(*batch)) error {
 	next := &batch{}
-	send := func() bool {
-		select {
-		case batches <- next:
-			next = &batch{}
-			return true
-		case <-ctx.Done():
-			return false
-		}
-	}
-	for shard, err := range i.db.Shards() {
+	for shard, err := range undamaged(i.db.Shards()) {
 		if err != nil {
-			if err := ignoreDamage(err); err != nil {
-				return err
-			}
-			continue
+			return err
 		}
-		for block, err := range shard.Blocks() {
+		for block, err := range undamaged(shard.Blocks()) {
 			if err != nil {
-				if err := ignoreDamage(err); err != nil {
-					return err
-				}
-				continue
+				return err
 			}
 			if i.hasTombstone(shard.Place, block.GetId()) {
 				continue
@@ -105,14 +75,18 @@ func (i *Import) read(ctx context.Context, batches chan<- *batch) error {
 			if err != nil {
 				return fmt.Errorf("encode block %s: %w", block.GetId(), err)
 			}
-			if next.blocks > 0 && (next.blocks == i.options.BatchBlocks || next.bytes+len(encoded) > batchBytes) && !send() {
-				return ctx.Err()
+			if next.blocks > 0 && (next.blocks == i.options.BatchBlocks || next.bytes+len(encoded) > batchBytes) {
+				if err := ctx.Err(); err != nil {
+					return err
+				}
+				send(next)
+				next = &batch{}
 			}
 			next.add(shard.Place, block, encoded)
 		}
 	}
-	if next.blocks > 0 && !send() {
-		return ctx.Err()
+	if next.blocks > 0 && ctx.Err() == nil {
+		send(next)
 	}
 	return ctx.Err()
 }

@@ -28,12 +28,9 @@ func (i *Import) importTombstones(ctx context.Context) error {
 	}
 	progress := i.step("bury", total)
 	var next []*metastorev1.Tombstones
-	for tombstone, err := range i.db.Tombstones() {
+	for tombstone, err := range undamaged(i.db.Tombstones()) {
 		if err != nil {
-			if err := ignoreDamage(err); err != nil {
-				return err
-			}
-			continue
+			return err
 		}
 		if reason := i.unsafe(tombstone.GetShard()); reason != "" {
 			i.spare(tombstone, reason)

@@ -72,22 +72,20 @@ type Import struct {
 // New prepares an import from an open database.
 func New(db *pyroscopedb.DB, cluster Cluster, options Options) *Import {
 	var mu sync.Mutex // serializes the callbacks, which several workers call
-	note, progress := options.Note, options.Progress
-	options.Note = func(line string) {
+	options.Note = serialized(&mu, options.Note)
+	options.Progress = serialized(&mu, options.Progress)
+	return &Import{db: db, cluster: cluster, options: options, report: &Report{Source: SourceReport{Name: db.String()}}}
+}
+
+// serialized returns a function that calls a callback under a mutex, unless the callback is nil.
+func serialized[T any](mu *sync.Mutex, callback func(T)) func(T) {
+	return func(value T) {
 		mu.Lock()
 		defer mu.Unlock()
-		if note != nil {
-			note(line)
+		if callback != nil {
+			callback(value)
 		}
 	}
-	options.Progress = func(p Progress) {
-		mu.Lock()
-		defer mu.Unlock()
-		if progress != nil {
-			progress(p)
-		}
-	}
-	return &Import{db: db, cluster: cluster, options: options, report: newReport(db.String())}
 }
 
 // Run performs the import. After an error, the report still describes what was done until then.

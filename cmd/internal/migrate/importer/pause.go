@@ -1,6 +1,7 @@
 package importer
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -15,7 +16,7 @@ import (
 // pause pauses compaction in all groups. Otherwise blocks could be compacted during the import. A repeated import would then add
 // those blocks again, although their data is already in the compaction results.
 func (i *Import) pause(ctx context.Context) error {
-	answer, err := call(ctx, i, i.compactionStatus, &adminv1.CompactionStatusRequest{Limit: 1})
+	answer, err := call(ctx, i, fromAllGroups(i.cluster.Admin.CompactionStatus), &adminv1.CompactionStatusRequest{Limit: 1})
 	if err != nil {
 		return fmt.Errorf("get the compaction status: %w", err)
 	}
@@ -49,41 +50,32 @@ func (i *Import) control(ctx context.Context, act nodev1.ControlCompactionReques
 	if len(i.report.PausedBefore) > 0 {                       // The resume will list group ids, so pause only those groups.
 		request.GroupIds = i.report.PausedHere
 	}
-	_, err := call(ctx, i, i.controlCompaction, request)
+	_, err := call(ctx, i, fromAllGroups(i.cluster.Admin.ControlCompaction), request)
 	if err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	return nil
 }
 
-// The router reports an unreachable group inside a successful response. The next two methods turn that into an error, so that the
-// call is retried while the group elects a leader.
-
-func (i *Import) compactionStatus(
-	ctx context.Context, request *adminv1.CompactionStatusRequest, options ...grpc.CallOption,
-) (*adminv1.CompactionStatusResponse, error) {
-	answer, err := i.cluster.Admin.CompactionStatus(ctx, request, options...)
-	if err != nil {
-		return nil, err
-	}
-	return answer, silent(answer.GetGroups())
+// groupResponse is one group's part of a response of the admin API.
+type groupResponse interface {
+	GetGroupId() uint64
+	GetError() string
 }
 
-func (i *Import) controlCompaction(
-	ctx context.Context, request *adminv1.ControlCompactionRequest, options ...grpc.CallOption,
-) (*adminv1.ControlCompactionResponse, error) {
-	answer, err := i.cluster.Admin.ControlCompaction(ctx, request, options...)
-	if err != nil {
-		return nil, err
+// fromAllGroups makes a method fail if a group is unreachable, which the router reports inside a successful response.
+// The call is then retried while the group elects a leader.
+func fromAllGroups[Q any, A interface{ GetGroups() []G }, G groupResponse](
+	method func(context.Context, Q, ...grpc.CallOption) (A, error),
+) func(context.Context, Q, ...grpc.CallOption) (A, error) {
+	return func(ctx context.Context, request Q, options ...grpc.CallOption) (A, error) {
+		answer, err := method(ctx, request, options...)
+		return answer, cmp.Or(err, silent(answer.GetGroups()))
 	}
-	return answer, silent(answer.GetGroups())
 }
 
 // silent returns an Unavailable error for the first group that did not respond, or nil.
-func silent[G interface {
-	GetGroupId() uint64
-	GetError() string
-}](groups []G) error {
+func silent[G groupResponse](groups []G) error {
 	for _, group := range groups {
 		if group.GetError() != "" {
 			return status.Errorf(codes.Unavailable, "group %d: %s", group.GetGroupId(), group.GetError())

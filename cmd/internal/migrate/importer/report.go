@@ -97,5 +97,3 @@ type PlaceReport struct {
 	SourceSum  string `json:"source_checksum"`
 	ClusterSum string `json:"cluster_checksum"`
 }
-
-func newReport(source string) *Report { return &Report{Source: SourceReport{Name: source}} }

@@ -36,7 +36,6 @@ func (t *tally) add(other tally) {
 // comparison holds the total counts, and those of each place that differs.
 type comparison struct {
 	total  tally
-	places uint64
 	differ map[pyroscopedb.Place]*tally
 	order  []pyroscopedb.Place
 	more   uint64 // places that differ but are not listed
@@ -59,7 +58,6 @@ func (i *Import) compare(ctx context.Context, name string) (*comparison, error) 
 		}
 		return nil
 	})
-	c.places = i.report.Source.Shards - i.report.Source.EmptyShards
 	progress.end()
 	return c, err
 }
@@ -88,7 +86,8 @@ func (i *Import) compareList(ctx context.Context, l *list) (tally, error) {
 		return t, err
 	}
 	for n, block := range held {
-		t.source += l.sums[n]
+		want := xxhash.Sum64(l.blocks[n])
+		t.source += want
 		if block == nil {
 			t.missing++
 			continue
@@ -99,7 +98,7 @@ func (i *Import) compareList(ctx context.Context, l *list) (tally, error) {
 		}
 		sum := xxhash.Sum64(encoded)
 		t.cluster += sum
-		if sum != l.sums[n] {
+		if sum != want {
 			t.different++
 		}
 	}
@@ -139,7 +138,8 @@ func (i *Import) verify(ctx context.Context) error {
 	}
 	report := &VerifyReport{
 		Blocks: c.total.blocks, Equal: c.total.blocks - c.total.missing - c.total.different, Missing: c.total.missing, Different: c.total.different,
-		SourceSum: sumText(c.total.source), ClusterSum: sumText(c.total.cluster), Places: c.places, PlacesDiffer: uint64(len(c.order)) + c.more,
+		SourceSum: sumText(c.total.source), ClusterSum: sumText(c.total.cluster),
+		Places: i.report.Source.Shards - i.report.Source.EmptyShards, PlacesDiffer: uint64(len(c.order)) + c.more,
 	}
 	if present := c.total.blocks - c.total.missing; held > present {
 		report.Others = held - present

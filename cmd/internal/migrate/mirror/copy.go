@@ -46,25 +46,16 @@ type round struct {
 	orphans []*orphan
 }
 
-// newRound returns a round. The parameter listed holds the blocks that a query of the source has already returned.
-func (m *Mirror) newRound(listed blocks, thorough bool) *round {
-	r := &round{Mirror: m, thorough: thorough, results: results{}, unsaved: suspects{}}
-	for _, block := range listed {
-		r.results.add(block)
-	}
-	return r
-}
-
 // reconcile looks the given blocks up in both metastores, and makes the target agree with the source. It leaves r.unsaved and
 // r.orphans to the caller.
 func (r *round) reconcile(ctx context.Context, all suspects) error {
 	if len(all) == 0 {
 		return nil
 	}
-	if err := r.copying.acquire(ctx); err != nil {
+	if err := r.copying.Acquire(ctx, 1); err != nil {
 		return err
 	}
-	defer r.copying.release()
+	defer r.copying.Release(1)
 	if err := inLists(ctx, all, r.reconcileList); err != nil {
 		return err
 	}

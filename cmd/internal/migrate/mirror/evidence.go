@@ -25,6 +25,14 @@ import (
 // results holds compacted blocks that the source has, by tenant and shard.
 type results map[place][]*metastorev1.BlockMeta
 
+func resultsAmong(listed blocks) results {
+	r := results{}
+	for _, block := range listed {
+		r.add(block)
+	}
+	return r
+}
+
 func (r results) add(block *metastorev1.BlockMeta) {
 	if block.GetCompactionLevel() > 0 {
 		r[placeOf(block)] = append(r[placeOf(block)], block)
@@ -89,11 +97,7 @@ func (m *Mirror) compacted(ctx context.Context, block *metastorev1.BlockMeta, am
 			TenantId: []string{block.StringAt(d.GetTenant())}, Query: "{}",
 			StartTime: d.GetMinTime(), EndTime: max(d.GetMaxTime(), int64(id.Time())),
 		})
-		more := results{}
-		for _, result := range listed {
-			more.add(result)
-		}
-		return append(known, more.around(block, d)...), err
+		return append(known, resultsAmong(listed).around(block, d)...), err
 	})
 	if errors.Is(err, profileids.ErrUnreadable) || errors.Is(err, objects.ErrUnreadable) {
 		return inOrder && needed != byProfiles, nil
@@ -342,9 +346,9 @@ func (m *Mirror) forgetOrphans(ctx context.Context, going suspects) error {
 	if err := m.state.confirm(ctx); err != nil {
 		return err
 	}
-	if err := m.copying.acquire(ctx); err != nil {
+	if err := m.copying.Acquire(ctx, 1); err != nil {
 		return err
 	}
-	defer m.copying.release()
+	defer m.copying.Release(1)
 	return m.forget(ctx, going, false)
 }

@@ -168,9 +168,5 @@ func (m *Mirror) findSuccessor(ctx context.Context, block *metastorev1.BlockMeta
 	if err != nil {
 		return false, err
 	}
-	among := results{}
-	for _, result := range listed {
-		among.add(result)
-	}
-	return m.compacted(ctx, block, among, byProfilesIfReadable)
+	return m.compacted(ctx, block, resultsAmong(listed), byProfilesIfReadable)
 }

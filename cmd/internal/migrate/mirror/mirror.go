@@ -12,6 +12,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/skerrydb/skerry/storage/objects"
 )
@@ -48,7 +49,7 @@ type Mirror struct {
 
 	// copying is locked while blocks are looked up and copied. Without the lock, one pass could find that the source has compacted a
 	// segment and drop the segment from the mirror's state, just before another pass adds that segment to the target.
-	copying    lock
+	copying    *semaphore.Weighted
 	identified atomic.Pointer[identityCheck]
 	deleted    deletions
 	// unexplained is the error about the blocks that the source has lost for no known reason. Only full passes use it, and they do not overlap.
@@ -78,7 +79,7 @@ type Totals struct {
 
 // New returns a mirror. It makes no calls yet.
 func New(source, target *Side, options Options) *Mirror {
-	m := &Mirror{source: source, target: target, options: options, current: time.Now(), copying: newLock()}
+	m := &Mirror{source: source, target: target, options: options, current: time.Now(), copying: semaphore.NewWeighted(1)}
 	m.deleted.until = map[string]uint64{}
 	m.metrics = newMetrics(options.Registerer, m)
 	m.comparison = &comparison{mirror: m, outcomes: map[Outcome]uint64{}}

@@ -91,8 +91,9 @@ func (p *pass) sync(ctx context.Context, w window) error {
 }
 
 // reconcile runs a round, and collects the segments that the round could not copy yet. A full pass also collects the orphans.
+// The parameter listed holds the blocks that a query of the source has already returned.
 func (p *pass) reconcile(ctx context.Context, all suspects, listed blocks) error {
-	r := p.newRound(listed, p.thorough)
+	r := &round{Mirror: p.Mirror, thorough: p.thorough, results: resultsAmong(listed), unsaved: suspects{}}
 	if err := r.reconcile(ctx, all); err != nil {
 		return err
 	}

@@ -12,6 +12,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/storage/objects"
 )
@@ -101,7 +103,7 @@ type state struct {
 	mirror *Mirror
 	bucket objects.Bucket
 	// writing is held during a write of the state object. It also guards attempted, the time at which the last write ended or failed.
-	writing   lock
+	writing   *semaphore.Weighted
 	attempted time.Time
 
 	mu     sync.Mutex
@@ -114,7 +116,10 @@ type state struct {
 
 // newState returns a state in which this process holds the lease. Nothing is written to the bucket yet.
 func (m *Mirror) newState(record stateRecord, owner ownerRecord, finishing bool) *state {
-	s := &state{mirror: m, bucket: m.options.Bucket, writing: newLock(), record: record, owner: owner, segments: map[string]bool{}}
+	s := &state{
+		mirror: m, bucket: m.options.Bucket, writing: semaphore.NewWeighted(1),
+		record: record, owner: owner, segments: map[string]bool{},
+	}
 	s.record.Holder, s.record.Finishing, s.record.Segments = rand.Text(), finishing, nil
 	s.adopt(record.Segments)
 	return s
@@ -234,10 +239,10 @@ func (s *state) saveIf(ctx context.Context, needed func() bool) error {
 	if !check() {
 		return nil
 	}
-	if err := s.writing.acquire(ctx); err != nil {
+	if err := s.writing.Acquire(ctx, 1); err != nil {
 		return err
 	}
-	defer s.writing.release()
+	defer s.writing.Release(1)
 	if !check() {
 		return nil
 	}
@@ -266,19 +271,19 @@ const renewalPoll = 500 * time.Millisecond
 
 // confirm fails unless the bucket shows that this process holds the lease.
 func (s *state) confirm(ctx context.Context) error {
-	if err := s.writing.acquire(ctx); err != nil {
+	if err := s.writing.Acquire(ctx, 1); err != nil {
 		return err
 	}
-	defer s.writing.release()
+	defer s.writing.Release(1)
 	return s.checkHeld(ctx)
 }
 
 // bucketTime converts a local time to the bucket's clock. It takes the offset from the modification time of the state object.
 func (s *state) bucketTime(ctx context.Context, t time.Time) (time.Time, error) {
-	if err := s.writing.acquire(ctx); err != nil {
+	if err := s.writing.Acquire(ctx, 1); err != nil {
 		return t, err
 	}
-	defer s.writing.release()
+	defer s.writing.Release(1)
 	attributes, err := s.bucket.Attributes(ctx, stateName)
 	return t.Add(attributes.Modified.Sub(s.attempted)), err
 }

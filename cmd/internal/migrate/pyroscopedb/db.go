@@ -2,10 +2,13 @@ package pyroscopedb
 
 import (
 	"encoding/binary"
+	"encoding/hex"
 	"errors"
 	"fmt"
+	"iter"
 	"os"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"time"
 
@@ -133,6 +136,21 @@ func (d *DB) view(fn func(*bbolt.Tx) error) error {
 	return guarded(func() error { return d.bolt.View(fn) })
 }
 
+// viewed returns an iterator that runs read in a read transaction. If the file is corrupt, it yields that error last.
+func viewed[T any](d *DB, read func(*bbolt.Tx, func(T, error) bool)) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		yield = shielded(yield)
+		err := d.view(func(tx *bbolt.Tx) error {
+			read(tx, yield)
+			return nil
+		})
+		if err != nil {
+			var none T
+			yield(none, err)
+		}
+	}
+}
+
 // callerPanic wraps a panic in the caller's callback, so that guarded(), which recovers panics, does not mistake it for file
 // corruption.
 type callerPanic struct{ value any }
@@ -176,16 +194,13 @@ func path(names ...[]byte) string {
 // readable returns a name unchanged if it is printable ASCII, and in hexadecimal otherwise. It truncates long names.
 func readable(name []byte) string {
 	const most = 200
-	for _, b := range name {
-		if b < ' ' || b >= 0x7f {
-			if len(name) > most {
-				return fmt.Sprintf("%x…", name[:most])
-			}
-			return fmt.Sprintf("%x", name)
-		}
+	shown := name[:min(len(name), most)]
+	text := string(shown)
+	if slices.ContainsFunc(name, func(b byte) bool { return b < ' ' || b >= 0x7f }) {
+		text = hex.EncodeToString(shown)
 	}
 	if len(name) > most {
-		return string(name[:most]) + "…"
+		text += "…"
 	}
-	return string(name)
+	return text
 }

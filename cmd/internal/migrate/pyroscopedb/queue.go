@@ -24,24 +24,17 @@ type Queued struct {
 
 // Queue yields the compaction queue, oldest first. For a damaged row it yields a *DamageError, and continues.
 func (d *DB) Queue() iter.Seq2[Queued, error] {
-	return func(yield func(Queued, error) bool) {
-		yield = shielded(yield)
-		err := d.view(func(tx *bbolt.Tx) error {
-			index := newLookup(tx)
-			eachRow(tx, queueName, func(damaged func(error) bool, key, value []byte) bool {
-				entry, err := decodeQueued(key, value)
-				if err != nil {
-					return damaged(err)
-				}
-				entry.Indexed = index.has(entry)
-				return yield(entry, nil)
-			}, yield)
-			return nil
-		})
-		if err != nil {
-			yield(Queued{}, err)
-		}
-	}
+	return viewed(d, func(tx *bbolt.Tx, yield func(Queued, error) bool) {
+		index := newLookup(tx)
+		eachRow(tx, queueName, func(damaged func(error) bool, key, value []byte) bool {
+			entry, err := decodeQueued(key, value)
+			if err != nil {
+				return damaged(err)
+			}
+			entry.Indexed = index.has(entry)
+			return yield(entry, nil)
+		}, yield)
+	})
 }
 
 func decodeQueued(key, value []byte) (Queued, error) {

@@ -50,16 +50,9 @@ type Shard struct {
 // Shards yields all shards, sorted by partition, directory and shard. For a damaged bucket it yields a *DamageError, and
 // continues.
 func (d *DB) Shards() iter.Seq2[*Shard, error] {
-	return func(yield func(*Shard, error) bool) {
-		yield = shielded(yield)
-		err := d.view(func(tx *bbolt.Tx) error {
-			walk{yield: yield}.root(tx.Bucket(partitionName))
-			return nil
-		})
-		if err != nil {
-			yield(nil, err)
-		}
-	}
+	return viewed(d, func(tx *bbolt.Tx, yield func(*Shard, error) bool) {
+		walk{yield: yield}.root(tx.Bucket(partitionName))
+	})
 }
 
 // walk traverses the nested buckets down to the shards.

@@ -60,8 +60,8 @@ func OpenSnapshot(ctx context.Context, directory string, unpacking Unpacking) (*
 	}
 	defer file.Close()
 	sum := crc64.New(crc64.MakeTable(crc64.ECMA))
-	size := new(counter)
-	whole := bufio.NewReaderSize(io.TeeReader(readerOf(ctx, file), io.MultiWriter(sum, size)), 1<<20)
+	source := &countingReader{ctx: ctx, from: file}
+	whole := bufio.NewReaderSize(io.TeeReader(source, sum), 1<<20)
 	magic, err := whole.Peek(len(zstdMagic))
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, fmt.Errorf("read %s: %w", state, err)
@@ -76,7 +76,7 @@ func OpenSnapshot(ctx context.Context, directory string, unpacking Unpacking) (*
 	if _, err := io.Copy(io.Discard, whole); err != nil {
 		return nil, errors.Join(fmt.Errorf("read %s: %w", state, err), remove())
 	}
-	if err := meta.check(int64(*size), sum.Sum(nil)); err != nil {
+	if err := meta.check(source.bytes, sum.Sum(nil)); err != nil {
 		return nil, errors.Join(fmt.Errorf("%s: %w", state, err), remove())
 	}
 	db, err := openAs(path, fmt.Sprintf("snapshot %s (term %d, index %d)", directory, meta.Term, meta.Index))
@@ -141,24 +141,18 @@ func unpack(from io.Reader, unpacking Unpacking) (_ string, err error) {
 	return file.Name(), nil
 }
 
-type counter int64
-
-func (c *counter) Write(p []byte) (int, error) {
-	*c += counter(len(p))
-	return len(p), nil
+// countingReader counts the bytes that it reads, and fails once the context is done.
+type countingReader struct {
+	ctx   context.Context
+	from  io.Reader
+	bytes int64
 }
 
-// readerOf returns a reader that fails once the context is done.
-func readerOf(ctx context.Context, r io.Reader) io.Reader { return contextReader{ctx, r} }
-
-type contextReader struct {
-	ctx context.Context
-	r   io.Reader
-}
-
-func (c contextReader) Read(p []byte) (int, error) {
+func (c *countingReader) Read(p []byte) (int, error) {
 	if err := c.ctx.Err(); err != nil {
 		return 0, err
 	}
-	return c.r.Read(p)
+	n, err := c.from.Read(p)
+	c.bytes += int64(n)
+	return n, err
 }

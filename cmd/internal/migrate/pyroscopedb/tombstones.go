@@ -19,31 +19,24 @@ const planTombstones protowire.Number = 6
 // Tombstones yields all pending tombstones, including those attached to jobs. Each result is either a block tombstone or a shard
 // tombstone, so a row that holds both kinds gives two results. For a damaged row it yields a *DamageError, and continues.
 func (d *DB) Tombstones() iter.Seq2[*metastorev1.Tombstones, error] {
-	return func(yield func(*metastorev1.Tombstones, error) bool) {
-		yield = shielded(yield)
-		err := d.view(func(tx *bbolt.Tx) error {
-			if eachRow(tx, tombstonesName, func(damaged func(error) bool, _, value []byte) bool {
-				return yieldTombstone(yield, damaged, value)
-			}, yield) {
-				eachRow(tx, plansName, func(damaged func(error) bool, _, value []byte) bool {
-					encoded, err := planFields(value, planTombstones)
-					if err != nil {
-						return damaged(err)
+	return viewed(d, func(tx *bbolt.Tx, yield func(*metastorev1.Tombstones, error) bool) {
+		if eachRow(tx, tombstonesName, func(damaged func(error) bool, _, value []byte) bool {
+			return yieldTombstone(yield, damaged, value)
+		}, yield) {
+			eachRow(tx, plansName, func(damaged func(error) bool, _, value []byte) bool {
+				encoded, err := planFields(value, planTombstones)
+				if err != nil {
+					return damaged(err)
+				}
+				for _, one := range encoded {
+					if !yieldTombstone(yield, damaged, one) {
+						return false
 					}
-					for _, one := range encoded {
-						if !yieldTombstone(yield, damaged, one) {
-							return false
-						}
-					}
-					return true
-				}, yield)
-			}
-			return nil
-		})
-		if err != nil {
-			yield(nil, err)
+				}
+				return true
+			}, yield)
 		}
-	}
+	})
 }
 
 // eachRow calls fn for each row of a top-level bucket, until fn returns false. A missing bucket counts as empty.
