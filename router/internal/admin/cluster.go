@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -90,9 +91,7 @@ func (s *Service) Operate(ctx context.Context, request *adminv1.OperateRequest) 
 	case 16:
 	case 0:
 		operation.RequestId = make([]byte, 16)
-		if _, err := rand.Read(operation.RequestId); err != nil {
-			return nil, status.Errorf(codes.Internal, "cannot generate a request id: %v", err)
-		}
+		_, _ = rand.Read(operation.RequestId) // It never fails.
 	default:
 		return nil, status.Errorf(codes.InvalidArgument, "request_id has %d bytes; it must be empty or have exactly 16 bytes", len(operation.GetRequestId()))
 	}
@@ -113,12 +112,7 @@ func (s *Service) Operate(ctx context.Context, request *adminv1.OperateRequest) 
 		outcome, err := s.deleteUntil(ctx, deletion, operation.GetDryRun())
 		return &adminv1.OperateResponse{Outcome: outcome}, err
 	}
-	outcome := &nodev1.OperateResponse{}
-	err := s.fanout.Directory(ctx, fanout.OperateCall, operateBudget,
-		func(ctx context.Context, node nodev1.NodeServiceClient, _ fanout.Part) (fanout.Take, error) {
-			answer, err := node.Operate(ctx, operation)
-			return func() error { outcome = answer; return nil }, err
-		})
+	outcome, err := askDirectory(ctx, s, fanout.OperateCall, operateBudget, nodev1.NodeServiceClient.Operate, operation)
 	if err != nil {
 		return nil, err
 	}
@@ -133,31 +127,34 @@ func (s *Service) Operate(ctx context.Context, request *adminv1.OperateRequest) 
 
 // PlanRebalance asks the directory's leader for a plan that balances the groups.
 func (s *Service) PlanRebalance(ctx context.Context, request *nodev1.PlanRebalanceRequest) (*nodev1.PlanRebalanceResponse, error) {
-	var response *nodev1.PlanRebalanceResponse
-	err := s.fanout.Directory(ctx, fanout.RebalanceCall, operateBudget,
-		func(ctx context.Context, node nodev1.NodeServiceClient, _ fanout.Part) (fanout.Take, error) {
-			answer, err := node.PlanRebalance(ctx, request)
-			return func() error { response = answer; return nil }, err
-		})
+	return askDirectory(ctx, s, fanout.RebalanceCall, operateBudget, nodev1.NodeServiceClient.PlanRebalance, request)
+}
+
+// askDirectory sends a request to the directory's leader.
+func askDirectory[Q, A any](ctx context.Context, s *Service, call fanout.Call, budget time.Duration,
+	method func(nodev1.NodeServiceClient, context.Context, Q, ...grpc.CallOption) (A, error), request Q,
+) (response A, err error) {
+	ask := func(ctx context.Context, node nodev1.NodeServiceClient, _ fanout.Part) (fanout.Take, error) {
+		answer, err := method(node, ctx, request)
+		return func() error { response = answer; return nil }, err
+	}
+	err = s.fanout.Directory(ctx, call, budget, ask)
 	return response, err
 }
 
 // ClusterState describes the cluster as the directory's leader sees it. Without a leader the router builds the description from its
 // map and the nodes' status, because operators need to inspect a broken cluster too.
 func (s *Service) ClusterState(ctx context.Context, _ *adminv1.ClusterStateRequest) (*adminv1.ClusterStateResponse, error) {
-	response := &adminv1.ClusterStateResponse{}
 	budget := stateBudget
 	if deadline, limited := ctx.Deadline(); limited {
 		// Leave half of the time for the fallback, in which the router asks each node for its status.
 		budget = min(budget, time.Until(deadline)/2)
 	}
-	err := s.fanout.Directory(ctx, fanout.StateCall, budget, func(ctx context.Context, node nodev1.NodeServiceClient, _ fanout.Part) (fanout.Take, error) {
-		answer, err := node.ClusterState(ctx, &nodev1.ClusterStateRequest{})
-		return func() error { response.State = answer; return nil }, err
-	})
+	request := &nodev1.ClusterStateRequest{}
+	state, err := askDirectory(ctx, s, fanout.StateCall, budget, nodev1.NodeServiceClient.ClusterState, request)
 	m := s.fanout.Source.Map()
 	if err == nil {
-		return response, nil
+		return &adminv1.ClusterStateResponse{State: state}, nil
 	}
 	switch status.Code(err) {
 	case codes.InvalidArgument, codes.PermissionDenied, codes.Unauthenticated:
@@ -173,8 +170,7 @@ func (s *Service) ClusterState(ctx context.Context, _ *adminv1.ClusterStateReque
 			return nil, status.Error(codes.FailedPrecondition, err.Error())
 		}
 	}
-	response.State = s.withoutDirectory(ctx, m, err)
-	return response, nil
+	return &adminv1.ClusterStateResponse{State: s.withoutDirectory(ctx, m, err)}, nil
 }
 
 // withoutDirectory describes the cluster from the map and the nodes' responses.
@@ -199,14 +195,9 @@ func (s *Service) DescribePlacement(ctx context.Context, request *adminv1.Descri
 	if page == nil {
 		return nil, status.Error(codes.InvalidArgument, "page is required")
 	}
-	response := &adminv1.DescribePlacementResponse{}
-	err := s.fanout.Directory(ctx, fanout.PlacementCall, stateBudget,
-		func(ctx context.Context, node nodev1.NodeServiceClient, _ fanout.Part) (fanout.Take, error) {
-			answer, err := node.DescribePlacement(ctx, page)
-			return func() error { response.Page = answer; return nil }, err
-		})
+	response, err := askDirectory(ctx, s, fanout.PlacementCall, stateBudget, nodev1.NodeServiceClient.DescribePlacement, page)
 	if err != nil {
 		return nil, err
 	}
-	return response, nil
+	return &adminv1.DescribePlacementResponse{Page: response}, nil
 }

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"unicode/utf8"
 
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -40,16 +41,11 @@ func (s *Service) ImportBlocks(ctx context.Context, request *adminv1.ImportBlock
 	default:
 		return nil, status.Errorf(codes.Unavailable, "%d imports are already in progress: try again", importsMax)
 	}
-	var (
-		all      sync.WaitGroup
-		mu       sync.Mutex
-		first    error
-		response = &adminv1.ImportBlocksResponse{}
-	)
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
+	var mu sync.Mutex
+	response := &adminv1.ImportBlocksResponse{}
+	all, ctx := errgroup.WithContext(ctx)
 	for i, encoded := range request.GetBlocks() {
-		all.Go(func() {
+		all.Go(func() error {
 			var added bool
 			err := s.fanout.Guard("ImportBlocks", func() (err error) {
 				added, err = s.importBlock(ctx, encoded)
@@ -61,20 +57,17 @@ func (s *Service) ImportBlocks(ctx context.Context, request *adminv1.ImportBlock
 			case status.Code(err) == codes.InvalidArgument:
 				response.Refused = append(response.Refused, &adminv1.RefusedBlock{Index: uint32(i), Error: status.Convert(err).Message()})
 			case err != nil:
-				if first == nil {
-					first = err
-					cancel()
-				}
+				return err
 			case added:
 				response.Added++
 			default:
 				response.Known++
 			}
+			return nil
 		})
 	}
-	all.Wait()
-	if first != nil {
-		return nil, first
+	if err := all.Wait(); err != nil {
+		return nil, err
 	}
 	return response, nil
 }

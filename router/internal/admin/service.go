@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -91,13 +92,7 @@ func askNode[A any](
 
 // presentNodes returns the nodes of the map, except those that were removed or declared lost.
 func presentNodes(m *clusterv1.Map) []*clusterv1.Node {
-	var nodes []*clusterv1.Node
-	for _, node := range m.Proto().GetNodes() {
-		if !node.Gone() {
-			nodes = append(nodes, node)
-		}
-	}
-	return nodes
+	return slices.DeleteFunc(slices.Clone(m.Proto().GetNodes()), (*clusterv1.Node).Gone)
 }
 
 // someNode tries the nodes in turn until one serves the call. Any node will do, because all share the object store. Nodes that have no
@@ -146,15 +141,11 @@ type nodeAnswer[A any] struct {
 func everyNode[A any](
 	ctx context.Context, s *Service, nodes []*clusterv1.Node, name string, call func(context.Context, nodev1.NodeServiceClient) (A, error),
 ) []nodeAnswer[A] {
-	var (
-		all     sync.WaitGroup
-		answers = make([]nodeAnswer[A], len(nodes))
-		slots   = make(chan struct{}, s.options.Calls)
-	)
+	answers := make([]nodeAnswer[A], len(nodes))
+	var all errgroup.Group
+	all.SetLimit(s.options.Calls)
 	for i, node := range nodes {
-		all.Go(func() {
-			slots <- struct{}{}
-			defer func() { <-slots }()
+		all.Go(func() error {
 			limited, cancel := context.WithTimeout(ctx, statusTimeout)
 			defer cancel()
 			answer, err := askNode(limited, s, node, name, call)
@@ -162,9 +153,10 @@ func everyNode[A any](
 			if err != nil {
 				answers[i].fault = cmp.Or(nodeclient.AsStatus(err).Message(), "no reason given")
 			}
+			return nil
 		})
 	}
-	all.Wait()
+	_ = all.Wait() // The errors are in the answers.
 	return answers
 }
 
