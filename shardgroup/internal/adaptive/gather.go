@@ -5,8 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"sync"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/adaptive"
@@ -61,25 +62,22 @@ func (g *gathered) ask(ctx context.Context, timeout time.Duration, add addSample
 		g.first = g.clock()
 	}
 	nodes := g.cluster.Nodes()
-	var (
-		all     sync.WaitGroup
-		slots   = make(chan struct{}, gatherAtOnce)
-		answers = make([]answer, len(nodes))
-		faults  = make([]error, len(nodes))
-	)
+	answers := make([]answer, len(nodes))
+	faults := make([]error, len(nodes))
+	var all errgroup.Group
+	all.SetLimit(gatherAtOnce)
 	for i, node := range nodes {
-		all.Go(func() {
-			slots <- struct{}{}
-			defer func() { <-slots }()
+		all.Go(func() error {
 			limited, cancel := context.WithTimeout(ctx, timeout)
 			defer cancel()
 			answers[i], faults[i] = g.askOne(limited, node)
 			if faults[i] != nil {
 				faults[i] = fmt.Errorf("cannot read the placement counters of node %s: %w", node, faults[i])
 			}
+			return nil
 		})
 	}
-	all.Wait()
+	_ = all.Wait() // The errors are in faults.
 	for i, a := range answers {
 		if faults[i] != nil {
 			failed++

@@ -26,11 +26,7 @@ func (c *Controller) act(ctx context.Context, picture placement.Picture, a place
 		}
 		return outcome.GetMapVersion(), nil
 	}
-	leader := leaderOf(picture, a.Group)
-	if leader == "" {
-		return version, fmt.Errorf("%w: group %d has no leader", fault.ErrNotReady, a.Group)
-	}
-	client, err := c.node(leader)
+	leader, client, err := reachLeader(picture, a.Group, c.node)
 	if err != nil {
 		return version, err
 	}
@@ -115,6 +111,16 @@ func leaderOf(p placement.Picture, groupID uint64) string {
 	return leader
 }
 
+// reachLeader returns the node that leads a group, and a client for it.
+func reachLeader(p placement.Picture, groupID uint64, node func(string) (peers.Node, error)) (string, peers.Node, error) {
+	leader := leaderOf(p, groupID)
+	if leader == "" {
+		return "", nil, fmt.Errorf("%w: group %d has no leader", fault.ErrNotReady, groupID)
+	}
+	client, err := node(leader)
+	return leader, client, err
+}
+
 // runOperation completes a split or merge: first the group replaces its ranges, and then the directory records the result. Both steps
 // are idempotent. It returns nil if the operation has ended.
 func (c *Controller) runOperation(ctx context.Context, operation *clusterv1.Operation) error {
@@ -122,11 +128,7 @@ func (c *Controller) runOperation(ctx context.Context, operation *clusterv1.Oper
 	if err != nil {
 		return err
 	}
-	leader := leaderOf(picture, operation.GetGroupId())
-	if leader == "" {
-		return fmt.Errorf("%w: group %d has no leader", fault.ErrNotReady, operation.GetGroupId())
-	}
-	client, err := c.node(leader)
+	_, client, err := reachLeader(picture, operation.GetGroupId(), c.node)
 	if err != nil {
 		return err
 	}

@@ -17,8 +17,8 @@ import (
 // removeGroup marks a group as leaving, so that its ranges move to other groups. The controller removes the group once it is empty.
 func (o *operating) removeGroup(ctx context.Context, want *nodev1.RemoveGroupAction) (*nodev1.OperateResponse, error) {
 	id := want.GetGroupId()
-	i := slices.IndexFunc(o.picture.Map.GetGroups(), func(g *clusterv1.Group) bool { return g.GetGroupId() == id })
-	if i < 0 {
+	group := o.findGroup(id)
+	if group == nil {
 		return nil, fmt.Errorf("%w: there is no group %d: see skerry groups", fault.ErrBadRequest, id)
 	}
 	steps := []string{fmt.Sprintf("group %d stays, with the ranges that it still has", id)}
@@ -29,8 +29,8 @@ func (o *operating) removeGroup(ctx context.Context, want *nodev1.RemoveGroupAct
 				steps = append(steps, fmt.Sprintf("range %d will be moved", r.GetRangeId()))
 			}
 		}
-		if g := o.findGroup(id); g.Reserved() {
-			steps = append(steps, fmt.Sprintf("tenant %q shares a group with others again", g.GetTenant()))
+		if group.Reserved() {
+			steps = append(steps, fmt.Sprintf("tenant %q shares a group with others again", group.GetTenant()))
 		}
 		steps = o.besideRebalance(steps)
 	}

@@ -129,10 +129,7 @@ func (l *ledger) withProgress(operations []*clusterv1.Operation) []*clusterv1.Op
 		if op.GetKind() != clusterv1.Operation_KIND_MOVE || op.Ended() {
 			continue
 		}
-		known := l.moves[op.GetOperationId()]
-		if known == nil {
-			known = &remembered{}
-		}
+		known := cmp.Or(l.moves[op.GetOperationId()], &remembered{})
 		told[i] = proto.CloneOf(op) // clone, because the directory's record is shared
 		told[i].Progress = known.describe(op)
 	}

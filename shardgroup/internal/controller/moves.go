@@ -14,7 +14,6 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
-	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/peers"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
@@ -164,11 +163,7 @@ func (m *mover) copy(ctx context.Context) error {
 		return err
 	}
 	source, target := sides(m.operation)
-	leader := leaderOf(picture, source)
-	if leader == "" {
-		return fmt.Errorf("%w: group %d has no leader", fault.ErrNotReady, source)
-	}
-	client, err := m.node(leader)
+	_, client, err := reachLeader(picture, source, m.node)
 	if err != nil {
 		return err
 	}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -26,27 +25,25 @@ const (
 	handoverLimit   = 10 * time.Second
 )
 
-type handover struct{ *common }
-
-// handOverAll transfers the leadership of all groups to other nodes, several groups at a time. The directory goes last, so that its
+// HandOver transfers the leadership of all groups to other nodes, several groups at a time. The directory goes last, so that its
 // leader learns about the other transfers.
-func (h *handover) handOverAll(ctx context.Context) error {
-	phases := h.phases(ctx, h.voters())
+func (c *common) HandOver(ctx context.Context) error {
+	phases := c.phases(ctx, c.voters())
 	var rest []*raft.Replica
 	var handing sync.WaitGroup
 	slots := make(chan struct{}, handoverParallel)
 	var mu sync.Mutex
 	var faults []error
 	hand := func(g *raft.Replica) {
-		ctx, cancel := context.WithTimeout(ctx, h.host.Stretch(handoverLimit))
+		ctx, cancel := context.WithTimeout(ctx, c.host.Stretch(handoverLimit))
 		defer cancel()
-		if err := handOver(ctx, h.successors(g, phases), g.Stretch(handoverTimeout), g.Leads, g.TransferLeader); err != nil {
+		if err := handOver(ctx, c.successors(g, phases), g.Stretch(handoverTimeout), g.Leads, g.TransferLeader); err != nil {
 			mu.Lock()
 			defer mu.Unlock()
 			faults = append(faults, fmt.Errorf("this node still leads group %d: %w", g.GroupID, err))
 		}
 	}
-	for _, g := range h.host.Replicas() {
+	for _, g := range c.host.Replicas() {
 		if g.GroupID == clusterv1.DirectoryGroup {
 			rest = append(rest, g)
 			continue
@@ -65,13 +62,13 @@ func (h *handover) handOverAll(ctx context.Context) error {
 }
 
 // voters returns the other nodes that have a voter in any group that this node leads.
-func (h *handover) voters() []string {
-	m := h.cluster.Map()
+func (c *common) voters() []string {
+	m := c.cluster.Map()
 	if m == nil {
 		return nil
 	}
 	nodes := map[string]bool{}
-	for _, g := range h.host.Replicas() {
+	for _, g := range c.host.Replicas() {
 		if !g.Leads() {
 			continue
 		}
@@ -89,8 +86,8 @@ func (h *handover) voters() []string {
 //
 // First choice are voters that respond to Raft messages, on serving nodes in state UP. Second choice are such voters on serving nodes
 // in any state. The last resort is every voter whose node is not stopping, because a silent node may only be slow.
-func (h *handover) successors(g *raft.Replica, phases map[string]string) []uint64 {
-	m := h.cluster.Map()
+func (c *common) successors(g *raft.Replica, phases map[string]string) []uint64 {
+	m := c.cluster.Map()
 	if m == nil {
 		return nil
 	}
@@ -112,8 +109,7 @@ func (h *handover) successors(g *raft.Replica, phases map[string]string) []uint6
 	}
 	for _, best := range [][]uint64{up, serving, others} {
 		if len(best) > 0 {
-			rand.Shuffle(len(best), func(i, j int) { best[i], best[j] = best[j], best[i] })
-			return best
+			return sample(best, len(best))
 		}
 	}
 	return nil

@@ -24,32 +24,29 @@ const (
 	followRetry = 500 * time.Millisecond
 )
 
-// follower keeps the node's copy of the map up to date.
-type follower struct{ *common }
-
 // followMap updates the node's copy of the map from the local directory replica, or else by watching another node. The copy may lag,
 // but its version never decreases.
-func (f *follower) followMap(ctx context.Context) {
+func (c *common) followMap(ctx context.Context) {
 	for ctx.Err() == nil {
-		if g := f.host.Replica(clusterv1.DirectoryGroup); g != nil {
-			f.followLocal(ctx, g)
+		if g := c.host.Replica(clusterv1.DirectoryGroup); g != nil {
+			c.followLocal(ctx, g)
 			continue
 		}
-		if err := f.followRemote(ctx); err != nil && ctx.Err() == nil {
-			f.log.Debug("cannot watch the range map", zap.Error(err))
+		if err := c.followRemote(ctx); err != nil && ctx.Err() == nil {
+			c.log.Debug("cannot watch the range map", zap.Error(err))
 			loops.Pause(ctx, followRetry)
 		}
 	}
 }
 
 // followLocal reads the map from the local replica once, and waits for the next change.
-func (f *follower) followLocal(ctx context.Context, g *raft.Replica) {
+func (c *common) followLocal(ctx context.Context, g *raft.Replica) {
 	if answer, err := g.ReadStale(statemachine.ReadMap{}); err == nil {
 		if m := answer.(*clusterv1.RangeMap); m != nil {
-			f.takeMap(m)
+			c.takeMap(m)
 		}
 	}
-	loops.PauseUnless(ctx, followInterval, f.applied)
+	loops.PauseUnless(ctx, followInterval, c.applied)
 }
 
 // takeMap installs a map if it is newer than the node's current map.
@@ -75,23 +72,23 @@ func (c *common) takeMap(m *clusterv1.RangeMap) {
 }
 
 // followRemote watches another node's map until the stream ends or this node gets a directory replica.
-func (f *follower) followRemote(ctx context.Context) error {
-	address := f.someAddress(ctx)
+func (c *common) followRemote(ctx context.Context) error {
+	address := c.someAddress(ctx)
 	if address == "" {
 		return fmt.Errorf("%w: no other node is known", fault.ErrNotReady)
 	}
-	client, err := f.cluster.PeerAt(address)
+	client, err := c.cluster.PeerAt(address)
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	f.background.Go(func() {
-		f.untilDirectory(ctx)
+	c.background.Go(func() {
+		c.untilDirectory(ctx)
 		cancel()
 	})
-	current := f.cluster.Map()
-	stream, err := client.WatchMap(ctx, &nodev1.WatchMapRequest{Version: f.cluster.Maps.Version()})
+	current := c.cluster.Map()
+	stream, err := client.WatchMap(ctx, &nodev1.WatchMapRequest{Version: c.cluster.Maps.Version()})
 	if err != nil {
 		return err
 	}
@@ -109,18 +106,18 @@ func (f *follower) followRemote(ctx context.Context) error {
 				return err
 			}
 		}
-		if id := m.GetCluster().GetClusterId(); id != f.cluster.ClusterID() {
+		if id := m.GetCluster().GetClusterId(); id != c.cluster.ClusterID() {
 			return fmt.Errorf("%w: %s sends the range map of cluster %q", fault.ErrOtherCluster, address, id)
 		}
-		f.takeMap(m)
-		current = f.cluster.Map()
+		c.takeMap(m)
+		current = c.cluster.Map()
 	}
 }
 
 // untilDirectory returns when this node has a replica of the directory, or the
 // context ends.
-func (f *follower) untilDirectory(ctx context.Context) {
-	for ctx.Err() == nil && f.host.Replica(clusterv1.DirectoryGroup) == nil {
+func (c *common) untilDirectory(ctx context.Context) {
+	for ctx.Err() == nil && c.host.Replica(clusterv1.DirectoryGroup) == nil {
 		loops.Pause(ctx, followRetry)
 	}
 }
@@ -151,8 +148,7 @@ func (c *common) directoryAddresses() []string {
 			addresses = append(addresses, address)
 		}
 	}
-	rand.Shuffle(len(addresses), func(i, j int) { addresses[i], addresses[j] = addresses[j], addresses[i] })
-	return addresses
+	return sample(addresses, len(addresses))
 }
 
 // allAddresses returns the addresses of all other known nodes that were not removed, and the configured join addresses.

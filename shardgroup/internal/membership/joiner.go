@@ -41,7 +41,6 @@ const (
 // joiner finds the node's cluster, and registers the node with it.
 type joiner struct {
 	*common
-	registrar registrar
 	// become makes the node a member of a cluster.
 	become   func(func(cluster.Identity) (cluster.Identity, error), *clusterv1.RangeMap) error
 	attempts attempts
@@ -181,7 +180,7 @@ func (j *joiner) askAround(ctx context.Context) error {
 		refusal = cluster.Outlived(j.cluster.Map(), before)
 	}
 	if refusal == nil {
-		refusal = j.registrar.checkTwin(ctx, &nodev1.JoinRequest{Node: j.cluster.Record, ProcessId: j.options.ProcessID})
+		refusal = j.checkTwin(ctx, &nodev1.JoinRequest{Node: j.cluster.Record, ProcessId: j.options.ProcessID})
 	}
 	if refusal == nil {
 		refusal = j.hello(ctx, before, j.allAddresses(ctx))
@@ -200,7 +199,8 @@ func (j *joiner) register(ctx context.Context) error {
 	if g := j.host.Replica(clusterv1.DirectoryGroup); g != nil {
 		attempt, cancel := context.WithTimeout(ctx, j.host.Stretch(meetTimeout))
 		defer cancel()
-		_, err := j.registrar.admitNode(attempt, &nodev1.JoinRequest{Node: j.cluster.Record, ClusterId: j.cluster.ClusterID(), ProcessId: j.options.ProcessID})
+		request := &nodev1.JoinRequest{Node: j.cluster.Record, ClusterId: j.cluster.ClusterID(), ProcessId: j.options.ProcessID}
+		_, err := j.Admit(attempt, request)
 		if err == nil {
 			return nil
 		}

@@ -64,12 +64,9 @@ type Directory interface {
 // that the map places on this node, and sends heartbeats.
 type Member struct {
 	*common
-	follower   follower
 	reporter   reporter
 	reconciler reconciler
-	registrar  registrar
 	joiner     joiner
-	handover   handover
 	readiness  readiness
 
 	joining sync.Mutex // serializes attempts to join a cluster
@@ -111,10 +108,10 @@ func New(life context.Context, options Options, c *cluster.Cluster, host *raft.H
 		kick: make(chan struct{}, 1), beat: make(chan struct{}, 1), applied: make(chan struct{}, 1), stopObstacles: make(chan string, 1),
 	}
 	m := &Member{
-		common: shared, follower: follower{shared}, reporter: reporter{common: shared}, reconciler: reconciler{common: shared, faults: map[uint64]error{}},
-		registrar: registrar{shared}, handover: handover{common: shared},
+		common: shared, reporter: reporter{common: shared}, reconciler: reconciler{common: shared, faults: map[uint64]error{}},
 	}
-	m.joiner = joiner{common: shared, registrar: m.registrar, become: m.becomeMember, greeted: map[string]bool{}}
+	m.joiner = joiner{common: shared, become: m.becomeMember, greeted: map[string]bool{}}
+	m.joiner.missed.set = map[string]bool{}
 	return m
 }
 
@@ -179,7 +176,7 @@ func (m *Member) Drain(ctx context.Context) error {
 	if m.cluster.ClusterID() == "" {
 		return nil
 	}
-	return m.handover.handOverAll(ctx)
+	return m.HandOver(ctx)
 }
 
 // becomeMember durably records the node's membership in a cluster, and starts Raft. The map may be nil.
@@ -214,17 +211,6 @@ func (m *Member) Found(ctx context.Context, first *clusterv1.RangeMap) error {
 	}, nil)
 }
 
-// Admit records in the directory that a node has started. It uses the local replica of the directory.
-func (m *Member) Admit(ctx context.Context, request *nodev1.JoinRequest) (*clusterv1.Map, error) {
-	return m.registrar.admitNode(ctx, request)
-}
-
-// Incomplete returns the node's groups that have a member which is not serving.
-func (m *Member) Incomplete(ctx context.Context) map[uint64]bool { return m.handover.incomplete(ctx) }
-
-// HandOver transfers the leadership of all groups to other nodes, several groups at a time.
-func (m *Member) HandOver(ctx context.Context) error { return m.handover.handOverAll(ctx) }
-
 // Absent describes the replicas that should run on this node but do not.
 func (m *Member) Absent() []*nodev1.GroupReplica { return m.reconciler.absent() }
 
@@ -238,5 +224,5 @@ func Forward[A any](ctx context.Context, m *Member, call func(context.Context, n
 
 // Successors returns the replicas to which a group's leadership would be transferred, based on the phases that the other nodes report.
 func (m *Member) Successors(ctx context.Context, g *raft.Replica, others []string) []uint64 {
-	return m.handover.successors(g, m.phases(ctx, others))
+	return m.successors(g, m.phases(ctx, others))
 }

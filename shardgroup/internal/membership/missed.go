@@ -29,9 +29,6 @@ func (m *missedAddresses) note(address string, missed bool) {
 		delete(m.set, address)
 		return
 	}
-	if m.set == nil {
-		m.set = map[string]bool{}
-	}
 	m.set[address] = true
 }
 
@@ -56,8 +53,8 @@ func (m *missedAddresses) among(ctx context.Context, known func(context.Context)
 	return slices.Collect(maps.Keys(m.set))
 }
 
-// sample returns at most n of the addresses, chosen at random. It reorders its argument.
-func sample(addresses []string, n int) []string {
-	rand.Shuffle(len(addresses), func(i, j int) { addresses[i], addresses[j] = addresses[j], addresses[i] })
-	return addresses[:min(n, len(addresses))]
+// sample returns at most n of the values, chosen at random. It reorders its argument.
+func sample[T any](values []T, n int) []T {
+	rand.Shuffle(len(values), func(i, j int) { values[i], values[j] = values[j], values[i] })
+	return values[:min(n, len(values))]
 }

@@ -48,22 +48,22 @@ func (c *common) phases(ctx context.Context, nodeIDs []string) map[string]string
 	return phases
 }
 
-// incomplete returns the node's groups that have a member which is not serving. Such a member will need the entries that it has
+// Incomplete returns the node's groups that have a member which is not serving. Such a member will need the entries that it has
 // missed. Removed and lost nodes are ignored, because they never return.
-func (h *handover) incomplete(ctx context.Context) map[uint64]bool {
-	m := h.cluster.Map()
+func (c *common) Incomplete(ctx context.Context) map[uint64]bool {
+	m := c.cluster.Map()
 	if m == nil {
 		return nil
 	}
 	shared := map[string][]uint64{}
-	for _, group := range h.host.Groups() {
+	for _, group := range c.host.Groups() {
 		for _, replica := range m.Group(group).GetReplicas() {
-			if id := replica.GetNodeId(); id != h.cluster.ID() && !m.Node(id).Gone() {
+			if id := replica.GetNodeId(); id != c.cluster.ID() && !m.Node(id).Gone() {
 				shared[id] = append(shared[id], group)
 			}
 		}
 	}
-	phases := h.phases(ctx, slices.Collect(maps.Keys(shared)))
+	phases := c.phases(ctx, slices.Collect(maps.Keys(shared)))
 	missing := map[uint64]bool{}
 	for id, groups := range shared {
 		for _, group := range groups {

@@ -3,6 +3,7 @@ package membership
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/skerrydb/skerry/internal/shell"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
 
 // readiness remembers whether the node has been ready since it started.
@@ -74,12 +76,7 @@ func (m *Member) judge() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	groups := m.host.Replicas()
-	led := 0
-	for _, g := range groups {
-		if g.HasLeader() {
-			led++
-		}
-	}
+	led := slices.ContainsFunc(groups, (*raft.Replica).HasLeader)
 	if !r.once {
 		directoryStopped := r.stopped[clusterv1.DirectoryGroup] || m.Stopped(clusterv1.DirectoryGroup) != nil
 		if !m.registered.Load() && !directoryStopped {
@@ -104,7 +101,7 @@ func (m *Member) judge() error {
 		}
 		r.once = true
 	}
-	if led > 0 || len(groups) == 0 {
+	if led || len(groups) == 0 {
 		r.leaderless = time.Time{}
 		return nil
 	}

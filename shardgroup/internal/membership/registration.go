@@ -22,19 +22,16 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// registrar records in the directory each start of a node. It works only on a node with a directory replica.
-type registrar struct{ *common }
-
-// admitNode records in the directory that a node has started. It uses the local replica of the directory.
-func (r *registrar) admitNode(ctx context.Context, request *nodev1.JoinRequest) (*clusterv1.Map, error) {
-	g := r.host.Replica(clusterv1.DirectoryGroup)
+// Admit records in the directory that a node has started. It uses the local replica of the directory.
+func (c *common) Admit(ctx context.Context, request *nodev1.JoinRequest) (*clusterv1.Map, error) {
+	g := c.host.Replica(clusterv1.DirectoryGroup)
 	if g == nil {
 		return nil, fmt.Errorf("group %d: %w", clusterv1.DirectoryGroup, fault.ErrNotHere)
 	}
 	if _, behind := g.Behind(); behind {
 		return nil, fmt.Errorf("%w: the directory is starting", fault.ErrNotReady)
 	}
-	if err := r.checkTwin(ctx, request); err != nil {
+	if err := c.checkTwin(ctx, request); err != nil {
 		return nil, err
 	}
 	record := proto.CloneOf(request.GetNode())
@@ -51,7 +48,7 @@ func (r *registrar) admitNode(ctx context.Context, request *nodev1.JoinRequest) 
 		return nil, err
 	}
 	record.Replaces = replacedBy(m, record)
-	change, err := r.registration(ctx, m, record, request.GetProcessId())
+	change, err := c.registration(ctx, m, record, request.GetProcessId())
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", fault.ErrNotReady, err)
 	}
@@ -64,9 +61,10 @@ func (r *registrar) admitNode(ctx context.Context, request *nodev1.JoinRequest) 
 	case failure != nil:
 		return nil, failure
 	case err == nil:
-		r.cluster.Book.Learn(record)
+		c.cluster.Book.Learn(record)
 		for _, start := range change.GetAdmitNode().GetOver() {
-			r.log.Info("a node has taken over another node's address; if the new node's data directory is empty, the old node's replicas are recreated",
+			c.log.Info("a node has taken over another node's address; "+
+				"if the new node's data directory is empty, the old node's replicas are recreated",
 				zap.String("node", record.GetNodeId()), zap.String("address", record.GetApiAddress()), zap.String("replaces", start.GetNodeId()))
 		}
 		return m, nil
@@ -104,7 +102,9 @@ func readDirectory(ctx context.Context, g *raft.Replica) (*clusterv1.Map, error)
 
 // registration builds the directory change that records a node's start. It returns an error if the node must wait because another node
 // is registered at the same address and may still be running.
-func (r *registrar) registration(ctx context.Context, m *clusterv1.Map, came *clusterv1.Node, processID string) (*raftlogv1.DirectoryChange, error) {
+func (c *common) registration(
+	ctx context.Context, m *clusterv1.Map, came *clusterv1.Node, processID string,
+) (*raftlogv1.DirectoryChange, error) {
 	var over []*raftlogv1.NodeStart
 	admits := m.Proto().GetCluster().Supports(clusterv1.FeatureAddressReuse)
 	for _, other := range m.Proto().GetNodes() {
@@ -117,14 +117,14 @@ func (r *registrar) registration(ctx context.Context, m *clusterv1.Map, came *cl
 			// nodes have swapped addresses, other routers cannot find the nodes through the map, but the router in the leader's own
 			// process still works.
 			at := ""
-			if leader := r.cluster.Book.API(r.LeaderNode(clusterv1.DirectoryGroup)); leader != "" {
+			if leader := c.cluster.Book.API(c.LeaderNode(clusterv1.DirectoryGroup)); leader != "" {
 				at = " -addr " + leader
 			}
 			return nil, fmt.Errorf("address %[1]s belongs to node %[2]s; to reuse the address once all nodes run this release, "+
 				"run: %[4]s%[3]s; if node %[2]s will never come back: %[5]s%[3]s",
 				address, other.GetNodeId(), at, shell.Command("upgrade finalize"), shell.Command("replace ? -force", other.GetNodeId()))
 		}
-		if err := r.checkOver(ctx, other, came, processID); err != nil {
+		if err := c.checkOver(ctx, other, came, processID); err != nil {
 			return nil, fmt.Errorf("address %s belongs to node %s, and %w", address, other.GetNodeId(), err)
 		}
 		over = append(over, &raftlogv1.NodeStart{NodeId: other.GetNodeId(), Boots: other.GetBoots()})
@@ -141,9 +141,9 @@ func (r *registrar) registration(ctx context.Context, m *clusterv1.Map, came *cl
 // checkOver returns nil if a joining node may take over an address that is registered for another node. The joining node must respond
 // at its own API address. If the two nodes share only the Raft address, checkOver also calls the registered node at its API address,
 // and fails if that node still uses the Raft address.
-func (r *registrar) checkOver(ctx context.Context, known, came *clusterv1.Node, processID string) error {
+func (c *common) checkOver(ctx context.Context, known, came *clusterv1.Node, processID string) error {
 	dns.Default.Expect(came.GetIp(), came.GetApiAddress())
-	answer, err := r.helloAt(ctx, came.GetApiAddress())
+	answer, err := c.helloAt(ctx, came.GetApiAddress())
 	switch {
 	case err != nil:
 		return fmt.Errorf("node %s cannot be reached at %s to verify its address: %s", came.GetNodeId(), came.GetApiAddress(), status.Convert(err).Message())
@@ -156,7 +156,7 @@ func (r *registrar) checkOver(ctx context.Context, known, came *clusterv1.Node, 
 	case known.GetApiAddress() == came.GetApiAddress():
 		return nil
 	}
-	answer, err = r.helloAt(ctx, known.GetApiAddress())
+	answer, err = c.helloAt(ctx, known.GetApiAddress())
 	if err == nil && answer.GetNode().GetNodeId() == known.GetNodeId() && answer.GetNode().GetRaftAddress() == came.GetRaftAddress() {
 		return fmt.Errorf("that node is still running with this address: give each node its own address; see -raft.advertise-address")
 	}
@@ -164,8 +164,8 @@ func (r *registrar) checkOver(ctx context.Context, known, came *clusterv1.Node, 
 }
 
 // helloAt asks which node is at an address, with a short timeout.
-func (r *registrar) helloAt(ctx context.Context, address string) (*nodev1.HelloResponse, error) {
-	client, err := r.cluster.Stranger(address)
+func (c *common) helloAt(ctx context.Context, address string) (*nodev1.HelloResponse, error) {
+	client, err := c.cluster.Stranger(address)
 	if err != nil {
 		return nil, err
 	}
@@ -182,9 +182,9 @@ func refusedForGood(m *clusterv1.Map, came *clusterv1.Node) bool {
 
 // checkTwin refuses a process that runs on a copy of a data directory while the original process still responds at its registered
 // address.
-func (r *registrar) checkTwin(ctx context.Context, request *nodev1.JoinRequest) error {
+func (c *common) checkTwin(ctx context.Context, request *nodev1.JoinRequest) error {
 	id := request.GetNode().GetNodeId()
-	m := r.cluster.Map()
+	m := c.cluster.Map()
 	if m == nil {
 		return nil
 	}
@@ -192,7 +192,7 @@ func (r *registrar) checkTwin(ctx context.Context, request *nodev1.JoinRequest) 
 	if address == "" || address == request.GetNode().GetApiAddress() {
 		return nil
 	}
-	answer, err := r.helloAt(ctx, address)
+	answer, err := c.helloAt(ctx, address)
 	if err == nil && answer.GetNode().GetNodeId() == id && answer.GetProcessId() != request.GetProcessId() {
 		return fmt.Errorf("%w: another process runs as node %s at %s: two processes must not use copies of one data directory; "+
 			"stop the one that runs on the copy, and empty its directory",

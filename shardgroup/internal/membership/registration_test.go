@@ -71,7 +71,7 @@ func TestWhoIsAtAnAddress(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			change, err := n.registrar.registration(t.Context(), m, test.came, "p")
+			change, err := n.registration(t.Context(), m, test.came, "p")
 			if test.fault != "" {
 				if err == nil || !strings.Contains(err.Error(), test.fault) {
 					t.Errorf("%v, want %q", err, test.fault)

@@ -32,7 +32,7 @@ func (m *Member) startRaft() error {
 			return err
 		}
 	}
-	m.background.Go(func() { m.follower.followMap(m.life) })
+	m.background.Go(func() { m.followMap(m.life) })
 	m.background.Go(func() { m.reconciler.reconcile(m.life) })
 	m.background.Go(func() { m.watchStoppedGroups(m.life) })
 	m.background.Go(func() { m.reporter.sendHeartbeats(m.life) })
