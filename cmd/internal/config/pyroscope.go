@@ -4,10 +4,10 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/timearg"
 	"github.com/skerrydb/skerry/shardgroup/overrides"
 )
 
@@ -122,7 +122,7 @@ func whyRefused(name string, value *yaml.Node) string {
 			return "Skerry does not read snapshots_import_dir, and would start without the data of those snapshots: remove this key, and run: skerry import"
 		}
 	case "metastore.cleanupdelay":
-		if delay, err := time.ParseDuration(value.Value); err != nil || delay != plan.TombstoneDelay {
+		if delay, err := timearg.ParseDuration(value.Value); err != nil || delay != plan.TombstoneDelay {
 			return fmt.Sprintf("objects of compacted blocks are always deleted after %s: remove the key", plan.TombstoneDelay)
 		}
 	case "metastore.max-compaction-level":

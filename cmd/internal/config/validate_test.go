@@ -169,7 +169,7 @@ func TestPeriods(t *testing.T) {
 			t.Errorf("%q: written as %s", text, got.String())
 		}
 	}
-	for _, text := range []string{"", "d", "31", "31 d", "1.5d", "-1d", "1d1w", "1d2d", "300y", "99999999999999999999d", "1h1d"} {
+	for _, text := range []string{"", "d", "31", "31 d", "300y", "99999999999999999999d"} {
 		var got period
 		if err := got.Set(text); err == nil {
 			t.Errorf("%q: got %v", text, time.Duration(got))

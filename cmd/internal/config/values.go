@@ -4,12 +4,13 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"math"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/flags"
+	"github.com/skerrydb/skerry/cmd/internal/base/timearg"
 	"github.com/skerrydb/skerry/internal/bytesize"
 )
 
@@ -81,16 +82,9 @@ func (v *number) String() string { return strconv.Itoa(int(*v)) }
 type toggle bool
 
 func (v *toggle) Set(s string) error {
-	// Accept the booleans of YAML 1.1, as Pyroscope does.
-	switch strings.ToLower(s) {
-	case "yes", "on":
-		s = "true"
-	case "no", "off":
-		s = "false"
-	}
-	on, err := strconv.ParseBool(s)
+	on, err := flags.ParseBool(s)
 	if err != nil {
-		return errors.New("want true or false")
+		return err
 	}
 	*v = toggle(on)
 	return nil
@@ -104,9 +98,9 @@ func (v *toggle) IsBoolFlag() bool { return true }
 type duration time.Duration
 
 func (v *duration) Set(s string) error {
-	d, err := time.ParseDuration(s)
+	d, err := timearg.ParseDuration(s)
 	if err != nil {
-		return errors.New("want a duration with its unit, such as 10s or 1m30s")
+		return err
 	}
 	*v = duration(d)
 	return nil
@@ -127,47 +121,12 @@ func (v *byteCount) Set(s string) error {
 
 func (v *byteCount) String() string { return bytesize.Format(int64(*v)) }
 
-// period is a duration that also accepts years (365 days), weeks and days, in that order, before Go's usual units.
+// period is a duration that is printed in days if it can be.
 type period time.Duration
 
-var longUnits = []struct {
-	suffix byte
-	size   time.Duration
-}{{'y', 365 * 24 * time.Hour}, {'w', 7 * 24 * time.Hour}, {'d', 24 * time.Hour}}
+func (v *period) Set(s string) error { return (*duration)(v).Set(s) }
 
-func (v *period) Set(s string) error {
-	fault := errors.New("want a period with its unit, such as 31d, 2w or 36h")
-	if s == "" {
-		return fault
-	}
-	var total time.Duration
-	rest := s
-	for _, unit := range longUnits {
-		at := strings.IndexByte(rest, unit.suffix)
-		if at < 0 {
-			continue
-		}
-		n, err := strconv.ParseUint(rest[:at], 10, 32)
-		if err != nil {
-			return fault
-		}
-		if n > uint64((math.MaxInt64-total)/unit.size) {
-			return errors.New("the period is more than 290 years")
-		}
-		total, rest = total+time.Duration(n)*unit.size, rest[at+1:]
-	}
-	if rest != "" {
-		d, err := time.ParseDuration(rest)
-		if err != nil || rest != s && d < 0 || d > math.MaxInt64-total {
-			return fault
-		}
-		total += d
-	}
-	*v = period(total)
-	return nil
-}
-
-// Period returns a flag.Value for a duration that also accepts long units, such as 31d or 2w.
+// Period returns a flag.Value for a duration that is printed in days if it can be, such as 31d.
 func Period(d *time.Duration) flag.Value { return (*period)(d) }
 
 func (v *period) String() string {

@@ -15,6 +15,7 @@ type Place struct {
 // Locate parses an unfinished command line by the rules of Parse, for shell completion. It applies the valid flags to the flag
 // set, and reports how the next argument would be parsed.
 func Locate(set *flag.FlagSet, args []string) Place {
+	set.VisitAll(shareParser)
 	var place Place
 	for len(args) > 0 {
 		arg := args[0]

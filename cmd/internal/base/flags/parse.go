@@ -12,7 +12,6 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	"github.com/skerrydb/skerry/internal/shell"
@@ -67,6 +66,7 @@ func ParseOnce(set *flag.FlagSet, args []string) ([]string, error) {
 }
 
 func parseChecked(set *flag.FlagSet, args []string, check func(*flag.Flag) error) ([]string, error) {
+	set.VisitAll(shareParser)
 	var positional []string
 	for len(args) > 0 {
 		arg := args[0]
@@ -110,10 +110,6 @@ func withWanted(f *flag.Flag, fault error) error {
 	}
 	want := "a number"
 	switch getter.Get().(type) {
-	case time.Duration:
-		want = "a duration with its unit, such as 10s or 1m30s"
-	case bool:
-		want = "true or false"
 	case int, int64, uint, uint64:
 		want = "a whole number"
 	}

@@ -1,10 +1,13 @@
-// Package timearg parses times given on a command line. It never reads the clock: the caller passes the current time.
+// Package timearg parses the times and durations of all commands and settings. It never reads the clock: the caller passes
+// the current time.
 package timearg
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"math"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -17,35 +20,22 @@ const unixMillisecondsMin = 100_000_000_000
 // Integers from unixMillisecondsMax up are rejected. They are too large for milliseconds, and are probably nanoseconds.
 const unixMillisecondsMax = 100_000_000_000_000
 
-const want = "want now, -1h, now-2d, 2026-01-31, 2026-01-31T12:00:00Z, or Unix seconds or milliseconds"
-
-var units = []struct {
-	name string
-	size time.Duration
-}{
-	// "ms" must come before "m", because the first match wins.
-	{"ms", time.Millisecond},
-	{"s", time.Second},
-	{"m", time.Minute},
-	{"h", time.Hour},
-	{"d", 24 * time.Hour},
-	{"w", 7 * 24 * time.Hour},
-}
+const want = "want now, 1h or -1h for an hour ago, now-2d, 2026-01-31, 2026-01-31T12:00:00Z, or Unix seconds or milliseconds"
 
 // layouts are RFC 3339 and its shortened forms. A time without a zone is UTC, like all times that skerry prints.
 var layouts = []string{time.RFC3339, "2006-01-02T15:04Z07:00", "2006-01-02T15:04:05", "2006-01-02T15:04", time.DateOnly}
 
-// Parse accepts "now", an offset (-1h, now-1d12h, now+5m; units ms, s, m, h, d, w), RFC 3339, and Unix seconds or milliseconds.
-// RFC 3339 may be shortened, down to a date, which means the start of that day.
+// Parse accepts "now", a duration before now (1h, -1h, now-1d12h) or after it (+5m, now+5m), RFC 3339, and Unix seconds or
+// milliseconds. RFC 3339 may be shortened, down to a date, which means the start of that day.
 func Parse(text string, now time.Time) (time.Time, error) {
 	offset, relative := strings.CutPrefix(text, "now")
 	if relative && offset == "" {
 		return now, nil
 	}
 	if strings.HasPrefix(offset, "-") || strings.HasPrefix(offset, "+") {
-		d, err := parseOffset(offset)
+		d, err := ParseDuration(offset)
 		if err != nil {
-			return time.Time{}, fmt.Errorf("time %.64q: %w; %s", text, err, want)
+			return time.Time{}, fmt.Errorf("time %.64q: %w", text, err)
 		}
 		return now.Add(d), nil
 	}
@@ -55,6 +45,9 @@ func Parse(text string, now time.Time) (time.Time, error) {
 				text, date.Format(time.DateOnly), time.Unix(number, 0).UTC().Format(time.RFC3339))
 		}
 		return fromUnix(text, number)
+	}
+	if ago, err := ParseDuration(text); err == nil {
+		return now.Add(-ago), nil
 	}
 	for _, layout := range layouts {
 		if t, err := time.Parse(layout, strings.Replace(text, " ", "T", 1)); err == nil {
@@ -75,52 +68,43 @@ func fromUnix(text string, number int64) (time.Time, error) {
 	}
 }
 
-// parseOffset reads a sign and one or more numbers with units.
-func parseOffset(text string) (time.Duration, error) {
-	sign, rest := time.Duration(1), text[1:]
-	if text[0] == '-' {
-		sign = -1
-	}
-	if rest == "" {
-		return 0, fmt.Errorf("no duration after %q", text)
+// ParseSince is like Parse, but an empty text means a day ago.
+func ParseSince(text string, now time.Time) (time.Time, error) {
+	return Parse(cmp.Or(text, "1d"), now)
+}
+
+var (
+	// term matches one number of a duration, and its unit.
+	term = regexp.MustCompile(`([+-]?[0-9.]+)([^0-9.+-]*)`)
+	// hoursIn has the units that package time lacks.
+	hoursIn = map[string]time.Duration{"d": 24, "w": 7 * 24, "y": 365 * 24}
+
+	errDuration = errors.New("want a duration with its unit, such as 10s, 1h30m or 7d")
+)
+
+// ParseDuration is like time.ParseDuration, but also accepts days (d), weeks (w) and years of 365 days (y).
+func ParseDuration(text string) (time.Duration, error) {
+	terms, negative := strings.CutPrefix(text, "-")
+	if terms == "" || term.ReplaceAllString(terms, "") != "" {
+		return 0, errDuration
 	}
 	var total time.Duration
-	for rest != "" {
-		end := 0
-		for end < len(rest) && rest[end] >= '0' && rest[end] <= '9' {
-			end++
+	for _, match := range term.FindAllStringSubmatch(terms, -1) {
+		number, unit, factor := match[1], match[2], time.Duration(1)
+		if hours, long := hoursIn[unit]; long {
+			unit, factor = "h", hours
 		}
-		number, err := strconv.ParseInt(rest[:end], 10, 64)
-		if err != nil {
-			return 0, fmt.Errorf("no number at %q", rest)
+		d, err := time.ParseDuration(number + unit)
+		if err != nil || d < 0 {
+			return 0, errDuration
 		}
-		rest = rest[end:]
-		unit, size := unitOf(rest)
-		if size == 0 {
-			return 0, fmt.Errorf("number %d has no unit (ms, s, m, h, d, w)", number)
+		if d > (math.MaxInt64-total)/factor {
+			return 0, errors.New("want a duration of at most 292 years")
 		}
-		rest = rest[len(unit):]
-		if number > int64((math.MaxInt64-total)/size) {
-			return 0, fmt.Errorf("the offset is more than %d years", math.MaxInt64/(365*24*time.Hour))
-		}
-		total += time.Duration(number) * size
+		total += d * factor
 	}
-	return sign * total, nil
-}
-
-func unitOf(text string) (string, time.Duration) {
-	for _, unit := range units {
-		if strings.HasPrefix(text, unit.name) {
-			return unit.name, unit.size
-		}
+	if negative {
+		return -total, nil
 	}
-	return "", 0
-}
-
-// ParseSince is like Parse, but reads a duration without a sign, such as 90m, as that long ago. An empty text means a day.
-func ParseSince(text string, now time.Time) (time.Time, error) {
-	if offset, err := parseOffset("-" + cmp.Or(text, "1d")); err == nil {
-		return now.Add(offset), nil
-	}
-	return Parse(text, now)
+	return total, nil
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/base/build"
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
+	"github.com/skerrydb/skerry/cmd/internal/base/timearg"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/proto/wirecodec"
@@ -95,7 +96,7 @@ func (f *benchFlags) declare(set *flag.FlagSet) {
 	set.Var(f.shape, "shape", "`WORD` kind of blocks: standard (uniform segments), real (distributed as in a capture of Pyroscope), "+
 		"dense, sparse or large (a running deployment, mostly compacted)")
 	set.Float64Var(&f.workload.Days, "days", 0, "`N` days over which blocks are spread; 0 means 7 for -shape standard and dense, 30 for real and large, 28 for sparse")
-	set.StringVar(&f.end, "end", "", "`TIME` end of the blocks' time span, in RFC 3339; default is the start of today, UTC")
+	set.StringVar(&f.end, "end", "", "`TIME` end of the blocks' time span; default is the start of today, UTC")
 	set.IntVar(&f.workload.Tenants, "tenants", 0, "`N` number of tenants; 0 means 20 for -shape standard, 100 for real, 36 for dense, 200 for sparse, "+
 		"and 62.5 for each shard of large")
 	set.Float64Var(&f.workload.LargeTenant, "large-tenant", 0,
@@ -116,7 +117,7 @@ func (f *benchFlags) settings(blocks uint64) (generate.Settings, error) {
 	s := f.workload
 	s.Blocks, s.Shape = blocks, generate.Shape(f.shape.Value)
 	if f.end != "" {
-		end, err := time.Parse(time.RFC3339, f.end)
+		end, err := timearg.Parse(f.end, time.Now())
 		if err != nil {
 			return s, flags.Usagef("-end is %q: want a time like 2026-11-20T00:00:00Z", f.end)
 		}

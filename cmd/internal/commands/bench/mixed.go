@@ -14,6 +14,7 @@ import (
 	"github.com/skerrydb/skerry/bench/result"
 	"github.com/skerrydb/skerry/bench/scenario"
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
+	"github.com/skerrydb/skerry/cmd/internal/base/timearg"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 )
 
@@ -65,7 +66,7 @@ tenant-1h-service.
 
 func (f *benchMixed) declareMixed(set *flag.FlagSet) {
 	f.kindFlag(set)
-	f.readers.parse, f.writers.parse, f.alone.parse = strconv.Atoi, strconv.Atoi, time.ParseDuration
+	f.readers.parse, f.writers.parse, f.alone.parse = strconv.Atoi, strconv.Atoi, timearg.ParseDuration
 	set.Var(&f.readers, "readers", "`N` callers that send the queries selected by -kind, at the rate set by -rate; default is -callers")
 	set.Var(&f.writers, "writers", "`N` callers that add blocks; default is -callers")
 	set.Float64Var(&f.writeRate, "write-rate", 0, "`N` blocks added per second (open loop); 0 for as fast as possible")

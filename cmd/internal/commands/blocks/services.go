@@ -15,6 +15,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
+	"github.com/skerrydb/skerry/cmd/internal/base/timearg"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/recoverycli"
@@ -144,7 +145,7 @@ func sayUnrecorded(std cli.Streams, why string) {
 // deleteUntil runs "tenants delete -until".
 func deleteUntil(ctx context.Context, std cli.Streams, c *client.Client, d *raftlogv1.DeletedService, until, confirm string) error {
 	name := strings.TrimSuffix(d.Tenant+"/"+d.Service, "/")
-	cutoff, err := time.Parse(time.RFC3339, until)
+	cutoff, err := timearg.Parse(until, time.Now())
 	switch {
 	case err != nil || cutoff.UnixMilli() <= 0:
 		return flags.Usagef("-until is %.64q: want a time such as 2026-01-31T10:00:00.000Z; nothing was deleted", until)
@@ -157,7 +158,7 @@ func deleteUntil(ctx context.Context, std cli.Streams, c *client.Client, d *raft
 		return err
 	}
 	sayUnrecorded(std, unrecorded)
-	_, err = fmt.Fprintf(std.Out, "deleted %s: all data stored until %s\n", output.OneLine(name), until)
+	_, err = fmt.Fprintf(std.Out, "deleted %s: all data stored until %s\n", output.OneLine(name), output.Moment(cutoff.UnixNano()))
 	return err
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
+	"github.com/skerrydb/skerry/cmd/internal/base/timearg"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/config"
@@ -54,7 +55,7 @@ func setUpApprove(set *flag.FlagSet) cli.Action {
 	plan := set.String("plan", "", "`ID` approve the removals for size limits that this plan has shown")
 	dry := set.Bool("dry-run", false, "show what would be approved, but change nothing")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
-		moment, err := time.Parse(time.RFC3339, *until)
+		moment, err := timearg.Parse(*until, time.Now())
 		approval := &raftlogv1.RetentionApproval{Period: int64(period), Until: moment.UnixNano(), Tenant: *tenant}
 		switch {
 		case *plan != "" && (*until != "" || *tenant != "" || period != 0 || *sizeLimit > 0):

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
+	"github.com/skerrydb/skerry/cmd/internal/base/timearg"
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/internal/bytesize"
 	"github.com/skerrydb/skerry/internal/spelling"
@@ -57,11 +58,9 @@ func All() []Setting {
 			"leader-balance", "on: leaders are spread over the nodes; off: they are moved only to drain a node", "on",
 			func(s *clusterv1.Settings) string { return ifSet(s.GetLeaderBalanceOff(), "off") },
 			func(s *clusterv1.Settings, value string) error {
-				if value != "on" && value != "off" {
-					return fmt.Errorf("want on or off")
-				}
-				s.LeaderBalanceOff = value == "off"
-				return nil
+				on, err := flags.ParseBool(value)
+				s.LeaderBalanceOff = !on
+				return err
 			},
 			func(s *clusterv1.Settings) { s.LeaderBalanceOff = false },
 		},
@@ -76,7 +75,7 @@ func All() []Setting {
 				return ifSet(s.GetRebalanceAfter(), s.RebalanceAfterOrDefault().String())
 			},
 			func(s *clusterv1.Settings, value string) error {
-				after, err := time.ParseDuration(value)
+				after, err := timearg.ParseDuration(value)
 				s.RebalanceAfter = int64(after)
 				if err != nil || after != s.RebalanceAfterOrDefault() {
 					return fmt.Errorf("want a duration from 1s to 24h")
@@ -147,12 +146,9 @@ func All() []Setting {
 	}
 }
 
-func setSwitch(on *bool, value string) error {
-	if value != "on" && value != "off" {
-		return fmt.Errorf("want on or off")
-	}
-	*on = value == "on"
-	return nil
+func setSwitch(on *bool, value string) (err error) {
+	*on, err = flags.ParseBool(value)
+	return err
 }
 
 func setMode(to *clusterv1.RebalanceMode, value string) error {
@@ -190,7 +186,7 @@ func periodText(nanoseconds int64) string {
 }
 
 func setPeriod(to *int64, value string) error {
-	period, err := time.ParseDuration(value)
+	period, err := timearg.ParseDuration(value)
 	*to = int64(period)
 	if err != nil || period < clusterv1.MinPeriod || period > clusterv1.MaxPeriod {
 		return fmt.Errorf("want a duration such as 30m or 24h, from 1s to a year")
@@ -246,7 +242,7 @@ func setOdd(to *uint32, text string) error {
 }
 
 func setRepairAfter(to *int64, value string) error {
-	after, err := time.ParseDuration(value)
+	after, err := timearg.ParseDuration(value)
 	if err != nil || after < 10*time.Second {
 		return fmt.Errorf("want a duration such as 10m, at least 10s, or never")
 	}
