@@ -1,6 +1,7 @@
 package statemachine
 
 import (
+	"errors"
 	"fmt"
 	"time"
 
@@ -19,6 +20,9 @@ import (
 
 // ErrWrongSpan means that a request names a part of the hash space that does not contain the request's block.
 var ErrWrongSpan = refusal.ErrWrongSpan
+
+var errBuried = errors.New("retention is deleting all objects of the block's partition, and so its object too: " +
+	"once skerry tombstones list no longer shows that partition, upload the object again, and repeat the add")
 
 // addBlock indexes a block and queues it for compaction. It ignores a block that is already indexed or was already compacted.
 func addBlock(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
@@ -61,13 +65,17 @@ func addBlock(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) 
 	if refused, err := u.refuseLaterData(block, id); refused != nil || err != nil {
 		return refused, err
 	}
+	if err := u.sparePartition(tenant, shard, id); err != nil {
+		return nil, err
+	}
+	// A tombstone that is left does not yield, so a worker will delete the block's object (invariant no-adds-under-deletion).
+	if clusterv1.FeatureOrphanCollection.In(u.header.format) && tables.tombstones.Buried(tenant, shard, index.PartitionOf(id)) {
+		return results.Invalid(errBuried), nil
+	}
 	if u.remembers {
 		if err := tables.replaced.NoteAdd(owner, u.header.logTime); err != nil {
 			return nil, err
 		}
-	}
-	if err := u.sparePartition(tenant, shard, id); err != nil {
-		return nil, err
 	}
 	added, err := u.fileBlock(index.KeyOf(id, tenant, shard), id, block)
 	if err != nil {

@@ -54,6 +54,18 @@ func TestLastTombstoneHasTenAttempts(t *testing.T) {
 	}
 }
 
+// This tests the invariant no-adds-under-deletion.
+func TestNoAddsUnderDeletion(t *testing.T) {
+	r := buriedFolder(t)
+	job := &raftlogv1.CompactionJob{Name: "cleanup", Tombstones: []string{"last"}}
+	r.decide(&raftlogv1.CompactionDecision{Create: []*raftlogv1.CompactionJob{job}}, raftlogv1.Result_STATUS_OK)
+	wantStatus(t, r.apply(addCommand(inPartition(10, 1, "acme", 3))), raftlogv1.Result_STATUS_INVALID)
+	wantStatus(t, r.apply(addCommand(inPartition(9, 2, "acme", 3))), raftlogv1.Result_STATUS_INVALID)
+	want(t, len(found(t, r, "acme")), 0)
+	wantStatus(t, r.apply(addCommand(inPartition(11, 3, "acme", 3))), raftlogv1.Result_STATUS_OK)
+	wantStatus(t, r.apply(addCommand(inPartition(10, 4, "other", 3))), raftlogv1.Result_STATUS_OK)
+}
+
 // This tests the invariant retries-yield.
 func TestRetriedTombstoneYields(t *testing.T) {
 	r := buriedFolder(t)

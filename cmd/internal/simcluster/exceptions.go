@@ -176,6 +176,12 @@ func (o *object) addedAgain() bool {
 
 // # Deletions
 
+// mayGoWithPartition reports whether a fully compacted block was uploaded into a partition after a worker had got that
+// partition's tombstone. No metastore can keep the worker from deleting it (guarantees.md).
+func (o *object) mayGoWithPartition(assigned time.Time) bool {
+	return o.level == 3 && o.written.After(assigned)
+}
+
 // mayBeDeleted reports whether a profile was sent before a deletion of its tenant or service had succeeded. Only data that arrives
 // after the deletion is sure to be kept (compaction.md).
 func (d *datum) mayBeDeleted() bool {

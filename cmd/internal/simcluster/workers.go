@@ -256,13 +256,19 @@ func (w *worker) sources(ctx context.Context, j *metastorev1.CompactionJob) (sou
 func (w *worker) clean(ctx context.Context, tombstone *metastorev1.Tombstones) {
 	ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
 	defer cancel()
+	assigned := time.Now()
 	sleep(ctx, rand.N(cleanupTimeout/2))
 	by := " by the tombstone " + tombstone.GetBlocks().GetName() + tombstone.GetShard().GetName()
 	for _, name := range w.model.bucket.covered(tombstone) {
 		switch err := w.objects.Delete(ctx, name); {
 		case err == nil:
 			w.deleted.Add(1)
-			w.model.touch(name, "is deleted"+by, (*object).abandon) // A late job may write it again, unknown to the cluster.
+			w.model.touch(name, "is deleted"+by, func(o *object) {
+				o.abandon() // A late job may write it again, unknown to the cluster.
+				if tombstone.GetShard() != nil && o.mayGoWithPartition(assigned) {
+					o.lose()
+				}
+			})
 		case !errors.Is(err, objects.ErrNotFound):
 			w.model.touch(name, "may not be deleted"+by, (*object).abandon)
 		}
