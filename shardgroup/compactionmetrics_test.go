@@ -130,3 +130,43 @@ func TestCompactionMetrics(t *testing.T) {
 		t.Errorf("metrics of a closed node: %v", left)
 	}
 }
+
+// The manual tells autoscalers to watch the queued segments. They must show the whole backlog, which the unassigned jobs do not.
+func TestQueuedSegmentsFallAsWorkersWork(t *testing.T) {
+	slowtest.Skip(t)
+	registry := prometheus.NewRegistry()
+	node, err := openReady(t.Context(), shardgroup.Options{
+		Found:   true,
+		DataDir: t.TempDir(), RaftAddress: freeAddress(t), Groups: 1, RTT: 5 * time.Millisecond,
+		CacheBytes: 8 << 20, MemTableBytes: 1 << 20, Now: newClock(blockTime).now,
+	}, zaptest.NewLogger(t), registry)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer closeNode(t, node)
+	wait.For(t, "the leader's claim", func() bool { return node.LeaderEpoch(dataGroup) > 0 })
+	m := rangeMap(t, node)
+	for serial := range 1000 {
+		add(t, node, m, testBlock(serial, "", 1, 0, "anna"))
+	}
+	var results []*metastorev1.CompactionJobStatusUpdate
+	for polls, before := 0, 1000.0; before > 0; polls++ {
+		values := gathered(t, registry)
+		queued := values["pyroscope_metastore_compaction_global_queue_blocks_current 0"]
+		unassigned := values["pyroscope_metastore_compaction_scheduler_queue_jobs 0 unassigned"]
+		if queued > before || queued < before-40 || unassigned > 2 || polls > 100 {
+			t.Fatalf("after %d polls of two slots, %v segments are queued, after %v; %v jobs are unassigned",
+				polls, queued, before, unassigned)
+		}
+		before = queued
+		response := poll(t, node, 2, results...).GetPoll()
+		results = nil
+		for i, job := range response.GetCompactionJobs() {
+			sources, err := sourcesOf(t.Context(), t, node, m, job)
+			if err != nil {
+				t.Fatal(err)
+			}
+			results = append(results, success(response.GetAssignments()[i], merge(job, sources)))
+		}
+	}
+}

@@ -21,10 +21,12 @@ type groupState struct{ options Options }
 
 var (
 	queueJobsDesc = prometheus.NewDesc("pyroscope_metastore_compaction_scheduler_queue_jobs",
-		"Compaction jobs of the groups that the node leads, by status and by the level of the source blocks. Many unassigned jobs mean too few workers.",
+		"Compaction jobs of the groups that the node leads, by status and by the level of the source blocks. "+
+			"Jobs are created only for workers' free slots, so few are unassigned even in a backlog.",
 		[]string{"level", "status"}, nil)
 	queueBlocksDesc = prometheus.NewDesc("pyroscope_metastore_compaction_global_queue_blocks_current",
-		"Blocks that wait for compaction in the groups that the node leads. Steady growth means too few workers.", []string{"level"}, nil)
+		"Blocks that wait for compaction in the groups that the node leads. Steady growth means too few workers. "+
+			"Scale workers on the sum of level 0.", []string{"level"}, nil)
 	returnedDesc = prometheus.NewDesc("skerry_compaction_returned_blocks",
 		"Blocks of failed jobs that are waiting for a retry. If above 0 for hours, run skerry compaction status.", []string{"level"}, nil)
 	lagDesc = prometheus.NewDesc("skerry_compaction_lag_seconds",
