@@ -9,8 +9,10 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"math"
 	"time"
 
+	"github.com/oklog/ulid/v2"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 
@@ -27,27 +29,32 @@ func Command() cli.Command {
 	return cli.Command{
 		Name: "estimate", Summary: "show what Skerry would gain and need, given a running metastore",
 		Detail: `-addr is the gRPC address of Pyroscope's metastore, or of Skerry. The command needs no cluster, and
-changes nothing. It sends one query at a time, and then pauses for as long as that took. Like any
-query of all history, it fills the caches of Pyroscope's metastore, which may take 1 GB more.
+changes nothing. It sends one query at a time, and then pauses for as long as that took.
+Pyroscope's metastore keeps what it reads in memory, so the command reads a sample of about 16 MiB.
 
 It counts the blocks that queries find, and those that merging would leave with default settings.
 If a tenant cannot be read, the others are shown, and the exit code is 1.
 `,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			c := client.Flags(set)
+			all := set.Bool("all", false, "read every block, not a sample; the metastore may then need gigabytes more memory")
 			return c.Connected(func(ctx context.Context, std cli.Streams, conn *grpc.ClientConn) error {
-				return run(partial.Refuse(ctx), std, c, conn)
+				return run(partial.Refuse(ctx), std, c, conn, *all)
 			})
 		},
 	}
 }
 
-func run(ctx context.Context, std cli.Streams, c *client.Client, conn grpc.ClientConnInterface) error {
+func run(ctx context.Context, std cli.Streams, c *client.Client, conn grpc.ClientConnInterface, all bool) error {
 	var result *estimate
 	err := cli.ShowProgress(std, func(progress func(what string, blocks, of uint64)) (err error) {
 		r := &reader{
 			client: c, now: time.Now(), progress: func(text string) { progress(text, 0, 0) },
 			tenants: metastorev1.NewTenantServiceClient(conn), queries: metastorev1.NewMetadataQueryServiceClient(conn),
+			budget: sampleBytes, late: map[ulid.ULID]bool{},
+		}
+		if all {
+			r.budget = math.MaxInt64
 		}
 		result, err = r.read(ctx)
 		return err
@@ -96,6 +103,14 @@ func (e *estimate) write(w io.Writer) error {
 	rate := fmt.Sprintf("%.1f a second", e.SegmentsPerSecond)
 	if e.SegmentsPerSecond == 0 {
 		rate = "too few to measure a rate"
+	}
+	if e.LateSegments > 0 {
+		rate += fmt.Sprintf("\nwaiting   at least %s for over 5 minutes, the oldest for %s",
+			output.Plural(e.LateSegments, "segment"), time.Duration(e.LongestWaitSeconds)*time.Second)
+	}
+	if e.Total.Sampled {
+		rate += fmt.Sprintf("\nsample    the figures are extrapolated from the newest blocks of %d of %s; -all reads every block",
+			len(e.Tenants), output.Plural(uint64(len(e.Tenants))+e.TenantsNotRead, "tenant"))
 	}
 	_, err := fmt.Fprintf(w, `
 segments  %s

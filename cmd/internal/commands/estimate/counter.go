@@ -115,3 +115,23 @@ func (c *counter) settleAfter(millis int64) {
 		delete(c.partitions, key)
 	}
 }
+
+// extend adds the blocks of a time that was not read. It takes them to be as dense as those counted since the totals
+// were equal to before, which cover the time read. The time that was not read ends at the given age. All are in milliseconds.
+func (t *totals) extend(before totals, read, unread, age int64) {
+	blocks := t.Blocks - before.Blocks
+	factor := float64(unread) / float64(read)
+	added := scale(blocks, factor)
+	t.Sampled = true
+	t.Blocks += added
+	t.Bytes += scale(t.Bytes-before.Bytes, factor)
+	t.weekBlocks += scale(blocks, float64(min(unread, max(0, 7*day.Milliseconds()-age)))/float64(read))
+	removed := scale(added, float64(t.oldRemoved)/float64(max(1, t.oldBlocks)))
+	t.BlocksAfterMerging += added - removed
+	if t.oldBlocks > 0 {
+		t.oldBlocks += added
+		t.oldRemoved += removed
+	}
+}
+
+func scale(n uint64, factor float64) uint64 { return uint64(float64(n)*factor + 0.5) }

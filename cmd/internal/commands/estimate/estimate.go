@@ -17,6 +17,8 @@ const (
 	measuredBlocks = 10_000_000
 	// Merging is worth naming if it removes this share of the blocks.
 	mergingShare = 0.25
+	// Fewer late segments than this are no backlog, because a shard that has gone idle may leave a few.
+	backlogSegments = 100
 )
 
 // estimate is the command's result, and its JSON output.
@@ -28,6 +30,11 @@ type estimate struct {
 	GainsLittle       bool           `json:"gains_little"`
 	Verdict           string         `json:"verdict"`
 	Errors            []string       `json:"errors"`
+	// TenantsNotRead counts the tenants that the sample leaves out. The total takes them to be like the others.
+	TenantsNotRead uint64 `json:"tenants_not_read"`
+	// LateSegments counts the segments that have awaited compaction for more than lateAfter. A sample may miss some.
+	LateSegments       uint64 `json:"late_segments"`
+	LongestWaitSeconds uint64 `json:"longest_wait_seconds"`
 }
 
 type tenantTotals struct {
@@ -35,11 +42,13 @@ type tenantTotals struct {
 	totals
 }
 
-// totals counts compacted blocks. Segments are left out, because they are shared by tenants, and gone within a minute.
+// totals counts compacted blocks. Segments are left out, because they are shared by tenants.
 type totals struct {
 	Blocks             uint64 `json:"blocks"`
 	Bytes              uint64 `json:"bytes"`
 	BlocksAfterMerging uint64 `json:"blocks_after_merging"`
+	// Sampled is true if the figures are extrapolated.
+	Sampled bool `json:"sampled"`
 	// weekBlocks counts the blocks of the last week, and shards the pairs of a tenant and a shard with data of the last day.
 	weekBlocks, shards uint64
 	// oldBlocks counts the blocks that are old enough for every merge, and oldRemoved those that merging would save.
@@ -60,19 +69,28 @@ func (e *estimate) conclude() {
 	slices.SortFunc(e.Tenants, func(a, b tenantTotals) int {
 		return cmp.Or(cmp.Compare(b.Blocks, a.Blocks), cmp.Compare(a.Tenant, b.Tenant))
 	})
+	factor := 1 + float64(e.TenantsNotRead)/float64(max(1, len(e.Tenants)))
 	for _, t := range e.Tenants {
-		e.Total.Blocks += t.Blocks
-		e.Total.Bytes += t.Bytes
-		e.Total.BlocksAfterMerging += t.BlocksAfterMerging
-		e.Total.weekBlocks += t.weekBlocks
-		e.Total.shards += t.shards
+		e.Total.Blocks += scale(t.Blocks, factor)
+		e.Total.Bytes += scale(t.Bytes, factor)
+		e.Total.BlocksAfterMerging += scale(t.BlocksAfterMerging, factor)
+		e.Total.weekBlocks += scale(t.weekBlocks, factor)
+		e.Total.shards += scale(t.shards, factor)
 		e.Total.oldBlocks += t.oldBlocks
 		e.Total.oldRemoved += t.oldRemoved
+		e.Total.Sampled = e.Total.Sampled || t.Sampled || e.TenantsNotRead > 0
 	}
 	e.Sizing = size(e.Total, e.SegmentsPerSecond)
-	e.GainsLittle, e.Verdict = judge(e.Total, e.SegmentsPerSecond)
-	if len(e.Errors) > 0 {
-		e.GainsLittle, e.Verdict = false, "There is no verdict, because a part of the index could not be read."
+	switch {
+	case len(e.Errors) > 0:
+		e.Verdict = "There is no verdict, because a part of the index could not be read."
+	case e.LateSegments >= backlogSegments:
+		e.Verdict = "Compaction has a backlog. If the compaction-workers are busy or down, add or repair workers.\n" +
+			"If they are idle, the metastore is the limit."
+	case e.Total.Sampled && e.Total.oldBlocks == 0:
+		e.Verdict = "There is no verdict, because the last hours alone fill the sample: ask again with -all."
+	default:
+		e.GainsLittle, e.Verdict = judge(e.Total, e.SegmentsPerSecond)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/internal/slowtest"
@@ -25,6 +27,8 @@ type metastore struct {
 	metastorev1.UnimplementedTenantServiceServer
 	metastorev1.UnimplementedMetadataQueryServiceServer
 	blocks map[string][]*metastorev1.BlockMeta
+	// sent counts the bytes of all responses.
+	sent atomic.Int64
 }
 
 func (m *metastore) add(tenant string, level uint32, at time.Time, span time.Duration, profileBytes uint64) {
@@ -63,11 +67,12 @@ func (m *metastore) QueryMetadata(_ context.Context, r *metastorev1.QueryMetadat
 	if len(response.Blocks) > 40 {
 		return nil, status.Error(codes.ResourceExhausted, "too many blocks")
 	}
+	m.sent.Add(int64(proto.Size(response)))
 	return response, nil
 }
 
 // ask runs the command against a server, which serves nothing if m is nil.
-func ask(t *testing.T, m *metastore) (result estimate, err error) {
+func ask(t *testing.T, m *metastore, args ...string) (result estimate, err error) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -81,7 +86,7 @@ func ask(t *testing.T, m *metastore) (result estimate, err error) {
 	defer server.Stop()
 	set := flag.NewFlagSet("estimate", flag.ContinueOnError)
 	action := Command().Setup(set)
-	if err := set.Parse([]string{"-addr", listener.Addr().String(), "-o", "json"}); err != nil {
+	if err := set.Parse(append(args, "-addr", listener.Addr().String(), "-o", "json")); err != nil {
 		t.Fatal(err)
 	}
 	var out, notes strings.Builder
