@@ -88,6 +88,18 @@ func load(command Command, file string, args []string, env func(string) (string,
 	return server, from, nil
 }
 
+// ReadFlags sets flags from a YAML file that has the syntax of a config file. It reports every wrong line. The function unknown
+// returns the error for a key that is no flag.
+func ReadFlags(file string, env func(string) (string, bool), set *flag.FlagSet, unknown func(key string) error) error {
+	reader := newYAMLReader(nil, env)
+	reader.unknown = unknown
+	set.VisitAll(func(f *flag.Flag) { reader.all = append(reader.all, setting{name: f.Name, value: f.Value}) })
+	if err := reader.file(file); err != nil || len(reader.faults) == 0 {
+		return err
+	}
+	return flags.Usage(joinFaults(reader.faults))
+}
+
 func (o origin) describe(name string) string {
 	if o.line == 0 {
 		return FromDefault

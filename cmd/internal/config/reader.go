@@ -32,6 +32,8 @@ type yamlReader struct {
 	ofNodes settings
 	// skip reports which settings and sections to ignore.
 	skip func(name string) bool
+	// unknown, if set, returns the error for a key that is no setting. Pyroscope's keys are then errors too.
+	unknown func(key string) error
 
 	name   string
 	keys   int
@@ -162,6 +164,8 @@ func (r *yamlReader) entry(written string, key, value *yaml.Node) {
 	case r.skip(own):
 	case r.all.find(own) != nil:
 		r.set(r.all.find(own), written, key, value)
+	case r.unknown != nil:
+		r.fault(key, "%w", r.unknown(redact.Value(written)))
 	case r.all.hasSection(name):
 		r.section(written, value, map[string]bool{})
 	case shared && (r.ofNodes.find(own) != nil || r.ofNodes.hasSection(name)):

@@ -25,8 +25,12 @@ func settingsCommand() cli.Command {
 		Setup: func(set *flag.FlagSet) cli.Action {
 			return setUpCluster(set, func(std cli.Streams, c *client.Client, state clusterstate.State) error {
 				view := newSettingsView(state)
+				if c.Format.Value == "yaml" {
+					_, err := io.WriteString(std.Out, clustersettings.FormatFile(view.Settings))
+					return err
+				}
 				return client.Show(std, c, view, view.write, nil)
-			}, client.FormatCSV)
+			}, client.FormatCSV, "yaml")
 		},
 	}
 }
@@ -53,15 +57,22 @@ func (v settingsView) write(w io.Writer) error {
 
 func settingsSetCommand() cli.Command {
 	return cli.Command{
-		Name: "settings set", Args: "NAME=VALUE...", Summary: "change cluster-wide settings",
-		Detail: "The value \"default\" goes back to the default. Names and values: see skerry settings\n\n" + change.Help,
-		Setup:  setUpSettingsSet,
+		Name: "settings set", Args: "[NAME=VALUE...]", Summary: "change cluster-wide settings",
+		Detail: "The value \"default\" goes back to the default. Names and values: see skerry settings\n" +
+			"All values take effect together, or none does. Settings that are not named stay.\n\n" + change.Help,
+		Setup: setUpSettingsSet,
 	}
 }
 
 func setUpSettingsSet(set *flag.FlagSet) cli.Action {
 	ch := change.Flags(set)
+	file := set.String("file", "", "`FILE` YAML file with settings, as skerry settings -o yaml prints them; arguments override it")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
+		inFile, err := clustersettings.ReadFile(*file, std.Env)
+		if err != nil {
+			return err
+		}
+		args = append(inFile, args...)
 		// Validate the arguments before connecting, so that usage errors are reported even without a cluster.
 		if err := clustersettings.Change(&clusterv1.Settings{}, args); err != nil {
 			return err

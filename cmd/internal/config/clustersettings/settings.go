@@ -174,7 +174,9 @@ func setMergeDatasetBytes(s *clusterv1.Settings, value string) error {
 	if err != nil || n < clusterv1.MinMergeDatasetBytes || n > clusterv1.MaxMergeDatasetBytes {
 		return fmt.Errorf("want a size from 1MiB to 128MiB")
 	}
-	s.MergeDatasetBytes = uint64(n)
+	if uint64(n) != s.MergeDatasetBound() { // An older data format shows 1MiB, but cannot store it.
+		s.MergeDatasetBytes = uint64(n)
+	}
 	return nil
 }
 
@@ -275,7 +277,7 @@ func Views(settings *clusterv1.Settings) (rows []View) {
 func Change(settings *clusterv1.Settings, args []string) error {
 	known := All()
 	if len(args) == 0 {
-		return flags.Usagef("give NAME=VALUE; see: skerry settings")
+		return flags.Usagef("give NAME=VALUE, or a -file with at least one setting; see: skerry settings")
 	}
 	for _, arg := range args {
 		name, value, ok := strings.Cut(arg, "=")
@@ -293,6 +295,35 @@ func Change(settings *clusterv1.Settings, args []string) error {
 		}
 	}
 	return nil
+}
+
+// ReadFile checks a YAML file of settings, and returns them as arguments for Change. An empty name stands for no file.
+func ReadFile(file string, env func(string) (string, bool)) (args []string, err error) {
+	set := flags.New(file)
+	for _, s := range All() {
+		set.Func(s.Name, "", func(value string) error {
+			args = append(args, s.Name+"="+value)
+			if err := s.set(&clusterv1.Settings{}, value); err != nil && value != "default" {
+				return fmt.Errorf("%w, or default", err)
+			}
+			return nil
+		})
+	}
+	err = config.ReadFlags(file, env, set, func(key string) error { return unknownSetting(All(), key) })
+	return args, err
+}
+
+// FormatFile returns a file that ReadFile reads. Defaults are written as "default", so that applying the file does not pin them.
+// Other values are quoted, because some YAML tools turn on and off into booleans.
+func FormatFile(views []View) (file string) {
+	for _, v := range views {
+		value := strconv.Quote(strings.ReplaceAll(v.Value, "${", "$${"))
+		if v.IsDefault {
+			value = "default # " + v.Value
+		}
+		file += v.Name + ": " + value + "\n"
+	}
+	return file
 }
 
 func unknownSetting(known []Setting, name string) error {
