@@ -15,6 +15,9 @@ config: {}
 configSecret: ""
 # Per-tenant limits, such as TENANT: {retention_period: 31d}. Nodes pick up changes without a restart.
 overrides: {}
+# Cluster-wide settings, as `skerry settings -o yaml` prints them, such as {backup-to: s3://backups/skerry, backup-every: 1h}.
+# Each install and upgrade applies them, without a restart. A key that you remove keeps its value: write default to reset it.
+settings: {}
 
 # A private CA for the bucket's endpoint, from a secret or a config map. The system's CAs stay trusted.
 bucketCA: {secretName: "", configMapName: "", key: ca.crt}

@@ -268,6 +268,8 @@ func TestWrongValues(t *testing.T) {
 	for values, want := range map[string]string{
 		"replica: 3":                                  "replica",
 		"config: {runtime_config: {file: x}}":         "the value overrides",
+		"settings: {backup-evry: 1h}":                 "backup-evry",
+		"settings: {backup-keep: [1]}":                "backup-keep",
 		"replicas: 0":                                 "minimum",
 		"tls: {secret: x}":                            "secret",
 		"routers: {autoscaling: {on: 1}}":             "on",

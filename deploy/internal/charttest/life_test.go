@@ -128,7 +128,8 @@ func TestLife(t *testing.T) {
 	}
 	m.prober.Transport = &http.Transport{TLSClientConfig: secrets(t, m.dir, hosts)}
 	values := tlsValues + "shutdown: {delaySeconds: 0, quorumWaitSeconds: 0}\nrebalance: {enabled: false}\n"
-	r := skerry(t, values+"replicas: 5", nil)
+	backups := t.TempDir()
+	r := skerry(t, values+"replicas: 5\nsettings: {backup-to: "+backups+", backup-every: 2s, merging: off, job-bytes: 1073741824}", nil)
 	set := all[*appsv1.StatefulSet](r)[0]
 	container := set.Spec.Template.Spec.Containers[0]
 	nodes := make([]*exec.Cmd, m.pods)
@@ -154,7 +155,12 @@ func TestLife(t *testing.T) {
 		}
 	}
 	setup(true)
-	m.startJob(ctx, t, r, "setup", api.env...)(true)
+	if log := m.startJob(ctx, t, r, "setup", api.env...)(true); !strings.Contains(log, "already have these values") {
+		t.Errorf("the repeated job: %s", log)
+	}
+	m.awaitOutput(ctx, t, container, r, `(?s)job-bytes: "1GiB"\n.*merging: "off"\n`, "settings", "-o", "yaml")
+	m.awaitOutput(ctx, t, container, r, `scheduled`, "backup", "list", backups)
+	m.upgradeSettings(ctx, t, container, values+"replicas: 5\n", api.env)
 	m.awaitOutput(ctx, t, container, r, `(?m)^ +1 +active +( [0-9a-f]{8}){5}`, "groups")
 
 	m.startJob(ctx, t, r, "test", api.env...)(true)
@@ -194,6 +200,23 @@ func TestLife(t *testing.T) {
 	m.startJob(ctx, t, smaller, "decommission")(true)
 	m.run(ctx, t, container, r, "decommission", m.host(3), "-if-present")
 	m.await(ctx, t, 3, container.ReadinessProbe, http.StatusOK)
+}
+
+// upgradeSettings runs the setup jobs of upgrades that change only the settings.
+func (m machine) upgradeSettings(ctx context.Context, t *testing.T, container corev1.Container, values string, env []string) {
+	t.Helper()
+	wrong := skerry(t, values+"settings: {backup-keep: 7, repair-after: soon}", nil)
+	before := m.run(ctx, t, container, wrong, "settings", "-o", "yaml")
+	if log := m.startJob(ctx, t, wrong, "setup", env...)(false); !strings.Contains(log, "repair-after=soon") {
+		t.Errorf("the job with a wrong value: %s", log)
+	}
+	// The chart accepts every key that the command prints, and the failed job has changed none.
+	printed := skerry(t, values+"settings:\n  "+strings.ReplaceAll(before, "\n", "\n  "), nil)
+	if log := m.startJob(ctx, t, printed, "setup", env...)(true); !strings.Contains(log, "already have these values") {
+		t.Errorf("the job with the printed settings: %s", log)
+	}
+	m.startJob(ctx, t, skerry(t, values+"settings: {backup-to: off}", nil), "setup", env...)(true)
+	m.awaitOutput(ctx, t, container, printed, `(?s)backup-to: default .*merging: "off"\n`, "settings", "-o", "yaml")
 }
 
 // start runs a node until the test ends.

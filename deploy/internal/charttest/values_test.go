@@ -182,3 +182,16 @@ func TestClientsCanPreferTheirZone(t *testing.T) {
 		}
 	}
 }
+
+// Helm turns on and off into booleans, and numbers into floats. The job must get them as they were written, and no node may restart.
+func TestSettingsBecomeArguments(t *testing.T) {
+	r := skerry(t, `settings: {backup-keep: 24, backup-to: "/a: b", job-bytes: 1073741824, merging: on, rebalance: off}`, nil)
+	want := []string{"backup-keep=24", "backup-to=/a: b", "job-bytes=1073741824", "merging=on", "rebalance=off"}
+	if args := r.job(t, "setup").Spec.Template.Spec.Containers[0].Args; !slices.Equal(args[len(args)-len(want):], want) {
+		t.Errorf("the job's arguments are %q", args)
+	}
+	nodes := func(r release) string { return all[*appsv1.StatefulSet](r)[0].Spec.Template.String() }
+	if nodes(r) != nodes(skerry(t, "", nil)) {
+		t.Error("the settings change the nodes' pods")
+	}
+}

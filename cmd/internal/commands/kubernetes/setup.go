@@ -17,13 +17,13 @@ import (
 const setupDetail = `The Helm chart runs this with each install and upgrade. Until all pods are updated and ready, it
 deletes pods that are both outdated and not ready, because the StatefulSet would replace them
 only after the healthy ones. With -groups it creates the cluster if there is none, as
-skerry init -unattended does. With -rebalance it finally runs skerry rebalance start -wait, if
-nodes have joined or left.
+skerry init -unattended does. It then passes the arguments to skerry settings set. With -rebalance
+it finally runs skerry rebalance start -wait, if nodes have joined or left.
 
 ` + connectionHelp
 
-// rebalanceRetry is how long a refused rebalance is retried. The cluster refuses one right after nodes have restarted.
-const rebalanceRetry = 2 * time.Minute
+// changeRetry is how long a refused rebalance or setting is retried. The cluster may refuse them right after nodes have restarted.
+const changeRetry = 2 * time.Minute
 
 type setup struct {
 	release
@@ -41,6 +41,7 @@ type setup struct {
 func setupCommand(table []cli.Command) cli.Command {
 	return cli.Command{
 		Name: "kubernetes setup", Summary: "bring a Helm release up: replace broken pods, create the cluster, scale out", Detail: setupDetail,
+		Args: "[NAME=VALUE...]",
 		Setup: func(set *flag.FlagSet) cli.Action {
 			s := &setup{release: release{table: table}, revived: map[string]bool{}}
 			s.declare(set)
@@ -54,7 +55,7 @@ func setupCommand(table []cli.Command) cli.Command {
 }
 
 func (s *setup) run(ctx context.Context, std cli.Streams, args []string) (err error) {
-	err = s.begin(std, args)
+	err = s.begin(std, nil)
 	if err == nil {
 		s.api, err = openAPI(std.Env, s.accountFolder)
 	}
@@ -72,10 +73,15 @@ func (s *setup) run(ctx context.Context, std cli.Streams, args []string) (err er
 		return err
 	}
 	s.say("all pods are updated and ready")
-	if !s.rebalance {
-		return nil
+	// The settings come first, because they govern the rebalance. A wrong one fails the job, but leaves no new node idle.
+	if len(args) > 0 {
+		command := append([]string{"settings", "set", "-reason", "the Helm release's settings"}, args...)
+		err = retry(ctx, changeRetry, func() error { return s.release.run(ctx, command...) })
 	}
-	return retry(ctx, rebalanceRetry, func() error { return s.scaleOut(ctx) })
+	if !s.rebalance {
+		return err
+	}
+	return errors.Join(err, retry(ctx, changeRetry, func() error { return s.scaleOut(ctx) }))
 }
 
 // step deletes stuck pods, and creates the cluster when enough pods run. It returns nil once all pods are updated and ready.

@@ -7,6 +7,15 @@ This is a regular job, not a hook. With --wait, hooks run only after all pods ar
 {{- $args = concat $args (list (print "-wait-timeout=" .Values.jobs.timeout) (print "-rebalance=" .Values.rebalance.enabled)) }}
 {{- if .Values.init.enabled }}
 {{- $args = concat $args (list (print "-groups=" .Values.init.groups) (print "-streams.groups=" .Values.init.streamsGroups)) }}
+{{- end }}
+{{- /* Helm reads on and off as booleans, and numbers as floats, which only toJson prints without an exponent. */}}
+{{- range $key, $value := .Values.settings }}
+{{- if kindIs "bool" $value }}
+{{- $value = ternary "on" "off" $value }}
+{{- else if not (kindIs "string" $value) }}
+{{- $value = toJson $value }}
+{{- end }}
+{{- $args = append $args (print $key "=" $value) }}
 {{- end -}}
 apiVersion: batch/v1
 kind: Job
