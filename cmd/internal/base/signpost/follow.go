@@ -20,6 +20,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/security/access"
 	"github.com/skerrydb/skerry/internal/netfault"
+	"github.com/skerrydb/skerry/internal/retry"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -37,6 +38,10 @@ const (
 	probeTimeout = 10 * time.Second
 	// closeDelay postpones closing a broken connection, so that its calls fail with their real errors instead of being cancelled.
 	closeDelay = time.Minute
+	// anyService is the key in follower.found of the address that was chosen from a list.
+	anyService = ""
+	// NoneWorks starts the message of a call that was not sent, because no address of a list responds.
+	NoneWorks = "none of the addresses works"
 )
 
 var (
@@ -46,6 +51,9 @@ var (
 
 // Dial returns a connection whose calls follow referrals. Further connections use the same options, so TLS verifies each server before
 // it gets credentials. Closing the returned connection also closes them.
+//
+// The address may be a comma-separated list. The first call then chooses one that works, and so does the call after a failure of
+// that server. No call is sent twice, because it may have taken effect.
 func Dial(address string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
 	return (&follower{address: address, options: options, routerPort: RouterPort, nodePort: NodePort}).dial()
 }
@@ -81,7 +89,8 @@ type place struct {
 func (f *follower) dial() (*grpc.ClientConn, error) {
 	f.found = map[string]*place{}
 	own := []grpc.DialOption{grpc.WithChainUnaryInterceptor(f.unary), grpc.WithChainStreamInterceptor(f.stream)}
-	return grpc.NewClient("passthrough:///"+f.address, slices.Concat(f.options, own)...)
+	first, _, _ := strings.Cut(f.address, ",")
+	return grpc.NewClient("passthrough:///"+first, slices.Concat(f.options, own)...)
 }
 
 // serviceOf returns a method's service. Health checks count as part of the node API, so that they reach the node that a command talks to.
@@ -98,7 +107,10 @@ func (f *follower) unary(ctx context.Context, method string, request, response a
 ) error {
 	ctx = metadata.AppendToOutgoingContext(ctx, commandHeader, "1")
 	service := serviceOf(method)
-	at := f.placeOf(service, first)
+	at, err := f.placeOf(ctx, service, first)
+	if err != nil {
+		return err
+	}
 	for hops := 0; ; hops++ {
 		for _, option := range options {
 			if r, ok := option.(reached); ok {
@@ -106,8 +118,9 @@ func (f *follower) unary(ctx context.Context, method string, request, response a
 			}
 		}
 		err := invoke(ctx, method, request, response, at.conn, options...)
-		if status.Code(err) == codes.Unavailable && at.conn != first && at.conn.GetState() != connectivity.Ready {
-			f.forget(service, at) // the next call asks for a new referral
+		broken := status.Code(err) == codes.Unavailable && at.conn.GetState() != connectivity.Ready
+		if broken || status.Code(err) == codes.DeadlineExceeded && f.several() {
+			f.forget(at) // the next call chooses again, or asks for a new referral
 		}
 		if status.Code(err) != codes.Unimplemented || hops == maxHops {
 			return err
@@ -124,7 +137,40 @@ func (f *follower) unary(ctx context.Context, method string, request, response a
 func (f *follower) stream(ctx context.Context, description *grpc.StreamDesc, first *grpc.ClientConn, method string, open grpc.Streamer,
 	options ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
-	return open(ctx, description, f.placeOf(serviceOf(method), first).conn, method, options...)
+	at, err := f.placeOf(ctx, serviceOf(method), first)
+	if err != nil {
+		return nil, err
+	}
+	return open(ctx, description, at.conn, method, options...)
+}
+
+func (f *follower) several() bool { return strings.Contains(f.address, ",") }
+
+// choose connects to one of several addresses. It prefers a server that is ready, but accepts another, because commands such as
+// doctor are needed most when none is ready. It leaves a part of the caller's time for the call itself.
+func (f *follower) choose(ctx context.Context) (*place, error) {
+	addresses, limit := strings.Split(f.address, ","), probeTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		limit = min(limit, time.Until(deadline))
+	}
+	search := func(limit time.Duration, wanted serverCheck) (*place, error) {
+		limited, cancel := context.WithTimeout(ctx, limit)
+		defer cancel()
+		return f.probeAll(limited, addresses, limit/time.Duration(5*len(addresses)), wanted)
+	}
+	chosen, err := search(limit/5, isReady)
+	if err != nil {
+		chosen, err = search(limit/2, func(context.Context, *grpc.ClientConn, Identity) bool { return true })
+	}
+	if err != nil {
+		return nil, status.Errorf(codes.Unavailable, "%s (%v)", NoneWorks, err)
+	}
+	return chosen, nil
+}
+
+func isReady(ctx context.Context, conn *grpc.ClientConn, _ Identity) bool {
+	health, _ := healthv1.NewHealthClient(conn).Check(ctx, &healthv1.HealthCheckRequest{}) // A server that fails is not ready.
+	return health.GetStatus() == healthv1.HealthCheckResponse_SERVING
 }
 
 // follow connects to the port that a refusal refers to, or returns the error for the caller.
@@ -137,9 +183,8 @@ func (f *follower) follow(ctx context.Context, service string, at *place, refuse
 		}
 		// The server that refused the call runs an older release, and such releases send no Identity. If the server on the assumed
 		// node port does send an Identity, it must be a different process, so it is not accepted.
-		next, err := f.probeAll(ctx, []string{net.JoinHostPort(host, f.nodePort)}, func(_ context.Context, _ *grpc.ClientConn, is Identity) bool {
-			return is == Identity{}
-		})
+		isOld := func(_ context.Context, _ *grpc.ClientConn, is Identity) bool { return is == Identity{} }
+		next, err := f.probeAll(ctx, []string{net.JoinHostPort(host, f.nodePort)}, 0, isOld)
 		if err != nil {
 			return nil, refused.Err()
 		}
@@ -155,7 +200,7 @@ func (f *follower) follow(ctx context.Context, service string, at *place, refuse
 			addresses = append(addresses, net.JoinHostPort(cmp.Or(otherHost, host), otherPort))
 		}
 	}
-	next, err := f.probeAll(ctx, slices.Compact(addresses), func(ctx context.Context, conn *grpc.ClientConn, is Identity) bool {
+	next, err := f.probeAll(ctx, slices.Compact(addresses), 0, func(ctx context.Context, conn *grpc.ClientConn, is Identity) bool {
 		return referral.means(service, is) && (is != Identity{} || mayBeNodeOf(ctx, conn, referral.From.Cluster))
 	})
 	if err != nil {
@@ -194,14 +239,15 @@ func mayBeNodeOf(ctx context.Context, conn *grpc.ClientConn, cluster string) boo
 type serverCheck func(context.Context, *grpc.ClientConn, Identity) bool
 
 // probeAll probes the addresses concurrently, and returns the first one whose server passes the given check. Probes never carry the
-// caller's token.
-func (f *follower) probeAll(ctx context.Context, addresses []string, wanted serverCheck) (*place, error) {
+// caller's token. Each address gets a head start over the next.
+func (f *follower) probeAll(ctx context.Context, addresses []string, headStart time.Duration, wanted serverCheck) (*place, error) {
 	ctx, cancel := context.WithTimeout(access.WithoutToken(ctx), probeTimeout)
 	defer cancel()
 	places, failures := make([]*place, len(addresses)), make([]string, len(addresses))
 	var probes sync.WaitGroup
 	for i, address := range addresses {
 		probes.Go(func() {
+			retry.Pause(ctx, time.Duration(i)*headStart) // If the context ends, the probe returns the error.
 			conn, err := f.probe(ctx, address, wanted)
 			if err != nil {
 				failures[i] = address + ": " + strings.TrimPrefix(netfault.Plain(status.Convert(err).Message()), address+": ")
@@ -234,6 +280,9 @@ func (f *follower) probe(ctx context.Context, address string, wanted serverCheck
 	if err == nil && !wanted(ctx, conn, parseIdentity(strings.Join(header.Get(identityHeader), ""))) {
 		err = errors.New("a different server answers at that address")
 	}
+	if status.Code(err) == codes.DeadlineExceeded {
+		err = errors.New("no response")
+	}
 	if err != nil {
 		_ = conn.Close()
 		return nil, err
@@ -241,10 +290,19 @@ func (f *follower) probe(ctx context.Context, address string, wanted serverCheck
 	return conn, nil
 }
 
-func (f *follower) placeOf(service string, first *grpc.ClientConn) *place {
+// placeOf returns the port to which the next call of a service goes.
+func (f *follower) placeOf(ctx context.Context, service string, first *grpc.ClientConn) (*place, error) {
 	f.mu.Lock()
-	defer f.mu.Unlock()
-	return cmp.Or(f.found[service], &place{f.address, first})
+	known := cmp.Or(f.found[service], f.found[anyService])
+	f.mu.Unlock()
+	if known != nil || !f.several() {
+		return cmp.Or(known, &place{f.address, first}), nil
+	}
+	chosen, err := f.choose(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return f.remember(anyService, nil, chosen, first), nil
 }
 
 // remember caches a newly found port for a service, in place of the port that sent the referral. If a concurrent call has already
@@ -265,12 +323,14 @@ func (f *follower) remember(service string, referrer, next *place, first *grpc.C
 	return next
 }
 
-func (f *follower) forget(service string, broken *place) {
+func (f *follower) forget(broken *place) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.found[service] == broken {
-		delete(f.found, service)
-		broken.closeLater()
+	for service, known := range f.found {
+		if known == broken {
+			delete(f.found, service)
+			broken.closeLater()
+		}
 	}
 }
 
