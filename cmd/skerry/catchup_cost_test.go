@@ -205,7 +205,7 @@ func TestCatchUpCost(t *testing.T) {
 	check(listener.Close())
 	_, places := recoverycli.TakeOverFlags(flag.NewFlagSet("", flag.ContinueOnError))
 	report := &keptReport{Log: func(string) {}}
-	check((&recovery.Client{Places: places, Progress: report}).RestoreDir(t.Context(), recovery.DirOptions{
+	must((&recovery.Client{Places: places, Progress: report}).RestoreDir(t.Context(), recovery.DirOptions{
 		From: place, Dir: t.TempDir(), TakeOver: recovery.TakeOver{Bucket: v},
 		Founder: localnode.Founder{RaftAddress: listener.Addr().String()},
 	}))

@@ -190,7 +190,9 @@ func disasterOfAGroup(t *testing.T, tenant string, takeOver bool) {
 	s.says(2, `(?s)LOG ENTRY may be missing.*(is LOST.*){2}add -confirm`, recovery...)
 	recovery = append(recovery, "-confirm", m.Proto().GetCluster().GetClusterId())
 	if !takeOver {
+		s.says(0, `"would_change": true`, append(slices.Clone(recovery), "-dry-run", "-o", "json")...)
 		s.says(0, "new: group 4", recovery...)
+		s.says(0, "recovered already", recovery...)
 		s.catchUp()
 		return
 	}

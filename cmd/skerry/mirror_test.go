@@ -280,6 +280,7 @@ func TestMirrorToSkerry(t *testing.T) {
 	s.worker(s.skerry).work(onSkerry[:1])
 	s.wantEachProfileOnce(s.skerry)
 	s.start("mirror finish").exits(0, "finished already")
+	s.start("mirror finish", "-o", "json", "-timeout", "5s").exits(0, `"changed": false`)
 }
 
 // TestMirrorBack tests the invariants copy-is-complete and added-once.

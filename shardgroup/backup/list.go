@@ -109,6 +109,9 @@ func (s Store) List(ctx context.Context) ([]Entry, error) {
 	return all, nil
 }
 
+// ErrNoBackup is the error of Find if the store does not have the backup.
+var ErrNoBackup = errors.New("there is no backup")
+
 // Find returns the backup with the given id. If id is empty, it returns the newest backup. In that case, all backups in the store
 // must come from one cluster, or from that cluster and older clusters that it has replaced.
 func (s Store) Find(ctx context.Context, id string) (Entry, error) {
@@ -134,9 +137,9 @@ func (s Store) Find(ctx context.Context, id string) (Entry, error) {
 	case len(newest) == 1:
 		return newest[0], nil
 	case len(newest) == 0 && (id == "" || len(all) == 0):
-		return Entry{}, fmt.Errorf("there is no backup in %s: use the folder or bucket that was passed to skerry backup -to PLACE", s.Place)
+		return Entry{}, fmt.Errorf("%w in %s: use the folder or bucket that was passed to skerry backup -to PLACE", ErrNoBackup, s.Place)
 	case len(newest) == 0:
-		return Entry{}, fmt.Errorf("there is no backup %s: see: %s", id, shell.Command("backup list", s.Place))
+		return Entry{}, fmt.Errorf("%w %s: see: %s", ErrNoBackup, id, shell.Command("backup list", s.Place))
 	}
 	if current := s.withoutPredecessors(ctx, newest); len(current) == 1 {
 		return current[0], nil

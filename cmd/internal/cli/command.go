@@ -185,11 +185,7 @@ func names(table []Command) string {
 
 // IsHelp reports whether an argument is a request for help.
 func IsHelp(word string) bool {
-	switch word {
-	case "help", "-help", "--help", "-h":
-		return true
-	}
-	return false
+	return slices.Contains([]string{"help", "-help", "--help", "-h"}, word)
 }
 
 // Help writes the overview, or the help of the command that args name.

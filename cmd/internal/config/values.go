@@ -79,18 +79,19 @@ func (v *number) Set(s string) error {
 
 func (v *number) String() string { return strconv.Itoa(int(*v)) }
 
-type toggle bool
-
-func (v *toggle) Set(s string) error {
-	on, err := flags.ParseBool(s)
-	if err != nil {
-		return err
+// parseInto leaves a setting as it is if the text is wrong, so that the checks of its range report no second error.
+func parseInto[T any](to *T, parse func(string) (T, error), text string) error {
+	value, err := parse(text)
+	if err == nil {
+		*to = value
 	}
-	*v = toggle(on)
-	return nil
+	return err
 }
 
-func (v *toggle) String() string { return strconv.FormatBool(bool(*v)) }
+type toggle bool
+
+func (v *toggle) Set(s string) error { return parseInto((*bool)(v), flags.ParseBool, s) }
+func (v *toggle) String() string     { return strconv.FormatBool(bool(*v)) }
 
 // IsBoolFlag allows the flag to be given without a value.
 func (v *toggle) IsBoolFlag() bool { return true }
@@ -98,28 +99,14 @@ func (v *toggle) IsBoolFlag() bool { return true }
 type duration time.Duration
 
 func (v *duration) Set(s string) error {
-	d, err := timearg.ParseDuration(s)
-	if err != nil {
-		return err
-	}
-	*v = duration(d)
-	return nil
+	return parseInto((*time.Duration)(v), timearg.ParseDuration, s)
 }
-
 func (v *duration) String() string { return time.Duration(*v).String() }
 
 type byteCount int64
 
-func (v *byteCount) Set(s string) error {
-	n, err := bytesize.Parse(s)
-	if err != nil {
-		return err
-	}
-	*v = byteCount(n)
-	return nil
-}
-
-func (v *byteCount) String() string { return bytesize.Format(int64(*v)) }
+func (v *byteCount) Set(s string) error { return parseInto((*int64)(v), bytesize.Parse, s) }
+func (v *byteCount) String() string     { return bytesize.Format(int64(*v)) }
 
 // period is a duration that is printed in days if it can be.
 type period time.Duration

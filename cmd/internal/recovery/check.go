@@ -88,6 +88,8 @@ func (c *Client) CheckObjects(ctx context.Context, s Scan, o CheckOptions) (*Sca
 			}
 		}
 		report.Removable = len(repeats)
+		deletes := o.DeleteLeftovers && report.Leftovers.Objects > 0
+		report.Preview = operation.PreviewOf(o.DryRun, deletes || report.Droppable > 0 || o.Repair && report.Removable > 0)
 		if o.Repair && !o.DryRun {
 			if err := report.repair(ctx, index, repeats); err != nil {
 				return err

@@ -48,33 +48,33 @@ type SoleNode interface {
 }
 
 // RestoreDir makes the data directory of a single server from a backup.
-func (c *Client) RestoreDir(ctx context.Context, options DirOptions) error {
+func (c *Client) RestoreDir(ctx context.Context, options DirOptions) (backup.Backup, error) {
 	r := &soleRestore{Client: c, DirOptions: options}
 	if err := r.TakeOver.checkHasBlocks(ctx); err != nil {
-		return nothingChanged(err)
+		return r.backup, nothingChanged(err)
 	}
 	b, err := c.Places.Backup(ctx, r.From)
 	if err = cmp.Or(err, b.Whole()); err != nil {
-		return err
+		return r.backup, err
 	}
 	if err := r.TakeOver.checkBackup(ctx, b); err != nil {
-		return nothingChanged(err)
+		return r.backup, nothingChanged(err)
 	}
 	r.backup = b
 	if err := staged(r.Dir, func(stage string) error { return r.run(ctx, stage) }); err != nil {
 		if r.tookOver {
-			return fmt.Errorf("nothing was restored: %w; the failed attempt may have taken over the bucket: if the old cluster should keep running, "+
-				"run this against the old cluster: skerry dlq take-over",
+			return r.backup, fmt.Errorf("nothing was restored: %w; the failed attempt may have taken over the bucket: "+
+				"if the old cluster should keep running, run this against the old cluster: skerry dlq take-over",
 				operation.Interrupted(ctx, err))
 		}
-		return fmt.Errorf("nothing was restored: %w", operation.Interrupted(ctx, err))
+		return r.backup, fmt.Errorf("nothing was restored: %w", operation.Interrupted(ctx, err))
 	}
 	next := restoredText(b)
 	if r.TakeOver.wanted() {
 		next = ""
 	}
 	err = c.stepf("the data is ready; start the server with: %s\n%s", shell.Command("serve -data-dir ?", r.Dir), next)
-	return errors.Join(err, r.leftOut)
+	return r.backup, errors.Join(err, r.leftOut)
 }
 
 // soleRestore restores a backup into the data directory of a single server.

@@ -41,6 +41,15 @@ type InitOptions struct {
 	TakeOver TakeOver
 }
 
+// Founded is the result of Init.
+type Founded struct {
+	ClusterID string `json:"cluster_id"`
+	// Changed is false if the cluster existed, and no backup was given.
+	Changed bool `json:"changed"`
+	// Join has the addresses that the nodes advertise, if an empty cluster was created.
+	Join []string `json:"join,omitempty"`
+}
+
 // initialization is one creation of a cluster.
 type initialization struct {
 	*Client
@@ -51,7 +60,7 @@ type initialization struct {
 	// supersedes is true if the new cluster replaces the backup's cluster, and false if it is a copy that runs beside it.
 	supersedes bool
 	displaced  *clusterv1.Cluster // see TakeOver.displaced
-	join       []string           // the result of Init
+	result     Founded
 	// chosenStreamGroups is the operator's number, which a backup does not change.
 	chosenStreamGroups int
 }
@@ -61,17 +70,16 @@ func (c *Client) initialization(options InitOptions) *initialization {
 	return &initialization{Client: c, InitOptions: options, chosenStreamGroups: options.StreamGroups}
 }
 
-// Init creates a cluster from waiting nodes and loads the backup into it, or resumes an interrupted attempt. If it has created an empty
-// cluster, it returns the addresses that the nodes advertise.
-func (c *Client) Init(ctx context.Context, options InitOptions) (join []string, err error) {
+// Init creates a cluster from waiting nodes and loads the backup into it, or resumes an interrupted attempt.
+func (c *Client) Init(ctx context.Context, options InitOptions) (Founded, error) {
 	i := c.initialization(options)
 	if i.Restore != "" {
 		if err := i.open(ctx); err != nil {
-			return nil, err
+			return Founded{}, err
 		}
 	}
-	err = i.establish(ctx)
-	return i.join, err
+	err := i.establish(ctx)
+	return i.result, err
 }
 
 func (i *initialization) establish(ctx context.Context) error {
@@ -91,6 +99,7 @@ func (i *initialization) establish(ctx context.Context) error {
 	}
 	plan, err := planFounding(nodes, i.layout)
 	if exists, ok := errors.AsType[*existsError](err); i.Unattended && ok {
+		i.result.ClusterID = exists.clusterID
 		return i.stepf("\nCluster %s exists: nothing to do.\n", exists.clusterID)
 	}
 	if err != nil {
@@ -106,7 +115,8 @@ func (i *initialization) establish(ctx context.Context) error {
 	if cause := doctor.ZoneMajority(plan.layout.GetNodes(), plan.layout.GetCluster().GetSettings(), ""); cause != "" {
 		i.Progress.Warn("warning: " + cause + "; a group loses its quorum if that zone fails")
 	}
-	if plan.again && len(plan.rest) == 0 && i.backup == nil {
+	i.result = Founded{ClusterID: plan.clusterID, Changed: !plan.again || len(plan.rest) > 0 || i.backup != nil}
+	if !i.result.Changed {
 		return i.stepf("\nThese nodes already form cluster %s: nothing to do.\n", plan.clusterID)
 	}
 	if err := i.found(ctx, peers, plan); err != nil {
@@ -121,7 +131,7 @@ func (i *initialization) establish(ctx context.Context) error {
 		return i.fill(ctx, peers, nodes, plan)
 	}
 	for _, node := range nodes {
-		i.join = append(i.join, node.hello.GetNode().GetApiAddress())
+		i.result.Join = append(i.result.Join, node.hello.GetNode().GetApiAddress())
 	}
 	return nil
 }

@@ -112,7 +112,8 @@ func TestInitInMemory(t *testing.T) {
 				grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }),
 				grpc.WithDefaultCallOptions(grpc.ForceCodecV2(wirecodec.Codec{})))
 		}
-		join, err := c.Init(t.Context(), InitOptions{Nodes: []string{"a:1"}, NoWait: true})
+		founded, err := c.Init(t.Context(), InitOptions{Nodes: []string{"a:1"}, NoWait: true})
+		join := founded.Join
 		if err != nil || !slices.Equal(join, []string{"a:1"}) || node.Founds != 1 || !strings.Contains(steps, "a:1 has joined") {
 			t.Errorf("Init returned %v, %v after %d calls of Found:\n%s", join, err, node.Founds, steps)
 		}

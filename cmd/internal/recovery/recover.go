@@ -140,8 +140,11 @@ func (r *recovery) groups(ctx context.Context, o operator, m *clusterv1.RangeMap
 		return nothingChanged(err)
 	}
 	begun := m.GetCluster().GetRestoration()
-	if r.TakeOver.wanted() && !r.DryRun && r.Confirm == m.GetCluster().GetClusterId() && r.replaced(ctx, m, lost) {
+	if !r.DryRun && r.Confirm == m.GetCluster().GetClusterId() && r.replaced(ctx, m, lost) {
 		r.say("%s: recovered already", nodev1.GroupNames(lost))
+		if !r.TakeOver.wanted() {
+			return nil
+		}
 		return r.TakeOver.dialAndRun(ctx, r.Client)
 	}
 	givesUp := r.Force && slices.ContainsFunc(lost, func(id uint64) bool { return slices.Contains(begun.GetGroupIds(), id) })

@@ -14,6 +14,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/backup"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -46,7 +47,7 @@ func newRemoval(block *metastorev1.BlockMeta) *Removal {
 	return &Removal{Object: at.Name(), Bytes: block.GetSize(), tenant: tenant, location: at, cause: nodev1.RemovalCause_REMOVAL_CAUSE_GIVEN_UP}
 }
 
-// RemoveBlocks takes blocks out of the index. It changes nothing unless the index has all of them.
+// RemoveBlocks takes blocks out of the index. It changes nothing unless each is in the index, or was removed before.
 func (c *Client) RemoveBlocks(ctx context.Context, lists []*metastorev1.BlockList, o RemoveOptions) ([]*Removal, error) {
 	conn, err := c.Dial(c.Addr)
 	if err != nil {
@@ -57,12 +58,16 @@ func (c *Client) RemoveBlocks(ctx context.Context, lists []*metastorev1.BlockLis
 	if err := index.checkSettings(ctx); err != nil {
 		return nil, nothingChanged(err)
 	}
-	var all []*Removal
+	all := []*Removal{}
 	for _, list := range lists {
 		for _, id := range list.GetBlocks() {
 			found, err := index.Lookup(ctx, list.GetTenant(), list.GetShard(), []string{id})
 			if err != nil {
 				return nil, err
+			}
+			if len(found) == 0 && o.removedBefore(ctx, list, id) {
+				c.Progress.Warn("nothing to do for block " + id + ": it was removed already")
+				continue
 			}
 			if len(found) == 0 {
 				return nil, fmt.Errorf("the index has no block %s of tenant %q in shard %d; nothing was changed: "+
@@ -87,6 +92,17 @@ func (c *Client) RemoveBlocks(ctx context.Context, lists []*metastorev1.BlockLis
 		return all, nil
 	}
 	return all, index.takeOut(ctx, all, o.DeleteObjects)
+}
+
+// removedBefore reports whether the bucket has the record of a removal that did what the options ask for.
+func (o RemoveOptions) removedBefore(ctx context.Context, list *metastorev1.BlockList, id string) bool {
+	if o.Bucket == nil {
+		return false
+	}
+	removals, _ := removalsIn(o.Bucket, nil)(ctx) // Without the records, the block is reported as unknown.
+	return slices.ContainsFunc(slices.Collect(maps.Values(removals)), func(r *backup.Removal) bool {
+		return r.Block == id && r.Tenant == list.GetTenant() && r.Shard == list.GetShard() && !(o.DeleteObjects && r.ObjectKept)
+	})
 }
 
 // checkSettings fails while a node looks for objects in the wrong place, because healthy blocks then seem to be lost.

@@ -99,6 +99,7 @@ type ScanReport struct {
 	Warnings []string `json:"warnings"`
 	// Findings lists the first few objects for each verdict, except for the verdict "indexed", and the first few unproven ones.
 	Findings []rebuild.Finding `json:"findings"`
+	operation.Preview
 
 	limit int
 	kept  map[rebuild.Verdict]int
@@ -203,6 +204,7 @@ func (c *Client) Rebuild(ctx context.Context, s Scan, o RebuildOptions) (*ScanRe
 		if err := index.rebuild(ctx, s.Bucket, options, report); err != nil {
 			return err
 		}
+		report.Preview = operation.PreviewOf(o.DryRun, restored != nil || report.Verdicts[rebuild.Missing] > 0 || len(report.Deletions) > 0)
 		if notes != nil {
 			if err := notes.remove(); err != nil {
 				return err

@@ -108,12 +108,10 @@ func withWanted(f *flag.Flag, fault error) error {
 	if !wrong || !ok {
 		return fault
 	}
-	want := "a number"
-	switch getter.Get().(type) {
-	case int, int64, uint, uint64:
-		want = "a whole number"
+	if _, fraction := getter.Get().(float64); fraction {
+		return errors.New(text + ": want a number")
 	}
-	return errors.New(text + ": want " + want)
+	return errors.New(text + ": want a whole number")
 }
 
 // withNearest adds a "did you mean" suggestion to the error for an unknown flag.

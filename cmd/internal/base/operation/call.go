@@ -130,7 +130,7 @@ func (e *Error) Unfounded() bool {
 // Unreachable reports whether the connection to the server failed. The gRPC code cannot show this, because a server that is
 // reachable but cannot reach other nodes returns the same code. So Unreachable checks the start of the message.
 func (e *Error) Unreachable() bool {
-	prefixes := []string{"connection error", "connection refused", "name resolver error", "error reading server preface"}
+	prefixes := []string{"connection error", "connection refused", "name resolver error", "error reading server preface", signpost.NoneWorks}
 	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(e.Status.Message(), prefix) })
 }
 
@@ -212,4 +212,18 @@ func Plural(n uint64, thing string) string {
 		return "1 " + thing
 	}
 	return fmt.Sprintf("%d %ss", n, thing)
+}
+
+// Preview is part of the JSON output of every command that has -dry-run.
+type Preview struct {
+	// WouldChange is set only in a dry run.
+	WouldChange *bool `json:"would_change,omitempty"`
+}
+
+// PreviewOf returns the Preview of a command that has, or would have, changed something or not.
+func PreviewOf(dryRun, changes bool) Preview {
+	if !dryRun {
+		return Preview{}
+	}
+	return Preview{&changes}
 }

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
+	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
@@ -85,6 +86,8 @@ type Plan struct {
 	// Begun is set if the change is already running. No request is sent then, and this value is used as the cluster's
 	// response.
 	Begun *nodev1.OperateResponse
+	// InEffect is set if the request would change nothing. It is still sent, so that the cluster checks it, and -wait works.
+	InEffect bool
 }
 
 // Asker bundles the context, client settings and connection for calls to one router.
@@ -115,6 +118,7 @@ type changeView struct {
 	GroupIDs    []uint64 `json:"group_ids"`
 	OperationID uint64   `json:"operation_id"`
 	RebalanceID uint32   `json:"rebalance_id,omitempty"`
+	operation.Preview
 }
 
 // Run builds the change with the given function and sends it to the cluster. It waits if -wait is given, and prints the outcome.
@@ -133,7 +137,9 @@ func (ch *Runner) Run(ctx context.Context, std cli.Streams, plan func(*Asker) (*
 		return err
 	}
 	if w.Nothing != "" {
-		return ch.finish(std, changeView{DryRun: ch.dryRun, Steps: []string{w.Nothing}, Complete: true, GroupIDs: []uint64{}}, "nothing to do", nil)
+		view := changeView{DryRun: ch.dryRun, Steps: []string{w.Nothing}, Complete: true, GroupIDs: []uint64{}}
+		view.Preview = operation.PreviewOf(ch.dryRun, false)
+		return ch.finish(std, view, "nothing to do", nil)
 	}
 	answer := w.Begun
 	if answer == nil {
@@ -144,7 +150,7 @@ func (ch *Runner) Run(ctx context.Context, std cli.Streams, plan func(*Asker) (*
 	view := changeView{
 		DryRun: ch.dryRun, Changed: answer.GetChanged(), Steps: append([]string{}, answer.GetSteps()...), Complete: w.Left == nil && !ch.dryRun,
 		MapVersion: answer.GetMapVersion(), GroupIDs: append([]uint64{}, answer.GetGroupIds()...), OperationID: answer.GetOperationId(),
-		RebalanceID: answer.GetRebalanceId(),
+		RebalanceID: answer.GetRebalanceId(), Preview: operation.PreviewOf(ch.dryRun, w.Begun == nil && !w.InEffect),
 	}
 	switch {
 	case ch.dryRun:

@@ -46,7 +46,8 @@ type Client struct {
 // Flags declares the connection and output flags. moreFormats lists output formats in addition to table and json.
 func Flags(set *flag.FlagSet, moreFormats ...string) *Client {
 	c := &Client{Format: FormatFlag(set, moreFormats...), incomplete: new(atomic.Bool), partial: new(atomic.Pointer[string])}
-	set.StringVar(&c.Addr, "addr", "127.0.0.1:9095", "`HOST:PORT` any gRPC address of a router or node; or set SKERRY_ADDR")
+	set.StringVar(&c.Addr, "addr", "127.0.0.1:9095",
+		"`HOST:PORT,...` any gRPC address of a router or node, or several, of which one that works is used; or set SKERRY_ADDR")
 	set.DurationVar(&c.Timeout, "timeout", 10*time.Second, "`DURATION` timeout of each call")
 	c.Security.Declare(set)
 	c.Security.DeclarePlaintext(set)
@@ -73,9 +74,12 @@ func (c *Client) Dial() (*grpc.ClientConn, error) {
 	if c.Timeout <= 0 {
 		return nil, flags.Usagef("-timeout is %s: want more than 0", c.Timeout)
 	}
-	address := signpost.WithPort(c.Addr, signpost.RouterPort)
-	if _, port, err := net.SplitHostPort(address); err != nil || port == "" {
-		return nil, flags.Usagef("-addr is %q: want HOST:PORT", c.Addr)
+	addresses := strings.Split(c.Addr, ",")
+	for i, address := range addresses {
+		addresses[i] = signpost.WithPort(strings.TrimSpace(address), signpost.RouterPort)
+		if _, port, err := net.SplitHostPort(addresses[i]); err != nil || port == "" {
+			return nil, flags.Usagef("-addr is %q: want HOST:PORT, or several with commas between them", c.Addr)
+		}
 	}
 	options, err := c.Security.DialOptions()
 	if err != nil {
@@ -90,7 +94,7 @@ func (c *Client) Dial() (*grpc.ClientConn, error) {
 			grpc.MaxCallRecvMsgSize(messageBytesMax),
 			grpc.MaxCallSendMsgSize(messageBytesMax),
 		))
-	conn, err := signpost.Dial(address, options...)
+	conn, err := signpost.Dial(strings.Join(addresses, ","), options...)
 	if err != nil {
 		return nil, flags.Usagef("-addr is %q: want HOST:PORT (%w)", c.Addr, err)
 	}
@@ -139,4 +143,18 @@ func Show(std cli.Streams, c *Client, document any, text func(io.Writer) error, 
 		err = text(c.Out(std))
 	}
 	return errors.Join(err, incomplete)
+}
+
+// Narrate runs a command that reports its steps as text. With -o json the steps go to standard error, and standard output
+// gets the document that work returns, if it succeeds.
+func Narrate(std cli.Streams, format *flags.Choice, work func(cli.Streams) (document any, err error)) error {
+	steps := std
+	if format.Value == FormatJSON {
+		steps.Out = std.Err
+	}
+	document, err := work(steps)
+	if err != nil || format.Value != FormatJSON {
+		return err
+	}
+	return output.WriteJSON(std.Out, document)
 }

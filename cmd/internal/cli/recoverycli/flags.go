@@ -103,17 +103,17 @@ func OverlappingFlag(set *flag.FlagSet, into *rebuild.Decision) {
 // Scan holds the flags of a command that scans the objects in the bucket.
 type Scan struct {
 	// Since is the text of -since. Store returns the settings of the bucket, without opening it.
-	Since string
-	Store func() (objects.Options, error)
+	Since  string
+	Store  func() (objects.Options, error)
+	Client *client.Client
 
-	client *client.Client
-	admin  string
-	scan   recovery.Scan
+	admin string
+	scan  recovery.Scan
 }
 
 // ScanFlags declares the flags of a scan.
 func ScanFlags(set *flag.FlagSet) *Scan {
-	s := &Scan{client: client.ChangeFlags(set), Store: config.ObjectFlags(set)}
+	s := &Scan{Client: client.ChangeFlags(set), Store: config.ObjectFlags(set)}
 	set.StringVar(&s.admin, "admin-addr", "", "`HOST:PORT` gRPC address of the admin API; needed only if it cannot be reached through -addr")
 	set.StringVar(&s.Since, "since", "", "`TIME` skip blocks created before this time, such as -24h or 2026-01-31T00:00:00Z")
 	set.StringVar(&s.scan.Tenant, "tenant", "", "`TENANT` scan only this tenant's blocks, and the segments that hold its data")
@@ -150,13 +150,13 @@ func (s *Scan) Show(std cli.Streams, args []string, do func(*recovery.Client) (*
 	if len(args) > 0 {
 		return flags.Usagef("unexpected argument %q", args[0])
 	}
-	c := Client(s.client, nil, std)
+	c := Client(s.Client, nil, std)
 	c.AdminAddr = s.admin
 	report, err := do(c)
 	if report == nil {
 		return err
 	}
-	return client.Show(std, s.client, report, func(w io.Writer) error { return writeReport(w, report) }, err)
+	return client.Show(std, s.Client, report, func(w io.Writer) error { return writeReport(w, report) }, err)
 }
 
 // Run is like Show, but opens the bucket first.

@@ -40,7 +40,7 @@ does not modify the directory, needs no Raft log, and reports what the backup is
 		{Name: "backup verify", Args: "BACKUP", Summary: "read all of a backup, and compare it with its checksums", Detail: placesHelp,
 			Setup: looking("BACKUP", verify)},
 		{Name: "backup remove", Args: "PLACE/ID", Summary: "delete a backup, and those of its files that no other backup uses", Detail: placesHelp,
-			Setup: looking("PLACE/ID", remove)},
+			Setup: setUpRemove},
 		{Name: "restore", Summary: "make a data directory for skerry serve from a backup", Detail: restoreHelp + placesHelp, Setup: setUpRestore},
 		{Name: "restore finish", Summary: "complete a restore without running the rebuild command", Detail: finishHelp, Setup: setUpFinish},
 		{Name: "recover", Args: "[GROUP...]", Summary: "recover a cluster, or some groups, after the loss of a majority",

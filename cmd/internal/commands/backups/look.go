@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -152,7 +153,16 @@ func verify(ctx context.Context, l look) error {
 	return l.say(v, "%s is intact: %s with %s", v.Name, output.Plural(uint64(len(b.Tables())), "table"), output.Plural(v.Blocks, "block"))
 }
 
-func remove(ctx context.Context, l look) error {
+// The object removedName of a place lists the ids of the last removedMax backups that this command has removed there. It tells a
+// repeated removal from a mistyped id.
+const removedName, removedMax = "removed-backups", 100
+
+func setUpRemove(set *flag.FlagSet) cli.Action {
+	dryRun := set.Bool("dry-run", false, "only show what would be removed")
+	return looking("PLACE/ID", func(ctx context.Context, l look) error { return remove(ctx, l, *dryRun) })(set)
+}
+
+func remove(ctx context.Context, l look, dryRun bool) error {
 	place, id := backup.SplitName(l.name)
 	if id == "" {
 		return flags.Usagef("%q does not end with a backup id: want PLACE/ID", l.name)
@@ -161,12 +171,25 @@ func remove(ctx context.Context, l look) error {
 	if err != nil {
 		return err
 	}
+	content, _ := store.Bucket.Get(ctx, removedName, 1<<16) // Without the list, only a repeated removal fails.
+	removed := strings.Fields(string(content))
 	e, err := store.Find(ctx, id)
-	if err != nil {
+	document := struct {
+		view
+		operation.Preview
+	}{view{ID: id, Name: l.name, Cluster: e.Cluster}, operation.PreviewOf(dryRun, err == nil)}
+	switch {
+	case errors.Is(err, backup.ErrNoBackup) && slices.Contains(removed, id):
+		return l.say(document, "nothing to do: %s was removed already", l.name)
+	case err != nil:
 		return err
+	case dryRun:
+		return l.say(document, "would remove %s, and the files that no other backup uses; nothing was changed", l.name)
 	}
 	if err := cli.ShowProgress(l.std, func(progress backup.Progress) error { return store.Remove(ctx, e, progress) }); err != nil {
 		return operation.Interrupted(ctx, err)
 	}
-	return l.say(view{ID: e.ID, Name: l.name, Cluster: e.Cluster}, "removed %s", l.name)
+	removed = append(removed[max(0, len(removed)+1-removedMax):], id)
+	_ = store.Bucket.Put(ctx, removedName, []byte(strings.Join(removed, "\n")+"\n")) // The removal is complete without it.
+	return l.say(document, "removed %s", l.name)
 }

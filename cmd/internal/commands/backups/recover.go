@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
+	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/recoverycli"
@@ -40,17 +41,11 @@ func setUpRecover(set *flag.FlagSet) cli.Action {
 	set.BoolVar(&r.DryRun, "dry-run", false, "only show what would happen")
 	set.BoolVar(&r.Force, "force", false, "skip replicas that cannot be read, and abandon an earlier restore of these groups that cannot be completed")
 	return func(ctx context.Context, std cli.Streams, args []string) (err error) {
-		switch {
-		case (*from == "") == (len(args) == 0):
+		if (*from == "") == (len(args) == 0) {
 			return flags.Usagef("want either -from NODE to recover the whole cluster, or the numbers of the groups to recover")
-		case c.Format.Value != client.FormatTable:
-			return flags.Usagef("-o: this command writes only text")
 		}
 		if r.TakeOver, err = takeOver(); err != nil {
 			return err
-		}
-		if *from != "" {
-			return recoverycli.Client(c, places, std).RecoverCluster(ctx, strings.Split(*from, ","), r)
 		}
 		var groups []uint64
 		for _, arg := range args {
@@ -60,6 +55,12 @@ func setUpRecover(set *flag.FlagSet) cli.Action {
 			}
 			groups = append(groups, id)
 		}
-		return recoverycli.Client(c, places, std).RecoverGroups(ctx, groups, r)
+		return client.Narrate(std, c.Format, func(std cli.Streams) (any, error) {
+			document := operation.PreviewOf(r.DryRun, true) // A dry run fails if there is nothing to recover.
+			if *from != "" {
+				return document, recoverycli.Client(c, places, std).RecoverCluster(ctx, strings.Split(*from, ","), r)
+			}
+			return document, recoverycli.Client(c, places, std).RecoverGroups(ctx, groups, r)
+		})
 	}
 }

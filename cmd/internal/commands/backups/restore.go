@@ -26,6 +26,7 @@ skerry init -nodes HOST:PORT,... -restore BACKUP
 
 func setUpRestore(set *flag.FlagSet) cli.Action {
 	takeOver, places := recoverycli.TakeOverFlags(set)
+	format := client.FormatFlag(set)
 	from := set.String("from", "", "`BACKUP` the backup to restore")
 	dir := set.String("data-dir", "./data", "`DIR` the data directory to create")
 	groups := set.Int("groups", 0, "`N` number of data groups, 1 to 1024; 0 means as many as the backed-up cluster had")
@@ -47,16 +48,19 @@ func setUpRestore(set *flag.FlagSet) cli.Action {
 		if err != nil {
 			return fmt.Errorf("nothing was restored: %w", err)
 		}
-		err = recoverycli.Client(&client.Client{}, places, std).RestoreDir(ctx, recovery.DirOptions{
-			From: *from, Dir: *dir, Groups: *groups, TakeOver: t,
-			Founder: localnode.Founder{RaftAddress: listener.Addr().String()},
-		})
-		if err == nil {
+		return client.Narrate(std, format, func(std cli.Streams) (any, error) {
+			b, err := recoverycli.Client(&client.Client{}, places, std).RestoreDir(ctx, recovery.DirOptions{
+				From: *from, Dir: *dir, Groups: *groups, TakeOver: t,
+				Founder: localnode.Founder{RaftAddress: listener.Addr().String()},
+			})
+			if err != nil {
+				return nil, err
+			}
 			history := events.New()
 			history.Keep("skerry restore", filepath.Join(*dir, events.Folder))
 			_ = history.Record(&nodev1.Event{Kind: string(events.Data), Text: "restored a backup"}) // The data is complete without it.
-		}
-		return err
+			return map[string]any{"backup": viewOf(b), "data_dir": *dir, "taken_over": t.Bucket != nil}, nil
+		})
 	}
 }
 

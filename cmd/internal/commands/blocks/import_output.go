@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/base/signpost"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
@@ -94,13 +95,15 @@ func (f *importFlags) explained(ctx context.Context, err error) error {
 // ImportView is the JSON output of skerry import: the report, and the error if the import failed.
 type ImportView struct {
 	DryRun bool `json:"dry_run"`
+	operation.Preview
 	*importer.Report
 	Error string `json:"error,omitempty"`
 }
 
 func writeImport(std cli.Streams, f *importFlags, report *importer.Report, err error) error {
 	if f.client.Format.Value == client.FormatJSON {
-		view := ImportView{DryRun: f.dryRun, Report: report}
+		rows := report.Source.Blocks + report.Source.BlockTombstones + report.Source.ShardTombstones
+		view := ImportView{DryRun: f.dryRun, Preview: operation.PreviewOf(f.dryRun, rows > 0), Report: report}
 		if err != nil {
 			view.Error = err.Error()
 		}

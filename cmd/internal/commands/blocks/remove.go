@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
+	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
@@ -25,8 +26,9 @@ func blockRemoveCommand() cli.Command {
 		Detail: blocksHelp + `
 Queries no longer find the blocks' profiles. A segment holds profiles of many tenants. If the index
 lacks one of the blocks, nothing is changed. The nodes record each removal in the bucket, so that
-restores and rebuilds leave the block out. The command refuses while a node's storage settings
-differ from the segment-writers' (the finding bucket-differs), because healthy blocks then look lost.
+restores and rebuilds leave the block out, and this command skips it. The command refuses while
+a node's storage settings differ from the segment-writers' (the finding bucket-differs), because
+healthy blocks then look lost.
 
 By default the objects are kept, and compaction jobs that use the blocks are cancelled. With the
 nodes' -storage settings or -config.file the command says whether each object exists, has its size
@@ -69,7 +71,8 @@ func setUpBlockRemove(set *flag.FlagSet) cli.Action {
 		}
 		document := struct {
 			Blocks []*recovery.Removal `json:"blocks"`
-		}{all}
+			operation.Preview
+		}{all, operation.PreviewOf(options.DryRun, len(all) > 0)}
 		return client.Show(std, c, document, func(w io.Writer) error { return writeRemovals(w, all, options) }, err)
 	}
 }

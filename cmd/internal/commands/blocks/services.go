@@ -14,7 +14,9 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
+	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
+	"github.com/skerrydb/skerry/cmd/internal/base/signpost"
 	"github.com/skerrydb/skerry/cmd/internal/base/timearg"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
@@ -30,6 +32,9 @@ import (
 
 // deletionPollInterval is the time between two reads of a deletion's progress. Each read scans the blocks that are left.
 const deletionPollInterval = 10 * time.Second
+
+// cutoffLayout formats the cutoff of a deletion, which is in milliseconds.
+const cutoffLayout = "2006-01-02T15:04:05.000Z"
 
 // stallTime is how long a deletion may make no progress. It exceeds the 45 minutes for which a replaced object may wait to be deleted.
 const stallTime = time.Hour
@@ -49,13 +54,15 @@ type serviceDeletion struct {
 	State        string `json:"state"`
 	// Seconds estimates how long the rewriting of the remaining blocks takes. It is 0 if that is unknown.
 	Seconds int64 `json:"seconds_left,omitempty"`
+	operation.Preview
 }
 
 func deletionOf(d *nodev1.ServiceDeletion) serviceDeletion {
-	until := time.UnixMilli(int64(d.GetUntil())).UTC().Format("2006-01-02T15:04:05.000Z")
+	until := time.UnixMilli(int64(d.GetUntil())).UTC().Format(cutoffLayout)
 	seconds := int64(math.Ceil(time.Duration(d.GetRemaining()).Seconds()))
 	return serviceDeletion{
 		d.GetService(), until, d.GetBlocks(), d.GetObjectBytes(), d.GetServiceBytes(), d.GetTombstoned(), d.State(), seconds,
+		operation.Preview{},
 	}
 }
 
@@ -103,6 +110,7 @@ func deleteService(ctx context.Context, std cli.Streams, c *client.Client, reque
 	switch {
 	case request.DryRun:
 		d.Until, d.State, text = "", "dry run", fmt.Sprintf("would delete %s: %s; nothing was changed", name, d.size())
+		d.Preview = operation.PreviewOf(true, d.Blocks > 0 || request.Force)
 		if refusal := affected.GetRefusal(); refusal != "" {
 			fmt.Fprintln(std.Err, "without -dry-run this would be refused:", output.OneLine(refusal))
 		}
@@ -122,11 +130,12 @@ func deleteService(ctx context.Context, std cli.Streams, c *client.Client, reque
 	return err
 }
 
-// deletionFailed says how to complete a deletion, unless it was refused, or the router's error says that already.
+// deletionFailed says how to complete a deletion, unless it was refused or never sent, or the router's error says that already.
 func deletionFailed(tenant, service string, began time.Time, err error) error {
 	refusals := []codes.Code{codes.InvalidArgument, codes.NotFound, codes.FailedPrecondition, codes.PermissionDenied, codes.Unauthenticated, codes.Unimplemented}
 	failed, ok := errors.AsType[*client.Error](err)
-	if (ok && slices.Contains(refusals, failed.Status.Code())) || strings.Contains(err.Error(), " -until ") {
+	unapplied := ok && (slices.Contains(refusals, failed.Status.Code()) || strings.HasPrefix(failed.Status.Message(), signpost.NoneWorks))
+	if unapplied || strings.Contains(err.Error(), " -until ") {
 		return err
 	}
 	d := &raftlogv1.DeletedService{Tenant: tenant, Service: service, Until: uint64(began.UnixMilli())}
@@ -158,8 +167,9 @@ func deleteUntil(ctx context.Context, std cli.Streams, c *client.Client, d *raft
 		return err
 	}
 	sayUnrecorded(std, unrecorded)
-	_, err = fmt.Fprintf(std.Out, "deleted %s: all data stored until %s\n", output.OneLine(name), output.Moment(cutoff.UnixNano()))
-	return err
+	until = cutoff.UTC().Format(cutoffLayout)
+	document := map[string]string{"tenant": d.Tenant, "service": d.Service, "until": until}
+	return client.Show(std, c, document, output.Textf("deleted %s: all data stored until %s\n", output.OneLine(name), until), nil)
 }
 
 // awaitDeletion shows the progress of a deletion until its objects are gone, or until it needs an operator.

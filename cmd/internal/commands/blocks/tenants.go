@@ -259,11 +259,11 @@ func setUpTenantsDelete(set *flag.FlagSet) cli.Action {
 			fmt.Fprintf(std.Err, "%s was not among the tenants that have data: if you meant another tenant, see: skerry tenants\n", output.OneLine(args[0]))
 		}
 		retry.Pause(ctx, recovery.OpenSegmentTime)
-		until := "" // stays empty with Skerry's first release, which does not send DeletedUntilTrailer
-		if told := trailer.Get(router.DeletedUntilTrailer); len(told) > 0 {
-			until = ": all data stored until " + told[0]
+		text, until := "deleted "+args[0], strings.Join(trailer.Get(router.DeletedUntilTrailer), "")
+		if until != "" { // Skerry's first release does not send the trailer.
+			text += ": all data stored until " + until
 		}
-		_, err = fmt.Fprintf(std.Out, "deleted %s%s\n", args[0], until)
+		err = client.Show(std, c, map[string]string{"tenant": args[0], "until": until}, output.Text(text+"\n"), nil)
 		sayWhatStays(ctx, std, c, adminv1.NewAdminServiceClient(conn), args[0])
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
+	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/change"
@@ -49,6 +50,7 @@ type dlqChangeView struct {
 	// not respond.
 	Groups uint32   `json:"groups_swept,omitempty"`
 	Silent []string `json:"silent_nodes,omitempty"`
+	operation.Preview
 }
 
 type dlqFaultView struct {
@@ -56,7 +58,24 @@ type dlqFaultView struct {
 	Error string `json:"error"`
 }
 
-func (v *dlqChangeView) faults(faults []*nodev1.DLQFault) {
+// eachPage connects, and changes one page of dead letters after the other, until there is no next page.
+func eachPage(c *client.Client, page func(admin adminv1.AdminServiceClient, after string) (next string, err error)) error {
+	conn, err := c.Dial()
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	for after := ""; ; {
+		if after, err = page(adminv1.NewAdminServiceClient(conn), after); err != nil || after == "" {
+			return err
+		}
+	}
+}
+
+// add adds the outcome of one page.
+func (v *dlqChangeView) add(entries uint64, faults []*nodev1.DLQFault) {
+	v.Entries += entries
+	v.Preview = operation.PreviewOf(v.DryRun, v.Entries > 0)
 	for _, f := range faults {
 		v.Faults = append(v.Faults, dlqFaultView{f.GetKey(), f.GetError()})
 	}
@@ -95,26 +114,17 @@ func setUpDLQRetry(set *flag.FlagSet) cli.Action {
 		if err := chosen(keys, *all); err != nil {
 			return err
 		}
-		conn, err := c.Dial()
-		if err != nil {
-			return err
-		}
-		defer conn.Close()
-		admin, view := adminv1.NewAdminServiceClient(conn), dlqChangeView{DryRun: *dry, Faults: []dlqFaultView{}}
-		for after := ""; ; {
+		view := dlqChangeView{DryRun: *dry, Faults: []dlqFaultView{}}
+		err := eachPage(c, func(admin adminv1.AdminServiceClient, after string) (string, error) {
 			answer, err := client.Call(ctx, c, admin.RetryDLQ, &adminv1.RetryDLQRequest{
 				Retry: &nodev1.RetryDLQRequest{Keys: keys, All: *all, After: after, DryRun: *dry},
 			})
-			if err != nil {
-				return err
-			}
-			view.Entries += answer.GetOutcome().GetMoved()
-			view.faults(answer.GetOutcome().GetFaults())
+			view.add(answer.GetOutcome().GetMoved(), answer.GetOutcome().GetFaults())
 			view.Groups, view.Silent = answer.GetGroups(), answer.GetSilentNodes()
-			after = answer.GetOutcome().GetNext()
-			if after == "" {
-				break
-			}
+			return answer.GetOutcome().GetNext(), err
+		})
+		if err != nil {
+			return err
 		}
 		return client.Show(std, c, view, func(w io.Writer) error {
 			if *dry {
@@ -137,7 +147,8 @@ func setUpDLQTakeOver(set *flag.FlagSet) cli.Action {
 			if !state.GetMap().GetCluster().Supports(clusterv1.FeatureTakeOver) && !held {
 				return &change.Plan{Nothing: "the cluster has taken over its bucket already"}, nil
 			}
-			return &change.Plan{Action: func(request *nodev1.OperateRequest) {
+			owns := state.GetMap().GetCluster().GetTakenOverAt() != 0 && !held && !*afresh
+			return &change.Plan{InEffect: owns, Action: func(request *nodev1.OperateRequest) {
 				request.Afresh = *afresh
 				request.Action = &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}}
 			}}, nil
@@ -160,26 +171,17 @@ func setUpDLQPurge(set *flag.FlagSet) cli.Action {
 		if *sure != "purge" && !*dry {
 			return flags.Usagef("this cannot be undone: check with -dry-run first, then add -confirm purge")
 		}
-		conn, err := c.Dial()
-		if err != nil {
-			return err
-		}
-		defer conn.Close()
-		admin, view := adminv1.NewAdminServiceClient(conn), dlqChangeView{DryRun: *dry, Faults: []dlqFaultView{}}
-		for after := ""; ; {
+		view := dlqChangeView{DryRun: *dry, Faults: []dlqFaultView{}}
+		err := eachPage(c, func(admin adminv1.AdminServiceClient, after string) (string, error) {
 			answer, err := client.Call(ctx, c, admin.PurgeDLQ, &adminv1.PurgeDLQRequest{
 				Purge: &nodev1.PurgeDLQRequest{Keys: keys, All: *all, After: after, DryRun: *dry},
 			})
-			if err != nil {
-				return err
-			}
-			view.Entries += answer.GetOutcome().GetDeleted()
+			view.add(answer.GetOutcome().GetDeleted(), answer.GetOutcome().GetFaults())
 			view.Bytes += answer.GetOutcome().GetBytes()
-			view.faults(answer.GetOutcome().GetFaults())
-			after = answer.GetOutcome().GetNext()
-			if after == "" {
-				break
-			}
+			return answer.GetOutcome().GetNext(), err
+		})
+		if err != nil {
+			return err
 		}
 		return client.Show(std, c, view, func(w io.Writer) error {
 			verb := "deleted"

@@ -22,6 +22,9 @@ func controlCommands() []cli.Command {
 			}),
 		controlCommand("operations resume", "resume a paused move", "With -wait the command returns when the range has moved.",
 			func(o *clusterv1.Operation) (*change.Plan, error) {
+				if o.GetKind() == clusterv1.Operation_KIND_MOVE && o.GetState() == clusterv1.Operation_STATE_DONE {
+					return &change.Plan{Nothing: fmt.Sprintf("operation %d has ended, and %s", o.GetOperationId(), whereIs(o))}, nil
+				}
 				return control(o, nodev1.ControlOperationAction_ACTION_RESUME, operationLeft), checkControllable(o)
 			}),
 		controlCommand("operations cancel", "cancel a move: the range stays in its group",
@@ -54,11 +57,7 @@ func planCancel(o *clusterv1.Operation) (*change.Plan, error) {
 // setUpControl sets up a command that pauses, resumes or cancels an operation.
 func setUpControl(set *flag.FlagSet, plan func(*clusterv1.Operation) (*change.Plan, error)) cli.Action {
 	ch := change.Flags(set)
-	return func(ctx context.Context, std cli.Streams, args []string) error {
-		id, err := oneID(args, "move", "skerry operations")
-		if err != nil {
-			return err
-		}
+	return withID("move", "skerry operations", func(ctx context.Context, std cli.Streams, id uint64) error {
 		return ch.RunOnState(ctx, std, func(state clusterstate.State) (*change.Plan, error) {
 			o := state.Operation(id)
 			if o == nil {
@@ -66,7 +65,7 @@ func setUpControl(set *flag.FlagSet, plan func(*clusterv1.Operation) (*change.Pl
 			}
 			return plan(o)
 		})
-	}
+	})
 }
 
 // control builds the change.Plan for pausing, resuming or cancelling an operation. The last parameter is an optional function that
@@ -79,6 +78,8 @@ func control(o *clusterv1.Operation, action nodev1.ControlOperationAction_Action
 			request.Action = &nodev1.OperateRequest_ControlOperation{ControlOperation: &nodev1.ControlOperationAction{OperationId: id, Action: action}}
 		},
 		Watch: "skerry operations", Long: true,
+		InEffect: action == nodev1.ControlOperationAction_ACTION_PAUSE && o.GetPaused() ||
+			action == nodev1.ControlOperationAction_ACTION_RESUME && !o.GetPaused(),
 	}
 	if left != nil {
 		w.Left = func(state clusterstate.State, _ *nodev1.OperateResponse) (string, error) {

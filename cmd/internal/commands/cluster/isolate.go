@@ -10,8 +10,10 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/change"
+	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -35,18 +37,25 @@ func setUpIsolate(set *flag.FlagSet) cli.Action {
 		if len(args) != 1 || args[0] == "" {
 			return flags.Usagef("give one tenant")
 		}
-		return ch.RunOnState(ctx, std, func(state clusterstate.State) (*change.Plan, error) {
+		return ch.Run(ctx, std, func(ask *change.Asker) (*change.Plan, error) {
+			state, err := ask.Cluster()
+			if err != nil {
+				return nil, err
+			}
 			if *undo {
-				return planSharing(state, args[0])
+				return planSharing(ask, state, args[0])
 			}
 			format := state.GetMap().GetCluster().FormatOrFirst()
-			return planIsolation(args[0]), clusterv1.NeedsFormat("isolating a tenant", clusterv1.FeatureIsolation.Format(), format)
+			return planIsolation(state, args[0]), clusterv1.NeedsFormat("isolating a tenant", clusterv1.FeatureIsolation.Format(), format)
 		})
 	}
 }
 
-func planIsolation(tenant string) *change.Plan {
-	plan := &change.Plan{Watch: "skerry rebalance status", Long: true}
+func planIsolation(state clusterstate.State, tenant string) *change.Plan {
+	_, isolated := state.GetMap().GroupsOf(tenant)
+	own, last := state.GetMap().ReservedFor(tenant).GetGroupId(), state.GetRebalance().GetRebalance()
+	moving := last.Open() && slices.ContainsFunc(last.GetMoves(), func(m *clusterv1.PlannedMove) bool { return m.GetToGroup() == own })
+	plan := &change.Plan{Watch: "skerry rebalance status", Long: true, InEffect: isolated || moving}
 	plan.Action = func(request *nodev1.OperateRequest) {
 		request.Action = &nodev1.OperateRequest_IsolateTenant{IsolateTenant: tenant}
 	}
@@ -65,11 +74,17 @@ func planIsolation(tenant string) *change.Plan {
 }
 
 // planSharing undoes an isolation, by removing the tenant's group.
-func planSharing(state clusterstate.State, tenant string) (*change.Plan, error) {
+func planSharing(ask *change.Asker, state clusterstate.State, tenant string) (*change.Plan, error) {
 	for _, g := range slices.Backward(state.GetMap().GetGroups()) {
 		if g.GetTenant() == tenant {
 			return planRemoval(state, g.GetGroupId(), false)
 		}
 	}
-	return nil, fmt.Errorf("tenant %q has no group of its own; see: skerry groups", tenant)
+	// A removed group leaves no trace, so only the tenant's data tells a repeated undo from a mistyped name.
+	tenants := metastorev1.NewTenantServiceClient(ask.Conn)
+	listed, err := client.Call(ask.Context, ask.Client, tenants.GetTenants, &metastorev1.GetTenantsRequest{})
+	if err != nil || !slices.Contains(listed.GetTenantIds(), tenant) {
+		return nil, fmt.Errorf("tenant %q has no group of its own; see: skerry groups", tenant)
+	}
+	return &change.Plan{Nothing: fmt.Sprintf("tenant %q shares its groups already", tenant)}, nil
 }

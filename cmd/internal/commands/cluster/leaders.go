@@ -92,11 +92,7 @@ func leadersTransferCommand() cli.Command {
 func setUpLeadersTransfer(set *flag.FlagSet) cli.Action {
 	ch := change.Flags(set)
 	to := set.String("to", "", "`NODE` the new leader, which must be a voter; by default any other voter")
-	return func(ctx context.Context, std cli.Streams, args []string) error {
-		group, err := oneID(args, "group", "skerry groups")
-		if err != nil {
-			return err
-		}
+	return withID("group", "skerry groups", func(ctx context.Context, std cli.Streams, group uint64) error {
 		return ch.RunOnState(ctx, std, func(state clusterstate.State) (*change.Plan, error) {
 			if state.Group(group) == nil {
 				return nil, fmt.Errorf("there is no group %d: see: skerry groups", group)
@@ -127,21 +123,23 @@ func setUpLeadersTransfer(set *flag.FlagSet) cli.Action {
 					}
 					return "still led by " + now, nil
 				},
-				Watch: "skerry leaders",
+				Watch: "skerry leaders", InEffect: target != "" && target == before,
 			}, nil
 		})
-	}
+	})
 }
 
-// oneID parses the single argument as a numeric id. The last two parameters are for error messages: the kind of id, such as "group",
-// and the command that lists the valid ids.
-func oneID(args []string, what, list string) (uint64, error) {
-	if len(args) != 1 {
-		return 0, flags.Usagef("give the number of one %s; see: %s", what, list)
+// withID returns the action of a command whose single argument is a numeric id. The first two parameters are for error
+// messages: the kind of id, such as "group", and the command that lists the valid ids.
+func withID(what, list string, do func(context.Context, cli.Streams, uint64) error) cli.Action {
+	return func(ctx context.Context, std cli.Streams, args []string) error {
+		if len(args) != 1 {
+			return flags.Usagef("give the number of one %s; see: %s", what, list)
+		}
+		id, err := strconv.ParseUint(args[0], 10, 64)
+		if err != nil || id == 0 {
+			return flags.Usagef("%q is not a valid %s number; see: %s", args[0], what, list)
+		}
+		return do(ctx, std, id)
 	}
-	id, err := strconv.ParseUint(args[0], 10, 64)
-	if err != nil || id == 0 {
-		return 0, flags.Usagef("%q is not a valid %s number; see: %s", args[0], what, list)
-	}
-	return id, nil
 }

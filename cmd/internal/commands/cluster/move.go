@@ -30,11 +30,7 @@ the command with -wait.
 func setUpRangesMove(set *flag.FlagSet) cli.Action {
 	ch := change.Flags(set)
 	to := set.String("to", "", "`GROUP` number of the target group; required")
-	return func(ctx context.Context, std cli.Streams, args []string) error {
-		id, err := oneID(args, "range", "skerry ranges")
-		if err != nil {
-			return err
-		}
+	return withID("range", "skerry ranges", func(ctx context.Context, std cli.Streams, id uint64) error {
 		if *to == "" {
 			return flags.Usagef("give -to with the number of the group that takes the range; see: skerry groups")
 		}
@@ -48,7 +44,7 @@ func setUpRangesMove(set *flag.FlagSet) cli.Action {
 		return ch.RunOnState(ctx, std, func(state clusterstate.State) (*change.Plan, error) {
 			return planMove(state, id, target)
 		})
-	}
+	})
 }
 
 // planMove plans the move according to whether the range is still in its old group, is moving, or has already moved. Handling all

@@ -145,14 +145,15 @@ func (n nodeChange) setUp(set *flag.FlagSet) cli.Action {
 			case len(ids) == 0:
 				return &change.Plan{Nothing: strings.Join(skipped, "; ")}, nil
 			case *off:
-				return &change.Plan{Action: setNodeState(ids, clusterv1.NodeState_NODE_STATE_UP)}, nil
+				return planNodeState(state, ids, clusterv1.NodeState_NODE_STATE_UP), nil
 			case n.removes:
 				warnOfZones(std, state, state.GetMap().GetCluster().GetSettings(), ids...)
 			}
-			left := func(state clusterstate.State, _ *nodev1.OperateResponse) (string, error) {
+			w := planNodeState(state, ids, n.state)
+			w.Left = func(state clusterstate.State, _ *nodev1.OperateResponse) (string, error) {
 				return n.progress(state, ids, ch.Force)
 			}
-			return &change.Plan{Action: setNodeState(ids, n.state), Watch: "skerry nodes", Left: left}, nil
+			return w, nil
 		})
 		// Older releases mark an action that they do not know only by this message.
 		if err != nil && strings.Contains(err.Error(), "no action that this release") {
@@ -195,6 +196,11 @@ func (n nodeChange) progress(state clusterstate.State, ids []string, force bool)
 		left = n.unsafe(state, ids[0])
 	}
 	return left, nil
+}
+
+func planNodeState(state clusterstate.State, ids []string, to clusterv1.NodeState) *change.Plan {
+	differs := slices.ContainsFunc(ids, func(id string) bool { return state.Node(id).GetState() != to })
+	return &change.Plan{Action: setNodeState(ids, to), Watch: "skerry nodes", InEffect: !differs}
 }
 
 // setNodeState returns the action for the nodes. One node gets the action that every release knows.

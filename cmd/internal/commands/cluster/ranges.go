@@ -1,10 +1,12 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -92,11 +94,7 @@ func setUpRangesSplit(set *flag.FlagSet) cli.Action {
 	ch := change.Flags(set)
 	at := set.String("at", "", "`HEX` position in the hash space at which the second range starts")
 	tenant := set.String("tenant", "", "`TENANT[:SHARD]` tenant, or data shard of a tenant, at which the second range starts")
-	return func(ctx context.Context, std cli.Streams, args []string) error {
-		id, err := oneID(args, "range", "skerry ranges")
-		if err != nil {
-			return err
-		}
+	return withID("range", "skerry ranges", func(ctx context.Context, std cli.Streams, id uint64) error {
 		if *at != "" && *tenant != "" {
 			return flags.Usagef("give -at or -tenant, not both")
 		}
@@ -108,16 +106,19 @@ func setUpRangesSplit(set *flag.FlagSet) cli.Action {
 		if err != nil {
 			return err
 		}
+		point = cmp.Or(point, tenantPoint)
 		return ch.Run(ctx, std, func(ask *change.Asker) (*change.Plan, error) {
+			state, unknown := ask.Cluster() // Only -tenant needs the state. The router waits for a leader itself.
+			if last := lastOfKind(state, id, clusterv1.Operation_KIND_SPLIT); splitAt(last, point) {
+				return planRepeat(last), nil
+			}
 			if *tenant != "" {
-				state, err := ask.Cluster()
-				if err != nil {
+				if err := cmp.Or(unknown, holdsPoint(state, id, keyspace, tenantPoint, *tenant)); err != nil {
 					return nil, err
 				}
-				if err := holdsPoint(state, id, keyspace, tenantPoint, *tenant); err != nil {
-					return nil, err
-				}
-				point = tenantPoint
+			}
+			if r := state.Range(id); r != nil && r.GetLo() == point && (point != 0 || *tenant != "") {
+				return &change.Plan{Nothing: fmt.Sprintf("range %d begins there already", id)}, nil
 			}
 			return &change.Plan{
 				Action: func(request *nodev1.OperateRequest) {
@@ -126,7 +127,40 @@ func setUpRangesSplit(set *flag.FlagSet) cli.Action {
 				Left: operationLeft, Watch: "skerry operations",
 			}, nil
 		})
+	})
+}
+
+// lastOfKind returns the split or merge that was asked for a range, if it is running, or if its result still exists.
+// Otherwise it returns nil.
+func lastOfKind(state clusterstate.State, id uint64, kind clusterv1.Operation_Kind) *clusterv1.Operation {
+	last := state.LastOf(id)
+	if last.GetKind() != kind || last.GetBefore()[0].GetRangeId() != id {
+		return nil
 	}
+	if last.Ended() && !slices.ContainsFunc(last.GetAfter(), func(r *clusterv1.Range) bool { return state.Range(r.GetRangeId()) != nil }) {
+		return nil
+	}
+	return last
+}
+
+// splitAt reports whether an operation has split its range at a point. The point 0 stands for the middle.
+func splitAt(o *clusterv1.Operation, point uint64) bool {
+	if len(o.GetAfter()) != 2 {
+		return false
+	}
+	r := o.GetBefore()[0]
+	half := cmp.Or((r.GetHi()-r.GetLo())/2, 1<<63) // The width of a whole keyspace overflows to 0.
+	return o.GetAfter()[1].GetLo() == cmp.Or(point, r.GetLo()+half)
+}
+
+// planRepeat plans a split or merge that an operation has already begun or completed.
+func planRepeat(o *clusterv1.Operation) *change.Plan {
+	id := o.GetOperationId()
+	if o.Ended() {
+		return &change.Plan{Nothing: fmt.Sprintf("operation %d has done this already", id)}
+	}
+	begun := &nodev1.OperateResponse{OperationId: id, Steps: []string{fmt.Sprintf("operation %d is already doing this", id)}}
+	return &change.Plan{Begun: begun, Left: operationLeft, Watch: "skerry operations"}
 }
 
 // parsePoint parses the leading hexadecimal digits of a point, which is a 64-bit position in the hash space. It returns 0 for an empty string.
@@ -160,16 +194,13 @@ func parseTenantPoint(text string) (clusterv1.Keyspace, uint64, error) {
 	return keyspace, point, nil
 }
 
-// holdsPoint returns an error unless the range can be split at the point.
+// holdsPoint returns an error unless the point is in the range.
 func holdsPoint(state clusterstate.State, id uint64, keyspace clusterv1.Keyspace, point uint64, what string) error {
 	r := state.Range(id)
 	if r == nil {
 		return fmt.Errorf("there is no range %d: see: skerry ranges", id)
 	}
 	if r.GetKeyspace() == keyspace && r.Contains(point) {
-		if point == r.GetLo() {
-			return fmt.Errorf("range %d begins with %q already", id, what)
-		}
 		return nil
 	}
 	for _, other := range state.GetMap().GetRanges() {
@@ -191,12 +222,12 @@ func rangesMergeCommand() cli.Command {
 
 func setUpRangesMerge(set *flag.FlagSet) cli.Action {
 	ch := change.Flags(set)
-	return func(ctx context.Context, std cli.Streams, args []string) error {
-		id, err := oneID(args, "range", "skerry ranges")
-		if err != nil {
-			return err
-		}
-		return ch.Run(ctx, std, func(*change.Asker) (*change.Plan, error) {
+	return withID("range", "skerry ranges", func(ctx context.Context, std cli.Streams, id uint64) error {
+		return ch.Run(ctx, std, func(ask *change.Asker) (*change.Plan, error) {
+			state, _ := ask.Cluster() // The state only reveals a repeat. The router waits for a leader itself.
+			if last := lastOfKind(state, id, clusterv1.Operation_KIND_MERGE); last != nil {
+				return planRepeat(last), nil
+			}
 			return &change.Plan{
 				Action: func(request *nodev1.OperateRequest) {
 					request.Action = &nodev1.OperateRequest_Merge{Merge: &nodev1.MergeAction{RangeId: id}}
@@ -204,5 +235,5 @@ func setUpRangesMerge(set *flag.FlagSet) cli.Action {
 				Left: operationLeft, Watch: "skerry operations",
 			}, nil
 		})
-	}
+	})
 }

@@ -36,9 +36,12 @@ command waits for that one.
 			Setup: setUpRebalanceStart,
 		},
 		rebalanceStatusCommand(),
-		steerCommand("pause", "pause a rebalance and its moves", nodev1.RebalanceAction_ACTION_PAUSE, nil),
-		steerCommand("resume", "resume a paused rebalance, or change the limits of a running one", nodev1.RebalanceAction_ACTION_RESUME, rebalanceLeft),
-		steerCommand("stop", "end a rebalance, and cancel its moves", nodev1.RebalanceAction_ACTION_STOP, stopLeft),
+		steerCommand("pause", "pause a rebalance and its moves",
+			nodev1.RebalanceAction_ACTION_PAUSE, clusterv1.Rebalance_STATE_PAUSED, nil),
+		steerCommand("resume", "resume a paused rebalance, or change the limits of a running one",
+			nodev1.RebalanceAction_ACTION_RESUME, clusterv1.Rebalance_STATE_RUNNING, rebalanceLeft),
+		steerCommand("stop", "end a rebalance, and cancel its moves",
+			nodev1.RebalanceAction_ACTION_STOP, clusterv1.Rebalance_STATE_STOPPED, stopLeft),
 	}
 }
 
@@ -55,11 +58,16 @@ func rebalanceChange(action *nodev1.RebalanceAction) *change.Plan {
 // rebalancing returns the last rebalance. It fails if the cluster's data format does not support rebalancing.
 func rebalancing(ask *change.Asker) (*clusterv1.Rebalance, error) {
 	state, err := ask.Cluster()
-	if err != nil {
-		return nil, err
-	}
-	return state.GetRebalance().GetRebalance(), clusterv1.CanRebalance(state.GetMap().GetCluster().FormatOrFirst())
+	return state.GetRebalance().GetRebalance(), cmp.Or(err, clusterv1.CanRebalance(state.GetMap().GetCluster().FormatOrFirst()))
 }
+
+// hasLimits reports whether a rebalance already has the limits that an action asks for.
+func hasLimits(r *clusterv1.Rebalance, action *nodev1.RebalanceAction) bool {
+	return keeps(action.GetBytesPerSecond(), r.GetBytesPerSecond()) && keeps(action.GetMovesAtOnce(), r.GetMovesAtOnce())
+}
+
+// keeps reports whether a flag, which is 0 if it was not given, leaves a value as it is.
+func keeps[N uint32 | uint64](given, value N) bool { return given == 0 || given == value }
 
 func limitFlags(set *flag.FlagSet, action *nodev1.RebalanceAction) {
 	set.Func("rate", "`BYTES` maximum bytes to copy per second; overrides the setting rebalance-rate",
@@ -86,13 +94,13 @@ func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
 			last, err := rebalancing(ask)
 			w := rebalanceChange(action)
 			w.Left = untilSpread(std)
-			plain := action.GetPlanId() == "" && action.GetBytesPerSecond() == 0 && action.GetMovesAtOnce() == 0 && goal.GetStreamGroups() == 0
+			same := action.GetPlanId() == "" && hasLimits(last, action) && keeps(goal.GetStreamGroups(), last.GetGoal().GetStreamGroups())
 			switch {
 			case err != nil:
 				return nil, err
 			case last.GetState() == clusterv1.Rebalance_STATE_PAUSED:
 				return nil, fmt.Errorf("rebalance %d is paused: run skerry rebalance resume, or skerry rebalance stop", last.GetId())
-			case last.Open() && plain:
+			case last.Open() && same:
 				w.Begun = &nodev1.OperateResponse{RebalanceId: last.GetId(), Steps: []string{fmt.Sprintf("rebalance %d is already running", last.GetId())}}
 				return w, nil
 			case last.Open() || action.GetPlanId() != "": // send the request as it is, and let the cluster accept or refuse it
@@ -199,7 +207,9 @@ func planFill(ask *change.Asker, count uint32, goal *clusterv1.RebalanceGoal) (*
 	return w, err
 }
 
-func steerCommand(name, summary string, action nodev1.RebalanceAction_Action, left func(clusterstate.State, *nodev1.OperateResponse) (string, error)) cli.Command {
+func steerCommand(name, summary string, action nodev1.RebalanceAction_Action, to clusterv1.Rebalance_State,
+	left func(clusterstate.State, *nodev1.OperateResponse) (string, error),
+) cli.Command {
 	return cli.Command{
 		Name: "rebalance " + name, Summary: summary, Detail: change.Help,
 		Advises: true,
@@ -213,7 +223,9 @@ func steerCommand(name, summary string, action nodev1.RebalanceAction_Action, le
 					last, err := rebalancing(ask)
 					w := rebalanceChange(wanted)
 					w.Left, w.Again = left, ""
-					if action == nodev1.RebalanceAction_ACTION_STOP && (last == nil || last.GetState() == clusterv1.Rebalance_STATE_DONE) {
+					w.InEffect = last.GetState() == to && hasLimits(last, wanted)
+					done := last.GetState() == clusterv1.Rebalance_STATE_DONE
+					if done && to != clusterv1.Rebalance_STATE_PAUSED || last == nil && to == clusterv1.Rebalance_STATE_STOPPED {
 						w.Nothing = "no rebalance is running"
 					}
 					return w, err

@@ -32,18 +32,14 @@ you cancel it: skerry operations cancel
 func setUpGroupsRemove(set *flag.FlagSet) cli.Action {
 	ch := change.Flags(set)
 	keep := set.Bool("keep", false, "cancel the removal, and keep the group")
-	return func(ctx context.Context, std cli.Streams, args []string) error {
-		id, err := oneID(args, "group", "skerry groups")
-		if err != nil {
-			return err
-		}
+	return withID("group", "skerry groups", func(ctx context.Context, std cli.Streams, id uint64) error {
 		if id == clusterv1.DirectoryGroup {
 			return flags.Usagef("group %d is the directory, which cannot be removed; see: skerry groups", id)
 		}
 		return ch.RunOnState(ctx, std, func(state clusterstate.State) (*change.Plan, error) {
 			return planRemoval(state, id, *keep)
 		})
-	}
+	})
 }
 
 // planRemoval plans the removal of a group. It first checks whether the group still exists, so that the command is safe to repeat.
@@ -64,7 +60,7 @@ func planRemoval(state clusterstate.State, id uint64, keep bool) (*change.Plan, 
 		Action: func(request *nodev1.OperateRequest) {
 			request.Action = &nodev1.OperateRequest_RemoveGroup{RemoveGroup: &nodev1.RemoveGroupAction{GroupId: id, Keep: keep}}
 		},
-		Watch: "skerry operations", Long: true,
+		Watch: "skerry operations", Long: true, InEffect: keep != (state.Group(id).GetState() == clusterv1.GroupState_GROUP_STATE_LEAVING),
 	}
 	if !keep {
 		w.Left = func(state clusterstate.State, _ *nodev1.OperateResponse) (string, error) { return groupLeft(state, id) }

@@ -60,7 +60,7 @@ func Command() cli.Command {
 			set.DurationVar(&i.client.Timeout, "timeout", 10*time.Second, "`DURATION` how long to try to reach each node")
 			set.StringVar(&i.Restore, "restore", "", "`BACKUP` restore this backup into the cluster: PLACE/ID, or a PLACE for the newest backup there")
 			set.BoolVar(&i.Unattended, "unattended", false, "succeed if there is a cluster already, and refuse a bucket that another cluster owns")
-			i.flags = set
+			i.flags, i.client.Format = set, client.FormatFlag(set)
 			i.takeOver, i.places = recoverycli.TakeOverFlags(set)
 			i.client.Security.Declare(set)
 			i.client.Security.DeclarePlaintext(set)
@@ -95,11 +95,13 @@ func (i *initialization) run(ctx context.Context, std cli.Streams, args []string
 	if !flags.Given(i.flags, "replication-factor") {
 		i.ReplicationFactor = 0
 	}
-	join, err := recoverycli.Client(&i.client, i.places, std).Init(ctx, i.InitOptions)
-	if err != nil || join == nil || i.Unattended {
-		return err
-	}
-	return nextSteps(std.Out, addresses[0], strings.Join(join, ","), i.client.Security.Given())
+	return client.Narrate(std, i.client.Format, func(std cli.Streams) (any, error) {
+		founded, err := recoverycli.Client(&i.client, i.places, std).Init(ctx, i.InitOptions)
+		if err != nil || founded.Join == nil || i.Unattended {
+			return founded, err
+		}
+		return founded, nextSteps(std.Out, addresses[0], strings.Join(founded.Join, ","), i.client.Security.Given())
+	})
 }
 
 const maxGroups = 1024

@@ -249,19 +249,22 @@ func writeComparison(w io.Writer, c mirror.Comparison) error {
 }
 
 func setUpFinish(set *flag.FlagSet) cli.Action {
-	s := declare(set)
+	s, c := declare(set), &client.Client{Format: client.FormatFlag(set)}
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		return s.run(std, args, func(m *mirror.Mirror) error {
 			next, err := m.Finish(ctx)
+			text := output.Textf("%s; %s\n", totals(m), next)
 			switch {
-			case err == nil && next == "":
-				_, err = fmt.Fprintln(std.Out, "nothing to do: this mirror is finished already")
 			case err != nil && ctx.Err() != nil:
 				return fmt.Errorf("%w; no mirror is running now; to continue, run either: skerry mirror, or: skerry mirror finish", client.ErrInterrupted)
-			case err == nil:
-				_, err = fmt.Fprintf(std.Out, "%s; %s\n", totals(m), next)
+			case err != nil:
+				return err
+			case next == "":
+				text = output.Text("nothing to do: this mirror is finished already\n")
 			}
-			return err
+			t := m.Totals()
+			document := map[string]any{"changed": next != "", "added": t.Added, "forgotten": t.Forgotten, "corrected": t.Corrected}
+			return client.Show(std, c, document, text, nil)
 		})
 	}
 }

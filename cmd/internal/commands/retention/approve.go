@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
+	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/base/timearg"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
@@ -124,7 +125,8 @@ func writeApproval(std cli.Streams, c *client.Client, answer *adminv1.ApproveRet
 	document := struct {
 		DryRun bool           `json:"dry_run"`
 		Groups []approvalView `json:"groups"`
-	}{dry, views}
+		operation.Preview
+	}{dry, views, operation.PreviewOf(dry, len(table.Rows) > 0)}
 	return client.Show(std, c, document, func(w io.Writer) error {
 		if len(table.Rows) == 0 {
 			return output.WriteAll(w, output.Text("no group is waiting for this approval; see: skerry retention plan\n"), silent.Write)

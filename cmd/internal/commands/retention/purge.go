@@ -7,6 +7,7 @@ import (
 	"io"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
+	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
@@ -46,12 +47,14 @@ func setUpPurge(set *flag.FlagSet) cli.Action {
 		view := struct {
 			DryRun     bool   `json:"dry_run"`
 			Tombstones uint64 `json:"tombstones"`
+			operation.Preview
 		}{DryRun: *dryRun}
 		silent := client.NewFailedGroups()
 		for _, group := range response.GetGroups() {
 			silent.Record(group.GetGroupId(), group.GetError())
 			view.Tombstones += group.GetOutcome().GetIndexShards()
 		}
+		view.Preview = operation.PreviewOf(*dryRun, view.Tombstones > 0)
 		return client.Show(std, c, view, func(w io.Writer) error {
 			text := "workers now delete the objects of %s, which can no longer be undone\n"
 			if *dryRun {

@@ -4,10 +4,10 @@ import (
 	"context"
 	"flag"
 	"fmt"
-	"io"
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
+	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/base/timearg"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
@@ -53,14 +53,16 @@ func setUpUndo(set *flag.FlagSet) cli.Action {
 		}
 		return scan.Show(std, args, func(c *recovery.Client) (*recovery.ScanReport, error) {
 			return c.UndoRetention(ctx, recovery.UndoOptions{Since: since, DryRun: *dryRun, Overlapping: overlapping, Scan: scan.Open,
-				Tenant:    set.Lookup("tenant").Value.String(),
-				Cancelled: func(answer *adminv1.UndoRetentionResponse) error { return writeUndone(std.Err, answer, *dryRun) }})
+				Tenant: set.Lookup("tenant").Value.String(),
+				Cancelled: func(answer *adminv1.UndoRetentionResponse) error {
+					return writeUndone(std, scan.Client, answer, *dryRun)
+				}})
 		})
 	}
 }
 
 // writeUndone prints how many removed index shards keep their objects because the deletion was cancelled.
-func writeUndone(w io.Writer, answer *adminv1.UndoRetentionResponse, dry bool) error {
+func writeUndone(std cli.Streams, c *client.Client, answer *adminv1.UndoRetentionResponse, dry bool) error {
 	silent, kept, late := client.NewFailedGroups(), uint64(0), uint64(0)
 	for _, group := range answer.GetGroups() {
 		silent.Record(group.GetGroupId(), group.GetError())
@@ -76,5 +78,10 @@ func writeUndone(w io.Writer, answer *adminv1.UndoRetentionResponse, dry bool) e
 		text += fmt.Sprintf("too late to restore %s: the objects will be deleted together with those of earlier removals\n",
 			output.Plural(late, "removed shard"))
 	}
-	return output.WriteAll(w, output.Text(text), silent.Write)
+	err := output.WriteAll(std.Err, output.Text(text), silent.Write)
+	if err != nil || !dry {
+		return err
+	}
+	// A dry run does not scan the bucket, so it has no other report.
+	return client.Show(std, c, operation.PreviewOf(dry, kept > 0), output.Text(""), nil)
 }

@@ -3,7 +3,9 @@ package clustersettings
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -54,36 +56,18 @@ func All() []Setting {
 		inField("repair-after", "time without heartbeats after which a node's replicas are recreated elsewhere; or never",
 			"5m0s",
 			func(s *clusterv1.Settings) *int64 { return &s.RepairAfter }, periodText, orWord("never", -1, setRepairAfter)),
-		{
-			"leader-balance", "on: leaders are spread over the nodes; off: they are moved only to drain a node", "on",
-			func(s *clusterv1.Settings) string { return ifSet(s.GetLeaderBalanceOff(), "off") },
-			func(s *clusterv1.Settings, value string) error {
-				on, err := flags.ParseBool(value)
-				s.LeaderBalanceOff = !on
-				return err
-			},
-			func(s *clusterv1.Settings) { s.LeaderBalanceOff = false },
-		},
+		onOff("leader-balance", "on: leaders are spread over the nodes; off: they are moved only to drain a node", true,
+			func(s *clusterv1.Settings) bool { return !s.GetLeaderBalanceOff() },
+			func(s *clusterv1.Settings, on bool) { s.LeaderBalanceOff = !on }),
 		inField("rebalance", "if groups are uneven: auto moves ranges, advise only adds a doctor finding, off does nothing",
 			"advise",
 			func(s *clusterv1.Settings) *clusterv1.RebalanceMode { return &s.Rebalance },
 			clusterv1.RebalanceMode.Word, setMode),
-		{
-			"rebalance-after", "how long groups must be uneven before rebalance=auto or advise acts; load is averaged over a fifth of this time",
+		inField("rebalance-after",
+			"how long groups must be uneven before rebalance=auto or advise acts; load is averaged over a fifth of this time",
 			unset.RebalanceAfterOrDefault().String(),
-			func(s *clusterv1.Settings) string {
-				return ifSet(s.GetRebalanceAfter(), s.RebalanceAfterOrDefault().String())
-			},
-			func(s *clusterv1.Settings, value string) error {
-				after, err := timearg.ParseDuration(value)
-				s.RebalanceAfter = int64(after)
-				if err != nil || after != s.RebalanceAfterOrDefault() {
-					return fmt.Errorf("want a duration from 1s to 24h")
-				}
-				return nil
-			},
-			func(s *clusterv1.Settings) { s.RebalanceAfter = 0 },
-		},
+			func(s *clusterv1.Settings) *int64 { return &s.RebalanceAfter },
+			periodText, setRebalanceAfter),
 		inField("rebalance-rate", "maximum bytes per second that a rebalance copies",
 			bytesize.Format(int64(unset.RebalanceRateOrDefault())),
 			func(s *clusterv1.Settings) *uint64 { return &s.RebalanceRate }, sizeText, SetRate),
@@ -122,12 +106,8 @@ func All() []Setting {
 			"size limit of the sources of one compaction job; auto means 4GiB, but for segments none, or 512MiB if job-segments is above 20",
 			"auto",
 			func(s *clusterv1.Settings) *uint64 { return &s.JobBytes }, sizeText, orWord("auto", 0, setJobBytes)),
-		{
-			"merging", "on: small finished blocks are merged, which speeds up long queries; off after an upgrade or import", "on",
-			func(s *clusterv1.Settings) string { return ifSet(!s.GetMerging(), "off") },
-			func(s *clusterv1.Settings, value string) error { return setSwitch(&s.Merging, value) },
-			func(s *clusterv1.Settings) { s.Merging = true },
-		},
+		onOff("merging", "on: small finished blocks are merged, which speeds up long queries; off after an upgrade or import", true,
+			(*clusterv1.Settings).GetMerging, func(s *clusterv1.Settings, on bool) { s.Merging = on }),
 		{
 			"merge-dataset-bytes", "size of one service's data in a merged block, if that is older than four hours; default means 32MiB, but an upgrade leaves 1MiB",
 			bytesize.Format(clusterv1.DefaultMergeDatasetBytes),
@@ -137,18 +117,24 @@ func All() []Setting {
 			setMergeDatasetBytes,
 			func(s *clusterv1.Settings) { s.MergeDatasetBytes = clusterv1.DefaultMergeDatasetBytes },
 		},
-		{
-			"partial-queries", "on: queries leave out a stream group that has lost its majority, instead of failing", "off",
-			func(s *clusterv1.Settings) string { return ifSet(s.GetPartialQueries(), "on") },
-			func(s *clusterv1.Settings, value string) error { return setSwitch(&s.PartialQueries, value) },
-			func(s *clusterv1.Settings) { s.PartialQueries = false },
-		},
+		onOff("partial-queries", "on: queries leave out a stream group that has lost its majority, instead of failing", false,
+			(*clusterv1.Settings).GetPartialQueries, func(s *clusterv1.Settings, on bool) { s.PartialQueries = on }),
 	}
 }
 
-func setSwitch(on *bool, value string) (err error) {
-	*on, err = flags.ParseBool(value)
-	return err
+// onOff describes a boolean setting.
+func onOff(name, meaning string, standard bool, get func(*clusterv1.Settings) bool, put func(*clusterv1.Settings, bool)) Setting {
+	words := map[bool]string{true: "on", false: "off"}
+	return Setting{
+		name, meaning, words[standard],
+		func(s *clusterv1.Settings) string { return ifSet(get(s) != standard, words[!standard]) },
+		func(s *clusterv1.Settings, text string) error {
+			on, err := flags.ParseBool(text)
+			put(s, on)
+			return err
+		},
+		func(s *clusterv1.Settings) { put(s, standard) },
+	}
 }
 
 func setMode(to *clusterv1.RebalanceMode, value string) error {
@@ -160,13 +146,16 @@ func setMode(to *clusterv1.RebalanceMode, value string) error {
 	return nil
 }
 
-func setJobBytes(to *uint64, value string) error {
-	n, err := bytesize.Parse(value)
-	if err != nil || n < clusterv1.MinJobBytes {
-		return fmt.Errorf("want a size of at least 1MiB, or auto")
+// bounded returns a parser that accepts what a shared parser accepts, within limits.
+func bounded[T int64 | uint64, V ~int64](parse func(string) (V, error), least, most V, want string) parser[T] {
+	return func(to *T, text string) error {
+		value, err := parse(text)
+		if err != nil || value < least || value > most {
+			return errors.New(want)
+		}
+		*to = T(value)
+		return nil
 	}
-	*to = uint64(n)
-	return nil
 }
 
 func setMergeDatasetBytes(s *clusterv1.Settings, value string) error {
@@ -180,20 +169,21 @@ func setMergeDatasetBytes(s *clusterv1.Settings, value string) error {
 	return nil
 }
 
+var (
+	setJobBytes = bounded[uint64](bytesize.Parse, clusterv1.MinJobBytes, math.MaxInt64, "want a size of at least 1MiB, or auto")
+	setPeriod   = bounded[int64](timearg.ParseDuration, clusterv1.MinPeriod, clusterv1.MaxPeriod,
+		"want a duration such as 30m or 24h, from 1s to a year")
+	setRebalanceAfter = bounded[int64](timearg.ParseDuration, clusterv1.MinRebalanceAfter, clusterv1.MaxRebalanceAfter,
+		"want a duration from 1s to 24h")
+	setRepairAfter = bounded[int64](timearg.ParseDuration, 10*time.Second, math.MaxInt64,
+		"want a duration such as 10m, at least 10s, or never")
+)
+
 func periodText(nanoseconds int64) string {
 	if nanoseconds < 0 {
 		return "never"
 	}
 	return time.Duration(nanoseconds).String()
-}
-
-func setPeriod(to *int64, value string) error {
-	period, err := timearg.ParseDuration(value)
-	*to = int64(period)
-	if err != nil || period < clusterv1.MinPeriod || period > clusterv1.MaxPeriod {
-		return fmt.Errorf("want a duration such as 30m or 24h, from 1s to a year")
-	}
-	return nil
 }
 
 // ifSet returns text, or "" if value is the zero value, which stands for the default.
@@ -226,12 +216,8 @@ func within(least, most uint64) parser[uint32] {
 
 // SetRate parses the bytes per second of a rebalance.
 func SetRate(to *uint64, text string) error {
-	n, err := bytesize.Parse(strings.TrimSuffix(text, "/s"))
-	*to = uint64(n)
-	if err != nil || n < clusterv1.MinRebalanceRate {
-		return fmt.Errorf("want bytes such as 16MiB, at least %s", bytesize.Format(clusterv1.MinRebalanceRate))
-	}
-	return nil
+	want := "want bytes such as 16MiB, at least " + bytesize.Format(clusterv1.MinRebalanceRate)
+	return bounded[uint64](bytesize.Parse, clusterv1.MinRebalanceRate, math.MaxInt64, want)(to, strings.TrimSuffix(text, "/s"))
 }
 
 func setOdd(to *uint32, text string) error {
@@ -240,15 +226,6 @@ func setOdd(to *uint32, text string) error {
 		return fmt.Errorf("want an odd number from 1 to 9")
 	}
 	*to = uint32(n)
-	return nil
-}
-
-func setRepairAfter(to *int64, value string) error {
-	after, err := timearg.ParseDuration(value)
-	if err != nil || after < 10*time.Second {
-		return fmt.Errorf("want a duration such as 10m, at least 10s, or never")
-	}
-	*to = int64(after)
 	return nil
 }
 
