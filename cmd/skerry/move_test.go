@@ -77,9 +77,12 @@ func TestControlMoves(t *testing.T) {
 	r.want(t, "ranges move 1 -to 3", exitOK, "accepted: the change continues in the background; see: skerry operations -addr "+r.addr+"\n")
 	r.want(t, "operations pause 8 -reason night", exitOK, "ACTION_PAUSE operation 8\ndone\n")
 	r.want(t, "operations pause 8", exitOK, "nothing to do: the cluster is already in that state\n")
+	r.want(t, "operations pause 8 -dry-run -o json", exitOK, `"would_change": false`)
+	r.want(t, "operations resume 8 -dry-run -o json", exitOK, `"would_change": true`)
 	r.want(t, "operations", exitOK, "operation 8: paused; ")
 	r.want(t, "ranges move 1 -to 3 -wait -wait-timeout 100ms", exitPending, "operation 8 is already moving the range")
 	r.want(t, "operations resume 8 -wait", exitOK, "ACTION_RESUME operation 8\ndone\n")
+	r.want(t, "operations resume 8 -wait", exitOK, "nothing to do\n")
 	r.want(t, "operations cancel 8", exitFailure,
 		"operation 8 has ended, and the range is in group 3, as range 11; to move the range back: skerry ranges move 11 -to 2")
 
