@@ -72,6 +72,12 @@ func (t *Tombstones) name(location blockobject.Location) bool {
 	return named
 }
 
+// undoable reports whether retention has removed a block by name, and an undo may still bring it back. Backups lack such
+// tombstones, so in a catch-up it is that of a surviving group, and can be trusted.
+func (t *Tombstones) undoable(location blockobject.Location) bool {
+	return t.name(location) && !t.blocks[location]
+}
+
 func (t *Tombstones) cover(location blockobject.Location) bool {
 	return t.name(location) || location.ID.Time() < t.before[directory{location.Kind, location.Shard, location.Directory}]
 }
