@@ -8,7 +8,9 @@ import (
 
 	"github.com/oklog/ulid/v2"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	"github.com/skerrydb/skerry/internal/history"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
@@ -74,7 +76,16 @@ func (s *simulation) addPast(ctx context.Context, t *tenant, shard uint32, data 
 	}
 	call := s.model.offset(time.Now())
 	var trailer metadata.MD
-	if err := await(ctx, time.Minute, func() error { return s.add(ctx, block, grpc.Trailer(&trailer)) }); err != nil {
+	var refused error
+	err = await(ctx, time.Minute, func() error {
+		err := s.add(ctx, block, grpc.Trailer(&trailer))
+		if status.Code(err) == codes.InvalidArgument { // A worker is deleting the partition. Clients do not retry this code.
+			refused = err
+			return nil
+		}
+		return err
+	})
+	if err := errors.Join(err, refused); err != nil {
 		return err
 	}
 	if reasons := trailer.Get(router.IgnoredTrailer); len(reasons) > 0 {
