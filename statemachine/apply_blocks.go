@@ -22,7 +22,7 @@ import (
 var ErrWrongSpan = refusal.ErrWrongSpan
 
 var errBuried = errors.New("retention is deleting all objects of the block's partition, and so its object too: " +
-	"once skerry tombstones list no longer shows that partition, upload the object again, and repeat the add")
+	"once that is done, upload the object again, and repeat the add; see: skerry tombstones list")
 
 // addBlock indexes a block and queues it for compaction. It ignores a block that is already indexed or was already compacted.
 func addBlock(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {

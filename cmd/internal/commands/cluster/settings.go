@@ -66,7 +66,7 @@ func settingsSetCommand() cli.Command {
 
 func setUpSettingsSet(set *flag.FlagSet) cli.Action {
 	ch := change.Flags(set)
-	file := set.String("file", "", "`FILE` YAML file with settings, as skerry settings -o yaml prints them; arguments override it")
+	file := set.String("file", "", "`FILE` YAML file with settings, which arguments override; for its form, see: skerry settings -o yaml")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		inFile, err := clustersettings.ReadFile(*file, std.Env)
 		if err != nil {
