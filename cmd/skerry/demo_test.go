@@ -127,6 +127,33 @@ func TestDemo(t *testing.T) {
 	}
 	d.paste(grow, exitFailure, "has 6 nodes already")
 
+	events := func(args ...string) string {
+		return mustSkerry(t, append([]string{"events", "-addr", address}, args...)...)
+	}
+	d.await("the history has the end of the rebalance", func() bool { return strings.Contains(events(), "Rebalance 1 has finished") })
+	story, all := events(), events("-all")
+	if strings.Count(story, "\n") > 20 || strings.Count(all, "\n") < 40 || strings.Contains(story, `{"`) ||
+		!regexp.MustCompile(`UTC +Nodes? 127\.\S+.* joined the cluster`).MatchString(story) {
+		t.Errorf("the history is:\n%s", story)
+	}
+	if objects := events("-o", "json"); strings.Count(objects, "\n") < strings.Count(all, "\n") {
+		t.Errorf("JSON lacks events:\n%s", objects)
+	}
+	if got := events("-kind", "operator", "-limit", "1"); !strings.Contains(got, "Rebalance 1 was started by") {
+		t.Errorf("the last change is %q", got)
+	}
+	if got := events("-until", "1h", "-o", "json") + events("-node", "127.0.0.99"); got != "" {
+		t.Errorf("filters let through %q", got)
+	}
+	if got := events("-node", strings.Split(address, ":")[0], "-kind", "process", "-all"); !strings.Contains(got, "starting") {
+		t.Errorf("the first node, by its name, has the events %q", got)
+	}
+	for _, wrong := range [][]string{{"-kind", "crash"}, {"-until", "soon"}, {"-until", "2d"}, {"-until", "1h", "-follow"}} {
+		if code, out := skerry(t, append([]string{"events", "-addr", address}, wrong...)...); code != exitUsage {
+			t.Errorf("events %v: exit code %d, %s", wrong, code, out)
+		}
+	}
+
 	d.paste(kill, exitOK, " in zone-3 with SIGKILL")
 	killed := time.Now().UTC().Format(time.RFC3339Nano)
 	if d.nodes() != 5 {

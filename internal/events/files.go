@@ -81,10 +81,11 @@ func readFrom(dir string, kind Kind, request *nodev1.ListEventsRequest) (found [
 		for _, line := range slices.Backward(bytes.Split(text, []byte("\n"))) {
 			// Most lines are too old, which their first field shows without decoding.
 			digits, _, _ := bytes.Cut(bytes.TrimPrefix(line, []byte(`{"at":`)), []byte(","))
-			if at, err := strconv.ParseInt(string(digits), 10, 64); err != nil || at < request.Since {
+			at, err := strconv.ParseInt(string(digits), 10, 64)
+			e := &nodev1.Event{At: at}
+			if err != nil || at < request.Since || request.IsAfter(e) {
 				continue
 			}
-			e := &nodev1.Event{}
 			if json.Unmarshal(line, e) == nil && request.Matches(e) {
 				found = append(found, e)
 			}

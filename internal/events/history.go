@@ -164,7 +164,7 @@ func (h *History) Record(e *nodev1.Event) error {
 }
 
 // Adopt adds those of the cluster's latest changes that a node lacks, because it was away or has joined later.
-func (h *History) Adopt(list func(*nodev1.ListEventsRequest) (*nodev1.ListEventsResponse, error)) error {
+func (h *History) Adopt(list Lister) error {
 	all, listErr := list(&nodev1.ListEventsRequest{Kind: string(Operator)})
 	own, err := h.List(&nodev1.ListEventsRequest{Kind: string(Operator), Limit: nodev1.EventsMax})
 	if err = cmp.Or(listErr, err); err != nil {

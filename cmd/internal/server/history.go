@@ -17,14 +17,14 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/disk"
 )
 
+const crashText = "the process ended without a shutdown: it crashed or was killed, or its machine failed"
+
 // noteStart records the start of the process, and a crash of the last one. A node rewrites its disk probe every second
 // and removes it when it stops, so the probe shows when a crash happened. The node must not be open yet.
 func (s *server) noteStart() {
 	if probe, err := os.Stat(filepath.Join(s.settings.DataDir, disk.ProbeFile)); err == nil && s.settings.HasNode() {
-		s.history.Add(&nodev1.Event{
-			At: probe.ModTime().UnixNano(), Kind: string(events.Process),
-			Text: "the process ended without a shutdown: it crashed or was killed, or its machine failed",
-		})
+		s.crashed = probe.ModTime()
+		s.history.Add(&nodev1.Event{At: s.crashed.UnixNano(), Kind: string(events.Process), Text: crashText})
 	}
 	// This is no log line, so that a refused start prints only its reason.
 	s.history.Add(&nodev1.Event{Kind: string(events.Process), Text: "starting", Fields: map[string]string{"version": build.Read().Version}})

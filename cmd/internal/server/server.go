@@ -94,6 +94,8 @@ type server struct {
 
 	// phase, if not empty, is a reason why the process is unready. The process is then unready regardless of its node and router.
 	phase atomic.Pointer[string]
+	// crashed is when the last process in this data directory crashed, if it did.
+	crashed time.Time
 	// leaving is true from the start of -shutdown.delay. Probes then fail, while calls are still served.
 	leaving atomic.Bool
 	// streams is cancelled at shutdown, to end long-running streams and background work.
@@ -149,6 +151,9 @@ func run(ctx context.Context, settings config.Server, commands shell.Catalog, st
 		}
 		s.flushHistory()
 		return errors.Join(err, s.stop())
+	}
+	if !s.crashed.IsZero() {
+		log.Warn("before this start, "+crashText, zap.Time("at", s.crashed)) // This logger adds no second event.
 	}
 	err := s.serve(ctx, stdout, failed)
 	if _, ok := errors.AsType[*FaultError](err); ok {

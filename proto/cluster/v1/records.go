@@ -1,7 +1,9 @@
 package clusterv1
 
 import (
+	"fmt"
 	"math"
+	"net"
 	"slices"
 	"time"
 )
@@ -20,6 +22,32 @@ func (n *Node) StateOrUp() NodeState {
 // Gone reports whether the node has left the cluster for good: it is LOST or REMOVED.
 func (n *Node) Gone() bool {
 	return n.GetState() == NodeState_NODE_STATE_LOST || n.GetState() == NodeState_NODE_STATE_REMOVED
+}
+
+// NodeNames returns a distinct name for each node, by id: its host, or its address if nodes share the host. The start of the
+// id is added for a node that is gone or shares its address.
+func (m *RangeMap) NodeNames() map[string]string {
+	users := map[string]int{}
+	for _, n := range m.GetNodes() {
+		if host, _, _ := net.SplitHostPort(n.ApiAddress); !n.Gone() {
+			users[host]++
+			users[n.ApiAddress]++
+		}
+	}
+	names := map[string]string{}
+	for _, n := range m.GetNodes() {
+		switch host, _, _ := net.SplitHostPort(n.ApiAddress); {
+		case host == "":
+			names[n.NodeId] = fmt.Sprintf("%.8s", n.NodeId)
+		case n.Gone() || users[n.ApiAddress] > 1:
+			names[n.NodeId] = fmt.Sprintf("%s (%.8s)", n.ApiAddress, n.NodeId)
+		case users[host] > 1:
+			names[n.NodeId] = n.ApiAddress
+		default:
+			names[n.NodeId] = host
+		}
+	}
+	return names
 }
 
 // Newer takes two records of the same node. It returns the record from the node's more recent start, because that record has the

@@ -51,10 +51,16 @@ func (e *Event) Redacted() *Event {
 	return e
 }
 
+// IsAfter reports whether an event is later than the request's Until.
+func (r *ListEventsRequest) IsAfter(e *Event) bool { return r.Until != 0 && e.At > r.Until }
+
 // Matches reports whether an event passes the request's filters. It does if it comes from or names what they ask for.
 func (r *ListEventsRequest) Matches(e *Event) bool {
-	if e.At < r.Since || r.Kind != "" && r.Kind != e.Kind {
+	if e.At < r.Since || r.IsAfter(e) || r.Kind != "" && r.Kind != e.Kind {
 		return false
+	}
+	if r.Node == "" && r.GroupId == 0 && r.Tenant == "" {
+		return true
 	}
 	// A filter must not reveal what is redacted.
 	text := e.Redacted().Describe() + " " + strings.Join(namedInJSON.FindAllString(e.Fields["request"]+e.Fields["response"], -1), " ")
@@ -88,10 +94,10 @@ func (e *Event) ShortSource() string {
 	return fmt.Sprintf("%.8s", e.GetSource())
 }
 
-// Time returns the event's time in UTC, to the second.
-func (e *Event) Time() string { return time.Unix(0, e.GetAt()).UTC().Format(time.DateTime) }
+// Time returns the event's time to the second, with its zone, UTC.
+func (e *Event) Time() string { return time.Unix(0, e.GetAt()).UTC().Format(time.DateTime + " MST") }
 
 // Line returns the whole event, for a list.
 func (e *Event) Line() string {
-	return fmt.Sprintf("%s | %s | %s | %s", e.Time(), e.ShortSource(), e.GetKind(), e.Describe())
+	return fmt.Sprintf("%s | %s | %s | %s", e.Time(), e.GetSource(), e.GetKind(), e.Describe())
 }

@@ -127,11 +127,13 @@ type ListEventsRequest struct {
 	Since int64 `protobuf:"varint,1,opt,name=since,proto3" json:"since,omitempty"`
 	// Only the newest events are returned: at most 10,000; 0 means 1,000.
 	Limit uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
-	// Each filter that is set must match. A node is named by the start of its id.
-	Node          string `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
-	GroupId       uint64 `protobuf:"varint,4,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Tenant        string `protobuf:"bytes,5,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	Kind          string `protobuf:"bytes,6,opt,name=kind,proto3" json:"kind,omitempty"`
+	// Each filter that is set must match. A node is named by the start of its id; routers also accept its name or address.
+	Node    string `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
+	GroupId uint64 `protobuf:"varint,4,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	Tenant  string `protobuf:"bytes,5,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Kind    string `protobuf:"bytes,6,opt,name=kind,proto3" json:"kind,omitempty"`
+	// Unix nanoseconds, inclusive; 0 means no bound. Nodes of release 0.4.0 ignore it.
+	Until         int64 `protobuf:"varint,7,opt,name=until,proto3" json:"until,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -208,6 +210,13 @@ func (x *ListEventsRequest) GetKind() string {
 	return ""
 }
 
+func (x *ListEventsRequest) GetUntil() int64 {
+	if x != nil {
+		return x.Until
+	}
+	return 0
+}
+
 type ListEventsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Oldest first.
@@ -215,7 +224,9 @@ type ListEventsResponse struct {
 	// Older events were left out, because of the limit.
 	Truncated bool `protobuf:"varint,2,opt,name=truncated,proto3" json:"truncated,omitempty"`
 	// The errors of the nodes that could not be asked, by node id. Only routers set this.
-	NotAsked      map[string]string `protobuf:"bytes,3,rep,name=not_asked,json=notAsked,proto3" json:"not_asked,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	NotAsked map[string]string `protobuf:"bytes,3,rep,name=not_asked,json=notAsked,proto3" json:"not_asked,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The host names or addresses of the nodes, by node id. Only routers set this.
+	NodeNames     map[string]string `protobuf:"bytes,4,rep,name=node_names,json=nodeNames,proto3" json:"node_names,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -271,6 +282,13 @@ func (x *ListEventsResponse) GetNotAsked() map[string]string {
 	return nil
 }
 
+func (x *ListEventsResponse) GetNodeNames() map[string]string {
+	if x != nil {
+		return x.NodeNames
+	}
+	return nil
+}
+
 type RecordEventResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -322,19 +340,25 @@ const file_node_v1_events_proto_rawDesc = "" +
 	"\arepeats\x18\a \x01(\x04R\arepeats\x1a9\n" +
 	"\vFieldsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9a\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb0\x01\n" +
 	"\x11ListEventsRequest\x12\x14\n" +
 	"\x05since\x18\x01 \x01(\x03R\x05since\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\rR\x05limit\x12\x12\n" +
 	"\x04node\x18\x03 \x01(\tR\x04node\x12\x19\n" +
 	"\bgroup_id\x18\x04 \x01(\x04R\agroupId\x12\x16\n" +
 	"\x06tenant\x18\x05 \x01(\tR\x06tenant\x12\x12\n" +
-	"\x04kind\x18\x06 \x01(\tR\x04kind\"\xed\x01\n" +
+	"\x04kind\x18\x06 \x01(\tR\x04kind\x12\x14\n" +
+	"\x05until\x18\a \x01(\x03R\x05until\"\xfd\x02\n" +
 	"\x12ListEventsResponse\x12-\n" +
 	"\x06events\x18\x01 \x03(\v2\x15.skerry.node.v1.EventR\x06events\x12\x1c\n" +
 	"\ttruncated\x18\x02 \x01(\bR\ttruncated\x12M\n" +
-	"\tnot_asked\x18\x03 \x03(\v20.skerry.node.v1.ListEventsResponse.NotAskedEntryR\bnotAsked\x1a;\n" +
+	"\tnot_asked\x18\x03 \x03(\v20.skerry.node.v1.ListEventsResponse.NotAskedEntryR\bnotAsked\x12P\n" +
+	"\n" +
+	"node_names\x18\x04 \x03(\v21.skerry.node.v1.ListEventsResponse.NodeNamesEntryR\tnodeNames\x1a;\n" +
 	"\rNotAskedEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a<\n" +
+	"\x0eNodeNamesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x15\n" +
 	"\x13RecordEventResponseB1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
@@ -351,7 +375,7 @@ func file_node_v1_events_proto_rawDescGZIP() []byte {
 	return file_node_v1_events_proto_rawDescData
 }
 
-var file_node_v1_events_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_node_v1_events_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_node_v1_events_proto_goTypes = []any{
 	(*Event)(nil),               // 0: skerry.node.v1.Event
 	(*ListEventsRequest)(nil),   // 1: skerry.node.v1.ListEventsRequest
@@ -359,16 +383,18 @@ var file_node_v1_events_proto_goTypes = []any{
 	(*RecordEventResponse)(nil), // 3: skerry.node.v1.RecordEventResponse
 	nil,                         // 4: skerry.node.v1.Event.FieldsEntry
 	nil,                         // 5: skerry.node.v1.ListEventsResponse.NotAskedEntry
+	nil,                         // 6: skerry.node.v1.ListEventsResponse.NodeNamesEntry
 }
 var file_node_v1_events_proto_depIdxs = []int32{
 	4, // 0: skerry.node.v1.Event.fields:type_name -> skerry.node.v1.Event.FieldsEntry
 	0, // 1: skerry.node.v1.ListEventsResponse.events:type_name -> skerry.node.v1.Event
 	5, // 2: skerry.node.v1.ListEventsResponse.not_asked:type_name -> skerry.node.v1.ListEventsResponse.NotAskedEntry
-	3, // [3:3] is the sub-list for method output_type
-	3, // [3:3] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	6, // 3: skerry.node.v1.ListEventsResponse.node_names:type_name -> skerry.node.v1.ListEventsResponse.NodeNamesEntry
+	4, // [4:4] is the sub-list for method output_type
+	4, // [4:4] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_events_proto_init() }
@@ -382,7 +408,7 @@ func file_node_v1_events_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_events_proto_rawDesc), len(file_node_v1_events_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   6,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -3,7 +3,10 @@ package admin
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -14,10 +17,17 @@ func (s *Service) ListEvents(ctx context.Context, request *nodev1.ListEventsRequ
 	if err != nil {
 		return nil, err
 	}
+	names := m.Proto().NodeNames()
+	request = proto.CloneOf(request)
+	for id, name := range names {
+		if request.Node != "" && (request.Node == name || request.Node == m.Node(id).GetApiAddress()) {
+			request.Node = id
+		}
+	}
 	list := func(ctx context.Context, node nodev1.NodeServiceClient) (*nodev1.ListEventsResponse, error) {
 		return node.ListEvents(ctx, request)
 	}
-	response := &nodev1.ListEventsResponse{NotAsked: map[string]string{}}
+	response := &nodev1.ListEventsResponse{NotAsked: map[string]string{}, NodeNames: names}
 	for _, a := range everyNode(ctx, s, presentNodes(m), "ListEvents", list) {
 		if a.fault != "" {
 			response.NotAsked[a.node] = a.fault
@@ -25,6 +35,7 @@ func (s *Service) ListEvents(ctx context.Context, request *nodev1.ListEventsRequ
 		response.Events = append(response.Events, a.answer.GetEvents()...)
 		response.Truncated = response.Truncated || a.answer.GetTruncated()
 	}
+	response.Events = slices.DeleteFunc(response.Events, request.IsAfter) // Older nodes ignore Until.
 	response.KeepNewest(request.Most())
 	return response, nil
 }

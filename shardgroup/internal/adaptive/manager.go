@@ -125,7 +125,12 @@ func (m *Manager) conclude(ctx context.Context, result outcome, err error) {
 		m.lastLogged = ""
 	} else if text := err.Error(); text != m.lastLogged {
 		m.lastLogged = text
-		m.log.Warn("adaptive placement: an update failed or was incomplete, will try again", zap.String("result", string(result)),
+		level := zap.WarnLevel
+		if result == incomplete || result == idle || result == waiting {
+			// Only the counts of a node are missing. Every restart causes this, and a node that stays away has its own warnings.
+			level = zap.InfoLevel
+		}
+		m.log.Log(level, "adaptive placement: an update failed or was incomplete, will try again", zap.String("result", string(result)),
 			zap.Duration("in", m.options.Interval), zap.Error(err))
 	}
 }

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"strings"
@@ -85,7 +86,8 @@ func (c *Callers) check(ctx context.Context, method string) error {
 	called := nodev1.CalledNames(ctx)
 	if err := called.Mismatch(is); err != nil {
 		c.misdirected.WithLabelValues("stranger").Inc()
-		if is.ClusterID != "" || called.NodeID != is.NodeID { // During skerry init, other founders know the cluster first.
+		// During skerry init, other founders know the cluster first. They call this node by its id, or without one.
+		if is.ClusterID != "" || cmp.Or(called.NodeID, is.NodeID) != is.NodeID {
 			c.logMisdirected(callerHost(ctx), err)
 		}
 		return status.Error(codes.Unavailable, err.Error())

@@ -397,7 +397,11 @@ func (c *Controller) taken(action placement.Action, err error) bool {
 	changesMembers := directoryChange(action) != nil && action.Kind != placement.SetRole
 	if err == nil && (changesMembers || action.Kind == placement.TransferLeader) {
 		c.options.Steps.WithLabelValues(action.Kind.String(), "ok").Inc()
-		c.log.Info("the controller completed a step: "+action.String(), events.Layout.Field())
+		level := zap.InfoLevel
+		if action.Kind == placement.GiveUpNode { // The node has lost its disk.
+			level = zap.WarnLevel
+		}
+		c.log.Log(level, "the controller completed a step: "+action.String(), events.Layout.Field())
 		return true
 	}
 	return c.count(action.Kind.String(), fmt.Sprint(action.Group, action.Replica, action.Node), action.String(), err)

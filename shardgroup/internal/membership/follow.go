@@ -51,6 +51,9 @@ func (c *common) followLocal(ctx context.Context, g *raft.Replica) {
 
 // takeMap installs a map if it is newer than the node's current map.
 func (c *common) takeMap(m *clusterv1.RangeMap) {
+	if c.cluster.ClusterID() == "" {
+		return // During skerry init, another founder's map can arrive before this node has its cluster.
+	}
 	if m.GetCluster().GetClusterId() != c.cluster.ClusterID() {
 		c.log.Error("received the range map of another cluster", zap.String("cluster", m.GetCluster().GetClusterId()))
 		return

@@ -2,6 +2,7 @@ package raft
 
 import (
 	"context"
+	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -34,33 +35,51 @@ type mailbox struct {
 	durable durableIndexes
 }
 
-// outages counts the failing connections to each address, so that an outage is logged once and not for each connection.
+// unreachableAfter is how long a node may be unreachable before that is a warning. A routine restart takes less.
+const unreachableAfter = 15 * time.Second
+
+// outages tracks the addresses that cannot be reached, so that an outage is logged once and not for each connection.
 type outages struct {
 	mu      sync.Mutex
-	failing map[string]int
+	failing map[string]outage
 }
 
-// begin counts a failing connection, and reports whether it is the first one to the address.
-func (o *outages) begin(address string) bool {
+type outage struct {
+	first, last time.Time
+	warned      bool
+}
+
+// fail logs the start of an outage, and warns once it has lasted. The failed attempt began at the given time.
+func (o *outages) fail(address string, began time.Time, err error, log *zap.Logger) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	// A node that nobody has tried to reach may have been back in the meantime.
+	maps.DeleteFunc(o.failing, func(_ string, old outage) bool { return began.Sub(old.last) > unreachableAfter })
+	current, known := o.failing[address]
+	current.last = time.Now()
+	if !known {
+		current.first = began
+		log.Info("a Raft connection has failed, retrying", zap.String("address", address), zap.Error(err))
+	}
+	if !current.warned && time.Since(current.first) >= unreachableAfter {
+		current.warned = true
+		log.Warn("a node cannot be reached by Raft, retrying: check that it is running and that its Raft address is reachable",
+			zap.String("address", address), zap.Error(err))
+	}
 	if o.failing == nil {
-		o.failing = map[string]int{}
+		o.failing = map[string]outage{}
 	}
-	o.failing[address]++
-	return o.failing[address] == 1
+	o.failing[address] = current
 }
 
-// end removes a failing connection from the count, and reports whether it was the last one to the address.
-func (o *outages) end(address string) bool {
+// end logs the end of an outage, if there was one.
+func (o *outages) end(address string, log *zap.Logger) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.failing[address]--
-	if o.failing[address] > 0 {
-		return false
+	if _, known := o.failing[address]; known {
+		delete(o.failing, address)
+		log.Info("a node can be reached again by Raft", zap.String("address", address))
 	}
-	delete(o.failing, address)
-	return true
 }
 
 // Create implements config.TransportFactory.
@@ -97,21 +116,12 @@ type mailConnection struct {
 	connect func(address string) (raftio.IConnection, error)
 
 	conn raftio.IConnection // nil while disconnected
-	// again is the earliest time to redial. failing is true while the connection is counted in outages.
-	again   time.Time
-	failing bool
+	// again is the earliest time to redial.
+	again time.Time
 }
 
 // Close implements raftio.IConnection.
 func (c *mailConnection) Close() {
-	c.drop()
-	if c.failing {
-		c.failing = false
-		c.mailbox.outages.end(c.address)
-	}
-}
-
-func (c *mailConnection) drop() {
 	if c.conn != nil {
 		c.conn.Close()
 		c.conn = nil
@@ -125,29 +135,21 @@ func (c *mailConnection) SendMessageBatch(batch raftpb.MessageBatch) error {
 		c.mailbox.dropped.Add(float64(len(batch.Requests)))
 		return nil
 	}
+	began, dials := time.Now(), c.conn == nil
 	err := c.send(batch)
 	if err == nil {
-		if c.failing {
-			c.failing = false
-			if c.mailbox.outages.end(c.address) {
-				c.mailbox.log.Info("a node can be reached again by Raft", zap.String("address", c.address))
-			}
+		if dials {
+			c.mailbox.outages.end(c.address, c.mailbox.log)
 		}
 		return nil
 	}
-	c.drop()
+	c.Close()
 	if c.ctx.Err() != nil {
 		return err
 	}
 	c.again = time.Now().Add(redialAfter)
 	c.mailbox.dropped.Add(float64(len(batch.Requests)))
-	if !c.failing {
-		c.failing = true
-		if c.mailbox.outages.begin(c.address) {
-			c.mailbox.log.Warn("a node cannot be reached by Raft, retrying: check that it is running and that its Raft address is reachable",
-				zap.String("address", c.address), zap.Error(err))
-		}
-	}
+	c.mailbox.outages.fail(c.address, began, err, c.mailbox.log)
 	return nil
 }
 

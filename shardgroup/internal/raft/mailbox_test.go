@@ -294,7 +294,7 @@ func TestOutageIsToldOnce(t *testing.T) {
 		}
 		send := func(want ...string) {
 			t.Helper()
-			for range 2 {
+			for range 2 * unreachableAfter / redialAfter {
 				for _, c := range connections {
 					if err := c.SendMessageBatch(raftpb.MessageBatch{}); err != nil {
 						t.Fatal(err)
@@ -310,16 +310,16 @@ func TestOutageIsToldOnce(t *testing.T) {
 				t.Errorf("logged %q, want %q", got, want)
 			}
 		}
-		send("warn")
+		send("info", "warn")
 		connections[0].Close()
 		connections = connections[1:]
 		down = false
 		send("info")
 		down = true
 		for _, c := range connections {
-			c.drop()
+			c.Close()
 		}
-		send("warn")
+		send("info", "warn")
 	})
 }
 

@@ -41,6 +41,8 @@ const (
 	gatherEach, gatherMax = outboxGather / 4, 4 * time.Second
 	// relayLog is the minimum time between two warnings about the failures of one relay.
 	relayLog = 30 * time.Second
+	// quietAttempts is the number of deliveries to a group that may fail in a row without a warning. They take about 10 s.
+	quietAttempts = 8
 )
 
 // relay delivers the transfers in a group's outboxes while this replica leads the group. It needs no leader epoch: several relays of
@@ -204,7 +206,7 @@ func (t *tenure) step() (wait, rest time.Duration) {
 		return err
 	})
 	if err != nil {
-		t.failed("plan", err)
+		t.failed("plan", false, err)
 		return outboxInterval, 0
 	}
 	withAcks := outboxGather // the acks become overdue when the next plan is due
@@ -225,7 +227,7 @@ func (t *tenure) step() (wait, rest time.Duration) {
 			t.ended <- func() {
 				t.loop.AckEnded(plan.Acks, err)
 				if err != nil {
-					t.failed("ack", err)
+					t.failed("ack", false, err)
 				}
 			}
 		})
@@ -260,7 +262,7 @@ func (t *tenure) delivered(batch *delivery.Batch, outcomes []*raftlogv1.AcceptOu
 		t.metrics.delivered.Add(float64(accepted))
 		delete(t.attempts, batch.Group)
 		if err != nil {
-			t.failed("refused", fmt.Errorf("group %d: %w", batch.Group, err))
+			t.failed("refused", false, fmt.Errorf("group %d: %w", batch.Group, err))
 		}
 		return
 	}
@@ -270,7 +272,9 @@ func (t *tenure) delivered(batch *delivery.Batch, outcomes []*raftlogv1.AcceptOu
 	}
 	t.loop.Failed(now, batch, err)
 	t.attempts[batch.Group]++
-	t.failed(reason, fmt.Errorf("group %d: %w", batch.Group, err))
+	// A range that has moved, or a node that restarts, fails the first attempts.
+	expected := reason == moving || reason != "invalid" && t.attempts[batch.Group] <= quietAttempts
+	t.failed(reason, expected, fmt.Errorf("group %d: %w", batch.Group, err))
 }
 
 // JudgeHandover classifies the failure of a batch. It returns the reason label for the metric, and the error for the delivery loop.
@@ -290,14 +294,14 @@ func JudgeHandover(err error) (string, error) {
 // moving is the failure reason for a range that refuses writes because it is moving to another group.
 const moving = "moving"
 
-// failed counts a failure, and logs a rate-limited warning. Errors after the end of the leadership are ignored, and a moving range
-// causes no warning.
-func (t *tenure) failed(reason string, err error) {
+// failed counts a failure, and logs a rate-limited warning. Errors after the end of the leadership are ignored, and an expected
+// failure causes no warning.
+func (t *tenure) failed(reason string, expected bool, err error) {
 	if t.ctx.Err() != nil {
 		return
 	}
 	t.metrics.failed.WithLabelValues(reason).Inc()
-	if reason == moving || time.Since(t.warnedAt) < relayLog {
+	if expected || time.Since(t.warnedAt) < relayLog {
 		t.log.Debug("delivering transfers failed, will try again", zap.String("reason", reason), zap.Error(err))
 		return
 	}

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/internal/events"
-	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
 const (
@@ -83,9 +82,10 @@ type eventMark struct {
 // Events within markWidth share a mark, whose title lists at most markEvents of them.
 const markWidth, markEvents = 10, 5
 
-// marksOf marks all events but warnings, in charts that cover the given time.
-func marksOf(listed []*nodev1.Event, f *frame, span time.Duration) (marks []eventMark) {
-	for _, e := range listed {
+// marksOf marks the lines of the story, apart from the warnings of logs, in charts that cover the given time.
+func marksOf(story []*events.Line, f *frame, span time.Duration) (marks []eventMark) {
+	for _, line := range story {
+		e := line.First
 		x := int(chartWidth * (1 - f.Now.Sub(time.Unix(0, e.GetAt())).Seconds()/span.Seconds()))
 		if x < 0 || x > chartWidth || e.GetKind() == string(events.Warning) {
 			continue
@@ -95,7 +95,7 @@ func marksOf(listed []*nodev1.Event, f *frame, span time.Duration) (marks []even
 		}
 		about := e.GetKind()
 		if f.Details {
-			about = e.Describe()
+			about = line.Text
 		}
 		if m := &marks[len(marks)-1]; strings.Count(m.Title, "\n") < markEvents {
 			m.Title += fmt.Sprintf("%s %.200s\n", e.Time(), text(about))

@@ -8,36 +8,48 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/findings"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
-	"github.com/skerrydb/skerry/cmd/internal/base/timearg"
 	"github.com/skerrydb/skerry/internal/events"
 	"github.com/skerrydb/skerry/internal/retry"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
+// linesMax limits the tab Events.
+const linesMax = 500
+
 // eventList builds the tab Events, newest first.
-func (p *Pages) eventList(ctx context.Context, f *frame) *nodev1.ListEventsResponse {
-	since, err := timearg.ParseSince(f.Param("since"), f.Now)
+func (p *Pages) eventList(ctx context.Context, f *frame) *events.Listing {
 	group, groupErr := strconv.ParseUint("0"+f.Param("group"), 10, 64)
-	if err != nil || groupErr != nil {
-		f.badRequest("since must be a time such as 12h or 2026-01-31T08:00:00Z, and group must be a number")
+	request := &nodev1.ListEventsRequest{
+		Node: f.Param("node"), GroupId: group, Tenant: f.Param("tenant"), Kind: f.Param("kind"), Limit: linesMax,
+	}
+	if groupErr != nil {
+		f.badRequest("group must be a number")
+	} else if err := findings.SelectEvents(request, f.Param("since"), f.Param("until"), f.Now); err != nil {
+		f.badRequest("%v", err)
+	}
+	if len(f.Errors) > 0 {
 		return nil
 	}
-	response, err := p.admin.ListEvents(ctx, &nodev1.ListEventsRequest{
-		Since: since.UnixNano(), Node: f.Param("node"), GroupId: group, Tenant: f.Param("tenant"), Limit: 500,
-	})
-	f.failed("The events are not known", err)
-	slices.Reverse(response.GetEvents())
-	return response
+	list := func(page *nodev1.ListEventsRequest) (*nodev1.ListEventsResponse, error) {
+		return p.admin.ListEvents(ctx, page)
+	}
+	listing, err := events.Read(list, request, f.Param("all") != "", nil)
+	if !f.failed("The events are not known", err) {
+		slices.Reverse(listing.Lines)
+		slices.Reverse(listing.Events)
+	}
+	return listing
 }
 
 // watchInterval is the time between two surveys for the history.
-const watchInterval = 20 * time.Second
+const watchInterval = 10 * time.Second
 
-// watchCluster records findings and operations in the history, while this process leads the directory.
+// watchCluster records findings, operations and rebalances in the history, while this process leads the directory.
 func (p *Pages) watchCluster(ctx context.Context) {
-	var open map[string]string // the severity of each finding that has appeared, and has not gone
+	var open map[string]string // the state of each finding that has appeared, and has not gone
 	var looked time.Time
 	for p.options.Record != nil && retry.Pause(ctx, watchInterval) {
 		if !p.options.LeadsDirectory() {
@@ -53,7 +65,7 @@ func (p *Pages) watchCluster(ctx context.Context) {
 		cancel()
 		if found.State.GetLeaderNodeId() != "" {
 			open = p.recordFindings(open, found.Findings())
-			p.recordOperations(found.State.GetOperations(), looked.Add(-watchInterval))
+			p.recordOperations(found.State.GetOperations(), found.State.GetRebalance().GetRebalance(), looked.Add(-watchInterval))
 			looked = began
 		}
 	}
@@ -74,6 +86,9 @@ func (p *Pages) openFindings(ctx context.Context) map[string]string {
 // affectedTenant matches the tenant that a finding's consequence names.
 var affectedTenant = regexp.MustCompile(` for tenant "(?:[^"\\]|\\.)*"`)
 
+// unconfirmed is the state of a warning that only one survey has found. It is not recorded, because a routine restart causes it.
+const unconfirmed = "unconfirmed"
+
 func (p *Pages) recordFindings(before map[string]string, findings []*nodev1.Finding) (open map[string]string) {
 	open = map[string]string{}
 	for _, f := range findings {
@@ -82,34 +97,45 @@ func (p *Pages) recordFindings(before map[string]string, findings []*nodev1.Find
 			continue
 		}
 		open[name] = enumWord(f.GetSeverity(), "SEVERITY_")
-		if before[name] != open[name] {
+		if isNew := before[name] == "" || before[name] == "gone"; isNew && f.GetSeverity() == nodev1.Finding_SEVERITY_WARNING {
+			open[name] = unconfirmed
+		} else if before[name] != open[name] {
 			fields := map[string]string{"state": open[name], "cause": f.GetCause()}
 			p.options.Record(&nodev1.Event{Kind: string(events.Finding), Text: name, Fields: fields})
 		}
 	}
 	for name, state := range before {
-		if state != "gone" && open[name] == "" {
+		if state != "gone" && state != unconfirmed && open[name] == "" {
 			p.options.Record(&nodev1.Event{Kind: string(events.Finding), Text: name, Fields: map[string]string{"state": "gone"}})
 		}
 	}
 	return open
 }
 
-// recordOperations records the starts and ends of splits, merges and moves. The ids make it harmless to do that twice.
-func (p *Pages) recordOperations(operations []*clusterv1.Operation, since time.Time) {
+// recordOperations records the starts and ends of splits, merges, moves and the latest rebalance. The ids make it harmless to
+// do that twice.
+func (p *Pages) recordOperations(operations []*clusterv1.Operation, r *clusterv1.Rebalance, since time.Time) {
+	record := func(at int64, text string, fields map[string]string) {
+		if at >= since.UnixNano() {
+			p.options.Record(&nodev1.Event{At: at, Id: fmt.Sprint(text, at), Kind: string(events.Layout), Text: text, Fields: fields})
+		}
+	}
 	for _, o := range operations {
 		name := fmt.Sprintf("operation %d, a %s in group %d", o.GetOperationId(), enumWord(o.GetKind(), "KIND_"), o.GetGroupId())
 		if o.GetKind() == clusterv1.Operation_KIND_MOVE {
 			name += fmt.Sprintf(" to group %d", o.GetAfter()[0].GetGroupId())
 		}
-		record := func(at int64, text string, fields map[string]string) {
-			if at >= since.UnixNano() {
-				p.options.Record(&nodev1.Event{At: at, Id: fmt.Sprint(text, at), Kind: string(events.Layout), Text: text, Fields: fields})
-			}
-		}
 		record(o.GetStartedAt(), name+", has started", map[string]string{"who": o.GetActor(), "why": o.GetReason()})
-		record(o.GetEndedAt(), name+", has ended", map[string]string{
-			"state": output.EnumName(o.GetState().String(), "STATE_"), "error": o.GetError(),
-		})
+		end := map[string]string{"state": output.EnumName(o.GetState().String(), "STATE_"), "error": o.GetError()}
+		if o.Rebalance() != 0 {
+			end["rebalance"] = fmt.Sprint(o.Rebalance())
+		}
+		record(o.GetEndedAt(), name+", has ended", end)
 	}
+	record(r.GetStartedAt(), fmt.Sprintf("rebalance %d has started", r.GetId()), map[string]string{"why": r.GetReason()})
+	end, why := "was stopped", r.GetOutcome()
+	if r.GetState() == clusterv1.Rebalance_STATE_DONE {
+		end, why = "has finished, with "+plural(uint64(len(r.GetMoves())), "range move")+" in its plan", ""
+	}
+	record(r.GetEndedAt(), fmt.Sprintf("rebalance %d %s", r.GetId(), end), map[string]string{"why": why})
 }

@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
+	"github.com/skerrydb/skerry/internal/events"
 	"github.com/skerrydb/skerry/internal/netfault"
 	"github.com/skerrydb/skerry/internal/shell"
 	diagnosis "github.com/skerrydb/skerry/planner/doctor"
@@ -35,7 +36,8 @@ var functions = template.FuncMap{
 	"millis": func(at int64) string { return moment(time.UnixMilli(at)) },
 	"cutoff": func(at uint64) string { return moment(time.UnixMilli(int64(at))) },
 	"limit":  sizeLimit, "moment": moment, "plain": netfault.Plain, "phrases": shell.Split, "sentence": diagnosis.Sentence,
-	"ago": ago, "seconds": func(s float64) string { return span(time.Duration(s * float64(time.Second))) },
+	"kinds": func() []events.Kind { return events.Kinds },
+	"ago":   ago, "seconds": func(s float64) string { return span(time.Duration(s * float64(time.Second))) },
 }
 
 // sizeLimit describes a tenant's size limit, or returns "" if it has none.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/findings"
+	"github.com/skerrydb/skerry/internal/events"
 	diagnosis "github.com/skerrydb/skerry/planner/doctor"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -50,7 +51,8 @@ type card struct {
 type finding struct{ Subject, Cause, Consequence, Remedy string }
 
 func (p *Pages) overview(ctx context.Context, f *frame) overviewView {
-	lastHour := call(ctx, p.admin.ListEvents, &nodev1.ListEventsRequest{Since: f.Now.Add(-historyLength).UnixNano()})
+	since := f.Now.Add(-historyLength).UnixNano()
+	lastHour := call(ctx, p.admin.ListEvents, &nodev1.ListEventsRequest{Since: since, Limit: nodev1.EventsMax})
 	found := p.survey(ctx)
 	listed, _ := lastHour() // The tab Events reports errors.
 	found.Events = listed.GetEvents()
@@ -58,7 +60,7 @@ func (p *Pages) overview(ctx context.Context, f *frame) overviewView {
 	readable := f.readable(m)
 	v := overviewView{Verdict: f.headline(found.Verdict(), m), Cards: cardsOf(found.Findings(), f.Details, readable), Cluster: m.GetCluster()}
 	v.Charts = p.charts(f)
-	v.Marks = marksOf(found.Events, f, v.Charts[0].Span)
+	v.Marks = marksOf(events.Tell(listed, nil), f, v.Charts[0].Span)
 	versions := map[string]bool{}
 	for _, node := range nodesOf(found.Status, nil, nil) {
 		v.Nodes++
@@ -155,11 +157,10 @@ func (f *frame) headline(v diagnosis.Verdict, m *clusterv1.RangeMap) diagnosis.V
 	}
 	readable := f.readable(m)
 	v.Cause, v.Effect, v.Remedy = readable(v.Cause), readable(v.Effect), readable(v.Remedy)
-	for i, node := range v.Nodes {
-		v.Nodes[i] = readable(node)
-	}
-	for i, evidence := range v.Evidence {
-		v.Evidence[i] = readable(evidence)
+	for _, texts := range [][]string{v.Nodes, v.Evidence, v.Before} {
+		for i, text := range texts {
+			texts[i] = readable(text)
+		}
 	}
 	return v
 }
@@ -183,7 +184,7 @@ func cardsOf(findings []*nodev1.Finding, details bool, readable func(string) str
 			c.More++
 			continue
 		case !details:
-			f = finding{Subject: nameless.FindString(f.Subject)}
+			f = finding{Subject: readable(nameless.FindString(found.GetSubject()))}
 		case last >= 0 && c.Findings[last].Consequence == f.Consequence && c.Findings[last].Remedy == f.Remedy:
 			c.Findings[last].Consequence, c.Findings[last].Remedy = "", ""
 		}

@@ -1,0 +1,267 @@
+package events
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math"
+	"os"
+	"regexp"
+	"slices"
+	"sort"
+	"strconv"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// rule turns events into a sentence. Rules recognise events by their texts, because older nodes store nothing else.
+type rule struct {
+	// pattern matches the event's kind, description, request and response. Its named groups add to the event's fields.
+	pattern *regexp.Regexp
+	level   string
+	// Events that are alike share a line, within this time after the first.
+	window time.Duration
+	// sentence names fields with $. It is empty for a routine event.
+	sentence string
+}
+
+func starts(pattern string) *regexp.Regexp { return regexp.MustCompile(`(?s)^(?:` + pattern + `)`) }
+
+const (
+	step    = `layout: the controller \w+ a step: `
+	finding = `finding: (?P<code>[^:]*): (?P<subject>.*?)`
+	end     = `( \(and \d+ more like it before\))?$`
+	elected = "this node was elected the group's leader"
+	joined  = "the node is part of a cluster now"
+	quoted  = `"(?:[^"\\]|\\.)*"`
+	moment  = 10 * time.Second
+)
+
+// The first rule that matches applies. The last ones match everything (invariant problems-are-told).
+var rules = []rule{
+	{starts(`data: (made a backup|removed expired data|counted the blocks|Pin(:|$))`), "", 0, ""},
+	{starts(step + `(transfer leader|remove replica|activate group)`), "", 0, ""},
+	{starts(`layout: operation [^:]*, has (started|ended: rebalance \d+, state done)`), "", 0, ""},
+	{starts(`process: starting`), "", 0, "$nodes started, with version $version"},
+	{starts(`process: stopping`), "", 0, "$nodes was shut down"},
+	{starts(`process: the process ended without`), "warning", 0, "$nodes crashed or was killed, or its machine failed"},
+	{starts(`layout: ` + joined), "", 2 * moment, "$nodes joined the cluster"},
+	{starts(`election: ` + elected), "", moment, "$groups elected a new leader, on $nodes"},
+	{starts(`election: this node has known no`), "warning", moment / 3, "$groups had no leader for 5 s, as seen by $nodes"},
+	{starts(`election: the group has a leader`), "resolved", moment / 3, "$groups had a leader again, as seen by $nodes"},
+	{starts(step + `add replica, group (?P<groups>\d+), node (?P<nodes>[^:]+)`), "", time.Minute, "$groups got new replicas on $nodes"},
+	{starts(step + `remove node, node (?P<nodes>[^:]+)`), "", 0, "$nodes was removed from the cluster"},
+	{starts(step + `give up node, node (?P<nodes>[^:]+): (?P<cause>.*)`), "warning", 0, "$nodes was given up as lost: $cause"},
+	{starts(`layout: operation \d+, (?P<items>[^:]*), has ended: state done`), "", time.Minute, "the cluster completed $items"},
+	{starts(`operator: rebalance\{.*"ACTION_START".*"rebalance_id":(?P<id>\d+)`), "", time.Minute, "rebalance $id was started$by"},
+	{starts(`layout: rebalance (?P<id>\d+) has started`), "", time.Minute, "rebalance $id was started$by"},
+	{starts(`layout: rebalance `), "", 0, "$text"},
+	{starts(finding + `: state gone` + end), "resolved", 0, "doctor no longer finds $code for $subject"},
+	{starts(finding + `: (cause .*, )?state critical` + end), "critical", 0, "doctor found $code for $subject: $cause"},
+	{starts(finding + `: (cause|state) `), "warning", 0, "doctor found $code for $subject: $cause"},
+	{starts(`operator: (?P<text>(?:[^:{"]|` + quoted + `)*) \(failed\): error `), "", 0, "a request$by failed: $text$change: $error"},
+	{starts(`operator: `), "", 0, "a change was made$by: $text$change"},
+	{starts(`data: ImportBlocks(:|$)`), "", time.Hour, "blocks were imported through $nodes"},
+	{starts(`warning: a node cannot be reached by Raft`), "warning", time.Minute, "$nodes could not reach the Raft port $address"},
+	{starts(`process: .*: error `), "warning", 0, "$nodes reported: $details"},
+	{starts(`warning: |.*[:,] error `), "warning", period, "$nodes reported: $details"},
+	{starts(``), "", period, "$nodes reported: $details"},
+}
+
+// match returns the rule for an event, and the values for its sentence. Patterns do not see who made a change and why, because
+// these are free text.
+func match(e *nodev1.Event) (rule, map[string]string) {
+	details := e.Redacted().Describe()
+	text := e.Kind + ": " + details + e.Fields["request"] + e.Fields["response"]
+	r := rules[slices.IndexFunc(rules, func(r rule) bool { return r.pattern.MatchString(text) })]
+	values := map[string]string{"by": strings.TrimSuffix(" by "+e.Fields["who"], " by ")} // It is empty without a name.
+	maps.Copy(values, e.Fields)
+	maps.Copy(values, map[string]string{"nodes": e.Source, "groups": e.Fields["group"], "text": e.Text, "details": details})
+	for i, value := range r.pattern.FindStringSubmatch(text) {
+		values[r.pattern.SubexpNames()[i]] = value
+	}
+	return r, values
+}
+
+// These match JSON even if it is cut off: the steps of a response, and the plain values and lists of a request.
+var (
+	steps      = regexp.MustCompile(`"steps":\[("(?:[^"\\]|\\.|",")*")`)
+	plainValue = regexp.MustCompile(`"(\w+)":(\[[^{\]]*\]|` + quoted + `|[\w.-]+)`)
+)
+
+// change describes an operator's change by the values of its request. A change of settings has them all in its request, so the
+// steps of its response are used.
+func change(e *nodev1.Event) string {
+	var parts []string
+	for _, m := range plainValue.FindAllStringSubmatch(e.Fields["request"], -1) {
+		value := strings.Trim(m[2], "[]")
+		if m[1] == "action" || m[1] == "state" {
+			value = strings.ToLower(strings.NewReplacer(`"`, "", "ACTION_", "", "NODE_STATE_", "", "_", " ").Replace(value))
+		}
+		if !slices.Contains([]string{"actor", "reason", "request_id"}, m[1]) && !strings.Contains(e.Text, " "+value) {
+			parts = append(parts, strings.ReplaceAll(strings.TrimSuffix(m[1], "_id"), "_", " ")+" "+value)
+		}
+	}
+	text := strings.Join(parts, ", ")
+	if m := steps.FindStringSubmatch(e.Fields["response"]); m != nil && e.Text == "change settings" {
+		text, _ = strconv.Unquote(strings.ReplaceAll(m[1], `","`, "; "))
+	}
+	return strings.TrimSuffix(" ("+text+")", " ()")
+}
+
+// explained reports whether an event needs no line, because of the events around it.
+func explained(e *nodev1.Event, all []*nodev1.Event) bool {
+	if e.Text != "starting" && e.Text != elected || e.Repeats > 0 {
+		return false
+	}
+	index := func(offset time.Duration) int {
+		return sort.Search(len(all), func(i int) bool { return all[i].At >= e.At+int64(offset) })
+	}
+	// Term 2 is a new group's first. A node hands its groups over when it stops, and when the controller tells it to.
+	return e.Fields["term"] == "2" || slices.ContainsFunc(all[index(-moment):index(moment)], func(other *nodev1.Event) bool {
+		if e.Text != elected {
+			return other.Text == joined && other.Source == e.Source && other.At >= e.At
+		}
+		transfer := strings.Contains(other.Text, "transfer leader, group "+e.Fields["group"]+",")
+		return transfer && strings.Contains(other.Text, ", node "+e.Source+":") || other.Text == "stopping" && other.At < e.At
+	})
+}
+
+// Line is a sentence about one event, or about several that are alike.
+type Line struct {
+	First *nodev1.Event
+	// Level is warning, critical, resolved or empty.
+	Level, Text string
+
+	// values holds the values of each event.
+	values []map[string]string
+	events uint64
+	last   *nodev1.Event
+}
+
+// Tell returns what an operator would report of the events, oldest first. Those that skip selects only explain others.
+func Tell(response *nodev1.ListEventsResponse, skip func(*nodev1.Event) bool) (lines []*Line) {
+	open, name := map[string]*Line{}, namer(response)
+	for _, e := range response.GetEvents() {
+		r, v := match(e)
+		if r.sentence == "" || skip != nil && skip(e) || explained(e, response.Events) {
+			continue
+		}
+		key := fmt.Sprint([]string{r.sentence, v["id"], v["address"], v["tenant"], v["tenants"], v["object"], v["path"]})
+		if strings.HasSuffix(r.sentence, "$details") {
+			key += e.Text + v["group"]
+		}
+		l := open[key]
+		if l == nil || time.Duration(e.At-l.First.At) >= r.window {
+			l = &Line{First: e, Level: r.level, Text: r.sentence}
+			open[key] = l
+			lines = append(lines, l)
+		}
+		v["nodes"] = name(v["nodes"]) // Nodes are sorted by name.
+		l.values = append(l.values, v)
+		l.events += 1 + e.Repeats
+		l.last = e
+	}
+	for _, l := range lines {
+		counted := strings.HasSuffix(l.Text, "$details") || time.Duration(l.last.At-l.First.At) > 2*moment
+		l.values[0]["change"] = change(l.First)
+		l.Text = name(os.Expand(l.Text, l.value))
+		if why := l.First.Fields["why"]; why != "" {
+			l.Text += fmt.Sprintf(", with the reason %q", why)
+		}
+		if counted && l.events > 1 {
+			l.Text += fmt.Sprintf(" (%d events until %s)", l.events, l.last.Time())
+		}
+		l.Text = strings.ToUpper(l.Text[:1]) + l.Text[1:] + "."
+	}
+	return lines
+}
+
+// listedMax is the number of nodes, groups or other items that a line names.
+const listedMax = 10
+
+// value returns the first event's value of a field. For nodes, groups and items it lists those of all events.
+func (l *Line) value(name string) string {
+	if name != "nodes" && name != "groups" && name != "items" {
+		return l.values[0][name]
+	}
+	var all []string
+	for _, v := range l.values {
+		all = append(all, v[name])
+	}
+	slices.SortFunc(all, func(a, b string) int { return cmp.Or(len(a)-len(b), strings.Compare(a, b)) })
+	all = slices.Compact(all)
+	text := strings.Join(all[:min(len(all), listedMax)], ", ")
+	switch {
+	case len(all) > listedMax:
+		text += fmt.Sprintf(" and %d more", len(all)-listedMax)
+	case len(all) == 1:
+		name = strings.TrimSuffix(name, "s")
+	}
+	if strings.HasPrefix(name, "item") || strings.HasPrefix(text, "router ") {
+		return text
+	}
+	return name + " " + text
+}
+
+// namer returns a function that replaces the ids of nodes in a text by their names. Older routers send no names.
+func namer(response *nodev1.ListEventsResponse) func(string) string {
+	var pairs []string
+	for id, name := range response.GetNodeNames() {
+		pairs = append(pairs, id, name)
+	}
+	return strings.NewReplacer(pairs...).Replace
+}
+
+// Lister lists the events of all nodes.
+type Lister = func(*nodev1.ListEventsRequest) (*nodev1.ListEventsResponse, error)
+
+// Listing holds the events that were read, and the lines for them.
+type Listing struct {
+	*nodev1.ListEventsResponse
+	Lines []*Line
+	// Name replaces the ids of nodes in a text by their names.
+	Name func(string) string
+}
+
+// pagesMax limits the responses that Read combines.
+const pagesMax = 10
+
+// Read returns the lines of Tell, or with all only the events, apart from those whose ids are in told. The request's limit
+// counts lines, so that routine events do not use it up.
+func Read(list Lister, request *nodev1.ListEventsRequest, all bool, told map[string]int64) (*Listing, error) {
+	page := proto.CloneOf(request)
+	if !all {
+		page.Limit = nodev1.EventsMax
+	}
+	skip := func(e *nodev1.Event) bool { return told[e.Id] != 0 || request.IsAfter(e) } // Older routers ignore Until.
+	l := &Listing{ListEventsResponse: &nodev1.ListEventsResponse{}}
+	for range pagesMax {
+		older, err := list(page)
+		if err != nil && l.Truncated {
+			break // The newer events are still worth showing.
+		} else if err != nil {
+			return nil, err
+		}
+		l.Truncated = false
+		proto.Merge(l.ListEventsResponse, older)
+		l.KeepNewest(math.MaxInt)
+		if all {
+			l.Events = slices.DeleteFunc(l.Events, skip)
+			break
+		}
+		l.Lines = Tell(l.ListEventsResponse, skip)
+		if !l.Truncated || len(older.Events) == 0 || len(l.Lines) > request.Most() {
+			break
+		}
+		page.Until = l.Events[0].At
+	}
+	l.Truncated = l.Truncated || len(l.Lines) > request.Most()
+	l.Lines = l.Lines[max(len(l.Lines)-request.Most(), 0):]
+	l.Name = namer(l.ListEventsResponse)
+	return l, nil
+}
