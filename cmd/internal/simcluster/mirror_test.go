@@ -399,7 +399,7 @@ func TestFooterDecides(t *testing.T) {
 	})
 }
 
-func TestLateStateDoesNotReopenTheWayBack(t *testing.T) {
+func TestLateStateOfAFinishedMirrorIsIgnored(t *testing.T) {
 	playMirror(t, toPyroscope, func(s *mirrorScene) {
 		s.copyAll()
 		late, err := s.objects.Get(s.life, "skerry-mirror.json", 1<<20)
@@ -407,6 +407,8 @@ func TestLateStateDoesNotReopenTheWayBack(t *testing.T) {
 		next, err := s.install(s.life, nodesMin, Plan{Format: clusterv1.MaxFormat, Groups: 1})
 		s.must(err)
 		s.sw = s.newSwitchover(s.stock, next)
+		land := func(ctx context.Context) error { return s.objects.Put(ctx, "skerry-mirror.json", late) }
+		s.must(s.until((*mirror.Mirror).Follow, s.prints("in sync"), land, s.prints("in sync"), s.prints("in sync")))
 		s.copyAll()
 	})
 }

@@ -207,7 +207,8 @@ func (s *state) checkHeld(ctx context.Context) error {
 	case owner.ClusterID != own.ID && !vanished:
 		return fatalf("%s no longer names this mirror as the bucket's owner: a cluster has taken over the bucket, "+
 			"or the bucket was emptied or is not mounted", ownerName)
-	case found.ID == "" || found.Holder == own.Holder:
+	case found.ID != own.ID: // The state has vanished, or a late write of an earlier mirror has replaced it.
+	case found.Holder == own.Holder:
 	case found.Finishing && !own.Finishing:
 		return fatalError{errHandedOver}
 	case own.Finishing && !found.Finishing:
