@@ -95,9 +95,9 @@ func TestBlockAddReportsIgnoredBlocks(t *testing.T) {
 
 	oldID, old := write("gone", hourAgo)
 	_, later := write("gone", time.Now().Add(time.Minute))
-	add(1, []string{old, later, removed, listed}, "added 2 blocks", "2 failed",
-		oldID+": ignored, because its id is older than the deletion of its tenant",
-		removedID+": ignored, because it was already compacted into another block, or removed")
+	add(1, []string{old, later, removed, listed}, "added 2 blocks", "1 ignored", "1 failed",
+		oldID+": ignored, because its id is older than the deletion of its tenant")
+	add(0, []string{removed}, "added 0 blocks", "1 ignored (already compacted or removed)")
 }
 
 // deleteOneService checks that only the complete command deletes a service, and that no mistake deletes its tenant.

@@ -20,3 +20,6 @@ var (
 type Route struct{ Detail *clusterv1.RouteError }
 
 func (e *Route) Error() string { return "routing: " + e.Detail.GetReason().String() }
+
+// Replaced is the reason for ignoring a block that the index has had before. Such an add is a harmless repeat.
+const Replaced = "it was already compacted into another block, or removed together with its object"

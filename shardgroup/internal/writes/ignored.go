@@ -6,6 +6,7 @@ import (
 
 	"github.com/oklog/ulid/v2"
 
+	"github.com/skerrydb/skerry/internal/refusal"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -38,7 +39,7 @@ func (w *Writes) settleIgnored(ctx context.Context, request *nodev1.AddBlockRequ
 	case err != nil || len(absent) == 0:
 		return "", err
 	case deletion == nil || absent[0].Time() > deletion.GetUntil():
-		return "it was already compacted into another block, or removed together with its object", nil
+		return refusal.Replaced, nil
 	case request.GetFromClient() || !undone:
 		return deleted, nil
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/blockfile"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	"github.com/skerrydb/skerry/internal/refusal"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/router"
 )
@@ -41,7 +42,7 @@ func blockAddCommand() cli.Command {
 big-endian length; a single protobuf message; JSON objects, concatenated or in an array; or the
 output of block get. For an example, run block get with -o json. Give - as FILE to read the
 standard input. Adding a block twice has no effect, so the command can be repeated after a failure.
-A block counts as failed if the cluster ignores it, because it was compacted, removed or deleted.
+A block that was compacted or removed since counts as ignored, and one of a deleted tenant as failed.
 
 -end shifts the times of the blocks and gives them matching IDs, which is useful for sample
 data. Their objects are not moved. Each run with -end adds new blocks.
@@ -49,6 +50,9 @@ data. Their objects are not moved. Each run with -end adds new blocks.
 		Setup: setUpBlockAdd,
 	}
 }
+
+// errReplaced marks a block that is neither added nor a failure, so that a repeated command succeeds after compaction.
+var errReplaced = errors.New(refusal.Replaced)
 
 func setUpBlockAdd(set *flag.FlagSet) cli.Action {
 	c := client.ChangeFlags(set)
@@ -82,10 +86,14 @@ func setUpBlockAdd(set *flag.FlagSet) cli.Action {
 				}
 				var trailer metadata.MD
 				_, err := client.Call(ctx, c, index.AddBlock, &metastorev1.AddBlockRequest{Block: block}, grpc.Trailer(&trailer))
-				if reasons := trailer.Get(router.IgnoredTrailer); len(reasons) > 0 {
+				switch reasons := trailer.Get(router.IgnoredTrailer); {
+				case len(reasons) == 0:
+					return err
+				case reasons[0] == refusal.Replaced:
+					return errReplaced
+				default:
 					return fmt.Errorf("ignored, because %s: leave it out", reasons[0])
 				}
-				return err
 			},
 		}
 		return addBlocks(ctx, std, sender, files, c.Format.Value)
@@ -122,7 +130,7 @@ func addBlocks(ctx context.Context, std cli.Streams, sender *sender, files []str
 	switch {
 	case ctx.Err() != nil:
 		return client.ErrInterrupted
-	case report.Added == 0 && report.Failed == 0:
+	case report.Added+report.Ignored+report.Failed == 0:
 		fmt.Fprintln(std.Err, "the input contains no blocks")
 	case report.Failed > 0:
 		return fmt.Errorf("%s; correct the errors above and repeat the command", output.Plural(report.Failed, "failure"))
@@ -231,6 +239,7 @@ func openInput(name string, stdin io.Reader) (io.ReadCloser, error) {
 // addReport counts the results, lists the first failures, and shows progress on a terminal. It is not safe for concurrent use.
 type addReport struct {
 	Added    uint64       `json:"added"`
+	Ignored  uint64       `json:"ignored,omitempty"`
 	Failed   uint64       `json:"failed"`
 	Seconds  float64      `json:"seconds"`
 	Failures []addFailure `json:"failures"` // at most listedMax
@@ -251,14 +260,17 @@ func newAddReport(std cli.Streams, now time.Time) *addReport {
 }
 
 func (r *addReport) note(result sent, now time.Time) {
-	if result.err == nil {
+	switch {
+	case result.err == nil:
 		r.Added++
-	} else {
+	case errors.Is(result.err, errReplaced):
+		r.Ignored++
+	default:
 		r.fail(result)
 	}
 	if r.std.Terminal && now.Sub(r.shown) >= output.ProgressInterval {
 		r.shown = now
-		fmt.Fprintf(r.std.Err, "%s%s, %s/s", output.ClearLine, output.Plural(r.Added+r.Failed, "block"), r.rate(now))
+		fmt.Fprintf(r.std.Err, "%s%s, %s/s", output.ClearLine, output.Plural(r.Added+r.Ignored+r.Failed, "block"), r.rate(now))
 	}
 }
 
@@ -301,6 +313,9 @@ func (r *addReport) finish(w io.Writer, format string, now time.Time) error {
 		return output.WriteJSON(w, r)
 	}
 	text := fmt.Sprintf("added %s in %s (%s/s)", output.Plural(r.Added, "block"), output.Roughly(elapsed), r.rate(now))
+	if r.Ignored > 0 {
+		text += fmt.Sprintf(", %d ignored (already compacted or removed)", r.Ignored)
+	}
 	if r.Failed > 0 {
 		text += fmt.Sprintf(", %d failed", r.Failed)
 	}
