@@ -53,7 +53,8 @@ var rules = []rule{
 	{starts(`election: ` + elected), "", moment, "$groups elected a new leader, on $nodes"},
 	{starts(`election: this node has known no`), "warning", moment / 3, "$groups had no leader for 5 s, as seen by $nodes"},
 	{starts(`election: the group has a leader`), "resolved", moment / 3, "$groups had a leader again, as seen by $nodes"},
-	{starts(step + `add replica, group (?P<groups>\d+), node (?P<nodes>[^:]+)`), "", time.Minute, "$groups got new replicas on $nodes"},
+	{starts(step + `add replica, group (?P<groups>\d+), node (?P<nodes>[^:]+): (?P<cause>.*?)` + end), "", time.Minute,
+		"$groups got new replicas on $nodes (first reason: $cause)"},
 	{starts(step + `remove node, node (?P<nodes>[^:]+)`), "", 0, "$nodes was removed from the cluster"},
 	{starts(step + `give up node, node (?P<nodes>[^:]+): (?P<cause>.*)`), "warning", 0, "$nodes was given up as lost: $cause"},
 	{starts(`layout: operation \d+, (?P<items>[^:]*), has ended: state done`), "", time.Minute, "the cluster completed $items"},
@@ -66,6 +67,9 @@ var rules = []rule{
 	{starts(`operator: (?P<text>(?:[^:{"]|` + quoted + `)*) \(failed\): error `), "", 0, "a request$by failed: $text$change: $error"},
 	{starts(`operator: `), "", 0, "a change was made$by: $text$change"},
 	{starts(`data: ImportBlocks(:|$)`), "", time.Hour, "blocks were imported through $nodes"},
+	{starts(`data: ImportTombstones(:|$)`), "", time.Hour, "objects were scheduled for deletion$by"},
+	{starts(`data: ForgetBlocks(:|$)`), "", time.Hour, "blocks were taken out of the index$by"},
+	{starts(`data: RestoreGroup(:|$)`), "", time.Hour, "a backup was loaded$by"},
 	{starts(`warning: a node cannot be reached by Raft`), "warning", time.Minute, "$nodes could not reach the Raft port $address"},
 	{starts(`process: .*: error `), "warning", 0, "$nodes reported: $details"},
 	{starts(`warning: |.*[:,] error `), "warning", period, "$nodes reported: $details"},
@@ -143,6 +147,9 @@ type Line struct {
 	last   *nodev1.Event
 }
 
+// digits matches what differs between repeats of one error, such as ports and durations.
+var digits = regexp.MustCompile(`\d+`)
+
 // Tell returns what an operator would report of the events, oldest first. Those that skip selects only explain others.
 func Tell(response *nodev1.ListEventsResponse, skip func(*nodev1.Event) bool) (lines []*Line) {
 	open, name := map[string]*Line{}, namer(response)
@@ -153,7 +160,7 @@ func Tell(response *nodev1.ListEventsResponse, skip func(*nodev1.Event) bool) (l
 		}
 		key := fmt.Sprint([]string{r.sentence, v["id"], v["address"], v["tenant"], v["tenants"], v["object"], v["path"]})
 		if strings.HasSuffix(r.sentence, "$details") {
-			key += e.Text + v["group"]
+			key += e.Text + v["group"] + digits.ReplaceAllString(v["error"], "")
 		}
 		l := open[key]
 		if l == nil || time.Duration(e.At-l.First.At) >= r.window {
@@ -202,7 +209,7 @@ func (l *Line) value(name string) string {
 	case len(all) == 1:
 		name = strings.TrimSuffix(name, "s")
 	}
-	if strings.HasPrefix(name, "item") || strings.HasPrefix(text, "router ") {
+	if strings.HasPrefix(name, "item") || strings.HasPrefix(text, "router ") || strings.HasPrefix(text, "skerry ") {
 		return text
 	}
 	return name + " " + text
@@ -236,9 +243,13 @@ const pagesMax = 10
 func Read(list Lister, request *nodev1.ListEventsRequest, all bool, told map[string]int64) (*Listing, error) {
 	page := proto.CloneOf(request)
 	if !all {
+		// Events of other kinds and groups explain those that are wanted, so they are read too.
 		page.Limit = nodev1.EventsMax
+		page.Kind = ""
+		page.GroupId = 0
 	}
-	skip := func(e *nodev1.Event) bool { return told[e.Id] != 0 || request.IsAfter(e) } // Older routers ignore Until.
+	wanted := &nodev1.ListEventsRequest{Kind: request.Kind, GroupId: request.GroupId, Until: request.Until} // Older routers ignore Until.
+	skip := func(e *nodev1.Event) bool { return told[e.Id] != 0 || !wanted.Matches(e) }
 	l := &Listing{ListEventsResponse: &nodev1.ListEventsResponse{}}
 	for range pagesMax {
 		older, err := list(page)

@@ -91,7 +91,7 @@ func TestTell(t *testing.T) {
 			6 | id-a | layout | rebalance 4 was stopped | why=it failed
 			7 | id-a | layout | operation 3, a move in group 5 to group 2, has ended | state=done`, `
 			Rebalance 4 was started by al.
-			Groups 2, 3 got new replicas on node beta.
+			Groups 2, 3 got new replicas on node beta (first reason: it is light).
 			warning Node alpha reported: operation 2, a split in group 5, has ended: error full, rebalance 4, state failed.
 			Rebalance 4 was stopped, with the reason "it failed".
 			The cluster completed a move in group 5 to group 2.`},
@@ -113,6 +113,16 @@ func TestTell(t *testing.T) {
 			2 | id-a | operator | rebalance | why="ACTION_START" "rebalance_id":1 | request={"action":"ACTION_STOP"}`, `
 			A change was made: delete tenant "$nodes (failed): error ", with the reason "$who asked id-a".
 			A change was made: rebalance (action stop), with the reason "\"ACTION_START\" \"rebalance_id\":1".`},
+		"different errors, and changes of the data": {`
+			1 | id-a | warning | a backup failed | error=timeout after 3s
+			2 | id-b | warning | a backup failed | error=timeout after 4s
+			3 | id-b | warning | a backup failed | error=access denied
+			4 | id-a | data | ForgetBlocks | who=al
+			5 | skerry restore | data | restored a backup`, `
+			warning Nodes beta, alpha reported: a backup failed: error timeout after 3s (2 events until 1970-01-01 00:00:02 UTC).
+			warning Node beta reported: a backup failed: error access denied.
+			Blocks were taken out of the index by al.
+			Skerry restore reported: restored a backup.`},
 		// Invariant problems-are-told.
 		"problems and unknown events": {`
 			1 | id-a | warning | the disk is full
@@ -138,6 +148,26 @@ func TestTell(t *testing.T) {
 		got := strings.Join(sentences(Tell(parse(t, c.events), nil)), "\n")
 		if want := strings.TrimSpace(strings.ReplaceAll(c.want, "\t", "")); got != want {
 			t.Errorf("%s: got:\n%s\nwant:\n%s", name, got, want)
+		}
+	}
+}
+
+func TestFiltersKeepPlannedElectionsRoutine(t *testing.T) {
+	list := func(request *nodev1.ListEventsRequest) (*nodev1.ListEventsResponse, error) {
+		page := parse(t, `
+			1 | id-a | process | stopping
+			2 | id-b | election | this node was elected the group's leader | group=2 | term=3
+			30 | id-a | election | this node was elected the group's leader | group=2 | term=4`)
+		page.Events = slices.DeleteFunc(page.Events, func(e *nodev1.Event) bool { return !request.Matches(e) })
+		return page, nil
+	}
+	for _, request := range []*nodev1.ListEventsRequest{{Kind: "election"}, {GroupId: 2}} {
+		l, err := Read(list, request, false, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, want := strings.Join(sentences(l.Lines), " "), "Group 2 elected a new leader, on node alpha."; got != want {
+			t.Errorf("%v: got %q, want %q", request, got, want)
 		}
 	}
 }
