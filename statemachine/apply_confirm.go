@@ -85,6 +85,10 @@ func confirmDeletions(u *update, command *raftlogv1.Command) (*raftlogv1.Result,
 		if held.GetReports() == 0 || u.decides(held.GetTenant(), held.GetShard()) != nil {
 			continue
 		}
+		// A worker has got the partition's tombstone again, so it must go on refusing adds until the job is done.
+		if len(held.GetBlocks()) == 0 && held.GetJob() != "" && clusterv1.FeatureOrphanCollection.In(u.header.format) {
+			continue
+		}
 		confirmed := slices.Sorted(slices.Values(gone.GetBlocks()))
 		rest := proto.CloneOf(held)
 		rest.Blocks = slices.DeleteFunc(rest.Blocks, func(id string) bool {

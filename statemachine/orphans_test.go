@@ -57,8 +57,11 @@ func TestLastTombstoneHasTenAttempts(t *testing.T) {
 // This tests the invariant no-adds-under-deletion.
 func TestNoAddsUnderDeletion(t *testing.T) {
 	r := buriedFolder(t)
-	job := &raftlogv1.CompactionJob{Name: "cleanup", Tombstones: []string{"last"}}
+	r.reportDone("last")
+	job := &raftlogv1.CompactionJob{Name: "again", Tombstones: []string{"last"}}
 	r.decide(&raftlogv1.CompactionDecision{Create: []*raftlogv1.CompactionJob{job}}, raftlogv1.Result_STATUS_OK)
+	late := &raftlogv1.ConfirmDeletions{Gone: []*raftlogv1.GoneObjects{{Tombstone: "last"}}}
+	wantStatus(t, r.apply(command(raftlogv1.Kind_KIND_CONFIRM_DELETIONS, late)), raftlogv1.Result_STATUS_OK)
 	wantStatus(t, r.apply(addCommand(inPartition(10, 1, "acme", 3))), raftlogv1.Result_STATUS_INVALID)
 	wantStatus(t, r.apply(addCommand(inPartition(9, 2, "acme", 3))), raftlogv1.Result_STATUS_INVALID)
 	want(t, len(found(t, r, "acme")), 0)
