@@ -80,6 +80,7 @@ func (d *Deletions) rewriteBlocks(ctx context.Context, g *raft.Replica) {
 			continue
 		}
 		if err := r.pass(ctx); err != nil && ctx.Err() == nil {
+			r.restsUntil = time.Time{}
 			d.log.Info("blocks of deleted services cannot be rewritten now, will try again", zap.Uint64("group", g.GroupID), zap.Error(err))
 		}
 	}
