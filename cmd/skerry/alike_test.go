@@ -177,7 +177,7 @@ func TestChangesCanBePreviewedAndRepeated(t *testing.T) {
 			t.Errorf("%s has succeeded: %s", typo, said)
 		}
 	}
-	if founded := c.must("init -nodes " + s.addresses()); founded["changed"] != false || founded["cluster_id"] == "" {
+	if founded := c.must("init -nodes " + s.addresses()); founded["changed"] != false || founded["cluster_id"] == "" || founded["cluster_id"] == nil {
 		t.Errorf("a repeated init says %v", founded)
 	}
 	c.must("backup -to " + s.path("backups"))

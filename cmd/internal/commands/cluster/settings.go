@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/change"
@@ -68,6 +69,9 @@ func setUpSettingsSet(set *flag.FlagSet) cli.Action {
 	ch := change.Flags(set)
 	file := set.String("file", "", "`FILE` YAML file with settings, which arguments override; for its form, see: skerry settings -o yaml")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
+		if *file == "" && flags.Given(set, "file") {
+			return flags.Usagef("-file is empty: give the name of a file, or leave the flag out")
+		}
 		inFile, err := clustersettings.ReadFile(*file, std.Env)
 		if err != nil {
 			return err

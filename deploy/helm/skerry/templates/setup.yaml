@@ -15,7 +15,8 @@ This is a regular job, not a hook. With --wait, hooks run only after all pods ar
 {{- else if not (kindIs "string" $value) }}
 {{- $value = toJson $value }}
 {{- end }}
-{{- $args = append $args (print $key "=" $value) }}
+{{- /* Kubernetes expands $(NAME) in arguments, unless the dollar sign is doubled. */}}
+{{- $args = append $args (print $key "=" $value | replace "$" "$$") }}
 {{- end -}}
 apiVersion: batch/v1
 kind: Job
