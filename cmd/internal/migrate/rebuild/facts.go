@@ -92,7 +92,7 @@ func (f *facts) classify(o *object) {
 	if !o.listed || restored {
 		o.removal = f.removalOf(o)
 	}
-	if !o.listed && (tombstones.blocks[o.location] || restored && tombstones.name(o.location)) {
+	if !o.listed && tombstones.blocks[o.location] {
 		o.reject(Tombstoned, "")
 	}
 	if o.removal != nil && !o.removal.Duplicate {
@@ -101,8 +101,11 @@ func (f *facts) classify(o *object) {
 	if o.listed {
 		return
 	}
-	// A catch-up does not trust the tombstones of retention, because an undo may have withdrawn them after the backup.
-	if !restored && !o.rejected() && tombstones.cover(o.location) {
+	removed := tombstones.cover(o.location)
+	if restored { // A catch-up does not trust a partition's tombstone, because an undo may have withdrawn it after the backup.
+		removed = tombstones.undoable(o.location)
+	}
+	if removed && !o.rejected() {
 		o.state = expired
 	} else if until, deleted := tombstones.Tenants[o.block.TenantName()]; deleted && o.location.ID.Time() <= until {
 		o.noteTenantDeleted(time.UnixMilli(int64(until)))

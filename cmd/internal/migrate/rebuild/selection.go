@@ -76,9 +76,12 @@ func (s *selection) mayChoose(o *candidate) bool {
 	return !o.rejected() && s.choices[o.number] != deferred
 }
 
-// mustStay reports whether the run cannot take a block out of the index.
+// mustStay reports whether the run cannot take a block out of the index, or must leave room for its undo.
 func (s *selection) mustStay(o *candidate) bool {
-	return o.state == busy || o.state != unindexed && s.options.Restored == nil
+	if o.state == indexed {
+		return s.options.Restored == nil
+	}
+	return o.state != unindexed
 }
 
 // conflicts returns a block's chosen rivals, except those that share only retried pushes with it.
