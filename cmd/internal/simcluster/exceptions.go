@@ -233,11 +233,14 @@ func (m *model) mayBeLeftOver(o *object) bool {
 }
 
 // mayLoseTombstone reports whether a block has expired, and a block of its folder that is in no later partition may have
-// arrived afterwards, below data format 13. That cancels the partition's tombstone for good (upgrades.md).
+// arrived afterwards. Below data format 13 that cancels the partition's tombstone for good (upgrades.md). For segments
+// that expired uncompacted, the next tombstone comes only after a week, which no run lasts (objects.md).
 func (m *model) mayLoseTombstone(o *object) bool {
 	at, _ := blockobject.Parse(o.name)
 	d := o.data.all()[0]
-	if m.noteDue(d); d.due.IsZero() || !m.keepsOrphans.since(d.due) {
+	oldSegment := o.level == 0 && len(o.results) == 0 && at.ID.Timestamp().Truncate(partition).Add(partition).Before(o.written)
+	staysSince := func(when time.Time) bool { return oldSegment || m.keepsOrphans.since(when) }
+	if m.noteDue(d); d.due.IsZero() || !staysSince(d.due) {
 		return false
 	}
 	for name, late := range m.objects {
@@ -245,7 +248,7 @@ func (m *model) mayLoseTombstone(o *object) bool {
 		sameFolder := other.Shard == at.Shard && other.Directory == at.Directory
 		notLater := !other.ID.Timestamp().Truncate(partition).After(at.ID.Timestamp())
 		arrives := late.written.Add(time.Minute) // A job reports its results only when it has written all of them.
-		if late != o && sameFolder && notLater && arrives.After(d.due) && m.keepsOrphans.since(late.written) {
+		if late != o && sameFolder && notLater && arrives.After(d.due) && staysSince(late.written) {
 			return true
 		}
 	}
