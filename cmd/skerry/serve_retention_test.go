@@ -184,7 +184,7 @@ func TestServeLimitsSize(t *testing.T) {
 	run("tombstones list", "in 23h")
 	run("retention purge big -confirm big -reason full", "now delete the objects of 6 removals")
 	run("retention purge big -confirm big", "of 0 removals")
-	run("events -tenant big", "PurgeRetained.*why full")
+	run("events -tenant big", `PurgeRetained.*with the reason "full"`)
 	if list := mustSkerry(t, "tombstones", "list", "-addr", s.conn.Target()); strings.Contains(list, "in 23h") {
 		t.Errorf("objects are still kept for a day: %s", list)
 	}
