@@ -312,6 +312,12 @@ func (w *checks) step(ctx context.Context) error {
 		}
 		return err
 	}
+	// A folder that has just been unmounted lacks the owner record too, and the node may not have noticed that yet.
+	if lost && w.known()[b] != absent {
+		if _, err := w.bucket.Store().Attributes(ctx, owner.RecordName); errors.Is(err, objects.ErrNotFound) {
+			return err
+		}
+	}
 	// The index is read after the bucket, because compaction may replace the block at any time.
 	return w.group.Inspect(func(v statemachine.View) error {
 		size, err := v.ObjectBytes(b.Tenant, b.Shard, b.id)
