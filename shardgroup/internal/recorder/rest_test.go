@@ -17,7 +17,6 @@ import (
 
 	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
-	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 	"github.com/skerrydb/skerry/shardgroup/internal/records"
 	"github.com/skerrydb/skerry/storage/objects"
 )
@@ -34,10 +33,12 @@ type slowBucket struct {
 	withheld map[string]error
 }
 
+// request sleeps for the latency. It uses no timer channel, because the race detector crashes if several goroutines of a
+// synctest bubble fire such timers at once.
 func (b *slowBucket) request(ctx context.Context, count *atomic.Int64) error {
 	if ctx.Err() == nil {
 		count.Add(1)
-		loops.Pause(ctx, b.latency)
+		time.Sleep(b.latency)
 	}
 	return ctx.Err()
 }
@@ -50,7 +51,7 @@ func (b *slowBucket) locked(change func()) {
 
 func (b *slowBucket) Get(ctx context.Context, name string, limit int64) (content []byte, err error) {
 	if !strings.HasPrefix(name, records.Prefix) {
-		loops.Pause(ctx, b.latency)
+		time.Sleep(b.latency)
 		return b.Bucket.Get(ctx, name, limit)
 	}
 	if err := b.request(ctx, &b.gets); err != nil {
@@ -130,7 +131,11 @@ func (f *fixture) linearizableReads() (n float64) {
 // pages count that work too.
 func TestIdleWorkDoesNotGrowWithDeletions(t *testing.T) {
 	slowtest.Skip(t)
-	for _, n := range []int{1000, 50_000} {
+	sizes := []int{1000, 50_000}
+	if testing.Short() { // The race detector takes minutes for the large case.
+		sizes = []int{1000, 3000}
+	}
+	for _, n := range sizes {
 		simulated(t, func(t *testing.T, f *fixture) {
 			b := f.withOldDeletions(n, 30*time.Millisecond)
 			f.delete(*oldDeletion(0).Deletion)
