@@ -2,9 +2,11 @@ package kv
 
 import (
 	"bytes"
-	"strings"
+	"errors"
+	"os"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/skerrydb/skerry/storage/compactions"
@@ -13,14 +15,14 @@ import (
 // manifestOf returns the name and the size of the newest manifest of the store in the folder "store".
 func manifestOf(t testing.TB, fs vfs.FS) (name string, size int64) {
 	t.Helper()
-	files, err := fs.List("store/data")
+	// The newest file may be half written by a compaction, so ask Pebble for the current one.
+	store, err := pebble.Peek("store/data", fs)
 	must(t, err)
-	for _, file := range files {
-		if strings.HasPrefix(file, "MANIFEST-") && (len(file) > len(name) || len(file) == len(name) && file > name) {
-			name = file
-		}
+	name = store.ManifestFilename
+	info, err := fs.Stat(name)
+	if errors.Is(err, os.ErrNotExist) { // Compactions have replaced it meanwhile.
+		return manifestOf(t, fs)
 	}
-	info, err := fs.Stat("store/data/" + name)
 	must(t, err)
 	return name, info.Size()
 }
@@ -51,16 +53,17 @@ func TestManifestIsBounded(t *testing.T) {
 
 // If the list of a store's tables exceeds the bound by itself, it must not be written again for each flush.
 func TestLargeManifestIsSeldomRewritten(t *testing.T) {
-	const tables, flushes = 40, 40
+	const tables, flushes = 40, 80
 	fs := vfs.NewMem()
-	e := testEngine(t, fs, EngineOptions{MemTableBytes: 256 << 10})
+	// A compaction would merge the tables, and so shorten their list.
+	e := testEngine(t, fs, EngineOptions{MemTableBytes: 256 << 10, CompactAfter: maxCompactAfter})
 	key := bytes.Repeat([]byte{'k'}, 2*compactions.ManifestBytes/tables)
 	for id := range uint64(tables) { // The tables of different namespaces do not overlap, so they stay apart.
 		flushKey(t, e, namespaceDB(t, e, 2+id), key)
 	}
-	db, names := namespaceDB(t, e, 1), map[string]bool{}
-	for range flushes {
-		flushKey(t, e, db, []byte("key"))
+	names := map[string]bool{}
+	for id := range uint64(flushes) {
+		flushKey(t, e, namespaceDB(t, e, 2+tables+id), []byte("key"))
 		name, size := manifestOf(t, fs)
 		if size <= compactions.ManifestBytes {
 			t.Fatalf("the manifest has only %d bytes, so the test shows nothing", size)
