@@ -69,6 +69,21 @@ func TestNoAddsUnderDeletion(t *testing.T) {
 	wantStatus(t, r.apply(addCommand(inPartition(10, 4, "other", 3))), raftlogv1.Result_STATUS_OK)
 }
 
+// Nodes of earlier releases apply the same log, so the rules of no-adds-under-deletion must wait for their data format.
+func TestOlderFormatsKeepTheirRulesUnderDeletion(t *testing.T) {
+	r := claimed(t, clusterv1.TwelfthFormat).swept()
+	imported(t, r, &raftlogv1.Tombstone{Name: "acme", Tenant: "acme", Shard: 1, Partition: partition(10)},
+		&raftlogv1.Tombstone{Name: "gone", Tenant: "gone", Shard: 1, Partition: partition(10)})
+	r.deleteTenant("gone", 12*partitionMillis)
+	r.reportDone("gone")
+	job := &raftlogv1.CompactionJob{Name: "again", Tombstones: []string{"acme", "gone"}}
+	r.decide(&raftlogv1.CompactionDecision{Create: []*raftlogv1.CompactionJob{job}}, raftlogv1.Result_STATUS_OK)
+	wantStatus(t, r.apply(addCommand(inPartition(10, 1, "acme", 3))), raftlogv1.Result_STATUS_OK)
+	late := &raftlogv1.ConfirmDeletions{Gone: []*raftlogv1.GoneObjects{{Tombstone: "gone"}}}
+	wantStatus(t, r.apply(command(raftlogv1.Kind_KIND_CONFIRM_DELETIONS, late)), raftlogv1.Result_STATUS_OK)
+	want(t, r.heldNames(), []string{"acme"})
+}
+
 // This tests the invariant retries-yield.
 func TestRetriedTombstoneYields(t *testing.T) {
 	r := buriedFolder(t)
