@@ -84,7 +84,7 @@ func (s *server) boundAnswers(bytes int64) {
 
 func (s *server) boundMemory(limit cgroup.Limit, plan memory.Plan) {
 	if os.Getenv("GOMEMLIMIT") == "" {
-		debug.SetMemoryLimit(plan.Go)
+		debug.SetMemoryLimit(plan.GoLimit(memory.Cgo))
 	}
 	fields := []zap.Field{
 		zap.Int64("limit", limit.Bytes), zap.String("group", "/"+limit.Group), zap.Int64("go", debug.SetMemoryLimit(-1)),

@@ -44,10 +44,20 @@ const (
 // Plan is how a limit is divided.
 type Plan struct {
 	Sizes
-	// Go is the memory limit for the Go runtime.
+	// Go is the memory for the Go runtime, not counting the stores.
 	Go int64
+	// Stores is the memory for the block caches and memtables of all stores.
+	Stores int64
 	// Excess is the number of bytes by which the settings exceed the limit; 0 if they fit.
 	Excess int64
+}
+
+// GoLimit returns the Go runtime's memory limit. Without cgo it includes the stores, which then use the Go heap.
+func (p Plan) GoLimit(cgo bool) int64 {
+	if cgo {
+		return p.Go
+	}
+	return p.Go + p.Stores
 }
 
 // Divide returns the plan for a process with a memory limit. If the process has stores, their automatic sizes shrink until half
@@ -68,7 +78,8 @@ func Divide(limit int64, set Sizes, stores bool) Plan {
 		p.StoreCache = min(storeCache(limit), (Ample.StoreCache+room-fixed-wanted)>>20<<20)
 	}
 	p.Memtable = part(set.Memtable, Ample.Memtable, least.Memtable, room-fixed, wanted)
-	rest := limit - limit/reservePart - raftLogBytes - p.stores()
+	p.Stores = raftLogBytes + p.stores()
+	rest := limit - limit/reservePart - p.Stores
 	p.Go = max(rest, limit/leastGoPart)
 	p.Excess = p.Go - rest
 	p.IndexCache = part(set.IndexCache, indexCache(p.Go/8), least.IndexCache, p.Go/8, Ample.IndexCache)

@@ -52,6 +52,24 @@ func TestDivide(t *testing.T) {
 	}
 }
 
+// Without cgo the stores are on Go's heap, so subtracting them from Go's limit would count them twice.
+func TestStoresCountOnce(t *testing.T) {
+	for _, test := range []struct {
+		stores, cgo bool
+		want        int64
+	}{
+		{stores: true, cgo: true, want: 200 * mib},
+		{stores: true, cgo: false, want: 360 * mib},
+		{stores: false, cgo: true, want: 360 * mib},
+		{stores: false, cgo: false, want: 360 * mib},
+	} {
+		got := memory.Divide(400*mib, memory.Sizes{}, test.stores).GoLimit(test.cgo)
+		if got != test.want {
+			t.Errorf("stores %t, cgo %t: Go's limit = %d MiB, want %d", test.stores, test.cgo, got/mib, test.want/mib)
+		}
+	}
+}
+
 func TestMemoryGrowsWithTheMachine(t *testing.T) {
 	for machine, want := range map[int64]int64{1024 * mib: 512 * mib, 24 << 30: 3 << 30, 1 << 50: 16 << 30} {
 		if got := memory.Unlimited(machine, memory.Sizes{}).Answers; got != want {
