@@ -1,5 +1,0 @@
-//go:build !unix
-
-package backup
-
-func sameFileSystem(a, b string) bool { return false }
