@@ -77,7 +77,7 @@ var (
 	// archivedCode matches the codes for an archived object, and keyCode those for a missing encryption key.
 	archivedCode = regexp.MustCompile(`^(InvalidObjectState|BlobArchived|BlobBeingRehydrated)$`)
 	keyCode      = regexp.MustCompile(`^(KMS\.(Disabled|NotFound|KMSInvalidState|InvalidState)Exception|KeyVault\w+|BlobUsesCustomerSpecifiedEncryption|` +
-		`[rR]esourceIsEncryptedWithCustomerEncryptionKey|cloudKms(DisabledKey|KeyNotFound|BadKey))$`)
+		`[rR]esourceIsEncryptedWithCustomerEncryptionKey|cloudKms(DisabledKey|DecryptionKeyNotFound|BadKey))$`)
 )
 
 // classify returns the error for a response that means a full bucket or an unreadable object. Otherwise it returns nil.

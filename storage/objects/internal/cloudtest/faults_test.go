@@ -81,6 +81,7 @@ func TestFullBucketsAndUnreadableObjects(t *testing.T) {
 		{"swift", reply(507, ""), true},
 		{"cos", xmlError(403, "QuotaExceeded", ""), true},
 		{"gcs", jsonError(400, "resourceIsEncryptedWithCustomerEncryptionKey"), false},
+		{"gcs", jsonError(400, "cloudKmsDecryptionKeyNotFound"), false},
 		{"azure", xmlError(409, "BlobArchived", ""), false},
 		{"azure", xmlError(403, "KeyVaultEncryptionKeyNotFound", ""), false},
 		{"cos", xmlError(403, "InvalidObjectState", ""), false},
