@@ -28,7 +28,6 @@ func binary(t *testing.T) string {
 	file := filepath.Join(t.TempDir(), "skerry")
 	build := exec.Command("go", "build", "-o", file, "./cmd/skerry")
 	build.Dir = "../../.."
-	build.Env = append(os.Environ(), "GOWORK=") // Only this test's own module lies outside the workspace.
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
