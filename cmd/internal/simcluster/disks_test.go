@@ -75,7 +75,7 @@ func TestRollbackIsNoticedAndMended(t *testing.T) {
 		source := s.put(c, s.write(0, s.profiles(s.owner)))
 		s.compactSegment(source) // The snapshot has a tombstone that is not due yet.
 		s.must(c.takeSnapshot())
-		time.Sleep(recoveryTime)
+		s.awaitLeaders(c)
 		after := s.profiles(s.owner)
 		s.put(c, s.write(3, after))
 		s.must(s.deleteWhole(c, gone))
@@ -86,6 +86,7 @@ func TestRollbackIsNoticedAndMended(t *testing.T) {
 		lettered := s.profiles(s.owner)
 		letter := s.letter(lettered)
 		s.wantFinding(c, "rebuild-needed", true, "after the rollback")
+		s.awaitLeaders(c)
 		s.put(c, s.write(3, s.profiles(s.owner)))
 		if s.work(false, 4*time.Minute); !s.model.bucket.has(letter) || !s.model.bucket.has(objectOf(source)) {
 			s.t.Error("the outdated cluster has taken a dead letter, or had an object deleted")
@@ -114,11 +115,12 @@ func TestRollbackRightAfterACatchUp(t *testing.T) {
 	playHistory(t, func(s *mirrorScene) {
 		for range 2 {
 			s.must(s.skerry.takeSnapshot())
-			time.Sleep(recoveryTime)
+			s.awaitLeaders(s.skerry)
 			after := s.profiles(s.owner)
 			s.put(s.skerry, s.write(3, after))
 			time.Sleep(markerTime)
 			s.must(s.skerry.rollBack())
+			s.awaitLeaders(s.skerry)
 			s.wantFinding(s.skerry, "rebuild-needed", true, "after the rollback")
 			s.rebuildAll()
 			s.wantCopies("after the catch-up", 1, after...)
@@ -132,11 +134,14 @@ func TestRollbackToAnOlderFormat(t *testing.T) {
 	play(t, clusterv1.EleventhFormat, func(base scene, c *cluster) {
 		s := &mirrorScene{scene: base, skerry: c, owner: base.model.tenants[steadyTenants]}
 		s.put(c, s.write(3, s.profiles(s.owner)))
-		s.must(c.takeSnapshot(), s.finalize(s.life))
+		s.must(c.takeSnapshot())
+		s.awaitLeaders(c)
+		s.must(s.finalize(s.life))
 		after := s.profiles(s.owner)
 		s.put(c, s.write(3, after))
 		time.Sleep(markerTime)
 		s.must(c.rollBack())
+		s.awaitLeaders(c)
 		s.wantFinding(c, "rebuild-needed", true, "in the older format")
 		_, err := s.commands(c).Rebuild(s.life, s.scan(), recovery.RebuildOptions{})
 		s.wantError(err, "cannot catch up yet")
@@ -178,6 +183,7 @@ func TestOutdatedCopyRejectsAdds(t *testing.T) {
 	playHistory(t, func(s *mirrorScene) {
 		time.Sleep(markerTime)
 		s.must(s.skerry.takeSnapshot())
+		s.awaitLeaders(s.skerry)
 		stop := s.keepAdding()
 		time.Sleep(markerTime)
 		old, err := s.skerry.startSnapshot()
@@ -210,7 +216,7 @@ func TestRehearsalForcesNoUpgrade(t *testing.T) {
 		s.must(c.takeSnapshot())
 		clone, err := c.startSnapshot()
 		s.must(err)
-		time.Sleep(recoveryTime)
+		s.awaitLeaders(clone)
 		s.live.Store(clone)
 		s.must(s.finalize(s.life))
 		s.live.Store(c)
@@ -225,6 +231,7 @@ func TestRehearsalForcesNoUpgrade(t *testing.T) {
 
 		s.takeOver(c, &nodev1.OperateRequest{Afresh: true})
 		s.must(c.whileDown(0, func(*machine) error { return nil }))
+		s.awaitLeaders(c)
 		time.Sleep(recoveryTime)
 		s.wantFinding(c, "rebuild-needed", false, "after the takeover")
 		s.compactSegment(segment)

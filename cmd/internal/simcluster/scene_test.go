@@ -2,6 +2,8 @@ package simcluster
 
 import (
 	"errors"
+	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -32,7 +34,9 @@ func playPlan(t *testing.T, plan Plan, script func(scene, *cluster)) {
 			go func() { // A fatal error ends only this goroutine, so the cluster is still shut down.
 				defer close(done)
 				time.Sleep(recoveryTime)
-				script(scene{&operation{simulation: s}, t}, s.live.Load())
+				played := scene{&operation{simulation: s}, t}
+				played.awaitLeaders(s.live.Load())
+				script(played, s.live.Load())
 			}()
 			<-done
 		})
@@ -47,6 +51,22 @@ func (s scene) must(errs ...error) {
 	if err := errors.Join(errs...); err != nil {
 		s.t.Fatal(err)
 	}
+}
+
+// awaitLeaders waits until each group has a leader that accepts writes. Election timeouts are random, and a split vote
+// repeats them, so no fixed pause after a start is enough.
+func (s scene) awaitLeaders(c *cluster) {
+	s.t.Helper()
+	s.must(await(s.life, 2*time.Minute, func() error {
+		state, err := c.state(s.life)
+		for _, group := range state.GetMap().GetGroups() {
+			leads := func(m *machine) bool { return m.runs() && m.node.Load().LeaderEpoch(group.GetGroupId()) > 0 }
+			if !slices.ContainsFunc(c.members(), leads) {
+				return fmt.Errorf("group %d has no leader", group.GetGroupId())
+			}
+		}
+		return err
+	}))
 }
 
 func (s scene) layout(c *cluster) *clusterv1.RangeMap {
