@@ -22,14 +22,17 @@ import (
 )
 
 var (
-	describedName = regexp.MustCompile(`^Desc\{fqName: "([^"]+)", help: ("(?:[^"\\]|\\.)*").*variableLabels: \{(.*)\}\}$`)
+	describedName = regexp.MustCompile(`^Desc\{fqName: "([^"]+)", help: ("(?:[^"\\]|\\.)*").*` +
+		`constLabels: \{(.*)\}, variableLabels: \{(.*)\}\}$`)
+	constantLabel = regexp.MustCompile(`(\w+)="(?:[^"\\]|\\.)*"`)
 	metricName    = regexp.MustCompile(`\b(?:skerry|pyroscope|dragonboat|objstore|promhttp|process|go)_[a-z0-9_]+`)
 	seriesSuffix  = regexp.MustCompile(`_(?:bucket|sum|count)$`)
 )
 
 type description struct {
-	labels []string
-	help   string
+	constantLabels []string // Their values are fixed when the metric is registered.
+	labels         []string
+	help           string
 }
 
 // described starts a process with all features and a mirror. It returns all their metrics by name, and the families that have series.
@@ -67,7 +70,11 @@ func described(t *testing.T) (map[string]description, []*dto.MetricFamily) {
 		for desc := range descs {
 			parts := describedName.FindStringSubmatch(desc.String())
 			help, _ := strconv.Unquote(parts[2]) // The pattern matches only a quoted string.
-			metrics[parts[1]] = description{strings.FieldsFunc(parts[3], func(r rune) bool { return r == ',' }), help}
+			metric := description{labels: strings.FieldsFunc(parts[4], func(r rune) bool { return r == ',' }), help: help}
+			for _, pair := range constantLabel.FindAllStringSubmatch(parts[3], -1) {
+				metric.constantLabels = append(metric.constantLabels, pair[1])
+			}
+			metrics[parts[1]] = metric
 		}
 	}
 	families, err := s.gatherer().Gather()
