@@ -33,7 +33,7 @@ func (c Cloud[C]) options() *objects.RemoteOptions {
 // virtualHostedStyle is Pyroscope's name for objects.S3LookupVirtualHost.
 const virtualHostedStyle = "virtual-hosted-style"
 
-const skipVerifyDoc = "accept any certificate of the store: anyone on the network path can then read and change the traffic"
+const skipVerifyDoc = "skip certificate verification, which allows man-in-the-middle attacks"
 
 func (s S3) options() *objects.S3Options {
 	lookup := objects.S3Lookup(s.Lookup)
@@ -71,11 +71,11 @@ func (o *Objects) s3Settings() settings {
 			"the environment (AWS_ACCESS_KEY_ID …), ~/.aws/credentials, or the machine's role",
 			(*text)(&s3.AccessKeyID), together(&s3.AccessKeyID, &s3.SecretAccessKey, "storage.s3.secret-access-key")},
 		{"storage.s3.secret-access-key", "SECRET",
-			"secret of the access key; other users of the machine can see flags, so set the secret in the config file instead, as ${NAME}",
+			"secret key; flags are visible to other users, so set it in the config file, as ${NAME}",
 			(*secret)(&s3.SecretAccessKey), both(notHidden(&s3.SecretAccessKey), together(&s3.SecretAccessKey, &s3.AccessKeyID, "storage.s3.access-key-id"))},
-		{"storage.s3.credentials-file", "FILE", "credentials file in the format of AWS's tools, section default; read again when it changes",
+		{"storage.s3.credentials-file", "FILE", "AWS credentials file, profile default; reloaded on change",
 			(*text)(&s3.CredentialsFile), nil},
-		{"storage.s3.insecure", "BOOL", "speak HTTP to S3 instead of HTTPS",
+		{"storage.s3.insecure", "BOOL", "use HTTP instead of HTTPS",
 			(*toggle)(&s3.Insecure), nil},
 		{"storage.s3.bucket-lookup-type", "NAME",
 			"how requests address the bucket: path-style, virtual-hosted-style (in the host name; also spelt virtual-hosted) or auto",
@@ -85,7 +85,7 @@ func (o *Objects) s3Settings() settings {
 		{"storage.s3.http.insecure-skip-verify", "BOOL", skipVerifyDoc, (*toggle)(&s3.SkipVerify), nil},
 		{"storage.s3.signature-version", "NAME", "how requests are signed: v4, or v2 for old services; v2 needs -storage.s3.access-key-id",
 			oneOf(&s3.Signature, "v4", "v2"), nil},
-		{"storage.s3.sse.type", "NAME", "how S3 encrypts what is written: SSE-S3 or SSE-KMS; empty uses the bucket's default",
+		{"storage.s3.sse.type", "NAME", "server-side encryption: SSE-S3 or SSE-KMS; empty uses the bucket's default",
 			(*text)(&s3.Encryption.Type), optional(&s3.Encryption.Type, encryptionType)},
 		plain("storage.s3.sse.kms-key-id", "ID", "key for SSE-KMS; empty for the one that AWS manages", &s3.Encryption.KMSKeyID),
 		plain("storage.s3.sse.kms-encryption-context", "JSON", "encryption context for SSE-KMS: an object of strings", &s3.Encryption.KMSContext),
@@ -125,8 +125,8 @@ func (o *Objects) azureSettings() settings {
 		concealed("storage.azure.account-key", "key of the account; if empty, Skerry logs in as an application, "+
 			"or with the identity of the pod or machine", &azure.AccountKey),
 		plain("storage.azure.az-tenant-id", "ID", "Entra tenant of an application to log in as", &azure.TenantID),
-		plain("storage.azure.client-id", "ID", "client ID of the application to log in as", &azure.ClientID),
-		concealed("storage.azure.client-secret", "client secret of the application to log in as", &azure.ClientSecret),
+		plain("storage.azure.client-id", "ID", "application's client ID", &azure.ClientID),
+		concealed("storage.azure.client-secret", "application's client secret", &azure.ClientSecret),
 		plain("storage.azure.user-assigned-id", "ID", "client ID of one of the machine's managed identities; leave it empty with workload identity",
 			&azure.UserAssignedID),
 	}
@@ -136,12 +136,12 @@ func (o *Objects) swiftSettings() settings {
 	swift := &o.Swift.Service
 	return settings{
 		{"storage.swift.container-name", "NAME", "container in OpenStack Swift", (*text)(&o.Swift.Bucket), o.neededBy(BackendSwift, &o.Swift.Bucket, nil)},
-		{"storage.swift.auth-url", "URL", "where to log in, such as https://keystone.example.com/v3", (*text)(&swift.AuthURL),
+		{"storage.swift.auth-url", "URL", "authentication URL, such as https://keystone.example.com/v3", (*text)(&swift.AuthURL),
 			o.neededBy(BackendSwift, &swift.AuthURL, nil)},
 		{"storage.swift.auth-version", "N", "version of the authentication API, 1 to 3; 0 detects it from the URL", (*number)(&swift.AuthVersion),
 			between(&swift.AuthVersion, 0, 3)},
-		plain("storage.swift.username", "NAME", "user to log in as", &swift.Username),
-		plain("storage.swift.user-id", "ID", "ID of the user to log in as", &swift.UserID),
+		plain("storage.swift.username", "NAME", "user name", &swift.Username),
+		plain("storage.swift.user-id", "ID", "user ID", &swift.UserID),
 		concealed("storage.swift.password", "password or key of the user", &swift.Password),
 		plain("storage.swift.domain-name", "NAME", "name of the user's domain", &swift.DomainName),
 		plain("storage.swift.domain-id", "ID", "ID of the user's domain", &swift.DomainID),

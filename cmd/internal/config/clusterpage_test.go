@@ -8,12 +8,13 @@ import (
 	"testing"
 
 	"github.com/skerrydb/skerry/cmd/internal/config/clustersettings"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
 // pageTable matches the section of cluster-wide settings. Its group holds the rows of the section's table.
 var pageTable = regexp.MustCompile(`\n## Cluster-wide settings\n(?:[^#\n].*\n|\n)*?\|---\|---\|---\|\n((?:\|.*\n)*)`)
 
-// The settings page lists each cluster-wide setting with the default and the meaning that skerry settings prints.
+// The settings page lists each cluster-wide setting as skerry settings prints it for a new cluster.
 // The test is outside package config, because clustersettings imports that package.
 func TestSettingsPageOfCluster(t *testing.T) {
 	const path = "../../../docs/settings.md"
@@ -26,8 +27,16 @@ func TestSettingsPageOfCluster(t *testing.T) {
 	if at == nil {
 		t.Fatal(`docs/settings.md has no table of three columns below "## Cluster-wide settings"`)
 	}
+	node := &clusterv1.Node{NodeId: "one", MaxFormat: clusterv1.MaxFormat}
+	created, err := clusterv1.NewRangeMap(clusterv1.InitialLayout{ClusterID: "new", Node: node, Groups: 1, StreamGroups: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
 	want := page[:at[2]]
-	for _, setting := range clustersettings.Views(nil) {
+	for _, setting := range clustersettings.Views(created.GetCluster().GetSettings()) {
+		if !setting.IsDefault {
+			t.Errorf("a new cluster has %s=%s, want the setting's default", setting.Name, setting.Value)
+		}
 		want += fmt.Sprintf("| `%s` | `%s` | %s |\n", setting.Name, setting.Value, setting.Meaning)
 	}
 	want += page[at[3]:]

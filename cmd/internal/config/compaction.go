@@ -39,9 +39,9 @@ func (c *Compaction) settings() settings {
 			"how long a compaction worker may go without reporting before its job is reassigned, 1s to 1h; workers report every 5s",
 			(*duration)(&c.JobLease), between(&c.JobLease, time.Second, time.Hour)},
 		{"metastore.compaction-max-failures", "N",
-			"number of failures, at most 16, after which a compaction job is given up and its blocks are retried in smaller jobs; 0 for no limit",
+			"number of failures, at most 16, after which a compaction job is abandoned and its blocks are retried in smaller jobs; 0 for no limit",
 			(*number)(&c.FailuresMax), between(&c.FailuresMax, 0, schedule.FailuresCap)},
-		{"metastore.compaction-max-job-queue-size", "N", "compaction jobs that a group may have at a time; 0 for no limit",
+		{"metastore.compaction-max-job-queue-size", "N", "maximum compaction jobs per group; 0 for no limit",
 			(*number)(&c.JobsMax), between(&c.JobsMax, 0, 1<<30)},
 	}
 }
@@ -89,7 +89,7 @@ func (r Retention) Doubt() string {
 func (r *Retention) settings() settings {
 	const century = 100 * 365 * 24 * time.Hour
 	return settings{
-		{"retention-period", "PERIOD", "how long tenants without an override keep their data, such as 31d or 2w; 0 for ever",
+		{"retention-period", "PERIOD", "retention period of tenants without an override, such as 31d or 2w; 0 means forever",
 			(*period)(&r.Period), between(&r.Period, 0, century)},
 		{"retention-max-stored-bytes", "BYTES",
 			"size limit of each tenant without an override; above it, the tenant's oldest data is removed; 0 for none",
@@ -100,9 +100,9 @@ func (r *Retention) settings() settings {
 			"extra time to keep a partition after all its data has passed its retention period, to allow for profiles that arrive late",
 			(*duration)(&r.Grace), between(&r.Grace, 0, century)},
 		{"runtime-config.file", "FILE", "YAML file with per-tenant limits (overrides: {TENANT: {retention_period: 31d}}), " +
-			"read again when it changes; several files may be comma separated, and later ones override earlier ones; empty for none",
+			"reloaded on change; several files may be comma separated, and later ones override earlier ones; empty for none",
 			(*fileList)(&r.OverridesFile), optional(&r.OverridesFile, localFiles)},
-		{"runtime-config.reload-period", "DURATION", "how often to check the file of -runtime-config.file for changes, 1s to 10m",
+		{"runtime-config.reload-period", "DURATION", "how often to check -runtime-config.file for changes, 1s to 10m",
 			(*duration)(&r.OverridesReload), between(&r.OverridesReload, time.Second, 10*time.Minute)},
 	}
 }

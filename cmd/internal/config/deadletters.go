@@ -13,7 +13,7 @@ func defaultDeadLetters() DeadLetters { return DeadLetters{Interval: 15 * time.S
 func (d *DeadLetters) settings() settings {
 	return settings{
 		{"metastore.index.dlq-recovery-check-interval", "DURATION",
-			"how often to look below dlq/ in the object store for blocks that segment-writers could not add, 1s or more; 0 for never",
+			"how often to look for dead letters under dlq/, 1s or more; 0 for never",
 			(*duration)(&d.Interval), noneOrBetween(&d.Interval, time.Second, 24*time.Hour)},
 	}
 }

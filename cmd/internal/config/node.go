@@ -108,7 +108,7 @@ func (f Founding) StreamGroupCount() int {
 
 func (n *Node) storage() settings {
 	return settings{
-		{"data-dir", "DIR", "folder for all data of this node; created if missing",
+		{"data-dir", "DIR", "data directory of this node; created if missing",
 			(*text)(&n.DataDir), filled(&n.DataDir)},
 	}
 }
@@ -116,11 +116,11 @@ func (n *Node) storage() settings {
 // cluster returns the settings for the node's listen and advertised addresses.
 func (n *Node) cluster() settings {
 	return settings{
-		{"node.address", "HOST:PORT", "where to serve the APIs for routers, other nodes and operators; port 0 picks a free one",
+		{"node.address", "HOST:PORT", "listen address for routers, other nodes and operators; port 0 picks a free one",
 			(*text)(&n.NodeAddress), both(listenAddress(&n.NodeAddress), reachable(&n.NodeAddress, &n.NodeAdvertiseAddress, "node.advertise-address"))},
 		{"node.advertise-address", "HOST:PORT", "address at which other processes reach -node.address, if it is different",
 			(*text)(&n.NodeAdvertiseAddress), optional(&n.NodeAdvertiseAddress, dialAddress)},
-		{"raft.address", "HOST:PORT", "where to serve Raft",
+		{"raft.address", "HOST:PORT", "listen address for Raft",
 			(*text)(&n.RaftAddress), raftAddress(n)},
 		{"raft.advertise-address", "HOST:PORT", "address at which other nodes reach -raft.address, if it is different",
 			(*text)(&n.RaftAdvertiseAddress), optional(&n.RaftAdvertiseAddress, dialAddress)},
@@ -133,11 +133,11 @@ func (n *Node) cluster() settings {
 func (n *Node) leaving() settings {
 	return settings{
 		{"rejoin-after", "DURATION", "if the cluster removed this node at least this long ago, set its old data aside and join as a new node; " +
-			"0 turns this off, so a removed node exits instead",
+			"with 0, a removed node exits",
 			(*duration)(&n.RejoinAfter), between(&n.RejoinAfter, 0, 30*24*time.Hour)},
 		{"rejoin-unless", "FILE",
-			"if the cluster removed this node and this file does not exist, join as a new node at once; " +
-				"once the process is ready, it creates the file",
+			"if the cluster removed this node and this file is missing, join as a new node immediately; " +
+				"the process creates the file when ready",
 			(*text)(&n.RejoinUnless), nil},
 		{"shutdown.wait-for-quorum", "DURATION", "after SIGTERM, keep serving for up to this long if a group would lose its quorum without this node",
 			(*duration)(&n.QuorumWait), between(&n.QuorumWait, 0, 7*24*time.Hour)},
@@ -162,9 +162,9 @@ func raftAddress(n *Node) func() error {
 
 func (f *Founding) founding() settings {
 	return settings{
-		{"groups", "N", "number of data groups, 1 to 1024; used only when the data folder is new",
+		{"groups", "N", "number of data groups, 1 to 1024; only for a new data directory",
 			(*number)(&f.Groups), between(&f.Groups, 1, 1024)},
-		{"streams.groups", "N", "number of data groups that take segments, up to all of them; used only when the data folder is new; " +
+		{"streams.groups", "N", "number of data groups that receive segments; only for a new data directory; " +
 			"0 is automatic: 2, or 1 if there is one group",
 			(*number)(&f.StreamGroups), between(&f.StreamGroups, 0, f.Groups)},
 	}
@@ -181,13 +181,13 @@ func lessThanLow(d *Disk) func() error {
 
 func (n *Node) node() settings {
 	return settings{
-		{"disk.low-bytes", "BYTES", "with less free disk space than this, the node refuses new blocks and hands over leadership of its groups; " +
+		{"disk.low-bytes", "BYTES", "free space below which the node rejects new blocks and transfers leadership; " +
 			"0 is automatic: 2% of the disk, from 256MiB to 5GiB",
 			(*byteCount)(&n.Disk.LowBytes), between(&n.Disk.LowBytes, 0, 1<<50)},
-		{"disk.full-bytes", "BYTES", "with less free disk space than this, the node suspends its replicas; must be less than disk.low-bytes; " +
+		{"disk.full-bytes", "BYTES", "free space below which the node suspends its replicas; less than disk.low-bytes; " +
 			"0 is automatic: a quarter of disk.low-bytes, at least 64MiB",
 			(*byteCount)(&n.Disk.FullBytes), lessThanLow(&n.Disk)},
-		{"disk.stall-timeout", "DURATION", "how long a write to the disk may take before the process gives up and exits, 1s to 1h",
+		{"disk.stall-timeout", "DURATION", "disk write timeout, after which the process exits, 1s to 1h",
 			(*duration)(&n.Disk.StallTimeout), between(&n.Disk.StallTimeout, time.Second, time.Hour)},
 		{"store.cache-bytes", "BYTES", "memory for cached database blocks, shared by all groups; 1MiB or more; " +
 			"0 is automatic: an eighth of the memory, from 256MiB to 16GiB, less in a small container",
@@ -197,16 +197,16 @@ func (n *Node) node() settings {
 		{"store.index-cache-bytes", "BYTES", "memory for cached strings and label sets of the index, shared by all groups; 1MiB or more; " +
 			"0 is automatic: 64MiB to 4GiB depending on the machine, less in a small container",
 			(*byteCount)(&n.IndexCacheBytes), automaticOrBetween(&n.IndexCacheBytes, 1<<20, 1<<50)},
-		{"object-check.interval", "DURATION", "time between two of the node's bucket requests that check whether an indexed object exists and has its size, " +
+		{"object-check.interval", "DURATION", "interval between a node's checks of an indexed object's existence and size, " +
 			"10ms to 1h; 0 for never",
 			(*duration)(&n.ObjectCheck), noneOrBetween(&n.ObjectCheck, 10*time.Millisecond, time.Hour)},
 		{"raft.rtt", "DURATION", "Raft's unit of time, not the network's round trip: an election starts after 12 to 20 units " +
 			"without a leader; the default suits round trips up to 40ms; above 50ms the node's timeouts grow in proportion; " +
 			"tested up to 2s",
 			(*duration)(&n.RaftRTT), wholeMilliseconds(&n.RaftRTT, 10*time.Second)},
-		{"limits.max-reads", "N", "concurrent reads in the node's store, 1 to 65536; up to 16 times as many are queued, and further reads are refused",
+		{"limits.max-reads", "N", "concurrent reads in the node's store, 1 to 65536; 16 times as many may queue",
 			(*number)(&n.ReadsMax), between(&n.ReadsMax, 1, 1<<16)},
-		{"limits.query-timeout", "DURATION", "how long one query may run in a group's store, not counting time spent waiting; longer queries are refused",
+		{"limits.query-timeout", "DURATION", "timeout for a query in a group's store, excluding queue time",
 			(*duration)(&n.QueryTimeout), between(&n.QueryTimeout, time.Millisecond, time.Hour)},
 	}
 }

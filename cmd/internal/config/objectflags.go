@@ -20,7 +20,7 @@ var ErrNoStore = errors.New("no object store is set")
 func ObjectFlags(set *flag.FlagSet) func() (objects.Options, error) {
 	o := defaultObjects()
 	all := o.settings()
-	all.find("storage.filesystem.dir").doc = "folder used as object store; needed with -storage.backend filesystem"
+	all.find("storage.filesystem.dir").doc = "directory used as object store; needed with -storage.backend filesystem"
 	all.register(set)
 	file := set.String("config.file", "", "`FILE` read the storage settings from this YAML file of a node or of Pyroscope; flags override it")
 	return func() (objects.Options, error) {

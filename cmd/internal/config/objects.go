@@ -122,13 +122,13 @@ func (o Objects) whyIdle(name string) string {
 func (o *Objects) settings() settings {
 	return slices.Concat(settings{
 		{"storage.backend", "NAME", "object store: filesystem, s3, gcs, azure, swift or cos; with filesystem, only this node sees the objects, " +
-			"unless all nodes mount the same folder",
+			"unless all nodes mount the same directory",
 			oneOf(&o.Backend, backends...), nil},
 		{"storage.prefix", "PATH", "prefix of all object names, as in Pyroscope's settings; empty for none",
 			(*text)(&o.Prefix), optional(&o.Prefix, cleanPath)},
-		{"storage.filesystem.dir", "DIR", "folder used as object store; empty means the subfolder objects/ of -data-dir",
+		{"storage.filesystem.dir", "DIR", "directory used as object store; empty means objects/ in -data-dir",
 			(*text)(&o.ObjectsDir), nil},
-		{"objects.timeout", "DURATION", "how long one attempt at an operation on the bucket may take, 100ms to 10m",
+		{"objects.timeout", "DURATION", "timeout for each attempt at a bucket operation, 100ms to 10m",
 			(*duration)(&o.ObjectsTimeout), between(&o.ObjectsTimeout, 100*time.Millisecond, 10*time.Minute)},
 		{"objects.max-attempts", "N", "maximum attempts for a bucket operation that fails with a temporary error, 1 to 20",
 			(*number)(&o.ObjectsAttempts), between(&o.ObjectsAttempts, 1, 20)},

@@ -88,7 +88,7 @@ func defaultProcess() Process {
 
 func (p *Process) process() settings {
 	return settings{
-		{"http.address", "HOST:PORT", "where to serve the status page, metrics, health and profiling; port 0 picks a free one",
+		{"http.address", "HOST:PORT", "listen address for the status page, metrics, health and profiling; port 0 picks a free one",
 			(*text)(&p.HTTPAddress), listenAddress(&p.HTTPAddress)},
 		{"http.page-details", "WHO", "if -auth.file is not set, who sees tenant names, queries and settings on the status page: localhost or everybody",
 			oneOf(&p.PageDetails, PageDetailsLocal, PageDetailsEverybody), nil},
@@ -100,7 +100,7 @@ func (p *Process) process() settings {
 			(*text)(&p.AdminAddress), optional(&p.AdminAddress, listenAddress)},
 		{"dial.local-ip", "IP", "local address for connections to other processes; empty lets the system choose",
 			(*text)(&p.LocalIP), optional(&p.LocalIP, ipAddress)},
-		{"tls.cert-file", "FILE", "PEM certificate of this process, for all ports and for calls to others; read again when it changes; empty for no TLS",
+		{"tls.cert-file", "FILE", "PEM server and client certificate for all ports; reloaded on change; empty disables TLS",
 			(*text)(&p.TLS.CertFile), nil},
 		{"tls.key-file", "FILE", "PEM private key for -tls.cert-file",
 			(*text)(&p.TLS.KeyFile), nil},
@@ -108,20 +108,20 @@ func (p *Process) process() settings {
 			(*text)(&p.TLS.CAFile), nil},
 		{"tls.require-client-cert", "BOOL", "reject callers without a certificate signed by -tls.ca-file; does not apply to -http.address",
 			(*toggle)(&p.TLS.RequireClientCert), nil},
-		{"auth.file", "FILE", "YAML file that grants permissions to tokens and certificates; read again when it changes; empty lets everybody do everything",
+		{"auth.file", "FILE", "access file, which grants roles to tokens and certificates; reloaded on change; empty allows everything",
 			(*text)(&p.AccessFile), nil},
 		{"auth.token-file", "FILE", "file with the token that this process sends to nodes; needed if the process's certificate does not identify it",
 			(*text)(&p.TokenFile), nil},
-		{"audit.file", "FILE", "file that records operators' actions, one JSON line each; if empty, the actions are recorded in the log",
+		{"audit.file", "FILE", "audit log of operators' actions, as JSON lines; empty uses the process log",
 			(*text)(&p.AuditFile), nil},
 		{"log.level", "LEVEL", "least severe level to log: debug, info, warn or error",
 			oneOf(&p.LogLevel, "debug", "info", "warn", "error"), nil},
 		{"log.format", "FORMAT", "format of the log: console or json",
 			oneOf(&p.LogFormat, "console", "json"), nil},
 		{"shutdown.delay", "DURATION", "after SIGTERM, report not ready but keep serving for this long, so that load balancers can remove the process; " +
-			"a node that was removed from the cluster reports not ready for three times this delay, and then exits",
+			"a removed node reports not ready for three times as long, then exits",
 			(*duration)(&p.ShutdownDelay), between(&p.ShutdownDelay, 0, time.Hour)},
-		{"shutdown.timeout", "DURATION", "how long a stop may take before it is forced",
+		{"shutdown.timeout", "DURATION", "timeout for a graceful shutdown",
 			(*duration)(&p.ShutdownTimeout), between(&p.ShutdownTimeout, time.Millisecond, time.Hour)},
 	}
 }

@@ -28,10 +28,10 @@ func defaultRouter() Router {
 }
 
 func (s *Server) publicPort() settings {
-	row := setting{"grpc.address", "HOST:PORT", "where to serve the public gRPC APIs; port 0 picks a free one",
+	row := setting{"grpc.address", "HOST:PORT", "public gRPC listen address; port 0 picks a free one",
 		(*text)(&s.GRPCAddress), listenAddress(&s.GRPCAddress)}
 	if s.Command == CommandNode {
-		row.doc += "; empty for no router in this process"
+		row.doc += "; empty disables the router"
 		row.check = optional(&s.GRPCAddress, listenAddress)
 	}
 	return append(settings{row}, s.Clients.settings()...)
@@ -39,10 +39,10 @@ func (s *Server) publicPort() settings {
 
 func (s *Server) joining() settings {
 	row := setting{"join", "HOST:PORT,...",
-		"-node.address of some or all nodes of the cluster; if this is empty or leads to no cluster, a new node waits until you run: skerry init",
+		"-node.address of one or more nodes; a new node that finds no cluster waits for skerry init",
 		(*list)(&s.Join), eachDialled(&s.Join)}
 	if s.Command == CommandRouter {
-		row.doc = "-node.address of some or all nodes of the cluster; the router discovers the others through them"
+		row.doc = "-node.address of one or more nodes; the router discovers the others"
 		row.check = both(filledList(&s.Join), eachDialled(&s.Join))
 	}
 	if s.Command == CommandNode {
@@ -55,18 +55,18 @@ func (r *Router) router() settings {
 	return settings{
 		{"tenants.allow-delete", "BOOL", "let clients delete tenants and their services; without -auth.file, anyone who can reach the API can do so",
 			(*toggle)(&r.AllowTenantDeletion), nil},
-		{"limits.max-inflight-requests", "N", "public calls served at a time, 1 to 1048576; four times as many are queued, and further calls are refused",
+		{"limits.max-inflight-requests", "N", "concurrent public requests, 1 to 1048576; four times as many may queue",
 			(*number)(&r.InflightRequestsMax), between(&r.InflightRequestsMax, 1, 1<<20)},
 		{"limits.max-connections", "N", "maximum connections to -grpc.address, at most 1048576 and at most half the open-file limit; " +
-			"at the maximum, an idle connection is closed to make room, and if none is idle the new one is refused; " +
+			"beyond that, a new connection replaces an idle one or is rejected; " +
 			"0 means a quarter of the open-file limit, at most 4096",
 			(*number)(&r.ConnectionsMax), between(&r.ConnectionsMax, 0, 1<<20)},
 		{"limits.max-answers-bytes", "BYTES", "memory for all responses that clients have not received yet, 100MiB or more; " +
-			"large queries wait for free memory until shortly before their deadline; " +
+			"large queries wait for it; " +
 			"0 is automatic: about a fifth of a container's memory or an eighth of the machine's, from 512MiB to 16GiB, less in a small container",
 			(*byteCount)(&r.AnswersBytesMax), automaticOrBetween(&r.AnswersBytesMax, 100<<20, 1<<50)},
 		{"limits.max-requests-bytes", "BYTES", "memory for all requests on all gRPC ports, 128MiB or more; large requests may fill three quarters " +
-			"of this memory, and further large requests are refused at once; 0 is automatic: 512MiB, less in a small container",
+			"of it; 0 is automatic: 512MiB, less in a small container",
 			(*byteCount)(&r.RequestsBytesMax), automaticOrBetween(&r.RequestsBytesMax, 128<<20, 1<<50)},
 		{"log.slow-query", "DURATION", "log queries that take this long or longer, with their cost; 0 for never",
 			(*duration)(&r.SlowQuery), between(&r.SlowQuery, 0, 24*time.Hour)},

@@ -51,7 +51,7 @@ func All() []Setting {
 	return []Setting{
 		inField("replication-factor", "voters of each data group, if there are enough nodes; must be odd", "3",
 			func(s *clusterv1.Settings) *uint32 { return &s.ReplicationFactor }, decimal, setOdd),
-		inField("directory-replicas", "voters of the directory, if there are enough nodes; must be odd", "5",
+		inField("directory-replicas", "voters of the directory group, if there are enough nodes; must be odd", "5",
 			func(s *clusterv1.Settings) *uint32 { return &s.DirectoryReplicas }, decimal, setOdd),
 		inField("repair-after", "time without heartbeats after which a node's replicas are recreated elsewhere; or never",
 			"5m0s",
@@ -73,14 +73,14 @@ func All() []Setting {
 			func(s *clusterv1.Settings) *uint64 { return &s.RebalanceRate }, sizeText, SetRate),
 		inField("rebalance-moves", "ranges that a rebalance moves at a time", decimal(unset.RebalanceMovesOrDefault()),
 			func(s *clusterv1.Settings) *uint32 { return &s.RebalanceMoves }, decimal, within(1, clusterv1.MaxMovesAtOnce)),
-		inField("group-adds", "narrow segments per second that one group can add and compact; auto: measured by the nodes' CPU",
+		inField("group-adds", "write and compaction capacity of a group, in narrow segments per second; auto: measured from CPU use",
 			"auto",
 			func(s *clusterv1.Settings) *uint32 { return &s.GroupAdds }, decimal, orWord("auto", 0, within(1, 1_000_000))),
-		inField("stream-groups", "groups that own streams; auto: as few as the adds need. The flag -streams.groups sets it too",
+		inField("stream-groups", "number of stream groups, also set by -streams.groups; auto: as few as the writes need",
 			"auto",
 			func(s *clusterv1.Settings) *uint32 { return &s.StreamGroups }, decimal, orWord("auto", 0, within(1, 4096))),
 		{
-			"backup-to", "where the cluster puts backups: s3://BUCKET/PREFIX, a folder shared by all nodes, or off", "off",
+			"backup-to", "backup location: s3://BUCKET/PREFIX, a directory shared by all nodes, or off", "off",
 			(*clusterv1.Settings).GetBackupTo,
 			func(s *clusterv1.Settings, value string) error {
 				s.BackupTo = ifSet(value != "off", value)
@@ -109,7 +109,7 @@ func All() []Setting {
 		onOff("merging", "on: small finished blocks are merged, which speeds up long queries; off after an upgrade or import", true,
 			(*clusterv1.Settings).GetMerging, func(s *clusterv1.Settings, on bool) { s.Merging = on }),
 		{
-			"merge-dataset-bytes", "size of one service's data in a merged block, if that is older than four hours; default means 32MiB, but an upgrade leaves 1MiB",
+			"merge-dataset-bytes", "size limit per service when merging blocks older than four hours; an upgrade may leave it at 1MiB",
 			bytesize.Format(clusterv1.DefaultMergeDatasetBytes),
 			func(s *clusterv1.Settings) string {
 				return ifSet(s.MergeDatasetBound() != clusterv1.DefaultMergeDatasetBytes, bytesize.Format(int64(s.MergeDatasetBound())))
@@ -117,7 +117,7 @@ func All() []Setting {
 			setMergeDatasetBytes,
 			func(s *clusterv1.Settings) { s.MergeDatasetBytes = clusterv1.DefaultMergeDatasetBytes },
 		},
-		onOff("partial-queries", "on: queries leave out a stream group that has lost its majority, instead of failing", false,
+		onOff("partial-queries", "on: queries exclude a stream group without quorum instead of failing", false,
 			(*clusterv1.Settings).GetPartialQueries, func(s *clusterv1.Settings, on bool) { s.PartialQueries = on }),
 	}
 }
