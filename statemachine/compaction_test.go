@@ -11,7 +11,6 @@ import (
 
 	"github.com/oklog/ulid/v2"
 
-	"github.com/skerrydb/skerry/internal/slowtest"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine"
@@ -185,9 +184,8 @@ func indexed(t *testing.T, r *replica) []string {
 // The test applies random compaction decisions (valid, outdated and malformed), mixed with adds and repeats. Each decision must
 // apply completely or change nothing. The tables, views and index must always match the model.
 func TestCompactionAgainstModel(t *testing.T) {
-	slowtest.Skip(t)
 	t.Parallel()
-	for seed := range max(8, usualSeeds) {
+	for _, seed := range seedsBelow(max(8, usualSeeds)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			d := newDecider(t, seed, wayOf(seed)...)
 			for round := range 300 {

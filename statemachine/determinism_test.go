@@ -94,8 +94,11 @@ func eachLog(t *testing.T, test func(t *testing.T, log []*raftlogv1.Entry)) {
 }
 
 func TestDeterministic(t *testing.T) {
-	slowtest.Skip(t)
 	t.Parallel()
+	if testing.Short() {
+		testDeterministic(t, statemachine.NewData, decisions(t, newest...))
+		return
+	}
 	eachLog(t, func(t *testing.T, log []*raftlogv1.Entry) { testDeterministic(t, statemachine.NewData, log) })
 	t.Run("unindexed blocks", func(t *testing.T) { testDeterministic(t, statemachine.NewData, switchedLayout(t, newest...)) })
 	t.Run("ranges", func(t *testing.T) { testDeterministic(t, statemachine.NewData, rangeChanges(t)) })

@@ -43,6 +43,16 @@ const usualSeeds = uint64(len(ways))
 
 func wayOf(seed uint64) []uint32 { return ways[seed%usualSeeds].formats }
 
+// seedsBelow returns the seeds of a random test. With -short it returns only those that run the newest data format.
+func seedsBelow(limit uint64) (seeds []uint64) {
+	for seed := range limit {
+		if !testing.Short() || slices.Equal(wayOf(seed), newest) {
+			seeds = append(seeds, seed)
+		}
+	}
+	return seeds
+}
+
 // eachWay runs a test in the newest data format, in older ones, and in mixtures of them.
 func eachWay(t *testing.T, test func(t *testing.T, formats []uint32)) {
 	for _, way := range ways {

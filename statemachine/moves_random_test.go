@@ -444,12 +444,9 @@ var moveSeeds = flag.Uint64("moves", usualSeeds, "seeds of TestMovesAgainstModel
 // Tenant and stream ranges move back and forth while groups exchange transfers, crash and delete tenants. Queries must see each
 // block exactly once at all times.
 func TestMovesAgainstModel(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long, and in one goroutine")
-	}
 	t.Parallel()
 	for _, name := range []string{"three groups", "two groups"} {
-		for seed := range *moveSeeds {
+		for _, seed := range seedsBelow(*moveSeeds) {
 			t.Run(fmt.Sprint(name, " ", seed), func(t *testing.T) {
 				e := newExchange(t, seed, layouts[name], wayOf(seed)...)
 				m := &mover{}

@@ -14,8 +14,7 @@ import (
 
 // Queries find outbox blocks by tenant, time and labels like any other blocks, in every outbox layout.
 func TestWaitingBlocksAgainstModel(t *testing.T) {
-	slowtest.Skip(t)
-	for seed := range usualSeeds {
+	for _, seed := range seedsBelow(usualSeeds) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 11))
 			r, m := claimed(t, wayOf(seed)...), &model{}

@@ -592,11 +592,8 @@ var transferSeeds = flag.Uint64("transfers", usualSeeds, "seeds of TestTransfers
 //   - A transfer carries deleted_until, and that deletion is applied first. Otherwise the deletion would also remove newer data,
 //     because a block's id has the time of its first source.
 func TestTransfersAgainstModel(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long, and in one goroutine")
-	}
 	for name, layout := range layouts {
-		for seed := range *transferSeeds {
+		for _, seed := range seedsBelow(*transferSeeds) {
 			t.Run(fmt.Sprint(name, " ", seed), func(t *testing.T) {
 				e := newExchange(t, seed, layout, wayOf(seed)...)
 				for round := range 600 {

@@ -20,8 +20,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 	"go.uber.org/zap"
-
-	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 var smallSizes = journalSizes{first: 16 << 10, segment: 64 << 10, all: 200 << 10}
@@ -77,7 +75,6 @@ func (e *expected) clone() *expected {
 // The test simulates a power failure at each file operation of three kinds of step: a save, the creation of a segment, and the
 // emptying of a segment. Each replica must then be in its state from before or after the interrupted step, and the log must keep working.
 func TestPowerFailsAnywhere(t *testing.T) {
-	slowtest.Skip(t)
 	seeds := uint64(6)
 	if testing.Short() {
 		seeds = 1

@@ -14,7 +14,6 @@ import (
 	"github.com/oklog/ulid/v2"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/proto/selector"
@@ -260,7 +259,6 @@ var modelRounds = flag.Int("rounds", 18, "rounds of TestAgainstModel; each check
 // cache too small to hold anything, and on a follower that catches up by snapshots. A writer without cached state must produce
 // the same rows.
 func TestAgainstModel(t *testing.T) {
-	slowtest.Skip(t)
 	rounds := *modelRounds
 	if testing.Short() {
 		rounds = 5

@@ -14,13 +14,10 @@ import (
 	bolt "go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
 	"pgregory.net/rapid"
-
-	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 // TestDifferential runs the same random operations against bbolt and this package, and compares every result.
 func TestDifferential(t *testing.T) {
-	slowtest.Skip(t)
 	dir := t.TempDir()
 	run := 0
 	rapid.Check(t, func(t *rapid.T) {

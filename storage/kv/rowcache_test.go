@@ -44,7 +44,6 @@ func putHot(tx *Tx, key, value string) error {
 
 // Every transaction must read the rows of its own snapshot, however old the snapshot is and whatever has happened since.
 func TestRowCacheAgainstModel(t *testing.T) {
-	slowtest.Skip(t)
 	type snapshot struct {
 		tx   *Tx
 		want map[string]string

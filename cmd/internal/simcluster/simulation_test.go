@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/internal/simnet"
-	"github.com/skerrydb/skerry/internal/slowtest"
 )
 
 // Together these seeds run every operation.
@@ -32,7 +31,10 @@ func split(list string) []string {
 }
 
 func TestSimulation(t *testing.T) {
-	slowtest.Skip(t)
+	if testing.Short() {
+		simulate(t, Options{Seed: 2, Length: 5 * time.Minute})
+		return
+	}
 	var total Coverage
 	for _, span := range split(*seeds) {
 		ends := strings.Split(span, "-")
