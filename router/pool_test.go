@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/bench/local/addresstest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -149,7 +150,8 @@ func TestPoolReconnects(t *testing.T) {
 		go func() { _ = server.Serve(listener) }()
 		return server
 	}
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	// No other process uses this address, so the port stays free while the server is stopped.
+	listener, err := net.Listen("tcp", addresstest.OwnIP()+":0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -164,7 +166,7 @@ func TestPoolReconnects(t *testing.T) {
 		t.Fatalf("a stopped node answers %v", err)
 	}
 	if listener, err = net.Listen("tcp", address); err != nil {
-		t.Skipf("the port was taken meanwhile: %v", err)
+		t.Fatal(err)
 	}
 	second := serve(listener)
 	defer second.Stop()

@@ -177,7 +177,7 @@ func TestOldData(t *testing.T) {
 			}
 			switch old, err := BuildRelease(t.Context(), FirstRelease); {
 			case errors.Is(err, ErrNoRelease):
-				t.Logf("the first release does not open them again: %v", err)
+				t.Run("downgrade", func(t *testing.T) { t.Skip(err) })
 			default:
 				must(t, err)
 				wantSameData(t, data, dataOf(t, s.restart(t, old), until))

@@ -164,7 +164,8 @@ func run(t *testing.T, p plan) {
 		defer judgeBackups(t, c, path, options.Backups)
 	}
 	if p.lenient {
-		options.Unavailable = func(err error) { t.Log(err) }
+		// A skipped subtest shows in reports of skips, which a line in the log would not.
+		options.Unavailable = func(err error) { t.Run("fault", func(t *testing.T) { t.Skip(err) }) }
 	}
 	if p.upgrade {
 		options.Upgrade = p.length / 3
