@@ -224,7 +224,7 @@ func (m *model) mayBeSplit(since time.Time) bool {
 	return m.moves.since(since) || m.restores.since(since) || m.switches.since(since)
 }
 
-// # Leftover objects
+// # Orphaned objects
 
 // mayBeLeftOver reports whether an object may stay in the bucket although the index does not list it. That is allowed if an operator has kept it, or
 // if the cluster has not known it since the last restore or switch of metastores, as with the results of failed jobs (recovery.md, switching.md).
@@ -298,7 +298,7 @@ func (m *model) abandonCancelled(segment *object, made time.Time) {
 	}
 }
 
-// # A switch of metastores
+// # A migration between metastores
 
 // mayBeStale reports whether a query may have gone to a mirror's target, which lags behind its source (switching.md).
 func (m *model) mayBeStale(call time.Time) bool { return m.rollovers.since(call) }
