@@ -18,6 +18,7 @@ jobs:
         with: {fetch-depth: 0} # The upgrade tests build earlier releases.
       - uses: actions/setup-go@v6
         with: {go-version: "1.26", check-latest: true, cache: false}
+      - run: docker pull golang:1.26-bookworm # Without its base, the image is not tested.
       - name: Run all checks, as root for disk faults and network namespaces
         run: sudo env "PATH=$PATH" .ci/run
 

@@ -58,4 +58,7 @@ func offLoopback(t *testing.T, test func(*testing.T)) {
 	if !strings.Contains(said.String(), "--- PASS: "+t.Name()+" ") {
 		t.Fatalf("the test did not run:\n%s", &said)
 	}
+	if strings.Contains(said.String(), "--- SKIP: ") {
+		t.Skipf("a subtest was skipped:\n%s", &said)
+	}
 }

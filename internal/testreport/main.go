@@ -8,13 +8,12 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"regexp"
 	"strings"
 )
 
 func main() {
 	expected := flag.String("expected", "", "`file` with a line \"PACKAGE TEST\" for each test that may be skipped")
-	required := flag.String("required", "", "`regexp` of the tests that must run; other skips are only counted")
+	required := flag.String("required", "", "comma-separated parts of the `names` of tests that must run; others may skip")
 	flag.Parse()
 	if err := run(*expected, *required); err != nil {
 		fmt.Fprintln(os.Stderr, "testreport:", err)
@@ -22,15 +21,11 @@ func main() {
 	}
 }
 
-func run(expectedFile, requiredPattern string) error {
-	required, err := regexp.Compile(requiredPattern)
-	if err != nil {
-		return fmt.Errorf("-required: %w", err)
-	}
+func run(expectedFile, required string) error {
 	list, err := os.ReadFile(expectedFile)
 	if err != nil {
 		return fmt.Errorf("-expected: %w", err)
 	}
-	r := report{out: os.Stdout, required: required, expected: strings.Split(string(list), "\n")}
+	r := report{out: os.Stdout, required: strings.Split(required, ","), expected: strings.Split(string(list), "\n")}
 	return r.summarize(os.Stdin)
 }

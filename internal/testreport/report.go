@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
 	"strings"
 )
@@ -17,18 +16,23 @@ type event struct {
 	Action, Package, Test, Output string
 }
 
+func (e event) name() string { return strings.TrimPrefix(e.Package, module) + " " + e.Test }
+
 // report holds the results of one run of go test.
 type report struct {
-	out      io.Writer
-	required *regexp.Regexp
+	out io.Writer
+	// required holds parts of test names. Each must match a test that passes, and only skips of matching tests are
+	// checked against expected. The empty string matches every test.
+	required []string
 	expected []string
 
 	// output holds each package's lines, except those of tests that have passed or were skipped. The lines of a test
 	// that never ends therefore remain, as after a panic or a timeout.
 	output map[string][]event
 	skips  []string
+	passed []string
 
-	passed, failed, skipped, unexpected, failedPackages int
+	failed, skipped, unexpected, failedPackages int
 }
 
 // summarize prints each package's result as it arrives, and the skipped tests at the end.
@@ -82,10 +86,10 @@ func (r *report) endTest(e event) {
 		r.failed++
 		return
 	case "pass":
-		r.passed++
+		r.passed = append(r.passed, e.name())
 	case "skip":
 		r.skipped++
-		if r.required.MatchString(e.Test) {
+		if slices.ContainsFunc(r.required, func(part string) bool { return strings.Contains(e.name(), part) }) {
 			r.listSkip(e)
 		}
 	}
@@ -93,7 +97,7 @@ func (r *report) endTest(e event) {
 }
 
 func (r *report) listSkip(e event) {
-	name := strings.TrimPrefix(e.Package, module) + " " + e.Test
+	name := e.name()
 	label := "skipped"
 	if !slices.Contains(r.expected, name) {
 		label = "UNEXPECTED SKIP"
@@ -113,14 +117,17 @@ func (r *report) finish() error {
 	for _, skip := range r.skips {
 		fmt.Fprintln(r.out, skip)
 	}
-	fmt.Fprintf(r.out, "%d passed, %d failed, %d skipped\n", r.passed, r.failed, r.skipped)
+	fmt.Fprintf(r.out, "%d passed, %d failed, %d skipped\n", len(r.passed), r.failed, r.skipped)
 	switch {
 	case r.failed+r.failedPackages > 0:
 		return errors.New("tests have failed")
 	case r.unexpected > 0:
 		return errors.New("tests were skipped unexpectedly: CONTRIBUTING.md lists what they need")
-	case r.passed == 0:
-		return errors.New("no test has run")
+	}
+	for _, part := range r.required {
+		if !slices.ContainsFunc(r.passed, func(name string) bool { return strings.Contains(name, part) }) {
+			return fmt.Errorf("no test with %q in its name has run", part)
+		}
 	}
 	return nil
 }

@@ -6,7 +6,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 )
@@ -31,7 +30,8 @@ func TestReport(t *testing.T) {
 		{name: "pass", run: "Passes", wantOutput: "ok  \t" + module + "sample"},
 		{name: "expected skip", run: "Passes|Optional", wantOutput: "skipped: sample TestOptional: a_test.go:11: takes"},
 		{name: "skipped subtest", run: "Disks", wantOutput: "SKIP: sample TestDisks/full", wantErr: "unexpectedly"},
-		{name: "not required", run: "Disks", required: "Model", wantOutput: "1 passed, 0 failed, 1 skipped\n"},
+		{name: "not required", run: "Passes|Disks", required: "Passes", wantOutput: "2 passed, 0 failed, 1 skipped\n"},
+		{name: "required test is gone", run: "Passes", required: "Model", wantOutput: "1 passed", wantErr: "Model"},
 		{name: "failure", run: "Passes|Fails", wantOutput: "wrong sum", wantErr: "failed"},
 		{name: "crash", run: "Passes|Exits", wantOutput: "last words", wantErr: "failed"},
 		{name: "build error", extraCode: "var _ = missing", wantOutput: "undefined: missing", wantErr: "failed"},
@@ -39,7 +39,7 @@ func TestReport(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var out strings.Builder
-			r := report{out: &out, required: regexp.MustCompile(c.required), expected: []string{"sample TestOptional"}}
+			r := report{out: &out, required: []string{c.required}, expected: []string{"sample TestOptional"}}
 			err := r.summarize(bytes.NewReader(goTest(t, sample+c.extraCode, c.run)))
 			if (err == nil) != (c.wantErr == "") || !strings.Contains(fmt.Sprint(err), c.wantErr) {
 				t.Errorf("the error is %v, want %q", err, c.wantErr)
