@@ -1,4 +1,4 @@
-# An image that contains only the skerry binary, without a shell or libraries.
+# An image that contains only the skerry binary and its licence notices, without a shell or libraries.
 #
 #   docker build -f deploy/docker/Dockerfile -t skerry .
 #   docker run -p 9095:9095 -p 9096:9096 -v skerry:/data skerry
@@ -11,13 +11,17 @@ COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
 # The binary is static but uses cgo, so that block caches are allocated outside of Go's heap.
-RUN CGO_ENABLED=1 go build -trimpath -buildvcs=true -tags netgo,osusergo \
+RUN GOWORK=off CGO_ENABLED=1 go build -trimpath -buildvcs=true -tags netgo,osusergo \
       -ldflags '-s -w -buildid= -linkmode external -extldflags "-static -Wl,--build-id=none"' -o /out/skerry ./cmd/skerry \
+ && deploy/packages/notices /out/skerry > /out/notices \
  && mkdir /out/data \
  && echo 'nobody:x:65534:65534:nobody:/data:/usr/bin/skerry' > /out/passwd
 
 FROM scratch
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
+COPY --from=build /usr/share/doc/ca-certificates/copyright /usr/share/doc/ca-certificates/
+COPY --from=build /src/LICENSE /usr/share/doc/skerry/copyright
+COPY --from=build /out/notices /usr/share/skerry/THIRD-PARTY-NOTICES
 COPY --from=build /out/passwd /etc/passwd
 COPY --from=build /out/skerry /usr/bin/skerry
 COPY --from=build --chown=65534:65534 /out/data /data

@@ -34,6 +34,11 @@ contents:
   - src: LICENSE
     dst: /usr/share/doc/skerry/copyright
     file_info: {mode: 0644}
+  # Not in /usr/share/doc, which minimal systems do not unpack.
+  - src: ${NOTICES}
+    expand: true
+    dst: /usr/share/skerry/THIRD-PARTY-NOTICES
+    file_info: {mode: 0644}
 scripts:
   preinstall: deploy/packages/preinstall
   postinstall: deploy/packages/postinstall
