@@ -1,6 +1,6 @@
 # Three Skerry nodes in three zones, and a Pyroscope that uses them. To start them and check their health:
 #
-#   docker compose -f deploy/compose/compose.yaml up -d
+#   docker compose -f deploy/compose/compose.yaml up -d --build
 #   docker compose -f deploy/compose/compose.yaml exec node-1 skerry doctor
 #
 # Pyroscope then serves http://localhost:4040. With --profile monitoring, Grafana serves http://localhost:3000, and Prometheus
@@ -8,9 +8,7 @@
 
 x-node: &node
   image: skerry
-  build:
-    context: ../..
-    dockerfile: deploy/docker/Dockerfile
+  pull_policy: never
   command: [node, -config.file=/etc/skerry.yaml]
   restart: unless-stopped
   read_only: true
@@ -19,6 +17,10 @@ x-node: &node
 services:
   node-1:
     <<: *node
+    # Only this service builds the image, because concurrent builds of one tag can fail.
+    build:
+      context: ../..
+      dockerfile: deploy/docker/Dockerfile
     hostname: node-1
     environment: {ZONE: zone-1}
     volumes: ["./skerry.yaml:/etc/skerry.yaml:ro", "node-1:/data", "bucket:/bucket"]
@@ -38,6 +40,7 @@ services:
   # Creates the cluster from the nodes. It changes nothing if the cluster already exists.
   init:
     image: skerry
+    pull_policy: never
     command: [init, "-nodes=node-1:9097,node-2:9097,node-3:9097", -groups=4, -timeout=1m]
     restart: on-failure
     depends_on: [node-1, node-2, node-3]
@@ -55,7 +58,7 @@ services:
     working_dir: /tmp
     tmpfs: [/tmp]
     volumes: ["bucket:/bucket"]
-    ports: ["4040:4040"]
+    ports: ["127.0.0.1:4040:4040"]
     restart: unless-stopped
     depends_on: [init]
 
