@@ -14,7 +14,7 @@ func newFanoutMetrics() *fanoutMetrics {
 		}, []string{"call", "outcome"}),
 		spent: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_gave_up_total",
-			Help: "Requests that failed because they ran out of time for retries, or needed a lost group. " +
+			Help: "Requests that failed because they ran out of time for retries, or needed a group without quorum. " +
 				"An increase means that a group has no leader or is unreachable.",
 		}, []string{"call"}),
 		overloaded: prometheus.NewCounterVec(prometheus.CounterOpts{

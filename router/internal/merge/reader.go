@@ -192,7 +192,7 @@ func newRoundMetrics() *roundMetrics {
 		}, []string{"call", "reason"}),
 		partial: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_partial_responses_total",
-			Help: "Responses that left out the streams of a lost group, and so may lack the newest profiles.",
+			Help: "Responses that left out the streams of a group without quorum, and so may lack the newest profiles.",
 		}, []string{"call"}),
 		rereads: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "skerry_router_transfer_rereads", Help: "Number of extra read rounds that one query needed.",

@@ -303,7 +303,7 @@ func newPollMetrics() *pollMetrics {
 		updates: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_poll_updates_total",
 			Help: "Job reports of compaction workers: routed (sent to their group), unknown (malformed job name), " +
-				"bad (unreadable result) or dropped (a result for a lost group).",
+				"bad (unreadable result) or dropped (a result for a group without quorum).",
 		}, []string{"outcome"}),
 		offers: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_poll_offers_total",
