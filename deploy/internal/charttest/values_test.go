@@ -195,3 +195,13 @@ func TestSettingsBecomeArguments(t *testing.T) {
 		t.Error("the settings change the nodes' pods")
 	}
 }
+
+// In a container's arguments, Kubernetes replaces $(NAME) with a variable, and $$ with one dollar sign.
+func TestSettingsEscapeDollarSigns(t *testing.T) {
+	r := skerry(t, `settings: {backup-to: "/backups/$(HOME)/a$$b/${NAME}"}`, nil)
+	args := r.job(t, "setup").Spec.Template.Spec.Containers[0].Args
+	const want = "backup-to=/backups/$$(HOME)/a$$$$b/$${NAME}"
+	if got := args[len(args)-1]; got != want {
+		t.Errorf("the job's last argument is %q, want %q", got, want)
+	}
+}

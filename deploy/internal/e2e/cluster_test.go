@@ -80,6 +80,7 @@ config:
   storage:
     backend: s3
     s3: {endpoint: "bucket:9000", bucket-name: profiles, access-key-id: "${KEY}", secret-access-key: "${SECRET}", bucket-lookup-type: path-style}
+settings: {backup-keep: 7, job-bytes: 1073741824, merging: off}
 extraVolumes: [{name: scratch, emptyDir: {}}]
 extraVolumeMounts: [{name: scratch, mountPath: /scratch}]
 extraArgs: [-audit.file=/scratch/audit.log]
@@ -250,6 +251,14 @@ func (n *namespace) awaitLog(text string, of ...string) {
 func (n *namespace) skerry(args ...string) string {
 	n.Helper()
 	return n.kubectl(append([]string{"exec", "skerry-1", "--", "skerry"}, args...)...)
+}
+
+// awaitSettings waits until the cluster has the settings of the test's values, with the given value of backup-keep.
+func (n *namespace) awaitSettings(backupKeep int) {
+	n.Helper()
+	for _, line := range []string{fmt.Sprintf(`backup-keep: "%d"`, backupKeep), `job-bytes: "1GiB"`, `merging: "off"`} {
+		n.await("the setting "+line, func() bool { return strings.Contains(n.skerry("settings", "-o", "yaml"), line) })
+	}
 }
 
 // awaitWhole waits until the cluster has exactly the given number of nodes, and skerry doctor finds no problem with nodes or groups.

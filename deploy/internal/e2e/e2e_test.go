@@ -15,10 +15,19 @@ func TestHelm(t *testing.T) {
 	n.must(n.tryUpgrade("--set", "image.tag=no-such-tag"))
 	n.await("pods with the wrong image", func() bool { return len(strings.Fields(n.pods("metadata.name"))) == 3 })
 	n.upgrade()
+	n.awaitSettings(7)
 	n.helm("test", "skerry")
 	n.skerry("check", "bucket", "-config.file", "/etc/skerry/config/skerry.yaml")
 	l := n.startLoad()
 
+	l.step("a changed cluster setting", func() {
+		before := n.pods("metadata.uid")
+		n.upgrade("--set", "settings.backup-keep=9")
+		n.awaitSettings(9)
+		if after := n.pods("metadata.uid"); after != before {
+			t.Errorf("the nodes' pods are %s, want the same as before: %s", after, before)
+		}
+	})
 	l.step("restart of a pod", func() {
 		n.kubectl("delete", "pod", "skerry-2")
 		began := time.Now()
@@ -148,6 +157,7 @@ func TestTemplate(t *testing.T) {
 		n.awaitWhole(nodes)
 	}
 	sync(3)
+	n.awaitSettings(7)
 	l := n.startLoad()
 	l.step("the same again", func() { sync(3) })
 	next := cmp.Or(os.Getenv("SKERRY_E2E_NEXT_IMAGE"), n.image)
