@@ -157,7 +157,7 @@ func (s *session) printHeader(ctx context.Context) error {
 		if command[0] == "" {
 			continue
 		}
-		output, err := exec.CommandContext(ctx, command[0], command[1]).CombinedOutput()
+		output, err := exec.CommandContext(ctx, command[0], command[1]).Output()
 		if err != nil {
 			return fmt.Errorf("read the version of %s: %w", command[0], err)
 		}
