@@ -66,6 +66,12 @@ type cluster struct {
 func simulated(t *testing.T, test func(*testing.T, *cluster)) {
 	t.Helper()
 	slowtest.Skip(t)
+	alwaysSimulated(t, test)
+}
+
+// alwaysSimulated is like simulated, but also runs with -short.
+func alwaysSimulated(t *testing.T, test func(*testing.T, *cluster)) {
+	t.Helper()
 	simnet.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(blockTime.Add(24 * time.Hour)))
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // The clock stops with the test, so traffic in flight must arrive before that.

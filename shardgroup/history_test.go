@@ -114,7 +114,7 @@ const unknown = -1
 // linearizability checker Porcupine treats each block as a register. The test fails if reads skip the ReadIndex round, or join a round
 // that is already running.
 func TestReadsAreLinearizable(t *testing.T) {
-	simulated(t, func(t *testing.T, cl *cluster) {
+	alwaysSimulated(t, func(t *testing.T, cl *cluster) {
 		cl.foundByOptions(3, 1, peerless)
 		m := rangeMapSoon(t, cl.node("a"))
 		h := &history{}
