@@ -233,7 +233,7 @@ func (m *model) mayBeLeftOver(o *object) bool {
 }
 
 // mayLoseTombstone reports whether a block has expired, and a block of its folder that is in no later partition may have
-// arrived afterwards. Below data format 13 that cancels the partition's tombstone for good (upgrades.md). For segments
+// arrived afterwards. Below data format 13 that cancels the partition's tombstone for good (CHANGELOG.md). For segments
 // that expired uncompacted, the next tombstone comes only after a week, which no run lasts (objects.md).
 func (m *model) mayLoseTombstone(o *object) bool {
 	at, _ := blockobject.Parse(o.name)
