@@ -46,8 +46,9 @@ func (w *Workload) JudgeOutage(ctx context.Context, served []*clusterv1.Range) e
 		}
 	}
 	if before := w.completedIn(rs); len(checks) > 0 {
-		checks = append(checks, func(context.Context, *client) error {
+		checks = append(checks, func(ctx context.Context, c *client) error {
 			if done := w.completedIn(rs) - before; done < w.options.Workers {
+				c.feed(ctx, rs)
 				return fmt.Errorf("the workers have completed only %d jobs of the healthy groups", done)
 			}
 			return nil
@@ -67,6 +68,16 @@ func (w *Workload) JudgeOutage(ctx context.Context, served []*clusterv1.Range) e
 		})
 	}
 	return w.all(ctx, len(checks), func(ctx context.Context, c *client, i int) error { return checks[i](ctx, c) })
+}
+
+// feed adds a block to each place in the ranges, so that jobs become due there. The writers cannot be relied on for
+// that, because they spend an outage on retries for the other ranges.
+func (c *client) feed(ctx context.Context, rs ranges) {
+	for _, a := range c.everywhere() {
+		if rs.hold(place{a.block.TenantName(), a.block.GetShard()}) {
+			_ = c.add(ctx, a) // The call may go to a dead node's router. Other checks require that adds succeed.
+		}
+	}
 }
 
 // completedIn counts the results that successful polls have reported in the given ranges.

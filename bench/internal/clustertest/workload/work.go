@@ -21,13 +21,17 @@ const (
 	forgetEach = 150
 	// In one turn out of every sleepEach, a worker pauses for so long that its leases may expire.
 	sleepEach = 100
+	// After failuresMax attempts to read a job's sources, a worker abandons the job, as Pyroscope's does. Otherwise one
+	// job of a group without quorum would stop the worker.
+	failuresMax = 5
 )
 
 type heldJob = testworker.Job[jobState]
 
 type jobState struct {
-	era    uint32 // the value of Workload.era when the job was granted
-	rounds int    // polls left until the job is done
+	era      uint32 // the value of Workload.era when the job was granted
+	rounds   int    // polls left until the job is done
+	failures int    // failed attempts to read the sources
 }
 
 // work advances each job by one round, and then polls. After an error the jobs are kept, and the next poll reports them again.
@@ -42,6 +46,10 @@ func (c *client) work(ctx context.Context) {
 		if job := c.jobs[name]; job.Result == nil {
 			job.State.rounds--
 			if job.State.rounds <= 0 && c.compact(ctx, job) != nil {
+				job.State.failures++
+				if job.State.failures == failuresMax {
+					delete(c.jobs, name)
+				}
 				return
 			}
 		}
