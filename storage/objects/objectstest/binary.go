@@ -23,8 +23,8 @@ const (
 	// the main module.
 	serverPackage = "github.com/versity/versitygw/cmd/versitygw"
 	serverModule  = "versitygw"
-	// buildTimeout is generous, because a cold build takes about two minutes of CPU time.
-	buildTimeout = 8 * time.Minute
+	// buildTimeout is generous, because a cold build takes about two minutes of CPU time, and shares the CPUs with other tests.
+	buildTimeout = 30 * time.Minute
 )
 
 // errNotThere means that the S3 server is unavailable, so tests that need it are skipped.
