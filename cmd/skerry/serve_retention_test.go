@@ -285,19 +285,21 @@ func TestServeUndoesOneTenant(t *testing.T) {
 // A rebalance does not divide a tenant with a size limit, so the limit still works afterwards.
 func TestServeRebalanceKeepsALimitedTenantWhole(t *testing.T) {
 	s := startServe(t, t.TempDir(), "-groups", "4", "-metastore.index.cleanup-interval", "1s", "-retention-max-stored-bytes", "4000MiB")
+	// With this many shards the tenant is large by its index size. Whether its load counts depends on the machine's speed.
+	const shards = 20
 	add := func(partitions int) {
-		for shard := range uint32(8) {
+		for shard := range uint32(shards) {
 			blocks := history("big", 1+shard, partitions)
 			for _, block := range blocks {
-				block.Size = 50 << 20
+				block.Size = (400 << 20) / shards
 			}
 			s.addInOrder(blocks)
 		}
 	}
 	add(10)
-	s.says("rebalance plan", "is not divided, because its size limit works only within one group")
+	s.says("rebalance plan", "of size 4.00(?s:.*)is not divided, because its size limit works only within one group")
 	s.says("rebalance start -wait", "")
 	add(1)
-	s.await("removal", func() bool { return s.blocksHeld() == 80 })
+	s.await("removal", func() bool { return s.blocksHeld() == 10*shards })
 	s.stop()
 }
