@@ -160,13 +160,17 @@ func (d *deletion) run(span *clusterv1.RangeRef) error {
 		err := d.tables.queue.Forget(d.tenant, shard, func(id ulid.ULID) bool {
 			return gone.ids[id] || gone.partitions[index.PartitionOf(id)]
 		})
-		if err == nil && len(gone.partitions) > 0 { // The deletion's tombstones name only the listed blocks.
-			newest := index.KeyOf(ulid.Zero, d.tenant, shard)
-			newest.Partition = slices.Max(slices.Collect(maps.Keys(gone.partitions)))
-			err = d.keepDue(newest)
-		}
 		if err != nil {
 			return err
+		}
+		// The deletion's tombstones name only the listed blocks. Each partition stays due, so that its other objects are
+		// deleted no later than they would have been without the deletion.
+		key := index.KeyOf(ulid.Zero, d.tenant, shard)
+		for _, partition := range slices.Sorted(maps.Keys(gone.partitions)) {
+			key.Partition = partition
+			if err := d.keepDue(key); err != nil {
+				return err
+			}
 		}
 	}
 	return d.forgetIndexed()

@@ -118,7 +118,7 @@ func vacant(t *testing.T, r *replica) (partitions []uint64) {
 
 // Workers may have failed to delete sources that the deletion's tombstones do not name.
 func TestDeletionKeepsTheFolderDue(t *testing.T) {
-	for format, due := range map[uint32][]uint64{clusterv1.TwelfthFormat: nil, clusterv1.MaxFormat: {partition(11)}} {
+	for format, due := range map[uint32][]uint64{clusterv1.TwelfthFormat: nil, clusterv1.MaxFormat: {partition(10), partition(11)}} {
 		r := filledIn(t, []uint32{format}, inPartition(10, 1, "acme", 3), inPartition(11, 1, "acme", 3), inPartition(13, 1, "acme", 3))
 		r.swept()
 		for range 2 {

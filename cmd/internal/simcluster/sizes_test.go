@@ -110,6 +110,18 @@ func TestLateBlockLeavesNoObjects(t *testing.T) {
 	})
 }
 
+// A late block cancels the tombstone of its expired partition, and the tenant's deletion then drops that partition. The
+// expired objects must not wait for the tenant's newest partition, which is open for hours and then has a whole period left.
+func TestDeletionDelaysNoExpiredObjects(t *testing.T) {
+	playSizes(t, func(s scene, _ *cluster) {
+		time.Sleep(time.Until(time.Now().Truncate(partition).Add(partition)))
+		s.must(s.addPast(s.life, s.tenant, 1, s.model.sentBefore(s.tenant, -time.Since(s.model.start))))
+		s.must(s.addPast(s.life, s.tenant, 1, s.model.sentBefore(s.tenant, day)), s.expire(s.life))
+		s.must(s.addPast(s.life, s.tenant, 1, s.model.sentBefore(s.tenant, day)), s.deleteTenant(s.life))
+		s.finalCheck()
+	})
+}
+
 // Each block that the cluster takes must leave the bucket with its tenant, so it must say which ones it ignores.
 func TestIgnoredBlockIsReported(t *testing.T) {
 	playSizes(t, func(s scene, _ *cluster) {
