@@ -110,6 +110,25 @@ func TestRollbackIsNoticedAndMended(t *testing.T) {
 	})
 }
 
+// Invariant no-jobs-before-verification. An outage of the bucket keeps the nodes from reading the marker.
+func TestRollbackGetsNoJobs(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		s.put(s.skerry, s.write(0, s.profiles(s.owner)))
+		time.Sleep(markerTime)
+		s.must(s.skerry.takeSnapshot())
+		_, end := s.disturb(bucketFault{failed: 1})
+		defer end()
+		s.must(s.skerry.rollBack())
+		s.awaitLeaders(s.skerry)
+		if time.Sleep(time.Minute); s.poll(s.skerry) > 0 {
+			s.t.Fatal("a worker gets a job although the cluster may have forgotten a deletion")
+		}
+		if time.Sleep(5 * time.Minute); s.poll(s.skerry) == 0 {
+			s.t.Error("a long outage of the bucket stops compaction")
+		}
+	})
+}
+
 // The second snapshot has no marker but that of the first catch-up, which is older than the catch-up's record.
 func TestRollbackRightAfterACatchUp(t *testing.T) {
 	playHistory(t, func(s *mirrorScene) {

@@ -349,9 +349,10 @@ func (p *polls) rules() schedule.Config {
 
 // guarded restricts the compaction rules when deleting data would be unsafe. Workers get no tombstones while the bucket may belong to another cluster. They
 // also get none while the node's clock is untrusted, so that data that expired by mistake can still be restored. While `skerry mirror` runs or a restore is in
-// progress, workers get no jobs either, even if an operator has resumed compaction.
+// progress, workers get no jobs either, even if an operator has resumed compaction. The same holds after a start, until
+// the node has ruled out a rollback of its disk.
 func (p *polls) guarded(config schedule.Config) schedule.Config {
-	behind := p.options.Cluster.Restoring() || p.options.Bucket.Outdated()
+	behind := p.options.Bucket.Unverified() || p.options.Bucket.Outdated() || p.options.Cluster.Restoring()
 	config.Paused = config.Paused || p.options.Bucket.Mirrored() || behind
 	if _, err := p.options.Clock.Trusted(); err != nil || !p.options.Bucket.Allows() {
 		config.Compaction.TombstonesMax = 0

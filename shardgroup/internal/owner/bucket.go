@@ -68,6 +68,9 @@ func (b *Bucket) Allows() bool { return b.guard.Load().Allows() }
 // Settled calls Guard.Settled on the current guard.
 func (b *Bucket) Settled() bool { return b.guard.Load().Settled() }
 
+// Unverified calls Guard.Unverified on the current guard.
+func (b *Bucket) Unverified() bool { return b.guard.Load().Unverified() }
+
 // Outdated reports whether the directory's leader has found another copy's marker in the bucket.
 func (b *Bucket) Outdated() bool { return b.standing.Load().GetOutdated() }
 

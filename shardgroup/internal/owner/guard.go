@@ -41,6 +41,7 @@ type Guard struct {
 	cluster Cluster
 	memory  *Memory
 	log     *zap.Logger
+	started time.Time
 	// interval is the time between two reads of the record, and the least time between two markers.
 	interval time.Duration
 	// turn is a lock that is held while the record is read or written, so that an older read cannot overwrite the result of a
@@ -69,7 +70,10 @@ type Guard struct {
 
 // NewGuard returns a guard that allows nothing until Check has read the record.
 func NewGuard(bucket objects.Bucket, cluster Cluster, memory *Memory, log *zap.Logger) *Guard {
-	return &Guard{bucket: bucket, cluster: cluster, memory: memory, log: log, interval: MaxInterval, turn: make(chan struct{}, 1)}
+	return &Guard{
+		bucket: bucket, cluster: cluster, memory: memory, log: log,
+		started: time.Now(), interval: MaxInterval, turn: make(chan struct{}, 1),
+	}
 }
 
 // Allows reports whether the node may hand out deletions, recover dead letters and write placement rules.

@@ -176,6 +176,26 @@ func TestOnlyChangesMakeMarkers(t *testing.T) {
 	})
 }
 
+// This tests the invariant no-jobs-before-verification, on a node that reads the marker before it hears the leader.
+func TestStartWaitsForTheVerdict(t *testing.T) {
+	withSite(t, clusterv1.MaxFormat, func(t *testing.T, s *site) {
+		node := NewBucket(s.bucket.cluster, t.TempDir(), false, zap.NewNop())
+		guard := node.Attach(s.store, MaxInterval)
+		for range 2 {
+			if guard.Check(t.Context()); !node.Unverified() {
+				t.Error("the node trusts a marker that no leader has confirmed")
+			}
+		}
+		if node.LearnFromLeader(&nodev1.OwnerMemory{Standing: s.Standing()}); node.Unverified() {
+			t.Error("the node still waits after the leader's confirmation")
+		}
+		s.work(1)
+		if guard.Check(t.Context()); node.Unverified() {
+			t.Error("the node waits again at the next marker")
+		}
+	})
+}
+
 // This tests the invariant own-markers-raise-no-alarm.
 func TestLateMarkersAreOwn(t *testing.T) {
 	withSite(t, clusterv1.MaxFormat, func(t *testing.T, s *site) {

@@ -105,6 +105,23 @@ func (w *markerWatch) report(s *nodev1.Standing) *nodev1.BucketReport {
 	return &nodev1.BucketReport{Error: "the directory's leader has not confirmed that the bucket's marker is this cluster's"}
 }
 
+// verifyTimeout bounds Unverified, so that a long outage of the bucket or the directory does not stop compaction.
+const verifyTimeout = 5 * time.Minute
+
+// Unverified reports whether a node that has just started cannot rule out a rollback yet. It must then assign no jobs,
+// because they could merge new data with data whose deletion it has forgotten (invariant no-jobs-before-verification).
+func (g *Guard) Unverified() bool {
+	if g == nil || time.Since(g.started) >= verifyTimeout {
+		return false
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.marker.firstRead.IsZero() { // A bucket without an owner has no marker to wait for.
+		return g.readAt.IsZero() && g.memory.record().owns()
+	}
+	return g.marker.confirmed.IsZero() && !g.marker.own(g.memory.standing.Load())
+}
+
 // watchIntervals is the number of intervals within which a copy with writers replaces the marker.
 const watchIntervals = 3
 
