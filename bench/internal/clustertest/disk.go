@@ -88,6 +88,11 @@ func (d *Disk) Unmount() error {
 	}
 	err := run("umount", d.Path)
 	d.mounted = err != nil
+	// A mount namespace that was created meanwhile, as by a container, has a copy of the mount. That copy would keep a
+	// failed file system alive for the next Mount. Removing the mount point detaches all copies.
+	if err == nil && os.Remove(d.Path) == nil {
+		return os.Mkdir(d.Path, 0o755)
+	}
 	return err
 }
 
