@@ -25,6 +25,8 @@ type server struct {
 	contents string
 	// firstRate is the rate at which the search for the highest throughput starts.
 	firstRate float64
+	// fixedWait is how long the server delays its readiness. Restart times exclude it, because it would flatter Skerry.
+	fixedWait time.Duration
 }
 
 func (s *session) address(port string) string { return net.JoinHostPort(s.host, port) }
@@ -52,13 +54,14 @@ func (s *session) newSkerry(dataset string) *server {
 func (s *session) newPyroscope(dataset string) *server {
 	srv := newServer("pyroscope", s.pyroscope, dataset)
 	srv.firstRate = s.pyroscopeRate
+	srv.fixedWait = 15 * time.Second
 	srv.ReadyURL = "http://" + s.address(httpPort) + "/ready"
 	raft := s.address(raftPort)
 	srv.Args = []string{
 		"-target=metastore", "-architecture.storage=v2",
 		"-usage-stats.enabled=false", "-self-profiling.disable-push", "-tracing.enabled=false",
-		// The default adds a fixed wait of 15 s to each start, which would flatter Skerry.
-		"-metastore.min-ready-duration=1s",
+		// This is the default. With a short wait, Pyroscope reports ready before it has applied the end of its log.
+		"-metastore.min-ready-duration=" + srv.fixedWait.String(),
 		"-storage.backend=filesystem", "-storage.filesystem.dir=" + srv.dir + "-bucket",
 		"-metastore.data-dir=" + srv.dir + "/data", "-metastore.raft.dir=" + srv.dir + "/raft",
 		"-metastore.raft.snapshots-dir=" + srv.dir + "/raft",
@@ -103,6 +106,6 @@ func (s *session) with(ctx context.Context, srv *server, use func(target string)
 	if err := srv.AwaitReady(ctx); err != nil {
 		return 0, err
 	}
-	ready := time.Since(start)
+	ready := time.Since(start) - srv.fixedWait
 	return ready, use(fmt.Sprintf("-target %s=%s -pid %d", srv.Name, s.address(grpcPort), srv.PID()))
 }

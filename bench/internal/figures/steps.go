@@ -60,7 +60,8 @@ func (s *session) index(ctx context.Context, tenants int, servers ...*server) er
 		}
 	}
 	for i, srv := range servers {
-		s.report("%s: ready after kill -9 in %.2f s, the median of %.2f", srv.Name, median(seconds[i]), seconds[i])
+		s.report("%s: ready after kill -9 in %.2f s, the median of %.2f, without its fixed wait of %s",
+			srv.Name, median(seconds[i]), seconds[i], srv.fixedWait)
 	}
 	return nil
 }
