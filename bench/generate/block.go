@@ -5,14 +5,12 @@ import (
 
 	"github.com/oklog/ulid/v2"
 
+	"github.com/skerrydb/skerry/internal/synthetic"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// The sizes of an object's footer and of a tenant's index dataset, as captured from a real Pyroscope.
-const (
-	footerBytes       = 1_000
-	indexDatasetBytes = 1_200
-)
+// indexDatasetBytes is the size of a tenant's index dataset, as captured from a real Pyroscope.
+const indexDatasetBytes = 1_200
 
 var writerNames = func() (names [writers]string) {
 	for n := range names {
@@ -43,7 +41,7 @@ func (p *plan) ulid() string {
 		panic(err) // cannot happen: the settings were validated
 	}
 	copy(id[6:], p.id[:])
-	return id.String()
+	return synthetic.Mark(id).String()
 }
 
 func (g *Generator) block(p *plan) *metastorev1.BlockMeta {
@@ -66,7 +64,7 @@ func (g *Generator) block(p *plan) *metastorev1.BlockMeta {
 		}
 	}
 	w.block.MetadataOffset = w.offset
-	w.block.Size = w.offset + footerBytes
+	w.block.Size = w.offset + synthetic.FooterBytes
 	return w.block
 }
 
@@ -107,7 +105,7 @@ func (w *writing) dataset(from *planned) {
 	}
 	w.block.Datasets = append(w.block.Datasets, &metastorev1.Dataset{
 		Tenant: tenant, Name: service, MinTime: from.min, MaxTime: from.max, Size: from.size, Labels: labels,
-		TableOfContents: []uint64{w.offset, w.offset + from.size/4, w.offset + from.size/3},
+		TableOfContents: synthetic.Sections(w.offset, from.size),
 	})
 	w.offset += from.size
 }

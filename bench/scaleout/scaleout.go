@@ -136,15 +136,18 @@ func (r *run) start(ctx context.Context) (err error) {
 // prepare loads the initial blocks and compacts them, so that the cluster has data and load when it grows. To save time, no quota
 // applies yet.
 func (r *run) prepare(ctx context.Context, g *generate.Generator) error {
-	// Try the quotas once, so that missing permissions are reported before any work is done.
-	if err := errors.Join(r.limit(), r.release()); err != nil {
-		return err
-	}
 	conns, err := r.connect()
 	if err != nil {
 		return err
 	}
 	if r.session, err = scenario.New(g, conns, r.Timeout, 0); err != nil {
+		return err
+	}
+	if err := r.session.CheckDisposable(ctx); err != nil {
+		return err
+	}
+	// Try the quotas once, so that missing permissions are reported before any work is done.
+	if err := errors.Join(r.limit(), r.release()); err != nil {
 		return err
 	}
 	r.session.Track()

@@ -221,6 +221,12 @@ func (f *fake) complete(result *metastorev1.CompactedBlocks) {
 
 func newSession(t *testing.T, b bug, s generate.Settings) (*scenario.Session, *generate.Generator) {
 	t.Helper()
+	session, g, _ := newFake(t, b, s)
+	return session, g
+}
+
+func newFake(t *testing.T, b bug, s generate.Settings) (*scenario.Session, *generate.Generator, *fake) {
+	t.Helper()
 	g, err := generate.New(s.WithDefaults(time.Date(2026, 11, 20, 0, 0, 0, 0, time.UTC)))
 	if err != nil {
 		t.Fatal(err)
@@ -246,5 +252,5 @@ func newSession(t *testing.T, b bug, s generate.Settings) (*scenario.Session, *g
 	if err != nil {
 		t.Fatal(err)
 	}
-	return session, g
+	return session, g, f
 }

@@ -77,6 +77,8 @@ const (
 // Frontend sends what query-frontends send to a deployment, one kind after another, and checks each response. It returns a run for each
 // kind, and for the adds and polls. After an error it also returns the runs so far.
 func (s *Session) Frontend(ctx context.Context, o FrontendOptions) (runs []result.Run, err error) {
+	ctx, finish := s.untilForeign(ctx)
+	defer finish(&err)
 	f, err := s.newFrontend()
 	if err != nil {
 		return nil, err

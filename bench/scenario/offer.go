@@ -34,7 +34,9 @@ const (
 
 // Offer adds segments at o.AddRate for o.Pace.Duration, while workers compact and pages load at o.Pace.Rate, which may be 0. It reports
 // whether the target has kept up. The workers then drain the backlog, so that the next call starts without one.
-func (s *Session) Offer(ctx context.Context, o FrontendOptions) (result.Load, []result.Run, error) {
+func (s *Session) Offer(ctx context.Context, o FrontendOptions) (_ result.Load, _ []result.Run, err error) {
+	ctx, finish := s.untilForeign(ctx)
+	defer finish(&err)
 	load := result.Load{Rate: o.AddRate, Seconds: o.Pace.Duration.Seconds(), OutageSeconds: o.Outage.Seconds()}
 	f, err := s.newFrontend()
 	if err != nil {

@@ -66,7 +66,8 @@ type heldJob struct {
 }
 
 // Compact runs workers until nothing is left to compact, and measures their polls. Blocks that are too few to fill a job stay
-// uncompacted. If o.Stop is set, the workers instead run until o.Stop returns true.
+// uncompacted. If o.Stop is set, the workers instead run until o.Stop returns true. They end with ErrForeignData
+// if they get a job with real data.
 func (s *Session) Compact(ctx context.Context, c CompactOptions, o pace.Options) (*pace.Measurement, Compacted, error) {
 	return s.newWorkers(c).run(ctx, o)
 }
@@ -77,7 +78,9 @@ func (s *Session) newWorkers(c CompactOptions) *workers {
 	return w
 }
 
-func (w *workers) run(ctx context.Context, o pace.Options) (*pace.Measurement, Compacted, error) {
+func (w *workers) run(ctx context.Context, o pace.Options) (_ *pace.Measurement, _ Compacted, err error) {
+	ctx, finish := w.untilForeign(ctx)
+	defer finish(&err)
 	if o.Stop == nil {
 		o.Stop = w.idle
 	}
@@ -148,6 +151,9 @@ func (w *workers) settleJobs(request *metastorev1.PollCompactionJobsRequest, ans
 		}
 	}
 	for _, job := range answer.GetCompactionJobs() {
+		if w.ignores(job) && !w.accepts(job, nil) {
+			continue // Holding a real merge would keep it from real workers.
+		}
 		if token, assigned := tokens[job.GetName()]; assigned && jobs[job.GetName()] == nil {
 			jobs[job.GetName()] = &heldJob{job: job, token: token}
 			if compacts(job) {
@@ -229,6 +235,9 @@ func (w *workers) compact(ctx context.Context, caller int, job *heldJob) error {
 			return fmt.Errorf("job %s: the server returned block %s, which was not requested", job.job.GetName(), block.GetId())
 		}
 		found.Blocks = append(found.Blocks, block.GetId())
+	}
+	if !w.accepts(job.job, answer.GetBlocks()) {
+		return nil
 	}
 	job.result = &metastorev1.CompactedBlocks{SourceBlocks: found}
 	if len(found.Blocks) > 0 {

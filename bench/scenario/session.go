@@ -38,6 +38,9 @@ type Session struct {
 	young *youngSizes
 	// bound is set by BindCallers.
 	bound bool
+	// foreign ends when a worker calls foundForeign, because it has met data that no benchmark has generated.
+	foreign      context.Context
+	foundForeign context.CancelCauseFunc
 }
 
 // New returns a session for a target that already has the blocks [0, added). timeout applies to each call.
@@ -45,7 +48,12 @@ func New(g *generate.Generator, conns []grpc.ClientConnInterface, timeout time.D
 	if len(conns) == 0 || timeout <= 0 {
 		return nil, errors.New("a session needs a connection and a timeout")
 	}
-	return &Session{g: g, conns: conns, timeout: timeout, ledger: ledger{next: added, sure: added, above: map[uint64]bool{}}, pools: map[string]*pool{}}, nil
+	s := &Session{
+		g: g, conns: conns, timeout: timeout, pools: map[string]*pool{},
+		ledger: ledger{next: added, sure: added, above: map[uint64]bool{}},
+	}
+	s.foreign, s.foundForeign = context.WithCancelCause(context.Background())
+	return s, nil
 }
 
 // Use switches the session to other connections. It must not be called while a scenario runs.

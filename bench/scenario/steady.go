@@ -89,7 +89,9 @@ func (r SteadyResult) Rate() float64 { return float64(min(r.Added, r.Segments)) 
 // Steady runs adds, queries and compaction workers together, at the highest rate at which the compaction backlog does not grow. It
 // finds that rate by backpressure. Callers run as fast as they can, but pause in two cases: while there are enough uncompacted
 // segments to give each worker a job, and while a job above level 0 is overdue.
-func (s *Session) Steady(ctx context.Context, o SteadyOptions) (SteadyResult, error) {
+func (s *Session) Steady(ctx context.Context, o SteadyOptions) (_ SteadyResult, err error) {
+	ctx, finish := s.untilForeign(ctx)
+	defer finish(&err)
 	if s.tally == nil {
 		return SteadyResult{}, errUntracked
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -58,6 +59,17 @@ func (b *bed) connect(addresses []string) error {
 	var err error
 	b.session, err = scenario.New(b.g, all, b.Timeout, b.Added)
 	return err
+}
+
+// attach connects to a running target. Unless all steps only read, it refuses a target with real data.
+func (b *bed) attach() error {
+	if err := b.connect(b.Addresses); err != nil {
+		return err
+	}
+	if !slices.ContainsFunc(b.Steps, func(step string) bool { return step != Ask && step != Frontend }) {
+		return nil
+	}
+	return b.session.CheckDisposable(b.ctx)
 }
 
 func (b *bed) hangUp() {

@@ -164,7 +164,7 @@ func (b *bed) all() error {
 		Frontend: b.frontend, First: b.first, Live: b.live,
 	}
 	if b.cluster == nil {
-		if err := b.connect(b.Addresses); err != nil {
+		if err := b.attach(); err != nil {
 			return err
 		}
 	} else if err := b.step("start", b.start); err != nil {

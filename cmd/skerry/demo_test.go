@@ -173,6 +173,17 @@ func TestDemo(t *testing.T) {
 	if response.StatusCode != http.StatusOK {
 		t.Errorf("the node of the page responds with %s", response.Status)
 	}
+
+	stopped := func() bool { return strings.Contains(d.output.String(), "The generated load has stopped") }
+	if stopped() {
+		t.Fatal("the demo takes its own data for real")
+	}
+	mustSkerry(t, "block", "add", realSegments, "-end", "now", "-addr", address)
+	segments := mustSkerry(t, "query", "{}", "-tenant", "tenant-0", "-addr", address)
+	d.await("the workers have met the real segments", stopped)
+	if after := mustSkerry(t, "query", "{}", "-tenant", "tenant-0", "-addr", address); after != segments {
+		t.Errorf("the real segments were:\n%s\nand are now:\n%s", segments, after)
+	}
 	d.end(syscall.SIGINT, exitOK)
 }
 

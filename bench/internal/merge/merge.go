@@ -10,6 +10,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"github.com/oklog/ulid/v2"
 
+	"github.com/skerrydb/skerry/internal/synthetic"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
@@ -67,7 +68,7 @@ func resultID(name string, token uint64, tenant, first string) string {
 	}
 	binary.BigEndian.PutUint64(id[8:], xxhash.Sum64String(fmt.Sprintf("%s %d %s", name, token, tenant)))
 	binary.BigEndian.PutUint16(id[6:], uint16(token))
-	return id.String()
+	return synthetic.Mark(id).String()
 }
 
 func (m *merging) ref(text string) int32 {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/skerrydb/skerry/bench/generate"
 	"github.com/skerrydb/skerry/bench/result"
+	"github.com/skerrydb/skerry/bench/scenario"
 	"github.com/skerrydb/skerry/cmd/internal/base/build"
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
@@ -39,6 +40,7 @@ func Commands() []cli.Command {
 const benchHelp = `Measures any server that implements Pyroscope's metastore API, and checks its responses.
 A wrong response causes exit code 1. Blocks are generated from -seed, so commands with the same
 workload flags use the same blocks. -data takes the workload from an earlier result file.
+A benchmark that writes or compacts refuses a target with real data.
 `
 
 // benchTarget is a metastore: a name and addresses.
@@ -172,6 +174,9 @@ func (f *benchFlags) file(name string, settings generate.Settings) *result.File 
 // finish writes the results, even if the run failed.
 func (f *benchFlags) finish(ctx context.Context, std cli.Streams, file *result.File, err error) error {
 	if _, ok := errors.AsType[*flags.UsageError](err); ok {
+		return err
+	}
+	if errors.Is(err, scenario.ErrForeignData) && len(file.Runs) == 0 { // A refusal must not overwrite an earlier result.
 		return err
 	}
 	if err != nil && ctx.Err() != nil {

@@ -66,6 +66,7 @@ func (f *benchFrontend) checkFrontend() error {
 	if f.offers() {
 		return f.checkRaise()
 	}
+	f.readOnly = f.writeRate == 0
 	if len(f.kinds) == 0 {
 		f.kinds = scenario.FrontendKinds()
 	}

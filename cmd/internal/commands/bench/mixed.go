@@ -83,6 +83,7 @@ func (f *benchMixed) checkMixed() error {
 		return flags.Usagef("-readers is %d, -slow %d, -writers %d, -small %d: none may be negative, and -readers or -slow must be above 0",
 			readers, f.slow, writers, f.small)
 	}
+	f.readOnly = writers == 0
 	if f.slowRate < 1 {
 		return flags.Usagef("-slow-rate is %d: want 1 or more", f.slowRate)
 	}

@@ -43,6 +43,8 @@ type benchRun struct {
 	zones    benchZones
 	// validate is optional, and checks the flags that are specific to the command.
 	validate func() error
+	// readOnly is set if the run neither adds nor polls. Any other run refuses a target with real data.
+	readOnly bool
 
 	mu   sync.Mutex
 	file *result.File
@@ -136,6 +138,11 @@ func (r *benchRun) run(ctx context.Context, std cli.Streams, measure func(contex
 		}
 		defer hangUp()
 		m.progress = show.of(strings.TrimSuffix(r.name+" "+given.name, " "+r.addr))
+		if !r.readOnly && m.cluster == nil {
+			if err := m.session.CheckDisposable(ctx); err != nil {
+				return fmt.Errorf("%s: %w", given.name, err)
+			}
+		}
 		if err := m.loadStarted(ctx); err != nil {
 			return err
 		}
@@ -313,12 +320,12 @@ func benchWriteCommand() cli.Command {
 }
 
 func benchQueryCommand() cli.Command {
-	r := &benchRun{name: "query"}
+	r := &benchRun{name: "query", readOnly: true}
 	return r.command("measure queries for blocks", "", r.kindFlag, func(ctx context.Context, m *benchMeasured) error { return m.ask(ctx, false) })
 }
 
 func benchLabelsCommand() cli.Command {
-	r := &benchRun{name: "labels"}
+	r := &benchRun{name: "labels", readOnly: true}
 	return r.command("measure queries for label values", "", r.kindFlag, func(ctx context.Context, m *benchMeasured) error { return m.ask(ctx, true) })
 }
 
@@ -374,8 +381,8 @@ func benchPollCommand() cli.Command {
 		slotsVar(set, &r.slots)
 	}
 	return r.command("compact all metadata without writing objects, and measure the workers' polls",
-		`The workers report results whose objects do not exist, so use this only on a disposable
-metastore. At the end the command checks the stored data.
+		`The workers report results whose objects do not exist, so discard the metastore
+afterwards. At the end the command checks the stored data.
 `, more, func(ctx context.Context, m *benchMeasured) error {
 			o := m.paced(m.progress)
 			o.Rate, o.Duration = 0, math.MaxInt64

@@ -1,6 +1,7 @@
 package demo
 
 import (
+	"crypto/rand"
 	"slices"
 	"strings"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"github.com/oklog/ulid/v2"
 
 	"github.com/skerrydb/skerry/bench/generate"
+	"github.com/skerrydb/skerry/internal/synthetic"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
@@ -73,13 +75,11 @@ func (d *data) history() []*metastorev1.BlockMeta {
 	for i := range blocks {
 		block := d.block(now.Add(-24*time.Hour/historyBlocks*time.Duration(historyBlocks-i)), true)
 		block.CompactionLevel = finalLevel
-		block.Size *= historyScale
 		block.MetadataOffset *= historyScale
+		block.Size = block.MetadataOffset + synthetic.FooterBytes
 		for _, dataset := range block.Datasets {
 			dataset.Size *= historyScale
-			for k := range dataset.TableOfContents {
-				dataset.TableOfContents[k] *= historyScale
-			}
+			copy(dataset.TableOfContents, synthetic.Sections(dataset.TableOfContents[0]*historyScale, dataset.Size))
 		}
 		blocks[i] = block
 	}
@@ -109,6 +109,6 @@ func (d *data) block(end time.Time, compacted bool) *metastorev1.BlockMeta {
 		dataset.MinTime += shift
 		dataset.MaxTime += shift
 	}
-	block.Id = ulid.MustNewDefault(time.UnixMilli(block.MinTime)).String()
+	block.Id = synthetic.Mark(ulid.MustNew(uint64(block.MinTime), rand.Reader)).String()
 	return block
 }

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/bench/local"
+	"github.com/skerrydb/skerry/bench/scenario"
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 )
@@ -102,6 +103,11 @@ func (table commands) run(ctx context.Context, std cli.Streams, args []string) e
 	return nil
 }
 
+const realDataNotice = `
+The cluster has received data that the demo did not generate. The generated load has stopped, and leaves
+compaction to real workers. The nodes keep running, but Ctrl-C removes their index: to keep data, use skerry serve.
+`
+
 // run starts the cluster and the load, and serves requests until ctx ends.
 func (d *demo) run(ctx context.Context) error {
 	listener, err := net.Listen("unix", filepath.Join(d.dir, socketName))
@@ -135,6 +141,9 @@ func (d *demo) run(ctx context.Context) error {
 		case <-d.restart:
 			err = d.restartNode(ctx)
 		case err = <-failed:
+			if errors.Is(err, scenario.ErrForeignData) {
+				_, err = fmt.Fprint(d.std.Out, realDataNotice)
+			}
 		case <-ctx.Done():
 		}
 	}

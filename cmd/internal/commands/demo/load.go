@@ -91,7 +91,8 @@ func (l *load) addHistory(ctx context.Context) error {
 	return nil
 }
 
-// run keeps adding, querying and compacting until ctx ends or one of the three fails. It returns the reason.
+// run keeps adding, querying and compacting until ctx ends or one of the three fails. It returns the reason,
+// which is scenario.ErrForeignData if real data has arrived.
 func (l *load) run(ctx context.Context) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
