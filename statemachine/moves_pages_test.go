@@ -22,7 +22,13 @@ func longQueue() (blocks []*metastorev1.BlockMeta) {
 }
 
 func TestLongQueueMoves(t *testing.T) {
-	e := newExchange(t, 1, [][]span{{{tenants, 0, 0}}, {{streams, 0, 0}}}, clusterv1.MaxFormat)
+	movedLongQueue(t, newest...)
+	movedLongQueue(t, clusterv1.TwelfthFormat) // This format indexes the queue, so an index shard arrives in parts.
+}
+
+// movedLongQueue returns the log of a group that receives a range with a long queue.
+func movedLongQueue(t *testing.T, formats ...uint32) []*raftlogv1.Entry {
+	e := newExchange(t, 1, [][]span{{{tenants, 0, 0}}, {{streams, 0, 0}}}, formats...)
 	source, target, blocks := e.groups[0], e.groups[1], longQueue()
 	for some := range slices.Chunk(blocks, 10) { // The target owns the stream.
 		segment := tenantBlock(1, 0, 3*partitionMillis+target.applied)
@@ -59,10 +65,11 @@ func TestLongQueueMoves(t *testing.T) {
 	m.finish(e)
 	want(t, source.status().Blocks, 0)
 	want(t, target.status().ObjectBytes, 100*len(blocks))
-	want(t, target.unindexed(), len(blocks))
+	want(t, target.unindexed() == len(blocks), clusterv1.FeatureLongQueues.In(formats[0]))
 	target.read(func(tx *kv.Tx) error {
 		return statemachine.Check(t.Context(), tx, func(fault error) { t.Error(fault) })
 	})
+	return target.recorded
 }
 
 // This tests the invariant "seen by retention" for a block in a page.

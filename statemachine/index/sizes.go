@@ -112,7 +112,12 @@ func (r Reader) TenantShards(ctx context.Context, lo, hi uint64, shards int, ser
 			continue
 		}
 		rows := newRowCursor(bucket)
-		record, err := DecodeRecord(rows.get([]byte{tagRecord}))
+		stored := rows.get([]byte{tagRecord})
+		if stored == nil { // A range move has copied only a part of the shard so far.
+			rows.cursor.Release()
+			continue
+		}
+		record, err := DecodeRecord(stored)
 		if err == nil && services != nil && record.Blocks > 0 {
 			err = counter.shard(ctx, rows, key, record, services)
 			shards -= int(record.Blocks / blocksPerShard)
