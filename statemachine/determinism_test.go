@@ -2,21 +2,15 @@ package statemachine_test
 
 import (
 	"bytes"
-	"crypto/sha256"
-	"encoding/binary"
-	"flag"
 	"fmt"
 	"io"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"testing"
 
-	sm "github.com/lni/dragonboat/v4/statemachine"
 	"github.com/oklog/ulid/v2"
 
-	"github.com/skerrydb/skerry/internal/slowtest"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine"
 	"github.com/skerrydb/skerry/storage/kv"
@@ -352,86 +346,5 @@ func TestSnapshotStops(t *testing.T) {
 	// A snapshot that is prepared but never saved must not keep the store from closing.
 	if _, err := r.machine.PrepareSnapshot(); err != nil {
 		t.Fatal(err)
-	}
-}
-
-var rewrite = flag.Bool("rewrite", false, "write the recorded log of this release anew")
-
-// A recorded log must give the same results and the same state in every release. A failure here means that replicas of two
-// releases would diverge.
-func TestRecordedLog(t *testing.T) {
-	slowtest.Skip(t)
-	// Each log's name ends with its data format.
-	for name, log := range map[string]struct {
-		maker   machineMaker
-		log     logMaker
-		formats []uint32
-	}{
-		"adds-v1":      {statemachine.NewData, history, indexing},
-		"decisions-v1": {statemachine.NewData, decisions, indexing},
-		"decisions-v3": {statemachine.NewData, decisions, inTurn},
-		"ranges-v1":    {statemachine.NewData, rangeChanges, indexing},
-		"transfers-v1": {statemachine.NewData, transfers, indexing},
-		"transfers-v3": {statemachine.NewData, transfers, inTurn},
-		"directory-v1": {statemachine.NewDirectory, directoryChanges, indexing},
-		"directory-v4": {statemachine.NewDirectory, moreDirectoryChanges, []uint32{4}},
-		"directory-v5": {statemachine.NewDirectory, rebalances, []uint32{5}},
-		"directory-v6": {statemachine.NewDirectory, safeguards, []uint32{6}},
-		"restore-v6":   {statemachine.NewData, restores, []uint32{6}},
-		"strays-v6":    {statemachine.NewData, strayed, []uint32{6}},
-		"moves-v4":     {statemachine.NewData, moved, []uint32{4}},
-		"repeats-v8":   {statemachine.NewData, repeats, []uint32{8}},
-		"layout-v9":    {statemachine.NewData, switchedLayout, []uint32{9}},
-	} {
-		t.Run(name, func(t *testing.T) { testRecorded(t, log.maker, "testdata/"+name+".pb", log.log, log.formats) })
-	}
-}
-
-func testRecorded(t *testing.T, maker machineMaker, recorded string, log logMaker, formats []uint32) {
-	if *rewrite {
-		var content []byte
-		for _, entry := range log(t, formats...) {
-			encoded, err := entry.MarshalVT()
-			if err != nil {
-				t.Fatal(err)
-			}
-			content = binary.BigEndian.AppendUint32(content, uint32(len(encoded)))
-			content = append(content, encoded...)
-		}
-		if err := os.WriteFile(recorded, content, 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	rest, err := os.ReadFile(recorded)
-	if err != nil {
-		t.Fatal(err)
-	}
-	r, digest := newReplicaOf(t, maker), sha256.New()
-	for len(rest) > 0 {
-		size := binary.BigEndian.Uint32(rest)
-		entry := sm.Entry{Index: r.applied + 1, Cmd: rest[4 : 4+size]}
-		applied, err := r.machine.Update([]sm.Entry{entry})
-		if err != nil {
-			t.Fatal(err)
-		}
-		r.applied++
-		var results raftlogv1.Results
-		if err := results.UnmarshalVT(applied[0].Result.Data); err != nil {
-			t.Fatal(err)
-		}
-		for _, result := range results.GetResults() { // hash the status of each result, but not its message
-			fmt.Fprintln(digest, result.GetStatus(), result.GetRoute().GetReason(), result.GetLeaderEpoch())
-		}
-		rest = rest[4+size:]
-	}
-	got := fmt.Sprintf("results %x\nstate %x\n", digest.Sum(nil), r.hash())
-	if *rewrite {
-		if err := os.WriteFile(recorded+".sum", []byte(got), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if want, err := os.ReadFile(recorded + ".sum"); err != nil || got != string(want) {
-		t.Errorf("%s: got\n%swant\n%s(%v)\ndifferent results make replicas of two releases diverge; "+
-			"if only the state differs, the change needs a new data format", recorded, got, want, err)
 	}
 }

@@ -34,9 +34,11 @@ jobs:
             go test ./cmd/internal/simcluster -v -timeout 2h -run 'TestSimulation$' -sim 20m
             -sim.seeds "${GITHUB_RUN_ID}00-${GITHUB_RUN_ID}39"
           - .ci/fuzz
+          - .ci/released all
           - go run golang.org/x/vuln/cmd/govulncheck@latest ./...
     steps:
       - uses: actions/checkout@v5
+        with: {fetch-depth: 0}
       - uses: actions/setup-go@v6
         with: {go-version: "1.26", check-latest: true}
       - run: ${{ matrix.command }}
