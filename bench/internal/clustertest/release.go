@@ -41,10 +41,13 @@ const FifthRelease = "f3b4bcc92c135c235bffcdbbbea868f4a8f81a09"
 // SixthRelease is the commit of version 0.4.0. It uses data format 12.
 const SixthRelease = "786feab42c828d6b001a1082f6e1dc2f9a7bf3bd"
 
+// SeventhRelease is the commit of version 0.5.0. It uses data format 13.
+const SeventhRelease = "464b912b7cbd79556b46a4b9b93fbed792c9c063"
+
 // releases lists the old commits that tests run alongside the current build.
 var releases = []string{
 	FirstRelease, SecondFormat, ThirdFormat, FourthFormat, FifthFormat, SixthFormat,
-	FixedGroups, ThirdRelease, FourthRelease, FifthRelease, SixthRelease,
+	FixedGroups, ThirdRelease, FourthRelease, FifthRelease, SixthRelease, SeventhRelease,
 }
 
 // runsToday reports whether a process is running the current build, and not an old release.

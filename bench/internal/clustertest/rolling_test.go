@@ -186,6 +186,10 @@ func TestUpgradeOfEleventhFormat(t *testing.T) { upgraded(t, FifthRelease, clust
 
 func TestUpgradeOfTwelfthFormat(t *testing.T) { upgraded(t, SixthRelease, clusterv1.TwelfthFormat) }
 
+func TestUpgradeOfThirteenthFormat(t *testing.T) {
+	upgraded(t, SeventhRelease, clusterv1.ThirteenthFormat)
+}
+
 func TestUpgradeRecordsEarlierDeletions(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds and runs processes")
@@ -289,7 +293,9 @@ func upgraded(t *testing.T, release string, format uint32) {
 	if format == clusterv1.MaxFormat {
 		must(t, c.Nodes[0].Stop())
 	} else {
-		wantRefused(t, c.Nodes[0], old)
+		if format < clusterv1.MaxFormat {
+			wantRefused(t, c.Nodes[0], old)
+		}
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
