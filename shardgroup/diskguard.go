@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"math"
+	"os"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -14,9 +16,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"github.com/skerrydb/skerry/internal/inventory"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/disk"
+	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 	"github.com/skerrydb/skerry/shardgroup/internal/membership"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
@@ -28,6 +33,7 @@ import (
 //	                 their groups continue without them
 //	slow             the directory's leader moves leadership to nodes with faster disks
 //	stalled, failed  the process exits, because a node that cannot write must not look alive
+//	files gone       the process exits, because no restart would find what it acknowledges
 //
 // Commands that free space (retention and deletions) are never refused.
 
@@ -39,6 +45,7 @@ const (
 // diskGuard watches the node's disk and reacts as the table above describes.
 type diskGuard struct {
 	dir      string
+	files    *inventory.FS
 	watchdog *disk.Watchdog // nil until watch is called
 	host     *raft.Host
 	member   *membership.Member
@@ -58,12 +65,29 @@ func (g *diskGuard) watch(options disk.Options, registerer prometheus.Registerer
 		return err
 	}
 	g.watchdog.Subscribe(func(_ string, status disk.Status) { g.onDisk(status) })
+	go g.watchFiles(cmp.Or(options.Interval, time.Second)) // Nothing waits for it, because it may hang with the disk.
 	ctx, cancel := context.WithTimeout(g.life, diskCheckTimeout)
 	defer cancel()
 	if err := g.watchdog.Await(ctx); err != nil {
 		g.log.Warn("the first disk check timed out: the node starts and assumes that the disk is healthy", zap.Duration("after", diskCheckTimeout), zap.Error(err))
 	}
 	return nil
+}
+
+// watchFiles stops the node once a file is gone that its next start would need (invariant no-writes-without-files).
+func (g *diskGuard) watchFiles(interval time.Duration) {
+	identity := cluster.IdentityPath(g.dir)
+	for loops.Pause(g.life, interval) {
+		gone := g.files.Check()
+		if _, err := os.Stat(identity); errors.Is(err, fs.ErrNotExist) {
+			gone = fmt.Errorf("%s %w", identity, inventory.ErrGone)
+		}
+		if gone != nil && g.life.Err() == nil {
+			g.fail(fmt.Errorf("%w: the process exits, because a restart would not find its writes; keep clean-up jobs "+
+				"away from %s, then replace the node (skerry replace), or restore a backup if it was the only one", gone, g.dir))
+			return
+		}
+	}
 }
 
 // onDisk handles a change of the disk's status. It must not block, because it runs in the watchdog's goroutine.

@@ -16,6 +16,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
+	"github.com/skerrydb/skerry/internal/inventory"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/backups"
 	"github.com/skerrydb/skerry/shardgroup/internal/clock"
@@ -115,7 +116,9 @@ func assemble(options Options, recordWork int64, log *zap.Logger, registerer pro
 		metrics: newMetrics(registerer), failed: make(chan error, 1),
 	}
 	n.life, n.cancelBackground = context.WithCancel(context.Background())
-	n.disk = &diskGuard{dir: options.DataDir, log: log, fail: n.fail, life: n.life, background: &n.background}
+	n.disk = &diskGuard{
+		dir: options.DataDir, files: inventory.New(), log: log, fail: n.fail, life: n.life, background: &n.background,
+	}
 	n.clock = &clockWatch{Clock: clock.New(options.Now, options.ClockOff, n.alone), log: log}
 	n.meter = load.NewMeter(time.Now())
 	n.census = load.NewCensus(n.counted, n.meter.Reads)
@@ -139,7 +142,7 @@ func (n *Node) openParts(id cluster.Identity, recordWork int64) error {
 	var err error
 	n.engine, err = kv.OpenEngine(filepath.Join(n.options.DataDir, "store"), kv.EngineOptions{
 		// The store needs no write-ahead log of its own, because the Raft log serves as one.
-		Durability: kv.NoWAL, MaxOpenFiles: n.options.TableFiles,
+		Durability: kv.NoWAL, MaxOpenFiles: n.options.TableFiles, FS: n.disk.files,
 		CacheBytes: n.options.CacheBytes, MemTableBytes: n.options.MemTableBytes, CompactAfter: raft.CompactAfter, CompactPace: raft.CompactPace,
 		InitialCacheBytes: initialCacheBytes, LongLived: statemachine.LongLived(), Logger: n.log.Named("store"),
 	})
@@ -228,7 +231,7 @@ func (n *Node) newHost(nodeID string, recordWork int64) *raft.Host {
 		RTT: o.RTT, Transport: o.Transport, Tracing: o.Tracing, RecordWork: recordWork,
 		Engine: n.engine, Cache: cache, Clock: n.clock.Clock,
 		Metrics: n.metrics.raft, Registerer: n.metrics.registerer,
-		Disk: n.disk, Cluster: forHost{n}, Listener: forHost{n},
+		Disk: n.disk, Files: n.disk.files, Cluster: forHost{n}, Listener: forHost{n},
 	}, n.log)
 }
 

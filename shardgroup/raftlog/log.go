@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,6 +36,7 @@ type Factory struct {
 	registerer   prometheus.Registerer
 	synced       func(time.Duration)
 	journaling   func() bool
+	fs           vfs.FS
 }
 
 var _ config.LogDBFactory = Factory{}
@@ -42,7 +44,13 @@ var _ config.LogDBFactory = Factory{}
 // NewFactory returns a factory of logs. A log registers its metrics when it is opened, and unregisters them when it is closed.
 // It delays its compactions until it has been open for compactAfter.
 func NewFactory(compactAfter time.Duration, log *zap.Logger, registerer prometheus.Registerer) Factory {
-	return Factory{compactAfter: compactAfter, log: log, registerer: registerer}
+	return Factory{compactAfter: compactAfter, log: log, registerer: registerer, fs: vfs.Default}
+}
+
+// On returns a factory whose logs use the given file system, unless that is nil.
+func (f Factory) On(fs vfs.FS) Factory {
+	f.fs = cmp.Or(fs, f.fs)
+	return f
 }
 
 // Telling returns a factory whose logs report the duration of each sync to the given function. The function is called
@@ -67,7 +75,7 @@ func (Factory) Name() string { return name }
 // because the callback takes a lock that dragonboat holds during a save. The callback would not help anyway: the only worker that
 // would react to it is blocked in that same save.
 func (f Factory) Create(_ config.NodeHostConfig, _ config.LogDBCallback, dirs, _ []string) (raftio.ILogDB, error) {
-	l, err := open(vfs.Default, filepath.Join(dirs[0], "log"), f.compactAfter, f.log, f.registerer)
+	l, err := open(f.fs, filepath.Join(dirs[0], "log"), f.compactAfter, f.log, f.registerer)
 	if err != nil {
 		return nil, err
 	}

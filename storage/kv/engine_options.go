@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.uber.org/zap"
 
+	"github.com/skerrydb/skerry/internal/inventory"
 	"github.com/skerrydb/skerry/storage/compactions"
 	_ "github.com/skerrydb/skerry/storage/malloc" // tunes the C allocator, which Pebble's block cache uses
 )
@@ -140,6 +141,9 @@ func (o EngineOptions) withDefaults() EngineOptions {
 	o.Logger = cmp.Or(o.Logger, zap.NewNop())
 	if o.FS == nil {
 		o.FS, o.slowDiskAfter = vfs.Default, slowDiskAfter
+	}
+	if _, onDisk := o.FS.(*inventory.FS); onDisk {
+		o.slowDiskAfter = slowDiskAfter
 	}
 	return o
 }

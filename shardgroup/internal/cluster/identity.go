@@ -187,3 +187,6 @@ func ReadBoots(dir string) (uint64, error) {
 func WriteBoots(dir string, boots uint64) error {
 	return durable.Write(dir, bootsFile, []byte(strconv.FormatUint(boots, 10)+"\n"))
 }
+
+// IdentityPath returns the file that holds the identity of a data directory.
+func IdentityPath(dir string) string { return filepath.Join(dir, identityFile) }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/cespare/xxhash/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/config"
 	"github.com/lni/dragonboat/v4/raftio"
@@ -55,6 +56,8 @@ type Options struct {
 	Disk     Disk
 	Cluster  Cluster
 	Listener Listener
+	// Files is the file system of the Raft log. It may be nil.
+	Files vfs.FS
 }
 
 // Host runs the node's replicas over one Raft log and one store.
@@ -184,7 +187,7 @@ func (h *Host) raftHostConfig(deployment uint64) config.NodeHostConfig {
 	// A single dragonboat worker runs Raft for all groups and syncs their writes together, so an additional group costs no additional
 	// sync. The settings Shards and ExecShards are part of the data directory's format.
 	logDB.Shards = 1
-	h.raftLog.Factory = raftlog.NewFactory(CompactAfter, h.log.Named("raft"), h.options.Registerer).
+	h.raftLog.Factory = raftlog.NewFactory(CompactAfter, h.log.Named("raft"), h.options.Registerer).On(h.options.Files).
 		Telling(h.options.Disk.Synced).Journaling(h.options.Cluster.Journaling)
 	h.raftLog.host = h
 	h.raftLog.store = &writeOuts{engine: h.engine, raftDir: h.raftDir(), log: &h.raftLog, applied: h.applied}
