@@ -129,6 +129,25 @@ func TestRollbackGetsNoJobs(t *testing.T) {
 	})
 }
 
+// The nodes start at once, but elect no leader for longer than they wait for the marker.
+func TestWaitForTheMarkerStartsWithTheQuorum(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		s.put(s.skerry, s.write(0, s.profiles(s.owner)))
+		time.Sleep(markerTime)
+		s.must(s.skerry.takeSnapshot())
+		_, end := s.disturb(bucketFault{failed: 1})
+		defer end()
+		s.must(s.skerry.rollBack())
+		heal := s.network.Block(func(from, to string) bool { return from != to })
+		time.Sleep(6 * time.Minute)
+		heal()
+		s.awaitLeaders(s.skerry)
+		if time.Sleep(time.Minute); s.poll(s.skerry) > 0 {
+			s.t.Error("a worker gets a job although the cluster may have forgotten a deletion")
+		}
+	})
+}
+
 // The second snapshot has no marker but that of the first catch-up, which is older than the catch-up's record.
 func TestRollbackRightAfterACatchUp(t *testing.T) {
 	playHistory(t, func(s *mirrorScene) {

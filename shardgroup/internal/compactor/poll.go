@@ -52,6 +52,8 @@ type polls struct {
 	queue     pollQueue
 	unclaimed unclaimed
 	progress  progress
+	// leadsSince is nil unless the replica leads.
+	leadsSince atomic.Pointer[time.Time]
 	// lastProposal is how long the last decision took to be applied. Only the holder of pollQueue.turn may access it.
 	lastProposal time.Duration
 	// counted is the last count of due jobs. Only the holder of pollQueue.turn may access it.
@@ -352,7 +354,11 @@ func (p *polls) rules() schedule.Config {
 // progress, workers get no jobs either, even if an operator has resumed compaction. The same holds after a start, until
 // the node has ruled out a rollback of its disk.
 func (p *polls) guarded(config schedule.Config) schedule.Config {
-	behind := p.options.Bucket.Unverified() || p.options.Bucket.Outdated() || p.options.Cluster.Restoring()
+	var led time.Duration
+	if since := p.leadsSince.Load(); since != nil {
+		led = time.Since(*since)
+	}
+	behind := p.options.Bucket.Unverified(led) || p.options.Bucket.Outdated() || p.options.Cluster.Restoring()
 	config.Paused = config.Paused || p.options.Bucket.Mirrored() || behind
 	if _, err := p.options.Clock.Trusted(); err != nil || !p.options.Bucket.Allows() {
 		config.Compaction.TombstonesMax = 0

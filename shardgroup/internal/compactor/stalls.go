@@ -139,6 +139,9 @@ func (c *Compactor) Lead(ctx context.Context, g *raft.Replica) {
 		return
 	}
 	p := found.(*polls)
+	since := time.Now()
+	p.leadsSince.Store(&since)
+	defer p.leadsSince.CompareAndSwap(&since, nil)
 	p.progress.reset()
 	defer p.progress.reset()
 	for loops.Pause(ctx, lookInterval) {

@@ -69,7 +69,7 @@ func (b *Bucket) Allows() bool { return b.guard.Load().Allows() }
 func (b *Bucket) Settled() bool { return b.guard.Load().Settled() }
 
 // Unverified calls Guard.Unverified on the current guard.
-func (b *Bucket) Unverified() bool { return b.guard.Load().Unverified() }
+func (b *Bucket) Unverified(led time.Duration) bool { return b.guard.Load().Unverified(led) }
 
 // Outdated reports whether the directory's leader has found another copy's marker in the bucket.
 func (b *Bucket) Outdated() bool { return b.standing.Load().GetOutdated() }

@@ -41,7 +41,6 @@ type Guard struct {
 	cluster Cluster
 	memory  *Memory
 	log     *zap.Logger
-	started time.Time
 	// interval is the time between two reads of the record, and the least time between two markers.
 	interval time.Duration
 	// turn is a lock that is held while the record is read or written, so that an older read cannot overwrite the result of a
@@ -72,7 +71,7 @@ type Guard struct {
 func NewGuard(bucket objects.Bucket, cluster Cluster, memory *Memory, log *zap.Logger) *Guard {
 	return &Guard{
 		bucket: bucket, cluster: cluster, memory: memory, log: log,
-		started: time.Now(), interval: MaxInterval, turn: make(chan struct{}, 1),
+		interval: MaxInterval, turn: make(chan struct{}, 1),
 	}
 }
 

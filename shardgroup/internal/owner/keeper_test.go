@@ -182,15 +182,15 @@ func TestStartWaitsForTheVerdict(t *testing.T) {
 		node := NewBucket(s.bucket.cluster, t.TempDir(), false, zap.NewNop())
 		guard := node.Attach(s.store, MaxInterval)
 		for range 2 {
-			if guard.Check(t.Context()); !node.Unverified() {
+			if guard.Check(t.Context()); !node.Unverified(0) {
 				t.Error("the node trusts a marker that no leader has confirmed")
 			}
 		}
-		if node.LearnFromLeader(&nodev1.OwnerMemory{Standing: s.Standing()}); node.Unverified() {
+		if node.LearnFromLeader(&nodev1.OwnerMemory{Standing: s.Standing()}); node.Unverified(0) {
 			t.Error("the node still waits after the leader's confirmation")
 		}
 		s.work(1)
-		if guard.Check(t.Context()); node.Unverified() {
+		if guard.Check(t.Context()); node.Unverified(0) {
 			t.Error("the node waits again at the next marker")
 		}
 	})

@@ -110,8 +110,11 @@ const verifyTimeout = 5 * time.Minute
 
 // Unverified reports whether a node that has just started cannot rule out a rollback yet. It must then assign no jobs,
 // because they could merge new data with data whose deletion it has forgotten (invariant no-jobs-before-verification).
-func (g *Guard) Unverified() bool {
-	if g == nil || time.Since(g.started) >= verifyTimeout {
+//
+// led is how long the node has led the group that asks. A node that starts long before the others must not use up its
+// wait without a quorum.
+func (g *Guard) Unverified(led time.Duration) bool {
+	if g == nil || led >= verifyTimeout {
 		return false
 	}
 	g.mu.Lock()
