@@ -21,7 +21,7 @@ import (
 // ErrWrongSpan means that a request names a part of the hash space that does not contain the request's block.
 var ErrWrongSpan = refusal.ErrWrongSpan
 
-var errBuried = errors.New("retention is deleting all objects of the block's partition, and so its object too: " +
+var errBuried = errors.New(refusal.Buried + ", and so its object too: " +
 	"once that is done, upload the object again, and repeat the add; see: skerry tombstones list")
 
 // addBlock indexes a block and queues it for compaction. It ignores a block that is already indexed or was already compacted.

@@ -278,7 +278,7 @@ func (d *decided) checkCreate(created []*raftlogv1.CompactionJob) (*raftlogv1.Re
 			if err != nil {
 				return nil, err
 			}
-			if held == nil || held.GetJob() != "" || taken["tombstone "+name] {
+			if held == nil || held.Assigned() || taken["tombstone "+name] {
 				return results.Conflict("tombstone %q is gone, or is already assigned to a job", name), nil
 			}
 			if err := d.decides(held.GetTenant(), held.GetShard()); err != nil {

@@ -18,11 +18,11 @@ import (
 // For a tombstone of a whole partition, the result is true only if the deletion covers that whole partition. Otherwise new blocks
 // could still be added to the partition, and running the tombstone again would delete their objects.
 func (u *update) ofDeletedTenant(t *raftlogv1.Tombstone) bool {
-	if len(u.deleted)+len(u.services) == 0 || t.GetTenant() == "" && len(t.GetBlocks()) == 0 {
+	if len(u.deleted)+len(u.services) == 0 || t.GetTenant() == "" && t.CoversPartition() {
 		return false
 	}
 	created := (t.GetPartition() + index.PartitionSeconds) * 1000
-	if len(t.GetBlocks()) > 0 {
+	if !t.CoversPartition() {
 		oldest, err := ulid.ParseStrict(slices.Min(t.GetBlocks()))
 		if err != nil {
 			return false // cannot happen: stored tombstones hold only valid ids
@@ -58,7 +58,7 @@ const lastChanceAttempts = 10
 // isLastChance reports whether a tombstone covers a partition of a folder without live blocks, and has attempts left.
 // No later tombstone may then collect the objects that a worker fails to delete (invariant retries-yield).
 func (u *update) isLastChance(t *raftlogv1.Tombstone) (bool, error) {
-	if len(t.GetBlocks()) > 0 || t.GetReports()+1 >= lastChanceAttempts || !clusterv1.FeatureOrphanCollection.In(u.header.format) {
+	if !t.CoversPartition() || t.GetReports()+1 >= lastChanceAttempts || !clusterv1.FeatureOrphanCollection.In(u.header.format) {
 		return false, nil
 	}
 	_, live, err := u.index.OldestLive(t.GetTenant(), t.GetShard())
@@ -82,11 +82,11 @@ func confirmDeletions(u *update, command *raftlogv1.Command) (*raftlogv1.Result,
 		if err != nil {
 			return nil, err
 		}
-		if held.GetReports() == 0 || u.decides(held.GetTenant(), held.GetShard()) != nil {
+		if !held.AwaitsConfirmation() || u.decides(held.GetTenant(), held.GetShard()) != nil {
 			continue
 		}
 		// A worker has got the partition's tombstone again, so it must go on refusing adds until the job is done.
-		if len(held.GetBlocks()) == 0 && held.GetJob() != "" && clusterv1.FeatureOrphanCollection.In(u.header.format) {
+		if held.CoversPartition() && held.Assigned() && clusterv1.FeatureOrphanCollection.In(u.header.format) {
 			continue
 		}
 		confirmed := slices.Sorted(slices.Values(gone.GetBlocks()))
@@ -98,7 +98,7 @@ func confirmDeletions(u *update, command *raftlogv1.Command) (*raftlogv1.Result,
 		switch {
 		case len(rest.GetBlocks()) == 0:
 			err = tables.tombstones.Delete(held)
-		case held.GetJob() == "":
+		case !held.Assigned():
 			// Store the tombstone without the confirmed objects. A worker has limited time for each tombstone, and the next worker
 			// must not spend that time on objects that are already deleted.
 			err = tables.tombstones.Add(rest)

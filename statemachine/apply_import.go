@@ -96,7 +96,7 @@ func importTombstone(u *update, t *raftlogv1.Tombstone, yield bool) (raftlogv1.I
 // coversLiveBlock reports whether a tombstone would delete the object of a block that the group still has. The tombstone of a
 // partition makes a worker delete the objects of all older partitions too.
 func coversLiveBlock(u *update, t *raftlogv1.Tombstone) (bool, error) {
-	if len(t.GetBlocks()) == 0 {
+	if t.CoversPartition() {
 		head, err := u.startedHead(t.GetTenant(), t.GetShard())
 		if err != nil {
 			return false, err

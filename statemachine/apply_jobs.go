@@ -259,11 +259,12 @@ func (d *decided) dropTombstones(job *raftlogv1.CompactionJob) error {
 		if err != nil {
 			return err
 		}
-		if deleted := d.ofDeletedTenant(held); d.awaitsConfirmation && (deleted || last) {
-			held.Reports++
-			held.Yields = !deleted
-			err = d.tombstones.Release(held, d.header.logTime)
-		} else {
+		switch {
+		case d.awaitsConfirmation && d.ofDeletedTenant(held):
+			err = d.tombstones.Report(held, raftlogv1.TombstoneUnconfirmed, d.header.logTime)
+		case d.awaitsConfirmation && last:
+			err = d.tombstones.Report(held, raftlogv1.TombstoneRetrying, d.header.logTime)
+		default:
 			err = d.tombstones.Delete(held)
 		}
 		if err != nil {

@@ -109,7 +109,7 @@ func checkSaved(item *raftlogv1.Saved) (err error) {
 		_, err = parseIDs(q.GetBlocks())
 	case *raftlogv1.Saved_Tombstone:
 		t := item.GetTombstone()
-		fits = fits && t.GetTenant() == tenant && t.GetJob() == "" && t.GetName() != "" && len(t.GetName()) <= kv.MaxKeySize/2
+		fits = fits && t.GetTenant() == tenant && !t.Assigned() && t.GetName() != "" && len(t.GetName()) <= kv.MaxKeySize/2
 		_, err = parseIDs(t.GetBlocks())
 	case *raftlogv1.Saved_Transfer:
 		fits = fits && item.GetTransfer().GetTenant() == tenant && item.GetTransfer().GetStream() == item.GetShard()

@@ -116,8 +116,8 @@ func (u *update) indexUpTo(key index.ShardKey) (bool, error) {
 	return true, u.indexBlocksOf(head)
 }
 
-// expireShard removes one index shard and adds a tombstone for it. If the tombstone is delayed, it gets the Yields flag, which
-// means that a new block in the same partition cancels the tombstone. The reason is that an import or a rebuild may bring a block
+// expireShard removes one index shard and adds a tombstone for it. If the tombstone is delayed, it is undoable, and
+// a new block in the same partition cancels the tombstone. The reason is that an import or a rebuild may bring a block
 // back during the delay, and that block needs its object.
 func expireShard(u *update, expired *raftlogv1.ExpiredShard, key index.ShardKey, kept time.Duration, outcome *raftlogv1.RetentionOutcome) error {
 	services, err := u.noteShardLeaving(key)

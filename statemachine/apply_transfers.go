@@ -167,7 +167,7 @@ func acceptTransfer(u *update, transfer *raftlogv1.OutgoingTransfer, budget *int
 	return next, nil
 }
 
-// spare protects a new block's object from tombstones that have the Yields flag, which means that they give way to new blocks.
+// spare protects a new block's object from cancellable tombstones.
 // Imports and retention sweeps create such tombstones without knowing of the block.
 func (u *update) spare(tenant string, shard uint32, id ulid.ULID) error {
 	if err := u.tables.tombstones.SpareBlock(tenant, shard, id); err != nil {

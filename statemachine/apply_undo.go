@@ -108,14 +108,14 @@ func undoable(held tombstones.View, undo *raftlogv1.RetentionUndo, logTime int64
 		// tombstones of all later partitions can be withdrawn as well.
 		late := false
 		partition := t.GetPartition()
-		if ids, _ := parseIDs(t.GetBlocks()); len(ids) > 0 && t.GetYields() { // stored tombstones hold only valid ids
+		if ids, _ := parseIDs(t.GetBlocks()); len(ids) > 0 && t.Cancellable() { // stored tombstones hold only valid ids
 			partition = index.PartitionOf(ids[0])
 		}
 		for other, err := range held.Taking(t.GetTenant(), t.GetShard(), partition) {
 			if err != nil {
 				return nil, nil, err
 			}
-			late = late || other.GetJob() != "" || other.GetSince() < first
+			late = late || other.Assigned() || other.GetSince() < first
 		}
 		if late {
 			outcome.Late += removalsOf(t)

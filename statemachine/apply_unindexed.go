@@ -81,7 +81,7 @@ func endOfPartition(partition uint64) uint64 {
 // addTombstone stores a tombstone. It also raises Floor in the head row of the same tenant and shard, so that Floor remains an
 // upper bound on the ids of blocks that have a tombstone.
 func (u *update) addTombstone(t *raftlogv1.Tombstone) error {
-	if len(u.leaving) > 0 && len(t.GetBlocks()) > 0 {
+	if len(u.leaving) > 0 && !t.CoversPartition() {
 		t.Services = u.servicesOf(t.GetBlocks())
 	}
 	err := u.tables.tombstones.Add(t)
@@ -92,7 +92,7 @@ func (u *update) addTombstone(t *raftlogv1.Tombstone) error {
 	if head == nil {
 		return err
 	}
-	if len(t.GetBlocks()) == 0 {
+	if t.CoversPartition() {
 		head.Raise(lastOfPartition(t.GetPartition()))
 	}
 	for _, text := range t.GetBlocks() {

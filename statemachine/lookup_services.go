@@ -115,6 +115,23 @@ func (q ServiceDeletions) read(v *view) (any, error) {
 	return response, q.countObjects(v, record, response.Deletions)
 }
 
+// AwaitingRewrite returns the ids of a tenant's blocks that still hold deleted services. It fails while a range of the
+// tenant changes its owner.
+func (v View) AwaitingRewrite(ctx context.Context, tenant string) (map[string]bool, error) {
+	ids := map[string]bool{}
+	q := ServiceDeletions{Context: ctx, Tenant: tenant, Found: func(b *metastorev1.BlockMeta) { ids[b.GetId()] = true }}
+	for _, r := range v.Ranges {
+		if r.Overlaps(clusterv1.TenantRef(tenant)) {
+			q.Ranges = append(q.Ranges, &clusterv1.RangeRef{Keyspace: ofTenants, Lo: r.GetLo(), Hi: r.GetHi(), Epoch: r.GetEpoch()})
+		}
+	}
+	reader, err := newView(v.tx, v.memory)
+	if err == nil {
+		_, err = q.read(reader)
+	}
+	return ids, err
+}
+
 // rateWindow is the time over which the rate of rewrites is measured. It is less than a tombstone's default delay.
 const rateWindow = 10 * time.Minute
 
@@ -134,7 +151,7 @@ func (q ServiceDeletions) countObjects(v *view, record *raftlogv1.Deletion, tota
 		if t.GetTenant() != owner && t.GetTenant() != q.Tenant {
 			return true
 		}
-		expired := len(t.GetBlocks()) == 0 || t.GetSince() > now
+		expired := t.CoversPartition() || t.State(now) == raftlogv1.TombstoneUndoable
 		if expired && len(t.GetServices()) == 0 && t.GetSince() > record.GetServicesAt()+int64(RetentionKept) {
 			return true // Older data formats list no services, and every sweep would keep the deletion open.
 		}
@@ -145,7 +162,7 @@ func (q ServiceDeletions) countObjects(v *view, record *raftlogv1.Deletion, tota
 				continue
 			}
 			d.Tombstoned += objects
-			if t.GetSince() >= from && t.GetReports() == 0 && objects > 0 {
+			if t.GetSince() >= from && !t.AwaitsConfirmation() && objects > 0 {
 				recent[i] += objects
 				oldest = min(oldest, t.GetSince())
 			}
@@ -166,7 +183,7 @@ func objectsWith(t *raftlogv1.Tombstone, tenant string, d *nodev1.ServiceDeletio
 	if len(t.GetServices()) > 0 && !listed {
 		return 0
 	}
-	if len(t.GetBlocks()) == 0 && t.GetPartition()*1000 <= d.GetUntil() {
+	if t.CoversPartition() && t.GetPartition()*1000 <= d.GetUntil() {
 		return 1
 	}
 	for _, text := range t.GetBlocks() {

@@ -227,7 +227,7 @@ func (s *saving) jobs() error {
 	})
 }
 
-// tombstones saves all tombstones except those with the Yields flag. A block that arrives after the backup can cancel such a
+// tombstones saves all tombstones except the cancellable ones. A block that arrives after the backup can cancel such a
 // tombstone, and restoring the tombstone would then delete that block's object.
 func (s *saving) tombstones() error {
 	return tombstones.NewView(s.tx).All(func(t *raftlogv1.Tombstone) bool {
@@ -241,7 +241,7 @@ func (s *saving) tombstones() error {
 			t.Name += " restored"
 		}
 		t.Job = ""
-		return t.GetYields() || s.offer(keyspace, t.GetTenant(), t.GetShard(), &raftlogv1.Saved{Item: &raftlogv1.Saved_Tombstone{Tombstone: t}})
+		return t.Cancellable() || s.offer(keyspace, t.GetTenant(), t.GetShard(), &raftlogv1.Saved{Item: &raftlogv1.Saved_Tombstone{Tombstone: t}})
 	})
 }
 

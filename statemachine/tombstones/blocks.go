@@ -120,7 +120,7 @@ func (w *Writer) Buried(tenant string, shard uint32, partition uint64) bool {
 	return len(k) == len(of)+8 && string(k[:len(of)]) == string(of)
 }
 
-// SpareBlock removes a block from the tombstone that names it, if that tombstone has the Yields flag (it gives way to new blocks).
+// SpareBlock removes a block from the tombstone that names it, if that tombstone is cancellable.
 // Call SpareBlock before the block is indexed, so that the block's object is not deleted.
 func (w *Writer) SpareBlock(tenant string, shard uint32, id ulid.ULID) error {
 	if w.younger(tenant, shard, id) {
@@ -128,7 +128,7 @@ func (w *Writer) SpareBlock(tenant string, shard uint32, id ulid.ULID) error {
 	}
 	key := compactedKey(tenant, shard, id)
 	t, err := w.Get(string(w.compacted().Get(key)))
-	if err != nil || !t.GetYields() {
+	if err != nil || !t.Cancellable() {
 		return err
 	}
 	rest := slices.DeleteFunc(slices.Clone(t.GetBlocks()), func(text string) bool { return text == id.String() })
@@ -143,7 +143,7 @@ func (w *Writer) SpareBlock(tenant string, shard uint32, id ulid.ULID) error {
 }
 
 // SparePartition protects the object of a new block in a partition. It drops the partition tombstones that would delete the object,
-// but only if all of these tombstones have the Yields flag (they give way to new blocks). All other objects that the dropped
+// but only if all of these tombstones are cancellable. All other objects that the dropped
 // tombstones covered then stay in the bucket too.
 func (w *Writer) SparePartition(tenant string, shard uint32, partition uint64) error {
 	_, err := w.DropYielding(tenant, shard, partition)
@@ -165,7 +165,7 @@ func (w *Writer) DropYielding(tenant string, shard uint32, partition uint64) (ne
 	// A partition's tombstone deletes all objects from before the partition's end, so the tombstones of later partitions must be checked too.
 	for k, name := cursor.Seek(buriedKey(tenant, shard, partition)); len(k) == len(of)+8 && string(k[:len(of)]) == of; k, name = cursor.Next() {
 		t, err := w.Get(string(name))
-		if err != nil || !t.GetYields() {
+		if err != nil || !t.Cancellable() {
 			return 0, err
 		}
 		yielding = append(yielding, t)

@@ -30,7 +30,7 @@ func (w *Writer) Install(name string, t *raftlogv1.Tombstone) error {
 	held, waiting := 0, 0
 	if was != nil {
 		held--
-		if was.GetJob() == "" {
+		if !was.Assigned() {
 			waiting--
 			if err := w.order().Delete(orderKey(was)); err != nil {
 				return err
@@ -39,7 +39,7 @@ func (w *Writer) Install(name string, t *raftlogv1.Tombstone) error {
 	}
 	if t != nil {
 		held++
-		if t.GetJob() == "" {
+		if !t.Assigned() {
 			waiting++
 		}
 		err = w.put(t)

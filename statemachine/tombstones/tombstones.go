@@ -146,7 +146,7 @@ func (w *Writer) Add(t *raftlogv1.Tombstone) error {
 		}
 		w.known.remember(t.GetTenant(), t.GetShard(), id)
 	}
-	if len(t.GetBlocks()) == 0 {
+	if t.CoversPartition() {
 		rows, err := w.tx.CreateBucketIfNotExists(buriedName)
 		if err != nil {
 			return err
@@ -170,7 +170,7 @@ func (w *Writer) put(t *raftlogv1.Tombstone) error {
 	if err := w.rows().Put([]byte(t.GetName()), encoded); err != nil {
 		return err
 	}
-	if t.GetJob() != "" {
+	if t.Assigned() {
 		return nil
 	}
 	return w.order().Put(orderKey(t), nil)
@@ -197,6 +197,14 @@ func (w *Writer) Release(t *raftlogv1.Tombstone, since int64) error {
 	return w.put(t)
 }
 
+// Report is like Release, for a tombstone that a worker has reported as done. The next state is either
+// raftlogv1.TombstoneUnconfirmed or raftlogv1.TombstoneRetrying.
+func (w *Writer) Report(t *raftlogv1.Tombstone, next raftlogv1.TombstoneState, since int64) error {
+	t.Reports++
+	t.Yields = next == raftlogv1.TombstoneRetrying
+	return w.Release(t, since)
+}
+
 // Delete removes a tombstone.
 func (w *Writer) Delete(t *raftlogv1.Tombstone) error {
 	for _, text := range t.GetBlocks() {
@@ -212,13 +220,13 @@ func (w *Writer) Delete(t *raftlogv1.Tombstone) error {
 			return err
 		}
 	}
-	if len(t.GetBlocks()) == 0 {
+	if t.CoversPartition() {
 		if err := w.unbury(t); err != nil {
 			return err
 		}
 	}
 	waiting := 0
-	if t.GetJob() == "" {
+	if !t.Assigned() {
 		waiting = -1
 		if err := w.order().Delete(orderKey(t)); err != nil {
 			return err

@@ -4321,8 +4321,8 @@ type Tombstone struct {
 	Job string `protobuf:"bytes,8,opt,name=job,proto3" json:"job,omitempty"`
 	// For a tombstone of a job's sources, the token with which the job succeeded; otherwise 0.
 	Token uint64 `protobuf:"varint,9,opt,name=token,proto3" json:"token,omitempty"`
-	// If set, blocks that are added later take precedence over the tombstone. That applies to tombstones from retention sweeps and from
-	// another metastore. It is cleared once a job gets the tombstone, because objects may be deleted from then on.
+	// Set while a new block may cancel the tombstone: from a sweep or an import until a job gets it, and again between the attempts
+	// of a folder's last tombstone. Read it through the methods in tombstone.go.
 	Yields bool `protobuf:"varint,10,opt,name=yields,proto3" json:"yields,omitempty"`
 	// How often workers have reported the deletion as done without the bucket confirming it. Format 8.
 	Reports uint32 `protobuf:"varint,11,opt,name=reports,proto3" json:"reports,omitempty"`

@@ -25,7 +25,7 @@ func decidePolls(view planview.View, config schedule.Config, now planner.Time, a
 			if err != nil {
 				return d, err
 			}
-			if held.GetYields() || slices.ContainsFunc(d.Complete, func(c schedule.Completion) bool { return c.Was.Name == name }) {
+			if held.Cancellable() || slices.ContainsFunc(d.Complete, func(c schedule.Completion) bool { return c.Was.Name == name }) {
 				config.Paused, d.filled = true, false
 				d.Decision, d.shares, err = schedule.PollTogether(view, config, now, asked)
 				return d, err

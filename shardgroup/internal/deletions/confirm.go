@@ -122,7 +122,7 @@ func (c *confirmer) confirmNext(ctx context.Context, bucket objects.Bucket) (mor
 		if ctx.Err() != nil {
 			return false, ctx.Err()
 		}
-		if !t.GetYields() { // Only a folder's last tombstone yields here, and its failure is no fault of a tenant's deletion.
+		if !t.Retrying() { // The failure of a folder's last tombstone is no fault of a tenant's deletion.
 			c.note(t, left, err)
 		}
 		if len(gone) > 0 || left == "" && err == nil {
@@ -151,7 +151,7 @@ func (c *confirmer) reported(v statemachine.View) (due []*raftlogv1.Tombstone, n
 			return due, t.GetSince(), true, nil
 		}
 		rows, last = rows+1, t.GetSince()
-		if t.GetReports() > 0 {
+		if t.AwaitsConfirmation() {
 			due = append(due, t)
 		}
 	}
@@ -206,7 +206,7 @@ func (c *confirmer) propose(ctx context.Context, command *raftlogv1.ConfirmDelet
 // findObjects returns the tombstone's blocks whose objects are gone, and the name of one remaining object, if any. Both results are
 // valid even if err is not nil. The check costs one bucket request per block, or a single listing if the tombstone covers a partition.
 func findObjects(ctx context.Context, bucket objects.Bucket, t *raftlogv1.Tombstone) (gone []string, left string, err error) {
-	if len(t.GetBlocks()) == 0 {
+	if t.CoversPartition() {
 		left, err = findInPartition(ctx, bucket, t)
 		return nil, left, err
 	}

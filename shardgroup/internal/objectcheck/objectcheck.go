@@ -430,8 +430,8 @@ func (d *deletions) follow(v statemachine.View, g *raft.Replica) {
 	}
 	for t := range v.Tombstones.Waiting() {
 		sooner := d.finished.IsZero() && t.GetSince() < d.since
-		// A tombstone that yields may be cancelled, and that of a partition names no object.
-		if names := t.GetBlocks(); len(names) > 0 && !t.GetYields() && (!following || sooner) {
+		// The object of a cancellable tombstone may rightly stay, and a partition's tombstone names none.
+		if names := t.GetBlocks(); len(names) > 0 && !t.Cancellable() && (!following || sooner) {
 			id, _ := ulid.Parse(names[rand.N(len(names))]) // A tombstone has no invalid id.
 			d.object = block{g, queue.Key{Tenant: t.GetTenant(), Shard: t.GetShard(), Level: t.GetLevel()}, id}
 			d.since, d.chosen, d.finished = t.GetSince(), time.Now(), time.Time{}

@@ -417,7 +417,7 @@ func (v View) WorkerJob(name string) (*metastorev1.CompactionJob, error) {
 
 // WorkerTombstone converts a tombstone into the form of the workers' API.
 func WorkerTombstone(t *raftlogv1.Tombstone) *metastorev1.Tombstones {
-	if len(t.GetBlocks()) > 0 {
+	if !t.CoversPartition() {
 		return &metastorev1.Tombstones{Blocks: &metastorev1.BlockTombstones{
 			Name: t.GetName(), Shard: t.GetShard(), Tenant: t.GetTenant(), CompactionLevel: t.GetLevel(), Blocks: t.GetBlocks(),
 		}}

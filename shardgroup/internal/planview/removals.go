@@ -68,8 +68,14 @@ func (v View) Tombstoned(ofSegments bool, results []*metastorev1.BlockMeta) (boo
 			return false, err
 		}
 		t, err := v.View.Tombstones.Naming(block.TenantName(), block.GetShard(), id)
-		if err != nil || t != nil && !t.GetYields() && (!ofSegments || strings.HasPrefix(t.GetName(), tombstones.Late)) {
-			return err == nil, err
+		if err != nil {
+			return false, err
+		}
+		if t == nil || t.Cancellable() { // Storing the result takes it off such a tombstone.
+			continue
+		}
+		if !ofSegments || strings.HasPrefix(t.GetName(), tombstones.Late) {
+			return true, nil
 		}
 	}
 	return false, nil

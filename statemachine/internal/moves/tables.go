@@ -172,7 +172,7 @@ func readDeletion(r Rows, key, value []byte) ([]byte, error) {
 // release encodes a tombstone for the target group. If the tombstone's job does not move too, the copy is detached from that job
 // and waits for a new job in the target. Its objects are then deleted twice, once by each group's job.
 func (r Rows) release(t *raftlogv1.Tombstone) ([]byte, error) {
-	if t.GetJob() == "" {
+	if !t.Assigned() {
 		return t.MarshalVT()
 	}
 	job, err := jobs.NewView(r.tx).Get(t.GetJob())
