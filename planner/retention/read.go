@@ -22,6 +22,7 @@ package retention
 import (
 	"fmt"
 	"iter"
+	"strings"
 	"time"
 
 	"github.com/skerrydb/skerry/planner"
@@ -57,7 +58,7 @@ type Block struct {
 	// DataEnd is in Unix milliseconds, inclusive.
 	DataEnd int64
 	Bytes   uint64
-	// Shrinks means that a compaction or a merge will replace the block, so its size is no reason to remove data
+	// Shrinks means that a compaction, merge or rewrite will replace the block, so its size is no reason to remove data
 	// (invariant backlog-removes-nothing). Only a SizeView needs to set it.
 	Shrinks bool
 }
@@ -101,4 +102,11 @@ const PartitionDuration = 6 * time.Hour
 func TombstoneName(place Place) string {
 	start := time.Unix(0, int64(place.Partition)).UTC().Format("2006-01-02 15:04:05")
 	return fmt.Sprintf("%s (%v)-T%s-S%d", start, PartitionDuration, place.Tenant, place.Shard)
+}
+
+// IsTombstoneName reports whether a sweep has made the tombstone with this name. Only those names start with a date.
+func IsTombstoneName(name string) bool {
+	start, _, _ := strings.Cut(name, " (")
+	_, err := time.Parse(time.DateTime, start)
+	return err == nil
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/refusal"
 	"github.com/skerrydb/skerry/internal/shell"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -45,6 +46,8 @@ type object struct {
 	// deleted is set if the block has only data of a deleted tenant. rewritable is set if it is older than the deletion
 	// of one of its tenant's services.
 	deleted, rewritable bool
+	// doomed is set if retention has removed the block, and no undo can bring it back.
+	doomed bool
 	// removal is set if an operator has removed the block.
 	removal *backup.Removal
 	// rejection is set if the block cannot be added, whatever profiles it has.
@@ -94,6 +97,7 @@ func (f *facts) classify(o *object) {
 	}
 	if !o.listed && tombstones.blocks[o.location] {
 		o.reject(Tombstoned, "")
+		o.doomed = tombstones.ofRetention[o.location]
 	}
 	if o.removal != nil && !o.removal.Duplicate {
 		o.reject(Excluded, removedText(o.removal))
@@ -115,6 +119,23 @@ func (f *facts) classify(o *object) {
 		o.reject(Quarantined, "an earlier attempt to add this block made a replica stop; once the cause is fixed, run: "+
 			shell.Command("dlq retry", "dlq-rejected/"+strings.TrimPrefix(letter.Name(), "dlq/")))
 	}
+}
+
+// noteRefusal records why the index has refused a block. A block under a partition's final tombstone has expired, and
+// must not keep a catch-up open, because no worker runs until that ends (invariant expired-blocks-hold-up-nothing).
+func (f *facts) noteRefusal(o *object, reason string) {
+	if f.options.Restored == nil || !strings.Contains(reason, refusal.Buried) {
+		o.reject(Refused, reason)
+		return
+	}
+	// The lost cluster may have finished the tombstone, and then compacted a late block together with newer ones.
+	if o.entry.Modified.After(f.options.Restored.At) && o.block.MaxTime >= int64(f.options.Tombstones.end(o.location)) {
+		o.reject(Refused, "retention is deleting the block's partition, but the block has later data: move the object out "+
+			"of the bucket, and repeat the command; once skerry tombstones list no longer shows the partition, put it back and rebuild")
+		return
+	}
+	o.reject(Tombstoned, refusal.Buried)
+	o.doomed = true
 }
 
 func (o *object) noteTenantDeleted(cutoff time.Time) {

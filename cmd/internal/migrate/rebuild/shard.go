@@ -145,7 +145,7 @@ func (r *run) add(ctx context.Context, shard uint32, missing []*candidate) error
 		}
 		for _, o := range some {
 			if reason, refused := refusals[o.footer]; refused {
-				o.reject(Refused, reason)
+				r.facts.noteRefusal(o.object, reason)
 			}
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/oklog/ulid/v2"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/planner/retention"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -18,6 +19,8 @@ import (
 type Tombstones struct {
 	// blocks has the objects that a tombstone names. The value is false if an undo of retention may still withdraw it.
 	blocks map[blockobject.Location]bool
+	// ofRetention has those of the named objects that retention has removed. No other block has their profiles.
+	ofRetention map[blockobject.Location]bool
 	// before maps a directory to a time in Unix milliseconds. All older objects in the directory are to be deleted.
 	before map[directory]uint64
 	// Services holds the cluster's deleted services. Footers still list them, but compaction results do not have their profiles.
@@ -41,12 +44,16 @@ func (t *Tombstones) NoteUndoable(tombstone *metastorev1.Tombstones) { t.note(to
 func (t *Tombstones) note(tombstone *metastorev1.Tombstones, final bool) {
 	if t.blocks == nil {
 		t.blocks, t.before = map[blockobject.Location]bool{}, map[directory]uint64{}
+		t.ofRetention = map[blockobject.Location]bool{}
 	}
 	if blocks := tombstone.GetBlocks(); blocks != nil {
 		for _, text := range blocks.GetBlocks() {
 			if id, err := metastorev1.ParseID(text); err == nil {
 				at := blockobject.Of(blocks.GetTenant(), blocks.GetShard(), blocks.GetCompactionLevel(), id)
 				t.blocks[at] = t.blocks[at] || final
+				if retention.IsTombstoneName(blocks.GetName()) {
+					t.ofRetention[at] = true
+				}
 			}
 		}
 	}
@@ -79,7 +86,12 @@ func (t *Tombstones) undoable(location blockobject.Location) bool {
 }
 
 func (t *Tombstones) cover(location blockobject.Location) bool {
-	return t.name(location) || location.ID.Time() < t.before[directory{location.Kind, location.Shard, location.Directory}]
+	return t.name(location) || location.ID.Time() < t.end(location)
+}
+
+// end returns the end of the newest partition that has a tombstone in an object's directory, in Unix milliseconds.
+func (t *Tombstones) end(location blockobject.Location) uint64 {
+	return t.before[directory{location.Kind, location.Shard, location.Directory}]
 }
 
 // NoteDeletion records the deletion of a tenant or a service.

@@ -23,7 +23,7 @@ func (s *selection) judge(o *candidate) Finding {
 		f.Verdict, f.Detail = s.judgeStaying(o, s.conflicts(o))
 	case o.deleted && !s.options.DryRun: // See Options.Deleted.
 		f.Verdict, f.Detail = Tombstoned, o.rejection.reason
-	case o.state == expired:
+	case o.state == expired, o.doomed && !s.complete(o):
 		f.Verdict = Tombstoned
 	case o.rejection.verdict == Tombstoned && s.options.Restored != nil && !s.complete(o): // No other block has its profiles.
 		f.Verdict, f.Detail = Refused, o.rejection.reason
