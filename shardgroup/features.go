@@ -65,7 +65,7 @@ func (n *Node) wireFeatures() {
 	}, n.log)
 	f.Sweeper = sweeper.New(sweeper.Options{
 		Retention: o.Retention, Interval: o.RetentionInterval, Periods: o.Periods, Overrides: n.overrides,
-		Groups: n.groups, Reads: f.Reads, Cluster: n.cluster, Clock: clock, Bucket: n.bucket,
+		Groups: n.groups, Peers: n.peers, Reads: f.Reads, Cluster: n.cluster, Clock: clock, Bucket: n.bucket,
 	}, n.log)
 	f.merger = merger.New(merger.Options{
 		Groups: n.groups, Cluster: n.cluster, Clock: clock, Bucket: n.bucket, Periods: f.Sweeper.Periods, Interval: 5 * o.HeartbeatInterval,

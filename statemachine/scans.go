@@ -9,7 +9,7 @@ import (
 )
 
 // This file keeps what a leader has found in a partition, until a block of that partition comes or goes (invariant
-// kept-scans-are-current). The rows only save work, so they are in no move or backup.
+// kept-scans-are-current). Losing a row costs only work or an approval, so they are in no move or backup.
 
 // scansBucket has a raftlog.v1.KeptScan for each ScanKey.
 var scansBucket = []byte("scans")
@@ -25,6 +25,9 @@ func SizeScan(partition uint64) ScanKey { return ScanKey(partition | 1) }
 
 // RangeScan names the estimate of a tenant range's size. No block removes it, so its reader must judge its age.
 func RangeScan(r *clusterv1.Range) ScanKey { return ScanKey(r.GetLo() | 3) }
+
+// BaselineScan names the baselines of the tenants' size limits. No block removes it.
+const BaselineScan ScanKey = 2
 
 // Covers reports whether a change of the partition outdates the scan.
 func (k ScanKey) Covers(partition uint64) bool {

@@ -216,6 +216,14 @@ func history(tenant string, shard uint32, partitions int) (blocks []*metastorev1
 	return blocks
 }
 
+// awaitSweeps waits until each of the given number of groups has run a whole sweep that started after the call.
+func (s *serverProcess) awaitSweeps(groups float64) {
+	s.t.Helper()
+	const complete = `skerry_retention_sweeps_total{outcome="complete"}`
+	before := s.metric(complete)
+	s.await("sweeps", func() bool { return s.metric(complete) >= before+3*groups })
+}
+
 // addInOrder adds blocks one after the other.
 func (s *serverProcess) addInOrder(blocks []*metastorev1.BlockMeta) {
 	s.t.Helper()
@@ -262,7 +270,9 @@ func TestServeUndoesOneTenant(t *testing.T) {
 	}
 	limit := fmt.Sprint(6 * news[0].Size)
 	s := startServe(t, t.TempDir(), "-groups", "1", "-metastore.index.cleanup-interval", "1s", "-retention-max-stored-bytes", limit)
-	s.addInOrder(news)
+	s.addInOrder(news[1:])
+	s.awaitSweeps(1)
+	s.addInOrder(news[:1])
 	s.await("removal for growth", func() bool { return s.blocksHeld() == 6 })
 	slices.Reverse(shop) // The oldest blocks come first, so that they do not pass for growth.
 	s.addInOrder(shop)
@@ -297,6 +307,7 @@ func TestServeRebalanceKeepsALimitedTenantWhole(t *testing.T) {
 		}
 	}
 	add(10)
+	s.awaitSweeps(4)
 	s.says("rebalance plan", "of size 4.00(?s:.*)is not divided, because its size limit works only within one group")
 	s.says("rebalance start -wait", "")
 	add(1)

@@ -113,7 +113,8 @@ func (s *sweep) needsApproval(row Row, c claim, waited planner.Time) planner.Rea
 		return planner.Reason{Code: planner.PeriodShort, For: c.period}
 	case r.At == 0 && row.Blocks > 0 && due.Add(firstPassSlack) < s.Now, r.At != 0 && unseen && due < r.At:
 		return planner.Reason{Code: planner.ArrivedExpired, At: r.At, For: c.period}
-	case r.At != 0 && row.Born <= r.Seen && due.Add(s.config.Leap) < r.At:
+	// An empty shard may be late because it has waited for a dead letter, and has no data that a shorter period could cost.
+	case r.At != 0 && row.Blocks > 0 && row.Born <= r.Seen && due.Add(s.config.Leap) < r.At:
 		return planner.Reason{Code: planner.PeriodShortened, At: r.At, For: c.period}
 	}
 	return planner.Reason{}

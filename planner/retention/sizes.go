@@ -1,7 +1,6 @@
 package retention
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -14,12 +13,6 @@ import (
 const (
 	// NewestKept is how long after its end a partition stays, and so does any data, whatever the size limit.
 	NewestKept = 6 * time.Hour
-	// A tenant's growth is the size of its lasting blocks with profiles that were recorded within growthWindow.
-	growthWindow = 24 * time.Hour
-	// SpendWindow is so short that a tenant's growth covers all of it.
-	SpendWindow = 12 * time.Hour
-	// A tenant's largest block counts for its growth with at most largestFactor times an ordinary size.
-	largestFactor = 4
 	// partitionBytesMax bounds the size of a partition, so that sums of absurd sizes cannot overflow.
 	partitionBytesMax = 1 << 52
 )
@@ -53,7 +46,7 @@ type SizePlan struct {
 	Asks string
 	// Stays is the reason why the tenant is still above its limit after the removals, or empty if it is not.
 	Stays string
-	// Spends is the part of the tenant's growth that the removals use up.
+	// Spends is set only by PlanSize. It is the part of the last day's growth that the removals use up.
 	Spends uint64
 }
 
@@ -66,11 +59,11 @@ func (p SizePlan) Totals() (blocks, bytes uint64) {
 	return blocks, bytes
 }
 
-// PlanSize plans the removal of a tenant's oldest partitions, as long as the tenant is above its limit (invariant
+// PlanSizeFrom plans the removal of a tenant's oldest partitions, as long as the tenant is above its limit (invariant
 // oldest-goes-first). sizes has all of the tenant's partitions, but counts only the lasting blocks: see Block.Shrinks.
-// PlanSize reads nothing of a tenant that is below its limit. spent sums up Spends of the removals that were made
-// without an approval in the current SpendWindow, so that a slow import cannot pass for growth.
-func PlanSize(view SizeView, config Config, tenant string, sizes Sizes, spent uint64, now planner.Time) (plan SizePlan, err error) {
+// It reads nothing of a tenant that is below its limit.
+func PlanSizeFrom(view SizeView, config Config, tenant string, sizes Sizes, baseline Baseline, now planner.Time,
+) (plan SizePlan, err error) {
 	limit, total := config.Periods.BytesOf(tenant), sizes.Total()
 	if limit == 0 || total <= limit {
 		return SizePlan{}, nil
@@ -103,27 +96,11 @@ func PlanSize(view SizeView, config Config, tenant string, sizes Sizes, spent ui
 	if blocks == 0 {
 		return plan, nil
 	}
-	for _, r := range plan.Remove {
-		if r.Partition <= now.Add(-growthWindow) { // Newer partitions lower the growth itself when they go.
-			plan.Spends = min(total-limit, plan.Spends+min(r.Bytes, partitionBytesMax))
-		}
+	if !baseline.Holds(limit) { // The recent blocks are then read only to give the best reason.
+		baseline.Since = now.Add(-recentWindow)
 	}
-	growth, largest, err := growthOf(view, tenant, sizes, removed/blocks, now)
-	var undone planner.Time
-	if config.Record != nil {
-		undone = max(config.Record.Undone, config.Record.TenantUndone[tenant])
-	}
-	switch {
-	case undone != 0:
-		plan.Asks = fmt.Sprintf("earlier removals were undone at %v", undone)
-	case largest > limit:
-		plan.Asks = "a single block is larger than the size limit: the limit is mistyped, or the block has a wrong size"
-	case total-limit > growth, spent+plan.Spends > growth:
-		plan.Asks = "the tenant is further above its size limit than the growth of its last day explains: " +
-			"the limit is new or lower, data was imported, or a block has a wrong size"
-	case oldest > int(growthWindow/PartitionDuration) && 2*oldest > len(partitions):
-		plan.Asks = "the size limit would remove over half of the tenant's partitions at once"
-	}
+	e := excess{tenant: tenant, sizes: sizes, limit: limit, partitions: oldest, meanBlock: removed / blocks}
+	plan.Asks, err = e.asks(view, config.Record, baseline)
 	return plan, err
 }
 
@@ -152,31 +129,6 @@ func removalsIn(view SizeView, partition planner.Time, tenant string, before int
 		}
 	}
 	return removals, nil
-}
-
-// growthOf returns the size of a tenant's lasting blocks with newly recorded profiles, and that of the largest one. That
-// size may be absurd, so it counts only as far as it is near that of the second largest block, or the given size of an
-// old block.
-func growthOf(view SizeView, tenant string, sizes Sizes, ordinary uint64, now planner.Time) (growth, largest uint64, err error) {
-	since := now.Add(-growthWindow)
-	for partition := range sizes {
-		if partition.Add(PartitionDuration) <= since {
-			continue
-		}
-		blocks, err := LastingBlocks(view, partition, tenant)
-		if err != nil {
-			return 0, 0, err
-		}
-		for _, block := range blocks {
-			if fromMillis(block.DataEnd) > since {
-				growth = min(growth+block.Bytes, 2*partitionBytesMax)
-				ordinary = max(ordinary, min(block.Bytes, largest))
-				largest = max(block.Bytes, largest)
-			}
-		}
-	}
-	doubtful := largest - min(largest, largestFactor*ordinary)
-	return growth - min(growth, doubtful), largest, nil
 }
 
 // LastingBlocks lists a tenant's blocks in one partition that compaction will not shrink. Absurd sizes are capped.

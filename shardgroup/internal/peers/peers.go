@@ -28,6 +28,7 @@ type Node interface {
 	AddBlock(context.Context, *nodev1.AddBlockRequest) (*nodev1.AddBlockResponse, error)
 	QueryBlocks(context.Context, *nodev1.QueryRequest) (*nodev1.QueryBlocksResponse, error)
 	AcceptTransfers(context.Context, *nodev1.AcceptTransfersRequest) (*nodev1.AcceptTransfersResponse, error)
+	ApproveRetention(context.Context, *nodev1.ApproveRetentionRequest) (*nodev1.ApproveRetentionResponse, error)
 	ImportTombstones(context.Context, *nodev1.ImportTombstonesRequest) (*nodev1.ImportTombstonesResponse, error)
 	ControlCompaction(context.Context, *nodev1.ControlCompactionRequest) (*nodev1.ControlCompactionResponse, error)
 	CompactionStatus(context.Context, *nodev1.CompactionStatusRequest) (*nodev1.CompactionStatusResponse, error)

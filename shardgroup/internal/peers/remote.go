@@ -72,3 +72,7 @@ func (c remoteClient) ControlCompaction(ctx context.Context, in *nodev1.ControlC
 func (c remoteClient) CompactionStatus(ctx context.Context, in *nodev1.CompactionStatusRequest) (*nodev1.CompactionStatusResponse, error) {
 	return c.NodeServiceClient.CompactionStatus(ctx, in)
 }
+
+func (c remoteClient) ApproveRetention(ctx context.Context, in *nodev1.ApproveRetentionRequest) (*nodev1.ApproveRetentionResponse, error) {
+	return c.NodeServiceClient.ApproveRetention(ctx, in)
+}

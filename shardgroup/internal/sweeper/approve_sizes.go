@@ -139,7 +139,6 @@ func (s *Sweeper) approveSizes(ctx context.Context, request *nodev1.ApproveReten
 		if request.GetDryRun() {
 			continue
 		}
-		delete(leader.sizes.spent, tenant)
 		removing.Go(func() error {
 			complete, err := leader.removeOldest(ctx, leader.epoch, all.plans[tenant].Remove, all.on)
 			if err == nil && !complete {
@@ -154,5 +153,26 @@ func (s *Sweeper) approveSizes(ctx context.Context, request *nodev1.ApproveReten
 	}
 	// The plan is used up, so a repeated command cannot remove the same data after an undo.
 	leader.shown = slices.DeleteFunc(leader.shown, func(shown shownPlan) bool { return shown.id == request.GetPlanId() })
-	return approved, nil
+	return approved, leader.settle(ctx, tenants, all.limits, now)
+}
+
+// settle ends the requests of the given tenants, whose approved removals are done, unless more must be removed.
+func (s *groupSweeper) settle(ctx context.Context, tenants []string, approved retention.Periods, now time.Time) error {
+	all, err := s.planSizes(ctx, now)
+	if err != nil {
+		return err
+	}
+	for _, tenant := range tenants {
+		if fitting, fits := all.fitting[tenant]; fits {
+			s.sizes.baselines[tenant] = fitting
+		} else if trimmed := all.trimmed[tenant]; trimmed.Limit == approved.BytesOf(tenant) {
+			s.sizes.baselines[tenant] = trimmed
+		}
+	}
+	if err := s.keepBaselines(ctx); err != nil {
+		return err
+	}
+	s.sizeQuestions = all.requests(s.group.GroupID)
+	s.publishRequests()
+	return nil
 }

@@ -97,9 +97,10 @@ func TestGarbageThatHasWaitedNeedsNoApproval(t *testing.T) {
 	now, config := planner.Time(100*day), retention.Defaults()
 	config.Record = &retention.Record{At: now.Add(-time.Minute), Seen: 9}
 	for row, questions := range map[retention.Row]int{
-		{Place: removalAt(1, "", 1).Place}:            0,
-		{Place: removalAt(1, "", 1).Place, Blocks: 1}: 1,
-		{Place: removalAt(1, "a", 1).Place}:           1,
+		{Place: removalAt(1, "", 1).Place}:             0,
+		{Place: removalAt(1, "", 1).Place, Blocks: 1}:  1,
+		{Place: removalAt(1, "a", 1).Place}:            0,
+		{Place: removalAt(1, "a", 1).Place, Blocks: 1}: 1,
 	} {
 		plan, err := retention.Make(yieldingView{rowsView{row: row}, t.Context()}, config, now, retention.Place{})
 		if err != nil || len(plan.Questions) != questions || len(plan.Remove) != 1-questions {

@@ -24,12 +24,14 @@ func (s *Sweeper) merging() merging {
 	return merging{settings.GetMerging(), settings.GetJobBytes(), settings.GetMergeDatasetBytes()}
 }
 
-// lastingView is a retention.SizeView that knows which blocks compaction or merging will shrink.
+// lastingView is a retention.SizeView that knows which blocks a compaction, a merge or a rewrite will shrink.
 type lastingView struct {
 	planview.View
 	merging merging
 	periods retention.Periods
 	now     planner.Time
+	// rewrites returns the ids of the tenant's blocks that hold deleted services.
+	rewrites func() (map[string]bool, error)
 }
 
 // BlocksAt implements retention.SizeView.
@@ -53,10 +55,21 @@ func (v lastingView) BlocksAt(at retention.Place) (blocks []retention.Block, err
 		}
 		slices.Sort(merged)
 	}
+	var rewritten map[string]bool
+	if precedesDeletion(at.Partition, p.Cutoffs) {
+		if rewritten, err = v.rewrites(); err != nil {
+			return nil, err
+		}
+	}
 	for _, b := range p.Blocks {
 		_, merges := slices.BinarySearch(merged, b.ID)
-		shrinks := merges || b.Level < compaction.MergeLevel
+		shrinks := merges || rewritten[b.ID] || b.Level < compaction.MergeLevel
 		blocks = append(blocks, retention.Block{ID: b.ID, DataEnd: b.MaxTime, Bytes: b.Bytes, Shrinks: shrinks})
 	}
 	return blocks, nil
+}
+
+// precedesDeletion reports whether a partition may hold services that were deleted at the given sorted cutoff times.
+func precedesDeletion(partition planner.Time, cutoffs []uint64) bool {
+	return len(cutoffs) > 0 && planview.PartitionSeconds(partition)*1000 <= cutoffs[len(cutoffs)-1]
 }

@@ -108,6 +108,7 @@ func TestUndoOfOneTenant(t *testing.T) {
 	g, _ := limitedGroup(t, 20, 1900)
 	g.config.Periods.DefaultBytes = 1900
 	g.limitSizes(clusterv1.MaxFormat)
+	g.sweepSizes()
 	g.undo("a")
 	if oldest := 19 * retention.PartitionDuration; g.buried("a", oldest) || !g.buried("b", oldest) {
 		t.Error("the wrong tombstones were withdrawn")

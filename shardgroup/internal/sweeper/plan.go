@@ -35,6 +35,9 @@ func (s *Sweeper) PlanRetention(ctx context.Context, request *nodev1.PlanRetenti
 		response, err = s.explain(ctx, v, request, leader)
 		return err
 	})
+	if err == nil && leader != nil && len(response.Questions) > 0 {
+		err = fault.ToStatus(leader.keepBaselines(ctx), request.GetGroupId())
+	}
 	return response, err
 }
 
@@ -48,7 +51,7 @@ func (s *Sweeper) explain(ctx context.Context, v statemachine.View, request *nod
 	if err != nil {
 		return nil, err
 	}
-	response := &nodev1.PlanRetentionResponse{Now: int64(plan.Now), Stopped: plan.Stopped.String(), Questions: questionsOf(groupID, plan.Questions)}
+	response := &nodev1.PlanRetentionResponse{Now: int64(plan.Now), Stopped: plan.Stopped.String(), Questions: requestsOf(groupID, plan.Questions)}
 	if plan.Stopped.Code == planner.Unknown {
 		response.Stopped = "all index shards were checked"
 	}

@@ -166,6 +166,16 @@ func (q *questions) first(most int) []*nodev1.RetentionQuestion {
 	return all[:min(most, len(all))]
 }
 
+// publishRequests makes heartbeats report the group's requests for approval.
+func (s *groupSweeper) publishRequests() {
+	s.node.questions.set(s.group.GroupID, append(requestsOf(s.group.GroupID, s.pass.questions), s.sizeQuestions...))
+}
+
+// requestsOf leaves out the requests that would remove no block. Their empty index shards wait until the cause has passed.
+func requestsOf(group uint64, asked []retention.Question) []*nodev1.RetentionQuestion {
+	return slices.DeleteFunc(questionsOf(group, asked), func(q *nodev1.RetentionQuestion) bool { return q.Blocks == 0 })
+}
+
 func questionsOf(group uint64, asked []retention.Question) []*nodev1.RetentionQuestion {
 	var all []*nodev1.RetentionQuestion
 	for _, q := range asked {

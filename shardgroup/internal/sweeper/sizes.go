@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/skerrydb/skerry/planner"
@@ -18,7 +19,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/index"
 )
 
-// This file enforces the tenants' size limits.
+// This file counts the tenants that have size limits, and plans their removals.
 
 // tenantSizes is a leader's count of the tenants that have a size limit. After the first count, it reads only the
 // partitions that have changed (invariant size-passes-read-only-changes).
@@ -29,12 +30,13 @@ type tenantSizes struct {
 	// tenants is nil if everything must be counted.
 	tenants map[string]retention.Sizes
 	// lasting is like tenants, without the blocks that will shrink. That takes a read of each block, so it has only
-	// the tenants whose other count was above their limit. It holds for the settings in merging.
-	lasting map[string]retention.Sizes
-	merging merging
-	// spent has the growth that each tenant's removals have used up in the window that starts at spentSince.
-	spent      map[string]uint64
-	spentSince time.Time
+	// the tenants whose other count was above their limit. It holds for the settings in merging, and for the
+	// version of the group's deletions.
+	lasting   map[string]retention.Sizes
+	merging   merging
+	deletions uint64
+	// baselines is nil until they are loaded.
+	baselines baselines
 }
 
 // count brings the sizes up to date, and returns the number of index shards that it has read.
@@ -109,93 +111,150 @@ type sizePlans struct {
 	plans  map[string]retention.SizePlan
 	// overLimit says for each tenant that stays above its limit why it does.
 	overLimit map[string]string
+	// fitting has new baselines for the tenants that fit their limits. trimmed has them for the tenants that may not
+	// fit, but have nothing to remove now. Those take effect only through an approval.
+	fitting, trimmed baselines
 }
 
-// plan counts the sizes, and plans the removals.
+// plan counts the sizes, and plans the removals. A tenant that needs an approval loses its baseline, so that the request
+// stands (invariant requests-stand). The caller must store the baselines before it shows the request.
 func (t *tenantSizes) plan(ctx context.Context, v statemachine.View, config retention.Config, m merging, now time.Time,
 ) (sizePlans, error) {
 	all := sizePlans{
 		on:     sweepBasis{asks: true, record: v.Retention.GetRevision()},
 		limits: config.Periods, plans: map[string]retention.SizePlan{}, overLimit: map[string]string{},
+		fitting: baselines{}, trimmed: baselines{},
 	}
+	if err := t.loadBaselines(v); err != nil {
+		return all, err
+	}
+	view := lastingView{View: planview.Of(v), merging: m, periods: config.Periods, now: planner.Time(now.UnixNano())}
 	if config.Periods.DefaultBytes == 0 && len(config.Periods.Bytes) == 0 {
 		t.tenants = nil
+		t.dropUnused(view)
 		return all, nil
 	}
 	if _, err := t.count(ctx, v, config.Periods); err != nil {
 		return all, err
 	}
-	if since := now.Truncate(retention.SpendWindow); !since.Equal(t.spentSince) {
-		t.spent = map[string]uint64{}
-		t.spentSince = since
+	t.dropUnused(view)
+	deletions, err := v.DeletionsVersion()
+	if err != nil {
+		return all, err
 	}
-	if m != t.merging {
+	if m != t.merging || deletions != t.deletions {
 		clear(t.lasting)
 		t.merging = m
+		t.deletions = deletions
 	}
-	view := lastingView{View: planview.Of(v), merging: m, periods: config.Periods, now: planner.Time(now.UnixNano())}
-	for tenant := range t.tenants {
-		plan, err := t.planTenant(ctx, view, config, tenant)
+	for tenant, listed := range t.tenants {
+		limit := config.Periods.BytesOf(tenant)
 		switch {
-		case err != nil:
-			return all, err
-		case config.Periods.BytesOf(tenant) == 0, moves(v, tenant):
+		case limit == 0, moves(v, tenant):
 		case !ownsAll(v.Ranges, clusterv1.TenantRef(tenant)):
 			all.overLimit[tenant] = "its blocks are in several groups, so its size limit is not enforced"
-		case len(plan.Remove) > 0 && !config.ByBlock:
-			all.overLimit[tenant] = "it is above its size limit, which needs data format 11"
-		case plan.Stays != "":
-			all.overLimit[tenant] = plan.Stays
-			fallthrough
-		case len(plan.Remove) > 0:
-			all.plans[tenant] = plan
+		case listed.Total() <= limit:
+			all.fitting[tenant] = retention.NewBaseline(limit, listed, view.now)
+		default:
+			if err := t.planTenant(ctx, view, config, tenant, all); err != nil {
+				return all, err
+			}
 		}
 	}
 	return all, nil
 }
 
-// planTenant plans the removals for one tenant, from the size of its lasting blocks.
-func (t *tenantSizes) planTenant(ctx context.Context, v lastingView, config retention.Config, tenant string,
-) (plan retention.SizePlan, err error) {
-	limit, listed := config.Periods.BytesOf(tenant), t.tenants[tenant]
-	if limit == 0 || listed.Total() <= limit {
-		return plan, nil
-	}
+// dropUnused drops the baselines of tenants without a limit or blocks. An invalid override only suspends a limit.
+func (t *tenantSizes) dropUnused(v lastingView) {
+	maps.DeleteFunc(t.baselines, func(tenant string, b retention.Baseline) bool {
+		if _, suspended := v.periods.DoubtOf(tenant); suspended {
+			return false
+		}
+		if !ownsAll(v.Ranges, clusterv1.TenantRef(tenant)) {
+			return b.Since.Add(strayBaselineAge) < v.now
+		}
+		return v.periods.BytesOf(tenant) == 0 || t.tenants[tenant] == nil
+	})
+}
+
+// planTenant plans for a tenant whose listed blocks exceed its limit, from the size of its lasting blocks.
+func (t *tenantSizes) planTenant(ctx context.Context, v lastingView, config retention.Config, tenant string, all sizePlans) error {
+	v.rewrites = sync.OnceValues(func() (map[string]bool, error) { return v.AwaitingRewrite(ctx, tenant) })
 	lasting, err := t.countLasting(ctx, v, tenant)
 	if err != nil {
-		return plan, err
+		return err
 	}
-	if plan, err = retention.PlanSize(v, config, tenant, lasting, t.spent[tenant], v.now); err != nil {
-		return plan, err
+	limit, baseline := config.Periods.BytesOf(tenant), t.baselines[tenant]
+	plan, err := retention.PlanSizeFrom(v, config, tenant, lasting, baseline, v.now)
+	if err != nil {
+		return err
 	}
-	// A partition is normally compacted and merged by the time that it may be removed.
-	overdue := retention.Sizes{}
-	for partition, bytes := range listed {
-		if partition.Add(retention.PartitionDuration+retention.NewestKept) > v.now {
-			bytes = lasting[partition]
-		}
-		if partition >= plan.Until {
-			overdue[partition] = bytes
-		}
+	cutoffs, err := v.CutoffsOf(tenant)
+	if err != nil {
+		return err
 	}
-	if plan.Stays == "" && overdue.Total() > limit {
-		plan.Stays = "its size limit waits for blocks that are over 6 hours old to be compacted or merged: " +
+	// The lasting blocks are only a lower bound of the final size, so they cannot show that a tenant fits. A tenant whose
+	// newest hours exceed its limit never fits, and renews its baseline whenever no late blocks are pending.
+	atMost := t.withLateBlocks(tenant, 0, cutoffs, v.now)
+	renews := baseline.Holds(limit) && len(plan.Remove) == 0 && atMost == lasting.Total()
+	if atMost <= limit || renews {
+		all.fitting[tenant] = retention.NewBaseline(limit, lasting, v.now)
+	} else if len(plan.Remove) == 0 {
+		all.trimmed[tenant] = retention.NewBaseline(limit, lasting, v.now)
+	}
+	if plan.Asks != "" && baseline.Holds(limit) { // The baseline of a higher limit stays, for when a typo is corrected.
+		delete(t.baselines, tenant)
+	}
+	if plan.Stays == "" && t.withLateBlocks(tenant, plan.Until, nil, v.now) > limit {
+		plan.Stays = "its size limit waits for blocks that are over 6 hours old to be compacted, merged or rewritten: " +
 			"see skerry compaction status"
 	}
-	if len(plan.Remove) == 0 {
-		return plan, nil
+	if plan.Remove, err = beforeUnindexed(ctx, v, tenant, plan.Remove); err != nil {
+		return err
 	}
-	// Unindexed blocks cannot be removed, so newer partitions wait until they are indexed.
+	if len(plan.Remove) > 0 && !config.ByBlock {
+		plan = retention.SizePlan{Stays: "it is above its size limit, which needs data format 11"}
+	}
+	if plan.Stays != "" {
+		all.overLimit[tenant] = plan.Stays
+	}
+	if len(plan.Remove) > 0 {
+		all.plans[tenant] = plan
+	}
+	return nil
+}
+
+// withLateBlocks returns a tenant's size in the partitions from a time on. Of the blocks that will shrink, it leaves out
+// only those of the newest hours, and not even those if they are older than one of the cutoffs of deleted services.
+func (t *tenantSizes) withLateBlocks(tenant string, from planner.Time, cutoffs []uint64, now planner.Time) uint64 {
+	sizes := retention.Sizes{}
+	for partition, bytes := range t.tenants[tenant] {
+		// A partition is normally compacted and merged by the time that it may be removed.
+		if partition.Add(retention.PartitionDuration+retention.NewestKept) > now && !precedesDeletion(partition, cutoffs) {
+			bytes = t.lasting[tenant][partition]
+		}
+		if partition >= from {
+			sizes[partition] = bytes
+		}
+	}
+	return sizes.Total()
+}
+
+// beforeUnindexed drops the removals that are newer than an unindexed block, which cannot be removed until it is indexed.
+func beforeUnindexed(ctx context.Context, v lastingView, tenant string, remove []retention.Removal) ([]retention.Removal, error) {
+	if len(remove) == 0 {
+		return nil, nil
+	}
 	span := clusterv1.TenantRef(tenant)
 	for blocks, err := range v.UnindexedBetween(ctx, span.Lo, span.Hi) {
 		if err != nil {
-			return plan, err
+			return nil, err
 		}
-		plan.Remove = slices.DeleteFunc(plan.Remove, func(r retention.Removal) bool {
+		remove = slices.DeleteFunc(remove, func(r retention.Removal) bool {
 			return blocks.Tenant == tenant && planview.PartitionSeconds(r.Partition) > blocks.Partition
 		})
 	}
-	return plan, nil
+	return remove, nil
 }
 
 // countLasting returns the sizes of a tenant's lasting blocks. It reads only the partitions that have changed.
@@ -251,65 +310,12 @@ func (p sizePlans) question(group uint64, tenant string) *nodev1.RetentionQuesti
 	}
 }
 
-// planSizes plans the removals for the size limits from the leader's count.
-func (s *groupSweeper) planSizes(ctx context.Context, now time.Time) (plans sizePlans, err error) {
-	err = s.group.Inspect(func(v statemachine.View) (err error) {
-		config := s.node.retentionConfig(v)
-		if config.Periods, err = validPeriods(s.node.Periods); err == nil {
-			plans, err = s.sizes.plan(ctx, v, config, s.node.merging(), now)
-		}
-		plans.on.format = s.node.options.Cluster.DataFormat()
-		return err
-	})
-	return plans, err
-}
-
-// sweepSizes makes the removals that need no approval, and publishes the others.
-func (s *groupSweeper) sweepSizes(ctx context.Context, epoch uint64, now time.Time) error {
-	all, err := s.planSizes(ctx, now)
-	if err != nil {
-		return err
-	}
-	s.sizeQuestions = nil
-	s.node.overdue.setOverLimit(s.group.GroupID, all.overLimit)
-	for _, tenant := range slices.Sorted(maps.Keys(all.plans)) {
-		plan := all.plans[tenant]
-		if plan.Asks != "" {
-			s.sizeQuestions = append(s.sizeQuestions, all.question(s.group.GroupID, tenant))
-			continue
-		}
-		complete, err := s.removeOldest(ctx, epoch, plan.Remove, all.on)
-		if err != nil {
-			return err
-		}
-		if complete {
-			s.sizes.spent[tenant] += plan.Spends
+// requests describes the removals that need an approval.
+func (p sizePlans) requests(group uint64) (requests []*nodev1.RetentionQuestion) {
+	for _, tenant := range slices.Sorted(maps.Keys(p.plans)) {
+		if p.plans[tenant].Asks != "" {
+			requests = append(requests, p.question(group, tenant))
 		}
 	}
-	return nil
-}
-
-// removeOldest proposes one partition after the other. It stops after one that has changed since the plan, so that no
-// newer data goes before it, and then returns false.
-func (s *groupSweeper) removeOldest(ctx context.Context, epoch uint64, remove []retention.Removal, on sweepBasis,
-) (complete bool, err error) {
-	for len(remove) > 0 {
-		n := 1
-		for n < min(len(remove), s.node.options.Retention.RemovalsMax) && remove[n].Partition == remove[0].Partition {
-			n++
-		}
-		outcome, err := s.remove(ctx, epoch, remove[:n], on, nil)
-		if outcome == nil || outcome.GetSkipped() > 0 {
-			return false, err
-		}
-		remove = remove[n:]
-	}
-	return true, nil
-}
-
-// leader returns nil unless this node leads the group.
-func (s *Sweeper) leader(group uint64) *groupSweeper {
-	found, _ := s.leaders.Load(group)
-	leader, _ := found.(*groupSweeper)
-	return leader
+	return requests
 }

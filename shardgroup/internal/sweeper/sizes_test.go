@@ -10,23 +10,29 @@ import (
 
 	"github.com/oklog/ulid/v2"
 
+	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/retention"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/shardgroup/internal/planview"
 	"github.com/skerrydb/skerry/statemachine"
 	"github.com/skerrydb/skerry/statemachine/index"
 )
 
 // limitedGroup has a block of 100 bytes in each partition for the tenants a and b, and a limit for a. It returns the
-// ids of a's blocks, the newest first.
+// ids of a's blocks, the newest first. A sweep has run just before a outgrew its limit.
 func limitedGroup(t *testing.T, partitions int, limit uint64) (g *sweptGroup, ids []string) {
 	g = newSweptGroup(t, retention.Periods{Bytes: map[string]uint64{"a": limit}})
 	g.size = 100
-	for i := range time.Duration(partitions) {
-		ids = append(ids, g.add("a", 3, i*retention.PartitionDuration, 0))
-		g.add("b", 3, i*retention.PartitionDuration, 0)
+	ids = make([]string, partitions)
+	for i := partitions - 1; i >= 0; i-- {
+		ids[i] = g.add("a", 3, time.Duration(i)*retention.PartitionDuration, 0)
+		g.add("b", 3, time.Duration(i)*retention.PartitionDuration, 0)
+		if uint64(partitions-i) == limit/g.size {
+			g.sweepSizes()
+		}
 	}
 	return g, ids
 }
@@ -50,13 +56,13 @@ func TestSizeLimit(t *testing.T) {
 	}{
 		"at the limit":      {limit: 2000, left: 20},
 		"growth":            {limit: 1801, left: 18},
-		"a lower limit":     {limit: 1000, left: 10, asks: "growth of its last day"},
+		"a lower limit":     {limit: 1000, left: 10, asks: "new profiles alone"},
 		"a typo":            {limit: 1, left: 2, asks: "a single block", stays: "newest 6 to 12 hours"},
 		"an absurd block":   {limit: 5000, extra: 1 << 63, left: 2, asks: "a single block", stays: "newest 6 to 12 hours"},
-		"a large block":     {limit: 5000, extra: 4000, left: 10, asks: "growth of its last day"},
+		"a large block":     {limit: 5000, extra: 4000, left: 10, asks: "new profiles alone"},
 		"a nameless tenant": {limit: 2000, left: 20, change: func(c *retention.Config) { c.Periods.Bytes[""] = 1 }},
 		"after an undo":     {limit: 1900, left: 19, asks: "undone", change: func(c *retention.Config) { c.Record = &retention.Record{Undone: 1} }},
-		"a clock jump":      {limit: 200, left: 6, asks: "growth", stays: "newest", change: func(c *retention.Config) { c.Record = &retention.Record{Jump: day} }},
+		"a clock jump":      {limit: 200, left: 6, asks: "new profiles alone", stays: "newest", change: func(c *retention.Config) { c.Record = &retention.Record{Jump: day} }},
 		"a wrong file":      {limit: 1900, left: 20, change: func(c *retention.Config) { c.Periods.Doubts = map[string]string{"a": "line 2"} }},
 		"an old format":     {limit: 1900, left: 20, stays: "format 11", change: func(c *retention.Config) { c.ByBlock = false }},
 	} {
@@ -103,25 +109,34 @@ func TestSteadyFloodNeverAsks(t *testing.T) {
 		for range []int{1, 4, 6, 2}[i%4] {
 			g.add("a", 3, 0, 0)
 		}
-		all := g.planSizes()
-		if plan := all.plans["a"]; plan.Asks != "" || len(plan.Remove) != 1 {
-			t.Fatalf("partition %d: %v", i, plan)
+		if got := g.sweepSizes() + ", " + g.sweepSizes(); got != "removes 1, nothing" {
+			t.Fatalf("partition %d: %s", i, got)
 		}
-		g.apply(sweepCommand(retentionDecision(1, all.plans["a"].Remove), all.on, nil))
-		g.sizes.spent["a"] += all.plans["a"].Spends
+	}
+	g.add("a", 3, 2*day, 0)
+	if got := g.sweepSizes(); got != "asks for 1" {
+		t.Errorf("after an import: %s", got)
 	}
 }
 
-func TestSlowImportAsks(t *testing.T) {
+// Programs may still call the planner of earlier releases.
+func TestSlowImportAsksWithoutABaseline(t *testing.T) {
 	g, _ := limitedGroup(t, 20, 2000)
+	var spent uint64
 	for imported := 1; imported <= 5; imported++ {
 		g.add("a", 3, 10*retention.PartitionDuration, 0)
 		all := g.planSizes()
-		if plan := all.plans["a"]; (plan.Asks != "") != (imported == 5) {
-			t.Errorf("after %d blocks, beside a growth of 4: %v", imported, plan)
-		}
+		g.inspect(func(v statemachine.View) error {
+			view := lastingView{View: planview.Of(v)}
+			//lint:ignore SA1019 This is the test of that function.
+			plan, err := retention.PlanSize(view, g.config, "a", g.sizes.lasting["a"], spent, planner.Time(g.now.UnixNano()))
+			if (plan.Asks != "") != (imported == 5) {
+				t.Errorf("after %d blocks, beside a growth of 4: %v", imported, plan)
+			}
+			spent += plan.Spends
+			return err
+		})
 		g.apply(sweepCommand(retentionDecision(1, all.plans["a"].Remove), all.on, nil))
-		g.sizes.spent["a"] += all.plans["a"].Spends
 	}
 }
 

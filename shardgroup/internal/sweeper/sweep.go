@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"iter"
 	"maps"
-	"math"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
@@ -71,6 +71,9 @@ func (s *Sweeper) Lead(ctx context.Context, g *raft.Replica, epoch uint64) {
 	s.leaders.Store(g.GroupID, of)
 	defer s.leaders.CompareAndDelete(g.GroupID, of)
 	defer s.overdue.setOverLimit(g.GroupID, nil)
+	var following sync.WaitGroup
+	defer following.Wait()
+	following.Go(func() { of.followMoves(ctx) })
 	of.run(ctx, epoch, of.sweep)
 	for loops.Pause(ctx, offInterval) {
 		of.findOverdue(ctx, "retention is turned off, because -metastore.index.cleanup-interval is 0")
@@ -222,9 +225,7 @@ func (s *groupSweeper) sweep(ctx context.Context, epoch uint64, after retention.
 	if on.asks {
 		mark = s.pass.follow(plan, after, on)
 	}
-	defer func() {
-		s.node.questions.set(s.group.GroupID, append(questionsOf(s.group.GroupID, s.pass.questions), s.sizeQuestions...))
-	}()
+	defer s.publishRequests()
 	if len(plan.Remove) > 0 || mark != nil {
 		outcome, err := s.remove(ctx, epoch, plan.Remove, on, mark)
 		if outcome == nil {
@@ -347,11 +348,6 @@ func (v yieldingView) Rows(after retention.Place) iter.Seq2[retention.Row, error
 		for row, err := range v.BlockView.Rows(after) {
 			if err == nil {
 				err = turns.Await(v.ctx)
-			}
-			// An empty shard of segments may have waited for a dead letter. It has no period that could have been shortened,
-			// so it counts as new, and needs no approval for being late.
-			if row.Tenant == "" && row.Blocks == 0 {
-				row.Born = math.MaxUint64
 			}
 			if !yield(row, err) || err != nil {
 				return

@@ -13,6 +13,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 	"github.com/skerrydb/skerry/shardgroup/internal/owner"
+	"github.com/skerrydb/skerry/shardgroup/internal/peers"
 	"github.com/skerrydb/skerry/shardgroup/internal/reads"
 	"github.com/skerrydb/skerry/shardgroup/overrides"
 )
@@ -27,6 +28,7 @@ type Options struct {
 	Overrides *overrides.File
 
 	Groups  groups.Groups
+	Peers   peers.Peers
 	Reads   *reads.Reads
 	Cluster *cluster.Cluster
 	Clock   *clock.Clock

@@ -1,0 +1,153 @@
+package sweeper
+
+import (
+	"fmt"
+	"maps"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/oklog/ulid/v2"
+
+	"github.com/skerrydb/skerry/planner/retention"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+)
+
+var allTenants = &clusterv1.RangeRef{Keyspace: clusterv1.Keyspace_KEYSPACE_TENANT, Epoch: 1}
+
+// sweepSizes does what a leader does for the tenant a, and says what that was.
+func (g *sweptGroup) sweepSizes() string {
+	all := g.planSizes()
+	maps.Copy(g.sizes.baselines, all.fitting)
+	plan, outcome := all.plans["a"], "nothing"
+	if len(all.requests(2)) > 0 {
+		outcome = fmt.Sprint("asks for ", len(plan.Remove))
+	} else if len(plan.Remove) > 0 {
+		outcome = fmt.Sprint("removes ", len(plan.Remove))
+		g.apply(sweepCommand(retentionDecision(1, plan.Remove), all.on, nil))
+		g.sizes.baselines["a"] = g.sizes.baselines["a"].After(plan.Remove)
+	}
+	if _, err := g.sizes.storeBaselines(g.keeper()); err != nil {
+		g.t.Fatal(err)
+	}
+	return outcome
+}
+
+func (g *sweptGroup) remove(ids ...string) {
+	removal := &raftlogv1.RemoveBlocks{Tenant: "a", Shard: 1, Blocks: ids}
+	g.apply(groups.Command{Kind: raftlogv1.Kind_KIND_REMOVE_BLOCKS, Range: allTenants, Payload: removal})
+}
+
+// addNoisy adds a block that holds the service noisy.
+func (g *sweptGroup) addNoisy(age time.Duration) string {
+	at := g.now.Add(-age).UnixMilli()
+	block := &metastorev1.BlockMeta{
+		Id: ulid.MustNewDefault(g.now.Add(-age)).String(), Tenant: 1, Shard: 1, CompactionLevel: 3, Size: g.size,
+		MinTime: at, MaxTime: at, StringTable: []string{"", "a", "service_name", "noisy"},
+		Datasets: []*metastorev1.Dataset{{Tenant: 1, Name: 3, MinTime: at, MaxTime: at, Labels: []int32{1, 2, 3}}},
+	}
+	g.apply(groups.Command{Kind: raftlogv1.Kind_KIND_ADD_BLOCK, Range: allTenants, Payload: block})
+	return block.Id
+}
+
+// This tests the invariants only-new-profiles-displace and requests-stand. The tenant starts with 20 blocks, which
+// fill its limit. Each step has some actions, and the outcome of the sweep after them.
+func TestOnlyNewProfilesDisplace(t *testing.T) {
+	for name, story := range map[string]string{
+		"growth":                "new: removes 1; new new: removes 2; later new: removes 1",
+		"a long outage":         "later new later new later new: removes 3",
+		"an import":             "new: removes 1; old: asks for 1",
+		"an import with growth": "new old: asks for 2",
+		"an import that fits":   "drop: nothing; old: nothing; new: removes 1",
+		"a request stands":      "new old: asks for 2; drop: asks for 1; later: asks for 1; drop: nothing; new: removes 1",
+		"a lower limit":         "new lower: asks for 2; drop: asks for 1",
+		"a corrected typo":      "new lower: asks for 2; raise: removes 1",
+		"a higher limit":        "old new raise: removes 1",
+		"a limit set again":     "lift: nothing; new reset: asks for 1",
+		"an invalid override":   "doubt: nothing; new reset: removes 1",
+		"a deleted service":     "noisy noisy: asks for 2; delete: nothing; shrink: nothing; new: removes 1",
+		"a useless deletion":    "noisy: asks for 1; delete: nothing; rewrite: asks for 1",
+		"a young rewrite":       "drop drop loud loud lower: asks for 1; delete: nothing; rewrite: asks for 1",
+		"growth in a rewrite":   "drop noisy: nothing; delete: nothing; new: nothing; rewrite: removes 1",
+		"a backlog of days":     "queued later: nothing; later: nothing; rewrite: removes 1",
+		"nothing to approve":    "lower unindexed: nothing",
+	} {
+		for _, elections := range []bool{false, true} {
+			g, ids := limitedGroup(t, 20, 2000)
+			actions := g.sizeActions(ids[8:])
+			for step := range strings.SplitSeq(story, "; ") {
+				names, want, _ := strings.Cut(step, ": ")
+				for _, name := range strings.Fields(names) {
+					actions[name]()
+				}
+				if elections {
+					g.sizes = tenantSizes{}
+				}
+				if got := g.sweepSizes(); got != want {
+					t.Errorf("%s, with elections %t: at %q the sweep says: %s", name, elections, step, got)
+				}
+			}
+		}
+	}
+}
+
+func (g *sweptGroup) sizeActions(old []string) map[string]func() {
+	limits := &g.config.Periods
+	var pending []string
+	replace := func(size uint64) {
+		g.remove(pending...)
+		g.size = size
+		for _, id := range pending {
+			g.add("a", 4, g.now.Sub(ulid.MustParse(id).Timestamp()), 0)
+		}
+		g.size = 100
+	}
+	return map[string]func(){
+		"new":       func() { g.add("a", 3, 0, 0) },
+		"old":       func() { g.add("a", 3, 3*day, 0) },
+		"later":     func() { g.now = g.now.Add(day) },
+		"lower":     func() { limits.Bytes["a"] -= 100 },
+		"raise":     func() { limits.Bytes["a"] += 100 },
+		"lift":      func() { limits.Bytes = nil },
+		"doubt":     func() { limits.Doubts = map[string]string{"a": "line 2"} },
+		"reset":     func() { *limits = retention.Periods{Bytes: map[string]uint64{"a": 2000}} },
+		"noisy":     func() { pending = append(pending, g.addNoisy(3*day)) },
+		"loud":      func() { pending = append(pending, g.addNoisy(0)) },
+		"queued":    func() { pending = append(pending, g.add("a", 2, 0, 0)) },
+		"rewrite":   func() { replace(100) },
+		"shrink":    func() { replace(0) },
+		"unindexed": func() { g.transfer(1, 9*day) },
+		"drop": func() {
+			g.remove(old[0])
+			old = old[1:]
+		},
+		"delete": func() {
+			deletion := &raftlogv1.DeletedService{Tenant: "a", Service: "noisy", Until: uint64(g.now.UnixMilli())}
+			g.apply(groups.Command{Kind: raftlogv1.Kind_KIND_DELETE_SERVICE, Range: allTenants, Payload: deletion})
+		},
+	}
+}
+
+func TestStoredBaselinesAreBounded(t *testing.T) {
+	g, _ := limitedGroup(t, 1, 100)
+	applied := g.applied
+	if g.sweepSizes(); g.applied != applied {
+		t.Error("unchanged baselines are written again")
+	}
+	for i := range 3000 {
+		g.sizes.baselines[fmt.Sprintf("%1000d", i)] = retention.Baseline{Limit: 1}
+	}
+	if omitted, err := g.sizes.storeBaselines(g.keeper()); omitted < 900 || omitted > 1000 || err != nil {
+		t.Errorf("%d baselines were omitted: %v", omitted, err)
+	}
+}
+
+func TestNoRequestForEmptyShards(t *testing.T) {
+	requests := requestsOf(2, []retention.Question{{Period: day, Shards: 3}, {Period: 2 * day, Shards: 1, Blocks: 1}})
+	if len(requests) != 1 || requests[0].Blocks != 1 {
+		t.Errorf("the requests are %v", requests)
+	}
+}
