@@ -82,6 +82,8 @@ type tenant struct {
 	// there once they are fully compacted.
 	limit uint64
 	bytes map[time.Time]uint64
+	// unapproved is set while the tenant's limit has got no approval, and no new profile can displace anything.
+	unapproved bool
 	// silentUntil is the time until which writers send no data of this tenant.
 	silentUntil time.Time
 }

@@ -37,6 +37,9 @@ func (c *cluster) controlCompaction(ctx context.Context, action nodev1.ControlCo
 }
 
 func (o *operation) pause(ctx context.Context) error {
+	if o.longQueues.Load() == 0 { // The pause keeps the queue long for other operations. More piles would only slow the run.
+		defer o.pileUp(ctx, o.tenant)()
+	}
 	o.model.locked(func() { o.pausing = time.Now() })
 	err := o.repeat(ctx, func(c *cluster) error { return c.controlCompaction(ctx, nodev1.ControlCompactionRequest_ACTION_PAUSE) })
 	if err != nil {

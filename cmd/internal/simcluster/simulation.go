@@ -47,6 +47,8 @@ type simulation struct {
 	// diverted holds, for each kind of client, the metastore that it uses instead of the live cluster during a switch of metastores.
 	diverted       [clientKinds]atomic.Pointer[cluster]
 	workersStopped atomic.Bool
+	// piling keeps the regular workers away during operation.pileUp.
+	piling atomic.Bool
 	// footersOff makes all workers take the metadata of source blocks from the metastore, and never from the objects' footers.
 	footersOff atomic.Bool
 	trouble    atomic.Pointer[trouble]
@@ -60,7 +62,7 @@ type simulation struct {
 	// calls holds the outcomes of all clients' calls, by which doctor is judged.
 	calls history.Calls
 
-	queries, compacted, merged, deleted, partitions, injected atomic.Int64
+	queries, compacted, merged, deleted, partitions, injected, longQueues atomic.Int64
 }
 
 // Run carries out a plan. It must be called in a testing/synctest bubble. It leaves the plan, the history and the servers' log in the

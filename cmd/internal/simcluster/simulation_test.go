@@ -50,8 +50,8 @@ func TestSimulation(t *testing.T) {
 		}
 	}
 	t.Logf("the runs that passed covered %s\n%s", total, total.Table())
-	if *seeds == fixedSeeds && *only == "" && (len(total.Operations) < len(kinds) || min(total.Deleted, total.Partitions, total.Merges) == 0) {
-		t.Error("the fixed seeds must run every operation, merge blocks, and have objects and partitions deleted")
+	if *seeds == fixedSeeds && *only == "" && (len(total.Operations) < len(kinds) || min(total.Deleted, total.Partitions, total.Merges, total.LongQueues) == 0) {
+		t.Error("the fixed seeds must run every operation, merge blocks, page a queue, and have objects and partitions deleted")
 	}
 }
 

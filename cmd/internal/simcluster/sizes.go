@@ -51,7 +51,7 @@ func (t *tenant) raiseBound(idTime time.Time, bytes uint64) {
 // beyondLimit reports whether a datum's partition and the newer ones may exceed the size limit once they are
 // fully compacted. The newest hours stay.
 func (d *datum) beyondLimit() bool {
-	if d.tenant.limit == 0 || time.Since(d.push().made) < partition {
+	if d.tenant.limit == 0 || d.tenant.unapproved || time.Since(d.push().made) < partition {
 		return false
 	}
 	var newer uint64
@@ -110,6 +110,10 @@ func (m *model) judgeWhole(before map[*tenant]uint64, began time.Time, layout *c
 func (o *operation) limitSize(ctx context.Context) error {
 	m, t := o.model, o.tenant
 	o.touched = 1 << t.lane
+	if !m.hadLargeProfiles(t) && o.random.IntN(3) == 0 {
+		return o.neverApprove(ctx, t)
+	}
+	m.endRefusal(t)
 	orphan, err := o.addWithOrphan(ctx, t, 9*day)
 	if err == nil {
 		err = o.addLarge(ctx, t, 9*day, 6*day, 4*day, 2*day)
@@ -285,6 +289,7 @@ func (s *simulation) enforceLimit(ctx context.Context, t *tenant, tolerance uint
 // limitsHold returns an error until each tenant with a size limit is near it, or below.
 func (s *simulation) limitsHold() (err error) {
 	for _, t := range s.model.tenants {
+		s.model.endRefusal(t)
 		if s.model.limitOf(t) > 0 {
 			err = errors.Join(err, s.enforceLimit(s.life, t, nearLimit))
 		}
@@ -314,8 +319,10 @@ func (c *cluster) approveSize(ctx context.Context, t *tenant) (enforced bool, er
 		}
 		for _, q := range g.GetPlan().GetQuestions() {
 			switch {
+			case q.Blocks == 0:
+				c.model.locked(func() { c.model.violate(RuleCommand, fmt.Sprintf("the request %v is for nothing", q), t) })
 			case q.SizeLimit == 0:
-			case rand.N(2) == 0:
+			case rand.N(2) == 0 && !c.model.anyUnapproved():
 				approve, failed := c.showPlan(ctx)
 				err = errors.Join(err, failed, approve())
 			default:

@@ -58,20 +58,25 @@ type jobState struct {
 func (w *worker) run(ctx context.Context) {
 	defer w.running.Wait()
 	for pause := rand.N(pollInterval); sleep(ctx, pause); pause = pollInterval {
-		if w.workersStopped.Load() {
+		if w.workersStopped.Load() || w.piling.Load() {
 			w.follow(ctx, &metastorev1.PollCompactionJobsResponse{}, time.Now())
 			continue
 		}
-		request, call := w.reports(), time.Now()
-		_ = w.call(ctx, workers, "polls", workerTimeout, func(limited context.Context, c *cluster) error { // After an error the worker reports again.
-			response, err := c.compaction.PollCompactionJobs(limited, request)
-			if err == nil {
-				w.reported(request)
-				w.follow(ctx, response, call)
-			}
-			return err
-		})
+		w.poll(ctx, w.reports())
 	}
+}
+
+// poll sends one request. After an error the worker reports the same jobs again.
+func (w *worker) poll(ctx context.Context, request *metastorev1.PollCompactionJobsRequest) {
+	call := time.Now()
+	_ = w.call(ctx, workers, "polls", workerTimeout, func(limited context.Context, c *cluster) error {
+		response, err := c.compaction.PollCompactionJobs(limited, request)
+		if err == nil {
+			w.reported(request)
+			w.follow(ctx, response, call)
+		}
+		return err
+	})
 }
 
 // reports returns the next poll request, with the status of each job. A job that has failed is dropped without a report.

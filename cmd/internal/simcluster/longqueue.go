@@ -1,0 +1,53 @@
+package simcluster
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/oklog/ulid/v2"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+)
+
+// A queue of level 1 gets its first page with its 28th block. A pile has more jobs than that, because some fail.
+const pagedQueue, pileJobs = 28, 34
+
+// pileUp gives a tenant's shard a queue of level 1 that is stored in pages. While the other workers are away, one
+// worker takes all jobs of a backlog of segments at once, and then no others. The returned function brings them back.
+func (o *operation) pileUp(ctx context.Context, t *tenant) (end func()) {
+	o.piling.Store(true)
+	o.say("piles up blocks of %s", t.name)
+	for range pileJobs * o.scale.compaction.Compaction.Levels[0].BlocksMax {
+		if !sleep(ctx, 10*time.Millisecond) {
+			break
+		}
+		id := ulid.Make()
+		var d *datum
+		o.model.locked(func() { d = t.send(0, id.Timestamp()) })
+		if o.flush(o.life, id, 1, []*datum{d}); time.Since(id.Timestamp()) >= addTimeout {
+			break // During an outage the rest would take half an hour.
+		}
+	}
+	w := &worker{simulation: o.simulation, jobs: map[string]*job{}}
+	working, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	for capacity := uint32(pileJobs + shards); !o.workersStopped.Load() && sleep(working, pollInterval); capacity = 0 {
+		request := w.reports()
+		request.JobCapacity = capacity
+		if w.poll(ctx, request); len(w.jobs) == 0 {
+			break
+		}
+	}
+	w.follow(ctx, &metastorev1.PollCompactionJobsResponse{}, time.Now())
+	w.running.Wait()
+
+	blocks, _ := o.queryBlocks(ctx, t) // Without responses, the pile is only not counted.
+	state, _ := o.live.Load().state(ctx)
+	blocks = slices.DeleteFunc(blocks, func(b *metastorev1.BlockMeta) bool { return b.CompactionLevel != 1 || b.Shard != 1 })
+	if len(blocks) >= pagedQueue && state.GetMap().GetCluster().Supports(clusterv1.FeatureLongQueues) {
+		o.longQueues.Add(1)
+	}
+	return func() { o.piling.Store(false) }
+}
