@@ -184,7 +184,10 @@ func (r *replica) tourQueue() {
 	for n := range uint64(200) {
 		blocks = append(blocks, tenantBlock(1, 1, 20*partitionMillis-5+n)) // The first job spans two partitions.
 	}
-	r.queueUp(blocks)
+	for some := range slices.Chunk(blocks, 8) {
+		r.passTo(28*time.Hour + time.Duration(r.applied)) // A page takes only blocks of an earlier log time.
+		r.queueUp(some)
+	}
 	for sources := range slices.Chunk(blocks[:50], 10) {
 		r.completeJob(r.startJob(sources), []*metastorev1.BlockMeta{tenantBlock(1, 2, createdAt(sources[0]))})
 	}

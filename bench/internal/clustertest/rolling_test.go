@@ -293,9 +293,7 @@ func upgraded(t *testing.T, release string, format uint32) {
 	if format == clusterv1.MaxFormat {
 		must(t, c.Nodes[0].Stop())
 	} else {
-		if format < clusterv1.MaxFormat {
-			wantRefused(t, c.Nodes[0], old)
-		}
+		wantRefused(t, c.Nodes[0], old)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
