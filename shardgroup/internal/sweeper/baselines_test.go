@@ -73,6 +73,7 @@ func TestOnlyNewProfilesDisplace(t *testing.T) {
 		"a young rewrite":       "drop drop loud loud lower: asks for 1; delete: nothing; rewrite: asks for 1",
 		"growth in a rewrite":   "drop noisy: nothing; delete: nothing; new: nothing; rewrite: removes 1",
 		"a backlog of days":     "queued later: nothing; later: nothing; rewrite: removes 1",
+		"a young merge":         "merging drop source lower: asks for 1; source: nothing; merge: asks for 2",
 		"nothing to approve":    "lower unindexed: nothing",
 	} {
 		for _, elections := range []bool{false, true} {
@@ -120,6 +121,13 @@ func (g *sweptGroup) sizeActions(old []string) map[string]func() {
 		"rewrite":   func() { replace(100) },
 		"shrink":    func() { replace(0) },
 		"unindexed": func() { g.transfer(1, 9*day) },
+		"merging":   func() { g.merging.enabled = true },
+		"source":    func() { pending = append(pending, g.add("a", 3, 0, 0)) },
+		"merge": func() {
+			g.remove(pending...)
+			g.size = 200
+			g.add("a", 4, 0, 0)
+		},
 		"drop": func() {
 			g.remove(old[0])
 			old = old[1:]
@@ -146,8 +154,11 @@ func TestStoredBaselinesAreBounded(t *testing.T) {
 }
 
 func TestNoRequestForEmptyShards(t *testing.T) {
-	requests := requestsOf(2, []retention.Question{{Period: day, Shards: 3}, {Period: 2 * day, Shards: 1, Blocks: 1}})
-	if len(requests) != 1 || requests[0].Blocks != 1 {
+	asked := []retention.Question{{Period: day, Shards: 3}, {Period: 2 * day, Shards: 1, Blocks: 1}}
+	if requests := requestsOf(2, asked, false); len(requests) != 1 || requests[0].Blocks != 1 {
 		t.Errorf("the requests are %v", requests)
+	}
+	if requests := requestsOf(2, asked, true); len(requests) != 2 {
+		t.Errorf("a request that holds up the pass is hidden: %v", requests)
 	}
 }

@@ -73,3 +73,28 @@ func (v lastingView) BlocksAt(at retention.Place) (blocks []retention.Block, err
 func precedesDeletion(partition planner.Time, cutoffs []uint64) bool {
 	return len(cutoffs) > 0 && planview.PartitionSeconds(partition)*1000 <= cutoffs[len(cutoffs)-1]
 }
+
+// young reports whether a partition is too new to be removed. Older ones are normally compacted and merged.
+func young(partition, now planner.Time) bool {
+	return partition.Add(retention.PartitionDuration+retention.NewestKept) > now
+}
+
+// youngMergeSources returns the bytes in a tenant's young partitions that would be lasting if nothing were merged.
+func (v lastingView) youngMergeSources(tenant string, lasting retention.Sizes, cutoffs []uint64) (uint64, error) {
+	v.merging.enabled = false
+	sources := retention.Sizes{}
+	for partition, counted := range lasting {
+		if !young(partition, v.now) || precedesDeletion(partition, cutoffs) {
+			continue
+		}
+		blocks, err := retention.LastingBlocks(v, partition, tenant)
+		if err != nil {
+			return 0, err
+		}
+		for _, block := range blocks {
+			sources[partition] += block.Bytes
+		}
+		sources[partition] -= min(sources[partition], counted)
+	}
+	return sources.Total(), nil
+}

@@ -51,7 +51,9 @@ func (s *Sweeper) explain(ctx context.Context, v statemachine.View, request *nod
 	if err != nil {
 		return nil, err
 	}
-	response := &nodev1.PlanRetentionResponse{Now: int64(plan.Now), Stopped: plan.Stopped.String(), Questions: requestsOf(groupID, plan.Questions)}
+	response := &nodev1.PlanRetentionResponse{
+		Now: int64(plan.Now), Stopped: plan.Stopped.String(), Questions: requestsOf(groupID, plan.Questions, plan.Doubtful),
+	}
 	if plan.Stopped.Code == planner.Unknown {
 		response.Stopped = "all index shards were checked"
 	}

@@ -66,6 +66,7 @@ type pass struct {
 	// broken is set if expired data could not be removed, or if the retention record changed during the pass. A broken pass is not
 	// recorded.
 	broken    bool
+	doubtful  bool // See retention.Plan.Doubtful.
 	questions []retention.Question
 }
 
@@ -76,6 +77,7 @@ func (p *pass) follow(plan retention.Plan, after retention.Place, v sweepBasis) 
 		*p = pass{applied: v.applied, record: v.record}
 	}
 	p.broken = p.broken || plan.Doubtful || p.record != v.record
+	p.doubtful = p.doubtful || plan.Doubtful
 	for _, q := range plan.Questions {
 		at := slices.IndexFunc(p.questions, func(known retention.Question) bool { return known.Period == q.Period })
 		if at < 0 {
@@ -168,12 +170,18 @@ func (q *questions) first(most int) []*nodev1.RetentionQuestion {
 
 // publishRequests makes heartbeats report the group's requests for approval.
 func (s *groupSweeper) publishRequests() {
-	s.node.questions.set(s.group.GroupID, append(requestsOf(s.group.GroupID, s.pass.questions), s.sizeQuestions...))
+	requests := requestsOf(s.group.GroupID, s.pass.questions, s.pass.doubtful)
+	s.node.questions.set(s.group.GroupID, append(requests, s.sizeQuestions...))
 }
 
-// requestsOf leaves out the requests that would remove no block. Their empty index shards wait until the cause has passed.
-func requestsOf(group uint64, asked []retention.Question) []*nodev1.RetentionQuestion {
-	return slices.DeleteFunc(questionsOf(group, asked), func(q *nodev1.RetentionQuestion) bool { return q.Blocks == 0 })
+// requestsOf leaves out the requests that would remove no block, unless the clock is in doubt. Only an approval ends
+// that doubt, and the folders of empty index shards may hold segments that await recovery.
+func requestsOf(group uint64, asked []retention.Question, doubtful bool) []*nodev1.RetentionQuestion {
+	requests := questionsOf(group, asked)
+	if doubtful {
+		return requests
+	}
+	return slices.DeleteFunc(requests, func(q *nodev1.RetentionQuestion) bool { return q.Blocks == 0 })
 }
 
 func questionsOf(group uint64, asked []retention.Question) []*nodev1.RetentionQuestion {

@@ -196,6 +196,13 @@ func (t *tenantSizes) planTenant(ctx context.Context, v lastingView, config rete
 	// The lasting blocks are only a lower bound of the final size, so they cannot show that a tenant fits. A tenant whose
 	// newest hours exceed its limit never fits, and renews its baseline whenever no late blocks are pending.
 	atMost := t.withLateBlocks(tenant, 0, cutoffs, v.now)
+	if atMost <= limit && !baseline.Holds(limit) {
+		merging, err := v.youngMergeSources(tenant, lasting, cutoffs)
+		if err != nil {
+			return err
+		}
+		atMost += merging // They may have caused a request, which must not lapse while they are merged.
+	}
 	renews := baseline.Holds(limit) && len(plan.Remove) == 0 && atMost == lasting.Total()
 	if atMost <= limit || renews {
 		all.fitting[tenant] = retention.NewBaseline(limit, lasting, v.now)
@@ -229,8 +236,7 @@ func (t *tenantSizes) planTenant(ctx context.Context, v lastingView, config rete
 func (t *tenantSizes) withLateBlocks(tenant string, from planner.Time, cutoffs []uint64, now planner.Time) uint64 {
 	sizes := retention.Sizes{}
 	for partition, bytes := range t.tenants[tenant] {
-		// A partition is normally compacted and merged by the time that it may be removed.
-		if partition.Add(retention.PartitionDuration+retention.NewestKept) > now && !precedesDeletion(partition, cutoffs) {
+		if young(partition, now) && !precedesDeletion(partition, cutoffs) {
 			bytes = t.lasting[tenant][partition]
 		}
 		if partition >= from {
