@@ -151,9 +151,6 @@ func (w *workers) settleJobs(request *metastorev1.PollCompactionJobsRequest, ans
 		}
 	}
 	for _, job := range answer.GetCompactionJobs() {
-		if w.ignores(job) && !w.accepts(job, nil) {
-			continue // Holding a real merge would keep it from real workers.
-		}
 		if token, assigned := tokens[job.GetName()]; assigned && jobs[job.GetName()] == nil {
 			jobs[job.GetName()] = &heldJob{job: job, token: token}
 			if compacts(job) {
@@ -205,7 +202,9 @@ func (w *workers) reported(job *metastorev1.CompactionJob, result *metastorev1.C
 // compactAll computes the results of the worker's jobs. It returns an error only for a wrong response. A failed call is retried after
 // the next poll.
 func (w *workers) compactAll(ctx context.Context, caller int, jobs map[string]*heldJob) error {
-	running := slices.DeleteFunc(slices.Collect(maps.Values(jobs)), func(j *heldJob) bool { return w.ignores(j.job) })
+	running := slices.DeleteFunc(slices.Collect(maps.Values(jobs)), func(j *heldJob) bool {
+		return w.ignores(j.job) && w.foreignPart(j.job, nil) == "" // Holding a real merge would keep it from real workers.
+	})
 	if len(running) == 0 {
 		retry.Pause(ctx, idlePause)
 		return nil
@@ -236,7 +235,7 @@ func (w *workers) compact(ctx context.Context, caller int, job *heldJob) error {
 		}
 		found.Blocks = append(found.Blocks, block.GetId())
 	}
-	if !w.accepts(job.job, answer.GetBlocks()) {
+	if !w.accepts(job.job, answer.GetBlocks()) || w.ignores(job.job) {
 		return nil
 	}
 	job.result = &metastorev1.CompactedBlocks{SourceBlocks: found}

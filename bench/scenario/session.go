@@ -41,6 +41,8 @@ type Session struct {
 	// foreign ends when a worker calls foundForeign, because it has met data that no benchmark has generated.
 	foreign      context.Context
 	foundForeign context.CancelCauseFunc
+	// unmarked has the ids of sources that only their metadata showed to be generated. Their tombstones come later.
+	unmarked sync.Map
 }
 
 // New returns a session for a target that already has the blocks [0, added). timeout applies to each call.
