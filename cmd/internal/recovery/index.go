@@ -238,10 +238,10 @@ func (i *clusterIndex) tombstones(ctx context.Context) (rebuild.Tombstones, []st
 		}
 		for _, info := range group.GetList().GetTombstones() {
 			// Retention dates its tombstones a day ahead. The margin is for clocks that differ.
-			if time.Until(time.Unix(0, info.GetSince()+group.GetList().GetLag())) > time.Minute {
+			if since := time.Unix(0, info.GetSince()+group.GetList().GetLag()); time.Until(since) > time.Minute {
 				all.NoteUndoable(info.GetTombstone())
 			} else {
-				all.Note(info.GetTombstone())
+				all.NoteSince(info.GetTombstone(), since)
 			}
 		}
 		for tenant, until := range group.GetList().GetDeletedTenants() {

@@ -97,7 +97,9 @@ func (f *facts) classify(o *object) {
 	}
 	if !o.listed && tombstones.blocks[o.location] {
 		o.reject(Tombstoned, "")
-		o.doomed = tombstones.ofRetention[o.location]
+		undoEnds, expired := tombstones.ofRetention[o.location]
+		// Rolled-back disks do not know whether an operator has undone the removal after their snapshot.
+		o.doomed = expired && restored && undoEnds.Before(f.options.Restored.At)
 	}
 	if o.removal != nil && !o.removal.Duplicate {
 		o.reject(Excluded, removedText(o.removal))
@@ -128,9 +130,9 @@ func (f *facts) noteRefusal(o *object, reason string) {
 		o.reject(Refused, reason)
 		return
 	}
-	// The lost cluster may have finished the tombstone, and then compacted a late block together with newer ones.
-	if o.entry.Modified.After(f.options.Restored.At) && o.block.MaxTime >= int64(f.options.Tombstones.end(o.location)) {
-		o.reject(Refused, "retention is deleting the block's partition, but the block has later data: move the object out "+
+	// The lost cluster may have finished the tombstone, and then got a late block, or an object that was uploaded again.
+	if o.entry.Modified.After(f.options.Restored.At) {
+		o.reject(Refused, "retention is deleting the block's partition, but the object is newer than the backup: move it out "+
 			"of the bucket, and repeat the command; once skerry tombstones list no longer shows the partition, put it back and rebuild")
 		return
 	}

@@ -19,8 +19,8 @@ import (
 type Tombstones struct {
 	// blocks has the objects that a tombstone names. The value is false if an undo of retention may still withdraw it.
 	blocks map[blockobject.Location]bool
-	// ofRetention has those of the named objects that retention has removed. No other block has their profiles.
-	ofRetention map[blockobject.Location]bool
+	// ofRetention has those of the named objects that retention has removed, each with the end of its time for an undo.
+	ofRetention map[blockobject.Location]time.Time
 	// before maps a directory to a time in Unix milliseconds. All older objects in the directory are to be deleted.
 	before map[directory]uint64
 	// Services holds the cluster's deleted services. Footers still list them, but compaction results do not have their profiles.
@@ -36,23 +36,30 @@ type directory struct {
 }
 
 // Note records a tombstone.
-func (t *Tombstones) Note(tombstone *metastorev1.Tombstones) { t.note(tombstone, true) }
+func (t *Tombstones) Note(tombstone *metastorev1.Tombstones) { t.NoteSince(tombstone, time.Time{}) }
+
+// NoteSince records a tombstone that no undo could withdraw from the given time on.
+func (t *Tombstones) NoteSince(tombstone *metastorev1.Tombstones, since time.Time) {
+	t.note(tombstone, true, since)
+}
 
 // NoteUndoable records a tombstone that an undo of retention may still withdraw.
-func (t *Tombstones) NoteUndoable(tombstone *metastorev1.Tombstones) { t.note(tombstone, false) }
+func (t *Tombstones) NoteUndoable(tombstone *metastorev1.Tombstones) {
+	t.note(tombstone, false, time.Time{})
+}
 
-func (t *Tombstones) note(tombstone *metastorev1.Tombstones, final bool) {
+func (t *Tombstones) note(tombstone *metastorev1.Tombstones, final bool, since time.Time) {
 	if t.blocks == nil {
 		t.blocks, t.before = map[blockobject.Location]bool{}, map[directory]uint64{}
-		t.ofRetention = map[blockobject.Location]bool{}
+		t.ofRetention = map[blockobject.Location]time.Time{}
 	}
 	if blocks := tombstone.GetBlocks(); blocks != nil {
 		for _, text := range blocks.GetBlocks() {
 			if id, err := metastorev1.ParseID(text); err == nil {
 				at := blockobject.Of(blocks.GetTenant(), blocks.GetShard(), blocks.GetCompactionLevel(), id)
 				t.blocks[at] = t.blocks[at] || final
-				if retention.IsTombstoneName(blocks.GetName()) {
-					t.ofRetention[at] = true
+				if final && retention.IsTombstoneName(blocks.GetName()) {
+					t.ofRetention[at] = since
 				}
 			}
 		}
