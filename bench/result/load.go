@@ -35,9 +35,12 @@ type Load struct {
 	AddP50  float64 `json:"add_p50_ms"`
 	AddMax  float64 `json:"add_max_ms"`
 	PageP50 float64 `json:"page_p50_ms"`
-	// Failed counts the calls that failed, got a wrong response, or could not be sent.
-	Failed uint64       `json:"failed"`
-	Levels [3]LevelLoad `json:"levels"`
+	// Failed counts the calls that failed or got a wrong response. FailedAdds are among them. Unsent counts the calls
+	// that the benchmark itself could not start in time.
+	FailedAdds uint64       `json:"failed_adds"`
+	Unsent     uint64       `json:"unsent"`
+	Failed     uint64       `json:"failed"`
+	Levels     [3]LevelLoad `json:"levels"`
 	// These are the CPUs that the target, the benchmark and its whole machine used, and those that the benchmark may use.
 	TargetCPUs  float64 `json:"target_cpus"`
 	ClientCPUs  float64 `json:"client_cpus"`
@@ -60,8 +63,10 @@ func (l *Load) Judge(adds, polls, pages Run) {
 	l.AddMax = float64(adds.Latency.At(1)) / 1000
 	l.PageP50 = float64(pages.Latency.At(0.5)) / 1000
 	for _, r := range []Run{adds, polls, pages} {
-		l.Failed += r.Failed + r.Wrong + r.Unsent
+		l.Failed += r.Failed + r.Wrong
+		l.Unsent += r.Unsent
 	}
+	l.FailedAdds = adds.Failed
 	for level, of := range l.Levels {
 		if l.OutageSeconds == 0 && of.Lag[2] > idleLag && of.Lag[2]-of.Lag[0] > lagGrowthMax*l.Seconds*2/3 {
 			l.Missed = fmt.Sprintf("the backlog of level %d grows", level)
@@ -71,11 +76,15 @@ func (l *Load) Judge(adds, polls, pages Run) {
 	if l.OutageSeconds > 0 && l.ClearedSeconds == 0 {
 		l.Missed = "the backlog outlasted the load"
 	}
-	if l.Failed > 0 {
-		l.Missed = fmt.Sprintf("%d calls failed", l.Failed)
-	}
-	if l.AddMax > float64(AddTimeout.Milliseconds()) {
+	switch {
+	case l.FailedAdds > 0:
+		l.Missed = fmt.Sprintf("%d of %d adds failed", l.FailedAdds, adds.Answered+adds.Failed)
+	case l.AddMax > float64(AddTimeout.Milliseconds()):
 		l.Missed = fmt.Sprintf("an add took %.1f s", l.AddMax/1000)
+	case l.Failed > 0:
+		l.Missed = fmt.Sprintf("%d calls failed", l.Failed)
+	case l.Unsent > 0:
+		l.Missed = fmt.Sprintf("%d calls were never sent", l.Unsent)
 	}
 }
 
@@ -86,6 +95,8 @@ func (l Load) Verdict() string {
 	switch {
 	case l.Missed == "" && l.OutageSeconds > 0:
 		return fmt.Sprintf("cleared the backlog in %.0f s", l.ClearedSeconds)
+	case l.OutageSeconds > 0 && l.ClearedSeconds > 0:
+		return fmt.Sprintf("cleared the backlog in %.0f s, but %s", l.ClearedSeconds, l.Missed)
 	case l.Missed == "":
 		return "kept up"
 	case l.ClientCPUs >= busyShare*l.UsableCPUs, full && l.ClientCPUs > l.MachineCPUs/2:

@@ -56,6 +56,10 @@ type FrontendOptions struct {
 	PollInterval time.Duration
 	// Outage is how long the workers stay away at the start of Session.Offer.
 	Outage time.Duration
+	// Workers, if not 0, gives Session.Offer this many workers with four slots that poll every 5 s, as Pyroscope's do.
+	Workers int
+	// Limit is optional, and restricts the target while Session.Offer adds segments.
+	Limit func() (lift func() error, err error)
 	// CPU is optional, and returns the CPU seconds that the target has used so far.
 	CPU func() float64
 	// Prepared is optional, and is called once the expected responses are calculated, before the first call.

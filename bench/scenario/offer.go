@@ -48,7 +48,7 @@ func (s *Session) Offer(ctx context.Context, o FrontendOptions) (_ result.Load, 
 		return load, nil, err
 	}
 	// Work that is due already must not count against this rate.
-	if _, _, err := s.offerPolls(ctx, o.AddRate, func() bool { return true }); err != nil {
+	if _, _, err := s.offerPolls(ctx, FrontendOptions{AddRate: o.AddRate}, func() bool { return true }); err != nil {
 		return load, nil, err
 	}
 	if !s.tally.drained(false) {
@@ -56,6 +56,13 @@ func (s *Session) Offer(ctx context.Context, o FrontendOptions) (_ result.Load, 
 	}
 	if o.CPU == nil {
 		o.CPU = func() float64 { return 0 }
+	}
+	defer s.likePyroscope()()
+	lift := func() error { return nil }
+	if o.Limit != nil {
+		if lift, err = o.Limit(); err != nil {
+			return load, nil, err
+		}
 	}
 	cpuBefore, blocksBefore := o.CPU(), s.Added()
 	var (
@@ -70,7 +77,7 @@ func (s *Session) Offer(ctx context.Context, o FrontendOptions) (_ result.Load, 
 	})
 	running.Go(func() {
 		retry.Pause(ctx, o.Outage)
-		polls, load.Failed, pollsErr = s.offerPolls(ctx, o.AddRate, added.Load)
+		polls, load.Failed, pollsErr = s.offerPolls(ctx, o, added.Load)
 	})
 	running.Go(func() {
 		if o.Pace.Rate == 0 {
@@ -78,11 +85,14 @@ func (s *Session) Offer(ctx context.Context, o FrontendOptions) (_ result.Load, 
 		}
 		loading := FrontendOptions{Pace: o.Pace}
 		loading.Pace.Progress = nil
+		// Users do not wait for each other's pages.
+		loading.Pace.Callers = max(o.Pace.Callers, min(1+int(o.Pace.Rate*s.timeout.Seconds()), offerWritersMax))
 		pages, pagesErr = f.measure(ctx, "live "+FrontendPage, visits, &loading)
 	})
 	s.watchLoad(ctx, &load, o)
+	liftErr := lift()
 	running.Wait()
-	if err := errors.Join(addsErr, pollsErr, pagesErr); err != nil {
+	if err := errors.Join(liftErr, addsErr, pollsErr, pagesErr); err != nil {
 		return load, nil, err
 	}
 	load.SegmentCPUSeconds = (o.CPU() - cpuBefore) / float64(max(1, s.Added()-blocksBefore))
@@ -94,18 +104,26 @@ func (s *Session) Offer(ctx context.Context, o FrontendOptions) (_ result.Load, 
 }
 
 // offerPolls runs workers until the adds have ended, and the backlog is drained or no longer shrinks.
-func (s *Session) offerPolls(ctx context.Context, rate float64, added func() bool,
+func (s *Session) offerPolls(ctx context.Context, o FrontendOptions, added func() bool,
 ) (run result.Run, failedReads uint64, err error) {
+	rate := o.AddRate
 	if s.g.Settings().Shape == generate.Large {
 		rate *= largeSlotsFactor
 	}
-	w := s.newWorkers(CompactOptions{Slots: offerSlots + int(rate)/ratePerSlot, Quiet: offerQuiet})
-	m, _, err := w.run(ctx, pace.Options{Callers: offerWorkers, Rate: offerPollsPerSecond, Stop: func() bool {
+	each := CompactOptions{Slots: offerSlots + int(rate)/ratePerSlot, Quiet: offerQuiet}
+	polls := pace.Options{Callers: offerWorkers, Rate: offerPollsPerSecond}
+	if o.Workers > 0 {
+		each = CompactOptions{Slots: workerSlots, Quiet: offerQuiet + workerInterval}
+		polls = pace.Options{Callers: o.Workers, Rate: float64(o.Workers) / workerInterval.Seconds()}
+	}
+	w := s.newWorkers(each)
+	polls.Stop = func() bool {
 		stuck := time.Since(time.Unix(0, w.lastJob.Load())) > retryTimeout
 		return added() && (w.idle() || stuck)
-	}})
+	}
+	m, _, err := w.run(ctx, polls)
 	if err == nil {
-		run, err = result.NewRun(result.Run{Scenario: "live poll", Callers: offerWorkers, Blocks: s.Added()}, m)
+		run, err = result.NewRun(result.Run{Scenario: "live poll", Callers: polls.Callers, Blocks: s.Added()}, m)
 	}
 	return run, w.failedReads.Load(), err
 }
@@ -139,6 +157,10 @@ func (s *Session) watchLoad(ctx context.Context, load *result.Load, o FrontendOp
 	client := usage.CPUSeconds(os.Getpid())
 	machine := usage.MachineCPUSeconds()
 	before := s.tally.work()
+	usual := higherJobsLag
+	if o.Workers > 0 {
+		usual += workerInterval // A job stays with its worker until the next poll.
+	}
 	for n := range 3 * lagSamples {
 		retry.Pause(ctx, time.Until(start.Add(o.Pace.Duration*time.Duration(n+1)/(3*lagSamples))))
 		s.tally.mu.Lock()
@@ -149,7 +171,7 @@ func (s *Session) watchLoad(ctx context.Context, load *result.Load, o FrontendOp
 			load.Levels[level].Jobs = s.tally.done.Jobs[level] - before.Jobs[level]
 		}
 		s.tally.mu.Unlock()
-		if since := time.Since(start) - o.Outage; since > 0 && behind <= higherJobsLag && load.ClearedSeconds == 0 {
+		if since := time.Since(start) - o.Outage; since > 0 && behind <= usual && load.ClearedSeconds == 0 {
 			load.ClearedSeconds = since.Seconds()
 		}
 	}

@@ -95,6 +95,7 @@ func (s *Session) Steady(ctx context.Context, o SteadyOptions) (_ SteadyResult, 
 	if s.tally == nil {
 		return SteadyResult{}, errUntracked
 	}
+	defer s.likePyroscope()()
 	var (
 		r                      SteadyResult
 		added                  atomic.Uint64

@@ -18,6 +18,8 @@ type benchFrontend struct {
 	writeRate float64
 	raise     float64
 	outage    time.Duration
+	workers   int
+	cpus      float64
 }
 
 const frontendQueriesMax, frontendWriteRateMax = 1_000_000, 100_000
@@ -54,6 +56,10 @@ func (f *benchFrontend) declareFrontend(set *flag.FlagSet) {
 	set.Float64Var(&f.raise, "raise", 0,
 		"`FACTOR` find the highest load: multiply -write-rate by this, such as 1.25, until a target falls behind")
 	set.DurationVar(&f.outage, "outage", 0, "`DURATION` stop the workers for this long at the start, and measure how the backlog clears")
+	set.IntVar(&f.workers, "workers", 0,
+		"`N` with -raise or -outage: workers with four slots that poll every 5 s, as Pyroscope's do; 0 for eight fast ones")
+	set.Float64Var(&f.cpus, "cpu-per-node", 0,
+		"`CPUS` with -raise or -outage: a CPU quota for each process of -pid or -start while the load runs; 0 for none")
 }
 
 func (f *benchFrontend) checkFrontend() error {
@@ -65,6 +71,9 @@ func (f *benchFrontend) checkFrontend() error {
 	}
 	if f.offers() {
 		return f.checkRaise()
+	}
+	if f.workers != 0 || f.cpus != 0 {
+		return flags.Usagef("-workers and -cpu-per-node need -raise or -outage")
 	}
 	f.readOnly = f.writeRate == 0
 	if len(f.kinds) == 0 {

@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"github.com/skerrydb/skerry/bench/result"
 	"github.com/skerrydb/skerry/bench/usage"
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
+	"github.com/skerrydb/skerry/internal/cgroup"
 )
 
 // benchPids is the value of -pid: local process IDs by target name. The name may be empty if there is only one target.
@@ -68,6 +70,31 @@ func (p benchPids) cpu(target string) func() float64 {
 		}
 		return seconds
 	}
+}
+
+// limit gives each of the target's processes a CPU quota, unless that is 0.
+func (p benchPids) limit(target string, cpus float64) (lift func() error, err error) {
+	var quotas []*cgroup.Quota
+	lift = func() (err error) {
+		for _, quota := range quotas {
+			err = errors.Join(err, quota.Close())
+		}
+		return err
+	}
+	if cpus == 0 {
+		return lift, nil
+	}
+	if !p.has(target) {
+		return nil, flags.Usagef("-cpu-per-node needs a -pid for each target")
+	}
+	for _, pid := range slices.Concat(p[target], p[""]) {
+		quota, err := cgroup.NewQuota("/", pid, cpus)
+		if err != nil {
+			return nil, errors.Join(err, lift())
+		}
+		quotas = append(quotas, quota)
+	}
+	return lift, nil
 }
 
 // watch starts measuring a step. The returned function ends the step, and fills in the resource usage of the target's processes if

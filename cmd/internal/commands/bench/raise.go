@@ -15,6 +15,7 @@ import (
 	"github.com/skerrydb/skerry/bench/scenario"
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
+	"github.com/skerrydb/skerry/internal/cgroup"
 )
 
 // This file has the search for the highest load: bench frontend -raise. Each repetition is one rate.
@@ -26,6 +27,7 @@ const (
 	raiseMisses = 2
 	// In less than raiseDurationMin, a backlog cannot be told from the time that jobs take anyway.
 	raiseDurationMin = 5 * time.Second
+	workersMax       = 10_000
 )
 
 func (f *benchFrontend) offers() bool { return f.raise != 0 || f.hasFlag("outage") }
@@ -54,6 +56,12 @@ func (f *benchFrontend) checkRaise() error {
 		return flags.Usagef("-outage is %s: want at least 0s, and less than -duration", f.outage)
 	case f.duration < raiseDurationMin:
 		return flags.Usagef("-duration is %s: with -raise or -outage, want at least %s", f.duration, raiseDurationMin)
+	case f.workers < 0 || f.workers > workersMax:
+		return flags.Usagef("-workers is %d: want 0 to %d", f.workers, workersMax)
+	case f.cpus != 0 && !(f.cpus >= cgroup.MinCPUs):
+		return flags.Usagef("-cpu-per-node is %g: want at least %g", f.cpus, cgroup.MinCPUs)
+	case f.cpus != 0 && !f.hasFlag("pid") && !f.hasFlag("start"):
+		return flags.Usagef("-cpu-per-node needs the processes of -pid or -start")
 	case f.hasFlag("kind"), f.hasFlag("queries"):
 		return flags.Usagef("-raise and -outage send only page loads, at the rate of -rate: leave out -kind and -queries")
 	}
@@ -71,6 +79,7 @@ func (f *benchFrontend) offer(ctx context.Context, m *benchMeasured) error {
 	}
 	load, runs, err := m.session.Offer(ctx, scenario.FrontendOptions{
 		Repetition: m.repetition, Pace: m.paced(m.progress), AddRate: rate, Outage: f.outage, CPU: m.pids.cpu(m.target.Name),
+		Workers: f.workers, Limit: func() (func() error, error) { return m.pids.limit(m.target.Name, f.cpus) },
 	})
 	if err != nil && f.raise != 0 && highest > 0 && ctx.Err() == nil { // A target that breaks down must not end the search of the others.
 		load.Missed = output.OneLine(err.Error())
