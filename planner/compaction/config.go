@@ -38,6 +38,8 @@ type Level struct {
 
 // Config holds the settings for planning jobs. The zero value plans nothing; see Defaults.
 type Config struct {
+	// Limits is optional.
+	Limits *Limits
 	// Levels is indexed by the level of the source blocks. Blocks of level len(Levels) are not compacted further.
 	Levels []Level
 	// SpanMax is the largest difference between the creation times of a job's blocks. The times come from the block ids.
@@ -118,4 +120,18 @@ func (c Config) Room(jobs int) int {
 		return int(^uint(0) >> 1)
 	}
 	return max(0, c.JobsMax-jobs)
+}
+
+// Limits bounds the jobs that one decision assigns, and those that it creates: of level 0, and of all others together.
+type Limits struct{ Segments, Blocks int }
+
+// Cap returns how many of the wanted jobs of a level are allowed, given the jobs that count against the same limit.
+func (l *Limits) Cap(level uint32, wanted, used int) int {
+	switch {
+	case l == nil:
+		return wanted
+	case level == 0:
+		return min(wanted, l.Segments-used)
+	}
+	return min(wanted, l.Blocks-used)
 }

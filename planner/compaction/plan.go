@@ -51,12 +51,15 @@ func Make(view View, config Config, now planner.Time, jobsMax int) (Plan, error)
 func (m *maker) make(afterSegments func() error) (Plan, error) {
 	m.plan.Stopped = planner.Reason{Code: planner.NothingDue}
 	m.taken, m.retried = map[queueID]Place{}, map[string]bool{}
+	all := m.jobsMax
+	m.jobsMax = m.config.Limits.Cap(0, all, 0)
 	for level := range m.config.Levels {
-		if m.full() {
-			break
+		var err error
+		if !m.full() {
+			err = m.level(uint32(level))
 		}
-		err := m.level(uint32(level))
 		if level == 0 && err == nil {
+			m.jobsMax = len(m.plan.Jobs) + m.config.Limits.Cap(1, all-len(m.plan.Jobs), 0)
 			err = afterSegments()
 		}
 		if err != nil {

@@ -27,7 +27,7 @@ type Turns struct {
 func (t *Turns) Make(view TurnView, config Config, now planner.Time, jobsMax, reserved int) (Plan, error) {
 	m := maker{view: view, config: config, now: now, jobsMax: jobsMax}
 	return m.make(func() error {
-		m.jobsMax = max(len(m.plan.Jobs), jobsMax-reserved)
+		m.jobsMax = max(len(m.plan.Jobs), m.jobsMax-reserved)
 		return t.take(&m, view)
 	})
 }

@@ -23,6 +23,9 @@ const (
 	// overdue after waiting for overdueAfter. A fraction 1/overdueShare of all slots is reserved for overdue groups.
 	overdueAfter = 30 * time.Second
 	overdueShare = 4
+	// Level 1 is far behind in a group with behindJobs due jobs, which is as far as groups count. Queries scan all of
+	// those blocks, so one poll in behindShare serves them before any segments.
+	behindJobs, behindShare = 16, 4
 )
 
 // Work describes the jobs that are due at one level of a group.
@@ -133,6 +136,10 @@ func byUrgency(groups []Group, poll Poll) []candidate {
 	slices.SortFunc(queue, func(a, b candidate) int {
 		return cmp.Or(cmp.Compare(min(a.Level, 1), min(b.Level, 1)), a.Oldest.Compare(b.Oldest), cmp.Compare(a.group, b.group))
 	})
+	behind := slices.IndexFunc(queue, func(c candidate) bool { return c.Level == 1 && c.Jobs >= behindJobs })
+	if behind > 0 && queue[0].Level == 0 && poll.Seed/overdueShare%behindShare == behindShare-1 {
+		return slices.Concat(queue[behind:behind+1], queue[:behind], queue[behind+1:])
+	}
 	return queue
 }
 

@@ -114,3 +114,16 @@ func TestConcurrentPollsAvoidEachOthersGroups(t *testing.T) {
 		t.Errorf("the polls chose %v, want the group without an offer", chosen)
 	}
 }
+
+func TestLevelOneGetsAShare(t *testing.T) {
+	groups := []Group{group(1, work(0, 9, 0)), group(2, work(1, behindJobs-1, time.Hour)), group(3, work(1, behindJobs, 0))}
+	var slots [4]int
+	for seed := range uint64(32) {
+		for _, offer := range Choose(groups, Poll{Slots: 1, Seed: seed}, now) {
+			slots[offer.Group] += offer.Slots
+		}
+	}
+	if slots != [4]int{1: 24, 3: 8} {
+		t.Errorf("the groups got %v slots", slots[1:])
+	}
+}

@@ -24,6 +24,7 @@ func (p *poll) assignLevel(level uint32) (err error) {
 	if p.offered, err = p.slotsFor(level); err != nil {
 		return err
 	}
+	p.offered = p.withinLimits(level)
 	if err := p.takeTurns(level); err != nil {
 		return err
 	}
@@ -31,6 +32,18 @@ func (p *poll) assignLevel(level uint32) (err error) {
 		return err
 	}
 	return p.assignExpired(level)
+}
+
+// withinLimits returns how many slots compaction.Limits allows to be in use after the jobs of a level were assigned.
+func (p *poll) withinLimits(level uint32) int {
+	alike := 0
+	for _, grant := range p.Assign {
+		if min(grant.Was.Level, 1) == min(level, 1) {
+			alike++
+		}
+	}
+	used := len(p.Assign) + p.regrouped
+	return used + p.config.Compaction.Limits.Cap(level, p.offered-used, alike)
 }
 
 // ranks returns the number of levels that jobs can have, including those of rewrites and merges.

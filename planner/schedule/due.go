@@ -25,12 +25,16 @@ func CountDue(view View, config Config, now planner.Time, limit int) ([]compacti
 		if int(level) > len(config.Compaction.Levels) {
 			room = 0 // new jobs that only delete objects were already counted at the previous level
 		}
-		due, err := compaction.CountDue(view, config.Compaction, now, level, min(limit, room))
+		allowed := config.Compaction.Limits.Cap(level, limit, 0)
+		if allowed == 0 {
+			continue
+		}
+		due, err := compaction.CountDue(view, config.Compaction, now, level, min(allowed, room))
 		if err != nil {
 			return nil, fmt.Errorf("count new jobs of level %d: %w", level, err)
 		}
 		room -= due.Jobs
-		if err := p.countExisting(&due, limit); err != nil {
+		if err := p.countExisting(&due, allowed); err != nil {
 			return nil, fmt.Errorf("count jobs of level %d: %w", level, err)
 		}
 		if due.Jobs > 0 {
