@@ -88,6 +88,11 @@ func (l *limits) of(who readKind) bounds {
 // enter admits a read, or returns ErrOverloaded. If it returns nil, the caller must call leave.
 func (l *limits) enter(who readKind, group uint64) error {
 	own, tenant, as := l.of(who), who.tenant, tenantGroup{who.tenant, group}
+	if who.isQuery() && l.turns.Congested(tenant) {
+		l.metrics.readsRefused.WithLabelValues("queue").Inc()
+		l.usage.refused()
+		return fmt.Errorf("%w: reads wait for seconds on this node: try again later, or add CPUs or nodes", fault.ErrOverloaded)
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if who.isGetTenant() {

@@ -100,7 +100,7 @@ type tenant struct {
 // New returns a scheduler that lets at most the given number of reads run at a time.
 func New(most int) *Turns {
 	return &Turns{processors: func() int { return runtime.GOMAXPROCS(0) }, most: most, now: time.Now, yield: yield,
-		disk: diskBound{processorTime: processorTime}, tenants: map[string]*tenant{}}
+		disk: diskBound{processorTime: processorTime, wantingCPU: wantingCPU}, tenants: map[string]*tenant{}}
 }
 
 // Wrote records a write, so that reads leave some CPUs free for a while.
@@ -143,6 +143,7 @@ type Read struct {
 	tenant  *tenant
 	allowed time.Duration
 	number  uint64
+	arrived time.Time
 	kind    kind
 	forJob  bool
 	working bool
@@ -165,6 +166,7 @@ func (t *Turns) BeginForJob(ctx context.Context, name string, allowed time.Durat
 
 func (t *Turns) begin(r *Read, name string) (*Read, error) {
 	r.turns = t
+	r.arrived = t.now()
 	r.turn = make(chan struct{}, 1)
 	t.mu.Lock()
 	t.arrived++

@@ -32,6 +32,7 @@ func newMachine(t *testing.T, processors int, busy bool) *machine {
 	m := &machine{Turns: New(64), t: t, took: map[string]time.Duration{}}
 	m.processors, m.yield = func() int { return processors }, func() {}
 	begun := time.Now()
+	m.disk.wantingCPU = func() int { return 1 }
 	m.disk.processorTime = func() time.Duration { return time.Duration(processors) * time.Since(begun) * 9 / 10 }
 	if busy {
 		m.wrote.Store(time.Now().Add(time.Hour).UnixNano())
@@ -186,13 +187,15 @@ func TestTenantsShareAlike(t *testing.T) {
 // Reads that wait for the disk get extra slots, so that they can wait in parallel. CPU-bound reads do not.
 func TestReadsMayWaitForTheDiskTogether(t *testing.T) {
 	for _, c := range []struct {
-		share time.Duration // the part of each step that uses the CPU
-		least int           // expected minimum of concurrent reads
-		most  int
-	}{{20, 10, 20}, {1, 1, 1}} {
+		share    time.Duration // the part of each step that uses the CPU
+		least    int           // expected minimum of concurrent reads
+		most     int
+		runnable int // Many runnable goroutines show that the process is throttled.
+	}{{20, 10, 20, 1}, {1, 1, 1, 1}, {20, 1, 1, 5}} {
 		synctest.Test(t, func(t *testing.T) {
 			m := newMachine(t, 2, true)
 			m.disk.processorTime = func() time.Duration { return time.Duration(m.steps.Load()) * step / c.share }
+			m.disk.wantingCPU = func() int { return c.runnable }
 			for i := range 64 {
 				m.read("a", fmt.Sprint(i), 100*time.Millisecond)
 			}
@@ -370,4 +373,22 @@ func TestSmallReadsShareSlices(t *testing.T) {
 			t.Errorf("the reads took %s, want about %s", took, want)
 		}
 	})
+}
+
+func TestCongestionSparesOtherTenants(t *testing.T) {
+	for _, tenants := range []int{1, 40} {
+		synctest.Test(t, func(t *testing.T) {
+			m := newMachine(t, 2, true)
+			for i := range 40 {
+				m.read(fmt.Sprint(i%tenants), fmt.Sprint(i), 150*time.Millisecond)
+			}
+			time.Sleep(lateAfter / 2)
+			early := m.Congested("0")
+			time.Sleep(lateAfter * 3 / 4)
+			own, other := m.Congested("0"), m.Congested("other")
+			if m.ending.Wait(); early || !own || other != (tenants > 1) || m.Congested("0") {
+				t.Errorf("%d tenants: congested at first: %t; for one of them: %t; for another: %t", tenants, early, own, other)
+			}
+		})
+	}
 }
