@@ -39,7 +39,7 @@ type CopyOptions struct {
 	FollowEach time.Duration
 	// The source is fenced (refuses writes to the range) once one round of sending changed rows has at most FenceRows rows.
 	FenceRows int
-	// FenceTimeout limits how long the source may be fenced while the last rows are sent.
+	// FenceTimeout limits how long the source may be fenced while the last rows are sent, at first.
 	FenceTimeout time.Duration
 	// Attempts is how many copies may end in a digest mismatch before the move is abandoned.
 	Attempts int
@@ -81,6 +81,8 @@ type Copier struct {
 	whole, checked bool
 	// rounds counts how many times changed rows were sent since the checksums were last compared in full.
 	rounds int
+	// setbacks counts the rounds that were too slow for a fence. A failed fence counts as fenceRounds of them.
+	setbacks int
 	// unsent has the changed rows that the target may not have yet.
 	unsent []*raftlogv1.MovedRow
 	// chunk is the size of a chunk that was sent but not confirmed, or 0 if there is none. It is kept so that a retry sends the same rows.
@@ -179,14 +181,21 @@ func (c *Copier) run(ctx context.Context) (_ Outcome, err error) {
 }
 
 // few reports whether the last round of changed rows was small enough to block writes at the source (fence it) while the remaining rows are sent. The
-// threshold on the number of rows grows if changes keep coming, but the round must always take much less time than FenceTimeout.
+// threshold on the number of rows grows if changes keep coming, but the round must always take much less time than the fence may.
 func (c *Copier) few(rows int, took time.Duration) bool {
 	c.rounds++
-	if took > c.options.FenceTimeout/4 {
+	if took > c.fenceTimeout()/4 {
+		c.setbacks++
 		c.progress.Waits = "the range changes faster than it can be copied: the move will finish when the write rate drops"
 		return false
 	}
 	return rows <= c.options.FenceRows<<min(c.rounds/fenceRounds, 16)
+}
+
+// fenceTimeout grows to four times FenceTimeout while the move gets no further. One longer pause costs clients less
+// than many that end in nothing, or than an overload that lasts.
+func (c *Copier) fenceTimeout() time.Duration {
+	return c.options.FenceTimeout << min(c.setbacks/fenceRounds, 2)
 }
 
 // fenceRounds is the number of rounds after which the row threshold for fencing doubles.
@@ -341,7 +350,7 @@ func (c *Copier) Close() { c.drop() }
 // because a cancellation must not leave writes blocked.
 func (c *Copier) finish() (Outcome, error) {
 	c.phase("switching over")
-	short, cancel := c.options.WithTimeout(c.life, c.options.FenceTimeout)
+	short, cancel := c.options.WithTimeout(c.life, c.fenceTimeout())
 	defer cancel()
 	c.fenced = true
 	err := c.fence(short)
@@ -352,7 +361,12 @@ func (c *Copier) finish() (Outcome, error) {
 		c.drop()
 		return Outcome{Sealed: true}, nil
 	}
-	return c.reopen(err)
+	c.setbacks += fenceRounds
+	outcome, err := c.reopen(err)
+	if err != nil { // The writes that have queued up behind the fence must drain before the next one.
+		c.options.Pause(c.life, c.fenceTimeout()/2)
+	}
+	return outcome, err
 }
 
 func (c *Copier) fence(ctx context.Context) error {

@@ -151,6 +151,9 @@ func (m *Moves) copyRange(ctx context.Context, request *nodev1.CopyRangeRequest)
 	if pace.Slice == 0 {
 		pace.Rest = 1 // a controller of the previous release sets no pace
 	}
+	if operation.GetBefore()[0].GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM {
+		pace.Rest = min(pace.Rest, 1) // Compaction gives way instead, because this move is the remedy for an overload.
+	}
 	one.copier.SetPace(pace)
 	outcome, err := one.copier.Run(ctx)
 	err = led.group.CheckRead(err) // a damaged replica gives up the leadership, and the next leader continues the copy

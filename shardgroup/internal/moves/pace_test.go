@@ -2,6 +2,7 @@ package moves_test
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"time"
 
@@ -111,4 +112,29 @@ func TestRepeatsIgnoreAnotherPace(t *testing.T) {
 		return errDown
 	})
 	p.copy(moves.Pace{Rest: 1}, moves.Pace{})
+}
+
+// A saturated group needs more than FenceTimeout for a switch-over, and is the one that a move must relieve.
+func TestMoveOutlastsSlowCommits(t *testing.T) {
+	p := newPair(t)
+	var timeouts []time.Duration
+	paused := time.Duration(0)
+	p.options.Pause = func(_ context.Context, d time.Duration) { paused += d }
+	p.options.WithTimeout = func(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
+		timeouts = append(timeouts, d/p.options.FenceTimeout)
+		return context.WithCancel(ctx)
+	}
+	p.wait = func(_ context.Context, step *raftlogv1.MoveStep) error {
+		if step.GetStep() == complete && len(timeouts) < 4 {
+			return context.DeadlineExceeded
+		}
+		return nil
+	}
+	c := p.copier()
+	for range 3 {
+		_, _ = c.Run(t.Context())
+	}
+	if p.run(c); !slices.Equal(timeouts, []time.Duration{1, 2, 4, 4}) || paused < 3*p.options.FenceTimeout {
+		t.Errorf("the fences may take %d times the first timeout, and writes get %s between them", timeouts, paused)
+	}
 }
