@@ -27,13 +27,17 @@ const (
 // Loads near a server's limit need them: a longer timeout would hide failures, and retries feed an overload.
 func (s *Session) likePyroscope() (undo func()) {
 	plain := s.conns
-	s.conns = nil
+	s.conns = retrying(plain)
+	return func() { s.conns = plain }
+}
+
+func retrying(plain []grpc.ClientConnInterface) (conns []grpc.ClientConnInterface) {
 	for i, conn := range plain {
 		client := &retryingConn{ClientConnInterface: conn, nodes: plain}
 		client.at.Store(int64(i))
-		s.conns = append(s.conns, client)
+		conns = append(conns, client)
 	}
-	return func() { s.conns = plain }
+	return conns
 }
 
 // retryingConn stays with a node until a call fails there.

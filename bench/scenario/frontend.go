@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/skerrydb/skerry/bench/generate"
 	"github.com/skerrydb/skerry/bench/pace"
 	"github.com/skerrydb/skerry/bench/result"
@@ -58,6 +60,8 @@ type FrontendOptions struct {
 	Outage time.Duration
 	// Workers, if not 0, gives Session.Offer this many workers with four slots that poll every 5 s, as Pyroscope's do.
 	Workers int
+	// WorkerConns, if set, are the workers' connections in Session.Offer. On shared ones, adds wait behind large reports.
+	WorkerConns []grpc.ClientConnInterface
 	// Limit is optional, and restricts the target while Session.Offer adds segments.
 	Limit func() (lift func() error, err error)
 	// CPU is optional, and returns the CPU seconds that the target has used so far.

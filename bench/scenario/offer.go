@@ -117,6 +117,9 @@ func (s *Session) offerPolls(ctx context.Context, o FrontendOptions, added func(
 		polls = pace.Options{Callers: o.Workers, Rate: float64(o.Workers) / workerInterval.Seconds()}
 	}
 	w := s.newWorkers(each)
+	if len(o.WorkerConns) > 0 {
+		w.own = retrying(o.WorkerConns)
+	}
 	polls.Stop = func() bool {
 		stuck := time.Since(time.Unix(0, w.lastJob.Load())) > retryTimeout
 		return added() && (w.idle() || stuck)

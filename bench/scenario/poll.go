@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
 
 	"github.com/skerrydb/skerry/bench/internal/merge"
 	"github.com/skerrydb/skerry/bench/pace"
@@ -44,6 +45,8 @@ type CompactOptions struct {
 // workers simulates compaction workers. They merge metadata instantly and access no objects, so only the metastore's cost is measured.
 type workers struct {
 	*Session
+	// own holds the connections that the workers use.
+	own      []grpc.ClientConnInterface
 	slots    int
 	quiet    time.Duration
 	all      bool
@@ -74,6 +77,7 @@ func (s *Session) Compact(ctx context.Context, c CompactOptions, o pace.Options)
 
 func (s *Session) newWorkers(c CompactOptions) *workers {
 	w := &workers{Session: s, slots: max(1, c.Slots), quiet: c.Quiet, all: c.AllSegments, merging: c.Merges, began: time.Now()}
+	w.own = s.conns
 	w.lastJob.Store(w.began.UnixNano())
 	return w
 }
@@ -122,7 +126,7 @@ func (w *workers) poll(ctx context.Context, caller int, jobs map[string]*heldJob
 	limited, cancel := context.WithTimeout(ctx, w.timeout)
 	defer cancel()
 	started := time.Now().UnixNano()
-	answer, err := metastorev1.NewCompactionServiceClient(w.conns[caller%len(w.conns)]).PollCompactionJobs(limited, request)
+	answer, err := metastorev1.NewCompactionServiceClient(w.own[caller%len(w.own)]).PollCompactionJobs(limited, request)
 	if err != nil {
 		w.lastPoll.Store(started)
 		return nil, err // the next poll reports the same jobs again
@@ -223,7 +227,8 @@ func (w *workers) compact(ctx context.Context, caller int, job *heldJob) error {
 	list := &metastorev1.BlockList{Tenant: job.job.GetTenant(), Shard: job.job.GetShard(), Blocks: job.job.GetSourceBlocks()}
 	limited, cancel := context.WithTimeout(ctx, w.timeout)
 	defer cancel()
-	answer, err := w.index(caller).GetBlockMetadata(limited, &metastorev1.GetBlockMetadataRequest{Blocks: list})
+	index := metastorev1.NewIndexServiceClient(w.own[caller%len(w.own)])
+	answer, err := index.GetBlockMetadata(limited, &metastorev1.GetBlockMetadataRequest{Blocks: list})
 	if err != nil {
 		w.failedReads.Add(1)
 		return nil

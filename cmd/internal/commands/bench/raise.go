@@ -77,9 +77,15 @@ func (f *benchFrontend) offer(ctx context.Context, m *benchMeasured) error {
 	if f.raise != 0 && misses >= raiseMisses || rate > frontendWriteRateMax {
 		return nil
 	}
+	workerConns, hangUp, err := m.dialTarget()
+	if err != nil {
+		return err
+	}
+	defer hangUp()
 	load, runs, err := m.session.Offer(ctx, scenario.FrontendOptions{
 		Repetition: m.repetition, Pace: m.paced(m.progress), AddRate: rate, Outage: f.outage, CPU: m.pids.cpu(m.target.Name),
-		Workers: f.workers, Limit: func() (func() error, error) { return m.pids.limit(m.target.Name, f.cpus) },
+		Workers: f.workers, WorkerConns: workerConns,
+		Limit: func() (func() error, error) { return m.pids.limit(m.target.Name, f.cpus) },
 	})
 	if err != nil && f.raise != 0 && highest > 0 && ctx.Err() == nil { // A target that breaks down must not end the search of the others.
 		load.Missed = output.OneLine(err.Error())
