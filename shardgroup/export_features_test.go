@@ -8,6 +8,8 @@ import (
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/pace"
+	"github.com/skerrydb/skerry/statemachine"
 )
 
 // Pretend changes the cluster in the node's copy of the map. The copy then ignores the directory's next changes.
@@ -26,3 +28,19 @@ func (n *Node) Gap() string { return n.features.gaps.Gap() }
 
 // Load returns the node's measurements of load.
 func (n *Node) Load() []*nodev1.LoadSample { return n.meter.Samples(time.Now(), 100) }
+
+// WarmUp gives a group the pace of one that has just taken many jobs back.
+func (n *Node) WarmUp(group uint64) { n.host.Pace.Decided(group, pace.Jobs{}, pace.Jobs{1e9, 1e9}) }
+
+// UnindexedCount returns the length of a queue of unindexed blocks.
+func (n *Node) UnindexedCount(group uint64, tenant string, shard uint32) (blocks int, err error) {
+	g, err := n.groups.Data(group)
+	if err != nil {
+		return 0, err
+	}
+	err = g.Inspect(func(v statemachine.View) error {
+		blocks, err = v.UnindexedCount(tenant, shard)
+		return err
+	})
+	return blocks, err
+}

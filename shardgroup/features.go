@@ -50,7 +50,7 @@ func (n *Node) wireFeatures() {
 	}, n.log.Named("recorder"))
 	f.Writes = writes.New(writes.Options{
 		Groups: n.groups, Cluster: n.cluster, Disk: n.disk, Bucket: n.bucket, Placement: &n.adaptive, Meter: n.meter, Brake: &n.brake,
-		Recorder: f.recorder,
+		Recorder: f.recorder, Pace: &n.host.Pace,
 	})
 	f.Reads = reads.New(reads.Options{
 		MaxReads: o.MaxReads, MaxQueuedReads: o.MaxQueuedReads, MaxAnswersBytes: o.MaxAnswersBytes, QueryTimeout: o.QueryTimeout, Overrides: n.overrides,
@@ -62,6 +62,7 @@ func (n *Node) wireFeatures() {
 	}, n.log)
 	f.Relays = relay.New(relay.Options{
 		Groups: n.groups, Peers: n.peers, Reads: f.Reads, Cluster: n.cluster, Clock: clock, Disk: n.disk, Backups: n.scans, Meter: n.meter,
+		Pace: &n.host.Pace,
 	}, n.log)
 	f.Sweeper = sweeper.New(sweeper.Options{
 		Retention: o.Retention, Interval: o.RetentionInterval, Periods: o.Periods, Overrides: n.overrides,
@@ -71,10 +72,13 @@ func (n *Node) wireFeatures() {
 		Groups: n.groups, Cluster: n.cluster, Clock: clock, Bucket: n.bucket, Periods: f.Sweeper.Periods, Interval: 5 * o.HeartbeatInterval,
 	}, n.log.Named("merger"))
 	f.Compactor = compactor.New(compactor.Options{
-		Config: o.Compaction, Merging: f.merger.Status, RetryMerges: f.merger.Retry,
+		Config: o.Compaction, Merging: f.merger.Status, RetryMerges: f.merger.Retry, Pace: &n.host.Pace,
 		Groups: n.groups, Reads: f.Reads, Cluster: n.cluster, Clock: clock, Bucket: n.bucket, Relays: f.Relays, Deletions: f.Deletions, Meter: n.meter,
 	}, n.log)
-	f.Moves = moves.New(moves.Options{Groups: n.groups, Peers: n.peers, Cluster: n.cluster, Disk: n.disk, Scans: n.scans, Census: n.census, Brake: &n.brake})
+	f.Moves = moves.New(moves.Options{
+		Groups: n.groups, Peers: n.peers, Cluster: n.cluster, Disk: n.disk, Scans: n.scans, Census: n.census,
+		Brake: &n.brake, Pace: &n.host.Pace,
+	})
 	f.DeadLetters = deadletters.New(deadletters.Options{
 		TombstoneDelay: o.Compaction.Compaction.TombstoneDelay, ObjectsUnset: o.ObjectsUnset,
 		Groups: n.groups, Peers: n.peers, Writes: f.Writes, Cluster: n.cluster, Clock: clock, Disk: n.disk, Bucket: n.bucket, Registerer: n.metrics.registerer,

@@ -69,3 +69,12 @@ func (v View) UnindexedBetween(ctx context.Context, lo, hi uint64) iter.Seq2[Uni
 		}
 	}
 }
+
+// UnindexedCount returns the number of unindexed blocks of a tenant and data shard. It reads one row.
+func (v View) UnindexedCount(tenant string, shard uint32) (int, error) {
+	head, err := v.heads.Row(heads.Pair{Tenant: tenant, Shard: shard})
+	if err != nil {
+		return 0, err
+	}
+	return head.Len(), nil
+}

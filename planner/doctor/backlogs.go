@@ -21,6 +21,7 @@ func (d *review) examineCompaction() {
 	answer := d.Compaction
 	var paused, late []uint64
 	var worst backlogged
+	advice := "check that enough compaction-workers are running, reach the metastore, and get quick answers from the bucket: "
 	for _, group := range answer.GetGroups() {
 		if group.GetStatus().GetPaused() {
 			paused = append(paused, group.GetGroupId())
@@ -28,6 +29,9 @@ func (d *review) examineCompaction() {
 		}
 		if found := longestDue(group.GetStatus(), d.hasFullOutbox(group.GetGroupId())); found.waits >= compactionLate {
 			late = append(late, group.GetGroupId())
+			if group.GetStatus().GetPaced() {
+				advice = "the nodes limit compaction to protect writes, so add CPUs or nodes, and no workers: "
+			}
 			if found.waits > worst.waits {
 				worst = found
 			}
@@ -37,8 +41,7 @@ func (d *review) examineCompaction() {
 		d.find(&nodev1.Finding{
 			Severity: warning, Code: "compaction-late", Subject: nodev1.GroupNames(late), Cause: worst.String(),
 			Consequence: "blocks pile up, and queries become slower",
-			Command: "check that enough compaction-workers are running, reach the metastore, and get quick answers from the bucket: " +
-				"skerry compaction status; skerry compaction jobs",
+			Command:     advice + "skerry compaction status; skerry compaction jobs",
 		})
 	}
 	if len(paused) == 0 || d.State.GetMap().GetCluster().GetRestoration().Open() || d.mirrored() { // restores and mirrors have their own findings

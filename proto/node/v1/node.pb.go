@@ -7622,7 +7622,9 @@ type CompactionStatusResponse struct {
 	Truncated bool         `protobuf:"varint,8,opt,name=truncated,proto3" json:"truncated,omitempty"`
 	Merging   *MergeStatus `protobuf:"bytes,9,opt,name=merging,proto3" json:"merging,omitempty"`
 	// Only a leader knows these.
-	Stalls        []*Stall `protobuf:"bytes,10,rep,name=stalls,proto3" json:"stalls,omitempty"`
+	Stalls []*Stall `protobuf:"bytes,10,rep,name=stalls,proto3" json:"stalls,omitempty"`
+	// The node's pace has lately limited the assignment of jobs.
+	Paced         bool `protobuf:"varint,11,opt,name=paced,proto3" json:"paced,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7725,6 +7727,13 @@ func (x *CompactionStatusResponse) GetStalls() []*Stall {
 		return x.Stalls
 	}
 	return nil
+}
+
+func (x *CompactionStatusResponse) GetPaced() bool {
+	if x != nil {
+		return x.Paced
+	}
+	return false
 }
 
 // MergeStatus describes the merging of finished blocks.
@@ -12645,7 +12654,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\vfrom_leader\x18\x03 \x01(\bR\n" +
 	"fromLeader\x12D\n" +
 	"\tonly_jobs\x18\x04 \x01(\v2'.metastore.v1.ListCompactionJobsRequestR\bonlyJobs\x12*\n" +
-	"\x11merging_by_tenant\x18\x05 \x01(\bR\x0fmergingByTenant\"\xa8\x03\n" +
+	"\x11merging_by_tenant\x18\x05 \x01(\bR\x0fmergingByTenant\"\xbe\x03\n" +
 	"\x18CompactionStatusResponse\x124\n" +
 	"\x06levels\x18\x01 \x03(\v2\x1c.skerry.node.v1.LevelBacklogR\x06levels\x12\x16\n" +
 	"\x06paused\x18\x02 \x01(\bR\x06paused\x12\x10\n" +
@@ -12659,7 +12668,8 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\ttruncated\x18\b \x01(\bR\ttruncated\x125\n" +
 	"\amerging\x18\t \x01(\v2\x1b.skerry.node.v1.MergeStatusR\amerging\x12-\n" +
 	"\x06stalls\x18\n" +
-	" \x03(\v2\x15.skerry.node.v1.StallR\x06stalls\"\xf3\x03\n" +
+	" \x03(\v2\x15.skerry.node.v1.StallR\x06stalls\x12\x14\n" +
+	"\x05paced\x18\v \x01(\bR\x05paced\"\xf3\x03\n" +
 	"\vMergeStatus\x12\x18\n" +
 	"\aenabled\x18\x01 \x01(\bR\aenabled\x12\x18\n" +
 	"\acounted\x18\x02 \x01(\bR\acounted\x12%\n" +

@@ -18,9 +18,9 @@ import (
 
 const (
 	// reportsEach and reportBytesEach limit the reports in one call to a group. Groups accept 16,384 reports and 64 MiB, but a batch
-	// must be small enough to be applied within a second.
+	// becomes one Raft entry, for which the group's writes have to wait.
 	reportsEach     = 1024
-	reportBytesEach = 16 << 20
+	reportBytesEach = 1 << 20
 )
 
 // place is a hash value in the keyspace of streams or of tenants. It determines which group owns a job.

@@ -21,6 +21,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 	"github.com/skerrydb/skerry/shardgroup/internal/load"
 	"github.com/skerrydb/skerry/shardgroup/internal/owner"
+	"github.com/skerrydb/skerry/shardgroup/internal/pace"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/shardgroup/internal/reads"
 	"github.com/skerrydb/skerry/statemachine"
@@ -54,6 +55,7 @@ type Options struct {
 	Relays    Relays
 	Deletions Deletions
 	Meter     *load.Meter
+	Pace      *pace.Pace
 	Merging   func(group uint64, v statemachine.View, tenants int) (*nodev1.MergeStatus, error)
 	// RetryMerges retries the merges that were given up, and reports whether there are any.
 	RetryMerges func(group uint64) bool
@@ -98,11 +100,15 @@ func (c *Compactor) ReplicaStarts(g *raft.Replica) {
 	log := c.log.With(zap.Uint64("group", g.GroupID))
 	p := &polls{group: g, options: c.options, metrics: c.metrics, failures: &c.failures, log: log}
 	p.queue.turn, p.queue.slotsMax, p.queue.log = make(chan struct{}, 1), c.options.Config.PollJobsMax, p.log
+	p.queue.pieceScale = g.PieceScale
 	c.polls.Store(g.GroupID, p)
 }
 
 // ReplicaEnded forgets a group whose replica was stopped.
-func (c *Compactor) ReplicaEnded(groupID uint64) { c.polls.Delete(groupID) }
+func (c *Compactor) ReplicaEnded(groupID uint64) {
+	c.polls.Delete(groupID)
+	c.options.Pace.Forget(groupID)
+}
 
 func (c *Compactor) poll(ctx context.Context, request *nodev1.PollCompactionRequest) (*nodev1.PollCompactionResponse, error) {
 	if _, err := c.options.Groups.Data(request.GetGroupId()); err != nil {

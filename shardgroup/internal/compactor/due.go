@@ -66,6 +66,7 @@ func (p *polls) describe(v statemachine.View, request *nodev1.PollCompactionRequ
 		return err
 	}
 	config.Paused = config.Paused || v.Paused
+	config.Compaction.Limits = p.limits()
 	levels, err := schedule.CountDue(planview.Of(v), config, now, maxDueJobs)
 	if err != nil {
 		return err
@@ -85,11 +86,6 @@ func (p *polls) describe(v statemachine.View, request *nodev1.PollCompactionRequ
 	p.unclaimed.addTo(due, p.stillValid(v))
 	response.Due = due
 	return nil
-}
-
-// isProbe reports whether a request only asks which work is due. A probe changes nothing, so it need not wait for other polls.
-func isProbe(request *nodev1.PollCompactionRequest) bool {
-	return request.GetCountDue() && request.GetReportsOnly() && !request.GetAlsoFill() && len(request.GetPoll().GetStatusUpdates()) == 0
 }
 
 func (p *polls) probe(request *nodev1.PollCompactionRequest) (*nodev1.PollCompactionResponse, error) {

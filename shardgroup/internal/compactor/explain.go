@@ -28,7 +28,7 @@ func (c *Compactor) explain(v statemachine.View, request *nodev1.CompactionStatu
 	config.Paused = config.Paused || v.Paused
 	describer := describer{
 		view: planview.Of(v), config: config, now: g.LogTime(v), limit: reads.ListLimit(request.GetLimit()), onlyJobs: request.GetOnlyJobs(),
-		out: &nodev1.CompactionStatusResponse{Paused: config.Paused, Stalls: c.StalledJobs(groupID)},
+		out: &nodev1.CompactionStatusResponse{Paused: config.Paused, Stalls: c.StalledJobs(groupID), Paced: c.options.Pace.Limits(groupID)},
 	}
 	tenants := 0
 	if request.GetMergingByTenant() {

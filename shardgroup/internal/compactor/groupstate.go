@@ -25,8 +25,8 @@ var (
 			"Jobs are created only for workers' free slots, so few are unassigned even in a backlog.",
 		[]string{"level", "status"}, nil)
 	queueBlocksDesc = prometheus.NewDesc("pyroscope_metastore_compaction_global_queue_blocks_current",
-		"Blocks that wait for compaction in the groups that the node leads. Steady growth means too few workers. "+
-			"Scale workers on the sum of level 0.", []string{"level"}, nil)
+		"Blocks that wait for compaction in the groups that the node leads. Steady growth means too few workers, "+
+			"unless skerry_compaction_paced is 1. Scale workers on the sum of level 0.", []string{"level"}, nil)
 	returnedDesc = prometheus.NewDesc("skerry_compaction_returned_blocks",
 		"Blocks of failed jobs that are waiting for a retry. If above 0 for hours, run skerry compaction status.", []string{"level"}, nil)
 	lagDesc = prometheus.NewDesc("skerry_compaction_lag_seconds",
@@ -40,11 +40,18 @@ var (
 		[]string{"state"}, nil)
 	pausedDesc = prometheus.NewDesc("skerry_compaction_paused",
 		"1 if an operator paused the group's compaction. Blocks pile up until you run skerry compaction resume.", []string{"group"}, nil)
+	pacedDesc = prometheus.NewDesc("skerry_compaction_paced",
+		"1 if the node's pace limits the group's compaction, to protect writes. More workers do not help then: add CPUs or nodes.",
+		[]string{"group"}, nil)
+	pressureDesc = prometheus.NewDesc("skerry_background_pressure_ratio",
+		"The longest recent delay that load has caused, over the tolerated one. Background work slows down above 1.", nil, nil)
 )
 
 // Describe implements prometheus.Collector.
 func (c groupState) Describe(descs chan<- *prometheus.Desc) {
-	for _, desc := range []*prometheus.Desc{queueJobsDesc, queueBlocksDesc, returnedDesc, lagDesc, overdueDesc, tombstonesDesc, pausedDesc} {
+	for _, desc := range []*prometheus.Desc{
+		queueJobsDesc, queueBlocksDesc, returnedDesc, lagDesc, overdueDesc, tombstonesDesc, pausedDesc, pacedDesc, pressureDesc,
+	} {
 		descs <- desc
 	}
 }
@@ -96,6 +103,7 @@ func (c groupState) Collect(metrics chan<- prometheus.Metric) {
 	}
 	gauge(tombstonesDesc, sum.waiting, "waiting")
 	gauge(tombstonesDesc, sum.held-sum.waiting, "carried")
+	metrics <- prometheus.MustNewConstMetric(pressureDesc, prometheus.GaugeValue, c.options.Pace.Pressure())
 }
 
 func (c groupState) add(sum *ledState, g *raft.Replica, v statemachine.View, metrics chan<- prometheus.Metric) error {
@@ -141,6 +149,11 @@ func (c groupState) add(sum *ledState, g *raft.Replica, v statemachine.View, met
 		paused = 1
 	}
 	metrics <- prometheus.MustNewConstMetric(pausedDesc, prometheus.GaugeValue, paused, label)
+	paced := 0.0
+	if c.options.Pace.Limits(g.GroupID) {
+		paced = 1
+	}
+	metrics <- prometheus.MustNewConstMetric(pacedDesc, prometheus.GaugeValue, paced, label)
 	return nil
 }
 

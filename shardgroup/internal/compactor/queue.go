@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -17,7 +18,7 @@ const (
 	// maxWaitingPolls limits the polls of one group that wait for a decision; further polls are refused.
 	maxWaitingPolls = 512
 	// batchUpdates and batchBytes limit the reports of the polls that share one decision, so that its Raft entry is applied quickly.
-	batchUpdates, batchBytes = 1024, 4 << 20
+	batchUpdates, batchBytes = 128, 256 << 10
 )
 
 // waiter is a poll that waits for its decision.
@@ -25,17 +26,27 @@ type waiter struct {
 	ctx     context.Context
 	request *nodev1.PollCompactionRequest
 	bytes   int
-	asked   schedule.Request
+	queued  time.Time
+	mode    mode
+	// capacity counts the free slots, without those that unclaimed jobs have filled.
+	capacity uint32
+	updates  []schedule.Update
 	// The goroutine that holds pollQueue.turn sets the fields below, and then closes done.
 	response *nodev1.PollCompactionResponse
 	epoch    uint64
+	late     bool    // There is time left for the reports, but not for new jobs.
 	second   *waiter // the follow-up poll for the slots that are still free, which is already queued; may be nil
 	err      error
 	done     chan struct{}
 }
 
-func newWaiter(ctx context.Context, request *nodev1.PollCompactionRequest, asked schedule.Request) *waiter {
-	return &waiter{ctx: ctx, request: request, asked: asked, response: &nodev1.PollCompactionResponse{}, done: make(chan struct{})}
+func newWaiter(ctx context.Context, request *nodev1.PollCompactionRequest) *waiter {
+	asked := schedule.FromPoll(request.GetPoll())
+	return &waiter{
+		ctx: ctx, request: request, bytes: request.SizeVT(), mode: modeOf(request),
+		capacity: asked.Capacity, updates: asked.Updates, queued: time.Now(),
+		response: &nodev1.PollCompactionResponse{}, done: make(chan struct{}),
+	}
 }
 
 // pollQueue collects the polls that arrive during a decision. One of their callers then starts the next decision for all of them.
@@ -43,8 +54,9 @@ type pollQueue struct {
 	// turn is a lock that can be awaited in a select. It holds a value while a decision is being made.
 	turn chan struct{}
 	// slotsMax is the number of jobs that one decision can assign.
-	slotsMax int
-	log      *zap.Logger
+	slotsMax   int
+	pieceScale func() int
+	log        *zap.Logger
 
 	mu      sync.Mutex
 	waiting []*waiter
@@ -128,18 +140,19 @@ func (q *pollQueue) remove(w *waiter) bool {
 func (q *pollQueue) take() (batch []*waiter) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	scale := q.pieceScale()
 	reported, updates, bytes, slots := map[string]bool{}, 0, 0, 0
 	q.waiting = slices.DeleteFunc(q.waiting, func(w *waiter) bool {
-		offered := int(min(uint64(w.asked.Capacity), uint64(q.slotsMax)))
-		full := updates+len(w.asked.Updates) > batchUpdates || bytes+w.bytes > batchBytes || slots+offered > q.slotsMax
+		offered := int(min(uint64(w.capacity), uint64(q.slotsMax)))
+		full := updates+len(w.updates) > scale*batchUpdates || bytes+w.bytes > scale*batchBytes || slots+offered > q.slotsMax
 		if len(batch) > 0 && batch[0].request.GetSpare() != w.request.GetSpare() {
 			return false // the jobs of a decision may go to any of its polls
 		}
-		if len(batch) > 0 && full || slices.ContainsFunc(w.asked.Updates, func(u schedule.Update) bool { return reported[u.Name] }) {
+		if len(batch) > 0 && full || slices.ContainsFunc(w.updates, func(u schedule.Update) bool { return reported[u.Name] }) {
 			return false
 		}
-		batch, updates, bytes, slots = append(batch, w), updates+len(w.asked.Updates), bytes+w.bytes, slots+offered
-		for _, update := range w.asked.Updates {
+		batch, updates, bytes, slots = append(batch, w), updates+len(w.updates), bytes+w.bytes, slots+offered
+		for _, update := range w.updates {
 			reported[update.Name] = true
 		}
 		return true

@@ -14,7 +14,7 @@ import (
 
 func TestSharedDecisionKeepsEachDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := &pollQueue{turn: make(chan struct{}, 1), log: zap.NewNop()}
+		q := &pollQueue{turn: make(chan struct{}, 1), log: zap.NewNop(), pieceScale: func() int { return 1 }}
 		patient := &waiter{ctx: t.Context(), done: make(chan struct{})}
 		if err := q.add(patient); err != nil {
 			t.Fatal(err)

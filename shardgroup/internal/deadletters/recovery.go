@@ -102,7 +102,7 @@ func (c recoveryCluster) Add(ctx context.Context, block *metastorev1.BlockMeta, 
 		return c.ask(ctx, request)
 	}
 	// Pass no sample for adaptive placement, which must count only current traffic.
-	added, err := c.options.Writes.ProposeBlock(ctx, request, nil)
+	added, err := c.options.Writes.ProposeBlock(raft.InBackground(ctx), request, nil)
 	if added {
 		c.arrivals.note(block)
 	}

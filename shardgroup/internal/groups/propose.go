@@ -63,3 +63,7 @@ func Refusal(result *raftlogv1.Result) error {
 		return fmt.Errorf("%w: %s: %s", fault.ErrRefused, result.GetStatus(), result.GetMessage())
 	}
 }
+
+// Proposers cut bulk work into commands of about PieceCost, which take some 20 ms to apply. The unit is a block that is
+// dropped with its index shard. IndexingCost is that of a block that is indexed, or removed by itself.
+const PieceCost, ShardCost, IndexingCost = 1024, 24, 4

@@ -19,6 +19,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 	"github.com/skerrydb/skerry/shardgroup/internal/load"
+	"github.com/skerrydb/skerry/shardgroup/internal/pace"
 	"github.com/skerrydb/skerry/shardgroup/internal/peers"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 )
@@ -37,6 +38,7 @@ type Options struct {
 	Scans   Scans
 	Census  *load.Census
 	Brake   *load.Brake
+	Pace    *pace.Pace
 }
 
 // Moves serves the calls of the node API that move, split and merge ranges.
@@ -64,6 +66,9 @@ func (m *Moves) Rest() float64 {
 	known := m.options.Cluster.Map()
 	moving := known != nil && slices.ContainsFunc(known.Proto().GetRanges(), func(r *clusterv1.Range) bool { return r.GetOperationId() != 0 })
 	rest := m.options.Brake.Look(moving || m.options.Scans.Busy())
+	if rest > 0 { // The brake compares with earlier latencies, so it misses an overload that began before the move.
+		rest = max(rest, m.options.Pace.Pressure())
+	}
 	m.metrics.rest.Set(rest)
 	return rest
 }

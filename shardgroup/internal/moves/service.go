@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
@@ -16,6 +17,9 @@ func (m *Moves) StepMove(ctx context.Context, request *nodev1.StepMoveRequest) (
 	g, err := m.options.Groups.Data(request.GetGroupId())
 	if err != nil {
 		return nil, fault.ToStatus(err, request.GetGroupId())
+	}
+	if request.GetStep().GetBefore().GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM {
+		m.options.Pace.MovesStreams()
 	}
 	switch request.GetStep().GetStep() {
 	case raftlogv1.MoveStep_STEP_RECEIVE, raftlogv1.MoveStep_STEP_ROWS:

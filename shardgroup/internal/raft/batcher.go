@@ -3,6 +3,7 @@ package raft
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/pace"
 )
 
 const (
@@ -17,7 +19,7 @@ const (
 	maxWaitingCommands = 8192
 	// maxWaitingBytes limits the total size of the queued commands.
 	maxWaitingBytes = 64 << 20
-	// Limits of one Raft entry. A command larger than maxEntryBytes gets an entry of its own.
+	// These limit the writes of one Raft entry. A command larger than maxEntryBytes is the only one of its lane.
 	maxEntryCommands = 1024
 	maxEntryBytes    = 1 << 20
 	// maxEntriesInFlight is 1 because a group's throughput is limited by the number of entries, not by their size, so fuller entries
@@ -36,6 +38,8 @@ type batcher struct {
 	now     func() time.Time
 	metrics *groupMetrics
 	tracing tracing
+	pace    *pace.Pace
+	commits commitTimes
 
 	mu       sync.Mutex
 	waiting  []*proposal
@@ -52,6 +56,8 @@ type proposal struct {
 	ctx     context.Context
 	command *raftlogv1.Command
 	size    int
+	lane    lane
+	queued  time.Time
 	// applied, if not nil, is called with the result, even if the caller has given up. Blocking in it would delay the group's other proposals.
 	applied func(*raftlogv1.Result)
 	done    chan outcome // capacity 1
@@ -62,8 +68,8 @@ type outcome struct {
 	err    error
 }
 
-func newBatcher(send sendEntry, now func() time.Time, metrics *groupMetrics, tracing tracing) *batcher {
-	b := &batcher{send: send, now: now, metrics: metrics, tracing: tracing}
+func newBatcher(send sendEntry, now func() time.Time, metrics *groupMetrics, tracing tracing, pace *pace.Pace) *batcher {
+	b := &batcher{send: send, now: now, metrics: metrics, tracing: tracing, pace: pace}
 	b.idle.L = &b.mu
 	return b
 }
@@ -71,6 +77,11 @@ func newBatcher(send sendEntry, now func() time.Time, metrics *groupMetrics, tra
 // propose waits for the command's result. If the context ends first, the command may still take effect.
 func (b *batcher) propose(ctx context.Context, command *raftlogv1.Command, applied func(*raftlogv1.Result)) (*raftlogv1.Result, error) {
 	p := &proposal{ctx: ctx, command: command, size: command.SizeVT(), applied: applied, done: make(chan outcome, 1)}
+	p.lane = laneOf(ctx, command.GetKind())
+	if p.lane == bulk || inBackground(ctx) {
+		b.pace.Yield(ctx)
+	}
+	p.queued = time.Now()
 	if err := b.enqueue(p); err != nil {
 		return nil, err
 	}
@@ -112,7 +123,11 @@ func (b *batcher) drain() {
 		if batch == nil {
 			return
 		}
+		sent := time.Now()
 		results, err := b.sendBatch(batch)
+		if err == nil { // A group without a quorum must not slow the others down.
+			b.noteDelay(batch, sent)
+		}
 		// Measure the queue before the callers get their results, because they may submit their next segments at once.
 		enough := b.startLingering(batch)
 		b.finish(batch, results, err)
@@ -128,21 +143,24 @@ func (b *batcher) take() []*proposal {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	var batch []*proposal
-	bytes, taken := 0, 0
-	for _, p := range b.waiting {
-		if len(batch) > 0 && (len(batch) == maxEntryCommands || bytes+p.size > maxEntryBytes) {
-			break
+	before := len(b.waiting)
+	writes := room{commands: maxEntryCommands, bytes: maxEntryBytes}
+	piece := room{commands: maxEntryCommands, bytes: pieceBytes * b.commits.pieceScale()}
+	whole := piece.bytes
+	b.waiting = slices.DeleteFunc(b.waiting, func(p *proposal) bool {
+		switch {
+		case p.ctx.Err() != nil:
+		case p.lane == foreground && writes.admits(p.size),
+			p.lane == background && piece.admits(p.size),
+			p.lane == bulk && piece.admits(whole):
+			batch = append(batch, p)
+		default:
+			return false
 		}
-		taken++
 		b.bytes -= p.size
-		if p.ctx.Err() != nil {
-			continue
-		}
-		batch = append(batch, p)
-		bytes += p.size
-	}
-	b.metrics.queued.Sub(float64(taken))
-	b.waiting = b.waiting[taken:]
+		return true
+	})
+	b.metrics.queued.Sub(float64(before - len(b.waiting)))
 	if len(b.waiting) == 0 {
 		b.waiting = nil // release the backing array
 	}

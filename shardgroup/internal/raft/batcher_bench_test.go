@@ -8,6 +8,7 @@ import (
 	"time"
 
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/pace"
 )
 
 // BenchmarkBatcher measures the batcher's own overhead per command, with a log that responds at once.
@@ -23,7 +24,7 @@ func BenchmarkBatcher(b *testing.B) {
 				}
 				return results, nil
 			}
-			batcher := newBatcher(send, time.Now, NewMetrics().group(1), tracing{})
+			batcher := newBatcher(send, time.Now, NewMetrics().group(1), tracing{}, &pace.Pace{})
 			defer batcher.close()
 			command := payload(1600, 0)
 			var next atomic.Int64

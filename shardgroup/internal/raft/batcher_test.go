@@ -12,6 +12,7 @@ import (
 
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/pace"
 )
 
 // heldLog completes entries when the test releases them, and echoes each command's payload.
@@ -47,7 +48,7 @@ func (l *heldLog) sizes() []int {
 
 func newTestBatcher() (*batcher, *heldLog) {
 	log := &heldLog{release: make(chan error)}
-	return newBatcher(log.send, time.Now, NewMetrics().group(1), tracing{}), log
+	return newBatcher(log.send, time.Now, NewMetrics().group(1), tracing{}, &pace.Pace{}), log
 }
 
 func payload(size int, i int) *raftlogv1.Command {

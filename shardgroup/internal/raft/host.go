@@ -26,6 +26,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/clock"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/pace"
 	"github.com/skerrydb/skerry/shardgroup/raftlog"
 	"github.com/skerrydb/skerry/statemachine"
 	"github.com/skerrydb/skerry/storage/compactions"
@@ -63,6 +64,8 @@ type Options struct {
 // Host runs the node's replicas over one Raft log and one store.
 type Host struct {
 	inventory
+	// Pace follows the delays of all replicas' proposals.
+	Pace pace.Pace
 	// Eraser deletes the data of removed replicas. It must not be changed after Open.
 	Eraser   Eraser
 	options  Options

@@ -136,7 +136,7 @@ func (h *Host) newReplica(id, replicaID uint64) *Replica {
 	g.damaged = func(err error) { h.noteDamage(g, err) }
 	g.life, g.cancel = context.WithCancel(context.Background())
 	g.reads = &barrier{ask: g.readIndex, limit: roundsMax}
-	g.batcher = newBatcher(g.sendEntry, g.Clock.Now, g.metrics, g.tracing)
+	g.batcher = newBatcher(g.sendEntry, g.Clock.Now, g.metrics, g.tracing, &h.Pace)
 	g.leader = &leadership{
 		replicaID: replicaID, claimTerm: g.claim(h.nodeID), rtt: g.rtt, metrics: g.metrics, log: h.log.With(zap.Uint64("group", id)),
 	}

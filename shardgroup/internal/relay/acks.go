@@ -42,11 +42,11 @@ func (v outboxView) ByRange(acks []*raftlogv1.TransferAck) []ackGroup {
 }
 
 // ackAll proposes the acks, which remove the accepted transfers from the outboxes.
-func (t *tenure) ackAll(groups []ackGroup, gentleFor time.Duration) error {
+func (t *tenure) ackAll(groups []ackGroup, scale int) error {
 	var errs []error
-	began, first, overdue := time.Now(), firstAcks(t.size.partAcks), firstAcks(8*t.size.partAcks)
+	first := firstAcks(scale * t.size.partAcks)
 	for _, g := range groups {
-		err := inParts(t.ctx, t.node.turns, gentleFor-time.Since(began), g.Acks, first, overdue, func(part []*raftlogv1.TransferAck) error {
+		err := inParts(t.ctx, t.node.turns, g.Acks, first, func(part []*raftlogv1.TransferAck) error {
 			err := t.ack(g.Ref, part)
 			if errors.Is(err, fault.ErrRefused) { // a refusal affects only this subset of the acks, so continue with the rest
 				errs, err = append(errs, err), nil

@@ -215,7 +215,7 @@ func BenchmarkLostGroup(b *testing.B) {
 		for _, batch := range p.Batches {
 			outcomes := &raftlogv1.AcceptOutcomes{}
 			for rest := batch.Transfers; len(rest) > 0; {
-				part := bundledSizes.overduePart.first(rest)
+				part := bundledSizes.part.first(rest)
 				check(b, outcomes.UnmarshalVT(to.apply(raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS, &raftlogv1.AcceptTransfers{Transfers: part})))
 				rest = rest[len(part):]
 			}

@@ -17,6 +17,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/delivery"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
+	"github.com/skerrydb/skerry/shardgroup/internal/pace"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/statemachine"
 )
@@ -76,22 +77,22 @@ func (r *relay) waitReason(stream uint32, tenant string) string {
 }
 
 // sizes limits the work of a relay. While a group applies one of the relay's commands, its AddBlock calls have to wait. So a command
-// should take at most a few milliseconds, unless deliveries are overdue.
+// should take at most a few milliseconds.
 type sizes struct {
 	// batchTransfers and batchBytes limit the number and the total size of the transfers in a batch. planAcks limits the acks of one plan.
 	batchTransfers, batchBytes, planAcks int
-	// part limits the size of one command that delivers a part of a batch. overduePart applies instead when the batch is overdue.
-	part, overduePart partSize
-	partAcks          int
+	// part limits the size of one command that delivers a part of a batch.
+	part     partSize
+	partAcks int
 }
 
 var (
 	// indexedSizes applies to data formats older than 9. In those, each (stream, tenant) pair has its own index shard and queue, and
 	// each ack changes four rows.
-	indexedSizes = sizes{512, 1 << 20, 1024, partSize{32, 256 << 10}, partSize{512, 1 << 20}, 128}
+	indexedSizes = sizes{512, 1 << 20, 1024, partSize{32, 256 << 10}, 128}
 	// bundledSizes applies to the data formats in which the outbox stores many transfers in one row (a bundle). These sizes are larger because a plan reads,
 	// and an ack rewrites, whole bundles. So it is best if one batch takes all transfers for its destination range.
-	bundledSizes = sizes{8192, 8 << 20, 32 << 10, partSize{128, 256 << 10}, partSize{2048, 2 << 20}, 2048}
+	bundledSizes = sizes{8192, 8 << 20, 32 << 10, partSize{128, 256 << 10}, 2048}
 )
 
 func (r *relay) sizes() sizes {
@@ -209,13 +210,15 @@ func (t *tenure) step() (wait, rest time.Duration) {
 		t.failed("plan", false, err)
 		return outboxInterval, 0
 	}
-	withAcks := outboxGather // the acks become overdue when the next plan is due
 	for _, batch := range plan.Batches {
-		attempt, gentleFor := t.attempts[batch.Group], untilOverdue(batch, t.group.Clock.Now())
-		withAcks = min(withAcks, gentleFor)
+		attempt := t.attempts[batch.Group]
 		t.working.Go(func() {
 			started := time.Now()
-			outcomes, err := t.send(batch, attempt, gentleFor)
+			outcomes, err := t.send(batch, attempt, t.group.PieceScale())
+			// A slow destination keeps compaction from growing. It does not reduce it, because other groups may cope.
+			if err == nil {
+				t.node.options.Pace.Delayed(min(time.Since(started), time.Duration(pace.Delivery)), pace.Delivery)
+			}
 			t.metrics.sent(len(batch.Transfers), time.Since(started))
 			t.metrics.aged(batch, outcomes, t.group.Clock.Now())
 			t.ended <- func() { t.delivered(batch, outcomes, err) }
@@ -223,7 +226,7 @@ func (t *tenure) step() (wait, rest time.Duration) {
 	}
 	if len(plan.Acks) > 0 {
 		t.working.Go(func() {
-			err := t.ackAll(acks, withAcks)
+			err := t.ackAll(acks, t.group.PieceScale())
 			t.ended <- func() {
 				t.loop.AckEnded(plan.Acks, err)
 				if err != nil {

@@ -25,7 +25,7 @@ func TestDamagedBlocksAreInvalid(t *testing.T) {
 		t.Errorf("a whole block: %v", err)
 	}
 	transfers[0].Blocks = append(transfers[0].Blocks, metastorev1.EncodedBlock([]byte{0x12, 9, 'a'}))
-	_, err := (&tenure{ctx: t.Context()}).send(&delivery.Batch{Transfers: transfers}, 1, 0)
+	_, err := (&tenure{ctx: t.Context()}).send(&delivery.Batch{Transfers: transfers}, 1, 1)
 	if _, err = JudgeHandover(err); !errors.Is(err, delivery.ErrInvalid) {
 		t.Errorf("a block that was cut off: %v", err)
 	}
@@ -91,51 +91,25 @@ func TestTurns(t *testing.T) {
 	})
 }
 
-// If a group is slow to accept small commands, the remaining items are sent in one command. A failure stops the sending.
-func TestPartsEndWithPatience(t *testing.T) {
-	failure := errors.New("failure")
-	for _, test := range []struct {
-		name            string
-		gentleFor, each time.Duration
-		fails           error
-		want            [][]int
-	}{
-		{"quick", overdueAfter, time.Millisecond, nil, [][]int{{1, 2}, {3, 4}, {5, 6}, {7}}},
-		{"slow", overdueAfter, overdueAfter / 2, nil, [][]int{{1, 2}, {3, 4}, {5, 6, 7}}},
-		{"overdue", -time.Second, time.Millisecond, nil, [][]int{{1, 2, 3, 4, 5, 6, 7}}},
-		{"failing", overdueAfter, time.Millisecond, failure, [][]int{{1, 2}}},
-	} {
+// Parts stay small however slow the group is. A failure stops the sending.
+func TestPartsStaySmall(t *testing.T) {
+	for fails, want := range map[error][][]int{nil: {{1, 2}, {3, 4}, {5}}, errors.New("failure"): {{1, 2}}} {
 		synctest.Test(t, func(t *testing.T) {
 			var got [][]int
 			turns := newTurns(1, time.Hour)
 			first := func(items []int) []int { return items[:min(2, len(items))] }
-			all := func(items []int) []int { return items }
-			err := inParts(t.Context(), turns, test.gentleFor, []int{1, 2, 3, 4, 5, 6, 7}, first, all, func(part []int) error {
-				if inTurn := len(turns.taken) == 1; inTurn != (len(part) <= 2) {
-					t.Errorf("%s: %v is sent in a turn: %t", test.name, part, inTurn)
+			err := inParts(t.Context(), turns, []int{1, 2, 3, 4, 5}, first, func(part []int) error {
+				if len(turns.taken) != 1 {
+					t.Errorf("%v is sent without a turn", part)
 				}
 				got = append(got, part)
-				time.Sleep(test.each)
-				return test.fails
+				time.Sleep(time.Minute)
+				return fails
 			})
-			if !errors.Is(err, test.fails) || !slices.EqualFunc(got, test.want, slices.Equal) || len(turns.taken) > 0 {
-				t.Errorf("%s: sent %v, want %v; error %v, %d turns are left", test.name, got, test.want, err, len(turns.taken))
+			if !errors.Is(err, fails) || !slices.EqualFunc(got, want, slices.Equal) || len(turns.taken) > 0 {
+				t.Errorf("sent %v, want %v; error %v, %d turns are left", got, want, err, len(turns.taken))
 			}
 		})
-	}
-}
-
-func TestPatienceFollowsTheOldestTransfer(t *testing.T) {
-	now := time.Unix(1000, 0)
-	for age, want := range map[time.Duration]time.Duration{-time.Hour: overdueAfter, time.Second: overdueAfter - time.Second, overdueAfter: 0} {
-		batch := &delivery.Batch{MadeAt: []int64{now.Add(time.Hour).UnixNano(), now.Add(-age).UnixNano()}}
-		if got := untilOverdue(batch, now); got != want {
-			t.Errorf("with a transfer of age %s: %s, want %s", age, got, want)
-		}
-		batch.Gathered = gatherMax
-		if got := untilOverdue(batch, now); got != want+gatherMax {
-			t.Errorf("with a gathered transfer of age %s: %s, want %s", age, got, want+gatherMax)
-		}
 	}
 }
 
@@ -150,7 +124,7 @@ func TestFailedAcksAreNotRepeatedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := &Relays{options: Options{Groups: leaderless{}}, turns: newTurns(1, turnMax)}
 		term, began := &tenure{relay: &relay{node: node}, ctx: t.Context(), size: bundledSizes}, time.Now()
-		err := term.ackAll([]ackGroup{{Acks: []*raftlogv1.TransferAck{{}}}}, time.Second)
+		err := term.ackAll([]ackGroup{{Acks: []*raftlogv1.TransferAck{{}}}}, 1)
 		if took := time.Since(began); !errors.Is(err, fault.ErrNotReady) || took < ackRetry {
 			t.Errorf("the acks ended after %s with %v", took, err)
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 	"github.com/skerrydb/skerry/shardgroup/internal/load"
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
+	"github.com/skerrydb/skerry/shardgroup/internal/pace"
 	"github.com/skerrydb/skerry/shardgroup/internal/peers"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/shardgroup/internal/reads"
@@ -36,6 +37,7 @@ type Options struct {
 	Disk    groups.Disk
 	Backups Backups
 	Meter   *load.Meter
+	Pace    *pace.Pace
 }
 
 // Relays runs a relay for each group that the node leads, and serves the calls of the node API about transfers.

@@ -2,7 +2,6 @@ package relay
 
 import (
 	"context"
-	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -16,17 +15,20 @@ import (
 // partSize limits a command that accepts transfers. The cost of a command depends mostly on its number of (stream, tenant) pairs.
 type partSize struct{ pairs, bytes int }
 
+const retryScaleMax = 8
+
 // send delivers a batch to a replica of the destination group, and picks another replica for each attempt. The batch is split into
-// several commands. If one fails, the whole batch is sent again later, which is harmless. A retry uses a few large commands, because
+// several commands. If one fails, the whole batch is sent again later, which is harmless. Further retries use fewer and larger commands, because
 // these are more likely to all succeed than many small ones.
-func (t *tenure) send(batch *delivery.Batch, attempt int, gentleFor time.Duration) (outcomes []*raftlogv1.AcceptOutcome, err error) {
+func (t *tenure) send(batch *delivery.Batch, attempt, scale int) (outcomes []*raftlogv1.AcceptOutcome, err error) {
 	if attempt > 0 {
 		if err := readable(&raftlogv1.AcceptTransfers{Transfers: batch.Transfers}); err != nil {
 			return nil, err
 		}
-		gentleFor = 0
+		scale = max(scale, min(attempt, retryScaleMax))
 	}
-	err = inParts(t.ctx, t.node.turns, gentleFor, batch.Transfers, t.size.part.first, t.size.overduePart.first, func(part []*raftlogv1.OutgoingTransfer) error {
+	size := partSize{pairs: scale * t.size.part.pairs, bytes: scale * t.size.part.bytes}
+	err = inParts(t.ctx, t.node.turns, batch.Transfers, size.first, func(part []*raftlogv1.OutgoingTransfer) error {
 		ctx, cancel := context.WithTimeout(t.ctx, t.group.Stretch(peers.ProposalTimeout))
 		defer cancel()
 		request := &nodev1.AcceptTransfersRequest{GroupId: batch.Group, Range: batch.Range, Transfers: &raftlogv1.AcceptTransfers{Transfers: part}}

@@ -3,6 +3,8 @@ package relay
 import (
 	"context"
 	"fmt"
+
+	"go.uber.org/zap"
 	"slices"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -12,6 +14,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/compactor"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/shardgroup/internal/pace"
 	"github.com/skerrydb/skerry/shardgroup/internal/reads"
 	"github.com/skerrydb/skerry/statemachine"
 )
@@ -58,8 +61,12 @@ func (r *Relays) acceptTransfers(ctx context.Context, request *nodev1.AcceptTran
 	if _, err := r.options.Groups.Propose(ctx, group, command); err != nil {
 		return nil, err
 	}
+	r.options.Pace.Queued(group.GroupID, pace.Blocks, len(request.GetTransfers().GetTransfers()))
 	for _, transfer := range request.GetTransfers().GetTransfers() {
 		r.options.Meter.Added(transfer.GetTenant(), transfer.GetStream(), len(transfer.GetBlocks()), transfer.SizeVT())
+	}
+	if err := r.indexLongQueues(ctx, group, request.GetTransfers().GetTransfers()); err != nil {
+		r.log.Debug("indexing long queues failed, will try again at a later transfer", zap.Error(err))
 	}
 	return outcomes, nil
 }

@@ -97,6 +97,7 @@ type groupCompactionView struct {
 	GroupID           uint64      `json:"group_id"`
 	Error             string      `json:"error,omitempty"`
 	Paused            bool        `json:"paused"`
+	Paced             bool        `json:"paced"`
 	Now               string      `json:"now,omitempty"`
 	Levels            []levelView `json:"levels"`
 	Queue             []queueView `json:"queue"`
@@ -138,7 +139,7 @@ func newCompactionView(answer *adminv1.CompactionStatusResponse) compactionView 
 		view.silent.Record(group.GetGroupId(), group.GetError())
 		g := groupCompactionView{
 			GroupID: group.GetGroupId(), Error: group.GetError(), Paused: status.GetPaused(), Now: output.Moment(status.GetNow()),
-			Levels: levelViews(status.GetLevels()), Queue: []queueView{}, Jobs: []jobView{},
+			Levels: levelViews(status.GetLevels()), Queue: []queueView{}, Jobs: []jobView{}, Paced: status.GetPaced(),
 			Tombstones: status.GetTombstones(), TombstonesWaiting: status.GetTombstonesWaiting(), Truncated: status.GetTruncated(),
 		}
 		for _, key := range status.GetKeys() {
@@ -184,6 +185,7 @@ func writeCompactionStatus(w io.Writer, view compactionView, answer *adminv1.Com
 	rows := []listed[*nodev1.QueueKey]{}
 	var truncated client.TruncatedGroups
 	var tombstones, waiting uint64
+	var paced []uint64
 	troubled := map[string][]uint64{}
 	for _, group := range answer.GetGroups() {
 		status := group.GetStatus()
@@ -191,6 +193,9 @@ func writeCompactionStatus(w io.Writer, view compactionView, answer *adminv1.Com
 		truncated.Note(group.GetGroupId(), status.GetTruncated())
 		tombstones += status.GetTombstones()
 		waiting += status.GetTombstonesWaiting()
+		if status.GetPaced() {
+			paced = append(paced, group.GetGroupId())
+		}
 		trouble := doctor.CompactionTrouble(group)
 		troubled[trouble] = append(troubled[trouble], group.GetGroupId())
 		for _, key := range status.GetKeys() {
@@ -222,6 +227,10 @@ func writeCompactionStatus(w io.Writer, view compactionView, answer *adminv1.Com
 	delete(troubled, "")
 	for _, trouble := range slices.Sorted(maps.Keys(troubled)) {
 		summary += fmt.Sprintf("            %s: %s\n", trouble, nodev1.GroupNames(troubled[trouble]))
+	}
+	if len(paced) > 0 {
+		summary += "pace        limits " + nodev1.GroupNames(paced) +
+			" to protect writes: more workers do not help; if this lasts, add CPUs or nodes\n"
 	}
 	summary += fmt.Sprintf("tombstones  %s held, %s not assigned to a job\n", output.Thousands(tombstones), output.Thousands(waiting))
 	if answer.GetMerging() != nil {

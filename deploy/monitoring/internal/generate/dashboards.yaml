@@ -218,7 +218,7 @@
       colors: [green, 1, orange]
   - panels:
     - title: Queued blocks
-      about: Steady growth means that there are too few workers.
+      about: Steady growth means that there are too few workers, unless skerry_compaction_paced is 1.
       show: [['level {{level}}', 'sum by (level) (pyroscope_metastore_compaction_global_queue_blocks_current)']]
     - title: Overdue
       about: How long due compaction work has been waiting for a worker, in the ten worst groups.
