@@ -59,3 +59,29 @@ func TestCatchUpBesideExpiringBlocks(t *testing.T) {
 		})
 	}
 }
+
+// The tenant has enough partitions for a sweep and a deletion of several commands each.
+func TestLargeTenantLeavesInPieces(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		s.tenant = s.owner
+		s.random = rand.New(rand.NewPCG(0, 0))
+		others := s.profiles(s.model.tenants[0])
+		s.put(s.skerry, s.write(3, others))
+		for i, remove := range []func() error{
+			func() error { return s.expire(s.life) },
+			func() error { return s.deleteWhole(s.skerry, s.model.tenants[3]) },
+		} {
+			owner := []*tenant{s.owner, s.model.tenants[3]}[i]
+			var data []*datum
+			for n := range 100 {
+				sent := s.model.sentBefore(owner, 9*day+time.Duration(n/2)*partition)
+				s.must(s.addPast(s.life, owner, uint32(1+n%2), sent))
+				data = append(data, sent...)
+			}
+			s.wantCopies("at first", 1, data...)
+			s.must(remove())
+			s.wantCopies("after the removal", 0, data...)
+		}
+		s.wantCopies("in the end", 1, others...)
+	})
+}

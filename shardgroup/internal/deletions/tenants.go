@@ -18,6 +18,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/owner"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/shardgroup/internal/records"
+	"github.com/skerrydb/skerry/statemachine"
 )
 
 // clockSkew is how far a router's clock may be ahead of a node's clock.
@@ -45,12 +46,27 @@ func (d *Deletions) deleteTenant(ctx context.Context, request *nodev1.DeleteTena
 	if d.options.Cluster.Restoring() && !request.GetRecorded() {
 		return nil, errRestoring
 	}
-	deletion := &raftlogv1.DeleteTenant{Tenant: tenant, Until: request.GetUntil()}
+	var pieces []Piece
+	err = group.Inspect(func(v statemachine.View) error {
+		for _, ref := range request.GetRanges() {
+			whole := Piece{Span: ref, Until: request.GetUntil()}
+			split, err := whole.Split(ctx, v, tenant, groups.PieceCost*group.PieceScale())
+			if err != nil {
+				split = []Piece{whole} // The view may hold a half-copied range, which the command then refuses.
+			}
+			pieces = append(pieces, split...)
+		}
+		return ctx.Err()
+	})
+	if err != nil {
+		return nil, err
+	}
 	total := &nodev1.DeleteTenantResponse{}
-	for _, ref := range request.GetRanges() {
+	for _, piece := range pieces {
 		for more := true; more; {
 			outcome := &raftlogv1.DeletionOutcome{}
-			command := groups.Command{Kind: raftlogv1.Kind_KIND_DELETE_TENANT, Range: ref, Payload: deletion, Outcome: outcome}
+			command := piece.Command(tenant)
+			command.Outcome = outcome
 			if _, err := d.options.Groups.Propose(ctx, group, command); err != nil {
 				return nil, err
 			}

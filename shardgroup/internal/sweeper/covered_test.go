@@ -39,8 +39,9 @@ type sweptGroup struct {
 	overdue overdueTenants
 	sizes   tenantSizes
 	merging merging
-	// size is the size of the blocks that add adds.
-	size uint64
+	// size and shard are those of the blocks that add adds.
+	size  uint64
+	shard uint32
 }
 
 func newSweptGroup(t *testing.T, periods retention.Periods) *sweptGroup {
@@ -49,6 +50,7 @@ func newSweptGroup(t *testing.T, periods retention.Periods) *sweptGroup {
 	g.now = time.Date(2030, 1, 1, 1, 0, 0, 0, time.UTC)
 	g.config.Periods = periods
 	g.config.ByBlock = true
+	g.shard = 1
 	g.apply(groups.Command{Kind: raftlogv1.Kind_KIND_INIT_GROUP, Payload: &raftlogv1.InitGroup{ClusterId: "c", GroupId: 2, Ranges: []*clusterv1.Range{
 		{RangeId: 1, Keyspace: clusterv1.Keyspace_KEYSPACE_TENANT, GroupId: 2, Epoch: 1},
 		{RangeId: 2, Keyspace: clusterv1.Keyspace_KEYSPACE_STREAM, GroupId: 2, Epoch: 1},
@@ -73,7 +75,7 @@ func (g *sweptGroup) apply(c groups.Command) {
 func (g *sweptGroup) add(tenant string, level uint32, age, length time.Duration) string {
 	created := g.now.Add(-age)
 	block := &metastorev1.BlockMeta{
-		Id: ulid.MustNewDefault(created).String(), Tenant: int32(min(level, 1)), Shard: 1, CompactionLevel: level, Size: g.size,
+		Id: ulid.MustNewDefault(created).String(), Tenant: int32(min(level, 1)), Shard: g.shard, CompactionLevel: level, Size: g.size,
 		MinTime: created.Add(min(length, 0)).UnixMilli(), MaxTime: created.Add(length).UnixMilli(), StringTable: []string{"", tenant},
 	}
 	block.Datasets = []*metastorev1.Dataset{{Tenant: 1, MinTime: block.MinTime, MaxTime: block.MaxTime, Size: g.size}}

@@ -148,7 +148,7 @@ func (g *sweptGroup) transfer(number uint64, age time.Duration) {
 	}
 	transfer := &raftlogv1.OutgoingTransfer{Stream: 1, Incarnation: 1, Tenant: "a", Number: number, Blocks: []*metastorev1.BlockMeta{block}}
 	g.apply(groups.Command{
-		Kind: raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS, Range: &clusterv1.RangeRef{Keyspace: clusterv1.Keyspace_KEYSPACE_TENANT, Epoch: 1},
+		Kind: raftlogv1.Kind_KIND_ACCEPT_PAGED_TRANSFERS, Range: &clusterv1.RangeRef{Keyspace: clusterv1.Keyspace_KEYSPACE_TENANT, Epoch: 1},
 		Payload: &raftlogv1.AcceptTransfers{Transfers: []*raftlogv1.OutgoingTransfer{transfer}},
 	})
 }

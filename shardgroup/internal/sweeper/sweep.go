@@ -23,6 +23,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/clock"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 	"github.com/skerrydb/skerry/shardgroup/internal/planview"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
@@ -359,20 +360,34 @@ func (v yieldingView) Rows(after retention.Place) iter.Seq2[retention.Row, error
 // remove proposes the removals. It returns no outcome after an error, or if another leader has claimed the group.
 func (s *groupSweeper) remove(ctx context.Context, epoch uint64, remove []retention.Removal, on sweepBasis, mark *raftlogv1.RetentionMark,
 ) (*raftlogv1.RetentionOutcome, error) {
-	outcome := &raftlogv1.RetentionOutcome{}
-	command := sweepCommand(retentionDecision(epoch, remove), on, mark)
-	command.Outcome = outcome
-	result, err := s.node.options.Groups.Propose(ctx, s.group, command)
-	if result.GetStatus() == raftlogv1.Result_STATUS_STALE_LEADER {
+	superseded := false
+	propose := func(piece []retention.Removal, complete bool) (*raftlogv1.RetentionOutcome, error) {
+		var passed *raftlogv1.RetentionMark
+		if complete {
+			passed = mark
+		}
+		outcome := &raftlogv1.RetentionOutcome{}
+		command := sweepCommand(retentionDecision(epoch, piece), on, passed)
+		command.Outcome = outcome
+		result, err := s.node.options.Groups.Propose(ctx, s.group, command)
+		superseded = result.GetStatus() == raftlogv1.Result_STATUS_STALE_LEADER
+		return outcome, err
+	}
+	outcome, err := inPieces(remove, groups.PieceCost*s.group.PieceScale(), propose)
+	if outcome.Shards+outcome.Blocks+outcome.Skipped > 0 {
+		s.noteRemoved(remove, outcome)
+	}
+	if superseded {
 		s.metrics.sweeps.WithLabelValues("superseded").Inc()
 		return nil, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	if len(remove) == 0 {
-		return outcome, nil
-	}
+	return outcome, nil
+}
+
+func (s *groupSweeper) noteRemoved(remove []retention.Removal, outcome *raftlogv1.RetentionOutcome) {
 	s.metrics.removedShards.Add(float64(outcome.GetShards()))
 	s.metrics.removedBlocks.Add(float64(outcome.GetBlocks()))
 	s.metrics.removedObjects.Add(float64(outcome.GetObjectBytes()))
@@ -389,7 +404,6 @@ func (s *groupSweeper) remove(ctx context.Context, epoch uint64, remove []retent
 		zap.String("tenants", fmt.Sprintf("%.900s", strings.Join(slices.Sorted(maps.Keys(tenants)), " "))),
 		zap.Uint64("index_shards", outcome.GetShards()), zap.Uint64("blocks", outcome.GetBlocks()),
 		zap.Uint64("object_bytes", outcome.GetObjectBytes()), zap.Uint64("changed_meanwhile", outcome.GetSkipped()))
-	return outcome, nil
 }
 
 func retentionDecision(epoch uint64, remove []retention.Removal) *raftlogv1.RetentionDecision {

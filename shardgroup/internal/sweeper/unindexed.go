@@ -17,7 +17,7 @@ import (
 const indexedPerSweep = 10_000
 
 // blocksPerCommand limits the blocks that one command indexes, unless one pair has more, so that applying it is quick.
-const blocksPerCommand = 2048
+const blocksPerCommand = groups.PieceCost / groups.IndexingCost
 
 // indexOld adds to the index those unindexed blocks that retention may remove, because it looks only at index shards.
 // Unindexed blocks are that old only if data arrived late or compaction has been stopped for hours.
@@ -38,6 +38,7 @@ func (s *groupSweeper) indexOld(ctx context.Context, now time.Time) error {
 		if s.indexed.fits(v) && s.indexed.At == search.At && !slices.ContainsFunc(v.ChangedAfter(s.indexed.applied), old) {
 			return nil
 		}
+		// The search skips moving ranges, and nothing marks their partitions as changed if the move is given up.
 		if len(v.Moves) > 0 {
 			search = nil
 		}
@@ -48,7 +49,7 @@ func (s *groupSweeper) indexOld(ctx context.Context, now time.Time) error {
 			if !old(blocks.Partition) || !v.Decides(blocks.Tenant, blocks.Shard) {
 				continue
 			}
-			search = nil
+			search = nil // Time or a new limit can make these blocks due without any write, so the next sweep looks again.
 			if mayRemove(periods, blocks, closed) {
 				due = append(due, blocks)
 			}
