@@ -12,7 +12,17 @@ var entrySliceSize uint64
 //go:linkname minEntrySliceSize github.com/lni/dragonboat/v4/internal/raft.minEntrySliceSize
 var minEntrySliceSize uint64
 
+// For each heartbeat response of a lagging follower, a leader reads maxEntrySize from its log, on the goroutine that
+// steps all groups. With the default of 64 MiB, adding replicas to a busy node cost it gigabytes and its leaderships.
+//
+//go:linkname maxEntrySize github.com/lni/dragonboat/v4/internal/raft.maxEntrySize
+var maxEntrySize uint64
+
+// replacedEntrySize is 0 if dragonboat no longer has that variable.
+var replacedEntrySize = maxEntrySize
+
 func init() {
+	maxEntrySize = 1 << 20 // A larger entry is sent alone.
 	entrySliceSize = 4
 	minEntrySliceSize = 1
 }

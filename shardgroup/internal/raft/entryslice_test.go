@@ -32,3 +32,9 @@ func TestEntriesAllocateLittle(t *testing.T) {
 	}
 	t.Logf("%d of %d entries allocated no large object", without, entries)
 }
+
+func TestCatchUpSizeIsLowered(t *testing.T) {
+	if replacedEntrySize <= maxEntrySize {
+		t.Errorf("dragonboat's limit was %d bytes, and is now %d", replacedEntrySize, maxEntrySize)
+	}
+}
