@@ -270,3 +270,12 @@ func (s *openShard) renumber(entry uint64, blocks [][]byte) error {
 	}
 	return s.settle()
 }
+
+// BlocksIn returns the number of an index shard's blocks, without reading them.
+func (r Reader) BlocksIn(key ShardKey) (uint64, error) {
+	shard, err := r.open(key)
+	if shard == nil {
+		return 0, err
+	}
+	return uint64(shard.record.Blocks), err
+}

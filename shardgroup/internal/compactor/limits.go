@@ -21,17 +21,17 @@ func (p *polls) limits() *compaction.Limits {
 // hundreds of blocks, which every query of their tenants has to scan until they are compacted.
 func (p *polls) shareSlots(view schedule.View, config schedule.Config, now planner.Time) (*compaction.Limits, error) {
 	limits := config.Compaction.Limits
-	if p.segmentDecisions < blocksEach-1 {
+	if p.segmentDecisions < blocksEach-1 || limits.Blocks == 0 {
 		return limits, nil
 	}
 	p.segmentDecisions = 0
-	config.Compaction.Limits = &compaction.Limits{Blocks: limits.Blocks}
+	config.Compaction.Limits = &compaction.Limits{Blocks: maxDueJobs}
 	due, err := schedule.CountDue(view, config, now, maxDueJobs)
 	if err != nil {
 		return nil, err
 	}
 	if len(due) > 0 && due[0].Level == 1 && due[0].Jobs == maxDueJobs {
-		return config.Compaction.Limits, nil
+		return &compaction.Limits{Blocks: limits.Blocks}, nil
 	}
 	return limits, nil
 }

@@ -24,13 +24,21 @@ func (p Piece) Command(tenant string) groups.Command {
 	return groups.Command{Kind: raftlogv1.Kind_KIND_DELETE_TENANT, Range: p.Span, Payload: deletion}
 }
 
-// Split divides a deletion into pieces of about the given cost. Each is a part of the whole, and the last one is the
+// cutsMax lets a deletion end within its timeout, at the price of larger pieces. Slow commits allow far fewer cuts.
+const cutsMax = 128
+
+// Split divides a deletion into pieces for a group with the given PieceScale. Each is a part of the whole, and the last one is the
 // whole. So an outdated view can make a piece larger, but cannot change what is deleted.
-func (p Piece) Split(ctx context.Context, v statemachine.View, tenant string, costMax int) ([]Piece, error) {
+func (p Piece) Split(ctx context.Context, v statemachine.View, tenant string, scale int) ([]Piece, error) {
 	items, err := p.items(ctx, v, tenant)
 	if err != nil {
 		return nil, err
 	}
+	total := 0
+	for _, item := range items {
+		total += item.cost
+	}
+	costMax := scale * max(groups.PieceCost, scale*total/cutsMax)
 	part := func(lo, hi, until uint64) Piece {
 		span := &clusterv1.RangeRef{Keyspace: p.Span.Keyspace, Lo: lo, Hi: hi, Epoch: p.Span.Epoch}
 		return Piece{Span: span, Until: until}
@@ -72,8 +80,8 @@ func (p Piece) items(ctx context.Context, v statemachine.View, tenant string) (i
 		if !p.Span.Contains(key.Point) || key.Partition*1000 > p.Until {
 			return nil
 		}
-		blocks, err := v.Index.List(key)
-		items = append(items, item{key.Point, key.Partition, groups.ShardCost + len(blocks)})
+		blocks, err := v.Index.BlocksIn(key)
+		items = append(items, item{key.Point, key.Partition, groups.ShardCost + int(blocks)})
 		return cmp.Or(err, ctx.Err())
 	})
 	if err != nil {

@@ -50,7 +50,7 @@ func (d *Deletions) deleteTenant(ctx context.Context, request *nodev1.DeleteTena
 	err = group.Inspect(func(v statemachine.View) error {
 		for _, ref := range request.GetRanges() {
 			whole := Piece{Span: ref, Until: request.GetUntil()}
-			split, err := whole.Split(ctx, v, tenant, groups.PieceCost*group.PieceScale())
+			split, err := whole.Split(ctx, v, tenant, group.PieceScale())
 			if err != nil {
 				split = []Piece{whole} // The view may hold a half-copied range, which the command then refuses.
 			}

@@ -81,7 +81,7 @@ type Copier struct {
 	whole, checked bool
 	// rounds counts how many times changed rows were sent since the checksums were last compared in full.
 	rounds int
-	// setbacks counts the rounds that were too slow for a fence. A failed fence counts as fenceRounds of them.
+	// setbacks counts the rounds that were too slow for a fence. A fence that times out counts as fenceRounds of them.
 	setbacks int
 	// unsent has the changed rows that the target may not have yet.
 	unsent []*raftlogv1.MovedRow
@@ -361,7 +361,9 @@ func (c *Copier) finish() (Outcome, error) {
 		c.drop()
 		return Outcome{Sealed: true}, nil
 	}
-	c.setbacks += fenceRounds
+	if deadline, limited := short.Deadline(); limited && time.Until(deadline) < c.fenceTimeout()/2 {
+		c.setbacks += fenceRounds // More time would not have prevented an early failure.
+	}
 	outcome, err := c.reopen(err)
 	if err != nil { // The writes that have queued up behind the fence must drain before the next one.
 		c.options.Pause(c.life, c.fenceTimeout()/2)

@@ -122,7 +122,7 @@ func TestMoveOutlastsSlowCommits(t *testing.T) {
 	p.options.Pause = func(_ context.Context, d time.Duration) { paused += d }
 	p.options.WithTimeout = func(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 		timeouts = append(timeouts, d/p.options.FenceTimeout)
-		return context.WithCancel(ctx)
+		return context.WithTimeout(ctx, d/3) // Most of the time has passed.
 	}
 	p.wait = func(_ context.Context, step *raftlogv1.MoveStep) error {
 		if step.GetStep() == complete && len(timeouts) < 4 {

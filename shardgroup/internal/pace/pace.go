@@ -81,7 +81,7 @@ func (p *Pace) Delayed(delay time.Duration, tolerated Tolerance) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now, pressure := time.Now(), float64(delay)/float64(tolerated)
-	if now.Sub(p.movedAt) < moveHold {
+	if now.Sub(p.movedAt) < moveHold && tolerated != Delivery {
 		pressure *= moveWeight
 	}
 	p.peak = max(p.pressure(now), min(pressure, pressureMax))

@@ -41,7 +41,7 @@ func refund(pressure float64) float64 { return min(1, max(0, 2-2*pressure)) }
 
 // conditions are what all buckets of one class on a node have in common.
 type conditions struct {
-	// remembered is like pressure, but decays over longMemory.
+	// remembered is like pressure, but is at most 1, and decays over longMemory.
 	pressure, remembered float64
 	// start is the number of jobs per second with which a bucket starts.
 	start float64
@@ -57,8 +57,8 @@ type bucket struct {
 // after returns the bucket after some time.
 func (b bucket) after(passed time.Duration, c conditions) bucket {
 	next := bucket{returned: decay(b.returned, passed, rateMemory), arriving: decay(b.arriving, passed, rateMemory)}
-	// The starting rate would overload a very small node, so it fades much faster than the gain.
-	start := c.start / math.Pow(1+max(c.pressure, c.remembered), 3)
+	// The starting rate would overload a very small node, so it fades to an eighth.
+	start := c.start / math.Pow(1+c.remembered, 3)
 	// What an average has lost is the number of jobs that it stood for during that time.
 	returned := (b.returned - next.returned) * rateMemory.Seconds()
 	arrived := (b.arriving - next.arriving) * rateMemory.Seconds()

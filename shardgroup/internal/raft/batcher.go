@@ -78,7 +78,8 @@ func newBatcher(send sendEntry, now func() time.Time, metrics *groupMetrics, tra
 func (b *batcher) propose(ctx context.Context, command *raftlogv1.Command, applied func(*raftlogv1.Result)) (*raftlogv1.Result, error) {
 	p := &proposal{ctx: ctx, command: command, size: command.SizeVT(), applied: applied, done: make(chan outcome, 1)}
 	p.lane = laneOf(ctx, command.GetKind())
-	if p.lane == bulk || inBackground(ctx) {
+	// An operator waits for a deletion, which pauses would make time out.
+	if p.lane == bulk && command.GetKind() != raftlogv1.Kind_KIND_DELETE_TENANT || inBackground(ctx) {
 		b.pace.Yield(ctx)
 	}
 	p.queued = time.Now()

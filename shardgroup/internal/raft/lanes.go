@@ -114,12 +114,20 @@ func (g *Replica) PieceScale() int { return g.batcher.commits.pieceScale() }
 // noteDelay tells the pace how long an applied entry's oldest write has taken, or else the entry itself.
 func (b *batcher) noteDelay(batch []*proposal, sent time.Time) {
 	now, oldest := time.Now(), sent
-	b.commits.note(now.Sub(sent), now)
+	work := 0
 	for _, p := range batch {
-		if p.lane == foreground {
+		switch {
+		case p.lane == bulk:
+			work += pieceBytes
+		case p.lane == background:
+			work += p.size
+		case p.queued.Before(oldest):
 			oldest = p.queued
-			break
 		}
+	}
+	// If large pieces counted, their own time would pass for a slow disk, and make the next ones larger still.
+	if work < pieceBytes/16 {
+		b.commits.note(now.Sub(sent), now)
 	}
 	b.pace.Delayed(b.commits.delay(now.Sub(oldest)), pace.Write)
 }

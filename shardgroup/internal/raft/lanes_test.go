@@ -44,17 +44,20 @@ func TestWritesPassBackgroundWork(t *testing.T) {
 func TestSlowCommitsAreNoPressure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, log := newTestBatcher()
+		size := 0
 		commit := func(took time.Duration, times int) float64 {
 			for range times {
 				time.AfterFunc(took, func() { log.release <- nil })
-				_, _ = b.propose(t.Context(), payload(0, 0), nil)
+				_, _ = b.propose(t.Context(), payload(size, 0), nil)
 			}
 			return b.pace.Pressure()
 		}
 		commit(time.Millisecond, 1)
-		if pressure := commit(600*time.Millisecond, 1); pressure < 1 || b.commits.pieceScale() != 1 {
-			t.Errorf("a sudden delay makes a pressure of %g", pressure)
+		size = pieceBytes
+		if pressure := commit(600*time.Millisecond, 70); pressure < 1 || b.commits.pieceScale() != 1 {
+			t.Errorf("slow pieces make a pressure of %g", pressure)
 		}
+		size = 0
 		if pressure := commit(600*time.Millisecond, 70); pressure > 0.01 || b.commits.pieceScale() != pieceScaleMax {
 			t.Errorf("a disk that stays slow makes a pressure of %g", pressure)
 		}

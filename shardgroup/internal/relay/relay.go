@@ -40,6 +40,8 @@ const (
 	// with the number of groups.
 	gatherTransfers       = 96
 	gatherEach, gatherMax = outboxGather / 4, 4 * time.Second
+	// usualDelivery is the time that a large batch may take without any overload.
+	usualDelivery = 2 * time.Second
 	// relayLog is the minimum time between two warnings about the failures of one relay.
 	relayLog = 30 * time.Second
 	// quietAttempts is the number of deliveries to a group that may fail in a row without a warning. They take about 10 s.
@@ -217,7 +219,7 @@ func (t *tenure) step() (wait, rest time.Duration) {
 			outcomes, err := t.send(batch, attempt, t.group.PieceScale())
 			// A slow destination keeps compaction from growing. It does not reduce it, because other groups may cope.
 			if err == nil {
-				t.node.options.Pace.Delayed(min(time.Since(started), time.Duration(pace.Delivery)), pace.Delivery)
+				t.node.options.Pace.Delayed(min(time.Since(started)-usualDelivery, time.Duration(pace.Delivery)), pace.Delivery)
 			}
 			t.metrics.sent(len(batch.Transfers), time.Since(started))
 			t.metrics.aged(batch, outcomes, t.group.Clock.Now())

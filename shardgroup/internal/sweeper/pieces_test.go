@@ -64,7 +64,7 @@ func TestWorkOfBulkCommands(t *testing.T) {
 	}
 	deletion := func(g *sweptGroup, v statemachine.View) (commands []groups.Command, err error) {
 		whole := deletions.Piece{Span: allTenants, Until: uint64(g.now.Add(-time.Minute).UnixMilli())}
-		pieces, err := whole.Split(t.Context(), v, "a", groups.PieceCost)
+		pieces, err := whole.Split(t.Context(), v, "a", 1)
 		for i, piece := range pieces {
 			if piece.Until > whole.Until || i == 0 && piece.Until != whole.Until {
 				t.Errorf("piece %d has the cutoff %d, and the whole %d", i, piece.Until, whole.Until)
