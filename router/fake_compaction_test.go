@@ -317,7 +317,7 @@ func (n *fakeNode) PlanRetention(ctx context.Context, in *nodev1.PlanRetentionRe
 // ControlCompaction pauses and resumes groups. For job actions it only checks that the group owns the job.
 func (n *fakeNode) ControlCompaction(ctx context.Context, in *nodev1.ControlCompactionRequest) (*nodev1.ControlCompactionResponse, error) {
 	var refs []*clusterv1.RangeRef
-	if tenant, shard, _, err := metastorev1.ParseJobName(in.GetJob()); err == nil {
+	if tenant, shard, _, err := metastorev1.ParseJobName(in.GetJob()); err == nil && tenant != "stray" {
 		at := fanout.PointSpan(tenant, shard)
 		n.cluster.mu.Lock()
 		epoch := n.cluster.truth.Lookup(at.Keyspace, at.Lo).GetEpoch()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -154,6 +155,20 @@ func TestControl(t *testing.T) {
 	answer, err = control(resume, "")
 	if err != nil || answer.Groups[3].Error == "" || answer.Groups[3].Changed || !answer.Groups[0].Changed {
 		t.Errorf("got %v, %v", answer, err)
+	}
+	c.setBefore(nil)
+
+	// A job that only deletes objects may be in any group.
+	for holder := uint64(2); holder <= 5; holder++ {
+		c.setBefore(func(e entry) error {
+			if e.group != holder {
+				return status.Error(codes.InvalidArgument, "there is no job")
+			}
+			return nil
+		})
+		if answer, err := control(cancel, "29731c4868fb30e3-Tstray-S1-L1"); err != nil || answer.Groups[0].GroupId != holder {
+			t.Errorf("a job in group %d: got %v, %v", holder, answer, err)
+		}
 	}
 	c.setBefore(nil)
 

@@ -201,6 +201,15 @@ func (s *Service) controlJob(
 			}
 			return nil, err
 		})
+	if status.Code(err) == codes.InvalidArgument {
+		// A job that only deletes objects may be in a group that has the tenant's tombstones, but not its range.
+		all, _ := s.controlGroups(ctx, nil, control)
+		for _, group := range all.GetGroups() {
+			if group.GetError() == "" {
+				return &adminv1.ControlCompactionResponse{Groups: []*adminv1.GroupControl{group}}, nil
+			}
+		}
+	}
 	if err != nil {
 		return nil, err
 	}
