@@ -410,6 +410,8 @@ func TestLateStateOfAFinishedMirrorIsIgnored(t *testing.T) {
 		land := func(ctx context.Context) error { return s.objects.Put(ctx, "skerry-mirror.json", late) }
 		s.must(s.until((*mirror.Mirror).Follow, s.prints("in sync"), land, s.prints("in sync"), s.prints("in sync")))
 		s.copyAll()
+		s.must(land(s.life))
+		s.wantError(s.until((*mirror.Mirror).Follow, s.ends), "start anew with an empty target")
 	})
 }
 

@@ -310,7 +310,9 @@ func (o *operation) switchToSkerry(ctx context.Context) error {
 		stop()
 		return err
 	}
-	err = old.uninstall()
+	// A running mirror repairs its state after a late write of the previous one. A stopped one must start anew.
+	o.model.bucket.landLate()
+	err = errors.Join(old.uninstall(), s.prints(ctx, "full pass in"), s.prints(ctx, "full pass in"))
 	o.linger(ctx, 2*time.Minute)
 	stop()
 	o.linger(ctx, time.Minute) // The source compacts, and deletes objects, while no mirror runs.

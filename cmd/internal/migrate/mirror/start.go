@@ -64,6 +64,11 @@ func (m *Mirror) start(ctx context.Context, finishing bool) error {
 			owner.ClusterID, ownerName)
 	default:
 		err = m.begin(ctx, cluster, earlier{owner: ownerContent, state: stateContent})
+		if err != nil && owner.Mirror && !owner.Released && !owner.Finished && owner.ClusterID != record.ID {
+			// Without its list of segments, a mirror would leave compacted ones in the target.
+			err = fmt.Errorf("the last mirror cannot continue, because %s was deleted or overwritten while it did not run: "+
+				"start anew with an empty target: %w", stateName, err)
+		}
 	}
 	if err != nil {
 		return err
