@@ -33,6 +33,8 @@ var (
 	// startRates are in jobs per second and CPU. Under pressure, the classes share the node in this proportion. A job
 	// of segments causes up to 30 others, which are thus finished before more are started.
 	startRates = [classes]float64{Segments: 2, Blocks: 60}
+	// batches are the fewest tokens that are handed out. Each assignment costs two Raft entries, however small it is.
+	batches = [classes]float64{Segments: 1, Blocks: 8}
 	// jobSources are the default sizes of jobs.
 	jobSources = [classes]float64{Segments: 20, Blocks: 10}
 )
@@ -40,10 +42,10 @@ var (
 // Tolerance is the delay that makes a pressure of 1.
 type Tolerance time.Duration
 
-// The tolerances of writes and polls are a quarter of their clients' timeouts.
+// The tolerances of writes and polls are far below their timeouts, because calls also wait before they are measured.
 const (
-	Write    = Tolerance(500 * time.Millisecond)
-	Poll     = Tolerance(1250 * time.Millisecond)
+	Write    = Tolerance(300 * time.Millisecond)
+	Poll     = Tolerance(time.Second)
 	Delivery = Tolerance(4 * time.Second)
 )
 
@@ -135,7 +137,9 @@ func (p *Pace) flow(group uint64, class Class, now time.Time) *flow {
 	}
 	start := startRates[class] * float64(runtime.GOMAXPROCS(0)) / sharing
 	remembered := decay(p.longPeak, now.Sub(p.peakAt), longMemory)
-	f.bucket = f.after(now.Sub(f.updated), conditions{pressure: p.pressure(now), remembered: remembered, start: start})
+	f.bucket = f.after(now.Sub(f.updated), conditions{
+		pressure: p.pressure(now), remembered: remembered, start: start, batch: batches[class],
+	})
 	f.updated = now
 	return f
 }
@@ -152,7 +156,9 @@ func (p *Pace) Allowed(group uint64) (jobs Jobs) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for class := range classes {
-		jobs[class] = max(0, int(p.flow(group, class, time.Now()).tokens))
+		if tokens := p.flow(group, class, time.Now()).tokens; tokens >= batches[class] {
+			jobs[class] = int(tokens)
+		}
 	}
 	return jobs
 }
@@ -169,7 +175,7 @@ func (p *Pace) Decided(group uint64, assigned, returned Jobs) {
 			continue
 		}
 		f.used = now
-		if f.tokens < 1 {
+		if f.tokens < batches[class] {
 			f.emptied = now
 		}
 	}

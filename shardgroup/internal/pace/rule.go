@@ -45,6 +45,8 @@ type conditions struct {
 	pressure, remembered float64
 	// start is the number of jobs per second with which a bucket starts.
 	start float64
+	// batch is the number of tokens that a bucket can always hold.
+	batch float64
 }
 
 // bucket is a token bucket for one class of jobs in one group.
@@ -63,7 +65,7 @@ func (b bucket) after(passed time.Duration, c conditions) bucket {
 	returned := (b.returned - next.returned) * rateMemory.Seconds()
 	arrived := (b.arriving - next.arriving) * rateMemory.Seconds()
 	earned := max(start*passed.Seconds()+(c.gain()-refund(c.pressure))*returned, keptShare*arrived)
-	most := 1 + idleSeconds*start + savedSeconds*max(c.gain()*next.returned, keptShare*next.arriving)
+	most := c.batch + idleSeconds*start + savedSeconds*max(c.gain()*next.returned, keptShare*next.arriving)
 	next.tokens = min(b.tokens+earned, most)
 	return next
 }
