@@ -24,6 +24,15 @@ import (
 type acknowledging struct {
 	metastorev1.UnimplementedIndexServiceServer
 	metastorev1.UnimplementedMetadataQueryServiceServer
+	metastorev1.UnimplementedTenantServiceServer
+}
+
+func (acknowledging) GetTenants(context.Context, *metastorev1.GetTenantsRequest) (*metastorev1.GetTenantsResponse, error) {
+	return &metastorev1.GetTenantsResponse{}, nil
+}
+
+func (acknowledging) GetTenant(context.Context, *metastorev1.GetTenantRequest) (*metastorev1.GetTenantResponse, error) {
+	return &metastorev1.GetTenantResponse{}, nil
 }
 
 func (acknowledging) AddBlock(context.Context, *metastorev1.AddBlockRequest) (*metastorev1.AddBlockResponse, error) {
@@ -51,6 +60,7 @@ func options(t *testing.T, cluster adminv1.AdminServiceServer, steps ...string) 
 	listener, server := bufconn.Listen(1<<20), grpc.NewServer()
 	metastorev1.RegisterIndexServiceServer(server, acknowledging{})
 	metastorev1.RegisterMetadataQueryServiceServer(server, acknowledging{})
+	metastorev1.RegisterTenantServiceServer(server, acknowledging{})
 	adminv1.RegisterAdminServiceServer(server, cluster)
 	var serving sync.WaitGroup
 	serving.Go(func() { server.Serve(listener) }) //nolint:errcheck // stopped
