@@ -74,6 +74,15 @@ func TestBenchMixed(t *testing.T) {
 type full struct {
 	metastorev1.UnimplementedMetadataQueryServiceServer
 	metastorev1.UnimplementedIndexServiceServer
+	metastorev1.UnimplementedTenantServiceServer
+}
+
+func (full) GetTenants(context.Context, *metastorev1.GetTenantsRequest) (*metastorev1.GetTenantsResponse, error) {
+	return &metastorev1.GetTenantsResponse{}, nil
+}
+
+func (full) GetTenant(context.Context, *metastorev1.GetTenantRequest) (*metastorev1.GetTenantResponse, error) {
+	return &metastorev1.GetTenantResponse{}, nil
 }
 
 func (full) QueryMetadata(context.Context, *metastorev1.QueryMetadataRequest) (*metastorev1.QueryMetadataResponse, error) {
@@ -92,6 +101,7 @@ func TestBenchMixedCountsRefusals(t *testing.T) {
 	server := grpc.NewServer()
 	metastorev1.RegisterIndexServiceServer(server, full{})
 	metastorev1.RegisterMetadataQueryServiceServer(server, full{})
+	metastorev1.RegisterTenantServiceServer(server, full{})
 	var serving sync.WaitGroup
 	serving.Go(func() { server.Serve(listener) }) //nolint:errcheck // stopped
 	t.Cleanup(serving.Wait)

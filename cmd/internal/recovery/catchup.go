@@ -12,6 +12,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
+	"github.com/skerrydb/skerry/internal/refusal"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -59,7 +60,7 @@ func (i *clusterIndex) afterRestore(ctx context.Context, bucket objects.Bucket, 
 		return nil, err
 	}
 	options.Since = time.Time{} // Rewrites, undos and imports change blocks of any age.
-	options.Restored = &rebuild.Restored{Index: i, At: time.Unix(0, r.GetTakenAt()), DropAbsent: dropAbsent}
+	options.Restored = &rebuild.Restored{Index: i, At: time.Unix(0, r.GetTakenAt()), Buried: refusal.Buried, DropAbsent: dropAbsent}
 	if options.DryRun {
 		return r, nil
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
 	"github.com/skerrydb/skerry/internal/partial"
 	"github.com/skerrydb/skerry/internal/retry"
+	"github.com/skerrydb/skerry/planner/retention"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -240,8 +241,10 @@ func (i *clusterIndex) tombstones(ctx context.Context) (rebuild.Tombstones, []st
 			// Retention dates its tombstones a day ahead. The margin is for clocks that differ.
 			if since := time.Unix(0, info.GetSince()+group.GetList().GetLag()); time.Until(since) > time.Minute {
 				all.NoteUndoable(info.GetTombstone())
+			} else if retention.IsTombstoneName(info.GetTombstone().GetBlocks().GetName()) {
+				all.NoteExpired(info.GetTombstone(), since)
 			} else {
-				all.NoteSince(info.GetTombstone(), since)
+				all.Note(info.GetTombstone())
 			}
 		}
 		for tenant, until := range group.GetList().GetDeletedTenants() {

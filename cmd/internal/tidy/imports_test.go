@@ -62,6 +62,10 @@ var borders = []border{
 		reason: "every part of a server writes events, so it must know none of them",
 	},
 	{
+		folder: "internal/synthetic", ours: []string{"proto"},
+		reason: "benchmarks and the demo share it, so it must know no server",
+	},
+	{
 		folder: "internal/profileids", ours: []string{"internal/profileids", "proto"},
 		reason: "commands read the profiles of objects, and the tests of several folders write them",
 	},
@@ -117,7 +121,7 @@ var borders = []border{
 		folder: "bench",
 		ours: []string{
 			"bench", "proto", "internal/history", "internal/subprocess", "internal/cgroup", "internal/retry", "internal/testworker",
-			"internal/profileids",
+			"internal/profileids", "internal/synthetic",
 		},
 		reason: "an outside client checks answers only if it shares nothing with those who give them",
 	},

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skerrydb/skerry/internal/refusal"
 	"github.com/skerrydb/skerry/internal/shell"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -126,17 +125,18 @@ func (f *facts) classify(o *object) {
 // noteRefusal records why the index has refused a block. A block under a partition's final tombstone has expired, and
 // must not keep a catch-up open, because no worker runs until that ends (invariant expired-blocks-hold-up-nothing).
 func (f *facts) noteRefusal(o *object, reason string) {
-	if f.options.Restored == nil || !strings.Contains(reason, refusal.Buried) {
+	restored := f.options.Restored
+	if restored == nil || restored.Buried == "" || !strings.Contains(reason, restored.Buried) {
 		o.reject(Refused, reason)
 		return
 	}
 	// The lost cluster may have finished the tombstone, and then got a late block, or an object that was uploaded again.
 	if o.entry.Modified.After(f.options.Restored.At) {
 		o.reject(Refused, "retention is deleting the block's partition, but the object is newer than the backup: move it out "+
-			"of the bucket, and repeat the command; once skerry tombstones list no longer shows the partition, put it back and rebuild")
+			"of the bucket, and repeat the command; put it back and rebuild once the partition has no tombstone: skerry tombstones list")
 		return
 	}
-	o.reject(Tombstoned, refusal.Buried)
+	o.reject(Tombstoned, restored.Buried)
 	o.doomed = true
 }
 

@@ -19,6 +19,8 @@ type Restored struct {
 	}
 	// At is the time of the backup.
 	At time.Time
+	// Buried is a part of the error with which the index refuses a block under a partition's final tombstone.
+	Buried string
 	// DropAbsent also removes blocks whose objects are gone and that have no compaction result. It is off by default, because all
 	// blocks would match that description if the wrong bucket were configured.
 	DropAbsent bool

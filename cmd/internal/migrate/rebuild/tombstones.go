@@ -8,7 +8,6 @@ import (
 	"github.com/oklog/ulid/v2"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skerrydb/skerry/planner/retention"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -36,10 +35,10 @@ type directory struct {
 }
 
 // Note records a tombstone.
-func (t *Tombstones) Note(tombstone *metastorev1.Tombstones) { t.NoteSince(tombstone, time.Time{}) }
+func (t *Tombstones) Note(tombstone *metastorev1.Tombstones) { t.note(tombstone, true, time.Time{}) }
 
-// NoteSince records a tombstone that no undo could withdraw from the given time on.
-func (t *Tombstones) NoteSince(tombstone *metastorev1.Tombstones, since time.Time) {
+// NoteExpired records a tombstone of retention that no undo could withdraw from the given time on.
+func (t *Tombstones) NoteExpired(tombstone *metastorev1.Tombstones, since time.Time) {
 	t.note(tombstone, true, since)
 }
 
@@ -58,7 +57,7 @@ func (t *Tombstones) note(tombstone *metastorev1.Tombstones, final bool, since t
 			if id, err := metastorev1.ParseID(text); err == nil {
 				at := blockobject.Of(blocks.GetTenant(), blocks.GetShard(), blocks.GetCompactionLevel(), id)
 				t.blocks[at] = t.blocks[at] || final
-				if final && retention.IsTombstoneName(blocks.GetName()) {
+				if !since.IsZero() {
 					t.ofRetention[at] = since
 				}
 			}
