@@ -345,6 +345,7 @@ func (l *life) checkEmpty() {
 	}
 	rows := quantities{}
 	l.countRows(rows)
+	rows["rows scans"] -= float64(*lifeNodes) // The limited tenant's group keeps its one row for baselines, now empty.
 	for _, name := range slices.Sorted(maps.Keys(rows)) {
 		if rows[name] > 0 && !lasting.MatchString(name) {
 			l.Errorf("%s is %.0f after all data has expired", name, rows[name])
