@@ -15,7 +15,7 @@ import (
 const pagedQueue, pileJobs = 28, 34
 
 // pileUp gives a tenant's shard a queue of level 1 that is stored in pages. While the other workers are away, one
-// worker takes all jobs of a backlog of segments at once, and then no others. The returned function brings them back.
+// worker takes all jobs of a backlog of segments, and then no others. The returned function brings them back.
 func (o *operation) pileUp(ctx context.Context, t *tenant) (end func()) {
 	o.piling.Store(true)
 	o.say("piles up blocks of %s", t.name)
@@ -33,9 +33,15 @@ func (o *operation) pileUp(ctx context.Context, t *tenant) (end func()) {
 	w := &worker{simulation: o.simulation, jobs: map[string]*job{}}
 	working, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	for capacity := uint32(pileJobs + shards); !o.workersStopped.Load() && sleep(working, pollInterval); capacity = 0 {
+	// The pace hands the jobs out over several polls. Until one brings none, the worker keeps its results to itself.
+	for held := -1; len(w.jobs) > held && len(w.jobs) < 2*pileJobs && !o.workersStopped.Load(); {
+		held = len(w.jobs)
+		sleep(working, 2*time.Second)
+		w.poll(ctx, w.jobs.Poll(2*pileJobs))
+	}
+	for !o.workersStopped.Load() && sleep(working, pollInterval) {
 		request := w.reports()
-		request.JobCapacity = capacity
+		request.JobCapacity = 0
 		if w.poll(ctx, request); len(w.jobs) == 0 {
 			break
 		}
