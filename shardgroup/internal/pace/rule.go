@@ -58,6 +58,8 @@ type bucket struct {
 
 // after returns the bucket after some time.
 func (b bucket) after(passed time.Duration, c conditions) bucket {
+	// A node can take segments far faster than it can compact them, so arrivals earn no more than the starting rate.
+	b.arriving = min(b.arriving, c.start/keptShare)
 	next := bucket{returned: decay(b.returned, passed, rateMemory), arriving: decay(b.arriving, passed, rateMemory)}
 	// The starting rate would overload a very small node, so it fades to an eighth.
 	start := c.start / math.Pow(1+c.remembered, 3)
