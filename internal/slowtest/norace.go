@@ -2,4 +2,5 @@
 
 package slowtest
 
-const raceDetector = false
+// RaceDetector reports whether the tests were built with -race.
+const RaceDetector = false

@@ -2,4 +2,5 @@
 
 package slowtest
 
-const raceDetector = true
+// RaceDetector reports whether the tests were built with -race.
+const RaceDetector = true

@@ -9,7 +9,7 @@ import "testing"
 // too slow even for that run should check testing.Short itself.
 func Skip(t testing.TB) {
 	t.Helper()
-	if testing.Short() && !raceDetector {
+	if testing.Short() && !RaceDetector {
 		t.Skip("this test is slow, so -short skips it")
 	}
 }

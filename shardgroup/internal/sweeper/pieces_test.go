@@ -98,9 +98,12 @@ func TestWorkOfBulkCommands(t *testing.T) {
 		for _, command := range commands {
 			work = append(work, g.allocations(command))
 		}
-		t.Log(name, work)
-		if left := g.listed(); slices.Max(work) > allocationsMax || len(work) > 50 || !slices.Equal(left, stay) {
-			t.Errorf("%s leaves %d blocks, want %d; the allocations of its commands are %v", name, len(left), len(stay), work)
+		if left := g.listed(); len(work) > 50 || !slices.Equal(left, stay) {
+			t.Errorf("%s takes %d commands and leaves %d blocks, want %d blocks", name, len(work), len(left), len(stay))
+		}
+		// Under the race detector, Pebble's self-checks make randomly chosen iterators copy every key that they pass.
+		if slices.Max(work) > allocationsMax && !slowtest.RaceDetector {
+			t.Errorf("the allocations of the commands of %s are %v, want at most %d", name, work, allocationsMax)
 		}
 	}
 }
