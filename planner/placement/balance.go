@@ -59,7 +59,17 @@ func (w balancer) balanceReplicas() {
 			w.addReplica(m.group, m.to, "%s, which has %d replicas, compared with %d on the new node", place, from.load, m.to.load)
 		}
 		from.hold(m.group, -1)
+		if slices.ContainsFunc(w.nodes, (*node).lacksCPU) {
+			return
+		}
 	}
+}
+
+// lacksCPU reports whether a node is too busy for several moves at once. A new replica replays its group's log at full
+// speed, and a few of them can starve the node's other groups until they lose their leaders.
+func (n *node) lacksCPU() bool {
+	cpu := n.report.GetCpu()
+	return n.alive && cpu.GetBusy() > cpu.GetCores()/2
 }
 
 // bestMove returns the move with the highest gain. Its group is nil if no move gains anything.
