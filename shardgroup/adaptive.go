@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	planner "github.com/skerrydb/skerry/planner/adaptive"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -29,6 +30,8 @@ type adaptivePlacement struct {
 	counters atomic.Pointer[adaptive.Counters]
 	// manager is set only while this node leads the directory.
 	manager atomic.Pointer[adaptive.Manager]
+	// abandoned is set only while this node leads the directory without a manager.
+	abandoned atomic.Pointer[nodev1.Finding]
 }
 
 // SpreadDatasets enables adaptive placement on the node. The node then counts the blocks that it adds. While it leads the
@@ -69,10 +72,8 @@ func (a *adaptivePlacement) Counting(block *metastorev1.BlockMeta) func(*raftlog
 
 // run manages adaptive placement while this replica leads the directory.
 func (a *adaptivePlacement) run(ctx context.Context, epoch uint64) {
-	select {
-	case <-ctx.Done():
+	if !a.awaitStart(ctx) {
 		return
-	case <-a.begun:
 	}
 	g := a.node.host.Replica(clusterv1.DirectoryGroup)
 	if g == nil {
@@ -84,8 +85,29 @@ func (a *adaptivePlacement) run(ctx context.Context, epoch uint64) {
 	m.Run(ctx)
 }
 
-// Findings returns the problems of adaptive placement, if this node runs its manager.
+// awaitStart reports whether adaptive placement was enabled before the context ended. Until then it watches for rules
+// that an earlier run has left behind.
+func (a *adaptivePlacement) awaitStart(ctx context.Context) bool {
+	defer a.abandoned.Store(nil)
+	for {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-a.begun:
+			return true
+		case <-time.After(time.Minute):
+		}
+		if bucket := a.node.bucket.Store(); bucket != nil && a.node.bucket.TakenOver() {
+			a.abandoned.Store(adaptive.Abandoned(ctx, bucket, a.node.clock.Time()))
+		}
+	}
+}
+
+// Findings returns the problems of adaptive placement, if this node leads the directory.
 func (a *adaptivePlacement) Findings() []*nodev1.Finding {
+	if finding := a.abandoned.Load(); finding != nil {
+		return []*nodev1.Finding{finding}
+	}
 	if m := a.manager.Load(); m != nil {
 		if finding := m.Finding(); finding != nil {
 			return []*nodev1.Finding{finding}
@@ -136,6 +158,12 @@ var _ adaptive.Sharer = placedCluster{}
 
 // TakenOver implements adaptive.Sharer.
 func (c placedCluster) TakenOver() bool { return c.node.bucket.TakenOver() }
+
+var _ adaptive.Saver = placedCluster{}
+
+func (c placedCluster) FewerObjects() bool {
+	return c.node.cluster.Map().Proto().GetCluster().GetSettings().GetFewerObjects()
+}
 
 func (c placedCluster) Overrides() (map[string]planner.Override, error) {
 	if c.node.overrides == nil {

@@ -229,6 +229,7 @@ func (d *directoryReplica) tourChanges(round uint64, format uint32) {
 	}
 	settings := &clusterv1.Settings{ReplicationFactor: 3, DirectoryReplicas: 3, JobSegments: 20 + uint32(round)}
 	settings.Merging = clusterv1.FeatureMerging.In(format)
+	settings.FewerObjects = clusterv1.FeatureFewerObjects.In(format)
 	settings.PartialQueries = clusterv1.FeaturePartialQueries.In(format)
 	change(&raftlogv1.TakeOver{}, &raftlogv1.ChangeSettings{Settings: settings},
 		&raftlogv1.CreateGroup{NodeIds: []string{"a"}, Tenant: "acme"})

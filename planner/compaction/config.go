@@ -15,7 +15,7 @@
 // Turns.Make lets tenants take turns above level 0 instead.
 //
 // There is one queue for each level, tenant and shard. The cost of Make does not depend on the length of the queues. It needs one
-// seek and at most BlocksMax+1 rows for each job, and a few seeks for each level. Make also skips rows whose stream has a full
+// seek and one row for each source of a job, and a few seeks for each level. Make also skips rows whose stream has a full
 // outbox, but at most SkipsMax per level.
 package compaction
 
@@ -25,6 +25,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/planner"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
 // Level holds the limits for jobs whose source blocks have the same compaction level.
@@ -64,6 +65,21 @@ type Config struct {
 	SegmentBytesMax uint64
 	// BlockBytesMax is the same for the higher levels. With a limit, the view must implement BlockSizeView.
 	BlockBytesMax uint64
+	// Shared, if set, lets jobs of segments grow beyond BlocksMax. It reports whether so many services share a shard that
+	// its jobs should wait for more segments. The view must then implement SizeView.
+	Shared func(shard uint32) bool
+}
+
+// sources returns how many blocks the next job of a queue takes. Until it is overdue, the queue waits for that many.
+func (c Config) sources(key Key, now planner.Time) int {
+	rules := c.Levels[key.Level]
+	switch {
+	case key.Level > 0 || c.Shared == nil:
+		return rules.BlocksMax
+	case key.Oldest.Add(rules.AgeMax) < now, c.Shared(key.Shard):
+		return max(rules.BlocksMax, clusterv1.MaxJobSegments)
+	}
+	return rules.BlocksMax
 }
 
 func (c Config) bytesMax(level uint32) uint64 {

@@ -51,7 +51,7 @@ func CountDue(view View, config Config, now planner.Time, level uint32, limit in
 			return Due{}, err
 		}
 		if !blocked {
-			due.Add(max(1, key.Blocks/m.rules.BlocksMax), key.Oldest)
+			due.Add(max(1, key.Blocks/config.sources(key, now)), key.Oldest)
 		}
 		if due.Jobs >= limit || blocked && m.skip() {
 			break
@@ -75,8 +75,16 @@ func (m *maker) dueKeys(level uint32) iter.Seq2[Key, error] {
 				return
 			}
 		}
-		if queued {
-			m.view.FullKeys(level, m.rules.BlocksMax, cutoff)(yield)
+		if !queued {
+			return
+		}
+		for key, err := range m.view.FullKeys(level, m.rules.BlocksMax, cutoff) {
+			if err == nil && m.config.Shared != nil && key.Blocks < m.config.sources(key, m.now) {
+				continue
+			}
+			if !yield(key, err) {
+				return
+			}
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/bill"
 	"github.com/skerrydb/skerry/planner"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
@@ -234,7 +235,7 @@ func (m *maker) take(key Key) error {
 	key.Oldest = batch[0].At // the key may be from an earlier plan
 	reason := planner.Reason{Have: int64(len(batch)), At: key.Oldest}
 	switch {
-	case len(batch) == m.rules.BlocksMax, next != nil && !closed:
+	case len(batch) == m.config.sources(key, m.now), next != nil && !closed:
 		reason.Code = planner.BatchFull
 	case closed:
 		reason.Code = planner.SpanClosed
@@ -261,7 +262,7 @@ func (m *maker) take(key Key) error {
 	}
 	key.Blocks -= len(batch)
 	key.Oldest = next.At
-	if m.aged(key.Oldest) || key.Blocks >= m.rules.BlocksMax {
+	if m.aged(key.Oldest) || key.Blocks >= m.config.sources(key, m.now) {
 		heap.Push(&m.open, key)
 	}
 	return nil
@@ -274,12 +275,18 @@ func (m *maker) aged(oldest planner.Time) bool { return oldest.Add(m.rules.AgeMa
 func (m *maker) batch(key Key, after Place) (batch []Place, next *Place, closed bool, err error) {
 	var span span
 	var bytes uint64
+	sources := m.config.sources(key, m.now)
+	bytesMax := cmp.Or(m.config.bytesMax(key.Level), math.MaxUint64)
+	weighs := bytesMax < math.MaxUint64 || sources > m.rules.BlocksMax
 	for place, err := range m.view.Blocks(key.Level, key.Tenant, key.Shard, after) {
 		if err != nil {
 			return nil, nil, false, err
 		}
-		if len(batch) == m.rules.BlocksMax {
+		if len(batch) == sources {
 			return batch, &place, false, nil
+		}
+		if len(batch) == m.rules.BlocksMax {
+			bytesMax = min(bytesMax, bill.LargeJobBytes)
 		}
 		fits, err := span.extend(place.ID, m.config.SpanMax)
 		if err != nil {
@@ -288,12 +295,14 @@ func (m *maker) batch(key Key, after Place) (batch []Place, next *Place, closed 
 		if !fits {
 			return batch, &place, true, nil
 		}
-		size, err := m.countedBytes(key, place)
-		if err != nil {
-			return nil, nil, false, err
+		if weighs {
+			size, err := m.blockBytes(key, place)
+			if err != nil {
+				return nil, nil, false, err
+			}
+			bytes += min(size, math.MaxUint64/2/uint64(sources)) // so that the sum cannot overflow
 		}
-		bytes += size
-		if len(batch) > 0 && bytes > m.config.bytesMax(key.Level) {
+		if len(batch) > 0 && bytes > bytesMax {
 			return batch, &place, false, nil
 		}
 		batch = append(batch, place)
@@ -301,19 +310,15 @@ func (m *maker) batch(key Key, after Place) (batch []Place, next *Place, closed 
 	return batch, nil, false, nil
 }
 
-// countedBytes returns the size that a block counts towards the size limit of its job.
-func (m *maker) countedBytes(key Key, place Place) (size uint64, err error) {
-	if m.config.bytesMax(key.Level) == 0 {
-		return 0, nil
-	}
+// blockBytes returns the size of a queued block's object.
+func (m *maker) blockBytes(key Key, place Place) (uint64, error) {
 	if sizes, ok := m.view.(BlockSizeView); ok {
-		size, err = sizes.BlockBytes(key.Tenant, key.Shard, place.ID)
-	} else if sizes, ok := m.view.(SizeView); ok && key.Level == 0 {
-		size, err = sizes.SegmentBytes(key.Shard, place.ID)
-	} else {
-		err = errors.New("a size limit for jobs is set, but the view of the compaction queues cannot report the sizes of blocks")
+		return sizes.BlockBytes(key.Tenant, key.Shard, place.ID)
 	}
-	return min(size, math.MaxUint64/2/uint64(m.rules.BlocksMax)), err // so that the sum cannot overflow
+	if sizes, ok := m.view.(SizeView); ok && key.Level == 0 {
+		return sizes.SegmentBytes(key.Shard, place.ID)
+	}
+	return 0, errors.New("a size limit for jobs is set, but the view of the compaction queues cannot report the sizes of blocks")
 }
 
 func (m *maker) add(job Job) {

@@ -16,6 +16,8 @@ type Coverage struct {
 	Data, Queries, Jobs, Merges, Deleted, Partitions, Faults int64
 	// LongQueues counts the queues that have grown long enough for pages.
 	LongQueues int64
+	// LargeJobs counts the jobs with more segments than by default.
+	LargeJobs  int64
 	Operations map[string]int
 	Pairs      map[Pair]int
 }
@@ -27,6 +29,7 @@ func (c *Coverage) Add(other Coverage) {
 	}
 	c.ClusterTime += other.ClusterTime
 	c.Merges += other.Merges
+	c.LargeJobs += other.LargeJobs
 	c.LongQueues += other.LongQueues
 	c.Data, c.Queries, c.Jobs = c.Data+other.Data, c.Queries+other.Queries, c.Jobs+other.Jobs
 	c.Deleted, c.Partitions, c.Faults = c.Deleted+other.Deleted, c.Partitions+other.Partitions, c.Faults+other.Faults
@@ -40,9 +43,9 @@ func (c *Coverage) Add(other Coverage) {
 
 func (c Coverage) String() string {
 	return fmt.Sprintf("%s of cluster time, %d data, %d queries, %d jobs, %d merges, %d paged queues, "+
-		"%d objects and %d expired partitions deleted, %d faults, %d of %d pairs of operations",
+		"%d large jobs, %d objects and %d expired partitions deleted, %d faults, %d of %d pairs of operations",
 		c.ClusterTime.Round(time.Second), c.Data, c.Queries, c.Jobs, c.Merges, c.LongQueues,
-		c.Deleted, c.Partitions, c.Faults, len(c.Pairs), len(kinds)*len(kinds))
+		c.LargeJobs, c.Deleted, c.Partitions, c.Faults, len(c.Pairs), len(kinds)*len(kinds))
 }
 
 // Table formats a row for each operation: its number of successes, and then how often each operation followed it. Columns are ordered like rows.
@@ -61,8 +64,8 @@ func (c Coverage) Table() string {
 func (s *simulation) coverage() Coverage {
 	c := Coverage{
 		ClusterTime: time.Since(s.model.start), Queries: s.queries.Load(), Jobs: s.compacted.Load(), Deleted: s.deleted.Load(),
-		LongQueues: s.longQueues.Load(),
-		Merges:     s.merged.Load(), Partitions: s.partitions.Load(), Faults: s.injected.Load(), Operations: map[string]int{}, Pairs: map[Pair]int{},
+		LongQueues: s.longQueues.Load(), LargeJobs: s.largeJobs.Load(),
+		Merges: s.merged.Load(), Partitions: s.partitions.Load(), Faults: s.injected.Load(), Operations: map[string]int{}, Pairs: map[Pair]int{},
 	}
 	for _, t := range s.model.tenants {
 		c.Data += int64(len(t.data))

@@ -19,17 +19,9 @@ const pagedQueue, pileJobs = 28, 34
 func (o *operation) pileUp(ctx context.Context, t *tenant) (end func()) {
 	o.piling.Store(true)
 	o.say("piles up blocks of %s", t.name)
-	for range pileJobs * o.scale.compaction.Compaction.Levels[0].BlocksMax {
-		if !sleep(ctx, 10*time.Millisecond) {
-			break
-		}
-		id := ulid.Make()
-		var d *datum
-		o.model.locked(func() { d = t.send(0, id.Timestamp()) })
-		if o.flush(o.life, id, 1, []*datum{d}); time.Since(id.Timestamp()) >= addTimeout {
-			break // During an outage the rest would take half an hour.
-		}
-	}
+	// Large jobs would make too few blocks. If a change of the setting fails, the run only covers less.
+	_ = o.live.Load().changeSettings(ctx, func(s *clusterv1.Settings) { s.JobSegments = clusterv1.MinJobSegments })
+	o.sendSegments(ctx, t, pileJobs*clusterv1.MinJobSegments)
 	w := &worker{simulation: o.simulation, jobs: map[string]*job{}}
 	working, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -55,5 +47,18 @@ func (o *operation) pileUp(ctx context.Context, t *tenant) (end func()) {
 	if len(blocks) >= pagedQueue && state.GetMap().GetCluster().Supports(clusterv1.FeatureLongQueues) {
 		o.longQueues.Add(1)
 	}
+	_ = o.live.Load().changeSettings(ctx, func(s *clusterv1.Settings) { s.JobSegments = 0 })
+	o.sendSegments(ctx, t, clusterv1.MaxJobSegments) // These wait for the workers, and then make a large job.
 	return func() { o.piling.Store(false) }
+}
+
+func (o *operation) sendSegments(ctx context.Context, t *tenant, n int) {
+	for ; n > 0 && sleep(ctx, 10*time.Millisecond); n-- {
+		id := ulid.Make()
+		var d *datum
+		o.model.locked(func() { d = t.send(0, id.Timestamp()) })
+		if o.flush(o.life, id, 1, []*datum{d}); time.Since(id.Timestamp()) >= addTimeout {
+			return // During an outage the rest would take half an hour.
+		}
+	}
 }

@@ -62,7 +62,7 @@ type simulation struct {
 	// calls holds the outcomes of all clients' calls, by which doctor is judged.
 	calls history.Calls
 
-	queries, compacted, merged, deleted, partitions, injected, longQueues atomic.Int64
+	queries, compacted, merged, deleted, partitions, injected, longQueues, largeJobs atomic.Int64
 }
 
 // Run carries out a plan. It must be called in a testing/synctest bubble. It leaves the plan, the history and the servers' log in the

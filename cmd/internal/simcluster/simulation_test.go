@@ -50,8 +50,9 @@ func TestSimulation(t *testing.T) {
 		}
 	}
 	t.Logf("the runs that passed covered %s\n%s", total, total.Table())
-	if *seeds == fixedSeeds && *only == "" && (len(total.Operations) < len(kinds) || min(total.Deleted, total.Partitions, total.Merges, total.LongQueues) == 0) {
-		t.Error("the fixed seeds must run every operation, merge blocks, page a queue, and have objects and partitions deleted")
+	rarest := min(total.Deleted, total.Partitions, total.Merges, total.LongQueues, total.LargeJobs)
+	if *seeds == fixedSeeds && *only == "" && (len(total.Operations) < len(kinds) || rarest == 0) {
+		t.Error("the fixed seeds must run every operation and a large job, merge blocks, page a queue, and have objects and partitions deleted")
 	}
 }
 

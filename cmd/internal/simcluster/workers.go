@@ -223,6 +223,9 @@ func (w *worker) compact(ctx context.Context, j *metastorev1.CompactionJob) (*me
 		result.NewBlocks = append(result.NewBlocks, block)
 	}
 	w.compacted.Add(1)
+	if j.CompactionLevel == 0 && len(sources) > w.scale.compaction.Compaction.Levels[0].BlocksMax {
+		w.largeJobs.Add(1)
+	}
 	if j.CompactionLevel == 3 && len(sources) > 1 {
 		w.merged.Add(1)
 	}

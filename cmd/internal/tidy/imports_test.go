@@ -89,7 +89,7 @@ var borders = []border{
 		reason: "replicas stay equal only if the log entry is the only input and the transaction the only output",
 	},
 	{
-		folder: "planner", ours: []string{"planner", "proto", "internal/shell", "internal/patterns"},
+		folder: "planner", ours: []string{"planner", "proto", "internal/shell", "internal/patterns", "internal/bill"},
 		// No external packages are allowed except the standard library.
 		deny: []string{
 			"net", "os", "log", "crypto/rand", "testing",

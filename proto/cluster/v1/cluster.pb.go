@@ -742,8 +742,11 @@ type Settings struct {
 	// The size to which merging may grow one service's data in a block of older data. 0 means 1 MiB, so that an upgrade
 	// rewrites no history. New clusters start with DefaultMergeDatasetBytes. It requires data format 12.
 	MergeDatasetBytes uint64 `protobuf:"varint,19,opt,name=merge_dataset_bytes,json=mergeDatasetBytes,proto3" json:"merge_dataset_bytes,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Tenants get only the shards that their load needs, and jobs of segments grow where that saves objects. New clusters
+	// start with this set. It requires data format 14.
+	FewerObjects  bool `protobuf:"varint,20,opt,name=fewer_objects,json=fewerObjects,proto3" json:"fewer_objects,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Settings) Reset() {
@@ -907,6 +910,13 @@ func (x *Settings) GetMergeDatasetBytes() uint64 {
 		return x.MergeDatasetBytes
 	}
 	return 0
+}
+
+func (x *Settings) GetFewerObjects() bool {
+	if x != nil {
+		return x.FewerObjects
+	}
+	return false
 }
 
 // Node is one process with a data directory. It is identified by its id, because its addresses may change.
@@ -2079,7 +2089,7 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x06backup\x18\r \x01(\v2\x1f.skerry.cluster.v1.BackupRecordR\x06backup\x12@\n" +
 	"\vrestoration\x18\x0e \x01(\v2\x1e.skerry.cluster.v1.RestorationR\vrestoration\x12 \n" +
 	"\vcomparisons\x18\x0f \x01(\x04R\vcomparisons\x12\"\n" +
-	"\fpredecessors\x18\x10 \x03(\tR\fpredecessors\"\xef\x05\n" +
+	"\fpredecessors\x18\x10 \x03(\tR\fpredecessors\"\x94\x06\n" +
 	"\bSettings\x12-\n" +
 	"\x12replication_factor\x18\x01 \x01(\rR\x11replicationFactor\x12-\n" +
 	"\x12directory_replicas\x18\x02 \x01(\rR\x11directoryReplicas\x12!\n" +
@@ -2102,7 +2112,8 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\amerging\x18\x10 \x01(\bR\amerging\x12'\n" +
 	"\x0fpartial_queries\x18\x11 \x01(\bR\x0epartialQueries\x12#\n" +
 	"\rstream_groups\x18\x12 \x01(\rR\fstreamGroups\x12.\n" +
-	"\x13merge_dataset_bytes\x18\x13 \x01(\x04R\x11mergeDatasetBytes\"\xc7\x03\n" +
+	"\x13merge_dataset_bytes\x18\x13 \x01(\x04R\x11mergeDatasetBytes\x12#\n" +
+	"\rfewer_objects\x18\x14 \x01(\bR\ffewerObjects\"\xc7\x03\n" +
 	"\x04Node\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12!\n" +
 	"\fraft_address\x18\x02 \x01(\tR\vraftAddress\x12\x1f\n" +

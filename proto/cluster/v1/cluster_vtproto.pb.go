@@ -186,6 +186,18 @@ func (m *Settings) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.FewerObjects {
+		i--
+		if m.FewerObjects {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0xa0
+	}
 	if m.MergeDatasetBytes != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.MergeDatasetBytes))
 		i--
@@ -1459,6 +1471,9 @@ func (m *Settings) SizeVT() (n int) {
 	}
 	if m.MergeDatasetBytes != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.MergeDatasetBytes))
+	}
+	if m.FewerObjects {
+		n += 3
 	}
 	n += len(m.unknownFields)
 	return n
@@ -2753,6 +2768,26 @@ func (m *Settings) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
+		case 20:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field FewerObjects", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.FewerObjects = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

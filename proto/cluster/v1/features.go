@@ -103,6 +103,9 @@ const (
 	FeatureTenantUndo Feature = ThirteenthFormat
 	// FeatureLongQueues: blocks of level 1 stay outside the index during a backlog too.
 	FeatureLongQueues Feature = ThirteenthFormat
+
+	// FeatureFewerObjects: a cluster setting limits the shards of tenants, and enlarges the jobs of segments.
+	FeatureFewerObjects Feature = FourteenthFormat
 )
 
 // Format returns the first data format that has the feature.

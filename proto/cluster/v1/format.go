@@ -38,15 +38,18 @@ const EleventhFormat = 11
 const TwelfthFormat = 12
 
 // ThirteenthFormat lets retention collect orphaned objects in more cases, and undo one tenant's removals. It also keeps
-// a backlog of compaction out of the index. New clusters start with it.
+// a backlog of compaction out of the index.
 const ThirteenthFormat = 13
+
+// FourteenthFormat adds the setting fewer-objects. New clusters start with it.
+const FourteenthFormat = 14
 
 // MinFormat and MaxFormat are the oldest and newest data format (Cluster.active_version) that this build supports. A release that
 // stores or proposes something new raises MaxFormat, and uses the new behaviour only once that format is active. A release that drops
 // support for an old format raises MinFormat.
 const (
 	MinFormat = FirstFormat
-	MaxFormat = ThirteenthFormat
+	MaxFormat = FourteenthFormat
 )
 
 // FormatOrFirst returns the format in use.

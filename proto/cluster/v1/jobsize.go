@@ -18,6 +18,9 @@ const (
 // JobSegmentsOrDefault returns the number of segments that a compaction job takes.
 func (s *Settings) JobSegmentsOrDefault() uint32 { return cmp.Or(s.GetJobSegments(), MinJobSegments) }
 
+// LargeJobs reports whether the cluster chooses the number of segments in a job, up to MaxJobSegments.
+func (s *Settings) LargeJobs() bool { return s.GetFewerObjects() && s.GetJobSegments() == 0 }
+
 // JobBytesOrDefault returns the limit on the total object size of a job's segments, or 0 if there is no limit.
 func (s *Settings) JobBytesOrDefault() uint64 {
 	if s.GetJobBytes() == 0 && s.JobSegmentsOrDefault() > MinJobSegments {

@@ -49,7 +49,7 @@ func NewRangeMap(layout InitialLayout) (*RangeMap, error) {
 		NextGroupId: DirectoryGroup, NextReplicaId: 1, NextRangeId: 1, NextOperationId: 1,
 	}
 	if FeatureMerging.In(format) {
-		cluster.Settings = &Settings{Merging: true}
+		cluster.Settings = &Settings{Merging: true, FewerObjects: FeatureFewerObjects.In(format)}
 	}
 	if FeatureLargeMerges.In(format) {
 		cluster.Settings.MergeDatasetBytes = DefaultMergeDatasetBytes

@@ -44,6 +44,9 @@ func (s *Settings) Check(format uint32) error {
 	if err := s.checkMergeBound(format); err != nil {
 		return err
 	}
+	if s.GetFewerObjects() && !FeatureFewerObjects.In(format) {
+		return NeedsFormat("fewer-objects", FeatureFewerObjects.Format(), format)
+	}
 	if s.GetPartialQueries() && !FeaturePartialQueries.In(format) {
 		return NeedsFormat("partial-queries", FeaturePartialQueries.Format(), format)
 	}

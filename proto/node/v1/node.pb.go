@@ -7624,9 +7624,11 @@ type CompactionStatusResponse struct {
 	// Only a leader knows these.
 	Stalls []*Stall `protobuf:"bytes,10,rep,name=stalls,proto3" json:"stalls,omitempty"`
 	// The node's pace has lately limited the assignment of jobs.
-	Paced         bool `protobuf:"varint,11,opt,name=paced,proto3" json:"paced,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Paced bool `protobuf:"varint,11,opt,name=paced,proto3" json:"paced,omitempty"`
+	// The segments and result blocks of the group's jobs, averaged over about ten minutes. A new leader leaves it unset.
+	ObjectsPerSecond *float64 `protobuf:"fixed64,12,opt,name=objects_per_second,json=objectsPerSecond,proto3,oneof" json:"objects_per_second,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *CompactionStatusResponse) Reset() {
@@ -7734,6 +7736,13 @@ func (x *CompactionStatusResponse) GetPaced() bool {
 		return x.Paced
 	}
 	return false
+}
+
+func (x *CompactionStatusResponse) GetObjectsPerSecond() float64 {
+	if x != nil && x.ObjectsPerSecond != nil {
+		return *x.ObjectsPerSecond
+	}
+	return 0
 }
 
 // MergeStatus describes the merging of finished blocks.
@@ -11831,7 +11840,9 @@ type PlacedDataset struct {
 	StdDev    uint64 `protobuf:"varint,4,opt,name=std_dev,json=stdDev,proto3" json:"std_dev,omitempty"`
 	Deviation uint64 `protobuf:"varint,5,opt,name=deviation,proto3" json:"deviation,omitempty"`
 	// Empty if the dataset has had no recent data. Its rule stays until it expires.
-	Shards        []*PlacedShard `protobuf:"bytes,6,rep,name=shards,proto3" json:"shards,omitempty"`
+	Shards []*PlacedShard `protobuf:"bytes,6,rep,name=shards,proto3" json:"shards,omitempty"`
+	// Why the tenant has the rule's limit, for display.
+	TenantReason  string `protobuf:"bytes,7,opt,name=tenant_reason,json=tenantReason,proto3" json:"tenant_reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -11906,6 +11917,13 @@ func (x *PlacedDataset) GetShards() []*PlacedShard {
 		return x.Shards
 	}
 	return nil
+}
+
+func (x *PlacedDataset) GetTenantReason() string {
+	if x != nil {
+		return x.TenantReason
+	}
+	return ""
 }
 
 type PlacedShard struct {
@@ -12654,7 +12672,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\vfrom_leader\x18\x03 \x01(\bR\n" +
 	"fromLeader\x12D\n" +
 	"\tonly_jobs\x18\x04 \x01(\v2'.metastore.v1.ListCompactionJobsRequestR\bonlyJobs\x12*\n" +
-	"\x11merging_by_tenant\x18\x05 \x01(\bR\x0fmergingByTenant\"\xbe\x03\n" +
+	"\x11merging_by_tenant\x18\x05 \x01(\bR\x0fmergingByTenant\"\x88\x04\n" +
 	"\x18CompactionStatusResponse\x124\n" +
 	"\x06levels\x18\x01 \x03(\v2\x1c.skerry.node.v1.LevelBacklogR\x06levels\x12\x16\n" +
 	"\x06paused\x18\x02 \x01(\bR\x06paused\x12\x10\n" +
@@ -12669,7 +12687,9 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\amerging\x18\t \x01(\v2\x1b.skerry.node.v1.MergeStatusR\amerging\x12-\n" +
 	"\x06stalls\x18\n" +
 	" \x03(\v2\x15.skerry.node.v1.StallR\x06stalls\x12\x14\n" +
-	"\x05paced\x18\v \x01(\bR\x05paced\"\xf3\x03\n" +
+	"\x05paced\x18\v \x01(\bR\x05paced\x121\n" +
+	"\x12objects_per_second\x18\f \x01(\x01H\x00R\x10objectsPerSecond\x88\x01\x01B\x15\n" +
+	"\x13_objects_per_second\"\xf3\x03\n" +
 	"\vMergeStatus\x12\x18\n" +
 	"\aenabled\x18\x01 \x01(\bR\aenabled\x12\x18\n" +
 	"\acounted\x18\x02 \x01(\bR\acounted\x12%\n" +
@@ -13013,14 +13033,15 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x0edatasets_total\x18\t \x01(\x04R\rdatasetsTotal\x129\n" +
 	"\bdatasets\x18\n" +
 	" \x03(\v2\x1d.skerry.node.v1.PlacedDatasetR\bdatasets\x12\x12\n" +
-	"\x04more\x18\v \x01(\bR\x04more\"\xe1\x01\n" +
+	"\x04more\x18\v \x01(\bR\x04more\"\x86\x02\n" +
 	"\rPlacedDataset\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x128\n" +
 	"\x04rule\x18\x03 \x01(\v2$.adaptive_placement.DatasetPlacementR\x04rule\x12\x17\n" +
 	"\astd_dev\x18\x04 \x01(\x04R\x06stdDev\x12\x1c\n" +
 	"\tdeviation\x18\x05 \x01(\x04R\tdeviation\x123\n" +
-	"\x06shards\x18\x06 \x03(\v2\x1b.skerry.node.v1.PlacedShardR\x06shards\"I\n" +
+	"\x06shards\x18\x06 \x03(\v2\x1b.skerry.node.v1.PlacedShardR\x06shards\x12#\n" +
+	"\rtenant_reason\x18\a \x01(\tR\ftenantReason\"I\n" +
 	"\vPlacedShard\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x14\n" +
@@ -13684,6 +13705,7 @@ func file_node_v1_node_proto_init() {
 		(*OperateRequest_DeleteUntil)(nil),
 		(*OperateRequest_Decommission)(nil),
 	}
+	file_node_v1_node_proto_msgTypes[92].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -21,6 +21,7 @@ type published struct {
 	dropped   uint64
 	unit      uint64
 	overrides map[string]adaptive.Override
+	choices   map[string]*choice
 
 	once   sync.Once
 	rows   []row
@@ -157,7 +158,7 @@ func (p *published) pageStart(rows []row, request *nodev1.DescribePlacementReque
 }
 
 func (p *published) placed(r row) *nodev1.PlacedDataset {
-	placed := &nodev1.PlacedDataset{Tenant: r.tenant, Name: r.name, Rule: r.rule}
+	placed := &nodev1.PlacedDataset{Tenant: r.tenant, Name: r.name, Rule: r.rule, TenantReason: p.choices[r.tenant].String()}
 	if r.stats < 0 {
 		return placed
 	}

@@ -1,10 +1,14 @@
 package adaptive
 
 import (
+	"context"
 	"fmt"
+	"slices"
 	"time"
 
+	"github.com/skerrydb/skerry/proto/adaptiveplacement"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/storage/objects"
 )
 
 // overdueAfter is the minimum time without a write of the rules before Finding reports a problem.
@@ -27,10 +31,32 @@ func (m *Manager) Finding() *nodev1.Finding {
 	if fault != nil {
 		cause += ": " + fault.Error()
 	}
+	return oldRules(cause, "skerry placement show; check the object store")
+}
+
+// Abandoned returns a warning if the bucket's rules limit tenants, and nobody has written them lately. It is for
+// clusters that write no rules themselves.
+func Abandoned(ctx context.Context, bucket objects.Bucket, now time.Time) *nodev1.Finding {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	content, err := bucket.Get(ctx, rulesName, maxObjectBytes)
+	rules := &adaptiveplacement.PlacementRules{}
+	if err != nil || rules.UnmarshalVT(content) != nil { // A failing bucket has findings of its own.
+		return nil
+	}
+	limits := func(rule *adaptiveplacement.DatasetPlacement) bool { return rule.GetTenantShardLimit() > 0 }
+	if now.Sub(time.Unix(0, rules.GetCreatedAt())) <= overdueAfter || !slices.ContainsFunc(rules.GetDatasets(), limits) {
+		return nil
+	}
+	return oldRules(fmt.Sprintf("the placement rules in %s limit the shards of tenants, but nobody updates them", bucket),
+		"start the nodes with -adaptive-placement.enabled, or delete "+rulesName)
+}
+
+func oldRules(cause, remedy string) *nodev1.Finding {
 	return &nodev1.Finding{
 		Severity: nodev1.Finding_SEVERITY_WARNING, Code: "placement-rules-old", Subject: "adaptive placement", Cause: cause,
-		Consequence: "Pyroscope's distributors keep using the last rules, so a growing dataset overloads its shards",
-		Command:     "skerry placement show; check the object store",
+		Consequence: "Pyroscope's distributors keep using the last rules, so a growing dataset or tenant overloads its shards",
+		Command:     remedy,
 	}
 }
 

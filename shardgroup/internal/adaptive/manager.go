@@ -33,6 +33,9 @@ type Sharer interface {
 	TakenOver() bool
 }
 
+// Saver is implemented by a Cluster that has the setting fewer-objects.
+type Saver interface{ FewerObjects() bool }
+
 // Manager periodically computes and writes the placement rules, as long as it is the cluster's only manager.
 type Manager struct {
 	options Options
@@ -46,6 +49,7 @@ type Manager struct {
 
 	// The following fields are used only by the goroutine that calls Run.
 	gathered   *gathered
+	tenants    *tenants
 	stats      *adaptive.Statistics
 	ruler      *adaptive.Ruler // nil until the bucket has been read
 	created    planner.Time    // created_at of the objects; never decreases, even if the nodes' clocks differ
@@ -71,6 +75,7 @@ func NewManager(options Options, cluster Cluster, node string, now func() time.T
 		clock: func() planner.Time { return planner.Time(began.UnixNano()).Add(time.Since(started)) },
 		since: planner.Time(began.UnixNano()), stats: adaptive.NewStatistics(options.Config),
 	}
+	m.tenants = &tenants{byName: map[string]*tenant{}, updated: m.since}
 	m.gathered = newGathered(cluster, m.clock)
 	return m
 }
@@ -150,9 +155,10 @@ func (m *Manager) update(ctx context.Context) (outcome, error) {
 	now := m.clock()
 	m.created = max(m.created, now)
 	p := &published{created: m.created, stats: m.stats.Build(now, m.created), unit: m.options.Limits.UnitBytes, overrides: overrides}
-	p.rules = m.ruler.Build(p.stats.DistributionStats, now, func(tenant string) adaptive.Limits {
-		return m.options.Limits.With(overrides[tenant])
-	})
+	limits := func(tenant string) adaptive.Limits { return m.options.Limits.With(overrides[tenant]) }
+	p.rules = m.ruler.Build(p.stats.DistributionStats, now, limits)
+	saver, saves := m.cluster.(Saver)
+	p.choices = m.tenants.limit(p.rules, now, saves && saver.FewerObjects(), m.options.Config.MaxRules, limits)
 	m.publish(p)
 	switch {
 	case now.Sub(m.since) < max(m.options.Confidence, m.options.PutTimeout):
@@ -189,9 +195,11 @@ func (m *Manager) publish(p *published) {
 // gather adds the growth of the nodes' counters to the statistics. Nothing is lost if a node does not respond, because its next
 // response includes the missed growth.
 func (m *Manager) gather(ctx context.Context) error {
+	m.tenants.dropSamples()
 	answered, failed, err := m.gathered.ask(ctx, min(m.options.Interval, gatherTimeout), func(by string, key adaptive.Key, bytes uint64, from, to planner.Time) {
 		m.sampled = max(m.sampled, to)
 		m.stats.Add(by, key, bytes, from, to)
+		m.tenants.get(key.Tenant).sample += float64(bytes) / max(to.Sub(from), m.options.Interval).Seconds()
 	})
 	m.metrics.pulls.WithLabelValues("ok").Add(float64(answered))
 	m.metrics.pulls.WithLabelValues("failed").Add(float64(failed))
@@ -211,6 +219,7 @@ func (m *Manager) load(ctx context.Context) error {
 	}
 	m.created = planner.Time(max(rules.GetCreatedAt(), stats.GetCreatedAt()))
 	m.stats.Resume(stats, m.since)
+	m.tenants.inherit(rules)
 	m.ruler = adaptive.NewRuler(m.options.Config, rules, m.clock())
 	m.log.Info("adaptive placement: continuing with the rules in the bucket", zap.Int("rules", len(rules.GetDatasets())),
 		zap.Stringer("created", planner.Time(rules.GetCreatedAt())), zap.Int("rates", m.stats.Len()))

@@ -38,6 +38,8 @@ type fakeCluster struct {
 	asked func()
 	// others is set while another metastore writes the objects.
 	others bool
+	// fewer is the setting fewer-objects.
+	fewer bool
 }
 
 func (c *fakeCluster) TakenOver() bool {

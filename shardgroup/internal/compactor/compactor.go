@@ -65,7 +65,7 @@ type Options struct {
 const autoBlockBytes = 4 << 30
 
 // config returns the configured rules, with the job size from the cluster's settings.
-func (o *Options) config() schedule.Config {
+func (o *Options) config(shared func(shard uint32) bool) schedule.Config {
 	config, m := o.Config, o.Cluster.Map()
 	if m == nil || len(config.Compaction.Levels) == 0 {
 		return config
@@ -74,6 +74,9 @@ func (o *Options) config() schedule.Config {
 	if settings.GetJobSegments() != 0 {
 		config.Compaction.Levels = slices.Clone(config.Compaction.Levels)
 		config.Compaction.Levels[0].BlocksMax = int(settings.GetJobSegments())
+	}
+	if settings.LargeJobs() {
+		config.Compaction.Shared = shared
 	}
 	config.Compaction.SegmentBytesMax = cmp.Or(settings.JobBytesOrDefault(), config.Compaction.SegmentBytesMax)
 	config.Compaction.BlockBytesMax = cmp.Or(settings.GetJobBytes(), config.Compaction.BlockBytesMax, autoBlockBytes)

@@ -67,6 +67,7 @@ func (p *polls) once(ctx context.Context, batch []*waiter) (decision, error) {
 		p.options.Pace.Delayed(p.group.Delay(time.Since(w.queued)), pace.Poll)
 	}
 	p.countJobs(d.Decision)
+	p.objects.completed(d.Complete, p.options.Clock.Time())
 	p.metrics.decisions.WithLabelValues("applied").Inc()
 	p.metrics.reported(d.Decision)
 	p.metrics.carriedOut(d.Decision)
@@ -193,7 +194,7 @@ func OwnsJobs(v statemachine.View, updates []schedule.Update) error {
 // rules returns the compaction settings for the next decision, with the restrictions of guarded. Workers also get no
 // tombstones while a deletion lacks its record in the bucket, unless the record lacks room.
 func (p *polls) rules() schedule.Config {
-	config := p.guarded(p.options.config())
+	config := p.guarded(p.options.config(p.objects.isShared))
 	if !p.options.Deletions.Recorded(p.group.GroupID) {
 		config.Compaction.TombstonesMax = 0
 	}
@@ -205,16 +206,20 @@ func (p *polls) rules() schedule.Config {
 // progress, workers get no jobs either, even if an operator has resumed compaction. The same holds after a start, until
 // the node has ruled out a rollback of its disk.
 func (p *polls) guarded(config schedule.Config) schedule.Config {
-	var led time.Duration
-	if since := p.leadsSince.Load(); since != nil {
-		led = time.Since(*since)
-	}
-	behind := p.options.Bucket.Unverified(led) || p.options.Bucket.Outdated() || p.options.Cluster.Restoring()
+	behind := p.options.Bucket.Unverified(p.led()) || p.options.Bucket.Outdated() || p.options.Cluster.Restoring()
 	config.Paused = config.Paused || p.options.Bucket.Mirrored() || behind
 	if _, err := p.options.Clock.Trusted(); err != nil || !p.options.Bucket.Allows() {
 		config.Compaction.TombstonesMax = 0
 	}
 	return config
+}
+
+// led returns how long the replica has led, or 0 if it does not.
+func (p *polls) led() time.Duration {
+	if since := p.leadsSince.Load(); since != nil {
+		return time.Since(*since)
+	}
+	return 0
 }
 
 // confirm checks that no other leader had claimed the group when the call started.

@@ -24,12 +24,17 @@ func (c *Compactor) explain(v statemachine.View, request *nodev1.CompactionStatu
 	if err != nil {
 		return nil, err
 	}
-	config := c.options.config()
+	p := &polls{}
+	if running, found := c.polls.Load(groupID); found {
+		p = running.(*polls)
+	}
+	config := c.options.config(p.objects.isShared)
 	config.Paused = config.Paused || v.Paused
 	describer := describer{
 		view: planview.Of(v), config: config, now: g.LogTime(v), limit: reads.ListLimit(request.GetLimit()), onlyJobs: request.GetOnlyJobs(),
 		out: &nodev1.CompactionStatusResponse{Paused: config.Paused, Stalls: c.StalledJobs(groupID), Paced: c.options.Pace.Limits(groupID)},
 	}
+	describer.out.ObjectsPerSecond = p.objects.rate(p.led(), c.options.Clock.Time())
 	tenants := 0
 	if request.GetMergingByTenant() {
 		tenants = describer.limit

@@ -48,6 +48,7 @@ type polls struct {
 	queue     pollQueue
 	unclaimed unclaimed
 	progress  progress
+	objects   objects
 	// leadsSince is nil unless the replica leads.
 	leadsSince atomic.Pointer[time.Time]
 	// lastProposal is how long the last decision took to be applied. Only the holder of pollQueue.turn may access it.

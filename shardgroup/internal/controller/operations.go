@@ -376,6 +376,12 @@ func settingsChanged(before, after *clusterv1.Settings) []string {
 		}
 		return size
 	}
+	jobSegments := func(s *clusterv1.Settings) string {
+		if s.LargeJobs() {
+			return fmt.Sprint(clusterv1.MinJobSegments, " to ", clusterv1.MaxJobSegments)
+		}
+		return fmt.Sprint(s.JobSegmentsOrDefault())
+	}
 	orAuto := func(n uint32) string {
 		if n == 0 {
 			return "auto"
@@ -398,11 +404,12 @@ func settingsChanged(before, after *clusterv1.Settings) []string {
 		{"backup-every", period(before.BackupEveryOrDefault()), period(after.BackupEveryOrDefault())},
 		{"backup-keep", fmt.Sprint(before.BackupKeepOrDefault()), fmt.Sprint(after.BackupKeepOrDefault())},
 		{"compare-every", period(before.CompareEveryOrDefault()), period(after.CompareEveryOrDefault())},
-		{"job-segments", fmt.Sprint(before.JobSegmentsOrDefault()), fmt.Sprint(after.JobSegmentsOrDefault())},
+		{"job-segments", jobSegments(before), jobSegments(after)},
 		{"job-bytes", jobBytes(before), jobBytes(after)},
 		{"merging", onOff[before.GetMerging()], onOff[after.GetMerging()]},
 		{"merge-dataset-bytes", mergeBound(before), mergeBound(after)},
 		{"partial-queries", onOff[before.GetPartialQueries()], onOff[after.GetPartialQueries()]},
+		{"fewer-objects", onOff[before.GetFewerObjects()], onOff[after.GetFewerObjects()]},
 	} {
 		if setting.was != setting.is {
 			steps = append(steps, fmt.Sprintf("%s becomes %s, was %s", setting.name, setting.is, setting.was))

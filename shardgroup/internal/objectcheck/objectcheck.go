@@ -262,6 +262,9 @@ func (w *checks) review(v statemachine.View) error {
 	c, _ := w.cluster.Watch()
 	largest := queue.Full
 	largest[0] = max(largest[0], int(c.GetSettings().GetJobSegments()))
+	if c.GetSettings().LargeJobs() {
+		largest[0] = clusterv1.MaxJobSegments
+	}
 	for level := range uint32(queue.Levels) {
 		limit := len(w.suspects) + reviewedMax
 		for batch, err := range v.Queue.Returned(level) {

@@ -98,7 +98,7 @@ func All() []Setting {
 		inField("compare-every", "time between comparisons of a group's replicas; or never",
 			unset.CompareEveryOrDefault().String(),
 			func(s *clusterv1.Settings) *int64 { return &s.CompareEvery }, periodText, orWord("never", -1, setPeriod)),
-		inField("job-segments", "segments in one compaction job; larger jobs make fewer objects",
+		inField("job-segments", "segments in one compaction job; unless it is set, fewer-objects raises it",
 			decimal(unset.JobSegmentsOrDefault()),
 			func(s *clusterv1.Settings) *uint32 { return &s.JobSegments },
 			decimal, within(clusterv1.MinJobSegments, clusterv1.MaxJobSegments)),
@@ -119,6 +119,8 @@ func All() []Setting {
 		},
 		onOff("partial-queries", "on: queries exclude a stream group without quorum instead of failing", false,
 			(*clusterv1.Settings).GetPartialQueries, func(s *clusterv1.Settings, on bool) { s.PartialQueries = on }),
+		onOff("fewer-objects", "on: fewer shards and larger jobs save bucket requests; off after an upgrade or import", true,
+			(*clusterv1.Settings).GetFewerObjects, func(s *clusterv1.Settings, on bool) { s.FewerObjects = on }),
 	}
 }
 

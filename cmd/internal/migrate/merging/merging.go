@@ -1,4 +1,5 @@
-// Package merging keeps a cluster from rewriting history that it gets from elsewhere, until an operator asks for that.
+// Package merging keeps a cluster that gets its history from elsewhere from changing how Pyroscope stores profiles,
+// until an operator asks for that.
 package merging
 
 import (
@@ -14,7 +15,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// TurnOff turns the setting merging off. If it was on, it tells the operator through note.
+// TurnOff turns the settings merging and fewer-objects off. It calls note for each that was on.
 func TurnOff(ctx context.Context, admin adminv1.AdminServiceClient, note func(string)) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -24,16 +25,23 @@ func TurnOff(ctx context.Context, admin adminv1.AdminServiceClient, note func(st
 func turnOff(ctx context.Context, admin adminv1.AdminServiceClient, note func(string)) error {
 	state, err := admin.ClusterState(ctx, &adminv1.ClusterStateRequest{})
 	before := state.GetState().GetMap().GetCluster().GetSettings()
-	if err != nil || !before.GetMerging() {
+	if err != nil || !before.GetMerging() && !before.GetFewerObjects() {
 		return err
 	}
 	change := &raftlogv1.ChangeSettings{Before: before, Settings: proto.CloneOf(before)}
 	change.Settings.Merging = false
+	change.Settings.FewerObjects = false
 	operation := &nodev1.OperateRequest{Action: &nodev1.OperateRequest_ChangeSettings{ChangeSettings: change}}
 	if _, err := admin.Operate(ctx, &adminv1.OperateRequest{Operation: operation}); err != nil {
 		return fmt.Errorf("turn merging off: %w", err)
 	}
-	note("merging is now off, because it would rewrite the small blocks of the whole history; " +
-		"to have that done, run: skerry settings set merging=on")
+	if before.GetFewerObjects() {
+		note("fewer-objects is now off, so that shards and jobs stay as they were; " +
+			"to save bucket requests, run: skerry settings set fewer-objects=on")
+	}
+	if before.GetMerging() {
+		note("merging is now off, because it would rewrite the small blocks of the whole history; " +
+			"to have that done, run: skerry settings set merging=on")
+	}
 	return nil
 }

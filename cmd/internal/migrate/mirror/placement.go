@@ -26,6 +26,8 @@ const (
 type shardLimits struct {
 	Highest uint64 `json:"highest"`
 	Median  uint64 `json:"median"`
+	// OfTenants is set if a rule limits the shards of its tenant.
+	OfTenants bool `json:"-"`
 }
 
 // readShardLimits reads the placement rules. Without rules, each service has one shard.
@@ -36,14 +38,16 @@ func (m *Mirror) readShardLimits(ctx context.Context) (shardLimits, error) {
 	}
 	rules := &adaptiveplacement.PlacementRules{}
 	if rules.UnmarshalVT(content) != nil || len(rules.GetDatasets()) == 0 { // Distributors cannot use damaged rules either.
-		return shardLimits{1, 1}, nil
+		return shardLimits{Highest: 1, Median: 1}, nil
 	}
 	var limits []uint64
+	ofTenants := false
 	for _, dataset := range rules.GetDatasets() {
 		limits = append(limits, max(1, dataset.GetDatasetShardLimit()))
+		ofTenants = ofTenants || dataset.GetTenantShardLimit() > 0
 	}
 	slices.Sort(limits)
-	return shardLimits{limits[len(limits)-1], limits[(len(limits)-1)/2]}, nil
+	return shardLimits{limits[len(limits)-1], limits[(len(limits)-1)/2], ofTenants}, nil
 }
 
 // placementWatch warns when the copied blocks have raised the shard limits in the placement rules, and again when the limits rise further.
@@ -54,6 +58,11 @@ type placementWatch struct {
 
 func (w *placementWatch) run(ctx context.Context) error {
 	now, err := w.mirror.readShardLimits(ctx)
+	if now.OfTenants && !w.warned.OfTenants {
+		w.warned.OfTenants = true
+		w.mirror.notef("the placement rules limit the shards of tenants: a tenant that grows gets no more " +
+			"until Pyroscope's metastore runs without -adaptive-placement.stats-confidence-period")
+	}
 	before := w.mirror.state.get().ShardLimits
 	if before.Highest > 0 && (now.Highest > max(inflation*before.Highest, w.warned.Highest) || now.Median > max(inflation*before.Median, w.warned.Median)) {
 		w.warned = now

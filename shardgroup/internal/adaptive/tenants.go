@@ -1,0 +1,151 @@
+package adaptive
+
+import (
+	"fmt"
+	"maps"
+	"math"
+	"time"
+
+	"github.com/skerrydb/skerry/internal/bill"
+	"github.com/skerrydb/skerry/planner"
+	"github.com/skerrydb/skerry/planner/adaptive"
+	"github.com/skerrydb/skerry/proto/adaptiveplacement"
+)
+
+// This file gives each tenant only as many shards as its load needs, because each shard costs segments, and a block in
+// each compaction job.
+
+const (
+	// loadMemory is the time constant of a tenant's load. The datasets' rates take minutes to follow a surge.
+	loadMemory = 30 * time.Second
+	// A new tenant is not limited until its load has been measured for measuredAfter.
+	measuredAfter = 2 * loadMemory
+	// The shards are halved only if the load could then grow by this factor, so that no load makes them flap.
+	headroom = 1.5
+	// silentMax is how long a tenant without data keeps its shards.
+	silentMax = 24 * time.Hour
+)
+
+// tenant is the state of one tenant's shards.
+type tenant struct {
+	// load is the smoothed bytes per second, and sample is their rate since the last update.
+	load, sample float64
+	// shards is 0 while the tenant is new.
+	shards uint64
+	// low is how long half of the shards have been enough. Time without data does not count, because it may be an outage.
+	low         time.Duration
+	age, silent time.Duration
+}
+
+func (t *tenant) advance(passed time.Duration, limits adaptive.Limits) {
+	t.load += (t.sample - t.load) * (1 - math.Exp(-passed.Seconds()/loadMemory.Seconds()))
+	t.age += passed
+	t.silent += passed
+	if t.sample == 0 {
+		return
+	}
+	t.sample = 0
+	t.silent = 0
+	if t.shards == 0 && t.age < measuredAfter || limits.UnitBytes == 0 {
+		return
+	}
+	t.shards = max(t.shards, bill.Shards(t.load, perShard(limits)))
+	t.low += passed
+	if bill.Shards(headroom*t.load, perShard(limits)) >= t.shards {
+		t.low = 0
+	} else if t.low >= limits.DecayWindow {
+		t.shards = (t.shards + 1) / 2
+		t.low = 0
+	}
+}
+
+func perShard(limits adaptive.Limits) float64 { return bill.TenantUnits * float64(limits.UnitBytes) }
+
+// choice has all that decides a tenant's shard limit.
+type choice struct {
+	tenant
+	limits  adaptive.Limits
+	enabled bool
+	// widest is the highest shard limit of the tenant's datasets.
+	widest uint64
+}
+
+// limit returns the tenant's shard limit, or 0 for none, and the reason for it.
+func (c choice) limit() (shards uint64, why string) {
+	switch {
+	case c.limits.TenantShards > 0:
+		return c.limits.TenantShards, "the limit is configured"
+	case !c.enabled:
+		return 0, "the setting fewer-objects is off"
+	case c.limits.UnitBytes == 0:
+		return 0, "the unit size is 0"
+	case c.shards == 0:
+		return 0, "its load is being measured"
+	case c.widest > c.shards:
+		return c.widest, "one of its datasets needs that many"
+	case bill.Shards(c.load, perShard(c.limits)) < c.shards:
+		return c.shards, "its load was higher, and the limit falls slowly"
+	}
+	return c.shards, "its load needs that many"
+}
+
+func (c choice) String() string {
+	_, why := c.limit()
+	return fmt.Sprintf("%s; it sends %.0f KiB/s, and a shard takes %.0f", why, c.load/1024, perShard(c.limits)/1024)
+}
+
+// tenants holds the tenants by name. It is not safe for concurrent use.
+type tenants struct {
+	byName  map[string]*tenant
+	updated planner.Time
+}
+
+func (ts *tenants) get(name string) *tenant {
+	if ts.byName[name] == nil {
+		ts.byName[name] = &tenant{}
+	}
+	return ts.byName[name]
+}
+
+// inherit continues with the limits in an earlier manager's rules.
+func (ts *tenants) inherit(rules *adaptiveplacement.PlacementRules) {
+	for _, rule := range rules.GetDatasets() {
+		if int(rule.GetTenant()) < len(rules.GetTenants()) {
+			t := ts.get(rules.GetTenants()[rule.GetTenant()].GetTenantId())
+			t.shards = max(t.shards, min(rule.GetTenantShardLimit(), adaptive.MaxShards))
+		}
+	}
+}
+
+// dropSamples discards the samples of an update that has failed, because rates of different intervals do not add up.
+func (ts *tenants) dropSamples() {
+	for _, t := range ts.byName {
+		t.sample = 0
+	}
+}
+
+// limit sets the tenants' limits in the rules, and returns how it chose them. Beyond the given number of tenants, it
+// forgets those without a rule.
+func (ts *tenants) limit(rules *adaptiveplacement.PlacementRules, now planner.Time, enabled bool, most int,
+	limits func(tenant string) adaptive.Limits,
+) map[string]*choice {
+	for name, t := range ts.byName {
+		t.advance(now.Sub(ts.updated), limits(name))
+	}
+	ts.updated = now
+	choices := map[string]*choice{}
+	for _, t := range rules.Tenants {
+		choices[t.TenantId] = &choice{tenant: *ts.get(t.TenantId), limits: limits(t.TenantId), enabled: enabled}
+	}
+	for _, rule := range rules.Datasets {
+		c := choices[rules.Tenants[rule.Tenant].TenantId]
+		c.widest = max(c.widest, rule.DatasetShardLimit)
+	}
+	for _, rule := range rules.Datasets {
+		rule.TenantShardLimit, _ = choices[rules.Tenants[rule.Tenant].TenantId].limit()
+	}
+	maps.DeleteFunc(ts.byName, func(name string, t *tenant) bool {
+		return choices[name] == nil && (t.silent > silentMax || len(ts.byName) > most)
+	})
+	return choices
+}

@@ -1,0 +1,97 @@
+package adaptive
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/skerrydb/skerry/planner/adaptive"
+	"github.com/skerrydb/skerry/proto/adaptiveplacement"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+func (c *fakeCluster) FewerObjects() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.fewer
+}
+
+// This tests the invariant tenant-shards-follow-load.
+func TestTenantShardsFollowLoad(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, bucket := newFakeCluster("a"), newBucket()
+		m := c.takeOver(t, Options{Bucket: bucket}, 0)
+		defer func() { m.end() }()
+		failOver := func() {
+			m.end()
+			m = c.takeOver(t, Options{Bucket: bucket}, 0)
+		}
+		// expect sends KiB/s over 32 services, and compares the successive limits in the bucket.
+		expect := func(what string, kib int, length time.Duration, want, reason string) {
+			t.Helper()
+			var limits []uint64
+			for range length / interval {
+				for service := range min(32, 32*kib) {
+					c.add("a", 1, "w", fmt.Sprintf("acme/s%d=%d", service, kib*1024*15/32))
+				}
+				time.Sleep(interval)
+				synctest.Wait()
+				for _, rule := range bucket.rules(t).Datasets {
+					limits = append(limits, rule.TenantShardLimit)
+				}
+			}
+			described := fmt.Sprint(m.Describe(&nodev1.DescribePlacementRequest{Limit: 1}))
+			if got := fmt.Sprint(slices.Compact(limits)); got != want || !strings.Contains(described, reason) {
+				t.Fatalf("%s: the limits are %s, want %s and %q in %s", what, got, want, reason, described)
+			}
+		}
+		c.change(func() { c.fewer = true })
+		expect("a new tenant", 30, 45*time.Second, "[0]", "being measured")
+		expect("a light tenant", 30, 5*time.Minute, "[1]", "its load needs that many; it sends 30 KiB/s, and a shard takes 512")
+		expect("a hundredfold load", 3000, time.Minute, "[4 8]", "")
+		expect("an outage", 0, 2*time.Hour, "[8]", "")
+		expect("a slow return", 30, 10*time.Minute, "[8]", "falls slowly")
+		expect("another outage", 0, time.Hour, "[8]", "")
+		failOver()
+		expect("a restart during the outage", 0, time.Hour, "[8]", "")
+		expect("a load just below the threshold", 1900, time.Hour, "[8]", "")
+		failOver()
+		expect("a new leader", 30, 18*time.Minute, "[8]", "")
+		expect("a light load", 30, 15*time.Minute, "[8 4]", "")
+		expect("a lasting light load", 30, time.Hour, "[4 2 1]", "")
+		c.change(func() { c.limits = map[string]adaptive.Override{"acme": {MinDatasetShards: new(uint64(3))}} })
+		expect("wide datasets", 30, interval, "[3]", "one of its datasets")
+		c.change(func() { c.limits = map[string]adaptive.Override{"acme": {TenantShards: new(uint64(2))}} })
+		expect("a configured limit", 3000, time.Minute, "[2]", "configured")
+
+		if f := Abandoned(t.Context(), bucket, time.Now()); f != nil {
+			t.Errorf("new rules cause %v", f)
+		}
+		if f := Abandoned(t.Context(), bucket, time.Now().Add(time.Hour)); f.GetCode() != "placement-rules-old" {
+			t.Errorf("old limits cause %v", f)
+		}
+		failOver()
+		c.change(func() {
+			c.limits = nil
+			c.fewer = false
+		})
+		expect("the setting is off", 30, time.Minute, "[0]", "is off")
+		if f := Abandoned(t.Context(), bucket, time.Now().Add(time.Hour)); f != nil {
+			t.Errorf("old rules without limits cause %v", f)
+		}
+	})
+}
+
+func TestTenantsWithoutRulesAreBounded(t *testing.T) {
+	ts := &tenants{byName: map[string]*tenant{"a": {}, "b": {}, "c": {}, "ruled": {}}}
+	rules := &adaptiveplacement.PlacementRules{Tenants: []*adaptiveplacement.TenantPlacement{{TenantId: "ruled"}}}
+	for _, want := range []int{3, 1} {
+		ts.limit(rules, ts.updated.Add(silentMax), true, 3, func(string) adaptive.Limits { return adaptive.DefaultLimits() })
+		if len(ts.byName) != want || ts.byName["ruled"] == nil {
+			t.Errorf("the tenants are %v, want %d", ts.byName, want)
+		}
+	}
+}
