@@ -6,7 +6,6 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,12 +18,10 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/base/usage"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
-
-// maxPrice keeps every cost finite.
-const maxPrice = 1e9
 
 func usageCommand() cli.Command {
 	return cli.Command{
@@ -34,7 +31,8 @@ compacted. LAST DAY is the growth: the part that was stored in the current 6-hou
 the three before it. The row without a service has the index and metadata of the tenant's blocks.
 If tenants have a size limit, LEAVES is how many days of data fit into it at the last day's rate.
 Days are in UTC, and CUMULATIVE adds up the days so far. If a group does not respond, nothing is
-printed and the exit code is 1.
+printed and the exit code is 1. The last line has the bucket requests of ingestion and compaction
+at their recent rate, once each group has had its leader for two minutes.
 `,
 		Setup: setUpUsage,
 	}
@@ -54,13 +52,10 @@ func setUpUsage(set *flag.FlagSet) cli.Action {
 		return nil
 	})
 	set.Func("price", "`NUMBER` price of storing a GiB for a month, such as 0.023; adds the monthly cost", func(text string) error {
-		value, err := strconv.ParseFloat(text, 64)
-		if err != nil || math.Signbit(value) || !(value <= maxPrice) {
-			return errors.New("want a number from 0 to 1e9 without a currency, such as 0.023")
-		}
-		price = &value
-		return nil
+		price = new(float64)
+		return (*usage.Price)(price).Set(text)
 	})
+	prices := usage.PriceFlags(set)
 	return c.Connected(func(ctx context.Context, std cli.Streams, conn *grpc.ClientConn) error {
 		defer c.WarnIfIncomplete(std.Err)
 		count.By = nodev1.Breakdown(nodev1.Breakdown_value["BREAKDOWN_"+strings.ToUpper(by.Value)])
@@ -77,8 +72,28 @@ func setUpUsage(set *flag.FlagSet) cli.Action {
 			value = (*nodev1.TenantSize).GetRecentBytes
 		}
 		view := newUsageView(count.Sorted(value), &count.Total, by.Value, price)
+		if count.Tenant == "" {
+			view.Requests = readRequests(ctx, c, conn, *prices)
+		}
 		return client.Show(std, c, view, view.write, nil)
 	})
+}
+
+// readRequests returns the bucket requests of the whole cluster, or nil unless every group reports its part.
+func readRequests(ctx context.Context, c *client.Client, conn *grpc.ClientConn, prices usage.RequestPrices) *usage.Requests {
+	admin := adminv1.NewAdminServiceClient(conn)
+	response, err := client.Call(ctx, c, admin.CompactionStatus, &adminv1.CompactionStatusRequest{Limit: 1})
+	if err != nil || len(response.GetGroups()) == 0 {
+		return nil
+	}
+	objects := 0.0
+	for _, group := range response.GetGroups() {
+		if group.Status == nil || group.Status.ObjectsPerSecond == nil {
+			return nil
+		}
+		objects += group.Status.GetObjectsPerSecond()
+	}
+	return prices.Of(objects)
 }
 
 // explainNoUsage tells the user why there are no rows. It returns an error if the tenant is unknown.
@@ -98,10 +113,11 @@ func explainNoUsage(ctx context.Context, c *client.Client, conn grpc.ClientConnI
 
 // usageView is the output of skerry usage. The order of the fields of the views is part of the JSON output format.
 type usageView struct {
-	By    string     `json:"by"`
-	Price *float64   `json:"price_per_gib_month,omitempty"`
-	Rows  []usageRow `json:"rows"`
-	Total usageRow   `json:"total"`
+	By       string          `json:"by"`
+	Price    *float64        `json:"price_per_gib_month,omitempty"`
+	Rows     []usageRow      `json:"rows"`
+	Total    usageRow        `json:"total"`
+	Requests *usage.Requests `json:"requests,omitempty"`
 }
 
 type usageRow struct {
@@ -137,7 +153,7 @@ func newUsageView(sizes []*nodev1.TenantSize, total *nodev1.TenantSize, by strin
 		}
 		return row
 	}
-	view, sum := usageView{by, price, []usageRow{}, newRow(total)}, output.Bytes(0)
+	view, sum := usageView{By: by, Price: price, Rows: []usageRow{}, Total: newRow(total)}, output.Bytes(0)
 	for _, size := range sizes {
 		row := newRow(size)
 		sum += row.Bytes
@@ -162,6 +178,9 @@ func (v usageView) write(w io.Writer) error {
 		output.Size(uint64(v.Total.LastDay)))
 	if v.Price != nil {
 		columns, total = append(columns, "COST/MONTH"), fmt.Sprintf("%s, costing %.4f a month", total, *v.Total.Cost)
+	}
+	if v.Requests != nil {
+		total += "\nrequests: " + v.Requests.String()
 	}
 	limited := slices.ContainsFunc(v.Rows, func(row usageRow) bool { return row.Limit > 0 })
 	if limited {

@@ -27,6 +27,7 @@ bucket, where Pyroscope's distributors read them. SHARDS is the dataset's shard 
 number of shards that recently received its data, and USAGE is its bytes per second. A dataset
 without usage keeps its rule for a while. DEVIATION shows how unevenly its shards are loaded.
 PUBLISHED is the deviation as it was published, and is shown only if it differs from DEVIATION.
+OF TENANT is the shard limit of all the tenant's datasets together; -tenant also shows its reason.
 `,
 		Setup: setUpPlacement,
 	}
@@ -100,6 +101,7 @@ type placedDatasetView struct {
 	Deviation     uint64            `json:"deviation_bytes_per_second"`
 	Published     uint64            `json:"std_dev_published"`
 	ByShard       []placedShardView `json:"shards"`
+	TenantReason  string            `json:"tenant_shard_reason,omitempty"`
 }
 
 type placedShardView struct {
@@ -129,7 +131,7 @@ func newPlacementView(answer *nodev1.DescribePlacementResponse) placementView {
 		row := placedDatasetView{
 			Tenant: d.GetTenant(), Dataset: d.GetName(), Shards: d.GetRule().GetDatasetShardLimit(), TenantShards: d.GetRule().GetTenantShardLimit(),
 			LoadBalancing: balancingText(d.GetRule().GetLoadBalancing()), Usage: usageOf(d), Deviation: d.GetDeviation(), Published: d.GetStdDev(),
-			ByShard: []placedShardView{},
+			ByShard: []placedShardView{}, TenantReason: d.GetTenantReason(),
 		}
 		for _, shard := range d.GetShards() {
 			row.ByShard = append(row.ByShard, placedShardView{shard.GetId(), shard.GetOwner(), shard.GetUsage()})
@@ -137,6 +139,13 @@ func newPlacementView(answer *nodev1.DescribePlacementResponse) placementView {
 		view.Datasets = append(view.Datasets, row)
 	}
 	return view
+}
+
+func tenantLimit(d *nodev1.PlacedDataset) string {
+	if n := d.GetRule().GetTenantShardLimit(); n > 0 {
+		return output.Plural(n, "shard")
+	}
+	return "all shards"
 }
 
 func writePlacement(w io.Writer, answer *nodev1.DescribePlacementResponse) error {
@@ -147,6 +156,12 @@ func writePlacement(w io.Writer, answer *nodev1.DescribePlacementResponse) error
 	}
 	if fault := answer.GetError(); fault != "" {
 		facts = append(facts, [2]string{"problem", output.OneLine(fault)})
+	}
+	if all := answer.GetDatasets(); len(all) > 0 {
+		first, last := all[0], all[len(all)-1]
+		if first.GetTenant() == last.GetTenant() && first.GetTenantReason() != "" {
+			facts = append(facts, [2]string{"tenant", tenantLimit(first) + ", because " + first.GetTenantReason()})
+		}
 	}
 	var head, foot string
 	for _, fact := range facts {

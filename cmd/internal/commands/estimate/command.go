@@ -18,6 +18,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
+	"github.com/skerrydb/skerry/cmd/internal/base/usage"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/internal/partial"
@@ -33,19 +34,23 @@ changes nothing. It sends one query at a time, and then pauses for as long as th
 Pyroscope's metastore keeps what it reads in memory, so the command reads a sample of about 16 MiB.
 
 It counts the blocks that queries find, and those that merging would leave with default settings.
+From the last minute it derives the bucket requests with Pyroscope's metastore, and with Skerry.
 If a tenant cannot be read, the others are shown, and the exit code is 1.
 `,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			c := client.Flags(set)
 			all := set.Bool("all", false, "read every block, not a sample; the metastore may then need gigabytes more memory")
+			prices := usage.PriceFlags(set)
 			return c.Connected(func(ctx context.Context, std cli.Streams, conn *grpc.ClientConn) error {
-				return run(partial.Refuse(ctx), std, c, conn, *all)
+				return run(partial.Refuse(ctx), std, c, conn, *all, *prices)
 			})
 		},
 	}
 }
 
-func run(ctx context.Context, std cli.Streams, c *client.Client, conn grpc.ClientConnInterface, all bool) error {
+func run(ctx context.Context, std cli.Streams, c *client.Client, conn grpc.ClientConnInterface, all bool,
+	prices usage.RequestPrices,
+) error {
 	var result *estimate
 	err := cli.ShowProgress(std, func(progress func(what string, blocks, of uint64)) (err error) {
 		r := &reader{
@@ -63,6 +68,7 @@ func run(ctx context.Context, std cli.Streams, c *client.Client, conn grpc.Clien
 		return err
 	}
 	result.conclude()
+	result.price(prices)
 	var incomplete error
 	if failed := len(result.Errors); failed > 0 {
 		incomplete = fmt.Errorf("the estimate is incomplete, after %s; the first: %s",
@@ -111,6 +117,9 @@ func (e *estimate) write(w io.Writer) error {
 	if e.Total.Sampled {
 		rate += fmt.Sprintf("\nsample    the figures are extrapolated from the newest blocks of %d of %s; -all reads every block",
 			len(e.Tenants), output.Plural(uint64(len(e.Tenants))+e.TenantsNotRead, "tenant"))
+	}
+	if e.RequestsToday != nil {
+		rate += fmt.Sprintf("\nrequests  today:       %s\n          with Skerry: %s", e.RequestsToday, e.RequestsWithSkerry)
 	}
 	_, err := fmt.Fprintf(w, `
 segments  %s

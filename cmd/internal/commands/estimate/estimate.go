@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/usage"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -17,6 +18,8 @@ const (
 	measuredBlocks = 10_000_000
 	// Merging is worth naming if it removes this share of the blocks.
 	mergingShare = 0.25
+	// Saved requests are worth naming from this share on, and if they are more than one busy shard makes.
+	requestsShare, requestsPerSecond = 0.2, 2.5
 	// Fewer late segments than this are no backlog, because a shard that has gone idle may leave a few.
 	backlogSegments = 100
 )
@@ -35,6 +38,11 @@ type estimate struct {
 	// LateSegments counts the segments that have awaited compaction for more than lateAfter. A sample may miss some.
 	LateSegments       uint64 `json:"late_segments"`
 	LongestWaitSeconds uint64 `json:"longest_wait_seconds"`
+	// The requests are nil if no profiles arrive.
+	RequestsToday      *usage.Requests `json:"requests_today,omitempty"`
+	RequestsWithSkerry *usage.Requests `json:"requests_with_skerry,omitempty"`
+
+	objectsToday, objectsWithSkerry float64
 }
 
 type tenantTotals struct {
@@ -94,6 +102,26 @@ func (e *estimate) conclude() {
 	}
 }
 
+// price adds the bucket requests to a concluded estimate.
+func (e *estimate) price(prices usage.RequestPrices) {
+	if e.SegmentsPerSecond == 0 || e.objectsToday == 0 {
+		return
+	}
+	e.RequestsToday = prices.Of(e.objectsToday)
+	e.RequestsWithSkerry = prices.Of(e.objectsWithSkerry)
+	saved := e.objectsToday - e.objectsWithSkerry
+	if saved < max(requestsShare*e.objectsToday, requestsPerSecond) {
+		e.Verdict += "\nThere is little to gain on bucket requests."
+		return
+	}
+	e.GainsLittle = false
+	e.Verdict = strings.TrimPrefix(e.Verdict, gainsLittle) + fmt.Sprintf(
+		"\nThe setting fewer-objects would save %.0f %% of the bucket requests, or %.0f a month.",
+		100*saved/e.objectsToday, prices.Of(saved).CostPerMonth)
+}
+
+const gainsLittle = "Skerry would gain little: "
+
 // size applies the formulas of docs/sizing.md, with the blocks that exist, and without queries.
 func size(t totals, segmentsPerSecond float64) sizing {
 	const nodes, baseGB, kB = 3, 2, 1e-6
@@ -130,7 +158,7 @@ func judge(t totals, segmentsPerSecond float64) (little bool, verdict string) {
 		lines = []string{"Pyroscope's metastore copes with an index and a load of this size, so the gain would be merging.", merging}
 	default:
 		little = true
-		lines = []string{"Skerry would gain little: Pyroscope's metastore copes with an index and a load of this size.", merging}
+		lines = []string{gainsLittle + "Pyroscope's metastore copes with an index and a load of this size.", merging}
 	}
 	if t.Blocks > measuredBlocks {
 		lines = append(lines, "Skerry was never measured with this many blocks, so the sizing is uncertain.")

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -112,7 +111,7 @@ func (r *reader) read(ctx context.Context) (*estimate, error) {
 	result.LateSegments = uint64(len(r.late))
 	result.LongestWaitSeconds = uint64(r.longestWait.Seconds())
 	r.progress("counting segments")
-	if result.SegmentsPerSecond, err = r.segmentRate(ctx, names); ctx.Err() != nil {
+	if err := r.readRates(ctx, names, result); ctx.Err() != nil {
 		return nil, client.ErrInterrupted
 	} else if err != nil {
 		result.Errors = append(result.Errors, fmt.Sprintf("the rate of segments: %v", explain(err)))
@@ -175,43 +174,39 @@ func (r *reader) readTenant(ctx context.Context, tenant string, share int64, pro
 	return count.totals, nil
 }
 
-// segmentRate measures the gaps between the segments that await compaction. Those of a shard are consecutive.
-func (r *reader) segmentRate(ctx context.Context, tenants []string) (perSecond float64, err error) {
-	gaps, millis := map[uint32]int{}, map[uint32]uint64{}
+// readRates measures the rates of segments and of all objects, from the blocks of the last minute.
+func (r *reader) readRates(ctx context.Context, tenants []string, result *estimate) error {
+	gaps, spans := map[uint32]int{}, map[uint32]time.Duration{}
 	for round := range rateRounds {
 		if round > 0 && len(tenants) > 0 {
 			retry.Pause(ctx, ratePause)
 		}
-		shards := map[uint32]map[ulid.ULID]bool{}
+		seen := newTraffic()
 		for some := range slices.Chunk(tenants, rateTenants) {
 			now := time.Now()
 			blocks, err := r.query(ctx, some, now.Add(-time.Minute).UnixMilli(), now.Add(time.Minute).UnixMilli())
 			if err != nil {
-				return 0, err
+				return err
 			}
 			for _, block := range blocks {
-				id, err := metastorev1.ParseID(block.GetId())
-				if err != nil || block.GetCompactionLevel() > 0 {
-					continue
-				}
-				if shards[block.GetShard()] == nil {
-					shards[block.GetShard()] = map[ulid.ULID]bool{}
-				}
-				shards[block.GetShard()][id] = true
+				seen.add(block)
 			}
 		}
-		for shard, seen := range shards {
-			ids := slices.SortedFunc(maps.Keys(seen), ulid.ULID.Compare)
-			gaps[shard] += len(ids) - 1
-			millis[shard] += ids[len(ids)-1].Time() - ids[0].Time()
+		for shard := range seen.segments {
+			span, n := seen.span(shard)
+			gaps[shard] += n
+			spans[shard] += span
 		}
+		today, fewer := seen.objects()
+		result.objectsToday += today / rateRounds
+		result.objectsWithSkerry += fewer / rateRounds
 	}
-	for shard, total := range millis {
+	for shard, total := range spans {
 		if total > 0 {
-			perSecond += 1000 * float64(gaps[shard]) / float64(total)
+			result.SegmentsPerSecond += float64(gaps[shard]) / total.Seconds()
 		}
 	}
-	return perSecond, nil
+	return nil
 }
 
 // take charges the budget for the blocks of a window that ends at a time, and notes the late segments. It returns the
