@@ -1,4 +1,5 @@
-// Package flamegraphs measures what merging gains, with a real Pyroscope and an S3 server. See ../../README.md.
+// Package flamegraphs measures what merging and fewer objects gain, with a real Pyroscope and an S3 server.
+// See ../../README.md.
 package flamegraphs
 
 import (
@@ -7,6 +8,7 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"os/exec"
 	"runtime/debug"
 	"slices"
@@ -47,15 +49,20 @@ type rig struct {
 	b          *testing.B
 	recordings []*recording
 	// The history lasts from start to end. The partitions before the time old are due for large merges.
-	start, old, end        time.Time
-	cache                  string
-	bucket                 objects.Bucket
-	storage                []string
+	start, old, end time.Time
+	cache           string
+	bucket          objects.Bucket
+	// s3 and metastore are addresses. All processes get the flags in storage, and Pyroscope's also those in flags.
+	s3, metastore          string
+	storage, flags         []string
+	cluster                *local.Cluster
+	conn                   *grpc.ClientConn
 	front                  *front
 	writer, reader, worker pyroscope
 }
 
-func newRig(b *testing.B) *rig {
+// newBucket returns a rig that has only a bucket.
+func newBucket(b *testing.B) *rig {
 	if *binary == "" {
 		b.Skip("give -pyroscope and -profiles")
 	}
@@ -63,30 +70,52 @@ func newRig(b *testing.B) *rig {
 	s3 := objectstest.StartS3(b).Bucket(b)
 	bucket, err := objects.OpenS3(s3, prometheus.NewRegistry())
 	check(b, err)
-	r := &rig{b: b, bucket: bucket, cache: cmp.Or(*cache, b.TempDir()), storage: []string{
+	return &rig{b: b, s3: s3.Endpoint, bucket: bucket, cache: cmp.Or(*cache, b.TempDir()), storage: []string{
 		"-storage.backend=s3", "-storage.s3.insecure", "-storage.s3.bucket-lookup-type=path-style",
 		"-storage.s3.endpoint=" + s3.Endpoint, "-storage.s3.bucket-name=" + s3.Bucket, "-storage.s3.region=" + s3.Region,
 		"-storage.s3.access-key-id=" + s3.AccessKeyID, "-storage.s3.secret-access-key=" + s3.SecretAccessKey,
 	}}
-	for _, t := range profileTypes {
+}
+
+func (r *rig) loadRecordings(types int) {
+	for _, t := range profileTypes[:types] {
 		recorded, err := loadRecording(*profiles, t)
-		check(b, err)
+		check(r.b, err)
 		r.recordings = append(r.recordings, recorded)
 	}
+}
+
+func (r *rig) startSkerry() {
+	args := append([]string{"-retention-period=0"}, r.storage...)
+	cluster, err := local.New(local.Options{Executable: *skerry, Dir: r.b.TempDir(), Nodes: 1, Args: args})
+	check(r.b, err)
+	r.b.Cleanup(func() { _ = cluster.Close() })
+	check(r.b, cluster.Start(r.b.Context()))
+	r.cluster = cluster
+	r.metastore = cluster.Addresses()[0]
+	r.connect(r.metastore)
+}
+
+func (r *rig) connect(address string) {
+	conn, err := grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(100<<20)))
+	check(r.b, err)
+	r.b.Cleanup(func() { _ = conn.Close() })
+	r.conn = conn
+}
+
+func newRig(b *testing.B) *rig {
+	r := newBucket(b)
+	r.loadRecordings(len(profileTypes))
 	r.end = time.Now().Truncate(blockSpan)
 	r.start = r.end.Add(-*length).Truncate(partition)
 	r.old = r.end.Add(-4 * time.Hour).Truncate(partition)
-	args := append([]string{"-retention-period=0"}, r.storage...)
-	cluster, err := local.New(local.Options{Executable: *skerry, Dir: b.TempDir(), Nodes: 1, Args: args})
-	check(b, err)
-	b.Cleanup(func() { _ = cluster.Close() })
-	check(b, cluster.Start(b.Context()))
-	conn, err := grpc.NewClient(cluster.Addresses()[0], grpc.WithTransportCredentials(insecure.NewCredentials()))
-	check(b, err)
-	b.Cleanup(func() { _ = conn.Close() })
-	r.front = startFront(b, conn)
+	r.startSkerry()
+	r.front = startFront(b, r.conn)
+	r.metastore = r.front.address
+	delayed := proxy(b, r.s3, func(*http.Request) { time.Sleep(*latency) })
 	r.command("settings", "set", "merging=off")
-	r.reader = r.startPyroscope("query-frontend,query-backend", "-storage.s3.endpoint="+delayed(b, s3.Endpoint, *latency))
+	r.reader = r.startPyroscope("query-frontend,query-backend", "-storage.s3.endpoint="+delayed)
 	r.writer = r.startPyroscope("distributor,segment-writer")
 	r.worker = r.startPyroscope("compaction-worker", "-compaction-worker.job-poll-interval=30ms")
 	await(b, "Pyroscope", func() bool { return r.push(firstTenant, []service{tiny}, r.end, time.Second) == nil })
@@ -94,7 +123,7 @@ func newRig(b *testing.B) *rig {
 }
 
 func (r *rig) command(args ...string) string {
-	output, err := exec.Command(*skerry, append(args, "-addr", r.front.skerry.Target())...).CombinedOutput()
+	output, err := exec.Command(*skerry, append(args, "-addr", r.conn.Target())...).CombinedOutput()
 	if err != nil {
 		r.b.Fatalf("%v: %v: %s", args, err, output)
 	}

@@ -52,21 +52,21 @@ type pyroscope struct {
 	address string
 }
 
-func (r *rig) startPyroscope(targets string, args ...string) pyroscope {
+func (r *rig) startPyroscope(targets string, own ...string) pyroscope {
 	port := func() string {
 		_, port, _ := net.SplitHostPort(addresstest.Free(r.b, loopback))
 		return port
 	}
 	web, api, dir := port(), port(), r.b.TempDir()
-	args = append(args, "-target="+targets, "-architecture.storage=v2", "-metastore.address="+r.front.address,
-		"-server.http-listen-port="+web, "-server.grpc-listen-port="+api, "-memberlist.bind-port="+port(),
-		"-query-backend.address="+net.JoinHostPort(loopback, api), "-compaction-worker.temp-dir="+dir+"/jobs",
+	args := []string{"-target=" + targets, "-architecture.storage=v2", "-metastore.address=" + r.metastore,
+		"-server.http-listen-port=" + web, "-server.grpc-listen-port=" + api, "-memberlist.bind-port=" + port(),
+		"-query-backend.address=" + net.JoinHostPort(loopback, api), "-compaction-worker.temp-dir=" + dir + "/jobs",
 		"-auth.multitenancy-enabled", "-usage-stats.enabled=false", "-self-profiling.disable-push", "-tracing.enabled=false",
 		"-validation.reject-older-than=0", "-querier.max-query-length=0", "-querier.max-query-lookback=0",
 		"-segment-writer.min-ready-duration=0", "-segment-writer.num-tokens=1", "-segment-writer.segment-duration=50ms",
 		"-distributor.ingestion-rate-limit-mb=10000", "-distributor.ingestion-burst-size-mb=10000",
 		"-write-path.segment-writer-timeout=2m", "-segment-writer.upload-timeout=1m",
-		"-segment-writer.metadata-update-timeout=1m", "-segment-writer.upload-hedge-after=1m", "-log.level=warn")
+		"-segment-writer.metadata-update-timeout=1m", "-segment-writer.upload-hedge-after=1m", "-log.level=warn"}
 	for _, name := range []string{
 		"server.http-listen-address", "server.grpc-listen-address", "memberlist.bind-addr", "memberlist.advertise-addr",
 		"segment-writer.lifecycler.addr", "distributor.ring.instance-addr", "overrides-exporter.ring.instance-addr",
@@ -74,7 +74,7 @@ func (r *rig) startPyroscope(targets string, args ...string) pyroscope {
 	} {
 		args = append(args, "-"+name+"="+loopback)
 	}
-	p := pyroscope{exec.Command(*binary, slices.Concat(r.storage, args)...), net.JoinHostPort(loopback, web)}
+	p := pyroscope{exec.Command(*binary, slices.Concat(r.storage, args, r.flags, own)...), net.JoinHostPort(loopback, web)}
 	log, err := os.Create(filepath.Join(dir, "log"))
 	check(r.b, err)
 	defer log.Close()
@@ -114,13 +114,13 @@ func (p pyroscope) call(tenant, method, encoding string, body []byte) ([]byte, e
 	return body, err
 }
 
-// delayed returns the address of a proxy that passes each request to an HTTP server after a delay.
-func delayed(b *testing.B, address string, delay time.Duration) string {
+// proxy returns the address of a proxy that calls a function before it passes a request to an HTTP server.
+func proxy(b *testing.B, address string, before func(*http.Request)) string {
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: address})
 	proxy.Transport = &http.Transport{MaxIdleConnsPerHost: 1000}
 	proxy.ErrorLog = log.New(io.Discard, "", 0) // Pyroscope abandons reads that it no longer needs.
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
-		time.Sleep(delay)
+		before(request)
 		proxy.ServeHTTP(w, request)
 	}))
 	b.Cleanup(server.Close)

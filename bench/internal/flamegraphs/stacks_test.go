@@ -66,6 +66,9 @@ func loadRecording(dir string, t profileType) (*recording, error) {
 			return nil, fmt.Errorf("%s: %w", name, err)
 		}
 		for _, s := range r.first.Sample {
+			if len(s.Location) == 0 { // Pyroscope drops such samples, so totals could not be predicted.
+				continue
+			}
 			var key []byte
 			for i, l := range s.Location {
 				if locations[l.Address] == nil {
@@ -99,7 +102,7 @@ func loadRecording(dir string, t profileType) (*recording, error) {
 // the callees of another stack with the same location. That keeps stacks changing, however long the history is.
 func (r *recording) drawStack(random *rand.Rand) recordedSample {
 	s := r.samples[random.IntN(len(r.samples))]
-	if s.unique && len(s.stack) > 0 {
+	if s.unique {
 		depth := random.IntN(len(s.stack))
 		others := r.frames[s.stack[depth]]
 		other := others[random.IntN(len(others))]
