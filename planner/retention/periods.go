@@ -46,7 +46,19 @@ func (p Periods) DoubtOf(tenant string) (reason string, doubtful bool) {
 	if key := p.Patterns.For(tenant); key != "" {
 		return fmt.Sprintf("key %.64q: it seems to mean this tenant, but overrides take only exact names", key), true
 	}
+	if key := renamedIn(p.Overrides, tenant); key != "" {
+		return fmt.Sprintf("key %q: Helm makes that of this tenant's name; give the tenant an override, with its name in quotes", key), true
+	}
 	return "", false
+}
+
+// renamedIn returns the key that a tenant's name may have become on its way into the overrides, or "".
+func renamedIn[Limit time.Duration | uint64](limits map[string]Limit, tenant string) string {
+	key := patterns.Renamed(tenant)
+	if _, found := limits[key]; found {
+		return key
+	}
+	return ""
 }
 
 // BytesOf returns a tenant's size limit, or 0 if it has none or its settings are in doubt.
@@ -57,7 +69,7 @@ func (p Periods) BytesOf(tenant string) uint64 {
 	if limit, overridden := p.Bytes[tenant]; overridden {
 		return limit
 	}
-	if p.Patterns.For(tenant) != "" {
+	if p.Patterns.For(tenant) != "" || renamedIn(p.Bytes, tenant) != "" {
 		return 0
 	}
 	return p.DefaultBytes
