@@ -5,10 +5,12 @@ package textfile
 
 import (
 	"bytes"
+	"compress/gzip"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"regexp"
 	"unicode/utf8"
 
@@ -17,7 +19,7 @@ import (
 )
 
 // Read returns the content of a text file of at most bytesMax bytes. If the file has a byte-order mark, the text is converted to
-// UTF-8. Otherwise it is returned unchanged; see Check.
+// UTF-8. Otherwise it is returned unchanged; see Check. A file whose name ends with .gz is decompressed first.
 func Read(path string, bytesMax int) ([]byte, error) {
 	file, err := os.Open(path)
 	if err != nil && looksLikeContent.MatchString(path) {
@@ -27,7 +29,7 @@ func Read(path string, bytesMax int) ([]byte, error) {
 		return nil, fmt.Errorf("%w: check that the path is right and that this user may read the file", err)
 	}
 	defer file.Close()
-	content, err := io.ReadAll(io.LimitReader(file, int64(bytesMax)+1))
+	content, err := readPlain(file, int64(bytesMax)+1)
 	if err != nil {
 		return nil, err
 	}
@@ -41,12 +43,29 @@ func Read(path string, bytesMax int) ([]byte, error) {
 	return text, nil
 }
 
+func readPlain(file *os.File, bytesMax int64) (content []byte, err error) {
+	if filepath.Ext(file.Name()) != ".gz" {
+		return io.ReadAll(io.LimitReader(file, bytesMax))
+	}
+	plain, err := gzip.NewReader(file)
+	if err == nil {
+		content, err = io.ReadAll(io.LimitReader(plain, bytesMax))
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s is not a whole gzip file (%w): compress it again", file.Name(), err)
+	}
+	return content, nil
+}
+
 // looksLikeContent matches PEM, JSON and tokens. If a user gives such content in place of a file path, error messages must not quote it.
 var looksLikeContent = regexp.MustCompile(`-----BEGIN|^\s*\{|\n.|^[\w+=-]{32,}\s*$`)
 
 var errZeros = errors.New("is not text, or is in UTF-16 without a byte-order mark: save it as UTF-8")
 
 func decode(content []byte) ([]byte, error) {
+	if bytes.HasPrefix(content, []byte("\x1f\x8b")) {
+		return nil, errors.New("is compressed: end its name with .gz")
+	}
 	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), content)
 	if err != nil {
 		return nil, err
