@@ -124,8 +124,8 @@ func (s service) Heartbeat(_ context.Context, request *nodev1.HeartbeatRequest) 
 	memory := proto.CloneOf(s.node.bucket.State())
 	memory.Standing = keeper.Standing()
 	return &nodev1.HeartbeatResponse{
-		OwnerMemory: memory,
-		MapVersion:  s.node.cluster.Maps.Version(), Clock: c.Compare(), Silent: c.Silent(), StopObstacle: c.StopObstacle(request.GetReport()),
+		OwnerMemory: memory, ReadyObstacle: c.ReadyObstacle(request),
+		MapVersion: s.node.cluster.Maps.Version(), Clock: c.Compare(), Silent: c.Silent(), StopObstacle: c.StopObstacle(request.GetReport()),
 	}, nil
 }
 

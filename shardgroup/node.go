@@ -266,6 +266,10 @@ func (n *Node) fail(err error) {
 // error that says what is missing.
 func (n *Node) Ready() error { return n.member.Ready() }
 
+// Joined returns an error while a new node waits for the cluster to recreate missing replicas. The node can serve
+// meanwhile, but a rollout must not take the next machine away.
+func (n *Node) Joined() error { return n.member.Joined() }
+
 // WaitReady returns nil once the node is ready. It returns an error if the context ends or the node fails first.
 func (n *Node) WaitReady(ctx context.Context) error {
 	for {

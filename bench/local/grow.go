@@ -135,14 +135,19 @@ func (c *Cluster) Join(ctx context.Context, nodes int) error {
 	return nil
 }
 
-// joinNode starts one more node, and waits until it is a member.
-func (c *Cluster) joinNode(ctx context.Context) error {
+func (c *Cluster) startNewNode() (*node, error) {
 	fresh, err := c.addNode()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	fresh.args = append(fresh.args, "-join", c.join())
-	if err := fresh.start(); err != nil {
+	return fresh, fresh.start()
+}
+
+// joinNode starts one more node, and waits until it is ready.
+func (c *Cluster) joinNode(ctx context.Context) error {
+	fresh, err := c.startNewNode()
+	if err != nil {
 		return err
 	}
 	if err := fresh.ready(ctx); err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -119,8 +120,17 @@ func (c *Cluster) Replace(ctx context.Context) error {
 	if err := errors.Join(old.kill(), old.remove()); err != nil {
 		return err
 	}
-	// The new node must be a member first, so that the replicas have a node to move to.
-	if err := c.joinNode(ctx); err != nil {
+	// The new node must be a member first, so that the replicas have a node to move to. It is ready only afterwards.
+	fresh, err := c.startNewNode()
+	if err != nil {
+		return err
+	}
+	err = c.await(ctx, fresh.name+" reports", func(state *nodev1.ClusterStateResponse) bool {
+		return slices.ContainsFunc(state.GetNodes(), func(live *nodev1.NodeLiveness) bool {
+			return live.GetReport().GetNode().GetApiAddress() == fresh.api
+		})
+	})
+	if err != nil {
 		return err
 	}
 	if err := c.command(ctx, "replace", id, "-force", "-addr", c.nodes[0].public); err != nil {

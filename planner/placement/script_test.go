@@ -48,7 +48,7 @@ func runScript(content string) string {
 		var lines, commands []string
 		for line := range strings.SplitSeq(input, "\n") {
 			switch word, _, _ := strings.Cut(line, " "); word {
-			case "plan", "check", "choose", "spreading", "stop":
+			case "plan", "check", "choose", "spreading", "stop", "ready":
 				commands = append(commands, line)
 			default:
 				lines = append(lines, line)
@@ -96,6 +96,8 @@ func runCommands(lines string, commands []string) string {
 			fmt.Fprintf(&b, "left: %q, blocked: %q\n", left, blocked)
 		case "stop":
 			fmt.Fprintln(&b, cmp.Or(placement.StopObstacle(d.Picture, placement.Defaults(), words[1]), "it may stop"))
+		case "ready":
+			fmt.Fprintln(&b, cmp.Or(placement.ReadyObstacle(d.Picture, placement.Defaults(), words[1]), "it may be ready"))
 		case "choose":
 			nodes, err := placement.ChooseNodes(d.Picture, placement.Defaults())
 			fmt.Fprintln(&b, nodes, err)

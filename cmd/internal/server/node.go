@@ -26,6 +26,7 @@ type clusterNode interface {
 	ServerOptions() []grpc.ServerOption
 	// Ready returns nil if the node can serve, and otherwise the reason.
 	Ready() error
+	Joined() error
 	// ClockFault returns an error if the node's clock is not trusted. Such a node can still serve.
 	ClockFault() error
 	// Starved reports whether the node lacks CPU time. Such a node can still serve, but slowly.

@@ -271,6 +271,7 @@ type brokenNode struct {
 
 func (n *brokenNode) Service() nodev1.NodeServiceServer  { return n }
 func (n *brokenNode) Ready() error                       { return n.ready }
+func (n *brokenNode) Joined() error                      { return nil }
 func (n *brokenNode) ClockFault() error                  { return nil }
 func (n *brokenNode) Starved() bool                      { return false }
 func (n *brokenNode) Drain(context.Context) error        { n.drains++; return nil }

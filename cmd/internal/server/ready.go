@@ -92,7 +92,10 @@ func (s *server) probe() error {
 	if s.leaving.Load() {
 		return errors.New("stopping: the process still serves calls, but load balancers should send no more")
 	}
-	return s.ready()
+	if err := s.ready(); err != nil || s.node == nil {
+		return err
+	}
+	return s.node.Joined()
 }
 
 // pause returns the time until the next readiness check.

@@ -200,6 +200,8 @@ func (d *Drawing) node(id string, words []string) error {
 		case "absent", "resized", "fails_compaction":
 			problem := nodev1.BrokenBlock_Problem(nodev1.BrokenBlock_Problem_value["PROBLEM_"+strings.ToUpper(key)])
 			view.Report.BrokenBlocks = append(view.Report.BrokenBlocks, &nodev1.BrokenBlock{Object: value, Problem: problem})
+		case "restarted":
+			row.Boots = 2
 		case "busy":
 			view.Report.Cpu = &nodev1.CPUReport{Cores: 2, Busy: 1.5}
 		case "stopping":

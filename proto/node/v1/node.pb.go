@@ -3210,8 +3210,10 @@ func (x *WatchMapRequest) GetVersion() uint64 {
 }
 
 type HeartbeatRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Report        *NodeReport            `protobuf:"bytes,1,opt,name=report,proto3" json:"report,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Report *NodeReport            `protobuf:"bytes,1,opt,name=report,proto3" json:"report,omitempty"`
+	// Asks for ready_obstacle.
+	Starting      bool `protobuf:"varint,2,opt,name=starting,proto3" json:"starting,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3253,6 +3255,13 @@ func (x *HeartbeatRequest) GetReport() *NodeReport {
 	return nil
 }
 
+func (x *HeartbeatRequest) GetStarting() bool {
+	if x != nil {
+		return x.Starting
+	}
+	return false
+}
+
 type HeartbeatResponse struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	MapVersion uint64                 `protobuf:"varint,1,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"`
@@ -3261,8 +3270,10 @@ type HeartbeatResponse struct {
 	// For each node that has stopped sending heartbeats, the nanoseconds since its last one, by node id.
 	Silent map[string]int64 `protobuf:"bytes,3,rep,name=silent,proto3" json:"silent,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// Why a node that wants to stop should wait. It is empty if the node may stop.
-	StopObstacle  string       `protobuf:"bytes,4,opt,name=stop_obstacle,json=stopObstacle,proto3" json:"stop_obstacle,omitempty"`
-	OwnerMemory   *OwnerMemory `protobuf:"bytes,5,opt,name=owner_memory,json=ownerMemory,proto3" json:"owner_memory,omitempty"`
+	StopObstacle string       `protobuf:"bytes,4,opt,name=stop_obstacle,json=stopObstacle,proto3" json:"stop_obstacle,omitempty"`
+	OwnerMemory  *OwnerMemory `protobuf:"bytes,5,opt,name=owner_memory,json=ownerMemory,proto3" json:"owner_memory,omitempty"`
+	// Why a starting node should not report ready yet. It is empty if the node may.
+	ReadyObstacle string `protobuf:"bytes,6,opt,name=ready_obstacle,json=readyObstacle,proto3" json:"ready_obstacle,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3330,6 +3341,13 @@ func (x *HeartbeatResponse) GetOwnerMemory() *OwnerMemory {
 		return x.OwnerMemory
 	}
 	return nil
+}
+
+func (x *HeartbeatResponse) GetReadyObstacle() string {
+	if x != nil {
+		return x.ReadyObstacle
+	}
+	return ""
 }
 
 // ClockReference lets nodes compare their clocks. The directory's leader picks a reference moment, and measures the time since then
@@ -12264,16 +12282,18 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\fJoinResponse\x12-\n" +
 	"\x03map\x18\x01 \x01(\v2\x1b.skerry.cluster.v1.RangeMapR\x03map\"+\n" +
 	"\x0fWatchMapRequest\x12\x18\n" +
-	"\aversion\x18\x01 \x01(\x04R\aversion\"F\n" +
+	"\aversion\x18\x01 \x01(\x04R\aversion\"b\n" +
 	"\x10HeartbeatRequest\x122\n" +
-	"\x06report\x18\x01 \x01(\v2\x1a.skerry.node.v1.NodeReportR\x06report\"\xd1\x02\n" +
+	"\x06report\x18\x01 \x01(\v2\x1a.skerry.node.v1.NodeReportR\x06report\x12\x1a\n" +
+	"\bstarting\x18\x02 \x01(\bR\bstarting\"\xf8\x02\n" +
 	"\x11HeartbeatResponse\x12\x1f\n" +
 	"\vmap_version\x18\x01 \x01(\x04R\n" +
 	"mapVersion\x124\n" +
 	"\x05clock\x18\x02 \x01(\v2\x1e.skerry.node.v1.ClockReferenceR\x05clock\x12E\n" +
 	"\x06silent\x18\x03 \x03(\v2-.skerry.node.v1.HeartbeatResponse.SilentEntryR\x06silent\x12#\n" +
 	"\rstop_obstacle\x18\x04 \x01(\tR\fstopObstacle\x12>\n" +
-	"\fowner_memory\x18\x05 \x01(\v2\x1b.skerry.node.v1.OwnerMemoryR\vownerMemory\x1a9\n" +
+	"\fowner_memory\x18\x05 \x01(\v2\x1b.skerry.node.v1.OwnerMemoryR\vownerMemory\x12%\n" +
+	"\x0eready_obstacle\x18\x06 \x01(\tR\rreadyObstacle\x1a9\n" +
 	"\vSilentEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x9e\x01\n" +

@@ -53,3 +53,15 @@ func (c *Controller) StopObstacle(report *nodev1.NodeReport) string {
 	c.views[id] = view
 	return ""
 }
+
+// ReadyObstacle returns the reason why a starting node should not report ready yet, or "" if it may.
+func (c *Controller) ReadyObstacle(request *nodev1.HeartbeatRequest) string {
+	if !request.GetStarting() {
+		return ""
+	}
+	picture, _, err := c.picture()
+	if err != nil {
+		return "the directory cannot be read: " + err.Error()
+	}
+	return placement.ReadyObstacle(picture, c.placement(), request.GetReport().GetNode().GetNodeId())
+}

@@ -107,6 +107,8 @@ func (r *reporter) sendHeartbeat(ctx context.Context) bool {
 	defer cancel()
 	request := &nodev1.HeartbeatRequest{Report: r.options.Node.Report(ctx)}
 	request.Report.WantsToStop = r.wantsToStop.Load()
+	obstacle := r.readyObstacle.Load()
+	request.Starting = obstacle == nil || *obstacle != ""
 	var candidates []string
 	r.mu.Lock()
 	last := r.leader
@@ -137,6 +139,7 @@ func (r *reporter) sendHeartbeat(ctx context.Context) bool {
 			if request.GetReport().GetWantsToStop() {
 				r.answeredStop(answer.GetStopObstacle())
 			}
+			r.readyObstacle.Store(new(answer.GetReadyObstacle()))
 			r.heard(ctx, id, answer)
 			r.options.Node.Reported(true)
 			return true

@@ -99,6 +99,8 @@ type common struct {
 	// wantsToStop is set while the node waits for permission to stop. The leader's responses arrive on stopObstacles.
 	wantsToStop   atomic.Bool
 	stopObstacles chan string
+	// readyObstacle is the leader's last response to a starting node. It is nil before the first, and stays once it is empty.
+	readyObstacle atomic.Pointer[string]
 }
 
 // New returns a Member that does nothing until Start is called, and then runs until the given context ends.

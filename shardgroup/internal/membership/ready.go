@@ -131,6 +131,24 @@ func (m *Member) checkTakenOver() error {
 	return nil
 }
 
+// Joined returns an error while the node may be the replacement of a machine whose replicas have not been recreated.
+func (m *Member) Joined() error {
+	known, obstacle := m.cluster.Map(), m.readyObstacle.Load()
+	if known == nil {
+		return nil
+	}
+	self := known.Node(m.cluster.ID())
+	switch {
+	case self != nil && self.GetJoinedAt() <= known.Proto().GetCluster().GetCreatedAt():
+		return nil
+	case obstacle == nil && self.GetBoots() <= 1:
+		return fmt.Errorf("%w: the directory's leader has not responded to this new node yet", fault.ErrNotReady)
+	case obstacle != nil && *obstacle != "":
+		return fmt.Errorf("%w: the cluster cannot spare another node yet: %s", fault.ErrNotReady, *obstacle)
+	}
+	return nil
+}
+
 // attempts holds the error of the last attempt to join a cluster or to register with it.
 type attempts struct {
 	mu    sync.Mutex

@@ -9,6 +9,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -79,6 +80,8 @@ type Plan struct {
 	Watch string
 	// Again is the command line with which the user can resume waiting, if that differs from the current command.
 	Again string
+	// Elsewhere lists the addresses through which to wait, if the change ends the server that the command talks to.
+	Elsewhere []string
 	// Long marks a change that may take hours. Its progress is printed at intervals even without a terminal.
 	Long bool
 	// Nothing, if set, explains why there is nothing to do. No request is sent in that case.
@@ -158,6 +161,15 @@ func (ch *Runner) Run(ctx context.Context, std cli.Streams, plan func(*Asker) (*
 	case w.Left != nil && ch.Wait:
 		if err := ch.writeSteps(std, view); err != nil {
 			return err
+		}
+		if len(w.Elsewhere) > 0 {
+			ch.Client.Addr = strings.Join(append(w.Elsewhere, ch.Client.Addr), ",")
+			other, err := ch.Client.Dial()
+			if err != nil {
+				return err
+			}
+			defer other.Close()
+			ask.Conn = other
 		}
 		err := ch.Await(ask, std, w, answer)
 		view.Complete = err == nil

@@ -150,6 +150,9 @@ func (n nodeChange) setUp(set *flag.FlagSet) cli.Action {
 				warnOfZones(std, state, state.GetMap().GetCluster().GetSettings(), ids...)
 			}
 			w := planNodeState(state, ids, n.state)
+			if server, err := state.Find(ch.Client.Addr); err == nil && n.removes && slices.Contains(ids, server.GetNodeId()) {
+				w.Elsewhere = othersThan(state, ids)
+			}
 			w.Left = func(state clusterstate.State, _ *nodev1.OperateResponse) (string, error) {
 				return n.progress(state, ids, ch.Force)
 			}
@@ -161,6 +164,17 @@ func (n nodeChange) setUp(set *flag.FlagSet) cli.Action {
 		}
 		return err
 	}
+}
+
+// othersThan returns the addresses of the live nodes that stay.
+func othersThan(state clusterstate.State, leaving []string) (addresses []string) {
+	for _, node := range state.GetMap().GetNodes() {
+		stays := node.StateOrUp() == clusterv1.NodeState_NODE_STATE_UP && !slices.Contains(leaving, node.GetNodeId())
+		if stays && state.Live(node.GetNodeId()).GetAlive() {
+			addresses = append(addresses, node.GetApiAddress())
+		}
+	}
+	return addresses
 }
 
 // find returns the distinct ids of the named nodes that the command applies to, and the reasons why it skips the others.
