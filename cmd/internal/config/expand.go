@@ -79,10 +79,10 @@ func lookUp(reference string, env func(string) (string, bool)) (string, error) {
 		return set, nil
 	}
 	if operator == "?" {
-		return "", fmt.Errorf("environment variable %s is not set, or empty: %s", name, cmp.Or(fallback, "set it"))
+		return "", fmt.Errorf("environment variable %s %w, or empty: %s", name, ErrUnset, cmp.Or(fallback, "set it"))
 	}
 	if !hasFallback {
-		return "", fmt.Errorf("environment variable %s is not set; set it or write ${%s:default}", name, name)
+		return "", fmt.Errorf("environment variable %s %w; set it or write ${%s:default}", name, ErrUnset, name)
 	}
 	return expand(fallback, env)
 }
@@ -91,3 +91,6 @@ var validName = regexp.MustCompile(`^[A-Za-z_]\w*$`)
 
 // escape is the inverse of expand.
 func escape(text string) string { return strings.ReplaceAll(text, "${", "$${") }
+
+// ErrUnset is wrapped by the error about an environment variable that a file needs.
+var ErrUnset = errors.New("is not set")

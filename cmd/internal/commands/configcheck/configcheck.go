@@ -25,6 +25,7 @@ func Command() cli.Command {
 environment and the server's FLAGS. The files that it names are read too. Folders and addresses
 are checked for this machine and this user. Nothing is started, and secrets are not shown. The
 bucket is not contacted; for that, see: skerry check bucket
+FILE may also be a file for skerry settings set, which is checked without a cluster.
 
 Exit codes: 0 valid; 1 a file, a folder or an address cannot be used, or the overrides have
 errors; 2 a server would refuse the settings on any machine.
@@ -58,6 +59,9 @@ func setUp(set *flag.FlagSet) cli.Action {
 			command = config.Command(as.Value)
 		}
 		server, settings, err := config.Explain(command, args[0], args[1:], std.Env)
+		if err != nil && command == "" && len(args) == 1 && hasClusterSettings(args[0]) {
+			return checkClusterSettings(std, args[0], format.Value == "json")
+		}
 		if err != nil {
 			return cmp.Or(otherKind(args[0]), err)
 		}

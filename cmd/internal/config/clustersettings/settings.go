@@ -276,6 +276,18 @@ func Change(settings *clusterv1.Settings, args []string) error {
 	return nil
 }
 
+// Check validates the arguments of Change without a cluster, for a data format.
+func Check(args []string, format uint32) error {
+	settings := &clusterv1.Settings{}
+	if err := Change(settings, args); err != nil {
+		return err
+	}
+	if err := settings.Check(format); err != nil {
+		return flags.Usagef("%w", err)
+	}
+	return nil
+}
+
 // ReadFile checks a YAML file of settings, and returns them as arguments for Change. An empty name stands for no file.
 func ReadFile(file string, env func(string) (string, bool)) (args []string, err error) {
 	set := flags.New(file)
