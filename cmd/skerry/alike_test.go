@@ -23,7 +23,7 @@ import (
 
 // withoutJSON matches the commands that run until they are stopped, or whose output is a log, a script or stored rows.
 var withoutJSON = regexp.MustCompile(`^(serve|node|router|mirror|completion|bench compare|demo( add-nodes| kill)?|` +
-	`kubernetes (setup|shrink|test|stop)|inspect (tree|scan|get|check))$`)
+	`kubernetes (check|setup|shrink|test|stop)|inspect (tree|scan|get|check))$`)
 
 func TestCommandsHaveJSON(t *testing.T) {
 	for _, c := range commands() {

@@ -10,10 +10,12 @@ nameOverride: ""         # the name of all objects; the default is derived from 
 
 # Node settings, named as in `skerry node -help`, such as storage: {backend: s3, ...}. Values may contain ${NAME}.
 # Pyroscope's storage, metastore and limits sections can be copied here unchanged.
+# Helm turns 0042 into 34, so quote texts that look like numbers. Or give the whole file as a string: --set-file config=FILE
 config: {}
 # Name of a secret whose keys replace ${NAME} in config and routers.config.
 configSecret: ""
 # Per-tenant limits, such as TENANT: {retention_period: 31d}. Nodes pick up changes without a restart.
+# Quote the tenants' names. Or give a whole overrides file as a string: --set-file overrides=FILE
 overrides: {}
 # Cluster-wide settings, as `skerry settings -o yaml` prints them, such as {backup-to: s3://backups/skerry, backup-every: 1h}.
 # Each install and upgrade applies them, without a restart. A key that you remove keeps its value: write default to reset it.
@@ -27,6 +29,10 @@ init:
   enabled: true          # false: the nodes wait for skerry init, which is needed for a restore
   groups: 4              # initial number of data groups; skerry rebalance start adds more as nodes are added
   streamsGroups: 0       # how many groups receive new segments; 0: as few as the adds need
+
+# Has the new image check extraArgs, config, overrides and settings, before an install or upgrade changes anything.
+check:
+  enabled: true
 
 # Moves replicas off nodes before an upgrade removes them.
 decommission:
@@ -61,6 +67,8 @@ tls:
 auth:
   secretName: ""         # a secret with auth.yaml, which defines access rights; requires TLS
 
+# Without a CPU limit, a node counts on all cores of its machine. If other pods use those, set a limit, or a full stream
+# group goes unreported.
 resources:
   requests: {cpu: 500m, memory: 2Gi}
   limits: {memory: 2Gi}

@@ -154,6 +154,11 @@ func TestReferences(t *testing.T) {
 			}
 			r.checkMonitor(t)
 			for owner, pod := range r.pods() {
+				if c := pod.Spec.Containers; pod.Labels["skerry/job"] == "check" {
+					for i := range c { // The servers' flags are only parsed there.
+						c[i].Args = c[i].Args[:slices.Index(c[i].Args, "--")]
+					}
+				}
 				checkVolumes(t, owner, pod, volumes)
 				checkPorts(t, owner, pod)
 			}
@@ -270,6 +275,7 @@ func TestWrongValues(t *testing.T) {
 		"config: {runtime_config: {file: x}}":         "the value overrides",
 		"settings: {backup-evry: 1h}":                 "backup-evry",
 		"settings: {backup-keep: [1]}":                "backup-keep",
+		"overrides: {012345678901: {}}":               "put the name in quotes",
 		"replicas: 0":                                 "minimum",
 		"tls: {secret: x}":                            "secret",
 		"routers: {autoscaling: {on: 1}}":             "on",

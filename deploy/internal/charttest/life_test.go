@@ -63,9 +63,9 @@ func (m machine) command(ctx context.Context, t *testing.T, r release, pod int, 
 			}
 		}
 	}
-	config := "skerry"
+	config := configOf(r.pods()["skerry"].Spec)
 	if container.Args[0] == "router" {
-		config = "skerry-router"
+		config = configOf(r.pods()["skerry-router"].Spec)
 	}
 	var everybody []string
 	replace := []string{"$(POD_NAME)." + domain, m.host(pod), "$(ZONE)", "", "$(POD_IP)", m.host(pod), "skerry-#." + domain, m.hosts() + "#"}
@@ -73,8 +73,8 @@ func (m machine) command(ctx context.Context, t *testing.T, r release, pod int, 
 	for i := range m.pods {
 		everybody = append(everybody, m.host(i)+":9097")
 	}
-	replacer := strings.NewReplacer(append(replace, "-join="+domain+":9097", "-join="+strings.Join(everybody, ","),
-		domain, m.host(0), "address=:", "address="+m.host(pod)+":",
+	replacer := strings.NewReplacer(append(replace, "-join="+domain+".:9097", "-join="+strings.Join(everybody, ","),
+		domain+".", m.host(0), "address=:", "address="+m.host(pod)+":",
 		"/data/", fmt.Sprintf("%s/data-%d/", m.dir, pod), "/etc/skerry/config/", filepath.Join(m.dir, config)+"/",
 		"/etc/skerry/overrides/", m.dir+"/skerry-overrides/", "/etc/skerry/tls/", m.dir+"/", "/etc/skerry/auth/", m.dir+"/")...)
 	var args []string
@@ -89,6 +89,11 @@ func (m machine) command(ctx context.Context, t *testing.T, r release, pod int, 
 		}
 	}
 	return cmd
+}
+
+// configOf returns the name of a pod's config map.
+func configOf(pod corev1.PodSpec) string {
+	return pod.Volumes[slices.IndexFunc(pod.Volumes, func(v corev1.Volume) bool { return v.Name == "config" })].ConfigMap.Name
 }
 
 // The servers must accept the settings that the chart renders.

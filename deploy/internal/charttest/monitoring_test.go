@@ -26,7 +26,13 @@ prometheusRule: {enabled: true, labels: {release: stack}, alertLabels: {team: sr
 		t.Fatal(err)
 	}
 	object := all[*monitoringv1.PrometheusRule](r)[0]
-	rules := object.Spec.Groups[0].Rules
+	var rules []monitoringv1.Rule
+	for _, group := range object.Spec.Groups {
+		rules = append(rules, group.Rules...)
+		if len(group.Rules) > 20 {
+			t.Errorf("group %s has %d rules, which Mimir refuses", group.Name, len(group.Rules))
+		}
+	}
 	if want := strings.Count(string(file), "- alert:") - 1; len(rules) != want || object.Labels["release"] != "stack" {
 		t.Errorf("%d alerts, want %d; labels %v", len(rules), want, object.Labels)
 	}

@@ -20,7 +20,6 @@ import (
 	dependencies "helm.sh/helm/v4/pkg/chart/v2/util"
 	"helm.sh/helm/v4/pkg/engine"
 	appsv1 "k8s.io/api/apps/v1"
-	batchv1 "k8s.io/api/batch/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/runtime/serializer"
@@ -35,28 +34,26 @@ const (
 	namespace = "monitoring"
 )
 
-// present answers the calls that the chart's templates make to Helm's lookup function. It can return the stateful set, and jobs.
+// present answers the calls that the chart's templates make to Helm's lookup function. It can return the stateful set, and other objects.
 type present struct {
-	set  *appsv1.StatefulSet
-	jobs []runtime.Object
+	set    *appsv1.StatefulSet
+	others []runtime.Object
 }
 
-func (p present) GetClientFor(_, kind string) (dynamic.NamespaceableResourceInterface, bool, error) {
-	if kind == "Job" {
-		return fake.NewSimpleDynamicClient(scheme.Scheme, p.jobs...).Resource(batchv1.SchemeGroupVersion.WithResource("jobs")), true, nil
-	}
-	var objects []runtime.Object
+func (p present) GetClientFor(version, kind string) (dynamic.NamespaceableResourceInterface, bool, error) {
+	objects := slices.Clone(p.others)
 	if p.set != nil {
 		set := p.set.DeepCopy()
 		set.Namespace = namespace // Helm sets the namespace on objects that have none
 		objects = append(objects, set)
 	}
-	return fake.NewSimpleDynamicClient(scheme.Scheme, objects...).Resource(appsv1.SchemeGroupVersion.WithResource("statefulsets")), true, nil
+	group, err := schema.ParseGroupVersion(version)
+	return fake.NewSimpleDynamicClient(scheme.Scheme, objects...).Resource(group.WithResource(strings.ToLower(kind) + "s")), true, err
 }
 
 // render returns the chart's non-empty files as Helm would render them, for values given in YAML. If an existing stateful set is
-// given, it renders an upgrade instead of an install. With existing jobs, it renders for a real cluster, unlike helm template.
-func render(dir, release, values string, before *appsv1.StatefulSet, jobs ...runtime.Object) (map[string]string, error) {
+// given, it renders an upgrade instead of an install. With other objects, it renders for a real cluster, unlike helm template.
+func render(dir, release, values string, before *appsv1.StatefulSet, others ...runtime.Object) (map[string]string, error) {
 	chart, err := loader.Load(dir)
 	if err != nil {
 		return nil, err
@@ -70,14 +67,14 @@ func render(dir, release, values string, before *appsv1.StatefulSet, jobs ...run
 	}
 	options := common.ReleaseOptions{Name: release, Namespace: namespace, Revision: 1, IsInstall: before == nil, IsUpgrade: before != nil}
 	capabilities := common.DefaultCapabilities.Copy()
-	if len(jobs) > 0 {
+	if len(others) > 0 {
 		capabilities.APIVersions = append(slices.Clone(capabilities.APIVersions), "batch/v1/Job")
 	}
 	all, err := chartutil.ToRenderValues(chart, given, options, capabilities)
 	if err != nil {
 		return nil, err
 	}
-	files, err := engine.RenderWithClientProvider(chart, all, present{before, jobs})
+	files, err := engine.RenderWithClientProvider(chart, all, present{before, others})
 	maps.DeleteFunc(files, func(_, content string) bool { return strings.TrimSpace(content) == "" })
 	return files, err
 }
@@ -119,9 +116,9 @@ func decode(t *testing.T, files map[string]string) []runtime.Object {
 	return objects
 }
 
-func skerry(t *testing.T, values string, before *appsv1.StatefulSet, jobs ...runtime.Object) release {
+func skerry(t *testing.T, values string, before *appsv1.StatefulSet, others ...runtime.Object) release {
 	t.Helper()
-	files, err := render(chartDir, "skerry", values, before, jobs...)
+	files, err := render(chartDir, "skerry", values, before, others...)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -87,7 +87,7 @@ func TestExtendedValues(t *testing.T) {
 // its pod.
 func TestJobsCanBeAppliedAgain(t *testing.T) {
 	first, again, next := skerry(t, "", nil), skerry(t, "", nil), skerry(t, "image: {tag: v2}", nil)
-	for _, name := range []string{"setup", "decommission"} {
+	for _, name := range []string{"check", "setup", "decommission"} {
 		job := first.job(t, name)
 		if job.Name != again.job(t, name).Name || job.Name == next.job(t, name).Name {
 			t.Errorf("the job is named %s, then %s, and with another image %s", job.Name, again.job(t, name).Name, next.job(t, name).Name)
@@ -167,7 +167,7 @@ func TestUninstallDeletesLeftoverJobs(t *testing.T) {
 	}
 	template := skerry(t, "", nil)
 	upgrade := skerry(t, "", all[*appsv1.StatefulSet](template)[0], jobs...)
-	if got := deleted(upgrade); !slices.Equal(got, []string{upgrade.job(t, "decommission").Name, "skerry-setup-0123abcd"}) {
+	if got := deleted(upgrade); !slices.Equal(got, []string{upgrade.job(t, "decommission").Name, "skerry-check", "skerry-setup-0123abcd"}) {
 		t.Errorf("an uninstall deletes %v", got)
 	}
 	if got := deleted(template); len(got) > 0 {

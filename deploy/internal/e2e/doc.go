@@ -6,5 +6,7 @@
 //   - Ready means spare: shardgroup.TestEmptyNodesTakeOverOneAfterTheOther
 //   - Safe stop: shardgroup.TestStopsWaitForTheQuorum
 //   - Broken pods first, Whole or nothing: charttest.TestLife
+//   - A bad upgrade stops at one pod: kubernetes.TestBadUpgradeStopsAtOnePod, charttest.TestOldPodsKeepTheirConfig
+//   - Withdrawn means without effect: kubernetes.TestWithdrawnJobEnds
 //   - No silent new cluster: shardgroup.TestUnattendedFoundingRefusesAnOwnedBucket
 package e2e

@@ -12,7 +12,7 @@ import (
 // A release goes through bad upgrades, machine replacements and scaling. No add may fail, and each block must be found exactly once.
 func TestHelm(t *testing.T) {
 	n := newNamespace(t)
-	n.must(n.tryUpgrade("--set", "image.tag=no-such-tag"))
+	n.must(n.tryUpgrade("--set", "image.tag=no-such-tag,check.enabled=false"))
 	n.await("pods with the wrong image", func() bool { return len(strings.Fields(n.pods("metadata.name"))) == 3 })
 	n.upgrade()
 	n.awaitSettings(7)
@@ -43,7 +43,7 @@ func TestHelm(t *testing.T) {
 	l.step("upgrades while a pod is down", func() {
 		n.kubectl("set", "image", "pod/skerry-0", "metastore="+n.image+"-no-such-tag")
 		n.await("the pod to be down", func() bool { return strings.HasPrefix(n.pods(`status.conditions[?(@.type=="Ready")].status`), "False") })
-		n.must(n.tryUpgrade("--set", "config.no-such-setting=1"))
+		n.must(n.tryUpgrade("--set", "config.no-such-setting=1,check.enabled=false"))
 		n.awaitLog("keeps serving until stopping is safe", "skerry-2")
 		l.awaitRun()
 		// Do not use --wait, because Helm 4 would fail immediately on the crashing pod.
@@ -144,6 +144,57 @@ func TestHelm(t *testing.T) {
 			t.Error("an empty cluster was created over the bucket")
 		}
 	})
+}
+
+// A release of an earlier chart meets a broken upgrade with a crash. It is rolled back, and then upgraded.
+func TestBrokenUpgrade(t *testing.T) {
+	n := newNamespace(t)
+	oldImage := cmp.Or(os.Getenv("SKERRY_E2E_OLD_IMAGE"), n.image)
+	n.must(n.try(imageValues(oldImage), "helm", "install", "skerry", cmp.Or(os.Getenv("SKERRY_E2E_OLD_CHART"), chart),
+		"-f", n.values, "-f", "-", "--wait"))
+	n.awaitSettings(7)
+	ready := func() string { return n.pods(`status.conditions[?(@.type=="Ready")].status`) }
+	l, uids := n.startLoad(), strings.Fields(n.pods("metadata.uid"))
+	wrong := "config.no-such-setting=1,settings.backup-keep=2"
+	l.step("a rejected upgrade", func() {
+		if _, err := n.tryUpgrade("--set", wrong); err == nil || n.pods("metadata.uid") != strings.Join(uids, " ") {
+			t.Fatal("the upgrade was not rejected before it changed pods")
+		}
+		n.awaitLog("no-such-setting", "job/skerry-check")
+	})
+	l.step("the same without the check", func() {
+		n.must(n.tryUpgrade("--set", wrong+",check.enabled=false"))
+		n.awaitLog("no-such-setting", "skerry-2")
+	})
+	// Writes fail while two of three nodes are down, so the load pauses. A changed image kills the container.
+	l.stop()
+	l.step("a crash", func() {
+		n.kubectl("set", "image", "pod/skerry-1", "metastore="+oldImage+"-no-such-tag")
+		n.awaitLog("keeps serving until stopping is safe", "skerry-1")
+		_, _ = n.try("", "kubectl", "exec", "skerry-1", "--", "skerry", "kubernetes", "stop") // The container may end first.
+		n.await("the loss of the quorum", func() bool { return ready() == "False False False" })
+		n.kubectl("set", "image", "pod/skerry-1", "metastore="+oldImage)
+		n.await("the old pods", func() bool { return ready() == "True True False" })
+		if !strings.HasPrefix(n.pods("metadata.uid"), uids[0]+" "+uids[1]) {
+			t.Error("a working pod was exchanged")
+		}
+	})
+	l.resume()
+	l.step("the rollback", func() {
+		n.helm("rollback", "skerry", "1")
+		n.awaitSetup()
+		n.awaitWhole(3)
+		n.awaitSettings(7)
+	})
+	l.step("the upgrade", func() {
+		n.upgrade()
+		n.awaitWhole(3)
+	})
+	l.check()
+	n.uninstall()
+	if left := n.kubectl("get", "configmaps", "-l", "app.kubernetes.io/name=skerry", "-o", "name"); left != "" {
+		t.Errorf("the uninstall leaves %s", left)
+	}
 }
 
 // TestTemplate applies the output of helm template with kubectl, without Helm's hooks and release state.

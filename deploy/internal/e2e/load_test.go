@@ -23,13 +23,18 @@ type load struct {
 func (n *namespace) startLoad() *load {
 	l := &load{namespace: n}
 	n.must(l.bench("load", "-blocks=2000", "-days=0.1", "-out", l.file(0)))
+	l.resume()
+	n.Cleanup(l.stop)
+	return l
+}
+
+func (l *load) resume() {
+	l.ended.Store(false)
 	l.running.Go(func() {
 		for !l.ended.Load() {
 			l.write()
 		}
 	})
-	n.Cleanup(l.stop)
-	return l
 }
 
 func (l *load) file(run int) string { return fmt.Sprintf("/work/%d.json", run) }

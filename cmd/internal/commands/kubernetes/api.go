@@ -13,7 +13,6 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 )
@@ -48,10 +47,10 @@ func openAPI(env func(string) (string, bool), folder string) (*api, error) {
 }
 
 type metadata struct {
-	Name, UID         string
-	Generation        int64
-	Labels            map[string]string
-	DeletionTimestamp string
+	Name, UID           string
+	Generation          int64
+	Labels, Annotations map[string]string
+	DeletionTimestamp   string
 }
 
 type statefulSet struct {
@@ -69,12 +68,16 @@ type statefulSet struct {
 type pod struct {
 	Metadata metadata
 	Status   struct {
+		StartTime         time.Time
 		Conditions        []condition
 		ContainerStatuses []containerStatus
 	}
 }
 
-type condition struct{ Type, Status string }
+type condition struct {
+	Type, Status       string
+	LastTransitionTime time.Time
+}
 
 type containerStatus struct {
 	Name             string
@@ -96,7 +99,16 @@ func (p pod) node() containerStatus {
 	return containerStatus{}
 }
 
-func (p pod) ready() bool { return slices.Contains(p.Status.Conditions, condition{"Ready", "True"}) }
+func (p pod) readiness() condition {
+	for _, c := range p.Status.Conditions {
+		if c.Type == "Ready" {
+			return c
+		}
+	}
+	return condition{}
+}
+
+func (p pod) ready() bool { return p.readiness().Status == "True" }
 
 func (p pod) revision() string { return p.Metadata.Labels["controller-revision-hash"] }
 

@@ -22,7 +22,7 @@ import (
 // Commands returns the subcommands of skerry kubernetes. The given table must have skerry init, skerry doctor and the commands that
 // change a cluster, because the subcommands run them.
 func Commands(table []cli.Command) []cli.Command {
-	return []cli.Command{setupCommand(table), shrinkCommand(table), testCommand(table), stopCommand()}
+	return []cli.Command{checkCommand(), setupCommand(table), shrinkCommand(table), testCommand(table), stopCommand()}
 }
 
 const connectionHelp = `The command finds the cluster through SKERRY_ADDR and the SKERRY_TLS variables. It is safe to
@@ -132,5 +132,5 @@ func retry(ctx context.Context, timeout time.Duration, attempt func() error) err
 
 // final reports whether an error is permanent, so that a retry cannot help.
 func final(err error) bool {
-	return errors.As(err, new(*flags.UsageError)) || recovery.Refused(err)
+	return errors.As(err, new(*flags.UsageError)) || recovery.Refused(err) || errors.Is(err, errWithdrawn)
 }

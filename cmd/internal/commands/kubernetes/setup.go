@@ -15,8 +15,8 @@ import (
 )
 
 const setupDetail = `The Helm chart runs this with each install and upgrade. Until all pods are updated and ready, it
-deletes pods that are both outdated and not ready, because the StatefulSet would replace them
-only after the healthy ones. With -groups it creates the cluster if there is none, as
+deletes pods that are both outdated and broken, unless the new revision fails too. The StatefulSet
+would replace them last. With -groups it creates the cluster if there is none, as
 skerry init -unattended does. It then passes the arguments to skerry settings set. With -rebalance
 it finally runs skerry rebalance start -wait, if nodes have joined or left.
 
@@ -31,8 +31,9 @@ type setup struct {
 	rebalance            bool
 	accountFolder        string
 
-	api     *api
-	founded bool
+	api       *api
+	revisions revisions
+	founded   bool
 	// revived holds the pods that this command has deleted, so that they are recreated, because the cluster had removed their nodes.
 	// Each pod is deleted only once for that reason, in case an operator is removing the node on purpose.
 	revived map[string]bool
@@ -44,7 +45,10 @@ func setupCommand(table []cli.Command) cli.Command {
 		Args: "[NAME=VALUE...]",
 		Setup: func(set *flag.FlagSet) cli.Action {
 			s := &setup{release: release{table: table}, revived: map[string]bool{}}
+			s.revisions.worked = map[string]bool{}
 			s.declare(set)
+			set.StringVar(&s.revisions.release, "release", "", "`ID` end without further changes once the StatefulSet's annotation "+
+				releaseAnnotation+" is no longer this")
 			set.IntVar(&s.groups, "groups", 0, "`N` number of data groups for a new cluster; with 0, no cluster is created")
 			set.IntVar(&s.streamGroups, "streams.groups", 0, "`N` number of groups that share the streams; 0 is automatic")
 			set.BoolVar(&s.rebalance, "rebalance", false, "adapt the number of groups and rebalance, if nodes have joined or left")
@@ -76,27 +80,43 @@ func (s *setup) run(ctx context.Context, std cli.Streams, args []string) (err er
 	// The settings come first, because they govern the rebalance. A wrong one fails the job, but leaves no new node idle.
 	if len(args) > 0 {
 		command := append([]string{"settings", "set", "-reason", "the Helm release's settings"}, args...)
-		err = retry(ctx, changeRetry, func() error { return s.release.run(ctx, command...) })
+		err = s.change(ctx, func() error { return s.release.run(ctx, command...) })
 	}
 	if !s.rebalance {
 		return err
 	}
-	return errors.Join(err, retry(ctx, changeRetry, func() error { return s.scaleOut(ctx) }))
+	return errors.Join(err, s.change(ctx, func() error { return s.scaleOut(ctx) }))
+}
+
+// change retries a change of the cluster, as long as the job's release is the current one.
+func (s *setup) change(ctx context.Context, attempt func() error) error {
+	return retry(ctx, changeRetry, func() error {
+		if _, err := s.ownSet(ctx); err != nil {
+			return err
+		}
+		return attempt()
+	})
+}
+
+func (s *setup) ownSet(ctx context.Context) (statefulSet, error) {
+	set, err := s.api.statefulSet(ctx, s.name)
+	if err != nil {
+		return set, err
+	}
+	return set, s.revisions.follow(set)
 }
 
 // step deletes stuck pods, and creates the cluster when enough pods run. It returns nil once all pods are updated and ready.
 func (s *setup) step(ctx context.Context) error {
-	set, err := s.api.statefulSet(ctx, s.name)
+	set, err := s.ownSet(ctx)
 	if err != nil {
 		return err
-	}
-	if set.Status.ObservedGeneration < set.Metadata.Generation {
-		return errors.New("the stateful set's controller has not seen the change yet")
 	}
 	pods, err := s.api.pods(ctx, set)
 	if err != nil {
 		return err
 	}
+	s.revisions.observe(pods)
 	var missing []string
 	running := 0 // number of consecutive pods, from ordinal 0, that run the new revision
 	for ordinal := range set.Spec.Replicas {
@@ -110,7 +130,7 @@ func (s *setup) step(ctx context.Context) error {
 		if !updated || !p.ready() {
 			missing = append(missing, s.pod(ordinal))
 		}
-		if stays && !p.ready() {
+		if stays && !p.ready() && (updated || s.revisions.mayExchange(p, pods, time.Now())) {
 			err = errors.Join(err, s.replace(ctx, p, updated))
 		}
 	}

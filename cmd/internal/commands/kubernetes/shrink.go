@@ -73,7 +73,11 @@ func (s *shrink) run(ctx context.Context, std cli.Streams, args []string) error 
 
 // exists reports whether a pod may exist. It returns false only if DNS reports that the pod's name does not exist.
 func (s *shrink) exists(ctx context.Context, ordinal int) bool {
-	_, err := net.DefaultResolver.LookupHost(ctx, s.host(ordinal))
+	host := s.host(ordinal)
+	if strings.Contains(host, ".svc.") { // A search domain may have a record for every name.
+		host = strings.TrimSuffix(host, ".") + "."
+	}
+	_, err := net.DefaultResolver.LookupHost(ctx, host)
 	var lookup *net.DNSError
 	return !errors.As(err, &lookup) || !lookup.IsNotFound
 }

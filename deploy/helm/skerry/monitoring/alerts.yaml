@@ -52,6 +52,96 @@ groups:
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrycallsfailing
           summary: '{{ $value | humanizePercentage }} of {{ $labels.call }} calls are failing.'
+      - alert: SkerryCertificateExpired
+        expr: (skerry_tls_certificate_expiry_seconds{job=~".*skerry.*"} > 0) < time() or (skerry_tls_ca_expiry_seconds{job=~".*skerry.*"} > 0) < time()
+        for: 1m
+        keep_firing_for: 2m
+        labels:
+          severity: critical
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrycertificateexpired
+          summary: A TLS certificate of {{ or $labels.pod $labels.instance }} has expired, so new connections fail.
+      - alert: SkerryProcessNotReady
+        expr: |-
+          skerry_ready{job=~".*skerry.*"} == 0
+          unless on (cluster, namespace, job, instance) ALERTS{job=~".*skerry.*", alertname="SkerryRouterCutOff"}
+          unless on (cluster, namespace, job, instance) skerry_disk_level{job=~".*skerry.*"} > 0
+          unless on (cluster, namespace, job, instance) (skerry_node_info{job=~".*skerry.*"} and on (cluster, namespace, job, node_id) skerry_cluster_node_alive{job=~".*skerry.*"} == 0)
+          unless on (cluster, namespace, job) ALERTS{job=~".*skerry.*", alertname=~"SkerryDown|SkerryGroupUnavailable", alertstate="firing"}
+        for: 15m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryprocessnotready
+          summary: '{{ or $labels.pod $labels.instance }} is running, but is not ready.'
+      - alert: SkerryRouterCutOff
+        expr: |-
+          (
+            skerry_router_suspect_nodes{job=~".*skerry.*"} > 0
+            or skerry_router_map_version{job=~".*skerry.*"} < on (cluster, namespace, job) group_left max by (cluster, namespace, job) (skerry_node_map_version{job=~".*skerry.*"} offset 2m)
+            or skerry_node_map_version{job=~".*skerry.*"} < on (cluster, namespace, job) group_left max by (cluster, namespace, job) (skerry_node_map_version{job=~".*skerry.*"} offset 2m)
+          )
+          and on (cluster, namespace, job, instance) skerry_ready{job=~".*skerry.*"} == 1
+          and on (cluster, namespace, job) min by (cluster, namespace, job) (skerry_cluster_node_alive{job=~".*skerry.*"}) == 1
+        for: 10m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryroutercutoff
+          summary: '{{ or $labels.pod $labels.instance }} cannot reach some nodes, although they are alive.'
+      - alert: SkerryAddsSlow
+        expr: |-
+          histogram_quantile(0.99, sum by (cluster, namespace, job, le) (rate(skerry_server_call_duration_seconds_bucket{job=~".*skerry.*", call="AddBlock"}[5m]))) > 1
+          unless on (cluster, namespace, job) ALERTS{job=~".*skerry.*", alertname=~"SkerryDown|SkerryGroupUnavailable|SkerryCallsFailing", alertstate="firing", call=~"AddBlock|"}
+        for: 15m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryaddsslow
+          summary: The p99 latency of AddBlock is {{ $value | humanizeDuration }}. Segment-writers time out after 2 s.
+      - alert: SkerryCertificateExpiring
+        expr: |-
+          skerry_tls_renewal_due_timestamp_seconds{job=~".*skerry.*"} < time()
+          unless on (cluster, namespace, job, instance) ALERTS{job=~".*skerry.*", alertname="SkerryCertificateExpired"}
+        for: 10m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrycertificateexpiring
+          summary: A TLS certificate of {{ or $labels.pod $labels.instance }} expires soon, and is overdue for renewal.
+      - alert: SkerryTransfersLate
+        expr: |-
+          max by (cluster, namespace, job, group) (skerry_transfers_oldest_seconds{job=~".*skerry.*"}) > 300
+          unless on (cluster, namespace, job) ALERTS{job=~".*skerry.*", alertname="SkerryGroupUnavailable", alertstate="firing"}
+        for: 10m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrytransferslate
+          summary: Compacted blocks of group {{ $labels.group }} have not reached their tenants' groups for {{ $value | humanizeDuration }}.
+      - alert: SkerrySettingWrong
+        expr: |-
+          max by (cluster, namespace, job, setting) (skerry_setting_missing{job=~".*skerry.*"}) == 1
+          or label_replace(max by (cluster, namespace, job) (skerry_cluster_findings{job=~".*skerry.*", code="bucket-differs"}), "setting", "storage.prefix", "", "")
+          or label_replace(sum by (cluster, namespace, job) (rate(skerry_tls_reloads_total{job=~".*skerry.*", result="failure"}[5m])) > 0, "setting", "tls.cert-file", "", "")
+            unless on (cluster, namespace, job) ALERTS{job=~".*skerry.*", alertname="SkerryCertificateExpired"}
+          or label_replace(sum by (cluster, namespace, job) (rate(skerry_access_reloads_total{job=~".*skerry.*", result="failure"}[5m])) > 0, "setting", "auth.file", "", "")
+          or label_replace(sum by (cluster, namespace, job) (rate(skerry_audit_failures_total{job=~".*skerry.*"}[1h])) > 0, "setting", "audit.file", "", "")
+          or label_replace(sum by (cluster, namespace, job) (increase(pyroscope_request_duration_seconds_count{job=~".*skerry.*", route=~".*/ReadIndex"}[10m])) >= 5, "setting", "target", "", "")
+        for: 15m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrysettingwrong
+          summary: The setting {{ $labels.setting }} is missing or wrong, or its file cannot be used.
+  - name: skerry-2
+    rules:
       - alert: SkerryNoBlocksArrive
         expr: |-
           sum by (cluster, namespace, job) (increase(skerry_server_calls_total{job=~".*skerry.*", call="AddBlock"}[6h])) > 360
@@ -82,15 +172,6 @@ groups:
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrydiskfull
           summary: The disk of {{ or $labels.pod $labels.instance }} is almost full, so the node rejects new blocks.
-      - alert: SkerryCertificateExpired
-        expr: (skerry_tls_certificate_expiry_seconds{job=~".*skerry.*"} > 0) < time() or (skerry_tls_ca_expiry_seconds{job=~".*skerry.*"} > 0) < time()
-        for: 1m
-        keep_firing_for: 2m
-        labels:
-          severity: critical
-        annotations:
-          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrycertificateexpired
-          summary: A TLS certificate of {{ or $labels.pod $labels.instance }} has expired, so new connections fail.
       - alert: SkerryClientRefused
         expr: max by (cluster, namespace, job, subject) (skerry_tls_client_certificate_problems{job=~".*skerry.*", problem="refused"})
         for: 2m
@@ -147,20 +228,6 @@ groups:
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryhealthunknown
           summary: Prometheus has no metrics from the directory's leader, so several alerts cannot fire.
-      - alert: SkerryProcessNotReady
-        expr: |-
-          skerry_ready{job=~".*skerry.*"} == 0
-          unless on (cluster, namespace, job, instance) ALERTS{job=~".*skerry.*", alertname="SkerryRouterCutOff"}
-          unless on (cluster, namespace, job, instance) skerry_disk_level{job=~".*skerry.*"} > 0
-          unless on (cluster, namespace, job, instance) (skerry_node_info{job=~".*skerry.*"} and on (cluster, namespace, job, node_id) skerry_cluster_node_alive{job=~".*skerry.*"} == 0)
-          unless on (cluster, namespace, job) ALERTS{job=~".*skerry.*", alertname=~"SkerryDown|SkerryGroupUnavailable", alertstate="firing"}
-        for: 15m
-        keep_firing_for: 2m
-        labels:
-          severity: warning
-        annotations:
-          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryprocessnotready
-          summary: '{{ or $labels.pod $labels.instance }} is running, but is not ready.'
       - alert: SkerryProcessRestarting
         expr: resets(skerry_uptime_seconds{job=~".*skerry.*"}[30m]) > 3
         for: 1m
@@ -170,22 +237,6 @@ groups:
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryprocessrestarting
           summary: '{{ or $labels.pod $labels.instance }} restarted {{ $value }} times in 30 minutes.'
-      - alert: SkerryRouterCutOff
-        expr: |-
-          (
-            skerry_router_suspect_nodes{job=~".*skerry.*"} > 0
-            or skerry_router_map_version{job=~".*skerry.*"} < on (cluster, namespace, job) group_left max by (cluster, namespace, job) (skerry_node_map_version{job=~".*skerry.*"} offset 2m)
-            or skerry_node_map_version{job=~".*skerry.*"} < on (cluster, namespace, job) group_left max by (cluster, namespace, job) (skerry_node_map_version{job=~".*skerry.*"} offset 2m)
-          )
-          and on (cluster, namespace, job, instance) skerry_ready{job=~".*skerry.*"} == 1
-          and on (cluster, namespace, job) min by (cluster, namespace, job) (skerry_cluster_node_alive{job=~".*skerry.*"}) == 1
-        for: 10m
-        keep_firing_for: 2m
-        labels:
-          severity: warning
-        annotations:
-          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryroutercutoff
-          summary: '{{ or $labels.pod $labels.instance }} cannot reach some nodes, although they are alive.'
       - alert: SkerryReplicasAtRisk
         expr: |-
           max by (cluster, namespace, job, code) (
@@ -212,17 +263,6 @@ groups:
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryleadersflapping
           summary: A group changed its leader {{ $value | printf "%.0f" }} times in 15 minutes.
-      - alert: SkerryAddsSlow
-        expr: |-
-          histogram_quantile(0.99, sum by (cluster, namespace, job, le) (rate(skerry_server_call_duration_seconds_bucket{job=~".*skerry.*", call="AddBlock"}[5m]))) > 1
-          unless on (cluster, namespace, job) ALERTS{job=~".*skerry.*", alertname=~"SkerryDown|SkerryGroupUnavailable|SkerryCallsFailing", alertstate="firing", call=~"AddBlock|"}
-        for: 15m
-        keep_firing_for: 2m
-        labels:
-          severity: warning
-        annotations:
-          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryaddsslow
-          summary: The p99 latency of AddBlock is {{ $value | humanizeDuration }}. Segment-writers time out after 2 s.
       - alert: SkerryRefusingCalls
         expr: |-
           label_replace(sum by (cluster, namespace, job) (rate(skerry_server_refused_requests_total{job=~".*skerry.*"}[5m])) > 0, "limit", "requests", "", "")
@@ -290,17 +330,6 @@ groups:
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryclockwrong
           summary: The clock of {{ or $labels.pod $labels.instance }} disagrees with the majority of the nodes.
-      - alert: SkerryCertificateExpiring
-        expr: |-
-          skerry_tls_renewal_due_timestamp_seconds{job=~".*skerry.*"} < time()
-          unless on (cluster, namespace, job, instance) ALERTS{job=~".*skerry.*", alertname="SkerryCertificateExpired"}
-        for: 10m
-        keep_firing_for: 2m
-        labels:
-          severity: warning
-        annotations:
-          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrycertificateexpiring
-          summary: A TLS certificate of {{ or $labels.pod $labels.instance }} expires soon, and is overdue for renewal.
       - alert: SkerryClientCertificateExpiring
         expr: max by (cluster, namespace, job, subject) (skerry_tls_client_certificate_problems{job=~".*skerry.*", problem="expiring"})
         for: 10m
@@ -319,6 +348,8 @@ groups:
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrycompactionlate
           summary: 'Compaction is behind: no worker is taking jobs, or compaction is paused.'
+  - name: skerry-3
+    rules:
       - alert: SkerryCompactionFailing
         expr: |-
           max by (cluster, namespace, job, code) (
@@ -352,17 +383,6 @@ groups:
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryobjectsnotdeleted
           summary: Compaction-workers report objects as deleted, but the bucket still has them. Check their permission to delete.
-      - alert: SkerryTransfersLate
-        expr: |-
-          max by (cluster, namespace, job, group) (skerry_transfers_oldest_seconds{job=~".*skerry.*"}) > 300
-          unless on (cluster, namespace, job) ALERTS{job=~".*skerry.*", alertname="SkerryGroupUnavailable", alertstate="firing"}
-        for: 10m
-        keep_firing_for: 2m
-        labels:
-          severity: warning
-        annotations:
-          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrytransferslate
-          summary: Compacted blocks of group {{ $labels.group }} have not reached their tenants' groups for {{ $value | humanizeDuration }}.
       - alert: SkerryRetentionStopped
         expr: |-
           max by (cluster, namespace, job) (
@@ -416,22 +436,6 @@ groups:
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrybucketnotowned
           summary: 'Deletions and dead letter recovery are blocked by the bucket''s owner record: {{ $labels.reason }}.'
-      - alert: SkerrySettingWrong
-        expr: |-
-          max by (cluster, namespace, job, setting) (skerry_setting_missing{job=~".*skerry.*"}) == 1
-          or label_replace(max by (cluster, namespace, job) (skerry_cluster_findings{job=~".*skerry.*", code="bucket-differs"}), "setting", "storage.prefix", "", "")
-          or label_replace(sum by (cluster, namespace, job) (rate(skerry_tls_reloads_total{job=~".*skerry.*", result="failure"}[5m])) > 0, "setting", "tls.cert-file", "", "")
-            unless on (cluster, namespace, job) ALERTS{job=~".*skerry.*", alertname="SkerryCertificateExpired"}
-          or label_replace(sum by (cluster, namespace, job) (rate(skerry_access_reloads_total{job=~".*skerry.*", result="failure"}[5m])) > 0, "setting", "auth.file", "", "")
-          or label_replace(sum by (cluster, namespace, job) (rate(skerry_audit_failures_total{job=~".*skerry.*"}[1h])) > 0, "setting", "audit.file", "", "")
-          or label_replace(sum by (cluster, namespace, job) (increase(pyroscope_request_duration_seconds_count{job=~".*skerry.*", route=~".*/ReadIndex"}[10m])) >= 5, "setting", "target", "", "")
-        for: 15m
-        keep_firing_for: 2m
-        labels:
-          severity: warning
-        annotations:
-          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrysettingwrong
-          summary: The setting {{ $labels.setting }} is missing or wrong, or its file cannot be used.
       - alert: SkerryBackupOld
         expr: max by (cluster, namespace, job, code) (skerry_cluster_findings{job=~".*skerry.*", code=~"backup-old|backup-failed|backup-folder"})
         for: 30m

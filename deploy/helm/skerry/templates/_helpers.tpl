@@ -13,7 +13,7 @@ app.kubernetes.io/component: {{ index . 1 }}
 {{- define "skerry.labels" -}}
 {{- $ := index . 0 -}}
 {{ include "skerry.selector" . }}
-app.kubernetes.io/version: {{ $.Values.image.tag | splitList "@" | first | default $.Chart.AppVersion | replace "+" "_" | trunc 63 | trimAll "-_." | quote }}
+app.kubernetes.io/version: {{ $.Values.image.tag | default "" | splitList "@" | first | default $.Chart.AppVersion | replace "+" "_" | trunc 63 | trimAll "-_." | quote }}
 app.kubernetes.io/managed-by: {{ $.Release.Service }}
 helm.sh/chart: {{ print $.Chart.Name "-" $.Chart.Version | replace "+" "_" | trunc 63 | trimAll "-_." }}
 {{- end }}
@@ -21,6 +21,11 @@ helm.sh/chart: {{ print $.Chart.Name "-" $.Chart.Version | replace "+" "_" | tru
 {{/* The DNS domain of the nodes' pods. */}}
 {{- define "skerry.domain" -}}
 {{ include "skerry.name" . }}-internal.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{/* The name for all nodes. Without the last dot, a search domain with a wildcard record would answer for it. */}}
+{{- define "skerry.allNodes" -}}
+{{ include "skerry.domain" . | trimSuffix "." }}.
 {{- end }}
 
 {{/* The service account of nodes and routers, or nothing for the namespace's default. */}}
@@ -52,7 +57,16 @@ imagePullSecrets: {{ toJson . }}
 {{- define "skerry.noToken" -}}
 automountServiceAccountToken: false
 {{- with include "skerry.serviceAccount" . }}
-serviceAccountName: {{ . }}
+serviceAccountName: {{ quote . }}
+{{- end }}
+{{- end }}
+
+{{/* The service account of a hook. */}}
+{{- define "skerry.hookAccount" -}}
+automountServiceAccountToken: false
+{{- /* An account that the chart creates may not exist yet. */}}
+{{- if and .Values.serviceAccountName (not .Values.serviceAccount.create) }}
+serviceAccountName: {{ quote .Values.serviceAccountName }}
 {{- end }}
 {{- end }}
 
@@ -76,7 +90,7 @@ securityContext: {{ toJson .Values.securityContext }}
 {{/* The pod template of a job or test. Call with (list $ NAME ARGS). The caller adds the service account. */}}
 {{- define "skerry.jobPod" -}}
 {{- $ := index . 0 }}
-{{- $waits := ne (index . 1) "decommission" -}}
+{{- $waits := not (has (index . 1) (list "decommission" "check")) -}}
 metadata:
   labels:
     {{- include "skerry.selector" (list $ "job") | nindent 4 }}
@@ -98,7 +112,7 @@ spec:
   - name: {{ index . 1 }}
     {{- include "skerry.container" $ | nindent 4 }}
     args: {{ toJson (index . 2) }}
-    env: {{- include "skerry.clientEnv" (list $ (include "skerry.domain" $)) | nindent 4 }}
+    env: {{- include "skerry.clientEnv" (list $ (include "skerry.allNodes" $)) | nindent 4 }}
     resources: {{ toJson $.Values.jobs.resources }}
     terminationMessagePolicy: FallbackToLogsOnError
     {{- with $.Values.tls.secretName }}
@@ -107,7 +121,7 @@ spec:
   volumes:
   # The secret is optional for the hook, because Argo CD runs hooks before its first sync has created the secret.
   - name: tls
-    secret: {secretName: {{ . }}, defaultMode: 0440, optional: {{ $waits | not }}}
+    secret: {secretName: {{ quote . }}, defaultMode: 0440, optional: {{ $waits | not }}}
     {{- end }}
 {{- end }}
 
@@ -131,7 +145,7 @@ podFailurePolicy:
 
 {{/* Flags that nodes and routers share. */}}
 {{- define "skerry.serverArgs" -}}
-- -join={{ include "skerry.domain" . }}:9097
+- -join={{ include "skerry.allNodes" . }}:9097
 - -http.address=:9096
 - -config.file=/etc/skerry/config/skerry.yaml
 {{- if .Values.tls.secretName }}
@@ -173,18 +187,18 @@ podFailurePolicy:
 {{- define "skerry.secretVolumes" -}}
 {{- if .Values.tls.secretName }}
 - name: tls
-  secret: {secretName: {{ .Values.tls.secretName }}, defaultMode: 0440}
+  secret: {secretName: {{ quote .Values.tls.secretName }}, defaultMode: 0440}
 {{- end }}
 {{- if .Values.auth.secretName }}
 - name: auth
-  secret: {secretName: {{ .Values.auth.secretName }}, defaultMode: 0440}
+  secret: {secretName: {{ quote .Values.auth.secretName }}, defaultMode: 0440}
 {{- end }}
 {{- end }}
 
 {{- define "skerry.configEnv" -}}
 {{- with .Values.configSecret }}
 envFrom:
-- secretRef: {name: {{ . }}}
+- secretRef: {name: {{ quote . }}}
 {{- end }}
 {{- end }}
 
@@ -194,7 +208,7 @@ startupProbe:
   httpGet: {path: /healthz, port: http, scheme: {{ $scheme }}}
   periodSeconds: 1
   timeoutSeconds: 5
-  failureThreshold: {{ .Values.startupSeconds }}
+  failureThreshold: {{ int .Values.startupSeconds }}
   terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
 livenessProbe:
   httpGet: {path: /healthz, port: http, scheme: {{ $scheme }}}

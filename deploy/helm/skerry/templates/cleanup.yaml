@@ -6,7 +6,7 @@ Only a real cluster lists kinds among its API versions. helm template leaves the
 */}}
 {{- if .Capabilities.APIVersions.Has "batch/v1/Job" }}
 {{- $name := include "skerry.name" . }}
-{{- $jobs := list (print $name "-decommission") }}
+{{- $jobs := list (print $name "-decommission") (print $name "-check") }}
 {{- range (lookup "batch/v1" "Job" .Release.Namespace "").items }}
 {{- $own := eq (dig "metadata" "labels" "app.kubernetes.io/instance" "" .) $.Release.Name }}
 {{- if and $own (regexMatch (printf "^%s-(setup|decommission)-[0-9a-f]{8}$" $name) .metadata.name) }}

@@ -1,20 +1,45 @@
-{{- if (.Values.config.runtime_config | default dict).file }}
+{{- $name := include "skerry.name" . }}
+{{- $config := .Values.config | default dict }}
+{{- if kindIs "string" $config }}
+{{- $config = fromYaml $config }}
+{{- end }}
+{{- if ($config.runtime_config | default dict).file }}
 {{- fail "config.runtime_config.file does not exist in these pods: remove it, and put the per-tenant limits in the value overrides" }}
+{{- end }}
+{{- $files := dict (include "skerry.configName" (list . .Values.config)) (include "skerry.file" .Values.config) }}
+{{- if .Values.routers.enabled }}
+{{- $_ := set $files (include "skerry.configName" (list . .Values.routers.config)) (include "skerry.file" .Values.routers.config) }}
+{{- end }}
+{{- /* Pods that an upgrade has not reached keep their config, also if they restart. */}}
+{{- range (lookup "v1" "Pod" .Release.Namespace "").items }}
+{{- $labels := .metadata.labels | default dict }}
+{{- if and (eq (get $labels "app.kubernetes.io/name") "skerry") (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) }}
+{{- range .spec.volumes }}
+{{- if and (eq .name "config") .configMap }}
+{{- with lookup "v1" "ConfigMap" $.Release.Namespace .configMap.name }}
+{{- $_ := merge $files (dict .metadata.name (get .data "skerry.yaml" | toJson)) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
 {{- end -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ include "skerry.name" . }}
+  name: {{ $name }}-overrides
   labels: {{- include "skerry.labels" (list . "node") | nindent 4 }}
 data:
-  skerry.yaml: |
-    {{- toYaml .Values.config | nindent 4 }}
+  overrides.yaml: {{ include "skerry.overrides" . }}
+{{- range $map, $file := $files }}
 ---
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ include "skerry.name" . }}-overrides
-  labels: {{- include "skerry.labels" (list . "node") | nindent 4 }}
+  name: {{ $map }}
+  labels: {{- include "skerry.labels" (list $ "node") | nindent 4 }}
+  annotations:
+    # Argo CD cannot look pods up. This keeps their config until the upgrade has succeeded.
+    argocd.argoproj.io/sync-options: PruneLast=true
 data:
-  overrides.yaml: |
-    {{- toYaml (dict "overrides" .Values.overrides) | nindent 4 }}
+  skerry.yaml: {{ $file }}
+{{- end }}

@@ -24,9 +24,5 @@ spec:
   ttlSecondsAfterFinished: 604800
   template:
     {{- include "skerry.jobPod" (list . "decommission" $args) | nindent 4 }}
-      automountServiceAccountToken: false
-      {{- /* An account that the chart creates may not exist yet. */}}
-      {{- if and .Values.serviceAccountName (not .Values.serviceAccount.create) }}
-      serviceAccountName: {{ .Values.serviceAccountName }}
-      {{- end }}
+      {{- include "skerry.hookAccount" . | nindent 6 }}
 {{- end }}

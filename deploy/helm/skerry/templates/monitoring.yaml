@@ -2,15 +2,19 @@
 {{- if .enabled }}
 {{- $values := . }}
 {{- $own := printf "namespace=%q, job=%q" $.Release.Namespace (include "skerry.name" $) }}
+{{- $groups := ($.Files.Get "monitoring/alerts.yaml" | fromYaml).groups }}
+{{- $unknown := .disabled | default list }}
+{{- range $groups }}
 {{- $rules := list }}
-{{- $unknown := .disabled }}
-{{- range (first ($.Files.Get "monitoring/alerts.yaml" | fromYaml).groups).rules }}
+{{- range .rules }}
 {{- $unknown = without $unknown .alert }}
 {{- if not (has .alert $values.disabled) }}
 {{- $_ := set . "expr" (replace `job=~".*skerry.*"` $own .expr) }}
-{{- $_ := merge .labels $values.alertLabels }}
+{{- $_ := merge .labels ($values.alertLabels | default dict) }}
 {{- $rules = append $rules . }}
 {{- end }}
+{{- end }}
+{{- $_ := set . "rules" $rules }}
 {{- end }}
 {{- if $unknown }}
 {{- fail (printf "prometheusRule.disabled: there is no alert %s; docs/runbooks.md lists all" (join ", " $unknown)) }}
@@ -19,11 +23,9 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ include "skerry.name" $ }}
-  labels: {{- merge (deepCopy .labels) (include "skerry.labels" (list $ "monitoring") | fromYaml) | toYaml | nindent 4 }}
+  labels: {{- merge (deepCopy (.labels | default dict)) (include "skerry.labels" (list $ "monitoring") | fromYaml) | toYaml | nindent 4 }}
 spec:
-  groups:
-  - name: skerry
-    rules: {{- toYaml $rules | nindent 4 }}
+  groups: {{- toYaml $groups | nindent 2 }}
 {{- end }}
 {{- end }}
 {{- with .Values.dashboards }}
@@ -33,7 +35,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "skerry.name" $ }}-dashboards
-  labels: {{- merge (deepCopy .labels) (include "skerry.labels" (list $ "monitoring") | fromYaml) | toYaml | nindent 4 }}
+  labels: {{- merge (deepCopy (.labels | default dict)) (include "skerry.labels" (list $ "monitoring") | fromYaml) | toYaml | nindent 4 }}
   {{- with .annotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}

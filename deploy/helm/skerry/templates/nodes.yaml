@@ -8,6 +8,9 @@ kind: StatefulSet
 metadata:
   name: {{ include "skerry.name" . }}
   labels: {{- include "skerry.labels" (list . "node") | nindent 4 }}
+  annotations:
+    # The setup job of a withdrawn upgrade ends when this changes.
+    skerry/release: {{ include "skerry.suffix" . | quote }}
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ include "skerry.name" . }}-internal
@@ -31,7 +34,6 @@ spec:
       annotations:
         # Without this, the emptyDir would keep Cluster Autoscaler from removing the machine.
         cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: run
-        checksum/config: {{ toJson .Values.config | sha256sum }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -55,7 +57,7 @@ spec:
       {{- $rule = "preferredDuringSchedulingIgnoredDuringExecution" }}
       {{- $apart = dict "weight" 100 "podAffinityTerm" $apart }}
       {{- end }}
-      {{- $affinity := deepCopy .Values.affinity }}
+      {{- $affinity := deepCopy (.Values.affinity | default dict) }}
       {{- $anti := $affinity.podAntiAffinity | default dict }}
       {{- $_ := set $anti $rule (prepend (get $anti $rule | default list) $apart) }}
       affinity: {{ toJson (set $affinity "podAntiAffinity" $anti) }}
@@ -66,32 +68,9 @@ spec:
       - name: metastore # the container name that Pyroscope's dashboards expect
         {{- include "skerry.container" . | nindent 8 }}
         args:
-        - node
-        - -data-dir=/data/skerry
-        - -node.address=:9097
-        - -node.advertise-address=$(POD_NAME).{{ include "skerry.domain" . }}:9097
-        - -raft.address=:9099
-        - -raft.advertise-address=$(POD_NAME).{{ include "skerry.domain" . }}:9099
-        - -grpc.address={{ if not .Values.routers.enabled }}:9095{{ end }}
-        - -zone=$(ZONE)
-        # Without this, other nodes would wait up to 30 s for DNS to return a new pod's address.
-        - -node.advertise-ip=$(POD_IP)
-        # A removed node's volume joins as a new node, but only in a new pod. A container restart in the old pod does not rejoin.
-        - -rejoin-unless=/run/skerry/served
-        - -shutdown.delay={{ $delay }}s
-        # This is needed because a rolling update ignores the disruption budget, and does not notice that a lower-numbered pod is down.
-        - -shutdown.wait-for-quorum={{ int .Values.shutdown.quorumWaitSeconds }}s
-        - -runtime-config.file=/etc/skerry/overrides/overrides.yaml
-        {{- include "skerry.serverArgs" . | nindent 8 }}
-        {{- include "skerry.items" .Values.extraArgs | indent 8 }}
+        {{- include "skerry.nodeArgs" . | nindent 8 }}
         env:
-        - name: POD_IP
-          valueFrom: {fieldRef: {fieldPath: status.podIP}}
-        - name: POD_NAME
-          valueFrom: {fieldRef: {fieldPath: metadata.name}}
-        # Kubernetes 1.35 and later copy this label from the machine to the pod. Without the label, the zone is empty.
-        - name: ZONE
-          valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+        {{- include "skerry.podEnv" . | nindent 8 }}
         {{- include "skerry.clientEnv" (list . (printf "$(POD_NAME).%s" (include "skerry.domain" .))) | nindent 8 }}
         {{- if or $ca.secretName $ca.configMapName }}
         - {name: SSL_CERT_DIR, value: "/etc/skerry/bucket-ca:/etc/ssl/certs"}
@@ -122,7 +101,7 @@ spec:
       - name: run
         emptyDir: {}
       - name: config
-        configMap: {name: {{ include "skerry.name" . }}}
+        configMap: {name: {{ include "skerry.configName" (list . .Values.config) }}}
       - name: overrides
         configMap: {name: {{ include "skerry.name" . }}-overrides}
       {{- include "skerry.secretVolumes" . | nindent 6 }}
@@ -147,7 +126,7 @@ spec:
     spec:
       accessModes: [ReadWriteOnce]
       {{- with .Values.persistence.storageClassName }}
-      storageClassName: {{ . }}
+      storageClassName: {{ quote . }}
       {{- end }}
       resources:
         requests:
@@ -172,7 +151,7 @@ spec:
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: {{ include "skerry.serviceAccount" . }}
+  name: {{ include "skerry.serviceAccount" . | quote }}
   labels: {{- include "skerry.labels" (list . "node") | nindent 4 }}
   {{- with .Values.serviceAccount.annotations }}
   annotations: {{ toJson . }}

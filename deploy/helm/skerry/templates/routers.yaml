@@ -1,14 +1,5 @@
 {{- if .Values.routers.enabled }}
 {{- $name := printf "%s-router" (include "skerry.name" .) }}
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: {{ $name }}
-  labels: {{- include "skerry.labels" (list . "router") | nindent 4 }}
-data:
-  skerry.yaml: |
-    {{- toYaml .Values.routers.config | nindent 4 }}
----
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -28,11 +19,7 @@ spec:
         {{- with .Values.routers.podLabels }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-      annotations:
-        checksum/config: {{ toJson .Values.routers.config | sha256sum }}
-        {{- with merge (dict) .Values.routers.podAnnotations .Values.podAnnotations }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+      annotations: {{ merge (dict) (.Values.routers.podAnnotations | default dict) (.Values.podAnnotations | default dict) | toJson }}
     spec:
       {{- include "skerry.pod" (list . .Values.routers) | nindent 6 }}
       {{- include "skerry.noToken" . | nindent 6 }}
@@ -59,16 +46,11 @@ spec:
       - name: metastore # the container name that Pyroscope's dashboards expect
         {{- include "skerry.container" . | nindent 8 }}
         args:
-        - router
-        - -grpc.address=:9095
-        - -zone=$(ZONE)
-        - -shutdown.delay={{ int .Values.shutdown.delaySeconds }}s
-        {{- include "skerry.serverArgs" . | nindent 8 }}
-        {{- include "skerry.items" .Values.routers.extraArgs | indent 8 }}
+        {{- include "skerry.routerArgs" . | nindent 8 }}
         env:
         - name: ZONE
           valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
-        {{- include "skerry.clientEnv" (list . (include "skerry.domain" .)) | nindent 8 }}
+        {{- include "skerry.clientEnv" (list . (include "skerry.allNodes" .)) | nindent 8 }}
         {{- include "skerry.items" .Values.routers.extraEnv | indent 8 }}
         {{- include "skerry.configEnv" . | nindent 8 }}
         ports:
@@ -83,7 +65,7 @@ spec:
       {{- include "skerry.items" .Values.routers.extraContainers | indent 6 }}
       volumes:
       - name: config
-        configMap: {name: {{ $name }}}
+        configMap: {name: {{ include "skerry.configName" (list . .Values.routers.config) }}}
       {{- include "skerry.secretVolumes" . | nindent 6 }}
       {{- include "skerry.items" .Values.routers.extraVolumes | indent 6 }}
 {{- if .Values.disruptionBudget.enabled }}

@@ -6,7 +6,7 @@
 {{- $ca := dict "secret" (dict "name" .Values.tls.secretName "key" "ca.crt") }}
 {{- $endpoint = dict "port" "http" "scheme" "https" "tlsConfig" (dict "ca" $ca "serverName" $server) }}
 {{- end }}
-{{- $endpoint = merge (deepCopy .Values.serviceMonitor.endpoint) $endpoint }}
+{{- $endpoint = merge (deepCopy (.Values.serviceMonitor.endpoint | default dict)) $endpoint }}
 {{- /* Nodes and routers have separate services, but alerts and dashboards expect one job label for both. */}}
 {{- $job := dict "action" "replace" "targetLabel" "job" "replacement" (include "skerry.name" .) }}
 {{- $_ := set $endpoint "relabelings" (prepend ($endpoint.relabelings | default list) $job) }}

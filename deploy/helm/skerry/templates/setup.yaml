@@ -2,22 +2,13 @@
 This is a regular job, not a hook. With --wait, hooks run only after all pods are ready, and the pods may need this job to become ready.
 */}}
 {{- $name := include "skerry.name" . }}
-{{- $account := include "skerry.jobAccount" . }}
+{{- $account := include "skerry.jobAccount" . | quote }}
 {{- $args := concat (list "kubernetes" "setup") (include "skerry.releaseArgs" . | fromJsonArray) }}
 {{- $args = concat $args (list (print "-wait-timeout=" .Values.jobs.timeout) (print "-rebalance=" .Values.rebalance.enabled)) }}
 {{- if .Values.init.enabled }}
 {{- $args = concat $args (list (print "-groups=" .Values.init.groups) (print "-streams.groups=" .Values.init.streamsGroups)) }}
 {{- end }}
-{{- /* Helm reads on and off as booleans, and numbers as floats, which only toJson prints without an exponent. */}}
-{{- range $key, $value := .Values.settings }}
-{{- if kindIs "bool" $value }}
-{{- $value = ternary "on" "off" $value }}
-{{- else if not (kindIs "string" $value) }}
-{{- $value = toJson $value }}
-{{- end }}
-{{- /* Kubernetes expands $(NAME) in arguments, unless the dollar sign is doubled. */}}
-{{- $args = append $args (print $key "=" $value | replace "$" "$$") }}
-{{- end -}}
+{{- $args = concat $args (list (print "-release=" (include "skerry.suffix" .))) (include "skerry.settings" . | fromJsonArray) -}}
 apiVersion: batch/v1
 kind: Job
 metadata:

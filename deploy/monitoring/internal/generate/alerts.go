@@ -3,6 +3,8 @@ package main
 import (
 	"bytes"
 	_ "embed"
+	"fmt"
+	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -43,6 +45,27 @@ func rules() (all []rule, err error) {
 	return all, nil
 }
 
+// groupRulesMax is Mimir's default limit.
+const groupRulesMax = 20
+
+// groups splits the rules. Only within a group are rules evaluated in order, so the first has all that depend on others.
+func groups(all []rule) []object {
+	var related, others []rule
+	for _, r := range all {
+		read := slices.ContainsFunc(all, func(reader rule) bool { return strings.Contains(reader.Expr, r.Alert) })
+		if read || strings.Contains(r.Expr, "ALERTS") {
+			related = append(related, r)
+		} else {
+			others = append(others, r)
+		}
+	}
+	split := []object{{"name": "skerry", "rules": related}}
+	for some := range slices.Chunk(others, groupRulesMax) {
+		split = append(split, object{"name": fmt.Sprint("skerry-", len(split)+1), "rules": some})
+	}
+	return split
+}
+
 func ruleFile() ([]byte, error) {
 	all, err := rules()
 	if err != nil {
@@ -51,6 +74,6 @@ func ruleFile() ([]byte, error) {
 	file := bytes.NewBufferString("# Generated from deploy/monitoring/internal/generate/alerts.yaml by: go generate ./deploy/monitoring\n")
 	encoder := yaml.NewEncoder(file)
 	encoder.SetIndent(2)
-	err = encoder.Encode(object{"groups": []object{{"name": "skerry", "rules": all}}})
+	err = encoder.Encode(object{"groups": groups(all)})
 	return file.Bytes(), err
 }

@@ -1,0 +1,71 @@
+{{- /* These hooks have the new image check the values, before anything else of the release changes. */}}
+{{- if (.Values.check | default (dict "enabled" true)).enabled }}
+{{- $name := print (include "skerry.name" .) "-check" }}
+{{- /* helm template and Argo CD look nothing up. */}}
+{{- $byHelm := and (.Capabilities.APIVersions.Has "batch/v1/Job") (lookup "batch/v1" "Job" .Release.Namespace "") }}
+{{- $args := list "kubernetes" "check" }}
+{{- range include "skerry.settings" . | fromJsonArray }}
+{{- $args = append $args (print "-set=" .) }}
+{{- end }}
+{{- $pod := include "skerry.jobPod" (list . "check" list) | fromYaml }}
+{{- $servers := dict "node" .Values }}
+{{- if .Values.routers.enabled }}
+{{- $_ := set $servers "router" .Values.routers }}
+{{- end }}
+{{- $containers := list }}
+{{- range $server, $values := $servers }}
+{{- $c := deepCopy (first $pod.spec.containers) }}
+{{- $_ := set $c "name" $server }}
+{{- $_ := set $c "args" (concat $args (list "--") (include (printf "skerry.%sArgs" $server) $ | fromYamlArray)) }}
+{{- /* Secrets and config maps of the same release do not exist yet. */}}
+{{- $extra := deepCopy ($values.extraEnv | default list) }}
+{{- range $extra }}
+{{- range $kind, $source := .valueFrom }}
+{{- if hasSuffix "KeyRef" $kind }}
+{{- $_ := set $source "optional" true }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- with $.Values.configSecret }}
+{{- $_ := set $c "envFrom" (list (dict "secretRef" (dict "name" . "optional" true))) }}
+{{- end }}
+{{- $_ := set $c "env" (concat (include "skerry.podEnv" $ | fromYamlArray) $c.env $extra) }}
+{{- $_ := set $c "volumeMounts" (append ($c.volumeMounts | default list) (dict "name" "check" "mountPath" "/etc/skerry/check")) }}
+{{- $containers = append $containers $c }}
+{{- end }}
+{{- $_ := set $pod.spec "containers" $containers }}
+{{- $_ := set $pod.spec "volumes" (append ($pod.spec.volumes | default list) (dict "name" "check" "configMap" (dict "name" $name))) -}}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}
+  labels: {{- include "skerry.labels" (list . "job") | nindent 4 }}
+  annotations:
+    # post-delete removes what a failed check has left behind.
+    helm.sh/hook: pre-install,pre-upgrade{{ if $byHelm }},post-delete{{ end }}
+    helm.sh/hook-weight: "-2"
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+data:
+  {{- range $server, $values := $servers }}
+  {{ $server }}.yaml: {{ include "skerry.file" $values.config }}
+  {{- end }}
+  overrides.yaml: {{ include "skerry.overrides" . }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  {{- /* Helm deletes the previous job of this name first. kubectl apply does not, so there the job needs a new name. */}}
+  name: {{ $name }}{{ if not $byHelm }}-{{ include "skerry.suffix" . }}{{ end }}
+  labels: {{- include "skerry.labels" (list . "job") | nindent 4 }}
+  annotations:
+    helm.sh/hook: pre-install,pre-upgrade
+    helm.sh/hook-weight: "-1"
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-failed
+spec:
+  {{- include "skerry.jobPolicy" . | nindent 2 }}
+  ttlSecondsAfterFinished: 604800
+  template:
+    {{- toYaml $pod | nindent 4 }}
+      {{- include "skerry.hookAccount" . | nindent 6 }}
+{{- end }}

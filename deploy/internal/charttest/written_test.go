@@ -1,0 +1,164 @@
+package charttest
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"helm.sh/helm/v4/pkg/chart/v2/loader"
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+)
+
+// This file tests values as people write them.
+
+// allParts turns on the parts of the chart that are off by default.
+const allParts = `{routers: {enabled: true, autoscaling: {enabled: true}}, tls: {secretName: a}, serviceMonitor: {enabled: true},
+prometheusRule: {enabled: true}, networkPolicy: {enabled: true}, bucketCA: {secretName: a}, serviceAccount: {create: true}}`
+
+// eachKey visits the chart's own keys with their defaults. It does not enter the values that Kubernetes defines.
+func eachKey(values map[string]any, above []string, visit func(path []string, standard any)) {
+	for key, value := range values {
+		path := append(slices.Clone(above), key)
+		visit(path, value)
+		if section, is := value.(map[string]any); is && !passedOn.MatchString(key) {
+			eachKey(section, path, visit)
+		}
+	}
+}
+
+var passedOn = regexp.MustCompile(`^(resources|podSecurityContext|securityContext|retention|labels|pullPolicy)$`)
+
+// with returns allParts with one more value. Helm merges the documents of a file.
+func with(path []string, value string) string {
+	return allParts + "\n---\n{" + strings.Join(path, ": {") + ": " + value + strings.Repeat("}", len(path))
+}
+
+// An empty key, as is left when its content is commented out, removes the default. The result must be that of the
+// default, or an error that names the key. A text that looks like a number must stay a text.
+func TestEveryKeyAsWritten(t *testing.T) {
+	chart, err := loader.Load(chartDir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	hashes := regexp.MustCompile(`\b[0-9a-f]{8}\b`)
+	eachKey(chart.Values, nil, func(path []string, standard any) {
+		key := path[len(path)-1]
+		t.Run(strings.Join(path, "."), func(t *testing.T) {
+			result := func(value string) string {
+				files, err := render(chartDir, "skerry", with(path, value), nil)
+				if err != nil && !strings.Contains(err.Error(), key) {
+					t.Errorf("the error for the value %s does not name the key: %v", value, err)
+				}
+				if err != nil {
+					return ""
+				}
+				objects, _ := json.Marshal(decode(t, files))
+				return hashes.ReplaceAllString(string(objects), "")
+			}
+			written, _ := json.Marshal(standard)
+			if got := result("null"); got != "" && !passedOn.MatchString(key) && got != result(string(written)) {
+				t.Error("the empty key differs from the default")
+			}
+			if _, text := standard.(string); text && key != "size" {
+				if got := result(`"0042"`); got != "" && !strings.Contains(got, "0042") || result("0042") != "" {
+					t.Error("the text 0042 is not kept")
+				}
+			}
+		})
+	})
+}
+
+func TestTenantsKeepTheirNames(t *testing.T) {
+	for values, want := range map[string]string{
+		`overrides: {"012345678901": {retention_period: 1y}}`:    "012345678901",
+		`overrides: {12345678901: {retention_period: 1y}}`:       "12345678901",
+		`overrides: "overrides: {0042: {retention_period: 1y}}"`: "0042",
+		"overrides:\n  # a: {retention_period: 1y}":              "overrides: {}",
+	} {
+		for _, o := range all[*corev1.ConfigMap](skerry(t, values, nil)) {
+			if file := o.Data["overrides.yaml"]; o.Name == "skerry-overrides" && !strings.Contains(file, want) {
+				t.Errorf("%s becomes %s", values, file)
+			}
+		}
+	}
+}
+
+func TestAsSubchart(t *testing.T) {
+	dir := t.TempDir()
+	const parent = `{apiVersion: v2, name: parent, version: 1.0.0, dependencies: [{name: skerry, version: "*", condition: skerry.enabled}]}`
+	if err := os.CopyFS(filepath.Join(dir, "charts/skerry"), os.DirFS(chartDir)); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(filepath.Join(dir, "Chart.yaml"), []byte(parent), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	files, err := render(dir, "skerry", "global: {a: b}\nskerry: {enabled: true, replicas: 5, config: null, overrides: null}", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if sets := all[*appsv1.StatefulSet](release{decode(t, files)}); len(sets) != 1 || *sets[0].Spec.Replicas != 5 {
+		t.Errorf("the stateful sets are %v", sets)
+	}
+}
+
+func TestOldPodsKeepTheirConfig(t *testing.T) {
+	before := skerry(t, "config: {log.level: warn}", nil)
+	set := all[*appsv1.StatefulSet](before)[0]
+	pod := &corev1.Pod{ObjectMeta: set.Spec.Template.ObjectMeta, Spec: set.Spec.Template.Spec}
+	existing := []runtime.Object{pod}
+	for _, o := range all[*corev1.ConfigMap](before) {
+		existing = append(existing, o)
+	}
+	for _, o := range existing {
+		o.(metav1.Object).SetNamespace(namespace)
+	}
+	for _, o := range all[*corev1.ConfigMap](skerry(t, "config: {log.levle: warn}", set, existing...)) {
+		if o.Name == configOf(pod.Spec) && o.Data["skerry.yaml"] == "log.level: warn\n" {
+			return
+		}
+	}
+	t.Error("the upgrade changes or deletes the config map of the old pods")
+}
+
+func TestNameOfAllNodesIsAbsolute(t *testing.T) {
+	for owner, pod := range skerry(t, "routers: {enabled: true}", nil).pods() {
+		c := pod.Spec.Containers[0]
+		if text := fmt.Sprint(c.Args, c.Env); !strings.Contains(text, domain+".:") || regexp.MustCompile(`[= ]`+domain+":").MatchString(text) {
+			t.Errorf("%s has %s", owner, text)
+		}
+	}
+}
+
+func TestCheckHook(t *testing.T) {
+	m := machine{binary: binary(t), dir: t.TempDir(), pods: 3}
+	for values, want := range map[string]string{
+		"extraArgs: [-log.levle=warn]":                   "log.levle",
+		"config: {log.levle: warn}":                      "log.levle",
+		"routers: {enabled: true, config: {groups: 1}}":  "groups",
+		"overrides: {a: {retention_period: soon}}":       "soon",
+		"settings: {backup-keep: 7d}":                    "backup-keep=7d",
+		"settings: {backup-every: 1ms}":                  "backup-every",
+		"settings: {backup-keep: 7}":                     "",
+		`config: {storage.prefix: "${OF_A_NEW_SECRET}"}`: "",
+		cases["S3"]: "", cases["routers"]: "", cases["extended"]: "",
+	} {
+		r, failures := skerry(t, values, nil), ""
+		for _, container := range r.job(t, "check").Spec.Template.Spec.Containers {
+			container.Args = slices.Insert(container.Args, 2, "-dir="+filepath.Join(m.dir, "skerry-check"))
+			if out, err := m.command(t.Context(), t, r, 0, container).CombinedOutput(); err != nil {
+				failures += string(out)
+			}
+		}
+		if (failures == "") != (want == "") || !strings.Contains(failures, want) {
+			t.Errorf("%s: the hook's failures are %q, want %q", values, failures, want)
+		}
+	}
+}
