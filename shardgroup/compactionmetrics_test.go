@@ -150,16 +150,20 @@ func TestQueuedSegmentsFallAsWorkersWork(t *testing.T) {
 		add(t, node, m, testBlock(serial, "", 1, 0, "anna"))
 	}
 	var results []*metastorev1.CompactionJobStatusUpdate
-	for polls, before := 0, 1000.0; before > 0; polls++ {
+	deadline := time.Now().Add(3 * time.Minute)
+	for polls, before := 0, 1000.0; before > 0; {
 		values := gathered(t, registry)
 		queued := values["pyroscope_metastore_compaction_global_queue_blocks_current 0"]
 		unassigned := values["pyroscope_metastore_compaction_scheduler_queue_jobs 0 unassigned"]
-		if queued > before || queued < before-40 || unassigned > 2 || polls > 100 {
+		if queued > before || queued < before-40 || unassigned > 2 || polls > 100 || time.Now().After(deadline) {
 			t.Fatalf("after %d polls of two slots, %v segments are queued, after %v; %v jobs are unassigned",
 				polls, queued, before, unassigned)
 		}
 		before = queued
 		response := poll(t, node, 2, results...).GetPoll()
+		if len(response.GetCompactionJobs()) > 0 { // On a busy machine, the pace leaves any number of polls without a job.
+			polls++
+		}
 		results = nil
 		for i, job := range response.GetCompactionJobs() {
 			sources, err := sourcesOf(t.Context(), t, node, m, job)

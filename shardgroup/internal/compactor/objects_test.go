@@ -23,11 +23,11 @@ func TestShardsWaitOnlyWhereThatSavesObjects(t *testing.T) {
 	now := time.Now()
 	for name, job := range map[string][]schedule.Completion{
 		"few tenants":    jobOfSegments(now, 4, 1<<20),
-		"large segments": jobOfSegments(now, 5, 9<<20),
+		"large segments": jobOfSegments(now, 5, 8<<20),
 		"old segments":   jobOfSegments(now.Add(-time.Hour), 5, 1<<20),
 	} {
 		var o objects
-		o.completed(jobOfSegments(now, 5, 8<<20), now)
+		o.completed(jobOfSegments(now, 5, 7<<20), now)
 		if !o.isShared(1) || o.isShared(2) {
 			t.Fatalf("the shared shards are %v", o.shared)
 		}
