@@ -33,7 +33,9 @@ type deployment struct {
 
 // BenchmarkRequests counts the bucket requests of a whole Pyroscope with each metastore, and checks its totals.
 func BenchmarkRequests(b *testing.B) {
-	for _, d := range []deployment{{"tenants", 50, 10, 4, 1}, {"services", 1, 100, 12, 1}, {"surge", 1, 6, 2, 100}} {
+	for _, d := range []deployment{
+		{"tenants", 50, 10, 4, 1}, {"half", 25, 10, 2, 1}, {"services", 1, 100, 12, 1}, {"surge", 1, 6, 2, 100},
+	} {
 		b.Run(d.name, func(b *testing.B) {
 			var figures table
 			for names := range slices.Chunk(strings.Split(*sideNames, ","), *atOnce) {
@@ -51,6 +53,8 @@ type installation struct {
 	// pool has the profiles that are sent, and pushed counts the acknowledged ones of each tenant.
 	pool   [][]byte
 	pushed []atomic.Int64
+	// counted is the end of the warm-up, which has the first placement and is not queried.
+	counted time.Time
 	// samples has the measurements of queries by their names.
 	samples map[string][]float64
 }
@@ -137,6 +141,9 @@ func (d deployment) compare(b *testing.B, names []string, figures *table) {
 	defer cancel()
 	// The pause shares no factor with the cycles of compaction.
 	for round := 0; retry.Pause(counted, 13*time.Second); round++ {
+		if time.Since(all[0].counted) < 5*time.Minute {
+			continue
+		}
 		for _, i := range rand.Perm(len(all)) {
 			all[i].query(round)
 		}
@@ -156,11 +163,12 @@ func (d deployment) compare(b *testing.B, names []string, figures *table) {
 
 // startMeter returns a function that adds what has been used since to a table.
 func (in *installation) startMeter() func(*table) {
-	began, puts, gets := time.Now(), in.writes.puts.Load(), in.writes.gets.Load()
+	in.counted = time.Now()
+	puts, gets := in.writes.puts.Load(), in.writes.gets.Load()
 	writer, worker := usage.CPUSeconds(in.writer.Process.Pid), usage.CPUSeconds(in.worker.Process.Pid)
 	segmentBytes := in.writes.segmentBytes.Load()
 	return func(t *table) {
-		seconds := time.Since(began).Seconds()
+		seconds := time.Since(in.counted).Seconds()
 		used, err := usage.Measure(in.worker.Process.Pid, in.b.TempDir())
 		check(in.b, err)
 		t.add("PUTs per second", float64(in.writes.puts.Load()-puts)/seconds)
@@ -169,8 +177,14 @@ func (in *installation) startMeter() func(*table) {
 		t.add("distributor and segment-writer: % of a CPU", 100*(usage.CPUSeconds(in.writer.Process.Pid)-writer)/seconds)
 		t.add("worker: % of a CPU", 100*(used.CPU-worker)/seconds)
 		t.add("worker: peak MiB", used.Peak/(1<<20))
+		t.add("rounds of queries", float64(len(in.samples["flame graph of a tenant, whole history: ms"])))
 		for _, name := range slices.Sorted(maps.Keys(in.samples)) {
-			t.add(name, median(in.samples[name]))
+			// The cost rises and falls with each cycle of compaction, so this is the mean.
+			sum, n := 0.0, len(in.samples[name])
+			for _, sample := range in.samples[name] {
+				sum += sample
+			}
+			t.add(name, sum/float64(n))
 		}
 	}
 }
@@ -191,18 +205,15 @@ func wholeTenant() query {
 	return query{"tenant", "SelectMergeStacktraces", fmt.Sprintf(`"profileTypeID":%q,"labelSelector":"{}"`, profileTypes[0].id)}
 }
 
-// query measures flame graphs, once there are five minutes of profiles.
+// query measures the flame graphs of a tenant, and of three of its services.
 func (in *installation) query(round int) {
 	now := time.Now()
-	if now.Sub(in.start) < 5*time.Minute {
-		return
-	}
-	queries := map[string]query{"service": service{name: serviceName(round % in.services)}.flameGraph(profileTypes[0])}
-	if round%max(1, in.services/30) == 0 { // Large tenants' queries take seconds.
-		queries["tenant"] = wholeTenant()
-	}
-	for whose, q := range queries {
-		for when, from := range map[string]time.Time{"last five minutes": now.Add(-5 * time.Minute), "whole history": in.start} {
+	for i := range 4 {
+		whose, q := "service", service{name: serviceName((3*round + i) % in.services)}.flameGraph(profileTypes[0])
+		if i == 0 {
+			whose, q = "tenant", wholeTenant()
+		}
+		for when, from := range map[string]time.Time{"last five minutes": now.Add(-5 * time.Minute), "whole history": in.counted} {
 			gets := in.reads.gets.Load()
 			_, c := in.ask(tenantName(round%in.tenants), q, from, now)
 			name := "flame graph of a " + whose + ", " + when
