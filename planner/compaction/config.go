@@ -65,7 +65,7 @@ type Config struct {
 	SegmentBytesMax uint64
 	// BlockBytesMax is the same for the higher levels. With a limit, the view must implement BlockSizeView.
 	BlockBytesMax uint64
-	// Shared, if set, lets jobs of segments grow beyond BlocksMax. It reports whether so many services share a shard that
+	// Shared, if set, lets jobs of segments grow beyond BlocksMax. It reports whether enough services share a shard that
 	// its jobs should wait for more segments. The view must then implement SizeView.
 	Shared func(shard uint32) bool
 }

@@ -31,7 +31,7 @@ func podOf(text string, now time.Time) (p pod) {
 }
 
 func TestBadUpgradeStopsAtOnePod(t *testing.T) {
-	// The first pod is the one in question.
+	// The decision is about the first pod.
 	for scene, want := range map[string]bool{
 		"old:crashed old:ready new:crashed":      false,
 		"old:broken old:ready new:starting":      false,
