@@ -141,8 +141,9 @@ func (m *Member) Joined() error {
 	switch {
 	case self != nil && self.GetJoinedAt() <= known.Proto().GetCluster().GetCreatedAt():
 		return nil
-	case obstacle == nil && self.GetBoots() <= 1:
-		return fmt.Errorf("%w: the directory's leader has not responded to this new node yet", fault.ErrNotReady)
+	case obstacle == nil && (self.GetBoots() <= 1 || m.registered.Load()):
+		// A replacement may have restarted during its wait. Only a node that starts without a directory gets no response.
+		return fmt.Errorf("%w: the directory's leader has not responded to this node yet", fault.ErrNotReady)
 	case obstacle != nil && *obstacle != "":
 		return fmt.Errorf("%w: the cluster cannot spare another node yet: %s", fault.ErrNotReady, *obstacle)
 	}
