@@ -61,6 +61,7 @@ func TestLargeJobs(t *testing.T) {
 		"large segments":   {queue: segmentQueue{70, 4 << 20}, now: overdue, want: "[32 32 6]"},
 		"huge segments":    {queue: segmentQueue{45, 1 << 63}, now: overdue, want: "[20 20 5]"},
 		"a lower limit":    {queue: segmentQueue{25, 1 << 20}, now: overdue, jobBytes: 10 << 20, want: "[10 10 5]"},
+		"a tiny limit":     {queue: segmentQueue{2, 2 << 20}, now: overdue, jobBytes: 1 << 20, want: "[1 1]"},
 		"a generous limit": {queue: segmentQueue{40, 4 << 20}, now: overdue, jobBytes: 1 << 30, want: "[32 8]"},
 	} {
 		config := Defaults()

@@ -200,6 +200,8 @@ func (d *Drawing) node(id string, words []string) error {
 		case "absent", "resized", "fails_compaction":
 			problem := nodev1.BrokenBlock_Problem(nodev1.BrokenBlock_Problem_value["PROBLEM_"+strings.ToUpper(key)])
 			view.Report.BrokenBlocks = append(view.Report.BrokenBlocks, &nodev1.BrokenBlock{Object: value, Problem: problem})
+		case "first": // the node runs for the first time
+			row.Boots = 1
 		case "restarted":
 			row.Boots = 2
 		case "busy":

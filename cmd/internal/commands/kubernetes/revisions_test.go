@@ -56,6 +56,16 @@ func TestBadUpgradeStopsAtOnePod(t *testing.T) {
 	}
 }
 
+func TestWorkingRevisionIsRememberedThroughAnOutage(t *testing.T) {
+	r, now := revisions{target: "new", worked: map[string]bool{}}, time.Now()
+	r.observe(map[string]pod{"0": podOf("old:ready", now)})
+	pods := map[string]pod{"0": podOf("old:broken", now), "1": podOf("new:starting", now)}
+	r.observe(pods)
+	if r.mayExchange(pods["0"], pods, now) {
+		t.Error("a pod that has worked is exchanged for a revision that has never been ready")
+	}
+}
+
 func TestWithdrawnJobEnds(t *testing.T) {
 	// Each word has the release and the revision of the StatefulSet at one poll.
 	for history, want := range map[string]string{
