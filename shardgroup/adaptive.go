@@ -161,8 +161,8 @@ func (c placedCluster) TakenOver() bool { return c.node.bucket.TakenOver() }
 
 var _ adaptive.Saver = placedCluster{}
 
-func (c placedCluster) FewerObjects() bool {
-	return c.node.cluster.Map().Proto().GetCluster().GetSettings().GetFewerObjects()
+func (c placedCluster) Settings() *clusterv1.Settings {
+	return c.node.cluster.Map().Proto().GetCluster().GetSettings()
 }
 
 func (c placedCluster) Overrides() (map[string]planner.Override, error) {

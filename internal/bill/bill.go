@@ -22,7 +22,7 @@ const (
 // Shards returns the number of shards for a tenant's load, given the load that one shard takes. It is a power of two,
 // so that it seldom changes.
 func Shards(load, perShard float64) uint64 {
-	return 1 << bits.Len64(uint64(min(load/perShard, math.MaxInt32)))
+	return 1 << bits.Len64(uint64(min(max(0, load)/perShard, math.MaxInt32)))
 }
 
 // Senders are the services of one tenant on one shard.

@@ -19,7 +19,8 @@ import (
 
 var (
 	sideNames = flag.String("sides", "pyroscope,pyroscope-1,skerry",
-		"metastores to compare with the first; pyroscope-N limits tenants to N shards, and skerry-off turns fewer-objects off")
+		"metastores to compare with the first; pyroscope-N limits tenants to N shards, "+
+			"skerry-N sets shard-services, and skerry-off turns fewer-objects off")
 	warmUp   = flag.Duration("warm-up", 150*time.Second, "load before the requests are counted")
 	duration = flag.Duration("duration", 10*time.Minute, "load while the requests are counted")
 )
@@ -60,8 +61,10 @@ func startSide(b *testing.B, name string) *side {
 	switch program, variant, _ := strings.Cut(name, "-"); program {
 	case "skerry":
 		s.startSkerry()
-		if variant != "" {
-			s.command("settings", "set", "fewer-objects="+variant)
+		if variant == "off" {
+			s.command("settings", "set", "fewer-objects=off")
+		} else if variant != "" {
+			s.command("settings", "set", "shard-services="+variant)
 		}
 	case "pyroscope":
 		if variant != "" {
@@ -69,7 +72,7 @@ func startSide(b *testing.B, name string) *side {
 		}
 		s.startMetastore()
 	default:
-		b.Fatalf("-sides has %q: want pyroscope, pyroscope-N, skerry or skerry-off", name)
+		b.Fatalf("-sides has %q: want pyroscope, pyroscope-N, skerry, skerry-N or skerry-off", name)
 	}
 	return s
 }

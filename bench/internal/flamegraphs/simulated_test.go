@@ -1,6 +1,7 @@
 package flamegraphs
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -103,6 +104,9 @@ func (f *fleet) send(ctx context.Context) {
 	var rules map[string]*adaptiveplacement.DatasetPlacement
 	var adds sync.WaitGroup
 	defer adds.Wait()
+	// Distributors use their own flag until there are rules, which Pyroscope's metastore writes only after five minutes.
+	fixed := &adaptiveplacement.DatasetPlacement{}
+	_, _ = fmt.Sscanf(f.name, "pyroscope-%d", &fixed.TenantShardLimit) // The other sides have no such flag.
 	f.start = time.Now()
 	for turn := 0; retry.Pause(ctx, time.Until(f.start.Add(time.Duration(turn)*flushInterval))); turn++ {
 		if turn%turns == 0 {
@@ -110,7 +114,7 @@ func (f *fleet) send(ctx context.Context) {
 		}
 		shards := map[uint64][]sender{}
 		for _, s := range f.senders[turn%turns] {
-			shard := s.shard(rules[s.tenant+"/"+s.service])
+			shard := s.shard(cmp.Or(rules[s.tenant+"/"+s.service], fixed))
 			shards[shard] = append(shards[shard], s)
 			f.sent[s.tenant] += pushBytes
 			f.pushes[shard].Add(1)

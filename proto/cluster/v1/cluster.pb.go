@@ -744,7 +744,10 @@ type Settings struct {
 	MergeDatasetBytes uint64 `protobuf:"varint,19,opt,name=merge_dataset_bytes,json=mergeDatasetBytes,proto3" json:"merge_dataset_bytes,omitempty"`
 	// Tenants get only the shards that their load needs, and jobs of segments grow where that saves objects. New clusters
 	// start with this set. It requires data format 14.
-	FewerObjects  bool `protobuf:"varint,20,opt,name=fewer_objects,json=fewerObjects,proto3" json:"fewer_objects,omitempty"`
+	FewerObjects bool `protobuf:"varint,20,opt,name=fewer_objects,json=fewerObjects,proto3" json:"fewer_objects,omitempty"`
+	// How many services of a tenant fewer_objects puts on one shard, on average. 0 means DefaultShardServices. It requires
+	// data format 14.
+	ShardServices uint32 `protobuf:"varint,21,opt,name=shard_services,json=shardServices,proto3" json:"shard_services,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -917,6 +920,13 @@ func (x *Settings) GetFewerObjects() bool {
 		return x.FewerObjects
 	}
 	return false
+}
+
+func (x *Settings) GetShardServices() uint32 {
+	if x != nil {
+		return x.ShardServices
+	}
+	return 0
 }
 
 // Node is one process with a data directory. It is identified by its id, because its addresses may change.
@@ -2089,7 +2099,7 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x06backup\x18\r \x01(\v2\x1f.skerry.cluster.v1.BackupRecordR\x06backup\x12@\n" +
 	"\vrestoration\x18\x0e \x01(\v2\x1e.skerry.cluster.v1.RestorationR\vrestoration\x12 \n" +
 	"\vcomparisons\x18\x0f \x01(\x04R\vcomparisons\x12\"\n" +
-	"\fpredecessors\x18\x10 \x03(\tR\fpredecessors\"\x94\x06\n" +
+	"\fpredecessors\x18\x10 \x03(\tR\fpredecessors\"\xbb\x06\n" +
 	"\bSettings\x12-\n" +
 	"\x12replication_factor\x18\x01 \x01(\rR\x11replicationFactor\x12-\n" +
 	"\x12directory_replicas\x18\x02 \x01(\rR\x11directoryReplicas\x12!\n" +
@@ -2113,7 +2123,8 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x0fpartial_queries\x18\x11 \x01(\bR\x0epartialQueries\x12#\n" +
 	"\rstream_groups\x18\x12 \x01(\rR\fstreamGroups\x12.\n" +
 	"\x13merge_dataset_bytes\x18\x13 \x01(\x04R\x11mergeDatasetBytes\x12#\n" +
-	"\rfewer_objects\x18\x14 \x01(\bR\ffewerObjects\"\xc7\x03\n" +
+	"\rfewer_objects\x18\x14 \x01(\bR\ffewerObjects\x12%\n" +
+	"\x0eshard_services\x18\x15 \x01(\rR\rshardServices\"\xc7\x03\n" +
 	"\x04Node\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12!\n" +
 	"\fraft_address\x18\x02 \x01(\tR\vraftAddress\x12\x1f\n" +

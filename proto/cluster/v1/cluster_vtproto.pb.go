@@ -186,6 +186,13 @@ func (m *Settings) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.ShardServices != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.ShardServices))
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0xa8
+	}
 	if m.FewerObjects {
 		i--
 		if m.FewerObjects {
@@ -1474,6 +1481,9 @@ func (m *Settings) SizeVT() (n int) {
 	}
 	if m.FewerObjects {
 		n += 3
+	}
+	if m.ShardServices != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.ShardServices))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -2788,6 +2798,25 @@ func (m *Settings) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.FewerObjects = bool(v != 0)
+		case 21:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field ShardServices", wireType)
+			}
+			m.ShardServices = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.ShardServices |= uint32(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -41,7 +41,7 @@ const TwelfthFormat = 12
 // a backlog of compaction out of the index.
 const ThirteenthFormat = 13
 
-// FourteenthFormat adds the setting fewer-objects. New clusters start with it.
+// FourteenthFormat adds the settings fewer-objects and shard-services. New clusters start with it.
 const FourteenthFormat = 14
 
 // MinFormat and MaxFormat are the oldest and newest data format (Cluster.active_version) that this build supports. A release that

@@ -41,3 +41,12 @@ func (s *Settings) checkJobSize(format uint32) error {
 	}
 	return NeedsFormat("setting the size of compaction jobs", FeatureJobSize.Format(), format)
 }
+
+// DefaultShardServices is low because Pyroscope reads the services of a block one after another. So each of them adds a
+// round trip to the bucket to a flame graph of the whole tenant.
+const DefaultShardServices = 10
+
+// ShardServicesOrDefault returns how many services of a tenant the setting fewer-objects puts on one shard.
+func (s *Settings) ShardServicesOrDefault() uint32 {
+	return cmp.Or(s.GetShardServices(), DefaultShardServices)
+}

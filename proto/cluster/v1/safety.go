@@ -44,6 +44,9 @@ func (s *Settings) Check(format uint32) error {
 	if err := s.checkMergeBound(format); err != nil {
 		return err
 	}
+	if s.GetShardServices() != 0 && !FeatureFewerObjects.In(format) {
+		return NeedsFormat("shard-services", FeatureFewerObjects.Format(), format)
+	}
 	if s.GetFewerObjects() && !FeatureFewerObjects.In(format) {
 		return NeedsFormat("fewer-objects", FeatureFewerObjects.Format(), format)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/adaptive"
 	"github.com/skerrydb/skerry/proto/adaptiveplacement"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -34,7 +35,7 @@ type Sharer interface {
 }
 
 // Saver is implemented by a Cluster that has the setting fewer-objects.
-type Saver interface{ FewerObjects() bool }
+type Saver interface{ Settings() *clusterv1.Settings }
 
 // Manager periodically computes and writes the placement rules, as long as it is the cluster's only manager.
 type Manager struct {
@@ -157,8 +158,11 @@ func (m *Manager) update(ctx context.Context) (outcome, error) {
 	p := &published{created: m.created, stats: m.stats.Build(now, m.created), unit: m.options.Limits.UnitBytes, overrides: overrides}
 	limits := func(tenant string) adaptive.Limits { return m.options.Limits.With(overrides[tenant]) }
 	p.rules = m.ruler.Build(p.stats.DistributionStats, now, limits)
-	saver, saves := m.cluster.(Saver)
-	p.choices = m.tenants.limit(p.rules, now, saves && saver.FewerObjects(), m.options.Config.MaxRules, limits)
+	var settings *clusterv1.Settings
+	if saver, ok := m.cluster.(Saver); ok {
+		settings = saver.Settings()
+	}
+	p.choices = m.tenants.limit(p.rules, now, settings, m.options.Config.MaxRules, limits)
 	m.publish(p)
 	switch {
 	case now.Sub(m.since) < max(m.options.Confidence, m.options.PutTimeout):

@@ -37,7 +37,8 @@ type fakeCluster struct {
 	// asked is called whenever a manager checks whether it still leads.
 	asked func()
 	// others is set while another metastore writes the objects.
-	others bool
+	others        bool
+	shardServices uint32
 	// fewer is the setting fewer-objects.
 	fewer bool
 }

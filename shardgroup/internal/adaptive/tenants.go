@@ -10,6 +10,7 @@ import (
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/adaptive"
 	"github.com/skerrydb/skerry/proto/adaptiveplacement"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
 // This file gives each tenant only as many shards as its load needs, because each shard costs segments, and a block in
@@ -64,27 +65,31 @@ func perShard(limits adaptive.Limits) float64 { return bill.TenantUnits * float6
 // choice has all that decides a tenant's shard limit.
 type choice struct {
 	tenant
-	limits  adaptive.Limits
-	enabled bool
+	limits   adaptive.Limits
+	settings *clusterv1.Settings
 	// widest is the highest shard limit of the tenant's datasets.
-	widest uint64
+	widest   uint64
+	services int
 }
 
 // limit returns the tenant's shard limit, or 0 for none, and the reason for it.
 func (c choice) limit() (shards uint64, why string) {
+	spread := bill.Shards(float64(c.services-1), float64(c.settings.ShardServicesOrDefault()))
 	switch {
 	case c.limits.TenantShards > 0:
 		return c.limits.TenantShards, "the limit is configured"
-	case !c.enabled:
+	case !c.settings.GetFewerObjects():
 		return 0, "the setting fewer-objects is off"
 	case c.limits.UnitBytes == 0:
 		return 0, "the unit size is 0"
 	case c.shards == 0:
 		return 0, "its load is being measured"
+	case spread > max(c.widest, c.shards):
+		return spread, fmt.Sprintf("it has %d services, and shard-services is %d", c.services, c.settings.ShardServicesOrDefault())
 	case c.widest > c.shards:
 		return c.widest, "one of its datasets needs that many"
 	case bill.Shards(c.load, perShard(c.limits)) < c.shards:
-		return c.shards, "its load was higher, and the limit falls slowly"
+		return c.shards, "it needed more before, and the limit falls slowly"
 	}
 	return c.shards, "its load needs that many"
 }
@@ -126,7 +131,7 @@ func (ts *tenants) dropSamples() {
 
 // limit sets the tenants' limits in the rules, and returns how it chose them. Beyond the given number of tenants, it
 // forgets those without a rule.
-func (ts *tenants) limit(rules *adaptiveplacement.PlacementRules, now planner.Time, enabled bool, most int,
+func (ts *tenants) limit(rules *adaptiveplacement.PlacementRules, now planner.Time, settings *clusterv1.Settings, most int,
 	limits func(tenant string) adaptive.Limits,
 ) map[string]*choice {
 	for name, t := range ts.byName {
@@ -135,11 +140,12 @@ func (ts *tenants) limit(rules *adaptiveplacement.PlacementRules, now planner.Ti
 	ts.updated = now
 	choices := map[string]*choice{}
 	for _, t := range rules.Tenants {
-		choices[t.TenantId] = &choice{tenant: *ts.get(t.TenantId), limits: limits(t.TenantId), enabled: enabled}
+		choices[t.TenantId] = &choice{tenant: *ts.get(t.TenantId), limits: limits(t.TenantId), settings: settings}
 	}
 	for _, rule := range rules.Datasets {
 		c := choices[rules.Tenants[rule.Tenant].TenantId]
 		c.widest = max(c.widest, rule.DatasetShardLimit)
+		c.services++
 	}
 	for _, rule := range rules.Datasets {
 		rule.TenantShardLimit, _ = choices[rules.Tenants[rule.Tenant].TenantId].limit()

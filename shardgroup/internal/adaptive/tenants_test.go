@@ -10,13 +10,14 @@ import (
 
 	"github.com/skerrydb/skerry/planner/adaptive"
 	"github.com/skerrydb/skerry/proto/adaptiveplacement"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-func (c *fakeCluster) FewerObjects() bool {
+func (c *fakeCluster) Settings() *clusterv1.Settings {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.fewer
+	return &clusterv1.Settings{FewerObjects: c.fewer, ShardServices: c.shardServices}
 }
 
 // This tests the invariant tenant-shards-follow-load.
@@ -50,6 +51,8 @@ func TestTenantShardsFollowLoad(t *testing.T) {
 		}
 		c.change(func() { c.fewer = true })
 		expect("a new tenant", 30, 45*time.Second, "[0]", "being measured")
+		expect("many services", 30, 2*time.Minute, "[4]", "it has 32 services, and shard-services is 10")
+		c.change(func() { c.shardServices = 32 })
 		expect("a light tenant", 30, 5*time.Minute, "[1]", "its load needs that many; it sends 30 KiB/s, and a shard takes 512")
 		expect("a hundredfold load", 3000, time.Minute, "[4 8]", "")
 		expect("an outage", 0, 2*time.Hour, "[8]", "")
@@ -89,7 +92,7 @@ func TestTenantsWithoutRulesAreBounded(t *testing.T) {
 	ts := &tenants{byName: map[string]*tenant{"a": {}, "b": {}, "c": {}, "ruled": {}}}
 	rules := &adaptiveplacement.PlacementRules{Tenants: []*adaptiveplacement.TenantPlacement{{TenantId: "ruled"}}}
 	for _, want := range []int{3, 1} {
-		ts.limit(rules, ts.updated.Add(silentMax), true, 3, func(string) adaptive.Limits { return adaptive.DefaultLimits() })
+		ts.limit(rules, ts.updated.Add(silentMax), nil, 3, func(string) adaptive.Limits { return adaptive.DefaultLimits() })
 		if len(ts.byName) != want || ts.byName["ruled"] == nil {
 			t.Errorf("the tenants are %v, want %d", ts.byName, want)
 		}

@@ -410,6 +410,7 @@ func settingsChanged(before, after *clusterv1.Settings) []string {
 		{"merge-dataset-bytes", mergeBound(before), mergeBound(after)},
 		{"partial-queries", onOff[before.GetPartialQueries()], onOff[after.GetPartialQueries()]},
 		{"fewer-objects", onOff[before.GetFewerObjects()], onOff[after.GetFewerObjects()]},
+		{"shard-services", fmt.Sprint(before.ShardServicesOrDefault()), fmt.Sprint(after.ShardServicesOrDefault())},
 	} {
 		if setting.was != setting.is {
 			steps = append(steps, fmt.Sprintf("%s becomes %s, was %s", setting.name, setting.is, setting.was))

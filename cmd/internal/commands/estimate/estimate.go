@@ -20,6 +20,8 @@ const (
 	mergingShare = 0.25
 	// Saved requests are worth naming from this share on, and if they are more than one busy shard makes.
 	requestsShare, requestsPerSecond = 0.2, 2.5
+	// manyServices is the value of the setting shard-services for the lowest bill.
+	manyServices = 1000
 	// Fewer late segments than this are no backlog, because a shard that has gone idle may leave a few.
 	backlogSegments = 100
 )
@@ -42,7 +44,7 @@ type estimate struct {
 	RequestsToday      *usage.Requests `json:"requests_today,omitempty"`
 	RequestsWithSkerry *usage.Requests `json:"requests_with_skerry,omitempty"`
 
-	objectsToday, objectsWithSkerry float64
+	objectsToday, objectsWithSkerry, objectsAtBest float64
 }
 
 type tenantTotals struct {
@@ -109,15 +111,19 @@ func (e *estimate) price(prices usage.RequestPrices) {
 	}
 	e.RequestsToday = prices.Of(e.objectsToday)
 	e.RequestsWithSkerry = prices.Of(e.objectsWithSkerry)
-	saved := e.objectsToday - e.objectsWithSkerry
-	if saved < max(requestsShare*e.objectsToday, requestsPerSecond) {
-		e.Verdict += "\nThere is little to gain on bucket requests."
-		return
+	worthNaming := func(from, to float64) bool { return from-to >= max(requestsShare*from, requestsPerSecond) }
+	if saved := e.objectsToday - e.objectsWithSkerry; worthNaming(e.objectsToday, e.objectsWithSkerry) {
+		e.GainsLittle = false
+		e.Verdict = strings.TrimPrefix(e.Verdict, gainsLittle) + fmt.Sprintf(
+			"\nThe setting fewer-objects would save %.0f %% of the bucket requests, or %.0f a month.",
+			100*saved/e.objectsToday, prices.Of(saved).CostPerMonth)
+	} else {
+		e.Verdict += "\nThere is little to gain on bucket requests with the default settings."
 	}
-	e.GainsLittle = false
-	e.Verdict = strings.TrimPrefix(e.Verdict, gainsLittle) + fmt.Sprintf(
-		"\nThe setting fewer-objects would save %.0f %% of the bucket requests, or %.0f a month.",
-		100*saved/e.objectsToday, prices.Of(saved).CostPerMonth)
+	if worthNaming(e.objectsWithSkerry, e.objectsAtBest) {
+		e.Verdict += fmt.Sprintf("\nshard-services=%d slows down queries across services, but leaves only %s.",
+			manyServices, prices.Of(e.objectsAtBest))
+	}
 }
 
 const gainsLittle = "Skerry would gain little: "

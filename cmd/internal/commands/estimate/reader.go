@@ -17,6 +17,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/internal/retry"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
@@ -197,7 +198,9 @@ func (r *reader) readRates(ctx context.Context, tenants []string, result *estima
 			gaps[shard] += n
 			spans[shard] += span
 		}
-		today, fewer := seen.objects()
+		today, fewer := seen.objects(clusterv1.DefaultShardServices)
+		_, fewest := seen.objects(manyServices)
+		result.objectsAtBest += fewest / rateRounds
 		result.objectsToday += today / rateRounds
 		result.objectsWithSkerry += fewer / rateRounds
 	}

@@ -88,8 +88,9 @@ func (t *traffic) flushInterval() time.Duration {
 
 // senders returns a tenant's services on all shards, and the most shards that one service has.
 func (t *traffic) senders(tenant *tenantTraffic) (all bill.Senders, widest uint64) {
-	// One push at the default interval is assumed, for tenants that are in few segments.
-	watched, shards := pushInterval.Seconds(), map[string]uint64{}
+	// One push at the default interval is assumed, for tenants that are in few segments. It fades with each one seen.
+	assumed := 1 / (1 + tenant.datasets)
+	watched, shards := assumed*pushInterval.Seconds(), map[string]uint64{}
 	for shard, services := range tenant.services {
 		span, gaps := t.span(shard)
 		watched += float64(len(services)) * span.Seconds() * float64(gaps+1) / float64(max(1, gaps))
@@ -99,13 +100,13 @@ func (t *traffic) senders(tenant *tenantTraffic) (all bill.Senders, widest uint6
 			widest = max(widest, shards[name])
 		}
 	}
-	all.Rate = (tenant.datasets + 1) / watched
+	all.Rate = (tenant.datasets + assumed) / watched
 	all.Bytes = tenant.bytes / watched
 	return all, widest
 }
 
 // objects returns the objects per second with today's placement and Pyroscope's jobs, and with the setting fewer-objects.
-func (t *traffic) objects() (today, fewer float64) {
+func (t *traffic) objects(shardServices float64) (today, fewer float64) {
 	var shards, next uint32
 	for _, tenant := range t.tenants {
 		shards = max(shards, slices.Max(slices.Collect(maps.Keys(tenant.services))))
@@ -120,7 +121,8 @@ func (t *traffic) objects() (today, fewer float64) {
 			part.Services = float64(len(services))
 			scattered[shard] = append(scattered[shard], part)
 		}
-		width := min(max(bill.Shards(all.Services*all.Bytes, perShard), widest), uint64(len(tenant.services)))
+		width := max(bill.Shards(all.Services*all.Bytes, perShard), bill.Shards(all.Services-1, shardServices), widest)
+		width = min(width, uint64(len(tenant.services)))
 		part.Services = all.Services / float64(width)
 		for range width {
 			gathered[next] = append(gathered[next], part)

@@ -24,7 +24,7 @@ func TestPredictedRequests(t *testing.T) {
 		verdict                   string
 	}{
 		"many tenants":  {50, 10, 4, 20_000, segmentDuration, 27.5, 9.7, "would save"},
-		"many shards":   {1, 100, 12, 20_000, segmentDuration, 6.3, 2.1, "would save"},
+		"many shards":   {1, 100, 12, 20_000, segmentDuration, 6.3, 6.3, "(2.0 a second)"},
 		"heavy":         {1, 1000, 4, 100_000, segmentDuration, 8.4, 8.4, "little to gain"},
 		"long segments": {1, 1000, 4, 100_000, time.Second, 4.2, 4.2, "little to gain"},
 	} {
@@ -38,7 +38,8 @@ func TestPredictedRequests(t *testing.T) {
 			})
 		}
 		e := estimate{SegmentsPerSecond: 1}
-		e.objectsToday, e.objectsWithSkerry = seen.objects()
+		e.objectsToday, e.objectsWithSkerry = seen.objects(10)
+		_, e.objectsAtBest = seen.objects(manyServices)
 		e.price(usage.RequestPrices{Put: 9, Get: 1})
 		near := func(got, want float64) bool { return math.Abs(got/want-1) < 0.15 }
 		if !near(e.RequestsToday.CostPerMonth, 25.92*test.today) || !near(e.RequestsWithSkerry.PutsPerSecond, test.fewer) ||

@@ -121,6 +121,9 @@ func All() []Setting {
 			(*clusterv1.Settings).GetPartialQueries, func(s *clusterv1.Settings, on bool) { s.PartialQueries = on }),
 		onOff("fewer-objects", "on: fewer shards and larger jobs save bucket requests; off after an upgrade or import", true,
 			(*clusterv1.Settings).GetFewerObjects, func(s *clusterv1.Settings, on bool) { s.FewerObjects = on }),
+		inField("shard-services", "services of a tenant that fewer-objects puts on one shard; more slow down queries across services",
+			decimal(unset.ShardServicesOrDefault()),
+			func(s *clusterv1.Settings) *uint32 { return &s.ShardServices }, decimal, within(1, 100_000)),
 	}
 }
 
