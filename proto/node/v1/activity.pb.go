@@ -472,8 +472,10 @@ type CallFailures struct {
 	Polls   *CallCount `protobuf:"bytes,13,opt,name=polls,proto3" json:"polls,omitempty"`
 	// Some of the certificates of the router's clients that are refused, or that expire soon.
 	ClientCertificates []*ClientCertificate `protobuf:"bytes,14,rep,name=client_certificates,json=clientCertificates,proto3" json:"client_certificates,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// The calls of the window. Releases before 0.6.0 do not set this field.
+	Outcomes      []*CallOutcome `protobuf:"bytes,15,rep,name=outcomes,proto3" json:"outcomes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CallFailures) Reset() {
@@ -604,6 +606,94 @@ func (x *CallFailures) GetClientCertificates() []*ClientCertificate {
 	return nil
 }
 
+func (x *CallFailures) GetOutcomes() []*CallOutcome {
+	if x != nil {
+		return x.Outcomes
+	}
+	return nil
+}
+
+// CallOutcome counts the calls of one client and method that ended in the same way.
+type CallOutcome struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The client's host, and the name in its certificate. It is empty for the clients that the report has no room for,
+	// and for those without a failure.
+	Client string `protobuf:"bytes,1,opt,name=client,proto3" json:"client,omitempty"`
+	// It is empty for the rejected connections of a client that the router has never served.
+	Method string `protobuf:"bytes,2,opt,name=method,proto3" json:"method,omitempty"`
+	// The name of the reason for the failures, or empty for successes.
+	Reason        string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	Calls         uint64 `protobuf:"varint,4,opt,name=calls,proto3" json:"calls,omitempty"`
+	LastError     string `protobuf:"bytes,5,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CallOutcome) Reset() {
+	*x = CallOutcome{}
+	mi := &file_node_v1_activity_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CallOutcome) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CallOutcome) ProtoMessage() {}
+
+func (x *CallOutcome) ProtoReflect() protoreflect.Message {
+	mi := &file_node_v1_activity_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CallOutcome.ProtoReflect.Descriptor instead.
+func (*CallOutcome) Descriptor() ([]byte, []int) {
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *CallOutcome) GetClient() string {
+	if x != nil {
+		return x.Client
+	}
+	return ""
+}
+
+func (x *CallOutcome) GetMethod() string {
+	if x != nil {
+		return x.Method
+	}
+	return ""
+}
+
+func (x *CallOutcome) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *CallOutcome) GetCalls() uint64 {
+	if x != nil {
+		return x.Calls
+	}
+	return 0
+}
+
+func (x *CallOutcome) GetLastError() string {
+	if x != nil {
+		return x.LastError
+	}
+	return ""
+}
+
 // ClientCertificate is a client's certificate from an authority that the router trusts.
 type ClientCertificate struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -618,7 +708,7 @@ type ClientCertificate struct {
 
 func (x *ClientCertificate) Reset() {
 	*x = ClientCertificate{}
-	mi := &file_node_v1_activity_proto_msgTypes[5]
+	mi := &file_node_v1_activity_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -630,7 +720,7 @@ func (x *ClientCertificate) String() string {
 func (*ClientCertificate) ProtoMessage() {}
 
 func (x *ClientCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[5]
+	mi := &file_node_v1_activity_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -643,7 +733,7 @@ func (x *ClientCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientCertificate.ProtoReflect.Descriptor instead.
 func (*ClientCertificate) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{5}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ClientCertificate) GetSubject() string {
@@ -679,7 +769,7 @@ type JobFailure struct {
 
 func (x *JobFailure) Reset() {
 	*x = JobFailure{}
-	mi := &file_node_v1_activity_proto_msgTypes[6]
+	mi := &file_node_v1_activity_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -691,7 +781,7 @@ func (x *JobFailure) String() string {
 func (*JobFailure) ProtoMessage() {}
 
 func (x *JobFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[6]
+	mi := &file_node_v1_activity_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -704,7 +794,7 @@ func (x *JobFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFailure.ProtoReflect.Descriptor instead.
 func (*JobFailure) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{6}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *JobFailure) GetJob() string {
@@ -745,7 +835,7 @@ type Worker struct {
 
 func (x *Worker) Reset() {
 	*x = Worker{}
-	mi := &file_node_v1_activity_proto_msgTypes[7]
+	mi := &file_node_v1_activity_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -757,7 +847,7 @@ func (x *Worker) String() string {
 func (*Worker) ProtoMessage() {}
 
 func (x *Worker) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[7]
+	mi := &file_node_v1_activity_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -770,7 +860,7 @@ func (x *Worker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Worker.ProtoReflect.Descriptor instead.
 func (*Worker) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{7}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Worker) GetAddress() string {
@@ -824,7 +914,7 @@ type TenantSizesRequest struct {
 
 func (x *TenantSizesRequest) Reset() {
 	*x = TenantSizesRequest{}
-	mi := &file_node_v1_activity_proto_msgTypes[8]
+	mi := &file_node_v1_activity_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -836,7 +926,7 @@ func (x *TenantSizesRequest) String() string {
 func (*TenantSizesRequest) ProtoMessage() {}
 
 func (x *TenantSizesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[8]
+	mi := &file_node_v1_activity_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -849,7 +939,7 @@ func (x *TenantSizesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantSizesRequest.ProtoReflect.Descriptor instead.
 func (*TenantSizesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{8}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *TenantSizesRequest) GetGroupId() uint64 {
@@ -904,7 +994,7 @@ type TenantSizesResponse struct {
 
 func (x *TenantSizesResponse) Reset() {
 	*x = TenantSizesResponse{}
-	mi := &file_node_v1_activity_proto_msgTypes[9]
+	mi := &file_node_v1_activity_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -916,7 +1006,7 @@ func (x *TenantSizesResponse) String() string {
 func (*TenantSizesResponse) ProtoMessage() {}
 
 func (x *TenantSizesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[9]
+	mi := &file_node_v1_activity_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -929,7 +1019,7 @@ func (x *TenantSizesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantSizesResponse.ProtoReflect.Descriptor instead.
 func (*TenantSizesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{9}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *TenantSizesResponse) GetTenants() []*TenantSize {
@@ -990,7 +1080,7 @@ type TenantSize struct {
 
 func (x *TenantSize) Reset() {
 	*x = TenantSize{}
-	mi := &file_node_v1_activity_proto_msgTypes[10]
+	mi := &file_node_v1_activity_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1002,7 +1092,7 @@ func (x *TenantSize) String() string {
 func (*TenantSize) ProtoMessage() {}
 
 func (x *TenantSize) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[10]
+	mi := &file_node_v1_activity_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1015,7 +1105,7 @@ func (x *TenantSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantSize.ProtoReflect.Descriptor instead.
 func (*TenantSize) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{10}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *TenantSize) GetTenant() string {
@@ -1093,7 +1183,7 @@ type TenantLimits struct {
 
 func (x *TenantLimits) Reset() {
 	*x = TenantLimits{}
-	mi := &file_node_v1_activity_proto_msgTypes[11]
+	mi := &file_node_v1_activity_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1105,7 +1195,7 @@ func (x *TenantLimits) String() string {
 func (*TenantLimits) ProtoMessage() {}
 
 func (x *TenantLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[11]
+	mi := &file_node_v1_activity_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1118,7 +1208,7 @@ func (x *TenantLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantLimits.ProtoReflect.Descriptor instead.
 func (*TenantLimits) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{11}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *TenantLimits) GetRetention() int64 {
@@ -1177,7 +1267,7 @@ type TenantLoads struct {
 
 func (x *TenantLoads) Reset() {
 	*x = TenantLoads{}
-	mi := &file_node_v1_activity_proto_msgTypes[12]
+	mi := &file_node_v1_activity_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1189,7 +1279,7 @@ func (x *TenantLoads) String() string {
 func (*TenantLoads) ProtoMessage() {}
 
 func (x *TenantLoads) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[12]
+	mi := &file_node_v1_activity_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1202,7 +1292,7 @@ func (x *TenantLoads) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantLoads.ProtoReflect.Descriptor instead.
 func (*TenantLoads) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{12}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TenantLoads) GetTenants() []*TenantLoad {
@@ -1249,7 +1339,7 @@ type TenantLoad struct {
 
 func (x *TenantLoad) Reset() {
 	*x = TenantLoad{}
-	mi := &file_node_v1_activity_proto_msgTypes[13]
+	mi := &file_node_v1_activity_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1261,7 +1351,7 @@ func (x *TenantLoad) String() string {
 func (*TenantLoad) ProtoMessage() {}
 
 func (x *TenantLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[13]
+	mi := &file_node_v1_activity_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1274,7 +1364,7 @@ func (x *TenantLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantLoad.ProtoReflect.Descriptor instead.
 func (*TenantLoad) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{13}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *TenantLoad) GetTenant() string {
@@ -1378,7 +1468,7 @@ const file_node_v1_activity_proto_rawDesc = "" +
 	"\x05limit\x18\x03 \x01(\x04R\x05limit\"9\n" +
 	"\tCallCount\x12\x14\n" +
 	"\x05calls\x18\x01 \x01(\x04R\x05calls\x12\x16\n" +
-	"\x06failed\x18\x02 \x01(\x04R\x06failed\"\x9d\x04\n" +
+	"\x06failed\x18\x02 \x01(\x04R\x06failed\"\xd6\x04\n" +
 	"\fCallFailures\x12\x1b\n" +
 	"\trouter_id\x18\x01 \x01(\tR\brouterId\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\x04R\arefused\x12\x16\n" +
@@ -1395,7 +1485,15 @@ const file_node_v1_activity_proto_rawDesc = "" +
 	"\x04adds\x18\v \x01(\v2\x19.skerry.node.v1.CallCountR\x04adds\x123\n" +
 	"\aqueries\x18\f \x01(\v2\x19.skerry.node.v1.CallCountR\aqueries\x12/\n" +
 	"\x05polls\x18\r \x01(\v2\x19.skerry.node.v1.CallCountR\x05polls\x12R\n" +
-	"\x13client_certificates\x18\x0e \x03(\v2!.skerry.node.v1.ClientCertificateR\x12clientCertificates\"d\n" +
+	"\x13client_certificates\x18\x0e \x03(\v2!.skerry.node.v1.ClientCertificateR\x12clientCertificates\x127\n" +
+	"\boutcomes\x18\x0f \x03(\v2\x1b.skerry.node.v1.CallOutcomeR\boutcomes\"\x8a\x01\n" +
+	"\vCallOutcome\x12\x16\n" +
+	"\x06client\x18\x01 \x01(\tR\x06client\x12\x16\n" +
+	"\x06method\x18\x02 \x01(\tR\x06method\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x14\n" +
+	"\x05calls\x18\x04 \x01(\x04R\x05calls\x12\x1d\n" +
+	"\n" +
+	"last_error\x18\x05 \x01(\tR\tlastError\"d\n" +
 	"\x11ClientCertificate\x12\x18\n" +
 	"\asubject\x18\x01 \x01(\tR\asubject\x12\x1b\n" +
 	"\tnot_after\x18\x02 \x01(\x03R\bnotAfter\x12\x18\n" +
@@ -1481,7 +1579,7 @@ func file_node_v1_activity_proto_rawDescGZIP() []byte {
 }
 
 var file_node_v1_activity_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_node_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_node_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_node_v1_activity_proto_goTypes = []any{
 	(Breakdown)(0),              // 0: skerry.node.v1.Breakdown
 	(*ActivityRequest)(nil),     // 1: skerry.node.v1.ActivityRequest
@@ -1489,38 +1587,40 @@ var file_node_v1_activity_proto_goTypes = []any{
 	(*Resource)(nil),            // 3: skerry.node.v1.Resource
 	(*CallCount)(nil),           // 4: skerry.node.v1.CallCount
 	(*CallFailures)(nil),        // 5: skerry.node.v1.CallFailures
-	(*ClientCertificate)(nil),   // 6: skerry.node.v1.ClientCertificate
-	(*JobFailure)(nil),          // 7: skerry.node.v1.JobFailure
-	(*Worker)(nil),              // 8: skerry.node.v1.Worker
-	(*TenantSizesRequest)(nil),  // 9: skerry.node.v1.TenantSizesRequest
-	(*TenantSizesResponse)(nil), // 10: skerry.node.v1.TenantSizesResponse
-	(*TenantSize)(nil),          // 11: skerry.node.v1.TenantSize
-	(*TenantLimits)(nil),        // 12: skerry.node.v1.TenantLimits
-	(*TenantLoads)(nil),         // 13: skerry.node.v1.TenantLoads
-	(*TenantLoad)(nil),          // 14: skerry.node.v1.TenantLoad
-	(*LoadSample)(nil),          // 15: skerry.node.v1.LoadSample
+	(*CallOutcome)(nil),         // 6: skerry.node.v1.CallOutcome
+	(*ClientCertificate)(nil),   // 7: skerry.node.v1.ClientCertificate
+	(*JobFailure)(nil),          // 8: skerry.node.v1.JobFailure
+	(*Worker)(nil),              // 9: skerry.node.v1.Worker
+	(*TenantSizesRequest)(nil),  // 10: skerry.node.v1.TenantSizesRequest
+	(*TenantSizesResponse)(nil), // 11: skerry.node.v1.TenantSizesResponse
+	(*TenantSize)(nil),          // 12: skerry.node.v1.TenantSize
+	(*TenantLimits)(nil),        // 13: skerry.node.v1.TenantLimits
+	(*TenantLoads)(nil),         // 14: skerry.node.v1.TenantLoads
+	(*TenantLoad)(nil),          // 15: skerry.node.v1.TenantLoad
+	(*LoadSample)(nil),          // 16: skerry.node.v1.LoadSample
 }
 var file_node_v1_activity_proto_depIdxs = []int32{
-	15, // 0: skerry.node.v1.ActivityResponse.load:type_name -> skerry.node.v1.LoadSample
-	8,  // 1: skerry.node.v1.ActivityResponse.workers:type_name -> skerry.node.v1.Worker
-	7,  // 2: skerry.node.v1.ActivityResponse.job_failures:type_name -> skerry.node.v1.JobFailure
+	16, // 0: skerry.node.v1.ActivityResponse.load:type_name -> skerry.node.v1.LoadSample
+	9,  // 1: skerry.node.v1.ActivityResponse.workers:type_name -> skerry.node.v1.Worker
+	8,  // 2: skerry.node.v1.ActivityResponse.job_failures:type_name -> skerry.node.v1.JobFailure
 	5,  // 3: skerry.node.v1.ActivityResponse.call_failures:type_name -> skerry.node.v1.CallFailures
-	13, // 4: skerry.node.v1.ActivityResponse.tenants:type_name -> skerry.node.v1.TenantLoads
+	14, // 4: skerry.node.v1.ActivityResponse.tenants:type_name -> skerry.node.v1.TenantLoads
 	3,  // 5: skerry.node.v1.ActivityResponse.resources:type_name -> skerry.node.v1.Resource
 	4,  // 6: skerry.node.v1.CallFailures.adds:type_name -> skerry.node.v1.CallCount
 	4,  // 7: skerry.node.v1.CallFailures.queries:type_name -> skerry.node.v1.CallCount
 	4,  // 8: skerry.node.v1.CallFailures.polls:type_name -> skerry.node.v1.CallCount
-	6,  // 9: skerry.node.v1.CallFailures.client_certificates:type_name -> skerry.node.v1.ClientCertificate
-	0,  // 10: skerry.node.v1.TenantSizesRequest.by:type_name -> skerry.node.v1.Breakdown
-	11, // 11: skerry.node.v1.TenantSizesResponse.tenants:type_name -> skerry.node.v1.TenantSize
-	12, // 12: skerry.node.v1.TenantSizesResponse.limits:type_name -> skerry.node.v1.TenantLimits
-	0,  // 13: skerry.node.v1.TenantSizesResponse.by:type_name -> skerry.node.v1.Breakdown
-	14, // 14: skerry.node.v1.TenantLoads.tenants:type_name -> skerry.node.v1.TenantLoad
-	15, // [15:15] is the sub-list for method output_type
-	15, // [15:15] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	7,  // 9: skerry.node.v1.CallFailures.client_certificates:type_name -> skerry.node.v1.ClientCertificate
+	6,  // 10: skerry.node.v1.CallFailures.outcomes:type_name -> skerry.node.v1.CallOutcome
+	0,  // 11: skerry.node.v1.TenantSizesRequest.by:type_name -> skerry.node.v1.Breakdown
+	12, // 12: skerry.node.v1.TenantSizesResponse.tenants:type_name -> skerry.node.v1.TenantSize
+	13, // 13: skerry.node.v1.TenantSizesResponse.limits:type_name -> skerry.node.v1.TenantLimits
+	0,  // 14: skerry.node.v1.TenantSizesResponse.by:type_name -> skerry.node.v1.Breakdown
+	15, // 15: skerry.node.v1.TenantLoads.tenants:type_name -> skerry.node.v1.TenantLoad
+	16, // [16:16] is the sub-list for method output_type
+	16, // [16:16] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_activity_proto_init() }
@@ -1529,14 +1629,14 @@ func file_node_v1_activity_proto_init() {
 		return
 	}
 	file_node_v1_rebalance_proto_init()
-	file_node_v1_activity_proto_msgTypes[11].OneofWrappers = []any{}
+	file_node_v1_activity_proto_msgTypes[12].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_activity_proto_rawDesc), len(file_node_v1_activity_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   14,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

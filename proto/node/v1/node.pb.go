@@ -581,7 +581,7 @@ func (x ControlOperationAction_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlOperationAction_Action.Descriptor instead.
 func (ControlOperationAction_Action) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{69, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{70, 0}
 }
 
 type ChangeMembershipRequest_Change int32
@@ -634,7 +634,7 @@ func (x ChangeMembershipRequest_Change) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeMembershipRequest_Change.Descriptor instead.
 func (ChangeMembershipRequest_Change) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{78, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{79, 0}
 }
 
 type ControlCompactionRequest_Action int32
@@ -696,7 +696,7 @@ func (x ControlCompactionRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlCompactionRequest_Action.Descriptor instead.
 func (ControlCompactionRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{113, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{114, 0}
 }
 
 type AddBlockRequest struct {
@@ -2424,8 +2424,10 @@ type GroupReplica struct {
 	Failure *ReplicaFailure `protobuf:"bytes,17,opt,name=failure,proto3" json:"failure,omitempty"`
 	// Set by a leader: for each follower that has stopped responding, the nanoseconds since its last response, by replica id.
 	SilentFollowers map[uint64]int64 `protobuf:"bytes,18,rep,name=silent_followers,json=silentFollowers,proto3" json:"silent_followers,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Set by a leader: the replica ids of the voters that have just responded.
+	RespondingVoters []uint64 `protobuf:"varint,19,rep,packed,name=responding_voters,json=respondingVoters,proto3" json:"responding_voters,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *GroupReplica) Reset() {
@@ -2580,6 +2582,13 @@ func (x *GroupReplica) GetFailure() *ReplicaFailure {
 func (x *GroupReplica) GetSilentFollowers() map[uint64]int64 {
 	if x != nil {
 		return x.SilentFollowers
+	}
+	return nil
+}
+
+func (x *GroupReplica) GetRespondingVoters() []uint64 {
+	if x != nil {
+		return x.RespondingVoters
 	}
 	return nil
 }
@@ -3274,6 +3283,8 @@ type HeartbeatResponse struct {
 	OwnerMemory  *OwnerMemory `protobuf:"bytes,5,opt,name=owner_memory,json=ownerMemory,proto3" json:"owner_memory,omitempty"`
 	// Why a starting node should not report ready yet. It is empty if the node may.
 	ReadyObstacle string `protobuf:"bytes,6,opt,name=ready_obstacle,json=readyObstacle,proto3" json:"ready_obstacle,omitempty"`
+	// The node lacks CPU time or loses packets, and most others do not. So its clients should use another node.
+	Sick          bool `protobuf:"varint,7,opt,name=sick,proto3" json:"sick,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3348,6 +3359,13 @@ func (x *HeartbeatResponse) GetReadyObstacle() string {
 		return x.ReadyObstacle
 	}
 	return ""
+}
+
+func (x *HeartbeatResponse) GetSick() bool {
+	if x != nil {
+		return x.Sick
+	}
+	return false
 }
 
 // ClockReference lets nodes compare their clocks. The directory's leader picks a reference moment, and measures the time since then
@@ -3590,7 +3608,9 @@ type NodeReport struct {
 	// Up to 10 recorded deletions whose data the groups that the node leads still serve, by the id of their record.
 	UnappliedDeletions map[string]*v13.DeletedService `protobuf:"bytes,39,rep,name=unapplied_deletions,json=unappliedDeletions,proto3" json:"unapplied_deletions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Unset until the node has measured it.
-	Cpu           *CPUReport `protobuf:"bytes,40,opt,name=cpu,proto3" json:"cpu,omitempty"`
+	Cpu *CPUReport `protobuf:"bytes,40,opt,name=cpu,proto3" json:"cpu,omitempty"`
+	// The percentage of recent Raft packets that the kernel had to retransmit, by the peer's Raft address.
+	Retransmitted map[string]uint32 `protobuf:"bytes,41,rep,name=retransmitted,proto3" json:"retransmitted,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3842,11 +3862,20 @@ func (x *NodeReport) GetCpu() *CPUReport {
 	return nil
 }
 
+func (x *NodeReport) GetRetransmitted() map[string]uint32 {
+	if x != nil {
+		return x.Retransmitted
+	}
+	return nil
+}
+
 // CPUReport has the cores that a node's process may use, and those that it has used, averaged like its load.
 type CPUReport struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Cores         float64                `protobuf:"fixed64,1,opt,name=cores,proto3" json:"cores,omitempty"`
-	Busy          float64                `protobuf:"fixed64,2,opt,name=busy,proto3" json:"busy,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Cores float64                `protobuf:"fixed64,1,opt,name=cores,proto3" json:"cores,omitempty"`
+	Busy  float64                `protobuf:"fixed64,2,opt,name=busy,proto3" json:"busy,omitempty"`
+	// If the process has lately stayed at its CPU limit: the percentage of the periods in which the kernel throttled it.
+	Throttled     uint32 `protobuf:"varint,3,opt,name=throttled,proto3" json:"throttled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3891,6 +3920,13 @@ func (x *CPUReport) GetCores() float64 {
 func (x *CPUReport) GetBusy() float64 {
 	if x != nil {
 		return x.Busy
+	}
+	return 0
+}
+
+func (x *CPUReport) GetThrottled() uint32 {
+	if x != nil {
+		return x.Throttled
 	}
 	return 0
 }
@@ -5430,6 +5466,7 @@ type OperateRequest struct {
 	//	*OperateRequest_IsolateTenant
 	//	*OperateRequest_DeleteUntil
 	//	*OperateRequest_Decommission
+	//	*OperateRequest_MoveTenant
 	Action        isOperateRequest_Action `protobuf_oneof:"action"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5712,6 +5749,15 @@ func (x *OperateRequest) GetDecommission() *DecommissionAction {
 	return nil
 }
 
+func (x *OperateRequest) GetMoveTenant() *MoveTenantAction {
+	if x != nil {
+		if x, ok := x.Action.(*OperateRequest_MoveTenant); ok {
+			return x.MoveTenant
+		}
+	}
+	return nil
+}
+
 type isOperateRequest_Action interface {
 	isOperateRequest_Action()
 }
@@ -5812,6 +5858,10 @@ type OperateRequest_Decommission struct {
 	Decommission *DecommissionAction `protobuf:"bytes,34,opt,name=decommission,proto3,oneof"`
 }
 
+type OperateRequest_MoveTenant struct {
+	MoveTenant *MoveTenantAction `protobuf:"bytes,35,opt,name=move_tenant,json=moveTenant,proto3,oneof"`
+}
+
 func (*OperateRequest_SetNodeState) isOperateRequest_Action() {}
 
 func (*OperateRequest_CreateGroups) isOperateRequest_Action() {}
@@ -5856,6 +5906,61 @@ func (*OperateRequest_DeleteUntil) isOperateRequest_Action() {}
 
 func (*OperateRequest_Decommission) isOperateRequest_Action() {}
 
+func (*OperateRequest_MoveTenant) isOperateRequest_Action() {}
+
+// MoveTenantAction moves a tenant's compacted blocks to an existing group.
+type MoveTenantAction struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	GroupId       uint64                 `protobuf:"varint,2,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MoveTenantAction) Reset() {
+	*x = MoveTenantAction{}
+	mi := &file_node_v1_node_proto_msgTypes[63]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MoveTenantAction) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MoveTenantAction) ProtoMessage() {}
+
+func (x *MoveTenantAction) ProtoReflect() protoreflect.Message {
+	mi := &file_node_v1_node_proto_msgTypes[63]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MoveTenantAction.ProtoReflect.Descriptor instead.
+func (*MoveTenantAction) Descriptor() ([]byte, []int) {
+	return file_node_v1_node_proto_rawDescGZIP(), []int{63}
+}
+
+func (x *MoveTenantAction) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *MoveTenantAction) GetGroupId() uint64 {
+	if x != nil {
+		return x.GroupId
+	}
+	return 0
+}
+
 // DecommissionAction decommissions several nodes. The safety check judges them together.
 type DecommissionAction struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -5868,7 +5973,7 @@ type DecommissionAction struct {
 
 func (x *DecommissionAction) Reset() {
 	*x = DecommissionAction{}
-	mi := &file_node_v1_node_proto_msgTypes[63]
+	mi := &file_node_v1_node_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5880,7 +5985,7 @@ func (x *DecommissionAction) String() string {
 func (*DecommissionAction) ProtoMessage() {}
 
 func (x *DecommissionAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[63]
+	mi := &file_node_v1_node_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5893,7 +5998,7 @@ func (x *DecommissionAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecommissionAction.ProtoReflect.Descriptor instead.
 func (*DecommissionAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{63}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *DecommissionAction) GetNodeIds() []string {
@@ -5922,7 +6027,7 @@ type CreateGroupsAction struct {
 
 func (x *CreateGroupsAction) Reset() {
 	*x = CreateGroupsAction{}
-	mi := &file_node_v1_node_proto_msgTypes[64]
+	mi := &file_node_v1_node_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5934,7 +6039,7 @@ func (x *CreateGroupsAction) String() string {
 func (*CreateGroupsAction) ProtoMessage() {}
 
 func (x *CreateGroupsAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[64]
+	mi := &file_node_v1_node_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5947,7 +6052,7 @@ func (x *CreateGroupsAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGroupsAction.ProtoReflect.Descriptor instead.
 func (*CreateGroupsAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{64}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *CreateGroupsAction) GetCount() uint32 {
@@ -5976,7 +6081,7 @@ type SplitAction struct {
 
 func (x *SplitAction) Reset() {
 	*x = SplitAction{}
-	mi := &file_node_v1_node_proto_msgTypes[65]
+	mi := &file_node_v1_node_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5988,7 +6093,7 @@ func (x *SplitAction) String() string {
 func (*SplitAction) ProtoMessage() {}
 
 func (x *SplitAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[65]
+	mi := &file_node_v1_node_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6001,7 +6106,7 @@ func (x *SplitAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitAction.ProtoReflect.Descriptor instead.
 func (*SplitAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{65}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *SplitAction) GetRangeId() uint64 {
@@ -6028,7 +6133,7 @@ type MergeAction struct {
 
 func (x *MergeAction) Reset() {
 	*x = MergeAction{}
-	mi := &file_node_v1_node_proto_msgTypes[66]
+	mi := &file_node_v1_node_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6040,7 +6145,7 @@ func (x *MergeAction) String() string {
 func (*MergeAction) ProtoMessage() {}
 
 func (x *MergeAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[66]
+	mi := &file_node_v1_node_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6053,7 +6158,7 @@ func (x *MergeAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeAction.ProtoReflect.Descriptor instead.
 func (*MergeAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{66}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *MergeAction) GetRangeId() uint64 {
@@ -6074,7 +6179,7 @@ type MoveAction struct {
 
 func (x *MoveAction) Reset() {
 	*x = MoveAction{}
-	mi := &file_node_v1_node_proto_msgTypes[67]
+	mi := &file_node_v1_node_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6086,7 +6191,7 @@ func (x *MoveAction) String() string {
 func (*MoveAction) ProtoMessage() {}
 
 func (x *MoveAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[67]
+	mi := &file_node_v1_node_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6099,7 +6204,7 @@ func (x *MoveAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveAction.ProtoReflect.Descriptor instead.
 func (*MoveAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{67}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *MoveAction) GetRangeId() uint64 {
@@ -6128,7 +6233,7 @@ type RemoveGroupAction struct {
 
 func (x *RemoveGroupAction) Reset() {
 	*x = RemoveGroupAction{}
-	mi := &file_node_v1_node_proto_msgTypes[68]
+	mi := &file_node_v1_node_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6140,7 +6245,7 @@ func (x *RemoveGroupAction) String() string {
 func (*RemoveGroupAction) ProtoMessage() {}
 
 func (x *RemoveGroupAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[68]
+	mi := &file_node_v1_node_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6153,7 +6258,7 @@ func (x *RemoveGroupAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveGroupAction.ProtoReflect.Descriptor instead.
 func (*RemoveGroupAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{68}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *RemoveGroupAction) GetGroupId() uint64 {
@@ -6181,7 +6286,7 @@ type ControlOperationAction struct {
 
 func (x *ControlOperationAction) Reset() {
 	*x = ControlOperationAction{}
-	mi := &file_node_v1_node_proto_msgTypes[69]
+	mi := &file_node_v1_node_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6193,7 +6298,7 @@ func (x *ControlOperationAction) String() string {
 func (*ControlOperationAction) ProtoMessage() {}
 
 func (x *ControlOperationAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[69]
+	mi := &file_node_v1_node_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6206,7 +6311,7 @@ func (x *ControlOperationAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlOperationAction.ProtoReflect.Descriptor instead.
 func (*ControlOperationAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{69}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ControlOperationAction) GetOperationId() uint64 {
@@ -6233,7 +6338,7 @@ type StepMoveRequest struct {
 
 func (x *StepMoveRequest) Reset() {
 	*x = StepMoveRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[70]
+	mi := &file_node_v1_node_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6245,7 +6350,7 @@ func (x *StepMoveRequest) String() string {
 func (*StepMoveRequest) ProtoMessage() {}
 
 func (x *StepMoveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[70]
+	mi := &file_node_v1_node_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6258,7 +6363,7 @@ func (x *StepMoveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMoveRequest.ProtoReflect.Descriptor instead.
 func (*StepMoveRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{70}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *StepMoveRequest) GetGroupId() uint64 {
@@ -6288,7 +6393,7 @@ type StepMoveResponse struct {
 
 func (x *StepMoveResponse) Reset() {
 	*x = StepMoveResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[71]
+	mi := &file_node_v1_node_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6300,7 +6405,7 @@ func (x *StepMoveResponse) String() string {
 func (*StepMoveResponse) ProtoMessage() {}
 
 func (x *StepMoveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[71]
+	mi := &file_node_v1_node_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6313,7 +6418,7 @@ func (x *StepMoveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMoveResponse.ProtoReflect.Descriptor instead.
 func (*StepMoveResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{71}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *StepMoveResponse) GetOutcome() *v13.MoveOutcome {
@@ -6352,7 +6457,7 @@ type CopyRangeRequest struct {
 
 func (x *CopyRangeRequest) Reset() {
 	*x = CopyRangeRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[72]
+	mi := &file_node_v1_node_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6364,7 +6469,7 @@ func (x *CopyRangeRequest) String() string {
 func (*CopyRangeRequest) ProtoMessage() {}
 
 func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[72]
+	mi := &file_node_v1_node_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6377,7 +6482,7 @@ func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeRequest.ProtoReflect.Descriptor instead.
 func (*CopyRangeRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{72}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *CopyRangeRequest) GetOperation() *v1.Operation {
@@ -6423,7 +6528,7 @@ type CopyRangeResponse struct {
 
 func (x *CopyRangeResponse) Reset() {
 	*x = CopyRangeResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[73]
+	mi := &file_node_v1_node_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6435,7 +6540,7 @@ func (x *CopyRangeResponse) String() string {
 func (*CopyRangeResponse) ProtoMessage() {}
 
 func (x *CopyRangeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[73]
+	mi := &file_node_v1_node_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6448,7 +6553,7 @@ func (x *CopyRangeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeResponse.ProtoReflect.Descriptor instead.
 func (*CopyRangeResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{73}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *CopyRangeResponse) GetProgress() *v1.MoveProgress {
@@ -6490,7 +6595,7 @@ type DigestMoveRequest struct {
 
 func (x *DigestMoveRequest) Reset() {
 	*x = DigestMoveRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[74]
+	mi := &file_node_v1_node_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6502,7 +6607,7 @@ func (x *DigestMoveRequest) String() string {
 func (*DigestMoveRequest) ProtoMessage() {}
 
 func (x *DigestMoveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[74]
+	mi := &file_node_v1_node_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6515,7 +6620,7 @@ func (x *DigestMoveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestMoveRequest.ProtoReflect.Descriptor instead.
 func (*DigestMoveRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{74}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *DigestMoveRequest) GetGroupId() uint64 {
@@ -6550,7 +6655,7 @@ type DigestMoveResponse struct {
 
 func (x *DigestMoveResponse) Reset() {
 	*x = DigestMoveResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[75]
+	mi := &file_node_v1_node_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6562,7 +6667,7 @@ func (x *DigestMoveResponse) String() string {
 func (*DigestMoveResponse) ProtoMessage() {}
 
 func (x *DigestMoveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[75]
+	mi := &file_node_v1_node_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6575,7 +6680,7 @@ func (x *DigestMoveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestMoveResponse.ProtoReflect.Descriptor instead.
 func (*DigestMoveResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{75}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *DigestMoveResponse) GetDigest() []byte {
@@ -6604,7 +6709,7 @@ type TransferLeaderAction struct {
 
 func (x *TransferLeaderAction) Reset() {
 	*x = TransferLeaderAction{}
-	mi := &file_node_v1_node_proto_msgTypes[76]
+	mi := &file_node_v1_node_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6616,7 +6721,7 @@ func (x *TransferLeaderAction) String() string {
 func (*TransferLeaderAction) ProtoMessage() {}
 
 func (x *TransferLeaderAction) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[76]
+	mi := &file_node_v1_node_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6629,7 +6734,7 @@ func (x *TransferLeaderAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderAction.ProtoReflect.Descriptor instead.
 func (*TransferLeaderAction) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{76}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *TransferLeaderAction) GetGroupId() uint64 {
@@ -6665,7 +6770,7 @@ type OperateResponse struct {
 
 func (x *OperateResponse) Reset() {
 	*x = OperateResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[77]
+	mi := &file_node_v1_node_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6677,7 +6782,7 @@ func (x *OperateResponse) String() string {
 func (*OperateResponse) ProtoMessage() {}
 
 func (x *OperateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[77]
+	mi := &file_node_v1_node_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6690,7 +6795,7 @@ func (x *OperateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateResponse.ProtoReflect.Descriptor instead.
 func (*OperateResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{77}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *OperateResponse) GetChanged() bool {
@@ -6757,7 +6862,7 @@ type ChangeMembershipRequest struct {
 
 func (x *ChangeMembershipRequest) Reset() {
 	*x = ChangeMembershipRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[78]
+	mi := &file_node_v1_node_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6769,7 +6874,7 @@ func (x *ChangeMembershipRequest) String() string {
 func (*ChangeMembershipRequest) ProtoMessage() {}
 
 func (x *ChangeMembershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[78]
+	mi := &file_node_v1_node_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6782,7 +6887,7 @@ func (x *ChangeMembershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembershipRequest.ProtoReflect.Descriptor instead.
 func (*ChangeMembershipRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{78}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ChangeMembershipRequest) GetGroupId() uint64 {
@@ -6828,7 +6933,7 @@ type ChangeMembershipResponse struct {
 
 func (x *ChangeMembershipResponse) Reset() {
 	*x = ChangeMembershipResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[79]
+	mi := &file_node_v1_node_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6840,7 +6945,7 @@ func (x *ChangeMembershipResponse) String() string {
 func (*ChangeMembershipResponse) ProtoMessage() {}
 
 func (x *ChangeMembershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[79]
+	mi := &file_node_v1_node_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6853,7 +6958,7 @@ func (x *ChangeMembershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembershipResponse.ProtoReflect.Descriptor instead.
 func (*ChangeMembershipResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{79}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{80}
 }
 
 type GroupMembershipRequest struct {
@@ -6865,7 +6970,7 @@ type GroupMembershipRequest struct {
 
 func (x *GroupMembershipRequest) Reset() {
 	*x = GroupMembershipRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[80]
+	mi := &file_node_v1_node_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6877,7 +6982,7 @@ func (x *GroupMembershipRequest) String() string {
 func (*GroupMembershipRequest) ProtoMessage() {}
 
 func (x *GroupMembershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[80]
+	mi := &file_node_v1_node_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6890,7 +6995,7 @@ func (x *GroupMembershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupMembershipRequest.ProtoReflect.Descriptor instead.
 func (*GroupMembershipRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{80}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *GroupMembershipRequest) GetGroupId() uint64 {
@@ -6909,7 +7014,7 @@ type GroupMembershipResponse struct {
 
 func (x *GroupMembershipResponse) Reset() {
 	*x = GroupMembershipResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[81]
+	mi := &file_node_v1_node_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6921,7 +7026,7 @@ func (x *GroupMembershipResponse) String() string {
 func (*GroupMembershipResponse) ProtoMessage() {}
 
 func (x *GroupMembershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[81]
+	mi := &file_node_v1_node_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6934,7 +7039,7 @@ func (x *GroupMembershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupMembershipResponse.ProtoReflect.Descriptor instead.
 func (*GroupMembershipResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{81}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *GroupMembershipResponse) GetMembership() *Membership {
@@ -6954,7 +7059,7 @@ type TransferLeaderRequest struct {
 
 func (x *TransferLeaderRequest) Reset() {
 	*x = TransferLeaderRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[82]
+	mi := &file_node_v1_node_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6966,7 +7071,7 @@ func (x *TransferLeaderRequest) String() string {
 func (*TransferLeaderRequest) ProtoMessage() {}
 
 func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[82]
+	mi := &file_node_v1_node_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6979,7 +7084,7 @@ func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{82}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *TransferLeaderRequest) GetGroupId() uint64 {
@@ -7004,7 +7109,7 @@ type TransferLeaderResponse struct {
 
 func (x *TransferLeaderResponse) Reset() {
 	*x = TransferLeaderResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[83]
+	mi := &file_node_v1_node_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7016,7 +7121,7 @@ func (x *TransferLeaderResponse) String() string {
 func (*TransferLeaderResponse) ProtoMessage() {}
 
 func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[83]
+	mi := &file_node_v1_node_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7029,7 +7134,7 @@ func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeaderResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{83}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{84}
 }
 
 type ReplaceRangesRequest struct {
@@ -7042,7 +7147,7 @@ type ReplaceRangesRequest struct {
 
 func (x *ReplaceRangesRequest) Reset() {
 	*x = ReplaceRangesRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[84]
+	mi := &file_node_v1_node_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7054,7 +7159,7 @@ func (x *ReplaceRangesRequest) String() string {
 func (*ReplaceRangesRequest) ProtoMessage() {}
 
 func (x *ReplaceRangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[84]
+	mi := &file_node_v1_node_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7067,7 +7172,7 @@ func (x *ReplaceRangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceRangesRequest.ProtoReflect.Descriptor instead.
 func (*ReplaceRangesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{84}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ReplaceRangesRequest) GetGroupId() uint64 {
@@ -7096,7 +7201,7 @@ type ReplaceRangesResponse struct {
 
 func (x *ReplaceRangesResponse) Reset() {
 	*x = ReplaceRangesResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[85]
+	mi := &file_node_v1_node_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7108,7 +7213,7 @@ func (x *ReplaceRangesResponse) String() string {
 func (*ReplaceRangesResponse) ProtoMessage() {}
 
 func (x *ReplaceRangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[85]
+	mi := &file_node_v1_node_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7121,7 +7226,7 @@ func (x *ReplaceRangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceRangesResponse.ProtoReflect.Descriptor instead.
 func (*ReplaceRangesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{85}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ReplaceRangesResponse) GetRefusal() string {
@@ -7160,7 +7265,7 @@ type PollCompactionRequest struct {
 
 func (x *PollCompactionRequest) Reset() {
 	*x = PollCompactionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[86]
+	mi := &file_node_v1_node_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7172,7 +7277,7 @@ func (x *PollCompactionRequest) String() string {
 func (*PollCompactionRequest) ProtoMessage() {}
 
 func (x *PollCompactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[86]
+	mi := &file_node_v1_node_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7185,7 +7290,7 @@ func (x *PollCompactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollCompactionRequest.ProtoReflect.Descriptor instead.
 func (*PollCompactionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{86}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *PollCompactionRequest) GetGroupId() uint64 {
@@ -7254,7 +7359,7 @@ type PollCompactionResponse struct {
 
 func (x *PollCompactionResponse) Reset() {
 	*x = PollCompactionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[87]
+	mi := &file_node_v1_node_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7266,7 +7371,7 @@ func (x *PollCompactionResponse) String() string {
 func (*PollCompactionResponse) ProtoMessage() {}
 
 func (x *PollCompactionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[87]
+	mi := &file_node_v1_node_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7279,7 +7384,7 @@ func (x *PollCompactionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollCompactionResponse.ProtoReflect.Descriptor instead.
 func (*PollCompactionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{87}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *PollCompactionResponse) GetPoll() *v12.PollCompactionJobsResponse {
@@ -7333,7 +7438,7 @@ type DueWork struct {
 
 func (x *DueWork) Reset() {
 	*x = DueWork{}
-	mi := &file_node_v1_node_proto_msgTypes[88]
+	mi := &file_node_v1_node_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7345,7 +7450,7 @@ func (x *DueWork) String() string {
 func (*DueWork) ProtoMessage() {}
 
 func (x *DueWork) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[88]
+	mi := &file_node_v1_node_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7358,7 +7463,7 @@ func (x *DueWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DueWork.ProtoReflect.Descriptor instead.
 func (*DueWork) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{88}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *DueWork) GetLevels() []*DueLevel {
@@ -7396,7 +7501,7 @@ type DueLevel struct {
 
 func (x *DueLevel) Reset() {
 	*x = DueLevel{}
-	mi := &file_node_v1_node_proto_msgTypes[89]
+	mi := &file_node_v1_node_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7408,7 +7513,7 @@ func (x *DueLevel) String() string {
 func (*DueLevel) ProtoMessage() {}
 
 func (x *DueLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[89]
+	mi := &file_node_v1_node_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7421,7 +7526,7 @@ func (x *DueLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DueLevel.ProtoReflect.Descriptor instead.
 func (*DueLevel) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{89}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *DueLevel) GetLevel() uint32 {
@@ -7467,7 +7572,7 @@ type LevelBacklog struct {
 
 func (x *LevelBacklog) Reset() {
 	*x = LevelBacklog{}
-	mi := &file_node_v1_node_proto_msgTypes[90]
+	mi := &file_node_v1_node_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7479,7 +7584,7 @@ func (x *LevelBacklog) String() string {
 func (*LevelBacklog) ProtoMessage() {}
 
 func (x *LevelBacklog) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[90]
+	mi := &file_node_v1_node_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7492,7 +7597,7 @@ func (x *LevelBacklog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LevelBacklog.ProtoReflect.Descriptor instead.
 func (*LevelBacklog) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{90}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *LevelBacklog) GetLevel() uint32 {
@@ -7561,7 +7666,7 @@ type CompactionStatusRequest struct {
 
 func (x *CompactionStatusRequest) Reset() {
 	*x = CompactionStatusRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[91]
+	mi := &file_node_v1_node_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7573,7 +7678,7 @@ func (x *CompactionStatusRequest) String() string {
 func (*CompactionStatusRequest) ProtoMessage() {}
 
 func (x *CompactionStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[91]
+	mi := &file_node_v1_node_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7586,7 +7691,7 @@ func (x *CompactionStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactionStatusRequest.ProtoReflect.Descriptor instead.
 func (*CompactionStatusRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{91}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *CompactionStatusRequest) GetGroupId() uint64 {
@@ -7651,7 +7756,7 @@ type CompactionStatusResponse struct {
 
 func (x *CompactionStatusResponse) Reset() {
 	*x = CompactionStatusResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[92]
+	mi := &file_node_v1_node_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7663,7 +7768,7 @@ func (x *CompactionStatusResponse) String() string {
 func (*CompactionStatusResponse) ProtoMessage() {}
 
 func (x *CompactionStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[92]
+	mi := &file_node_v1_node_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7676,7 +7781,7 @@ func (x *CompactionStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactionStatusResponse.ProtoReflect.Descriptor instead.
 func (*CompactionStatusResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{92}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *CompactionStatusResponse) GetLevels() []*LevelBacklog {
@@ -7794,7 +7899,7 @@ type MergeStatus struct {
 
 func (x *MergeStatus) Reset() {
 	*x = MergeStatus{}
-	mi := &file_node_v1_node_proto_msgTypes[93]
+	mi := &file_node_v1_node_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7806,7 +7911,7 @@ func (x *MergeStatus) String() string {
 func (*MergeStatus) ProtoMessage() {}
 
 func (x *MergeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[93]
+	mi := &file_node_v1_node_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7819,7 +7924,7 @@ func (x *MergeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeStatus.ProtoReflect.Descriptor instead.
 func (*MergeStatus) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{93}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *MergeStatus) GetEnabled() bool {
@@ -7930,7 +8035,7 @@ type TenantMerging struct {
 
 func (x *TenantMerging) Reset() {
 	*x = TenantMerging{}
-	mi := &file_node_v1_node_proto_msgTypes[94]
+	mi := &file_node_v1_node_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7942,7 +8047,7 @@ func (x *TenantMerging) String() string {
 func (*TenantMerging) ProtoMessage() {}
 
 func (x *TenantMerging) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[94]
+	mi := &file_node_v1_node_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7955,7 +8060,7 @@ func (x *TenantMerging) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantMerging.ProtoReflect.Descriptor instead.
 func (*TenantMerging) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{94}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *TenantMerging) GetTenant() string {
@@ -8031,7 +8136,7 @@ type QueueKey struct {
 
 func (x *QueueKey) Reset() {
 	*x = QueueKey{}
-	mi := &file_node_v1_node_proto_msgTypes[95]
+	mi := &file_node_v1_node_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8043,7 +8148,7 @@ func (x *QueueKey) String() string {
 func (*QueueKey) ProtoMessage() {}
 
 func (x *QueueKey) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[95]
+	mi := &file_node_v1_node_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8056,7 +8161,7 @@ func (x *QueueKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueKey.ProtoReflect.Descriptor instead.
 func (*QueueKey) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{95}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *QueueKey) GetTenant() string {
@@ -8127,7 +8232,7 @@ type JobInfo struct {
 
 func (x *JobInfo) Reset() {
 	*x = JobInfo{}
-	mi := &file_node_v1_node_proto_msgTypes[96]
+	mi := &file_node_v1_node_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8139,7 +8244,7 @@ func (x *JobInfo) String() string {
 func (*JobInfo) ProtoMessage() {}
 
 func (x *JobInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[96]
+	mi := &file_node_v1_node_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8152,7 +8257,7 @@ func (x *JobInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobInfo.ProtoReflect.Descriptor instead.
 func (*JobInfo) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{96}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *JobInfo) GetName() string {
@@ -8259,7 +8364,7 @@ type ListTombstonesRequest struct {
 
 func (x *ListTombstonesRequest) Reset() {
 	*x = ListTombstonesRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[97]
+	mi := &file_node_v1_node_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8271,7 +8376,7 @@ func (x *ListTombstonesRequest) String() string {
 func (*ListTombstonesRequest) ProtoMessage() {}
 
 func (x *ListTombstonesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[97]
+	mi := &file_node_v1_node_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8284,7 +8389,7 @@ func (x *ListTombstonesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTombstonesRequest.ProtoReflect.Descriptor instead.
 func (*ListTombstonesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{97}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ListTombstonesRequest) GetGroupId() uint64 {
@@ -8327,7 +8432,7 @@ type ListTombstonesResponse struct {
 
 func (x *ListTombstonesResponse) Reset() {
 	*x = ListTombstonesResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[98]
+	mi := &file_node_v1_node_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8339,7 +8444,7 @@ func (x *ListTombstonesResponse) String() string {
 func (*ListTombstonesResponse) ProtoMessage() {}
 
 func (x *ListTombstonesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[98]
+	mi := &file_node_v1_node_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8352,7 +8457,7 @@ func (x *ListTombstonesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTombstonesResponse.ProtoReflect.Descriptor instead.
 func (*ListTombstonesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{98}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ListTombstonesResponse) GetTombstones() []*TombstoneInfo {
@@ -8412,7 +8517,7 @@ type TombstoneInfo struct {
 
 func (x *TombstoneInfo) Reset() {
 	*x = TombstoneInfo{}
-	mi := &file_node_v1_node_proto_msgTypes[99]
+	mi := &file_node_v1_node_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8424,7 +8529,7 @@ func (x *TombstoneInfo) String() string {
 func (*TombstoneInfo) ProtoMessage() {}
 
 func (x *TombstoneInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[99]
+	mi := &file_node_v1_node_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8437,7 +8542,7 @@ func (x *TombstoneInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TombstoneInfo.ProtoReflect.Descriptor instead.
 func (*TombstoneInfo) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{99}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *TombstoneInfo) GetTombstone() *v12.Tombstones {
@@ -8485,7 +8590,7 @@ type PlanRetentionRequest struct {
 
 func (x *PlanRetentionRequest) Reset() {
 	*x = PlanRetentionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[100]
+	mi := &file_node_v1_node_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8497,7 +8602,7 @@ func (x *PlanRetentionRequest) String() string {
 func (*PlanRetentionRequest) ProtoMessage() {}
 
 func (x *PlanRetentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[100]
+	mi := &file_node_v1_node_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8510,7 +8615,7 @@ func (x *PlanRetentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRetentionRequest.ProtoReflect.Descriptor instead.
 func (*PlanRetentionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{100}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *PlanRetentionRequest) GetGroupId() uint64 {
@@ -8563,7 +8668,7 @@ type TenantRetention struct {
 
 func (x *TenantRetention) Reset() {
 	*x = TenantRetention{}
-	mi := &file_node_v1_node_proto_msgTypes[101]
+	mi := &file_node_v1_node_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8575,7 +8680,7 @@ func (x *TenantRetention) String() string {
 func (*TenantRetention) ProtoMessage() {}
 
 func (x *TenantRetention) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[101]
+	mi := &file_node_v1_node_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8588,7 +8693,7 @@ func (x *TenantRetention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantRetention.ProtoReflect.Descriptor instead.
 func (*TenantRetention) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{101}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *TenantRetention) GetTenant() string {
@@ -8646,7 +8751,7 @@ type PlanRetentionResponse struct {
 
 func (x *PlanRetentionResponse) Reset() {
 	*x = PlanRetentionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[102]
+	mi := &file_node_v1_node_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8658,7 +8763,7 @@ func (x *PlanRetentionResponse) String() string {
 func (*PlanRetentionResponse) ProtoMessage() {}
 
 func (x *PlanRetentionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[102]
+	mi := &file_node_v1_node_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8671,7 +8776,7 @@ func (x *PlanRetentionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRetentionResponse.ProtoReflect.Descriptor instead.
 func (*PlanRetentionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{102}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *PlanRetentionResponse) GetNow() int64 {
@@ -8776,7 +8881,7 @@ type RetentionPeriods struct {
 
 func (x *RetentionPeriods) Reset() {
 	*x = RetentionPeriods{}
-	mi := &file_node_v1_node_proto_msgTypes[103]
+	mi := &file_node_v1_node_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8788,7 +8893,7 @@ func (x *RetentionPeriods) String() string {
 func (*RetentionPeriods) ProtoMessage() {}
 
 func (x *RetentionPeriods) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[103]
+	mi := &file_node_v1_node_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8801,7 +8906,7 @@ func (x *RetentionPeriods) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionPeriods.ProtoReflect.Descriptor instead.
 func (*RetentionPeriods) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{103}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *RetentionPeriods) GetDefaultPeriod() int64 {
@@ -8849,7 +8954,7 @@ type TenantPeriod struct {
 
 func (x *TenantPeriod) Reset() {
 	*x = TenantPeriod{}
-	mi := &file_node_v1_node_proto_msgTypes[104]
+	mi := &file_node_v1_node_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8861,7 +8966,7 @@ func (x *TenantPeriod) String() string {
 func (*TenantPeriod) ProtoMessage() {}
 
 func (x *TenantPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[104]
+	mi := &file_node_v1_node_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8874,7 +8979,7 @@ func (x *TenantPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantPeriod.ProtoReflect.Descriptor instead.
 func (*TenantPeriod) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{104}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *TenantPeriod) GetTenant() string {
@@ -8909,7 +9014,7 @@ type ApproveRetentionRequest struct {
 
 func (x *ApproveRetentionRequest) Reset() {
 	*x = ApproveRetentionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[105]
+	mi := &file_node_v1_node_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8921,7 +9026,7 @@ func (x *ApproveRetentionRequest) String() string {
 func (*ApproveRetentionRequest) ProtoMessage() {}
 
 func (x *ApproveRetentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[105]
+	mi := &file_node_v1_node_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8934,7 +9039,7 @@ func (x *ApproveRetentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApproveRetentionRequest.ProtoReflect.Descriptor instead.
 func (*ApproveRetentionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{105}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *ApproveRetentionRequest) GetGroupId() uint64 {
@@ -8989,7 +9094,7 @@ type SizeBaselines struct {
 
 func (x *SizeBaselines) Reset() {
 	*x = SizeBaselines{}
-	mi := &file_node_v1_node_proto_msgTypes[106]
+	mi := &file_node_v1_node_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9001,7 +9106,7 @@ func (x *SizeBaselines) String() string {
 func (*SizeBaselines) ProtoMessage() {}
 
 func (x *SizeBaselines) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[106]
+	mi := &file_node_v1_node_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9014,7 +9119,7 @@ func (x *SizeBaselines) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SizeBaselines.ProtoReflect.Descriptor instead.
 func (*SizeBaselines) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{106}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *SizeBaselines) GetTenants() []*SizeBaseline {
@@ -9038,7 +9143,7 @@ type SizeBaseline struct {
 
 func (x *SizeBaseline) Reset() {
 	*x = SizeBaseline{}
-	mi := &file_node_v1_node_proto_msgTypes[107]
+	mi := &file_node_v1_node_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9050,7 +9155,7 @@ func (x *SizeBaseline) String() string {
 func (*SizeBaseline) ProtoMessage() {}
 
 func (x *SizeBaseline) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[107]
+	mi := &file_node_v1_node_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9063,7 +9168,7 @@ func (x *SizeBaseline) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SizeBaseline.ProtoReflect.Descriptor instead.
 func (*SizeBaseline) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{107}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *SizeBaseline) GetTenant() []byte {
@@ -9109,7 +9214,7 @@ type UndoRetentionRequest struct {
 
 func (x *UndoRetentionRequest) Reset() {
 	*x = UndoRetentionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[108]
+	mi := &file_node_v1_node_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9121,7 +9226,7 @@ func (x *UndoRetentionRequest) String() string {
 func (*UndoRetentionRequest) ProtoMessage() {}
 
 func (x *UndoRetentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[108]
+	mi := &file_node_v1_node_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9134,7 +9239,7 @@ func (x *UndoRetentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoRetentionRequest.ProtoReflect.Descriptor instead.
 func (*UndoRetentionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{108}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *UndoRetentionRequest) GetGroupId() uint64 {
@@ -9178,7 +9283,7 @@ type PurgeRetainedRequest struct {
 
 func (x *PurgeRetainedRequest) Reset() {
 	*x = PurgeRetainedRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[109]
+	mi := &file_node_v1_node_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9190,7 +9295,7 @@ func (x *PurgeRetainedRequest) String() string {
 func (*PurgeRetainedRequest) ProtoMessage() {}
 
 func (x *PurgeRetainedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[109]
+	mi := &file_node_v1_node_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9203,7 +9308,7 @@ func (x *PurgeRetainedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeRetainedRequest.ProtoReflect.Descriptor instead.
 func (*PurgeRetainedRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{109}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *PurgeRetainedRequest) GetGroupId() uint64 {
@@ -9237,7 +9342,7 @@ type UndoRetentionResponse struct {
 
 func (x *UndoRetentionResponse) Reset() {
 	*x = UndoRetentionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[110]
+	mi := &file_node_v1_node_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9249,7 +9354,7 @@ func (x *UndoRetentionResponse) String() string {
 func (*UndoRetentionResponse) ProtoMessage() {}
 
 func (x *UndoRetentionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[110]
+	mi := &file_node_v1_node_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9262,7 +9367,7 @@ func (x *UndoRetentionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoRetentionResponse.ProtoReflect.Descriptor instead.
 func (*UndoRetentionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{110}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *UndoRetentionResponse) GetOutcome() *v13.RetentionUndone {
@@ -9282,7 +9387,7 @@ type ApproveRetentionResponse struct {
 
 func (x *ApproveRetentionResponse) Reset() {
 	*x = ApproveRetentionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[111]
+	mi := &file_node_v1_node_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9294,7 +9399,7 @@ func (x *ApproveRetentionResponse) String() string {
 func (*ApproveRetentionResponse) ProtoMessage() {}
 
 func (x *ApproveRetentionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[111]
+	mi := &file_node_v1_node_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9307,7 +9412,7 @@ func (x *ApproveRetentionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApproveRetentionResponse.ProtoReflect.Descriptor instead.
 func (*ApproveRetentionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{111}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ApproveRetentionResponse) GetApproved() []*RetentionQuestion {
@@ -9333,7 +9438,7 @@ type RetentionVerdict struct {
 
 func (x *RetentionVerdict) Reset() {
 	*x = RetentionVerdict{}
-	mi := &file_node_v1_node_proto_msgTypes[112]
+	mi := &file_node_v1_node_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9345,7 +9450,7 @@ func (x *RetentionVerdict) String() string {
 func (*RetentionVerdict) ProtoMessage() {}
 
 func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[112]
+	mi := &file_node_v1_node_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9358,7 +9463,7 @@ func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionVerdict.ProtoReflect.Descriptor instead.
 func (*RetentionVerdict) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{112}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *RetentionVerdict) GetPartition() uint64 {
@@ -9415,7 +9520,7 @@ type ControlCompactionRequest struct {
 
 func (x *ControlCompactionRequest) Reset() {
 	*x = ControlCompactionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[113]
+	mi := &file_node_v1_node_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9427,7 +9532,7 @@ func (x *ControlCompactionRequest) String() string {
 func (*ControlCompactionRequest) ProtoMessage() {}
 
 func (x *ControlCompactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[113]
+	mi := &file_node_v1_node_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9440,7 +9545,7 @@ func (x *ControlCompactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlCompactionRequest.ProtoReflect.Descriptor instead.
 func (*ControlCompactionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{113}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *ControlCompactionRequest) GetGroupId() uint64 {
@@ -9474,7 +9579,7 @@ type ControlCompactionResponse struct {
 
 func (x *ControlCompactionResponse) Reset() {
 	*x = ControlCompactionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[114]
+	mi := &file_node_v1_node_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9486,7 +9591,7 @@ func (x *ControlCompactionResponse) String() string {
 func (*ControlCompactionResponse) ProtoMessage() {}
 
 func (x *ControlCompactionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[114]
+	mi := &file_node_v1_node_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9499,7 +9604,7 @@ func (x *ControlCompactionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlCompactionResponse.ProtoReflect.Descriptor instead.
 func (*ControlCompactionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{114}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *ControlCompactionResponse) GetChanged() bool {
@@ -9520,7 +9625,7 @@ type AcceptTransfersRequest struct {
 
 func (x *AcceptTransfersRequest) Reset() {
 	*x = AcceptTransfersRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[115]
+	mi := &file_node_v1_node_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9532,7 +9637,7 @@ func (x *AcceptTransfersRequest) String() string {
 func (*AcceptTransfersRequest) ProtoMessage() {}
 
 func (x *AcceptTransfersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[115]
+	mi := &file_node_v1_node_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9545,7 +9650,7 @@ func (x *AcceptTransfersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptTransfersRequest.ProtoReflect.Descriptor instead.
 func (*AcceptTransfersRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{115}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *AcceptTransfersRequest) GetGroupId() uint64 {
@@ -9578,7 +9683,7 @@ type AcceptTransfersResponse struct {
 
 func (x *AcceptTransfersResponse) Reset() {
 	*x = AcceptTransfersResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[116]
+	mi := &file_node_v1_node_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9590,7 +9695,7 @@ func (x *AcceptTransfersResponse) String() string {
 func (*AcceptTransfersResponse) ProtoMessage() {}
 
 func (x *AcceptTransfersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[116]
+	mi := &file_node_v1_node_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9603,7 +9708,7 @@ func (x *AcceptTransfersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptTransfersResponse.ProtoReflect.Descriptor instead.
 func (*AcceptTransfersResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{116}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *AcceptTransfersResponse) GetOutcomes() *v13.AcceptOutcomes {
@@ -9626,7 +9731,7 @@ type TransferStatusRequest struct {
 
 func (x *TransferStatusRequest) Reset() {
 	*x = TransferStatusRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[117]
+	mi := &file_node_v1_node_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9638,7 +9743,7 @@ func (x *TransferStatusRequest) String() string {
 func (*TransferStatusRequest) ProtoMessage() {}
 
 func (x *TransferStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[117]
+	mi := &file_node_v1_node_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9651,7 +9756,7 @@ func (x *TransferStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferStatusRequest.ProtoReflect.Descriptor instead.
 func (*TransferStatusRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{117}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *TransferStatusRequest) GetGroupId() uint64 {
@@ -9695,7 +9800,7 @@ type TransferStatusResponse struct {
 
 func (x *TransferStatusResponse) Reset() {
 	*x = TransferStatusResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[118]
+	mi := &file_node_v1_node_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9707,7 +9812,7 @@ func (x *TransferStatusResponse) String() string {
 func (*TransferStatusResponse) ProtoMessage() {}
 
 func (x *TransferStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[118]
+	mi := &file_node_v1_node_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9720,7 +9825,7 @@ func (x *TransferStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferStatusResponse.ProtoReflect.Descriptor instead.
 func (*TransferStatusResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{118}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *TransferStatusResponse) GetTransfers() uint64 {
@@ -9787,7 +9892,7 @@ type FullOutboxes struct {
 
 func (x *FullOutboxes) Reset() {
 	*x = FullOutboxes{}
-	mi := &file_node_v1_node_proto_msgTypes[119]
+	mi := &file_node_v1_node_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9799,7 +9904,7 @@ func (x *FullOutboxes) String() string {
 func (*FullOutboxes) ProtoMessage() {}
 
 func (x *FullOutboxes) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[119]
+	mi := &file_node_v1_node_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9812,7 +9917,7 @@ func (x *FullOutboxes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FullOutboxes.ProtoReflect.Descriptor instead.
 func (*FullOutboxes) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{119}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *FullOutboxes) GetStreams() []uint32 {
@@ -9859,7 +9964,7 @@ type OutboxInfo struct {
 
 func (x *OutboxInfo) Reset() {
 	*x = OutboxInfo{}
-	mi := &file_node_v1_node_proto_msgTypes[120]
+	mi := &file_node_v1_node_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9871,7 +9976,7 @@ func (x *OutboxInfo) String() string {
 func (*OutboxInfo) ProtoMessage() {}
 
 func (x *OutboxInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[120]
+	mi := &file_node_v1_node_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9884,7 +9989,7 @@ func (x *OutboxInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutboxInfo.ProtoReflect.Descriptor instead.
 func (*OutboxInfo) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{120}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *OutboxInfo) GetStream() uint32 {
@@ -9941,7 +10046,7 @@ type ImportTombstonesRequest struct {
 
 func (x *ImportTombstonesRequest) Reset() {
 	*x = ImportTombstonesRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[121]
+	mi := &file_node_v1_node_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9953,7 +10058,7 @@ func (x *ImportTombstonesRequest) String() string {
 func (*ImportTombstonesRequest) ProtoMessage() {}
 
 func (x *ImportTombstonesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[121]
+	mi := &file_node_v1_node_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9966,7 +10071,7 @@ func (x *ImportTombstonesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTombstonesRequest.ProtoReflect.Descriptor instead.
 func (*ImportTombstonesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{121}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *ImportTombstonesRequest) GetGroupId() uint64 {
@@ -10000,7 +10105,7 @@ type ImportTombstonesResponse struct {
 
 func (x *ImportTombstonesResponse) Reset() {
 	*x = ImportTombstonesResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[122]
+	mi := &file_node_v1_node_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10012,7 +10117,7 @@ func (x *ImportTombstonesResponse) String() string {
 func (*ImportTombstonesResponse) ProtoMessage() {}
 
 func (x *ImportTombstonesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[122]
+	mi := &file_node_v1_node_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10025,7 +10130,7 @@ func (x *ImportTombstonesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTombstonesResponse.ProtoReflect.Descriptor instead.
 func (*ImportTombstonesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{122}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *ImportTombstonesResponse) GetOutcomes() []v13.ImportOutcome {
@@ -10048,7 +10153,7 @@ type RemoveBlocksRequest struct {
 
 func (x *RemoveBlocksRequest) Reset() {
 	*x = RemoveBlocksRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[123]
+	mi := &file_node_v1_node_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10060,7 +10165,7 @@ func (x *RemoveBlocksRequest) String() string {
 func (*RemoveBlocksRequest) ProtoMessage() {}
 
 func (x *RemoveBlocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[123]
+	mi := &file_node_v1_node_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10073,7 +10178,7 @@ func (x *RemoveBlocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBlocksRequest.ProtoReflect.Descriptor instead.
 func (*RemoveBlocksRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{123}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *RemoveBlocksRequest) GetGroupId() uint64 {
@@ -10115,7 +10220,7 @@ type RemoveBlocksResponse struct {
 
 func (x *RemoveBlocksResponse) Reset() {
 	*x = RemoveBlocksResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[124]
+	mi := &file_node_v1_node_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10127,7 +10232,7 @@ func (x *RemoveBlocksResponse) String() string {
 func (*RemoveBlocksResponse) ProtoMessage() {}
 
 func (x *RemoveBlocksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[124]
+	mi := &file_node_v1_node_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10140,7 +10245,7 @@ func (x *RemoveBlocksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBlocksResponse.ProtoReflect.Descriptor instead.
 func (*RemoveBlocksResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{124}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *RemoveBlocksResponse) GetOutcome() *v13.RemovalOutcome {
@@ -10174,7 +10279,7 @@ type DeleteTenantRequest struct {
 
 func (x *DeleteTenantRequest) Reset() {
 	*x = DeleteTenantRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[125]
+	mi := &file_node_v1_node_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10186,7 +10291,7 @@ func (x *DeleteTenantRequest) String() string {
 func (*DeleteTenantRequest) ProtoMessage() {}
 
 func (x *DeleteTenantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[125]
+	mi := &file_node_v1_node_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10199,7 +10304,7 @@ func (x *DeleteTenantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenantRequest.ProtoReflect.Descriptor instead.
 func (*DeleteTenantRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{125}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *DeleteTenantRequest) GetGroupId() uint64 {
@@ -10256,7 +10361,7 @@ type DeleteTenantResponse struct {
 
 func (x *DeleteTenantResponse) Reset() {
 	*x = DeleteTenantResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[126]
+	mi := &file_node_v1_node_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10268,7 +10373,7 @@ func (x *DeleteTenantResponse) String() string {
 func (*DeleteTenantResponse) ProtoMessage() {}
 
 func (x *DeleteTenantResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[126]
+	mi := &file_node_v1_node_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10281,7 +10386,7 @@ func (x *DeleteTenantResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenantResponse.ProtoReflect.Descriptor instead.
 func (*DeleteTenantResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{126}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *DeleteTenantResponse) GetBlocks() uint64 {
@@ -10313,7 +10418,7 @@ type GetDLQStatusRequest struct {
 
 func (x *GetDLQStatusRequest) Reset() {
 	*x = GetDLQStatusRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[127]
+	mi := &file_node_v1_node_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10325,7 +10430,7 @@ func (x *GetDLQStatusRequest) String() string {
 func (*GetDLQStatusRequest) ProtoMessage() {}
 
 func (x *GetDLQStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[127]
+	mi := &file_node_v1_node_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10338,7 +10443,7 @@ func (x *GetDLQStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetDLQStatusRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{127}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{128}
 }
 
 type GetDLQStatusResponse struct {
@@ -10375,7 +10480,7 @@ type GetDLQStatusResponse struct {
 
 func (x *GetDLQStatusResponse) Reset() {
 	*x = GetDLQStatusResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[128]
+	mi := &file_node_v1_node_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10387,7 +10492,7 @@ func (x *GetDLQStatusResponse) String() string {
 func (*GetDLQStatusResponse) ProtoMessage() {}
 
 func (x *GetDLQStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[128]
+	mi := &file_node_v1_node_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10400,7 +10505,7 @@ func (x *GetDLQStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetDLQStatusResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{128}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *GetDLQStatusResponse) GetObjects() string {
@@ -10527,7 +10632,7 @@ type DLQSweep struct {
 
 func (x *DLQSweep) Reset() {
 	*x = DLQSweep{}
-	mi := &file_node_v1_node_proto_msgTypes[129]
+	mi := &file_node_v1_node_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10539,7 +10644,7 @@ func (x *DLQSweep) String() string {
 func (*DLQSweep) ProtoMessage() {}
 
 func (x *DLQSweep) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[129]
+	mi := &file_node_v1_node_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10552,7 +10657,7 @@ func (x *DLQSweep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQSweep.ProtoReflect.Descriptor instead.
 func (*DLQSweep) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{129}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *DLQSweep) GetGroupId() uint64 {
@@ -10646,7 +10751,7 @@ type DLQFailure struct {
 
 func (x *DLQFailure) Reset() {
 	*x = DLQFailure{}
-	mi := &file_node_v1_node_proto_msgTypes[130]
+	mi := &file_node_v1_node_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10658,7 +10763,7 @@ func (x *DLQFailure) String() string {
 func (*DLQFailure) ProtoMessage() {}
 
 func (x *DLQFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[130]
+	mi := &file_node_v1_node_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10671,7 +10776,7 @@ func (x *DLQFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQFailure.ProtoReflect.Descriptor instead.
 func (*DLQFailure) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{130}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *DLQFailure) GetKey() string {
@@ -10714,7 +10819,7 @@ type DLQEntry struct {
 
 func (x *DLQEntry) Reset() {
 	*x = DLQEntry{}
-	mi := &file_node_v1_node_proto_msgTypes[131]
+	mi := &file_node_v1_node_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10726,7 +10831,7 @@ func (x *DLQEntry) String() string {
 func (*DLQEntry) ProtoMessage() {}
 
 func (x *DLQEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[131]
+	mi := &file_node_v1_node_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10739,7 +10844,7 @@ func (x *DLQEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQEntry.ProtoReflect.Descriptor instead.
 func (*DLQEntry) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{131}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *DLQEntry) GetKey() string {
@@ -10777,7 +10882,7 @@ type ListDLQRequest struct {
 
 func (x *ListDLQRequest) Reset() {
 	*x = ListDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[132]
+	mi := &file_node_v1_node_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10789,7 +10894,7 @@ func (x *ListDLQRequest) String() string {
 func (*ListDLQRequest) ProtoMessage() {}
 
 func (x *ListDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[132]
+	mi := &file_node_v1_node_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10802,7 +10907,7 @@ func (x *ListDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDLQRequest.ProtoReflect.Descriptor instead.
 func (*ListDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{132}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *ListDLQRequest) GetRejected() bool {
@@ -10840,7 +10945,7 @@ type ListDLQResponse struct {
 
 func (x *ListDLQResponse) Reset() {
 	*x = ListDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[133]
+	mi := &file_node_v1_node_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10852,7 +10957,7 @@ func (x *ListDLQResponse) String() string {
 func (*ListDLQResponse) ProtoMessage() {}
 
 func (x *ListDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[133]
+	mi := &file_node_v1_node_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10865,7 +10970,7 @@ func (x *ListDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDLQResponse.ProtoReflect.Descriptor instead.
 func (*ListDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{133}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *ListDLQResponse) GetEntries() []*DLQEntry {
@@ -10898,7 +11003,7 @@ type GetDLQEntryRequest struct {
 
 func (x *GetDLQEntryRequest) Reset() {
 	*x = GetDLQEntryRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[134]
+	mi := &file_node_v1_node_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10910,7 +11015,7 @@ func (x *GetDLQEntryRequest) String() string {
 func (*GetDLQEntryRequest) ProtoMessage() {}
 
 func (x *GetDLQEntryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[134]
+	mi := &file_node_v1_node_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10923,7 +11028,7 @@ func (x *GetDLQEntryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQEntryRequest.ProtoReflect.Descriptor instead.
 func (*GetDLQEntryRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{134}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *GetDLQEntryRequest) GetKey() string {
@@ -10951,7 +11056,7 @@ type GetDLQEntryResponse struct {
 
 func (x *GetDLQEntryResponse) Reset() {
 	*x = GetDLQEntryResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[135]
+	mi := &file_node_v1_node_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10963,7 +11068,7 @@ func (x *GetDLQEntryResponse) String() string {
 func (*GetDLQEntryResponse) ProtoMessage() {}
 
 func (x *GetDLQEntryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[135]
+	mi := &file_node_v1_node_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10976,7 +11081,7 @@ func (x *GetDLQEntryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQEntryResponse.ProtoReflect.Descriptor instead.
 func (*GetDLQEntryResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{135}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *GetDLQEntryResponse) GetEntry() *DLQEntry {
@@ -11034,7 +11139,7 @@ type RetryDLQRequest struct {
 
 func (x *RetryDLQRequest) Reset() {
 	*x = RetryDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[136]
+	mi := &file_node_v1_node_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11046,7 +11151,7 @@ func (x *RetryDLQRequest) String() string {
 func (*RetryDLQRequest) ProtoMessage() {}
 
 func (x *RetryDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[136]
+	mi := &file_node_v1_node_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11059,7 +11164,7 @@ func (x *RetryDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryDLQRequest.ProtoReflect.Descriptor instead.
 func (*RetryDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{136}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *RetryDLQRequest) GetKeys() []string {
@@ -11103,7 +11208,7 @@ type RetryDLQResponse struct {
 
 func (x *RetryDLQResponse) Reset() {
 	*x = RetryDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[137]
+	mi := &file_node_v1_node_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11115,7 +11220,7 @@ func (x *RetryDLQResponse) String() string {
 func (*RetryDLQResponse) ProtoMessage() {}
 
 func (x *RetryDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[137]
+	mi := &file_node_v1_node_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11128,7 +11233,7 @@ func (x *RetryDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryDLQResponse.ProtoReflect.Descriptor instead.
 func (*RetryDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{137}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *RetryDLQResponse) GetMoved() uint64 {
@@ -11165,7 +11270,7 @@ type PurgeDLQRequest struct {
 
 func (x *PurgeDLQRequest) Reset() {
 	*x = PurgeDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[138]
+	mi := &file_node_v1_node_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11177,7 +11282,7 @@ func (x *PurgeDLQRequest) String() string {
 func (*PurgeDLQRequest) ProtoMessage() {}
 
 func (x *PurgeDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[138]
+	mi := &file_node_v1_node_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11190,7 +11295,7 @@ func (x *PurgeDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDLQRequest.ProtoReflect.Descriptor instead.
 func (*PurgeDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{138}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *PurgeDLQRequest) GetKeys() []string {
@@ -11235,7 +11340,7 @@ type PurgeDLQResponse struct {
 
 func (x *PurgeDLQResponse) Reset() {
 	*x = PurgeDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[139]
+	mi := &file_node_v1_node_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11247,7 +11352,7 @@ func (x *PurgeDLQResponse) String() string {
 func (*PurgeDLQResponse) ProtoMessage() {}
 
 func (x *PurgeDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[139]
+	mi := &file_node_v1_node_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11260,7 +11365,7 @@ func (x *PurgeDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDLQResponse.ProtoReflect.Descriptor instead.
 func (*PurgeDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{139}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *PurgeDLQResponse) GetDeleted() uint64 {
@@ -11302,7 +11407,7 @@ type DLQFault struct {
 
 func (x *DLQFault) Reset() {
 	*x = DLQFault{}
-	mi := &file_node_v1_node_proto_msgTypes[140]
+	mi := &file_node_v1_node_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11314,7 +11419,7 @@ func (x *DLQFault) String() string {
 func (*DLQFault) ProtoMessage() {}
 
 func (x *DLQFault) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[140]
+	mi := &file_node_v1_node_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11327,7 +11432,7 @@ func (x *DLQFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQFault.ProtoReflect.Descriptor instead.
 func (*DLQFault) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{140}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *DLQFault) GetKey() string {
@@ -11352,7 +11457,7 @@ type SweepDLQRequest struct {
 
 func (x *SweepDLQRequest) Reset() {
 	*x = SweepDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[141]
+	mi := &file_node_v1_node_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11364,7 +11469,7 @@ func (x *SweepDLQRequest) String() string {
 func (*SweepDLQRequest) ProtoMessage() {}
 
 func (x *SweepDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[141]
+	mi := &file_node_v1_node_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11377,7 +11482,7 @@ func (x *SweepDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SweepDLQRequest.ProtoReflect.Descriptor instead.
 func (*SweepDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{141}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{142}
 }
 
 type SweepDLQResponse struct {
@@ -11390,7 +11495,7 @@ type SweepDLQResponse struct {
 
 func (x *SweepDLQResponse) Reset() {
 	*x = SweepDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[142]
+	mi := &file_node_v1_node_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11402,7 +11507,7 @@ func (x *SweepDLQResponse) String() string {
 func (*SweepDLQResponse) ProtoMessage() {}
 
 func (x *SweepDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[142]
+	mi := &file_node_v1_node_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11415,7 +11520,7 @@ func (x *SweepDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SweepDLQResponse.ProtoReflect.Descriptor instead.
 func (*SweepDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{142}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *SweepDLQResponse) GetGroups() uint32 {
@@ -11437,7 +11542,7 @@ type PlacementSamplesRequest struct {
 
 func (x *PlacementSamplesRequest) Reset() {
 	*x = PlacementSamplesRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[143]
+	mi := &file_node_v1_node_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11449,7 +11554,7 @@ func (x *PlacementSamplesRequest) String() string {
 func (*PlacementSamplesRequest) ProtoMessage() {}
 
 func (x *PlacementSamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[143]
+	mi := &file_node_v1_node_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11462,7 +11567,7 @@ func (x *PlacementSamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementSamplesRequest.ProtoReflect.Descriptor instead.
 func (*PlacementSamplesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{143}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *PlacementSamplesRequest) GetAfter() uint64 {
@@ -11496,7 +11601,7 @@ type PlacementSamplesResponse struct {
 
 func (x *PlacementSamplesResponse) Reset() {
 	*x = PlacementSamplesResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[144]
+	mi := &file_node_v1_node_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11508,7 +11613,7 @@ func (x *PlacementSamplesResponse) String() string {
 func (*PlacementSamplesResponse) ProtoMessage() {}
 
 func (x *PlacementSamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[144]
+	mi := &file_node_v1_node_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11521,7 +11626,7 @@ func (x *PlacementSamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementSamplesResponse.ProtoReflect.Descriptor instead.
 func (*PlacementSamplesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{144}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *PlacementSamplesResponse) GetProcessId() string {
@@ -11576,7 +11681,7 @@ type PlacementCounter struct {
 
 func (x *PlacementCounter) Reset() {
 	*x = PlacementCounter{}
-	mi := &file_node_v1_node_proto_msgTypes[145]
+	mi := &file_node_v1_node_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11588,7 +11693,7 @@ func (x *PlacementCounter) String() string {
 func (*PlacementCounter) ProtoMessage() {}
 
 func (x *PlacementCounter) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[145]
+	mi := &file_node_v1_node_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11601,7 +11706,7 @@ func (x *PlacementCounter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementCounter.ProtoReflect.Descriptor instead.
 func (*PlacementCounter) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{145}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *PlacementCounter) GetNumber() uint64 {
@@ -11661,7 +11766,7 @@ type DescribePlacementRequest struct {
 
 func (x *DescribePlacementRequest) Reset() {
 	*x = DescribePlacementRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[146]
+	mi := &file_node_v1_node_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11673,7 +11778,7 @@ func (x *DescribePlacementRequest) String() string {
 func (*DescribePlacementRequest) ProtoMessage() {}
 
 func (x *DescribePlacementRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[146]
+	mi := &file_node_v1_node_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11686,7 +11791,7 @@ func (x *DescribePlacementRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribePlacementRequest.ProtoReflect.Descriptor instead.
 func (*DescribePlacementRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{146}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *DescribePlacementRequest) GetTenant() string {
@@ -11743,7 +11848,7 @@ type DescribePlacementResponse struct {
 
 func (x *DescribePlacementResponse) Reset() {
 	*x = DescribePlacementResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[147]
+	mi := &file_node_v1_node_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11755,7 +11860,7 @@ func (x *DescribePlacementResponse) String() string {
 func (*DescribePlacementResponse) ProtoMessage() {}
 
 func (x *DescribePlacementResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[147]
+	mi := &file_node_v1_node_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11768,7 +11873,7 @@ func (x *DescribePlacementResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribePlacementResponse.ProtoReflect.Descriptor instead.
 func (*DescribePlacementResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{147}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *DescribePlacementResponse) GetNodeId() string {
@@ -11867,7 +11972,7 @@ type PlacedDataset struct {
 
 func (x *PlacedDataset) Reset() {
 	*x = PlacedDataset{}
-	mi := &file_node_v1_node_proto_msgTypes[148]
+	mi := &file_node_v1_node_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11879,7 +11984,7 @@ func (x *PlacedDataset) String() string {
 func (*PlacedDataset) ProtoMessage() {}
 
 func (x *PlacedDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[148]
+	mi := &file_node_v1_node_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11892,7 +11997,7 @@ func (x *PlacedDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacedDataset.ProtoReflect.Descriptor instead.
 func (*PlacedDataset) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{148}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *PlacedDataset) GetTenant() string {
@@ -11956,7 +12061,7 @@ type PlacedShard struct {
 
 func (x *PlacedShard) Reset() {
 	*x = PlacedShard{}
-	mi := &file_node_v1_node_proto_msgTypes[149]
+	mi := &file_node_v1_node_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11968,7 +12073,7 @@ func (x *PlacedShard) String() string {
 func (*PlacedShard) ProtoMessage() {}
 
 func (x *PlacedShard) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[149]
+	mi := &file_node_v1_node_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11981,7 +12086,7 @@ func (x *PlacedShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacedShard.ProtoReflect.Descriptor instead.
 func (*PlacedShard) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{149}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *PlacedShard) GetId() uint32 {
@@ -12021,7 +12126,7 @@ type MergeScan struct {
 
 func (x *MergeScan) Reset() {
 	*x = MergeScan{}
-	mi := &file_node_v1_node_proto_msgTypes[150]
+	mi := &file_node_v1_node_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12033,7 +12138,7 @@ func (x *MergeScan) String() string {
 func (*MergeScan) ProtoMessage() {}
 
 func (x *MergeScan) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[150]
+	mi := &file_node_v1_node_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12046,7 +12151,7 @@ func (x *MergeScan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeScan.ProtoReflect.Descriptor instead.
 func (*MergeScan) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{150}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *MergeScan) GetBasis() uint64 {
@@ -12203,7 +12308,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x13GroupStatusResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x128\n" +
 	"\breplicas\x18\x02 \x03(\v2\x1c.skerry.node.v1.GroupReplicaR\breplicas\x12.\n" +
-	"\x04disk\x18\x03 \x01(\v2\x1a.skerry.node.v1.DiskReportR\x04disk\"\xa3\x06\n" +
+	"\x04disk\x18\x03 \x01(\v2\x1a.skerry.node.v1.DiskReportR\x04disk\"\xd0\x06\n" +
 	"\fGroupReplica\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12\x1d\n" +
 	"\n" +
@@ -12226,7 +12331,8 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x05moves\x18\x0f \x03(\v2\x17.skerry.raftlog.v1.MoveR\x05moves\x12\x16\n" +
 	"\x06strays\x18\x10 \x01(\bR\x06strays\x128\n" +
 	"\afailure\x18\x11 \x01(\v2\x1e.skerry.node.v1.ReplicaFailureR\afailure\x12\\\n" +
-	"\x10silent_followers\x18\x12 \x03(\v21.skerry.node.v1.GroupReplica.SilentFollowersEntryR\x0fsilentFollowers\x1aB\n" +
+	"\x10silent_followers\x18\x12 \x03(\v21.skerry.node.v1.GroupReplica.SilentFollowersEntryR\x0fsilentFollowers\x12+\n" +
+	"\x11responding_voters\x18\x13 \x03(\x04R\x10respondingVoters\x1aB\n" +
 	"\x14SilentFollowersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"s\n" +
@@ -12285,7 +12391,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\"b\n" +
 	"\x10HeartbeatRequest\x122\n" +
 	"\x06report\x18\x01 \x01(\v2\x1a.skerry.node.v1.NodeReportR\x06report\x12\x1a\n" +
-	"\bstarting\x18\x02 \x01(\bR\bstarting\"\xf8\x02\n" +
+	"\bstarting\x18\x02 \x01(\bR\bstarting\"\x8c\x03\n" +
 	"\x11HeartbeatResponse\x12\x1f\n" +
 	"\vmap_version\x18\x01 \x01(\x04R\n" +
 	"mapVersion\x124\n" +
@@ -12293,7 +12399,8 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x06silent\x18\x03 \x03(\v2-.skerry.node.v1.HeartbeatResponse.SilentEntryR\x06silent\x12#\n" +
 	"\rstop_obstacle\x18\x04 \x01(\tR\fstopObstacle\x12>\n" +
 	"\fowner_memory\x18\x05 \x01(\v2\x1b.skerry.node.v1.OwnerMemoryR\vownerMemory\x12%\n" +
-	"\x0eready_obstacle\x18\x06 \x01(\tR\rreadyObstacle\x1a9\n" +
+	"\x0eready_obstacle\x18\x06 \x01(\tR\rreadyObstacle\x12\x12\n" +
+	"\x04sick\x18\a \x01(\bR\x04sick\x1a9\n" +
 	"\vSilentEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x9e\x01\n" +
@@ -12315,7 +12422,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eVERDICT_AGREES\x10\x01\x12\x11\n" +
 	"\rVERDICT_WRONG\x10\x02\x12\x11\n" +
-	"\rVERDICT_SPLIT\x10\x03\"\xf5\v\n" +
+	"\rVERDICT_SPLIT\x10\x03\"\x8c\r\n" +
 	"\n" +
 	"NodeReport\x12+\n" +
 	"\x04node\x18\x01 \x01(\v2\x17.skerry.cluster.v1.NodeR\x04node\x12\x1d\n" +
@@ -12352,13 +12459,18 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x11record_lacks_room\x18% \x01(\bR\x0frecordLacksRoom\x12#\n" +
 	"\rrecords_error\x18& \x01(\tR\frecordsError\x12c\n" +
 	"\x13unapplied_deletions\x18' \x03(\v22.skerry.node.v1.NodeReport.UnappliedDeletionsEntryR\x12unappliedDeletions\x12+\n" +
-	"\x03cpu\x18( \x01(\v2\x19.skerry.node.v1.CPUReportR\x03cpu\x1ah\n" +
+	"\x03cpu\x18( \x01(\v2\x19.skerry.node.v1.CPUReportR\x03cpu\x12S\n" +
+	"\rretransmitted\x18) \x03(\v2-.skerry.node.v1.NodeReport.RetransmittedEntryR\rretransmitted\x1ah\n" +
 	"\x17UnappliedDeletionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x127\n" +
-	"\x05value\x18\x02 \x01(\v2!.skerry.raftlog.v1.DeletedServiceR\x05value:\x028\x01\"5\n" +
+	"\x05value\x18\x02 \x01(\v2!.skerry.raftlog.v1.DeletedServiceR\x05value:\x028\x01\x1a@\n" +
+	"\x12RetransmittedEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"S\n" +
 	"\tCPUReport\x12\x14\n" +
 	"\x05cores\x18\x01 \x01(\x01R\x05cores\x12\x12\n" +
-	"\x04busy\x18\x02 \x01(\x01R\x04busy\"\xa8\x02\n" +
+	"\x04busy\x18\x02 \x01(\x01R\x04busy\x12\x1c\n" +
+	"\tthrottled\x18\x03 \x01(\rR\tthrottled\"\xa8\x02\n" +
 	"\x05Stall\x12.\n" +
 	"\x04duty\x18\x01 \x01(\x0e2\x1a.skerry.node.v1.Stall.DutyR\x04duty\x12\x19\n" +
 	"\bgroup_id\x18\x02 \x01(\x04R\agroupId\x12\x18\n" +
@@ -12530,7 +12642,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x14SEVERITY_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSEVERITY_INFO\x10\x01\x12\x14\n" +
 	"\x10SEVERITY_WARNING\x10\x02\x12\x15\n" +
-	"\x11SEVERITY_CRITICAL\x10\x03\"\xab\f\n" +
+	"\x11SEVERITY_CRITICAL\x10\x03\"\xf0\f\n" +
 	"\x0eOperateRequest\x12\x17\n" +
 	"\adry_run\x18\x01 \x01(\bR\x06dryRun\x12\x14\n" +
 	"\x05actor\x18\x02 \x01(\tR\x05actor\x12\x16\n" +
@@ -12561,8 +12673,13 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x10leave_out_record\x18\x1f \x01(\tH\x00R\x0eleaveOutRecord\x12'\n" +
 	"\x0eisolate_tenant\x18  \x01(\tH\x00R\risolateTenant\x12F\n" +
 	"\fdelete_until\x18! \x01(\v2!.skerry.raftlog.v1.DeletedServiceH\x00R\vdeleteUntil\x12H\n" +
-	"\fdecommission\x18\" \x01(\v2\".skerry.node.v1.DecommissionActionH\x00R\fdecommissionB\b\n" +
-	"\x06action\"G\n" +
+	"\fdecommission\x18\" \x01(\v2\".skerry.node.v1.DecommissionActionH\x00R\fdecommission\x12C\n" +
+	"\vmove_tenant\x18# \x01(\v2 .skerry.node.v1.MoveTenantActionH\x00R\n" +
+	"moveTenantB\b\n" +
+	"\x06action\"E\n" +
+	"\x10MoveTenantAction\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x19\n" +
+	"\bgroup_id\x18\x02 \x01(\x04R\agroupId\"G\n" +
 	"\x12DecommissionAction\x12\x19\n" +
 	"\bnode_ids\x18\x01 \x03(\tR\anodeIds\x12\x16\n" +
 	"\x06cancel\x18\x02 \x01(\bR\x06cancel\"`\n" +
@@ -13158,7 +13275,7 @@ func file_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 158)
+var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 160)
 var file_node_v1_node_proto_goTypes = []any{
 	(ReplicaState)(0),                          // 0: skerry.node.v1.ReplicaState
 	(RemovalCause)(0),                          // 1: skerry.node.v1.RemovalCause
@@ -13235,175 +13352,177 @@ var file_node_v1_node_proto_goTypes = []any{
 	(*NodeLiveness)(nil),                       // 72: skerry.node.v1.NodeLiveness
 	(*Finding)(nil),                            // 73: skerry.node.v1.Finding
 	(*OperateRequest)(nil),                     // 74: skerry.node.v1.OperateRequest
-	(*DecommissionAction)(nil),                 // 75: skerry.node.v1.DecommissionAction
-	(*CreateGroupsAction)(nil),                 // 76: skerry.node.v1.CreateGroupsAction
-	(*SplitAction)(nil),                        // 77: skerry.node.v1.SplitAction
-	(*MergeAction)(nil),                        // 78: skerry.node.v1.MergeAction
-	(*MoveAction)(nil),                         // 79: skerry.node.v1.MoveAction
-	(*RemoveGroupAction)(nil),                  // 80: skerry.node.v1.RemoveGroupAction
-	(*ControlOperationAction)(nil),             // 81: skerry.node.v1.ControlOperationAction
-	(*StepMoveRequest)(nil),                    // 82: skerry.node.v1.StepMoveRequest
-	(*StepMoveResponse)(nil),                   // 83: skerry.node.v1.StepMoveResponse
-	(*CopyRangeRequest)(nil),                   // 84: skerry.node.v1.CopyRangeRequest
-	(*CopyRangeResponse)(nil),                  // 85: skerry.node.v1.CopyRangeResponse
-	(*DigestMoveRequest)(nil),                  // 86: skerry.node.v1.DigestMoveRequest
-	(*DigestMoveResponse)(nil),                 // 87: skerry.node.v1.DigestMoveResponse
-	(*TransferLeaderAction)(nil),               // 88: skerry.node.v1.TransferLeaderAction
-	(*OperateResponse)(nil),                    // 89: skerry.node.v1.OperateResponse
-	(*ChangeMembershipRequest)(nil),            // 90: skerry.node.v1.ChangeMembershipRequest
-	(*ChangeMembershipResponse)(nil),           // 91: skerry.node.v1.ChangeMembershipResponse
-	(*GroupMembershipRequest)(nil),             // 92: skerry.node.v1.GroupMembershipRequest
-	(*GroupMembershipResponse)(nil),            // 93: skerry.node.v1.GroupMembershipResponse
-	(*TransferLeaderRequest)(nil),              // 94: skerry.node.v1.TransferLeaderRequest
-	(*TransferLeaderResponse)(nil),             // 95: skerry.node.v1.TransferLeaderResponse
-	(*ReplaceRangesRequest)(nil),               // 96: skerry.node.v1.ReplaceRangesRequest
-	(*ReplaceRangesResponse)(nil),              // 97: skerry.node.v1.ReplaceRangesResponse
-	(*PollCompactionRequest)(nil),              // 98: skerry.node.v1.PollCompactionRequest
-	(*PollCompactionResponse)(nil),             // 99: skerry.node.v1.PollCompactionResponse
-	(*DueWork)(nil),                            // 100: skerry.node.v1.DueWork
-	(*DueLevel)(nil),                           // 101: skerry.node.v1.DueLevel
-	(*LevelBacklog)(nil),                       // 102: skerry.node.v1.LevelBacklog
-	(*CompactionStatusRequest)(nil),            // 103: skerry.node.v1.CompactionStatusRequest
-	(*CompactionStatusResponse)(nil),           // 104: skerry.node.v1.CompactionStatusResponse
-	(*MergeStatus)(nil),                        // 105: skerry.node.v1.MergeStatus
-	(*TenantMerging)(nil),                      // 106: skerry.node.v1.TenantMerging
-	(*QueueKey)(nil),                           // 107: skerry.node.v1.QueueKey
-	(*JobInfo)(nil),                            // 108: skerry.node.v1.JobInfo
-	(*ListTombstonesRequest)(nil),              // 109: skerry.node.v1.ListTombstonesRequest
-	(*ListTombstonesResponse)(nil),             // 110: skerry.node.v1.ListTombstonesResponse
-	(*TombstoneInfo)(nil),                      // 111: skerry.node.v1.TombstoneInfo
-	(*PlanRetentionRequest)(nil),               // 112: skerry.node.v1.PlanRetentionRequest
-	(*TenantRetention)(nil),                    // 113: skerry.node.v1.TenantRetention
-	(*PlanRetentionResponse)(nil),              // 114: skerry.node.v1.PlanRetentionResponse
-	(*RetentionPeriods)(nil),                   // 115: skerry.node.v1.RetentionPeriods
-	(*TenantPeriod)(nil),                       // 116: skerry.node.v1.TenantPeriod
-	(*ApproveRetentionRequest)(nil),            // 117: skerry.node.v1.ApproveRetentionRequest
-	(*SizeBaselines)(nil),                      // 118: skerry.node.v1.SizeBaselines
-	(*SizeBaseline)(nil),                       // 119: skerry.node.v1.SizeBaseline
-	(*UndoRetentionRequest)(nil),               // 120: skerry.node.v1.UndoRetentionRequest
-	(*PurgeRetainedRequest)(nil),               // 121: skerry.node.v1.PurgeRetainedRequest
-	(*UndoRetentionResponse)(nil),              // 122: skerry.node.v1.UndoRetentionResponse
-	(*ApproveRetentionResponse)(nil),           // 123: skerry.node.v1.ApproveRetentionResponse
-	(*RetentionVerdict)(nil),                   // 124: skerry.node.v1.RetentionVerdict
-	(*ControlCompactionRequest)(nil),           // 125: skerry.node.v1.ControlCompactionRequest
-	(*ControlCompactionResponse)(nil),          // 126: skerry.node.v1.ControlCompactionResponse
-	(*AcceptTransfersRequest)(nil),             // 127: skerry.node.v1.AcceptTransfersRequest
-	(*AcceptTransfersResponse)(nil),            // 128: skerry.node.v1.AcceptTransfersResponse
-	(*TransferStatusRequest)(nil),              // 129: skerry.node.v1.TransferStatusRequest
-	(*TransferStatusResponse)(nil),             // 130: skerry.node.v1.TransferStatusResponse
-	(*FullOutboxes)(nil),                       // 131: skerry.node.v1.FullOutboxes
-	(*OutboxInfo)(nil),                         // 132: skerry.node.v1.OutboxInfo
-	(*ImportTombstonesRequest)(nil),            // 133: skerry.node.v1.ImportTombstonesRequest
-	(*ImportTombstonesResponse)(nil),           // 134: skerry.node.v1.ImportTombstonesResponse
-	(*RemoveBlocksRequest)(nil),                // 135: skerry.node.v1.RemoveBlocksRequest
-	(*RemoveBlocksResponse)(nil),               // 136: skerry.node.v1.RemoveBlocksResponse
-	(*DeleteTenantRequest)(nil),                // 137: skerry.node.v1.DeleteTenantRequest
-	(*DeleteTenantResponse)(nil),               // 138: skerry.node.v1.DeleteTenantResponse
-	(*GetDLQStatusRequest)(nil),                // 139: skerry.node.v1.GetDLQStatusRequest
-	(*GetDLQStatusResponse)(nil),               // 140: skerry.node.v1.GetDLQStatusResponse
-	(*DLQSweep)(nil),                           // 141: skerry.node.v1.DLQSweep
-	(*DLQFailure)(nil),                         // 142: skerry.node.v1.DLQFailure
-	(*DLQEntry)(nil),                           // 143: skerry.node.v1.DLQEntry
-	(*ListDLQRequest)(nil),                     // 144: skerry.node.v1.ListDLQRequest
-	(*ListDLQResponse)(nil),                    // 145: skerry.node.v1.ListDLQResponse
-	(*GetDLQEntryRequest)(nil),                 // 146: skerry.node.v1.GetDLQEntryRequest
-	(*GetDLQEntryResponse)(nil),                // 147: skerry.node.v1.GetDLQEntryResponse
-	(*RetryDLQRequest)(nil),                    // 148: skerry.node.v1.RetryDLQRequest
-	(*RetryDLQResponse)(nil),                   // 149: skerry.node.v1.RetryDLQResponse
-	(*PurgeDLQRequest)(nil),                    // 150: skerry.node.v1.PurgeDLQRequest
-	(*PurgeDLQResponse)(nil),                   // 151: skerry.node.v1.PurgeDLQResponse
-	(*DLQFault)(nil),                           // 152: skerry.node.v1.DLQFault
-	(*SweepDLQRequest)(nil),                    // 153: skerry.node.v1.SweepDLQRequest
-	(*SweepDLQResponse)(nil),                   // 154: skerry.node.v1.SweepDLQResponse
-	(*PlacementSamplesRequest)(nil),            // 155: skerry.node.v1.PlacementSamplesRequest
-	(*PlacementSamplesResponse)(nil),           // 156: skerry.node.v1.PlacementSamplesResponse
-	(*PlacementCounter)(nil),                   // 157: skerry.node.v1.PlacementCounter
-	(*DescribePlacementRequest)(nil),           // 158: skerry.node.v1.DescribePlacementRequest
-	(*DescribePlacementResponse)(nil),          // 159: skerry.node.v1.DescribePlacementResponse
-	(*PlacedDataset)(nil),                      // 160: skerry.node.v1.PlacedDataset
-	(*PlacedShard)(nil),                        // 161: skerry.node.v1.PlacedShard
-	(*MergeScan)(nil),                          // 162: skerry.node.v1.MergeScan
-	nil,                                        // 163: skerry.node.v1.GroupReplica.SilentFollowersEntry
-	nil,                                        // 164: skerry.node.v1.Membership.VotersEntry
-	nil,                                        // 165: skerry.node.v1.Membership.LearnersEntry
-	nil,                                        // 166: skerry.node.v1.HeartbeatResponse.SilentEntry
-	nil,                                        // 167: skerry.node.v1.NodeReport.UnappliedDeletionsEntry
-	nil,                                        // 168: skerry.node.v1.RetentionReport.OverLimitEntry
-	nil,                                        // 169: skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
-	(*v1.RangeRef)(nil),                        // 170: skerry.cluster.v1.RangeRef
-	(*v11.Labels)(nil),                         // 171: types.v1.Labels
-	(*v12.TenantStats)(nil),                    // 172: metastore.v1.TenantStats
-	(*v1.RangeMap)(nil),                        // 173: skerry.cluster.v1.RangeMap
-	(*v1.Range)(nil),                           // 174: skerry.cluster.v1.Range
-	(*v13.Move)(nil),                           // 175: skerry.raftlog.v1.Move
-	(*v1.Node)(nil),                            // 176: skerry.cluster.v1.Node
-	(*v1.Markers)(nil),                         // 177: skerry.cluster.v1.Markers
-	(*v1.Operation)(nil),                       // 178: skerry.cluster.v1.Operation
-	(*RebalanceStatus)(nil),                    // 179: skerry.node.v1.RebalanceStatus
-	(*v13.SetNodeState)(nil),                   // 180: skerry.raftlog.v1.SetNodeState
-	(*v13.ChangeSettings)(nil),                 // 181: skerry.raftlog.v1.ChangeSettings
-	(*v13.ActivateFormat)(nil),                 // 182: skerry.raftlog.v1.ActivateFormat
-	(*v13.TakeOver)(nil),                       // 183: skerry.raftlog.v1.TakeOver
-	(*RebalanceAction)(nil),                    // 184: skerry.node.v1.RebalanceAction
-	(*v1.BackupRecord)(nil),                    // 185: skerry.cluster.v1.BackupRecord
-	(*v1.Restoration)(nil),                     // 186: skerry.cluster.v1.Restoration
-	(*v13.DeletedService)(nil),                 // 187: skerry.raftlog.v1.DeletedService
-	(*v1.RebalanceGoal)(nil),                   // 188: skerry.cluster.v1.RebalanceGoal
-	(*v13.MoveStep)(nil),                       // 189: skerry.raftlog.v1.MoveStep
-	(*v13.MoveOutcome)(nil),                    // 190: skerry.raftlog.v1.MoveOutcome
-	(*v1.MoveProgress)(nil),                    // 191: skerry.cluster.v1.MoveProgress
-	(*v13.MovedSpan)(nil),                      // 192: skerry.raftlog.v1.MovedSpan
-	(*v13.ReplaceRanges)(nil),                  // 193: skerry.raftlog.v1.ReplaceRanges
-	(*v12.PollCompactionJobsRequest)(nil),      // 194: metastore.v1.PollCompactionJobsRequest
-	(*v12.PollCompactionJobsResponse)(nil),     // 195: metastore.v1.PollCompactionJobsResponse
-	(*v12.ListCompactionJobsRequest)(nil),      // 196: metastore.v1.ListCompactionJobsRequest
-	(*v12.CompactionJob)(nil),                  // 197: metastore.v1.CompactionJob
-	(*v12.Tombstones)(nil),                     // 198: metastore.v1.Tombstones
-	(*v13.RetentionApproval)(nil),              // 199: skerry.raftlog.v1.RetentionApproval
-	(*v13.RetentionUndone)(nil),                // 200: skerry.raftlog.v1.RetentionUndone
-	(*v13.AcceptTransfers)(nil),                // 201: skerry.raftlog.v1.AcceptTransfers
-	(*v13.AcceptOutcomes)(nil),                 // 202: skerry.raftlog.v1.AcceptOutcomes
-	(v13.ImportOutcome)(0),                     // 203: skerry.raftlog.v1.ImportOutcome
-	(*v13.RemoveBlocks)(nil),                   // 204: skerry.raftlog.v1.RemoveBlocks
-	(*v13.RemovalOutcome)(nil),                 // 205: skerry.raftlog.v1.RemovalOutcome
-	(*Recording)(nil),                          // 206: skerry.node.v1.Recording
-	(*adaptiveplacement.DatasetPlacement)(nil), // 207: adaptive_placement.DatasetPlacement
-	(*DeleteServiceRequest)(nil),               // 208: skerry.node.v1.DeleteServiceRequest
-	(*ListServiceDeletionsRequest)(nil),        // 209: skerry.node.v1.ListServiceDeletionsRequest
-	(*MeasureLoadRequest)(nil),                 // 210: skerry.node.v1.MeasureLoadRequest
-	(*ActivityRequest)(nil),                    // 211: skerry.node.v1.ActivityRequest
-	(*ListEventsRequest)(nil),                  // 212: skerry.node.v1.ListEventsRequest
-	(*Event)(nil),                              // 213: skerry.node.v1.Event
-	(*TenantSizesRequest)(nil),                 // 214: skerry.node.v1.TenantSizesRequest
-	(*PlanRebalanceRequest)(nil),               // 215: skerry.node.v1.PlanRebalanceRequest
-	(*PinRequest)(nil),                         // 216: skerry.node.v1.PinRequest
-	(*ReadTableRequest)(nil),                   // 217: skerry.node.v1.ReadTableRequest
-	(*RestoreGroupRequest)(nil),                // 218: skerry.node.v1.RestoreGroupRequest
-	(*RetireRequest)(nil),                      // 219: skerry.node.v1.RetireRequest
-	(*DigestReplicaRequest)(nil),               // 220: skerry.node.v1.DigestReplicaRequest
-	(*DeleteServiceResponse)(nil),              // 221: skerry.node.v1.DeleteServiceResponse
-	(*ListServiceDeletionsResponse)(nil),       // 222: skerry.node.v1.ListServiceDeletionsResponse
-	(*v1.MapUpdate)(nil),                       // 223: skerry.cluster.v1.MapUpdate
-	(*MeasureLoadResponse)(nil),                // 224: skerry.node.v1.MeasureLoadResponse
-	(*ActivityResponse)(nil),                   // 225: skerry.node.v1.ActivityResponse
-	(*ListEventsResponse)(nil),                 // 226: skerry.node.v1.ListEventsResponse
-	(*RecordEventResponse)(nil),                // 227: skerry.node.v1.RecordEventResponse
-	(*TenantSizesResponse)(nil),                // 228: skerry.node.v1.TenantSizesResponse
-	(*PlanRebalanceResponse)(nil),              // 229: skerry.node.v1.PlanRebalanceResponse
-	(*PinResponse)(nil),                        // 230: skerry.node.v1.PinResponse
-	(*ReadTableResponse)(nil),                  // 231: skerry.node.v1.ReadTableResponse
-	(*RestoreGroupResponse)(nil),               // 232: skerry.node.v1.RestoreGroupResponse
-	(*RetireResponse)(nil),                     // 233: skerry.node.v1.RetireResponse
-	(*DigestReplicaResponse)(nil),              // 234: skerry.node.v1.DigestReplicaResponse
+	(*MoveTenantAction)(nil),                   // 75: skerry.node.v1.MoveTenantAction
+	(*DecommissionAction)(nil),                 // 76: skerry.node.v1.DecommissionAction
+	(*CreateGroupsAction)(nil),                 // 77: skerry.node.v1.CreateGroupsAction
+	(*SplitAction)(nil),                        // 78: skerry.node.v1.SplitAction
+	(*MergeAction)(nil),                        // 79: skerry.node.v1.MergeAction
+	(*MoveAction)(nil),                         // 80: skerry.node.v1.MoveAction
+	(*RemoveGroupAction)(nil),                  // 81: skerry.node.v1.RemoveGroupAction
+	(*ControlOperationAction)(nil),             // 82: skerry.node.v1.ControlOperationAction
+	(*StepMoveRequest)(nil),                    // 83: skerry.node.v1.StepMoveRequest
+	(*StepMoveResponse)(nil),                   // 84: skerry.node.v1.StepMoveResponse
+	(*CopyRangeRequest)(nil),                   // 85: skerry.node.v1.CopyRangeRequest
+	(*CopyRangeResponse)(nil),                  // 86: skerry.node.v1.CopyRangeResponse
+	(*DigestMoveRequest)(nil),                  // 87: skerry.node.v1.DigestMoveRequest
+	(*DigestMoveResponse)(nil),                 // 88: skerry.node.v1.DigestMoveResponse
+	(*TransferLeaderAction)(nil),               // 89: skerry.node.v1.TransferLeaderAction
+	(*OperateResponse)(nil),                    // 90: skerry.node.v1.OperateResponse
+	(*ChangeMembershipRequest)(nil),            // 91: skerry.node.v1.ChangeMembershipRequest
+	(*ChangeMembershipResponse)(nil),           // 92: skerry.node.v1.ChangeMembershipResponse
+	(*GroupMembershipRequest)(nil),             // 93: skerry.node.v1.GroupMembershipRequest
+	(*GroupMembershipResponse)(nil),            // 94: skerry.node.v1.GroupMembershipResponse
+	(*TransferLeaderRequest)(nil),              // 95: skerry.node.v1.TransferLeaderRequest
+	(*TransferLeaderResponse)(nil),             // 96: skerry.node.v1.TransferLeaderResponse
+	(*ReplaceRangesRequest)(nil),               // 97: skerry.node.v1.ReplaceRangesRequest
+	(*ReplaceRangesResponse)(nil),              // 98: skerry.node.v1.ReplaceRangesResponse
+	(*PollCompactionRequest)(nil),              // 99: skerry.node.v1.PollCompactionRequest
+	(*PollCompactionResponse)(nil),             // 100: skerry.node.v1.PollCompactionResponse
+	(*DueWork)(nil),                            // 101: skerry.node.v1.DueWork
+	(*DueLevel)(nil),                           // 102: skerry.node.v1.DueLevel
+	(*LevelBacklog)(nil),                       // 103: skerry.node.v1.LevelBacklog
+	(*CompactionStatusRequest)(nil),            // 104: skerry.node.v1.CompactionStatusRequest
+	(*CompactionStatusResponse)(nil),           // 105: skerry.node.v1.CompactionStatusResponse
+	(*MergeStatus)(nil),                        // 106: skerry.node.v1.MergeStatus
+	(*TenantMerging)(nil),                      // 107: skerry.node.v1.TenantMerging
+	(*QueueKey)(nil),                           // 108: skerry.node.v1.QueueKey
+	(*JobInfo)(nil),                            // 109: skerry.node.v1.JobInfo
+	(*ListTombstonesRequest)(nil),              // 110: skerry.node.v1.ListTombstonesRequest
+	(*ListTombstonesResponse)(nil),             // 111: skerry.node.v1.ListTombstonesResponse
+	(*TombstoneInfo)(nil),                      // 112: skerry.node.v1.TombstoneInfo
+	(*PlanRetentionRequest)(nil),               // 113: skerry.node.v1.PlanRetentionRequest
+	(*TenantRetention)(nil),                    // 114: skerry.node.v1.TenantRetention
+	(*PlanRetentionResponse)(nil),              // 115: skerry.node.v1.PlanRetentionResponse
+	(*RetentionPeriods)(nil),                   // 116: skerry.node.v1.RetentionPeriods
+	(*TenantPeriod)(nil),                       // 117: skerry.node.v1.TenantPeriod
+	(*ApproveRetentionRequest)(nil),            // 118: skerry.node.v1.ApproveRetentionRequest
+	(*SizeBaselines)(nil),                      // 119: skerry.node.v1.SizeBaselines
+	(*SizeBaseline)(nil),                       // 120: skerry.node.v1.SizeBaseline
+	(*UndoRetentionRequest)(nil),               // 121: skerry.node.v1.UndoRetentionRequest
+	(*PurgeRetainedRequest)(nil),               // 122: skerry.node.v1.PurgeRetainedRequest
+	(*UndoRetentionResponse)(nil),              // 123: skerry.node.v1.UndoRetentionResponse
+	(*ApproveRetentionResponse)(nil),           // 124: skerry.node.v1.ApproveRetentionResponse
+	(*RetentionVerdict)(nil),                   // 125: skerry.node.v1.RetentionVerdict
+	(*ControlCompactionRequest)(nil),           // 126: skerry.node.v1.ControlCompactionRequest
+	(*ControlCompactionResponse)(nil),          // 127: skerry.node.v1.ControlCompactionResponse
+	(*AcceptTransfersRequest)(nil),             // 128: skerry.node.v1.AcceptTransfersRequest
+	(*AcceptTransfersResponse)(nil),            // 129: skerry.node.v1.AcceptTransfersResponse
+	(*TransferStatusRequest)(nil),              // 130: skerry.node.v1.TransferStatusRequest
+	(*TransferStatusResponse)(nil),             // 131: skerry.node.v1.TransferStatusResponse
+	(*FullOutboxes)(nil),                       // 132: skerry.node.v1.FullOutboxes
+	(*OutboxInfo)(nil),                         // 133: skerry.node.v1.OutboxInfo
+	(*ImportTombstonesRequest)(nil),            // 134: skerry.node.v1.ImportTombstonesRequest
+	(*ImportTombstonesResponse)(nil),           // 135: skerry.node.v1.ImportTombstonesResponse
+	(*RemoveBlocksRequest)(nil),                // 136: skerry.node.v1.RemoveBlocksRequest
+	(*RemoveBlocksResponse)(nil),               // 137: skerry.node.v1.RemoveBlocksResponse
+	(*DeleteTenantRequest)(nil),                // 138: skerry.node.v1.DeleteTenantRequest
+	(*DeleteTenantResponse)(nil),               // 139: skerry.node.v1.DeleteTenantResponse
+	(*GetDLQStatusRequest)(nil),                // 140: skerry.node.v1.GetDLQStatusRequest
+	(*GetDLQStatusResponse)(nil),               // 141: skerry.node.v1.GetDLQStatusResponse
+	(*DLQSweep)(nil),                           // 142: skerry.node.v1.DLQSweep
+	(*DLQFailure)(nil),                         // 143: skerry.node.v1.DLQFailure
+	(*DLQEntry)(nil),                           // 144: skerry.node.v1.DLQEntry
+	(*ListDLQRequest)(nil),                     // 145: skerry.node.v1.ListDLQRequest
+	(*ListDLQResponse)(nil),                    // 146: skerry.node.v1.ListDLQResponse
+	(*GetDLQEntryRequest)(nil),                 // 147: skerry.node.v1.GetDLQEntryRequest
+	(*GetDLQEntryResponse)(nil),                // 148: skerry.node.v1.GetDLQEntryResponse
+	(*RetryDLQRequest)(nil),                    // 149: skerry.node.v1.RetryDLQRequest
+	(*RetryDLQResponse)(nil),                   // 150: skerry.node.v1.RetryDLQResponse
+	(*PurgeDLQRequest)(nil),                    // 151: skerry.node.v1.PurgeDLQRequest
+	(*PurgeDLQResponse)(nil),                   // 152: skerry.node.v1.PurgeDLQResponse
+	(*DLQFault)(nil),                           // 153: skerry.node.v1.DLQFault
+	(*SweepDLQRequest)(nil),                    // 154: skerry.node.v1.SweepDLQRequest
+	(*SweepDLQResponse)(nil),                   // 155: skerry.node.v1.SweepDLQResponse
+	(*PlacementSamplesRequest)(nil),            // 156: skerry.node.v1.PlacementSamplesRequest
+	(*PlacementSamplesResponse)(nil),           // 157: skerry.node.v1.PlacementSamplesResponse
+	(*PlacementCounter)(nil),                   // 158: skerry.node.v1.PlacementCounter
+	(*DescribePlacementRequest)(nil),           // 159: skerry.node.v1.DescribePlacementRequest
+	(*DescribePlacementResponse)(nil),          // 160: skerry.node.v1.DescribePlacementResponse
+	(*PlacedDataset)(nil),                      // 161: skerry.node.v1.PlacedDataset
+	(*PlacedShard)(nil),                        // 162: skerry.node.v1.PlacedShard
+	(*MergeScan)(nil),                          // 163: skerry.node.v1.MergeScan
+	nil,                                        // 164: skerry.node.v1.GroupReplica.SilentFollowersEntry
+	nil,                                        // 165: skerry.node.v1.Membership.VotersEntry
+	nil,                                        // 166: skerry.node.v1.Membership.LearnersEntry
+	nil,                                        // 167: skerry.node.v1.HeartbeatResponse.SilentEntry
+	nil,                                        // 168: skerry.node.v1.NodeReport.UnappliedDeletionsEntry
+	nil,                                        // 169: skerry.node.v1.NodeReport.RetransmittedEntry
+	nil,                                        // 170: skerry.node.v1.RetentionReport.OverLimitEntry
+	nil,                                        // 171: skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
+	(*v1.RangeRef)(nil),                        // 172: skerry.cluster.v1.RangeRef
+	(*v11.Labels)(nil),                         // 173: types.v1.Labels
+	(*v12.TenantStats)(nil),                    // 174: metastore.v1.TenantStats
+	(*v1.RangeMap)(nil),                        // 175: skerry.cluster.v1.RangeMap
+	(*v1.Range)(nil),                           // 176: skerry.cluster.v1.Range
+	(*v13.Move)(nil),                           // 177: skerry.raftlog.v1.Move
+	(*v1.Node)(nil),                            // 178: skerry.cluster.v1.Node
+	(*v1.Markers)(nil),                         // 179: skerry.cluster.v1.Markers
+	(*v1.Operation)(nil),                       // 180: skerry.cluster.v1.Operation
+	(*RebalanceStatus)(nil),                    // 181: skerry.node.v1.RebalanceStatus
+	(*v13.SetNodeState)(nil),                   // 182: skerry.raftlog.v1.SetNodeState
+	(*v13.ChangeSettings)(nil),                 // 183: skerry.raftlog.v1.ChangeSettings
+	(*v13.ActivateFormat)(nil),                 // 184: skerry.raftlog.v1.ActivateFormat
+	(*v13.TakeOver)(nil),                       // 185: skerry.raftlog.v1.TakeOver
+	(*RebalanceAction)(nil),                    // 186: skerry.node.v1.RebalanceAction
+	(*v1.BackupRecord)(nil),                    // 187: skerry.cluster.v1.BackupRecord
+	(*v1.Restoration)(nil),                     // 188: skerry.cluster.v1.Restoration
+	(*v13.DeletedService)(nil),                 // 189: skerry.raftlog.v1.DeletedService
+	(*v1.RebalanceGoal)(nil),                   // 190: skerry.cluster.v1.RebalanceGoal
+	(*v13.MoveStep)(nil),                       // 191: skerry.raftlog.v1.MoveStep
+	(*v13.MoveOutcome)(nil),                    // 192: skerry.raftlog.v1.MoveOutcome
+	(*v1.MoveProgress)(nil),                    // 193: skerry.cluster.v1.MoveProgress
+	(*v13.MovedSpan)(nil),                      // 194: skerry.raftlog.v1.MovedSpan
+	(*v13.ReplaceRanges)(nil),                  // 195: skerry.raftlog.v1.ReplaceRanges
+	(*v12.PollCompactionJobsRequest)(nil),      // 196: metastore.v1.PollCompactionJobsRequest
+	(*v12.PollCompactionJobsResponse)(nil),     // 197: metastore.v1.PollCompactionJobsResponse
+	(*v12.ListCompactionJobsRequest)(nil),      // 198: metastore.v1.ListCompactionJobsRequest
+	(*v12.CompactionJob)(nil),                  // 199: metastore.v1.CompactionJob
+	(*v12.Tombstones)(nil),                     // 200: metastore.v1.Tombstones
+	(*v13.RetentionApproval)(nil),              // 201: skerry.raftlog.v1.RetentionApproval
+	(*v13.RetentionUndone)(nil),                // 202: skerry.raftlog.v1.RetentionUndone
+	(*v13.AcceptTransfers)(nil),                // 203: skerry.raftlog.v1.AcceptTransfers
+	(*v13.AcceptOutcomes)(nil),                 // 204: skerry.raftlog.v1.AcceptOutcomes
+	(v13.ImportOutcome)(0),                     // 205: skerry.raftlog.v1.ImportOutcome
+	(*v13.RemoveBlocks)(nil),                   // 206: skerry.raftlog.v1.RemoveBlocks
+	(*v13.RemovalOutcome)(nil),                 // 207: skerry.raftlog.v1.RemovalOutcome
+	(*Recording)(nil),                          // 208: skerry.node.v1.Recording
+	(*adaptiveplacement.DatasetPlacement)(nil), // 209: adaptive_placement.DatasetPlacement
+	(*DeleteServiceRequest)(nil),               // 210: skerry.node.v1.DeleteServiceRequest
+	(*ListServiceDeletionsRequest)(nil),        // 211: skerry.node.v1.ListServiceDeletionsRequest
+	(*MeasureLoadRequest)(nil),                 // 212: skerry.node.v1.MeasureLoadRequest
+	(*ActivityRequest)(nil),                    // 213: skerry.node.v1.ActivityRequest
+	(*ListEventsRequest)(nil),                  // 214: skerry.node.v1.ListEventsRequest
+	(*Event)(nil),                              // 215: skerry.node.v1.Event
+	(*TenantSizesRequest)(nil),                 // 216: skerry.node.v1.TenantSizesRequest
+	(*PlanRebalanceRequest)(nil),               // 217: skerry.node.v1.PlanRebalanceRequest
+	(*PinRequest)(nil),                         // 218: skerry.node.v1.PinRequest
+	(*ReadTableRequest)(nil),                   // 219: skerry.node.v1.ReadTableRequest
+	(*RestoreGroupRequest)(nil),                // 220: skerry.node.v1.RestoreGroupRequest
+	(*RetireRequest)(nil),                      // 221: skerry.node.v1.RetireRequest
+	(*DigestReplicaRequest)(nil),               // 222: skerry.node.v1.DigestReplicaRequest
+	(*DeleteServiceResponse)(nil),              // 223: skerry.node.v1.DeleteServiceResponse
+	(*ListServiceDeletionsResponse)(nil),       // 224: skerry.node.v1.ListServiceDeletionsResponse
+	(*v1.MapUpdate)(nil),                       // 225: skerry.cluster.v1.MapUpdate
+	(*MeasureLoadResponse)(nil),                // 226: skerry.node.v1.MeasureLoadResponse
+	(*ActivityResponse)(nil),                   // 227: skerry.node.v1.ActivityResponse
+	(*ListEventsResponse)(nil),                 // 228: skerry.node.v1.ListEventsResponse
+	(*RecordEventResponse)(nil),                // 229: skerry.node.v1.RecordEventResponse
+	(*TenantSizesResponse)(nil),                // 230: skerry.node.v1.TenantSizesResponse
+	(*PlanRebalanceResponse)(nil),              // 231: skerry.node.v1.PlanRebalanceResponse
+	(*PinResponse)(nil),                        // 232: skerry.node.v1.PinResponse
+	(*ReadTableResponse)(nil),                  // 233: skerry.node.v1.ReadTableResponse
+	(*RestoreGroupResponse)(nil),               // 234: skerry.node.v1.RestoreGroupResponse
+	(*RetireResponse)(nil),                     // 235: skerry.node.v1.RetireResponse
+	(*DigestReplicaResponse)(nil),              // 236: skerry.node.v1.DigestReplicaResponse
 }
 var file_node_v1_node_proto_depIdxs = []int32{
-	170, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	170, // 1: skerry.node.v1.GetBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	170, // 2: skerry.node.v1.QueryRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	172, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	172, // 1: skerry.node.v1.GetBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	172, // 2: skerry.node.v1.QueryRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
 	17,  // 3: skerry.node.v1.QueryBlocksResponse.blocks:type_name -> skerry.node.v1.EncodedBlock
 	29,  // 4: skerry.node.v1.QueryBlocksResponse.cost:type_name -> skerry.node.v1.QueryCost
 	26,  // 5: skerry.node.v1.QueryBlocksResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	170, // 6: skerry.node.v1.QueryStreamsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	172, // 6: skerry.node.v1.QueryStreamsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
 	20,  // 7: skerry.node.v1.QueryStreamsRequest.queries:type_name -> skerry.node.v1.StreamsQuery
 	16,  // 8: skerry.node.v1.StreamsQuery.query:type_name -> skerry.node.v1.QueryRequest
 	22,  // 9: skerry.node.v1.QueryStreamsResponse.responses:type_name -> skerry.node.v1.StreamsResponse
@@ -13411,43 +13530,43 @@ var file_node_v1_node_proto_depIdxs = []int32{
 	25,  // 11: skerry.node.v1.StreamsResponse.labels:type_name -> skerry.node.v1.QueryLabelsResponse
 	19,  // 12: skerry.node.v1.QueryGroupsRequest.requests:type_name -> skerry.node.v1.QueryStreamsRequest
 	21,  // 13: skerry.node.v1.QueryGroupsResponse.responses:type_name -> skerry.node.v1.QueryStreamsResponse
-	171, // 14: skerry.node.v1.QueryLabelsResponse.labels:type_name -> types.v1.Labels
+	173, // 14: skerry.node.v1.QueryLabelsResponse.labels:type_name -> types.v1.Labels
 	29,  // 15: skerry.node.v1.QueryLabelsResponse.cost:type_name -> skerry.node.v1.QueryCost
 	26,  // 16: skerry.node.v1.QueryLabelsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
 	27,  // 17: skerry.node.v1.Watermarks.issued:type_name -> skerry.node.v1.IssuedWatermark
 	28,  // 18: skerry.node.v1.Watermarks.accepted:type_name -> skerry.node.v1.AcceptedWatermark
-	170, // 19: skerry.node.v1.ListTenantsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	170, // 20: skerry.node.v1.TenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	172, // 21: skerry.node.v1.TenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
+	172, // 19: skerry.node.v1.ListTenantsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	172, // 20: skerry.node.v1.TenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	174, // 21: skerry.node.v1.TenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
 	26,  // 22: skerry.node.v1.TenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	170, // 23: skerry.node.v1.ListTenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	172, // 24: skerry.node.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
+	172, // 23: skerry.node.v1.ListTenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	174, // 24: skerry.node.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
 	26,  // 25: skerry.node.v1.ListTenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	173, // 26: skerry.node.v1.RangeMapResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	175, // 26: skerry.node.v1.RangeMapResponse.map:type_name -> skerry.cluster.v1.RangeMap
 	40,  // 27: skerry.node.v1.GroupStatusResponse.replicas:type_name -> skerry.node.v1.GroupReplica
 	69,  // 28: skerry.node.v1.GroupStatusResponse.disk:type_name -> skerry.node.v1.DiskReport
-	174, // 29: skerry.node.v1.GroupReplica.ranges:type_name -> skerry.cluster.v1.Range
+	176, // 29: skerry.node.v1.GroupReplica.ranges:type_name -> skerry.cluster.v1.Range
 	42,  // 30: skerry.node.v1.GroupReplica.membership:type_name -> skerry.node.v1.Membership
 	0,   // 31: skerry.node.v1.GroupReplica.state:type_name -> skerry.node.v1.ReplicaState
-	175, // 32: skerry.node.v1.GroupReplica.moves:type_name -> skerry.raftlog.v1.Move
+	177, // 32: skerry.node.v1.GroupReplica.moves:type_name -> skerry.raftlog.v1.Move
 	41,  // 33: skerry.node.v1.GroupReplica.failure:type_name -> skerry.node.v1.ReplicaFailure
-	163, // 34: skerry.node.v1.GroupReplica.silent_followers:type_name -> skerry.node.v1.GroupReplica.SilentFollowersEntry
-	164, // 35: skerry.node.v1.Membership.voters:type_name -> skerry.node.v1.Membership.VotersEntry
-	165, // 36: skerry.node.v1.Membership.learners:type_name -> skerry.node.v1.Membership.LearnersEntry
-	176, // 37: skerry.node.v1.HelloRequest.node:type_name -> skerry.cluster.v1.Node
-	176, // 38: skerry.node.v1.HelloResponse.node:type_name -> skerry.cluster.v1.Node
-	176, // 39: skerry.node.v1.HelloResponse.nodes:type_name -> skerry.cluster.v1.Node
-	173, // 40: skerry.node.v1.HelloResponse.founding:type_name -> skerry.cluster.v1.RangeMap
+	164, // 34: skerry.node.v1.GroupReplica.silent_followers:type_name -> skerry.node.v1.GroupReplica.SilentFollowersEntry
+	165, // 35: skerry.node.v1.Membership.voters:type_name -> skerry.node.v1.Membership.VotersEntry
+	166, // 36: skerry.node.v1.Membership.learners:type_name -> skerry.node.v1.Membership.LearnersEntry
+	178, // 37: skerry.node.v1.HelloRequest.node:type_name -> skerry.cluster.v1.Node
+	178, // 38: skerry.node.v1.HelloResponse.node:type_name -> skerry.cluster.v1.Node
+	178, // 39: skerry.node.v1.HelloResponse.nodes:type_name -> skerry.cluster.v1.Node
+	175, // 40: skerry.node.v1.HelloResponse.founding:type_name -> skerry.cluster.v1.RangeMap
 	45,  // 41: skerry.node.v1.HelloResponse.clock:type_name -> skerry.node.v1.WallClock
-	173, // 42: skerry.node.v1.FoundRequest.map:type_name -> skerry.cluster.v1.RangeMap
-	176, // 43: skerry.node.v1.JoinRequest.node:type_name -> skerry.cluster.v1.Node
-	173, // 44: skerry.node.v1.JoinResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	175, // 42: skerry.node.v1.FoundRequest.map:type_name -> skerry.cluster.v1.RangeMap
+	178, // 43: skerry.node.v1.JoinRequest.node:type_name -> skerry.cluster.v1.Node
+	175, // 44: skerry.node.v1.JoinResponse.map:type_name -> skerry.cluster.v1.RangeMap
 	55,  // 45: skerry.node.v1.HeartbeatRequest.report:type_name -> skerry.node.v1.NodeReport
 	53,  // 46: skerry.node.v1.HeartbeatResponse.clock:type_name -> skerry.node.v1.ClockReference
-	166, // 47: skerry.node.v1.HeartbeatResponse.silent:type_name -> skerry.node.v1.HeartbeatResponse.SilentEntry
+	167, // 47: skerry.node.v1.HeartbeatResponse.silent:type_name -> skerry.node.v1.HeartbeatResponse.SilentEntry
 	59,  // 48: skerry.node.v1.HeartbeatResponse.owner_memory:type_name -> skerry.node.v1.OwnerMemory
 	2,   // 49: skerry.node.v1.ClockReport.verdict:type_name -> skerry.node.v1.ClockReport.Verdict
-	176, // 50: skerry.node.v1.NodeReport.node:type_name -> skerry.cluster.v1.Node
+	178, // 50: skerry.node.v1.NodeReport.node:type_name -> skerry.cluster.v1.Node
 	40,  // 51: skerry.node.v1.NodeReport.replicas:type_name -> skerry.node.v1.GroupReplica
 	69,  // 52: skerry.node.v1.NodeReport.disk:type_name -> skerry.node.v1.DiskReport
 	64,  // 53: skerry.node.v1.NodeReport.retention:type_name -> skerry.node.v1.RetentionReport
@@ -13458,237 +13577,239 @@ var file_node_v1_node_proto_depIdxs = []int32{
 	59,  // 58: skerry.node.v1.NodeReport.owner_memory:type_name -> skerry.node.v1.OwnerMemory
 	58,  // 59: skerry.node.v1.NodeReport.broken_blocks:type_name -> skerry.node.v1.BrokenBlock
 	57,  // 60: skerry.node.v1.NodeReport.stalls:type_name -> skerry.node.v1.Stall
-	167, // 61: skerry.node.v1.NodeReport.unapplied_deletions:type_name -> skerry.node.v1.NodeReport.UnappliedDeletionsEntry
+	168, // 61: skerry.node.v1.NodeReport.unapplied_deletions:type_name -> skerry.node.v1.NodeReport.UnappliedDeletionsEntry
 	56,  // 62: skerry.node.v1.NodeReport.cpu:type_name -> skerry.node.v1.CPUReport
-	3,   // 63: skerry.node.v1.Stall.duty:type_name -> skerry.node.v1.Stall.Duty
-	4,   // 64: skerry.node.v1.BrokenBlock.problem:type_name -> skerry.node.v1.BrokenBlock.Problem
-	60,  // 65: skerry.node.v1.OwnerMemory.standing:type_name -> skerry.node.v1.Standing
-	177, // 66: skerry.node.v1.Standing.markers:type_name -> skerry.cluster.v1.Markers
-	68,  // 67: skerry.node.v1.RetentionReport.questions:type_name -> skerry.node.v1.RetentionQuestion
-	67,  // 68: skerry.node.v1.RetentionReport.undeleted:type_name -> skerry.node.v1.UndeletedObjects
-	66,  // 69: skerry.node.v1.RetentionReport.overdue:type_name -> skerry.node.v1.OverdueData
-	168, // 70: skerry.node.v1.RetentionReport.over_limit:type_name -> skerry.node.v1.RetentionReport.OverLimitEntry
-	65,  // 71: skerry.node.v1.RetentionReport.concerns:type_name -> skerry.node.v1.LimitsConcern
-	5,   // 72: skerry.node.v1.OverdueData.cause:type_name -> skerry.node.v1.OverdueData.Cause
-	6,   // 73: skerry.node.v1.DiskReport.level:type_name -> skerry.node.v1.DiskReport.Level
-	7,   // 74: skerry.node.v1.DiskReport.health:type_name -> skerry.node.v1.DiskReport.Health
-	173, // 75: skerry.node.v1.ClusterStateResponse.map:type_name -> skerry.cluster.v1.RangeMap
-	178, // 76: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
-	72,  // 77: skerry.node.v1.ClusterStateResponse.nodes:type_name -> skerry.node.v1.NodeLiveness
-	73,  // 78: skerry.node.v1.ClusterStateResponse.findings:type_name -> skerry.node.v1.Finding
-	179, // 79: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
-	55,  // 80: skerry.node.v1.NodeLiveness.report:type_name -> skerry.node.v1.NodeReport
-	8,   // 81: skerry.node.v1.Finding.severity:type_name -> skerry.node.v1.Finding.Severity
-	180, // 82: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
-	76,  // 83: skerry.node.v1.OperateRequest.create_groups:type_name -> skerry.node.v1.CreateGroupsAction
-	77,  // 84: skerry.node.v1.OperateRequest.split:type_name -> skerry.node.v1.SplitAction
-	78,  // 85: skerry.node.v1.OperateRequest.merge:type_name -> skerry.node.v1.MergeAction
-	88,  // 86: skerry.node.v1.OperateRequest.transfer_leader:type_name -> skerry.node.v1.TransferLeaderAction
-	181, // 87: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
-	182, // 88: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
-	183, // 89: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
-	79,  // 90: skerry.node.v1.OperateRequest.move:type_name -> skerry.node.v1.MoveAction
-	81,  // 91: skerry.node.v1.OperateRequest.control_operation:type_name -> skerry.node.v1.ControlOperationAction
-	80,  // 92: skerry.node.v1.OperateRequest.remove_group:type_name -> skerry.node.v1.RemoveGroupAction
-	184, // 93: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
-	185, // 94: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
-	186, // 95: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
-	186, // 96: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
-	187, // 97: skerry.node.v1.OperateRequest.delete_until:type_name -> skerry.raftlog.v1.DeletedService
-	75,  // 98: skerry.node.v1.OperateRequest.decommission:type_name -> skerry.node.v1.DecommissionAction
-	188, // 99: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
-	9,   // 100: skerry.node.v1.ControlOperationAction.action:type_name -> skerry.node.v1.ControlOperationAction.Action
-	189, // 101: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
-	190, // 102: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
-	178, // 103: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
-	191, // 104: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
-	175, // 105: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
-	192, // 106: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
-	187, // 107: skerry.node.v1.OperateResponse.recorded_deletion:type_name -> skerry.raftlog.v1.DeletedService
-	10,  // 108: skerry.node.v1.ChangeMembershipRequest.change:type_name -> skerry.node.v1.ChangeMembershipRequest.Change
-	42,  // 109: skerry.node.v1.GroupMembershipResponse.membership:type_name -> skerry.node.v1.Membership
-	193, // 110: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
-	174, // 111: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
-	194, // 112: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
-	195, // 113: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
-	102, // 114: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
-	100, // 115: skerry.node.v1.PollCompactionResponse.due:type_name -> skerry.node.v1.DueWork
-	101, // 116: skerry.node.v1.DueWork.levels:type_name -> skerry.node.v1.DueLevel
-	196, // 117: skerry.node.v1.CompactionStatusRequest.only_jobs:type_name -> metastore.v1.ListCompactionJobsRequest
-	102, // 118: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
-	107, // 119: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
-	108, // 120: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
-	105, // 121: skerry.node.v1.CompactionStatusResponse.merging:type_name -> skerry.node.v1.MergeStatus
-	57,  // 122: skerry.node.v1.CompactionStatusResponse.stalls:type_name -> skerry.node.v1.Stall
-	106, // 123: skerry.node.v1.MergeStatus.tenants:type_name -> skerry.node.v1.TenantMerging
-	197, // 124: skerry.node.v1.JobInfo.job:type_name -> metastore.v1.CompactionJob
-	111, // 125: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
-	169, // 126: skerry.node.v1.ListTombstonesResponse.deleted_tenants:type_name -> skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
-	187, // 127: skerry.node.v1.ListTombstonesResponse.deleted_services:type_name -> skerry.raftlog.v1.DeletedService
-	198, // 128: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
-	124, // 129: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
-	124, // 130: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
-	68,  // 131: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
-	115, // 132: skerry.node.v1.PlanRetentionResponse.periods:type_name -> skerry.node.v1.RetentionPeriods
-	113, // 133: skerry.node.v1.PlanRetentionResponse.tenants:type_name -> skerry.node.v1.TenantRetention
-	116, // 134: skerry.node.v1.RetentionPeriods.tenants:type_name -> skerry.node.v1.TenantPeriod
-	199, // 135: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
-	118, // 136: skerry.node.v1.ApproveRetentionRequest.baselines:type_name -> skerry.node.v1.SizeBaselines
-	119, // 137: skerry.node.v1.SizeBaselines.tenants:type_name -> skerry.node.v1.SizeBaseline
-	200, // 138: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
-	68,  // 139: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
-	11,  // 140: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
-	170, // 141: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	201, // 142: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
-	202, // 143: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
-	132, // 144: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
-	131, // 145: skerry.node.v1.TransferStatusResponse.full:type_name -> skerry.node.v1.FullOutboxes
-	170, // 146: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	198, // 147: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
-	203, // 148: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
-	170, // 149: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	204, // 150: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
-	1,   // 151: skerry.node.v1.RemoveBlocksRequest.cause:type_name -> skerry.node.v1.RemovalCause
-	205, // 152: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
-	170, // 153: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	206, // 154: skerry.node.v1.DeleteTenantResponse.recording:type_name -> skerry.node.v1.Recording
-	141, // 155: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
-	142, // 156: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
-	143, // 157: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
-	143, // 158: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
-	152, // 159: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	152, // 160: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	157, // 161: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
-	160, // 162: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
-	207, // 163: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
-	161, // 164: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
-	105, // 165: skerry.node.v1.MergeScan.counts:type_name -> skerry.node.v1.MergeStatus
-	187, // 166: skerry.node.v1.NodeReport.UnappliedDeletionsEntry.value:type_name -> skerry.raftlog.v1.DeletedService
-	12,  // 167: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
-	14,  // 168: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
-	16,  // 169: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
-	16,  // 170: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
-	19,  // 171: skerry.node.v1.NodeService.QueryStreams:input_type -> skerry.node.v1.QueryStreamsRequest
-	23,  // 172: skerry.node.v1.NodeService.QueryGroups:input_type -> skerry.node.v1.QueryGroupsRequest
-	30,  // 173: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
-	32,  // 174: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
-	34,  // 175: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
-	36,  // 176: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
-	38,  // 177: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
-	98,  // 178: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
-	103, // 179: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
-	109, // 180: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
-	112, // 181: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
-	117, // 182: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
-	120, // 183: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
-	121, // 184: skerry.node.v1.NodeService.PurgeRetained:input_type -> skerry.node.v1.PurgeRetainedRequest
-	137, // 185: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
-	208, // 186: skerry.node.v1.NodeService.DeleteService:input_type -> skerry.node.v1.DeleteServiceRequest
-	209, // 187: skerry.node.v1.NodeService.ListServiceDeletions:input_type -> skerry.node.v1.ListServiceDeletionsRequest
-	125, // 188: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
-	127, // 189: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
-	133, // 190: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
-	135, // 191: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	129, // 192: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
-	139, // 193: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
-	144, // 194: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
-	146, // 195: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
-	148, // 196: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
-	150, // 197: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
-	153, // 198: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
-	43,  // 199: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
-	46,  // 200: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
-	48,  // 201: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
-	50,  // 202: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
-	51,  // 203: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
-	70,  // 204: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
-	74,  // 205: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
-	90,  // 206: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
-	92,  // 207: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
-	94,  // 208: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
-	96,  // 209: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
-	82,  // 210: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
-	84,  // 211: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
-	86,  // 212: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
-	210, // 213: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
-	211, // 214: skerry.node.v1.NodeService.Activity:input_type -> skerry.node.v1.ActivityRequest
-	212, // 215: skerry.node.v1.NodeService.ListEvents:input_type -> skerry.node.v1.ListEventsRequest
-	213, // 216: skerry.node.v1.NodeService.RecordEvent:input_type -> skerry.node.v1.Event
-	214, // 217: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
-	215, // 218: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
-	216, // 219: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
-	217, // 220: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
-	218, // 221: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
-	135, // 222: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	219, // 223: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
-	220, // 224: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
-	155, // 225: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
-	158, // 226: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
-	13,  // 227: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
-	15,  // 228: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
-	18,  // 229: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
-	25,  // 230: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
-	21,  // 231: skerry.node.v1.NodeService.QueryStreams:output_type -> skerry.node.v1.QueryStreamsResponse
-	24,  // 232: skerry.node.v1.NodeService.QueryGroups:output_type -> skerry.node.v1.QueryGroupsResponse
-	31,  // 233: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
-	33,  // 234: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
-	35,  // 235: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
-	37,  // 236: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
-	39,  // 237: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
-	99,  // 238: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
-	104, // 239: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
-	110, // 240: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
-	114, // 241: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
-	123, // 242: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
-	122, // 243: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
-	122, // 244: skerry.node.v1.NodeService.PurgeRetained:output_type -> skerry.node.v1.UndoRetentionResponse
-	138, // 245: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
-	221, // 246: skerry.node.v1.NodeService.DeleteService:output_type -> skerry.node.v1.DeleteServiceResponse
-	222, // 247: skerry.node.v1.NodeService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
-	126, // 248: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
-	128, // 249: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
-	134, // 250: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
-	136, // 251: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	130, // 252: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
-	140, // 253: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
-	145, // 254: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
-	147, // 255: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
-	149, // 256: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
-	151, // 257: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
-	154, // 258: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
-	44,  // 259: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
-	47,  // 260: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
-	49,  // 261: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
-	223, // 262: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
-	52,  // 263: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
-	71,  // 264: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
-	89,  // 265: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
-	91,  // 266: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
-	93,  // 267: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
-	95,  // 268: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
-	97,  // 269: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
-	83,  // 270: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
-	85,  // 271: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
-	87,  // 272: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
-	224, // 273: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
-	225, // 274: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
-	226, // 275: skerry.node.v1.NodeService.ListEvents:output_type -> skerry.node.v1.ListEventsResponse
-	227, // 276: skerry.node.v1.NodeService.RecordEvent:output_type -> skerry.node.v1.RecordEventResponse
-	228, // 277: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
-	229, // 278: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
-	230, // 279: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
-	231, // 280: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
-	232, // 281: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
-	136, // 282: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	233, // 283: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
-	234, // 284: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
-	156, // 285: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
-	159, // 286: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
-	227, // [227:287] is the sub-list for method output_type
-	167, // [167:227] is the sub-list for method input_type
-	167, // [167:167] is the sub-list for extension type_name
-	167, // [167:167] is the sub-list for extension extendee
-	0,   // [0:167] is the sub-list for field type_name
+	169, // 63: skerry.node.v1.NodeReport.retransmitted:type_name -> skerry.node.v1.NodeReport.RetransmittedEntry
+	3,   // 64: skerry.node.v1.Stall.duty:type_name -> skerry.node.v1.Stall.Duty
+	4,   // 65: skerry.node.v1.BrokenBlock.problem:type_name -> skerry.node.v1.BrokenBlock.Problem
+	60,  // 66: skerry.node.v1.OwnerMemory.standing:type_name -> skerry.node.v1.Standing
+	179, // 67: skerry.node.v1.Standing.markers:type_name -> skerry.cluster.v1.Markers
+	68,  // 68: skerry.node.v1.RetentionReport.questions:type_name -> skerry.node.v1.RetentionQuestion
+	67,  // 69: skerry.node.v1.RetentionReport.undeleted:type_name -> skerry.node.v1.UndeletedObjects
+	66,  // 70: skerry.node.v1.RetentionReport.overdue:type_name -> skerry.node.v1.OverdueData
+	170, // 71: skerry.node.v1.RetentionReport.over_limit:type_name -> skerry.node.v1.RetentionReport.OverLimitEntry
+	65,  // 72: skerry.node.v1.RetentionReport.concerns:type_name -> skerry.node.v1.LimitsConcern
+	5,   // 73: skerry.node.v1.OverdueData.cause:type_name -> skerry.node.v1.OverdueData.Cause
+	6,   // 74: skerry.node.v1.DiskReport.level:type_name -> skerry.node.v1.DiskReport.Level
+	7,   // 75: skerry.node.v1.DiskReport.health:type_name -> skerry.node.v1.DiskReport.Health
+	175, // 76: skerry.node.v1.ClusterStateResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	180, // 77: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
+	72,  // 78: skerry.node.v1.ClusterStateResponse.nodes:type_name -> skerry.node.v1.NodeLiveness
+	73,  // 79: skerry.node.v1.ClusterStateResponse.findings:type_name -> skerry.node.v1.Finding
+	181, // 80: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
+	55,  // 81: skerry.node.v1.NodeLiveness.report:type_name -> skerry.node.v1.NodeReport
+	8,   // 82: skerry.node.v1.Finding.severity:type_name -> skerry.node.v1.Finding.Severity
+	182, // 83: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
+	77,  // 84: skerry.node.v1.OperateRequest.create_groups:type_name -> skerry.node.v1.CreateGroupsAction
+	78,  // 85: skerry.node.v1.OperateRequest.split:type_name -> skerry.node.v1.SplitAction
+	79,  // 86: skerry.node.v1.OperateRequest.merge:type_name -> skerry.node.v1.MergeAction
+	89,  // 87: skerry.node.v1.OperateRequest.transfer_leader:type_name -> skerry.node.v1.TransferLeaderAction
+	183, // 88: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
+	184, // 89: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
+	185, // 90: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
+	80,  // 91: skerry.node.v1.OperateRequest.move:type_name -> skerry.node.v1.MoveAction
+	82,  // 92: skerry.node.v1.OperateRequest.control_operation:type_name -> skerry.node.v1.ControlOperationAction
+	81,  // 93: skerry.node.v1.OperateRequest.remove_group:type_name -> skerry.node.v1.RemoveGroupAction
+	186, // 94: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
+	187, // 95: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
+	188, // 96: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
+	188, // 97: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
+	189, // 98: skerry.node.v1.OperateRequest.delete_until:type_name -> skerry.raftlog.v1.DeletedService
+	76,  // 99: skerry.node.v1.OperateRequest.decommission:type_name -> skerry.node.v1.DecommissionAction
+	75,  // 100: skerry.node.v1.OperateRequest.move_tenant:type_name -> skerry.node.v1.MoveTenantAction
+	190, // 101: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
+	9,   // 102: skerry.node.v1.ControlOperationAction.action:type_name -> skerry.node.v1.ControlOperationAction.Action
+	191, // 103: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
+	192, // 104: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
+	180, // 105: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
+	193, // 106: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
+	177, // 107: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
+	194, // 108: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
+	189, // 109: skerry.node.v1.OperateResponse.recorded_deletion:type_name -> skerry.raftlog.v1.DeletedService
+	10,  // 110: skerry.node.v1.ChangeMembershipRequest.change:type_name -> skerry.node.v1.ChangeMembershipRequest.Change
+	42,  // 111: skerry.node.v1.GroupMembershipResponse.membership:type_name -> skerry.node.v1.Membership
+	195, // 112: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
+	176, // 113: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
+	196, // 114: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
+	197, // 115: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
+	103, // 116: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
+	101, // 117: skerry.node.v1.PollCompactionResponse.due:type_name -> skerry.node.v1.DueWork
+	102, // 118: skerry.node.v1.DueWork.levels:type_name -> skerry.node.v1.DueLevel
+	198, // 119: skerry.node.v1.CompactionStatusRequest.only_jobs:type_name -> metastore.v1.ListCompactionJobsRequest
+	103, // 120: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
+	108, // 121: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
+	109, // 122: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
+	106, // 123: skerry.node.v1.CompactionStatusResponse.merging:type_name -> skerry.node.v1.MergeStatus
+	57,  // 124: skerry.node.v1.CompactionStatusResponse.stalls:type_name -> skerry.node.v1.Stall
+	107, // 125: skerry.node.v1.MergeStatus.tenants:type_name -> skerry.node.v1.TenantMerging
+	199, // 126: skerry.node.v1.JobInfo.job:type_name -> metastore.v1.CompactionJob
+	112, // 127: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
+	171, // 128: skerry.node.v1.ListTombstonesResponse.deleted_tenants:type_name -> skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
+	189, // 129: skerry.node.v1.ListTombstonesResponse.deleted_services:type_name -> skerry.raftlog.v1.DeletedService
+	200, // 130: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
+	125, // 131: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
+	125, // 132: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
+	68,  // 133: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
+	116, // 134: skerry.node.v1.PlanRetentionResponse.periods:type_name -> skerry.node.v1.RetentionPeriods
+	114, // 135: skerry.node.v1.PlanRetentionResponse.tenants:type_name -> skerry.node.v1.TenantRetention
+	117, // 136: skerry.node.v1.RetentionPeriods.tenants:type_name -> skerry.node.v1.TenantPeriod
+	201, // 137: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
+	119, // 138: skerry.node.v1.ApproveRetentionRequest.baselines:type_name -> skerry.node.v1.SizeBaselines
+	120, // 139: skerry.node.v1.SizeBaselines.tenants:type_name -> skerry.node.v1.SizeBaseline
+	202, // 140: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
+	68,  // 141: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
+	11,  // 142: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
+	172, // 143: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	203, // 144: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
+	204, // 145: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
+	133, // 146: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
+	132, // 147: skerry.node.v1.TransferStatusResponse.full:type_name -> skerry.node.v1.FullOutboxes
+	172, // 148: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	200, // 149: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
+	205, // 150: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
+	172, // 151: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	206, // 152: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
+	1,   // 153: skerry.node.v1.RemoveBlocksRequest.cause:type_name -> skerry.node.v1.RemovalCause
+	207, // 154: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
+	172, // 155: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	208, // 156: skerry.node.v1.DeleteTenantResponse.recording:type_name -> skerry.node.v1.Recording
+	142, // 157: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
+	143, // 158: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
+	144, // 159: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
+	144, // 160: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
+	153, // 161: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	153, // 162: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	158, // 163: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
+	161, // 164: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
+	209, // 165: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
+	162, // 166: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
+	106, // 167: skerry.node.v1.MergeScan.counts:type_name -> skerry.node.v1.MergeStatus
+	189, // 168: skerry.node.v1.NodeReport.UnappliedDeletionsEntry.value:type_name -> skerry.raftlog.v1.DeletedService
+	12,  // 169: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
+	14,  // 170: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
+	16,  // 171: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
+	16,  // 172: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
+	19,  // 173: skerry.node.v1.NodeService.QueryStreams:input_type -> skerry.node.v1.QueryStreamsRequest
+	23,  // 174: skerry.node.v1.NodeService.QueryGroups:input_type -> skerry.node.v1.QueryGroupsRequest
+	30,  // 175: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
+	32,  // 176: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
+	34,  // 177: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
+	36,  // 178: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
+	38,  // 179: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
+	99,  // 180: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
+	104, // 181: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
+	110, // 182: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
+	113, // 183: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
+	118, // 184: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
+	121, // 185: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
+	122, // 186: skerry.node.v1.NodeService.PurgeRetained:input_type -> skerry.node.v1.PurgeRetainedRequest
+	138, // 187: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
+	210, // 188: skerry.node.v1.NodeService.DeleteService:input_type -> skerry.node.v1.DeleteServiceRequest
+	211, // 189: skerry.node.v1.NodeService.ListServiceDeletions:input_type -> skerry.node.v1.ListServiceDeletionsRequest
+	126, // 190: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
+	128, // 191: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
+	134, // 192: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
+	136, // 193: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	130, // 194: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
+	140, // 195: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
+	145, // 196: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
+	147, // 197: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
+	149, // 198: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
+	151, // 199: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
+	154, // 200: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
+	43,  // 201: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
+	46,  // 202: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
+	48,  // 203: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
+	50,  // 204: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
+	51,  // 205: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
+	70,  // 206: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
+	74,  // 207: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
+	91,  // 208: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
+	93,  // 209: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
+	95,  // 210: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
+	97,  // 211: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
+	83,  // 212: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
+	85,  // 213: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
+	87,  // 214: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
+	212, // 215: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
+	213, // 216: skerry.node.v1.NodeService.Activity:input_type -> skerry.node.v1.ActivityRequest
+	214, // 217: skerry.node.v1.NodeService.ListEvents:input_type -> skerry.node.v1.ListEventsRequest
+	215, // 218: skerry.node.v1.NodeService.RecordEvent:input_type -> skerry.node.v1.Event
+	216, // 219: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
+	217, // 220: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
+	218, // 221: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
+	219, // 222: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
+	220, // 223: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
+	136, // 224: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	221, // 225: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
+	222, // 226: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
+	156, // 227: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
+	159, // 228: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
+	13,  // 229: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
+	15,  // 230: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
+	18,  // 231: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
+	25,  // 232: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
+	21,  // 233: skerry.node.v1.NodeService.QueryStreams:output_type -> skerry.node.v1.QueryStreamsResponse
+	24,  // 234: skerry.node.v1.NodeService.QueryGroups:output_type -> skerry.node.v1.QueryGroupsResponse
+	31,  // 235: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
+	33,  // 236: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
+	35,  // 237: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
+	37,  // 238: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
+	39,  // 239: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
+	100, // 240: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
+	105, // 241: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
+	111, // 242: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
+	115, // 243: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
+	124, // 244: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
+	123, // 245: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
+	123, // 246: skerry.node.v1.NodeService.PurgeRetained:output_type -> skerry.node.v1.UndoRetentionResponse
+	139, // 247: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
+	223, // 248: skerry.node.v1.NodeService.DeleteService:output_type -> skerry.node.v1.DeleteServiceResponse
+	224, // 249: skerry.node.v1.NodeService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
+	127, // 250: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
+	129, // 251: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
+	135, // 252: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
+	137, // 253: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	131, // 254: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
+	141, // 255: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
+	146, // 256: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
+	148, // 257: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
+	150, // 258: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
+	152, // 259: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
+	155, // 260: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
+	44,  // 261: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
+	47,  // 262: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
+	49,  // 263: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
+	225, // 264: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
+	52,  // 265: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
+	71,  // 266: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
+	90,  // 267: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
+	92,  // 268: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
+	94,  // 269: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
+	96,  // 270: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
+	98,  // 271: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
+	84,  // 272: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
+	86,  // 273: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
+	88,  // 274: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
+	226, // 275: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
+	227, // 276: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
+	228, // 277: skerry.node.v1.NodeService.ListEvents:output_type -> skerry.node.v1.ListEventsResponse
+	229, // 278: skerry.node.v1.NodeService.RecordEvent:output_type -> skerry.node.v1.RecordEventResponse
+	230, // 279: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
+	231, // 280: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	232, // 281: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
+	233, // 282: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
+	234, // 283: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
+	137, // 284: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	235, // 285: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
+	236, // 286: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
+	157, // 287: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
+	160, // 288: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
+	229, // [229:289] is the sub-list for method output_type
+	169, // [169:229] is the sub-list for method input_type
+	169, // [169:169] is the sub-list for extension type_name
+	169, // [169:169] is the sub-list for extension extendee
+	0,   // [0:169] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_node_proto_init() }
@@ -13724,15 +13845,16 @@ func file_node_v1_node_proto_init() {
 		(*OperateRequest_IsolateTenant)(nil),
 		(*OperateRequest_DeleteUntil)(nil),
 		(*OperateRequest_Decommission)(nil),
+		(*OperateRequest_MoveTenant)(nil),
 	}
-	file_node_v1_node_proto_msgTypes[92].OneofWrappers = []any{}
+	file_node_v1_node_proto_msgTypes[93].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_node_proto_rawDesc), len(file_node_v1_node_proto_rawDesc)),
 			NumEnums:      12,
-			NumMessages:   158,
+			NumMessages:   160,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -11,3 +11,6 @@ const (
 	// PlaceFullText starts the error of a backup for which there is no room.
 	PlaceFullText = "the place is full"
 )
+
+// EssentialMethod reports whether Pyroscope cannot store profiles, or cannot show them, without a method of its API.
+func EssentialMethod(name string) bool { return name == "AddBlock" || name == "QueryMetadata" }
