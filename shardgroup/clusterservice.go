@@ -124,7 +124,7 @@ func (s service) Heartbeat(_ context.Context, request *nodev1.HeartbeatRequest) 
 	memory := proto.CloneOf(s.node.bucket.State())
 	memory.Standing = keeper.Standing()
 	return &nodev1.HeartbeatResponse{
-		OwnerMemory: memory, ReadyObstacle: c.ReadyObstacle(request),
+		OwnerMemory: memory, ReadyObstacle: c.ReadyObstacle(request), Sick: c.Sick(request.GetReport()),
 		MapVersion: s.node.cluster.Maps.Version(), Clock: c.Compare(), Silent: c.Silent(), StopObstacle: c.StopObstacle(request.GetReport()),
 	}, nil
 }

@@ -241,6 +241,9 @@ func (n *Node) LeaderUpdated(info raftio.LeaderInfo) { n.host.LeaderUpdated(info
 // Starved reports whether the node has lately waited so long for a CPU that its writes are slow.
 func (n *Node) Starved() bool { return n.disk.report().Starved() }
 
+// Sick reports whether the node lacks CPU time or loses packets, while most other nodes do not.
+func (n *Node) Sick() bool { return n.member.Sick() }
+
 // ID returns the node's identity.
 func (n *Node) ID() string { return n.cluster.ID() }
 

@@ -35,6 +35,9 @@ func (n *Node) report(ctx context.Context) *nodev1.NodeReport {
 		Stalls:       n.stalls(), Adds: adds, SinceAdd: int64(time.Since(lastAdd)),
 	}
 	n.features.recorder.Report(report)
+	if counting, ok := n.options.Transport.(interface{ Retransmitted() map[string]uint32 }); ok {
+		report.Retransmitted = counting.Retransmitted()
+	}
 	sampled := n.features.objects.Undeleted()
 	if report.Retention == nil && len(sampled) > 0 { // A program that supplies the periods reports no retention settings.
 		report.Retention = &nodev1.RetentionReport{}

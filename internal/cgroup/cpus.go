@@ -40,6 +40,23 @@ func CPUPressure(files fs.FS) (percent float64) {
 	return percent
 }
 
+// Throttling returns in how many periods this process's control groups have run under a quota, and in how many of those
+// they used it up. Both versions of control groups count them alike. Of nested groups, the most throttled one counts.
+func Throttling(files fs.FS) (periods, throttled int64) {
+	for _, g := range groups(files, "self", "cpu") {
+		for folder := g.folder; ; folder = path.Dir(folder) {
+			if n := statistic(files, path.Join(folder, "cpu.stat"), "nr_throttled"); n > throttled {
+				throttled = n
+				periods = statistic(files, path.Join(folder, "cpu.stat"), "nr_periods")
+			}
+			if folder == g.mount || folder == "." {
+				break
+			}
+		}
+	}
+	return periods, throttled
+}
+
 // Threads returns the threads of this process's control group and their limit, or 0 for both if there is no limit.
 func Threads(files fs.FS) (used, limit uint64) {
 	for _, g := range groups(files, "self", "pids") {

@@ -56,7 +56,7 @@ func Find(files fs.FS) (Limit, bool) {
 			}
 		}
 		if g.names.above != "" { // needed in a container, where the ancestor groups are not visible
-			least.lower(statistic(files, g.folder, g.names.above), g.folder, g.names)
+			least.lower(statistic(files, path.Join(g.folder, "memory.stat"), g.names.above), g.folder, g.names)
 		}
 	}
 	return least, least.Group != ""
@@ -80,7 +80,7 @@ func (l Limit) Readable() bool {
 // Used returns the memory that counts towards the limit and cannot be reclaimed immediately. It returns 0 if the usage cannot be read.
 func (l Limit) Used() int64 {
 	used := number(l.files, path.Join(l.Group, l.names.usage))
-	return max(0, used-max(0, statistic(l.files, l.Group, l.names.idle)))
+	return max(0, used-max(0, statistic(l.files, path.Join(l.Group, "memory.stat"), l.names.idle)))
 }
 
 // Groups returns the directories of this process's control groups that may limit memory.
@@ -187,9 +187,9 @@ func parse(text string) int64 {
 	return n
 }
 
-// statistic returns a value from a group's memory.stat, or -1 if the key is missing.
-func statistic(files fs.FS, folder, name string) int64 {
-	for _, line := range lines(files, path.Join(folder, "memory.stat")) {
+// statistic returns a value from a file such as memory.stat, or -1 if the key is missing.
+func statistic(files fs.FS, file, name string) int64 {
+	for _, line := range lines(files, file) {
 		if rest, ok := strings.CutPrefix(line, name+" "); ok {
 			return parse(rest)
 		}

@@ -34,8 +34,12 @@ type NodeHealth struct {
 	Eligible bool
 	// MayLead is set if the node can also take leaders.
 	MayLead bool
-	// SlowDisk is set if the node's disk is much slower than most others.
+	// SlowDisk is set if the node's disk is much slower than most others, or if the node is sick.
 	SlowDisk bool
+	// Sick is set if the node lacks CPU time or loses packets, and most others do not.
+	Sick bool
+	// Loss is the percentage of packets that most of the node's links lose, or 0 if they lose few.
+	Loss uint32
 	// Replicas counts the node's replicas that are not leaving. Leaders is the total weight of the groups that the node leads.
 	Replicas, Leaders int
 	// Report is the node's last report, or nil.
@@ -89,7 +93,7 @@ func Judge(p Picture, c Config) Judgement {
 		j.Nodes = append(j.Nodes, NodeHealth{
 			ID: n.id, State: n.state, Alive: n.alive, Dead: n.dead, CutOff: n.cutOff, Silent: n.silent,
 			Eligible: n.eligible(), MayLead: n.eligible() && n.noLeader() == "", SlowDisk: n.slow,
-			Replicas: n.replicas, Leaders: n.leads, Report: n.report,
+			Replicas: n.replicas, Leaders: n.leads, Report: n.report, Sick: n.sick(), Loss: n.loss,
 		})
 	}
 	for _, g := range w.groups {

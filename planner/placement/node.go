@@ -27,8 +27,11 @@ type node struct {
 	cutOff bool
 	// seasoned is set if the node has been reporting, and has kept its leaders, for long enough that balancing may move leaders to it.
 	seasoned bool
-	// slow is set if the disk is much slower than most others. The node then gets leaders and replicas only as a last resort.
+	// slow is set if the node is much slower than most others. The node then gets leaders and replicas only as a last resort.
 	slow bool
+	// throttled is set if a CPU limit makes the node slow. loss is the percentage of packets that it loses, or 0 for few.
+	throttled bool
+	loss      uint32
 	// replicas counts the replicas that stay on the node. The field `load` is the total weight of these replicas, and the field
 	// `leads` is the total weight of the node's leaders.
 	replicas, load, leads int
@@ -142,7 +145,9 @@ func (n *node) noLeader() string {
 		return fmt.Sprintf("the disk of node %s is short of space", n.id)
 	case n.diskStalled():
 		return fmt.Sprintf("the disk of node %s stalls", n.id)
-	case n.slow && n.report.GetDisk().Starved():
+	case n.slow && n.loss > 0:
+		return fmt.Sprintf("node %s loses packets", n.id)
+	case n.sick():
 		return fmt.Sprintf("node %s is starved of CPU", n.id)
 	case n.slow:
 		return fmt.Sprintf("the disk of node %s is slow", n.id)

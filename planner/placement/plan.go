@@ -90,6 +90,8 @@ func newWorld(p Picture, c Config) *world {
 	}
 	slices.SortFunc(w.nodes, func(a, b *node) int { return cmp.Compare(a.id, b.id) })
 	w.compareDisks()
+	w.compareCPUs()
+	w.compareLinks()
 	streams := map[uint64]bool{}
 	for _, r := range p.Map.GetRanges() {
 		if r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM {

@@ -20,6 +20,7 @@ type Factory struct {
 	log        *zap.Logger
 	registerer prometheus.Registerer
 	timeouts   timeouts
+	losses     *losses
 }
 
 var _ config.TransportFactory = (*Factory)(nil)
@@ -30,7 +31,10 @@ func NewFactory(options Options, log *zap.Logger, registerer prometheus.Register
 	if err := options.Validate(); err != nil {
 		return nil, err
 	}
-	return &Factory{options: options.withDefaults(), log: quiet(log), registerer: registerer, timeouts: defaultTimeouts}, nil
+	return &Factory{
+		options: options.withDefaults(), log: quiet(log), registerer: registerer, timeouts: defaultTimeouts,
+		losses: &losses{byTarget: map[string]packets{}},
+	}, nil
 }
 
 // quiet limits the log to ten lines of each kind per minute, so that unknown callers cannot flood it.

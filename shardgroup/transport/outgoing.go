@@ -144,11 +144,12 @@ type link struct {
 	kind      kind
 	raw, conn net.Conn // raw is the TCP connection, and conn adds TLS if configured
 
-	sending  sync.Mutex // guards the four fields below, which both the sending goroutine and the flush timer use
+	sending  sync.Mutex // guards the five fields below, which both the sending goroutine and the flush timer use
 	writer   frameWriter
 	repeats  repeats // recently sent large messages
 	gathered gathered
 	commits  commits
+	counted  packets
 
 	ctx    context.Context // ends with the link; its cause says why
 	cancel context.CancelCauseFunc
@@ -228,6 +229,7 @@ func (l *link) sendBatch(batch raftpb.MessageBatch) error {
 		return nil
 	}
 	batch.Requests = requests
+	l.countPackets()
 	sent, err := l.send(Messages, messagesMethod, &batch, batch.SizeUpperLimit())
 	if sent {
 		l.repeats.sent(requests, time.Now())

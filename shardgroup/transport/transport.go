@@ -34,6 +34,7 @@ type Transport struct {
 	messages   raftio.MessageHandler
 	chunks     raftio.ChunkHandler
 	proposers  proposers
+	losses     *losses
 
 	ctx    context.Context // ends at Close
 	cancel context.CancelFunc
@@ -51,7 +52,7 @@ var _ raftio.ITransport = (*Transport)(nil)
 func newTransport(f *Factory, listen string, self hello, messages raftio.MessageHandler, chunks raftio.ChunkHandler) *Transport {
 	t := &Transport{
 		options: f.options, timeouts: f.timeouts, resolver: dns.Default, log: f.log, registerer: f.registerer, metrics: newMetrics(),
-		listen: listen, self: self, messages: messages, chunks: chunks,
+		listen: listen, self: self, messages: messages, chunks: chunks, losses: f.losses,
 		open: map[string]map[net.Conn]struct{}{incoming: {}, outgoing: {}},
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())

@@ -206,6 +206,21 @@ func (d *Drawing) node(id string, words []string) error {
 			row.Boots = 2
 		case "busy":
 			view.Report.Cpu = &nodev1.CPUReport{Cores: 2, Busy: 1.5}
+		case "idle":
+			view.Report.Cpu = &nodev1.CPUReport{Cores: 2, Busy: 0.5}
+		case "throttled":
+			view.Report.Cpu = &nodev1.CPUReport{Cores: 2, Busy: 2, Throttled: 99}
+		case "retransmits": // NODE:PERCENT,...
+			view.Report.Node = &clusterv1.Node{NodeId: id, RaftAddress: id}
+			view.Report.Retransmitted = map[string]uint32{}
+			for link := range strings.SplitSeq(value, ",") {
+				peer, digits, _ := strings.Cut(link, ":")
+				percent, err := strconv.ParseUint(digits, 10, 32)
+				if err != nil {
+					return err
+				}
+				view.Report.Retransmitted[peer] = uint32(percent)
+			}
 		case "stopping":
 			view.Report.Stopping = true
 		case "asking": // the node wants to stop

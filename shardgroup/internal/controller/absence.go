@@ -1,6 +1,9 @@
 package controller
 
 import (
+	"maps"
+	"slices"
+
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skerrydb/skerry/planner/placement"
@@ -64,4 +67,16 @@ func (c *Controller) ReadyObstacle(request *nodev1.HeartbeatRequest) string {
 		return "the directory cannot be read: " + err.Error()
 	}
 	return placement.ReadyObstacle(picture, c.placement(), request.GetReport().GetNode().GetNodeId())
+}
+
+// Sick reports whether a node should send its clients to other nodes.
+func (c *Controller) Sick(report *nodev1.NodeReport) bool {
+	loses := slices.ContainsFunc(slices.Collect(maps.Values(report.GetRetransmitted())), func(percent uint32) bool { return percent > 0 })
+	if !loses && !report.GetDisk().Starved() && report.GetCpu().GetThrottled() == 0 { // Most heartbeats need no judgement.
+		return false
+	}
+	picture, _, err := c.picture()
+	return err == nil && slices.ContainsFunc(placement.Judge(picture, c.placement()).Nodes, func(n placement.NodeHealth) bool {
+		return n.Sick && n.ID == report.GetNode().GetNodeId()
+	})
 }

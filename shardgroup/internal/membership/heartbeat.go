@@ -140,6 +140,7 @@ func (r *reporter) sendHeartbeat(ctx context.Context) bool {
 				r.answeredStop(answer.GetStopObstacle())
 			}
 			r.readyObstacle.Store(new(answer.GetReadyObstacle()))
+			r.sick.Store(answer.GetSick())
 			r.heard(ctx, id, answer)
 			r.options.Node.Reported(true)
 			return true

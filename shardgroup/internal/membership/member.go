@@ -101,6 +101,7 @@ type common struct {
 	stopObstacles chan string
 	// readyObstacle is the leader's last response to a starting node. It is nil before the first, and stays once it is empty.
 	readyObstacle atomic.Pointer[string]
+	sick          atomic.Bool
 }
 
 // New returns a Member that does nothing until Start is called, and then runs until the given context ends.
@@ -215,6 +216,9 @@ func (m *Member) Found(ctx context.Context, first *clusterv1.RangeMap) error {
 
 // Absent describes the replicas that should run on this node but do not.
 func (m *Member) Absent() []*nodev1.GroupReplica { return m.reconciler.absent() }
+
+// Sick reports whether the directory's leader has judged that other nodes would serve clients better.
+func (m *Member) Sick() bool { return m.sick.Load() }
 
 // Waiting returns an error that explains why the node has no cluster yet.
 func (m *Member) Waiting() error { return m.joiner.waiting() }

@@ -39,6 +39,11 @@ func (h *Host) Describe(ctx context.Context) []*nodev1.GroupReplica {
 				members := h.recentMembership(ctx, g, shard.ConfigChangeIndex)
 				answers[i].Membership = members
 				answers[i].SilentFollowers = g.followers.silent(g.ID, answers[i].GetTerm(), members, g.followerTimeout, time.Now())
+				for id := range members.GetVoters() {
+					if _, silent := answers[i].SilentFollowers[id]; !silent && answers[i].SilentFollowers != nil {
+						answers[i].RespondingVoters = append(answers[i].RespondingVoters, id)
+					}
+				}
 			})
 		}
 	}
