@@ -65,7 +65,7 @@ func (s *server) addPublicAPI() error {
 	s.clients = s.bounded(s.ports.public)
 	nextListener := connections.Turns(s.streams, s.clients)
 	s.public = &api{name: "the public API", renew: func() error {
-		server, err := s.newGRPC(s.clients, certs.Port{Refused: s.router.CountRejected}, options)
+		server, err := s.newGRPC(s.clients, certs.Port{Refused: s.countRefusal}, slices.Concat(s.sendingAway(), options))
 		if err != nil {
 			return err
 		}

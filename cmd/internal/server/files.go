@@ -7,6 +7,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/skerrydb/skerry/cmd/internal/server/connections"
+	"github.com/skerrydb/skerry/internal/reasons"
 )
 
 // filesEnough is the limit of open files below which the process logs a warning.
@@ -37,6 +38,7 @@ func (s *server) bounded(listener net.Listener) *connections.Listener {
 	switch listener {
 	case s.ports.public:
 		options.Port, options.Max, options.Unacked = "grpc.address", s.files.Public, 20*time.Second
+		options.Refused = func(peer net.Addr) { s.router.CountRefused(peer.String(), "", "", reasons.ErrConnectionLimit) }
 	case s.ports.node:
 		options.Port, options.Max = "node.address", s.files.Node
 	case s.ports.admin:

@@ -31,6 +31,8 @@ type clusterNode interface {
 	ClockFault() error
 	// Starved reports whether the node lacks CPU time. Such a node can still serve, but slowly.
 	Starved() bool
+	// Sick reports whether most other nodes would serve clients better.
+	Sick() bool
 	// AwaitStop returns nil once the node can stop without causing any group to lose its quorum.
 	AwaitStop(ctx context.Context) error
 	// Drain transfers the node's leaderships until the context ends.

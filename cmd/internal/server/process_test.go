@@ -265,6 +265,8 @@ type brokenNode struct {
 	ready  error
 	closed bool
 	drains int
+	// public gives the process a public port.
+	sick, public bool
 	// Closing mayStop makes AwaitStop return. waits is closed when AwaitStop has been called.
 	mayStop, waits chan struct{}
 }
@@ -273,6 +275,7 @@ func (n *brokenNode) Service() nodev1.NodeServiceServer  { return n }
 func (n *brokenNode) Ready() error                       { return n.ready }
 func (n *brokenNode) Joined() error                      { return nil }
 func (n *brokenNode) ClockFault() error                  { return nil }
+func (n *brokenNode) Sick() bool                         { return n.sick }
 func (n *brokenNode) Starved() bool                      { return false }
 func (n *brokenNode) Drain(context.Context) error        { n.drains++; return nil }
 func (n *brokenNode) Failed() <-chan error               { return n.failed }
@@ -296,6 +299,9 @@ func startBroken(t *testing.T, node *brokenNode) *server {
 	t.Helper()
 	s := newServer(testSettings(t, config.CommandNode), zap.NewNop())
 	s.node = node
+	if node.public {
+		s.settings.GRPCAddress = "127.0.0.1:0"
+	}
 	err := s.ports.open(s.settings)
 	if err == nil {
 		err = s.shareFiles()

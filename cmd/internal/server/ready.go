@@ -46,7 +46,8 @@ func (w *readyWatch) look(now time.Time, stdout io.Writer) error {
 	if fault != nil && w.ready {
 		w.reconnects = reconnects{} // Only now can a balancer notice, however long calls have been failing.
 	}
-	troubled := fault != nil && w.greeted || s.router.Failing() || s.node != nil && s.node.Starved()
+	slow := s.node != nil && (s.node.Starved() || s.node.Sick())
+	troubled := (fault != nil && w.greeted) || s.router.Failing() || slow
 	if troubled && !s.leaving.Load() && s.public != nil && !s.clients.Empty() && w.reconnects.due(now) && s.clientsCanReturn() {
 		if err := s.askToReconnect(w.failed); err != nil {
 			return err

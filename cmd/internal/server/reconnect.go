@@ -3,10 +3,16 @@ package server
 import (
 	"context"
 	"slices"
+	"strings"
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/peer"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/signpost"
+	"github.com/skerrydb/skerry/internal/reasons"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -68,4 +74,22 @@ func (s *server) askToReconnect(failed chan<- error) error {
 		stopGracefully(ctx, old)
 	})
 	return nil
+}
+
+// sendingAway returns the options for one server of the public port. While the node is sick, that server refuses the
+// first call of each connection. Pyroscope dials the same address again after GOAWAY, and takes another only after an
+// error. A client with one address just retries. A sick node replaces its server every minute, which bounds the set.
+func (s *server) sendingAway() []grpc.ServerOption {
+	var refused sync.Map
+	intercept := func(ctx context.Context, request any, call *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+		if s.node == nil || !s.node.Sick() || !strings.HasPrefix(call.FullMethod, "/metastore.v1.") || signpost.IsCommand(ctx) {
+			return next(ctx, request)
+		}
+		caller, _ := peer.FromContext(ctx)
+		if _, before := refused.LoadOrStore(caller.Addr, true); before {
+			return next(ctx, request)
+		}
+		return nil, reasons.ErrSentAway
+	}
+	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(intercept)}
 }

@@ -12,11 +12,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/cmd/internal/security/access"
 	"github.com/skerrydb/skerry/cmd/internal/security/audit"
 	"github.com/skerrydb/skerry/cmd/internal/security/certs"
+	"github.com/skerrydb/skerry/internal/reasons"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/transport"
@@ -75,12 +78,23 @@ func (s *server) counted(denied func(access.Denial)) func(access.Denial) {
 	}, []string{"call"})
 	s.metrics.MustRegister(calls)
 	return func(denial access.Denial) {
-		if _, known := access.MethodRole(denial.Method); known && strings.HasPrefix(denial.Method, "/metastore.v1.") {
+		if role, known := access.MethodRole(denial.Method); known && strings.HasPrefix(denial.Method, "/metastore.v1.") {
 			calls.WithLabelValues(path.Base(denial.Method)).Inc()
-			s.router.CountDenied(denial.Method) // The gRPC ports are served only once the router exists.
+			// The gRPC ports are served only once the router exists.
+			s.router.CountRefused(denial.Peer, denial.Identity.Name, denial.Method, status.Errorf(codes.PermissionDenied,
+				"%s needs the role %s (%s)", path.Base(denial.Method), role, denial.Reason))
 		}
 		denied(denial)
 	}
+}
+
+// countRefusal counts a failed handshake. A client with a trusted authority's certificate is never a stranger.
+func (s *server) countRefusal(r certs.Refusal) {
+	method := ""
+	if r.Trusted {
+		method = "TLS handshake"
+	}
+	s.router.CountRefused(r.Peer, r.Name, method, reasons.Handshake(r.Reason))
 }
 
 // certificates returns a function that reports the validity of the certificates in use, or nil without TLS.

@@ -33,7 +33,7 @@ func TestFailing(t *testing.T) {
 					time.Sleep(time.Second)
 					b.failures.note(t.Context(), route, nil, status.Error(test.code, "failed"))
 					for range test.successes {
-						b.failures.succeeded(route)
+						b.failures.succeeded(t.Context(), route)
 					}
 				}
 				if b.Failing() != test.want {

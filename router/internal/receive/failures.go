@@ -3,11 +3,9 @@ package receive
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"maps"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -16,6 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/reasons"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/router/internal/fanout"
@@ -41,6 +40,7 @@ type second struct {
 	calls, failed [callKinds]uint64
 	// unserved counts the failed calls that another router might have served.
 	unserved uint64
+	outcomes map[outcome]tally
 }
 
 const (
@@ -61,18 +61,35 @@ type failures struct {
 	tenants, methods []string
 	// limited holds when tenants were last refused at their own limit.
 	limited map[string]time.Time
+	known   map[use]standing
 	started time.Time
 	// seconds is a ring that covers runGap.
 	seconds [runGap/time.Second + 1]second
 }
 
+// now returns the counts of the current second. The caller holds the lock.
+func (f *failures) now() *second {
+	unix := time.Now().Unix()
+	s := &f.seconds[unix%int64(len(f.seconds))]
+	if s.unix != unix {
+		*s = second{unix: unix, outcomes: map[outcome]tally{}}
+	}
+	return s
+}
+
+// secondsIn returns the counts of the last seconds, oldest first. The caller holds the lock.
+func (f *failures) secondsIn(window time.Duration) (recent []*second) {
+	for unix := time.Now().Add(-window).Unix(); unix <= time.Now().Unix(); unix++ {
+		if s := &f.seconds[unix%int64(len(f.seconds))]; s.unix == unix {
+			recent = append(recent, s)
+		}
+	}
+	return recent
+}
+
 // count counts a call that has just ended, and returns the counts of the current second. The caller holds the lock.
 func (f *failures) count(route string, failed bool) *second {
-	now := time.Now().Unix()
-	s := &f.seconds[now%int64(len(f.seconds))]
-	if s.unix != now {
-		*s = second{unix: now}
-	}
+	s := f.now()
 	kind := queries
 	switch route {
 	case metastorev1.IndexService_AddBlock_FullMethodName:
@@ -88,10 +105,12 @@ func (f *failures) count(route string, failed bool) *second {
 }
 
 // succeeded counts a call that the router has served.
-func (f *failures) succeeded(route string) {
+func (f *failures) succeeded(ctx context.Context, route string) {
+	u := use{clientOf(ctx), route}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.count(route, false)
+	f.count(route, false).add(outcome{use: u}, "")
+	f.remember(u)
 }
 
 // addCounts adds the recent calls to a report. A run of failures is not watered down by the successes before it, unless
@@ -106,6 +125,7 @@ func (f *failures) addCounts(report *nodev1.CallFailures) {
 		}
 	}
 	report.Window = int64(window)
+	report.Outcomes = f.outcomesIn(window)
 	report.Adds, report.Queries, report.Polls = counts[adds], counts[queries], counts[polls]
 }
 
@@ -113,47 +133,49 @@ func (f *failures) addCounts(report *nodev1.CallFailures) {
 func (f *failures) countsIn(window time.Duration) (counts [callKinds]*nodev1.CallCount, kinds [callKinds]bool) {
 	for kind := range counts {
 		counts[kind] = &nodev1.CallCount{}
-		for _, s := range f.seconds {
-			if s.unix >= time.Now().Add(-window).Unix() {
-				counts[kind].Calls += s.calls[kind]
-				counts[kind].Failed += s.failed[kind]
-			}
+		for _, s := range f.secondsIn(window) {
+			counts[kind].Calls += s.calls[kind]
+			counts[kind].Failed += s.failed[kind]
 		}
 		kinds[kind] = counts[kind].Calls > 0
 	}
 	return counts, kinds
 }
 
-// tenantLimit matches the errors of the limits that the overrides file can set for a tenant.
-var tenantLimit = regexp.MustCompile(`skerry_max_reads|skerry_max_answer_bytes|skerry_query_timeout`)
-
-// note records the error of a call, unless it is a wrong query. Denied calls and refused blocks count, because they
-// mean that a component of Pyroscope cannot work.
+// note records the error of a call, unless its caller has lost interest.
 func (f *failures) note(ctx context.Context, route string, request any, err error) {
-	atOwnLimit := tenantLimit.MatchString(err.Error())
-	code := status.Code(err)
-	switch deadline, limited := ctx.Deadline(); code {
-	case codes.NotFound, codes.Unimplemented:
-		return
-	case codes.InvalidArgument, codes.ResourceExhausted:
-		timedOut := strings.Contains(err.Error(), nodev1.QueryTimeoutText)
-		if !atOwnLimit && !timedOut && route != metastorev1.IndexService_AddBlock_FullMethodName {
+	if status.Code(err) == codes.Canceled {
+		if deadline, limited := ctx.Deadline(); !limited || time.Until(deadline) > cancelMargin {
 			return
 		}
-	case codes.Canceled:
-		if !limited || time.Until(deadline) > cancelMargin {
-			return
-		}
-		err = errors.New("the client has timed out")
+		err = status.Error(codes.Canceled, "the client has timed out")
 	}
+	u, reason := use{clientOf(ctx), route}, reasons.Of(err)
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	f.fail(u, fmt.Sprintf("%.150s", tenantOf(request)), reason, err)
+}
+
+func messageOf(err error) string {
+	return strings.ToValidUTF8(fmt.Sprintf("%.300s", status.Convert(err).Message()), "?")
+}
+
+// fail counts a failed call under its reason. The caller holds the lock.
+func (f *failures) fail(u use, tenant string, reason reasons.Reason, err error) {
+	route, code := u.route, status.Code(err)
+	if reason.Name == reasons.InvalidRequest && route == metastorev1.IndexService_AddBlock_FullMethodName {
+		reason = reasons.Named(reasons.InvalidBlock) // No person has typed this request, and its profiles are at stake.
+	}
+	f.now().add(outcome{u, reason.Name}, messageOf(err))
+	atOwnLimit := reason.Name == reasons.TenantLimit
+	if reason.Kind == reasons.Intended && !atOwnLimit {
+		return
+	}
 	if fanout.IsOverload(err) {
 		f.refused++
 	} else {
 		f.failed++
 	}
-	tenant := fmt.Sprintf("%.150s", tenantOf(request))
 	if atOwnLimit {
 		f.noteLimited(tenant)
 		return
@@ -170,7 +192,7 @@ func (f *failures) note(ctx context.Context, route string, request any, err erro
 	if !fanout.IsOverload(err) && (code == codes.Unavailable || code == codes.DeadlineExceeded || code == codes.Canceled) {
 		now.unserved++
 	}
-	f.last, f.lastError = time.Now(), fmt.Sprintf("%.300s", status.Convert(err).Message())
+	f.last, f.lastError = time.Now(), messageOf(err)
 	if tenant != "" && len(f.tenants) < runTenants && !slices.Contains(f.tenants, tenant) {
 		f.tenants = append(f.tenants, tenant)
 	}
@@ -190,27 +212,15 @@ func (f *failures) forgetLimited() {
 	maps.DeleteFunc(f.limited, func(_ string, at time.Time) bool { return time.Since(at) > runGap })
 }
 
-// CountDenied counts a denied call as failed.
-func (b *Budget) CountDenied(route string) {
-	b.failures.note(context.Background(), route, nil, status.Error(codes.PermissionDenied, "access control has denied the call: the log names the caller"))
-}
-
-// CountRejected counts a connection that was rejected as a failed call.
-func (b *Budget) CountRejected(reason string) {
-	b.failures.note(context.Background(), "TLS handshake", nil, status.Error(codes.Unauthenticated, reason))
-}
-
 // Failing reports whether many of the recent calls have timed out, or have found their groups unavailable.
 func (b *Budget) Failing() bool {
 	f := &b.failures
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var calls, unserved uint64
-	for _, s := range f.seconds {
-		if s.unix >= time.Now().Add(-failingAfter).Unix() {
-			calls += s.calls[adds] + s.calls[queries] + s.calls[polls]
-			unserved += s.unserved
-		}
+	for _, s := range f.secondsIn(failingAfter) {
+		calls += s.calls[adds] + s.calls[queries] + s.calls[polls]
+		unserved += s.unserved
 	}
 	return f.last.Sub(f.first) >= failingAfter && unserved > 1 && failingShare*unserved >= calls
 }

@@ -60,7 +60,7 @@ func TestCountsNameTheirTime(t *testing.T) {
 				t.Errorf("got %v, want %d of %d in %s", got, failed, calls, window)
 			}
 		}
-		succeed := func() { b.failures.succeeded(add) }
+		succeed := func() { b.failures.succeeded(t.Context(), add) }
 		each(3, succeed, 3*time.Second, 3, 0)
 		each(60, succeed, runGap, 21, 0)
 		each(5, func() { b.failures.note(t.Context(), add, nil, status.Error(codes.Unavailable, "")) }, 4*time.Second, 5, 5)

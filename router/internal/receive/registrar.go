@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/internal/reasons"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
@@ -87,13 +88,14 @@ func (m *method) unary(handler grpc.MethodHandler) grpc.MethodHandler {
 			_, _ = interceptor(context.WithValue(ctx, refusedKey{}, true), request, &grpc.UnaryServerInfo{Server: service, FullMethod: m.route},
 				func(context.Context, any) (any, error) { return nil, err })
 		}
-		unsent := c.refused != nil && !fanout.IsOverload(err) // The caller has not sent a whole, valid request.
+		// A caller that sends no whole, valid request is no Pyroscope. But a limit may refuse Pyroscope's requests too.
+		unsent := c.refused != nil && !fanout.IsOverload(err) && reasons.Of(err).Name != reasons.TooLarge
 		switch {
 		case unsent, m.port.Inner, !strings.HasPrefix(m.route, publicRoutes):
 		case err != nil:
 			m.budget.failures.note(ctx, m.route, c.request, err)
 		default:
-			m.budget.failures.succeeded(m.route)
+			m.budget.failures.succeeded(ctx, m.route)
 		}
 		return response, err
 	}

@@ -105,7 +105,7 @@ func (f forCommands) RegisterService(service *grpc.ServiceDesc, implementation a
 	guarded.Methods = slices.Clone(service.Methods)
 	for i, method := range service.Methods {
 		guarded.Methods[i].Handler = func(server any, ctx context.Context, decode func(any) error, next grpc.UnaryServerInterceptor) (any, error) {
-			if len(metadata.ValueFromIncomingContext(ctx, commandHeader)) == 0 {
+			if !IsCommand(ctx) {
 				return nil, status.Errorf(codes.Unimplemented,
 					"unknown service %s: this port is for nodes and operators; Pyroscope needs the -grpc.address of a router", service.ServiceName)
 			}
@@ -113,4 +113,9 @@ func (f forCommands) RegisterService(service *grpc.ServiceDesc, implementation a
 		}
 	}
 	f.server.RegisterService(&guarded, implementation)
+}
+
+// IsCommand reports whether a call comes from a command of Skerry.
+func IsCommand(ctx context.Context) bool {
+	return len(metadata.ValueFromIncomingContext(ctx, commandHeader)) > 0
 }

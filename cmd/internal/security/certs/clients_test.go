@@ -34,7 +34,11 @@ func newClientPort(t *testing.T) *clientPort {
 
 // connect makes a handshake with a client that shows the certificate. It returns the server's end, or nil if the client is refused.
 func (p *clientPort) connect(pair certstest.Pair) net.Conn {
-	credentials, err := p.GRPC(certs.Port{Refused: func(string) { p.refused++ }})
+	credentials, err := p.GRPC(certs.Port{Refused: func(r certs.Refusal) {
+		if r.Trusted {
+			p.refused++
+		}
+	}})
 	if err != nil {
 		p.t.Fatal(err)
 	}

@@ -1,6 +1,9 @@
 package certs
 
 import (
+	"cmp"
+	"crypto/tls"
+	"errors"
 	"log"
 	"net"
 	"strings"
@@ -49,37 +52,42 @@ func newHandshakes(logger *zap.Logger, set *collectors.Set) handshakes {
 	return h
 }
 
-func (h handshakes) failed(peer, message string) {
+// failed counts and logs a failed handshake. It returns false for one that is ignored.
+func (h handshakes) failed(peer, message string) bool {
 	for _, known := range handshakeReasons {
 		if strings.Contains(message, known.text) {
 			h.failures.WithLabelValues(known.reason).Inc()
 			// The log's rate limit applies to each message text separately. The reason is part of the text, so a flood of failures
 			// with one reason does not hide other reasons. The error is truncated, because the remote client controls parts of it.
 			h.log.Warn("TLS handshake failed: "+known.reason, zap.String("peer", peer), zap.String("error", message[:min(len(message), 500)]))
-			return
+			return true
 		}
 	}
+	return false
 }
 
 // reportingCredentials reports failed handshakes, which gRPC drops silently.
 type reportingCredentials struct {
 	credentials.TransportCredentials
 	reloader *Reloader
-	refused  func(reason string)
+	refused  func(Refusal)
 }
 
 func (c reportingCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	conn, info, err := c.TransportCredentials.ServerHandshake(raw)
-	if err != nil {
-		c.reloader.handshakes.failed(raw.RemoteAddr().String(), err.Error())
-	}
+	failed := err != nil && c.reloader.handshakes.failed(raw.RemoteAddr().String(), err.Error())
 	if c.refused == nil {
 		return conn, info, err
 	}
 	if secured, ok := info.(credentials.TLSInfo); ok && len(secured.State.VerifiedChains) > 0 {
 		conn = c.reloader.clients.connected(conn, secured.State.VerifiedChains[0][0])
-	} else if reason := c.reloader.noteRefusal(err); reason != "" {
-		c.refused(reason)
+	} else if failed {
+		reason := c.reloader.noteRefusal(err)
+		refusal := Refusal{Peer: raw.RemoteAddr().String(), Reason: cmp.Or(reason, err.Error()), Trusted: reason != ""}
+		if shown, ok := errors.AsType[*tls.CertificateVerificationError](err); ok && len(shown.UnverifiedCertificates) > 0 {
+			refusal.Name = shown.UnverifiedCertificates[0].Subject.CommonName
+		}
+		c.refused(refusal)
 	}
 	return conn, info, err
 }

@@ -30,9 +30,17 @@ type Port struct {
 	// Peer, if not nil, is called with each verified client certificate, and rejects the connection by returning an error. It is
 	// not called for clients without a certificate. It may be called concurrently.
 	Peer func(*x509.Certificate) error
-	// Refused, if not nil, makes a gRPC port track its clients' certificates; see Reloader.Clients. It is called with the reason whenever
-	// a certificate of a trusted authority is refused.
-	Refused func(reason string)
+	// Refused, if not nil, makes a gRPC port track its clients' certificates; see Reloader.Clients. It is called for each
+	// failed handshake.
+	Refused func(Refusal)
+}
+
+// Refusal describes a failed handshake.
+type Refusal struct {
+	// Name is what the client's certificate claims, if it has shown one.
+	Peer, Name, Reason string
+	// Trusted is set if a trusted authority has issued that certificate.
+	Trusted bool
 }
 
 // Server returns a TLS config for a listener. Each handshake uses the most recently loaded certificate and CAs. Server fails if

@@ -35,6 +35,8 @@ type Options struct {
 	Unacked time.Duration
 	// IdleLeast overrides the default idleLeast.
 	IdleLeast time.Duration
+	// Refused, if not nil, is called for each connection that is refused.
+	Refused func(peer net.Addr)
 }
 
 // Listener limits the open connections of a port. The server must report which connections are busy; see ServerOptions and ConnState.
@@ -106,6 +108,9 @@ func (l *Listener) Accept() (net.Conn, error) {
 			return c, nil
 		}
 		l.turnedAway.Inc()
+		if l.options.Refused != nil {
+			l.options.Refused(c.peer)
+		}
 		l.log.Error("a port has reached its connection limit: new connections are refused. Look for clients that open too many, "+
 			"or raise the limit of open files. If the port is grpc.address, also raise -limits.max-connections",
 			zap.String("port", l.options.Port), zap.Int("max", l.options.Max), zap.Stringer("from", c.peer))
