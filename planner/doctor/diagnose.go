@@ -30,6 +30,7 @@ func Diagnose(p placement.Picture, operations []*clusterv1.Operation, c placemen
 		return nil
 	}
 	d := &diagnosis{picture: p, Judgement: placement.Judge(p, c), c: c, together: map[string]*common{}}
+	d.gatherSigns()
 	d.nodes()
 	d.clocks()
 	d.certificates()
@@ -64,6 +65,7 @@ type diagnosis struct {
 	findings []*nodev1.Finding
 	together map[string]*common
 	order    []string
+	signs    signs
 }
 
 // common is a finding that several groups share, so that it is reported only once.

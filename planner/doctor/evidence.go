@@ -47,16 +47,19 @@ const (
 	plenty = 10_000
 	// cpuPressureHigh is the percentage of time in which threads may wait for a CPU.
 	cpuPressureHigh = 50
-	// Recent is how far a verdict looks back for starts and events.
+	// Recent is how far a verdict looks back for starts.
 	Recent = 15 * time.Minute
-	// evidenceMax limits the abnormal facts, and the events, in a verdict.
+	// evidenceMax limits the abnormal facts in a verdict.
 	evidenceMax = 8
 )
 
 // addEvidence completes a verdict that knows only a symptom.
 func (s Survey) addEvidence(v *Verdict, findings []*nodev1.Finding, lost []uint64) {
 	v.Unexplained = true
-	v.Remedy = "the cause is not known: start with what is abnormal, and with what happened before: skerry events -since 1h"
+	if v.Code != "calls-failing" {
+		v.Remedy = "start with what is abnormal; if nothing is, check that -raft.address is open between all nodes"
+	}
+	v.Remedy += "; to see what happened before: skerry events -since 1h"
 	lost = slices.DeleteFunc(slices.Clone(lost), func(id uint64) bool { // A group that is being created explains nothing.
 		return id != clusterv1.DirectoryGroup && impact(s.Status.GetMap(), id) == ""
 	})
@@ -92,13 +95,5 @@ func (s Survey) addEvidence(v *Verdict, findings []*nodev1.Finding, lost []uint6
 	}
 	if more := len(v.Evidence) - evidenceMax; more > 0 {
 		v.Evidence = append(v.Evidence[:evidenceMax], fmt.Sprintf("and %d more", more))
-	}
-	// An outage repeats its events, so only the newest of each text is shown.
-	shown := map[string]bool{}
-	for _, e := range slices.Backward(s.Events) {
-		if !shown[e.GetText()] && len(shown) < evidenceMax {
-			shown[e.GetText()] = true
-			v.Before = slices.Insert(v.Before, 0, fmt.Sprintf("%.240s", e.Line()))
-		}
 	}
 }

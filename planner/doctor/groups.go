@@ -18,7 +18,7 @@ func (d *diagnosis) groups() {
 			continue
 		}
 		d.replicas(g)
-		if !d.Settled {
+		if !d.Settled || d.onlyUnheard(g) {
 			continue
 		}
 		switch {
@@ -38,6 +38,16 @@ func (d *diagnosis) groups() {
 			d.redundancy(g)
 		}
 	}
+}
+
+// onlyUnheard reports whether a group has a quorum with the voters whose reports do not arrive, although they run.
+func (d *diagnosis) onlyUnheard(g placement.GroupHealth) bool {
+	unheard := countFunc(g.Replicas, func(r placement.ReplicaHealth) bool { return r.Voter && d.unheard(r.Node) })
+	return unheard > 0 && (d.signs.led[g.ID] || g.Alive+unheard >= g.Quorum)
+}
+
+func (d *diagnosis) unheard(node string) bool {
+	return d.signs.running[node] && slices.ContainsFunc(d.Nodes, func(n placement.NodeHealth) bool { return n.ID == node && !n.Alive })
 }
 
 func (d *diagnosis) noQuorum(g placement.GroupHealth) {
@@ -63,6 +73,8 @@ func (d *diagnosis) noQuorum(g placement.GroupHealth) {
 				"the group stays empty, but does not hold up other work", "nothing; to create a new group instead: skerry groups create")
 			return
 		}
+	} else if slices.ContainsFunc(d.Nodes, func(n placement.NodeHealth) bool { return d.unheard(n.ID) }) {
+		remedy = "other silent nodes run, so these may too: first " + openNodePort
 	} else {
 		remedy += "; if they are lost for good: " + d.recovery() + offerPartial(d.picture.Map, g.ID)
 	}

@@ -21,8 +21,26 @@ func (d *diagnosis) nodes() {
 		d.silence(n)
 		d.cutOff(n)
 		d.disk(n)
+		d.sickness(n)
 		d.reads(n)
 		d.forgotten(n)
+	}
+}
+
+// sickness reports what the kernel counts about a node: throttled periods and retransmitted packets.
+func (d *diagnosis) sickness(n placement.NodeHealth) {
+	consequence := "its requests are slow; it keeps its leaders and clients, because most other nodes are no better off"
+	if n.Sick {
+		consequence = "its requests are slow, so its leaders and clients move to other nodes"
+	}
+	if cpu := n.Report.GetCpu(); n.Alive && cpu.GetThrottled() > 0 && !n.Report.GetDisk().Starved() {
+		d.find(warning, "cpu-starved", "node "+n.ID,
+			fmt.Sprintf("the node is at its CPU limit of %.3g cores, and was throttled in %d %% of the periods", cpu.GetCores(), cpu.GetThrottled()),
+			consequence, "raise the node's CPU limit, or limit the heaviest tenant: skerry tenants -load")
+	}
+	if n.Alive && n.Loss > 0 {
+		d.find(warning, "packet-loss", "node "+n.ID, fmt.Sprintf("%d %% of the packets between this node and the others are lost", n.Loss),
+			consequence, "check the network interface, link and MTU of the node's machine")
 	}
 }
 
@@ -56,6 +74,10 @@ func processors(millicores uint32) float64 { return float64(millicores) / 1000 }
 
 func (d *diagnosis) silence(n placement.NodeHealth) {
 	if n.Alive || !d.Settled || n.State == clusterv1.NodeState_NODE_STATE_LOST {
+		return
+	}
+	if d.signs.running[n.ID] {
+		d.findings = append(d.findings, unreachableFinding(n.ID, "its reports have not reached the directory's leader for "+span(n.Silent)))
 		return
 	}
 	cause := "the node has not reported for " + span(n.Silent)

@@ -10,7 +10,7 @@ import (
 
 // urgent lists the findings that stop a duty, each before those that may follow from it. They come before the other
 // findings of their severity, because a warning that has stood for weeks must not hide them.
-var urgent = strings.Fields(`calls-failing
+var urgent = strings.Fields(`calls-failing client-refused
 	bucket-denied bucket-credentials bucket-clock bucket-region bucket-missing bucket-full bucket-throttled bucket-slow bucket-failing
 	bucket-differs bucket-mirrored bucket-not-owned bucket-owner-missing bucket-owner-unknown deletion-not-recorded dead-letters-unseen
 	other-metastore adds-by-dead-letters adds-stopped dead-letters-late

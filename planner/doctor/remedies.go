@@ -18,7 +18,7 @@ func (d *diagnosis) recovery() string {
 	var lost []string
 	for _, g := range d.Groups {
 		switch {
-		case g.Creating || !beyondQuorum(g):
+		case g.Creating || !beyondQuorum(g) || d.onlyUnheard(g):
 		case g.ID == clusterv1.DirectoryGroup:
 			return "skerry recover -from HOST:PORT, with the -node.address of a surviving node"
 		default:

@@ -2,9 +2,7 @@ package doctor
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -79,24 +77,6 @@ func (s Survey) responds(group uint64) bool {
 	return slices.Contains(s.Status.GetServingGroups(), group)
 }
 
-var groupID = regexp.MustCompile(`\b\d+\b`)
-
-// checkOutages corrects the findings that infer an outage from the layout, if all their groups have passed a probe.
-func (d *review) checkOutages() {
-	for i, f := range d.findings {
-		failed := slices.ContainsFunc(groupID.FindAllString(f.GetSubject(), -1), func(text string) bool {
-			id, _ := strconv.ParseUint(text, 10, 64)
-			return !slices.Contains(d.Status.GetServingGroups(), id)
-		})
-		if (f.GetCode() == "no-quorum" || f.GetCode() == "no-leader") && !failed {
-			d.findings[i] = &nodev1.Finding{ // a copy, because the survey must stay as it is
-				Severity: warning, Code: f.Code, Subject: f.Subject, Cause: f.Cause, Command: f.Command,
-				Consequence: "none so far: a probe through this router has succeeded",
-			}
-		}
-	}
-}
-
 // addOutage says who is affected while groups that own ranges do not respond.
 func (s Survey) addOutage(v *Verdict, lost []uint64) {
 	m, counted := s.Status.GetMap(), s.results()
@@ -160,9 +140,13 @@ func (s Survey) addFailures(v *Verdict) {
 	}
 	v.Measured = counts
 	v.AddsFail, v.QueriesFail = counted.adds.failed > 0, counted.queries.failed > 0
-	if v.Code == "" || v.Code == "calls-failing" || slices.Contains(symptoms, v.Code) {
+	switch failures := s.outcomes().where(isFailure); {
+	case v.Code == "calls-failing" && v.Level == Critical: // The finding says that all fail.
+	case v.Code == "calls-failing" && len(failures) > 0:
+		v.Effect = effect + ": " + v.Effect
+	case v.Code == "", v.Code == "calls-failing", slices.Contains(symptoms, v.Code):
 		v.Effect = effect
-	} else {
+	default:
 		v.Effect = effect + "; " + v.Effect
 	}
 }

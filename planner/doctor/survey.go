@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/reasons"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -30,7 +31,7 @@ type Survey struct {
 	Transfers    *adminv1.TransferStatusResponse
 	Compaction   *adminv1.CompactionStatusResponse
 	Activity     *adminv1.GetActivityResponse
-	// Events holds the latest events, oldest first. Only a verdict that is unexplained needs them.
+	// Deprecated: Events is ignored, because verdicts no longer list events.
 	Events []*nodev1.Event
 	// Later holds the result of a second check, which is made only if the first check found an outdated copy of the cluster map.
 	Later *LaterLook
@@ -77,6 +78,7 @@ func (s Survey) Findings() []*nodev1.Finding {
 	d.examineCompaction()
 	d.examineMaps()
 	d.examineCalls()
+	d.examineStrangers()
 	return d.findings
 }
 
@@ -172,7 +174,9 @@ func (d *review) examineNodes() {
 			Consequence: "each group on this node is missing a replica; a group that loses its quorum becomes unavailable",
 			Command:     "check that the node is running, and that the router can reach the node's address; see: skerry nodes",
 		}
-		if live.GetAlive() {
+		if d.signs().running[node.GetNodeId()] {
+			finding = unreachableFinding(node.GetNodeId(), "the router cannot call it: "+node.GetError())
+		} else if live.GetAlive() {
 			// The directory considers the node alive, but it takes a few seconds to notice a failure, so the node may have just died.
 			finding.Consequence = fmt.Sprintf(
 				"the node was alive %s ago: if it is still running, this router cannot reach it, and other nodes pass calls on to it",
@@ -182,10 +186,7 @@ func (d *review) examineNodes() {
 	}
 }
 
-// callsFailing is how long calls must keep failing to be reported. It is longer than an election takes.
-const callsFailing = 10 * time.Second
-
-// examineCalls reports calls that keep failing, so that a cause which no other check detects is not shown as healthy (invariant never-green-by-mistake).
+// examineCalls reports what the routers know about their clients.
 func (d *review) examineCalls() {
 	for _, failures := range d.callFailures() {
 		if host := failures.GetOtherMetastore(); host != "" {
@@ -205,23 +206,12 @@ func (d *review) examineCalls() {
 		for _, tenant := range failures.GetLimitedTenants() {
 			d.find(&nodev1.Finding{
 				Severity: info, Code: "tenant-limited", Subject: fmt.Sprintf("tenant %q", tenant),
-				Cause: "the tenant's queries reach a limit of their number, time or size", Consequence: "some of its queries fail; other tenants are not affected",
-				Command: "nothing, if that is intended; otherwise raise the limit in the overrides file: the queries' errors say which",
+				Cause: reasons.Named(reasons.TenantLimit).Text, Consequence: "some of its queries fail; other tenants are not affected",
+				Command: reasons.Named(reasons.TenantLimit).Remedy,
 			})
 		}
-		if lasting := time.Duration(failures.GetLasting()); lasting >= callsFailing {
-			cause := fmt.Sprintf("calls have been failing for %s; the last error was: %s", span(lasting), failures.GetLastError())
-			if tenants := failures.GetTenants(); len(tenants) > 0 {
-				cause += fmt.Sprintf("; among the tenants are %q", tenants)
-			}
-			consequence := "some queries or adds fail"
-			if methods := failures.GetMethods(); len(methods) > 0 {
-				consequence += " (" + strings.Join(methods, ", ") + ")"
-			}
-			d.find(&nodev1.Finding{
-				Severity: warning, Code: "calls-failing", Subject: "cluster",
-				Cause: cause, Consequence: consequence, Command: "fix the other findings first; if there are none, read the routers' logs",
-			})
+		if time.Duration(failures.GetLasting()) >= callsFailing {
+			d.find(d.failingFinding(failures))
 		}
 	}
 }

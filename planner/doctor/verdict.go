@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/skerrydb/skerry/internal/reasons"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -36,9 +37,11 @@ type Verdict struct {
 	// AddsFail and QueriesFail are set if Effect says that such calls fail. Measured gives the counts and probes behind that.
 	AddsFail, QueriesFail bool
 	Measured              string
-	// Unexplained is set if only a symptom is known. Evidence then lists what is abnormal, and Before the latest events.
-	Unexplained      bool
-	Evidence, Before []string
+	// Unexplained is set if only a symptom is known. Evidence then lists what is abnormal.
+	Unexplained bool
+	Evidence    []string
+	// Deprecated: Before is always empty.
+	Before []string
 }
 
 // Verdict summarizes the survey and its findings in one headline.
@@ -46,6 +49,11 @@ func (s Survey) Verdict() Verdict {
 	findings := Fold(s.Findings())
 	isFailing := func(f *nodev1.Finding) bool { return f.GetCode() == "calls-failing" }
 	slices.SortStableFunc(findings, CompareFindings)
+	reason, _ := s.outcomes().where(isFailure).commonest()
+	vague := reason.Kind != reasons.Cause
+	if vague && len(findings) > 1 && isFailing(findings[0]) && findings[1].GetSeverity() == critical {
+		slices.Reverse(findings[:2]) // The other critical finding is the likely cause.
+	}
 	v := Verdict{Level: Good, Cause: "the cluster is healthy", Effect: "nothing needs to be done"}
 	if len(findings) > 0 && findings[0].GetSeverity() >= warning {
 		v = verdictOf(findings[0])
@@ -56,8 +64,12 @@ func (s Survey) Verdict() Verdict {
 		return v
 	}
 	lost := s.unavailable()
-	// Nodes that are down or have a full disk are reported as the cause, unless a critical finding names an unrelated cause.
-	if nodes := s.nodesVerdict(); nodes.Cause != "" && (v.Level != Critical || v.Code == "disk-full" || slices.Contains(symptoms, v.Code)) {
+	// Nodes that are down or have a full disk are reported as the cause, unless a finding names an unrelated cause.
+	unrelated := v.Level == Critical && v.Code != "disk-full" && !slices.Contains(symptoms, v.Code)
+	if v.Code == "calls-failing" {
+		unrelated = !vague && !hasCode(findings, "disk-full", "no-quorum")
+	}
+	if nodes := s.nodesVerdict(); nodes.Cause != "" && !unrelated {
 		nodes.Level, nodes.Effect = Warning, "queries and adds still work, with less redundancy"
 		if v.Level == Critical {
 			nodes.Level = Critical
@@ -72,7 +84,7 @@ func (s Survey) Verdict() Verdict {
 		}
 		v = nodes
 	}
-	isSymptom := v.Code == "calls-failing" || v.Level == Critical && slices.Contains(symptoms, v.Code)
+	isSymptom := (v.Code == "calls-failing" && vague) || (v.Level == Critical && slices.Contains(symptoms, v.Code))
 	if isSymptom {
 		s.addEvidence(&v, findings, lost)
 	}
@@ -115,8 +127,8 @@ func verdictOf(f *nodev1.Finding) Verdict {
 
 // nodesVerdict returns the cause and the remedy for nodes that are down. If none is down, it does so for nodes with a full disk.
 func (s Survey) nodesVerdict() Verdict {
-	var down, full []string
-	all, state := 0, "down"
+	var down, closed, full []string
+	all, state, signs := 0, "down", s.signs()
 	for _, node := range s.Status.GetMap().GetNodes() {
 		id := node.GetNodeId()
 		at := slices.IndexFunc(s.Status.GetNodes(), func(n *adminv1.NodeStatus) bool { return n.GetNodeId() == id })
@@ -128,7 +140,9 @@ func (s Survey) nodesVerdict() Verdict {
 		if node.GetZone() != "" {
 			name += ", zone " + node.GetZone()
 		}
-		if status := s.Status.GetNodes()[at]; status.GetError() != "" {
+		if status := s.Status.GetNodes()[at]; status.GetError() != "" && signs.running[id] {
+			closed = append(closed, name)
+		} else if status.GetError() != "" {
 			down = append(down, name)
 			if s.liveness(id).GetAlive() {
 				state = "unreachable from this router"
@@ -146,6 +160,13 @@ func (s Survey) nodesVerdict() Verdict {
 	}
 	if len(down) == 0 {
 		state, v = "out of disk space", Verdict{Nodes: full, Remedy: "free space on the listed nodes, or enlarge their disks; the replicas then resume by themselves"}
+	}
+	if len(v.Nodes) == 0 {
+		state = "running, but unreachable from this router"
+		v = Verdict{Nodes: closed, Remedy: openNodePort}
+	} else if len(down) > 0 && len(closed) > 0 { // The others may run too.
+		state = "unreachable from this router"
+		v = Verdict{Nodes: append(closed, down...), Remedy: openNodePort + "; start those that do not run"}
 	}
 	if n := len(v.Nodes); n > 0 {
 		v.Cause = fmt.Sprintf("%d of %s %s %s", n, count(all, "node"), []string{"are", "is"}[one(n == 1)], state)

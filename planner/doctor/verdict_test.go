@@ -140,10 +140,9 @@ func TestUnknownCauseShowsEvidence(t *testing.T) {
 		CpuPressure: 80, Uptime: int64(time.Hour), MemoryBytes: 1 << 30, MemoryLimitBytes: 2 << 30,
 		Resources: []*nodev1.Resource{{Name: "inodes", Used: 990, Limit: 1000}, {Name: "files", Used: 9_500_000, Limit: 10_000_000}, {}},
 	}}}}
-	s.Events = []*nodev1.Event{{Text: "elected"}, {Text: "paused"}, {Text: "elected"}}
 	v := s.Verdict()
 	want := []string{"node a: in use are 990 of 1000 inodes", "node a: threads wait for a CPU 80 % of the time"}
-	if !v.Unexplained || !slices.Equal(v.Evidence, want) || len(v.Before) != 2 || strings.Contains(v.Cause+v.Remedy, "network") {
+	if !v.Unexplained || !slices.Equal(v.Evidence, want) || strings.Contains(v.Cause+v.Remedy, "network") {
 		t.Errorf("got %+v", v)
 	}
 	s.Status.Nodes[1].Disk = &nodev1.DiskReport{Health: nodev1.DiskReport_HEALTH_SLOW, Sync: int64(700 * time.Millisecond)}

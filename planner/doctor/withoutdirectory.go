@@ -20,14 +20,17 @@ func WithoutDirectory(m *clusterv1.Map, statuses []*adminv1.NodeStatus, reason s
 	alive, full, led := map[string]bool{}, map[string]bool{}, map[uint64]bool{}
 	disks := map[string]*nodev1.DiskReport{}
 	var silent []*nodev1.Finding
+	signs := signsOf(m.Proto(), statuses)
 	for i, node := range m.Proto().GetNodes() {
 		answer, id := statuses[i], node.GetNodeId()
 		alive[id] = answer.GetError() == ""
-		if !alive[id] && node.GetState() != clusterv1.NodeState_NODE_STATE_REMOVED {
+		if !alive[id] && signs.running[id] {
+			silent = append(silent, unreachableFinding(id, "the router cannot call it at "+whereIs(node)+": "+answer.GetError()))
+		} else if !alive[id] && node.GetState() != clusterv1.NodeState_NODE_STATE_REMOVED {
 			silent = append(silent, &nodev1.Finding{
 				Severity: warning, Code: "node-silent", Subject: "node " + id,
 				Cause:       "the router cannot reach the node at " + whereIs(node) + ": " + answer.GetError(),
-				Consequence: "the node's replicas count as lost until the node responds again",
+				Consequence: "the node's replicas count as missing until the node responds again",
 				Command:     "start the node again, or fix its network",
 			})
 		}
@@ -50,7 +53,11 @@ func WithoutDirectory(m *clusterv1.Map, statuses []*adminv1.NodeStatus, reason s
 		switch {
 		case len(nodes) > 0:
 		case id == clusterv1.DirectoryGroup:
-			findings = append(findings, directoryFinding(m, alive, full, reason))
+			f := directoryFinding(m, alive, full, reason)
+			if signs.led[id] && hasCode(silent, "node-unreachable") {
+				f.Command = "the directory has a quorum: " + openNodePort
+			}
+			findings = append(findings, f)
 		case !led[id]:
 			up, remedy := members(m, group, alive, full)
 			cause := fmt.Sprintf("none of the reachable replicas knows a leader; %d of %d nodes answer", up, len(group.GetReplicas()))

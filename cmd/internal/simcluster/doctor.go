@@ -40,6 +40,9 @@ func (c *cluster) warnings(ctx context.Context) ([]*nodev1.Finding, error) {
 // RuleHeadline is broken by a claim of failures that did not happen, and by silence about those that did.
 const RuleHeadline Rule = "doctor says whose calls fail"
 
+// RuleRecovery is the invariant no-recovery-for-a-group-that-commits.
+const RuleRecovery Rule = "doctor offers no recovery for a group that commits"
+
 // judgeHeadlines runs doctor during and after faults of any kind, and compares its headline with what the clients saw.
 func (s *simulation) judgeHeadlines(ctx context.Context) {
 	for sleep(ctx, rand.N(10*time.Second)) {
@@ -48,7 +51,9 @@ func (s *simulation) judgeHeadlines(ctx context.Context) {
 		if !faulty {
 			continue
 		}
-		c, began := s.live.Load(), time.Now()
+		c := s.live.Load()
+		judgeRecovery := history.WatchQuorums(ctx, c.admin)
+		began := time.Now()
 		// No reader may query during a short fault, so a query of all groups runs beside doctor's own probe.
 		var witness sync.WaitGroup
 		witness.Go(func() {
@@ -58,9 +63,13 @@ func (s *simulation) judgeHeadlines(ctx context.Context) {
 		})
 		found, err := survey.Take(ctx, &cliclient.Client{Timeout: commandTimeout}, c.conn, 2*time.Second)
 		witness.Wait()
+		ended := time.Now()
+		if err := judgeRecovery(fmt.Sprint(found.Findings())); err != nil {
+			s.model.locked(func() { s.model.violate(RuleRecovery, err.Error(), nil) })
+		}
 		v := found.Verdict()
 		claim := history.Claim{
-			Router: c.router.address, Began: began, Ended: time.Now(), AddsFail: v.AddsFail, QueriesFail: v.QueriesFail,
+			Router: c.router.address, Began: began, Ended: ended, AddsFail: v.AddsFail, QueriesFail: v.QueriesFail,
 			Text: v.Cause + "; " + v.Effect + "; " + v.Measured,
 		}
 		if err != nil || !sleep(ctx, history.ClaimDelay) {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 )
@@ -21,13 +22,15 @@ type Network struct {
 	links     map[*link]bool
 	listeners []net.Listener
 	closed    bool
+	// barred lists the hosts that may not connect, by advertised address.
+	barred map[string][]string
 
 	running sync.WaitGroup // the goroutines of listeners and links
 }
 
 // New returns a network without hosts. Close must be called.
 func New() *Network {
-	return &Network{hosts: map[netip.Addr]string{}, paths: map[Flow]*path{}, links: map[*link]bool{}}
+	return &Network{hosts: map[netip.Addr]string{}, paths: map[Flow]*path{}, links: map[*link]bool{}, barred: map[string][]string{}}
 }
 
 // Name assigns a host name to a source IP. A host without a name is identified by its IP.
@@ -84,7 +87,7 @@ func (n *Network) admit(conn *net.TCPConn, host, target string) {
 	}
 	out, _ := l.outPath.get()
 	back, _ := l.backPath.get()
-	if n.closed || len(n.links) >= maxLinks || out.Mode == Reset || out.Mode == Refuse || back.Mode == Reset {
+	if n.closed || n.isBarred(l) || len(n.links) >= maxLinks || out.Mode == Reset || out.Mode == Refuse || back.Mode == Reset {
 		l.reset()
 		return
 	}
@@ -138,10 +141,27 @@ func (n *Network) OneWay(from, to []string) {
 	}
 }
 
+// Bar closes one advertised address to some hosts, as a firewall would.
+func (n *Network) Bar(advertised string, hosts []string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.barred[advertised] = hosts
+	for l := range n.links {
+		if n.isBarred(l) {
+			l.reset()
+		}
+	}
+}
+
+func (n *Network) isBarred(l *link) bool {
+	return slices.Contains(n.barred[l.caller.LocalAddr().String()], l.out.From)
+}
+
 // Heal removes all rules. Data that was held is now delivered.
 func (n *Network) Heal() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	clear(n.barred)
 	for _, p := range n.paths {
 		p.set(Rule{})
 	}

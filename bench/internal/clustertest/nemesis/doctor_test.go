@@ -7,14 +7,24 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
 	"github.com/skerrydb/skerry/bench/internal/clustertest/nemesis"
 	"github.com/skerrydb/skerry/internal/history"
 	"github.com/skerrydb/skerry/internal/retry"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 )
 
 // judgeDoctor runs skerry doctor again and again until the context ends, and compares each headline with what the
 // clients saw. Routers of an earlier release count no calls, so it waits for the end of an upgrade.
 func judgeDoctor(ctx context.Context, t *testing.T, binary, router string, n *nemesis.Nemesis, calls *history.Calls) {
+	conn, err := grpc.NewClient(router, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		t.Error(err)
+		return
+	}
+	defer conn.Close()
 	var waiting []history.Claim
 	judged, failures := 0, 0
 	for retry.Pause(ctx, 2*time.Second) {
@@ -30,6 +40,7 @@ func judgeDoctor(ctx context.Context, t *testing.T, binary, router string, n *ne
 		if n.Upgrading() {
 			continue
 		}
+		judgeRecovery := history.WatchQuorums(ctx, adminv1.NewAdminServiceClient(conn))
 		began := time.Now()
 		output, _ := exec.CommandContext(ctx, binary, "doctor", "-addr", router, "-o", "json").Output() // It fails in an outage.
 		var diagnosis struct {
@@ -47,6 +58,9 @@ func judgeDoctor(ctx context.Context, t *testing.T, binary, router string, n *ne
 			Router: router, Began: began, Ended: time.Now(), AddsFail: h.AddsFail, QueriesFail: h.QueriesFail,
 			Text: h.Cause + "; " + h.Effect + "; " + h.Measured,
 		})
+		if err := judgeRecovery(string(output)); err != nil {
+			t.Errorf("at %s: %v", began.UTC().Format(time.TimeOnly), err)
+		}
 	}
 	t.Logf("%d headlines of doctor were judged; %d of them said that calls fail", judged, failures)
 }

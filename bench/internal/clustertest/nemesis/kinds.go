@@ -63,6 +63,7 @@ func kinds() []kind {
 		{name: "partition one way", class: network, least: 500 * ms, most: 6 * second, strike: oneWay},
 		{name: "bridge", class: network, least: 500 * ms, most: 6 * second, strike: bridge},
 		{name: "cut router off", class: network, least: 500 * ms, most: 4 * second, strike: cutRouterOff},
+		{name: "node port closed", class: network, least: 4 * second, most: 10 * second, strike: closeNodePorts},
 		{name: "slow network", class: network, least: second, most: 5 * second, strike: slowNetwork},
 		{name: "reset connections", class: network, least: 0, most: 100 * ms, strike: resetConnections},
 		{name: "leaked connections", class: network, least: second, most: 5 * second, strike: leakConnections},
@@ -202,6 +203,14 @@ func cutRouterOff(_ context.Context, n *Nemesis) (string, func() error, error) {
 		n.cluster.Network.Partition(router, hosts(hit))
 	}
 	return names(hit), n.heal, nil
+}
+
+// closeNodePorts keeps the nodes from calling each other, while Raft goes on.
+func closeNodePorts(_ context.Context, n *Nemesis) (string, func() error, error) {
+	for _, node := range n.members() {
+		n.cluster.Network.Bar(node.Advertised(), hosts(n.members()))
+	}
+	return "all nodes", n.heal, nil
 }
 
 // slowNetwork delays the traffic from one node to all others.

@@ -65,11 +65,6 @@ func (d *collector) examine() error {
 	if err := d.askBacklogs(); err != nil {
 		return err
 	}
-	if d.survey.Verdict().Unexplained { // Older routers have no events, so an error is ignored.
-		request := &nodev1.ListEventsRequest{Since: time.Now().Add(-diagnosis.Recent).UnixNano()}
-		listed, _ := client.Call(d.ctx, d.client, d.admin().ListEvents, request)
-		d.survey.Events = listed.GetEvents()
-	}
 	return d.askMapsAgain()
 }
 

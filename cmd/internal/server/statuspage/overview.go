@@ -6,6 +6,7 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/findings"
@@ -55,7 +56,6 @@ func (p *Pages) overview(ctx context.Context, f *frame) overviewView {
 	lastHour := call(ctx, p.admin.ListEvents, &nodev1.ListEventsRequest{Since: since, Limit: nodev1.EventsMax})
 	found := p.survey(ctx)
 	listed, _ := lastHour() // The tab Events reports errors.
-	found.Events = listed.GetEvents()
 	m := found.Status.GetMap()
 	readable := f.readable(m)
 	v := overviewView{Verdict: f.headline(found.Verdict(), m), Cards: cardsOf(found.Findings(), f.Details, readable), Cluster: m.GetCluster()}
@@ -147,17 +147,19 @@ func (f *frame) readable(m *clusterv1.RangeMap) func(string) string {
 // headline prepares a verdict for display. A viewer who may not see details gets no text that can contain a tenant name.
 func (f *frame) headline(v diagnosis.Verdict, m *clusterv1.RangeMap) diagnosis.Verdict {
 	if !f.Details {
-		v.Tenants, v.Evidence, v.Before = nil, nil, nil
+		v.Tenants, v.Evidence = nil, nil
 		if v.Code != "" && v.Code != "compaction-late" && v.Code != "compaction-paused" {
 			v.Cause, v.Remedy = "there is a finding: "+v.Code, "see its cause and remedy: "+f.Command("doctor")
 			if !v.Outage && v.Code != "calls-failing" {
 				v.Effect = ""
+			} else if !v.Outage {
+				v.Effect, _, _ = strings.Cut(v.Effect, ": ") // The rest names clients.
 			}
 		}
 	}
 	readable := f.readable(m)
 	v.Cause, v.Effect, v.Remedy = readable(v.Cause), readable(v.Effect), readable(v.Remedy)
-	for _, texts := range [][]string{v.Nodes, v.Evidence, v.Before} {
+	for _, texts := range [][]string{v.Nodes, v.Evidence} {
 		for i, text := range texts {
 			texts[i] = readable(text)
 		}

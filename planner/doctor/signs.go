@@ -1,0 +1,96 @@
+package doctor
+
+import (
+	"regexp"
+	"slices"
+	"strconv"
+
+	"google.golang.org/protobuf/proto"
+
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+)
+
+// This file keeps a node that cannot be reached apart from one that is down. Raft has its own port, so the replicas that
+// can be reached may show that the others run (invariant no-recovery-for-a-group-that-commits).
+
+// signs holds the nodes that are known to run, and the groups that are known to have a leader, and so a quorum.
+type signs struct {
+	running map[string]bool
+	led     map[uint64]bool
+}
+
+func signsOf(m *clusterv1.RangeMap, nodes []*adminv1.NodeStatus) signs {
+	found, voters := signs{map[string]bool{}, map[uint64]bool{}}, map[uint64]string{}
+	for _, group := range m.GetGroups() {
+		for _, voter := range group.Voters() {
+			voters[voter.GetReplicaId()] = voter.GetNodeId()
+		}
+	}
+	for _, node := range nodes {
+		for _, r := range node.GetReplicas() {
+			// A voter forgets a silent leader within an election timeout, but a learner never does.
+			if voters[r.GetReplicaId()] == "" || r.GetLeaderReplicaId() == 0 {
+				continue
+			}
+			found.led[r.GetGroupId()] = true
+			for _, id := range append([]uint64{r.GetLeaderReplicaId()}, r.GetRespondingVoters()...) {
+				found.running[voters[id]] = true
+			}
+		}
+	}
+	return found
+}
+
+func (s Survey) signs() signs { return signsOf(s.Status.GetMap(), s.Status.GetNodes()) }
+
+func (d *diagnosis) gatherSigns() {
+	var nodes []*adminv1.NodeStatus
+	for _, n := range d.live() {
+		nodes = append(nodes, &adminv1.NodeStatus{Replicas: n.Report.GetReplicas()})
+	}
+	d.signs = signsOf(d.picture.Map, nodes)
+}
+
+const openNodePort = "open -node.address between all nodes and routers; also check -node.advertise-address, DNS and certificates"
+
+func unreachableFinding(node, how string) *nodev1.Finding {
+	return &nodev1.Finding{
+		Severity: warning, Code: "node-unreachable", Subject: "node " + node, Command: openNodePort,
+		Cause:       "the node runs and takes part in Raft, but " + how,
+		Consequence: "its groups keep their quorum, but requests that need this node may fail, and so may compaction",
+	}
+}
+
+var (
+	groupID = regexp.MustCompile(`\b\d+\b`)
+	// recoveryAdvice matches the offer of a recovery, and the data groups that it lists.
+	recoveryAdvice = regexp.MustCompile(`; if [^;]* lost for good: skerry recover([ \d]*)[^;]*`)
+)
+
+func groupsIn(text string) (ids []uint64) {
+	for _, digits := range groupID.FindAllString(text, -1) {
+		id, _ := strconv.ParseUint(digits, 10, 64) // No group has a number that is too large.
+		ids = append(ids, id)
+	}
+	return ids
+}
+
+// checkOutages corrects the findings that infer an outage from missing reports, if the router has seen the groups work.
+func (d *review) checkOutages() {
+	for i, f := range d.findings {
+		f = proto.CloneOf(f) // The survey must stay as it is.
+		d.findings[i] = f
+		failed := slices.ContainsFunc(groupsIn(f.GetSubject()), func(id uint64) bool { return !d.responds(id) })
+		if advice := recoveryAdvice.FindStringSubmatch(f.GetCommand()); advice != nil {
+			if !failed || slices.ContainsFunc(groupsIn(advice[1]), d.responds) {
+				f.Command = recoveryAdvice.ReplaceAllString(f.GetCommand(), "")
+			}
+		}
+		if (f.GetCode() == "no-quorum" || f.GetCode() == "no-leader") && !failed {
+			f.Severity = warning
+			f.Consequence = "none so far: a probe through this router has succeeded"
+		}
+	}
+}
