@@ -10,6 +10,7 @@ import (
 	"html"
 	"io"
 	"math"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -22,19 +23,24 @@ table{border-collapse:collapse;margin:1em 0}td,th{padding:.2em .8em;text-align:r
 td:first-child,th:first-child,td:nth-child(2),th:nth-child(2){text-align:left}
 .plots{display:grid;grid-template-columns:repeat(auto-fit,minmax(420px,1fr));gap:1em}
 svg{width:100%}.grid{stroke:#ddd;fill:none}.line{fill:none;stroke-width:1.8}.tick{font-size:11px;fill:#555}.title{font-size:13px;font-weight:600}
-.legend span{margin-right:1em;font-size:12px}.legend i{display:inline-block;width:.8em;height:.8em;margin-right:.3em}.bad{color:#b00}.ratio{font-weight:600}`
+.legend span{margin-right:1em;font-size:12px}.legend i{display:inline-block;width:.8em;height:.8em;margin-right:.3em}.bad{color:#b00}.ratio{font-weight:600}
+.first td,.first th{text-align:left}.better{color:#070;font-weight:600}.worse{color:#b00;font-weight:600}summary{cursor:pointer;margin:.5em 0}`
 
 // Write writes the HTML report. The first side is the baseline for the others.
 func Write(w io.Writer, sides []result.Side, rows []result.Row) error {
 	var b strings.Builder
 	b.WriteString("<!DOCTYPE html>\n<html lang=\"en\"><head><meta charset=\"utf-8\"><title>skerry bench</title><style>" +
 		style + "</style></head><body>\n<h1>skerry bench</h1>\n")
-	writeSides(&b, sides)
+	writeSummary(&b, Summarize(sides, rows))
 	for _, warning := range result.Warnings(sides) {
 		b.WriteString("<p class=\"bad\">" + html.EscapeString(warning) + ".</p>\n")
 	}
 	writeLoads(&b, sides)
+	b.WriteString("<details><summary>All figures</summary>\n")
+	writeSides(&b, sides)
 	writeRows(&b, sides, rows)
+	writeSteps(&b, sides)
+	b.WriteString("</details><details><summary>Charts</summary>\n")
 	b.WriteString("<h2>Latency</h2>\n<p>Measured from the scheduled start of each call. Each line shows one target's median over all repetitions.</p>" +
 		"<div class=\"plots\">\n")
 	for _, key := range result.Keys(sides) {
@@ -48,12 +54,32 @@ func Write(w io.Writer, sides []result.Side, rows []result.Row) error {
 	for _, p := range costs(sides) {
 		b.WriteString("<div>" + p.svg() + "</div>\n")
 	}
-	b.WriteString("</div>\n")
-	writeSteps(&b, sides)
-	b.WriteString("</body></html>\n")
+	b.WriteString("</div></details></body></html>\n")
 	_, err := io.WriteString(w, b.String())
 	return err
 }
+
+func writeSummary(b *strings.Builder, s Summary) {
+	for _, line := range s.Lines {
+		label, text, _ := strings.Cut(html.EscapeString(line), ":")
+		fmt.Fprintf(b, "<p><b>%s:</b>%s</p>\n", label, text)
+	}
+	b.WriteString(`<table class="first">`)
+	for i, row := range s.Table {
+		b.WriteString("<tr>")
+		for _, text := range row {
+			if i == 0 {
+				b.WriteString("<th>" + html.EscapeString(text) + "</th>")
+			} else {
+				fmt.Fprintf(b, "<td class=%q>%s</td>", decided.FindString(text), html.EscapeString(text))
+			}
+		}
+		b.WriteString("</tr>\n")
+	}
+	b.WriteString("</table>\n")
+}
+
+var decided = regexp.MustCompile(better + "|" + worse)
 
 func cell(b *strings.Builder, format string, args ...any) {
 	b.WriteString("<td>" + html.EscapeString(fmt.Sprintf(format, args...)) + "</td>")

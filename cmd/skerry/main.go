@@ -57,7 +57,7 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	// Restore the default signal handling after the first signal, so that a second one ends a slow shutdown.
 	context.AfterFunc(ctx, stop)
-	std := cli.Streams{In: os.Stdin, Out: os.Stdout, Err: os.Stderr, Env: os.LookupEnv, Terminal: isTerminal(os.Stderr)}
+	std := cli.Streams{In: os.Stdin, Out: os.Stdout, Err: os.Stderr, Env: os.LookupEnv, Terminal: cli.IsTerminal(os.Stderr)}
 	flush := func() {}
 	if len(os.Args) > 1 && slices.ContainsFunc(serverCommands(), func(c cli.Command) bool { return c.Name == os.Args[1] }) {
 		flush = queueOutput(&std)
@@ -65,11 +65,6 @@ func main() {
 	code := run(ctx, std, os.Args[1:])
 	flush()
 	os.Exit(code)
-}
-
-func isTerminal(file *os.File) bool {
-	info, err := file.Stat()
-	return err == nil && info.Mode()&os.ModeCharDevice != 0
 }
 
 // run executes a command line and returns the exit code.

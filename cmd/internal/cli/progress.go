@@ -2,6 +2,8 @@ package cli
 
 import (
 	"fmt"
+	"io"
+	"os"
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
@@ -49,4 +51,11 @@ func ShowProgress(std Streams, work func(progress func(what string, blocks, of u
 		}
 		line.Write(what)
 	})
+}
+
+// IsTerminal reports whether a stream is a terminal.
+func IsTerminal(w io.Writer) bool {
+	file, _ := w.(*os.File)
+	info, err := file.Stat() // It fails for nil.
+	return err == nil && info.Mode()&os.ModeCharDevice != 0
 }

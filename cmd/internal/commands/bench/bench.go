@@ -2,10 +2,12 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"strings"
@@ -32,8 +34,9 @@ const benchMessageBytesMax = 512 << 20
 // Commands returns all bench commands.
 func Commands() []cli.Command {
 	return []cli.Command{
+		benchSuiteCommand(), benchCompareCommand(),
 		benchLoadCommand(), benchWriteCommand(), benchQueryCommand(), benchLabelsCommand(), benchPollCommand(), benchMixedCommand(), benchFrontendCommand(),
-		benchSuiteCommand(), benchRestartCommand(), benchFailoverCommand(), benchMoveCommand(), benchBackupCommand(), benchScaleCommand(), benchCompareCommand(),
+		benchRestartCommand(), benchFailoverCommand(), benchMoveCommand(), benchBackupCommand(), benchScaleCommand(),
 	}
 }
 
@@ -41,6 +44,7 @@ const benchHelp = `Measures any server that implements Pyroscope's metastore API
 A wrong response causes exit code 1. Blocks are generated from -seed, so commands with the same
 workload flags use the same blocks. -data takes the workload from an earlier result file.
 A benchmark that writes or compacts refuses a target with real data.
+
 `
 
 // benchTarget is a metastore: a name and addresses.
@@ -188,6 +192,10 @@ func (f *benchFlags) finish(ctx context.Context, std cli.Streams, file *result.F
 	}
 	if f.format.Value == client.FormatJSON {
 		err = errors.Join(err, output.WriteJSON(std.Out, file))
+	} else if file.Command[2] == "suite" && err == nil {
+		sides := result.Sides([]string{cmp.Or(f.out, "run")}, []*result.File{file})
+		rows, _ := result.Compare(sides) // The sides of one file have the same workload.
+		err = writeSummary(std.Out, sides, rows, func(w io.Writer) error { return writeBench(w, file) })
 	} else {
 		err = errors.Join(err, writeBench(std.Out, file))
 	}

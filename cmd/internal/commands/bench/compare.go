@@ -3,10 +3,13 @@ package bench
 import (
 	"bytes"
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
 	"os"
+	"strings"
+	"text/tabwriter"
 
 	"github.com/skerrydb/skerry/bench/page"
 	"github.com/skerrydb/skerry/bench/result"
@@ -18,7 +21,10 @@ import (
 func benchCompareCommand() cli.Command {
 	return cli.Command{
 		Name: "bench compare", Args: "FILE [FILE...]", Summary: "compare result files, and optionally write a report with plots",
-		Detail: `Compares each target in the files with the first one. A 95 % confidence interval needs at least 6
+		Detail: `Compares each target in the files with the first one, and starts with a conclusion. A figure is better
+or worse only if its whole confidence interval is over 10 % away.
+
+The other figures follow, unless the output is a terminal. A 95 % confidence interval needs at least 6
 repetitions for a median, and at least 4 of each target for a ratio. "~" marks a ratio that
 does not differ significantly from 1. "[?]" means that there are too few repetitions.
 `,
@@ -57,8 +63,27 @@ func setUpBenchCompare(set *flag.FlagSet) cli.Action {
 				return err
 			}
 		}
-		return writeComparison(std.Out, sides, rows)
+		return writeSummary(std.Out, sides, rows, func(w io.Writer) error { return writeComparison(w, sides, rows) })
 	}
+}
+
+// writeSummary writes the conclusion. The details follow for a file or a pipe, but would push it off a screen.
+func writeSummary(w io.Writer, sides []result.Side, rows []result.Row, details func(io.Writer) error) error {
+	summary := page.Summarize(sides, rows)
+	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
+	for _, line := range append(summary.Lines, "") {
+		fmt.Fprintln(table, output.OneLine(line))
+	}
+	for _, row := range summary.Table {
+		for i := range row {
+			row[i] = output.OneLine(row[i])
+		}
+		fmt.Fprintln(table, strings.Join(row, "\t"))
+	}
+	if cli.IsTerminal(w) {
+		details = output.Text("For all figures, pipe the output, or write a report of the -out files: skerry bench compare FILE -html FILE\n")
+	}
+	return errors.Join(table.Flush(), output.WriteAll(w, output.Text("\n"), details))
 }
 
 func writeComparison(w io.Writer, sides []result.Side, rows []result.Row) error {
