@@ -107,6 +107,7 @@ var examples = []example{
 	{"ranges split 1 -wait", true, "ranges split 1 -at 1"},
 	{"ranges merge FIRST -wait", true, "ranges merge 99"},
 	{"groups remove 3 -keep", false, "groups remove 99"},
+	{"tenants move a -to OTHER -wait", true, "tenants move aa -to 2"},
 	{"tenants isolate a -wait", true, ""},
 	{"tenants isolate a -undo -wait", true, "tenants isolate aa -undo"},
 	{"rebalance resume", false, ""},
@@ -239,6 +240,9 @@ func (c scripted) expand(s *site, line string) string {
 			return s.nodes[2].node
 		case "FIRST":
 			return fmt.Sprint(state().LastOf(1).GetAfter()[0].GetRangeId())
+		case "OTHER": // The cluster has the groups 2 and 3.
+			groups, _ := state().GetMap().GroupsOf("a")
+			return fmt.Sprint(2 + 3 - groups[0])
 		case "FOLLOWER":
 			now := state()
 			at := slices.IndexFunc(now.Present(), func(n *clusterv1.Node) bool { return n.GetNodeId() != now.Leader(2).Node })

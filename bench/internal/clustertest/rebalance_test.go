@@ -44,7 +44,7 @@ func TestRebalance(t *testing.T) {
 
 	// All data is in segments, so only the groups that own streams hold data. By default a single node gets just one such group, so
 	// ask for two.
-	old := skerry("rebalance plan -streams.groups 2", 0, `of size from 2.00 to 1\.0(?s:.*)start -plan (\w+)`)
+	old := skerry("rebalance plan -streams.groups 2", 0, `the largest goes from 4\.\d MiB to 2\.[0-4] MiB(?s:.*)start -plan (\w+)`)
 	skerry("ranges split 1 -wait", 0, "done")
 	skerry("rebalance start -plan "+old, 1, "out of date: ranges were split")
 	skerry("rebalance start -plan none", 1, "is not known")

@@ -35,7 +35,7 @@ var Sections = []section{
 // Families maps the first word of a family of commands to its summary. The overview lists the subcommands after the summary.
 var Families = map[string]string{
 	"block":      "single blocks",
-	"tenants":    "delete a tenant or one of its services",
+	"tenants":    "delete or move a tenant",
 	"compaction": "inspect and control compaction",
 	"retention":  "inspect and control retention",
 	"rebalance":  "even out the groups",

@@ -1,8 +1,10 @@
 package simcluster
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -70,5 +72,50 @@ func TestIsolatedTenantKeepsItsGroup(t *testing.T) {
 		time.Sleep(time.Minute)
 		s.wantIsolated("after the undo", false)
 		s.wantCopies("after the undo", 1, data...)
+	})
+}
+
+func TestTenantMovesAlone(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		data := s.aged(time.Hour)
+		s.put(s.skerry, s.write(3, data))
+		move := func(tenant string, to uint64, dry bool) error {
+			action := &nodev1.OperateRequest_MoveTenant{MoveTenant: &nodev1.MoveTenantAction{Tenant: tenant, GroupId: to}}
+			_, err := s.skerry.operate(s.life, &nodev1.OperateRequest{Action: action, DryRun: dry})
+			return err
+		}
+		places := func() (groups [][]uint64) {
+			time.Sleep(time.Minute)
+			for _, tenant := range append([]string{s.owner.name}, strings.Fields("p q r s t u v w")...) {
+				own, _ := s.layout(s.skerry).GroupsOf(tenant)
+				groups = append(groups, own)
+			}
+			return groups
+		}
+		want := places()
+		check := func(when string) {
+			if got := places(); !slices.EqualFunc(got, want, slices.Equal) {
+				t.Fatalf("%s: the tenants are in %v, want %v", when, got, want)
+			}
+			s.wantCopies(when, 1, data...)
+		}
+		home := want[0][0]
+		away := 2 + 3 - home
+		s.wantError(move("unknown", away, false), "has no data")
+		s.wantError(move(s.owner.name, 1, false), "the directory")
+		s.wantError(move(s.owner.name, 99, false), "no group 99")
+		s.must(move(s.owner.name, away, true), move(s.owner.name, home, false))
+		check("after a dry run")
+		s.must(move(s.owner.name, away, false), move(s.owner.name, away, false))
+		s.wantError(move(s.owner.name, home, false), "has not ended")
+		want[0][0] = away
+		check("after the move")
+
+		split := &nodev1.OperateRequest_Split{Split: &nodev1.SplitAction{RangeId: s.layout(s.skerry).Ranges[0].RangeId}}
+		response, err := s.skerry.operate(s.life, &nodev1.OperateRequest{Action: split})
+		check("after a split")
+		if want := fmt.Sprintf("new: range %d,", s.layout(s.skerry).Ranges[1].RangeId); !strings.Contains(fmt.Sprint(response), want) {
+			t.Errorf("got %v, %v; want %s", response, err, want)
+		}
 	})
 }

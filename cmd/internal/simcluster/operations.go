@@ -49,7 +49,7 @@ var kinds = []kind{
 	{name: "move", run: (*operation).move, besideMirror: true},
 	{name: "groups", run: (*operation).changeGroups, besideMirror: true},
 	{name: "rebalance", run: (*operation).rebalance, besideMirror: true},
-	{name: "isolate", run: (*operation).isolate, besideMirror: true},
+	{name: "isolate", run: (*operation).placeTenant, besideMirror: true},
 	{name: "finalize", run: (*operation).finalize, besideMirror: true},
 	{name: "join", run: (*operation).join, changes: machines},
 	{name: "leave", run: (*operation).leave, changes: machines},

@@ -154,6 +154,21 @@ func (o *operation) isolate(ctx context.Context) error {
 	}, rebalanceLeft)
 }
 
+// moveTenant gives the whole tenant to any group.
+func (o *operation) moveTenant(ctx context.Context) error {
+	o.touched = 1 << o.tenant.lane
+	defer o.model.begin(&o.model.moves)()
+	return o.change(ctx, func(m *clusterv1.Map, request *nodev1.OperateRequest) {
+		action := &nodev1.MoveTenantAction{Tenant: o.tenant.name, GroupId: pick(o.random, dataGroups(m)).GetGroupId()}
+		request.Action = &nodev1.OperateRequest_MoveTenant{MoveTenant: action}
+	}, rebalanceLeft)
+}
+
+// placeTenant isolates or moves the tenant. Both are a rebalance with the same moves.
+func (o *operation) placeTenant(ctx context.Context) error {
+	return pick(o.random, []func(context.Context) error{o.isolate, o.moveTenant})(ctx)
+}
+
 func (o *operation) finalize(ctx context.Context) error {
 	return o.change(ctx, func(_ *clusterv1.Map, request *nodev1.OperateRequest) {
 		request.Action = &nodev1.OperateRequest_ActivateFormat{ActivateFormat: &raftlogv1.ActivateFormat{Format: clusterv1.MaxFormat}}

@@ -36,6 +36,14 @@ func (m *RangeMap) GroupsOf(tenant string) (ids []uint64, isolated bool) {
 	return ids, len(ids) == 1 && ids[0] == m.ReservedFor(tenant).GetGroupId()
 }
 
+// MovesTenant reports whether an unfinished rebalance moves exactly one tenant's blocks to a group.
+func (r *Rebalance) MovesTenant(tenant string, target uint64) bool {
+	span := TenantRef(tenant)
+	return r.Open() && slices.ContainsFunc(r.GetMoves(), func(m *PlannedMove) bool {
+		return m.GetToGroup() == target && m.GetLo() == span.Lo && m.GetHi() == span.Hi
+	})
+}
+
 // RefAt returns a reference to the range that holds the blocks of a tenant and shard, or nil if it is not in the list.
 func RefAt(ranges []*Range, tenant string, shard uint32) *RangeRef {
 	keyspace, point := BlockPoint(tenant, shard)

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"slices"
@@ -99,7 +100,7 @@ func (s *Service) Operate(ctx context.Context, request *adminv1.OperateRequest) 
 	if _, err := proto.Marshal(operation); err != nil {
 		return nil, status.Errorf(codes.InvalidArgument, "the operation cannot be encoded: %v", err)
 	}
-	if tenant := operation.GetIsolateTenant(); tenant != "" {
+	if tenant := cmp.Or(operation.GetIsolateTenant(), operation.GetMoveTenant().GetTenant()); tenant != "" {
 		known, err := s.options.Tenants.GetTenant(ctx, &metastorev1.GetTenantRequest{TenantId: tenant})
 		if err != nil {
 			return nil, err

@@ -19,24 +19,22 @@ const staysShared = "the tenant still shares the nodes, and the groups with stre
 // isolate reserves a group for a tenant, and starts a rebalance that moves the tenant there. It does only what the map
 // still lacks, so it can be repeated after any interruption.
 func (o *operating) isolate(ctx context.Context, tenant string) (*nodev1.OperateResponse, error) {
-	m, last := o.picture.Map, o.picture.Rebalance
+	m := o.picture.Map
 	if err := clusterv1.NeedsFormat("isolating a tenant", clusterv1.FeatureIsolation.Format(), m.GetCluster().FormatOrFirst()); err != nil {
 		return nil, fmt.Errorf("%w: %w", fault.ErrUnwise, err)
 	}
 	own := m.ReservedFor(tenant).GetGroupId()
 	response := &nodev1.OperateResponse{MapVersion: m.GetCluster().GetMapVersion()}
-	if last.Open() && slices.ContainsFunc(last.GetMoves(), func(move *clusterv1.PlannedMove) bool { return move.GetToGroup() == own }) {
-		response.RebalanceId = last.GetId()
-		response.Changed = true
-		response.Steps = []string{fmt.Sprintf("rebalance %d is already moving the tenant to group %d", last.GetId(), own), staysShared}
-		return response, nil
+	if running := o.gathering(tenant, own); running != nil {
+		running.Steps = append(running.Steps, staysShared)
+		return running, nil
 	}
 	sources, isolated := m.GroupsOf(tenant)
 	if isolated {
 		response.Steps = []string{fmt.Sprintf("the tenant already has group %d to itself", own), staysShared}
 		return response, nil
 	}
-	if err := cmp.Or(o.mayBegin(), o.mayIsolate(tenant, sources)); err != nil {
+	if err := cmp.Or(o.mayBegin(), o.mayLeave(tenant, sources)); err != nil {
 		return nil, err
 	}
 	if own == 0 {
@@ -45,14 +43,7 @@ func (o *operating) isolate(ctx context.Context, tenant string) (*nodev1.Operate
 			return nil, err
 		}
 	}
-	plan, span := &clusterv1.Rebalance{}, clusterv1.TenantRef(tenant)
-	for _, source := range slices.DeleteFunc(sources, func(id uint64) bool { return id == own }) {
-		plan.Moves = append(plan.Moves, &clusterv1.PlannedMove{
-			Keyspace: span.Keyspace, Lo: span.Lo, Hi: span.Hi, FromGroup: source, ToGroup: own, Why: fmt.Sprintf("tenant %.64q is isolated", tenant),
-		})
-		response.Steps = append(response.Steps, fmt.Sprintf("the tenant's blocks move from group %d to group %d, while adds and queries go on", source, own))
-	}
-	begun, err := o.beginRebalance(ctx, plan)
+	begun, err := o.gather(ctx, tenant, own, "isolated")
 	if err != nil {
 		return nil, fmt.Errorf("group %d is reserved, but the tenant does not move yet; repeat the command: %w", own, err)
 	}
@@ -60,12 +51,64 @@ func (o *operating) isolate(ctx context.Context, tenant string) (*nodev1.Operate
 	return begun, nil
 }
 
+// moveTenant starts a rebalance that moves a tenant to a shared group. Like isolate, it can be repeated.
+func (o *operating) moveTenant(ctx context.Context, tenant string, target uint64) (*nodev1.OperateResponse, error) {
+	if running := o.gathering(tenant, target); running != nil {
+		return running, nil
+	}
+	sources, _ := o.picture.Map.GroupsOf(tenant)
+	// A running rebalance may be about to move the tenant away, so even a tenant that is in place must wait for it.
+	if err := cmp.Or(o.mayBegin(), o.mayLeave(tenant, sources)); err != nil {
+		return nil, err
+	}
+	if slices.Equal(sources, []uint64{target}) {
+		return &nodev1.OperateResponse{Steps: []string{fmt.Sprintf("the tenant is in group %d already", target)}}, nil
+	}
+	if err := o.mayReceive(target, sources...); err != nil {
+		return nil, err
+	}
+	if g := o.ranges().Groups[target]; g.Closed != "" || o.findGroup(target).GetState() != clusterv1.GroupState_GROUP_STATE_ACTIVE {
+		return nil, fmt.Errorf("%w: group %d takes no tenant now: %s", fault.ErrUnwise, target, cmp.Or(g.Closed, "it is being created or removed"))
+	}
+	return o.gather(ctx, tenant, target, "moved by an operator")
+}
+
+// gather starts a rebalance that moves all blocks of a tenant to one group.
+func (o *operating) gather(ctx context.Context, tenant string, target uint64, why string) (*nodev1.OperateResponse, error) {
+	var steps []string
+	plan, span := &clusterv1.Rebalance{}, clusterv1.TenantRef(tenant)
+	sources, _ := o.picture.Map.GroupsOf(tenant)
+	for _, source := range slices.DeleteFunc(sources, func(id uint64) bool { return id == target }) {
+		plan.Moves = append(plan.Moves, &clusterv1.PlannedMove{
+			Keyspace: span.Keyspace, Lo: span.Lo, Hi: span.Hi, FromGroup: source, ToGroup: target, Why: fmt.Sprintf("tenant %.64q is %s", tenant, why),
+		})
+		steps = append(steps, fmt.Sprintf("the tenant's blocks move from group %d to group %d, while adds and queries go on", source, target))
+	}
+	begun, err := o.beginRebalance(ctx, plan)
+	if err == nil {
+		begun.Steps = append(steps, begun.Steps...)
+	}
+	return begun, err
+}
+
+// gathering returns the response for a tenant that is on its way to a group, and otherwise nil.
+func (o *operating) gathering(tenant string, target uint64) *nodev1.OperateResponse {
+	last := o.picture.Rebalance
+	if !last.MovesTenant(tenant, target) {
+		return nil
+	}
+	return &nodev1.OperateResponse{
+		MapVersion: o.picture.Map.GetCluster().GetMapVersion(), RebalanceId: last.GetId(), Changed: true,
+		Steps: []string{fmt.Sprintf("rebalance %d is already moving the tenant to group %d", last.GetId(), target)},
+	}
+}
+
 func undoIsolation(tenant string) string { return shell.Command("tenants isolate -undo", tenant) }
 
-// mayIsolate returns an error if a tenant cannot leave the given groups now.
-func (o *operating) mayIsolate(tenant string, sources []uint64) error {
+// mayLeave returns an error if a tenant cannot leave the given groups now.
+func (o *operating) mayLeave(tenant string, sources []uint64) error {
 	if tenant == "" {
-		return fmt.Errorf("%w: name the tenant to isolate", fault.ErrBadRequest)
+		return fmt.Errorf("%w: name the tenant", fault.ErrBadRequest)
 	}
 	if o.picture.Map.GetCluster().GetRestoration().Open() {
 		return fmt.Errorf("%w: no range moves during a restore: complete it first; see skerry doctor", fault.ErrUnwise)

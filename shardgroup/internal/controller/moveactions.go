@@ -30,23 +30,14 @@ func (o *operating) moveRange(ctx context.Context, want *nodev1.MoveAction) (*no
 	if r == nil {
 		return nil, fmt.Errorf("%w: there is no range %d: see skerry ranges", fault.ErrBadRequest, want.GetRangeId())
 	}
-	switch target := o.findGroup(want.GetGroupId()); {
-	case target == nil:
-		return nil, fmt.Errorf("%w: there is no group %d: see skerry groups", fault.ErrBadRequest, want.GetGroupId())
-	case target.GetGroupId() == clusterv1.DirectoryGroup:
-		return nil, fmt.Errorf("%w: group %d is the directory and cannot receive ranges: choose another group", fault.ErrUnwise, target.GetGroupId())
-	case target.GetGroupId() == r.GetGroupId():
+	switch {
+	case want.GetGroupId() == r.GetGroupId():
 		return nil, fmt.Errorf("%w: range %d is in group %d already: choose another group", fault.ErrUnwise, r.GetRangeId(), r.GetGroupId())
 	case r.GetOperationId() != 0:
 		return nil, fmt.Errorf("%w: range %d is in use by operation %d: wait until that operation has ended", fault.ErrUnwise, r.GetRangeId(), r.GetOperationId())
 	}
-	for _, group := range []uint64{r.GetGroupId(), want.GetGroupId()} {
-		if g := o.findGroup(group); g.Reserved() {
-			return nil, fmt.Errorf("%w: group %d is reserved for tenant %q; to end that: %s", fault.ErrUnwise, group, g.GetTenant(), undoIsolation(g.GetTenant()))
-		}
-		if leaderOf(o.picture, group) == "" {
-			return nil, fmt.Errorf("%w: group %d has no leader", fault.ErrNotReady, group)
-		}
+	if err := o.mayReceive(want.GetGroupId(), r.GetGroupId()); err != nil {
+		return nil, err
 	}
 	target := placement.JudgeRanges(o.picture, o.placement(), o.operations).Groups[want.GetGroupId()]
 	if target.Closed != "" && !o.request.GetForce() {
@@ -55,6 +46,25 @@ func (o *operating) moveRange(ctx context.Context, want *nodev1.MoveAction) (*no
 	}
 	return o.change(ctx, o.besideRebalance(moveSteps(r, want.GetGroupId())), &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_StartMove{
 		StartMove: &raftlogv1.StartMove{RangeId: r.GetRangeId(), Epoch: r.GetEpoch(), GroupId: want.GetGroupId()}}})
+}
+
+// mayReceive returns an error if an operator cannot move data from some groups to another.
+func (o *operating) mayReceive(target uint64, sources ...uint64) error {
+	switch {
+	case o.findGroup(target) == nil:
+		return fmt.Errorf("%w: there is no group %d: see skerry groups", fault.ErrBadRequest, target)
+	case target == clusterv1.DirectoryGroup:
+		return fmt.Errorf("%w: group %d is the directory and cannot receive ranges: choose another group", fault.ErrUnwise, target)
+	}
+	for _, group := range append(sources, target) {
+		if g := o.findGroup(group); g.Reserved() {
+			return fmt.Errorf("%w: group %d is reserved for tenant %q; to end that: %s", fault.ErrUnwise, group, g.GetTenant(), undoIsolation(g.GetTenant()))
+		}
+		if leaderOf(o.picture, group) == "" {
+			return fmt.Errorf("%w: group %d has no leader", fault.ErrNotReady, group)
+		}
+	}
+	return nil
 }
 
 func moveSteps(r *clusterv1.Range, target uint64) []string {

@@ -33,7 +33,8 @@ func (c *Controller) Operate(ctx context.Context, request *nodev1.OperateRequest
 	judges := false // whether the action depends on which nodes are alive
 	switch request.GetAction().(type) {
 	case *nodev1.OperateRequest_SetNodeState, *nodev1.OperateRequest_CreateGroups, *nodev1.OperateRequest_TransferLeader, *nodev1.OperateRequest_ActivateFormat,
-		*nodev1.OperateRequest_Move, *nodev1.OperateRequest_RecoverGroups, *nodev1.OperateRequest_IsolateTenant, *nodev1.OperateRequest_Decommission:
+		*nodev1.OperateRequest_Move, *nodev1.OperateRequest_RecoverGroups, *nodev1.OperateRequest_IsolateTenant, *nodev1.OperateRequest_Decommission,
+		*nodev1.OperateRequest_MoveTenant:
 		judges = true
 		c.awaitReports(ctx)
 	}
@@ -76,6 +77,8 @@ func (c *Controller) Operate(ctx context.Context, request *nodev1.OperateRequest
 		return o.rebalance(ctx, action.Rebalance)
 	case *nodev1.OperateRequest_IsolateTenant:
 		return o.isolate(ctx, action.IsolateTenant)
+	case *nodev1.OperateRequest_MoveTenant:
+		return o.moveTenant(ctx, action.MoveTenant.GetTenant(), action.MoveTenant.GetGroupId())
 	case *nodev1.OperateRequest_Split:
 		return o.split(ctx, action.Split)
 	case *nodev1.OperateRequest_Merge:
@@ -245,8 +248,15 @@ func (o *operating) split(ctx context.Context, want *nodev1.SplitAction) (*nodev
 	at := want.GetAt()
 	at = cmp.Or(at, middle(r))
 	steps := []string{fmt.Sprintf("range %d of group %d is split at %016x; no data moves", r.GetRangeId(), r.GetGroupId(), at)}
-	return o.change(ctx, steps, &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_StartSplit{
+	response, err := o.change(ctx, steps, &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_StartSplit{
 		StartSplit: &raftlogv1.StartSplit{RangeId: r.GetRangeId(), Epoch: r.GetEpoch(), At: at}}})
+	_, operations, _ := o.Controller.picture() // Without it, the response only lacks the new ids.
+	if i := slices.IndexFunc(operations, func(op *clusterv1.Operation) bool { return op.GetOperationId() == response.GetOperationId() }); i >= 0 {
+		for _, part := range operations[i].GetAfter() {
+			response.Steps = append(response.Steps, fmt.Sprintf("new: range %d, %016x-%016x", part.GetRangeId(), part.GetLo(), part.GetHi()-1))
+		}
+	}
+	return response, err
 }
 
 // middle returns the midpoint of a range. An upper bound of 0 stands for 2^64, so the whole keyspace is a special case.

@@ -13,7 +13,6 @@ import (
 	"unicode"
 
 	"golang.org/x/net/http/httpproxy"
-
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -114,6 +113,9 @@ func (e *Error) Hint() string {
 	case codes.ResourceExhausted:
 		return "request less data, or try again later"
 	case codes.InvalidArgument:
+		if strings.Contains(e.Status.Message(), "no action that this release") {
+			return "finish the upgrade first"
+		}
 		if strings.Contains(e.Status.Message(), selector.ErrInvalid.Error()) {
 			return `write a selector in quotes, such as '{service_name="cart"}'`
 		}

@@ -22,7 +22,7 @@ func Commands() []cli.Command {
 		groupsCommand(),
 		groupsCreateCommand(),
 		groupsRemoveCommand(),
-		isolateCommand(),
+		moveTenantCommand(), isolateCommand(),
 		rangesCommand(),
 		rangesSplitCommand(),
 		rangesMergeCommand(),

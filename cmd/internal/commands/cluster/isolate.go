@@ -51,17 +51,54 @@ func setUpIsolate(set *flag.FlagSet) cli.Action {
 	}
 }
 
+func moveTenantCommand() cli.Command {
+	return cli.Command{
+		Name: "tenants move", Args: "TENANT", Summary: "move a tenant to another group",
+		Advises: true,
+		Detail: `The tenant's compacted blocks move while writes and queries go on. Its newest data stays in the
+stream groups. After an interruption, repeat the command. A later rebalance may move the tenant
+again, unless it is isolated. To see where it is: skerry ranges -tenant TENANT
+
+` + change.Help,
+		Setup: setUpMoveTenant,
+	}
+}
+
+func setUpMoveTenant(set *flag.FlagSet) cli.Action {
+	ch := change.Flags(set)
+	to := set.Uint64("to", 0, "`GROUP` the group that gets the tenant; see: skerry groups")
+	return func(ctx context.Context, std cli.Streams, args []string) error {
+		if len(args) != 1 || args[0] == "" || *to == 0 {
+			return flags.Usagef("give one tenant, and a group with -to")
+		}
+		return ch.RunOnState(ctx, std, func(state clusterstate.State) (*change.Plan, error) {
+			plan := planGathering(state, args[0], func(clusterstate.State) uint64 { return *to })
+			plan.Action = func(request *nodev1.OperateRequest) {
+				request.Action = &nodev1.OperateRequest_MoveTenant{MoveTenant: &nodev1.MoveTenantAction{Tenant: args[0], GroupId: *to}}
+			}
+			return plan, nil
+		})
+	}
+}
+
 func planIsolation(state clusterstate.State, tenant string) *change.Plan {
-	_, isolated := state.GetMap().GroupsOf(tenant)
-	own, last := state.GetMap().ReservedFor(tenant).GetGroupId(), state.GetRebalance().GetRebalance()
-	moving := last.Open() && slices.ContainsFunc(last.GetMoves(), func(m *clusterv1.PlannedMove) bool { return m.GetToGroup() == own })
-	plan := &change.Plan{Watch: "skerry rebalance status", Long: true, InEffect: isolated || moving}
+	plan := planGathering(state, tenant, func(now clusterstate.State) uint64 { return now.GetMap().ReservedFor(tenant).GetGroupId() })
 	plan.Action = func(request *nodev1.OperateRequest) {
 		request.Action = &nodev1.OperateRequest_IsolateTenant{IsolateTenant: tenant}
 	}
+	return plan
+}
+
+// planGathering returns a plan without an action, which is complete when a tenant is in one group alone.
+func planGathering(state clusterstate.State, tenant string, target func(clusterstate.State) uint64) *change.Plan {
+	arrived := func(state clusterstate.State) bool {
+		groups, _ := state.GetMap().GroupsOf(tenant)
+		return slices.Equal(groups, []uint64{target(state)})
+	}
+	moving := state.GetRebalance().GetRebalance().MovesTenant(tenant, target(state))
+	plan := &change.Plan{Watch: "skerry rebalance status", Long: true, InEffect: arrived(state) || moving}
 	plan.Left = func(state clusterstate.State, response *nodev1.OperateResponse) (string, error) {
-		_, isolated := state.GetMap().GroupsOf(tenant)
-		if r := state.GetRebalance().GetRebalance(); isolated && (!r.Open() || r.GetId() != response.GetRebalanceId()) {
+		if r := state.GetRebalance().GetRebalance(); arrived(state) && (!r.Open() || r.GetId() != response.GetRebalanceId()) {
 			return "", nil
 		}
 		left, err := rebalanceLeft(state, response)

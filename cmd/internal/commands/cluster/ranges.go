@@ -27,7 +27,11 @@ func rangesCommand() cli.Command {
 		Detail: `Bounds are positions in the hash space, in hexadecimal. LO is inclusive, HI is exclusive, and
 "end" is the end of the keyspace. OPERATION is the unfinished operation on the range, if any.
 `,
-		Setup: showState(newRangesView, writeRanges, client.FormatCSV),
+		Setup: func(set *flag.FlagSet) cli.Action {
+			tenant := set.String("tenant", "", "`TENANT` list only the ranges for this tenant's compacted blocks")
+			view := func(state clusterstate.State) rangesView { return newRangesView(state, *tenant) }
+			return showState(view, writeRanges, client.FormatCSV)(set)
+		},
 	}
 }
 
@@ -42,10 +46,12 @@ type ownedRangeView struct {
 	OperationID uint64 `json:"operation_id"`
 }
 
-func newRangesView(state clusterstate.State) rangesView {
+func newRangesView(state clusterstate.State, tenant string) rangesView {
 	view := rangesView{Ranges: []ownedRangeView{}}
 	for _, r := range state.GetMap().GetRanges() {
-		view.Ranges = append(view.Ranges, ownedRangeView{newRangeView(r), r.GetGroupId(), r.GetOperationId()})
+		if tenant == "" || r.Overlaps(clusterv1.TenantRef(tenant)) {
+			view.Ranges = append(view.Ranges, ownedRangeView{newRangeView(r), r.GetGroupId(), r.GetOperationId()})
+		}
 	}
 	return view
 }

@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -189,8 +190,7 @@ func (v planView) write(w io.Writer) error {
 		for _, m := range v.Moves {
 			bytes += m.Bytes
 		}
-		text = fmt.Sprintf("\n%s, %s: skew of load changes from %.2f to %.2f, skew of size from %.2f to %.2f\n",
-			output.Plural(uint64(len(v.Moves)), "move"), output.Size(bytes), v.Before.Load, v.After.Load, v.Before.Size, v.After.Size)
+		text = fmt.Sprintf("\n%s, %s: %s\n", output.Plural(uint64(len(v.Moves)), "move"), output.Size(bytes), v.gain())
 		fmt.Fprintln(w)
 		if err := movesTable(v.Moves, "WHY", func(m plannedMoveView) string { return m.Why }).Write(w); err != nil {
 			return err
@@ -210,4 +210,18 @@ func (v planView) write(w io.Writer) error {
 	}
 	_, err := io.WriteString(w, text)
 	return err
+}
+
+// gain says what the plan does to the largest and the busiest of the groups that it changes. The skew would mislead:
+// new groups lower the mean, so it rises even if no group gets more load.
+func (v planView) gain() string {
+	var before, after loadView
+	for _, g := range v.Groups {
+		if slices.ContainsFunc(v.Moves, func(m plannedMoveView) bool { return m.From == g.ID || m.To == g.ID }) {
+			before = loadView{Bytes: max(before.Bytes, g.Before.Bytes), Processors: max(before.Processors, g.Before.Processors)}
+			after = loadView{Bytes: max(after.Bytes, g.After.Bytes), Processors: max(after.Processors, g.After.Processors)}
+		}
+	}
+	return fmt.Sprintf("of the groups involved, the largest goes from %s to %s, and the busiest from %.2f to %.2f cores",
+		output.Size(before.Bytes), output.Size(after.Bytes), before.Processors, after.Processors)
 }

@@ -25,3 +25,14 @@ func TestResizingIsCheckedAfterwards(t *testing.T) {
 		}
 	}
 }
+
+func TestPlanSaysWhatItImproves(t *testing.T) {
+	load := func(n uint64) loadView { return loadView{Bytes: n, Processors: float64(n)} }
+	plan := planView{
+		Moves:  []plannedMoveView{{From: 3, To: 4}},
+		Groups: []groupLoadView{{2, load(9), load(9)}, {3, load(5), load(2)}, {4, load(0), load(3)}},
+	}
+	if got := plan.gain(); !strings.HasSuffix(got, "from 5 B to 3 B, and the busiest from 5.00 to 3.00 cores") {
+		t.Error(got)
+	}
+}
