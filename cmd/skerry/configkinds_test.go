@@ -38,13 +38,6 @@ func TestConfigCheckOfOtherFiles(t *testing.T) {
 	}
 }
 
-func TestHelpListsTheBucketLast(t *testing.T) {
-	help, _ := allOutput(t.Context(), "mirror", "-help")
-	if own, _, _ := strings.Cut(help, "\n  -objects."); !strings.Contains(own, "\n  -to ") {
-		t.Errorf("-to comes after the bucket's flags:\n%s", help)
-	}
-}
-
 func TestConfigCheckOfEmptyFile(t *testing.T) {
 	file := t.TempDir() + "/empty"
 	if err := os.WriteFile(file, nil, 0o600); err != nil {

@@ -26,6 +26,9 @@ func serverCommand(name config.Command, summary string) cli.Command {
 		Name: string(name), Summary: summary,
 		Flags: func() *flag.FlagSet { return config.Flags(name) },
 		Run: func(ctx context.Context, std cli.Streams, args []string) error {
+			if len(args) == 1 && cli.IsHelp(args[0]) && !std.FullHelp {
+				return config.WriteShortHelp(name, std.Out)
+			}
 			settings, err := config.ParseWithOrigins(name, args, std.Env, std.Out)
 			if err != nil {
 				return err

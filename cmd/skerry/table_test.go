@@ -3,6 +3,8 @@ package main
 import (
 	"context"
 	"errors"
+	"flag"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -88,5 +90,33 @@ func TestSections(t *testing.T) {
 	}
 	if lines := strings.Count(text.String(), "\n"); lines > 72 {
 		t.Errorf("the overview has %d lines: let more commands share one", lines)
+	}
+}
+
+// Each command's help fits a screen, has an example that parses, and leads to every flag.
+func TestHelpIsShortAndComplete(t *testing.T) {
+	checker := &commandChecker{table: commands()}
+	for _, c := range commands() {
+		help, _ := allOutput(t.Context(), append(strings.Fields(c.Name), "-help")...)
+		if lines := strings.Count(help, "\n"); lines > 50 {
+			t.Errorf("%s: the help has %d lines", c.Name, lines)
+		}
+		_, example, _ := strings.Cut(help, "\nExample:\n  skerry ")
+		example, _, _ = strings.Cut(example, "\n")
+		needsMore := c.Required != "" || (c.Args != "" && c.Args[0] != '[')
+		if !strings.HasPrefix(example, c.Name) || (needsMore && example == c.Name) {
+			t.Errorf("%s: the example is %q", c.Name, example)
+		} else if err := checker.check(example, true); err != nil {
+			t.Errorf("%s: %v", example, err)
+		}
+		for _, pointer := range regexp.MustCompile(`(?m): skerry (help .*)$`).FindAllStringSubmatch(help, -1) {
+			more, _ := allOutput(t.Context(), strings.Fields(pointer[1])...)
+			help += "\n" + more
+		}
+		c.FlagSet().VisitAll(func(f *flag.Flag) {
+			if !strings.Contains(help, "\n  -"+f.Name) {
+				t.Errorf("%s: the help does not lead to -%s", c.Name, f.Name)
+			}
+		})
 	}
 }

@@ -1,4 +1,4 @@
-# Settings of this node. For the full list, run: skerry node -help
+# Settings of this node. For the full list, run: skerry help node
 data-dir: /var/lib/skerry
 
 # The addresses for clients, which are Pyroscope's components and the skerry command.

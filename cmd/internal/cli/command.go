@@ -2,6 +2,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -36,7 +37,7 @@ type Command struct {
 	// Args describes the positional arguments in the help.
 	Args    string
 	Summary string
-	// Detail is optional further help. It ends with a newline.
+	// Detail is optional further help. It ends with a newline. -help shows only its first paragraph.
 	Detail string
 	// Setup declares the flags, and returns the action to run once they are parsed.
 	Setup func(set *flag.FlagSet) Action
@@ -60,7 +61,10 @@ const NeedsBucket = "-config.file FILE"
 // Dispatch finds the command that args begin with and runs it.
 func Dispatch(ctx context.Context, std Streams, table []Command, args []string) error {
 	if len(args) == 0 {
-		return flags.Usagef("no command given; see: skerry help")
+		return cmp.Or(introduce(std.Err, table), flags.Usagef("no command given; see: skerry help"))
+	}
+	if len(args) == 1 && IsHelp(args[0]) && args[0] != "help" {
+		return introduce(std.Out, table)
 	}
 	if IsHelp(args[0]) {
 		return Help(std.Out, table, args[1:])
@@ -109,7 +113,7 @@ func (c *Command) execute(ctx context.Context, std Streams, args []string) error
 	}
 	positional, err := parse(set, args)
 	if errors.Is(err, flag.ErrHelp) {
-		return c.writeHelp(std.Out, set)
+		return c.writeHelp(std, set)
 	}
 	if err != nil {
 		return err
@@ -183,40 +187,6 @@ func names(table []Command) string {
 	return strings.Join(all, ", ")
 }
 
-// IsHelp reports whether an argument is a request for help.
-func IsHelp(word string) bool {
-	return slices.Contains([]string{"help", "-help", "--help", "-h"}, word)
-}
-
-// Help writes the overview, or the help of the command that args name.
-func Help(w io.Writer, table []Command, args []string) error {
-	if len(args) == 0 {
-		return Overview(w, table)
-	}
-	if err := mistyped(table, args); err != nil {
-		return err
-	}
-	if command, _ := Find(table, args); command != nil {
-		return command.execute(context.Background(), Streams{Out: w}, []string{"-help"})
-	}
-	if under := WithPrefix(table, args[0]); len(under) > 0 {
-		return list(w, under)
-	}
-	return flags.Usagef("unknown command %q; see: skerry help", args[0])
-}
-
-func (c *Command) writeHelp(w io.Writer, set *flag.FlagSet) error {
-	usage := strings.Join(strings.Fields("usage: skerry "+c.Name+" "+c.Args+" [flags]"), " ")
-	text := usage + "\n\n" + strings.ToUpper(c.Summary[:1]) + c.Summary[1:] + ".\n"
-	if c.Detail != "" {
-		text += "\n" + c.Detail
-	}
-	if _, err := io.WriteString(w, text+"\n"); err != nil {
-		return err
-	}
-	return flags.WriteHelp(w, set)
-}
-
 // Streams holds a command's standard streams and environment.
 type Streams struct {
 	In       io.Reader
@@ -224,6 +194,8 @@ type Streams struct {
 	Env      func(string) (string, bool)
 	// Terminal is true if Err is a terminal. Live progress is shown only on a terminal.
 	Terminal bool
+	// FullHelp is set by skerry help COMMAND, which shows more than fits a screen.
+	FullHelp bool
 	// Catalog completes the commands in messages. The outermost Dispatch sets it, because that has the whole table.
 	Catalog shell.Catalog
 }

@@ -3,6 +3,7 @@ package cli
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 )
 
@@ -80,10 +81,27 @@ func Overview(w io.Writer, table []Command) error {
 
 const moreHelp = "skerry COMMAND -help shows details. Flags take one dash or two, and may appear anywhere.\n"
 
+// essentials lists the commands that a new user needs.
+var essentials = []string{
+	"demo", "estimate", "serve", "node", "init", "status", "doctor", "query", "rebalance start", "tenants move", "backup", "bench suite",
+}
+
+func introduce(w io.Writer, table []Command) error {
+	chosen := slices.DeleteFunc(slices.Clone(table), func(c Command) bool { return !slices.Contains(essentials, c.Name) })
+	if err := list(w, chosen); err != nil {
+		return err
+	}
+	_, err := fmt.Fprintln(w, "To list all commands: skerry help")
+	return err
+}
+
 // list writes the given commands, one on each line.
 func list(w io.Writer, table []Command) error {
 	var text strings.Builder
 	text.WriteString("usage: skerry COMMAND [arguments]\n\n")
+	if len(table) > 0 && table[0].Name == "bench suite" {
+		text.WriteString(benchExamples)
+	}
 	width := 0
 	for _, c := range table {
 		width = max(width, len(c.Name))

@@ -74,15 +74,26 @@ func headingOf(name string) string {
 	return ""
 }
 
-func (f *serverFlags) writeHelp(w io.Writer) error {
-	var text strings.Builder
-	fmt.Fprintf(&text, "usage: skerry %s [flags]\n\nExample:\n  %s\n\n", f.command, examples[f.command])
+// WriteShortHelp describes a command, with only its essential flags.
+func WriteShortHelp(command Command, w io.Writer) error {
+	_, err := fmt.Fprintf(w, "%s\nAll flags: skerry help %s\n", newServerFlags(new(Default(command))).shortHelp(), command)
+	return err
+}
+
+func (f *serverFlags) shortHelp() *strings.Builder {
+	text := &strings.Builder{}
+	fmt.Fprintf(text, "usage: skerry %s [flags]\n\nExample:\n  %s\n\n", f.command, examples[f.command])
 	text.WriteString(help[f.command] + settingsHelp + "Essential:\n")
 	for _, name := range essential {
 		if known := f.set.Lookup(name); known != nil {
 			text.WriteString(flags.Help(known))
 		}
 	}
+	return text
+}
+
+func (f *serverFlags) writeHelp(w io.Writer) error {
+	text := f.shortHelp()
 	sections := map[string]string{}
 	f.set.VisitAll(func(known *flag.Flag) {
 		if !slices.Contains(essential, known.Name) {

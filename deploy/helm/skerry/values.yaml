@@ -8,7 +8,7 @@ image:
 imagePullSecrets: []
 nameOverride: ""         # the name of all objects; the default is derived from the release name
 
-# Node settings, named as in `skerry node -help`, such as storage: {backend: s3, ...}. Values may contain ${NAME}.
+# Node settings, named as in `skerry help node`, such as storage: {backend: s3, ...}. Values may contain ${NAME}.
 # Pyroscope's storage, metastore and limits sections can be copied here unchanged.
 # Helm turns 0042 into 34, so quote texts that look like numbers. Or give the whole file as a string: --set-file config=FILE
 config: {}
@@ -126,7 +126,7 @@ terminationGracePeriodSeconds: 30   # added to the two shutdown times above; mus
 routers:
   enabled: false
   replicas: 2
-  config: {}             # router settings, named as in `skerry router -help`
+  config: {}             # router settings, named as in `skerry help router`
   resources:
     requests: {cpu: 250m, memory: 1Gi}
     limits: {memory: 1Gi}

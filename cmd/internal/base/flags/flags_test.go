@@ -112,10 +112,10 @@ func TestWriteHelp(t *testing.T) {
 	set.String("from", "-1h", "`TIME` to search from")
 	set.Bool("stats", false, "with statistics")
 	var text strings.Builder
-	if err := WriteHelp(&text, set); err != nil {
+	if err := WriteHelp(&text, set, func(string) bool { return true }); err != nil {
 		t.Fatal(err)
 	}
-	want := "  -from TIME\n        to search from (default -1h)\n  -stats\n        with statistics\n"
+	want := "  -from TIME              to search from (default -1h)\n  -stats                  with statistics\n"
 	if text.String() != want {
 		t.Errorf("got %q", text.String())
 	}

@@ -9,30 +9,36 @@ import (
 // helpWidth is the number of columns at which help is wrapped.
 const helpWidth = 120
 
-// WriteHelp lists the flags of a set. The many flags for the bucket come last, so that they do not hide the others.
-func WriteHelp(w io.Writer, set *flag.FlagSet) error {
-	var own, bucket strings.Builder
+// nameWidth is the width of the column of names. A longer name gets a line of its own.
+const nameWidth = 25
+
+// WriteHelp lists the chosen flags of a set in two columns.
+func WriteHelp(w io.Writer, set *flag.FlagSet, chosen func(name string) bool) error {
+	var text strings.Builder
 	set.VisitAll(func(f *flag.Flag) {
-		if strings.HasPrefix(f.Name, "storage.") || strings.HasPrefix(f.Name, "objects.") {
-			bucket.WriteString(Help(f))
-		} else {
-			own.WriteString(Help(f))
+		if chosen(f.Name) {
+			text.WriteString(describe(f, nameWidth))
 		}
 	})
-	_, err := io.WriteString(w, own.String()+bucket.String())
+	_, err := io.WriteString(w, text.String())
 	return err
 }
 
 // Help describes a flag, with its placeholder and default. The placeholder is the back-quoted word at the start of the
 // usage text. Boolean flags have none.
-func Help(f *flag.Flag) string {
-	const indent = "       "
+func Help(f *flag.Flag) string { return describe(f, 7) }
+
+func describe(f *flag.Flag, width int) string {
+	indent := strings.Repeat(" ", width)
 	placeholder, usage := SplitUsage(f.Usage)
 	words := strings.Fields(usage)
 	if f.DefValue != "" && f.DefValue != "false" {
 		words = append(words, "(default "+f.DefValue+")")
 	}
 	lines := []string{strings.TrimRight("  -"+f.Name+" "+placeholder, " "), indent}
+	if len(lines[0]) < width {
+		lines = []string{lines[0] + indent[len(lines[0]):]}
+	}
 	for _, word := range words {
 		if len(lines[len(lines)-1])+1+len(word) > helpWidth {
 			lines = append(lines, indent)

@@ -40,11 +40,11 @@ func Commands() []cli.Command {
 	}
 }
 
-const benchHelp = `Measures any server that implements Pyroscope's metastore API, and checks its responses.
+const benchHelp = `
+Measures any server that implements Pyroscope's metastore API, and checks its responses.
 A wrong response causes exit code 1. Blocks are generated from -seed, so commands with the same
 workload flags use the same blocks. -data takes the workload from an earlier result file.
 A benchmark that writes or compacts refuses a target with real data.
-
 `
 
 // benchTarget is a metastore: a name and addresses.

@@ -24,10 +24,10 @@ func benchRestartCommand() cli.Command {
 	f := &benchLives{benchLocal: benchLocal{name: "restart"}, step: suite.Crash}
 	return cli.Command{
 		Name: "bench restart", Summary: "repeatedly kill a local server, and measure how long it takes to serve again",
-		Detail: benchHelp + `Starts and loads a server, or uses the data in -data-dir. Each round adds blocks, kills the
+		Detail: `Starts and loads a server, or uses the data in -data-dir. Each round adds blocks, kills the
 process with SIGKILL, and starts it again. The command reports the time until the server is ready,
 and until its first correct response. At the end it checks that no acknowledged block was lost.
-`,
+` + benchHelp,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			f.declareLocal(set, 1, "4")
 			set.StringVar(&f.dataDir, "data-dir", "", "`DIR` data directory of a stopped server that holds the workload; the benchmark adds blocks to it")
@@ -41,11 +41,11 @@ func benchFailoverCommand() cli.Command {
 	f := &benchLives{benchLocal: benchLocal{name: "failover"}, step: suite.Failover}
 	return cli.Command{
 		Name: "bench failover", Summary: "kill the leader of a local cluster under load, and measure how long writes stall",
-		Detail: benchHelp + `In each round, callers add blocks with retries, and the node that leads the most groups is killed
+		Detail: `In each round, callers add blocks with retries, and the leader of the most stream groups is killed
 with SIGKILL. The gap is the longest time without any acknowledged add. The shard gap is the longest
 such time for a single data shard. After each round the command checks that no acknowledged block
 was lost.
-`,
+` + benchHelp,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			f.declareLocal(set, 3, "1")
 			return f.setUp(set, 5, 10*time.Second)
@@ -57,10 +57,10 @@ func benchBackupCommand() cli.Command {
 	f := &benchLives{benchLocal: benchLocal{name: "backup"}, step: suite.Backup}
 	return cli.Command{
 		Name: "bench backup", Summary: "back up, wipe and restore a local cluster, and measure the speed and the effect on clients",
-		Detail: benchHelp + `Loads blocks and backs them up to a directory. Then it makes another full backup and compares
+		Detail: `Loads blocks and backs them up to a directory. Then it makes another full backup and compares
 replicas, while callers add blocks and send queries at fixed rates. Finally an incremental backup
 is made and restored. At the end the command checks that no acknowledged block was lost.
-`,
+` + benchHelp,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			f.declareLocal(set, 1, "4")
 			f.repeat = 1

@@ -20,11 +20,11 @@ type benchMove struct {
 func benchMoveCommand() cli.Command {
 	return cli.Command{
 		Name: "bench move", Summary: "move a range back and forth under load, and measure the speed and the pauses for clients",
-		Detail: benchHelp + `Loads blocks into a local cluster, or into -target. The range that receives segments then moves
+		Detail: `Loads blocks into a local cluster, or into -target. The range that receives segments then moves
 between two groups, -moves times, while callers add blocks and send queries at fixed rates. As a
 baseline, the callers also run for -duration before each move. A pause is the longest time without
 a response. At the end the command checks that no acknowledged block was lost.
-`,
+` + benchHelp,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			f := &benchMove{benchLocal: benchLocal{name: "move", streams: 1}} // one group has all streams, so a move affects all segments
 			f.declareLocal(set, 1, "2")

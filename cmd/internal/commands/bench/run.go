@@ -77,7 +77,7 @@ func (r *benchRun) declareAll(set *flag.FlagSet) {
 
 func (r *benchRun) command(summary, detail string, more func(*flag.FlagSet), measure func(context.Context, *benchMeasured) error) cli.Command {
 	return cli.Command{
-		Name: "bench " + r.name, Summary: summary, Detail: benchHelp + detail,
+		Name: "bench " + r.name, Summary: summary, Detail: strings.TrimPrefix(detail+benchHelp, "\n"),
 		Setup: func(set *flag.FlagSet) cli.Action {
 			r.declareAll(set)
 			if more != nil {

@@ -32,14 +32,15 @@ type benchSuite struct {
 func benchSuiteCommand() cli.Command {
 	return cli.Command{
 		Name: "bench suite", Summary: "run the standard suite, against local processes unless -target is given",
-		Detail: benchHelp + `With -shape dense, sparse or large, it loads a running deployment, and measures what query-frontends send:
-alone, after a kill, and while segments are added and compacted. Start with this. With other shapes
-it loads blocks, runs each kind of query, compacts everything, adds fresh blocks at several levels
+		Detail: `With -shape dense, sparse or large, it loads a running deployment, and measures what query-frontends send:
+alone, after a kill, and while segments are added and compacted. Start with this; see: skerry bench -help
+
+With other shapes it loads blocks, runs each kind of query, compacts everything, adds fresh blocks at several levels
 of concurrency, and restarts the processes. It reports the resource usage of each step. In a cluster
 (-nodes 3) it also kills leaders under load, and replaces a node. A -target must be empty, and is
 unusable afterwards, because the compaction results have no objects. The suite does not restart or
 kill a -target, and measures only its CPU time for each query, if -pid is given.
-`,
+` + benchHelp,
 		Setup: setUpBenchSuite,
 	}
 }

@@ -15,8 +15,9 @@ import (
 
 // verdictsHelp is part of the help of the commands that compare objects with the index.
 const verdictsHelp = `The command reads the bucket directly, so it needs the storage settings of the nodes. It
-accesses the index through Pyroscope's API, and lists tombstones through the admin API. It scans
-the bucket shard by shard, and gives each block object a verdict:
+accesses the index through Pyroscope's API, and lists tombstones through the admin API.
+
+It scans the bucket shard by shard, and gives each block object a verdict:
 
   indexed     the index has it, and nothing is wrong
   missing     the index lacks it
@@ -30,6 +31,7 @@ the bucket shard by shard, and gives each block object a verdict:
   excluded    an operator has removed the block, or deleted its tenant
   gone        it was deleted meanwhile
   damaged     it has no footer, or the footer of another block
+  unreadable  it exists, but the store does not return it, for example because it is archived
   resized     the index records a different size
   refused     the index rejects it permanently
   quarantined the index lacks it, because an attempt to add it made a replica fail
