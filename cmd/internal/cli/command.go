@@ -118,6 +118,10 @@ func (c *Command) execute(ctx context.Context, std Streams, args []string) error
 	if err != nil {
 		return err
 	}
+	// The recovery of a whole cluster calls the nodes directly, and reports its own steps.
+	if set.Lookup("reason") != nil && !flags.Given(set, "from") {
+		act = accountFor(act)
+	}
 	return c.advise(ctx, std, set, preset, act, positional)
 }
 

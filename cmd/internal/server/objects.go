@@ -1,6 +1,8 @@
 package server
 
 import (
+	"syscall"
+
 	"go.uber.org/zap"
 
 	"github.com/skerrydb/skerry/cmd/internal/config"
@@ -25,7 +27,16 @@ func (s *server) openObjects() error {
 			"swift or cos, or -storage.filesystem.dir to a folder that all nodes share",
 			zap.Stringer("objects", bucket))
 	}
+	if s.settings.ObjectsChosen() && sameDisk(s.settings.ObjectsPath(), s.settings.DataDir) {
+		s.log.Warn("the bucket's directory shares the disk of -data-dir: if profiles fill it, the index stops, and so does "+
+			"retention; give the bucket its own disk", zap.Stringer("objects", bucket))
+	}
 	return nil
+}
+
+func sameDisk(a, b string) bool {
+	var first, second syscall.Stat_t
+	return syscall.Stat(a, &first) == nil && syscall.Stat(b, &second) == nil && first.Dev == second.Dev
 }
 
 // logObjects logs the result of the background check of the bucket, so that operators see problems early.

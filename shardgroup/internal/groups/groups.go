@@ -62,6 +62,9 @@ func (h hosted) Replica(groupID uint64) (*raft.Replica, error) {
 	if err := h.member.Stopped(groupID); err != nil {
 		return nil, err
 	}
+	if h.host.Suspended() {
+		return nil, raft.ErrSuspended
+	}
 	return nil, fmt.Errorf("group %d: %w", groupID, fault.ErrNotHere)
 }
 

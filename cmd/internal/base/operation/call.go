@@ -136,6 +136,12 @@ func (e *Error) Unreachable() bool {
 	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(e.Status.Message(), prefix) })
 }
 
+// Unsent reports whether the call has reached no handler, because there was no connection or access was denied.
+func (e *Error) Unsent() bool {
+	broken := strings.Contains(e.Status.Message(), "error reading from server") || strings.Contains(e.Status.Message(), "is closing")
+	return (e.Unreachable() && !broken) || e.Status.Code() == codes.PermissionDenied || e.Status.Code() == codes.Unauthenticated
+}
+
 // OtherProtocol returns advice for a connection error that is caused by a TLS or protocol mismatch. For other errors it returns
 // "".
 func OtherProtocol(fault string) string {

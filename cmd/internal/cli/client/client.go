@@ -88,7 +88,7 @@ func (c *Client) Dial() (*grpc.ClientConn, error) {
 	options = append(options,
 		// Query explanations arrive in trailers, which can be large.
 		grpc.WithMaxHeaderListSize(1<<20),
-		grpc.WithChainUnaryInterceptor(c.noteIncomplete),
+		grpc.WithChainUnaryInterceptor(c.noteIncomplete, c.noteEffects),
 		grpc.WithDefaultCallOptions(
 			grpc.ForceCodecV2(wirecodec.Codec{}),
 			grpc.MaxCallRecvMsgSize(messageBytesMax),

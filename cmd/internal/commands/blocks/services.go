@@ -16,7 +16,6 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
-	"github.com/skerrydb/skerry/cmd/internal/base/signpost"
 	"github.com/skerrydb/skerry/cmd/internal/base/timearg"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
@@ -132,9 +131,9 @@ func deleteService(ctx context.Context, std cli.Streams, c *client.Client, reque
 
 // deletionFailed says how to complete a deletion, unless it was refused or never sent, or the router's error says that already.
 func deletionFailed(tenant, service string, began time.Time, err error) error {
-	refusals := []codes.Code{codes.InvalidArgument, codes.NotFound, codes.FailedPrecondition, codes.PermissionDenied, codes.Unauthenticated, codes.Unimplemented}
+	refusals := []codes.Code{codes.InvalidArgument, codes.NotFound, codes.FailedPrecondition, codes.Unimplemented}
 	failed, ok := errors.AsType[*client.Error](err)
-	unapplied := ok && (slices.Contains(refusals, failed.Status.Code()) || strings.HasPrefix(failed.Status.Message(), signpost.NoneWorks))
+	unapplied := ok && (slices.Contains(refusals, failed.Status.Code()) || failed.Unsent())
 	if unapplied || strings.Contains(err.Error(), " -until ") {
 		return err
 	}

@@ -48,6 +48,12 @@ func summarize(request any) string {
 	return ""
 }
 
+// IsDryRun reports whether a request asks only what would happen.
+func IsDryRun(request any) bool {
+	message, ok := request.(proto.Message)
+	return ok && isDryRun(message.ProtoReflect(), nestingMax)
+}
+
 // describe formats a request or a response for the log, and reports whether it is a dry run.
 func describe(request any) (json.RawMessage, bool) {
 	message, ok := request.(proto.Message)

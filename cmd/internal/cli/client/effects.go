@@ -1,0 +1,61 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
+
+	"github.com/skerrydb/skerry/cmd/internal/cli"
+	"github.com/skerrydb/skerry/cmd/internal/security/access"
+	"github.com/skerrydb/skerry/cmd/internal/security/audit"
+	"github.com/skerrydb/skerry/internal/retry"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+)
+
+// noteEffects is an interceptor that records what a call of a changing command may have done.
+func (c *Client) noteEffects(ctx context.Context, method string, request, response any, conn *grpc.ClientConn,
+	invoke grpc.UnaryInvoker, options ...grpc.CallOption,
+) error {
+	err := invoke(ctx, method, request, response, conn, options...)
+	effects := cli.EffectsOf(ctx)
+	if effects == nil {
+		return err
+	}
+	effects.Outage.Store(new(c.outage))
+	role, _ := access.MethodRole(method)
+	changes := role != access.Read && role != access.Open && !audit.IsDryRun(request)
+	switch failed := (&Error{Status: status.Convert(err)}); {
+	case failed.Unsent():
+		effects.Refused.Store(true)
+	case retry.IsTransient(err):
+		effects.Troubled.Store(true)
+		if changes {
+			effects.Unknown.Store(true)
+		}
+	case changes:
+		effects.Sent.Store(true)
+	}
+	return err
+}
+
+// outage returns the cause of an outage that keeps changes from committing, or "".
+func (c *Client) outage(ctx context.Context) string {
+	brief := *c
+	brief.Timeout = 4 * time.Second
+	response, _ := AskAdmin(ctx, &brief, adminv1.AdminServiceClient.ClusterState, &adminv1.ClusterStateRequest{})
+	cause := ""
+	for _, f := range response.GetState().GetFindings() {
+		switch f.GetCode() {
+		case "disk-full":
+			return "the disk of " + f.GetSubject() + " is full"
+		case "no-quorum":
+			cause = "there is no quorum in " + f.GetSubject()
+			if response.GetState().GetLeaderNodeId() == "" {
+				cause += ", and the directory group has no leader"
+			}
+		}
+	}
+	return cause
+}
