@@ -10,6 +10,7 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -144,6 +145,11 @@ func (i *initialization) check(args []string) ([]string, error) {
 }
 
 func nextSteps(out io.Writer, first, all, security string) error {
+	if strings.Contains(security, "-tls-cert") || strings.Contains(security, "-token-file") {
+		// The role node, which this command needs, does not allow the status.
+		security = regexp.MustCompile(`(-tls-cert|-tls-key|-token-file) ('[^']*'|\S)+`).ReplaceAllString(security, "$1 FILE") +
+			"     (with the credentials of an operator)"
+	}
 	_, err := fmt.Fprintf(out, `
 Next:
 
