@@ -6,14 +6,16 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/skerrydb/skerry/internal/cgroup"
 )
 
-// Memory is a control group with a memory limit, nested in this process's own control group. The kernel kills a process that exceeds
+// Memory is a control group with a memory limit, near this process's own control group. The kernel kills a process that exceeds
 // the limit. See Process.Memory.
 type Memory struct{ folder string }
 
@@ -27,7 +29,7 @@ var memories atomic.Uint32
 func NewMemory(bytes int64) (*Memory, error) {
 	fault := errors.New("no control groups")
 	for _, own := range cgroup.Groups(os.DirFS("/")) {
-		m := &Memory{filepath.Join("/", own, fmt.Sprintf("skerry-test-%d-%d", os.Getpid(), memories.Add(1)))}
+		m := &Memory{filepath.Join(memoryParent("/"+own), fmt.Sprintf("skerry-test-%d-%d", os.Getpid(), memories.Add(1)))}
 		fault = os.Mkdir(m.folder, 0o755)
 		if fault != nil {
 			continue
@@ -43,12 +45,28 @@ func NewMemory(bytes int64) (*Memory, error) {
 			_, err = file.WriteString(strconv.FormatInt(bytes, 10))
 			fault = errors.Join(err, file.Close())
 			if fault == nil {
+				// With swap, the process would be slowed down instead of killed. Only version 2 has this file.
+				_ = os.WriteFile(filepath.Join(m.folder, "memory.swap.max"), []byte("0"), 0)
 				return m, nil
 			}
 		}
 		fault = errors.Join(fault, m.Close())
 	}
 	return nil, fmt.Errorf("%w: %w", ErrNoMemory, fault)
+}
+
+// memoryParent returns the nearest group whose children can have a memory limit. In version 2 that is an ancestor,
+// because a group with processes cannot enable controllers. Version 1 has neither that rule nor that file.
+func memoryParent(own string) string {
+	for folder := own; ; folder = filepath.Dir(folder) {
+		enabled, err := os.ReadFile(filepath.Join(folder, "cgroup.subtree_control"))
+		if err != nil {
+			return own
+		}
+		if slices.Contains(strings.Fields(string(enabled)), "memory") {
+			return folder
+		}
+	}
 }
 
 // Command returns a command that enters the control group before it executes the program.
