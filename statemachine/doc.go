@@ -23,7 +23,7 @@
 //   - ownership-at-apply, ownership-in-read: a command or a read that names a part of the hash space is checked against the group's
 //     ranges, in the same state that it touches.
 //   - refusals-are-results: a command that cannot be applied changes nothing, and its result gives the reason. An error stops
-//     the node. It means that the store has failed, or that this release does not understand the log.
+//     the replica. It means that the store has failed, or that this release does not understand the log.
 //   - idempotent: repeating a command has no further effect.
 //
 // The package does I/O only through the store that it is given. It never logs, and never starts goroutines.
