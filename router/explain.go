@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/skerrydb/skerry/internal/collectors"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/router/internal/receive"
@@ -93,6 +94,7 @@ func traceCost(ctx context.Context, cost *nodev1.QueryCost) {
 
 // queryMetrics count the cost of queries for each RPC.
 type queryMetrics struct {
+	*collectors.Set
 	cost     []*prometheus.CounterVec // in the order of nodev1.CostItems
 	reroutes *prometheus.CounterVec
 	groups   *prometheus.HistogramVec
@@ -100,35 +102,22 @@ type queryMetrics struct {
 }
 
 func newQueryMetrics() *queryMetrics {
+	set := new(collectors.Set)
 	m := &queryMetrics{
-		reroutes: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_router_query_reroutes_total",
-			Help: "Parts of queries that were rerouted because the range map was out of date.",
-		}, []string{"call"}),
-		groups: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "skerry_router_query_groups", Help: "Number of groups that one query read.",
-			Buckets: prometheus.ExponentialBuckets(1, 2, 11),
-		}, []string{"call"}),
-		tested: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "skerry_router_query_tested_blocks", Help: "Number of blocks that one query compared with its time range and selector.",
-			Buckets: prometheus.ExponentialBuckets(1, 8, 9),
-		}, []string{"call"}),
+		Set: set,
+		reroutes: set.CounterVec("skerry_router_query_reroutes_total",
+			"Parts of queries that were rerouted because the range map was out of date.", "call"),
+		groups: set.HistogramVec("skerry_router_query_groups",
+			"Number of groups that one query read.", prometheus.ExponentialBuckets(1, 2, 11), "call"),
+		tested: set.HistogramVec("skerry_router_query_tested_blocks",
+			"Number of blocks that one query compared with its time range and selector.",
+			prometheus.ExponentialBuckets(1, 8, 9), "call"),
 	}
 	for _, item := range nodev1.CostItems() {
-		counter := prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_router_query_" + item.Name + "_total", Help: "Cost of queries. " + item.Help,
-		}, []string{"call"})
+		counter := set.CounterVec("skerry_router_query_"+item.Name+"_total", "Cost of queries. "+item.Help, "call")
 		m.cost = append(m.cost, counter)
 	}
 	return m
-}
-
-func (m *queryMetrics) collectors() []prometheus.Collector {
-	all := []prometheus.Collector{m.reroutes, m.groups, m.tested}
-	for _, counter := range m.cost {
-		all = append(all, counter)
-	}
-	return all
 }
 
 // queried adds the cost of one query to the metrics.

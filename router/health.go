@@ -2,7 +2,6 @@ package router
 
 import (
 	"context"
-	"sync"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -15,29 +14,20 @@ import (
 // long as its client and delay every shutdown.
 type healthService struct {
 	*health.Server
-	draining chan struct{}
-	once     sync.Once
+	draining context.Context
+	// drain ends all current watches, and makes later ones end at once.
+	drain context.CancelFunc
 }
 
 func newHealthService() *healthService {
-	return &healthService{Server: health.NewServer(), draining: make(chan struct{})}
+	draining, drain := context.WithCancel(context.Background())
+	return &healthService{Server: health.NewServer(), draining: draining, drain: drain}
 }
-
-// drain ends all current watches, and makes later ones end at once.
-func (s *healthService) drain() { s.once.Do(func() { close(s.draining) }) }
 
 func (s *healthService) Watch(request *healthv1.HealthCheckRequest, stream grpc.ServerStreamingServer[healthv1.HealthCheckResponse]) error {
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()
-	stop := make(chan struct{})
-	defer close(stop)
-	go func() {
-		select {
-		case <-s.draining:
-			cancel()
-		case <-stop:
-		}
-	}()
+	defer context.AfterFunc(s.draining, cancel)()
 	err := s.Server.Watch(request, endingStream{stream, ctx})
 	if stream.Context().Err() == nil && ctx.Err() != nil {
 		return status.Error(codes.Unavailable, "the router is shutting down")

@@ -140,14 +140,13 @@ func (s *selection) of(tenants []string) *nodev1.QueryRequest {
 
 // tenantsOf returns those of the query's tenants that may have data in the given Part. If the Part includes streams, it returns all of them.
 func (s *selection) tenantsOf(p fanout.Part) []string {
+	touched := map[uint64]bool{}
 	for _, ref := range p.Refs {
 		if ref.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM {
 			return s.tenants
 		}
-	}
-	touched := map[uint64]bool{}
-	for _, ref := range p.Refs {
-		touched[tenantBase(ref.GetLo())] = true
+		// A RangeRef for a tenant never extends beyond that tenant's span.
+		touched[clusterv1.TenantStart(ref.GetLo())] = true
 	}
 	var tenants []string
 	for _, tenant := range s.tenants {
@@ -157,7 +156,3 @@ func (s *selection) tenantsOf(p fanout.Part) []string {
 	}
 	return tenants
 }
-
-// tenantBase maps any hash value of a tenant's shard to the first hash value of that tenant's span, which covers all its shards. A RangeRef for a tenant never
-// extends beyond that span.
-func tenantBase(point uint64) uint64 { return point &^ (1<<16 - 1) }

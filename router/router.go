@@ -86,7 +86,7 @@ func New(options Options, nodes Nodes, seeds Seeds, log *zap.Logger, registerer 
 	})
 	if err := register(registerer, slices.Concat(
 		background.Collectors(), watcher.Collectors(), fanout.Collectors(), r.reader.Collectors(),
-		r.compaction.Collectors(), r.metrics.collectors(), r.requests.Collectors(), []prometheus.Collector{r.identical.shared},
+		r.compaction.Collectors(), r.metrics.Collectors(), r.requests.Collectors(), []prometheus.Collector{r.identical.shared},
 	)...); err != nil {
 		return nil, err
 	}

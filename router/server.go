@@ -48,17 +48,10 @@ func ServerOptions(options Options, log *zap.Logger, registerer prometheus.Regis
 	if err := register(registerer, g.Collectors...); err != nil {
 		return nil, err
 	}
-	serverOptions := []grpc.ServerOption{
-		grpc.ForceServerCodecV2(wirecodec.Codec{}),
-		grpc.MaxHeaderListSize(maxHeaderBytes),
+	return append(commonServerOptions(options.Tracing),
 		grpc.MaxRecvMsgSize(options.MaxRequestBytes), // also limits the decompressed size
 		grpc.MaxSendMsgSize(MaxMessageBytes),
-		// Drop a connection soon if it never completes its handshake, because a graceful stop waits for such connections.
-		grpc.ConnectionTimeout(3 * time.Second),
 		grpc.MaxConcurrentStreams(options.MaxConcurrentStreams),
-		grpc.NumStreamWorkers(streamWorkers),
-		grpc.StaticStreamWindowSize(nodeclient.CallWindow), grpc.StaticConnWindowSize(nodeclient.ConnectionWindow),
-		grpc.KeepaliveEnforcementPolicy(anyPings),
 		grpc.KeepaliveParams(keepalive.ServerParameters{
 			// Detect clients that disappeared without closing the connection.
 			Time: time.Minute, Timeout: 20 * time.Second,
@@ -68,11 +61,7 @@ func ServerOptions(options Options, log *zap.Logger, registerer prometheus.Regis
 		grpc.ChainUnaryInterceptor(g.Unary),
 		grpc.ChainStreamInterceptor(g.Stream),
 		grpc.UnknownServiceHandler(g.Unknown),
-	}
-	if options.Tracing != nil {
-		serverOptions = append(serverOptions, grpc.StatsHandler(otelgrpc.NewServerHandler(nodeclient.HandlerOptions(options.Tracing)...)))
-	}
-	return serverOptions, nil
+	), nil
 }
 
 // NodeServerOptions returns the options for a gRPC server of the node API, except credentials. They set the codec, the limits and
@@ -83,22 +72,29 @@ func NodeServerOptions(tracing trace.TracerProvider, log *zap.Logger, registerer
 	if err := register(registerer, g.Collectors...); err != nil {
 		return nil, err
 	}
+	return append(commonServerOptions(tracing),
+		grpc.MaxRecvMsgSize(nodeclient.MaxNodeMessage), grpc.MaxSendMsgSize(nodeclient.MaxNodeMessage),
+		grpc.MaxConcurrentStreams(maxNodeStreams),
+		grpc.KeepaliveParams(keepalive.ServerParameters{Time: nodeclient.NodePing, Timeout: nodeclient.NodePingTimeout, MaxConnectionIdle: maxConnectionIdle}),
+		grpc.ChainUnaryInterceptor(g.Unary), grpc.ChainStreamInterceptor(g.Stream),
+	), nil
+}
+
+// commonServerOptions returns the options that the public API and the node API share. The tracer provider may be nil.
+func commonServerOptions(tracing trace.TracerProvider) []grpc.ServerOption {
 	options := []grpc.ServerOption{
 		grpc.ForceServerCodecV2(wirecodec.Codec{}),
 		grpc.MaxHeaderListSize(maxHeaderBytes),
-		grpc.MaxRecvMsgSize(nodeclient.MaxNodeMessage), grpc.MaxSendMsgSize(nodeclient.MaxNodeMessage),
-		grpc.MaxConcurrentStreams(maxNodeStreams),
+		// Drop a connection soon if it never completes its handshake, because a graceful stop waits for such connections.
+		grpc.ConnectionTimeout(3 * time.Second),
 		grpc.NumStreamWorkers(streamWorkers),
 		grpc.StaticStreamWindowSize(nodeclient.CallWindow), grpc.StaticConnWindowSize(nodeclient.ConnectionWindow),
-		grpc.ConnectionTimeout(3 * time.Second),
 		grpc.KeepaliveEnforcementPolicy(anyPings),
-		grpc.KeepaliveParams(keepalive.ServerParameters{Time: nodeclient.NodePing, Timeout: nodeclient.NodePingTimeout, MaxConnectionIdle: maxConnectionIdle}),
-		grpc.ChainUnaryInterceptor(g.Unary), grpc.ChainStreamInterceptor(g.Stream),
 	}
 	if tracing != nil {
 		options = append(options, grpc.StatsHandler(otelgrpc.NewServerHandler(nodeclient.HandlerOptions(tracing)...)))
 	}
-	return options, nil
+	return options
 }
 
 // register registers the collectors. It does nothing if the registerer is nil.

@@ -27,9 +27,7 @@ func (s *Service) GetActivity(ctx context.Context, request *nodev1.ActivityReque
 		request = proto.CloneOf(request)
 		request.Tenants = nodev1.TenantLoadsMax
 	}
-	answers := everyNode(ctx, s, presentNodes(m), "GetActivity", func(ctx context.Context, node nodev1.NodeServiceClient) (*nodev1.ActivityResponse, error) {
-		return node.Activity(ctx, request)
-	})
+	answers := everyNode(ctx, s, presentNodes(m), "GetActivity", sending(nodev1.NodeServiceClient.Activity, request))
 	response := &adminv1.GetActivityResponse{Workers: s.options.Workers(), CallFailures: s.options.CallFailures(), Groups: uint32(len(m.Proto().GetGroups()))}
 	for _, a := range answers {
 		response.Nodes = append(response.Nodes, &adminv1.NodeActivity{NodeId: a.node, Activity: a.answer, Error: a.fault})

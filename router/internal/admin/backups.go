@@ -3,7 +3,6 @@ package admin
 import (
 	"context"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -27,7 +26,7 @@ func (s *Service) RestoreGroup(ctx context.Context, request *nodev1.RestoreGroup
 
 // passOn forwards a request to the node whose id is in the request. It does not retry, because the client chooses which node to try next.
 func passOn[Q interface{ GetNodeId() string }, A any](ctx context.Context, s *Service, name string, request Q,
-	method func(nodev1.NodeServiceClient, context.Context, Q, ...grpc.CallOption) (*A, error),
+	method nodeMethod[Q, *A],
 ) (*A, error) {
 	m, err := s.currentMap(ctx, name)
 	if err != nil {
@@ -39,7 +38,5 @@ func passOn[Q interface{ GetNodeId() string }, A any](ctx context.Context, s *Se
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.options.LongBudget)
 	defer cancel()
-	return askNode(ctx, s, node, name, func(ctx context.Context, client nodev1.NodeServiceClient) (*A, error) {
-		return method(client, ctx, request)
-	})
+	return askNode(ctx, s, node, name, sending(method, request))
 }

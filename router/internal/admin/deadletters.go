@@ -17,10 +17,8 @@ func (s *Service) GetDLQStatus(ctx context.Context, _ *adminv1.GetDLQStatusReque
 		return nil, err
 	}
 	response := &adminv1.GetDLQStatusResponse{}
-	for _, a := range everyNode(ctx, s, presentNodes(m), "GetDLQStatus",
-		func(ctx context.Context, node nodev1.NodeServiceClient) (*nodev1.GetDLQStatusResponse, error) {
-			return node.GetDLQStatus(ctx, &nodev1.GetDLQStatusRequest{})
-		}) {
+	call := sending(nodev1.NodeServiceClient.GetDLQStatus, &nodev1.GetDLQStatusRequest{})
+	for _, a := range everyNode(ctx, s, presentNodes(m), "GetDLQStatus", call) {
 		response.Nodes = append(response.Nodes, &adminv1.NodeDLQ{NodeId: a.node, Status: a.answer, Error: a.fault})
 	}
 	return response, nil
@@ -28,17 +26,14 @@ func (s *Service) GetDLQStatus(ctx context.Context, _ *adminv1.GetDLQStatusReque
 
 // ListDLQ lists the dead letters in the object store, through any node that has access to it.
 func (s *Service) ListDLQ(ctx context.Context, request *adminv1.ListDLQRequest) (*adminv1.ListDLQResponse, error) {
-	answer, err := someNode(ctx, s, "ListDLQ", func(ctx context.Context, node nodev1.NodeServiceClient) (*nodev1.ListDLQResponse, error) {
-		return node.ListDLQ(ctx, request.GetList())
-	})
+	answer, err := someNode(ctx, s, "ListDLQ", sending(nodev1.NodeServiceClient.ListDLQ, request.GetList()))
 	return &adminv1.ListDLQResponse{List: answer}, err
 }
 
 // GetDLQEntry returns one dead letter.
 func (s *Service) GetDLQEntry(ctx context.Context, request *adminv1.GetDLQEntryRequest) (*adminv1.GetDLQEntryResponse, error) {
-	answer, err := someNode(ctx, s, "GetDLQEntry", func(ctx context.Context, node nodev1.NodeServiceClient) (*nodev1.GetDLQEntryResponse, error) {
-		return node.GetDLQEntry(ctx, &nodev1.GetDLQEntryRequest{Key: request.GetKey()})
-	})
+	call := sending(nodev1.NodeServiceClient.GetDLQEntry, &nodev1.GetDLQEntryRequest{Key: request.GetKey()})
+	answer, err := someNode(ctx, s, "GetDLQEntry", call)
 	return &adminv1.GetDLQEntryResponse{Entry: answer}, err
 }
 
@@ -51,9 +46,7 @@ func (s *Service) RetryDLQ(ctx context.Context, request *adminv1.RetryDLQRequest
 	}
 	retry, response := request.GetRetry(), &adminv1.RetryDLQResponse{Outcome: &nodev1.RetryDLQResponse{}}
 	if retry.GetAll() || len(retry.GetKeys()) > 0 {
-		answer, err := someNode(ctx, s, "RetryDLQ", func(ctx context.Context, node nodev1.NodeServiceClient) (*nodev1.RetryDLQResponse, error) {
-			return node.RetryDLQ(ctx, retry)
-		})
+		answer, err := someNode(ctx, s, "RetryDLQ", sending(nodev1.NodeServiceClient.RetryDLQ, retry))
 		if err != nil {
 			return nil, err
 		}
@@ -66,9 +59,8 @@ func (s *Service) RetryDLQ(ctx context.Context, request *adminv1.RetryDLQRequest
 	if err != nil {
 		return nil, err
 	}
-	for _, a := range everyNode(ctx, s, presentNodes(m), "SweepDLQ", func(ctx context.Context, node nodev1.NodeServiceClient) (*nodev1.SweepDLQResponse, error) {
-		return node.SweepDLQ(ctx, &nodev1.SweepDLQRequest{})
-	}) {
+	call := sending(nodev1.NodeServiceClient.SweepDLQ, &nodev1.SweepDLQRequest{})
+	for _, a := range everyNode(ctx, s, presentNodes(m), "SweepDLQ", call) {
 		if a.fault != "" {
 			response.SilentNodes = append(response.SilentNodes, a.node+": "+a.fault)
 			continue
@@ -101,8 +93,6 @@ func (s *Service) takenOver(ctx context.Context) error {
 
 // PurgeDLQ deletes rejected dead letters.
 func (s *Service) PurgeDLQ(ctx context.Context, request *adminv1.PurgeDLQRequest) (*adminv1.PurgeDLQResponse, error) {
-	answer, err := someNode(ctx, s, "PurgeDLQ", func(ctx context.Context, node nodev1.NodeServiceClient) (*nodev1.PurgeDLQResponse, error) {
-		return node.PurgeDLQ(ctx, request.GetPurge())
-	})
+	answer, err := someNode(ctx, s, "PurgeDLQ", sending(nodev1.NodeServiceClient.PurgeDLQ, request.GetPurge()))
 	return &adminv1.PurgeDLQResponse{Outcome: answer}, err
 }

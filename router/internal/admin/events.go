@@ -24,9 +24,7 @@ func (s *Service) ListEvents(ctx context.Context, request *nodev1.ListEventsRequ
 			request.Node = id
 		}
 	}
-	list := func(ctx context.Context, node nodev1.NodeServiceClient) (*nodev1.ListEventsResponse, error) {
-		return node.ListEvents(ctx, request)
-	}
+	list := sending(nodev1.NodeServiceClient.ListEvents, request)
 	response := &nodev1.ListEventsResponse{NotAsked: map[string]string{}, NodeNames: names}
 	for _, a := range everyNode(ctx, s, presentNodes(m), "ListEvents", list) {
 		if a.fault != "" {

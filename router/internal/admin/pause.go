@@ -39,14 +39,13 @@ func (s *Service) controlCluster(
 			return nil, err
 		}
 		called, restoration := formedGroups(m), m.GetCluster().GetRestoration()
-		answers, err := askGroups(ctx, s, fanout.ControlCall, called, 0, control)
+		response, err := s.controlGroups(ctx, called, control)
 		if err != nil {
 			return nil, err
 		}
-		response := &adminv1.ControlCompactionResponse{}
-		for _, a := range answers {
-			changed[a.group] = changed[a.group] || a.answer.GetChanged()
-			response.Groups = append(response.Groups, &adminv1.GroupControl{GroupId: a.group, Changed: changed[a.group], Error: a.fault})
+		for _, g := range response.Groups {
+			g.Changed = g.Changed || changed[g.GroupId]
+			changed[g.GroupId] = g.Changed
 		}
 		doubt := "groups are being created or replaced: repeat the command; if that lasts, see skerry groups and skerry doctor"
 		switch m, err = s.latestMap(ctx); {

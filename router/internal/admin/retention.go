@@ -4,7 +4,6 @@ import (
 	"context"
 	"unicode/utf8"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -110,7 +109,7 @@ func (s *Service) ForgetBlocks(ctx context.Context, request *adminv1.RemoveBlock
 }
 
 func (s *Service) takeOut(ctx context.Context, request *adminv1.RemoveBlocksRequest, feature clusterv1.Feature,
-	method func(nodev1.NodeServiceClient, context.Context, *nodev1.RemoveBlocksRequest, ...grpc.CallOption) (*nodev1.RemoveBlocksResponse, error),
+	method nodeMethod[*nodev1.RemoveBlocksRequest, *nodev1.RemoveBlocksResponse],
 ) (*adminv1.RemoveBlocksResponse, error) {
 	blocks := request.GetBlocks()
 	if n := len(blocks.GetBlocks()); n == 0 || n > removalMax {

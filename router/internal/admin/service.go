@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -264,3 +265,11 @@ func (s *Service) needsFormat(ctx context.Context, feature clusterv1.Feature, ca
 		"%s requires data format %d or later, but the cluster uses %d: once all nodes run this release, run: skerry upgrade finalize",
 		what, feature.Format(), s.fanout.Source.Map().Proto().GetCluster().FormatOrFirst())
 }
+
+// sending returns a call that sends the request to a node through the given method.
+func sending[Q, A any](method nodeMethod[Q, A], request Q) func(context.Context, nodev1.NodeServiceClient) (A, error) {
+	return func(ctx context.Context, node nodev1.NodeServiceClient) (A, error) { return method(node, ctx, request) }
+}
+
+// nodeMethod is a method of the node API, such as nodev1.NodeServiceClient.Pin.
+type nodeMethod[Q, A any] = func(nodev1.NodeServiceClient, context.Context, Q, ...grpc.CallOption) (A, error)

@@ -28,12 +28,10 @@ func (b *Backoff) Retry(ctx context.Context) error {
 // RetryUnless is like Retry, but stops waiting as soon as the channel news is closed.
 func (b *Backoff) RetryUnless(ctx context.Context, news <-chan struct{}) error {
 	b.retries++
-	timer := time.NewTimer(RetryPace().Nth(b.retries))
-	defer timer.Stop()
 	select {
 	case <-ctx.Done():
 	case <-news:
-	case <-timer.C:
+	case <-time.After(RetryPace().Nth(b.retries)):
 	}
 	return ctx.Err()
 }

@@ -45,6 +45,16 @@ func NewCost() *Cost {
 	return &Cost{start: time.Now(), groups: map[uint64]*groupCost{}}
 }
 
+// of returns the cost of one group, and adds it if it is new. The caller holds c.mu.
+func (c *Cost) of(group uint64) *groupCost {
+	g := c.groups[group]
+	if g == nil {
+		g = &groupCost{}
+		c.groups[group] = g
+	}
+	return g
+}
+
 // called counts a finished call to a node.
 func (c *Cost) called(group uint64, node string, elapsed time.Duration) {
 	if c == nil {
@@ -52,11 +62,7 @@ func (c *Cost) called(group uint64, node string, elapsed time.Duration) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	g := c.groups[group]
-	if g == nil {
-		g = &groupCost{}
-		c.groups[group] = g
-	}
+	g := c.of(group)
 	g.node = node
 	g.calls++
 	g.elapsed += elapsed
@@ -66,11 +72,7 @@ func (c *Cost) called(group uint64, node string, elapsed time.Duration) {
 func (c *Cost) Answered(group uint64, cost *nodev1.QueryCost) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	g := c.groups[group]
-	if g == nil {
-		g = &groupCost{}
-		c.groups[group] = g
-	}
+	g := c.of(group)
 	g.answered = true
 	g.cost.Add(cost)
 }

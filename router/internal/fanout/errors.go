@@ -147,9 +147,8 @@ func (f *Fanout) edge(caller, inner context.Context, name string, err error) err
 		f.metrics.spent.WithLabelValues(name).Inc()
 		return lost
 	}
-	var spent *spentError
 	s := nodeclient.AsStatus(err)
-	if errors.As(err, &spent) || s.Code() == codes.Canceled || s.Code() == codes.DeadlineExceeded {
+	if errors.As(err, new(*spentError)) || s.Code() == codes.Canceled || s.Code() == codes.DeadlineExceeded {
 		return f.Ended(caller, inner, name, err)
 	}
 	if IsOverload(err) {
@@ -172,8 +171,7 @@ func (f *Fanout) Ended(caller, inner context.Context, name string, err error) er
 	if caller.Err() != nil {
 		return status.FromContextError(caller.Err()).Err()
 	}
-	var none *rangemap.NoClusterError
-	if errors.As(err, &none) {
+	if none, ok := errors.AsType[*rangemap.NoClusterError](err); ok {
 		return status.Error(codes.Unavailable, none.Error())
 	}
 	own, limited := caller.Deadline()

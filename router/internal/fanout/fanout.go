@@ -8,6 +8,7 @@
 package fanout
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -232,16 +233,12 @@ func (j *job) serve(ctx context.Context, spans []Span, pauses backoff.Backoff) e
 			reroutes++
 			next.tried = nil
 			j.Source.Learn(v.hints)
-			if j.moved(spans, p) {
-				if reroutes <= immediateReroutes {
-					continue
-				}
-			} else {
+			if !j.moved(spans, p) {
 				// The range descriptors in the group's error did not change where the call would go, so fetch the directory's map.
 				_ = j.Source.Refresh(ctx)
-				if reroutes <= immediateReroutes && j.moved(spans, p) {
-					continue
-				}
+			}
+			if reroutes <= immediateReroutes && j.moved(spans, p) {
+				continue
 			}
 			err = j.pause(ctx, p, err, pauses.Retry)
 		}
@@ -321,12 +318,7 @@ func Cover(m *clusterv1.Map, spans []Span) []Part {
 	for _, p := range byGroup {
 		parts = append(parts, *p)
 	}
-	slices.SortFunc(parts, func(a, b Part) int {
-		if a.Group < b.Group {
-			return -1
-		}
-		return 1
-	})
+	slices.SortFunc(parts, func(a, b Part) int { return cmp.Compare(a.Group, b.Group) })
 	return parts
 }
 

@@ -59,14 +59,11 @@ func (f *Fanout) Directory(ctx context.Context, call Call, budget time.Duration,
 	defer f.background.Recover(panicText, call.Name, &err)
 	j := &job{Fanout: f, call: call, ask: ask, slots: make(chan struct{}, 1), first: directoryBound}
 	err = j.lead(inner, clusterv1.DirectoryGroup)
-	var spent *spentError
-	if code := nodeclient.AsStatus(err).Code(); err != nil && (errors.As(err, &spent) || code == codes.Canceled || code == codes.DeadlineExceeded) {
+	s := nodeclient.AsStatus(err)
+	if errors.As(err, new(*spentError)) || s.Code() == codes.Canceled || s.Code() == codes.DeadlineExceeded {
 		return f.Ended(ctx, inner, call.Name, err)
 	}
-	if err != nil {
-		return status.Error(nodeclient.AsStatus(err).Code(), nodeclient.AsStatus(err).Message())
-	}
-	return nil
+	return status.Error(s.Code(), s.Message()) // nil if the code is OK
 }
 
 // lead tries the replicas of a group until its leader responds.

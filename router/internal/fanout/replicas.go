@@ -181,10 +181,8 @@ func (r *replicas) failed(m *clusterv1.Map, call Call, group uint64, node string
 		r.leaders[group] = leader{term: known.term}
 	}
 	if hint := detail.GetLeaderNodeId(); hint != "" && hint != node {
-		for _, member := range m.Group(group).GetReplicas() {
-			if member.GetNodeId() == hint {
-				r.leads(group, hint)
-			}
+		if m.Group(group).ReplicaOn(hint) != nil {
+			r.leads(group, hint)
 		}
 		if call.toLeader() {
 			return // the node is a healthy follower, so do not avoid it
@@ -280,11 +278,8 @@ func (r *replicas) leader(m *clusterv1.Map, group *clusterv1.Group) string {
 	node := known.node
 	// Check that the cached leader still has a replica of the group. A node that no longer has a replica returns NOT_OWNER, and that
 	// error does not clear the cached leader.
-	member := slices.ContainsFunc(group.GetReplicas(), func(replica *clusterv1.Replica) bool { return replica.GetNodeId() == node })
-	if !member || !r.isUsable(id, node) {
+	if group.ReplicaOn(node) == nil || !r.isUsable(id, node) {
 		node = ""
-	}
-	if node == "" {
 		age = leaderRetry
 	}
 	if now := time.Now(); now.Sub(known.asked) > age {
@@ -377,10 +372,9 @@ func (r *replicas) learnLeaders(ctx context.Context, m *clusterv1.Map, node stri
 		if replica.GetLeaderReplicaId() != 0 && slices.ContainsFunc(askable(m.Group(id)), isHere) {
 			r.endSilence(id)
 		}
-		for _, member := range m.Group(id).GetReplicas() {
-			if member.GetReplicaId() == replica.GetLeaderReplicaId() && replica.GetTerm() >= r.leaders[id].term {
-				r.leaders[id] = leader{member.GetNodeId(), replica.GetTerm(), now}
-			}
+		member := m.Group(id).Replica(replica.GetLeaderReplicaId())
+		if member != nil && replica.GetTerm() >= r.leaders[id].term {
+			r.leaders[id] = leader{member.GetNodeId(), replica.GetTerm(), now}
 		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/collectors"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/proto/wirecodec"
 	"github.com/skerrydb/skerry/router/internal/fanout"
@@ -172,6 +173,7 @@ func (r *Reader) Read(ctx context.Context, call fanout.Call, budget time.Duratio
 
 // roundMetrics count the extra read rounds that queries need for consistency.
 type roundMetrics struct {
+	*collectors.Set
 	rounds    *prometheus.CounterVec
 	exhausted *prometheus.CounterVec
 	partial   *prometheus.CounterVec
@@ -179,33 +181,24 @@ type roundMetrics struct {
 }
 
 func newRoundMetrics() *roundMetrics {
+	set := new(collectors.Set)
 	return &roundMetrics{
-		rounds: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_router_transfer_rounds_total",
-			Help: "Extra rounds of reads that queries needed, by reason: tenants_behind or streams_behind (blocks moved between groups " +
-				"during the query), or strict (the query requested a consistent snapshot).",
-		}, []string{"reason"}),
-		exhausted: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_router_transfer_exhausted_total",
-			Help: "Queries that failed after too many inconsistent reads, by reason: transfers (blocks kept moving between groups), " +
-				"or strict (the data kept changing during a strict query).",
-		}, []string{"call", "reason"}),
-		partial: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_router_partial_responses_total",
-			Help: "Responses that left out the streams of a group without quorum, and so may lack the newest profiles.",
-		}, []string{"call"}),
-		rereads: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "skerry_router_transfer_rereads", Help: "Number of extra read rounds that one query needed.",
-			Buckets: []float64{0, 1, 2, 3, 5, 10},
-		}, []string{"call"}),
+		Set: set,
+		rounds: set.CounterVec("skerry_router_transfer_rounds_total",
+			"Extra rounds of reads that queries needed, by reason: tenants_behind or streams_behind (blocks moved between groups "+
+				"during the query), or strict (the query requested a consistent snapshot).", "reason"),
+		exhausted: set.CounterVec("skerry_router_transfer_exhausted_total",
+			"Queries that failed after too many inconsistent reads, by reason: transfers (blocks kept moving between groups), "+
+				"or strict (the data kept changing during a strict query).", "call", "reason"),
+		partial: set.CounterVec("skerry_router_partial_responses_total",
+			"Responses that left out the streams of a group without quorum, and so may lack the newest profiles.", "call"),
+		rereads: set.HistogramVec("skerry_router_transfer_rereads",
+			"Number of extra read rounds that one query needed.", []float64{0, 1, 2, 3, 5, 10}, "call"),
 	}
 }
 
 // Collectors returns the package's metrics.
-func (r *Reader) Collectors() []prometheus.Collector {
-	m := r.metrics
-	return []prometheus.Collector{m.rounds, m.exhausted, m.partial, m.rereads}
-}
+func (r *Reader) Collectors() []prometheus.Collector { return r.metrics.Collectors() }
 
 // Size enforces the size limit of one response while its parts arrive.
 type Size struct {

@@ -1,6 +1,7 @@
 package polls
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -182,9 +183,7 @@ func (p *poll) unreported(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.miss(err)
-	if p.lost == nil {
-		p.lost = err
-	}
+	p.lost = cmp.Or(p.lost, err)
 }
 
 func (p *poll) reportPart(ctx context.Context, node nodev1.NodeServiceClient, group uint64, mine []int) error {

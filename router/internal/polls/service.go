@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/collectors"
 	"github.com/skerrydb/skerry/planner/offers"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/router/internal/fanout"
@@ -289,44 +290,31 @@ func levelLabel(level uint32) string {
 }
 
 type pollMetrics struct {
+	*collectors.Set
 	polls, updates, offers, jobs, unreachable *prometheus.CounterVec
 	probes                                    prometheus.Counter
 }
 
 func newPollMetrics() *pollMetrics {
+	set := new(collectors.Set)
 	return &pollMetrics{
-		polls: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_router_polls_total",
-			Help: "Polls from compaction workers, by outcome, such as ok, degraded (a group with running jobs did not respond) or unanswered " +
-				"(results were not accepted, and the worker retries).",
-		}, []string{"outcome"}),
-		updates: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_router_poll_updates_total",
-			Help: "Job reports of compaction workers: routed (sent to their group), unknown (malformed job name), " +
-				"bad (unreadable result) or dropped (a result for a group without quorum).",
-		}, []string{"outcome"}),
-		offers: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_router_poll_offers_total",
-			Help: "Calls that offered a compaction worker's free job slots to a group, by outcome: " +
-				"taken (the group assigned jobs), empty (it assigned none) or failed.",
-		}, []string{"outcome"}),
-		probes: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_router_poll_probes_total",
-			Help: "Calls that only ask a group which compaction work is due.",
-		}),
-		jobs: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_router_poll_jobs_total",
-			Help: "Compaction jobs handed to workers, by the compaction level of their source blocks.",
-		}, []string{"level"}),
-		unreachable: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_router_poll_unreachable_groups_total",
-			Help: "Calls to groups that failed during a poll, by phase: report, probe or offer.",
-		}, []string{"phase"}),
+		Set: set,
+		polls: set.CounterVec("skerry_router_polls_total",
+			"Polls from compaction workers, by outcome, such as ok, degraded (a group with running jobs did not respond) or unanswered "+
+				"(results were not accepted, and the worker retries).", "outcome"),
+		updates: set.CounterVec("skerry_router_poll_updates_total",
+			"Job reports of compaction workers: routed (sent to their group), unknown (malformed job name), "+
+				"bad (unreadable result) or dropped (a result for a group without quorum).", "outcome"),
+		offers: set.CounterVec("skerry_router_poll_offers_total",
+			"Calls that offered a compaction worker's free job slots to a group, by outcome: "+
+				"taken (the group assigned jobs), empty (it assigned none) or failed.", "outcome"),
+		probes: set.Counter("skerry_router_poll_probes_total", "Calls that only ask a group which compaction work is due."),
+		jobs: set.CounterVec("skerry_router_poll_jobs_total",
+			"Compaction jobs handed to workers, by the compaction level of their source blocks.", "level"),
+		unreachable: set.CounterVec("skerry_router_poll_unreachable_groups_total",
+			"Calls to groups that failed during a poll, by phase: report, probe or offer.", "phase"),
 	}
 }
 
 // Collectors returns the package's metrics.
-func (s *Service) Collectors() []prometheus.Collector {
-	m := s.metrics
-	return []prometheus.Collector{m.polls, m.updates, m.offers, m.probes, m.jobs, m.unreachable}
-}
+func (s *Service) Collectors() []prometheus.Collector { return s.metrics.Collectors() }

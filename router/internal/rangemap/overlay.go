@@ -97,7 +97,7 @@ func overlay(base, hints []*clusterv1.Range) (result []*clusterv1.Range, changed
 		result = append(result, trimmed(winners[i], cuts[i], hi))
 		i = next
 	}
-	if len(result) == len(base) && slices.EqualFunc(result, base, func(a, b *clusterv1.Range) bool { return a == b }) {
+	if slices.Equal(result, base) {
 		return base, false
 	}
 	return result, true

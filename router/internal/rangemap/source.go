@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/collectors"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/router/internal/backoff"
@@ -65,6 +66,7 @@ type Source struct {
 }
 
 type mapMetrics struct {
+	*collectors.Set
 	refreshes *prometheus.CounterVec
 	hints     prometheus.Counter
 	version   prometheus.Gauge
@@ -73,27 +75,18 @@ type mapMetrics struct {
 }
 
 func newMapMetrics() *mapMetrics {
+	set := new(collectors.Set)
 	return &mapMetrics{
-		refreshes: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_router_map_refreshes_total",
-			Help: "Reads of the range map from a node.",
-		}, []string{"result"}),
-		hints: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "skerry_router_map_hints_total",
-			Help: "Times that the router corrected its range map with newer ranges that a group returned.",
-		}),
-		version: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "skerry_router_map_version",
-			Help: "Version of the range map in use. If it stays lower than on other processes for minutes, this process cannot reach the directory group.",
-		}),
-		watched: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "skerry_router_map_watched",
-			Help: "1 while the router is watching a node for changes of the range map, otherwise 0.",
-		}),
-		watchEnds: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_router_map_watch_ends_total",
-			Help: "Watches of the range map that ended, by reason. The router then watches another node.",
-		}, []string{"reason"}),
+		Set:       set,
+		refreshes: set.CounterVec("skerry_router_map_refreshes_total", "Reads of the range map from a node.", "result"),
+		hints: set.Counter("skerry_router_map_hints_total",
+			"Times that the router corrected its range map with newer ranges that a group returned."),
+		version: set.Gauge("skerry_router_map_version",
+			"Version of the range map in use. If it stays lower than on other processes for minutes, this process cannot reach the directory group."),
+		watched: set.Gauge("skerry_router_map_watched",
+			"1 while the router is watching a node for changes of the range map, otherwise 0."),
+		watchEnds: set.CounterVec("skerry_router_map_watch_ends_total",
+			"Watches of the range map that ended, by reason. The router then watches another node.", "reason"),
 	}
 }
 

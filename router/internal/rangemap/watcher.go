@@ -75,8 +75,7 @@ func NewWatcher(source *Source, interval time.Duration) *Watcher {
 
 // Collectors returns the metrics of the Watcher and its Source.
 func (w *Watcher) Collectors() []prometheus.Collector {
-	m := w.source.metrics
-	return []prometheus.Collector{m.refreshes, m.hints, m.version, m.watched, m.watchEnds, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	return append(w.source.metrics.Collectors(), prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "skerry_router_map_age_seconds",
 		Help: "Seconds since a node last sent the range map or confirmed that it is current; -1 before the first map.",
 	}, func() float64 {
@@ -86,7 +85,7 @@ func (w *Watcher) Collectors() []prometheus.Collector {
 			return -1
 		}
 		return time.Since(w.fresh).Seconds()
-	})}
+	}))
 }
 
 // Start starts watching and polling in the background.
