@@ -1,12 +1,14 @@
 package shardgroup
 
 import (
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/clock"
 )
@@ -27,15 +29,10 @@ func (n *Node) alone() bool {
 		return true
 	}
 	m := n.cluster.Map()
-	if m == nil {
-		return false
+	isPeer := func(node *clusterv1.Node) bool {
+		return node.GetNodeId() != n.cluster.Record.GetNodeId() && !node.Gone()
 	}
-	for _, node := range m.Proto().GetNodes() {
-		if node.GetNodeId() != n.cluster.Record.GetNodeId() && !node.Gone() {
-			return false
-		}
-	}
-	return true
+	return m != nil && !slices.ContainsFunc(m.Proto().GetNodes(), isPeer)
 }
 
 // ClockFault returns an error if the node's clock is known to be wrong, or if no majority of the nodes agrees on the time. The node

@@ -210,9 +210,7 @@ func (o Options) Validate() error {
 		errs = append(errs, fmt.Errorf("the number of stream groups is %d, must be 1 to the number of groups (%d)", o.StreamGroups, o.Groups))
 	}
 	if o.Founding != nil {
-		if err := cluster.CheckFounding(o.Founding, o.NodeID); err != nil {
-			errs = append(errs, err)
-		}
+		errs = append(errs, cluster.CheckFounding(o.Founding, o.NodeID))
 	}
 	if o.HeartbeatInterval < time.Millisecond {
 		errs = append(errs, fmt.Errorf("the heartbeat interval is %s, must be at least 1ms", o.HeartbeatInterval))
@@ -230,9 +228,7 @@ func (o Options) Validate() error {
 		errs = append(errs, fmt.Errorf("the memory limit for all responses is %d bytes, must be at least %d (the largest response)",
 			o.MaxAnswersBytes, reads.MaxAnswerBytes))
 	}
-	if err := o.Disk.Validate(); err != nil {
-		errs = append(errs, err)
-	}
+	errs = append(errs, o.Disk.Validate())
 	errs = append(errs, o.validateCompaction()...)
 	return errors.Join(errs...)
 }

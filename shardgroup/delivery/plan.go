@@ -93,11 +93,8 @@ func (p *planner) discover() (bool, error) {
 		at.Position = Position{Stream: s.Stream, Number: s.Last + 1}
 		p.found[s.Stream] = at
 	}
-	for stream := range p.found {
-		if !listed[stream] {
-			delete(p.found, stream) // if the stream moves back to this group, it must be scanned from the start
-		}
-	}
+	// If a stream moves back to this group, it must be scanned from the start.
+	maps.DeleteFunc(p.found, func(stream uint32, _ found) bool { return !listed[stream] })
 	return true, nil
 }
 

@@ -56,12 +56,9 @@ func (o Options) Validate() error {
 }
 
 func (o Options) withDefaults() Options {
-	for _, d := range []struct {
-		value *time.Duration
-		usual time.Duration
-	}{{&o.Interval, defaultInterval}, {&o.SlowAfter, defaultSlowAfter}, {&o.StallAfter, defaultStallAfter}} {
-		*d.value = cmp.Or(*d.value, d.usual)
-	}
+	o.Interval = cmp.Or(o.Interval, defaultInterval)
+	o.SlowAfter = cmp.Or(o.SlowAfter, defaultSlowAfter)
+	o.StallAfter = cmp.Or(o.StallAfter, defaultStallAfter)
 	if o.FS == nil {
 		o.FS = systemFS{}
 	}

@@ -15,8 +15,7 @@ func space(directory string) (free, total uint64, err error) {
 	for {
 		switch err = syscall.Statfs(directory, &stat); err {
 		case nil:
-			block := uint64(stat.Frsize)
-			block = cmp.Or(block, uint64(stat.Bsize))
+			block := cmp.Or(uint64(stat.Frsize), uint64(stat.Bsize))
 			if stat.Files > 0 && stat.Ffree < inodesLeast { // Some file systems have no fixed number of inodes.
 				err = errNoInodes
 			}

@@ -103,8 +103,6 @@ func (w *Watchdog) Close() {
 			defer close(idle)
 			w.asked.Wait()
 		}()
-		timer := time.NewTimer(closeWait)
-		defer timer.Stop()
 		select {
 		case <-idle:
 			for _, directory := range w.Directories() {
@@ -112,7 +110,7 @@ func (w *Watchdog) Close() {
 					w.log.Warn("cannot remove the disk probe file; this is harmless", zap.String("directory", directory), zap.Error(err))
 				}
 			}
-		case <-timer.C:
+		case <-time.After(closeWait):
 			w.log.Error("a disk hangs: shutting down without waiting for its probe")
 		}
 		w.metrics.Unregister(w.registerer)

@@ -52,30 +52,15 @@ func (w *watcher) run(ctx context.Context) {
 	probed, measured := make(chan answer, 1), make(chan answer, 1)
 	probing, measuring := false, false
 	var began time.Time // start of the last probe
-	late := [...]struct {
-		state State
-		after time.Duration
-		timer *time.Timer
-	}{{state: Slow, after: w.options.SlowAfter}, {state: Stalled, after: w.options.StallAfter}}
-	for i := range late {
-		late[i].timer = time.NewTimer(late[i].after)
-		late[i].timer.Stop()
-	}
-	defer func() {
-		for i := range late {
-			late[i].timer.Stop()
-		}
-	}()
+	slow, stalled := time.NewTimer(w.options.SlowAfter), time.NewTimer(w.options.StallAfter)
+	defer slow.Stop()
+	defer stalled.Stop()
 	ask := func() {
 		if !probing {
 			probing, began = true, time.Now()
-			for i := range late {
-				late[i].timer.Reset(late[i].after)
-			}
-			w.ask(probed, func() (found answer) {
-				found.err = w.options.FS.Probe(w.directory)
-				return found
-			})
+			slow.Reset(w.options.SlowAfter)
+			stalled.Reset(w.options.StallAfter)
+			w.ask(probed, func() answer { return answer{err: w.options.FS.Probe(w.directory)} })
 		}
 		if !measuring {
 			measuring = true
@@ -102,19 +87,18 @@ func (w *watcher) run(ctx context.Context) {
 			ask()
 		case found := <-probed:
 			probing = false
-			for i := range late {
-				late[i].timer.Stop()
-			}
+			slow.Stop()
+			stalled.Stop()
 			w.probed(found)
 			w.signalReady(true, w.wasMeasured)
 		case found := <-measured:
 			measuring = false
 			w.measured(found)
 			w.signalReady(w.wasProbed, true)
-		case <-late[0].timer.C:
-			w.hangs(late[0].state, late[0].after)
-		case <-late[1].timer.C:
-			w.hangs(late[1].state, late[1].after)
+		case <-slow.C:
+			w.hangs(Slow, w.options.SlowAfter)
+		case <-stalled.C:
+			w.hangs(Stalled, w.options.StallAfter)
 		}
 	}
 }

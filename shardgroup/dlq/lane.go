@@ -1,6 +1,7 @@
 package dlq
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -108,9 +109,7 @@ func (l *lane) ended(s *sweep, whole bool) {
 	l.recovery.metrics.sweeps.WithLabelValues(result).Inc()
 	l.recovery.metrics.duration.Observe(s.result.Ended.Sub(s.result.Started).Seconds())
 	s.logResult(result)
-	if s.result.Err == nil {
-		s.result.Err = s.entryErr
-	}
+	s.result.Err = cmp.Or(s.result.Err, s.entryErr)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.busy = false

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"sync"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/storage/objects"
@@ -178,15 +180,11 @@ func (f Folders) change(ctx context.Context, keys []string, after string, change
 			return Done{}, fmt.Errorf("%w: %.300q", ErrKey, name)
 		}
 	}
-	var (
-		all   sync.WaitGroup
-		mu    sync.Mutex
-		slots = make(chan struct{}, operating)
-	)
+	var mu sync.Mutex
+	var all errgroup.Group
+	all.SetLimit(operating)
 	for _, name := range keys {
-		slots <- struct{}{}
-		all.Go(func() {
-			defer func() { <-slots }()
+		all.Go(func() error {
 			size, err := change(name)
 			mu.Lock()
 			defer mu.Unlock()
@@ -198,8 +196,9 @@ func (f Folders) change(ctx context.Context, keys []string, after string, change
 				done.Entries++
 				done.Bytes += size
 			}
+			return nil
 		})
 	}
-	all.Wait()
+	_ = all.Wait() // The errors are in done.Faults.
 	return done, ctx.Err()
 }

@@ -1,6 +1,7 @@
 package dlq
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -122,9 +123,7 @@ func (s *sweep) took(e objects.Entry, written time.Time, o outcome, err error) {
 	switch {
 	case o.stops():
 		s.mu.Lock()
-		if s.cause == nil {
-			s.cause = err
-		}
+		s.cause = cmp.Or(s.cause, err)
 		s.mu.Unlock()
 		s.stop(err)
 		s.left(written)

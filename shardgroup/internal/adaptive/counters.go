@@ -130,18 +130,10 @@ func (c *Counters) Count(s *Sample) {
 		if counter == nil {
 			counter = c.begin(key, now)
 		}
-		counter.bytes = grown(counter.bytes, d.bytes)
+		counter.bytes += min(d.bytes, math.MaxUint64-counter.bytes) // the sum must not wrap around
 		counter.recent += float64(d.bytes)
 		counter.touched = now
 	}
-}
-
-// grown adds two numbers, and saturates instead of overflowing.
-func grown(sum, more uint64) uint64 {
-	if more > math.MaxUint64-sum {
-		return math.MaxUint64
-	}
-	return sum + more
 }
 
 // begin creates a counter. It never refuses one, because only counting shows whether a new dataset is heavy.

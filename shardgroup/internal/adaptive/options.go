@@ -38,12 +38,8 @@ const (
 func (o Options) WithDefaults() Options {
 	o.Interval = cmp.Or(o.Interval, defaultInterval)
 	o.PutTimeout = cmp.Or(o.PutTimeout, defaultPutTimeout)
-	if o.Config == (adaptive.Config{}) {
-		o.Config = adaptive.Defaults()
-	}
-	if o.Limits == (adaptive.Limits{}) {
-		o.Limits = adaptive.DefaultLimits()
-	}
+	o.Config = cmp.Or(o.Config, adaptive.Defaults())
+	o.Limits = cmp.Or(o.Limits, adaptive.DefaultLimits())
 	return o
 }
 

@@ -3,6 +3,7 @@
 package cluster
 
 import (
+	"cmp"
 	"fmt"
 	"sync"
 
@@ -52,17 +53,15 @@ func New(options Options, id Identity, log *zap.Logger) *Cluster {
 }
 
 // ID returns the node's identity.
-func (c *Cluster) ID() string {
-	c.mu.RLock()
-	defer c.mu.RUnlock()
-	return c.identity.NodeID
-}
+func (c *Cluster) ID() string { return c.currentIdentity().NodeID }
 
 // ClusterID returns the identity of the node's cluster, empty before it has one.
-func (c *Cluster) ClusterID() string {
+func (c *Cluster) ClusterID() string { return c.currentIdentity().ClusterID }
+
+func (c *Cluster) currentIdentity() Identity {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	return c.identity.ClusterID
+	return c.identity
 }
 
 // Restoring reports whether, according to the node's map, a restore or recovery is still rebuilding the index or catching up with the bucket.
@@ -127,9 +126,7 @@ func (c *Cluster) Remember(own *clusterv1.RangeMap) error {
 	if err != nil {
 		return err
 	}
-	if m == nil {
-		m = c.FirstMap()
-	}
+	m = cmp.Or(m, c.FirstMap())
 	if m == nil && c.identity.Founders > 0 {
 		return fmt.Errorf("%w %s: the creation of a cluster of %d nodes was started in this directory, but not completed: "+
 			"repeat the creation with the same settings, or start with an empty directory",
@@ -171,9 +168,7 @@ func (c *Cluster) check(stored *clusterv1.RangeMap) error {
 
 // Join makes a waiting node part of a cluster, durably. The map may be nil.
 func (c *Cluster) Join(join func(Identity) (Identity, error), m *clusterv1.RangeMap) error {
-	c.mu.RLock()
-	id := c.identity
-	c.mu.RUnlock()
+	id := c.currentIdentity()
 	if id.ClusterID != "" {
 		return fmt.Errorf("%w: the node belongs to cluster %s", fault.ErrUnwanted, id.ClusterID)
 	}
@@ -207,9 +202,7 @@ func (c *Cluster) Join(join func(Identity) (Identity, error), m *clusterv1.Range
 func (c *Cluster) raiseFormat(data uint32) error {
 	c.raising.Lock()
 	defer c.raising.Unlock()
-	c.mu.RLock()
-	id := c.identity
-	c.mu.RUnlock()
+	id := c.currentIdentity()
 	raised := id.raised(data)
 	if raised == id {
 		return nil
@@ -234,9 +227,8 @@ func (c *Cluster) EnterFormat(data uint32) error {
 
 // Entered reports whether the identity file already records the given data format, which makes older releases refuse the data directory.
 func (c *Cluster) Entered(data uint32) bool {
-	c.mu.RLock()
-	defer c.mu.RUnlock()
-	return c.identity.raised(data) == c.identity
+	id := c.currentIdentity()
+	return id.raised(data) == id
 }
 
 // saveMap writes a map into the data directory, durably.
@@ -249,10 +241,8 @@ func (c *Cluster) saveMap(name string, m *clusterv1.RangeMap) error {
 
 // DataFormat returns the cluster's data format according to the node's map.
 func (c *Cluster) DataFormat() uint32 {
-	if m := c.Maps.known(); m != nil {
-		return m.Proto().GetCluster().FormatOrFirst()
-	}
-	return clusterv1.FirstFormat
+	known, _ := c.Watch()
+	return known.FormatOrFirst()
 }
 
 // Supports reports whether the cluster's data format has a feature, as far as the node knows.

@@ -100,13 +100,10 @@ func dueDeletions(v statemachine.View, now planner.Time, config compaction.Confi
 		return 0, nil
 	}
 	for tombstone, err := range v.Tombstones.Waiting() {
-		if err != nil {
+		if err != nil || !config.CleanupDue(planner.Time(tombstone.GetSince()), now) {
 			return 0, err
 		}
-		if config.CleanupDue(planner.Time(tombstone.GetSince()), now) {
-			return 1, nil
-		}
-		break
+		return 1, nil
 	}
 	return 0, nil
 }

@@ -144,5 +144,5 @@ func (c *Compactor) countResults(request *nodev1.PollCompactionRequest) {
 
 // Collectors returns the metrics of compaction.
 func (c *Compactor) Collectors() []prometheus.Collector {
-	return append(c.metrics.collectors(), groupState{c.options})
+	return append(c.metrics.Collectors(), groupState{c.options})
 }

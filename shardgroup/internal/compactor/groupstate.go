@@ -144,16 +144,9 @@ func (c groupState) add(sum *ledState, g *raft.Replica, v statemachine.View, met
 		metrics <- prometheus.MustNewConstMetric(lagDesc, prometheus.GaugeValue, lag, label, levelLabel(uint32(level)))
 	}
 	metrics <- prometheus.MustNewConstMetric(overdueDesc, prometheus.GaugeValue, overdue, label)
-	paused := 0.0
-	if v.Paused {
-		paused = 1
-	}
-	metrics <- prometheus.MustNewConstMetric(pausedDesc, prometheus.GaugeValue, paused, label)
-	paced := 0.0
-	if c.options.Pace.Limits(g.GroupID) {
-		paced = 1
-	}
-	metrics <- prometheus.MustNewConstMetric(pacedDesc, prometheus.GaugeValue, paced, label)
+	truth := map[bool]float64{true: 1}
+	metrics <- prometheus.MustNewConstMetric(pausedDesc, prometheus.GaugeValue, truth[v.Paused], label)
+	metrics <- prometheus.MustNewConstMetric(pacedDesc, prometheus.GaugeValue, truth[c.options.Pace.Limits(g.GroupID)], label)
 	return nil
 }
 

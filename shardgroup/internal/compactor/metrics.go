@@ -5,6 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/skerrydb/skerry/internal/collectors"
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/schedule"
 	"github.com/skerrydb/skerry/statemachine/queue"
@@ -13,6 +14,7 @@ import (
 // metrics counts the compaction decisions that the node makes as a leader. Names with the prefix pyroscope_metastore_ match
 // Pyroscope's. groupState reports the backlog at scrape time.
 type metrics struct {
+	*collectors.Set
 	polls     *prometheus.CounterVec
 	decisions *prometheus.CounterVec
 	planning  prometheus.Histogram
@@ -23,8 +25,9 @@ type metrics struct {
 }
 
 func newMetrics() *metrics {
+	set := new(collectors.Set)
 	jobs := func(name, help string) *prometheus.CounterVec {
-		counters := prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, []string{"level"})
+		counters := set.CounterVec(name, help, "level")
 		for level := range uint32(queue.Levels) {
 			counters.WithLabelValues(levelLabel(level)) // start at 0, or increase() would miss the first job
 		}
@@ -34,22 +37,17 @@ func newMetrics() *metrics {
 		return jobs("pyroscope_metastore_compaction_scheduler_queue_"+what+"_jobs_total", help)
 	}
 	return &metrics{
-		polls: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_compaction_polls_total",
-			Help: "Polls from compaction workers, by response code. If no node counts any polls, no worker reaches the cluster.",
-		}, []string{"code"}),
-		decisions: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_compaction_decisions_total",
-			Help: "Compaction decisions, by outcome: applied, empty (nothing to do), refused (the state had changed), invalid, failed (outcome unknown).",
-		}, []string{"outcome"}),
-		planning: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name:    "skerry_compaction_planning_duration_seconds",
-			Help:    "Time to decide on the polls that wait in a group, excluding replication of the decision.",
-			Buckets: prometheus.ExponentialBuckets(0.00005, 3, 10),
-		}),
-		reports: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_compaction_reports_total", Help: "Reports of workers about their jobs, by outcome.",
-		}, []string{"outcome"}),
+		Set: set,
+		polls: set.CounterVec("skerry_compaction_polls_total",
+			"Polls from compaction workers, by response code. If no node counts any polls, no worker reaches the cluster.", "code"),
+		decisions: set.CounterVec("skerry_compaction_decisions_total",
+			"Compaction decisions, by outcome: applied, empty (nothing to do), refused (the state had changed), invalid, failed (outcome unknown).",
+			"outcome"),
+		planning: set.Histogram("skerry_compaction_planning_duration_seconds",
+			"Time to decide on the polls that wait in a group, excluding replication of the decision.",
+			prometheus.ExponentialBuckets(0.00005, 3, 10)),
+		reports: set.CounterVec("skerry_compaction_reports_total",
+			"Reports of workers about their jobs, by outcome.", "outcome"),
 		added:      scheduler("added", "Compaction jobs created."),
 		completed:  scheduler("completed", "Compaction jobs that succeeded."),
 		assigned:   scheduler("assigned", "Compaction jobs assigned to a worker for the first time."),
@@ -58,12 +56,6 @@ func newMetrics() *metrics {
 		givenUp:    jobs("skerry_compaction_given_up_jobs_total", "Compaction jobs abandoned after too many failures. Their blocks are retried in smaller jobs."),
 		failed: jobs("skerry_compaction_failed_jobs_total",
 			"Compaction job failures: expired leases, refused results, and results that leave blocks out. Workers crash, or objects are lost."),
-	}
-}
-
-func (m *metrics) collectors() []prometheus.Collector {
-	return []prometheus.Collector{
-		m.polls, m.decisions, m.planning, m.reports, m.added, m.completed, m.assigned, m.reassigned, m.evicted, m.givenUp, m.failed,
 	}
 }
 

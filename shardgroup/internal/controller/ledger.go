@@ -74,9 +74,7 @@ func (l *ledger) waited(move *clusterv1.Operation, pause time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	known := l.of(move)
-	if known.progress == nil {
-		known.progress = &clusterv1.MoveProgress{}
-	}
+	known.progress = cmp.Or(known.progress, &clusterv1.MoveProgress{})
 	known.progress.WritePause += int64(pause)
 }
 

@@ -160,8 +160,7 @@ func (l *DeadLetters) ListDLQ(ctx context.Context, request *nodev1.ListDLQReques
 	if err != nil {
 		return nil, err
 	}
-	limit := int(request.GetLimit())
-	limit = cmp.Or(limit, lettersListed)
+	limit := cmp.Or(int(request.GetLimit()), lettersListed)
 	if limit > lettersListedMax {
 		return nil, status.Errorf(codes.InvalidArgument, "the requested limit is %d, but at most %d dead letters can be listed", limit, lettersListedMax)
 	}

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/protoadapt"
 
 	"github.com/skerrydb/skerry/internal/refusal"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -98,7 +99,7 @@ func ToStatus(err error, groupID uint64) error {
 		return nil
 	}
 	if refused, ok := errors.AsType[*refusal.Route](err); ok {
-		return routeStatus(routeCode(refused.Detail.GetReason()), err.Error(), refused.Detail)
+		return detailedStatus(routeCode(refused.Detail.GetReason()), err.Error(), refused.Detail)
 	}
 	if errors.Is(err, ErrRemoved) {
 		return removedStatus(err)
@@ -107,9 +108,8 @@ func ToStatus(err error, groupID uint64) error {
 		return wirecodec.ErrNoMemory // this error already carries a gRPC status
 	}
 	if errors.Is(err, ErrTooSlow) {
-		// The detail lets routers tell a timeout from an exceeded size limit, which has the same code. WithDetails fails only for the code OK.
-		slow, _ := status.New(codes.InvalidArgument, err.Error()).WithDetails(&errdetails.ErrorInfo{Reason: "QUERY_TIMEOUT"})
-		return slow.Err()
+		// The detail lets routers tell a timeout from an exceeded size limit, which has the same code.
+		return detailedStatus(codes.InvalidArgument, err.Error(), &errdetails.ErrorInfo{Reason: "QUERY_TIMEOUT"})
 	}
 	if errors.Is(err, refusal.ErrTooLarge) {
 		return status.Errorf(codes.InvalidArgument, "%v: narrow the time range or the selector", err)
@@ -125,7 +125,7 @@ func ToStatus(err error, groupID uint64) error {
 		if hinted, ok := errors.AsType[*hintedError](err); ok {
 			detail.LeaderNodeId = hinted.leader
 		}
-		return routeStatus(row.code, err.Error(), detail)
+		return detailedStatus(row.code, err.Error(), detail)
 	}
 	if from, ok := status.FromError(err); ok {
 		// The status came from another node, to which the call was forwarded. Keep its code.
@@ -144,7 +144,7 @@ func routeCode(reason clusterv1.RouteError_Reason) codes.Code {
 	}
 }
 
-func routeStatus(code codes.Code, message string, detail *clusterv1.RouteError) error {
+func detailedStatus(code codes.Code, message string, detail protoadapt.MessageV1) error {
 	plain := status.New(code, message)
 	detailed, err := plain.WithDetails(detail)
 	if err != nil {

@@ -52,16 +52,11 @@ func RemovedAt(err error) (time.Time, bool) {
 }
 
 func removedStatus(err error) error {
-	plain := status.New(codes.FailedPrecondition, err.Error())
 	info := &errdetails.ErrorInfo{Reason: removedReason, Domain: "skerry"}
 	if at, known := RemovedAt(err); known {
 		info.Metadata = map[string]string{removedAt: at.UTC().Format(time.RFC3339Nano)}
 	}
-	detailed, fault := plain.WithDetails(info)
-	if fault != nil {
-		return plain.Err()
-	}
-	return detailed.Err()
+	return detailedStatus(codes.FailedPrecondition, err.Error(), info)
 }
 
 // ReadRefusal converts a gRPC status that stands for ErrRemoved back into that error. It returns other errors unchanged.

@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -126,9 +127,7 @@ func handOver(ctx context.Context, voters []uint64, each time.Duration, leads fu
 		if !leads() {
 			return nil
 		}
-		if err := ask(voters[turn%len(voters)]); err != nil {
-			refusal = err
-		}
+		refusal = cmp.Or(ask(voters[turn%len(voters)]), refusal)
 		for deadline := time.Now().Add(each); leads() && time.Now().Before(deadline); {
 			if !loops.Pause(ctx, 5*time.Millisecond) {
 				return errors.Join(ctx.Err(), refusal)

@@ -109,15 +109,10 @@ func (r *reporter) sendHeartbeat(ctx context.Context) bool {
 	request.Report.WantsToStop = r.wantsToStop.Load()
 	obstacle := r.readyObstacle.Load()
 	request.Starting = obstacle == nil || *obstacle != ""
-	var candidates []string
 	r.mu.Lock()
 	last := r.leader
 	r.mu.Unlock()
-	for _, id := range []string{r.LeaderNode(clusterv1.DirectoryGroup), last} {
-		if id != "" {
-			candidates = append(candidates, id)
-		}
-	}
+	candidates := []string{r.LeaderNode(clusterv1.DirectoryGroup), last}
 	replicas := m.Group(clusterv1.DirectoryGroup).GetReplicas()
 	for _, i := range rand.Perm(len(replicas)) {
 		candidates = append(candidates, replicas[i].GetNodeId())
@@ -126,7 +121,7 @@ func (r *reporter) sendHeartbeat(ctx context.Context) bool {
 	for len(candidates) > 0 && ctx.Err() == nil {
 		id := candidates[0]
 		candidates = candidates[1:]
-		if slices.Contains(tried, id) {
+		if id == "" || slices.Contains(tried, id) {
 			continue
 		}
 		tried = append(tried, id)

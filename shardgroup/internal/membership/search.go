@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -117,10 +118,7 @@ func (j *joiner) lookForCluster(ctx context.Context) error {
 		}
 		outside = &outsideError{d.hello.GetClusterId(), d.address, err}
 	}
-	if outside != nil {
-		return outside
-	}
-	return errors.Join(faults...)
+	return cmp.Or(outside, errors.Join(faults...))
 }
 
 // oneCluster fails if the join addresses lead to different clusters, which can happen when an address is reused.

@@ -85,11 +85,6 @@ func (m *Merger) Retry(group uint64) bool {
 	return m.reports[group].totals.GetBlocksFailed() > 0
 }
 
-func (m *Merger) enabled() bool {
-	known := m.options.Cluster.Map()
-	return known != nil && known.Proto().GetCluster().GetSettings().GetMerging()
-}
-
 func (m *Merger) publish(group uint64, r report) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -105,7 +100,8 @@ func (m *Merger) Status(group uint64, v statemachine.View, tenants int) (*nodev1
 	saved, err := v.MergeSavings()
 	status := &nodev1.MergeStatus{}
 	proto.Merge(status, last.totals)
-	status.Enabled = m.enabled()
+	known, _ := m.options.Cluster.Watch()
+	status.Enabled = known.GetSettings().GetMerging()
 	status.BlocksSaved = saved.GetBlocks()
 	status.BytesSaved = saved.GetBytes()
 	if err == nil && tenants > 0 {

@@ -242,7 +242,7 @@ func (c *Copier) open(ctx context.Context, known uint64) (Outcome, error) {
 // begin starts a new copy in both groups, which ends the copies of all other copiers. The rows that this copier has already sent stay
 // valid.
 func (c *Copier) begin(ctx context.Context) (Outcome, error) {
-	c.phase("beginning")
+	c.progress.Phase = "beginning"
 	for known := uint64(0); ctx.Err() == nil; {
 		if outcome, err := c.open(ctx, known); err != nil || outcome.Sealed {
 			return outcome, err
@@ -349,7 +349,7 @@ func (c *Copier) Close() { c.drop() }
 // finish blocks writes at the source (FENCE), sends the last rows, and then stops the source from serving the range (SEAL). It ignores the caller's context,
 // because a cancellation must not leave writes blocked.
 func (c *Copier) finish() (Outcome, error) {
-	c.phase("switching over")
+	c.progress.Phase = "switching over"
 	short, cancel := c.options.WithTimeout(c.life, c.fenceTimeout())
 	defer cancel()
 	c.fenced = true

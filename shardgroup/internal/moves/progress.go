@@ -14,8 +14,6 @@ func (c *Copier) Progress() *clusterv1.MoveProgress {
 	return progress
 }
 
-func (c *Copier) phase(name string) { c.progress.Phase = name }
-
 // leastShare is the fraction of a range that must be copied before its total size is extrapolated. The first data may lie very close
 // to the start of the range, and extrapolating from there would give an absurdly large estimate.
 const leastShare = 1.0 / 20

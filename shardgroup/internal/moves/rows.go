@@ -12,7 +12,7 @@ import (
 // sendWhole performs the bulk copy: it sends every row of the range once.
 func (c *Copier) sendWhole(ctx context.Context) error {
 	for !c.whole {
-		c.phase("copying")
+		c.progress.Phase = "copying"
 		if err := c.paced(ctx, func() (int, error) { return c.sendChunk(ctx) }); err != nil {
 			return err
 		}
@@ -80,7 +80,7 @@ func (c *Copier) sendChanges(ctx context.Context) (sent int, err error) {
 // check compares the digests of source and target span by span, so that the next call can continue where this call stopped. If a span
 // changes after it was checked, those changes are sent later.
 func (c *Copier) check(ctx context.Context) error {
-	c.phase("checking")
+	c.progress.Phase = "checking"
 	for !c.checked {
 		if err := c.paced(ctx, func() (int, error) { return c.checkSpan(ctx) }); err != nil {
 			return err

@@ -98,11 +98,7 @@ func (h *Host) identify(ctx context.Context, g *Replica, record *clusterv1.Group
 			init.Ranges = append(init.Ranges, r)
 		}
 	}
-	payload, err := init.MarshalVT()
-	if err != nil {
-		return err
-	}
-	return g.apply(ctx, raftlogv1.Kind_KIND_INIT_GROUP, payload)
+	return g.apply(ctx, raftlogv1.Kind_KIND_INIT_GROUP, init)
 }
 
 // bootstrapDirectory stores the first map of a new cluster.
@@ -111,10 +107,7 @@ func (h *Host) bootstrapDirectory(ctx context.Context, directory *Replica) error
 	if founding == nil {
 		return fmt.Errorf("%w: the directory is empty, and this node does not have the cluster's first range map", fault.ErrNotReady)
 	}
-	payload, err := (&raftlogv1.BootstrapDirectory{Map: founding}).MarshalVT()
-	if err != nil {
-		return err
-	}
+	payload := &raftlogv1.BootstrapDirectory{Map: founding}
 	if err := directory.apply(ctx, raftlogv1.Kind_KIND_BOOTSTRAP_DIRECTORY, payload); err != nil {
 		return err
 	}
@@ -123,8 +116,8 @@ func (h *Host) bootstrapDirectory(ctx context.Context, directory *Replica) error
 }
 
 // apply proposes a command that concerns the group itself.
-func (g *Replica) apply(ctx context.Context, kind raftlogv1.Kind, payload []byte) error {
-	result, err := g.Propose(ctx, &raftlogv1.Command{Kind: kind, RequestId: NewRequestID(), Payload: payload})
+func (g *Replica) apply(ctx context.Context, kind raftlogv1.Kind, payload encodable) error {
+	result, err := g.proposeNew(ctx, kind, payload)
 	if err != nil {
 		return err
 	}
@@ -134,4 +127,15 @@ func (g *Replica) apply(ctx context.Context, kind raftlogv1.Kind, payload []byte
 	default:
 		return fmt.Errorf("%w: %s: %s", fault.ErrRefused, kind, result.GetMessage())
 	}
+}
+
+type encodable interface{ MarshalVT() ([]byte, error) }
+
+// proposeNew encodes a payload and proposes it under a new request id.
+func (g *Replica) proposeNew(ctx context.Context, kind raftlogv1.Kind, payload encodable) (*raftlogv1.Result, error) {
+	encoded, err := payload.MarshalVT()
+	if err != nil {
+		return nil, err
+	}
+	return g.Propose(ctx, &raftlogv1.Command{Kind: kind, RequestId: NewRequestID(), Payload: encoded})
 }

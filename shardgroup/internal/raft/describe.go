@@ -15,9 +15,7 @@ import (
 // Describe returns the status of the node's replicas, for a report. It waits for membership reads until the context ends.
 func (h *Host) Describe(ctx context.Context) []*nodev1.GroupReplica {
 	groups := h.Replicas()
-	h.mu.RLock()
-	raft := h.raft
-	h.mu.RUnlock()
+	raft := h.NodeHost()
 	if raft == nil {
 		return nil
 	}
@@ -53,9 +51,7 @@ func (h *Host) Describe(ctx context.Context) []*nodev1.GroupReplica {
 
 // LeaderOf returns the replica that leads a group, as far as this node knows; 0 for none.
 func (h *Host) LeaderOf(groupID uint64) uint64 {
-	h.mu.RLock()
-	raft := h.raft
-	h.mu.RUnlock()
+	raft := h.NodeHost()
 	if raft == nil {
 		return 0
 	}

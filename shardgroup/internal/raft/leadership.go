@@ -184,13 +184,8 @@ func (l *leadership) stop() {
 // claim returns a function that proposes the node's leadership claim for a term, and returns the new epoch.
 func (g *Replica) claim(nodeID string) func(context.Context, uint64) (uint64, error) {
 	return func(ctx context.Context, term uint64) (uint64, error) {
-		payload, err := (&raftlogv1.ClaimLeadership{NodeId: nodeID, Term: term}).MarshalVT()
-		if err != nil {
-			return 0, err
-		}
-		result, err := g.Propose(ctx, &raftlogv1.Command{
-			Kind: raftlogv1.Kind_KIND_CLAIM_LEADERSHIP, RequestId: NewRequestID(), Payload: payload,
-		})
+		claim := &raftlogv1.ClaimLeadership{NodeId: nodeID, Term: term}
+		result, err := g.proposeNew(ctx, raftlogv1.Kind_KIND_CLAIM_LEADERSHIP, claim)
 		if err != nil {
 			return 0, err
 		}

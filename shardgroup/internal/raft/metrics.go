@@ -43,7 +43,7 @@ type writeMetrics struct {
 	waiting       *prometheus.GaugeVec
 	refused       *prometheus.CounterVec
 	AppliedBytes  *prometheus.CounterVec
-	proposals     *proposalMetrics
+	proposals     proposalMetrics
 }
 
 type readMetrics struct {
@@ -215,28 +215,23 @@ func (g *groupMetrics) leading(yes bool) {
 }
 
 // proposalMetrics count the commands, bytes and entries that a node proposes, by kind of command.
-type proposalMetrics struct {
-	commands, bytes, entries *prometheus.CounterVec
-	// kinds holds the counters of each kind, to avoid a label lookup for each command.
-	kinds map[raftlogv1.Kind]proposedKind
-}
+// The map holds the counters of each kind, to avoid a label lookup for each command.
+type proposalMetrics map[raftlogv1.Kind]proposedKind
 
 type proposedKind struct{ commands, bytes, entries prometheus.Counter }
 
-func newProposalMetrics(set *collectors.Set) *proposalMetrics {
+func newProposalMetrics(set *collectors.Set) proposalMetrics {
 	counter := func(what, help string) *prometheus.CounterVec {
 		return set.CounterVec("skerry_proposed_"+what+"_total", help, "kind")
 	}
-	m := &proposalMetrics{
-		commands: counter("commands", "Commands that the node proposed, by kind, including retries."),
-		bytes:    counter("bytes", "Bytes of the commands that the node proposed, by kind."),
-		entries:  counter("entries", "Raft entries that the node proposed, by kind of command. Commands that share an entry each count as a fraction of it."),
-		kinds:    map[raftlogv1.Kind]proposedKind{},
-	}
+	commands := counter("commands", "Commands that the node proposed, by kind, including retries.")
+	bytes := counter("bytes", "Bytes of the commands that the node proposed, by kind.")
+	entries := counter("entries", "Raft entries that the node proposed, by kind of command. Commands that share an entry each count as a fraction of it.")
+	m := proposalMetrics{}
 	for number, name := range raftlogv1.Kind_name {
 		label := strings.ToLower(strings.TrimPrefix(name, "KIND_"))
-		m.kinds[raftlogv1.Kind(number)] = proposedKind{
-			m.commands.WithLabelValues(label), m.bytes.WithLabelValues(label), m.entries.WithLabelValues(label),
+		m[raftlogv1.Kind(number)] = proposedKind{
+			commands.WithLabelValues(label), bytes.WithLabelValues(label), entries.WithLabelValues(label),
 		}
 	}
 	return m
@@ -247,7 +242,7 @@ func (g *groupMetrics) batch(batch []*proposal) {
 	g.commands.Observe(float64(len(batch)))
 	for _, p := range batch {
 		// Unknown kinds are not counted. The state machine refuses them anyway.
-		kind, known := g.proposals.kinds[p.command.GetKind()]
+		kind, known := g.proposals[p.command.GetKind()]
 		if !known {
 			continue
 		}

@@ -41,7 +41,7 @@ func TestProposalMetrics(t *testing.T) {
 			raftlogv1.Kind_KIND_ACK_TRANSFERS:     {},
 			raftlogv1.Kind_KIND_DECIDE_COMPACTION: {},
 		} {
-			got := b.metrics.proposals.kinds[kind]
+			got := b.metrics.proposals[kind]
 			value := func(metric interface{ Write(*dto.Metric) error }) float64 {
 				var read dto.Metric
 				if err := metric.Write(&read); err != nil {

@@ -1,6 +1,7 @@
 package reads
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
@@ -16,10 +17,7 @@ const (
 
 // ListLimit returns the maximum number of rows in a list for an operator. A request for 0 rows selects the default.
 func ListLimit(asked uint32) int {
-	if asked == 0 {
-		return defaultListed
-	}
-	return int(min(asked, maxListed))
+	return int(min(cmp.Or(asked, defaultListed), maxListed))
 }
 
 // ForOperator runs an operator's query on a data group, within the limits of reads. Its errors are status errors.

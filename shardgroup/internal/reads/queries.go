@@ -1,6 +1,7 @@
 package reads
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/oklog/ulid/v2"
@@ -89,10 +90,7 @@ func (r *Reads) queried(group uint64, cost *nodev1.QueryCost) {
 const MaxAnswerBytes = 100 << 20
 
 func answerBytes(allowed uint64) uint64 {
-	if allowed == 0 {
-		return MaxAnswerBytes
-	}
-	return min(allowed, MaxAnswerBytes)
+	return min(cmp.Or(allowed, MaxAnswerBytes), MaxAnswerBytes)
 }
 
 func (r *Reads) ListTenants(ctx context.Context, request *nodev1.ListTenantsRequest) (*nodev1.ListTenantsResponse, error) {
