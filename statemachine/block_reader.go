@@ -243,16 +243,7 @@ type blockSink interface {
 	Add(context.Context, index.Encoded) error
 }
 
-// previousSearch holds what the last search of a snapshot has found out, apart from its selector. The panels of a page ask for the same
-// tenant and time range, so all but the first of their queries need not read this again.
-type previousSearch struct {
-	reader  *blockReader
-	tenants []string
-	time    index.Bounds
-	shards  []index.ShardKey
-}
-
-// openForSearch is like open, but uses an outline or the previous search if it can. It returns the value for index.Query.Shards.
+// openForSearch is like open, but uses an outline if it can. It returns the value for index.Query.Shards.
 func (r *blockReader) openForSearch(q BlockQuery, time index.Bounds) (*[]index.ShardKey, error) {
 	tenants := q.Tenants
 	wide, err := r.outline(tenants)
@@ -266,21 +257,7 @@ func (r *blockReader) openForSearch(q BlockQuery, time index.Bounds) (*[]index.S
 		r.waiting = parts.Waiting
 		return &parts.Shards, err
 	}
-	p := r.previous
-	if p != nil && p.reader != nil && p.time == time && slices.Equal(p.tenants, tenants) && slices.EqualFunc(p.reader.spans, r.spans, sameSpan) {
-		r.marks, r.unindexed = p.reader.marks, p.reader.unindexed
-		r.waiting = p.reader.waiting
-		return &p.shards, nil
-	}
-	if err := r.open(tenants); err != nil || p == nil {
-		return new([]index.ShardKey), err
-	}
-	*p = previousSearch{reader: r, tenants: tenants, time: time}
-	return &p.shards, nil
-}
-
-func sameSpan(a, b *clusterv1.RangeRef) bool {
-	return a.GetKeyspace() == b.GetKeyspace() && a.GetLo() == b.GetLo() && a.GetHi() == b.GetHi() && a.GetEpoch() == b.GetEpoch()
+	return new([]index.ShardKey), r.open(tenants)
 }
 
 // search starts a search in the index, and adds the other blocks that may overlap the query's time range.

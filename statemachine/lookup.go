@@ -43,9 +43,7 @@ type view struct {
 	moves  []*raftlogv1.Move
 	index  index.Reader
 	outbox outbox.View
-	// previous is set while several queries share the view, and is nil otherwise.
-	previous *previousSearch
-	memory   *memory
+	memory *memory
 	// outlines is nil if queries must do without them.
 	outlines *outline.Set
 }
@@ -59,7 +57,7 @@ func newView(tx *kv.Tx, known *memory) (*view, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &view{tx, h, table, under, index.NewReader(tx, known.index), outbox.NewView(tx), nil, known, nil}, nil
+	return &view{tx, h, table, under, index.NewReader(tx, known.index), outbox.NewView(tx), known, nil}, nil
 }
 
 func (v *view) owns(refs ...*clusterv1.RangeRef) error {
@@ -138,9 +136,7 @@ func (q QueryBlocks) read(v *view) (any, error) {
 type Together func(lookup func(Query) (any, error)) (any, error)
 
 func (q Together) read(v *view) (any, error) {
-	shared := *v
-	shared.previous = &previousSearch{}
-	return q(func(one Query) (any, error) { return one.read(&shared) })
+	return q(func(one Query) (any, error) { return one.read(v) })
 }
 
 // QueryLabels returns a *nodev1.QueryLabelsResponse.
