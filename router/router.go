@@ -134,6 +134,8 @@ func (r *Router) CallFailures() *nodev1.CallFailures {
 }
 
 // CountDenied is like CountRefused, for a call of an unknown client that access control has denied.
+//
+// Deprecated: use CountRefused, which also records the client.
 func (r *Router) CountDenied(fullMethod string) {
 	r.CountRefused("", "", fullMethod, status.Error(codes.PermissionDenied, "access control has denied the call"))
 }
@@ -150,6 +152,8 @@ func (r *Router) SetClientCertificates(list func() []*nodev1.ClientCertificate) 
 }
 
 // CountRejected counts a client whose connection was rejected, such as for its certificate, as a failed call.
+//
+// Deprecated: use CountRefused, which also records the client.
 func (r *Router) CountRejected(reason string) {
 	r.CountRefused("", "", "TLS handshake", reasons.Handshake(reason))
 }

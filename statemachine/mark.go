@@ -32,12 +32,14 @@ func mark(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	return results.OK(), nil
 }
 
-// UnlistedTables is an extra table name in the result of DigestTables. It appears, with an empty checksum, if the list of tables
+// UnlistedTables is an extra table name in the result of DigestReadable. It appears, with an empty checksum, if the list of tables
 // cannot be read to its end. A table that is missing from the result may then still have rows.
 const UnlistedTables = "*"
 
 // DigestTables returns an order-independent checksum of each table that has rows. If a table cannot be read from the disk, its
 // checksum is empty. DigestTables passes the size of each row to the callback, and stops if the callback returns an error.
+//
+// Deprecated: use DigestReadable.
 func DigestTables(tx *kv.Tx, read func(bytes int) error) (map[string][]byte, error) {
 	return DigestReadable(tx, read, func(error) {})
 }

@@ -207,7 +207,7 @@ func TestDigestsAtAMark(t *testing.T) {
 			r.machine.AwaitMark(mark, func(index uint64, state *kv.Tx) {
 				defer state.Rollback()
 				want(t, index, uint64(at+1))
-				tables, err := statemachine.DigestTables(state, func(int) error { return nil })
+				tables, err := statemachine.DigestReadable(state, func(int) error { return nil }, func(error) {})
 				digests = append(digests, tables)
 				if err != nil || len(tables) < 3 || !maps.EqualFunc(tables, digests[0], bytes.Equal) {
 					t.Errorf("in batches of %d: %v: %s", batch, err, cmp.Diff(digests[0], tables))

@@ -143,6 +143,8 @@ func (s *Share) restartsNow() bool {
 }
 
 // TakeComplete is the same as Take.
+//
+// Deprecated: use Take.
 func (s *Share) TakeComplete(ctx context.Context, bytes int64) error { return s.Take(ctx, bytes) }
 
 // MayReceive reports whether the call may ask another process for a response of any size. Such a response takes memory before it can be counted, so only a few

@@ -21,6 +21,8 @@ const blocksPerShard = 2
 // Sizes calls fn with the estimated size of each index shard of a range, in point order. The estimate is extrapolated from the
 // shard's first block. One call visits at most the given number of shards. It returns the position at which to continue, or nil
 // after the last shard. To continue, pass that position as the second argument of the next call.
+//
+// Deprecated: use SampledSizes, with 1 for oneIn.
 func (r Reader) Sizes(of *clusterv1.Range, from []byte, shards int, fn func(point, blocks, bytes uint64)) (next []byte, err error) {
 	return r.SampledSizes(of, from, shards, 1, fn)
 }
@@ -82,6 +84,8 @@ func (r Reader) SampledSizes(of *clusterv1.Range, from []byte, shards int, oneIn
 // TenantRecords calls fn for each index shard in the tenant keyspace whose point is in [lo, hi). If hi is 0, there is no upper
 // limit. After the given number of shards, it visits only the remaining shards at the current point. It then returns the next
 // point, so that the caller can continue there. It returns 0 when it has reached the end.
+//
+// Deprecated: use TenantShards, with nil for services.
 func (r Reader) TenantRecords(ctx context.Context, lo, hi uint64, shards int, fn func(ShardKey, Record)) (next uint64, err error) {
 	return r.TenantShards(ctx, lo, hi, shards, nil, fn)
 }

@@ -271,6 +271,8 @@ func (v View) ProgressAt(in points.Set, tenant string) iter.Seq2[Watermark, erro
 }
 
 // AllWatermarks lists the issued and finished transfer numbers of all streams and tenants, in no particular order.
+//
+// Deprecated: use WatermarksOfStreams.
 func (v View) AllWatermarks() iter.Seq2[Watermark, error] {
 	return v.WatermarksOfStreams(points.Of([]*clusterv1.RangeRef{{Keyspace: clusterv1.Keyspace_KEYSPACE_STREAM}}))
 }

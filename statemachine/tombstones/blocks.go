@@ -145,6 +145,8 @@ func (w *Writer) SpareBlock(tenant string, shard uint32, id ulid.ULID) error {
 // SparePartition protects the object of a new block in a partition. It drops the partition tombstones that would delete the object,
 // but only if all of these tombstones are cancellable. All other objects that the dropped
 // tombstones covered then stay in the bucket too.
+//
+// Deprecated: use DropYielding.
 func (w *Writer) SparePartition(tenant string, shard uint32, partition uint64) error {
 	_, err := w.DropYielding(tenant, shard, partition)
 	return err

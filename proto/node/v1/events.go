@@ -87,6 +87,8 @@ func (r *ListEventsResponse) KeepNewest(limit int) {
 }
 
 // ShortSource returns the source, with only the start of a node's id.
+//
+// Deprecated: use GetSource, and shorten the result as needed.
 func (e *Event) ShortSource() string {
 	if strings.Contains(e.GetSource(), " ") {
 		return e.GetSource()

@@ -66,13 +66,13 @@ func TestTombstonesKnowledgeChangesNothing(t *testing.T) {
 				}
 				seen[got]++
 			}
-			// SparePartition must drop the tombstones that have the Yields flag, whatever the cache holds.
+			// DropYielding must drop the tombstones that have the Yields flag, whatever the cache holds.
 			tenant, shard = owner()
 			partition := 1 + random.Uint64N(9)
 			if fresh.Buried(tenant, shard, partition) {
 				spared++
 			}
-			if err := w.SparePartition(tenant, shard, partition); err != nil {
+			if _, err := w.DropYielding(tenant, shard, partition); err != nil {
 				return err
 			}
 			if fresh.Buried(tenant, shard, partition) {
