@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/internal/retry"
-	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -90,13 +89,9 @@ func (c *Cluster) Adapt(ctx context.Context, after time.Duration) (streamGroups 
 	streamGroups = 1
 	for failures := 0; retry.Pause(ctx, after/2); {
 		unfinished := c.rebalance(ctx)
-		owners := map[uint64]bool{}
+		var owners []uint64
 		err := c.await(ctx, "a node returns the map", func(state *nodev1.ClusterStateResponse) bool {
-			for _, r := range state.GetMap().GetRanges() {
-				if r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM {
-					owners[r.GetGroupId()] = true
-				}
-			}
+			owners = streamGroupIDs(state)
 			return true
 		})
 		if unfinished != nil {

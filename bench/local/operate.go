@@ -67,30 +67,51 @@ func (c *Cluster) await(ctx context.Context, what string, is func(*nodev1.Cluste
 // these groups has a live leader.
 func (c *Cluster) Leader(ctx context.Context) (at int, err error) {
 	err = c.await(ctx, "each group has a leader", func(state *nodev1.ClusterStateResponse) bool {
-		streams := map[uint64]bool{}
-		for _, r := range state.GetMap().GetRanges() {
-			if r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM {
-				streams[r.GetGroupId()] = true
-			}
-		}
-		led, all := map[string]int{}, 0
-		for _, live := range state.GetNodes() {
-			for _, replica := range live.GetReport().GetReplicas() {
-				if live.GetAlive() && streams[replica.GetGroupId()] && replica.GetLeaderReplicaId() == replica.GetReplicaId() {
-					led[live.GetReport().GetNode().GetApiAddress()]++
-					all++
-				}
-			}
-		}
-		most := 0
-		for i, n := range c.nodes {
-			if led[n.api] > most {
-				at, most = i, led[n.api]
-			}
-		}
-		return all >= len(streams) && most > 0
+		address := streamLeader(state)
+		at = slices.IndexFunc(c.nodes, func(n *node) bool { return n.api == address })
+		return at >= 0
 	})
-	return at, err
+	return max(0, at), err
+}
+
+// streamGroupIDs returns the groups that own stream ranges, in order.
+func streamGroupIDs(state *nodev1.ClusterStateResponse) (groups []uint64) {
+	for _, r := range state.GetMap().GetRanges() {
+		if r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM {
+			groups = append(groups, r.GetGroupId())
+		}
+	}
+	slices.Sort(groups)
+	return slices.Compact(groups)
+}
+
+// streamLeader returns the API address of the node that leads the most stream groups, or "" if one has no leader.
+func streamLeader(state *nodev1.ClusterStateResponse) (address string) {
+	// The reports differ in age, so a former leader may still claim a group. Only the newest term counts.
+	type groupTerm struct{ group, term uint64 }
+	leaders := map[groupTerm]string{}
+	newest := map[uint64]uint64{}
+	for _, live := range state.GetNodes() {
+		for _, replica := range live.GetReport().GetReplicas() {
+			group := replica.GetGroupId()
+			newest[group] = max(newest[group], replica.GetTerm())
+			if live.GetAlive() && replica.GetLeaderReplicaId() == replica.GetReplicaId() {
+				leaders[groupTerm{group, replica.GetTerm()}] = live.GetReport().GetNode().GetApiAddress()
+			}
+		}
+	}
+	led := map[string]int{}
+	for _, group := range streamGroupIDs(state) {
+		leader := leaders[groupTerm{group, newest[group]}]
+		if leader == "" {
+			return ""
+		}
+		led[leader]++
+		if led[leader] > led[address] {
+			address = leader
+		}
+	}
+	return address
 }
 
 // NodeID returns the id of the node with the given index. It waits until that node is a member.

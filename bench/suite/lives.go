@@ -9,6 +9,7 @@ import (
 	"github.com/skerrydb/skerry/bench/pace"
 	"github.com/skerrydb/skerry/bench/result"
 	"github.com/skerrydb/skerry/bench/scenario"
+	"github.com/skerrydb/skerry/internal/retry"
 )
 
 const (
@@ -79,24 +80,17 @@ func (b *bed) answered(kind scenario.Kind) error {
 	}
 }
 
-// failover kills the node that leads the most groups, while callers add blocks. No acknowledged block may be lost.
+// failover kills the node that leads the most stream groups, while callers add blocks. No acknowledged block may be lost.
 func (b *bed) failover(round int) (map[string]uint64, error) {
-	// The leader is killed halfway through the run. Calls that are in flight at the end of the run are awaited.
-	leader, err := b.cluster.Leader(b.ctx)
-	if err != nil {
+	// Wait for leaders first, so that no earlier election counts as a gap.
+	if _, err := b.cluster.Leader(b.ctx); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(b.ctx)
 	defer cancel()
 	killed := make(chan error, 1)
-	go func() {
-		select {
-		case <-time.After(b.Size.Duration / 2):
-			killed <- b.cluster.KillNode(leader)
-		case <-ctx.Done():
-			killed <- ctx.Err()
-		}
-	}()
+	// The leader is killed halfway through the run. Calls that are in flight at the end of the run are awaited.
+	go func() { killed <- b.killLeader(ctx, b.Size.Duration/2) }()
 	blocks := b.session.Added()
 	m, gaps, err := b.session.Insist(b.ctx, b.paced(failoverWriters))
 	if err = b.note(result.Run{Scenario: "failover write", Callers: failoverWriters, Repetition: round, Blocks: blocks}, m, err); err != nil {
@@ -112,6 +106,19 @@ func (b *bed) failover(round int) (map[string]uint64, error) {
 	}
 	details := map[string]uint64{"gap_ms": milliseconds(gaps.All), "shard_gap_ms": milliseconds(gaps.Shard), "back_ms": milliseconds(time.Since(back))}
 	return details, errors.Join(b.session.Settle(b.ctx), b.session.CheckBytes(b.ctx))
+}
+
+// killLeader kills the leader of the stream groups after a delay. It chooses the node only then, because the cluster
+// moves leaders to a node that has just come back.
+func (b *bed) killLeader(ctx context.Context, delay time.Duration) error {
+	if !retry.Pause(ctx, delay) {
+		return ctx.Err()
+	}
+	leader, err := b.cluster.Leader(ctx)
+	if err != nil {
+		return err
+	}
+	return b.cluster.KillNode(leader)
 }
 
 // replica destroys a node and its data, replaces it, and measures the time until the new node has caught up.

@@ -57,7 +57,7 @@ const (
 	Compact  = "compact"
 	Restart  = "restart"  // all processes stop gracefully and start again
 	Crash    = "crash"    // a single server is repeatedly killed and restarted
-	Failover = "failover" // the node that leads the most groups is killed during writes
+	Failover = "failover" // the node that leads the most stream groups is killed during writes
 	Replica  = "replica"  // a node is destroyed and replaced
 	Move     = "move"     // a range moves to another group and back during writes and queries
 	Grow     = "grow"     // nodes and groups are added during writes and queries
