@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// prefixed is the part of a bucket whose names begin with a path.
+// prefixed is the part of a bucket whose names begin with a path. Its methods validate a name before they add the
+// prefix, so that the name cannot escape the prefix.
 type prefixed struct {
 	inner  Bucket
 	prefix string // ends with a slash
@@ -26,57 +27,46 @@ func WithPrefix(bucket Bucket, prefix string) (Bucket, error) {
 	return &prefixed{bucket, prefix + "/"}, nil
 }
 
-// name validates a name and adds the prefix. The validation ensures that the name cannot escape the prefix.
-func (p *prefixed) name(name string) (string, error) {
-	return p.prefix + name, checkName(name)
-}
-
 func (p *prefixed) Get(ctx context.Context, name string, limit int64) ([]byte, error) {
-	full, err := p.name(name)
-	if err != nil {
+	if err := checkName(name); err != nil {
 		return nil, err
 	}
-	return p.inner.Get(ctx, full, limit)
+	return p.inner.Get(ctx, p.prefix+name, limit)
 }
 
 func (p *prefixed) GetRange(ctx context.Context, name string, offset, length int64) ([]byte, int64, error) {
-	full, err := p.name(name)
-	if err != nil {
+	if err := checkName(name); err != nil {
 		return nil, 0, err
 	}
-	return p.inner.GetRange(ctx, full, offset, length)
+	return p.inner.GetRange(ctx, p.prefix+name, offset, length)
 }
 
 func (p *prefixed) Put(ctx context.Context, name string, content []byte) error {
-	full, err := p.name(name)
-	if err != nil {
+	if err := checkName(name); err != nil {
 		return err
 	}
-	return p.inner.Put(ctx, full, content)
+	return p.inner.Put(ctx, p.prefix+name, content)
 }
 
 func (p *prefixed) PutIfAbsent(ctx context.Context, name string, content []byte) error {
-	full, err := p.name(name)
-	if err != nil {
+	if err := checkName(name); err != nil {
 		return err
 	}
-	return p.inner.PutIfAbsent(ctx, full, content)
+	return p.inner.PutIfAbsent(ctx, p.prefix+name, content)
 }
 
 func (p *prefixed) Delete(ctx context.Context, name string) error {
-	full, err := p.name(name)
-	if err != nil {
+	if err := checkName(name); err != nil {
 		return err
 	}
-	return p.inner.Delete(ctx, full)
+	return p.inner.Delete(ctx, p.prefix+name)
 }
 
 func (p *prefixed) Attributes(ctx context.Context, name string) (Attributes, error) {
-	full, err := p.name(name)
-	if err != nil {
+	if err := checkName(name); err != nil {
 		return Attributes{}, err
 	}
-	return p.inner.Attributes(ctx, full)
+	return p.inner.Attributes(ctx, p.prefix+name)
 }
 
 func (p *prefixed) List(ctx context.Context, options ListOptions) iter.Seq2[Entry, error] {

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/skerrydb/skerry/internal/retry"
 )
 
 // RetryOptions limits how long an operation may take: at most Attempts × Timeout, plus the backoff, plus ThrottleLimit. Zero values select
@@ -65,18 +67,6 @@ func isTransient(err error) bool {
 	return err != nil && !slices.ContainsFunc(permanent, func(target error) bool { return errors.Is(err, target) })
 }
 
-// sleep waits for the given duration. It returns false if the context ends first.
-func sleep(ctx context.Context, wait time.Duration) bool {
-	timer := time.NewTimer(wait)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-timer.C:
-		return true
-	}
-}
-
 func (r *retrying) once(ctx context.Context, operation func(ctx context.Context) error) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, r.options.Timeout, fmt.Errorf("%w: %s", errTimeout, r.options.Timeout))
 	defer cancel()
@@ -109,9 +99,9 @@ func (r *retrying) do(ctx context.Context, name string, operation func(ctx conte
 			if failed >= r.options.Attempts {
 				return err
 			}
-			wait = rand.N(doubled(r.options.FirstWait, failed-1, longestWait))
+			wait = rand.N(retry.Doubled(r.options.FirstWait, longestWait, failed-1))
 		}
-		if !sleep(ctx, wait) {
+		if !retry.Pause(ctx, wait) {
 			return err
 		}
 		r.retries.WithLabelValues(name).Inc()

@@ -63,8 +63,7 @@ type Answer struct {
 }
 
 func (a *Answer) Error() string {
-	message := a.Message
-	message = cmp.Or(message, http.StatusText(a.Status))
+	message := cmp.Or(a.Message, http.StatusText(a.Status))
 	if a.Code == "" {
 		return fmt.Sprintf("%.500s (status %d)", message, a.Status)
 	}

@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"sync/atomic"
 	"time"
+
+	"github.com/skerrydb/skerry/internal/retry"
 )
 
 // longestThrottledWait caps the backoff for a store that throttles. The wait can still be longer if the store's Retry-After header asks for that.
@@ -47,16 +49,8 @@ func parseRetryAfter(header http.Header) time.Duration {
 // throttledWait returns the wait after the nth throttled attempt, which is at least what the store asked for. Jitter keeps
 // clients that were throttled together from retrying together.
 func throttledWait(first time.Duration, n int, asked time.Duration) time.Duration {
-	backoff := doubled(first, n, longestThrottledWait)
+	backoff := retry.Doubled(first, longestThrottledWait, n)
 	return max(asked, backoff/2) + rand.N(backoff/2+1)
-}
-
-// doubled doubles a wait n times, up to a cap.
-func doubled(wait time.Duration, n int, most time.Duration) time.Duration {
-	for ; n > 0 && wait < most; n-- {
-		wait *= 2
-	}
-	return min(wait, most)
 }
 
 type checkingKey struct{}

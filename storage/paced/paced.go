@@ -78,10 +78,8 @@ func (f *FS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, erro
 	}
 	paced := strings.HasSuffix(name, ".sst") && (category != flushCategory || f.pace.flushFails.Load())
 	if delay := f.pace.Delay(); delay > 0 && paced {
-		timer := time.NewTimer(delay)
-		defer timer.Stop()
 		select {
-		case <-timer.C:
+		case <-time.After(delay):
 		case <-f.closed:
 		}
 	}
