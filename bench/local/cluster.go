@@ -290,11 +290,6 @@ func (c *Cluster) ResetPeak() {
 	}
 }
 
-// forget removes a replaced node from the list.
-func (c *Cluster) forget(n *node) {
-	c.nodes = slices.DeleteFunc(c.nodes, func(other *node) bool { return other == n })
-}
-
 // Close kills the running nodes. It does not delete their directories.
 func (c *Cluster) Close() error { return c.Kill() }
 

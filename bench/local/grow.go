@@ -123,8 +123,12 @@ func spread(state *nodev1.ClusterStateResponse) string {
 // Join starts more nodes, and waits until they are members. It does not rebalance.
 func (c *Cluster) Join(ctx context.Context, nodes int) error {
 	for range nodes {
-		if err := c.joinNode(ctx); err != nil {
+		fresh, err := c.startNewNode()
+		if err != nil {
 			return err
+		}
+		if err := fresh.ready(ctx); err != nil {
+			return fmt.Errorf("%s: %w", fresh.name, err)
 		}
 	}
 	return nil
@@ -137,16 +141,4 @@ func (c *Cluster) startNewNode() (*node, error) {
 	}
 	fresh.args = append(fresh.args, "-join", c.join())
 	return fresh, fresh.start()
-}
-
-// joinNode starts one more node, and waits until it is ready.
-func (c *Cluster) joinNode(ctx context.Context) error {
-	fresh, err := c.startNewNode()
-	if err != nil {
-		return err
-	}
-	if err := fresh.ready(ctx); err != nil {
-		return fmt.Errorf("%s: %w", fresh.name, err)
-	}
-	return nil
 }

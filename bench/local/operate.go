@@ -157,7 +157,7 @@ func (c *Cluster) Replace(ctx context.Context) error {
 	if err := c.command(ctx, "replace", id, "-force", "-addr", c.nodes[0].public); err != nil {
 		return err
 	}
-	c.forget(old)
+	c.nodes = slices.DeleteFunc(c.nodes, func(n *node) bool { return n == old })
 	return c.await(ctx, old.name+" is removed", func(state *nodev1.ClusterStateResponse) bool {
 		for _, record := range state.GetMap().GetNodes() {
 			if record.GetNodeId() == id {

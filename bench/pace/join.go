@@ -2,8 +2,6 @@ package pace
 
 import (
 	"time"
-
-	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
 // Join appends a later measurement of the same kind of calls, as if both were one run. Both runs must have ended.
@@ -18,10 +16,7 @@ func (m *Measurement) Join(next *Measurement) {
 		m.service.Merge(next.service)
 	}
 	for code, took := range next.errors {
-		if m.errors[code] == nil {
-			m.errors[code] = hdrhistogram.New(1, latencyMax, digits)
-		}
-		m.errors[code].Merge(took)
+		m.errorLatency(code).Merge(took)
 	}
 	m.answered, m.failed, m.notSent, m.wrongs = m.answered+next.answered, m.failed+next.failed, m.notSent+next.notSent, m.wrongs+next.wrongs
 	m.wrongExamples, m.errorExamples = someOf(m.wrongExamples, next.wrongExamples), someOf(m.errorExamples, next.errorExamples)

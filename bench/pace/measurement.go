@@ -65,12 +65,7 @@ func (m *Measurement) record(at, latency, service time.Duration, err error) {
 		return
 	}
 	m.failed++
-	took := m.errors[code.String()]
-	if took == nil {
-		took = hdrhistogram.New(1, latencyMax, digits)
-		m.errors[code.String()] = took
-	}
-	_ = took.RecordValue(micros(service)) // cannot fail: micros clamps the value
+	_ = m.errorLatency(code.String()).RecordValue(micros(service)) // cannot fail: micros clamps the value
 	if len(m.errorExamples) < examplesMax {
 		m.errorExamples = append(m.errorExamples, err.Error())
 	}
@@ -152,13 +147,17 @@ func (p *Point) join(other Point) {
 
 func (s *series) halve() {
 	s.interval *= 2
-	var halved []Point
-	for i := 0; i < len(s.points); i += 2 {
-		p := s.points[i]
-		if i+1 < len(s.points) {
-			p.join(s.points[i+1])
-		}
-		halved = append(halved, p)
+	halved := make([]Point, (len(s.points)+1)/2)
+	for i, p := range s.points {
+		halved[i/2].join(p)
 	}
 	s.points = halved
+}
+
+// errorLatency returns the histogram of the calls that failed with a code. The caller must hold m.mu.
+func (m *Measurement) errorLatency(code string) *hdrhistogram.Histogram {
+	if m.errors[code] == nil {
+		m.errors[code] = hdrhistogram.New(1, latencyMax, digits)
+	}
+	return m.errors[code]
 }

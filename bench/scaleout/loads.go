@@ -113,7 +113,7 @@ func (r *run) measureLives(ctx context.Context) error {
 
 // prepareQueries brings clusters of all sizes into the same state. It runs without CPU quotas and is not measured.
 func (r *run) prepareQueries(ctx context.Context) error {
-	if err := r.release(); err != nil {
+	if err := r.quotas.Lift(); err != nil {
 		return err
 	}
 	// Segments that are too few to fill a job are compacted only after 36 s. A slow cluster has been running long enough for that, but

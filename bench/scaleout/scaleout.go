@@ -89,7 +89,7 @@ func Run(ctx context.Context, g *generate.Generator, o Options, file *result.Fil
 		return err
 	}
 	r.Step("check")
-	if err := r.release(); err != nil {
+	if err := r.quotas.Lift(); err != nil {
 		return err
 	}
 	return r.session.CheckBytes(ctx)
@@ -106,7 +106,7 @@ type run struct {
 	dir          string
 	cluster      *local.Cluster // nil if the benchmark did not start the metastore
 	conns        []*grpc.ClientConn
-	quotas       []*cgroup.Quota
+	quotas       cgroup.Quotas
 	session      *scenario.Session
 	// calls counts the calls since the last load was recorded.
 	calls result.CallCounts
@@ -147,7 +147,7 @@ func (r *run) prepare(ctx context.Context, g *generate.Generator) error {
 		return err
 	}
 	// Try the quotas once, so that missing permissions are reported before any work is done.
-	if err := errors.Join(r.limit(), r.release()); err != nil {
+	if err := errors.Join(r.limit(), r.quotas.Lift()); err != nil {
 		return err
 	}
 	r.session.Track()
@@ -194,30 +194,10 @@ func (r *run) connect() ([]grpc.ClientConnInterface, error) {
 	return conns, nil
 }
 
-func (r *run) limit() error {
-	if r.CPUPerNode == 0 {
-		return nil
-	}
-	for _, pid := range r.PIDs {
-		quota, err := cgroup.NewQuota("/", pid, r.CPUPerNode)
-		if err != nil {
-			return err
-		}
-		r.quotas = append(r.quotas, quota)
-	}
-	return nil
-}
-
-func (r *run) release() (err error) {
-	for _, quota := range r.quotas {
-		err = errors.Join(err, quota.Close())
-	}
-	r.quotas = nil
-	return err
-}
+func (r *run) limit() error { return r.quotas.Limit(r.PIDs, r.CPUPerNode) }
 
 func (r *run) close() error {
-	err := r.release()
+	err := r.quotas.Lift()
 	for _, conn := range r.conns {
 		_ = conn.Close()
 	}

@@ -1,11 +1,13 @@
 package scenario
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"reflect"
 	"slices"
+	"sort"
 	"sync"
 	"sync/atomic"
 
@@ -116,10 +118,7 @@ func (s *Session) Ask(ctx context.Context, kind Kind, o pace.Options) (*pace.Mea
 	}
 	a := &asking{Session: s, pool: p, conns: s.conns}
 	m, err := pace.Run(ctx, o, a.ask)
-	if err != nil {
-		return nil, a.asked(), err
-	}
-	return m, a.asked(), ctx.Err()
+	return m, a.asked(), cmp.Or(err, ctx.Err())
 }
 
 func (a *asking) asked() Asked {
@@ -218,10 +217,7 @@ func (q *question) between(g *generate.Generator, begun uint64) []laterBlock {
 		}
 		q.known = begun
 	}
-	end := len(q.later)
-	for end > 0 && q.later[end-1].index >= begun {
-		end--
-	}
+	end := sort.Search(len(q.later), func(k int) bool { return q.later[k].index >= begun })
 	return q.later[:end:end]
 }
 

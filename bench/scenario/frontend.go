@@ -288,8 +288,7 @@ func (s *Session) awaitStart(ctx context.Context, restart func() error) error {
 		if err == nil {
 			return nil
 		}
-		retry.Pause(limited, startPause)
-		if limited.Err() != nil {
+		if !retry.Pause(limited, startPause) {
 			return fmt.Errorf("no successful response within %s: %w", startTimeout, err)
 		}
 	}

@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -56,10 +57,7 @@ func (s *Session) Insist(ctx context.Context, o pace.Options) (*pace.Measurement
 	watched := newGaps(time.Now())
 	write := s.writer(o.Callers, s.insist, func(shard uint32) { watched.acknowledged(shard, time.Now()) })
 	m, err := pace.Run(ctx, o, write)
-	if err != nil {
-		return nil, Gaps{}, err
-	}
-	return m, watched.longest(), ctx.Err()
+	return m, watched.longest(), cmp.Or(err, ctx.Err())
 }
 
 func (s *Session) insist(ctx context.Context, caller int, request *metastorev1.AddBlockRequest) error {
@@ -75,6 +73,3 @@ func (s *Session) insist(ctx context.Context, caller int, request *metastorev1.A
 		}
 	}
 }
-
-// Settle retries all unacknowledged adds, so that the set of stored blocks is known exactly.
-func (s *Session) Settle(ctx context.Context) error { return s.settle(ctx) }

@@ -147,7 +147,7 @@ func (s *Session) offerAdds(ctx context.Context, o FrontendOptions) (result.Run,
 		}
 		return nil, err
 	})
-	if err = errors.Join(err, s.settle(ctx)); err != nil {
+	if err = errors.Join(err, s.Settle(ctx)); err != nil {
 		return run, err
 	}
 	return result.NewRun(run, m)

@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -47,10 +48,7 @@ type workers struct {
 	*Session
 	// own holds the connections that the workers use.
 	own      []grpc.ClientConnInterface
-	slots    int
-	quiet    time.Duration
-	all      bool
-	merging  bool
+	options  CompactOptions
 	began    time.Time
 	held     atomic.Int64
 	lastJob  atomic.Int64 // Unix nanoseconds
@@ -76,8 +74,8 @@ func (s *Session) Compact(ctx context.Context, c CompactOptions, o pace.Options)
 }
 
 func (s *Session) newWorkers(c CompactOptions) *workers {
-	w := &workers{Session: s, slots: max(1, c.Slots), quiet: c.Quiet, all: c.AllSegments, merging: c.Merges, began: time.Now()}
-	w.own = s.conns
+	c.Slots = max(1, c.Slots)
+	w := &workers{Session: s, own: s.conns, options: c, began: time.Now()}
 	w.lastJob.Store(w.began.UnixNano())
 	return w
 }
@@ -98,22 +96,20 @@ func (w *workers) run(ctx context.Context, o pace.Options) (_ *pace.Measurement,
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.done.Seconds = time.Unix(0, w.lastJob.Load()).Sub(w.began).Seconds()
-	if err == nil {
-		err = ctx.Err()
-	}
-	return m, w.done, err
+	return m, w.done, cmp.Or(err, ctx.Err())
 }
 
 // idle reports whether compaction is over. It measures the time without jobs only up to the last poll, because the server may have jobs by now.
 func (w *workers) idle() bool {
-	return w.held.Load() == 0 && (w.tally.drained(w.all) || time.Duration(w.lastPoll.Load()-w.lastJob.Load()) > w.quiet)
+	return w.held.Load() == 0 &&
+		(w.tally.drained(w.options.AllSegments) || time.Duration(w.lastPoll.Load()-w.lastJob.Load()) > w.options.Quiet)
 }
 
 const idlePause = 50 * time.Millisecond
 
 // poll reports finished jobs and receives new ones. The returned function computes the results, outside the measured time.
 func (w *workers) poll(ctx context.Context, caller int, jobs map[string]*heldJob) (func() error, error) {
-	request := &metastorev1.PollCompactionJobsRequest{JobCapacity: uint32(w.slots)}
+	request := &metastorev1.PollCompactionJobsRequest{JobCapacity: uint32(w.options.Slots)}
 	for name, job := range jobs {
 		update := &metastorev1.CompactionJobStatusUpdate{Name: name, Token: job.token, Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_IN_PROGRESS}
 		if job.result != nil {
@@ -173,7 +169,9 @@ func compacts(job *metastorev1.CompactionJob) bool {
 
 // ignores reports whether the workers hold a job without running it. By default they do that with merges, because
 // responses are checked against the generated history, and both metastores must have the same.
-func (w *workers) ignores(job *metastorev1.CompactionJob) bool { return merges(job) && !w.merging }
+func (w *workers) ignores(job *metastorev1.CompactionJob) bool {
+	return merges(job) && !w.options.Merges
+}
 
 // merges reports whether a job merges fully compacted blocks, which only Skerry asks for.
 func merges(job *metastorev1.CompactionJob) bool {
@@ -214,7 +212,7 @@ func (w *workers) compactAll(ctx context.Context, caller int, jobs map[string]*h
 		return nil
 	}
 	var slots errgroup.Group
-	slots.SetLimit(w.slots)
+	slots.SetLimit(w.options.Slots)
 	for _, job := range running {
 		if job.result == nil {
 			slots.Go(func() error { return w.compact(ctx, caller, job) })

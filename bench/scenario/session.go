@@ -130,7 +130,7 @@ func (s *Session) Write(ctx context.Context, o pace.Options) (*pace.Measurement,
 	if err != nil {
 		return nil, err
 	}
-	return m, errors.Join(ctx.Err(), s.settle(ctx))
+	return m, errors.Join(ctx.Err(), s.Settle(ctx))
 }
 
 // writer returns a Call that passes a new block to the function add. After each success, the Call passes the block's shard to the
@@ -228,8 +228,8 @@ func (s *Session) Load(ctx context.Context, last uint64, o pace.Options) (*pace.
 
 const settleCallers = 16
 
-// settle retries all adds that have started but have not been acknowledged.
-func (s *Session) settle(ctx context.Context) error {
+// Settle retries all unacknowledged adds, so that the set of stored blocks is known exactly.
+func (s *Session) Settle(ctx context.Context) error {
 	var (
 		open    = s.ledger.open()
 		next    atomic.Int64
@@ -238,11 +238,7 @@ func (s *Session) settle(ctx context.Context) error {
 	)
 	for caller := range settleCallers {
 		running.Go(func() {
-			for faults[caller] == nil {
-				at := next.Add(1) - 1
-				if at >= int64(len(open)) {
-					return
-				}
+			for at := next.Add(1) - 1; at < int64(len(open)); at = next.Add(1) - 1 {
 				if err := s.addAtLast(ctx, caller, &metastorev1.AddBlockRequest{Block: s.g.Block(open[at])}); err != nil {
 					faults[caller] = fmt.Errorf("cannot tell whether block %d was stored, because all retries failed: %w", open[at], err)
 					return

@@ -144,5 +144,5 @@ func (s *Session) Steady(ctx context.Context, o SteadyOptions) (_ SteadyResult, 
 	if err := errors.Join(unprepared, callersErr, workersErr, ctx.Err()); err != nil {
 		return r, err
 	}
-	return r, s.settle(ctx)
+	return r, s.Settle(ctx)
 }

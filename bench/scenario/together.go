@@ -89,7 +89,7 @@ func (s *Session) Together(ctx context.Context, groups []Group) ([]GroupDone, er
 	if err := errors.Join(append(faults, ctx.Err())...); err != nil {
 		return done, err
 	}
-	return done, s.settle(ctx)
+	return done, s.Settle(ctx)
 }
 
 // beside prepares a group's queries. It reuses expected responses that were calculated earlier. That is safe, because the check of a

@@ -58,7 +58,10 @@ func (b *bed) runEngine() (err error) {
 	defer os.RemoveAll(e.dir)
 	b.usageMeter = e
 	err = e.all()
-	return errors.Join(err, e.close())
+	if e.machine == nil {
+		return err
+	}
+	return errors.Join(err, e.machine.Close())
 }
 
 func (b *engineBed) data() string { return filepath.Join(b.dir, "data") }
@@ -86,13 +89,6 @@ func (b *engineBed) all() error {
 		}
 	}
 	return nil
-}
-
-func (b *engineBed) close() error {
-	if b.machine == nil {
-		return nil
-	}
-	return b.machine.Close()
 }
 
 // step is like bed.step, and also records anonymous memory and the size of the Go heap.

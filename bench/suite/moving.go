@@ -4,8 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"sync"
 	"sync/atomic"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/skerrydb/skerry/bench/ranges"
 	"github.com/skerrydb/skerry/bench/result"
@@ -82,27 +83,23 @@ func (b *beside) round(r *ranges.Range) (map[string]uint64, error) {
 
 // while keeps the callers running until the given function returns.
 func (b *beside) while(all []scenario.GroupDone, prefix string, details map[string]uint64, do func(context.Context) error) error {
-	var (
-		fault error
-		ended atomic.Bool
-		doing sync.WaitGroup
-	)
+	var ended atomic.Bool
+	var doing errgroup.Group
 	groups := append([]scenario.Group{}, b.groups...)
 	for i := range groups {
 		groups[i].Duration, groups[i].Stop = 0, ended.Load
 	}
 	ctx, cancel := context.WithCancel(b.ctx)
 	defer cancel()
-	doing.Go(func() {
-		fault = do(ctx)
-		ended.Store(true)
+	doing.Go(func() error {
+		defer ended.Store(true)
+		return do(ctx)
 	})
 	err := b.together(ctx, groups, all, prefix, details)
 	if err != nil {
 		cancel()
 	}
-	doing.Wait()
-	return cmp.Or(err, fault)
+	return cmp.Or(err, doing.Wait())
 }
 
 // together runs both groups of callers, and adds their results to those of earlier rounds.

@@ -93,6 +93,33 @@ func (q *Quota) Close() error {
 	return errors.Join(err, os.Remove(q.folder))
 }
 
+// Quotas is a set of quotas that are lifted together.
+type Quotas []*Quota
+
+// Limit gives each process a quota, unless cpus is 0. The caller must call Lift, even after an error.
+func (q *Quotas) Limit(pids []int, cpus float64) error {
+	if cpus == 0 {
+		return nil
+	}
+	for _, pid := range pids {
+		quota, err := NewQuota("/", pid, cpus)
+		if err != nil {
+			return err
+		}
+		*q = append(*q, quota)
+	}
+	return nil
+}
+
+// Lift closes all quotas, and empties the set.
+func (q *Quotas) Lift() (err error) {
+	for _, quota := range *q {
+		err = errors.Join(err, quota.Close())
+	}
+	*q = nil
+	return err
+}
+
 func write(folder, name, content string) error {
 	return os.WriteFile(filepath.Join(folder, name), []byte(content), 0o644)
 }

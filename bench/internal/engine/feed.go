@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"sync"
 
 	"github.com/skerrydb/skerry/bench/generate"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -16,7 +17,7 @@ type Feed struct {
 	// Entries is closed after the last entry.
 	Entries chan Entry
 	stop    context.CancelFunc
-	done    chan struct{}
+	running sync.WaitGroup
 }
 
 // Entry is an encoded log entry that adds blocks.
@@ -29,9 +30,8 @@ type Entry struct {
 // NewFeed generates entries that add the blocks [first, limit) in order, with the given number of blocks in each entry.
 func NewFeed(ctx context.Context, g *generate.Generator, first, limit, each uint64) *Feed {
 	ctx, stop := context.WithCancel(ctx)
-	f := &Feed{Entries: make(chan Entry, feedAhead), stop: stop, done: make(chan struct{})}
-	go func() {
-		defer close(f.done)
+	f := &Feed{Entries: make(chan Entry, feedAhead), stop: stop}
+	f.running.Go(func() {
 		defer close(f.Entries)
 		for at := first; at < limit; at += each {
 			e := Entry{Blocks: min(each, limit-at)}
@@ -42,7 +42,7 @@ func NewFeed(ctx context.Context, g *generate.Generator, first, limit, each uint
 				return
 			}
 		}
-	}()
+	})
 	return f
 }
 
@@ -60,5 +60,5 @@ func encodeBlocks(g *generate.Generator, first, count uint64) ([]byte, error) {
 // End stops the feed and waits for its goroutine to exit.
 func (f *Feed) End() {
 	f.stop()
-	<-f.done
+	f.running.Wait()
 }

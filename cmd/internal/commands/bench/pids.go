@@ -74,27 +74,14 @@ func (p benchPids) cpu(target string) func() float64 {
 
 // limit gives each of the target's processes a CPU quota, unless that is 0.
 func (p benchPids) limit(target string, cpus float64) (lift func() error, err error) {
-	var quotas []*cgroup.Quota
-	lift = func() (err error) {
-		for _, quota := range quotas {
-			err = errors.Join(err, quota.Close())
-		}
-		return err
-	}
-	if cpus == 0 {
-		return lift, nil
-	}
-	if !p.has(target) {
+	if cpus != 0 && !p.has(target) {
 		return nil, flags.Usagef("-cpu-per-node needs a -pid for each target")
 	}
-	for _, pid := range slices.Concat(p[target], p[""]) {
-		quota, err := cgroup.NewQuota("/", pid, cpus)
-		if err != nil {
-			return nil, errors.Join(err, lift())
-		}
-		quotas = append(quotas, quota)
+	var quotas cgroup.Quotas
+	if err := quotas.Limit(slices.Concat(p[target], p[""]), cpus); err != nil {
+		return nil, errors.Join(err, quotas.Lift())
 	}
-	return lift, nil
+	return quotas.Lift, nil
 }
 
 // watch starts measuring a step. The returned function ends the step, and fills in the resource usage of the target's processes if

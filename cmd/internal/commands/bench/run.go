@@ -356,21 +356,17 @@ func (m *benchMeasured) ask(ctx context.Context, labels bool) error {
 	for _, kind := range kinds {
 		err := m.watch(kind.Name, func() error {
 			p, asked, err := m.session.Ask(ctx, kind, m.paced(m.progress))
-			return m.note(m.askedRun(kind, p, &asked), p, err)
+			run := result.Run{Scenario: kind.Name, Rate: m.rate, Blocks: m.session.Added(), Digest: asked.Expected.String()}
+			if p != nil {
+				run.ItemsPerAnswer, run.BytesPerAnswer = asked.PerAnswer(p), asked.BytesPerAnswer(p)
+			}
+			return m.note(run, p, err)
 		})
 		if err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-func (m *benchMeasured) askedRun(kind scenario.Kind, p *pace.Measurement, asked *scenario.Asked) result.Run {
-	run := result.Run{Scenario: kind.Name, Rate: m.rate, Blocks: m.session.Added(), Digest: asked.Expected.String()}
-	if p != nil {
-		run.ItemsPerAnswer, run.BytesPerAnswer = asked.PerAnswer(p), asked.BytesPerAnswer(p)
-	}
-	return run
 }
 
 func benchPollCommand() cli.Command {
