@@ -50,10 +50,7 @@ func acceptTransfers(u *update, command *raftlogv1.Command) (*raftlogv1.Result, 
 		}
 		outcomes.Outcomes = append(outcomes.Outcomes, &raftlogv1.AcceptOutcome{Incarnation: mark.Incarnation, Accepted: mark.Number})
 	}
-	payload, err := outcomes.MarshalVT()
-	result := results.OK()
-	result.Payload = payload
-	return result, err
+	return succeeded(outcomes)
 }
 
 // checkTransfer checks that a transfer is in the command's span, and that its blocks are valid and belong to its tenant.

@@ -111,10 +111,7 @@ func (v View) Usage(ctx context.Context, request *nodev1.TenantSizesRequest, sha
 // ownsTenantPoint reports whether the group owns a position in the tenants' hash space. The group can also have rows at other
 // positions, while a range is being copied in or is being removed after a move.
 func (v View) ownsTenantPoint(point uint64) bool {
-	for _, r := range v.Ranges {
-		if r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_TENANT && r.Contains(point) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(v.Ranges, func(r *clusterv1.Range) bool {
+		return r.GetKeyspace() == ofTenants && r.Contains(point)
+	})
 }

@@ -68,13 +68,16 @@ func NewCache(bytes int) *Cache { return index.NewCache(bytes) }
 
 // Open returns the index of the last entry whose changes the store holds.
 func (m *Machine) Open(<-chan struct{}) (uint64, error) {
-	var applied uint64
-	err := m.db.View(func(tx *kv.Tx) error {
-		h, err := loadHeader(tx)
-		applied = h.applied
+	h, err := m.storedHeader()
+	return h.applied, err
+}
+
+func (m *Machine) storedHeader() (h header, err error) {
+	err = m.db.View(func(tx *kv.Tx) (err error) {
+		h, err = loadHeader(tx)
 		return err
 	})
-	return applied, err
+	return h, err
 }
 
 // Update applies Raft entries in one transaction. If they include the MARK command that AwaitMark waits for, the entries after that
@@ -129,13 +132,8 @@ func (m *Machine) LogTime() (int64, error) {
 	if known := m.memory.group; known != nil {
 		return known.header.logTime, nil
 	}
-	var at int64
-	err := m.db.View(func(tx *kv.Tx) error {
-		h, err := loadHeader(tx)
-		at = h.logTime
-		return err
-	})
-	return at, err
+	h, err := m.storedHeader()
+	return h.logTime, err
 }
 
 // Lookup runs a Query and returns its result.

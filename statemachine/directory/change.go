@@ -3,6 +3,7 @@ package directory
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -224,12 +225,7 @@ func text(s string) string {
 }
 
 func fits(texts ...string) bool {
-	for _, s := range texts {
-		if len(s) > maxText || !utf8.ValidString(s) {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(texts, func(s string) bool { return len(s) > maxText || !utf8.ValidString(s) })
 }
 
 // allocate returns the next id from a counter. It treats 0 as 1, because clusters of the first releases lack some counters.

@@ -2,6 +2,7 @@ package index
 
 import (
 	"encoding/binary"
+	"maps"
 	"slices"
 
 	"github.com/prometheus/prometheus/model/labels"
@@ -239,10 +240,7 @@ func (d *distinctProjections) add(key string, values []string) error {
 
 // sorted returns the collected label sets in sorted order. All of them have the same names in the same order, so comparing the values is enough.
 func (d *distinctProjections) sorted() []*typesv1.Labels {
-	all := make([][]string, 0, len(d.values))
-	for _, values := range d.values {
-		all = append(all, values)
-	}
+	all := slices.AppendSeq(make([][]string, 0, len(d.values)), maps.Values(d.values))
 	slices.SortFunc(all, slices.Compare)
 	answer := make([]*typesv1.Labels, len(all))
 	for i, values := range all {
