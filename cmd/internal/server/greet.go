@@ -37,21 +37,16 @@ func (s *server) greet(w io.Writer) error {
 	if err != nil || s.node == nil || s.node.ClusterID() != "" {
 		return err
 	}
+	advice := "This node has no cluster yet. To join an existing cluster, restart the node with -join.\nTo create a cluster"
 	if len(s.settings.Join) > 0 {
-		_, err = fmt.Fprintf(w, `This node has no cluster yet and is trying to join one at %s.
-If no cluster exists, run this command once, with the addresses of its first nodes (1, 3 or 5):
-
-  %s,...
-
-`, &listing{s.settings.Join}, shell.Command("init -nodes ?", s.ports.nodeAdvertised))
-		return err
+		advice = fmt.Sprintf("This node has no cluster yet and is trying to join one at %s.\nIf no cluster exists",
+			&listing{s.settings.Join})
 	}
-	_, err = fmt.Fprintf(w, `This node has no cluster yet. To join an existing cluster, restart the node with -join.
-To create a cluster, run this command once, with the addresses of its first nodes (1, 3 or 5):
+	_, err = fmt.Fprintf(w, `%s, run this command once, with the addresses of its first nodes (1, 3 or 5):
 
   %s,...
 
-`, shell.Command("init -nodes ?", s.ports.nodeAdvertised))
+`, advice, shell.Command("init -nodes ?", s.ports.nodeAdvertised))
 	return err
 }
 

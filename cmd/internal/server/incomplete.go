@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
@@ -27,13 +26,12 @@ func (s *server) markIncomplete(ctx context.Context, request any, _ *grpc.UnaryS
 
 // describeIndex registers the metric skerry_index_incomplete. The router must exist.
 func (s *server) describeIndex() {
-	s.metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "skerry_index_incomplete",
-		Help: "1 after a restore or recovery, until the index has caught up with the bucket. Query results are incomplete meanwhile.",
-	}, func() float64 {
-		if s.incomplete() {
-			return 1
-		}
-		return 0
-	}))
+	s.gaugeFunc("skerry_index_incomplete",
+		"1 after a restore or recovery, until the index has caught up with the bucket. Query results are incomplete meanwhile.",
+		func() float64 {
+			if s.incomplete() {
+				return 1
+			}
+			return 0
+		})
 }

@@ -66,20 +66,16 @@ func (s *server) followMemoryLimit(root fs.FS, last cgroup.Limit, sizes memory.S
 
 func (s *server) boundAnswers(bytes int64) {
 	s.answers = wirecodec.NewMemory(bytes)
-	s.metrics.MustRegister(
-		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "skerry_answers_bytes", Help: "Memory of responses that are being built or sent. " +
-				"Near half of -limits.max-answers-bytes, large queries wait for each other.",
-		}, func() float64 { used, _, _ := s.answers.Used(); return float64(used) }),
-		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "skerry_answers_waiting", Help: "Queries that are waiting for memory for their responses. Each waits until shortly before its deadline.",
-		}, func() float64 { _, waiting, _ := s.answers.Used(); return float64(waiting) }),
-		prometheus.NewCounterFunc(prometheus.CounterOpts{
-			Name: "skerry_answers_refused_total",
-			Help: "Queries refused because they waited too long for memory for their responses, or too many waited. " +
-				"If this increases, raise -limits.max-answers-bytes or narrow the queries.",
-		}, func() float64 { _, _, refused := s.answers.Used(); return float64(refused) }),
-	)
+	s.gaugeFunc("skerry_answers_bytes", "Memory of responses that are being built or sent. "+
+		"Near half of -limits.max-answers-bytes, large queries wait for each other.",
+		func() float64 { used, _, _ := s.answers.Used(); return float64(used) })
+	s.gaugeFunc("skerry_answers_waiting", "Queries that are waiting for memory for their responses. Each waits until shortly before its deadline.",
+		func() float64 { _, waiting, _ := s.answers.Used(); return float64(waiting) })
+	s.metrics.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
+		Name: "skerry_answers_refused_total",
+		Help: "Queries refused because they waited too long for memory for their responses, or too many waited. " +
+			"If this increases, raise -limits.max-answers-bytes or narrow the queries.",
+	}, func() float64 { _, _, refused := s.answers.Used(); return float64(refused) }))
 }
 
 func (s *server) boundMemory(limit cgroup.Limit, plan memory.Plan) {

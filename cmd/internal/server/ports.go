@@ -57,10 +57,8 @@ func withPort(address string, found net.Addr) string {
 
 // advertised returns the address that clients use for this process.
 func (p *ports) advertised() string {
-	for _, listener := range []net.Listener{p.public, p.admin} {
-		if listener != nil {
-			return listener.Addr().String()
-		}
+	if listener := cmp.Or(p.public, p.admin); listener != nil {
+		return listener.Addr().String()
 	}
 	return p.nodeAdvertised
 }

@@ -18,6 +18,11 @@ func (s *server) gauge(name, help string, labels prometheus.Labels) prometheus.G
 	return g
 }
 
+// gaugeFunc registers a gauge that calls value at each scrape.
+func (s *server) gaugeFunc(name, help string, value func() float64) {
+	s.metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, value))
+}
+
 // describeProcess registers the metrics for build information, uptime and readiness.
 func (s *server) describeProcess() {
 	info := build.Read()
@@ -27,9 +32,8 @@ func (s *server) describeProcess() {
 		"version": "skerry-" + info.Version, "revision": info.Revision, "goversion": info.Go, "goos": runtime.GOOS, "goarch": runtime.GOARCH,
 	}).Set(1)
 	began := time.Now()
-	s.metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "skerry_uptime_seconds", Help: "Seconds since the process started, by the monotonic clock.",
-	}, func() float64 { return time.Since(began).Seconds() }))
+	s.gaugeFunc("skerry_uptime_seconds", "Seconds since the process started, by the monotonic clock.",
+		func() float64 { return time.Since(began).Seconds() })
 	s.metrics.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "skerry_log_dropped_lines_total", Help: "Lines of output that were dropped, because their reader did not keep up or has gone.",
 	}, func() float64 { return float64(logqueue.Dropped()) }))
@@ -59,14 +63,13 @@ func (s *server) describeCertificates() {
 	if reports == nil {
 		return
 	}
-	s.metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "skerry_tls_renewal_due_timestamp_seconds",
-		Help: "Deadline for renewing the certificate or one of its CAs. A time in the past means that the certificate or CA expires soon.",
-	}, func() float64 {
-		due := math.Inf(1)
-		for _, report := range reports() {
-			due = min(due, float64(report.RenewBy())/1e9)
-		}
-		return due
-	}))
+	s.gaugeFunc("skerry_tls_renewal_due_timestamp_seconds",
+		"Deadline for renewing the certificate or one of its CAs. A time in the past means that the certificate or CA expires soon.",
+		func() float64 {
+			due := math.Inf(1)
+			for _, report := range reports() {
+				due = min(due, float64(report.RenewBy())/1e9)
+			}
+			return due
+		})
 }

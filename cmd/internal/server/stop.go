@@ -86,7 +86,7 @@ func (s *server) stop() error {
 		s.router.Drain()
 	}
 	if s.node != nil {
-		s.drainNode(s.settings.ShutdownTimeout / 4)
+		s.tryBriefly(s.node.Drain, "some leaderships could not be transferred; those groups will hold elections after the shutdown")
 	}
 	s.endStreams()
 	s.health.Shutdown()
@@ -104,7 +104,7 @@ func (s *server) stop() error {
 		s.pool.Close()
 	}
 	if s.stopTracing != nil {
-		s.flushSpans()
+		s.tryBriefly(s.stopTracing, "the remaining trace spans could not be exported")
 	}
 	if s.http != nil {
 		err = errors.Join(err, s.http.Close())
@@ -112,15 +112,6 @@ func (s *server) stop() error {
 	s.ports.close()
 	s.security.close()
 	return err
-}
-
-// drainNode transfers the node's leaderships. Groups that it still leads afterwards will hold an election.
-func (s *server) drainNode(timeout time.Duration) {
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	defer cancel()
-	if err := s.node.Drain(ctx); err != nil {
-		s.log.Warn("some leaderships could not be transferred; those groups will hold elections after the shutdown", zap.Error(err))
-	}
 }
 
 // stopAPIs stops the gRPC servers gracefully, and cancels any calls that remain when s.calls ends.
@@ -138,11 +129,11 @@ func stopGracefully(ctx context.Context, server *grpc.Server) {
 	server.GracefulStop()
 }
 
-// flushSpans exports the remaining trace spans, with a timeout.
-func (s *server) flushSpans() {
+// tryBriefly gives an optional step a quarter of the shutdown's time, and logs the warning if it fails.
+func (s *server) tryBriefly(step func(context.Context) error, warning string) {
 	ctx, cancel := context.WithTimeout(context.Background(), s.settings.ShutdownTimeout/4)
 	defer cancel()
-	if err := s.stopTracing(ctx); err != nil {
-		s.log.Warn("the remaining trace spans could not be exported", zap.Error(err))
+	if err := step(ctx); err != nil {
+		s.log.Warn(warning, zap.Error(err))
 	}
 }

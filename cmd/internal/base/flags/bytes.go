@@ -3,17 +3,14 @@ package flags
 import (
 	"bytes"
 	"encoding/hex"
+	"slices"
 	"strings"
 )
 
 // BytesText formats a name so that ParseBytes can read it back: as text if that is unambiguous, and in hexadecimal otherwise.
 func BytesText(name []byte) string {
-	for _, b := range name {
-		if b <= ' ' || b >= 0x7f || b == '/' {
-			return "0x" + hex.EncodeToString(name)
-		}
-	}
-	if len(name) == 0 || bytes.HasPrefix(name, []byte("0x")) {
+	special := func(b byte) bool { return b <= ' ' || b >= 0x7f || b == '/' }
+	if len(name) == 0 || slices.ContainsFunc(name, special) || bytes.HasPrefix(name, []byte("0x")) {
 		return "0x" + hex.EncodeToString(name)
 	}
 	return string(name)

@@ -20,10 +20,8 @@ func Printable(text string) string {
 	if text == "" {
 		return "-"
 	}
-	for _, r := range text {
-		if r != '\n' && !unicode.IsPrint(r) {
-			return strconv.Quote(text)
-		}
+	if strings.ContainsFunc(text, func(r rune) bool { return r != '\n' && !unicode.IsPrint(r) }) {
+		return strconv.Quote(text)
 	}
 	return text
 }
@@ -45,12 +43,10 @@ func Size(bytes uint64) string {
 // Thousands writes 1234567 as 1,234,567.
 func Thousands(n uint64) string {
 	digits := strconv.FormatUint(n, 10)
-	var groups []string
-	for len(digits) > 3 {
-		groups = append([]string{digits[len(digits)-3:]}, groups...)
-		digits = digits[:len(digits)-3]
+	for at := len(digits) - 3; at > 0; at -= 3 {
+		digits = digits[:at] + "," + digits[at:]
 	}
-	return strings.Join(append([]string{digits}, groups...), ",")
+	return digits
 }
 
 // ClearLine is the escape sequence that erases the progress line, so that other output can be written.
@@ -107,10 +103,7 @@ func Moment(at int64) string {
 // Short abbreviates a node id for display.
 func Short(id string) string {
 	const digits = 8
-	if len(id) > digits {
-		return id[:digits]
-	}
-	return id
+	return id[:min(len(id), digits)]
 }
 
 // ImportLineInterval is the interval between progress lines when the output is not a terminal.

@@ -44,7 +44,13 @@ func Parse(text string, now time.Time) (time.Time, error) {
 			return time.Time{}, fmt.Errorf("time %s is ambiguous, it may be a date or Unix seconds: write %s or %s",
 				text, date.Format(time.DateOnly), time.Unix(number, 0).UTC().Format(time.RFC3339))
 		}
-		return fromUnix(text, number)
+		switch {
+		case number >= unixMillisecondsMax:
+			return time.Time{}, fmt.Errorf("time %.64q is too large for milliseconds; %s", text, want)
+		case number >= unixMillisecondsMin:
+			return time.UnixMilli(number), nil
+		}
+		return time.Unix(number, 0), nil
 	}
 	if ago, err := ParseDuration(text); err == nil {
 		return now.Add(-ago), nil
@@ -55,17 +61,6 @@ func Parse(text string, now time.Time) (time.Time, error) {
 		}
 	}
 	return time.Time{}, fmt.Errorf("time %.64q: %s", text, want)
-}
-
-func fromUnix(text string, number int64) (time.Time, error) {
-	switch {
-	case number >= unixMillisecondsMax:
-		return time.Time{}, fmt.Errorf("time %.64q is too large for milliseconds; %s", text, want)
-	case number >= unixMillisecondsMin:
-		return time.UnixMilli(number), nil
-	default:
-		return time.Unix(number, 0), nil
-	}
 }
 
 // ParseSince is like Parse, but an empty text means a day ago.

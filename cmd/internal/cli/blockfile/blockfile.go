@@ -46,20 +46,14 @@ func blocks(r io.Reader, limit int64) iter.Seq2[*metastorev1.BlockMeta, error] {
 		// Stripping a byte-order mark is safe, because no encoded block starts with one.
 		buffered := bufio.NewReaderSize(textfile.NewReader(r), readBytes)
 		read, err := detect(buffered, limit)
-		if err != nil {
-			if !errors.Is(err, io.EOF) {
-				yield(nil, err)
+		for err == nil {
+			var block *metastorev1.BlockMeta
+			if block, err = read(); err == nil && !yield(block, nil) {
+				return
 			}
-			return
 		}
-		for {
-			block, err := read()
-			if errors.Is(err, io.EOF) {
-				return
-			}
-			if !yield(block, err) || err != nil {
-				return
-			}
+		if !errors.Is(err, io.EOF) {
+			yield(nil, err)
 		}
 	}
 }
@@ -79,12 +73,10 @@ func detect(r *bufio.Reader, limit int64) (reader, error) {
 	if err != nil {
 		return nil, err
 	}
-	switch opening {
-	case '{', '[':
+	if opening == '{' || opening == '[' {
 		return newJSONReader(r, limit, opening == '[').next, nil
-	default:
-		return (&bare{r: r, limit: limit}).next, nil
 	}
+	return (&bare{r: r, limit: limit}).next, nil
 }
 
 // firstVisible returns the first byte that is not white space, or io.EOF if there is none. It returns 0 if the white space fills

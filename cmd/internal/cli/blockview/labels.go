@@ -9,16 +9,11 @@ import (
 
 // String formats a label set in selector syntax, sorted by name.
 func (l Labels) String() string {
-	var out strings.Builder
-	out.WriteByte('{')
-	for i, name := range slices.Sorted(maps.Keys(l)) {
-		if i > 0 {
-			out.WriteString(", ")
-		}
-		out.WriteString(name + "=" + strconv.Quote(l[name]))
+	var pairs []string
+	for _, name := range slices.Sorted(maps.Keys(l)) {
+		pairs = append(pairs, name+"="+strconv.Quote(l[name]))
 	}
-	out.WriteByte('}')
-	return out.String()
+	return "{" + strings.Join(pairs, ", ") + "}"
 }
 
 // LabelSets returns the distinct label sets of all datasets as text, sorted.

@@ -53,13 +53,9 @@ func (s State) Node(id string) *clusterv1.Node {
 
 // Present lists the nodes that are not removed.
 func (s State) Present() []*clusterv1.Node {
-	var nodes []*clusterv1.Node
-	for _, node := range s.GetMap().GetNodes() {
-		if node.GetState() != clusterv1.NodeState_NODE_STATE_REMOVED {
-			nodes = append(nodes, node)
-		}
-	}
-	return nodes
+	return slices.DeleteFunc(slices.Clone(s.GetMap().GetNodes()), func(node *clusterv1.Node) bool {
+		return node.GetState() == clusterv1.NodeState_NODE_STATE_REMOVED
+	})
 }
 
 // Group returns the record of a group, or nil if there is none.
@@ -202,13 +198,10 @@ func (s State) Find(name string) (*clusterv1.Node, error) {
 }
 
 func isAt(node *clusterv1.Node, name string) bool {
-	for _, address := range []string{node.GetApiAddress(), node.GetRaftAddress()} {
+	return slices.ContainsFunc([]string{node.GetApiAddress(), node.GetRaftAddress()}, func(address string) bool {
 		host, _, err := net.SplitHostPort(address)
-		if address == name || err == nil && host == name {
-			return true
-		}
-	}
-	return false
+		return address == name || err == nil && host == name
+	})
 }
 
 // Shortener returns a function that abbreviates node ids.

@@ -158,11 +158,9 @@ func checkWhole(content []byte) error {
 	}
 	var file fileContent
 	err := yaml.Unmarshal(content, &file)
-	lacksRoles := len(file.Tokens) > 0 && file.Tokens[len(file.Tokens)-1].Roles == nil
-	if n := len(file.Certificates); n > 0 && file.Certificates[n-1].Roles == nil {
-		lacksRoles = true
-	}
-	if err != nil || lacksRoles {
+	tokenLacksRoles := len(file.Tokens) > 0 && file.Tokens[len(file.Tokens)-1].Roles == nil
+	certificateLacksRoles := len(file.Certificates) > 0 && file.Certificates[len(file.Certificates)-1].Roles == nil
+	if err != nil || tokenLacksRoles || certificateLacksRoles {
 		return errors.New("access file: the last token or certificate has no roles, as if the file were half written: " +
 			"if that is meant, write roles: []")
 	}
@@ -202,9 +200,7 @@ func parseRoles(names []string) (Roles, error) {
 	var faults []error
 	for _, name := range names {
 		role, err := parseRole(name)
-		if err != nil {
-			faults = append(faults, err)
-		}
+		faults = append(faults, err)
 		roles |= role
 	}
 	return roles, errors.Join(faults...)

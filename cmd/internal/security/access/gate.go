@@ -69,8 +69,8 @@ type Gate struct {
 	content []byte
 	fault   string
 
-	stop    context.CancelFunc
-	stopped chan struct{}
+	stop      context.CancelFunc
+	following sync.WaitGroup
 }
 
 // New returns a Gate that reloads its access file until Close. The file must be valid now. log and registerer may be nil.
@@ -79,7 +79,7 @@ func New(options Options, log *zap.Logger, registerer prometheus.Registerer) (*G
 	log = cmp.Or(log, zap.NewNop())
 	set := new(collectors.Set)
 	g := &Gate{
-		options: options, registerer: registerer, metrics: set, stopped: make(chan struct{}),
+		options: options, registerer: registerer, metrics: set,
 		// Sample the log, so that a flood of denied calls cannot fill the disk. The metric still counts all of them.
 		log: log.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core {
 			return zapcore.NewSamplerWithOptions(core, 10*time.Second, 3, 0)
@@ -109,7 +109,7 @@ func New(options Options, log *zap.Logger, registerer prometheus.Registerer) (*G
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	g.stop = stop
-	go g.follow(ctx)
+	g.following.Go(func() { g.follow(ctx) })
 	return g, nil
 }
 
@@ -125,16 +125,12 @@ func (g *Gate) Close() {
 		return
 	}
 	g.stop()
-	<-g.stopped
+	g.following.Wait()
 	g.metrics.Unregister(g.registerer)
 }
 
 func (g *Gate) follow(ctx context.Context) {
-	defer close(g.stopped)
-	if g.options.ReloadInterval < 0 {
-		return
-	}
-	for retry.Pause(ctx, g.options.ReloadInterval) {
+	for g.options.ReloadInterval > 0 && retry.Pause(ctx, g.options.ReloadInterval) {
 		_ = g.Reload() // logged and counted
 	}
 }

@@ -139,10 +139,9 @@ func certificateName(leaf *x509.Certificate) string {
 
 // permit returns nil if the caller has the role, and a refusal otherwise. The last parameter names the method or path, for the error text.
 func permit(identity Identity, role Roles, what string) *refusal {
-	if role == Open || identity.Roles.allow(role) {
-		return nil
-	}
 	switch {
+	case role == Open || identity.Roles.allow(role):
+		return nil
 	case identity.How == Anonymous:
 		return &refusal{reasonNoCredentials, true, fmt.Sprintf("%s requires the role %s: %s", what, role, howToAuthenticate)}
 	case identity.Roles == 0:

@@ -14,14 +14,14 @@ var services = []struct {
 }{
 	{"/grpc.health.v1.Health/", always(Open)},
 	{"/skerry.node.v1.NodeService/", always(Node)},
-	{"/skerry.admin.v1.AdminService/", reading(Operate)},
+	{"/skerry.admin.v1.AdminService/", reading},
 	{"/raft_node.RaftNodeService/", only(map[string]Roles{
 		"ReadIndex": Read, "NodeInfo": Read,
 		"RemoveNode": Operate, "AddNode": Operate, "DemoteLeader": Operate, "PromoteToLeader": Operate,
 	})},
-	{"/metastore.v1.MetadataQueryService/", reading(Operate)},
-	{"/metastore.v1.TenantService/", reading(Operate)},
-	{"/skerry.admin.v1.TenantStatsService/", reading(Operate)},
+	{"/metastore.v1.MetadataQueryService/", reading},
+	{"/metastore.v1.TenantService/", reading},
+	{"/skerry.admin.v1.TenantStatsService/", reading},
 	{"/metastore.v1.IndexService/", only(map[string]Roles{"AddBlock": Write, "GetBlockMetadata": Read})},
 	{"/metastore.v1.CompactionService/", only(map[string]Roles{
 		"PollCompactionJobs": Write, "ListCompactionJobs": Read, "DeleteDatasets": Operate,
@@ -58,22 +58,20 @@ var (
 	readSuffixes = []string{"Status", "State"}
 )
 
-// reading requires Read for methods whose name looks read-only, and the given role for all others. A suffix alone is not enough:
+// reading requires Read for methods whose name looks read-only, and Operate for all others. A suffix alone is not enough:
 // SetState is not read-only.
-func reading(otherwise Roles) func(string) (Roles, bool) {
-	return func(method string) (Roles, bool) {
-		for _, prefix := range readPrefixes {
-			if rest, ok := strings.CutPrefix(method, prefix); ok && (rest == "" || rest[0] >= 'A' && rest[0] <= 'Z') {
-				return Read, true
-			}
+func reading(method string) (Roles, bool) {
+	for _, prefix := range readPrefixes {
+		if rest, ok := strings.CutPrefix(method, prefix); ok && (rest == "" || rest[0] >= 'A' && rest[0] <= 'Z') {
+			return Read, true
 		}
-		for _, suffix := range readSuffixes {
-			// Accept only known nouns before the suffix. Any other word could be a verb that changes something, as in SetState.
-			if noun, ok := strings.CutSuffix(method, suffix); ok &&
-				(noun == "Compaction" || noun == "Transfer" || noun == "Cluster" || noun == "Group" || noun == "Node") {
-				return Read, true
-			}
-		}
-		return otherwise, true
 	}
+	for _, suffix := range readSuffixes {
+		// Accept only known nouns before the suffix. Any other word could be a verb that changes something, as in SetState.
+		if noun, ok := strings.CutSuffix(method, suffix); ok &&
+			(noun == "Compaction" || noun == "Transfer" || noun == "Cluster" || noun == "Group" || noun == "Node") {
+			return Read, true
+		}
+	}
+	return Operate, true
 }

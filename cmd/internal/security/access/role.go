@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 )
@@ -41,10 +42,7 @@ func (r Roles) String() string {
 			names = append(names, known.name)
 		}
 	}
-	if names == nil {
-		return "none"
-	}
-	return strings.Join(names, ",")
+	return cmp.Or(strings.Join(names, ","), "none")
 }
 
 // parseRole returns the role with the given name.

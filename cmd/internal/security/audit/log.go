@@ -60,12 +60,10 @@ func (o Options) withDefaults() Options {
 	if o.Audited == nil {
 		o.Audited = func(method string) bool {
 			switch method {
-			case nodev1.NodeService_Found_FullMethodName, nodev1.NodeService_Operate_FullMethodName, nodev1.NodeService_Retire_FullMethodName:
-				return true
-			case nodev1.NodeService_DeleteTenant_FullMethodName, nodev1.NodeService_DeleteService_FullMethodName, nodev1.NodeService_ApproveRetention_FullMethodName,
-				nodev1.NodeService_RemoveBlocks_FullMethodName, nodev1.NodeService_ForgetBlocks_FullMethodName, nodev1.NodeService_PurgeDLQ_FullMethodName:
-				return true
-			case nodev1.NodeService_ControlCompaction_FullMethodName, nodev1.NodeService_UndoRetention_FullMethodName,
+			case nodev1.NodeService_Found_FullMethodName, nodev1.NodeService_Operate_FullMethodName, nodev1.NodeService_Retire_FullMethodName,
+				nodev1.NodeService_DeleteTenant_FullMethodName, nodev1.NodeService_DeleteService_FullMethodName, nodev1.NodeService_ApproveRetention_FullMethodName,
+				nodev1.NodeService_RemoveBlocks_FullMethodName, nodev1.NodeService_ForgetBlocks_FullMethodName, nodev1.NodeService_PurgeDLQ_FullMethodName,
+				nodev1.NodeService_ControlCompaction_FullMethodName, nodev1.NodeService_UndoRetention_FullMethodName,
 				nodev1.NodeService_PurgeRetained_FullMethodName, nodev1.NodeService_RetryDLQ_FullMethodName:
 				return true
 			case adminv1.AdminService_ReadTable_FullMethodName:

@@ -1,6 +1,7 @@
 package certs
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -16,16 +17,11 @@ import (
 // Client returns a TLS config for connections to one host, given as a name or an IP address. Options.ServerName overrides the
 // host. Each handshake uses the most recently loaded certificate and CAs.
 func (r *Reloader) Client(host string, protocols ...string) *tls.Config {
-	if r.options.ServerName != "" {
-		host = r.options.ServerName
-	}
+	host = cmp.Or(r.options.ServerName, host)
 	return &tls.Config{
 		MinVersion: tls.VersionTLS12, NextProtos: protocols, ServerName: host,
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			if shown := r.current.Load().certificate; shown != nil {
-				return shown, nil
-			}
-			return &tls.Certificate{}, nil
+			return cmp.Or(r.current.Load().certificate, &tls.Certificate{}), nil
 		},
 		// crypto/tls would keep verifying against the CAs that were loaded when this config was made. VerifyConnection does the
 		// same verification with the current CAs.

@@ -165,13 +165,7 @@ func (o Options) parseAuthorities(m *material, now time.Time) error {
 		return nil
 	}
 	pool, usable, expired := x509.NewCertPool(), 0, time.Time{}
-	rest := m.content.ca
-	for {
-		var block *pem.Block
-		block, rest = pem.Decode(rest)
-		if block == nil {
-			break
-		}
+	for block, rest := pem.Decode(m.content.ca); block != nil; block, rest = pem.Decode(rest) {
 		if block.Type != "CERTIFICATE" {
 			return fmt.Errorf("CA %s holds a PEM block of type %.60q: want certificates only", o.CAFile, block.Type)
 		}

@@ -50,8 +50,8 @@ type Reloader struct {
 	// warned marks the certificates in use for which an expiry warning was logged.
 	warned map[certificateEnd]bool
 
-	stop    context.CancelFunc
-	stopped chan struct{}
+	stop      context.CancelFunc
+	following sync.WaitGroup
 }
 
 // Open reads the files, which must be valid, and reloads them periodically until Close. log and registerer may be nil.
@@ -64,7 +64,7 @@ func Open(options Options, log *zap.Logger, registerer prometheus.Registerer) (*
 	}
 	set := new(collectors.Set)
 	r := &Reloader{
-		options: options, log: log, registerer: registerer, metrics: set, stopped: make(chan struct{}), handshakes: newHandshakes(log, set),
+		options: options, log: log, registerer: registerer, metrics: set, handshakes: newHandshakes(log, set),
 		reloads: set.CounterVec("skerry_tls_reloads_total",
 			"Reloads of changed certificate files (success), and attempts that found unusable files (failure).", "result"),
 		clients: clients{seen: map[clientName]*client{}},
@@ -94,7 +94,7 @@ func Open(options Options, log *zap.Logger, registerer prometheus.Registerer) (*
 	r.warnOfEnds(time.Now())
 	ctx, stop := context.WithCancel(context.Background())
 	r.stop = stop
-	go r.follow(ctx)
+	r.following.Go(func() { r.follow(ctx) })
 	return r, nil
 }
 
@@ -114,16 +114,12 @@ func (r *Reloader) now() time.Time {
 // Close stops reloading. Existing TLS configs keep working with the last loaded files.
 func (r *Reloader) Close() {
 	r.stop()
-	<-r.stopped
+	r.following.Wait()
 	r.metrics.Unregister(r.registerer)
 }
 
 func (r *Reloader) follow(ctx context.Context) {
-	defer close(r.stopped)
-	if r.options.ReloadInterval < 0 {
-		return
-	}
-	for retry.Pause(ctx, r.options.ReloadInterval) {
+	for r.options.ReloadInterval > 0 && retry.Pause(ctx, r.options.ReloadInterval) {
 		_ = r.Reload() // logged and counted
 		r.showClients()
 	}
