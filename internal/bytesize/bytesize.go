@@ -32,8 +32,8 @@ func Parse(text string) (int64, error) {
 		return 0, errors.New("want M or MiB for megabytes: Kubernetes reads m as a thousandth")
 	}
 	for _, unit := range byteUnits {
-		if cut, ok := cutSuffixFold(digits, unit.suffix); ok {
-			digits, size = strings.TrimSpace(cut), unit.size
+		if at := len(digits) - len(unit.suffix); at >= 0 && strings.EqualFold(digits[at:], unit.suffix) {
+			digits, size = strings.TrimSpace(digits[:at]), unit.size
 			break
 		}
 	}
@@ -58,12 +58,4 @@ func Format(n int64) string {
 		}
 	}
 	return strconv.FormatInt(n, 10)
-}
-
-func cutSuffixFold(text, suffix string) (string, bool) {
-	at := len(text) - len(suffix)
-	if at < 0 || !strings.EqualFold(text[at:], suffix) {
-		return text, false
-	}
-	return text[:at], true
 }

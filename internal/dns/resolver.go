@@ -8,6 +8,7 @@ package dns
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -128,26 +129,15 @@ func (r *Resolver) start(host string) (*query, name) {
 func (r *Resolver) name(host string) *name {
 	n := r.names[host]
 	if n == nil {
-		r.makeRoom()
+		if len(r.names) >= maxNames {
+			byUse := func(a, b string) int { return r.names[a].used.Compare(r.names[b].used) }
+			delete(r.names, slices.MinFunc(slices.Collect(maps.Keys(r.names)), byUse))
+		}
 		n = &name{expected: newExpectation(netip.Addr{}, time.Time{})}
 		r.names[host] = n
 	}
 	n.used = time.Now()
 	return n
-}
-
-// makeRoom evicts the least recently used name if the cache is full. The caller holds the mutex.
-func (r *Resolver) makeRoom() {
-	if len(r.names) < maxNames {
-		return
-	}
-	oldest := ""
-	for host, n := range r.names {
-		if oldest == "" || n.used.Before(r.names[oldest].used) {
-			oldest = host
-		}
-	}
-	delete(r.names, oldest)
 }
 
 // run performs a lookup. A caller that gives up does not cancel the lookup, because the next caller needs the result.

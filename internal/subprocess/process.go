@@ -204,15 +204,12 @@ const readyPoll = 20 * time.Millisecond
 func (p *Process) AwaitReady(ctx context.Context) error {
 	last := "never answered"
 	for {
-		answer, err := p.ready(ctx)
-		if err == nil && answer == "" {
+		err := p.ready(ctx)
+		if err == nil {
 			return nil
 		}
 		if ctx.Err() == nil {
-			last = answer
-			if err != nil {
-				last = err.Error()
-			}
+			last = err.Error()
 		}
 		select {
 		case <-p.Exited():
@@ -224,24 +221,24 @@ func (p *Process) AwaitReady(ctx context.Context) error {
 	}
 }
 
-// ready returns the reason why the process is not ready, or "" if it is ready.
-func (p *Process) ready(ctx context.Context) (string, error) {
+// ready returns the reason why the process is not ready, or nil if it is ready.
+func (p *Process) ready(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, p.ReadyURL, nil)
 	if err != nil {
-		return "", err
+		return err
 	}
 	response, err := http.DefaultClient.Do(request)
 	if err != nil {
-		return "", err
+		return err
 	}
 	defer response.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(response.Body, 4<<10))
 	if err != nil || response.StatusCode == http.StatusOK {
-		return "", err
+		return err
 	}
-	return fmt.Sprintf("%d: %s", response.StatusCode, body), nil
+	return fmt.Errorf("%d: %s", response.StatusCode, body)
 }
 
 // Tail returns the last lines of the log file, if there is one.

@@ -9,21 +9,16 @@ import (
 
 // pinned starts all children from one OS thread that never exits. Linux sends the parent-death signal when the thread that created the
 // child exits, not when the whole process does.
-var pinned = sync.OnceValue(func() chan<- start {
-	starts := make(chan start)
+var pinned = sync.OnceValue(func() chan<- func() {
+	starts := make(chan func())
 	go func() {
 		runtime.LockOSThread()
-		for s := range starts {
-			s.done <- s.command.Start()
+		for start := range starts {
+			start()
 		}
 	}()
 	return starts
 })
-
-type start struct {
-	command *exec.Cmd
-	done    chan error
-}
 
 // startChild starts a command that does not outlive this process, however this process ends.
 func (p *Process) startChild(command *exec.Cmd) error {
@@ -32,6 +27,6 @@ func (p *Process) startChild(command *exec.Cmd) error {
 		return p.Thread(command.Start)
 	}
 	done := make(chan error)
-	pinned() <- start{command, done}
+	pinned() <- func() { done <- command.Start() }
 	return <-done
 }

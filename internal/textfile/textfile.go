@@ -85,11 +85,9 @@ func NewReader(r io.Reader) io.Reader {
 // Check returns an error that names the first line that is not valid UTF-8. Such a file usually has a legacy encoding, which cannot be
 // detected.
 func Check(text []byte) error {
-	for number, rest := 1, text; len(rest) > 0; number++ {
-		var line []byte
-		line, rest, _ = bytes.Cut(rest, []byte("\n"))
+	for i, line := range bytes.Split(text, []byte("\n")) {
 		if !utf8.Valid(line) {
-			return fmt.Errorf("line %d is not in UTF-8: save the file as UTF-8", number)
+			return fmt.Errorf("line %d is not in UTF-8: save the file as UTF-8", i+1)
 		}
 	}
 	return nil

@@ -174,9 +174,7 @@ func (c *Cluster) PIDs() (pids []int) {
 // Close kills the nodes, and deletes their data.
 func (c *Cluster) Close() (err error) {
 	for _, p := range c.processes {
-		if p.Running() {
-			err = errors.Join(err, p.Kill())
-		}
+		err = errors.Join(err, p.Kill())
 	}
 	c.close()
 	return errors.Join(err, os.RemoveAll(c.dir))
