@@ -18,11 +18,10 @@ const compactionLate = 5 * time.Minute
 // examineCompaction reports groups with blocks that are due for compaction but that no worker takes. It also reports groups whose
 // compaction is paused, for example by an interrupted import.
 func (d *review) examineCompaction() {
-	answer := d.Compaction
 	var paused, late []uint64
 	var worst backlogged
 	advice := "check that enough compaction-workers are running, reach the metastore, and get quick answers from the bucket: "
-	for _, group := range answer.GetGroups() {
+	for _, group := range d.Compaction.GetGroups() {
 		if group.GetStatus().GetPaused() {
 			paused = append(paused, group.GetGroupId())
 			continue
@@ -93,15 +92,14 @@ func (d *review) examineLetters() {
 	answer := d.DeadLetters
 	d.examineObjects(answer.GetNodes())
 	d.examineBucket(answer.GetNodes())
-	rejected, where, left := false, "", false
+	rejected, where := false, ""
 	for _, node := range answer.GetNodes() {
 		status := node.GetStatus()
 		if status == nil {
 			continue
 		}
-		if status.GetOldestLeft() != 0 && !left {
-			left = true
-			d.find(lettersLeftAlone(status))
+		if status.GetOldestLeft() != 0 {
+			d.find(lettersLeftAlone(status)) // find keeps only the first
 		}
 		if status.GetRejected() && !rejected {
 			rejected, where = true, status.GetObjects()
@@ -121,12 +119,9 @@ func (d *review) examineLetters() {
 
 // examineObjects reports nodes that have no object store configured, and so look for dead letters (failed adds) in the wrong place.
 func (d *review) examineObjects(nodes []*adminv1.NodeDLQ) {
-	var unset []*adminv1.NodeDLQ
-	for _, node := range nodes {
-		if node.GetStatus().GetObjectsUnset() && node.GetStatus().GetInterval() != 0 {
-			unset = append(unset, node)
-		}
-	}
+	unset := slices.DeleteFunc(slices.Clone(nodes), func(node *adminv1.NodeDLQ) bool {
+		return !node.GetStatus().GetObjectsUnset() || node.GetStatus().GetInterval() == 0
+	})
 	if len(unset) == 0 {
 		return
 	}
@@ -204,9 +199,8 @@ const transfersLate = 5 * time.Minute
 
 // examineTransfers reports streams that cannot deliver their compacted blocks. Unreachable groups are reported by other checks.
 func (d *review) examineTransfers() {
-	answer := d.Transfers
-	for _, group := range answer.GetGroups() {
-		d.examineOutboxes(group, answer.GetNow())
+	for _, group := range d.Transfers.GetGroups() {
+		d.examineOutboxes(group, d.Transfers.GetNow())
 		if full := group.GetStatus().GetFull(); full != nil {
 			d.find(outboxesFull(group.GetGroupId(), full))
 		}

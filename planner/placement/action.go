@@ -1,9 +1,8 @@
 package placement
 
 import (
+	"cmp"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -48,10 +47,7 @@ var kinds = map[Kind]string{
 
 // String returns a readable name of the kind.
 func (k Kind) String() string {
-	if words, ok := kinds[k]; ok {
-		return words
-	}
-	return fmt.Sprintf("unknown kind %d", uint8(k))
+	return cmp.Or(kinds[k], fmt.Sprintf("unknown kind %d", uint8(k)))
 }
 
 // Raft reports whether the action changes a group's Raft membership.
@@ -145,17 +141,8 @@ func named(groups []uint64) string {
 }
 
 func survive(failures int) string {
-	switch failures {
-	case 0:
+	if failures == 0 {
 		return "no failure can be tolerated"
-	case 1:
-		return "1 failure can be tolerated"
 	}
-	return fmt.Sprintf("%d failures can be tolerated", failures)
-}
-
-func sortedChanges(in map[[2]int][]uint64) [][2]int {
-	return slices.SortedFunc(maps.Keys(in), func(a, b [2]int) int {
-		return slices.Compare(a[:], b[:])
-	})
+	return count(failures, "failure") + " can be tolerated"
 }

@@ -199,12 +199,7 @@ func (g *group) replicaWeight() int { return 1 + g.extra.Replica }
 // successor returns the best voter to take over leadership from the given replica. It returns nil if no other voter has caught up and
 // may lead.
 func (w *world) successor(g *group, from *replica) *replica {
-	var successors []*replica
-	for _, r := range g.rows {
-		if r != from && w.mayLead(g, r) {
-			successors = append(successors, r)
-		}
-	}
+	successors := g.rowsWhere(func(r *replica) bool { return r != from && w.mayLead(g, r) })
 	if len(successors) == 0 {
 		return nil
 	}

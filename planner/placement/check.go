@@ -168,10 +168,9 @@ func missed(g *group, r *replica) string {
 	if !r.voter {
 		return ""
 	}
-	voters, alive := 0, 0
+	voters, alive := g.voters(), 0
 	var without []string
-	for _, o := range g.voters() {
-		voters++
+	for _, o := range voters {
 		switch {
 		case o == r:
 		case o.silent:
@@ -184,13 +183,13 @@ func missed(g *group, r *replica) string {
 			alive++
 		}
 	}
-	if alive >= quorum(voters) {
+	if alive >= quorum(len(voters)) {
 		return ""
 	}
 	if len(without) == 0 {
 		without = []string{"the quorum needs every voter"}
 	}
-	return fmt.Sprintf("%d voters while the node is stopped: %s", voters, strings.Join(without, ", "))
+	return fmt.Sprintf("%d voters while the node is stopped: %s", len(voters), strings.Join(without, ", "))
 }
 
 // retire checks that the nodes' replicas can be placed on other nodes.
@@ -209,7 +208,7 @@ func (v *verdict) retire(w, after *world, nodes []*node) {
 	fewer := map[[2]int][]uint64{}
 	nowhere := map[string][]uint64{} // groups that have no target node, by reason
 	for i, g := range w.groups {
-		leaving := slices.DeleteFunc(slices.Clone(g.rows), func(r *replica) bool { return !slices.Contains(nodes, r.node) })
+		leaving := g.rowsWhere(func(r *replica) bool { return slices.Contains(nodes, r.node) })
 		if len(leaving) == 0 {
 			continue
 		}
@@ -229,7 +228,8 @@ func (v *verdict) retire(w, after *world, nodes []*node) {
 	for _, why := range slices.Sorted(maps.Keys(nowhere)) {
 		v.impossible("%s no other node to move the replica to%s", have(nowhere[why]), why)
 	}
-	for _, change := range sortedChanges(fewer) {
+	byVoters := func(a, b [2]int) int { return slices.Compare(a[:], b[:]) }
+	for _, change := range slices.SortedFunc(maps.Keys(fewer), byVoters) {
 		v.obstacle("%s too few other nodes available: %s instead of %d would remain, so %s", have(fewer[change]), count(change[1], "voter"), change[0],
 			survive((change[1]-1)/2)+intended(fewer[change], change[1]))
 	}

@@ -124,12 +124,10 @@ func newGroup(row *clusterv1.Group, nodes map[string]*node, reports map[uint64]*
 }
 
 func (g *group) replica(id uint64, on string, nodes map[string]*node) *replica {
-	if r := g.replicas[id]; r != nil {
-		return r
+	if g.replicas[id] == nil {
+		g.replicas[id] = &replica{id: id, nodeID: on, node: nodes[on]}
 	}
-	r := &replica{id: id, nodeID: on, node: nodes[on]}
-	g.replicas[id] = r
-	return r
+	return g.replicas[id]
 }
 
 // readReports finds the newest membership and leader in the reports. A replica reports only a membership that it has applied, so
@@ -161,9 +159,7 @@ func (g *group) voters() []*replica {
 func (g *group) count() (voters, alive int) {
 	for id := range g.members.GetVoters() {
 		voters++
-		if g.replicas[id].alive() {
-			alive++
-		}
+		alive += yes(g.replicas[id].alive())
 	}
 	return voters, alive
 }
@@ -176,10 +172,7 @@ func slack(voters, alive int) int { return alive - quorum(voters) }
 // slackWithout returns how many voters could still fail after the voter r is removed.
 func (g *group) slackWithout(r *replica) int {
 	voters, alive := g.count()
-	if r.alive() {
-		alive--
-	}
-	return slack(voters-1, alive)
+	return slack(voters-1, alive-yes(r.alive()))
 }
 
 // leading returns the leader, if it is alive and reports itself as the leader. Otherwise it returns nil.
@@ -204,13 +197,12 @@ func (g *group) caughtUp(r *replica, gap uint64) bool {
 
 // kept returns the replicas that will stay: they are not LEAVING or failed, and their node is not dead or leaving the cluster.
 func (g *group) kept() []*replica {
-	var out []*replica
-	for _, r := range g.rows {
-		if r.role != leavingRole && !r.gone() && !r.broken() {
-			out = append(out, r)
-		}
-	}
-	return out
+	return g.rowsWhere(func(r *replica) bool { return r.role != leavingRole && !r.gone() && !r.broken() })
+}
+
+// rowsWhere returns the wanted rows in a new slice.
+func (g *group) rowsWhere(wanted func(*replica) bool) []*replica {
+	return slices.DeleteFunc(slices.Clone(g.rows), func(r *replica) bool { return !wanted(r) })
 }
 
 // setArriving records r as the replica that will replace another one, and updates the nodes' counters. r may be nil.

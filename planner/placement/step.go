@@ -155,9 +155,7 @@ func (w stepper) expel(g *group, r *replica, why string) bool {
 func (w stepper) advanceLearners(g *group) bool {
 	ready := 0
 	for _, r := range g.rows {
-		if r.role == learnerRole && r.learner && g.caughtUp(r, w.c.GapMax) {
-			ready++
-		}
+		ready += yes(r.role == learnerRole && r.learner && g.caughtUp(r, w.c.GapMax))
 	}
 	for _, r := range g.rows {
 		if r.voter || r.role == leavingRole || r.removed || r.trouble() != "" || w.surplus(g) == r {
@@ -312,12 +310,7 @@ func (w stepper) retire(g *group, r *replica, after int) bool {
 
 // troubled returns the replicas that must be replaced, with those that are not alive first.
 func (g *group) troubled() []*replica {
-	var out []*replica
-	for _, r := range g.rows {
-		if r.role != leavingRole && r.trouble() != "" {
-			out = append(out, r)
-		}
-	}
+	out := g.rowsWhere(func(r *replica) bool { return r.role != leavingRole && r.trouble() != "" })
 	slices.SortStableFunc(out, func(a, b *replica) int { return compare(yes(a.alive()), yes(b.alive())) })
 	return out
 }

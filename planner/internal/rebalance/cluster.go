@@ -11,6 +11,7 @@
 package rebalance
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -69,12 +70,7 @@ type Group struct {
 }
 
 // Refusal returns the reason why the group cannot receive ranges, or "" if it can.
-func (g Group) Refusal() string {
-	if g.Unfit != "" {
-		return g.Unfit
-	}
-	return g.Closed
-}
+func (g Group) Refusal() string { return cmp.Or(g.Unfit, g.Closed) }
 
 // Survey holds the measurements of all nodes: the requests that each node served, and the size of each range (from one replica
 // only). Samples refer to positions in the hash space and not to groups, so they stay valid when ranges move.
