@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"strings"
 
@@ -55,24 +56,24 @@ func plain(name, unit, doc string, v *string) setting {
 }
 
 func concealed(name, doc string, v *string) setting {
-	return setting{name, "SECRET", doc, (*secret)(v), notHidden(v)}
+	return setting{name, "SECRET", doc, (*secret)(v), notHidden(*v)}
 }
 
 func (o *Objects) s3Settings() settings {
 	s3 := &o.S3
 	return settings{
 		{"storage.s3.endpoint", "HOST", "host of S3, or HOST:PORT, such as s3.eu-central-1.amazonaws.com",
-			(*text)(&s3.Endpoint), o.neededBy(BackendS3, &s3.Endpoint, hostOnly)},
+			(*text)(&s3.Endpoint), o.neededBy(BackendS3, s3.Endpoint, hostOnly)},
 		{"storage.s3.bucket-name", "NAME", "bucket in S3",
-			(*text)(&s3.Bucket), o.neededBy(BackendS3, &s3.Bucket, nil)},
+			(*text)(&s3.Bucket), o.neededBy(BackendS3, s3.Bucket, nil)},
 		{"storage.s3.region", "NAME", "region of the bucket; if empty, it is looked up in S3, which needs the permission s3:GetBucketLocation",
 			(*text)(&s3.Region), nil},
 		{"storage.s3.access-key-id", "ID", "access key; if empty, credentials are taken from -storage.s3.credentials-file, " +
 			"the environment (AWS_ACCESS_KEY_ID …), ~/.aws/credentials, or the machine's role",
-			(*text)(&s3.AccessKeyID), together(&s3.AccessKeyID, &s3.SecretAccessKey, "storage.s3.secret-access-key")},
+			(*text)(&s3.AccessKeyID), together(s3.AccessKeyID, s3.SecretAccessKey, "storage.s3.secret-access-key")},
 		{"storage.s3.secret-access-key", "SECRET",
 			"secret key; flags are visible to other users, so set it in the config file, as ${NAME}",
-			(*secret)(&s3.SecretAccessKey), both(notHidden(&s3.SecretAccessKey), together(&s3.SecretAccessKey, &s3.AccessKeyID, "storage.s3.access-key-id"))},
+			(*secret)(&s3.SecretAccessKey), cmp.Or(notHidden(s3.SecretAccessKey), together(s3.SecretAccessKey, s3.AccessKeyID, "storage.s3.access-key-id"))},
 		{"storage.s3.credentials-file", "FILE", "AWS credentials file, profile default; reloaded on change",
 			(*text)(&s3.CredentialsFile), nil},
 		{"storage.s3.insecure", "BOOL", "use HTTP instead of HTTPS",
@@ -86,25 +87,23 @@ func (o *Objects) s3Settings() settings {
 		{"storage.s3.signature-version", "NAME", "how requests are signed: v4, or v2 for old services; v2 needs -storage.s3.access-key-id",
 			oneOf(&s3.Signature, "v4", "v2"), nil},
 		{"storage.s3.sse.type", "NAME", "server-side encryption: SSE-S3 or SSE-KMS; empty uses the bucket's default",
-			(*text)(&s3.Encryption.Type), optional(&s3.Encryption.Type, encryptionType)},
+			(*text)(&s3.Encryption.Type), optional(s3.Encryption.Type, encryptionType)},
 		plain("storage.s3.sse.kms-key-id", "ID", "key for SSE-KMS; empty for the one that AWS manages", &s3.Encryption.KMSKeyID),
 		plain("storage.s3.sse.kms-encryption-context", "JSON", "encryption context for SSE-KMS: an object of strings", &s3.Encryption.KMSContext),
 	}
 }
 
-func encryptionType(v *string) func() error {
-	return func() error {
-		if !strings.EqualFold(*v, "SSE-S3") && !strings.EqualFold(*v, "SSE-KMS") {
-			return errors.New("want SSE-S3 or SSE-KMS")
-		}
-		return nil
+func encryptionType(v string) error {
+	if !strings.EqualFold(v, "SSE-S3") && !strings.EqualFold(v, "SSE-KMS") {
+		return errors.New("want SSE-S3 or SSE-KMS")
 	}
+	return nil
 }
 
 func (o *Objects) gcsSettings() settings {
 	gcs := &o.GCS
 	return settings{
-		{"storage.gcs.bucket-name", "NAME", "bucket in Google Cloud Storage", (*text)(&gcs.Bucket), o.neededBy(BackendGCS, &gcs.Bucket, nil)},
+		{"storage.gcs.bucket-name", "NAME", "bucket in Google Cloud Storage", (*text)(&gcs.Bucket), o.neededBy(BackendGCS, gcs.Bucket, nil)},
 		concealed("storage.gcs.service-account", "content of a key file, not its path; "+
 			"if empty, credentials are taken from GOOGLE_APPLICATION_CREDENTIALS, gcloud's login, or the identity of the pod or machine",
 			&gcs.Service.ServiceAccount),
@@ -116,7 +115,7 @@ func (o *Objects) gcsSettings() settings {
 func (o *Objects) azureSettings() settings {
 	azure := &o.Azure.Service
 	return settings{
-		{"storage.azure.container-name", "NAME", "container in Azure Blob Storage", (*text)(&o.Azure.Bucket), o.neededBy(BackendAzure, &o.Azure.Bucket, nil)},
+		{"storage.azure.container-name", "NAME", "container in Azure Blob Storage", (*text)(&o.Azure.Bucket), o.neededBy(BackendAzure, o.Azure.Bucket, nil)},
 		plain("storage.azure.account-name", "NAME", "storage account that has the container", &azure.AccountName),
 		plain("storage.azure.endpoint-suffix", "HOST", "part of the host name after the account name; empty means blob.core.windows.net",
 			&azure.EndpointSuffix),
@@ -135,11 +134,11 @@ func (o *Objects) azureSettings() settings {
 func (o *Objects) swiftSettings() settings {
 	swift := &o.Swift.Service
 	return settings{
-		{"storage.swift.container-name", "NAME", "container in OpenStack Swift", (*text)(&o.Swift.Bucket), o.neededBy(BackendSwift, &o.Swift.Bucket, nil)},
+		{"storage.swift.container-name", "NAME", "container in OpenStack Swift", (*text)(&o.Swift.Bucket), o.neededBy(BackendSwift, o.Swift.Bucket, nil)},
 		{"storage.swift.auth-url", "URL", "authentication URL, such as https://keystone.example.com/v3", (*text)(&swift.AuthURL),
-			o.neededBy(BackendSwift, &swift.AuthURL, nil)},
+			o.neededBy(BackendSwift, swift.AuthURL, nil)},
 		{"storage.swift.auth-version", "N", "version of the authentication API, 1 to 3; 0 detects it from the URL", (*number)(&swift.AuthVersion),
-			between(&swift.AuthVersion, 0, 3)},
+			between(swift.AuthVersion, 0, 3)},
 		plain("storage.swift.username", "NAME", "user name", &swift.Username),
 		plain("storage.swift.user-id", "ID", "user ID", &swift.UserID),
 		concealed("storage.swift.password", "password or key of the user", &swift.Password),
@@ -158,11 +157,11 @@ func (o *Objects) swiftSettings() settings {
 func (o *Objects) cosSettings() settings {
 	cos := &o.COS.Service
 	return settings{
-		{"storage.cos.bucket", "NAME", "bucket in Tencent's COS, without the app ID", (*text)(&o.COS.Bucket), o.meantFor(BackendCOS, &o.COS.Bucket)},
+		{"storage.cos.bucket", "NAME", "bucket in Tencent's COS, without the app ID", (*text)(&o.COS.Bucket), o.meantFor(BackendCOS, o.COS.Bucket)},
 		plain("storage.cos.app-id", "ID", "app ID: the number at the end of the bucket's full name", &cos.AppID),
 		plain("storage.cos.region", "NAME", "region of the bucket, such as ap-singapore", &cos.Region),
 		{"storage.cos.endpoint", "URL", "address of the bucket, instead of its name, app ID and region", (*text)(&cos.Endpoint),
-			o.meantFor(BackendCOS, &cos.Endpoint)},
+			o.meantFor(BackendCOS, cos.Endpoint)},
 		plain("storage.cos.secret-id", "ID", "access key", &cos.SecretID),
 		concealed("storage.cos.secret-key", "secret of the access key", &cos.SecretKey),
 		{"storage.cos.http.insecure-skip-verify", "BOOL", skipVerifyDoc, (*toggle)(&o.COS.SkipVerify), nil},

@@ -37,12 +37,12 @@ func (c *Compaction) settings() settings {
 	return settings{
 		{"metastore.compaction-job-lease-duration", "DURATION",
 			"how long a compaction worker may go without reporting before its job is reassigned, 1s to 1h; workers report every 5s",
-			(*duration)(&c.JobLease), between(&c.JobLease, time.Second, time.Hour)},
+			(*duration)(&c.JobLease), between(c.JobLease, time.Second, time.Hour)},
 		{"metastore.compaction-max-failures", "N",
 			"number of failures, at most 16, after which a compaction job is abandoned and its blocks are retried in smaller jobs; 0 for no limit",
-			(*number)(&c.FailuresMax), between(&c.FailuresMax, 0, schedule.FailuresCap)},
+			(*number)(&c.FailuresMax), between(c.FailuresMax, 0, schedule.FailuresCap)},
 		{"metastore.compaction-max-job-queue-size", "N", "maximum compaction jobs per group; 0 for no limit",
-			(*number)(&c.JobsMax), between(&c.JobsMax, 0, 1<<30)},
+			(*number)(&c.JobsMax), between(c.JobsMax, 0, 1<<30)},
 	}
 }
 
@@ -90,37 +90,35 @@ func (r *Retention) settings() settings {
 	const century = 100 * 365 * 24 * time.Hour
 	return settings{
 		{"retention-period", "PERIOD", "retention period of tenants without an override, such as 31d or 2w; 0 means forever",
-			(*period)(&r.Period), between(&r.Period, 0, century)},
+			(*period)(&r.Period), between(r.Period, 0, century)},
 		{"retention-max-stored-bytes", "BYTES",
 			"size limit of each tenant without an override; above it, the tenant's oldest data is removed; 0 for none",
-			(*byteCount)(&r.StoredBytes), between(&r.StoredBytes, 0, 1<<60)},
+			(*byteCount)(&r.StoredBytes), between(r.StoredBytes, 0, 1<<60)},
 		{"metastore.index.cleanup-interval", "DURATION", "how often to delete data that is past its retention period, 1s or more; 0 for never",
-			(*duration)(&r.Interval), noneOrBetween(&r.Interval, time.Second, 24*time.Hour)},
+			(*duration)(&r.Interval), noneOrBetween(r.Interval, time.Second, 24*time.Hour)},
 		{"metastore.index.cleanup-grace-period", "DURATION",
 			"extra time to keep a partition after all its data has passed its retention period, to allow for profiles that arrive late",
-			(*duration)(&r.Grace), between(&r.Grace, 0, century)},
+			(*duration)(&r.Grace), between(r.Grace, 0, century)},
 		{"runtime-config.file", "FILE", "YAML file with per-tenant limits (overrides: {TENANT: {retention_period: 31d}}), " +
 			"reloaded on change; several files may be comma separated, and later ones override earlier ones; empty for none",
-			(*fileList)(&r.OverridesFile), optional(&r.OverridesFile, localFiles)},
+			(*fileList)(&r.OverridesFile), optional(r.OverridesFile, localFiles)},
 		{"runtime-config.reload-period", "DURATION", "how often to check -runtime-config.file for changes, 1s to 10m",
-			(*duration)(&r.OverridesReload), between(&r.OverridesReload, time.Second, 10*time.Minute)},
+			(*duration)(&r.OverridesReload), between(r.OverridesReload, time.Second, 10*time.Minute)},
 	}
 }
 
 const overridesFilesMax = 16
 
-func localFiles(v *string) func() error {
-	return func() error {
-		for i, path := range overrides.Paths(*v) {
-			switch {
-			case path == "":
-				return errors.New("the comma-separated list has an empty item")
-			case strings.HasPrefix(path, "http://"), strings.HasPrefix(path, "https://"):
-				return errors.New("overrides cannot be fetched from a URL: save a copy in a local file, and give its path")
-			case i == overridesFilesMax:
-				return fmt.Errorf("want at most %d files", overridesFilesMax)
-			}
+func localFiles(v string) error {
+	for i, path := range overrides.Paths(v) {
+		switch {
+		case path == "":
+			return errors.New("the comma-separated list has an empty item")
+		case strings.HasPrefix(path, "http://"), strings.HasPrefix(path, "https://"):
+			return errors.New("overrides cannot be fetched from a URL: save a copy in a local file, and give its path")
+		case i == overridesFilesMax:
+			return fmt.Errorf("want at most %d files", overridesFilesMax)
 		}
-		return nil
 	}
+	return nil
 }

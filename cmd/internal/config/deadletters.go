@@ -14,6 +14,6 @@ func (d *DeadLetters) settings() settings {
 	return settings{
 		{"metastore.index.dlq-recovery-check-interval", "DURATION",
 			"how often to look for dead letters under dlq/, 1s or more; 0 for never",
-			(*duration)(&d.Interval), noneOrBetween(&d.Interval, time.Second, 24*time.Hour)},
+			(*duration)(&d.Interval), noneOrBetween(d.Interval, time.Second, 24*time.Hour)},
 	}
 }

@@ -109,7 +109,7 @@ func (f Founding) StreamGroupCount() int {
 func (n *Node) storage() settings {
 	return settings{
 		{"data-dir", "DIR", "data directory of this node; created if missing",
-			(*text)(&n.DataDir), filled(&n.DataDir)},
+			(*text)(&n.DataDir), filled(n.DataDir)},
 	}
 }
 
@@ -117,15 +117,15 @@ func (n *Node) storage() settings {
 func (n *Node) cluster() settings {
 	return settings{
 		{"node.address", "HOST:PORT", "listen address for routers, other nodes and operators; port 0 picks a free one",
-			(*text)(&n.NodeAddress), both(listenAddress(&n.NodeAddress), reachable(&n.NodeAddress, &n.NodeAdvertiseAddress, "node.advertise-address"))},
+			(*text)(&n.NodeAddress), cmp.Or(listenAddress(n.NodeAddress), reachable(n.NodeAddress, n.NodeAdvertiseAddress, "node.advertise-address"))},
 		{"node.advertise-address", "HOST:PORT", "address at which other processes reach -node.address, if it is different",
-			(*text)(&n.NodeAdvertiseAddress), optional(&n.NodeAdvertiseAddress, dialAddress)},
+			(*text)(&n.NodeAdvertiseAddress), optional(n.NodeAdvertiseAddress, dialAddress)},
 		{"raft.address", "HOST:PORT", "listen address for Raft",
 			(*text)(&n.RaftAddress), raftAddress(n)},
 		{"raft.advertise-address", "HOST:PORT", "address at which other nodes reach -raft.address, if it is different",
-			(*text)(&n.RaftAdvertiseAddress), optional(&n.RaftAdvertiseAddress, dialAddress)},
+			(*text)(&n.RaftAdvertiseAddress), optional(n.RaftAdvertiseAddress, dialAddress)},
 		{"node.advertise-ip", "IP", "IP address that the advertised host names resolve to; other nodes use it until their DNS is up to date",
-			(*text)(&n.AdvertiseIP), optional(&n.AdvertiseIP, ipAddress)},
+			(*text)(&n.AdvertiseIP), optional(n.AdvertiseIP, ipAddress)},
 	}
 }
 
@@ -134,13 +134,13 @@ func (n *Node) leaving() settings {
 	return settings{
 		{"rejoin-after", "DURATION", "if the cluster removed this node at least this long ago, set its old data aside and join as a new node; " +
 			"with 0, a removed node exits",
-			(*duration)(&n.RejoinAfter), between(&n.RejoinAfter, 0, 30*24*time.Hour)},
+			(*duration)(&n.RejoinAfter), between(n.RejoinAfter, 0, 30*24*time.Hour)},
 		{"rejoin-unless", "FILE",
 			"if the cluster removed this node and this file is missing, join as a new node immediately; " +
 				"the process creates the file when ready",
 			(*text)(&n.RejoinUnless), nil},
 		{"shutdown.wait-for-quorum", "DURATION", "after SIGTERM, keep serving for up to this long if a group would lose its quorum without this node",
-			(*duration)(&n.QuorumWait), between(&n.QuorumWait, 0, 7*24*time.Hour)},
+			(*duration)(&n.QuorumWait), between(n.QuorumWait, 0, 7*24*time.Hour)},
 	}
 }
 
@@ -148,66 +148,64 @@ func (n *Node) zone() settings {
 	return settings{
 		{"zone", "ZONE", "failure domain of the process, such as a data centre or a rack: replicas are spread over zones, " +
 			"and a router prefers to read from replicas in its own zone",
-			(*text)(&n.Zone), zoneName(&n.Zone)},
+			(*text)(&n.Zone), zoneName(n.Zone)},
 	}
 }
 
 // raftAddress checks that Raft has a fixed port, and an address that other nodes can dial.
-func raftAddress(n *Node) func() error {
+func raftAddress(n *Node) error {
 	if n.RaftAdvertiseAddress != "" {
-		return fixedPort(&n.RaftAddress)
+		return fixedPort(n.RaftAddress)
 	}
-	return both(dialAddress(&n.RaftAddress), reachable(&n.RaftAddress, &n.RaftAdvertiseAddress, "raft.advertise-address"))
+	return cmp.Or(dialAddress(n.RaftAddress), reachable(n.RaftAddress, n.RaftAdvertiseAddress, "raft.advertise-address"))
 }
 
 func (f *Founding) founding() settings {
 	return settings{
 		{"groups", "N", "number of data groups, 1 to 1024; only for a new data directory",
-			(*number)(&f.Groups), between(&f.Groups, 1, 1024)},
+			(*number)(&f.Groups), between(f.Groups, 1, 1024)},
 		{"streams.groups", "N", "number of data groups that receive segments; only for a new data directory; " +
 			"0 is automatic: 2, or 1 if there is one group",
-			(*number)(&f.StreamGroups), between(&f.StreamGroups, 0, f.Groups)},
+			(*number)(&f.StreamGroups), between(f.StreamGroups, 0, f.Groups)},
 	}
 }
 
-func lessThanLow(d *Disk) func() error {
-	return func() error {
-		if d.FullBytes > 0 && d.LowBytes > 0 && d.FullBytes >= d.LowBytes {
-			return errors.New("want less than disk.low-bytes")
-		}
-		return between(&d.FullBytes, 0, 1<<50)()
+func lessThanLow(d Disk) error {
+	if d.FullBytes > 0 && d.LowBytes > 0 && d.FullBytes >= d.LowBytes {
+		return errors.New("want less than disk.low-bytes")
 	}
+	return between(d.FullBytes, 0, 1<<50)
 }
 
 func (n *Node) node() settings {
 	return settings{
 		{"disk.low-bytes", "BYTES", "free space below which the node rejects new blocks and transfers leadership; " +
 			"0 is automatic: 2% of the disk, from 256MiB to 5GiB",
-			(*byteCount)(&n.Disk.LowBytes), between(&n.Disk.LowBytes, 0, 1<<50)},
+			(*byteCount)(&n.Disk.LowBytes), between(n.Disk.LowBytes, 0, 1<<50)},
 		{"disk.full-bytes", "BYTES", "free space below which the node suspends its replicas; less than disk.low-bytes; " +
 			"0 is automatic: a quarter of disk.low-bytes, at least 64MiB",
-			(*byteCount)(&n.Disk.FullBytes), lessThanLow(&n.Disk)},
+			(*byteCount)(&n.Disk.FullBytes), lessThanLow(n.Disk)},
 		{"disk.stall-timeout", "DURATION", "disk write timeout, after which the process exits, 1s to 1h",
-			(*duration)(&n.Disk.StallTimeout), between(&n.Disk.StallTimeout, time.Second, time.Hour)},
+			(*duration)(&n.Disk.StallTimeout), between(n.Disk.StallTimeout, time.Second, time.Hour)},
 		{"store.cache-bytes", "BYTES", "memory for cached database blocks, shared by all groups; 1MiB or more; " +
 			"0 is automatic: an eighth of the memory, from 256MiB to 16GiB, less in a small container",
-			(*byteCount)(&n.CacheBytes), automaticOrBetween(&n.CacheBytes, 1<<20, 1<<50)},
+			(*byteCount)(&n.CacheBytes), automaticOrBetween(n.CacheBytes, 1<<20, 1<<50)},
 		{"store.memtable-bytes", "BYTES", "memory of one database memtable, 1MiB to 1GiB; 0 is automatic: 64MiB, less in a small container",
-			(*byteCount)(&n.MemtableBytes), automaticOrBetween(&n.MemtableBytes, 1<<20, 1<<30)},
+			(*byteCount)(&n.MemtableBytes), automaticOrBetween(n.MemtableBytes, 1<<20, 1<<30)},
 		{"store.index-cache-bytes", "BYTES", "memory for cached strings and label sets of the index, shared by all groups; 1MiB or more; " +
 			"0 is automatic: 64MiB to 4GiB depending on the machine, less in a small container",
-			(*byteCount)(&n.IndexCacheBytes), automaticOrBetween(&n.IndexCacheBytes, 1<<20, 1<<50)},
+			(*byteCount)(&n.IndexCacheBytes), automaticOrBetween(n.IndexCacheBytes, 1<<20, 1<<50)},
 		{"object-check.interval", "DURATION", "interval between a node's checks of an indexed object's existence and size, " +
 			"10ms to 1h; 0 for never",
-			(*duration)(&n.ObjectCheck), noneOrBetween(&n.ObjectCheck, 10*time.Millisecond, time.Hour)},
+			(*duration)(&n.ObjectCheck), noneOrBetween(n.ObjectCheck, 10*time.Millisecond, time.Hour)},
 		{"raft.rtt", "DURATION", "Raft's unit of time, not the network's round trip: an election starts after 12 to 20 units " +
 			"without a leader; the default suits round trips up to 40ms; above 50ms the node's timeouts grow in proportion; " +
 			"tested up to 2s",
-			(*duration)(&n.RaftRTT), wholeMilliseconds(&n.RaftRTT, 10*time.Second)},
+			(*duration)(&n.RaftRTT), wholeMilliseconds(n.RaftRTT, 10*time.Second)},
 		{"limits.max-reads", "N", "concurrent reads in the node's store, 1 to 65536; 16 times as many may queue",
-			(*number)(&n.ReadsMax), between(&n.ReadsMax, 1, 1<<16)},
+			(*number)(&n.ReadsMax), between(n.ReadsMax, 1, 1<<16)},
 		{"limits.query-timeout", "DURATION", "timeout for a query in a group's store, excluding queue time",
-			(*duration)(&n.QueryTimeout), between(&n.QueryTimeout, time.Millisecond, time.Hour)},
+			(*duration)(&n.QueryTimeout), between(n.QueryTimeout, time.Millisecond, time.Hour)},
 	}
 }
 

@@ -31,7 +31,7 @@ func ObjectFlags(set *flag.FlagSet) func() (objects.Options, error) {
 		if err := reader.file(*file); err != nil {
 			return objects.Options{}, fmt.Errorf("read configuration: %w", err)
 		}
-		if err := joinFaults(slices.Concat(reader.faults, all.validate(), o.validate())); err != nil {
+		if err := joinFaults(slices.Concat(reader.faults, o.settings().validate(), o.validate())); err != nil {
 			return objects.Options{}, flags.Usage(err)
 		}
 		switch {

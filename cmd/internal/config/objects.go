@@ -125,68 +125,58 @@ func (o *Objects) settings() settings {
 			"unless all nodes mount the same directory",
 			oneOf(&o.Backend, backends...), nil},
 		{"storage.prefix", "PATH", "prefix of all object names, as in Pyroscope's settings; empty for none",
-			(*text)(&o.Prefix), optional(&o.Prefix, cleanPath)},
+			(*text)(&o.Prefix), optional(o.Prefix, cleanPath)},
 		{"storage.filesystem.dir", "DIR", "directory used as object store; empty means objects/ in -data-dir",
 			(*text)(&o.ObjectsDir), nil},
 		{"objects.timeout", "DURATION", "timeout for each attempt at a bucket operation, 100ms to 10m",
-			(*duration)(&o.ObjectsTimeout), between(&o.ObjectsTimeout, 100*time.Millisecond, 10*time.Minute)},
+			(*duration)(&o.ObjectsTimeout), between(o.ObjectsTimeout, 100*time.Millisecond, 10*time.Minute)},
 		{"objects.max-attempts", "N", "maximum attempts for a bucket operation that fails with a temporary error, 1 to 20",
-			(*number)(&o.ObjectsAttempts), between(&o.ObjectsAttempts, 1, 20)},
+			(*number)(&o.ObjectsAttempts), between(o.ObjectsAttempts, 1, 20)},
 	}, o.s3Settings(), o.gcsSettings(), o.azureSettings(), o.swiftSettings(), o.cosSettings())
 }
 
-// meantFor returns a check that rejects a bucket name for the given backend while storage.backend still has its default value. The
+// meantFor rejects a bucket name for the given backend while storage.backend still has its default value. The
 // user has then probably forgotten to set storage.backend.
-func (o *Objects) meantFor(backend string, v *string) func() error {
-	return func() error {
-		if o.Backend == BackendFolder && *v != "" {
-			return fmt.Errorf("has no effect with storage.backend filesystem: set storage.backend to %s, or leave this out", backend)
-		}
-		return nil
+func (o *Objects) meantFor(backend string, v string) error {
+	if o.Backend == BackendFolder && v != "" {
+		return fmt.Errorf("has no effect with storage.backend filesystem: set storage.backend to %s, or leave this out", backend)
 	}
+	return nil
 }
 
 // neededBy checks a setting that the given backend requires, if that backend is in use.
-func (o *Objects) neededBy(backend string, v *string, check func(*string) func() error) func() error {
-	return func() error {
-		switch {
-		case o.Backend != backend:
-			return o.meantFor(backend, v)()
-		case *v == "":
-			return errors.New("must not be empty with storage.backend " + backend)
-		case check == nil:
-			return nil
-		}
-		return check(v)()
-	}
-}
-
-func hostOnly(v *string) func() error {
-	return func() error {
-		if strings.Contains(*v, "/") {
-			return errors.New("want HOST or HOST:PORT without https:// (for plain HTTP, set -storage.s3.insecure)")
-		}
+func (o *Objects) neededBy(backend string, v string, check func(string) error) error {
+	switch {
+	case o.Backend != backend:
+		return o.meantFor(backend, v)
+	case v == "":
+		return errors.New("must not be empty with storage.backend " + backend)
+	case check == nil:
 		return nil
 	}
+	return check(v)
 }
 
-func cleanPath(v *string) func() error {
-	return func() error {
-		if trimmed := strings.Trim(*v, "/"); trimmed == "." || !fs.ValidPath(trimmed) {
-			return errors.New("want a path such as team/profiles, without . and .. in it")
-		}
-		return nil
+func hostOnly(v string) error {
+	if strings.Contains(v, "/") {
+		return errors.New("want HOST or HOST:PORT without https:// (for plain HTTP, set -storage.s3.insecure)")
 	}
+	return nil
 }
 
-// together returns a check that fails if the first setting is given without the second.
-func together(v, other *string, name string) func() error {
-	return func() error {
-		if *v != "" && *other == "" {
-			return fmt.Errorf("needs %s, too", name)
-		}
-		return nil
+func cleanPath(v string) error {
+	if trimmed := strings.Trim(v, "/"); trimmed == "." || !fs.ValidPath(trimmed) {
+		return errors.New("want a path such as team/profiles, without . and .. in it")
 	}
+	return nil
+}
+
+// together fails if the first setting is given without the second.
+func together(v, other string, name string) error {
+	if v != "" && other == "" {
+		return fmt.Errorf("needs %s, too", name)
+	}
+	return nil
 }
 
 // hidden is the placeholder that is shown instead of a secret.
@@ -204,13 +194,11 @@ func (v *secret) String() string {
 	return hidden
 }
 
-// notHidden returns a check that rejects the placeholder for secrets as a setting's value. That value appears if the output of
+// notHidden rejects the placeholder for secrets as a setting's value. That value appears if the output of
 // -print-config is used as a configuration file.
-func notHidden(v *string) func() error {
-	return func() error {
-		if *v == hidden {
-			return errors.New("want the real secret, not the placeholder that -print-config prints for secrets")
-		}
-		return nil
+func notHidden(v string) error {
+	if v == hidden {
+		return errors.New("want the real secret, not the placeholder that -print-config prints for secrets")
 	}
+	return nil
 }

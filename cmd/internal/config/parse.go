@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"flag"
 	"io"
@@ -19,7 +20,7 @@ func ParseWithOrigins(command Command, args []string, env func(string) (string, 
 	scratch := Default(command)
 	first := newServerFlags(&scratch)
 	if err := first.parse(args); errors.Is(err, flag.ErrHelp) {
-		return Server{}, printed(first.writeHelp(stdout))
+		return Server{}, cmp.Or(first.writeHelp(stdout), ErrPrinted)
 	} else if err != nil {
 		return Server{}, err
 	}
@@ -28,7 +29,7 @@ func ParseWithOrigins(command Command, args []string, env func(string) (string, 
 		return Server{}, err
 	}
 	if first.print {
-		return Server{}, printed(server.settings().writeYAML(stdout))
+		return Server{}, cmp.Or(server.settings().writeYAML(stdout), ErrPrinted)
 	}
 	server.InForce = inForce(server, from)
 	return server, nil
@@ -68,11 +69,4 @@ func (f *serverFlags) parse(args []string) error {
 		return flags.Usagef("-config.file is empty: name a file, or leave the flag out")
 	}
 	return nil
-}
-
-func printed(err error) error {
-	if err != nil {
-		return err
-	}
-	return ErrPrinted
 }

@@ -32,7 +32,7 @@ func placeSettings(place string) (map[string]string, error) {
 	case bucketSettings[backend] == "" || bucket == "" || strings.ContainsAny(bucket, "@:?"):
 		return nil, errors.New("want a folder, or s3://BUCKET/PREFIX; also gcs://, azure://, swift://, cos://")
 	}
-	return map[string]string{"storage.backend": backend, bucketSettings[backend]: bucket, "storage.prefix": prefix}, optional(&prefix, cleanPath)()
+	return map[string]string{"storage.backend": backend, bucketSettings[backend]: bucket, "storage.prefix": prefix}, optional(prefix, cleanPath)
 }
 
 // CheckNodePlace checks a backup location that nodes will open. A folder must be an absolute path, so that it means the same on every node.
@@ -50,9 +50,9 @@ func (n Node) Place(place string) (objects.Options, error) {
 	if err := CheckNodePlace(place); err != nil || remote == nil {
 		return objects.Options{Folder: place}, err
 	}
-	all, set := n.Objects.settings(), flags.New("")
-	all.register(set)
-	if err := errors.Join(setAll(set, remote), joinFaults(all.validate())); err != nil {
+	set := flags.New("")
+	n.Objects.settings().register(set)
+	if err := errors.Join(setAll(set, remote), joinFaults(n.Objects.settings().validate())); err != nil {
 		return objects.Options{}, err
 	}
 	return n.ObjectStore(), nil

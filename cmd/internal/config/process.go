@@ -73,13 +73,11 @@ const (
 	PageDetailsEverybody = "everybody"
 )
 
-func pathPrefix(v *string) func() error {
-	return func() error {
-		if !regexp.MustCompile(`^(/[\w~-][\w.~-]*)*/?$`).MatchString(*v) {
-			return errors.New("want a path such as /skerry, with only letters, digits and - _ . ~ between its slashes")
-		}
-		return nil
+func pathPrefix(v string) error {
+	if !regexp.MustCompile(`^(/[\w~-][\w.~-]*)*/?$`).MatchString(v) {
+		return errors.New("want a path such as /skerry, with only letters, digits and - _ . ~ between its slashes")
 	}
+	return nil
 }
 
 func defaultProcess() Process {
@@ -89,17 +87,17 @@ func defaultProcess() Process {
 func (p *Process) process() settings {
 	return settings{
 		{"http.address", "HOST:PORT", "listen address for the status page, metrics, health and profiling; port 0 picks a free one",
-			(*text)(&p.HTTPAddress), listenAddress(&p.HTTPAddress)},
+			(*text)(&p.HTTPAddress), listenAddress(p.HTTPAddress)},
 		{"http.page-details", "WHO", "if -auth.file is not set, who sees tenant names, queries and settings on the status page: localhost or everybody",
 			oneOf(&p.PageDetails, PageDetailsLocal, PageDetailsEverybody), nil},
 		{"http.path-prefix", "PATH", "path at which a reverse proxy serves the status page, such as /skerry; the paths without it keep working",
-			(*text)(&p.PathPrefix), optional(&p.PathPrefix, pathPrefix)},
+			(*text)(&p.PathPrefix), optional(p.PathPrefix, pathPrefix)},
 		{"admin.address", "HOST:PORT",
 			"separate address for the admin API; if empty, that API is served on -node.address, " +
 				"and also on -grpc.address if that is a loopback address or if -auth.file is set",
-			(*text)(&p.AdminAddress), optional(&p.AdminAddress, listenAddress)},
+			(*text)(&p.AdminAddress), optional(p.AdminAddress, listenAddress)},
 		{"dial.local-ip", "IP", "local address for connections to other processes; empty lets the system choose",
-			(*text)(&p.LocalIP), optional(&p.LocalIP, ipAddress)},
+			(*text)(&p.LocalIP), optional(p.LocalIP, ipAddress)},
 		{"tls.cert-file", "FILE", "PEM server and client certificate for all ports; reloaded on change; empty disables TLS",
 			(*text)(&p.TLS.CertFile), nil},
 		{"tls.key-file", "FILE", "PEM private key for -tls.cert-file",
@@ -120,8 +118,8 @@ func (p *Process) process() settings {
 			oneOf(&p.LogFormat, "console", "json"), nil},
 		{"shutdown.delay", "DURATION", "after SIGTERM, report not ready but keep serving for this long, so that load balancers can remove the process; " +
 			"a removed node reports not ready for three times as long, then exits",
-			(*duration)(&p.ShutdownDelay), between(&p.ShutdownDelay, 0, time.Hour)},
+			(*duration)(&p.ShutdownDelay), between(p.ShutdownDelay, 0, time.Hour)},
 		{"shutdown.timeout", "DURATION", "timeout for a graceful shutdown",
-			(*duration)(&p.ShutdownTimeout), between(&p.ShutdownTimeout, time.Millisecond, time.Hour)},
+			(*duration)(&p.ShutdownTimeout), between(p.ShutdownTimeout, time.Millisecond, time.Hour)},
 	}
 }

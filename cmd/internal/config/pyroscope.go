@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -29,10 +30,7 @@ func settingOf(name string) string {
 	if limit, ok := strings.CutPrefix(name, "limits.adaptive-placement-"); ok {
 		return "adaptive-placement." + limit
 	}
-	if other, ok := renamed[name]; ok {
-		return other
-	}
-	return name
+	return cmp.Or(renamed[name], name)
 }
 
 // within reports whether a name is one of the sections, or lies below one of them.

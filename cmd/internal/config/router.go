@@ -1,6 +1,9 @@
 package config
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // Router holds the settings of a router.
 type Router struct {
@@ -29,10 +32,10 @@ func defaultRouter() Router {
 
 func (s *Server) publicPort() settings {
 	row := setting{"grpc.address", "HOST:PORT", "public gRPC listen address; port 0 picks a free one",
-		(*text)(&s.GRPCAddress), listenAddress(&s.GRPCAddress)}
+		(*text)(&s.GRPCAddress), listenAddress(s.GRPCAddress)}
 	if s.Command == CommandNode {
 		row.doc += "; empty disables the router"
-		row.check = optional(&s.GRPCAddress, listenAddress)
+		row.fault = optional(s.GRPCAddress, listenAddress)
 	}
 	return append(settings{row}, s.Clients.settings()...)
 }
@@ -40,10 +43,10 @@ func (s *Server) publicPort() settings {
 func (s *Server) joining() settings {
 	row := setting{"join", "HOST:PORT,...",
 		"-node.address of one or more nodes; a new node that finds no cluster waits for skerry init",
-		(*list)(&s.Join), eachDialled(&s.Join)}
+		(*list)(&s.Join), eachDialled(s.Join)}
 	if s.Command == CommandRouter {
 		row.doc = "-node.address of one or more nodes; the router discovers the others"
-		row.check = both(filledList(&s.Join), eachDialled(&s.Join))
+		row.fault = cmp.Or(filledList(s.Join), eachDialled(s.Join))
 	}
 	if s.Command == CommandNode {
 		return append(settings{row}, s.leaving()...)
@@ -56,19 +59,19 @@ func (r *Router) router() settings {
 		{"tenants.allow-delete", "BOOL", "let clients delete tenants and their services; without -auth.file, anyone who can reach the API can do so",
 			(*toggle)(&r.AllowTenantDeletion), nil},
 		{"limits.max-inflight-requests", "N", "concurrent public requests, 1 to 1048576; four times as many may queue",
-			(*number)(&r.InflightRequestsMax), between(&r.InflightRequestsMax, 1, 1<<20)},
+			(*number)(&r.InflightRequestsMax), between(r.InflightRequestsMax, 1, 1<<20)},
 		{"limits.max-connections", "N", "maximum connections to -grpc.address, at most 1048576 and at most half the open-file limit; " +
 			"beyond that, a new connection replaces an idle one or is rejected; " +
 			"0 means a quarter of the open-file limit, at most 4096",
-			(*number)(&r.ConnectionsMax), between(&r.ConnectionsMax, 0, 1<<20)},
+			(*number)(&r.ConnectionsMax), between(r.ConnectionsMax, 0, 1<<20)},
 		{"limits.max-answers-bytes", "BYTES", "memory for all responses that clients have not received yet, 100MiB or more; " +
 			"large queries wait for it; " +
 			"0 is automatic: about a fifth of a container's memory or an eighth of the machine's, from 512MiB to 16GiB, less in a small container",
-			(*byteCount)(&r.AnswersBytesMax), automaticOrBetween(&r.AnswersBytesMax, 100<<20, 1<<50)},
+			(*byteCount)(&r.AnswersBytesMax), automaticOrBetween(r.AnswersBytesMax, 100<<20, 1<<50)},
 		{"limits.max-requests-bytes", "BYTES", "memory for all requests on all gRPC ports, 128MiB or more; large requests may fill three quarters " +
 			"of it; 0 is automatic: 512MiB, less in a small container",
-			(*byteCount)(&r.RequestsBytesMax), automaticOrBetween(&r.RequestsBytesMax, 128<<20, 1<<50)},
+			(*byteCount)(&r.RequestsBytesMax), automaticOrBetween(r.RequestsBytesMax, 128<<20, 1<<50)},
 		{"log.slow-query", "DURATION", "log queries that take this long or longer, with their cost; 0 for never",
-			(*duration)(&r.SlowQuery), between(&r.SlowQuery, 0, 24*time.Hour)},
+			(*duration)(&r.SlowQuery), between(r.SlowQuery, 0, 24*time.Hour)},
 	}
 }

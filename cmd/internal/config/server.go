@@ -11,6 +11,7 @@ package config
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"path/filepath"
 	"slices"
 
@@ -109,14 +110,10 @@ func (s Server) Validate() error {
 	if s.HasNode() && s.AuditFile != "" && filepath.Clean(s.AuditFile) == filepath.Clean(s.DataDir) {
 		faults = append(faults, fmt.Errorf("audit.file and data-dir are both %q: audit.file must be a file, and data-dir a folder", s.AuditFile))
 	}
-	listeners := map[string]string{}
-	for name, address := range map[string]string{
+	listeners := map[string]string{
 		"grpc.address": s.GRPCAddress, "http.address": s.HTTPAddress, "admin.address": s.AdminAddress,
 		"node.address": s.NodeAddress, "raft.address": s.RaftAddress,
-	} {
-		if all.find(name) != nil {
-			listeners[name] = address
-		}
 	}
+	maps.DeleteFunc(listeners, func(name, _ string) bool { return all.find(name) == nil })
 	return joinFaults(append(faults, distinctAddresses(listeners)...))
 }

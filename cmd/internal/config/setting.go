@@ -1,7 +1,7 @@
 package config
 
 import (
-	"errors"
+	"cmp"
 	"flag"
 	"fmt"
 	"maps"
@@ -22,8 +22,8 @@ type setting struct {
 	// doc is the help text, without a final full stop.
 	doc   string
 	value flag.Value
-	// check validates the value. If it is nil, every value that parses is valid.
-	check func() error
+	// fault says what was wrong with the value when the table was made. After changing a value, validate a new table.
+	fault error
 }
 
 // yamlTag returns the type that the value has in YAML.
@@ -100,15 +100,10 @@ func (all settings) register(set *flag.FlagSet) {
 func (all settings) validate() []error {
 	var faults []error
 	for _, s := range all {
-		check := s.check
 		if few, ok := s.value.(*word); ok {
-			check = few.check
+			s.fault = few.check()
 		}
-		err := s.checkPaths()
-		if err == nil && check != nil {
-			err = check()
-		}
-		if err != nil {
+		if err := cmp.Or(s.checkPaths(), s.fault); err != nil {
 			faults = append(faults, fmt.Errorf("%s is %q: %w", s.name, s.shown(), err))
 		}
 	}
@@ -117,25 +112,12 @@ func (all settings) validate() []error {
 
 // joinFaults joins errors into one error with a single-line message.
 func joinFaults(faults []error) error {
-	switch len(faults) {
-	case 0:
+	if len(faults) == 0 {
 		return nil
-	case 1:
-		return faults[0]
 	}
-	lines := make([]string, len(faults))
-	for i, fault := range faults {
-		lines[i] = fault.Error()
+	all := faults[0]
+	for _, fault := range faults[1:] {
+		all = fmt.Errorf("%w; %w", all, fault)
 	}
-	return &faultList{strings.Join(lines, "; "), errors.Join(faults...)}
+	return all
 }
-
-// faultList is an error with a single-line message that unwraps to several errors.
-type faultList struct {
-	line string
-	all  error
-}
-
-func (f *faultList) Error() string { return f.line }
-
-func (f *faultList) Unwrap() error { return f.all }

@@ -79,18 +79,9 @@ func All() []Setting {
 		inField("stream-groups", "number of stream groups, also set by -streams.groups; auto: as few as the writes need",
 			"auto",
 			func(s *clusterv1.Settings) *uint32 { return &s.StreamGroups }, decimal, orWord("auto", 0, within(1, 4096))),
-		{
-			"backup-to", "backup location: s3://BUCKET/PREFIX, a directory shared by all nodes, or off", "off",
-			(*clusterv1.Settings).GetBackupTo,
-			func(s *clusterv1.Settings, value string) error {
-				s.BackupTo = ifSet(value != "off", value)
-				if value == "off" {
-					return nil
-				}
-				return config.CheckNodePlace(value)
-			},
-			func(s *clusterv1.Settings) { s.BackupTo = "" },
-		},
+		inField("backup-to", "backup location: s3://BUCKET/PREFIX, a directory shared by all nodes, or off", "off",
+			func(s *clusterv1.Settings) *string { return &s.BackupTo },
+			func(place string) string { return place }, orWord("off", "", setPlace)),
 		inField("backup-every", "time between scheduled backups", unset.BackupEveryOrDefault().String(),
 			func(s *clusterv1.Settings) *int64 { return &s.BackupEvery }, periodText, setPeriod),
 		inField("backup-keep", "number of scheduled backups to keep", decimal(unset.BackupKeepOrDefault()),
@@ -246,11 +237,7 @@ type View struct {
 func Views(settings *clusterv1.Settings) (rows []View) {
 	for _, s := range All() {
 		value := s.read(cmp.Or(settings, &clusterv1.Settings{}))
-		row := View{s.Name, value, value == "", s.Meaning}
-		if row.IsDefault {
-			row.Value = s.standard
-		}
-		rows = append(rows, row)
+		rows = append(rows, View{s.Name, cmp.Or(value, s.standard), value == "", s.Meaning})
 	}
 	return rows
 }
@@ -285,10 +272,7 @@ func Check(args []string, format uint32) error {
 	if err := Change(settings, args); err != nil {
 		return err
 	}
-	if err := settings.Check(format); err != nil {
-		return flags.Usagef("%w", err)
-	}
-	return nil
+	return flags.Usage(settings.Check(format))
 }
 
 // ReadFile checks a YAML file of settings, and returns them as arguments for Change. An empty name stands for no file.
@@ -343,4 +327,9 @@ func orWord[T any](word string, value T, parse parser[T]) parser[T] {
 		}
 		return parse(to, text)
 	}
+}
+
+func setPlace(to *string, place string) error {
+	*to = place
+	return config.CheckNodePlace(place)
 }
