@@ -280,8 +280,7 @@ func (r *addReport) fail(result sent) {
 		return
 	}
 	failure := addFailure{result.file, result.block, result.err.Error()}
-	var failed *client.Error
-	if errors.As(result.err, &failed) {
+	if failed, ok := errors.AsType[*client.Error](result.err); ok {
 		failure.Error = failed.Short()
 	}
 	r.Failures = append(r.Failures, failure)

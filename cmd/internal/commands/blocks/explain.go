@@ -1,13 +1,12 @@
 package blocks
 
 import (
-	"context"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
@@ -23,31 +22,11 @@ time of each group. The cost is printed after the table. With other output forma
 standard error, so that the results stay parseable.
 `
 
-// explainer implements -explain: it requests the cost of a query and prints it.
-type explainer struct {
-	on      bool
-	trailer metadata.MD
-}
-
-// prepare returns the context and call options that make the server report the query's cost.
-func (e *explainer) prepare(ctx context.Context) (context.Context, []grpc.CallOption) {
-	if !e.on {
-		return ctx, nil
-	}
-	return metadata.AppendToOutgoingContext(ctx, router.ExplainHeader, "1"), []grpc.CallOption{grpc.Trailer(&e.trailer)}
-}
-
-// finish prints the cost of a completed call, even a failed one. It returns the call's error.
-func (e *explainer) finish(std cli.Streams, format string, err error) error {
-	if !e.on {
-		return err
-	}
-	values := e.trailer.Get(router.ExplainTrailer)
+// showExplanation prints the cost of a completed call, even a failed one. It returns the call's error.
+func showExplanation(std cli.Streams, format string, trailer metadata.MD, err error) error {
+	values := trailer.Get(router.ExplainTrailer)
 	if len(values) == 0 {
-		if err == nil {
-			err = errors.New("the server did not report the cost of the query: is it an older release?")
-		}
-		return err
+		return cmp.Or(err, errors.New("the server did not report the cost of the query: is it an older release?"))
 	}
 	explanation := &adminv1.QueryExplanation{}
 	if fault := explanation.UnmarshalVT([]byte(values[0])); fault != nil {

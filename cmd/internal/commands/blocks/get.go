@@ -1,6 +1,7 @@
 package blocks
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -102,10 +103,7 @@ func setUpBlockGet(set *flag.FlagSet) cli.Action {
 		} else {
 			err = writeBlocks(c.Out(std), c.Format.Value, found, false)
 		}
-		if err != nil {
-			return err
-		}
-		return missing(lacking, len(args))
+		return cmp.Or(err, missing(lacking, len(args)))
 	}
 }
 
@@ -133,9 +131,7 @@ func writeBlocks(w io.Writer, format string, blocks []*metastorev1.BlockMeta, wi
 		}
 		return nil
 	case client.FormatJSON:
-		return output.WriteJSON(w, struct {
-			Blocks []blockview.Block `json:"blocks"`
-		}{blockview.NewList(blocks)})
+		return output.WriteJSON(w, map[string]any{"blocks": blockview.NewList(blocks)})
 	default:
 		return blockview.WriteTable(w, blocks, withLabels)
 	}

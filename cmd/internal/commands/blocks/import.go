@@ -1,6 +1,7 @@
 package blocks
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -38,19 +39,13 @@ the role operate.
 }
 
 type importFlags struct {
-	client     *client.Client
-	adminAddr  string
-	file       string
-	snapshot   string
-	unpackDir  string
-	unpackMax  uint
-	dryRun     bool
-	verifyOnly bool
-	strict     bool
-	merge      bool
-	batches    int
-	blocks     int
-	retry      time.Duration
+	client    *client.Client
+	adminAddr string
+	file      string
+	snapshot  string
+	unpackDir string
+	unpackMax uint
+	importer.Options
 }
 
 func setUpImport(set *flag.FlagSet) cli.Action {
@@ -60,13 +55,13 @@ func setUpImport(set *flag.FlagSet) cli.Action {
 	set.StringVar(&f.snapshot, "snapshot", "", "`DIR` one of the metastore's Raft snapshots, with meta.json and state.bin")
 	set.StringVar(&f.unpackDir, "unpack-dir", "", "`DIR` where a compressed snapshot is unpacked; defaults to the system's temporary folder")
 	set.UintVar(&f.unpackMax, "unpack-max-gib", 256, "`N` maximum size of an unpacked snapshot in GiB, 1 to 65536")
-	set.BoolVar(&f.dryRun, "dry-run", false, "read the source and show what would be imported, without contacting the cluster")
-	set.BoolVar(&f.verifyOnly, "verify-only", false, "only compare the cluster with the source")
-	set.BoolVar(&f.strict, "strict", false, "refuse a source with damaged rows, instead of skipping them")
-	set.BoolVar(&f.merge, "merge", false, "accept blocks in the cluster that the source does not have")
-	set.IntVar(&f.batches, "concurrency", 4, "`N` number of batches in flight, 1 to 4")
-	set.IntVar(&f.blocks, "batch", 500, "`N` blocks in each batch, 1 to 1000")
-	set.DurationVar(&f.retry, "retry", time.Minute, "`DURATION` how long to retry a failing call before the import fails")
+	set.BoolVar(&f.DryRun, "dry-run", false, "read the source and show what would be imported, without contacting the cluster")
+	set.BoolVar(&f.VerifyOnly, "verify-only", false, "only compare the cluster with the source")
+	set.BoolVar(&f.Strict, "strict", false, "refuse a source with damaged rows, instead of skipping them")
+	set.BoolVar(&f.Merge, "merge", false, "accept blocks in the cluster that the source does not have")
+	set.IntVar(&f.Concurrency, "concurrency", 4, "`N` number of batches in flight, 1 to 4")
+	set.IntVar(&f.BatchBlocks, "batch", 500, "`N` blocks in each batch, 1 to 1000")
+	set.DurationVar(&f.RetryFor, "retry", time.Minute, "`DURATION` how long to retry a failing call before the import fails")
 	return f.run
 }
 
@@ -76,16 +71,16 @@ func (f *importFlags) check(args []string) error {
 		return flags.Usagef("unexpected argument %q: the source is given by -boltdb or -snapshot", args[0])
 	case (f.file == "") == (f.snapshot == ""):
 		return flags.Usagef("give the source: either -boltdb FILE or -snapshot DIR")
-	case f.dryRun && f.verifyOnly:
+	case f.DryRun && f.VerifyOnly:
 		return flags.Usagef("-dry-run contacts no cluster, but -verify-only needs the cluster: give only one of them")
-	case f.batches < 1 || f.batches > 4:
-		return flags.Usagef("-concurrency is %d: want 1 to 4", f.batches)
-	case f.blocks < 1 || f.blocks > 1000:
-		return flags.Usagef("-batch is %d: want 1 to 1000", f.blocks)
+	case f.Concurrency < 1 || f.Concurrency > 4:
+		return flags.Usagef("-concurrency is %d: want 1 to 4", f.Concurrency)
+	case f.BatchBlocks < 1 || f.BatchBlocks > 1000:
+		return flags.Usagef("-batch is %d: want 1 to 1000", f.BatchBlocks)
 	case f.unpackMax < 1 || f.unpackMax > 1<<16:
 		return flags.Usagef("-unpack-max-gib is %d: want 1 to 65536", f.unpackMax)
-	case f.retry < 0:
-		return flags.Usagef("-retry is %s: want 0 or more", f.retry)
+	case f.RetryFor < 0:
+		return flags.Usagef("-retry is %s: want 0 or more", f.RetryFor)
 	}
 	return nil
 }
@@ -114,17 +109,13 @@ func (f *importFlags) run(ctx context.Context, std cli.Streams, args []string) (
 		return operation.Interrupted(ctx, err)
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
-	show := newImportProgress(std, f.client.Format.Value == client.FormatJSON)
-	report, err := importer.New(db, cluster, importer.Options{
-		DryRun: f.dryRun, VerifyOnly: f.verifyOnly, Strict: f.strict, Merge: f.merge,
-		Concurrency: f.batches, BatchBlocks: f.blocks, CallTimeout: f.client.Timeout, RetryFor: f.retry,
-		Note: show.note, Progress: show.progress,
-	}).Run(ctx)
+	show := &importProgress{std: std, quiet: f.client.Format.Value == client.FormatJSON, shown: time.Now()}
+	f.CallTimeout = f.client.Timeout
+	f.Note = show.note
+	f.Progress = show.progress
+	report, err := importer.New(db, cluster, f.Options).Run(ctx)
 	show.clear()
-	if written := writeImport(std, f, report, err); written != nil {
-		return written
-	}
-	return f.explained(ctx, err)
+	return cmp.Or(writeImport(std, f, report, err), f.explained(ctx, err))
 }
 
 func (f *importFlags) open(ctx context.Context) (*pyroscopedb.DB, error) {

@@ -27,10 +27,6 @@ type importProgress struct {
 	step  string
 }
 
-func newImportProgress(std cli.Streams, quiet bool) *importProgress {
-	return &importProgress{std: std, quiet: quiet, shown: time.Now()}
-}
-
 // note writes a permanent line, after erasing the progress line.
 func (p *importProgress) note(line string) {
 	p.clear()
@@ -103,7 +99,7 @@ type ImportView struct {
 func writeImport(std cli.Streams, f *importFlags, report *importer.Report, err error) error {
 	if f.client.Format.Value == client.FormatJSON {
 		rows := report.Source.Blocks + report.Source.BlockTombstones + report.Source.ShardTombstones
-		view := ImportView{DryRun: f.dryRun, Preview: operation.PreviewOf(f.dryRun, rows > 0), Report: report}
+		view := ImportView{DryRun: f.DryRun, Preview: operation.PreviewOf(f.DryRun, rows > 0), Report: report}
 		if err != nil {
 			view.Error = err.Error()
 		}
@@ -111,7 +107,7 @@ func writeImport(std cli.Streams, f *importFlags, report *importer.Report, err e
 	}
 	var text strings.Builder
 	writeImportSource(&text, report.Source)
-	if !f.dryRun && !f.verifyOnly {
+	if !f.DryRun && !f.VerifyOnly {
 		writeImported(&text, report)
 	}
 	if v := report.Verified; v != nil {

@@ -116,9 +116,7 @@ func writeLabels(w io.Writer, format string, names []string, answer *metastorev1
 		sets = append(sets, set)
 	}
 	if format == client.FormatJSON {
-		return output.WriteJSON(w, struct {
-			Labels []blockview.Labels `json:"labels"`
-		}{sets})
+		return output.WriteJSON(w, map[string]any{"labels": sets})
 	}
 	columns := make([]any, len(names))
 	for i, name := range names {
@@ -141,7 +139,7 @@ type search struct {
 	tenants  flags.List
 	from, to string
 	strict   bool
-	explain  explainer
+	explain  bool
 }
 
 // prepared is what a search's call needs. The times are in Unix milliseconds.
@@ -158,7 +156,7 @@ a date and a time (2026-01-31T12:00; UTC unless it has a zone), or Unix seconds 
 func searchFlags(set *flag.FlagSet, c *client.Client) *search {
 	s := &search{client: c}
 	set.BoolVar(&s.strict, "strict", false, "read one consistent snapshot across streams (slower)")
-	set.BoolVar(&s.explain.on, "explain", false, "also show what the query cost")
+	set.BoolVar(&s.explain, "explain", false, "also show what the query cost")
 	set.Var(&s.tenants, "tenant", "`TENANT` tenant to search; repeat the flag or separate several with commas")
 	set.StringVar(&s.from, "from", "-1h", "`TIME` start of the search, inclusive")
 	set.StringVar(&s.to, "to", "now", "`TIME` end of the search, inclusive")
@@ -210,7 +208,12 @@ func (s *search) run(ctx context.Context, std cli.Streams, ask func(context.Cont
 	if s.strict {
 		ctx = metadata.AppendToOutgoingContext(ctx, router.StrictHeader, "1")
 	}
-	ctx, options := s.explain.prepare(ctx)
-	err = ask(ctx, prepared{metastorev1.NewMetadataQueryServiceClient(conn), from, to, options})
-	return s.explain.finish(std, s.client.Format.Value, err)
+	q := prepared{service: metastorev1.NewMetadataQueryServiceClient(conn), from: from, to: to}
+	if !s.explain {
+		return ask(ctx, q)
+	}
+	var trailer metadata.MD
+	q.options = []grpc.CallOption{grpc.Trailer(&trailer)}
+	err = ask(metadata.AppendToOutgoingContext(ctx, router.ExplainHeader, "1"), q)
+	return showExplanation(std, s.client.Format.Value, trailer, err)
 }

@@ -114,8 +114,8 @@ func askStats(ctx context.Context, c *client.Client, conn grpc.ClientConnInterfa
 			request.TenantIds = append(request.TenantIds, t.Tenant)
 		}
 		answer, err := client.Call(ctx, c, many.ListTenantStats, request)
-		if !servedTogether(err) {
-			return askEach(ctx, c, service, tenants)
+		if failed, ok := errors.AsType[*client.Error](err); ok && failed.Status.Code() == codes.Unimplemented {
+			return askEach(ctx, c, service, tenants) // Older releases lack the batch call.
 		}
 		if err != nil {
 			return err
@@ -128,12 +128,6 @@ func askStats(ctx context.Context, c *client.Client, conn grpc.ClientConnInterfa
 		}
 	}
 	return nil
-}
-
-// servedTogether reports whether the server implements the batch call for statistics. Older releases do not.
-func servedTogether(err error) bool {
-	failed := (*client.Error)(nil)
-	return !errors.As(err, &failed) || failed.Status.Code() != codes.Unimplemented
 }
 
 // askEach fills in the tenants' statistics like askStats, but makes a separate call for each tenant.
@@ -162,9 +156,7 @@ func newTenantStats(stats *metastorev1.TenantStats) *tenantStats {
 
 func writeTenants(w io.Writer, format string, tenants []tenant, withStats bool) error {
 	if format == client.FormatJSON {
-		return output.WriteJSON(w, struct {
-			Tenants []tenant `json:"tenants"`
-		}{tenants})
+		return output.WriteJSON(w, map[string]any{"tenants": tenants})
 	}
 	if !withStats {
 		table := output.NewGrid("TENANT")

@@ -69,7 +69,10 @@ func runTrial(ctx context.Context, store objects.Bucket) *trial {
 	lists := step("list", true, func() error { return t.lists(ctx, objects.ListOptions{Prefix: t.Prefix}) })
 	step("read a missing object", true, func() error {
 		_, err := store.Get(ctx, a, 1<<10)
-		return expect(err, objects.ErrNotFound, "reading an object that does not exist succeeded")
+		if errors.Is(err, objects.ErrNotFound) {
+			return nil
+		}
+		return errorUnless(err, false, "reading an object that does not exist succeeded")
 	})
 	step("read the records", true, func() error {
 		all, err := backup.ReadRecords(ctx, store)
@@ -186,12 +189,4 @@ func errorUnless(err error, right bool, otherwise string) error {
 		return errors.New(otherwise)
 	}
 	return err
-}
-
-// expect returns an error unless err matches the expected error.
-func expect(err, want error, otherwise string) error {
-	if errors.Is(err, want) {
-		return nil
-	}
-	return errorUnless(err, false, otherwise)
 }

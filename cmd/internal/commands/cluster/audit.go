@@ -63,9 +63,7 @@ func setUpAudit(set *flag.FlagSet) cli.Action {
 		if *who != "" {
 			records = ofCaller(records, *who)
 		}
-		document := struct {
-			Records []audit.Record `json:"records"`
-		}{append([]audit.Record{}, records...)}
+		document := map[string]any{"records": append([]audit.Record{}, records...)}
 		return client.Show(std, &client.Client{Format: format}, document, func(w io.Writer) error { return writeAudit(w, records) }, nil)
 	}
 }
@@ -93,7 +91,6 @@ func joinActions(records []audit.Record) []*auditAction {
 			d := &auditAction{Record: record, result: "unfinished"}
 			actions = append(actions, d)
 			open[record.RequestID] = d
-			continue
 		case audit.Outcome:
 			d := open[record.RequestID]
 			if d == nil || record.RequestID == "" {

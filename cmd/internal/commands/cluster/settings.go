@@ -25,7 +25,7 @@ func settingsCommand() cli.Command {
 		Name: "settings", Summary: "show the cluster-wide settings",
 		Setup: func(set *flag.FlagSet) cli.Action {
 			return setUpCluster(set, func(std cli.Streams, c *client.Client, state clusterstate.State) error {
-				view := newSettingsView(state)
+				view := settingsView{clustersettings.Views(state.GetMap().GetCluster().GetSettings())}
 				if c.Format.Value == "yaml" {
 					_, err := io.WriteString(std.Out, clustersettings.FormatFile(view.Settings))
 					return err
@@ -38,10 +38,6 @@ func settingsCommand() cli.Command {
 
 type settingsView struct {
 	Settings []clustersettings.View `json:"settings"`
-}
-
-func newSettingsView(state clusterstate.State) settingsView {
-	return settingsView{clustersettings.Views(state.GetMap().GetCluster().GetSettings())}
 }
 
 func (v settingsView) write(w io.Writer) error {

@@ -242,8 +242,7 @@ func (v *statusView) addLiveness(seen livenessView) {
 	v.DirectoryError = seen.fault
 	for i := range v.Nodes {
 		if live := seen.Live(v.Nodes[i].ID); live != nil && !live.GetUnheard() {
-			alive := live.GetAlive()
-			v.Nodes[i].Alive, v.Nodes[i].CutOffGroups = &alive, live.GetCutOffGroups()
+			v.Nodes[i].Alive, v.Nodes[i].CutOffGroups = new(live.GetAlive()), live.GetCutOffGroups()
 		}
 	}
 }

@@ -22,10 +22,6 @@ import (
 
 // Commands returns all commands of this package.
 func Commands() []cli.Command {
-	return slices.Concat(queueCommands(), []cli.Command{transfersCommand(), tombstonesCommand()})
-}
-
-func queueCommands() []cli.Command {
 	return []cli.Command{
 		{
 			Name: "compaction status", Summary: "show the compaction backlog, its age, and why it is waiting",
@@ -54,6 +50,8 @@ The last table shows what merging has saved for each tenant, and why other block
 		controlCommand("compaction pause", "", "stop creating and assigning jobs; results of running jobs are still accepted",
 			nodev1.ControlCompactionRequest_ACTION_PAUSE),
 		controlCommand("compaction resume", "", "resume compaction after a pause", nodev1.ControlCompactionRequest_ACTION_RESUME),
+		transfersCommand(),
+		tombstonesCommand(),
 	}
 }
 
@@ -286,25 +284,13 @@ func leaseText(now, ends int64) string {
 	}
 }
 
-// outcome describes the result of an action in one group, depending on whether it changed anything.
-func outcome(act nodev1.ControlCompactionRequest_Action, changed bool) string {
-	texts := [2]string{"already in that state", "changed"}
-	switch act {
-	case nodev1.ControlCompactionRequest_ACTION_RETRY_JOB:
-		texts = [2]string{"no such job, or it is not blocked", "will be assigned again"}
-	case nodev1.ControlCompactionRequest_ACTION_RETRY_ALL:
-		texts = [2]string{"nothing waits after a failure", "failed work is due again"}
-	case nodev1.ControlCompactionRequest_ACTION_CANCEL_JOB:
-		texts = [2]string{"no such job; it may be finished", "cancelled; its blocks are queued again"}
-	case nodev1.ControlCompactionRequest_ACTION_PAUSE:
-		texts = [2]string{"was already paused", "paused"}
-	case nodev1.ControlCompactionRequest_ACTION_RESUME:
-		texts = [2]string{"was not paused", "resumed"}
-	}
-	if changed {
-		return texts[1]
-	}
-	return texts[0]
+// outcomes has the result of each action, for a group that it has left as it was and for one that it has changed.
+var outcomes = map[nodev1.ControlCompactionRequest_Action]struct{ unchanged, changed string }{
+	nodev1.ControlCompactionRequest_ACTION_RETRY_JOB:  {"no such job, or it is not blocked", "will be assigned again"},
+	nodev1.ControlCompactionRequest_ACTION_RETRY_ALL:  {"nothing waits after a failure", "failed work is due again"},
+	nodev1.ControlCompactionRequest_ACTION_CANCEL_JOB: {"no such job; it may be finished", "cancelled; its blocks are queued again"},
+	nodev1.ControlCompactionRequest_ACTION_PAUSE:      {"was already paused", "paused"},
+	nodev1.ControlCompactionRequest_ACTION_RESUME:     {"was not paused", "resumed"},
 }
 
 func controlCommand(name, args, summary string, act nodev1.ControlCompactionRequest_Action) cli.Command {
@@ -359,16 +345,15 @@ func writeControl(std cli.Streams, c *client.Client, act nodev1.ControlCompactio
 		views = append(views, controlView{group.GetGroupId(), group.GetChanged(), group.GetError()})
 		if !silent.Record(group.GetGroupId(), group.GetError()) {
 			table.Row(group.GetGroupId(), "outcome unknown: "+output.OneLine(group.GetError()))
+		} else if group.GetChanged() {
+			table.Row(group.GetGroupId(), outcomes[act].changed)
 		} else {
-			table.Row(group.GetGroupId(), outcome(act, group.GetChanged()))
+			table.Row(group.GetGroupId(), outcomes[act].unchanged)
 		}
 	}
 	var incomplete error
 	if n := len(silent.Table.Rows); n > 0 {
 		incomplete = fmt.Errorf("%d of %s did not answer: repeat the command, it is safe; see: skerry status", n, output.Plural(uint64(silent.Asked), "group"))
 	}
-	document := struct {
-		Groups []controlView `json:"groups"`
-	}{views}
-	return client.Show(std, c, document, table.Write, incomplete)
+	return client.Show(std, c, map[string]any{"groups": views}, table.Write, incomplete)
 }

@@ -83,9 +83,12 @@ func newTombstoneView(group uint64, info *nodev1.TombstoneInfo) tombstoneView {
 
 func writeTombstones(std cli.Streams, c *client.Client, answer *adminv1.ListTombstonesResponse, limit uint) error {
 	silent, views := client.NewFailedGroups(), []tombstoneView{}
+	silentIDs := []uint64{}
 	var truncated client.TruncatedGroups
 	for _, group := range answer.GetGroups() {
-		silent.Record(group.GetGroupId(), group.GetError())
+		if !silent.Record(group.GetGroupId(), group.GetError()) {
+			silentIDs = append(silentIDs, group.GetGroupId())
+		}
 		truncated.Note(group.GetGroupId(), group.GetList().GetTruncated())
 		for _, info := range group.GetList().GetTombstones() {
 			view := newTombstoneView(group.GetGroupId(), info)
@@ -100,12 +103,7 @@ func writeTombstones(std cli.Streams, c *client.Client, answer *adminv1.ListTomb
 		Tombstones []tombstoneView `json:"tombstones"`
 		Truncated  bool            `json:"truncated"`
 		Silent     []uint64        `json:"groups_without_answer"`
-	}{views, len(truncated) > 0, []uint64{}}
-	for _, group := range answer.GetGroups() {
-		if group.GetError() != "" {
-			document.Silent = append(document.Silent, group.GetGroupId())
-		}
-	}
+	}{views, len(truncated) > 0, silentIDs}
 	return client.Show(std, c, document, func(w io.Writer) error {
 		table := output.NewGrid("AGE", "KIND", "TENANT", "SHARD", "LEVEL", "DELETES", "JOB", "GROUP")
 		for _, v := range views {

@@ -10,8 +10,6 @@ import (
 	"time"
 	"unicode"
 
-	"google.golang.org/grpc"
-
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
@@ -35,8 +33,8 @@ func (c *completer) inCluster(placeholder, word string) []candidate {
 	if ofState == nil && placeholder != "TENANT" || c.set.Lookup("addr") == nil {
 		return nil
 	}
-	client := clientLike(c.set)
-	conn, err := client.Dial()
+	caller := clientLike(c.set)
+	conn, err := caller.Dial()
 	if err != nil {
 		return nil
 	}
@@ -45,8 +43,10 @@ func (c *completer) inCluster(placeholder, word string) []candidate {
 	defer cancel()
 	var all []candidate
 	if ofState == nil {
-		all = tenantNames(client, conn, ctx)
-	} else if state, err := clusterstate.Ask(ctx, client, conn); err == nil {
+		tenants := metastorev1.NewTenantServiceClient(conn)
+		answer, _ := client.Call(ctx, caller, tenants.GetTenants, &metastorev1.GetTenantsRequest{}) // A failure offers no names.
+		all = plain(answer.GetTenantIds())
+	} else if state, err := clusterstate.Ask(ctx, caller, conn); err == nil {
 		all = ofState(state, word)
 	}
 	all = shown(beginning(all, word))
@@ -66,14 +66,6 @@ func clientLike(set *flag.FlagSet) *client.Client {
 		}
 	})
 	return c
-}
-
-func tenantNames(c *client.Client, conn *grpc.ClientConn, ctx context.Context) []candidate {
-	answer, err := client.Call(ctx, c, metastorev1.NewTenantServiceClient(conn).GetTenants, &metastorev1.GetTenantsRequest{})
-	if err != nil {
-		return nil
-	}
-	return plain(answer.GetTenantIds())
 }
 
 // nodeNames completes node ids, or node addresses if no id matches the word.

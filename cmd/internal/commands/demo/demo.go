@@ -131,7 +131,9 @@ func (d *demo) run(ctx context.Context) error {
 	failed, callers := make(chan error, 1), make(chan net.Conn)
 	background.Go(func() { failed <- traffic.run(ctx) })
 	go accept(ctx, listener, callers)
-	if err := d.printInstructions(); err != nil {
+	_, err = fmt.Fprintf(d.std.Out, instructions,
+		d.cluster.HTTPAddress(0), shellWord(filepath.Join(d.dir, "skerry")), d.address, shellWord(d.dir), tenants[0], downtime)
+	if err != nil {
 		return err
 	}
 	for err == nil && ctx.Err() == nil {
@@ -213,12 +215,6 @@ Try these commands in another shell:
 
 Press Ctrl-C to stop the demo and remove its data.
 `
-
-func (d *demo) printInstructions() error {
-	_, err := fmt.Fprintf(d.std.Out, instructions,
-		d.cluster.HTTPAddress(0), shellWord(filepath.Join(d.dir, "skerry")), d.address, shellWord(d.dir), tenants[0], downtime)
-	return err
-}
 
 var plainWord = regexp.MustCompile(`^[\w./-]+$`)
 

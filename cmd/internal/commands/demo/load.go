@@ -126,14 +126,10 @@ func repeat(ctx context.Context, name string, rate float64, period time.Duration
 func (l *load) addSegment(ctx context.Context) error {
 	segment := l.data.segment()
 	l.latest.Store(segment)
-	return l.add(ctx, segment)
-}
-
-func (l *load) add(ctx context.Context, block *metastorev1.BlockMeta) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	return retry.Transient(ctx, callTimeout, func() error {
-		_, err := metastorev1.NewIndexServiceClient(l.anyConn()).AddBlock(ctx, &metastorev1.AddBlockRequest{Block: block})
+		_, err := metastorev1.NewIndexServiceClient(l.anyConn()).AddBlock(ctx, &metastorev1.AddBlockRequest{Block: segment})
 		return err
 	})
 }

@@ -2,6 +2,7 @@
 package inspect
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -37,6 +38,7 @@ func Commands() []cli.Command {
 type store struct {
 	dataDir string
 	group   uint64
+	bucket  string
 }
 
 func storeFlags(set *flag.FlagSet) *store {
@@ -45,8 +47,9 @@ func storeFlags(set *flag.FlagSet) *store {
 	return s
 }
 
-func (s *store) groupFlag(set *flag.FlagSet) {
+func (s *store) bucketFlags(set *flag.FlagSet) {
 	set.Uint64Var(&s.group, "group", 1, "`N` the group to inspect")
+	set.StringVar(&s.bucket, "bucket", "", "`PATH` of the bucket, as inspect tree shows it")
 }
 
 // open opens the store read-only, calls fn, and closes the store. It also works on a read-only file system, such as a disk
@@ -69,14 +72,25 @@ func (s *store) open(std cli.Streams, fn func(*kv.Engine) error) error {
 	return errors.Join(read(), engine.Close())
 }
 
-// view calls fn with a transaction on one group.
-func (s *store) view(std cli.Streams, fn func(*kv.Tx) error) error {
+// view reads the bucket that the flags name. It passes the bucket's path and the given key in their stored form.
+func (s *store) view(std cli.Streams, keyText string, fn func(bucket *kv.Bucket, path [][]byte, key []byte) error) error {
+	path, pathErr := parsePath(s.bucket)
+	key, keyErr := flags.ParseBytes(keyText)
+	if err := cmp.Or(pathErr, keyErr); err != nil {
+		return err
+	}
 	return s.open(std, func(engine *kv.Engine) error {
 		db, err := engine.DB(s.group)
 		if err != nil {
 			return err
 		}
-		return db.View(fn)
+		return db.View(func(tx *kv.Tx) error {
+			bucket, err := bucketAt(tx, path)
+			if err != nil {
+				return err
+			}
+			return fn(bucket, path, key)
+		})
 	})
 }
 

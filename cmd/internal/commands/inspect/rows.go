@@ -50,28 +50,17 @@ func writeRow(w io.Writer, path [][]byte, key, value []byte) error {
 
 func setUpInspectScan(set *flag.FlagSet) cli.Action {
 	s := storeFlags(set)
-	s.groupFlag(set)
-	bucketPath := set.String("bucket", "", "`PATH` of the bucket, as inspect tree shows it")
+	s.bucketFlags(set)
 	from := set.String("from", "", "`KEY` first key to show")
 	limit := set.Int("limit", 100, "`N` rows at most; 0 for all")
 	return cli.NoArgs(func(_ context.Context, std cli.Streams) error {
-		path, err := parsePath(*bucketPath)
-		if err != nil {
-			return err
-		}
-		start, err := flags.ParseBytes(*from)
-		if err != nil {
-			return err
-		}
-		return s.view(std, func(tx *kv.Tx) error { return scanBucket(std.Out, tx, path, start, *limit) })
+		return s.view(std, *from, func(bucket *kv.Bucket, path [][]byte, start []byte) error {
+			return scanBucket(std.Out, bucket, path, start, *limit)
+		})
 	})
 }
 
-func scanBucket(w io.Writer, tx *kv.Tx, path [][]byte, start []byte, limit int) error {
-	bucket, err := bucketAt(tx, path)
-	if err != nil {
-		return err
-	}
+func scanBucket(w io.Writer, bucket *kv.Bucket, path [][]byte, start []byte, limit int) error {
 	shown := 0
 	cursor := bucket.Cursor()
 	for k, v := cursor.Seek(start); k != nil; k, v = cursor.Next() {
@@ -95,25 +84,12 @@ func scanBucket(w io.Writer, tx *kv.Tx, path [][]byte, start []byte, limit int) 
 
 func setUpInspectGet(set *flag.FlagSet) cli.Action {
 	s := storeFlags(set)
-	s.groupFlag(set)
-	bucketPath := set.String("bucket", "", "`PATH` of the bucket, as inspect tree shows it")
+	s.bucketFlags(set)
 	return func(_ context.Context, std cli.Streams, args []string) error {
 		if len(args) != 1 {
 			return flags.Usagef("%d keys are given, want one", len(args))
 		}
-		path, err := parsePath(*bucketPath)
-		if err != nil {
-			return err
-		}
-		key, err := flags.ParseBytes(args[0])
-		if err != nil {
-			return err
-		}
-		return s.view(std, func(tx *kv.Tx) error {
-			bucket, err := bucketAt(tx, path)
-			if err != nil {
-				return err
-			}
+		return s.view(std, args[0], func(bucket *kv.Bucket, path [][]byte, key []byte) error {
 			value := bucket.Get(key)
 			if value == nil {
 				return fmt.Errorf("there is no key %s in bucket %s; see: skerry inspect scan", flags.BytesText(key), pathText(path))

@@ -82,13 +82,9 @@ func (s *shrink) exists(ctx context.Context, ordinal int) bool {
 	return !errors.As(err, &lookup) || !lookup.IsNotFound
 }
 
-func (s *shrink) leaving(state clusterstate.State) (nodes []*clusterv1.Node) {
-	for _, node := range state.GetMap().GetNodes() {
-		if s.ordinal(node.GetApiAddress()) >= s.replicas && node.GetState() != clusterv1.NodeState_NODE_STATE_REMOVED {
-			nodes = append(nodes, node)
-		}
-	}
-	return nodes
+func (s *shrink) leaving(state clusterstate.State) []*clusterv1.Node {
+	stays := func(node *clusterv1.Node) bool { return s.ordinal(node.GetApiAddress()) < s.replicas }
+	return slices.DeleteFunc(state.Present(), stays)
 }
 
 // check returns the nodes that must leave, and an error if the others cannot take their replicas.

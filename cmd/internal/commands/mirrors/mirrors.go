@@ -123,8 +123,8 @@ func addresses(list string) []string {
 	return all
 }
 
-// dial connects to the replicas that a flag names, and appends the client to open.
-func (s *settings) dial(name, list string, open *[]io.Closer) (*mirror.Side, error) {
+// dial connects to the replicas that a flag names.
+func (s *settings) dial(name, list string) (*mirror.Side, error) {
 	var replicas []mirror.Dial
 	for _, address := range addresses(list) {
 		host, port, err := net.SplitHostPort(address)
@@ -138,11 +138,7 @@ func (s *settings) dial(name, list string, open *[]io.Closer) (*mirror.Side, err
 		}
 		replicas = append(replicas, c.Dial)
 	}
-	side, err := mirror.NewSide(list, replicas, s.timeout)
-	if err == nil {
-		*open = append(*open, side)
-	}
-	return side, err
+	return mirror.NewSide(list, replicas, s.timeout)
 }
 
 // run opens the bucket, the connections and the port for metrics, and closes them after the work.
@@ -150,20 +146,16 @@ func (s *settings) run(std cli.Streams, args []string, work func(*mirror.Mirror)
 	if err := s.check(args); err != nil {
 		return err
 	}
-	var open []io.Closer
-	defer func() {
-		for _, c := range open {
-			_ = c.Close() // the connections buffer no data, so an error loses nothing
-		}
-	}()
-	source, err := s.dial("from", s.from, &open)
+	source, err := s.dial("from", s.from)
 	if err != nil {
 		return err
 	}
-	target, err := s.dial("to", s.to, &open)
+	defer source.Close() // the connections buffer no data, so an error loses nothing
+	target, err := s.dial("to", s.to)
 	if err != nil {
 		return err
 	}
+	defer target.Close()
 	store, err := s.store()
 	if err != nil {
 		return err
@@ -189,7 +181,7 @@ func (s *settings) run(std cli.Streams, args []string, work func(*mirror.Mirror)
 		routes := http.NewServeMux()
 		routes.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
 		server := &http.Server{Handler: routes, ReadHeaderTimeout: s.timeout}
-		open = append(open, server)
+		defer server.Close()
 		go server.Serve(listener) //nolint:errcheck // it ends when the server is closed
 		s.options.Note("metrics are at http://" + listener.Addr().String() + "/metrics")
 	}

@@ -182,8 +182,7 @@ func first(questions []*nodev1.RetentionQuestion) string {
 }
 
 func periodText(nanoseconds int64) string {
-	period := time.Duration(nanoseconds)
-	return config.Period(&period).String()
+	return config.Period(new(time.Duration(nanoseconds))).String()
 }
 
 func tenantsText(names []string, count uint32) string {
