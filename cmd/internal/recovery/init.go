@@ -193,13 +193,14 @@ func (i *initialization) layout(nodes []*clusterv1.Node) (*clusterv1.RangeMap, e
 // found sends the new cluster's map to each node in turn, which makes the node a member.
 func (i *initialization) found(ctx context.Context, peers peers, plan founding) error {
 	m := plan.layout
+	last := m.GetGroups()[len(m.GetGroups())-1] // All data groups have the same number of replicas.
 	first := "creating"
 	if plan.again {
 		first = "resuming the creation of"
 	}
 	if err := i.stepf("\n%s cluster %s: %s, %s of %s\n", first, plan.clusterID,
 		operation.Plural(uint64(len(m.GetNodes())), "node"), operation.Plural(uint64(len(m.GetGroups())-1), "data group"),
-		operation.Plural(uint64(replicasOf(m)), "replica")); err != nil {
+		operation.Plural(uint64(len(last.GetReplicas())), "replica")); err != nil {
 		return err
 	}
 	for at, node := range plan.rest {
@@ -230,10 +231,4 @@ func (i *initialization) found(ctx context.Context, peers peers, plan founding) 
 		}
 	}
 	return nil
-}
-
-// replicasOf returns the number of replicas that each data group has.
-func replicasOf(m *clusterv1.RangeMap) int {
-	groups := m.GetGroups()
-	return len(groups[len(groups)-1].GetReplicas())
 }

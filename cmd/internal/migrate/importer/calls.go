@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
+
+	"github.com/skerrydb/skerry/internal/retry"
 )
 
 // These are the bounds of the back-off between retries.
@@ -31,18 +31,14 @@ func call[Q, A any](ctx context.Context, i *Import, method func(context.Context,
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
-		switch status.Code(err) {
-		case codes.Unavailable, codes.DeadlineExceeded, codes.ResourceExhausted, codes.Aborted:
-		default:
+		if !retry.IsTransient(err) {
 			return nil, err
 		}
 		wait := pause/2 + rand.N(pause/2)
 		if time.Now().Add(wait).After(until) {
 			return nil, fmt.Errorf("tried for %s: %w", i.options.RetryFor, err)
 		}
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
+		if !retry.Pause(ctx, wait) {
 			return nil, ctx.Err()
 		}
 	}

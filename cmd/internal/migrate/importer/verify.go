@@ -141,9 +141,8 @@ func (i *Import) verify(ctx context.Context) error {
 		SourceSum: sumText(c.total.source), ClusterSum: sumText(c.total.cluster),
 		Places: i.report.Source.Shards - i.report.Source.EmptyShards, PlacesDiffer: uint64(len(c.order)) + c.more,
 	}
-	if present := c.total.blocks - c.total.missing; held > present {
-		report.Others = held - present
-	}
+	present := c.total.blocks - c.total.missing
+	report.Others = held - min(held, present)
 	for _, place := range c.order {
 		t := c.differ[place]
 		report.Differences = append(report.Differences, PlaceReport{

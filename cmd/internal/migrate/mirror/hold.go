@@ -51,7 +51,7 @@ func (m *Mirror) stopCompaction(ctx context.Context) error {
 	if err := m.control(ctx, &adminv1.ControlCompactionRequest{Action: nodev1.ControlCompactionRequest_ACTION_PAUSE}); err != nil {
 		return err
 	}
-	if err := merging.TurnOff(ctx, m.skerry.admin, func(text string) { m.notef("%s", text) }); err != nil {
+	if err := merging.TurnOff(ctx, m.skerry.admin, m.options.Note); err != nil {
 		return err
 	}
 	for started := time.Now(); ; {

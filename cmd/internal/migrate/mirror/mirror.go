@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
+	"github.com/skerrydb/skerry/internal/retry"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -215,10 +216,6 @@ func (m *Mirror) failed(step string) bool {
 }
 
 func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return nil
-	}
+	retry.Pause(ctx, d)
+	return ctx.Err()
 }

@@ -90,11 +90,9 @@ func (m *Mirror) begin(ctx context.Context, cluster string, was earlier) (err er
 	record := stateRecord{ID: uuid.NewString(), Started: time.Now(), Cluster: cluster, ToSkerry: m.toSkerry()}
 	owner := newOwnerRecord(record.ID)
 	if !m.toSkerry() {
-		limits, err := m.readShardLimits(ctx)
-		if err != nil {
+		if record.ShardLimits, err = m.readShardLimits(ctx); err != nil {
 			return fmt.Errorf("%w; nothing was changed", err)
 		}
-		record.ShardLimits = limits
 	}
 	m.state = m.newState(record, owner, false)
 	if err := m.checkNew(ctx); err != nil {

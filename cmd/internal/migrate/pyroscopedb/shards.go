@@ -109,9 +109,7 @@ func (w walk) each(bucket *bbolt.Bucket, down func(walk, []byte, *bbolt.Bucket) 
 			if !inner.damaged(errors.New("found a value where a BoltDB bucket is expected")) {
 				return false
 			}
-			continue
-		}
-		if !down(inner, name, bucket.Bucket(name)) {
+		} else if !down(inner, name, bucket.Bucket(name)) {
 			return false
 		}
 	}

@@ -18,13 +18,7 @@ type Catalog interface {
 // Check compares the bucket and the index in both directions, and changes nothing.
 func Check(ctx context.Context, bucket objects.Bucket, index Catalog, options Options) (Counts, error) {
 	options.DryRun = true
-	r, err := newRun(bucket, index, options)
-	if err != nil {
-		return Counts{}, err
-	}
-	r.checks = true
-	err = r.all(ctx)
-	return r.counted(), err
+	return scan(ctx, bucket, index, options, true)
 }
 
 // check reports a shard's absent blocks, and corrects the findings of doubled blocks and of leftovers.

@@ -205,12 +205,7 @@ type Counts struct {
 // Run adds the blocks that the index lacks. It stops at the first error from the index or the whole bucket. It can safely be run again,
 // because indexed blocks are not added twice.
 func Run(ctx context.Context, bucket objects.Bucket, index Index, options Options) (Counts, error) {
-	r, err := newRun(bucket, index, options)
-	if err != nil {
-		return Counts{}, err
-	}
-	err = r.all(ctx)
-	return r.counted(), err
+	return scan(ctx, bucket, index, options, false)
 }
 
 // all processes the shards one at a time. They are independent, because compaction never crosses shards.

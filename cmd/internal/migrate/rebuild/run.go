@@ -34,19 +34,23 @@ type run struct {
 	nextRead time.Time
 }
 
-func newRun(bucket objects.Bucket, index Index, options Options) (*run, error) {
+// scan does the work of Run, or with checks that of Check.
+func scan(ctx context.Context, bucket objects.Bucket, index Index, options Options, checks bool) (Counts, error) {
 	switch {
 	case options.Concurrency < 1:
-		return nil, errors.New("the concurrency must be at least 1")
+		return Counts{}, errors.New("the concurrency must be at least 1")
 	case options.Rate < 0:
-		return nil, errors.New("the rate must not be negative")
+		return Counts{}, errors.New("the rate must not be negative")
 	case options.Restored != nil:
 		options.Since = time.Time{}
 	}
-	return &run{
+	r := &run{
 		facts: facts{options: &options}, bucket: newProbing(bucket), index: index,
 		counts: Counts{Verdicts: map[Verdict]uint64{}},
-	}, nil
+		checks: checks,
+	}
+	err := r.all(ctx)
+	return r.counted(), err
 }
 
 func (r *run) counted() Counts {
@@ -105,10 +109,7 @@ func (r *run) mayChange(ctx context.Context) error {
 
 // shards lists the shards that have objects in the bucket, or blocks in the index.
 func (r *run) shards(ctx context.Context) ([]uint32, error) {
-	all := map[uint32]bool{}
-	for shard := range r.entries {
-		all[shard] = true
-	}
+	all := slices.Collect(maps.Keys(r.entries))
 	for _, prefix := range []string{blockobject.BlockPrefix, blockobject.SegmentPrefix} {
 		directories, err := r.directories(ctx, prefix)
 		if err != nil {
@@ -116,11 +117,12 @@ func (r *run) shards(ctx context.Context) ([]uint32, error) {
 		}
 		for _, directory := range directories {
 			if shard, err := strconv.ParseUint(directory, 10, 32); err == nil {
-				all[uint32(shard)] = true
+				all = append(all, uint32(shard))
 			}
 		}
 	}
-	return slices.Sorted(maps.Keys(all)), nil
+	slices.Sort(all)
+	return slices.Compact(all), nil
 }
 
 // directories lists the directories directly below a prefix.

@@ -310,7 +310,7 @@ func operationsOf(all []*clusterv1.Operation) []operationView {
 		if o.GetKind() == clusterv1.Operation_KIND_MOVE && len(o.GetAfter()) > 0 {
 			v.What = fmt.Sprintf("move from group %d to %d", o.GetGroupId(), o.GetAfter()[0].GetGroupId())
 		}
-		v.Running = o.GetState() != clusterv1.Operation_STATE_DONE && o.GetState() != clusterv1.Operation_STATE_FAILED
+		v.Running = !o.Ended()
 		switch {
 		case !v.Running:
 			ended = append(ended, v)

@@ -44,10 +44,7 @@ type history struct {
 
 func (p *Pages) collectHistory(ctx context.Context) {
 	// Poll more often at first, so that a new process soon has data to show.
-	for pause := time.Second; ; pause = min(pause+time.Second, sampleInterval) {
-		if !retry.Pause(ctx, pause) {
-			return
-		}
+	for pause := time.Second; retry.Pause(ctx, pause); pause = min(pause+time.Second, sampleInterval) {
 		limited, cancel := context.WithTimeout(ctx, callTimeout)
 		response, err := p.admin.GetActivity(limited, &nodev1.ActivityRequest{})
 		cancel()

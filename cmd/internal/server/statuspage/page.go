@@ -189,10 +189,6 @@ type document[View any] struct {
 	View View
 }
 
-func parse(name string) *template.Template {
-	return template.Must(template.New("layout.html").Funcs(functions).ParseFS(files, "templates/layout.html", "templates/"+name+".html"))
-}
-
 func handle[View any](p *Pages, r route, build func(context.Context, *frame) View) {
 	p.mux.HandleFunc("GET "+r.path, func(w http.ResponseWriter, request *http.Request) {
 		if len(request.URL.RawQuery) > maxURLBytes {
@@ -238,6 +234,7 @@ func handle[View any](p *Pages, r route, build func(context.Context, *frame) Vie
 // render parses the template for each request. That takes a millisecond, and saves memory in processes whose pages are never viewed.
 func render[View any](name string, data document[View]) ([]byte, error) {
 	var page bytes.Buffer
-	err := parse(name).Execute(&page, data)
+	layout := template.New("layout.html").Funcs(functions)
+	err := template.Must(layout.ParseFS(files, "templates/layout.html", "templates/"+name+".html")).Execute(&page, data)
 	return page.Bytes(), err
 }
