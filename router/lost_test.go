@@ -99,7 +99,7 @@ func TestLostGroupFailsCallsAtOnce(t *testing.T) {
 		_, queryErr := query(o.t.Context(), o.router, sick)
 		for _, err := range []error{queryErr, addBlock(o.t.Context(), o.router, newBlock(sick, 1, 1))} {
 			wantCode(o.t, err, codes.Unavailable)
-			if !strings.Contains(err.Error(), "group 4 is lost") {
+			if !strings.Contains(err.Error(), "group 4 has no quorum") {
 				o.t.Errorf("the error does not name the group: %v", err)
 			}
 		}
@@ -140,7 +140,7 @@ func TestLearnerHidesNoLoss(t *testing.T) {
 		for range 10 {
 			err = addBlock(t.Context(), r, newBlock(tenantIn(c.truth, tenantGroup), 1, 1))
 		}
-		if !strings.Contains(fmt.Sprint(err), "group 4 is lost") {
+		if !strings.Contains(fmt.Sprint(err), "group 4 has no quorum") {
 			t.Errorf("got %v", err)
 		}
 	})

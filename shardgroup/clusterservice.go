@@ -262,7 +262,7 @@ func (s service) Retire(ctx context.Context, request *nodev1.RetireRequest) (*no
 		return refuse("the node does not belong to cluster %.64q", request.GetClusterId())
 	}
 	if _, err := s.RangeMap(ctx, &nodev1.RangeMapRequest{}); err == nil {
-		return refuse("the directory has a majority, so the cluster does not need a full recovery")
+		return refuse("the directory group has a quorum, so the cluster does not need a full recovery")
 	}
 	if ctx.Err() != nil {
 		return nil, fault.ToStatus(ctx.Err(), clusterv1.DirectoryGroup)

@@ -356,7 +356,7 @@ func (cl *cluster) connect(server *grpc.Server) *grpc.ClientConn {
 // steps is called for each step of a move, on the node that proposes it.
 func (cl *cluster) steps(group uint64, step *raftlogv1.MoveStep) error {
 	if cl.away.Load() == group {
-		return fmt.Errorf("%w: group %d has no majority", fault.ErrNotReady, group)
+		return fmt.Errorf("%w: group %d has no quorum", fault.ErrNotReady, group)
 	}
 	cl.rows.Add(uint64(len(step.GetRows())))
 	cl.passed(step.GetStep().String())

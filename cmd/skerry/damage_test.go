@@ -211,7 +211,7 @@ func TestDamagedReplicaIsLeftOut(t *testing.T) {
 	wantExit(t, 1, "group 2: .*checksum", "inspect", "check", "-data-dir", s.path(at))
 	offline := []string{"backup", "-data-dir", s.path(at), "-to", s.path("offline")}
 	wantExit(t, 1, "group 2 cannot be read.*-force", offline...)
-	wantExit(t, 0, "lacks all of group 2: its data is damaged", append(offline, "-force")...)
+	wantExit(t, 0, "lacks all of group 2: its data is corrupt", append(offline, "-force")...)
 	n.start()
 	recovery := []string{"recover", "-from", n.node, "-to", s.path("recovered"), "-confirm", before.GetCluster().GetClusterId()}
 	soon(t, "recover to ask for -force", func() bool {

@@ -71,7 +71,7 @@ func (s *site) wantRebuildToFail(rebuild []string) {
 	metastorev1.RegisterIndexServiceServer(proxy, lookupsOnly{index: s.s.IndexServiceClient})
 	go func() { _ = proxy.Serve(listener) }()
 	defer proxy.Stop()
-	wantExit(s.t, 1, "catching up with the bucket needs the admin API; nothing was changed", append(rebuild, "-addr", listener.Addr().String())...)
+	wantExit(s.t, 1, "reconciling with the bucket needs the admin API; nothing was changed", append(rebuild, "-addr", listener.Addr().String())...)
 
 	must(0, os.WriteFile(s.path("access.yaml"), []byte("anonymous: [read, write]\n"), 0o600))
 	guarded := newRouter(s.t, 21, s.nodes[0].node)

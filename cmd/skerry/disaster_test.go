@@ -117,7 +117,7 @@ func disasterOfTwoNodes(t *testing.T) {
 	left, old := s.nodes[2], s.layout().GetCluster().GetClusterId()
 	router := s.startRouter()
 	recovery := []string{"recover", "-from", left.grpc, "-to", s.path("recovered"), "-reason", "a flood"}
-	wantExit(t, 1, "the directory has a majority", append(recovery, "-confirm", old)...)
+	wantExit(t, 1, "the directory group has a quorum", append(recovery, "-confirm", old)...)
 	left.kill()
 	s.moveOn()
 	s.nodes[0].kill()
@@ -181,7 +181,7 @@ func disasterOfAGroup(t *testing.T, tenant string, takeOver bool) {
 	s.compactAll()
 	s.push(22)
 	recovery := []string{"recover", fmt.Sprint(group), "-to", s.path("recovered")}
-	s.says(1, "has a majority", recovery...)
+	s.says(1, "has a quorum", recovery...)
 	left.kill()
 	s.poll(s.moveOn(), 0)
 	s.awaitTransfers()

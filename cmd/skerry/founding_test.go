@@ -129,7 +129,7 @@ func TestInitGoesOn(t *testing.T) {
 	own := nodes[2].Says.Node.NodeId
 	nodes[2].Says.Node.NodeId = uuid.NewString()
 	code, _, errs = runInit(t, "-nodes", addressesOf(nodes))
-	if code != exitFailure || !strings.Contains(errs, "was created with node "+own+" at that address: the node's data folder was lost or replaced") {
+	if code != exitFailure || !strings.Contains(errs, "was created with node "+own+" at that address: the node's data directory was lost or replaced") {
 		t.Fatalf("exit %d, %s", code, errs)
 	}
 	nodes[2].Says.Node.NodeId = own

@@ -293,7 +293,7 @@ func TestMirrorBack(t *testing.T) {
 	s.wantNoJobs()
 	mirror.passes()
 	mirror.interrupt()
-	mirror.exits(0, "the switch of metastores is not finished")
+	mirror.exits(0, "the migration of metastores is not finished")
 	s.wantSameIndex()
 
 	s.add(s.skerry, s.segment(72*time.Hour, "new"))

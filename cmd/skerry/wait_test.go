@@ -180,7 +180,7 @@ func TestDirectoryWithoutLeader(t *testing.T) {
 	r := newFakeRun(t)
 	for _, line := range []string{"drain n1", "settings set leader-balance=off", "upgrade finalize"} {
 		r.cluster.Leaderless = 1
-		if code := r.run(t.Context(), line); code != exitFailure || !strings.Contains(r.screen.String(), "the directory does not answer, so nothing can be changed") {
+		if code := r.run(t.Context(), line); code != exitFailure || !strings.Contains(r.screen.String(), "the directory group does not answer, so nothing can be changed") {
 			t.Errorf("%s: code %d, %q", line, code, r.screen.String())
 		}
 	}
@@ -189,13 +189,13 @@ func TestDirectoryWithoutLeader(t *testing.T) {
 	}
 	r.cluster.Leaderless = 2
 	if code := r.run(t.Context(), "ranges split 1 -wait"); code != exitOK ||
-		!strings.Contains(r.screen.String(), output.ClearLine+"the directory does not answer"+output.ClearLine) {
+		!strings.Contains(r.screen.String(), output.ClearLine+"the directory group does not answer"+output.ClearLine) {
 		t.Errorf("code %d, %q", code, r.screen.String())
 	}
 	for line, want := range map[string]string{
-		"nodes":  "as seen by the router alone: the directory does not answer",
-		"status": "the directory does not answer: its leader is unreachable; nodes count as alive if the router can reach them\n",
-		"doctor": "the directory did not report its findings\n",
+		"nodes":  "as seen by the router alone: the directory group does not answer",
+		"status": "the directory group does not answer: its leader is unreachable; nodes count as alive if the router can reach them\n",
+		"doctor": "the directory group did not report its findings\n",
 	} {
 		r.cluster.Leaderless = 1
 		r.run(t.Context(), line)

@@ -37,7 +37,7 @@ func fingerprints(index []byte) (all []uint64, err error) {
 		}
 		entry, sum := d.take(d.unsigned()), d.take(crc32.Size)
 		if d.err != nil || len(entry) < 8 || binary.BigEndian.Uint32(sum) != crc32.Checksum(entry, castagnoli) {
-			return nil, fmt.Errorf("%w: series %d of the index is damaged", ErrUnreadable, len(all))
+			return nil, fmt.Errorf("%w: series %d of the index is corrupt", ErrUnreadable, len(all))
 		}
 		all = append(all, binary.BigEndian.Uint64(entry))
 	}

@@ -168,7 +168,7 @@ func (d *review) examineRecovery(node string, status *nodev1.GetDLQStatusRespons
 		d.find(&nodev1.Finding{
 			Severity: warning, Code: "adds-by-dead-letters", Subject: "node " + node,
 			Cause:       fmt.Sprintf("%s arrived as dead letters within %s", count(status.GetArrivals(), "new block"), span(lasting)),
-			Consequence: "adds of some segment-writers fail, or take too long; queries find their profiles only after a delay",
+			Consequence: "writes of some segment-writers fail, or take too long; queries find their profiles only after a delay",
 			Command:     "read the logs of the segment-writers, and check their -metastore.address",
 		})
 	}
@@ -224,7 +224,7 @@ func outboxesFull(group uint64, full *nodev1.FullOutboxes) *nodev1.Finding {
 		Severity: warning, Code: "outbox-full", Subject: fmt.Sprintf("group %d", group),
 		Cause: fmt.Sprintf("too many transfers wait for %s, so compaction has stopped in %s", to, full.StreamNames()),
 		Consequence: "segments pile up, and queries become slower, for all tenants with data in them: " + full.TenantNames() +
-			"; adds still work, and nothing is lost",
+			"; writes still work, and nothing is lost",
 		Command: fmt.Sprintf("give %s a leader and free disk space: skerry groups; skerry nodes; "+
 			"list all affected tenants: skerry transfers -group %d -limit 10000", to, group),
 	}

@@ -57,12 +57,12 @@ func (d *diagnosis) brokenBlocks() {
 			case nodev1.BrokenBlock_PROBLEM_RESIZED:
 				d.find(warning, "object-resized", object, "the object does not have the size that the index records",
 					"queries that read it may fail, and so may its compaction",
-					"check the node's storage settings, and that no copy of the bucket is under way; if the object is really damaged, "+remedy)
+					"check the node's storage settings, and that no copy of the bucket is under way; if the object is really corrupt, "+remedy)
 			case nodev1.BrokenBlock_PROBLEM_FAILS_COMPACTION:
 				d.find(warning, "block-fails-compaction", object, "compaction of this block keeps failing, even in a job of its own",
-					"the block is not compacted; if its object is damaged, queries that read it fail",
+					"the block is not compacted; if its object is corrupt, queries that read it fail",
 					"look for the block's id in the logs of the compaction-workers, and check their memory and storage settings; "+
-						"if the object is lost or damaged, "+remedy)
+						"if the object is lost or corrupt, "+remedy)
 			}
 		}
 	}

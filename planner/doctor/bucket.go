@@ -43,7 +43,7 @@ func (d *diagnosis) bucket() {
 	d.findAlike(copying, warning, "bucket-mirrored", "the mirror's target may lack blocks; compaction and retention do not run; "+held,
 		"keep skerry mirror running until it reports a full pass; if it has stopped, follow its last message")
 	d.findAlike(mirrored, warning, "bucket-mirrored", "compaction and retention do not run; "+held,
-		"nothing while the mirror runs; to complete the switch: skerry mirror finish")
+		"nothing while the mirror runs; to complete the migration: skerry mirror finish")
 	d.findAlike(owned, warning, "bucket-not-owned",
 		held+"; if the owner serves another installation, it takes this cluster's dead letters, and its retention and "+
 			"deletions also delete this cluster's objects of tenants with the same name",
@@ -55,7 +55,7 @@ func (d *diagnosis) bucket() {
 		"check the node's -storage settings, that its folder is mounted, and that no lifecycle rule removes the record; "+
 			"then, if the bucket is this cluster's: skerry dlq take-over")
 	d.findAlike(unreadable, warning, "bucket-owner-unknown", held+"; AddBlock calls and queries still work",
-		"run skerry check bucket with the node's settings; if the record is damaged and the bucket is this cluster's: skerry dlq take-over")
+		"run skerry check bucket with the node's settings; if the record is corrupt and the bucket is this cluster's: skerry dlq take-over")
 }
 
 // claims reports that the bucket's owner record or the cluster's marker cannot be written, or that
@@ -110,7 +110,7 @@ func (d *diagnosis) outdated() bool {
 		remedy = "after a rollback, restart the routers, and run skerry upgrade finalize, and then skerry rebuild, with the nodes' " +
 			"-storage settings; if a clone has rehearsed an upgrade, stop it, and a minute later run only: skerry dlq take-over -afresh"
 	} else if copyRuns {
-		consequence += "; adds are rejected, and the other copy takes their dead letters"
+		consequence += "; writes are rejected, and the other copy takes their dead letters"
 		remedy = "if writers have reached this copy, stop it, and run skerry rebuild on the other one; " +
 			"if it is to replace the other one, stop that, and on this copy run: skerry rebuild"
 	}

@@ -69,7 +69,7 @@ func (s Survey) failingFinding(router *nodev1.CallFailures) *nodev1.Finding {
 	f := &nodev1.Finding{
 		Severity: warning, Code: "calls-failing", Subject: "cluster",
 		Cause:       "calls have been failing for " + span(time.Duration(router.GetLasting())),
-		Consequence: "some queries or adds fail",
+		Consequence: "some queries or writes fail",
 		Command:     "fix the other findings first; if there are none, read the routers' logs",
 	}
 	all, lastError := s.outcomes(), router.GetLastError()
@@ -116,7 +116,7 @@ func (all outcomes) down() string {
 		kinds = append(kinds, "queries")
 	}
 	if failed["AddBlock"] >= repeated && served["AddBlock"] == 0 {
-		kinds = append(kinds, "adds")
+		kinds = append(kinds, "writes")
 	}
 	return strings.Join(kinds, " and ")
 }

@@ -18,7 +18,7 @@ func (d *diagnosis) stalls() {
 	for _, stall := range nodev1.LongestStalls(all) {
 		f := stallFinding(stall)
 		if stall.GetObject() != "" && !d.bucketDiffers() {
-			f.Command += "; if the logs show that the object is lost or damaged: " +
+			f.Command += "; if the logs show that the object is lost or corrupt: " +
 				shell.Command("block remove -dry-run -delete-object", stall.GetObject())
 		}
 		d.findings = append(d.findings, f)
@@ -30,7 +30,7 @@ func stallFinding(s *nodev1.Stall) *nodev1.Finding {
 	if s.GetTenant() != "" {
 		whose = fmt.Sprintf("tenant %q, and perhaps others", s.GetTenant())
 	}
-	const logs = "read the logs of the compaction-workers, and check their memory, temporary folder, storage settings and access to the bucket"
+	const logs = "read the logs of the compaction-workers, and check their memory, temporary directory, storage settings and access to the bucket"
 	f := &nodev1.Finding{Severity: warning, Code: "deletion-stalled"}
 	switch s.GetDuty() {
 	case nodev1.Stall_DUTY_REWRITES:

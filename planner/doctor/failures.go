@@ -80,7 +80,7 @@ func (d *diagnosis) replicaFailure(g placement.GroupHealth, r placement.ReplicaH
 		d.find(critical, "replica-failed", subject, failure.GetError(), "the group runs without this replica", remedy)
 		return
 	}
-	d.find(warning, "replica-damaged", subject, failure.GetError(), "reads of the damaged data go to other replicas, or fail", remedy)
+	d.find(warning, "replica-damaged", subject, failure.GetError(), "reads of the corrupt data go to other replicas, or fail", remedy)
 }
 
 // findStoppedGroups reports stopped groups, based on the nodes' responses to the router. It is used when the directory is

@@ -163,7 +163,7 @@ func (d *diagnosis) replicas(g placement.GroupHealth) {
 		case r.Report.GetState() == nodev1.ReplicaState_REPLICA_STATE_FAILED:
 			d.find(critical, "replica-failed", subject, cmp.Or(r.Report.GetError(), "the replica cannot be started"),
 				"the group runs without this replica; the replica is replaced if another node is available",
-				"look at the node's log; if the node's data is damaged, stop the node, and "+d.replacement(r.Node))
+				"look at the node's log; if the node's data is corrupt, stop the node, and "+d.replacement(r.Node))
 		case r.Alive && r.Report.GetError() != "":
 			d.find(warning, "replica-unread", subject, r.Report.GetError(), "the replica's contents are unknown", "look at the node's log")
 		case r.Alive && r.Voter && g.Leader != 0 && !r.CaughtUp:

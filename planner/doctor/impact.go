@@ -14,16 +14,16 @@ func impact(m *clusterv1.RangeMap, lost ...uint64) string {
 	streams, tenants := shares(m, lost)
 	switch {
 	case streams > 0 && tenants <= wholeShare && m.GetCluster().GetSettings().GetPartialQueries():
-		effect := fmt.Sprintf("about %.0f %% of the adds fail, and queries leave out the profiles of those shards since shortly "+
+		effect := fmt.Sprintf("about %.0f %% of the writes fail, and queries leave out the profiles of those shards since shortly "+
 			"before the outage", max(streams, 1))
 		if tenants > 0 {
 			effect += fmt.Sprintf("; the queries of about %.0f %% of the tenants fail", max(tenants, 1))
 		}
 		return effect
 	case streams > wholeShare:
-		return "all queries and adds fail, for all tenants"
+		return "all queries and writes fail, for all tenants"
 	case streams > 0:
-		return fmt.Sprintf("all queries fail, for all tenants, and so do about %.0f %% of the adds", max(streams, 1))
+		return fmt.Sprintf("all queries fail, for all tenants, and so do about %.0f %% of the writes", max(streams, 1))
 	case tenants > 0:
 		return fmt.Sprintf("the queries of about %.0f %% of the tenants fail", max(tenants, 1))
 	}
@@ -54,7 +54,7 @@ func offerPartial(m *clusterv1.RangeMap, lost ...uint64) string {
 	if streams, tenants := shares(m, lost); streams == 0 || tenants > wholeShare || cluster.GetSettings().GetPartialQueries() {
 		return ""
 	}
-	return "; to let queries go on meanwhile, without the newest profiles of the lost shards: skerry settings set partial-queries=on"
+	return "; to let queries go on meanwhile, without the newest profiles of the unavailable shards: skerry settings set partial-queries=on"
 }
 
 // tenantsOf names some tenants of the given unavailable groups. The names come from failed calls and waiting transfers, as the groups cannot be asked.

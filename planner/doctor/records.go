@@ -53,6 +53,6 @@ func (d *diagnosis) records() {
 			"the bucket has the record "+id+", but the index still has data that this deletion covers",
 			"queries find deleted data; a rebuild of a new cluster would delete it",
 			"check the nodes' -storage settings, because the record may be another installation's; to keep the data, as after "+
-				"a trial before a switch, run "+shell.Command("rebuild -leave-out ?", id)+"; to delete it, run "+DeleteUntil(deletion))
+				"a trial before a migration, run "+shell.Command("rebuild -leave-out ?", id)+"; to delete it, run "+DeleteUntil(deletion))
 	}
 }

@@ -40,7 +40,7 @@ func (s Survey) results() (r results) {
 func (r results) describe() (counts, failing string) {
 	var parts, kinds []string
 	for i, t := range []tally{r.adds, r.queries, r.polls} {
-		kind := []string{"adds", "queries", "polls of workers"}[i]
+		kind := []string{"writes", "queries", "polls of workers"}[i]
 		if t.calls > 0 {
 			parts = append(parts, fmt.Sprintf("%d of %d %s", t.failed, t.calls, kind))
 		}
@@ -107,9 +107,9 @@ func (s Survey) addOutage(v *Verdict, lost []uint64) {
 		v.Effect += "; besides, " + failingText(failing)
 	case streams > 0:
 	case slices.ContainsFunc(s.Findings(), func(f *nodev1.Finding) bool { return f.GetCode() == "outbox-full" }):
-		v.Effect += "; adds still work, but compaction has stopped for all tenants of the streams with a full outbox"
+		v.Effect += "; writes still work, but compaction has stopped for all tenants of the streams with a full outbox"
 	default:
-		v.Effect += "; other tenants and all adds are not affected"
+		v.Effect += "; other tenants and all writes are not affected"
 	}
 }
 

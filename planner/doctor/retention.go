@@ -31,7 +31,7 @@ func (d *diagnosis) retention() {
 		d.overdue(n.ID, r)
 		for _, tenant := range slices.Sorted(maps.Keys(r.GetOverLimit())) {
 			d.find(warning, "size-limit-exceeded", fmt.Sprintf("tenant %q", tenant), r.OverLimit[tenant],
-				"the tenant can take more of the bucket than its limit; its adds are still accepted",
+				"the tenant can take more of the bucket than its limit; its writes are still accepted",
 				"if the limit waits for compaction, add workers; otherwise raise the limit, or make the tenant send less; "+
 					"to put it into one group: "+
 					shell.Command("tenants isolate -dry-run", tenant))

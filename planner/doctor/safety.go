@@ -21,7 +21,7 @@ func (d *diagnosis) backups() {
 	const consequence = "if disks are lost, a rebuild must read more objects, and tenant deletions made since the last backup are lost"
 	if cluster.MayBeCopy() {
 		d.find(info, "backup-waits", "cluster", "this cluster was restored from a backup or a snapshot, and may be a test copy of a cluster that still uses "+place,
-			"no scheduled backups are made", "nothing: scheduled backups start once the index has caught up with the bucket")
+			"no scheduled backups are made", "nothing: scheduled backups start once the index has been reconciled with the bucket")
 		return
 	}
 	d.backupFolders()

@@ -70,17 +70,17 @@ func (s Survey) Verdict() Verdict {
 		unrelated = !vague && !hasCode(findings, "disk-full", "no-quorum")
 	}
 	if nodes := s.nodesVerdict(); nodes.Cause != "" && !unrelated {
-		nodes.Level, nodes.Effect = Warning, "queries and adds still work, with less redundancy"
+		nodes.Level, nodes.Effect = Warning, "queries and writes still work, with less redundancy"
 		if v.Level == Critical {
 			nodes.Level = Critical
 		}
 		switch {
 		case slices.ContainsFunc(findings, isFailing):
-			nodes.Effect = "some queries or adds have failed in the last seconds"
+			nodes.Effect = "some queries or writes have failed in the last seconds"
 		case slices.Contains(lost, clusterv1.DirectoryGroup):
-			nodes.Effect = "queries and adds still work, but nothing is repaired or changed"
+			nodes.Effect = "queries and writes still work, but nothing is repaired or changed"
 		case v.Code == "no-quorum" || v.Code == "no-leader": // A leader takes a moment to notice a lost quorum.
-			nodes.Effect = "some groups are losing their majority"
+			nodes.Effect = "some groups are losing their quorum"
 		}
 		v = nodes
 	}
@@ -120,7 +120,7 @@ func verdictOf(f *nodev1.Finding) Verdict {
 		v.Cause = "object " + v.Cause
 	}
 	if v.Code == "compaction-late" {
-		v.Cause, v.Effect = "compaction is late: no compaction-worker takes the jobs, or the workers are too slow", "queries and adds still work, but "+v.Effect
+		v.Cause, v.Effect = "compaction is late: no compaction-worker takes the jobs, or the workers are too slow", "queries and writes still work, but "+v.Effect
 	}
 	return v
 }

@@ -53,21 +53,21 @@ func TestVerdict(t *testing.T) {
 		want   string
 	}{
 		"healthy":   {"", failing(time.Second), "good: the cluster is healthy; nothing needs to be done [] []"},
-		"directory": {"a", failing(0), "warning: 1 of 4 nodes is down; queries and adds still work, but nothing is repaired or changed [a at a:1] []"},
-		"streams":   {"bc", failing(0, "p"), "critical: 2 of 4 nodes are down; all queries and adds fail, for all tenants [b at b:1 c at c:1] []"},
+		"directory": {"a", failing(0), "warning: 1 of 4 nodes is down; queries and writes still work, but nothing is repaired or changed [a at a:1] []"},
+		"streams":   {"bc", failing(0, "p"), "critical: 2 of 4 nodes are down; all queries and writes fail, for all tenants [b at b:1 c at c:1] []"},
 		"tenants": {"c", failing(0, byHalf[0], byHalf[1]), "critical: 1 of 4 nodes is down; the queries of about 50 % of the tenants fail; " +
-			"other tenants and all adds are not affected [c at c:1] [" + byHalf[0] + "]"},
+			"other tenants and all writes are not affected [c at c:1] [" + byHalf[0] + "]"},
 		"full outbox": {"c", func(s *Survey) {
 			full := &nodev1.TransferStatusResponse{Full: &nodev1.FullOutboxes{Streams: []uint32{1}}}
 			s.Transfers = &adminv1.TransferStatusResponse{Groups: []*adminv1.GroupTransfers{{GroupId: 2, Status: full}}}
 		}, "critical: 1 of 4 nodes is down; the queries of about 50 % of the tenants fail; " +
-			"adds still work, but compaction has stopped for all tenants of the streams with a full outbox [c at c:1] []"},
-		"only calls fail": {"", failing(time.Minute), "warning: cluster: calls have been failing for 1m00s; the last error was: no; some queries or adds fail [] []"},
+			"writes still work, but compaction has stopped for all tenants of the streams with a full outbox [c at c:1] []"},
+		"only calls fail": {"", failing(time.Minute), "warning: cluster: calls have been failing for 1m00s; the last error was: no; some queries or writes fail [] []"},
 		"an old warning": {"", func(s *Survey) {
 			failing(time.Minute)(s)
 			s.Compaction.Groups = []*adminv1.GroupCompaction{{Status: &nodev1.CompactionStatusResponse{Paused: true}}}
-		}, "warning: cluster: calls have been failing for 1m00s; the last error was: no; some queries or adds fail [] []"},
-		"directory and calls": {"a", failing(time.Minute), "warning: 1 of 4 nodes is down; some queries or adds have failed in the last seconds [a at a:1] []"},
+		}, "warning: cluster: calls have been failing for 1m00s; the last error was: no; some queries or writes fail [] []"},
+		"directory and calls": {"a", failing(time.Minute), "warning: 1 of 4 nodes is down; some queries or writes have failed in the last seconds [a at a:1] []"},
 		"an election":         {"", func(s *Survey) { s.Status.Nodes[1].Replicas, s.Status.ServingGroups = nil, []uint64{3, 4} }, "unknown: not all groups respond; the probe of group 2 has failed, so calls may fail [] []"},
 		"no response":         {"", func(s *Survey) { s.Compaction = nil }, "unknown: not all groups respond; their calls may fail [] []"},
 	} {
@@ -88,13 +88,13 @@ func TestVerdictRestsOnResults(t *testing.T) {
 		adds, queries *nodev1.CallCount
 		want          string
 	}{
-		{[]uint64{2, 3, 4}, count(15, 0), count(15, 0), "false false: queries and adds still work, with less redundancy; "},
-		{[]uint64{2, 3, 4}, count(15, 4), nil, "true false: some adds fail; 4 of 15 adds failed in the last 7s"},
+		{[]uint64{2, 3, 4}, count(15, 0), count(15, 0), "false false: queries and writes still work, with less redundancy; "},
+		{[]uint64{2, 3, 4}, count(15, 4), nil, "true false: some writes fail; 4 of 15 writes failed in the last 7s"},
 		{[]uint64{2, 4}, nil, nil, "false false: the probe of group 3 has failed, so calls may fail; no call was counted"},
-		{nil, nil, nil, "true true: all queries and adds fail, for all tenants; no call was counted; the probe of group 2 failed"},
-		{nil, count(3, 3), count(2, 2), "true true: all queries and adds fail, for all tenants; 3 of 3 adds, 2 of 2 queries failed in"},
+		{nil, nil, nil, "true true: all queries and writes fail, for all tenants; no call was counted; the probe of group 2 failed"},
+		{nil, count(3, 3), count(2, 2), "true true: all queries and writes fail, for all tenants; 3 of 3 writes, 2 of 2 queries failed in"},
 		{nil, count(9, 0), count(2, 0), "false false: no counted call has failed yet; while there is no response from group 2, all"},
-		{nil, count(3, 3), count(2, 0), "true false: some adds fail; while there is no response from group 2, all"},
+		{nil, count(3, 3), count(2, 0), "true false: some writes fail; while there is no response from group 2, all"},
 	} {
 		s := surveyOf("b")
 		s.Status.ServingGroups = c.serving
@@ -158,12 +158,12 @@ func TestVerdictOffersPartialQueries(t *testing.T) {
 		on, offers bool
 		effect     string
 	}{
-		{"b", clusterv1.TwelfthFormat, false, true, "all queries and adds fail"},
-		{"b", clusterv1.EleventhFormat, false, false, "all queries and adds fail"},
-		{"ab", clusterv1.TwelfthFormat, false, false, "all queries and adds fail"},
-		{"bcd", clusterv1.TwelfthFormat, true, false, "all queries and adds fail"},
-		{"c", clusterv1.TwelfthFormat, false, false, "other tenants and all adds are not affected"},
-		{"b", clusterv1.TwelfthFormat, true, false, "100 % of the adds fail, and queries leave out"},
+		{"b", clusterv1.TwelfthFormat, false, true, "all queries and writes fail"},
+		{"b", clusterv1.EleventhFormat, false, false, "all queries and writes fail"},
+		{"ab", clusterv1.TwelfthFormat, false, false, "all queries and writes fail"},
+		{"bcd", clusterv1.TwelfthFormat, true, false, "all queries and writes fail"},
+		{"c", clusterv1.TwelfthFormat, false, false, "other tenants and all writes are not affected"},
+		{"b", clusterv1.TwelfthFormat, true, false, "100 % of the writes fail, and queries leave out"},
 		{"bc", clusterv1.TwelfthFormat, true, false, "before the outage; the queries of about 50 % of the tenants fail"},
 	} {
 		s := surveyOf(c.down)

@@ -55,7 +55,7 @@ func WithoutDirectory(m *clusterv1.Map, statuses []*adminv1.NodeStatus, reason s
 		case id == clusterv1.DirectoryGroup:
 			f := directoryFinding(m, alive, full, reason)
 			if signs.led[id] && hasCode(silent, "node-unreachable") {
-				f.Command = "the directory has a quorum: " + openNodePort
+				f.Command = "the directory group has a quorum: " + openNodePort
 			}
 			findings = append(findings, f)
 		case !led[id]:
@@ -108,7 +108,7 @@ func directoryFinding(m *clusterv1.Map, alive, full map[string]bool, reason stri
 	return &nodev1.Finding{
 		Severity: critical, Code: "directory-unavailable", Subject: fmt.Sprintf("group %d", clusterv1.DirectoryGroup),
 		Cause: fmt.Sprintf("the directory's leader does not answer (%s); %d of the directory's %d nodes answer", reason, up, len(group.GetReplicas())),
-		Consequence: fmt.Sprintf("groups that have a majority keep serving with the current cluster map, version %d; "+
+		Consequence: fmt.Sprintf("groups that have a quorum keep serving with the current cluster map, version %d; "+
 			"nodes, groups and ranges cannot change, and lost replicas are not rebuilt", m.Version()),
 		Command: remedy,
 	}

@@ -221,7 +221,7 @@ func (w *world) mayLead(g *group, r *replica) bool {
 // copies its data to new replicas and to other groups.
 func (r *replica) noLeader() string {
 	if r.report.GetFailure() != nil {
-		return fmt.Sprintf("the data of replica %d is damaged", r.id)
+		return fmt.Sprintf("the data of replica %d is corrupt", r.id)
 	}
 	return r.node.noLeader()
 }

@@ -34,7 +34,7 @@ const (
 )
 
 // errDamaged is wrapped by errors that report a missing or modified part of a backup.
-var errDamaged = errors.New("the backup is damaged")
+var errDamaged = errors.New("the backup is corrupt")
 
 // Store is a folder or bucket that holds the backups of any number of clusters:
 //

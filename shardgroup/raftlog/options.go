@@ -100,7 +100,7 @@ func (e *events) compacted(info pebble.CompactionInfo) {
 
 func (e *events) corrupted(info pebble.DataCorruptionInfo) {
 	e.damage.Found(info)
-	e.log.Error("a file of the Raft log is damaged", zap.String("path", info.Path), zap.Error(info.Details))
+	e.log.Error("a file of the Raft log is corrupt", zap.String("path", info.Path), zap.Error(info.Details))
 }
 
 func (e *events) stalled(info pebble.WriteStallBeginInfo) {

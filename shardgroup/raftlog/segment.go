@@ -35,7 +35,7 @@ var (
 	castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 	// ErrDamaged is wrapped by errors about a journal that does not hold what was written.
-	ErrDamaged = errors.New("the Raft log is damaged")
+	ErrDamaged = errors.New("the Raft log is corrupt")
 )
 
 func checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }

@@ -82,7 +82,7 @@ func (d *decompressor) decompress(payload []byte, bytesMax int) ([]byte, error) 
 		return nil, fmt.Errorf("%w: it cannot be decompressed: %v", ErrFrame, err)
 	}
 	if d.blocks.Len() > 0 || crc32.Checksum(d.original.Bytes(), castagnoli) != binary.BigEndian.Uint32(payload) {
-		return nil, fmt.Errorf("%w: it is damaged after decompression", ErrFrame)
+		return nil, fmt.Errorf("%w: it is corrupt after decompression", ErrFrame)
 	}
 	return d.original.Bytes(), nil
 }

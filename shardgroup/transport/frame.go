@@ -82,7 +82,7 @@ func parseHeader(from []byte, only method) (header, error) {
 		return header{}, fmt.Errorf("%w: it starts with the unexpected bytes %x", ErrFrame, from[:4])
 	}
 	if crc32.Checksum(from[:12], castagnoli) != binary.BigEndian.Uint32(from[12:]) {
-		return header{}, fmt.Errorf("%w: its header is damaged", ErrFrame)
+		return header{}, fmt.Errorf("%w: its header is corrupt", ErrFrame)
 	}
 	h := header{method: method(from[2]), crc: binary.BigEndian.Uint32(from[8:]), compressed: from[3] == 1}
 	switch length := binary.BigEndian.Uint32(from[4:]); {
@@ -151,7 +151,7 @@ func (r *frameReader) next() (header, []byte, error) {
 	}
 	r.buffer = payload
 	if crc32.Checksum(payload, castagnoli) != h.crc {
-		return header{}, nil, fmt.Errorf("%w: its payload is damaged", ErrFrame)
+		return header{}, nil, fmt.Errorf("%w: its payload is corrupt", ErrFrame)
 	}
 	if h.compressed {
 		payload, err = r.decompressor.decompress(payload, h.method.payloadBytesMax())

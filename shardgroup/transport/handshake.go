@@ -127,7 +127,7 @@ func readHello(from io.Reader) (hello, error) {
 	}
 	h.address, h.compresses = strings.CutSuffix(string(tail[:length]), compressionOffer)
 	if crc32.Checksum(append(content, tail[:length]...), castagnoli) != binary.BigEndian.Uint32(tail[length:]) {
-		return hello{}, fmt.Errorf("%w: the caller's hello message is damaged", ErrStranger)
+		return hello{}, fmt.Errorf("%w: the caller's hello message is corrupt", ErrStranger)
 	}
 	if h.kind != messageKind && h.kind != snapshotKind {
 		return hello{}, fmt.Errorf("%w: the caller's connection kind (%d) is unknown", ErrStranger, h.kind)
@@ -166,7 +166,7 @@ func readAnswer(from io.Reader, deployment uint64) (compressed bool, err error) 
 		return false, err
 	}
 	if crc32.Checksum(content[:answerBytes-4], castagnoli) != binary.BigEndian.Uint32(rest[10:]) {
-		return false, fmt.Errorf("%w: the other side's handshake response is damaged", ErrStranger)
+		return false, fmt.Errorf("%w: the other side's handshake response is corrupt", ErrStranger)
 	}
 	theirs := binary.BigEndian.Uint64(rest[2:])
 	switch v := verdict(binary.BigEndian.Uint16(rest)); {

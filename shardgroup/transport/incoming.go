@@ -28,7 +28,7 @@ func (t *Transport) serve(raw net.Conn) {
 	case t.ctx.Err() != nil:
 	case errors.Is(err, ErrFrame):
 		t.metrics.badFrames.Inc()
-		log.Error("closed a Raft connection after a damaged or unexpected frame; Raft will resend the messages", zap.Error(err))
+		log.Error("closed a Raft connection after a corrupt or unexpected frame; Raft will resend the messages", zap.Error(err))
 	default:
 		log.Debug("a Raft connection ended", zap.Error(err))
 	}

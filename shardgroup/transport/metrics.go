@@ -37,7 +37,7 @@ func newMetrics() *metrics {
 			"Incoming connections refused: too many (limit), TLS failed (tls), not of this cluster (cluster), another version (version), "+
 				"not a Raft peer, or no hello message in time (hello).", "reason"),
 		badFrames: set.Counter("skerry_raft_transport_bad_frames_total",
-			"Incoming connections closed because of a frame that was damaged, too large or unexpected. If it grows, check the network."),
+			"Incoming connections closed because of a frame that was corrupt, too large or unexpected. If it grows, check the network."),
 		repeats: set.Counter("skerry_raft_transport_repeats_dropped_total",
 			"Large messages dropped as duplicates of a message just sent to the same replica."),
 		reconnects: set.Counter("skerry_raft_transport_reconnects_total", "Closed connections that were re-established to send a message."),

@@ -255,7 +255,7 @@ func TestBadFrames(t *testing.T) {
 				t.Fatal(err)
 			}
 			demandClosed(t, conn)
-			b.logged(t, "damaged or unexpected frame")
+			b.logged(t, "corrupt or unexpected frame")
 			if got := b.value(t, "bad_frames_total"); got != 1 {
 				t.Errorf("counted %v", got)
 			}

@@ -29,7 +29,7 @@ func (e *Engine) CheckFiles(ctx context.Context, report func(error)) error {
 			}
 			path := e.fs.PathJoin(e.dir.join(dirData), table.BackingSSTNum.String()+".sst")
 			if err := store.checkTable(ctx, path, options.MakeReaderOptions()); err != nil {
-				report(fmt.Errorf("the file %s is damaged: %w", path, err))
+				report(fmt.Errorf("the file %s is corrupt: %w", path, err))
 			}
 		}
 	}

@@ -30,11 +30,11 @@ func OpenFolder(root string) (*Folder, error) { return openFolder(root, syncDire
 func openFolder(root string, sync func(string) error) (*Folder, error) {
 	absolute, err := filepath.Abs(root)
 	if err != nil {
-		return nil, fmt.Errorf("object folder: %w", err)
+		return nil, fmt.Errorf("object directory: %w", err)
 	}
 	folder := &Folder{root: absolute, sync: sync}
 	if err := folder.makeRoot(); err != nil {
-		return nil, fmt.Errorf("object folder: %w", err)
+		return nil, fmt.Errorf("object directory: %w", err)
 	}
 	if err := folder.present(); err != nil {
 		return nil, err
@@ -50,18 +50,18 @@ func openFolder(root string, sync func(string) error) (*Folder, error) {
 func existingFolder(root string) (*Folder, error) {
 	absolute, err := filepath.Abs(root)
 	if err != nil {
-		return nil, fmt.Errorf("object folder: %w", err)
+		return nil, fmt.Errorf("object directory: %w", err)
 	}
 	info, err := os.Stat(absolute)
 	if err == nil && !info.IsDir() {
 		err = fmt.Errorf("%s is not a directory", absolute)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("object folder: %w", err)
+		return nil, fmt.Errorf("object directory: %w", err)
 	}
 	// A read-only caller expects data, so an empty folder most likely means that the volume is not mounted.
 	if holds, err := os.ReadDir(absolute); err != nil || len(holds) == 0 {
-		return nil, errors.Join(fmt.Errorf("the object folder %s is empty: is it mounted?", absolute), err)
+		return nil, errors.Join(fmt.Errorf("the object directory %s is empty: is it mounted?", absolute), err)
 	}
 	folder := &Folder{root: absolute, sync: syncDirectory}
 	return folder, folder.present()
@@ -180,7 +180,7 @@ func missing(err error) bool {
 func (f *Folder) present() error {
 	info, err := os.Stat(f.root)
 	if err != nil || !info.IsDir() {
-		return fmt.Errorf("the object folder %s is missing: is it mounted?", f.root)
+		return fmt.Errorf("the object directory %s is missing: is it mounted?", f.root)
 	}
 	before := f.known.Load()
 	if before != nil && os.SameFile(*before, info) {
@@ -192,7 +192,7 @@ func (f *Folder) present() error {
 			return err
 		}
 		if len(holds) == 0 {
-			return fmt.Errorf("the object folder %s was replaced by an empty directory: is it mounted? If the folder should be empty, restart the process",
+			return fmt.Errorf("the object directory %s was replaced by an empty directory: is it mounted? If the folder should be empty, restart the process",
 				f.root)
 		}
 	}

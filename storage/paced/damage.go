@@ -60,5 +60,5 @@ func (d *Damage) Check(files vfs.FS) (blocksWrites bool, err error) {
 	if _, err := files.Stat(path); errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
-	return blocksWrites, fmt.Errorf("the file %s is damaged", path)
+	return blocksWrites, fmt.Errorf("the file %s is corrupt", path)
 }

@@ -56,7 +56,7 @@ func TestScaleOutAndIn(t *testing.T) {
 		// The clients put load on only a few of the shards. With automatic rebalancing off, the cluster evens out the number of
 		// replicas on each node, instead of their load.
 		skerry("settings set rebalance=off", 0, "")
-		rebalance("-streams.groups 2", `to be created: groups 6, 7, 8, 9\s+the number of groups with streams changes from 1 to 2`)
+		rebalance("-streams.groups 2", `to be created: groups 6, 7, 8, 9\s+the number of stream groups changes from 1 to 2`)
 		wantLayout(t, c, 6, 8, 2)
 
 		for _, n := range spares {
@@ -71,7 +71,7 @@ func TestScaleOutAndIn(t *testing.T) {
 			})
 		}
 		// The data format is too old for the setting stream-groups, so the operator's number has ended with the nodes' leaving.
-		rebalance("", `to be removed: groups 6, 7, 8, 9\s+the number of groups with streams changes from 2 to 1`)
+		rebalance("", `to be removed: groups 6, 7, 8, 9\s+the number of stream groups changes from 2 to 1`)
 		wantLayout(t, c, 3, 4, 1)
 	})
 	skerry("bench query -kind tenant-24h -duration 200ms -callers 1 -data "+loaded, 0, "") // bench query checks the responses

@@ -13,7 +13,7 @@ import (
 // help holds the description of each command.
 var help = map[Command]string{
 	CommandServe: `Run everything in one process: a node with all groups, and a router. An empty
-data folder becomes a new cluster of one node, which others can join later:
+data directory becomes a new cluster of one node, which others can join later:
 start them with skerry node -join HOST:PORT, and give this process's -node.address.
 `,
 	CommandNode: `Run a node of a cluster. With -grpc.address it serves the public API, too. It

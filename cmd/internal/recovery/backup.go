@@ -122,7 +122,7 @@ func lacks(b backup.Backup, node StoppedNode, damaged map[uint64]bool) (notes []
 	for _, id := range slices.Sorted(maps.Keys(absent)) {
 		why := "the node had not flushed any of its data to disk"
 		if damaged[id] {
-			why = "its data is damaged"
+			why = "its data is corrupt"
 		} else if groups[id].ReplicaOn(node.ID()) == nil {
 			why = "the group has no replica on this node"
 		}
@@ -143,7 +143,7 @@ func lacks(b backup.Backup, node StoppedNode, damaged map[uint64]bool) (notes []
 		notes = append(notes, "the backup lacks the writes that the cluster accepted without this node")
 	}
 	if len(notes) > 0 {
-		notes = append(notes, "after a restore, the missing blocks are added again when the index catches up with the bucket")
+		notes = append(notes, "after a restore, the missing blocks are added again when the index is reconciled with the bucket")
 	}
 	return notes
 }

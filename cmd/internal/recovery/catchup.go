@@ -132,7 +132,7 @@ func (i *clusterIndex) withdrawRemovals(ctx context.Context, held *rebuild.Tombs
 func (i *clusterIndex) checkWhole(ctx context.Context, options *rebuild.Options) error {
 	m, err := i.operator.judgedMap(ctx)
 	if err == nil && m.GetCluster().GetRestoration().Open() {
-		return errors.New("the cluster was restored or rolled back, and has not caught up with the bucket: run skerry rebuild first")
+		return errors.New("the cluster was restored or rolled back, and has not been reconciled with the bucket: run skerry rebuild first")
 	}
 	options.MayChange = i.unchanged(m)
 	return err
@@ -210,7 +210,7 @@ func (i *clusterIndex) checkNoRestore(ctx context.Context, noAccess error) error
 		return err
 	}
 	if i.conn.incomplete.Load() {
-		return fmt.Errorf("the cluster was restored, and catching up with the bucket needs the admin API; nothing was changed: %w", noAccess)
+		return fmt.Errorf("the cluster was restored, and reconciling with the bucket needs the admin API; nothing was changed: %w", noAccess)
 	}
 	return nil
 }

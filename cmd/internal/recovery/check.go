@@ -24,7 +24,7 @@ var remedies = map[rebuild.Verdict]string{
 		"skerry rebuild, or delete it from the bucket",
 	rebuild.Unreadable: "see WHY; make the object readable, for example by restoring it from its archive, and run skerry rebuild; " +
 		"or delete it if the index does not list it and its data is not needed",
-	rebuild.Resized: "check the -storage settings, and that no copy of the bucket is under way; if the object is really damaged, " +
+	rebuild.Resized: "check the -storage settings, and that no copy of the bucket is under way; if the object is really corrupt, " +
 		"put a good copy back, or remove the block: skerry block remove -delete-object -dry-run OBJECT",
 	rebuild.Absent: "check that the -storage settings, with the prefix, are Pyroscope's, and that the bucket is mounted and " +
 		"completely copied; if the objects are really lost, put copies back, or remove the blocks: skerry check objects -drop-absent -dry-run",

@@ -205,7 +205,7 @@ func restoredText(b backup.Backup) string {
 	// The catch-up ignores -since, which only bounds a later repeat of the command.
 	since := time.Unix(0, b.Restoration(nil, "").GetTakenAt()).UTC().Format(time.RFC3339)
 	return fmt.Sprintf(`%s
-Results are incomplete, and compaction is paused, until the index has caught up with the bucket. The next command does
+Results are incomplete, and compaction is paused, until the index has been reconciled with the bucket. The next command does
 that, and makes this cluster the bucket's owner: do not run it if this cluster is a copy of one that is still in use.
 FILE has the nodes' storage settings:
 

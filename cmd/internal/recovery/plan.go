@@ -97,8 +97,8 @@ func checkBegun(cluster string, layout *clusterv1.RangeMap, nodes, rest []greete
 		}
 		for _, n := range known {
 			if n.GetApiAddress() == node.hello.GetNode().GetApiAddress() && node.hello.GetClusterId() == "" {
-				return fmt.Errorf("%s is node %s now, but cluster %s %s node %s at that address: the node's data folder was lost or replaced; "+
-					"start the node with the original folder, or let it join as a new node with -join",
+				return fmt.Errorf("%s is node %s now, but cluster %s %s node %s at that address: the node's data directory was lost or replaced; "+
+					"start the node with the original directory, or let it join as a new node with -join",
 					node.address, node.id(), cluster, what, n.GetNodeId())
 			}
 		}
@@ -156,7 +156,7 @@ func checkNodes(nodes []greeted) error {
 				node.address, record.GetVersion())
 		}
 		if before, twice := ids[record.GetNodeId()]; twice {
-			return fmt.Errorf("%s and %s are the same node %s: each node needs a data folder of its own, not a copy of another node's", before,
+			return fmt.Errorf("%s and %s are the same node %s: each node needs a data directory of its own, not a copy of another node's", before,
 				node.address, record.GetNodeId())
 		}
 		if before, twice := rafts[record.GetRaftAddress()]; twice {

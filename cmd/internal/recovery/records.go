@@ -50,7 +50,7 @@ func readRecords(ctx context.Context, bucket objects.Bucket, leaveOut []string) 
 		case record.LeftOut != "", slices.Contains(leaveOut, id):
 			leave[id] = record
 		case record.Damage != nil:
-			return nil, nil, fmt.Errorf("the record %q is damaged: %w; put a good copy back, or run the restore or skerry rebuild "+
+			return nil, nil, fmt.Errorf("the record %q is corrupt: %w; put a good copy back, or run the restore or skerry rebuild "+
 				"with -leave-out %q, which may bring deleted data back", backup.RecordName(id), record.Damage, id)
 		default:
 			apply[id] = record

@@ -55,7 +55,7 @@ func (r *recovery) save(ctx context.Context, m *clusterv1.RangeMap, options back
 	steps []string) (b backup.Backup, err error) {
 	cut, err := backup.NewCut(ctx, options.Reach, m, options.Lost)
 	if err != nil {
-		return b, fmt.Errorf("%w; groups without a majority must be recovered together; nothing was changed", err)
+		return b, fmt.Errorf("%w; groups without a quorum must be recovered together; nothing was changed", err)
 	}
 	cut.Close()
 	for node, why := range cut.Unread {
@@ -211,7 +211,7 @@ func (r *recovery) fill(ctx context.Context, o operator, b backup.Backup) error 
 	m, err := o.Map(ctx)
 	restored := m.GetCluster().GetRestoration()
 	if restored.GetBackupId() != b.GetId() {
-		err = cmp.Or(err, errors.New("the directory does not answer"))
+		err = cmp.Or(err, errors.New("the directory group does not answer"))
 	}
 	if err == nil {
 		// Pause compaction in the groups that were not restored, so that skerry rebuild can still recognise their blocks. Failing to

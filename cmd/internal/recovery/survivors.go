@@ -242,7 +242,7 @@ func (r *recovery) lastMap(ctx context.Context, left map[string]*survivor) (*clu
 		return left[v.GetNodeId()] == nil || directoryStopped(ctx, left[v.GetNodeId()])
 	})
 	if 2*len(there) > len(voters) {
-		return nil, fmt.Errorf("the directory has a majority, %d of %d voters answer: see skerry doctor; to recover a data group that has no majority: "+
+		return nil, fmt.Errorf("the directory group has a quorum, %d of %d voters answer: see skerry doctor; to recover a data group that has no quorum: "+
 			"skerry recover GROUP", len(there), len(voters))
 	}
 	return m.Proto(), nil

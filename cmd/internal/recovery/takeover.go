@@ -60,7 +60,7 @@ func (t *TakeOver) checkAccess(ctx context.Context, c *Client) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("-take-over would not be able to catch up with the bucket "+
+	return fmt.Errorf("-take-over would not be able to reconcile with the bucket "+
 		"(the caller needs the role operate, and the nodes must run this release): %w", err)
 }
 

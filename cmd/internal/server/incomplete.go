@@ -27,7 +27,7 @@ func (s *server) markIncomplete(ctx context.Context, request any, _ *grpc.UnaryS
 // describeIndex registers the metric skerry_index_incomplete. The router must exist.
 func (s *server) describeIndex() {
 	s.gaugeFunc("skerry_index_incomplete",
-		"1 after a restore or recovery, until the index has caught up with the bucket. Query results are incomplete meanwhile.",
+		"1 after a restore or recovery, until the index has been reconciled with the bucket. Query results are incomplete meanwhile.",
 		func() float64 {
 			if s.incomplete() {
 				return 1

@@ -23,7 +23,7 @@ func (s *server) openObjects() error {
 		return nil
 	}
 	if s.settings.Command == config.CommandNode && !s.settings.ObjectsChosen() {
-		s.log.Warn("objects are stored in a local folder, which other nodes cannot access: for a cluster, set -storage.backend s3, gcs, azure, "+
+		s.log.Warn("objects are stored in a local directory, which other nodes cannot access: for a cluster, set -storage.backend s3, gcs, azure, "+
 			"swift or cos, or -storage.filesystem.dir to a folder that all nodes share",
 			zap.Stringer("objects", bucket))
 	}

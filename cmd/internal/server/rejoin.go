@@ -37,7 +37,7 @@ func rejoins(settings config.Server, refusal error, now time.Time, log *zap.Logg
 	if err != nil {
 		return false, err
 	}
-	log.Info("this node was removed: its data is set aside, and it joins as a new node. Delete the set-aside folder when you no longer need it",
+	log.Info("this node was removed: its data is set aside, and it joins as a new node. Delete the set-aside directory when you no longer need it",
 		zap.Time("removed", at), zap.String("folder", aside))
 	return true, nil
 }

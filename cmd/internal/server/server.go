@@ -117,7 +117,7 @@ func Run(ctx context.Context, settings config.Server, commands shell.Catalog, st
 		if fault != nil {
 			return fault
 		}
-		log.Warn("this node's data is set aside, and the node waits for a new cluster. Delete the set-aside folder once the new cluster works",
+		log.Warn("this node's data is set aside, and the node waits for a new cluster. Delete the set-aside directory once the new cluster works",
 			zap.String("cause", err.Error()), zap.String("folder", aside))
 		return Run(ctx, settings, commands, stdout, log)
 	}

@@ -160,7 +160,7 @@ func TestDamagedRecordIsNotTakenAsEmpty(t *testing.T) {
 		s.loseAll()
 		for _, content := range []string{"", "{}", "null", string(good[:40]), strings.Replace(string(good), `"until": 1`, `"until": 2`, 1)} {
 			s.must(s.objects.Put(s.life, backup.RecordName(id), []byte(content)))
-			s.wantError(s.repeatRestore(b, recovery.TakeOver{}), "is damaged")
+			s.wantError(s.repeatRestore(b, recovery.TakeOver{}), "is corrupt")
 		}
 		s.must(s.repeatRestore(b, leavingOut(id)))
 		s.wantCopies("with -leave-out", 1, data...)

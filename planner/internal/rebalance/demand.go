@@ -69,7 +69,7 @@ func (c Cluster) demandOf(ofStreams, ofTenants []*atom) (d demand, crowded strin
 		}
 		d.cores += slowness * a.load.WriteProcessors()
 		if writing := slowness * load.writes; cpu != nil && writing > crowdedShare*cpu.GetCores() {
-			crowded = fmt.Sprintf("adds and compaction take %.2f of the %.2f cores of node %s, which leads a group with streams",
+			crowded = fmt.Sprintf("writes and compaction take %.2f of the %.2f cores of node %s, which leads a stream group",
 				writing, cpu.GetCores(), leader)
 		}
 	}

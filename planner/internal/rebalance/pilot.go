@@ -285,7 +285,7 @@ func (p *Pilot) findings(c Cluster, waits string) (all []*nodev1.Finding) {
 				p.plan.Before.Load, p.plan.After.Load, p.plan.Before.Size, p.plan.After.Size), command("skerry rebalance plan, then skerry rebalance start"))
 	case p.knows(c) && !c.Rebalance.Open() && p.plan.count.spare != "":
 		find(info, "groups-mismatch-nodes", "cluster", p.plan.count.spare,
-			"each group with streams makes all queries dearer, and its loss stops them",
+			"each stream group makes all queries dearer, and its loss stops them",
 			fmt.Sprintf("skerry rebalance start -wait; or, to keep the number: skerry rebalance start -streams.groups %d", p.plan.count.have))
 	}
 	return all

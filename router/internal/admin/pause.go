@@ -50,7 +50,7 @@ func (s *Service) controlCluster(
 		doubt := "groups are being created or replaced: repeat the command; if that lasts, see skerry groups and skerry doctor"
 		switch m, err = s.latestMap(ctx); {
 		case err != nil:
-			doubt = "the directory cannot confirm that these are all groups: " + status.Convert(err).Message()
+			doubt = "the directory group cannot confirm that these are all groups: " + status.Convert(err).Message()
 		case len(m.GetGroups()) == 1+len(called) && slices.Equal(formedGroups(m), called) && proto.Equal(m.GetCluster().GetRestoration(), restoration):
 			return response, nil
 		case time.Now().Before(deadline) && waits.Retry(ctx) == nil:

@@ -42,7 +42,7 @@ type LostError struct {
 }
 
 func (e *LostError) Error() string {
-	return fmt.Sprintf("group %d is lost: no replica that this router reaches has known a leader for %s; see: skerry doctor",
+	return fmt.Sprintf("group %d has no quorum: no replica that this router reaches has known a leader for %s; see: skerry doctor",
 		e.Group, time.Since(e.Since).Round(time.Second))
 }
 
@@ -106,7 +106,7 @@ func (r *replicas) reviewSilent() bool {
 		if !s.lost && time.Since(s.since) >= lostAfter {
 			r.silent[id] = silence{since: s.since, lost: true}
 			r.lostGroups.Add(1)
-			r.log.Warn("a group is lost, so calls that need it fail at once", zap.Uint64("group", id))
+			r.log.Warn("a group has no quorum, so calls that need it fail at once", zap.Uint64("group", id))
 		}
 		for _, replica := range askable(m.Group(id)) {
 			r.learn(m, replica.GetNodeId())
@@ -132,7 +132,7 @@ func (r *replicas) startSilence(group uint64) {
 func (r *replicas) endSilence(group uint64) {
 	if s := r.silent[group]; s.lost {
 		r.lostGroups.Add(-1)
-		r.log.Info("a lost group is back, or has left the map", zap.Uint64("group", group),
+		r.log.Info("a group has a quorum again, or has left the map", zap.Uint64("group", group),
 			zap.Duration("after", time.Since(s.since)))
 	}
 	delete(r.silent, group)

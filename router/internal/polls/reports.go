@@ -173,7 +173,7 @@ func (p *poll) dropResults(r *reports, spans []fanout.Span, group uint64) {
 	}
 	if n := p.dropped - dropped; n > 0 {
 		p.metrics.updates.WithLabelValues("dropped").Add(float64(n))
-		p.log.Warn("dropping compaction results for a lost group; their jobs run again when it is back",
+		p.log.Warn("dropping compaction results for a group without quorum; their jobs run again when it is back",
 			zap.Uint64("group", group), zap.Int("results", n))
 	}
 }

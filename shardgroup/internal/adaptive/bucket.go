@@ -35,7 +35,7 @@ func (m *Manager) read(ctx context.Context, name string, decode func([]byte) err
 	}
 	if err != nil {
 		reset()
-		m.log.Error("adaptive placement: an object in the bucket is damaged and will be replaced", zap.String("object", name), zap.Error(err))
+		m.log.Error("adaptive placement: an object in the bucket is corrupt and will be replaced", zap.String("object", name), zap.Error(err))
 	}
 	return nil
 }

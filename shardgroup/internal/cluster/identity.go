@@ -71,7 +71,7 @@ func LoadIdentity(dir string, fresh Identity) (Identity, error) {
 	// Check the format before the strict decoding, because a newer format may have other fields.
 	var id Identity
 	if err := json.Unmarshal(content, &id); err != nil {
-		return Identity{}, fault.Unidentified(dir, "%s is damaged (%w)", identityFile, err)
+		return Identity{}, fault.Unidentified(dir, "%s is corrupt (%w)", identityFile, err)
 	}
 	if newest := identityFormat(waited, clusterv1.MaxFormat); id.Format > newest {
 		return Identity{}, fmt.Errorf("%w %s: it has format %d, this release knows formats up to %d: run the release that wrote it, or a newer one",
@@ -89,7 +89,7 @@ func LoadIdentity(dir string, fresh Identity) (Identity, error) {
 		err = errors.New("the file lacks a valid format number, cluster id or node id")
 	}
 	if err != nil {
-		return Identity{}, fault.Unidentified(dir, "%s is damaged (%w)", identityFile, err)
+		return Identity{}, fault.Unidentified(dir, "%s is corrupt (%w)", identityFile, err)
 	}
 	return id, nil
 }
@@ -178,7 +178,7 @@ func ReadBoots(dir string) (uint64, error) {
 	}
 	boots, err := strconv.ParseUint(strings.TrimSpace(string(content)), 10, 64)
 	if err != nil {
-		return 0, fault.Unusable(dir, "", "%s is damaged", bootsFile)
+		return 0, fault.Unusable(dir, "", "%s is corrupt", bootsFile)
 	}
 	return boots, nil
 }

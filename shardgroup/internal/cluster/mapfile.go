@@ -26,7 +26,7 @@ func loadMapFile(dir, name string) (*clusterv1.RangeMap, error) {
 	}
 	m := &clusterv1.RangeMap{}
 	if err := m.UnmarshalVT(content); err != nil {
-		return nil, fault.Unusable(dir, "", "%s is damaged", name)
+		return nil, fault.Unusable(dir, "", "%s is corrupt", name)
 	}
 	return m, nil
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
-const staysShared = "the tenant still shares the nodes, and the groups with streams, which hold its newest data and serve each of its queries"
+const staysShared = "the tenant still shares the nodes, and the stream groups, which hold its newest data and serve each of its queries"
 
 // isolate reserves a group for a tenant, and starts a rebalance that moves the tenant there. It does only what the map
 // still lacks, so it can be repeated after any interruption.
@@ -82,7 +82,7 @@ func (o *operating) gather(ctx context.Context, tenant string, target uint64, wh
 		plan.Moves = append(plan.Moves, &clusterv1.PlannedMove{
 			Keyspace: span.Keyspace, Lo: span.Lo, Hi: span.Hi, FromGroup: source, ToGroup: target, Why: fmt.Sprintf("tenant %.64q is %s", tenant, why),
 		})
-		steps = append(steps, fmt.Sprintf("the tenant's blocks move from group %d to group %d, while adds and queries go on", source, target))
+		steps = append(steps, fmt.Sprintf("the tenant's blocks move from group %d to group %d, while writes and queries go on", source, target))
 	}
 	begun, err := o.beginRebalance(ctx, plan)
 	if err == nil {

@@ -99,7 +99,7 @@ func (o *operating) beyondRepair(id uint64) (silent []string, err error) {
 	case o.request.GetForce() && o.halfRestored(id):
 		return nil, nil
 	}
-	return nil, fmt.Errorf("group %d has a majority, %d of %d voters: it needs no recovery; see skerry doctor", id, working, len(group.Voters()))
+	return nil, fmt.Errorf("group %d has a quorum, %d of %d voters: it needs no recovery; see skerry doctor", id, working, len(group.Voters()))
 }
 
 // halfRestored reports whether a group is still being restored. Such a group gets its ranges only in the last step.

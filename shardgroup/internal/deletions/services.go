@@ -17,7 +17,7 @@ import (
 
 // whileMirrored refuses a deletion, because the other metastore would go on serving the data, and would compact it
 // together with newer data.
-const whileMirrored = "a service cannot be deleted while a mirror owns the bucket: finish the switch first"
+const whileMirrored = "a service cannot be deleted while a mirror owns the bucket: finish the migration first"
 
 // DeleteService records the deletion of a service in each of the ranges. It is safe to repeat.
 func (d *Deletions) DeleteService(ctx context.Context, request *nodev1.DeleteServiceRequest) (*nodev1.DeleteServiceResponse, error) {

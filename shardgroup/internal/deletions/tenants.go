@@ -89,7 +89,7 @@ func (d *Deletions) deleteTenant(ctx context.Context, request *nodev1.DeleteTena
 
 // errRestoring refuses a deletion that would change the blocks that a catch-up compares. Routers retry it, because the
 // node's map may be stale.
-var errRestoring = fmt.Errorf("%w: nothing can be deleted until the restore has caught up with the bucket", fault.ErrNotReady)
+var errRestoring = fmt.Errorf("%w: nothing can be deleted until the restore has been reconciled with the bucket", fault.ErrNotReady)
 
 // record writes the record of a deletion that was applied to the given ranges. Routers delete in the tenant's own ranges
 // last, so writing only then keeps an outage of the bucket from stopping a deletion halfway.

@@ -47,7 +47,7 @@ var (
 	ErrRefused = errors.New("the group refused the command")
 	// ErrRetired means that the node's cluster has lost its majority, and an operator is building a new cluster from its remaining
 	// nodes.
-	ErrRetired = errors.New("the node is leaving its cluster, which has lost its majority")
+	ErrRetired = errors.New("the node is leaving its cluster, which has lost its quorum")
 	// ErrSuperseded means that another cluster has replaced the node's cluster. The node must not run any more.
 	ErrSuperseded = errors.New("this node's cluster is superseded")
 	// ErrAdaptiveOff means that the node takes no part in adaptive placement.

@@ -46,7 +46,7 @@ func (r *reconciler) confirmRemovals(ctx context.Context, surplus map[uint64]uin
 	confirmed := map[uint64]uint64{}
 	m, err := r.directoryMap(ctx, r.cluster.Maps.Version())
 	if err != nil {
-		r.log.Debug("the directory cannot confirm that replicas left their groups", zap.Int("replicas", len(surplus)), zap.Error(err))
+		r.log.Debug("the directory group cannot confirm that replicas left their groups", zap.Int("replicas", len(surplus)), zap.Error(err))
 		return nil
 	}
 	var asking sync.WaitGroup

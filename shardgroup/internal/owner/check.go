@@ -263,7 +263,7 @@ func (g *Guard) succeed(s sighting, request *nodev1.OperateRequest) (*record, []
 // endsMirror reports whether a takeover comes from `skerry mirror finish` of release 0.1.0, which does not set Afresh. The reason counts
 // too, because a router with access control replaces the actor by the caller's name.
 func endsMirror(request *nodev1.OperateRequest) bool {
-	return request.GetActor() == "skerry mirror finish" || request.GetReason() == "the switch from Pyroscope's metastore is complete"
+	return request.GetActor() == "skerry mirror finish" || request.GetReason() == "the migration from Pyroscope's metastore is complete"
 }
 
 func newRecord(c *clusterv1.Cluster, actor, reason string) *record {

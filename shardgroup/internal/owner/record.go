@@ -71,7 +71,7 @@ func (r *record) succeeds(other *record) bool {
 }
 
 // errDamaged means that the record exists but names no valid owner.
-var errDamaged = errors.New("the owner record is damaged")
+var errDamaged = errors.New("the owner record is corrupt")
 
 // read returns the record, or nil if the bucket has none.
 func read(ctx context.Context, bucket objects.Bucket) (*record, error) {

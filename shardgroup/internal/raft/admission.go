@@ -276,7 +276,7 @@ func readSynced(raftDir string, groupID uint64) (uint64, error) {
 	}
 	synced, err := strconv.ParseUint(strings.TrimSpace(string(content)), 10, 64)
 	if err != nil {
-		return 0, fault.Unusable(filepath.Dir(raftDir), "", "%s is damaged", filepath.Join(raftDir, syncedFile(groupID)))
+		return 0, fault.Unusable(filepath.Dir(raftDir), "", "%s is corrupt", filepath.Join(raftDir, syncedFile(groupID)))
 	}
 	return synced, nil
 }

@@ -93,7 +93,7 @@ func checkLogOf(log Log, raftDir string, groupID, replicaID uint64) error {
 	}
 	err = catch(func() error { return checkSnapshotStart(found[0]) })
 	if err != nil && !isTransient(err) {
-		return fmt.Errorf("the snapshot that the replica received is damaged: %s: %w", found[0], err)
+		return fmt.Errorf("the snapshot that the replica received is corrupt: %s: %w", found[0], err)
 	}
 	return err
 }

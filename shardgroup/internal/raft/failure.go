@@ -163,7 +163,7 @@ func (g *Replica) CheckRead(err error) error {
 // data is intact.
 func (h *Host) noteDamage(g *Replica, cause error) {
 	if h.failures.record(&failure{groupID: g.GroupID, replicaID: g.ID, cause: cause, running: true}) {
-		h.log.Error("a replica's data is damaged, so other replicas serve the affected reads: run skerry doctor for advice",
+		h.log.Error("a replica's data is corrupt, so other replicas serve the affected reads: run skerry doctor for advice",
 			zap.Uint64("group", g.GroupID), zap.Uint64("replica", g.ID), zap.Error(cause))
 	}
 }

@@ -68,7 +68,7 @@ func rewriteRaftStatus(raftDir, hostname string, deployment uint64) error {
 	}
 	var status raftpb.RaftDataStatus
 	if len(content) < raftStatusHash || !bytes.Equal(content[:raftStatusHash], raftStatusSum(content[raftStatusHash:])) {
-		return fault.Unusable(filepath.Dir(raftDir), "", "%s is damaged", filepath.Join(raftDir, raftStatusFile))
+		return fault.Unusable(filepath.Dir(raftDir), "", "%s is corrupt", filepath.Join(raftDir, raftStatusFile))
 	}
 	if err := status.Unmarshal(content[raftStatusHash:]); err != nil {
 		return fmt.Errorf("%w: %s: %w", fault.ErrDataDir, filepath.Join(raftDir, raftStatusFile), err)

@@ -83,7 +83,7 @@ func (l *leadership) logLeaderless() {
 	case lost && l.leaderless == nil:
 		l.lostAt = time.Now()
 		l.leaderless = time.AfterFunc(leaderlessAfter, func() {
-			l.log.Warn("this node has known no leader of the group for 5 s: it reaches no majority, or elections fail",
+			l.log.Warn("this node has known no leader of the group for 5 s: it reaches no quorum, or elections fail",
 				events.Election.Field())
 		})
 	case !lost && l.leaderless != nil:

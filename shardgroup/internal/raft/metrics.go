@@ -113,10 +113,10 @@ func NewMetrics() *Metrics {
 		},
 		stopped: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "skerry_group_replica_stopped",
-			Help: "1 if the node's replica has stopped permanently. The labels name the entry and block that failed to apply, and are empty for damaged data.",
+			Help: "1 if the node's replica has stopped permanently. The labels name the entry and block that failed to apply, and are empty for corrupt data.",
 		}, []string{"group", "entry", "block"}),
 		refusedSnapshots: set.Counter("skerry_node_refused_snapshots_total",
-			"Snapshots that the node refused because they did not fit on the disk or were damaged. The log gives the reason."),
+			"Snapshots that the node refused because they did not fit on the disk or were corrupt. The log gives the reason."),
 		undelivered: set.Counter("skerry_node_undelivered_raft_messages_total",
 			"Raft messages dropped because the destination node could not be reached, or this node's disk hung. "+
 				"Steady growth means that a node is down or cut off."),

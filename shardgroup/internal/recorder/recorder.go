@@ -217,7 +217,7 @@ func (r *Recorder) Deletion(ctx context.Context, id string) (*raftlogv1.DeletedS
 	}
 	d := record.Deletion
 	if d == nil || record.LeftOut != "" {
-		return nil, fmt.Errorf("%w: %s is damaged, was left out, or is not the record of a deletion", fault.ErrBadRequest, records.Name(id))
+		return nil, fmt.Errorf("%w: %s is corrupt, was left out, or is not the record of a deletion", fault.ErrBadRequest, records.Name(id))
 	}
 	return &raftlogv1.DeletedService{Tenant: d.Tenant, Service: d.Service, Until: d.Until}, nil
 }

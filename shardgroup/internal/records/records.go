@@ -159,7 +159,7 @@ type Set map[string]Record
 func (s Set) Damaged() error {
 	for _, id := range slices.Sorted(maps.Keys(s)) {
 		if damage := s[id].Damage; damage != nil {
-			return fmt.Errorf("the record %q is damaged: %w", Name(id), damage)
+			return fmt.Errorf("the record %q is corrupt: %w", Name(id), damage)
 		}
 	}
 	return nil

@@ -67,7 +67,7 @@ func readable(transfers *raftlogv1.AcceptTransfers) error {
 		err = new(raftlogv1.AcceptTransfers).UnmarshalVT(encoded)
 	}
 	if err != nil {
-		return status.Errorf(codes.InvalidArgument, "a block in the outbox is damaged: inspect the store: %v", err)
+		return status.Errorf(codes.InvalidArgument, "a block in the outbox is corrupt: inspect the store: %v", err)
 	}
 	return nil
 }

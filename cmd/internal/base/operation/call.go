@@ -184,7 +184,7 @@ func servesNoOperators(s *status.Status) bool {
 const IncompleteTrailer = "skerry-incomplete"
 
 // IncompleteText explains IncompleteTrailer to the user.
-const IncompleteText = "results are incomplete: the index was restored or rolled back, and has not caught up with the bucket; see: skerry doctor"
+const IncompleteText = "results are incomplete: the index was restored or rolled back, and has not been reconciled with the bucket; see: skerry doctor"
 
 // UsageError reports invalid arguments. Retrying the same command cannot succeed.
 type UsageError struct{ Err error }

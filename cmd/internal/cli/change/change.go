@@ -105,7 +105,7 @@ type Asker struct {
 func (a *Asker) Cluster() (clusterstate.State, error) {
 	state, err := clusterstate.Ask(a.Context, a.Client, a.Conn)
 	if err == nil && !state.Whole() {
-		return state, errors.New("the directory does not answer, so nothing can be changed: see: skerry doctor")
+		return state, errors.New("the directory group does not answer, so nothing can be changed: see: skerry doctor")
 	}
 	return state, err
 }
@@ -282,7 +282,7 @@ func (ch *Runner) Await(ask *Asker, std cli.Streams, w *Plan, answer *nodev1.Ope
 				"set -addr to another router, then see: %s, or keep waiting through that router with %s",
 				ch.Client.Addr, ch.routerTimeout, w.Watch, again)}
 		case err == nil && !state.Whole():
-			left = "the directory does not answer"
+			left = "the directory group does not answer"
 		case err == nil && state.GetMap().GetCluster().GetMapVersion() < answer.GetMapVersion():
 			left = "the directory's leader has not seen the change yet"
 		case err == nil:

@@ -43,7 +43,7 @@ does not modify the directory, needs no Raft log, and reports what the backup is
 			Setup: setUpRemove},
 		{Name: "restore", Summary: "make a data directory for skerry serve from a backup", Detail: restoreHelp + placesHelp, Setup: setUpRestore},
 		{Name: "restore finish", Summary: "complete a restore without running the rebuild command", Detail: finishHelp, Setup: setUpFinish},
-		{Name: "recover", Args: "[GROUP...]", Summary: "recover a cluster, or some groups, after the loss of a majority",
+		{Name: "recover", Args: "[GROUP...]", Summary: "recover a cluster, or some groups, after the loss of a quorum",
 			Detail: recoverHelp, Offline: "-from", Setup: setUpRecover},
 	}
 }

@@ -18,9 +18,9 @@ import (
 const recoverHelp = `Use this command only if nodes are permanently lost, and make sure that they do not run. If they
 can be started again, start them instead: then no data is lost.
 
-  skerry recover -from NODE   the directory has no majority. The surviving nodes set their
+  skerry recover -from NODE   the directory group has no quorum. The surviving nodes set their
                               data aside, and become a new cluster. Requires the role node.
-  skerry recover GROUP...     the directory works, but these groups have no majority. New
+  skerry recover GROUP...     the directory group works, but these groups have no quorum. New
                               groups replace them. Requires the role operate.
 
 Without -confirm the command only shows which data survives, how old it is, and what would

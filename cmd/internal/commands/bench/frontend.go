@@ -30,6 +30,7 @@ func benchFrontendCommand() cli.Command {
 	return f.command("measure the queries that query-frontends send, on the blocks of a running deployment",
 		`The target needs the blocks of skerry bench load -shape dense, sparse or large. Queries vary in tenant and
 service, and end now, except those of the kinds past-*.
+
 With -pid, CPU is the target's CPU time for each query or page load. With
 -write-rate the target gets new blocks, so pass the result of that run to the next one as -data.
 In each repetition, several targets are measured one after the other.
@@ -52,7 +53,7 @@ func (f *benchFrontend) declareFrontend(set *flag.FlagSet) {
 	set.IntVar(&f.queries, "queries", 1000, "`N` random queries of each kind in each repetition; a page load or a past query counts as five")
 	set.DurationVar(&f.duration, "duration", 0, "`DURATION` repeat the queries of each kind for this long; 0 sends each query once")
 	set.Float64Var(&f.writeRate, "write-rate", 0,
-		"`N` segments added per second, while workers compact without writing objects; 0 for no adds and no workers")
+		"`N` segments added per second, while workers compact without writing objects; 0 for no writes and no workers")
 	set.Float64Var(&f.raise, "raise", 0,
 		"`FACTOR` find the highest load: multiply -write-rate by this, such as 1.25, until a target falls behind")
 	set.DurationVar(&f.outage, "outage", 0, "`DURATION` stop the workers for this long at the start, and measure how the backlog clears")
@@ -67,7 +68,7 @@ func (f *benchFrontend) checkFrontend() error {
 		return flags.Usagef("-queries is %d: want 1 to %d", f.queries, frontendQueriesMax)
 	}
 	if f.writeRate != 0 && !(f.writeRate >= 1 && f.writeRate <= frontendWriteRateMax) {
-		return flags.Usagef("-write-rate is %g: want 1 to %d, or 0 for no adds", f.writeRate, frontendWriteRateMax)
+		return flags.Usagef("-write-rate is %g: want 1 to %d, or 0 for no writes", f.writeRate, frontendWriteRateMax)
 	}
 	if f.offers() {
 		return f.checkRaise()

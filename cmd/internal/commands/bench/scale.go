@@ -31,7 +31,7 @@ type benchScale struct {
 func benchScaleCommand() cli.Command {
 	return cli.Command{
 		Name: "bench scale", Summary: "measure how performance changes with more data, nodes or groups, or while a cluster grows",
-		Detail: benchHelp + `For each combination of -blocks and -groups, the command starts and loads local processes, and
+		Detail: `For each combination of -blocks and -groups, the command starts and loads local processes, and
 measures each kind of query and then writes. It shows the ratios to the first combination. More
 blocks are spread over more days, so responses keep their size. With -dense the number of days is
 fixed, so responses grow with the number of blocks.
@@ -41,7 +41,7 @@ queries. The calls are measured in three phases: for -duration before the growth
 cluster is balanced, and for -duration afterwards. In this mode -nodes may also be 4. At the end
 the command checks that no acknowledged block was lost.
 
-` + scaleOutHelp,
+` + scaleOutHelp + benchHelp,
 		Setup: func(set *flag.FlagSet) cli.Action {
 			f := &benchScale{benchLocal: benchLocal{name: "scale"}, nodeCounts: nodeCounts{1}, pids: benchPids{}}
 			f.declareProcesses(set, "4")

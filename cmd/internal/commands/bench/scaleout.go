@@ -25,7 +25,7 @@ const scaleOutHelp = `With -cpu-per-node, or several numbers of -nodes, the comm
   skerry bench scale -nodes 3,9 -cpu-per-node 0.19 -shards 12
 
 Each run creates a cluster of three nodes, loads it, and grows it with skerry rebalance start -wait.
-Each node then gets its CPU quota. Under a steady mix of adds, compaction and queries, further rebalances
+Each node then gets its CPU quota. Under a steady mix of writes, compaction and queries, further rebalances
 choose the number of stream groups. The command then measures the highest rate of that mix at which
 the compaction backlog stays flat, and three single loads: adding segments, adding and compacting
 them, and small queries. The runs alternate between the cluster sizes, and the table shows the

@@ -53,7 +53,7 @@ func setUpImport(set *flag.FlagSet) cli.Action {
 	set.StringVar(&f.adminAddr, "admin-addr", "", "`HOST:PORT` gRPC address of the admin API; needed only if it cannot be reached through -addr")
 	set.StringVar(&f.file, "boltdb", "", "`FILE` the metastore's database, metastore.boltdb; it must not be in use")
 	set.StringVar(&f.snapshot, "snapshot", "", "`DIR` one of the metastore's Raft snapshots, with meta.json and state.bin")
-	set.StringVar(&f.unpackDir, "unpack-dir", "", "`DIR` where a compressed snapshot is unpacked; defaults to the system's temporary folder")
+	set.StringVar(&f.unpackDir, "unpack-dir", "", "`DIR` where a compressed snapshot is unpacked; defaults to the system's temporary directory")
 	set.UintVar(&f.unpackMax, "unpack-max-gib", 256, "`N` maximum size of an unpacked snapshot in GiB, 1 to 65536")
 	set.BoolVar(&f.DryRun, "dry-run", false, "read the source and show what would be imported, without contacting the cluster")
 	set.BoolVar(&f.VerifyOnly, "verify-only", false, "only compare the cluster with the source")

@@ -21,7 +21,7 @@ import (
 
 func blockRemoveCommand() cli.Command {
 	return cli.Command{
-		Name: "block remove", Args: "BLOCK...", Summary: "take lost or damaged blocks out of the index",
+		Name: "block remove", Args: "BLOCK...", Summary: "take lost or corrupt blocks out of the index",
 		Required: cli.NeedsBucket,
 		Detail: blocksHelp + `
 Queries no longer find the blocks' profiles. A segment holds profiles of many tenants. If the index

@@ -39,7 +39,7 @@ const cutoffLayout = "2006-01-02T15:04:05.000Z"
 const stallTime = time.Hour
 
 // stallAdvice tells the user how to find out why a deletion makes no progress.
-const stallAdvice = "see that compaction-workers run with the right storage settings, and look for lost or damaged blocks with " +
+const stallAdvice = "see that compaction-workers run with the right storage settings, and look for lost or corrupt blocks with " +
 	"skerry doctor and skerry check objects; to take such a block out: skerry block remove -dry-run OBJECT"
 
 // serviceDeletion is the progress of a deletion, as the commands print it.
@@ -224,7 +224,7 @@ func tenantsDeletionsCommand() cli.Command {
 		Name: "tenants deletions", Args: "TENANT", Summary: "show how far the deletions of a tenant's services have come",
 		Detail: "The table shows the blocks that still hold a deleted service, and the replaced objects that may hold it.\n" +
 			"The exit code is 1 if a deletion is incomplete, has stopped, or waits for paused compaction.\n" +
-			"A lost or damaged block also keeps a deletion from ending: skerry doctor finds those.\n",
+			"A lost or corrupt block also keeps a deletion from ending: skerry doctor finds those.\n",
 		Setup: setUpTenantsDeletions,
 	}
 }

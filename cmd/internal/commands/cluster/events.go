@@ -38,7 +38,7 @@ elections, new nodes and replicas, rebalances, findings that came and went, oper
 the servers' warnings. -all lists every event instead, routine ones too. -o json always does, with
 one object on each line.
 
-It needs no majority. If a node cannot be asked, the others' events are shown, and the exit code is 1.
+It needs no quorum. If a node cannot be asked, the others' events are shown, and the exit code is 1.
 `,
 		Setup: setUpEvents,
 	}

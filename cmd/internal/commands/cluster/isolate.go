@@ -21,8 +21,8 @@ func isolateCommand() cli.Command {
 	return cli.Command{
 		Name: "tenants isolate", Args: "TENANT", Summary: "give a tenant a group of its own",
 		Advises: true,
-		Detail: `The tenant's blocks move to a new group while adds and queries go on. Rebalances leave that group
-alone. The tenant still shares the nodes, and the groups with streams. After an interruption,
+		Detail: `The tenant's blocks move to a new group while writes and queries go on. Rebalances leave that group
+alone. The tenant still shares the nodes, and the stream groups. After an interruption,
 repeat the command. To find heavy tenants: skerry tenants -load
 
 ` + change.Help,

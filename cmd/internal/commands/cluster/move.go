@@ -18,7 +18,7 @@ func rangesMoveCommand() cli.Command {
 	return cli.Command{
 		Name: "ranges move", Args: "RANGE", Summary: "move a range to another group, with its data",
 		Advises: true,
-		Detail: `Adds and queries continue during the move. At the end, requests for this range pause briefly,
+		Detail: `Writes and queries continue during the move. At the end, requests for this range pause briefly,
 and the range gets a new id. To see the progress: skerry operations. To resume waiting, repeat
 the command with -wait.
 

@@ -181,7 +181,7 @@ func writeNodes(w io.Writer, view nodesView, state clusterstate.State, all bool)
 
 // clusterLine returns a function that writes the header line: the cluster's id, the map version, and the source of the state.
 func clusterLine(state clusterstate.State) func(io.Writer) error {
-	who := "by the router alone: the directory does not answer, see: skerry doctor"
+	who := "by the router alone: the directory group does not answer, see: skerry doctor"
 	if state.Whole() {
 		who = "by node " + output.Printable(state.Shortener()(state.GetLeaderNodeId()))
 	}

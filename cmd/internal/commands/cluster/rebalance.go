@@ -25,7 +25,7 @@ func rebalanceCommands() []cli.Command {
 		{
 			Name: "rebalance start", Summary: "adapt the number of groups to the nodes, and even out their ranges",
 			Advises: true,
-			Detail: `Plans a rebalance and starts it. Adds and queries continue meanwhile. Run it after nodes have
+			Detail: `Plans a rebalance and starts it. Writes and queries continue meanwhile. Run it after nodes have
 joined or left: it creates or removes groups, and spreads streams and tenants. With -plan it
 executes a plan that was shown by skerry rebalance plan, unless that plan is out of date.
 
@@ -181,7 +181,7 @@ func untilResized(
 		}
 		unfinished, err := resizes()
 		if err == nil && unfinished {
-			err = fmt.Errorf("the rebalance has ended, but the numbers of groups and stream groups do not suit the nodes and the adds yet: %s", advice)
+			err = fmt.Errorf("the rebalance has ended, but the numbers of groups and stream groups do not suit the nodes and the writes yet: %s", advice)
 		}
 		return "", err
 	}

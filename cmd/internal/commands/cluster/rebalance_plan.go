@@ -33,7 +33,7 @@ func rebalancePlanCommand() cli.Command {
 	return cli.Command{
 		Name: "rebalance plan", Summary: "show what would even out the groups, and why",
 		Advises: true,
-		Detail: `Nothing is changed. LOAD estimates the CPU cores that adds and queries used in the last minute.
+		Detail: `Nothing is changed. LOAD estimates the CPU cores that writes and queries used in the last minute.
 INDEX estimates the bytes that a move would copy. Skew is the highest load or size of any group,
 divided by the mean of all groups, so 1 is perfectly even.
 `,
@@ -203,7 +203,7 @@ func (v planView) write(w io.Writer) error {
 		text += "to be removed: " + nodev1.GroupNames(v.Removed) + "\n"
 	}
 	if v.StreamGroupsBefore != v.StreamGroupsAfter {
-		text += fmt.Sprintf("the number of groups with streams changes from %d to %d\n", v.StreamGroupsBefore, v.StreamGroupsAfter)
+		text += fmt.Sprintf("the number of stream groups changes from %d to %d\n", v.StreamGroupsBefore, v.StreamGroupsAfter)
 	}
 	for _, note := range v.Notes {
 		text += "note: " + output.OneLine(note) + "\n"

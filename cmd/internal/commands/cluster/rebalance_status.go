@@ -20,7 +20,7 @@ func rebalanceStatusCommand() cli.Command {
 		Setup: func(set *flag.FlagSet) cli.Action {
 			return setUpCluster(set, func(std cli.Streams, c *client.Client, state clusterstate.State) error {
 				if !state.Whole() {
-					return errors.New("the directory does not answer: see: skerry doctor")
+					return errors.New("the directory group does not answer: see: skerry doctor")
 				}
 				view := newBalanceView(state)
 				return client.Show(std, c, view, func(w io.Writer) error { return view.write(w, state) }, nil)

@@ -15,7 +15,7 @@ func TestResizingIsCheckedAfterwards(t *testing.T) {
 		nextGroup uint64
 		resizes   bool
 		want      string
-	}{{8, false, ""}, {6, false, "without creating groups"}, {8, true, "do not suit the nodes and the adds yet"}} {
+	}{{8, false, ""}, {6, false, "without creating groups"}, {8, true, "do not suit the nodes and the writes yet"}} {
 		ended := func(clusterstate.State, *nodev1.OperateResponse) (string, error) { return "", nil }
 		resizes := func() (bool, error) { return test.resizes, nil }
 		state := clusterstate.State{ClusterStateResponse: &nodev1.ClusterStateResponse{Map: &clusterv1.RangeMap{Cluster: &clusterv1.Cluster{NextGroupId: test.nextGroup}}}}

@@ -19,7 +19,7 @@ func groupsRemoveCommand() cli.Command {
 	return cli.Command{
 		Name: "groups remove", Args: "GROUP", Summary: "move all ranges of a group to other groups, and remove it",
 		Advises: true,
-		Detail: `The ranges move one at a time, each to the group with the least data. Adds and queries continue
+		Detail: `The ranges move one at a time, each to the group with the least data. Writes and queries continue
 meanwhile. To see the progress: skerry operations. Until the last range has moved, -keep cancels
 the removal, and the group keeps its remaining ranges. A running move still completes, unless
 you cancel it: skerry operations cancel

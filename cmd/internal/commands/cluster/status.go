@@ -99,7 +99,7 @@ func (v statusView) summary(found diagnosis.Survey) string {
 		fmt.Fprintf(&text, "%s\n\n", operation.IncompleteText)
 	}
 	if v.DirectoryError != "" {
-		fmt.Fprintf(&text, "the directory does not answer: %s\n\n", output.OneLine(v.DirectoryError))
+		fmt.Fprintf(&text, "the directory group does not answer: %s\n\n", output.OneLine(v.DirectoryError))
 	}
 	present := slices.DeleteFunc(slices.Clone(v.Nodes), func(n nodeView) bool { return n.State == "removed" })
 	responding := slices.DeleteFunc(slices.Clone(present), func(n nodeView) bool { return n.Error != "" })

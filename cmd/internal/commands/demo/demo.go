@@ -38,7 +38,7 @@ func Commands(table []cli.Command) []cli.Command {
 	return []cli.Command{
 		{
 			Name: "demo", Summary: "run three nodes with generated data and load, until Ctrl-C",
-			Detail: "The nodes run in a temporary folder, on free loopback ports. The demo loads a day of data, and then keeps adding,\n" +
+			Detail: "The nodes run in a temporary directory, on free loopback ports. The demo loads a day of data, and then keeps adding,\n" +
 				"compacting and querying. It prints the address of the status page, and commands to try. Ctrl-C ends the nodes and\n" +
 				"removes the folder.\n",
 			Setup: func(*flag.FlagSet) cli.Action { return commands(table).run },
@@ -54,7 +54,7 @@ func Commands(table []cli.Command) []cli.Command {
 	}
 }
 
-const dirHelp = "DIR is the temporary folder that skerry demo has printed.\n"
+const dirHelp = "DIR is the temporary directory that skerry demo has printed.\n"
 
 // demo is a running demo. Only one goroutine uses it.
 type demo struct {
@@ -89,7 +89,7 @@ func (table commands) run(ctx context.Context, std cli.Streams, args []string) e
 		dir, err = os.MkdirTemp(dir, "skerry-demo-")
 	}
 	if err != nil {
-		return fmt.Errorf("cannot create a temporary folder: %w", err)
+		return fmt.Errorf("cannot create a temporary directory: %w", err)
 	}
 	d := &demo{std: std, table: table, dir: dir}
 	err = d.run(ctx)

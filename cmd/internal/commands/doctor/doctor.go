@@ -186,7 +186,7 @@ func (v doctorView) summary() string {
 		found = fmt.Sprintf("%d critical, %s, %d for information", v.Critical, output.Plural(uint64(v.Warnings), "warning"), v.Infos)
 	}
 	if !v.Whole {
-		return found + "; the directory did not report its findings"
+		return found + "; the directory group did not report its findings"
 	}
 	text := fmt.Sprintf("cluster %s: %s; %d of %s alive", output.Printable(v.ClusterID), found, v.NodesAlive, output.Plural(uint64(v.Nodes), "node"))
 	if v.Unheard > 0 {

@@ -53,7 +53,7 @@ func Command() cli.Command {
 			set.StringVar(&i.nodes, "nodes", "", "`HOST:PORT,...` addresses of all initial nodes (any gRPC address of each; a HOST alone has port 9097)")
 			set.IntVar(&i.Groups, "groups", 0, "`N` number of data groups, 1 to 1024 (default: about 4 replicas for each node, so 4 groups on 1 or 3 nodes)")
 			set.IntVar(&i.StreamGroups, "streams.groups", 0,
-				"`N` number of groups that share the streams, up to all data groups; 0 starts with one, and lets the number follow the adds")
+				"`N` number of groups that share the streams, up to all data groups; 0 starts with one, and lets the number follow the writes")
 			set.IntVar(&i.ReplicationFactor, "replication-factor", 3, "`N` replicas of each data group, if there are enough nodes: 1, 3 or 5")
 			set.BoolVar(&i.wait, "wait", true, "wait until all nodes serve requests")
 			set.DurationVar(&i.WaitTimeout, "wait-timeout", recovery.DefaultWaitTimeout,

@@ -46,7 +46,7 @@ Exit codes: 0 stopped cleanly; 1 failed, or -compare found a difference; 2 wrong
 			Setup: setUpMirror,
 		},
 		{
-			Name: "mirror finish", Summary: "complete a switch of metastores: verify the target, which then owns the bucket",
+			Name: "mirror finish", Summary: "complete a migration of metastores: verify the target, which then owns the bucket",
 			Required: "-from HOST:PORT -to HOST:PORT " + cli.NeedsBucket,
 			Detail: `Give it the same -from, -to and storage settings as the mirror. It takes over from the running
 mirror, and follows the source until no compaction-worker or segment-writer uses it. Then it

@@ -78,7 +78,7 @@ func (i *Import) unsafe(shard *metastorev1.ShardTombstone) string {
 		return ""
 	}
 	if i.survey.unknown {
-		return "the source has BoltDB buckets with damaged names, and these may hold blocks that the tombstone covers"
+		return "the source has BoltDB buckets with corrupt names, and these may hold blocks that the tombstone covers"
 	}
 	oldest, found := i.survey.oldest[owner{directoryOf(shard.GetTenant()), shard.GetShard()}]
 	if end := time.Unix(0, shard.GetTimestamp()+shard.GetDuration()); found && oldest.Before(end) {

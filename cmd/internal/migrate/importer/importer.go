@@ -15,7 +15,7 @@ import (
 
 var (
 	// ErrDamaged means that the source has damaged rows and Options.Strict is set. Nothing was changed.
-	ErrDamaged = errors.New("the source is damaged")
+	ErrDamaged = errors.New("the source is corrupt")
 	// ErrOthers means that the cluster holds blocks that the source does not have.
 	ErrOthers = errors.New("the cluster holds blocks that the source does not have")
 	// ErrDifferent means that blocks of the source are missing from the cluster, or differ there.

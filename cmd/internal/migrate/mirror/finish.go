@@ -258,7 +258,7 @@ func (m *Mirror) takeOver(ctx context.Context) error {
 		return fmt.Errorf("resume compaction: %w", err)
 	}
 	_, err := m.skerry.admin.Operate(ctx, &adminv1.OperateRequest{Operation: &nodev1.OperateRequest{
-		RequestId: []byte(rand.Text()[:16]), Actor: "skerry mirror finish", Reason: "the switch from Pyroscope's metastore is complete",
+		RequestId: []byte(rand.Text()[:16]), Actor: "skerry mirror finish", Reason: "the migration from Pyroscope's metastore is complete",
 		Action: &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}},
 		Afresh: true, // The index is verified, so objects that it lacks are the old metastore's leftovers.
 	}})

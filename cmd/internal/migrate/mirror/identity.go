@@ -87,7 +87,7 @@ func (m *Mirror) checkSkerry(ctx context.Context) error {
 	return nil
 }
 
-var errRestored = errors.New("the Skerry cluster was restored and has not caught up with the bucket: run skerry rebuild")
+var errRestored = errors.New("the Skerry cluster was restored and has not been reconciled with the bucket: run skerry rebuild")
 
 // lostDataf returns the fatal error that says that Pyroscope's metastore has lost its data or is a different one.
 func (m *Mirror) lostDataf(format string, args ...any) error {

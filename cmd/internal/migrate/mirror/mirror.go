@@ -144,7 +144,7 @@ func (m *Mirror) Follow(ctx context.Context) (next string, err error) {
 	case errors.Is(err, errHandedOver):
 		next = err.Error()
 	case err == nil, ctx.Err() != nil && !isFatal(err):
-		next = "the switch of metastores is not finished: start the mirror again, or run: skerry mirror finish"
+		next = "the migration of metastores is not finished: start the mirror again, or run: skerry mirror finish"
 	default:
 		return "", err
 	}

@@ -31,7 +31,7 @@ var (
 	// ErrNotPyroscope means that the file is not a metastore database.
 	ErrNotPyroscope = errors.New("not a database of a Pyroscope v2 metastore")
 	// ErrCorrupt means that the file's structure is damaged, and not just one row. None of its content can be trusted.
-	ErrCorrupt = errors.New("the database file is damaged: use a newer copy, or a copy from another replica")
+	ErrCorrupt = errors.New("the database file is corrupt: use a newer copy, or a copy from another replica")
 )
 
 // DamageError reports an unusable row. The other rows can still be read.
@@ -74,7 +74,7 @@ func openAs(path, source string) (_ *DB, err error) {
 	case errors.Is(err, bbolterrors.ErrTimeout):
 		return nil, fmt.Errorf("%s: %w", source, ErrInUse)
 	case err != nil:
-		return nil, fmt.Errorf("%s is not a BoltDB file, or damaged: %w", source, err)
+		return nil, fmt.Errorf("%s is not a BoltDB file, or corrupt: %w", source, err)
 	}
 	if err := d.view(checkKind); err != nil {
 		return nil, errors.Join(fmt.Errorf("%s: %w", source, err), d.Close())

@@ -108,7 +108,7 @@ func (m snapshotMeta) check(size int64, sum []byte) error {
 		return fmt.Errorf("%w: the file has %d bytes, but %s says %d: the file was not copied completely", ErrSnapshot, size, metaFile, m.Size)
 	}
 	if !bytes.Equal(sum, m.CRC) {
-		return fmt.Errorf("%w: the file's checksum is %x, but %s says %x: the file is damaged", ErrSnapshot, sum, metaFile, m.CRC)
+		return fmt.Errorf("%w: the file's checksum is %x, but %s says %x: the file is corrupt", ErrSnapshot, sum, metaFile, m.CRC)
 	}
 	return nil
 }

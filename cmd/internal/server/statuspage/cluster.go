@@ -135,7 +135,7 @@ func (p *Pages) cluster(ctx context.Context, f *frame) (v clusterView) {
 // leaderless returns an error if the cluster state did not come from the directory's leader, and so is incomplete.
 func leaderless(response *adminv1.ClusterStateResponse, err error) error {
 	if err != nil || response.GetState().GetLeaderNodeId() == "" {
-		return errors.New("the directory does not respond; the Overview page gives the reason")
+		return errors.New("the directory group does not respond; the Overview page gives the reason")
 	}
 	return nil
 }

@@ -238,14 +238,14 @@ func TestNormalAndBrokenCluster(t *testing.T) {
 	second.stop()
 	p.await("/", "directory-unavailable")
 	p.await("/tenants", "Some tenants cannot be listed")
-	b.open(p, "/", "2 of 3 nodes are down", "All queries and adds fail", "directory-unavailable", "1 of 3", "skerry recover")
-	b.open(p, "/cluster", "2 of 3 nodes are down", "no response", "Unknown: the directory does not respond", "Streams of segments")
+	b.open(p, "/", "2 of 3 nodes are down", "All queries and writes fail", "directory-unavailable", "1 of 3", "skerry recover")
+	b.open(p, "/cluster", "2 of 3 nodes are down", "no response", "Unknown: the directory group does not respond", "Streams of segments")
 	b.open(p, "/events", "could not be asked", "A change was made: split (")
 	b.open(p, "/tenants", "Some tenants cannot be listed")
 	b.open(p, "/tenant?name=shop", "The tenant's size is not known")
 	b.open(p, "/query?tenant=shop", "The query failed")
 	b.open(p, "/compaction", "The state of compaction is not known")
-	b.open(p, "/settings", "replication-factor", "the directory does not respond")
+	b.open(p, "/settings", "replication-factor", "the directory group does not respond")
 }
 
 // compactSegments adds the segments of one job, and reports a result for that job.
