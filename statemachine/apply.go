@@ -27,6 +27,20 @@ import (
 // replica. A handler must finish all its checks before it changes any row.
 type handler func(*update, *raftlogv1.Command) (*raftlogv1.Result, error)
 
+// decoding returns a handler that decodes a command's payload for handle, and refuses the command if that fails.
+func decoding[T any, P interface {
+	*T
+	UnmarshalVT([]byte) error
+}](handle func(*update, *raftlogv1.Command, P) (*raftlogv1.Result, error)) handler {
+	return func(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
+		payload := P(new(T))
+		if err := payload.UnmarshalVT(command.GetPayload()); err != nil {
+			return results.Invalid(err), nil
+		}
+		return handle(u, command, payload)
+	}
+}
+
 // versionedHandler pairs a handler with the first data format (Cluster.active_version) in which its commands may be proposed.
 type versionedHandler struct {
 	format uint32
@@ -36,69 +50,69 @@ type versionedHandler struct {
 const first = clusterv1.FirstFormat
 
 var dataHandlers = map[raftlogv1.Kind]versionedHandler{
-	raftlogv1.Kind_KIND_INIT_GROUP:       {first, initGroup},
-	raftlogv1.Kind_KIND_CLAIM_LEADERSHIP: {first, claimLeadership},
+	raftlogv1.Kind_KIND_INIT_GROUP:       {first, decoding(initGroup)},
+	raftlogv1.Kind_KIND_CLAIM_LEADERSHIP: {first, decoding(claimLeadership)},
 	raftlogv1.Kind_KIND_ADD_BLOCK:        {first, addBlock},
 
 	raftlogv1.Kind_KIND_DECIDE_COMPACTION:        {first, decideCompaction},
 	raftlogv1.Kind_KIND_DECIDE_PACKED_COMPACTION: {clusterv1.FeaturePackedTransfers.Format(), decideCompaction},
-	raftlogv1.Kind_KIND_CONTROL_COMPACTION:       {first, controlCompaction},
-	raftlogv1.Kind_KIND_DECIDE_RETENTION:         {first, decideRetention},
-	raftlogv1.Kind_KIND_DELETE_TENANT:            {first, deleteTenant},
+	raftlogv1.Kind_KIND_CONTROL_COMPACTION:       {first, decoding(controlCompaction)},
+	raftlogv1.Kind_KIND_DECIDE_RETENTION:         {first, decoding(decideRetention)},
+	raftlogv1.Kind_KIND_DELETE_TENANT:            {first, decoding(deleteTenant)},
 
-	raftlogv1.Kind_KIND_REPLACE_RANGES: {first, replaceRanges},
-	raftlogv1.Kind_KIND_MOVE_RANGE:     {clusterv1.FeatureMoves.Format(), moveRange},
+	raftlogv1.Kind_KIND_REPLACE_RANGES: {first, decoding(replaceRanges)},
+	raftlogv1.Kind_KIND_MOVE_RANGE:     {clusterv1.FeatureMoves.Format(), decoding(moveRange)},
 
 	raftlogv1.Kind_KIND_ACCEPT_TRANSFERS: {first, acceptTransfers},
-	raftlogv1.Kind_KIND_ACK_TRANSFERS:    {first, ackTransfers},
+	raftlogv1.Kind_KIND_ACK_TRANSFERS:    {first, decoding(ackTransfers)},
 
-	raftlogv1.Kind_KIND_IMPORT_TOMBSTONES:          {first, importTombstones},
-	raftlogv1.Kind_KIND_IMPORT_YIELDING_TOMBSTONES: {clusterv1.FeatureYieldingTombstones.Format(), importTombstones},
+	raftlogv1.Kind_KIND_IMPORT_TOMBSTONES:          {first, decoding(importTombstones)},
+	raftlogv1.Kind_KIND_IMPORT_YIELDING_TOMBSTONES: {clusterv1.FeatureYieldingTombstones.Format(), decoding(importTombstones)},
 
-	raftlogv1.Kind_KIND_REMOVE_BLOCKS: {clusterv1.FeatureRemoveBlocks.Format(), removeBlocks},
+	raftlogv1.Kind_KIND_REMOVE_BLOCKS: {clusterv1.FeatureRemoveBlocks.Format(), decoding(removeBlocks)},
 
-	raftlogv1.Kind_KIND_SWEEP_RETENTION:   {clusterv1.FeatureRetentionApprovals.Format(), sweepRetention},
-	raftlogv1.Kind_KIND_APPROVE_RETENTION: {clusterv1.FeatureRetentionApprovals.Format(), approveRetention},
-	raftlogv1.Kind_KIND_UNDO_RETENTION:    {clusterv1.FeatureRetentionApprovals.Format(), undoRetention},
+	raftlogv1.Kind_KIND_SWEEP_RETENTION:   {clusterv1.FeatureRetentionApprovals.Format(), decoding(sweepRetention)},
+	raftlogv1.Kind_KIND_APPROVE_RETENTION: {clusterv1.FeatureRetentionApprovals.Format(), decoding(approveRetention)},
+	raftlogv1.Kind_KIND_UNDO_RETENTION:    {clusterv1.FeatureRetentionApprovals.Format(), decoding(undoRetention)},
 
-	raftlogv1.Kind_KIND_RESTORE:       {clusterv1.FeatureBackups.Format(), restore},
-	raftlogv1.Kind_KIND_FORGET_BLOCKS: {clusterv1.FeatureForgetBlocks.Format(), removeBlocks},
+	raftlogv1.Kind_KIND_RESTORE:       {clusterv1.FeatureBackups.Format(), decoding(restore)},
+	raftlogv1.Kind_KIND_FORGET_BLOCKS: {clusterv1.FeatureForgetBlocks.Format(), decoding(removeBlocks)},
 	raftlogv1.Kind_KIND_MARK:          {clusterv1.FeatureComparisons.Format(), mark},
-	raftlogv1.Kind_KIND_FORGET_STRAYS: {clusterv1.FeatureStrayHandover.Format(), forgetStrays},
+	raftlogv1.Kind_KIND_FORGET_STRAYS: {clusterv1.FeatureStrayHandover.Format(), decoding(forgetStrays)},
 
 	raftlogv1.Kind_KIND_ADD_TENANT_BLOCK:              {clusterv1.FeatureReplacedBlocks.Format(), addBlock},
 	raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION: {clusterv1.FeatureReplacedBlocks.Format(), decideCompaction},
-	raftlogv1.Kind_KIND_FORGET_REPLACED_BLOCKS:        {clusterv1.FeatureReplacedBlocks.Format(), removeBlocks},
-	raftlogv1.Kind_KIND_CONFIRM_DELETIONS:             {clusterv1.FeatureConfirmedDeletions.Format(), confirmDeletions},
+	raftlogv1.Kind_KIND_FORGET_REPLACED_BLOCKS:        {clusterv1.FeatureReplacedBlocks.Format(), decoding(removeBlocks)},
+	raftlogv1.Kind_KIND_CONFIRM_DELETIONS:             {clusterv1.FeatureConfirmedDeletions.Format(), decoding(confirmDeletions)},
 
 	// A group switches to the row layout of data format 9 when it first applies one of the following kinds of command. From then
 	// on, commands of older kinds use that layout too.
 	raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION: {clusterv1.FeatureBundledTransfers.Format(), decideCompaction},
 	raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS: {clusterv1.FeatureUnindexedBlocks.Format(), acceptTransfers},
-	raftlogv1.Kind_KIND_INDEX_BLOCKS:               {clusterv1.FeatureUnindexedBlocks.Format(), indexBlocks},
+	raftlogv1.Kind_KIND_INDEX_BLOCKS:               {clusterv1.FeatureUnindexedBlocks.Format(), decoding(indexBlocks)},
 
 	raftlogv1.Kind_KIND_DELETE_SERVICE: {clusterv1.FeatureServiceDeletion.Format(), deleteService},
-	raftlogv1.Kind_KIND_REWRITE_BLOCK:  {clusterv1.FeatureServiceDeletion.Format(), rewriteBlock},
+	raftlogv1.Kind_KIND_REWRITE_BLOCK:  {clusterv1.FeatureServiceDeletion.Format(), decoding(rewriteBlock)},
 
-	raftlogv1.Kind_KIND_SWEEP_BLOCKS: {clusterv1.FeatureBlockExpiry.Format(), sweepRetention},
-	raftlogv1.Kind_KIND_MERGE_BLOCKS: {clusterv1.FeatureMerging.Format(), mergeBlocks},
+	raftlogv1.Kind_KIND_SWEEP_BLOCKS: {clusterv1.FeatureBlockExpiry.Format(), decoding(sweepRetention)},
+	raftlogv1.Kind_KIND_MERGE_BLOCKS: {clusterv1.FeatureMerging.Format(), decoding(mergeBlocks)},
 
 	raftlogv1.Kind_KIND_DECIDE_FILTERED_COMPACTION: {clusterv1.FeatureDeleteFilter.Format(), decideCompaction},
 	raftlogv1.Kind_KIND_DELETE_FURTHER_SERVICE:     {clusterv1.FeatureFinishedDeletions.Format(), deleteService},
 
-	raftlogv1.Kind_KIND_MERGE_COUNTED_BLOCKS: {clusterv1.FeatureLargeMerges.Format(), mergeBlocks},
+	raftlogv1.Kind_KIND_MERGE_COUNTED_BLOCKS: {clusterv1.FeatureLargeMerges.Format(), decoding(mergeBlocks)},
 	raftlogv1.Kind_KIND_RETRY_FAILED:         {clusterv1.FeatureRetryAll.Format(), retryFailed},
 	raftlogv1.Kind_KIND_PURGE_RETAINED:       {clusterv1.FeaturePurge.Format(), purgeRetained},
-	raftlogv1.Kind_KIND_KEEP_SCAN:            {clusterv1.FeatureKeptScans.Format(), keepScan},
+	raftlogv1.Kind_KIND_KEEP_SCAN:            {clusterv1.FeatureKeptScans.Format(), decoding(keepScan)},
 
-	raftlogv1.Kind_KIND_SWEEP_ORPHANS:          {clusterv1.FeatureOrphanCollection.Format(), sweepRetention},
-	raftlogv1.Kind_KIND_UNDO_TENANT_RETENTION:  {clusterv1.FeatureTenantUndo.Format(), undoRetention},
+	raftlogv1.Kind_KIND_SWEEP_ORPHANS:          {clusterv1.FeatureOrphanCollection.Format(), decoding(sweepRetention)},
+	raftlogv1.Kind_KIND_UNDO_TENANT_RETENTION:  {clusterv1.FeatureTenantUndo.Format(), decoding(undoRetention)},
 	raftlogv1.Kind_KIND_ACCEPT_PAGED_TRANSFERS: {clusterv1.FeatureLongQueues.Format(), acceptTransfers},
 }
 
 var directoryHandlers = map[raftlogv1.Kind]versionedHandler{
-	raftlogv1.Kind_KIND_BOOTSTRAP_DIRECTORY: {first, bootstrapDirectory},
-	raftlogv1.Kind_KIND_CLAIM_LEADERSHIP:    {first, claimLeadership},
+	raftlogv1.Kind_KIND_BOOTSTRAP_DIRECTORY: {first, decoding(bootstrapDirectory)},
+	raftlogv1.Kind_KIND_CLAIM_LEADERSHIP:    {first, decoding(claimLeadership)},
 	raftlogv1.Kind_KIND_CHANGE_DIRECTORY:    {first, changeDirectory},
 	raftlogv1.Kind_KIND_ACTIVATE_FORMAT:     {first, changeDirectory},
 	raftlogv1.Kind_KIND_MARK:                {clusterv1.FeatureComparisons.Format(), mark},

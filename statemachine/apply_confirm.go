@@ -68,11 +68,7 @@ func (u *update) isLastChance(t *raftlogv1.Tombstone) (bool, error) {
 // confirmDeletions updates tombstones whose objects are confirmed to be gone from the bucket. It takes these objects off the
 // tombstones, and drops each tombstone that becomes empty. It skips tombstones that no worker has reported as done yet, and
 // tombstones of ranges that are moving. There is no confirmation for segments that retention removed before they were compacted.
-func confirmDeletions(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
-	request := &raftlogv1.ConfirmDeletions{}
-	if err := request.UnmarshalVT(command.GetPayload()); err != nil {
-		return results.Invalid(err), nil
-	}
+func confirmDeletions(u *update, _ *raftlogv1.Command, request *raftlogv1.ConfirmDeletions) (*raftlogv1.Result, error) {
 	tables, err := u.openCompaction()
 	if err != nil {
 		return nil, err

@@ -28,11 +28,7 @@ var errNoTenant = errors.New("a deletion needs a tenant")
 // deleteTenant deletes a tenant's data within one range. Only data that was created up to the command's cutoff time is deleted. The
 // tenant's own blocks are removed at once, and their objects get tombstones. The tenant's datasets in segments are hidden, and are
 // dropped when the segments are compacted. Repeating the command changes nothing.
-func deleteTenant(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
-	request := &raftlogv1.DeleteTenant{}
-	if err := request.UnmarshalVT(command.GetPayload()); err != nil {
-		return results.Invalid(err), nil
-	}
+func deleteTenant(u *update, command *raftlogv1.Command, request *raftlogv1.DeleteTenant) (*raftlogv1.Result, error) {
 	if request.GetTenant() == "" {
 		return results.Invalid(errNoTenant), nil
 	}

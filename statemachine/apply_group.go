@@ -12,11 +12,7 @@ import (
 
 // initGroup gives a new group its identity and its ranges. Repeating the command with the same identity changes nothing. A later
 // command with a different identity is always refused.
-func initGroup(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
-	init := &raftlogv1.InitGroup{}
-	if err := init.UnmarshalVT(command.GetPayload()); err != nil {
-		return results.Invalid(err), nil
-	}
+func initGroup(u *update, _ *raftlogv1.Command, init *raftlogv1.InitGroup) (*raftlogv1.Result, error) {
 	if init.GetGroupId() == 0 || init.GetClusterId() == "" {
 		return results.Invalid(errors.New("a group needs a group id and a cluster id")), nil
 	}
@@ -43,11 +39,7 @@ func initGroup(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error)
 
 // claimLeadership increments the leader epoch. A claim needs a higher Raft term than the last claim, so a deposed leader cannot
 // take the group back with a late claim.
-func claimLeadership(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
-	claim := &raftlogv1.ClaimLeadership{}
-	if err := claim.UnmarshalVT(command.GetPayload()); err != nil {
-		return results.Invalid(err), nil
-	}
+func claimLeadership(u *update, _ *raftlogv1.Command, claim *raftlogv1.ClaimLeadership) (*raftlogv1.Result, error) {
 	var result *raftlogv1.Result
 	switch {
 	case claim.GetTerm() > u.header.leaderTerm:
@@ -65,11 +57,7 @@ func claimLeadership(u *update, command *raftlogv1.Command) (*raftlogv1.Result, 
 }
 
 // bootstrapDirectory stores the first cluster map (nodes, groups and ranges) of a new cluster. The map cannot be bootstrapped twice.
-func bootstrapDirectory(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
-	bootstrap := &raftlogv1.BootstrapDirectory{}
-	if err := bootstrap.UnmarshalVT(command.GetPayload()); err != nil {
-		return results.Invalid(err), nil
-	}
+func bootstrapDirectory(u *update, _ *raftlogv1.Command, bootstrap *raftlogv1.BootstrapDirectory) (*raftlogv1.Result, error) {
 	// Do not require the groups to list their founders (initial replicas), because logs of the first releases do not list them.
 	if err := clusterv1.CheckRangeIDs(bootstrap.GetMap()); err != nil {
 		return results.Invalid(err), nil
@@ -97,11 +85,7 @@ func bootstrapDirectory(u *update, command *raftlogv1.Command) (*raftlogv1.Resul
 // replaceRanges splits or merges ranges of the group. No data moves, because rows are keyed by their position in the hash space and
 // not by range. From this entry on, requests that name the old ranges are refused. A repeat returns ALREADY, or CONFLICT with the
 // current ranges if they have changed again.
-func replaceRanges(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
-	replace := &raftlogv1.ReplaceRanges{}
-	if err := replace.UnmarshalVT(command.GetPayload()); err != nil {
-		return results.Invalid(err), nil
-	}
+func replaceRanges(u *update, _ *raftlogv1.Command, replace *raftlogv1.ReplaceRanges) (*raftlogv1.Result, error) {
 	r, err := ranges.NewReplacement(replace.GetBefore(), replace.GetAfter())
 	if err != nil {
 		return results.Invalid(err), nil

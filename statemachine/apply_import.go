@@ -22,11 +22,7 @@ var errTombstone = errors.New("malformed tombstone")
 //
 // The proposer chooses the tombstones' names. A tombstone of blocks has a space in its name, so it cannot collide with a job name.
 // A tombstone of a partition has the name that retention would give it, so that a partition has only one tombstone.
-func importTombstones(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
-	request := &raftlogv1.ImportTombstones{}
-	if err := request.UnmarshalVT(command.GetPayload()); err != nil {
-		return results.Invalid(err), nil
-	}
+func importTombstones(u *update, command *raftlogv1.Command, request *raftlogv1.ImportTombstones) (*raftlogv1.Result, error) {
 	names := map[string]bool{}
 	for _, tombstone := range request.GetTombstones() {
 		if err := checkTombstone(tombstone, command.GetRange()); err != nil {

@@ -329,11 +329,7 @@ func (u *update) removeJob(state *raftlogv1.JobState, batches []*raftlogv1.Block
 }
 
 // controlCompaction pauses or resumes compaction, or retries or cancels a job, at an operator's request.
-func controlCompaction(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
-	control := &raftlogv1.ControlCompaction{}
-	if err := control.UnmarshalVT(command.GetPayload()); err != nil {
-		return results.Invalid(err), nil
-	}
+func controlCompaction(u *update, _ *raftlogv1.Command, control *raftlogv1.ControlCompaction) (*raftlogv1.Result, error) {
 	switch control.GetAction() {
 	case raftlogv1.ControlCompaction_ACTION_PAUSE:
 		return pauseCompaction(u, true), nil

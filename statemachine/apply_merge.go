@@ -17,11 +17,7 @@ var errMerge = errors.New("a merge names a tenant, and two or more of its blocks
 
 // mergeBlocks creates the job that merges blocks of the last level and of one partition. It changes nothing if one of
 // the blocks is gone, or is in a job.
-func mergeBlocks(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
-	request := &raftlogv1.RemoveBlocks{}
-	if err := request.UnmarshalVT(command.GetPayload()); err != nil {
-		return results.Invalid(err), nil
-	}
+func mergeBlocks(u *update, command *raftlogv1.Command, request *raftlogv1.RemoveBlocks) (*raftlogv1.Result, error) {
 	ids, err := checkRemoval(request, command.GetRange())
 	if err != nil {
 		return results.Invalid(err), nil

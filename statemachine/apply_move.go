@@ -24,11 +24,7 @@ import (
 const purgedRows = 2000
 
 // moveRange applies one step of moving a range to another group.
-func moveRange(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
-	step := &raftlogv1.MoveStep{}
-	if err := step.UnmarshalVT(command.GetPayload()); err != nil {
-		return results.Invalid(err), nil
-	}
+func moveRange(u *update, _ *raftlogv1.Command, step *raftlogv1.MoveStep) (*raftlogv1.Result, error) {
 	if u.header.groupID == 0 {
 		return u.owns(nil), nil
 	}

@@ -32,11 +32,7 @@ var errRemoval = errors.New("malformed removal")
 // FORGET_BLOCKS differs in two ways. It adds no tombstones, so the blocks can be added again from their objects. And it cancels
 // the jobs that have one of the blocks as a source, because the job of a dead worker would never end while compaction is paused.
 // FORGET_REPLACED_BLOCKS does the same, and also records all the ids as replaced, even those that were not indexed.
-func removeBlocks(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
-	request := &raftlogv1.RemoveBlocks{}
-	if err := request.UnmarshalVT(command.GetPayload()); err != nil {
-		return results.Invalid(err), nil
-	}
+func removeBlocks(u *update, command *raftlogv1.Command, request *raftlogv1.RemoveBlocks) (*raftlogv1.Result, error) {
 	ids, err := checkRemoval(request, command.GetRange())
 	if err != nil {
 		return results.Invalid(err), nil

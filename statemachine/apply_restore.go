@@ -45,11 +45,7 @@ func (u *update) refuseDuringRestore(kind raftlogv1.Kind) *raftlogv1.Result {
 }
 
 // restore applies one step of loading a backup into a new group.
-func restore(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
-	step := &raftlogv1.RestoreStep{}
-	if err := step.UnmarshalVT(command.GetPayload()); err != nil {
-		return results.Invalid(err), nil
-	}
+func restore(u *update, _ *raftlogv1.Command, step *raftlogv1.RestoreStep) (*raftlogv1.Result, error) {
 	if u.header.groupID == 0 {
 		return u.owns(nil), nil
 	}

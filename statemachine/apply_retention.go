@@ -247,11 +247,7 @@ var retentionKey = []byte("retention")
 // sweepRetention removes expired index shards, and records the progress of retention. The sweep is refused if the retention record has changed
 // since the sweep was planned, because the sweep may rely on an operator's approval that has ended. The command can carry a RetentionMark, which
 // says that retention has now examined all index shards, and ends all approvals. The RetentionMark is stored only if no index shard was skipped.
-func sweepRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
-	sweep := &raftlogv1.RetentionSweep{}
-	if err := sweep.UnmarshalVT(command.GetPayload()); err != nil {
-		return results.Invalid(err), nil
-	}
+func sweepRetention(u *update, _ *raftlogv1.Command, sweep *raftlogv1.RetentionSweep) (*raftlogv1.Result, error) {
 	if sweep.GetDecision() == nil || sweep.GetMark() != nil && sweep.GetMark().GetAt() <= 0 {
 		return results.Invalid(errSweep), nil
 	}
@@ -287,11 +283,7 @@ func sweepRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, e
 
 // approveRetention records an operator's approval of an unusually large removal by retention. The approval ends once retention has
 // examined all index shards (see RetentionMark).
-func approveRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
-	approval := &raftlogv1.RetentionApproval{}
-	if err := approval.UnmarshalVT(command.GetPayload()); err != nil {
-		return results.Invalid(err), nil
-	}
+func approveRetention(u *update, _ *raftlogv1.Command, approval *raftlogv1.RetentionApproval) (*raftlogv1.Result, error) {
 	if approval.GetPeriod() <= 0 || approval.GetUntil() <= 0 || len(approval.GetTenant()) > maxNameBytes {
 		return results.Invalid(fmt.Errorf("%w: it needs a retention period and an end time", errApproval)), nil
 	}

@@ -92,11 +92,7 @@ func (u *update) refuseLaterData(block *metastorev1.BlockMeta, id ulid.ULID) (*r
 
 // rewriteBlock creates the job that copies one block without its deleted services. It ignores a block that is gone, is in a job, or
 // waits for the retry of a job.
-func rewriteBlock(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
-	job := &raftlogv1.CompactionJob{}
-	if err := job.UnmarshalVT(command.GetPayload()); err != nil {
-		return results.Invalid(err), nil
-	}
+func rewriteBlock(u *update, command *raftlogv1.Command, job *raftlogv1.CompactionJob) (*raftlogv1.Result, error) {
 	if job.GetTenant() == "" || len(job.GetSources()) != 1 || len(job.GetTombstones()) > 0 || job.GetAttempts() > 0 {
 		return results.Invalid(errRewrite), nil
 	}

@@ -208,11 +208,7 @@ func takeBlock(u *update, head *heads.Open, id ulid.ULID, block *metastorev1.Blo
 
 // ackTransfers removes accepted transfers and their blocks from the outbox. It adds no tombstones, because the tenants' groups
 // now have the blocks. If any acknowledgement does not match the outbox, the whole command is refused.
-func ackTransfers(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
-	request := &raftlogv1.AckTransfers{}
-	if err := request.UnmarshalVT(command.GetPayload()); err != nil {
-		return results.Invalid(err), nil
-	}
+func ackTransfers(u *update, command *raftlogv1.Command, request *raftlogv1.AckTransfers) (*raftlogv1.Result, error) {
 	span := command.GetRange()
 	for _, ack := range request.GetAcks() {
 		if ack.GetTenant() == "" || len(ack.GetTenant()) > metastorev1.MaxTenantBytes || ack.GetNumber() == 0 {

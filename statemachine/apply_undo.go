@@ -21,11 +21,7 @@ const (
 // undoRetention withdraws the tombstones that retention sweeps have created since a given time, so that their blocks can be added
 // again. After an undo, retention needs an operator's approval to continue. Otherwise it would remove the re-added blocks again,
 // because they are still expired.
-func undoRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
-	undo := &raftlogv1.RetentionUndo{}
-	if err := undo.UnmarshalVT(command.GetPayload()); err != nil {
-		return results.Invalid(err), nil
-	}
+func undoRetention(u *update, command *raftlogv1.Command, undo *raftlogv1.RetentionUndo) (*raftlogv1.Result, error) {
 	if command.GetKind() == raftlogv1.Kind_KIND_UNDO_RETENTION {
 		undo.Tenant = ""
 	} else if undo.GetTenant() == "" || len(undo.GetTenant()) > maxNameBytes {

@@ -213,18 +213,12 @@ func (u *update) dequeue(key queue.Key, ids []ulid.ULID) error {
 var errPairs = errors.New("malformed list of tenants and shards")
 
 // indexBlocks indexes the unindexed blocks of the given tenants and shards, so that retention sees them. It skips moving ranges.
-func indexBlocks(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
-	request := &raftlogv1.IndexBlocks{}
-	err := request.UnmarshalVT(command.GetPayload())
-	if err != nil {
-		return results.Invalid(err), nil
-	}
+func indexBlocks(u *update, _ *raftlogv1.Command, request *raftlogv1.IndexBlocks) (*raftlogv1.Result, error) {
 	tooLong := func(pair *raftlogv1.TenantShard) bool { return len(pair.GetTenant()) > metastorev1.MaxTenantBytes }
 	if len(request.GetPairs()) > IndexPairsMax || slices.ContainsFunc(request.GetPairs(), tooLong) {
 		return results.Invalid(errPairs), nil
 	}
-	_, err = u.openCompaction()
-	if err != nil {
+	if _, err := u.openCompaction(); err != nil {
 		return nil, err
 	}
 	for _, pair := range request.GetPairs() {

@@ -19,7 +19,7 @@ func TestCommandsOfNewerFormats(t *testing.T) {
 	const kind, next = raftlogv1.Kind(99), clusterv1.MaxFormat + 1
 	applied := 0
 	m := newMachine(db, NewCache(1<<20), map[raftlogv1.Kind]versionedHandler{
-		raftlogv1.Kind_KIND_BOOTSTRAP_DIRECTORY: {first, bootstrapDirectory},
+		raftlogv1.Kind_KIND_BOOTSTRAP_DIRECTORY: {first, decoding(bootstrapDirectory)},
 		raftlogv1.Kind_KIND_CHANGE_DIRECTORY:    {first, changeDirectory},
 		kind: {next, func(*update, *raftlogv1.Command) (*raftlogv1.Result, error) {
 			applied++

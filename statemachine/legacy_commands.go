@@ -2,17 +2,12 @@ package statemachine
 
 import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
-	"github.com/skerrydb/skerry/statemachine/internal/results"
 )
 
 // Leaders propose these commands only in old data formats. Replaying an old log must always give the same results.
 
 // decideRetention is sweepRetention in data format 1, which has no approvals and no undo.
-func decideRetention(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
-	decision := &raftlogv1.RetentionDecision{}
-	if err := decision.UnmarshalVT(command.GetPayload()); err != nil {
-		return results.Invalid(err), nil
-	}
+func decideRetention(u *update, _ *raftlogv1.Command, decision *raftlogv1.RetentionDecision) (*raftlogv1.Result, error) {
 	if refused := refuseRetention(u, decision); refused != nil {
 		return refused, nil
 	}

@@ -37,16 +37,13 @@ func (k ScanKey) Covers(partition uint64) bool {
 func (k ScanKey) row() []byte { return binary.BigEndian.AppendUint64(nil, uint64(k)) }
 
 // keepScan announces a scan, or stores its result if no block has come or gone since the announcement.
-func keepScan(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
-	request, announced := &raftlogv1.KeptScan{}, &raftlogv1.KeptScan{}
-	if err := request.UnmarshalVT(command.GetPayload()); err != nil {
-		return results.Invalid(err), nil
-	}
+func keepScan(u *update, command *raftlogv1.Command, request *raftlogv1.KeptScan) (*raftlogv1.Result, error) {
 	bucket, err := u.tx.CreateBucketIfNotExists(scansBucket)
 	if err != nil {
 		return nil, err
 	}
 	stored := bucket.Get(ScanKey(request.Partition).row())
+	announced := &raftlogv1.KeptScan{}
 	if err := announced.UnmarshalVT(stored); err != nil {
 		return nil, err
 	}

@@ -44,11 +44,7 @@ func (q ReadStrays) list(v *view) (found []*raftlogv1.Tombstone, err error) {
 
 // forgetStrays drops stray tombstones (see above) once the group that owns their point has imported them. If a tombstone in the
 // command is no longer a stray, it is kept. Both groups then have it, which is safe because deleting an object twice is harmless.
-func forgetStrays(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
-	request := &raftlogv1.ForgetStrays{}
-	if err := request.UnmarshalVT(command.GetPayload()); err != nil {
-		return results.Invalid(err), nil
-	}
+func forgetStrays(u *update, _ *raftlogv1.Command, request *raftlogv1.ForgetStrays) (*raftlogv1.Result, error) {
 	tables, err := u.openCompaction()
 	if err != nil {
 		return nil, err
