@@ -10,6 +10,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/accepted"
 	"github.com/skerrydb/skerry/statemachine/deletions"
 	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/buckets"
 	"github.com/skerrydb/skerry/statemachine/internal/heads"
 	"github.com/skerrydb/skerry/statemachine/internal/replaced"
 	"github.com/skerrydb/skerry/statemachine/internal/results"
@@ -23,10 +24,7 @@ var restoreKey = []byte("restore")
 // loadRestore returns the progress of the group's restore from a backup. It is empty if the group was never restored.
 func loadRestore(tx *kv.Tx) (*raftlogv1.RestoreProgress, error) {
 	progress := &raftlogv1.RestoreProgress{}
-	if bucket := tx.Bucket(headerBucket); bucket != nil {
-		return progress, progress.UnmarshalVT(bucket.Get(restoreKey))
-	}
-	return progress, nil
+	return progress, progress.UnmarshalVT(buckets.Get(tx, headerBucket, restoreKey))
 }
 
 // refuseDuringRestore refuses commands that touch data while a restore is in progress.
@@ -149,11 +147,7 @@ func (u *update) restoreStep(step *raftlogv1.RestoreStep) error {
 		}
 	}
 	u.restored = &raftlogv1.RestoreProgress{BackupId: step.GetBackupId(), Position: step.GetPosition() + uint64(len(step.GetItems())), Ended: step.GetEnd() != nil}
-	encoded, err := u.restored.MarshalVT()
-	if err != nil {
-		return err
-	}
-	return u.tx.Bucket(headerBucket).Put(restoreKey, encoded)
+	return buckets.PutMessage(u.tx.Bucket(headerBucket), restoreKey, u.restored)
 }
 
 func (u *update) restoreItem(item *raftlogv1.Saved) error {

@@ -12,6 +12,7 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/buckets"
 	"github.com/skerrydb/skerry/statemachine/internal/results"
 	"github.com/skerrydb/skerry/statemachine/jobs"
 	"github.com/skerrydb/skerry/storage/kv"
@@ -305,11 +306,7 @@ func approveRetention(u *update, _ *raftlogv1.Command, approval *raftlogv1.Reten
 // loadRetention returns the progress of retention. The record is empty if retention has never run.
 func loadRetention(tx *kv.Tx) (*raftlogv1.RetentionRecord, error) {
 	record := &raftlogv1.RetentionRecord{}
-	bucket := tx.Bucket(headerBucket)
-	if bucket == nil {
-		return record, nil
-	}
-	if err := record.UnmarshalVT(bucket.Get(retentionKey)); err != nil {
+	if err := record.UnmarshalVT(buckets.Get(tx, headerBucket, retentionKey)); err != nil {
 		return nil, fmt.Errorf("statemachine: malformed retention record: %w", err)
 	}
 	return record, nil
@@ -321,11 +318,7 @@ func storeRetention(u *update, record *raftlogv1.RetentionRecord) error {
 		return err
 	}
 	record.Revision = u.header.applied
-	encoded, err := record.MarshalVT()
-	if err != nil {
-		return err
-	}
-	return bucket.Put(retentionKey, encoded)
+	return buckets.PutMessage(bucket, retentionKey, record)
 }
 
 // RetentionKept is the extra delay before the tombstones of a retention sweep take effect. During this time the objects stay in

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 
+	"github.com/skerrydb/skerry/statemachine/internal/buckets"
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
@@ -60,12 +61,7 @@ func loadHeader(tx *kv.Tx) (header, error) {
 }
 
 // clusterOf returns the id of the group's cluster, or "" before the group is initialised.
-func clusterOf(tx *kv.Tx) string {
-	if bucket := tx.Bucket(headerBucket); bucket != nil {
-		return string(bucket.Get(clusterKey))
-	}
-	return ""
-}
+func clusterOf(tx *kv.Tx) string { return string(buckets.Get(tx, headerBucket, clusterKey)) }
 
 func decodeHeader(b []byte) (header, error) {
 	if len(b) < headerFixed || b[0] != headerFormat && b[0] != headerFormatData {
@@ -87,10 +83,6 @@ func decodeHeader(b []byte) (header, error) {
 }
 
 func (h *header) store(tx *kv.Tx) error {
-	bucket, err := tx.CreateBucketIfNotExists(headerBucket)
-	if err != nil {
-		return err
-	}
 	b := append(make([]byte, 0, headerFixed+8+len(h.leader)), headerFormat)
 	paused := uint64(0)
 	if h.paused {
@@ -105,15 +97,11 @@ func (h *header) store(tx *kv.Tx) error {
 		b[0] = headerFormatData
 		b = binary.BigEndian.AppendUint64(b, uint64(h.format))
 	}
-	return bucket.Put(stateKey, append(b, h.leader...))
+	return buckets.Put(tx, headerBucket, stateKey, append(b, h.leader...))
 }
 
 // identify stores the group's id and its cluster's id. It is called once in a group's life.
 func (h *header) identify(tx *kv.Tx, clusterID string, groupID uint64) error {
 	h.groupID = groupID
-	bucket, err := tx.CreateBucketIfNotExists(headerBucket)
-	if err != nil {
-		return err
-	}
-	return bucket.Put(clusterKey, []byte(clusterID))
+	return buckets.Put(tx, headerBucket, clusterKey, []byte(clusterID))
 }

@@ -3,6 +3,7 @@ package statemachine
 import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine/internal/buckets"
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
@@ -24,11 +25,7 @@ func (u *update) addSavings(tenant string, before header) error {
 		}
 		savings.Blocks += int64(before.blocks - u.header.blocks)
 		savings.Bytes += int64(before.objectBytes - u.header.objectBytes)
-		encoded, err := savings.MarshalVT()
-		if err != nil {
-			return err
-		}
-		return bucket.Put(key, encoded)
+		return buckets.PutMessage(bucket, key, savings)
 	}
 	if err := add(u.tx.Bucket(headerBucket), savingsKey); err != nil || !clusterv1.FeatureLargeMerges.In(u.header.format) {
 		return err
@@ -50,10 +47,7 @@ func (u *update) forgetSavings(tenant string) error {
 // MergeSavings returns what the group's merges have saved.
 func (v View) MergeSavings() (*raftlogv1.MergeSavings, error) {
 	savings := &raftlogv1.MergeSavings{}
-	if bucket := v.tx.Bucket(headerBucket); bucket != nil {
-		return savings, savings.UnmarshalVT(bucket.Get(savingsKey))
-	}
-	return savings, nil
+	return savings, savings.UnmarshalVT(buckets.Get(v.tx, headerBucket, savingsKey))
 }
 
 // EachTenantsSavings calls fn for each tenant whose blocks the group has merged since data format 12.

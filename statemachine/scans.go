@@ -5,6 +5,7 @@ import (
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine/internal/buckets"
 	"github.com/skerrydb/skerry/statemachine/internal/results"
 )
 
@@ -74,10 +75,8 @@ func (u *update) noteChange(partition uint64) error {
 // KeptScan returns the result of a scan, or nil if its partition has changed since.
 func (v View) KeptScan(key ScanKey) ([]byte, error) {
 	kept := &raftlogv1.KeptScan{}
-	if bucket := v.tx.Bucket(scansBucket); bucket != nil {
-		if err := kept.UnmarshalVT(bucket.Get(key.row())); err != nil {
-			return nil, err
-		}
+	if err := kept.UnmarshalVT(buckets.Get(v.tx, scansBucket, key.row())); err != nil {
+		return nil, err
 	}
 	return kept.Result, nil
 }

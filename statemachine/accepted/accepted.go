@@ -21,6 +21,7 @@ import (
 	"iter"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	"github.com/skerrydb/skerry/statemachine/internal/buckets"
 	"github.com/skerrydb/skerry/statemachine/internal/points"
 	"github.com/skerrydb/skerry/storage/kv"
 )
@@ -91,11 +92,7 @@ func decode(k, stored []byte) (Stream, error) {
 
 // Get returns the Mark of the last transfer that was accepted from a stream for a tenant.
 func Get(tx *kv.Tx, stream uint32, tenant string) (Mark, error) {
-	rows := tx.Bucket(rowsName)
-	if rows == nil {
-		return Mark{}, nil
-	}
-	return decodeMark(rows.Get(key(stream, tenant)))
+	return decodeMark(buckets.Get(tx, rowsName, key(stream, tenant)))
 }
 
 // Put records the last transfer that was accepted from a stream for a tenant.

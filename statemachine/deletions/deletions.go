@@ -14,6 +14,7 @@ import (
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine/internal/buckets"
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
@@ -47,11 +48,7 @@ func Store(tx *kv.Tx, keyspace clusterv1.Keyspace, tenant string, row *raftlogv1
 	if err != nil {
 		return err
 	}
-	encoded, err := row.MarshalVT()
-	if err != nil {
-		return err
-	}
-	return rows.Put(key(keyspace, tenant), encoded)
+	return buckets.PutMessage(rows, key(keyspace, tenant), row)
 }
 
 // ofTenant reports whether a row records the deletion of its whole tenant.

@@ -5,6 +5,7 @@ import (
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine/internal/buckets"
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
@@ -29,7 +30,7 @@ func (c *change) startMarkers() error {
 		return nil
 	}
 	first := &clusterv1.Marker{Number: 1, Id: uint64(c.cluster.GetTakenOverAt()), MadeAt: c.cluster.GetTakenOverAt()}
-	return put(c.w.root, markersKey, &clusterv1.Markers{Markers: []*clusterv1.Marker{first}})
+	return buckets.PutMessage(c.w.root, markersKey, &clusterv1.Markers{Markers: []*clusterv1.Marker{first}})
 }
 
 // addMarker appends a marker. Markers are no part of the map, because routers would get a new one every few seconds.
@@ -52,7 +53,7 @@ func (c *change) addMarker(p *raftlogv1.AddMarker) (step, error) {
 	}
 	kept = append(slices.Clone(kept[max(0, len(kept)+1-markersKept):]), marker)
 	return step{keepsMap: true, apply: func() error {
-		return put(c.w.root, markersKey, &clusterv1.Markers{Markers: kept})
+		return buckets.PutMessage(c.w.root, markersKey, &clusterv1.Markers{Markers: kept})
 	}}, nil
 }
 

@@ -7,6 +7,7 @@ import (
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine/internal/buckets"
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
@@ -39,7 +40,7 @@ func (c *change) beginRebalance(want *clusterv1.Rebalance) (step, error) {
 		return refuse("the next rebalance must have id %d, not %d: check the cluster's state and retry", last.GetId()+1, want.GetId())
 	}
 	return step{apply: func() error {
-		return put(c.w.root, rebalanceKey, &clusterv1.Rebalance{
+		return buckets.PutMessage(c.w.root, rebalanceKey, &clusterv1.Rebalance{
 			Id: want.GetId(), State: clusterv1.Rebalance_STATE_RUNNING, Moves: want.GetMoves(), Goal: want.GetGoal(),
 			BytesPerSecond: want.GetBytesPerSecond(), MovesAtOnce: want.GetMovesAtOnce(), Automatic: want.GetAutomatic(),
 			Reason: c.why(), StartedAt: c.now, RequestId: c.requestID,
@@ -75,7 +76,7 @@ func (c *change) steerRebalance(p *raftlogv1.SteerRebalance) (step, error) {
 		if !r.Open() {
 			r.Outcome, r.EndedAt = c.why(), c.now
 		}
-		return put(c.w.root, rebalanceKey, r)
+		return buckets.PutMessage(c.w.root, rebalanceKey, r)
 	}}, nil
 }
 

@@ -27,10 +27,7 @@ var (
 // ErrExists means that the cluster has a map already.
 var ErrExists = errors.New("directory: the cluster exists already")
 
-type record interface {
-	MarshalVT() ([]byte, error)
-	UnmarshalVT([]byte) error
-}
+type record interface{ UnmarshalVT([]byte) error }
 
 // Bootstrap stores the first map of a new cluster.
 func Bootstrap(tx *kv.Tx, m *clusterv1.RangeMap) error {

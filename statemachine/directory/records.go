@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	"github.com/skerrydb/skerry/statemachine/internal/buckets"
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
@@ -40,7 +41,7 @@ func (w *Writer) Cluster() (*clusterv1.Cluster, error) {
 
 // PutCluster stores the root record.
 func (w *Writer) PutCluster(cluster *clusterv1.Cluster) error {
-	return put(w.root, clusterKey, cluster)
+	return buckets.PutMessage(w.root, clusterKey, cluster)
 }
 
 // Node returns the node with the given id, or nil if there is none.
@@ -53,7 +54,7 @@ func (w *Writer) Node(id string) (*clusterv1.Node, error) {
 
 // PutNode stores a node.
 func (w *Writer) PutNode(node *clusterv1.Node) error {
-	return put(w.nodes, []byte(node.GetNodeId()), node)
+	return buckets.PutMessage(w.nodes, []byte(node.GetNodeId()), node)
 }
 
 // Nodes lists all nodes, sorted by id.
@@ -66,7 +67,7 @@ func (w *Writer) Group(id uint64) (*clusterv1.Group, error) {
 
 // PutGroup stores a group.
 func (w *Writer) PutGroup(group *clusterv1.Group) error {
-	return put(w.groups, idKey(group.GetGroupId()), group)
+	return buckets.PutMessage(w.groups, idKey(group.GetGroupId()), group)
 }
 
 // DeleteGroup deletes a group's record.
@@ -82,7 +83,7 @@ func (w *Writer) Range(id uint64) (*clusterv1.Range, error) {
 
 // PutRange stores a range.
 func (w *Writer) PutRange(row *clusterv1.Range) error {
-	return put(w.ranges, idKey(row.GetRangeId()), row)
+	return buckets.PutMessage(w.ranges, idKey(row.GetRangeId()), row)
 }
 
 // DeleteRange removes a range.
@@ -113,7 +114,7 @@ func (w *Writer) PutOperation(op *clusterv1.Operation) (err error) {
 	if w.operations, err = w.root.CreateBucketIfNotExists(operationsName); err != nil {
 		return err
 	}
-	return put(w.operations, idKey(op.GetOperationId()), op)
+	return buckets.PutMessage(w.operations, idKey(op.GetOperationId()), op)
 }
 
 // DeleteOperation deletes an operation's record.
@@ -164,14 +165,6 @@ func all[T any, M message[T]](bucket *kv.Bucket) ([]M, error) {
 		return get(k, v, m)
 	})
 	return records, err
-}
-
-func put(bucket *kv.Bucket, key []byte, r record) error {
-	encoded, err := r.MarshalVT()
-	if err != nil {
-		return err
-	}
-	return bucket.Put(key, encoded)
 }
 
 func get(key, stored []byte, r record) error {

@@ -7,6 +7,7 @@ import (
 	"github.com/oklog/ulid/v2"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	"github.com/skerrydb/skerry/statemachine/internal/buckets"
 	"github.com/skerrydb/skerry/statemachine/ordered"
 	"github.com/skerrydb/skerry/storage/kv"
 )
@@ -27,11 +28,7 @@ func enlist(tx *kv.Tx, key ShardKey) error {
 	if !key.listed() {
 		return nil
 	}
-	rows, err := tx.CreateBucketIfNotExists(partitionsName)
-	if err != nil {
-		return err
-	}
-	return rows.Put(partitionKey(key), nil)
+	return buckets.Put(tx, partitionsName, partitionKey(key), nil)
 }
 
 func delist(tx *kv.Tx, key ShardKey) error {

@@ -7,6 +7,7 @@ import (
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine/internal/buckets"
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
@@ -117,11 +118,7 @@ func CheckSaved(item *raftlogv1.Saved) error {
 func Restore(tx *kv.Tx, item *raftlogv1.Saved, entry uint64, sums *Sums) error {
 	rows := item.GetRows()
 	if rows == nil {
-		timeline, err := tx.CreateBucketIfNotExists(timelineName(item.GetKeyspace()))
-		if err != nil {
-			return err
-		}
-		return timeline.Put(item.GetTimeline(), nil)
+		return buckets.Put(tx, timelineName(item.GetKeyspace()), item.GetTimeline(), nil)
 	}
 	shard := ShardKey{item.GetKeyspace(), item.Point(), rows.GetPartition(), item.GetShard(), string(item.GetTenant())}.encode()
 	for i, key := range rows.GetKeys() {

@@ -26,6 +26,7 @@ import (
 
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine/internal/buckets"
 	"github.com/skerrydb/skerry/statemachine/queue"
 	"github.com/skerrydb/skerry/storage/kv"
 )
@@ -123,11 +124,7 @@ func (w *Writer) Put(was, is *raftlogv1.JobState) error {
 			return err
 		}
 	}
-	encoded, err := is.MarshalVT()
-	if err != nil {
-		return err
-	}
-	if err := w.jobs.Put([]byte(is.GetJob().GetName()), encoded); err != nil {
+	if err := buckets.PutMessage(w.jobs, []byte(is.GetJob().GetName()), is); err != nil {
 		return err
 	}
 	if err := w.count(is, 1); err != nil {

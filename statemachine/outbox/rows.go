@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine/internal/buckets"
 	"github.com/skerrydb/skerry/statemachine/ordered"
 	"github.com/skerrydb/skerry/storage/kv"
 )
@@ -168,11 +169,7 @@ func (r *rowLayout) issue(w *Writer, at Position, transfer *raftlogv1.Transfer) 
 }
 
 func (r *rowLayout) put(_ *Writer, at Position, transfer *raftlogv1.Transfer) error {
-	encoded, err := transfer.MarshalVT()
-	if err != nil {
-		return err
-	}
-	return r.rows.Put(entryKey(at.Stream, at.Tenant, at.Number), encoded)
+	return buckets.PutMessage(r.rows, entryKey(at.Stream, at.Tenant, at.Number), transfer)
 }
 
 func (r *rowLayout) check(at Position) (news bool, err error) {

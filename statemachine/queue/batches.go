@@ -6,6 +6,7 @@ import (
 	"github.com/oklog/ulid/v2"
 
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine/internal/buckets"
 )
 
 // Waits reports whether a block is waiting for a job, either in the queue or in a batch that a failed job returned.
@@ -40,11 +41,7 @@ func (w *Writer) Return(key Key, ids []ulid.ULID, batch *raftlogv1.BlockBatch) e
 			Attempts: max(batch.GetAttempts(), other.GetAttempts()), NotBefore: max(batch.GetNotBefore(), other.GetNotBefore()),
 		}
 	}
-	encoded, err := batch.MarshalVT()
-	if err != nil {
-		return err
-	}
-	if err := w.blocks().Put(row(key.prefix(), tagReturned, ids[0][:]), encoded); err != nil {
+	if err := buckets.PutMessage(w.blocks(), row(key.prefix(), tagReturned, ids[0][:]), batch); err != nil {
 		return err
 	}
 	if err := w.count(key.Level, 0, len(batch.GetBlocks())); err != nil {

@@ -14,6 +14,7 @@ import (
 	"sort"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	"github.com/skerrydb/skerry/statemachine/internal/buckets"
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
@@ -62,11 +63,7 @@ func Put(tx *kv.Tx, row *clusterv1.Range) error {
 	if err != nil {
 		return err
 	}
-	encoded, err := row.MarshalVT()
-	if err != nil {
-		return err
-	}
-	return bucket.Put(key(row.GetRangeId()), encoded)
+	return buckets.PutMessage(bucket, key(row.GetRangeId()), row)
 }
 
 // Delete removes a range.

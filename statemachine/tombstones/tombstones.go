@@ -18,6 +18,7 @@ import (
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine/internal/buckets"
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
@@ -147,11 +148,8 @@ func (w *Writer) Add(t *raftlogv1.Tombstone) error {
 		w.known.remember(t.GetTenant(), t.GetShard(), id)
 	}
 	if t.CoversPartition() {
-		rows, err := w.tx.CreateBucketIfNotExists(buriedName)
-		if err != nil {
-			return err
-		}
-		if err := rows.Put(buriedKey(t.GetTenant(), t.GetShard(), t.GetPartition()), []byte(t.GetName())); err != nil {
+		key := buriedKey(t.GetTenant(), t.GetShard(), t.GetPartition())
+		if err := buckets.Put(w.tx, buriedName, key, []byte(t.GetName())); err != nil {
 			return err
 		}
 		w.known.bury(t.GetTenant(), t.GetShard(), t.GetPartition())
@@ -163,11 +161,7 @@ func (w *Writer) Add(t *raftlogv1.Tombstone) error {
 }
 
 func (w *Writer) put(t *raftlogv1.Tombstone) error {
-	encoded, err := t.MarshalVT()
-	if err != nil {
-		return err
-	}
-	if err := w.rows().Put([]byte(t.GetName()), encoded); err != nil {
+	if err := buckets.PutMessage(w.rows(), []byte(t.GetName()), t); err != nil {
 		return err
 	}
 	if t.Assigned() {

@@ -8,6 +8,7 @@ import (
 	"github.com/oklog/ulid/v2"
 
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine/internal/buckets"
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
@@ -32,11 +33,7 @@ func (v View) Get(name string) (*raftlogv1.Tombstone, error) {
 
 // Naming returns the latest tombstone that names a block, or nil if there is none.
 func (v View) Naming(tenant string, shard uint32, id ulid.ULID) (*raftlogv1.Tombstone, error) {
-	names := v.tx.Bucket(compactedName)
-	if names == nil {
-		return nil, nil
-	}
-	return v.Get(string(names.Get(compactedKey(tenant, shard, id))))
+	return v.Get(string(buckets.Get(v.tx, compactedName, compactedKey(tenant, shard, id))))
 }
 
 // HasLate reports whether the name of any tombstone starts with Late.

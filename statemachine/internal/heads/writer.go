@@ -9,6 +9,7 @@ import (
 
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/statemachine/accepted"
+	"github.com/skerrydb/skerry/statemachine/internal/buckets"
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
@@ -129,11 +130,7 @@ func (h *Open) Take(ids []ulid.ULID) error {
 
 // Read returns a listed block, encoded. The bytes are valid until the transaction ends.
 func (h *Open) Read(id ulid.ULID) ([]byte, error) {
-	rows := h.writer.tx.Bucket(blocksName)
-	if rows == nil {
-		return nil, h.missing(id)
-	}
-	encoded := rows.Get(h.blockKey(id))
+	encoded := buckets.Get(h.writer.tx, blocksName, h.blockKey(id))
 	if encoded == nil {
 		return nil, h.missing(id)
 	}
@@ -169,12 +166,8 @@ func (h *Open) Remove(id ulid.ULID) (Block, error) {
 // Flush writes the changed heads, and their rows in AllQueued and FullQueues. Open heads stay valid.
 func (w *Writer) Flush() error {
 	for _, h := range w.changed {
-		rows, err := w.tx.CreateBucketIfNotExists(accepted.Name())
-		if err != nil {
-			return err
-		}
 		w.value = h.append(w.value[:0])
-		err = rows.Put(h.key(), w.value)
+		err := buckets.Put(w.tx, accepted.Name(), h.key(), w.value)
 		if err != nil {
 			return err
 		}
@@ -250,11 +243,7 @@ func (w *Writer) Install(key, row []byte) (Installed, error) {
 	if row == nil {
 		return effect, rows.Delete(key)
 	}
-	rows, err = w.tx.CreateBucketIfNotExists(accepted.Name())
-	if err != nil {
-		return effect, err
-	}
-	return effect, rows.Put(key, row)
+	return effect, buckets.Put(w.tx, accepted.Name(), key, row)
 }
 
 func (h *Head) objectBytes() (sum uint64) {

@@ -8,6 +8,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine/deletions"
 	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/buckets"
 	"github.com/skerrydb/skerry/statemachine/internal/heads"
 	"github.com/skerrydb/skerry/statemachine/internal/replaced"
 	"github.com/skerrydb/skerry/statemachine/jobs"
@@ -219,11 +220,7 @@ func (w *Writer) put(name, value []byte) error {
 		}
 		return err
 	}
-	rows, err := w.Tx.CreateBucketIfNotExists(t.bucket(w.Of.GetKeyspace()))
-	if err != nil {
-		return err
-	}
-	return rows.Put(key, value)
+	return buckets.Put(w.Tx, t.bucket(w.Of.GetKeyspace()), key, value)
 }
 
 func (w *Writer) needs(feature clusterv1.Feature) { w.Format = max(w.Format, feature.Format()) }

@@ -7,6 +7,7 @@ import (
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine/internal/buckets"
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
@@ -53,11 +54,7 @@ func Store(tx *kv.Tx, operation uint64, m *raftlogv1.Move) error {
 	if m == nil {
 		return rows.Delete(key)
 	}
-	encoded, err := m.MarshalVT()
-	if err != nil {
-		return err
-	}
-	return rows.Put(key, encoded)
+	return buckets.PutMessage(rows, key, m)
 }
 
 // Route takes the result of an ownership check, and adjusts it for the moves in which the group takes part. A nil result means that

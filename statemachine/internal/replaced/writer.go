@@ -10,6 +10,7 @@ import (
 
 	"github.com/oklog/ulid/v2"
 
+	"github.com/skerrydb/skerry/statemachine/internal/buckets"
 	"github.com/skerrydb/skerry/statemachine/recent"
 	"github.com/skerrydb/skerry/storage/kv"
 )
@@ -171,11 +172,7 @@ func (w Writer) putAll(of Owner, ids []ulid.ULID, now int64) error {
 
 // changedAt returns when a row was last changed, and whether it exists.
 func (w Writer) changedAt(key []byte) (at int64, found bool, err error) {
-	rows := w.tx.Bucket(rowsName)
-	if rows == nil {
-		return 0, false, nil
-	}
-	value := rows.Get(key)
+	value := buckets.Get(w.tx, rowsName, key)
 	switch {
 	case value == nil:
 		return 0, false, nil
