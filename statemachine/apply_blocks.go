@@ -84,9 +84,6 @@ func addBlock(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) 
 	if !added {
 		return results.Already(), nil
 	}
-	if level >= queue.Levels {
-		return results.OK(), nil
-	}
 	return results.OK(), u.enqueue(queue.Key{Tenant: tenant, Shard: shard, Level: level}, id, u.header.logTime)
 }
 

@@ -43,10 +43,7 @@ func deleteTenant(u *update, command *raftlogv1.Command, request *raftlogv1.Dele
 	if err != nil {
 		return nil, err
 	}
-	payload, err := outcome.MarshalVT()
-	result := results.OK()
-	result.Payload = payload
-	return result, err
+	return succeeded(outcome)
 }
 
 // delete applies a tenant's deletion to a span. The parameter budget points to the number of index shards that the command may

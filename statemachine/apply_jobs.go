@@ -282,17 +282,8 @@ func (u *update) removeJob(state *raftlogv1.JobState, batches []*raftlogv1.Block
 		return err
 	}
 	job := state.GetJob()
-	for _, name := range job.GetTombstones() {
-		held, err := tables.tombstones.Get(name)
-		if err != nil {
-			return err
-		}
-		if held == nil || held.GetJob() != job.GetName() {
-			continue
-		}
-		if err := tables.tombstones.Release(held, u.header.logTime); err != nil {
-			return err
-		}
+	if err := tables.tombstones.ReleaseAll(job, u.header.logTime); err != nil {
+		return err
 	}
 	if job.GetLevel() >= queue.Levels {
 		batches = nil // blocks of the last level have no queue; the leader's next scan finds those that still need a rewrite

@@ -95,7 +95,7 @@ func (u *update) move(step *raftlogv1.MoveStep, verdict moves.Verdict, outcome *
 			outcome.Move = nil
 		}
 	case raftlogv1.MoveStep_STEP_OWN:
-		marks := u.marksOf(step.GetOperationId())
+		marks := moveOf(u.moves, step.GetOperationId()).GetMarks()
 		u.header.lastToken = max(u.header.lastToken, marks.GetLastToken())
 		u.header.logTime = max(u.header.logTime, marks.GetLogTime())
 		if err := u.retainMoved(marks); err != nil {
@@ -254,10 +254,11 @@ func (u *update) retainMoved(marks *raftlogv1.MoveMarks) error {
 	return storeRetention(u, record)
 }
 
-func (u *update) marksOf(operation uint64) *raftlogv1.MoveMarks {
-	for _, m := range u.moves {
+// moveOf returns the move with the given operation id, or nil.
+func moveOf(under []*raftlogv1.Move, operation uint64) *raftlogv1.Move {
+	for _, m := range under {
 		if m.GetOperationId() == operation {
-			return m.GetMarks()
+			return m
 		}
 	}
 	return nil

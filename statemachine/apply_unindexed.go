@@ -169,7 +169,7 @@ func (u *update) queueHead(key queue.Key) (*heads.Open, error) {
 // compaction queue is never split between the head row and the queue table.
 func (u *update) enqueue(key queue.Key, id ulid.ULID, at int64) error {
 	if key.Level >= queue.Levels {
-		return nil // a block of the last level has no queue; it gets here if its rewrite has ended without a result
+		return nil // a block of the last level has no queue; it gets here if it is new, or its rewrite has ended without a result
 	}
 	head, err := u.queueHead(key)
 	if err != nil {

@@ -220,10 +220,8 @@ type DigestMove struct {
 var ErrNoMove = errors.New("the group is neither the source nor the target of the move")
 
 func (q DigestMove) read(v *view) (any, error) {
-	for _, m := range v.moves {
-		if m.GetOperationId() == q.Operation {
-			return digestRows(q.Context, moves.Held(v.tx, m.GetBefore(), q.Operation), q.Span, math.MaxInt)
-		}
+	if m := moveOf(v.moves, q.Operation); m != nil {
+		return digestRows(q.Context, moves.Held(v.tx, m.GetBefore(), q.Operation), q.Span, math.MaxInt)
 	}
 	return nil, ErrNoMove
 }

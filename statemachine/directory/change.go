@@ -129,7 +129,7 @@ func (c *change) decide() (step, error) {
 	}
 	switch change := c.GetChange().(type) {
 	case *raftlogv1.DirectoryChange_RegisterNode:
-		return c.registerNode(change.RegisterNode.GetNode())
+		return c.registerNode(change.RegisterNode.GetNode(), nil)
 	case *raftlogv1.DirectoryChange_AdmitNode:
 		return c.of(clusterv1.FeatureAddressReuse, func() (step, error) { return c.admitNode(change.AdmitNode.GetNode(), change.AdmitNode.GetOver()) })
 	case *raftlogv1.DirectoryChange_SetNodeState:

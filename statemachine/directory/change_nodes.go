@@ -27,16 +27,12 @@ func (c *change) admitNode(came *clusterv1.Node, over []*raftlogv1.NodeStart) (s
 	if known != nil && known.GetBoots() >= came.GetBoots() {
 		over = nil
 	}
-	return c.enterNode(came, over)
+	return c.registerNode(came, over)
 }
 
 // registerNode adds a node, or updates its record after a restart. Unknown fields from newer releases are stored too, so that
 // replicas of old and new releases hold the same bytes.
-func (c *change) registerNode(came *clusterv1.Node) (step, error) {
-	return c.enterNode(came, nil)
-}
-
-func (c *change) enterNode(came *clusterv1.Node, over []*raftlogv1.NodeStart) (step, error) {
+func (c *change) registerNode(came *clusterv1.Node, over []*raftlogv1.NodeStart) (step, error) {
 	id := came.GetNodeId()
 	switch {
 	case id == "" || len(id) > maxNodeID || came.GetRaftAddress() == "":

@@ -263,15 +263,20 @@ func (c *Cache) remove(element *list.Element) {
 
 // Clear removes all of the group's shards from the cache. Call it after a transaction fails to commit, and after the group's
 // state is replaced.
-func (g *GroupCache) Clear() {
+func (g *GroupCache) Clear() { g.removeIf(func(string) bool { return true }) }
+
+// removeIf removes those of the group's shards whose names match, and returns them.
+func (g *GroupCache) removeIf(matches func(name string) bool) (removed []*cachedShard) {
 	c := g.cache
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for element := c.recent.Front(); element != nil; {
 		next := element.Next()
-		if element.Value.(*cachedShard).key.group == g.group {
+		if shard := element.Value.(*cachedShard); shard.key.group == g.group && matches(shard.key.shard) {
+			removed = append(removed, shard)
 			c.remove(element)
 		}
 		element = next
 	}
+	return removed
 }

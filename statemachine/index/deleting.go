@@ -102,13 +102,10 @@ func (s *openShard) seen(tenant string) (Bounds, error) {
 		if err != nil {
 			return bounds, err
 		}
-		for {
-			d, more, err := b.next(h)
+		for len(b.datasets.rest) > 0 {
+			d, _, err := b.next(h)
 			if err != nil {
 				return bounds, err
-			}
-			if !more {
-				break
 			}
 			if d.tenant == number {
 				bounds.widen(d.Bounds)
@@ -162,11 +159,7 @@ func (r Reader) EachBlock(key ShardKey, fn func(BlockInfo)) error {
 }
 
 func infoOf(stored []byte) (BlockInfo, error) {
-	h, err := readHead(stored)
-	if err != nil {
-		return BlockInfo{}, err
-	}
-	b, err := readBody(h)
+	h, b, err := readEntry(stored)
 	if err != nil {
 		return BlockInfo{}, err
 	}

@@ -133,11 +133,7 @@ func describeSeries(chunk []byte) (string, error) {
 
 // describeEntry formats a block entry, and shows strings and series by their numbers.
 func describeEntry(stored []byte) (string, error) {
-	h, err := readHead(stored)
-	if err != nil {
-		return "", err
-	}
-	body, err := readBody(h)
+	h, body, err := readEntry(stored)
 	if err != nil {
 		return "", err
 	}

@@ -144,6 +144,13 @@ func readBody(h head) (body, error) {
 	return b, nil
 }
 
+func readEntry(stored []byte) (h head, b body, err error) {
+	if h, err = readHead(stored); err == nil {
+		b, err = readBody(h)
+	}
+	return h, b, err
+}
+
 // dataset is one of an entry's datasets.
 type dataset struct {
 	tenant, name int32

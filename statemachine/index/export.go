@@ -67,7 +67,7 @@ func (x *exporter) block(out []byte, h head, b body, kept []keptDataset) ([]byte
 	out = x.appendHead(out, &h, &b)
 	for i := range kept {
 		x.beginDataset(&kept[i].dataset)
-		sets := labelSets(kept[i].labels)
+		sets := setReader{kept[i].labels}
 		for set, ok := sets.next(); ok; set, ok = sets.next() {
 			x.addSet(set)
 		}
@@ -162,13 +162,10 @@ func (x *exporter) whole(h head, hidden hidden) ([]byte, error) {
 	}
 	defer x.reset()
 	out := x.appendHead(x.encoded[:0], &h, &b)
-	for {
-		d, more, err := b.next(h)
+	for len(b.datasets.rest) > 0 {
+		d, _, err := b.next(h)
 		if err != nil {
 			return nil, err
-		}
-		if !more {
-			break
 		}
 		if hidden.hides(h, d) {
 			continue

@@ -132,20 +132,10 @@ func Sweep(tx *kv.Tx, keyspace clusterv1.Keyspace, shard []byte) error {
 func (g *GroupCache) Forget(r *clusterv1.Range) { g.evict(r) }
 
 // evict removes the index shards of a range from the cache, and returns them.
-func (g *GroupCache) evict(r *clusterv1.Range) (evicted []*cachedShard) {
-	c := g.cache
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for element := c.recent.Front(); element != nil; {
-		next := element.Next()
-		key := element.Value.(*cachedShard).key
-		if key.group == g.group && clusterv1.Keyspace(key.shard[0]) == r.GetKeyspace() && r.Contains(binary.BigEndian.Uint64([]byte(key.shard[1:9]))) {
-			evicted = append(evicted, element.Value.(*cachedShard))
-			c.remove(element)
-		}
-		element = next
-	}
-	return evicted
+func (g *GroupCache) evict(r *clusterv1.Range) []*cachedShard {
+	return g.removeIf(func(name string) bool {
+		return clusterv1.Keyspace(name[0]) == r.GetKeyspace() && r.Contains(binary.BigEndian.Uint64([]byte(name[1:9])))
+	})
 }
 
 // arriving is the generation of a dictionary whose shard is still being copied. No record has it, so nobody uses that dictionary yet.

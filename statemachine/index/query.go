@@ -90,7 +90,8 @@ func (r Reader) shards(ctx context.Context, q *Query) ([]ShardKey, error) {
 		return *q.Shards, nil
 	}
 	found := make([]ShardKey, 0, 16)
-	rows, segments, spans := 0, map[ShardKey]struct{}{}, points.Of(q.Spans)
+	var looked turn.Counter
+	segments, spans := map[ShardKey]struct{}{}, points.Of(q.Spans)
 	for _, keyspace := range []clusterv1.Keyspace{clusterv1.Keyspace_KEYSPACE_TENANT, clusterv1.Keyspace_KEYSPACE_STREAM} {
 		for _, tenant := range q.Tenants {
 			if err := turn.Await(ctx); err != nil {
@@ -100,11 +101,8 @@ func (r Reader) shards(ctx context.Context, q *Query) ([]ShardKey, error) {
 				continue
 			}
 			err := owned(r.tx, keyspace, tenant, q.Time, func(key ShardKey) error {
-				rows++
-				if rows%contextInterval == 0 {
-					if err := turn.Await(ctx); err != nil {
-						return err
-					}
+				if err := looked.Step(ctx, contextInterval, nil); err != nil {
+					return err
 				}
 				if !spans.Has(keyspace, key.Point) || q.Visit != nil && key.Partition*1000 > q.VisitUntil {
 					return nil

@@ -244,7 +244,7 @@ func (s *exportView) byID(id ulid.ULID) ([]byte, error) {
 func (r Reader) Tenants(ctx context.Context, spans []*clusterv1.RangeRef) ([]string, error) {
 	var found []string
 	for _, span := range spans {
-		err := owners(r.tx, span, func(owner string) error {
+		err := ownersAt(r.tx, span, span.Contains, func(owner string) error {
 			if owner != "" {
 				found = append(found, owner)
 			}

@@ -176,17 +176,12 @@ const stepsPerSeek = 4
 // seek returns the first entry at or after the given number, or nil at the end. Successive calls must use ascending numbers.
 func (c *entryCursor) seek(number uint32) (uint32, []byte) {
 	for step := 0; c.placed && c.stored != nil && c.number < number && step < stepsPerSeek; step++ {
-		c.next()
+		c.take(c.cursor.Next())
 	}
 	if !c.placed || c.stored != nil && c.number < number {
 		c.placed = true
 		c.take(c.cursor.Seek(numberedKey(tagBlock, number)))
 	}
-	return c.number, c.stored
-}
-
-func (c *entryCursor) next() (uint32, []byte) {
-	c.take(c.cursor.Next())
 	return c.number, c.stored
 }
 

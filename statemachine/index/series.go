@@ -105,8 +105,6 @@ func (l seriesList) bytes() int { return 4 * (cap(l.refs) + cap(l.ends)) }
 // string references (name, value).
 type setReader struct{ rest []int32 }
 
-func labelSets(flat []int32) setReader { return setReader{flat} }
-
 // next returns the string references of the next label set. The result shares memory with the flattened list. Reading ends at a
 // set that runs past the end of the list, or that has a negative count.
 func (r *setReader) next() ([]int32, bool) {
@@ -199,7 +197,7 @@ func (i *interner) ref(own int32) int32 {
 // sets returns the series of a dataset's label sets.
 func (i *interner) sets(dataset *metastorev1.Dataset) []int32 {
 	first := len(i.numbers)
-	sets := labelSets(dataset.Labels)
+	sets := setReader{dataset.Labels}
 	for set, ok := sets.next(); ok; set, ok = sets.next() {
 		i.set = i.set[:0]
 		for _, own := range set {

@@ -221,11 +221,7 @@ func (s *openShard) remove(id ulid.ULID, idRow []byte, entry uint64) (uint64, er
 	if stored == nil {
 		return 0, fmt.Errorf("%w %s: the ID row refers to a missing block", errEntry, id)
 	}
-	h, err := readHead(stored)
-	if err != nil {
-		return 0, err
-	}
-	b, err := readBody(h)
+	_, b, err := readEntry(stored)
 	if err != nil {
 		return 0, err
 	}

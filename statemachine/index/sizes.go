@@ -146,11 +146,7 @@ func (r Reader) ObjectBytes(key ShardKey, id ulid.ULID) (uint64, error) {
 	if number == nil {
 		return 0, nil
 	}
-	h, err := readHead(shard.Get(append([]byte{tagBlock}, number...)))
-	if err != nil {
-		return 0, wrap(key, err)
-	}
-	b, err := readBody(h)
+	_, b, err := readEntry(shard.Get(append([]byte{tagBlock}, number...)))
 	if err != nil {
 		return 0, wrap(key, err)
 	}

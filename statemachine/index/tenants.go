@@ -182,21 +182,14 @@ func unsettled(shard *kv.Bucket, t terms, record Record) ([]tenantBounds, error)
 	cursor := shard.LendingCursor()
 	defer cursor.Release()
 	for k, v := cursor.Seek(numberedKey(tagBlock, record.Settled)); len(k) > 0 && k[0] == tagBlock; k, v = cursor.Next() {
-		h, err := readHead(v)
+		h, b, err := readEntry(v)
 		if err != nil {
 			return nil, err
 		}
-		b, err := readBody(h)
-		if err != nil {
-			return nil, err
-		}
-		for {
-			d, more, err := b.next(h)
+		for len(b.datasets.rest) > 0 {
+			d, _, err := b.next(h)
 			if err != nil {
 				return nil, err
-			}
-			if !more {
-				break
 			}
 			i, seen := at[d.tenant]
 			switch {

@@ -290,12 +290,8 @@ func allOwned(tx *kv.Tx, keyspace clusterv1.Keyspace, owner string, fn func(time
 	return nil
 }
 
-// owners calls fn once for each owner that has a non-empty shard in the span. It seeks past the owner's remaining rows.
-func owners(tx *kv.Tx, span *clusterv1.RangeRef, fn func(owner string) error) error {
-	return ownersAt(tx, span, span.Contains, fn)
-}
-
-// ownersAt is like owners, but considers only the wanted points of the span.
+// ownersAt calls fn once for each owner that has a non-empty shard at a wanted point of the span. It seeks past the
+// owner's remaining rows.
 func ownersAt(tx *kv.Tx, span *clusterv1.RangeRef, wanted func(point uint64) bool, fn func(owner string) error) error {
 	rows := tx.Bucket(timelineName(span.GetKeyspace()))
 	if rows == nil {

@@ -2,6 +2,7 @@ package index
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/oklog/ulid/v2"
 
@@ -45,8 +46,8 @@ func (w *Writer) Add(key ShardKey, id ulid.ULID, block *metastorev1.BlockMeta, e
 // Create creates a shard unless it exists. The shard is vacant until it gets its first block: it has no bounds and no
 // row in the timeline, so only scans of its partition find it.
 func (w *Writer) Create(key ShardKey, entry uint64) error {
-	if exists, err := w.exists(key); exists || err != nil {
-		return err
+	if w.exists(key) {
+		return nil
 	}
 	shard, err := w.open(key, entry)
 	if err == nil {
@@ -66,8 +67,8 @@ func (w *Writer) Has(key ShardKey, id ulid.ULID) bool {
 
 // Present is like Has, but opens the shard for writing and caches the lookup for a following Remove.
 func (w *Writer) Present(key ShardKey, id ulid.ULID, entry uint64) (bool, error) {
-	if exists, err := w.exists(key); err != nil || !exists {
-		return false, err
+	if !w.exists(key) {
+		return false, nil
 	}
 	shard, err := w.open(key, entry)
 	if err != nil {
@@ -93,8 +94,8 @@ func (w *Writer) Entry(key ShardKey, id ulid.ULID, entry uint64) ([]byte, error)
 // of the Raft entry being applied. The shard and its bounds remain even if the shard becomes empty. Unused strings and series are
 // reclaimed once most of the shard's blocks have been removed.
 func (w *Writer) Remove(key ShardKey, id ulid.ULID, entry uint64) (objectBytes uint64, existed bool, err error) {
-	if exists, err := w.exists(key); err != nil || !exists {
-		return 0, false, err
+	if !w.exists(key) {
+		return 0, false, nil
 	}
 	shard, err := w.open(key, entry)
 	if err != nil {
@@ -141,7 +142,8 @@ func (w *Writer) Drop(key ShardKey) (blocks, objectBytes uint64, err error) {
 	if err := delist(w.tx, key); err != nil {
 		return 0, 0, err
 	}
-	w.forget(shard)
+	delete(w.shards, key)
+	w.order = slices.DeleteFunc(w.order, func(other *openShard) bool { return other == shard })
 	blocks, objectBytes = shard.record.Blocks, shard.record.ObjectBytes
 	return blocks, objectBytes, w.tx.Bucket(rootName(key.Keyspace)).DeleteBucket(key.encode())
 }
@@ -161,11 +163,8 @@ func (w *Writer) openRecord(key ShardKey) (*openShard, error) {
 	return shard, shard.wrap(shard.loadRecord(rows))
 }
 
-func (w *Writer) exists(key ShardKey) (bool, error) {
-	if _, open := w.shards[key]; open {
-		return true, nil
-	}
-	return w.tx.BucketAt(rootName(key.Keyspace), key.encode()) != nil, nil
+func (w *Writer) exists(key ShardKey) bool {
+	return w.shards[key] != nil || w.tx.BucketAt(rootName(key.Keyspace), key.encode()) != nil
 }
 
 // shardName returns a shard's cache key. Unlike the bucket's name, it includes the keyspace.
@@ -199,16 +198,6 @@ func (w *Writer) open(key ShardKey, entry uint64) (*openShard, error) {
 	w.shards[key] = shard
 	w.order = append(w.order, shard)
 	return shard, nil
-}
-
-func (w *Writer) forget(shard *openShard) {
-	delete(w.shards, shard.key)
-	for i, other := range w.order {
-		if other == shard {
-			w.order = append(w.order[:i:i], w.order[i+1:]...)
-			return
-		}
-	}
 }
 
 // Flush writes the records and timeline rows of the changed shards, and returns the writer's state to the cache.

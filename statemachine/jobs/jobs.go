@@ -312,29 +312,14 @@ func (w *Writer) Flush() error {
 	if w.sums == nil {
 		return nil
 	}
-	var totals []Total
+	var totals [][]byte
 	for k, jobs := range w.sums {
 		if jobs > 0 {
-			totals = append(totals, Total{k.level, k.inProgress, k.failures, jobs})
+			totals = append(totals, binary.BigEndian.AppendUint64(orderPrefix(k.level, k.inProgress, k.failures), jobs))
 		}
 	}
-	slices.SortFunc(totals, compareTotals)
-	var row []byte
-	for _, t := range totals {
-		row = append(row, orderPrefix(t.Level, t.InProgress, t.Failures)...)
-		row = binary.BigEndian.AppendUint64(row, t.Jobs)
-	}
-	return w.totals.Put(totalsRow, row)
-}
-
-func compareTotals(a, b Total) int {
-	owner := func(t Total) int {
-		if t.InProgress {
-			return 1
-		}
-		return 0
-	}
-	return cmp.Or(cmp.Compare(a.Level, b.Level), cmp.Compare(owner(a), owner(b)), cmp.Compare(a.Failures, b.Failures))
+	slices.SortFunc(totals, bytes.Compare)
+	return w.totals.Put(totalsRow, slices.Concat(totals...))
 }
 
 func decodeTotals(row []byte) ([]Total, error) {

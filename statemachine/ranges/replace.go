@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
@@ -73,12 +74,8 @@ func (r *Replacement) Done(t Table) bool { return t.holds(r.after) }
 
 // Fits reports whether the table holds the old ranges, and no range with the id of a new one.
 func (r *Replacement) Fits(t Table) bool {
-	for _, row := range r.after {
-		if t.Row(row.GetRangeId()) != nil {
-			return false
-		}
-	}
-	return t.holds(r.before)
+	taken := slices.ContainsFunc(r.after, func(row *clusterv1.Range) bool { return t.Row(row.GetRangeId()) != nil })
+	return !taken && t.holds(r.before)
 }
 
 func (t Table) holds(rows []*clusterv1.Range) bool {

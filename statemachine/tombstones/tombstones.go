@@ -191,6 +191,23 @@ func (w *Writer) Release(t *raftlogv1.Tombstone, since int64) error {
 	return w.put(t)
 }
 
+// ReleaseAll calls Release for each tombstone that is still assigned to a job.
+func (w *Writer) ReleaseAll(job *raftlogv1.CompactionJob, since int64) error {
+	for _, name := range job.GetTombstones() {
+		held, err := w.Get(name)
+		if err != nil {
+			return err
+		}
+		if held == nil || held.GetJob() != job.GetName() {
+			continue
+		}
+		if err := w.Release(held, since); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // Report is like Release, for a tombstone that a worker has reported as done. The next state is either
 // raftlogv1.TombstoneUnconfirmed or raftlogv1.TombstoneRetrying.
 func (w *Writer) Report(t *raftlogv1.Tombstone, next raftlogv1.TombstoneState, since int64) error {

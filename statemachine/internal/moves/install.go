@@ -282,29 +282,12 @@ func (w *Writer) removeNamed(t table, name []byte, key string) error {
 	if err != nil {
 		return err
 	}
-	if err := w.unload(state.GetJob()); err != nil {
+	// Some tombstones may stay in this group when the job moves, and these must wait for another job.
+	if err := w.Tombstones.ReleaseAll(state.GetJob(), w.Now); err != nil {
 		return err
 	}
 	w.JobsAdded--
 	return w.Jobs.Delete(state)
-}
-
-// unload detaches the tombstones from a job that is being removed. This is needed because some tombstones may stay in this group
-// when the job moves, and these must wait for another job.
-func (w *Writer) unload(job *raftlogv1.CompactionJob) error {
-	for _, name := range job.GetTombstones() {
-		held, err := w.Tombstones.Get(name)
-		if err != nil {
-			return err
-		}
-		if held == nil || held.GetJob() != job.GetName() {
-			continue
-		}
-		if err := w.Tombstones.Release(held, w.Now); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 func (w *Writer) cutShard(key []byte) (shard, row []byte, err error) {

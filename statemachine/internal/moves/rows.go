@@ -177,11 +177,7 @@ func (r Rows) Get(name []byte) ([]byte, error) {
 		return nil, nil
 	}
 	if t.tag != tagShards {
-		held := false
-		for _, part := range t.parts(r.of) {
-			held = held || bytes.Compare(key, part.from) >= 0 && part.holds(key)
-		}
-		if !held {
+		if !t.covers(r.of, key) {
 			return nil, nil
 		}
 		return peek(bucket, key, func(stored []byte) ([]byte, error) { return t.read(r, key, stored) })

@@ -3,6 +3,7 @@ package moves
 import (
 	"bytes"
 	"encoding/binary"
+	"slices"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -50,6 +51,11 @@ type table struct {
 type part struct{ from, to []byte }
 
 func (p part) holds(key []byte) bool { return p.to == nil || bytes.Compare(key, p.to) < 0 }
+
+// covers reports whether a key lies in one of the parts of a range.
+func (t table) covers(r *clusterv1.Range, key []byte) bool {
+	return slices.ContainsFunc(t.parts(r), func(p part) bool { return bytes.Compare(key, p.from) >= 0 && p.holds(key) })
+}
 
 // tables is sorted by tag.
 var tables = []table{

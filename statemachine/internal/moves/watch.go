@@ -44,16 +44,10 @@ func changedShard(of *clusterv1.Range, change kv.Change) []byte {
 }
 
 func changedFlat(rows Rows, t table, change kv.Change) ([]byte, error) {
-	if change.Bucket || len(change.Path) != 2 {
+	if change.Bucket || len(change.Path) != 2 || !t.covers(rows.of, change.Path[1]) {
 		return nil, nil
 	}
-	key, held := change.Path[1], false
-	for _, part := range t.parts(rows.of) {
-		held = held || bytes.Compare(key, part.from) >= 0 && part.holds(key)
-	}
-	if !held {
-		return nil, nil
-	}
+	key := change.Path[1]
 	name := rows.name(t.tag, key)
 	var value []byte
 	var err error
