@@ -3,7 +3,6 @@ package kv
 import (
 	"bytes"
 	"cmp"
-	"fmt"
 )
 
 // CreateBucket creates an empty bucket with sequence 0. Nesting is limited only by the length of the path. If the names on the path
@@ -162,9 +161,7 @@ func (tx *Tx) firstRows(s span, limit int) (keys [][]byte, all bool) {
 	for ; ok && len(keys) < limit; ok = it.Next() {
 		keys = append(keys, bytes.Clone(it.Key()))
 	}
-	if err := it.Error(); err != nil {
-		panic(fmt.Errorf("%w: %w", ErrRead, err))
-	}
+	mustRead(it.Error())
 	return keys, !ok
 }
 
@@ -240,17 +237,13 @@ func (tx *Tx) checkMove(s span, parent, to []byte) error {
 			return ErrKeyTooLarge
 		}
 		value, err := it.ValueAndErr()
-		if err != nil {
-			panic(fmt.Errorf("%w: %w", ErrRead, err))
-		}
+		mustRead(err)
 		need += len(it.Key()) + by + len(value) + rowOverhead
 		if rows < fewRows {
 			need += len(it.Key()) + rowOverhead
 		}
 	}
-	if err := it.Error(); err != nil {
-		panic(fmt.Errorf("%w: %w", ErrRead, err))
-	}
+	mustRead(it.Error())
 	if tx.writer.Bytes()+need > tx.db.engine.txBytesMax {
 		return ErrTxTooLarge
 	}
@@ -263,17 +256,13 @@ func (tx *Tx) copySpan(from span, prefix []byte) error {
 	defer tx.freeIterator(it)
 	for ok := it.First(); ok; ok = it.Next() {
 		v, err := it.ValueAndErr()
-		if err != nil {
-			panic(fmt.Errorf("%w: %w", ErrRead, err))
-		}
+		mustRead(err)
 		tx.keyBuf = append(append(tx.keyBuf[:0], prefix...), it.Key()[len(from.prefix):]...)
 		if err := tx.set(tx.keyBuf, v); err != nil {
 			return err
 		}
 	}
-	if err := it.Error(); err != nil {
-		panic(fmt.Errorf("%w: %w", ErrRead, err))
-	}
+	mustRead(it.Error())
 	tx.bucketVersion++
 	tx.removed++
 	return nil

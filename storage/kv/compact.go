@@ -51,11 +51,10 @@ func (c *compaction) bucket(path [][]byte, b *Bucket) error {
 		if v == nil {
 			return c.bucket(append(path, k), b.Bucket(k))
 		}
-		begun, err := c.room(len(k) + len(v))
-		if err != nil {
+		if err := c.room(len(k) + len(v)); err != nil {
 			return err
 		}
-		if begun || into.tx != c.tx {
+		if into.tx != c.tx {
 			into = c.tx.BucketAt(path...)
 		}
 		return into.Put(k, v)
@@ -64,7 +63,7 @@ func (c *compaction) bucket(path [][]byte, b *Bucket) error {
 
 func (c *compaction) create(path [][]byte) (*Bucket, error) {
 	name := path[len(path)-1]
-	if _, err := c.room(len(name)); err != nil {
+	if err := c.room(len(name)); err != nil {
 		return nil, err
 	}
 	if len(path) == 1 {
@@ -74,16 +73,15 @@ func (c *compaction) create(path [][]byte) (*Bucket, error) {
 }
 
 // room reserves n bytes in the transaction. If the transaction is full, room first commits it and starts a new one.
-func (c *compaction) room(n int) (begun bool, err error) {
+func (c *compaction) room(n int) error {
 	if c.max > 0 && c.size > 0 && c.size+int64(n) > c.max {
 		if err := c.tx.Commit(); err != nil {
-			return false, err
+			return err
 		}
 		if err := c.begin(); err != nil {
-			return false, err
+			return err
 		}
-		begun = true
 	}
 	c.size += int64(n)
-	return begun, nil
+	return nil
 }

@@ -2,7 +2,6 @@ package kv
 
 import (
 	"bytes"
-	"fmt"
 
 	"github.com/skerrydb/skerry/storage/kv/rowstore"
 )
@@ -223,17 +222,12 @@ func (c *Cursor) refreshFor(dir int) {
 // row. With the value `placed`, the cursor stays on its previous element.
 func (c *Cursor) arrive(valid bool, dir int, otherwise placement) (key, value []byte) {
 	if !valid {
-		if err := c.it.Error(); err != nil {
-			panic(fmt.Errorf("%w: %w", ErrRead, err))
-		}
+		mustRead(c.it.Error())
 		c.place = otherwise
 		c.release()
 		return nil, nil
 	}
-	value, err := c.readElement()
-	if err != nil {
-		panic(fmt.Errorf("%w: %w", ErrRead, err))
-	}
+	value = c.readElement()
 	c.place, c.onRow, c.dir = placed, true, dir
 	if c.kind == kindBucket {
 		c.passBucket()
@@ -243,7 +237,7 @@ func (c *Cursor) arrive(valid bool, dir int, otherwise placement) (key, value []
 
 // readElement decodes the name and kind of the element at the iterator, and returns the value if it is a key. For a nested
 // bucket, the iterator may be on any row inside that bucket.
-func (c *Cursor) readElement() (value []byte, err error) {
+func (c *Cursor) readElement() (value []byte) {
 	tx := c.bucket.tx
 	rest := c.it.Key()[len(c.bucket.prefix):]
 	var name []byte
@@ -251,10 +245,9 @@ func (c *Cursor) readElement() (value []byte, err error) {
 		// The name contains no zero byte, so it needs no unescaping.
 		name, c.kind = rest[:i], elementKind(rest[i+1])
 	} else {
+		var err error
 		name, c.kind, _, err = cutElement(tx.keyBuf[:0], rest)
-		if err != nil {
-			return nil, err
-		}
+		mustRead(err)
 		tx.keyBuf = name
 		if tx.arena.lend && !c.lending {
 			name = bytes.Clone(name)
@@ -268,17 +261,15 @@ func (c *Cursor) readElement() (value []byte, err error) {
 		if !c.lending {
 			c.name = tx.arena.copy(name)
 		}
-		return nil, nil
+		return nil
 	}
 	v, err := c.it.ValueAndErr()
-	if err != nil {
-		return nil, err
-	}
+	mustRead(err)
 	if c.lending {
-		return v[:len(v):len(v)], nil
+		return v[:len(v):len(v)]
 	}
 	c.name, value = tx.arena.copyPair(name, v)
-	return value, nil
+	return value
 }
 
 // passBucket caches the row of the nested bucket at the cursor, because the caller will probably open that bucket. It does
@@ -293,13 +284,9 @@ func (c *Cursor) passBucket() {
 		return
 	}
 	v, err := c.it.ValueAndErr()
-	var row bucketRow
-	if err == nil {
-		row, err = decodeBucketRow(v)
-	}
-	if err != nil {
-		panic(fmt.Errorf("%w: %w", ErrRead, err))
-	}
+	mustRead(err)
+	row, err := decodeBucketRow(v)
+	mustRead(err)
 	tx.passed.set(key, row, tx.bucketVersion)
 }
 
@@ -334,9 +321,7 @@ func (tx *Tx) newIterator(lower, upper []byte) rowstore.Iterator {
 		return it
 	}
 	it, err := tx.rows.Iterate(lower, upper)
-	if err != nil {
-		panic(fmt.Errorf("%w: %w", ErrRead, err))
-	}
+	mustRead(err)
 	return it
 }
 
@@ -346,9 +331,7 @@ func (tx *Tx) freeIterator(it rowstore.Iterator) {
 		tx.iters.idle = append(tx.iters.idle, it)
 		return
 	}
-	if err := it.Close(); err != nil {
-		panic(fmt.Errorf("%w: %w", ErrRead, err))
-	}
+	mustRead(it.Close())
 }
 
 // lend gives a cursor an iterator of its own.

@@ -59,14 +59,6 @@ func place(list []*head, row []byte) int {
 	return sort.Search(len(list), func(i int) bool { return bytes.Compare(list[i].lower, row) > 0 }) - 1
 }
 
-// holding returns the index of the head whose range contains row, or -1 if there is none.
-func holding(list []*head, row []byte) int {
-	if i := place(list, row); i >= 0 && bytes.Compare(row, list[i].upper) < 0 {
-		return i
-	}
-	return -1
-}
-
 // floor returns a key at which a scan of a queue may start without missing a row, or nil if none is known. The first argument is the
 // queue's lower bound. The second is the number of a commit that the scan's snapshot includes.
 func (h *heads) floor(lower []byte, at uint64) []byte {
@@ -175,8 +167,9 @@ func (w *headWrites) begin(list []*head) { w.list, w.rows = list, make([][]byte,
 
 // set records a written row.
 func (w *headWrites) set(row []byte) {
-	i := holding(w.list, row)
-	if i >= 0 && (w.rows[i] == nil || bytes.Compare(row, w.rows[i]) < 0) {
+	i := place(w.list, row)
+	inside := i >= 0 && bytes.Compare(row, w.list[i].upper) < 0
+	if inside && (w.rows[i] == nil || bytes.Compare(row, w.rows[i]) < 0) {
 		w.rows[i] = append(w.rows[i][:0], row...)
 	}
 }

@@ -26,38 +26,26 @@ func (db *DB) RestoreAfter(r io.Reader, bucket, key []byte, seen func(value []by
 	defer db.gate.leave()
 	db.ns.writer.Lock()
 	defer db.ns.writer.Unlock()
-	if seen == nil {
-		return db.engine.restore(db.ns, r, func(_, _ []byte) error { return nil })
-	}
 	wanted := appendElement(appendElement(rootPrefix(db.ns.id), bucket, endBucket), key, endKey)
-	return db.engine.restore(db.ns, r, func(key, value []byte) error {
-		if !bytes.Equal(key, wanted) {
-			return nil
-		}
-		return seen(value)
-	})
-}
-
-// restore replaces the namespace's rows with the stream's. It passes each row to the callback before adding it. The caller must
-// hold ns.writer.
-func (e *Engine) restore(ns *namespace, r io.Reader, show func(key, value []byte) error) error {
 	stream, err := newStreamReader(r)
 	if err != nil {
 		return err
 	}
-	txID := max(ns.txID+1, stream.txID)
+	txID := max(db.ns.txID+1, stream.txID)
 	fill := func(add func(key, value []byte) error) error {
-		return stream.fill(ns.id, txID, func(key, value []byte) error {
-			if err := show(key, value); err != nil {
-				return err
+		return stream.fill(db.ns.id, txID, func(key, value []byte) error {
+			if seen != nil && bytes.Equal(key, wanted) {
+				if err := seen(value); err != nil {
+					return err
+				}
 			}
 			return add(key, value)
 		})
 	}
-	if err := e.store.Replace(ns.span, fill, ns.replaced); err != nil {
+	if err := db.engine.store.Replace(db.ns.span, fill, db.ns.replaced); err != nil {
 		return err
 	}
-	ns.txID = txID
+	db.ns.txID = txID
 	return nil
 }
 

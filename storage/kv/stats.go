@@ -2,7 +2,6 @@ package kv
 
 import (
 	"bytes"
-	"fmt"
 	"sync/atomic"
 	"time"
 )
@@ -93,9 +92,7 @@ func (b *Bucket) Stats() BucketStats {
 			stats.BucketN++
 		}
 	}
-	if err := it.Error(); err != nil {
-		panic(fmt.Errorf("%w: %w", ErrRead, err))
-	}
+	mustRead(it.Error())
 	return stats
 }
 

@@ -104,9 +104,7 @@ func (tx *Tx) init(ns *namespace) {
 func (tx *Tx) ID() int {
 	if tx.id == 0 && tx.db != nil {
 		meta, err := readMeta(tx.rows, tx.db.ns)
-		if err != nil {
-			panic(fmt.Errorf("%w: %w", ErrRead, err))
-		}
+		mustRead(err)
 		tx.id = meta.txID
 	}
 	return int(tx.id)
@@ -275,9 +273,7 @@ func (tx *Tx) order() {
 		return
 	}
 	renewed, err := tx.writer.Order()
-	if err != nil {
-		panic(fmt.Errorf("%w: %w", ErrRead, err))
-	}
+	mustRead(err)
 	if renewed {
 		tx.iters.close()
 	}
@@ -286,18 +282,13 @@ func (tx *Tx) order() {
 // lookupStored is like lookup, but bypasses the row cache.
 func (tx *Tx) lookupStored(key []byte) (value []byte, held io.Closer, found bool) {
 	value, held, found, err := tx.rows.Get(key)
-	if err != nil {
-		panic(fmt.Errorf("%w: %w", ErrRead, err))
-	}
+	mustRead(err)
 	return value, held, found
 }
 
 func closeHeld(held io.Closer) {
-	if held == nil {
-		return
-	}
-	if err := held.Close(); err != nil {
-		panic(fmt.Errorf("%w: %w", ErrRead, err))
+	if held != nil {
+		mustRead(held.Close())
 	}
 }
 
@@ -324,9 +315,7 @@ func (tx *Tx) getBucketRow(key []byte) (row bucketRow, found bool) {
 		var err error
 		row, err = decodeBucketRow(v)
 		closeHeld(held)
-		if err != nil {
-			panic(fmt.Errorf("%w: %w", ErrRead, err))
-		}
+		mustRead(err)
 	}
 	return row, found
 }

@@ -1,6 +1,9 @@
 package kv
 
-import "errors"
+import (
+	"errors"
+	"fmt"
+)
 
 // Unreadable recovers from a read's ErrRead panic and stores the error in *outcome. Other panics continue. It must be deferred
 // directly, as in defer kv.Unreadable(&err).
@@ -10,5 +13,12 @@ func Unreadable(outcome *error) {
 		*outcome = err
 	} else if r != nil {
 		panic(r)
+	}
+}
+
+// mustRead panics with ErrRead if a read has failed, because bbolt's read methods cannot return an error.
+func mustRead(err error) {
+	if err != nil {
+		panic(fmt.Errorf("%w: %w", ErrRead, err))
 	}
 }

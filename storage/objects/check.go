@@ -21,7 +21,7 @@ func check(ctx context.Context, bucket Bucket) error { return checkAs(ctx, bucke
 func newCheckName() string { return "skerry-check-" + rand.Text() }
 
 func checkAs(ctx context.Context, bucket Bucket, name string) (err error) {
-	ctx = checking(ctx)
+	ctx = context.WithValue(ctx, checkingKey{}, true)
 	defer func() {
 		// Always delete the object, even after a failed Put (which may have created it) or a cancelled context. If an earlier step
 		// failed, return that step's error instead of the deletion's, because it is more informative.

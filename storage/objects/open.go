@@ -34,22 +34,19 @@ func Open(options Options, metrics prometheus.Registerer) (Bucket, error) {
 	return Metered(bucket, metrics)
 }
 
-func (o Options) backend(metrics prometheus.Registerer) (Bucket, error) {
+func (o Options) backend(metrics prometheus.Registerer) (bucket Bucket, err error) {
 	switch {
 	case o.Remote != nil && o.Folder == "" && o.S3 == nil:
-		bucket, err := openRemote(*o.Remote)
-		if err != nil {
-			return nil, err
-		}
-		return Retrying(bucket, o.Retry, metrics)
+		bucket, err = openRemote(*o.Remote)
 	case o.Remote != nil, (o.Folder == "") == (o.S3 == nil):
 		return nil, errors.New("configure exactly one object store: a folder, S3, or another service")
 	case o.S3 == nil && o.Existing:
 		return existingFolder(o.Folder)
 	case o.S3 == nil:
 		return OpenFolder(o.Folder)
+	default:
+		bucket, err = OpenS3(*o.S3, metrics)
 	}
-	bucket, err := OpenS3(*o.S3, metrics)
 	if err != nil {
 		return nil, err
 	}

@@ -53,11 +53,7 @@ func throttledWait(first time.Duration, n int, asked time.Duration) time.Duratio
 	return max(asked, backoff/2) + rand.N(backoff/2+1)
 }
 
+// checkingKey marks the context of a health check. A check reports throttling instead of waiting for it to end.
 type checkingKey struct{}
-
-// checking marks a context as belonging to a health check. A check reports throttling instead of waiting for it to end.
-func checking(ctx context.Context) context.Context {
-	return context.WithValue(ctx, checkingKey{}, true)
-}
 
 func isCheck(ctx context.Context) bool { return ctx.Value(checkingKey{}) != nil }

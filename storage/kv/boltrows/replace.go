@@ -22,7 +22,7 @@ func (s *Store) Replace(n rowstore.Namespace, fill func(add func(key, value []by
 		return err
 	}
 	w := &filler{db: db, limit: s.options.ReplaceBytes}
-	if err = errors.Join(fill(w.add), w.end()); err == nil {
+	if err = errors.Join(fill(w.add), w.commit()); err == nil {
 		err = db.Sync()
 	}
 	if err != nil {
@@ -84,18 +84,14 @@ func (w *filler) add(key, value []byte) (err error) {
 	return nil
 }
 
+// commit commits the pending rows, if any. It is also called after an error, in which case the caller deletes the file.
 func (w *filler) commit() error {
-	tx := w.tx
-	w.tx, w.bucket, w.bytes = nil, nil, 0
-	return tx.Commit()
-}
-
-// end commits the remaining rows. It is also called after an error, in which case the caller deletes the file.
-func (w *filler) end() error {
 	if w.tx == nil {
 		return nil
 	}
-	return w.commit()
+	tx := w.tx
+	w.tx, w.bucket, w.bytes = nil, nil, 0
+	return tx.Commit()
 }
 
 // put writes a row. It copies the value, because bbolt references it until the transaction ends.
