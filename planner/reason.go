@@ -149,19 +149,6 @@ const (
 
 // String formats the reason as a clause that can be part of a sentence.
 func (r Reason) String() string {
-	if text := r.compaction(); text != "" {
-		return text
-	}
-	if text := r.schedule(); text != "" {
-		return text
-	}
-	if text := r.retention(); text != "" {
-		return text
-	}
-	return fmt.Sprintf("unknown reason %d", r.Code)
-}
-
-func (r Reason) compaction() string {
 	switch r.Code {
 	case BatchFull:
 		return count(r.Have, "block") + ", a full batch"
@@ -193,12 +180,7 @@ func (r Reason) compaction() string {
 		return fmt.Sprintf("stopped searching after skipping %d rows", r.Have)
 	case Paused:
 		return "compaction is paused"
-	}
-	return ""
-}
 
-func (r Reason) schedule() string {
-	switch r.Code {
 	case AssignedNew:
 		return "it was unassigned"
 	case AssignedAgain:
@@ -233,12 +215,7 @@ func (r Reason) schedule() string {
 		return "the job conflicts with a removal of data; its remaining blocks get new jobs"
 	case Evicted:
 		return fmt.Sprintf("evicted from a full queue after %s; the job's blocks are not retried before %v", count(r.Have, "failure"), r.At)
-	}
-	return ""
-}
 
-func (r Reason) retention() string {
-	switch r.Code {
 	case Expired:
 		return fmt.Sprintf("all data in the index shard ends before %v, the cutoff for a retention period of %v", r.At, r.For)
 	case NothingLive:
@@ -277,7 +254,7 @@ func (r Reason) retention() string {
 	case PeriodShortened:
 		return fmt.Sprintf("needs approval: the retention period, now %v, seems to have been shortened: the sweep at %v still kept this data", r.For, r.At)
 	}
-	return ""
+	return fmt.Sprintf("unknown reason %d", r.Code)
 }
 
 func count(n int64, what string) string {

@@ -17,8 +17,6 @@ import (
 	"errors"
 	"fmt"
 	"time"
-
-	"github.com/skerrydb/skerry/proto/adaptiveplacement"
 )
 
 // Deviation selects how the standard deviation of a dataset's per-shard usage is published.
@@ -80,18 +78,6 @@ const (
 	// RoundRobin spreads each series over the dataset's shards.
 	RoundRobin Balancing = "round-robin"
 )
-
-// fixed returns the configured strategy as its protobuf value, or UNSPECIFIED for Dynamic.
-func (b Balancing) fixed() adaptiveplacement.LoadBalancing {
-	switch b {
-	case Fingerprint:
-		return adaptiveplacement.LoadBalancing_LOAD_BALANCING_FINGERPRINT
-	case RoundRobin:
-		return adaptiveplacement.LoadBalancing_LOAD_BALANCING_ROUND_ROBIN
-	default:
-		return adaptiveplacement.LoadBalancing_LOAD_BALANCING_UNSPECIFIED
-	}
-}
 
 // Limits holds the placement limits of one tenant.
 type Limits struct {

@@ -71,7 +71,9 @@ func (r *Ruler) Build(stats *adaptiveplacement.DistributionStats, now planner.Ti
 			b.add(name, own)
 		}
 	}
-	for _, name := range r.absent(seen) {
+	absent := slices.DeleteFunc(slices.Collect(maps.Keys(r.datasets)), func(name dataset) bool { return seen[name] })
+	slices.SortFunc(absent, dataset.compare)
+	for _, name := range absent {
 		b.add(name, r.datasets[name])
 	}
 	return b.rules
@@ -112,18 +114,6 @@ func (r *Ruler) keepHeaviest() {
 		delete(r.datasets, light.dataset)
 	}
 	r.dropped += uint64(excess)
-}
-
-// absent returns, sorted, the datasets that have a rule but are not in the statistics.
-func (r *Ruler) absent(seen map[dataset]bool) []dataset {
-	var names []dataset
-	for name := range r.datasets {
-		if !seen[name] {
-			names = append(names, name)
-		}
-	}
-	slices.SortFunc(names, dataset.compare)
-	return names
 }
 
 type rulesBuilder struct {
@@ -237,10 +227,10 @@ func Skewed(usages []uint64, deviation float64, shards, unit uint64) bool {
 
 // balance chooses a dataset's load balancing strategy, given its previous one.
 func balance(before adaptiveplacement.LoadBalancing, stats *adaptiveplacement.DatasetStats, shards uint64, limits Limits) adaptiveplacement.LoadBalancing {
-	if fixed := limits.LoadBalancing.fixed(); fixed != adaptiveplacement.LoadBalancing_LOAD_BALANCING_UNSPECIFIED {
-		return fixed
-	}
-	if before == adaptiveplacement.LoadBalancing_LOAD_BALANCING_ROUND_ROBIN || Skewed(stats.GetUsage(), float64(stats.GetStdDev()), shards, limits.UnitBytes) {
+	switch {
+	case limits.LoadBalancing == Fingerprint:
+	case limits.LoadBalancing == RoundRobin, before == adaptiveplacement.LoadBalancing_LOAD_BALANCING_ROUND_ROBIN,
+		Skewed(stats.GetUsage(), float64(stats.GetStdDev()), shards, limits.UnitBytes):
 		return adaptiveplacement.LoadBalancing_LOAD_BALANCING_ROUND_ROBIN
 	}
 	return adaptiveplacement.LoadBalancing_LOAD_BALANCING_FINGERPRINT

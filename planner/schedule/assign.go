@@ -56,18 +56,8 @@ func (p *poll) assignWaiting(level uint32) error {
 		return nil
 	}
 	for job, err := range p.view.Jobs(level, Unassigned, 0) {
-		if err != nil {
+		if err != nil || p.config.exhausted(job.Failures) {
 			return err
-		}
-		if p.config.exhausted(job.Failures) {
-			return nil
-		}
-		skip, err := p.skips(job)
-		if err != nil {
-			return err
-		}
-		if skip {
-			continue
 		}
 		err = p.grant(job, job.Failures, planner.Reason{Code: planner.AssignedNew})
 		if err != nil || p.assigned() {
@@ -103,13 +93,6 @@ func (p *poll) assignClass(level, failures uint32) (next uint32, err error) {
 		if job.Failures != class || job.LeaseExpiresAt >= p.Now || p.config.exhausted(class) {
 			return class + 1, nil
 		}
-		skip, err := p.skips(job)
-		if err != nil {
-			return 0, err
-		}
-		if skip {
-			continue
-		}
 		err = p.grant(job, failed(job), planner.Reason{Code: planner.AssignedAgain, Have: int64(failed(job)), At: job.LeaseExpiresAt})
 		if err != nil || p.assigned() {
 			return class + 1, err
@@ -132,7 +115,11 @@ func (p *poll) skips(job Job) (bool, error) {
 }
 
 // grant uses one of the poll's slots for a job. It assigns the job, or removes it if its sources need new jobs because data was deleted.
+// It does nothing with a job that the poll skips.
 func (p *poll) grant(job Job, failures uint32, reason planner.Reason) error {
+	if skip, err := p.skips(job); skip || err != nil {
+		return err
+	}
 	if p.granted != nil {
 		p.granted(job)
 	}

@@ -112,9 +112,6 @@ func (p *poll) takeTurn(view TurnView, w turns.Work) error {
 	if err != nil || !waits || !view.Decides(w.Tenant, w.Shard) {
 		return err
 	}
-	if skip, err := p.skips(job); skip || err != nil {
-		return err
-	}
 	return p.grant(job, job.Failures, planner.Reason{Code: planner.AssignedNew})
 }
 
