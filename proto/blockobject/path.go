@@ -68,12 +68,7 @@ func DeadLetterOf(tenant string, shard, level uint32, id ulid.ULID) Location {
 }
 
 // Tenant returns the tenant of a block's metadata, "" for none.
-func Tenant(block *metastorev1.BlockMeta) string {
-	if block.Tenant <= 0 || int(block.Tenant) >= len(block.StringTable) {
-		return ""
-	}
-	return block.StringTable[block.Tenant]
-}
+func Tenant(block *metastorev1.BlockMeta) string { return block.TenantName() }
 
 // Name returns the object's name. If the tenant is not a valid path element, buckets will reject the name.
 func (l Location) Name() string {

@@ -17,6 +17,7 @@
 package wirecodec
 
 import (
+	"errors"
 	"fmt"
 
 	"google.golang.org/grpc/encoding"
@@ -103,19 +104,17 @@ func (Codec) Unmarshal(data mem.BufferSlice, v any) error {
 	return decode(buffer.ReadOnlyData(), v)
 }
 
-func decode(data []byte, v any) error {
+func decode(data []byte, v any) (err error) {
 	switch m := v.(type) {
 	case fastMessage:
-		if err := m.UnmarshalVT(data); err != nil {
-			return fmt.Errorf("decode %T: %w", v, err)
-		}
-		return nil
+		err = m.UnmarshalVT(data)
 	case proto.Message:
-		if err := proto.Unmarshal(data, m); err != nil {
-			return fmt.Errorf("decode %T: %w", v, err)
-		}
-		return nil
+		err = proto.Unmarshal(data, m)
 	default:
-		return fmt.Errorf("decode %T: not a protobuf message", v)
+		err = errors.New("not a protobuf message")
 	}
+	if err != nil {
+		return fmt.Errorf("decode %T: %w", v, err)
+	}
+	return nil
 }

@@ -23,8 +23,6 @@ func (s *Settings) checkMergeBound(format uint32) error {
 		return nil
 	case bound < MinMergeDatasetBytes || bound > MaxMergeDatasetBytes:
 		return fmt.Errorf("merge-dataset-bytes is %d: want 1MiB to 128MiB", bound)
-	case !FeatureLargeMerges.In(format):
-		return NeedsFormat("merge-dataset-bytes", FeatureLargeMerges.Format(), format)
 	}
-	return nil
+	return NeedsFormat("merge-dataset-bytes", FeatureLargeMerges.Format(), format)
 }

@@ -1,6 +1,7 @@
 package clusterv1
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"net"
@@ -13,10 +14,7 @@ const MaxReplicas = 9
 
 // StateOrUp returns the node's desired state. Records from early releases have no state, which means UP.
 func (n *Node) StateOrUp() NodeState {
-	if state := n.GetState(); state != NodeState_NODE_STATE_UNSPECIFIED {
-		return state
-	}
-	return NodeState_NODE_STATE_UP
+	return cmp.Or(n.GetState(), NodeState_NODE_STATE_UP)
 }
 
 // Gone reports whether the node has left the cluster for good: it is LOST or REMOVED.
@@ -100,18 +98,12 @@ const (
 
 // ReplicationFactorOrDefault returns how many voters a data group should have.
 func (s *Settings) ReplicationFactorOrDefault() int {
-	if n := s.GetReplicationFactor(); n > 0 {
-		return int(n)
-	}
-	return defaultReplicationFactor
+	return int(cmp.Or(s.GetReplicationFactor(), defaultReplicationFactor))
 }
 
 // DirectoryReplicasOrDefault returns how many voters the directory should have.
 func (s *Settings) DirectoryReplicasOrDefault() int {
-	if n := s.GetDirectoryReplicas(); n > 0 {
-		return int(n)
-	}
-	return defaultDirectoryReplicas
+	return int(cmp.Or(s.GetDirectoryReplicas(), defaultDirectoryReplicas))
 }
 
 // RepairAfterOrDefault returns how long a node may miss heartbeats before its replicas are recreated on other nodes. For the setting

@@ -2,6 +2,7 @@ package metastorev1
 
 import (
 	"fmt"
+	"net/url"
 	"strconv"
 	"strings"
 
@@ -37,8 +38,9 @@ func ParseJobName(name string) (tenant string, shard, level uint32, err error) {
 	if err != nil {
 		return "", 0, 0, bad("shard is not a number")
 	}
-	tenant, ok := unescape(name[atTenant+2 : atShard])
-	if !ok {
+	escaped := name[atTenant+2 : atShard]
+	tenant, err = url.PathUnescape(escaped)
+	if err != nil || escape(tenant) != escaped {
 		return "", 0, 0, bad("tenant is not escaped as expected")
 	}
 	return tenant, uint32(wideShard), uint32(wideLevel), nil
@@ -59,23 +61,4 @@ func escape(tenant string) string {
 		}
 	}
 	return escaped.String()
-}
-
-func unescape(escaped string) (tenant string, ok bool) {
-	var bytes strings.Builder
-	for i := 0; i < len(escaped); i++ {
-		c := escaped[i]
-		if c == '%' {
-			if i+2 >= len(escaped) {
-				return "", false
-			}
-			value, err := strconv.ParseUint(escaped[i+1:i+3], 16, 8)
-			if err != nil {
-				return "", false
-			}
-			c, i = byte(value), i+2
-		}
-		bytes.WriteByte(c)
-	}
-	return bytes.String(), escape(bytes.String()) == escaped
 }

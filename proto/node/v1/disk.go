@@ -1,6 +1,7 @@
 package nodev1
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -28,10 +29,7 @@ func (x *DiskReport) Space() string {
 	if x == nil {
 		return "the node's disk has no space left"
 	}
-	folder := x.GetFolder()
-	if folder == "" {
-		folder = "its data"
-	}
+	folder := cmp.Or(x.GetFolder(), "its data")
 	space := fmt.Sprintf("the disk of %s has %s free of %s", folder, bytes(x.GetFreeBytes()), bytes(x.GetTotalBytes()))
 	if x.GetExhausted() {
 		space += ", but is out of inodes or over its quota"

@@ -12,20 +12,13 @@ const groupNamesMax = 10
 
 // GroupNames formats a list of group ids for a finding, and truncates a long list.
 func GroupNames(groups []uint64) string {
-	names := "group"
-	if len(groups) > 1 {
-		names = "groups"
+	switch {
+	case len(groups) > groupNamesMax:
+		return fmt.Sprintf("groups %s and %d more", joinFormatted("%d", groups[:groupNamesMax]), len(groups)-groupNamesMax)
+	case len(groups) > 1:
+		return "groups " + joinFormatted("%d", groups)
 	}
-	for i, id := range groups {
-		if i == groupNamesMax {
-			return names + fmt.Sprintf(" and %d more", len(groups)-i)
-		}
-		if i > 0 {
-			names += ","
-		}
-		names += fmt.Sprintf(" %d", id)
-	}
-	return names
+	return strings.TrimSpace("group " + joinFormatted("%d", groups))
 }
 
 // stallsMax limits the stalls of one duty that are reported.

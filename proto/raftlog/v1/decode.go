@@ -46,9 +46,6 @@ func decodeEntry(data []byte) *Entry {
 		case number == entryCommands && kind == protowire.BytesType:
 			var encoded []byte
 			encoded, size = protowire.ConsumeBytes(data)
-			if size < 0 {
-				return nil
-			}
 			command := decodeCommand(encoded)
 			if command == nil {
 				return nil
@@ -73,27 +70,22 @@ func decodeCommand(data []byte) *Command {
 			return nil
 		}
 		data = data[size:]
-		var field []byte
 		switch {
 		case number == commandKind && kind == protowire.VarintType:
 			var value uint64
 			value, size = protowire.ConsumeVarint(data)
 			command.Kind = Kind(value)
 		case number == commandRequestID && kind == protowire.BytesType:
-			field, size = protowire.ConsumeBytes(data)
-			command.RequestId = field
+			command.RequestId, size = protowire.ConsumeBytes(data)
 		case number == commandRange && kind == protowire.BytesType && command.Range == nil:
+			var field []byte
 			field, size = protowire.ConsumeBytes(data)
-			if size < 0 {
-				return nil
-			}
 			command.Range = &clusterv1.RangeRef{}
 			if command.Range.UnmarshalVT(field) != nil {
 				return nil
 			}
 		case number == commandPayload && kind == protowire.BytesType:
-			field, size = protowire.ConsumeBytes(data)
-			command.Payload = field
+			command.Payload, size = protowire.ConsumeBytes(data)
 		default:
 			return nil
 		}
