@@ -39,7 +39,11 @@ func (s *Sweeper) approveRetention(ctx context.Context, request *nodev1.ApproveR
 	if err != nil {
 		return nil, err
 	}
-	approved, err := s.previewApproval(ctx, group.GroupID, approval)
+	var approved []*nodev1.RetentionQuestion
+	err = s.options.Reads.Inspect(ctx, group.GroupID, func(ctx context.Context, v statemachine.View) (err error) {
+		approved, err = s.preview(ctx, v, group.GroupID, planApproval(approval))
+		return err
+	})
 	if err != nil || len(approved) == 0 || request.GetDryRun() {
 		return approved, err
 	}
@@ -47,14 +51,4 @@ func (s *Sweeper) approveRetention(ctx context.Context, request *nodev1.ApproveR
 		return nil, err
 	}
 	return approved, nil
-}
-
-// previewApproval lists what the approval would delete.
-func (s *Sweeper) previewApproval(ctx context.Context, groupID uint64, approval *raftlogv1.RetentionApproval) ([]*nodev1.RetentionQuestion, error) {
-	var approved []*nodev1.RetentionQuestion
-	err := s.options.Reads.Inspect(ctx, groupID, func(ctx context.Context, v statemachine.View) (err error) {
-		approved, err = s.preview(ctx, v, groupID, planApproval(approval))
-		return err
-	})
-	return approved, err
 }

@@ -102,7 +102,7 @@ func (s *groupSweeper) findOverdue(ctx context.Context, obstacle string) {
 	found := overdueTenants{}
 	// An error leaves nothing to report here: unknown periods and stopped replicas have findings of their own.
 	_ = s.group.Inspect(func(v statemachine.View) error {
-		plan, err := planRetention(ctx, v, s.node.options.Retention, s.node.Periods, s.clock.Time, retention.Place{})
+		plan, err := s.node.plan(ctx, v, s.node.options.Retention)
 		found.add(plan, obstacle)
 		return err
 	})

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"sync"
@@ -138,9 +139,6 @@ type questions struct {
 func (q *questions) set(group uint64, asked []*nodev1.RetentionQuestion) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.groups == nil {
-		q.groups = map[uint64][]*nodev1.RetentionQuestion{}
-	}
 	delete(q.groups, group)
 	if len(asked) > 0 {
 		q.groups[group] = asked
@@ -158,10 +156,7 @@ func (q *questions) set(group uint64, asked []*nodev1.RetentionQuestion) {
 func (q *questions) first(most int) []*nodev1.RetentionQuestion {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	var all []*nodev1.RetentionQuestion
-	for _, asked := range q.groups {
-		all = append(all, asked...)
-	}
+	all := slices.Concat(slices.Collect(maps.Values(q.groups))...)
 	slices.SortStableFunc(all, func(a, b *nodev1.RetentionQuestion) int {
 		return cmp.Or(cmp.Compare(b.GetBlocks(), a.GetBlocks()), cmp.Compare(a.GetGroupId(), b.GetGroupId()))
 	})
@@ -239,5 +234,5 @@ func (s *Sweeper) asked(ctx context.Context, v statemachine.View, config retenti
 func (s *Sweeper) planAll(ctx context.Context, v statemachine.View, config retention.Config) (retention.Plan, error) {
 	// The limits can be lifted because this plan is never applied.
 	config.RemovalsMax, config.BlocksMax, config.RowsMax = math.MaxInt, math.MaxUint64, math.MaxInt
-	return planRetention(ctx, v, config, s.Periods, s.options.Clock.Time, retention.Place{})
+	return s.plan(ctx, v, config)
 }

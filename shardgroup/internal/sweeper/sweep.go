@@ -119,15 +119,8 @@ func (s *groupSweeper) run(ctx context.Context, epoch uint64, sweep sweepFunc) {
 	if s.interval <= 0 {
 		return
 	}
-	timer := time.NewTimer(s.interval)
-	defer timer.Stop()
 	var after retention.Place
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-timer.C:
-		}
+	for wait := s.interval; loops.Pause(ctx, wait); {
 		next, err := sweep(ctx, epoch, after)
 		switch {
 		case ctx.Err() != nil:
@@ -139,16 +132,13 @@ func (s *groupSweeper) run(ctx context.Context, epoch uint64, sweep sweepFunc) {
 		default:
 			after = next
 		}
+		wait = s.interval
 		if err == nil && next != (retention.Place{}) {
 			// The sweep stopped at its limit of work, so continue soon.
-			timer.Reset(min(s.interval, sweepPause))
-			continue
+			wait = min(wait, sweepPause)
+		} else if len(s.pass.questions)+len(s.sizeQuestions) > 0 {
+			wait = min(wait, approvalPause)
 		}
-		if len(s.pass.questions)+len(s.sizeQuestions) > 0 {
-			timer.Reset(min(s.interval, approvalPause))
-			continue
-		}
-		timer.Reset(s.interval)
 	}
 }
 
@@ -315,15 +305,15 @@ func (s *groupSweeper) held() (held bool, err error) {
 	return held, err
 }
 
-// planRetention plans a sweep with the current retention periods.
-func planRetention(ctx context.Context, v statemachine.View, config retention.Config, periods func() (retention.Periods, error), now func() time.Time,
-	after retention.Place) (retention.Plan, error) {
+// plan plans a sweep with the current retention periods.
+func (s *Sweeper) plan(ctx context.Context, v statemachine.View, config retention.Config) (retention.Plan, error) {
 	var err error
-	if config.Periods, err = validPeriods(periods); err != nil {
+	if config.Periods, err = validPeriods(s.Periods); err != nil {
 		return retention.Plan{}, err
 	}
 	// Use the wall clock, not log time. Otherwise one entry from a node whose clock was ahead would expire data on all nodes.
-	return retention.Make(yieldingView{planview.Of(v), ctx}, config, planner.Time(now().UnixNano()), after)
+	now := planner.Time(s.options.Clock.Time().UnixNano())
+	return retention.Make(yieldingView{planview.Of(v), ctx}, config, now, retention.Place{})
 }
 
 func validPeriods(current func() (retention.Periods, error)) (retention.Periods, error) {

@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/skerrydb/skerry/planner/retention"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/clock"
 	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
@@ -51,7 +52,7 @@ func New(options Options, log *zap.Logger) *Sweeper {
 	m := newMetrics()
 	return &Sweeper{
 		options: options, metrics: m, log: log,
-		questions: questions{shards: m.asked},
+		questions: questions{shards: m.asked, groups: map[uint64][]*nodev1.RetentionQuestion{}},
 		overdue:   overdue{groups: map[uint64]overdueTenants{}, overLimit: map[uint64]map[string]string{}},
 	}
 }
