@@ -19,6 +19,9 @@ func Unreadable(outcome *error) {
 // mustRead panics with ErrRead if a read has failed, because bbolt's read methods cannot return an error.
 func mustRead(err error) {
 	if err != nil {
-		panic(fmt.Errorf("%w: %w", ErrRead, err))
+		panicRead(err)
 	}
 }
+
+// panicRead is separate, so that the compiler can inline mustRead.
+func panicRead(err error) { panic(fmt.Errorf("%w: %w", ErrRead, err)) }
