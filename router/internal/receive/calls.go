@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/collectors"
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
@@ -18,19 +19,15 @@ type callMetrics struct {
 	durations *prometheus.HistogramVec
 }
 
-func newCallMetrics() callMetrics {
+func newCallMetrics(set *collectors.Set) callMetrics {
 	m := callMetrics{
-		ended: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_server_calls_total",
-			Help: "Calls from Pyroscope's components, by gRPC code. InvalidArgument is a client error. " +
-				"Unavailable errors caused by a limit are counted with the code Overloaded. " +
-				"AddBlock calls from the rebuild command are counted as the call RestoreBlock.",
-		}, []string{"call", "code"}),
-		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name:    "skerry_server_call_duration_seconds",
-			Help:    "Duration of calls from Pyroscope's components. Segment-writers time out on AddBlock after 2 s, and write a dead letter.",
-			Buckets: []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2, 5, 10, 20},
-		}, []string{"call"}),
+		ended: set.CounterVec("skerry_server_calls_total",
+			"Calls from Pyroscope's components, by gRPC code. InvalidArgument is a client error. "+
+				"Unavailable errors caused by a limit are counted with the code Overloaded. "+
+				"AddBlock calls from the rebuild command are counted as the call RestoreBlock.", "call", "code"),
+		durations: set.HistogramVec("skerry_server_call_duration_seconds",
+			"Duration of calls from Pyroscope's components. Segment-writers time out on AddBlock after 2 s, and write a dead letter.",
+			[]float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2, 5, 10, 20}, "call"),
 	}
 	// Create the error series up front. rate() misses the first value of a new series, which could hide a short outage.
 	for _, call := range []string{"AddBlock", "QueryMetadata", "GetTenant"} {

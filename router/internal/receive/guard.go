@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/collectors"
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
 
@@ -35,6 +36,7 @@ type Bounds struct{ Writes, QueuedWrites, Reads, QueuedReads int }
 
 // NewPublicGuard returns the interceptors for the public API.
 func NewPublicGuard(bounds Bounds, log *zap.Logger) *guard {
+	set := new(collectors.Set)
 	// The metric has Pyroscope's name and labels, so that Pyroscope's dashboards keep working.
 	durations := prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name:                            "pyroscope_request_duration_seconds",
@@ -44,21 +46,16 @@ func NewPublicGuard(bounds Bounds, log *zap.Logger) *guard {
 		NativeHistogramMaxBucketNumber:  100,
 		NativeHistogramMinResetDuration: time.Hour,
 	}, []string{"method", "route", "status_code", "ws"})
-	panics := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "skerry_server_panics_total",
-		Help: "Panics of request handlers that were turned into errors. Each is a bug: the log has its stack.",
-	}, []string{"route"})
-	refused := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "skerry_server_refused_requests_total",
-		Help: "Requests refused because too many were queued. An increase means that the cluster is overloaded, or a group does not respond.",
-	}, []string{"kind"})
-	calls := newCallMetrics()
+	panics := set.CounterVec("skerry_server_panics_total",
+		"Panics of request handlers that were turned into errors. Each is a bug: the log has its stack.", "route")
+	refused := set.CounterVec("skerry_server_refused_requests_total",
+		"Requests refused because too many were queued. An increase means that the cluster is overloaded, or a group does not respond.",
+		"kind")
+	calls := newCallMetrics(set)
 	g := &guard{
 		log: log, panicText: "panic in a request",
-		inFlight: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "skerry_server_inflight_requests",
-			Help: "Requests in progress, including queued ones. Above -limits.max-inflight-requests, requests are queued.",
-		}, []string{"route"}),
+		inFlight: set.GaugeVec("skerry_server_inflight_requests",
+			"Requests in progress, including queued ones. Above -limits.max-inflight-requests, requests are queued.", "route"),
 		ended: func(ctx context.Context, route string, err error, seconds float64) {
 			durations.WithLabelValues("gRPC", route, statusLabel(err), "false").Observe(seconds)
 			calls.observe(ctx, route, err, seconds)
@@ -71,30 +68,26 @@ func NewPublicGuard(bounds Bounds, log *zap.Logger) *guard {
 			getTenant: newLimiter(bounds.Reads, math.MaxInt32/4, refused.WithLabelValues("read")),
 		},
 	}
-	g.Collectors = []prometheus.Collector{durations, g.inFlight, panics, refused, calls.ended, calls.durations}
+	g.Collectors = append(set.Collectors(), durations)
 	return g
 }
 
 // NewNodeGuard returns the interceptors for the node API.
 func NewNodeGuard(log *zap.Logger) *guard {
-	durations := prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Name: "skerry_node_api_duration_seconds", Help: "Duration of calls to the node API.",
-		Buckets: []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 20},
-	}, []string{"route", "code"})
-	panics := prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "skerry_node_api_panics_total", Help: "Panics in calls to the node API that were turned into errors. Each is a bug: the log has its stack.",
-	})
+	set := new(collectors.Set)
+	durations := set.HistogramVec("skerry_node_api_duration_seconds", "Duration of calls to the node API.",
+		[]float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 20}, "route", "code")
+	panics := set.Counter("skerry_node_api_panics_total",
+		"Panics in calls to the node API that were turned into errors. Each is a bug: the log has its stack.")
 	g := &guard{
 		log: log, panicText: "panic in a call to the node API",
-		inFlight: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "skerry_node_api_inflight_calls", Help: "Calls to the node API in progress.",
-		}, []string{"route"}),
+		inFlight: set.GaugeVec("skerry_node_api_inflight_calls", "Calls to the node API in progress.", "route"),
 		ended: func(_ context.Context, route string, err error, seconds float64) {
 			durations.WithLabelValues(route, status.Code(err).String()).Observe(seconds)
 		},
 		panics: func(string) prometheus.Counter { return panics },
 	}
-	g.Collectors = []prometheus.Collector{durations, g.inFlight, panics}
+	g.Collectors = set.Collectors()
 	return g
 }
 

@@ -323,7 +323,7 @@ func TestRefusedRequestsCountAsCalls(t *testing.T) {
 	want(t, "no memory", p.send(addRoute, "", nil), codes.Unavailable, "try again later")
 	for _, code := range []string{"InvalidArgument", "Overloaded"} {
 		var m dto.Metric
-		if err := g.Collectors[4].(*prometheus.CounterVec).WithLabelValues("AddBlock", code).Write(&m); err != nil || m.GetCounter().GetValue() != 1 {
+		if err := g.Collectors[2].(*prometheus.CounterVec).WithLabelValues("AddBlock", code).Write(&m); err != nil || m.GetCounter().GetValue() != 1 {
 			t.Errorf("%s: counted %v calls, %v", code, m.GetCounter().GetValue(), err)
 		}
 	}

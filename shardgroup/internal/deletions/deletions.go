@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"github.com/skerrydb/skerry/internal/collectors"
 	"github.com/skerrydb/skerry/shardgroup/internal/clock"
 	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
@@ -38,6 +39,7 @@ type Options struct {
 type Deletions struct {
 	options        Options
 	log            *zap.Logger
+	metrics        *collectors.Set
 	checks, strays *prometheus.CounterVec
 	// undeleted maps a group id to a *nodev1.UndeletedObjects. It has an entry for each group that the node leads and in which the
 	// check of a deletion has failed.
@@ -48,16 +50,14 @@ type Deletions struct {
 
 // New returns the deletion service of a node.
 func New(options Options, log *zap.Logger) *Deletions {
+	set := new(collectors.Set)
 	return &Deletions{
-		options: options, log: log,
-		checks: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_deletion_checks_total",
-			Help: "Checks that a deleted tenant's objects are gone from the bucket, by outcome: all are gone, some are present, the check failed.",
-		}, []string{"outcome"}),
-		strays: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_tombstones_strays_total",
-			Help: "Tombstones that were handed to the group that owns their tenant (sent), and rounds in which the handover failed (failed).",
-		}, []string{"result"}),
+		options: options, log: log, metrics: set,
+		checks: set.CounterVec("skerry_deletion_checks_total",
+			"Checks that a deleted tenant's objects are gone from the bucket, by outcome: all are gone, some are present, the check failed.",
+			"outcome"),
+		strays: set.CounterVec("skerry_tombstones_strays_total",
+			"Tombstones that were handed to the group that owns their tenant (sent), and rounds in which the handover failed (failed).", "result"),
 	}
 }
 
@@ -79,6 +79,4 @@ func (d *Deletions) Confirms() bool { return d.confirmingBucket() != nil }
 func (d *Deletions) Recorded(group uint64) bool { return d.options.Recorder.Complete(group) }
 
 // Collectors returns the metrics of deletions.
-func (d *Deletions) Collectors() []prometheus.Collector {
-	return []prometheus.Collector{d.checks, d.strays}
-}
+func (d *Deletions) Collectors() []prometheus.Collector { return d.metrics.Collectors() }

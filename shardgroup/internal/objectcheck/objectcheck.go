@@ -27,6 +27,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"github.com/skerrydb/skerry/internal/collectors"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -64,6 +65,7 @@ type Checker struct {
 	cluster *cluster.Cluster
 	limits  func(tenant string) *nodev1.TenantLimits
 	log     *zap.Logger
+	metrics *collectors.Set
 	found   *prometheus.CounterVec
 	listed  *prometheus.GaugeVec
 
@@ -92,15 +94,14 @@ func (b block) object() string { return blockobject.Of(b.Tenant, b.Shard, b.Leve
 
 // New returns a Checker that does nothing until Run is called.
 func New(bucket *owner.Bucket, cluster *cluster.Cluster, limits func(tenant string) *nodev1.TenantLimits, log *zap.Logger) *Checker {
+	set := new(collectors.Set)
 	c := &Checker{
-		bucket: bucket, cluster: cluster, limits: limits, log: log, broken: map[block]nodev1.BrokenBlock_Problem{},
-		found: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "skerry_broken_blocks_total",
-			Help: "Indexed blocks that were found broken, by problem: the object is absent or resized, or the block keeps failing in compaction.",
-		}, []string{"problem"}),
-		listed: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "skerry_broken_block", Help: "1 for each of up to 10 broken blocks that the node has found. See skerry doctor.",
-		}, []string{"object", "problem"}),
+		bucket: bucket, cluster: cluster, limits: limits, log: log, metrics: set, broken: map[block]nodev1.BrokenBlock_Problem{},
+		found: set.CounterVec("skerry_broken_blocks_total",
+			"Indexed blocks that were found broken, by problem: the object is absent or resized, or the block keeps failing in compaction.",
+			"problem"),
+		listed: set.GaugeVec("skerry_broken_block",
+			"1 for each of up to 10 broken blocks that the node has found. See skerry doctor.", "object", "problem"),
 	}
 	for _, label := range labels {
 		c.found.WithLabelValues(label)
@@ -109,9 +110,7 @@ func New(bucket *owner.Bucket, cluster *cluster.Cluster, limits func(tenant stri
 }
 
 // Collectors returns the metrics of the checker.
-func (c *Checker) Collectors() []prometheus.Collector {
-	return []prometheus.Collector{c.found, c.listed}
-}
+func (c *Checker) Collectors() []prometheus.Collector { return c.metrics.Collectors() }
 
 // Broken returns the broken blocks, sorted by object.
 func (c *Checker) Broken() (all []*nodev1.BrokenBlock) {
