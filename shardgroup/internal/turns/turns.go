@@ -113,13 +113,6 @@ func (t *Turns) Working() int {
 	return t.working[short] + t.working[long]
 }
 
-// Waiting is the number of reads that wait for a turn.
-func (t *Turns) Waiting() int {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return len(t.waiting[short]) + len(t.waiting[long])
-}
-
 // mayBegin reports whether a read of the given kind is waiting and a slot is free for it. The caller must hold the lock.
 func (t *Turns) mayBegin(k kind) bool {
 	if len(t.waiting[k]) == 0 || t.working[short]+t.working[long] >= t.most {

@@ -392,3 +392,10 @@ func TestCongestionSparesOtherTenants(t *testing.T) {
 		})
 	}
 }
+
+// Waiting is the number of reads that wait for a turn.
+func (t *Turns) Waiting() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.waiting[short]) + len(t.waiting[long])
+}
