@@ -23,3 +23,13 @@ func (e *Route) Error() string { return "routing: " + e.Detail.GetReason().Strin
 
 // Replaced is the reason for ignoring a block that the index has had before. Such an add is a harmless repeat.
 const Replaced = "it was already compacted into another block, or removed together with its object"
+
+// RouteDetail returns the detail of a gRPC status in which a group explains why it refused a call, or nil if there is none.
+func RouteDetail(status interface{ Details() []any }) *clusterv1.RouteError {
+	for _, detail := range status.Details() {
+		if found, ok := detail.(*clusterv1.RouteError); ok {
+			return found
+		}
+	}
+	return nil
+}

@@ -30,9 +30,13 @@ func Doubled[N ~int | ~uint32](first, longest time.Duration, times N) time.Durat
 }
 
 // Pause waits for the given time, or until the context ends. It reports whether the context is still live.
-func Pause(ctx context.Context, d time.Duration) bool {
+func Pause(ctx context.Context, d time.Duration) bool { return PauseUnless(ctx, d, nil) }
+
+// PauseUnless is like Pause, but also ends when the channel is signalled or closed.
+func PauseUnless(ctx context.Context, d time.Duration, woken <-chan struct{}) bool {
 	select {
 	case <-ctx.Done():
+	case <-woken:
 	case <-time.After(d):
 	}
 	return ctx.Err() == nil

@@ -7,8 +7,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"go.uber.org/zap"
-	"go.uber.org/zap/zapcore"
 
+	"github.com/skerrydb/skerry/internal/sampled"
 	"github.com/skerrydb/skerry/storage/compactions"
 	"github.com/skerrydb/skerry/storage/paced"
 )
@@ -63,9 +63,7 @@ type events struct {
 
 func newEvents(log *zap.Logger, metrics *metrics) *events {
 	// Pebble retries failed work forever, so limit the log to a few lines per second.
-	return &events{metrics: metrics, log: log.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core {
-		return zapcore.NewSamplerWithOptions(core, time.Second, 5, 0)
-	}))}
+	return &events{metrics: metrics, log: sampled.Log(log, 5, time.Second)}
 }
 
 // Infof drops Pebble's informational messages.

@@ -10,7 +10,8 @@ import (
 	"github.com/lni/dragonboat/v4/raftio"
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
-	"go.uber.org/zap/zapcore"
+
+	"github.com/skerrydb/skerry/internal/sampled"
 )
 
 // Factory makes a node's transport: set it as Expert.TransportFactory of
@@ -32,16 +33,11 @@ func NewFactory(options Options, log *zap.Logger, registerer prometheus.Register
 		return nil, err
 	}
 	return &Factory{
-		options: options.withDefaults(), log: quiet(log), registerer: registerer, timeouts: defaultTimeouts,
+		options: options.withDefaults(), registerer: registerer, timeouts: defaultTimeouts,
+		// Sample the log, so that unknown callers cannot flood it.
+		log:    sampled.Log(log, 10, time.Minute),
 		losses: &losses{byTarget: map[string]packets{}},
 	}, nil
-}
-
-// quiet limits the log to ten lines of each kind per minute, so that unknown callers cannot flood it.
-func quiet(log *zap.Logger) *zap.Logger {
-	return log.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core {
-		return zapcore.NewSamplerWithOptions(core, time.Minute, 10, 0)
-	}))
 }
 
 // Create implements config.TransportFactory. The transport does nothing until

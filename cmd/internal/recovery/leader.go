@@ -5,8 +5,8 @@ import (
 
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/refusal"
 	"github.com/skerrydb/skerry/internal/retry"
-	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -23,7 +23,7 @@ func (d directory) operate(ctx context.Context, request *nodev1.OperateRequest) 
 	return retry.Transient(ctx, d.WaitTimeout, func() (err error) {
 		for _, founder := range d.founders {
 			err = d.operateAt(ctx, founder, request)
-			if leader := leaderIn(err); leader != "" {
+			if leader := refusal.RouteDetail(status.Convert(err)).GetLeaderNodeId(); leader != "" {
 				err = d.operateAtLeader(ctx, founder, leader, request)
 			}
 			if err == nil {
@@ -65,14 +65,4 @@ func (d directory) operateAtLeader(ctx context.Context, founder nodev1.NodeServi
 		return d.operateAt(ctx, nodev1.NamedClient(other[0].conn, nodev1.Names{ClusterID: d.clusterID, NodeID: leader}, true), request)
 	}
 	return d.operateAt(ctx, founder, request)
-}
-
-// leaderIn returns the id of the leader that a routing error names, or "".
-func leaderIn(err error) string {
-	for _, detail := range status.Convert(err).Details() {
-		if route, ok := detail.(*clusterv1.RouteError); ok {
-			return route.GetLeaderNodeId()
-		}
-	}
-	return ""
 }

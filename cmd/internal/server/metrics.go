@@ -15,14 +15,17 @@ import (
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
 	"go.uber.org/zap"
-	"go.uber.org/zap/zapcore"
+
+	"github.com/skerrydb/skerry/internal/sampled"
 )
 
 // metricsHandler serves all metrics that can be collected. If a collector fails or panics, only its own series are missing, and
 // promhttp_metric_handler_errors_total counts the failure.
 func (s *server) metricsHandler() http.Handler {
 	handler := promhttp.HandlerFor(s.gatherer(), promhttp.HandlerOpts{
-		ErrorHandling: promhttp.ContinueOnError, ErrorLog: scrapeLog{rarely(s.log)}, Registry: s.metrics,
+		ErrorHandling: promhttp.ContinueOnError, Registry: s.metrics,
+		// Sample the log, because a failure repeats with every scrape.
+		ErrorLog: scrapeLog{sampled.Log(s.log, 1, 10*time.Minute)},
 		// A hanging collector must not use up all connections of the HTTP port.
 		Timeout: scrapeTimeout, MaxRequestsInFlight: scrapesMax,
 	})
@@ -38,13 +41,6 @@ const (
 	scrapeTimeout = 30 * time.Second
 	scrapesMax    = 8
 )
-
-// rarely limits a logger to one line per message in ten minutes, because a failure repeats with every scrape.
-func rarely(log *zap.Logger) *zap.Logger {
-	return log.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core {
-		return zapcore.NewSamplerWithOptions(core, 10*time.Minute, 1, 0)
-	}))
-}
 
 // scrapeLog adapts zap to the error log of promhttp.
 type scrapeLog struct{ log *zap.Logger }

@@ -28,11 +28,7 @@ func (b *Backoff) Retry(ctx context.Context) error {
 // RetryUnless is like Retry, but stops waiting as soon as the channel news is closed.
 func (b *Backoff) RetryUnless(ctx context.Context, news <-chan struct{}) error {
 	b.retries++
-	select {
-	case <-ctx.Done():
-	case <-news:
-	case <-time.After(RetryPace().Nth(b.retries)):
-	}
+	retry.PauseUnless(ctx, RetryPace().Nth(b.retries), news)
 	return ctx.Err()
 }
 

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/refusal"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/proto/wirecodec"
 	"github.com/skerrydb/skerry/router/internal/nodeclient"
@@ -55,7 +56,7 @@ func judge(err error) verdict {
 		return verdict{action: surface, outcome: "overloaded"}
 	}
 	s := nodeclient.AsStatus(err)
-	if detail := RouteError(s); detail != nil {
+	if detail := refusal.RouteDetail(s); detail != nil {
 		switch detail.GetReason() {
 		case clusterv1.RouteError_REASON_NOT_OWNER:
 			return verdict{reroute, "not_owner", detail.GetCurrent()}
@@ -86,16 +87,6 @@ func judge(err error) verdict {
 	default:
 		return verdict{action: surface, outcome: "failed"}
 	}
-}
-
-// RouteError returns the error detail in which a group explains why it refused a call, or nil if the status has none.
-func RouteError(s *status.Status) *clusterv1.RouteError {
-	for _, detail := range s.Details() {
-		if found, ok := detail.(*clusterv1.RouteError); ok {
-			return found
-		}
-	}
-	return nil
 }
 
 // lateError means that one attempt timed out, perhaps because the replica hangs. The request continues on another replica.

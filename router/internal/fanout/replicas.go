@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc/codes"
 
+	"github.com/skerrydb/skerry/internal/refusal"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/router/internal/backoff"
@@ -173,7 +174,7 @@ func (r *replicas) failed(m *clusterv1.Map, call Call, group uint64, node string
 	if node == "" {
 		return
 	}
-	detail := RouteError(nodeclient.AsStatus(err))
+	detail := refusal.RouteDetail(nodeclient.AsStatus(err))
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.startSilence(group)

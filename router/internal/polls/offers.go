@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/refusal"
 	"github.com/skerrydb/skerry/planner/offers"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -213,5 +214,5 @@ func (p *poll) missed(err error, phase string) {
 // replica. After any other error the replica may have assigned jobs. A retry would then assign more, and the jobs in the lost
 // response would wait until their leases expire.
 func untouched(err error) bool {
-	return fanout.RouteError(nodeclient.AsStatus(err)).GetReason() == clusterv1.RouteError_REASON_NOT_READY
+	return refusal.RouteDetail(nodeclient.AsStatus(err)).GetReason() == clusterv1.RouteError_REASON_NOT_READY
 }

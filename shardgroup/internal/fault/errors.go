@@ -154,14 +154,7 @@ func detailedStatus(code codes.Code, message string, detail protoadapt.MessageV1
 }
 
 // RouteDetail returns the RouteError detail of a gRPC error, or nil if there is none.
-func RouteDetail(err error) *clusterv1.RouteError {
-	for _, detail := range status.Convert(err).Details() {
-		if found, ok := detail.(*clusterv1.RouteError); ok {
-			return found
-		}
-	}
-	return nil
-}
+func RouteDetail(err error) *clusterv1.RouteError { return refusal.RouteDetail(status.Convert(err)) }
 
 // reportedBytesMax limits the length of reported texts, which may quote the contents of a file.
 const reportedBytesMax = 1 << 10

@@ -4,21 +4,16 @@ package loops
 import (
 	"context"
 	"time"
+
+	"github.com/skerrydb/skerry/internal/retry"
 )
 
 // Pause waits for the given time, or until the context ends. It reports whether the context is still live.
-func Pause(ctx context.Context, d time.Duration) bool {
-	return PauseUnless(ctx, d, nil)
-}
+func Pause(ctx context.Context, d time.Duration) bool { return retry.Pause(ctx, d) }
 
 // PauseUnless is like Pause, but also ends when the channel is signalled; see Wake.
 func PauseUnless(ctx context.Context, d time.Duration, woken <-chan struct{}) bool {
-	select {
-	case <-ctx.Done():
-	case <-woken:
-	case <-time.After(d):
-	}
-	return ctx.Err() == nil
+	return retry.PauseUnless(ctx, d, woken)
 }
 
 // Wake signals a channel of capacity 1 without blocking.

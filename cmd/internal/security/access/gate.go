@@ -21,10 +21,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
-	"go.uber.org/zap/zapcore"
 
 	"github.com/skerrydb/skerry/internal/collectors"
 	"github.com/skerrydb/skerry/internal/retry"
+	"github.com/skerrydb/skerry/internal/sampled"
 )
 
 // DefaultReloadInterval is how often the access file is re-read by default.
@@ -81,9 +81,7 @@ func New(options Options, log *zap.Logger, registerer prometheus.Registerer) (*G
 	g := &Gate{
 		options: options, registerer: registerer, metrics: set,
 		// Sample the log, so that a flood of denied calls cannot fill the disk. The metric still counts all of them.
-		log: log.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core {
-			return zapcore.NewSamplerWithOptions(core, 10*time.Second, 3, 0)
-		})),
+		log: sampled.Log(log, 3, 10*time.Second),
 		denied: set.CounterVec("skerry_access_denied_total",
 			"Calls denied by access control, by reason. Steady growth: a client has the wrong token or certificate.", "reason"),
 		reloads: set.CounterVec("skerry_access_reloads_total",

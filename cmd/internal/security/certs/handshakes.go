@@ -11,10 +11,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
-	"go.uber.org/zap/zapcore"
 	"google.golang.org/grpc/credentials"
 
 	"github.com/skerrydb/skerry/internal/collectors"
+	"github.com/skerrydb/skerry/internal/sampled"
 )
 
 // handshakeReasons classifies failed handshakes by their error text, which is all that net/http provides. The first match wins.
@@ -39,9 +39,7 @@ type handshakes struct {
 
 func newHandshakes(logger *zap.Logger, set *collectors.Set) handshakes {
 	h := handshakes{
-		log: logger.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core {
-			return zapcore.NewSamplerWithOptions(core, time.Minute, handshakeLinesMax, 0)
-		})),
+		log: sampled.Log(logger, handshakeLinesMax, time.Minute),
 		failures: set.CounterVec("skerry_tls_handshake_failures_total",
 			"Connections to the gRPC and HTTP ports whose TLS handshake failed, by reason. The log names the callers whose handshakes failed.",
 			"reason"),

@@ -16,8 +16,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
-	"go.uber.org/zap/zapcore"
 
+	"github.com/skerrydb/skerry/internal/sampled"
 	"github.com/skerrydb/skerry/internal/unacked"
 )
 
@@ -71,17 +71,12 @@ func Bound(listener net.Listener, options Options, log *zap.Logger, metrics *Met
 	options.IdleLeast = cmp.Or(options.IdleLeast, idleLeast)
 	metrics.most.WithLabelValues(options.Port).Set(float64(options.Max))
 	return &Listener{
-		Listener: listener, options: options, log: rare(log), conns: map[net.Addr]*conn{},
+		Listener: listener, options: options, conns: map[net.Addr]*conn{},
+		// Sample the log, because refused clients keep reconnecting.
+		log:  sampled.Log(log, 1, time.Minute),
 		open: metrics.open.WithLabelValues(options.Port), turnedAway: metrics.turnedAway.WithLabelValues(options.Port),
 		closed: metrics.closed.WithLabelValues(options.Port),
 	}
-}
-
-// rare limits a logger to one line per message in a minute, because refused clients keep reconnecting.
-func rare(log *zap.Logger) *zap.Logger {
-	return log.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core {
-		return zapcore.NewSamplerWithOptions(core, time.Minute, 1, 0)
-	}))
 }
 
 // Accept implements net.Listener.
