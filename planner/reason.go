@@ -3,6 +3,8 @@ package planner
 import (
 	"fmt"
 	"time"
+
+	"github.com/skerrydb/skerry/internal/words"
 )
 
 // Reason explains to an operator why something was decided or postponed. `skerry compaction status` and `skerry retention plan`
@@ -257,9 +259,4 @@ func (r Reason) String() string {
 	return fmt.Sprintf("unknown reason %d", r.Code)
 }
 
-func count(n int64, what string) string {
-	if n == 1 {
-		return "1 " + what
-	}
-	return fmt.Sprintf("%d %ss", n, what)
-}
+func count(n int64, what string) string { return words.Count(n, what) }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/words"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -272,17 +273,5 @@ func age(now, at int64) string {
 	return waited(time.Duration(max(0, now-at)))
 }
 
-// waited formats a duration in the same way as the CLI commands that show these backlogs. Unlike the function span, it uses days
-// and no leading zeros.
-func waited(d time.Duration) string {
-	const day = 24 * time.Hour
-	switch {
-	case d >= day:
-		return fmt.Sprintf("%dd%dh", d/day, d%day/time.Hour)
-	case d >= time.Hour:
-		return fmt.Sprintf("%dh%dm", d/time.Hour, d%time.Hour/time.Minute)
-	case d >= time.Minute:
-		return fmt.Sprintf("%dm%ds", d/time.Minute, d%time.Minute/time.Second)
-	}
-	return span(d)
-}
+// waited formats a duration like the commands that show these backlogs.
+func waited(d time.Duration) string { return words.Span(d) }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/skerrydb/skerry/internal/words"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
@@ -97,12 +98,7 @@ func stateName(s clusterv1.NodeState) string { return strings.TrimPrefix(s.Strin
 // idsMax is the maximum number of group ids listed in one message.
 const idsMax = 8
 
-func count(n int, what string) string {
-	if n == 1 {
-		return "1 " + what
-	}
-	return fmt.Sprintf("%d %ss", n, what)
-}
+func count(n int, what string) string { return words.Count(n, what) }
 
 func are(n int, what string) string {
 	if n == 1 {

@@ -62,6 +62,14 @@ var borders = []border{
 		reason: "every part of a server writes events, so it must know none of them",
 	},
 	{
+		folder: "internal/reasons", ours: []string{"proto"},
+		reason: "routers count by it and doctor concludes from it, so it must know neither",
+	},
+	{
+		folder: "internal/history", ours: []string{"internal", "proto"},
+		reason: "it judges a cluster from outside, so it knows only the API",
+	},
+	{
 		folder: "internal/synthetic", ours: []string{"proto"},
 		reason: "benchmarks and the demo share it, so it must know no server",
 	},
@@ -89,7 +97,7 @@ var borders = []border{
 		reason: "replicas stay equal only if the log entry is the only input and the transaction the only output",
 	},
 	{
-		folder: "planner", ours: []string{"planner", "proto", "internal/shell", "internal/patterns", "internal/bill"},
+		folder: "planner", ours: []string{"planner", "proto", "internal/shell", "internal/patterns", "internal/bill", "internal/reasons", "internal/words"},
 		// No external packages are allowed except the standard library.
 		deny: []string{
 			"net", "os", "log", "crypto/rand", "testing",
@@ -134,14 +142,14 @@ var borders = []border{
 		reason: "the binary wires the parts, the client that measures it among them; they know nothing of it",
 	},
 	{
-		folder: "cmd/internal/migrate/importer", ours: []string{"cmd/internal/migrate/pyroscopedb", "cmd/internal/migrate/merging", "internal/patterns", "proto"},
+		folder: "cmd/internal/migrate/importer", ours: []string{"cmd/internal/migrate/pyroscopedb", "cmd/internal/migrate/merging", "internal/patterns", "internal/retry", "proto"},
 		reason: "it moves an index through the API, so that any cluster can take it",
 	},
 	{
 		folder: "cmd/internal/migrate/mirror",
 		ours: []string{
 			"cmd/internal/migrate/merging", "cmd/internal/migrate/copies", "internal/partial", "internal/profileids",
-			"internal/patterns", "storage/objects", "proto",
+			"internal/patterns", "internal/retry", "storage/objects", "proto",
 		},
 		reason: "it knows both metastores only by their APIs, and the bucket that they share",
 	},

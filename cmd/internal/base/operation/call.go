@@ -19,6 +19,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/base/signpost"
 	"github.com/skerrydb/skerry/internal/netfault"
+	"github.com/skerrydb/skerry/internal/words"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/proto/selector"
 )
@@ -214,13 +215,8 @@ func Unanswered(failed, asked int) error {
 	return fmt.Errorf("%d of %s did not answer: the output is incomplete; see: skerry status", failed, Plural(uint64(asked), "group"))
 }
 
-// Plural formats a count with its noun, such as "1 block" or "2 blocks".
-func Plural(n uint64, thing string) string {
-	if n == 1 {
-		return "1 " + thing
-	}
-	return fmt.Sprintf("%d %ss", n, thing)
-}
+// Plural formats a count with its noun.
+func Plural(n uint64, thing string) string { return words.Count(n, thing) }
 
 // Preview is part of the JSON output of every command that has -dry-run.
 type Preview struct {

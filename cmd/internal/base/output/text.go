@@ -9,6 +9,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	"github.com/skerrydb/skerry/internal/netfault"
+	"github.com/skerrydb/skerry/internal/words"
 )
 
 // OneLine makes untrusted text, such as a server's error, safe to print on one terminal line.
@@ -78,19 +79,7 @@ func Age(now, at int64) string {
 }
 
 // Span writes a duration with two units at most.
-func Span(d time.Duration) string {
-	const day = 24 * time.Hour
-	switch {
-	case d >= day:
-		return fmt.Sprintf("%dd%dh", d/day, d%day/time.Hour)
-	case d >= time.Hour:
-		return fmt.Sprintf("%dh%dm", d/time.Hour, d%time.Hour/time.Minute)
-	case d >= time.Minute:
-		return fmt.Sprintf("%dm%ds", d/time.Minute, d%time.Minute/time.Second)
-	default:
-		return fmt.Sprintf("%ds", d/time.Second)
-	}
-}
+func Span(d time.Duration) string { return words.Span(d) }
 
 // Moment formats Unix nanoseconds as RFC 3339. It returns "" for 0.
 func Moment(at int64) string {
