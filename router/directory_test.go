@@ -155,7 +155,8 @@ func TestStateWithoutDirectory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 2, 1, 3)
 		r := c.start(t, Options{})
-		c.status = []*nodev1.GroupReplica{{GroupId: 2, LeaderReplicaId: c.truth.Group(2).GetReplicas()[0].GetReplicaId()}}
+		leader := c.truth.Group(2).GetReplicas()[0].GetReplicaId()
+		c.status = []*nodev1.GroupReplica{{GroupId: 2, ReplicaId: leader, LeaderReplicaId: leader}}
 		hang := hanging("n3")
 		c.setBefore(func(e entry) error {
 			switch e.call {

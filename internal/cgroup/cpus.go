@@ -11,7 +11,7 @@ import (
 // the root file system.
 func CPUs(files fs.FS) (least float64) {
 	for _, g := range groups(files, "self", "cpu") {
-		for folder := g.folder; ; folder = path.Dir(folder) {
+		for _, folder := range g.upwards() {
 			quota, period := number(files, path.Join(folder, "cpu.cfs_quota_us")), number(files, path.Join(folder, "cpu.cfs_period_us"))
 			for _, line := range lines(files, path.Join(folder, "cpu.max")) {
 				if before, after, ok := strings.Cut(line, " "); ok {
@@ -20,9 +20,6 @@ func CPUs(files fs.FS) (least float64) {
 			}
 			if cpus := float64(quota) / float64(period); quota > 0 && period > 0 && (least == 0 || cpus < least) {
 				least = cpus
-			}
-			if folder == g.mount || folder == "." {
-				break
 			}
 		}
 	}
@@ -44,13 +41,10 @@ func CPUPressure(files fs.FS) (percent float64) {
 // they used it up. Both versions of control groups count them alike. Of nested groups, the most throttled one counts.
 func Throttling(files fs.FS) (periods, throttled int64) {
 	for _, g := range groups(files, "self", "cpu") {
-		for folder := g.folder; ; folder = path.Dir(folder) {
+		for _, folder := range g.upwards() {
 			if n := statistic(files, path.Join(folder, "cpu.stat"), "nr_throttled"); n > throttled {
 				throttled = n
 				periods = statistic(files, path.Join(folder, "cpu.stat"), "nr_periods")
-			}
-			if folder == g.mount || folder == "." {
-				break
 			}
 		}
 	}

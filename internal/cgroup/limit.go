@@ -47,12 +47,9 @@ func Find(files fs.FS) (Limit, bool) {
 	least := Limit{Bytes: machine(files), files: files}
 	for _, g := range groups(files, "self", "memory") {
 		// Walk up the hierarchy, because the limits of all ancestors apply too.
-		for folder := g.folder; ; folder = path.Dir(folder) {
+		for _, folder := range g.upwards() {
 			for _, name := range g.names.limits {
 				least.lower(number(files, path.Join(folder, name)), folder, g.names)
-			}
-			if folder == g.mount || folder == "." {
-				break
 			}
 		}
 		if g.names.above != "" { // needed in a container, where the ancestor groups are not visible
@@ -96,6 +93,14 @@ func Groups(files fs.FS) []string {
 type group struct {
 	mount, folder string
 	names         names
+}
+
+// upwards returns the folders of the group and of its ancestors.
+func (g group) upwards() []string {
+	if g.folder == g.mount || g.folder == "." {
+		return []string{g.folder}
+	}
+	return append([]string{g.folder}, group{mount: g.mount, folder: path.Dir(g.folder)}.upwards()...)
 }
 
 // groups returns the control groups of a process that may have the given controller. They can be of version 1, version 2, or both.

@@ -73,15 +73,13 @@ func (g group) isVersion1() bool { return g.names.usage == version1.usage }
 // cpuParent returns the nearest cgroup v2 group that enables the cpu controller for its children, or "" if there is none. The result
 // is rarely the process's own group, because a group that contains processes cannot enable controllers, unless it is the root group.
 func cpuParent(files fs.FS, g group) string {
-	for folder := g.folder; ; folder = path.Dir(folder) {
+	for _, folder := range g.upwards() {
 		enabled := strings.Join(lines(files, path.Join(folder, "cgroup.subtree_control")), " ")
 		if slices.Contains(strings.Fields(enabled), "cpu") {
 			return folder
 		}
-		if folder == g.mount || folder == "." {
-			return ""
-		}
 	}
+	return ""
 }
 
 // Close moves the process back, if it still runs, and removes the control group.

@@ -5,8 +5,6 @@ import (
 	"slices"
 	"strconv"
 
-	"google.golang.org/protobuf/proto"
-
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -80,7 +78,8 @@ func groupsIn(text string) (ids []uint64) {
 // checkOutages corrects the findings that infer an outage from missing reports, if the router has seen the groups work.
 func (d *review) checkOutages() {
 	for i, f := range d.findings {
-		f = proto.CloneOf(f) // The survey must stay as it is.
+		// This is a copy, because the survey must stay as it is.
+		f = &nodev1.Finding{Severity: f.Severity, Code: f.Code, Subject: f.Subject, Cause: f.Cause, Consequence: f.Consequence, Command: f.Command}
 		d.findings[i] = f
 		failed := slices.ContainsFunc(groupsIn(f.GetSubject()), func(id uint64) bool { return !d.responds(id) })
 		if advice := recoveryAdvice.FindStringSubmatch(f.GetCommand()); advice != nil {

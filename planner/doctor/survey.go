@@ -162,10 +162,7 @@ func (d *review) examineNodes() {
 		if known >= 0 && !live.GetAlive() {
 			// The node runs but has a certificate problem. Add that cause to the existing finding.
 			if f := d.findings[known]; strings.Contains(node.GetError(), "certificate") && f.GetCode() == "node-silent" {
-				d.findings[known] = &nodev1.Finding{ // a copy, because the survey must stay as it is
-					Severity: f.Severity, Code: f.Code, Subject: f.Subject, Cause: f.Cause + "; the router cannot call the node: " + node.GetError(),
-					Consequence: f.Consequence, Command: f.Command,
-				}
+				f.Cause += "; the router cannot call the node: " + node.GetError() // checkOutages has made it a copy.
 			}
 			continue
 		}

@@ -17,7 +17,7 @@ import (
 // cannot. The router has instead called each node in the cluster map directly. The parameter statuses holds the nodes' responses,
 // in the order of the nodes in the map.
 func WithoutDirectory(m *clusterv1.Map, statuses []*adminv1.NodeStatus, reason string) (findings []*nodev1.Finding) {
-	alive, full, led := map[string]bool{}, map[string]bool{}, map[uint64]bool{}
+	alive, full := map[string]bool{}, map[string]bool{}
 	disks := map[string]*nodev1.DiskReport{}
 	var silent []*nodev1.Finding
 	signs := signsOf(m.Proto(), statuses)
@@ -37,9 +37,6 @@ func WithoutDirectory(m *clusterv1.Map, statuses []*adminv1.NodeStatus, reason s
 		if slices.ContainsFunc(answer.GetReplicas(), lacksSpace) {
 			full[id], disks[id] = true, answer.GetDisk()
 		}
-		for _, replica := range answer.GetReplicas() {
-			led[replica.GetGroupId()] = led[replica.GetGroupId()] || replica.GetLeaderReplicaId() != 0
-		}
 	}
 	halted := map[string][]uint64{}
 	leaderless := map[string]*nodev1.Finding{} // one finding for groups that share their nodes and cause
@@ -58,7 +55,7 @@ func WithoutDirectory(m *clusterv1.Map, statuses []*adminv1.NodeStatus, reason s
 				f.Command = "the directory group has a quorum: " + openNodePort
 			}
 			findings = append(findings, f)
-		case !led[id]:
+		case !signs.led[id]:
 			up, remedy := members(m, group, alive, full)
 			cause := fmt.Sprintf("none of the reachable replicas knows a leader; %d of %d nodes answer", up, len(group.GetReplicas()))
 			key := cause + remedy

@@ -11,8 +11,8 @@ import (
 // Effects records what the calls of a changing command may have done, so that its error claims only what happened. It is
 // safe for concurrent use.
 type Effects struct {
-	// Sent is set once a change may have been applied, and Unknown if the call that sent it has failed.
-	Sent, Unknown atomic.Bool
+	// Sent is set once a change may have been applied.
+	Sent atomic.Bool
 	// Refused is set if a call did not get through, and Troubled if the cluster could not serve one.
 	Refused, Troubled atomic.Bool
 	// Outage asks the cluster why it cannot serve, and returns "" if it can.
@@ -49,7 +49,7 @@ func accountFor(act Action) Action {
 		}
 		switch {
 		case explained.MatchString(err.Error()):
-		case e.Unknown.Load(), e.Sent.Load() && troubled:
+		case e.Sent.Load() && troubled:
 			return fmt.Errorf("%w; the change may have been made, or may still be", err)
 		case !e.Sent.Load() && (troubled || e.Refused.Load()):
 			return fmt.Errorf("%w; nothing was changed", err)

@@ -52,13 +52,14 @@ const (
 
 // failures counts the calls of Pyroscope's API that the router could not serve.
 type failures struct {
-	mu               sync.Mutex
-	id               string
-	refused, failed  uint64
-	first, last      time.Time
-	inRun            int // failures since first
-	lastError        string
-	tenants, methods []string
+	mu              sync.Mutex
+	id              string
+	refused, failed uint64
+	first, last     time.Time
+	inRun           int // failures since first
+	lastError       string
+	tenants         []string
+	methods         map[string]bool
 	// limited holds when tenants were last refused at their own limit.
 	limited map[string]time.Time
 	known   map[use]standing
@@ -182,11 +183,9 @@ func (f *failures) fail(u use, tenant string, reason reasons.Reason, err error) 
 	}
 	if time.Since(f.last) > runGap {
 		f.first, f.tenants, f.inRun = time.Now(), nil, 0
-		f.methods = nil
+		f.methods = map[string]bool{}
 	}
-	if !slices.Contains(f.methods, path.Base(route)) {
-		f.methods = append(f.methods, path.Base(route))
-	}
+	f.methods[path.Base(route)] = true
 	f.inRun++
 	now := f.count(route, true)
 	if !fanout.IsOverload(err) && (code == codes.Unavailable || code == codes.DeadlineExceeded || code == codes.Canceled) {
@@ -236,7 +235,7 @@ func (b *Budget) Failures() *nodev1.CallFailures {
 	report := &nodev1.CallFailures{RouterId: f.id, Refused: f.refused, Failed: f.failed}
 	if time.Since(f.last) <= runGap && f.inRun >= runFailures {
 		report.Lasting, report.LastError, report.Tenants = int64(f.last.Sub(f.first)), f.lastError, slices.Clone(f.tenants)
-		report.Methods = slices.Clone(f.methods)
+		report.Methods = slices.Sorted(maps.Keys(f.methods))
 	}
 	f.addCounts(report)
 	f.forgetLimited()

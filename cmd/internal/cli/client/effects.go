@@ -24,18 +24,15 @@ func (c *Client) noteEffects(ctx context.Context, method string, request, respon
 		return err
 	}
 	effects.Outage.Store(new(c.outage))
-	role, _ := access.MethodRole(method)
-	changes := role != access.Read && role != access.Open && !audit.IsDryRun(request)
-	switch failed := (&Error{Status: status.Convert(err)}); {
-	case failed.Unsent():
+	if failed := (&Error{Status: status.Convert(err)}); failed.Unsent() {
 		effects.Refused.Store(true)
-	case retry.IsTransient(err):
-		effects.Troubled.Store(true)
-		if changes {
-			effects.Unknown.Store(true)
-		}
-	case changes:
+		return err
+	}
+	if role, _ := access.MethodRole(method); role != access.Read && role != access.Open && !audit.IsDryRun(request) {
 		effects.Sent.Store(true)
+	}
+	if retry.IsTransient(err) {
+		effects.Troubled.Store(true)
 	}
 	return err
 }
