@@ -20,9 +20,9 @@ func (d *diagnosis) otherBucket() {
 		}
 	}
 	d.findAlike(differing, warning, "bucket-differs",
-		"dead letters are not recovered, placement rules do not reach Pyroscope, and lost objects go unnoticed",
+		"queries may miss profiles, dead letters are not recovered, placement rules do not reach Pyroscope, and lost objects go unnoticed",
 		"give the nodes and all of Pyroscope's components the same bucket and -storage.prefix, and check that a folder is "+
-			"mounted; the right place has "+example+"; remove no blocks")
+			"mounted; undo the change on the side that has changed; the segment-writers' bucket has "+example+"; remove no blocks")
 }
 
 // bucketDiffers reports whether otherBucket has found anything. Healthy blocks then look lost.

@@ -44,11 +44,13 @@ func (d *review) examineBucket(nodes []*adminv1.NodeDLQ) {
 		}
 		consequence := "if Pyroscope has the same trouble with the bucket, profiles of all tenants are not stored or not read; " +
 			"the index still works, but dead letters, deletions and placement rules wait"
+		severity := warning
 		if kind.cause == "full" {
+			severity = critical
 			consequence = "new profiles of all tenants are not stored, and compaction fails; queries and deletions still work"
 		}
 		d.find(&nodev1.Finding{
-			Severity: warning, Code: kind.Code, Subject: subject, Cause: fault.Text, Consequence: consequence,
+			Severity: severity, Code: kind.Code, Subject: subject, Cause: fault.Text, Consequence: consequence,
 			Command: fault.Remedy + "; to try each operation: skerry check bucket",
 		})
 	}

@@ -79,12 +79,17 @@ func (d *diagnosis) adds() {
 			pause = min(pause, since)
 		}
 	}
-	if adds > addsMin && pause >= addsPause {
+	cause, suspicious := "no block has arrived for "+span(pause), adds > addsMin && pause >= addsPause
+	if adds > addsMin && pause >= time.Minute && hasCode(d.findings, "compaction-stalled") {
+		suspicious = true
+		cause += ", and jobs fail too, so Pyroscope may have lost its access to the bucket"
+	}
+	if suspicious {
 		d.findings = append(d.findings, &nodev1.Finding{
-			Severity: warning, Code: "adds-stopped", Subject: "cluster", Cause: "no block has arrived for " + span(pause),
+			Severity: warning, Code: "adds-stopped", Subject: "cluster", Cause: cause,
 			Consequence: "new profiles are missing, for all tenants",
 			Command: "unless the senders were stopped on purpose, check that the segment-writers run, and read their logs: " +
-				"they must reach the bucket and the metastore",
+				"they must reach the bucket with valid credentials, and the metastore",
 		})
 	}
 }

@@ -232,5 +232,9 @@ func TestAddsStopped(t *testing.T) {
 		if d.adds(); len(d.findings) != want {
 			t.Errorf("after %s: %v", pause, d.findings)
 		}
+		d.findings = []*nodev1.Finding{stallFinding(&nodev1.Stall{})}
+		if d.adds(); strings.Contains(fmt.Sprint(d.findings), "lost its access") != (pause < addsForgotten) {
+			t.Errorf("after %s, with failing jobs: %v", pause, d.findings)
+		}
 	}
 }
