@@ -90,12 +90,12 @@ type review struct {
 
 // find adds a finding, unless the directory has reported it already.
 func (d *review) find(f *nodev1.Finding) {
-	for _, known := range d.findings {
-		if known.GetCode() == f.GetCode() && known.GetSubject() == f.GetSubject() {
-			return
-		}
+	same := func(known *nodev1.Finding) bool {
+		return known.GetCode() == f.GetCode() && known.GetSubject() == f.GetSubject()
 	}
-	d.findings = append(d.findings, f)
+	if !slices.ContainsFunc(d.findings, same) {
+		d.findings = append(d.findings, f)
+	}
 }
 
 func (d *review) routerFailed(failed *Failure) {

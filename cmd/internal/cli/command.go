@@ -81,7 +81,8 @@ func Dispatch(ctx context.Context, std Streams, table []Command, args []string) 
 			if len(args) > 1 && IsHelp(args[1]) {
 				return list(std.Out, under)
 			}
-			return flags.Usagef("%s needs one of: %s; see: skerry help %s", args[0], names(under), args[0])
+			names := strings.Join(NextWords(table, args[:1]), ", "+args[0]+" ")
+			return flags.Usagef("%[1]s needs one of: %[1]s %[2]s; see: skerry help %[1]s", args[0], names)
 		}
 		return flags.Usagef("unknown command %q; see: skerry help", args[0])
 	}
@@ -129,10 +130,8 @@ func (c *Command) execute(ctx context.Context, std Streams, args []string) error
 func Find(table []Command, args []string) (*Command, []string) {
 	for words := min(2, len(args)); words > 0; words-- {
 		name := strings.Join(args[:words], " ")
-		for i := range table {
-			if table[i].Name == name {
-				return &table[i], args[words:]
-			}
+		if i := slices.IndexFunc(table, func(c Command) bool { return c.Name == name }); i >= 0 {
+			return &table[i], args[words:]
 		}
 	}
 	return nil, args
@@ -140,13 +139,7 @@ func Find(table []Command, args []string) (*Command, []string) {
 
 // WithPrefix returns the two-word commands that start with the given word.
 func WithPrefix(table []Command, word string) []Command {
-	var under []Command
-	for _, c := range table {
-		if strings.HasPrefix(c.Name, word+" ") {
-			under = append(under, c)
-		}
-	}
-	return under
+	return slices.DeleteFunc(slices.Clone(table), func(c Command) bool { return !strings.HasPrefix(c.Name, word+" ") })
 }
 
 // mistyped returns a "did you mean" error if args look like a misspelled command, and nil otherwise.
@@ -181,14 +174,6 @@ func NextWords(table []Command, first []string) []string {
 		}
 	}
 	return next
-}
-
-func names(table []Command) string {
-	var all []string
-	for _, c := range table {
-		all = append(all, c.Name)
-	}
-	return strings.Join(all, ", ")
 }
 
 // Streams holds a command's standard streams and environment.

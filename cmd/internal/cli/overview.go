@@ -64,12 +64,8 @@ func Overview(w io.Writer, table []Command) error {
 			if command, _ := Find(table, strings.Fields(line)); command != nil && command.Name == line {
 				summary = command.Summary
 			} else {
-				var words []string
 				family := strings.TrimSuffix(line, More)
-				for _, c := range WithPrefix(table, family) {
-					words = append(words, strings.TrimPrefix(c.Name, family+" "))
-				}
-				summary = Families[family] + ": " + strings.Join(words, ", ")
+				summary = Families[family] + ": " + strings.Join(NextWords(table, []string{family}), ", ")
 			}
 			fmt.Fprintf(&text, "  %-17s  %s\n", line, summary)
 		}
