@@ -59,7 +59,7 @@ func Summarize(sides []result.Side, rows []result.Row) Summary {
 			if n > 0 && !math.IsNaN(c.Ratio.Estimate) {
 				verdict := judge(row.Metric, c)
 				verdicts[verdict]++
-				text += fmt.Sprintf(" (%+.0f %%, %s)", 100*(c.Ratio.Estimate-1), verdict)
+				text += fmt.Sprintf(" (%+.0f %%, %s)", 100*(c.Median.Estimate/row.Cells[0].Median.Estimate-1), verdict)
 			}
 			s.Table[1+i] = append(s.Table[1+i], text)
 		}
@@ -109,8 +109,8 @@ func conclude(first, other result.Side, verdicts map[string]int) string {
 	case first.File.Err() != nil, other.File.Err() != nil:
 		return "Conclusion: none for " + other.Name + ", because a run has failed."
 	case verdicts[better]+verdicts[worse] > 0:
-		return fmt.Sprintf("Conclusion: %s is better than %s in %d of these figures, and worse in %d.",
-			other.Name, first.Name, verdicts[better], verdicts[worse])
+		return fmt.Sprintf("Conclusion: %s is better than %s in %d of %d figures, and worse in %d. Only a sure difference of over 10 %% counts.",
+			other.Name, first.Name, verdicts[better], verdicts[better]+verdicts[worse]+verdicts[noise]+verdicts[unknown], verdicts[worse])
 	case verdicts[noise] > 0:
 		return fmt.Sprintf("Conclusion: %s and %s do not differ beyond the noise.", other.Name, first.Name)
 	}

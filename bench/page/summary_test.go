@@ -22,15 +22,15 @@ func TestSummaryConcludes(t *testing.T) {
 	}
 	for want, other := range map[string]*result.File{
 		"Differs: -groups is the default in a, 8 in b.": file("-groups=8", 0, 1),
-		"Differs: neither":                                          file("-out=b", 0, 1),
-		"Run: skerry bench suite -size=tiny, ":                      file("-groups=8", 0, 1),
-		"b is better than a in 1 of these figures, and worse in 0.": file("", 0, 200, 201, 202, 203),
-		"(-49 %, worse)":                                            file("", 0, 50, 51, 52, 53),
-		"(+5 %, within the noise)":                                  file("", 0, 105, 106, 107, 108),
-		"do not differ beyond the noise":                            file("", 0, 50, 200, 201, 202),
-		"-repeat 4 or more":                                         file("", 0, 200),
-		"in b, 4 were wrong":                                        file("", 1, 200, 201, 202, 203),
-		"because a run has failed":                                  file("", 1, 200, 201, 202, 203),
+		"Differs: neither":                                      file("-out=b", 0, 1),
+		"Run: skerry bench suite -size=tiny, ":                  file("-groups=8", 0, 1),
+		"b is better than a in 1 of 1 figures, and worse in 0.": file("", 0, 200, 201, 202, 203),
+		"(-49 %, worse)":                                        file("", 0, 50, 51, 52, 53),
+		"(+5 %, within the noise)":                              file("", 0, 105, 106, 107, 108),
+		"do not differ beyond the noise":                        file("", 0, 50, 200, 201, 202),
+		"-repeat 4 or more":                                     file("", 0, 200),
+		"in b, 4 were wrong":                                    file("", 1, 200, 201, 202, 203),
+		"because a run has failed":                              file("", 1, 200, 201, 202, 203),
 	} {
 		sides := result.Sides([]string{"a", "b"}, []*result.File{file("-out=a", 0, 100, 101, 102, 103), other})
 		rows, err := result.Compare(sides)

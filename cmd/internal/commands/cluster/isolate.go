@@ -55,7 +55,7 @@ func moveTenantCommand() cli.Command {
 	return cli.Command{
 		Name: "tenants move", Args: "TENANT", Summary: "move a tenant to another group",
 		Advises: true,
-		Detail: `The tenant's compacted blocks move while writes and queries go on. Its newest data stays in the
+		Detail: `A rebalance moves the tenant's compacted blocks, while writes and queries go on. Its newest data stays in the
 stream groups. After an interruption, repeat the command. A later rebalance may move the tenant
 again, unless it is isolated. To see where it is: skerry ranges -tenant TENANT
 
@@ -67,6 +67,7 @@ again, unless it is isolated. To see where it is: skerry ranges -tenant TENANT
 func setUpMoveTenant(set *flag.FlagSet) cli.Action {
 	ch := change.Flags(set)
 	to := set.Uint64("to", 0, "`GROUP` the group that gets the tenant; see: skerry groups")
+	set.Lookup("to").DefValue = ""
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if len(args) != 1 || args[0] == "" || *to == 0 {
 			return flags.Usagef("give one tenant, and a group with -to")
