@@ -31,6 +31,8 @@ type ClusterOptions struct {
 	Release string
 	// RecordEntries is roughly the number of Raft entries that a node applies between two truncations of its logs. 0 selects the node's default.
 	RecordEntries int
+	// CallBudget replaces the routers' timeouts for writes, polls and reads by id. 0 keeps those that suit Pyroscope.
+	CallBudget time.Duration
 	// Founders is the number of initial nodes: 1, 3 (the default) or 5. Spares is the number of extra nodes that may join later.
 	Founders, Spares int
 	// Groups is the number of data groups. The default is 2.
@@ -114,6 +116,7 @@ func (c *Cluster) NewRouter(name string, ip netip.Addr) (*Process, string) {
 	public, http := fmt.Sprintf("%s:%d", ip, publicPort), fmt.Sprintf("%s:%d", ip, httpPort)
 	return &Process{
 		Name: name, Path: c.firstBinary(), LogPath: filepath.Join(c.options.Dir, name+".log"), ReadyURL: "http://" + http + "/readyz",
+		Env:  []string{fmt.Sprint("SKERRY_FAULT_CALL_BUDGET=", c.options.CallBudget)},
 		Args: []string{"router", "-grpc.address", public, "-http.address", http, "-dial.local-ip", ip.String(), "-join", joinList(c.Nodes, nil)},
 	}, public
 }

@@ -24,7 +24,7 @@ const moveTimeout = 30 * time.Second
 // Ranges move between groups while clients add, query and compact. The clients use only Pyroscope's API, and none of their calls may
 // fail.
 func TestMovesAreInvisible(t *testing.T) {
-	c := startCluster(t, ClusterOptions{Groups: 3, RTT: 50 * time.Millisecond})
+	c := startCluster(t, ClusterOptions{Groups: 3, RTT: 50 * time.Millisecond, CallBudget: moveTimeout})
 	w, err := workload.New(workload.Options{Routers: []string{c.RouterAddress}, Seed: *seed, Pace: 5 * time.Millisecond, Timeout: moveTimeout})
 	must(t, err)
 	defer w.Close()

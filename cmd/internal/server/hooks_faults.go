@@ -41,3 +41,9 @@ func recordWork() uint32 {
 	work, _ := strconv.ParseUint(os.Getenv("SKERRY_FAULT_RECORD_WORK"), 10, 32) // without a number, 0 selects the default
 	return uint32(work)
 }
+
+// callBudget returns the duration in SKERRY_FAULT_CALL_BUDGET, so that a busy machine fails no call of a test.
+func callBudget() time.Duration {
+	budget, _ := time.ParseDuration(os.Getenv("SKERRY_FAULT_CALL_BUDGET")) // Without a duration, 0 selects the defaults.
+	return budget
+}

@@ -330,6 +330,7 @@ func (s *server) routerOptions() router.Options {
 		MaxConnectionAge: s.settings.ConnectionAgeMax, MaxConnectionAgeGrace: s.settings.ConnectionAgeGrace,
 		MaxRequestBytes: int(s.settings.RequestBytesMax), MaxAnswerBytes: int(s.settings.AnswerBytesMax),
 		RequestsMemoryBytes: s.settings.RequestsBytesMax,
+		AddBlockBudget:      callBudget(), GetBlocksBudget: callBudget(), PollBudget: callBudget(),
 	}
 	if s.node != nil {
 		options.ID = s.node.ID()
