@@ -19,6 +19,7 @@ func TestCommonestReasonIsTheDiagnosis(t *testing.T) {
 			`^critical: .*no certificate.*; all queries fail: 11 of 11 requests of client q .*-tls.ca-file`},
 		{"", "w AddBlock denied 9, w AddBlock - 1, w AddBlock invalid-request 20", `^warning: .*denies.*9 of 30 requests of client w`},
 		{"", "w AddBlock denied 9, - AddBlock - 1", `^warning: .*9 of 9 requests of client w`},
+		{"", "w PollCompactionJobs denied 9, w AddBlock denied 2", `^warning`},
 		{"", "w AddBlock timeout 9", `^critical: .*time out.*all writes fail.*skerry events`},
 		{"", "w AddBlock group-unavailable 9", `^warning: .*no quorum`}, // All probes succeed by now.
 		{"", "w AddBlock of-a-later-release 9", `^critical: .*of-a-later-release`},
