@@ -27,7 +27,10 @@ func TestIsolatedTenantKeepsItsGroup(t *testing.T) {
 		data := s.aged(time.Hour)
 		s.put(s.skerry, s.write(3, data))
 		try := func(request *nodev1.OperateRequest) error {
-			_, err := s.skerry.operate(s.life, request)
+			response, err := s.skerry.operate(s.life, request)
+			if request.DryRun && !strings.Contains(fmt.Sprint(response.GetSteps()), "is created for the tenant") {
+				t.Errorf("the dry run does not name the new group: %v", response)
+			}
 			return err
 		}
 		removal := func(id uint64) *nodev1.OperateRequest {
@@ -81,7 +84,10 @@ func TestTenantMovesAlone(t *testing.T) {
 		s.put(s.skerry, s.write(3, data))
 		move := func(tenant string, to uint64, dry bool) error {
 			action := &nodev1.OperateRequest_MoveTenant{MoveTenant: &nodev1.MoveTenantAction{Tenant: tenant, GroupId: to}}
-			_, err := s.skerry.operate(s.life, &nodev1.OperateRequest{Action: action, DryRun: dry})
+			response, err := s.skerry.operate(s.life, &nodev1.OperateRequest{Action: action, DryRun: dry})
+			if dry && !strings.Contains(fmt.Sprint(response.GetSteps()), fmt.Sprintf("to group %d, while", to)) {
+				t.Errorf("the dry run does not name the move: %v", response)
+			}
 			return err
 		}
 		places := func() (groups [][]uint64) {
