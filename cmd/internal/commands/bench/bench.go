@@ -195,7 +195,7 @@ func (f *benchFlags) finish(ctx context.Context, std cli.Streams, file *result.F
 	} else if file.Command[2] == "suite" && err == nil {
 		sides := result.Sides([]string{cmp.Or(f.out, "run")}, []*result.File{file})
 		rows, _ := result.Compare(sides) // The sides of one file have the same workload.
-		err = writeSummary(std.Out, sides, rows, func(w io.Writer) error { return writeBench(w, file) })
+		err = writeSummary(std.Out, sides, rows, f.out != "", func(w io.Writer) error { return writeBench(w, file) })
 	} else {
 		err = errors.Join(err, writeBench(std.Out, file))
 	}

@@ -63,12 +63,13 @@ func setUpBenchCompare(set *flag.FlagSet) cli.Action {
 				return err
 			}
 		}
-		return writeSummary(std.Out, sides, rows, func(w io.Writer) error { return writeComparison(w, sides, rows) })
+		return writeSummary(std.Out, sides, rows, true, func(w io.Writer) error { return writeComparison(w, sides, rows) })
 	}
 }
 
-// writeSummary writes the conclusion. The details follow for a file or a pipe, but would push it off a screen.
-func writeSummary(w io.Writer, sides []result.Side, rows []result.Row, details func(io.Writer) error) error {
+// writeSummary writes the conclusion. The details would push it off a screen, so a terminal gets them only if no
+// result file has saved them.
+func writeSummary(w io.Writer, sides []result.Side, rows []result.Row, saved bool, details func(io.Writer) error) error {
 	summary := page.Summarize(sides, rows)
 	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	for _, line := range append(summary.Lines, "") {
@@ -80,7 +81,7 @@ func writeSummary(w io.Writer, sides []result.Side, rows []result.Row, details f
 		}
 		fmt.Fprintln(table, strings.Join(row, "\t"))
 	}
-	if cli.IsTerminal(w) {
+	if saved && cli.IsTerminal(w) {
 		details = output.Text("For all figures, pipe the output, or write a report of the -out files: skerry bench compare FILE -html FILE\n")
 	}
 	return errors.Join(table.Flush(), output.WriteAll(w, output.Text("\n"), details))
