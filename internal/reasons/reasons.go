@@ -69,7 +69,7 @@ var All = []Reason{
 	{"denied", Cause, match(`^(Unauthenticated|PermissionDenied)`), "access control denies the requests",
 		"give the client its role in the -auth.file, which is reloaded: write for segment-writers and workers, read for queries"},
 	{"connection-limit", Cause, match(`its connection limit`), "the port has too many connections",
-		"raise -limits.max-connections and the limit of open files, or stop the client that opens so many"},
+		"raise -limits.max-connections and the limit of open files, or stop the client that leaks connections"},
 	{"sent-away", Intended, match(`slower than the others`), "a slow node sends its clients to the others", "nothing"},
 	{TenantLimit, Intended, match(`skerry_max_reads|skerry_max_answer_bytes|skerry_query_timeout`),
 		"the tenant's queries reach a limit of their number, time or size",
