@@ -20,6 +20,9 @@ func TestLostPacketsAreCounted(t *testing.T) {
 		defer to.mu.Unlock()
 		for conn := range to.open[incoming] {
 			raw, err := conn.(*net.TCPConn).SyscallConn()
+			if err != nil {
+				t.Fatal(err)
+			}
 			closed := raw.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_MINTTL, ttl) })
 			if err := errors.Join(closed, err); err != nil {
 				t.Fatal(err)
