@@ -44,11 +44,14 @@ const SixthRelease = "786feab42c828d6b001a1082f6e1dc2f9a7bf3bd"
 // SeventhRelease is the commit of version 0.5.0. It uses data format 13.
 const SeventhRelease = "464b912b7cbd79556b46a4b9b93fbed792c9c063"
 
-// releases lists the old commits that tests run alongside the current build.
+// releases lists the old commits that tests run alongside the current build, from oldest to newest.
 var releases = []string{
 	FirstRelease, SecondFormat, ThirdFormat, FourthFormat, FifthFormat, SixthFormat,
 	FixedGroups, ThirdRelease, FourthRelease, FifthRelease, SixthRelease, SeventhRelease,
 }
+
+// LastRelease returns the commit of the newest release.
+func LastRelease() string { return releases[len(releases)-1] }
 
 // runsToday reports whether a process is running the current build, and not an old release.
 func runsToday(p *Process) bool {

@@ -115,7 +115,7 @@ func run(t *testing.T, p plan) {
 	path, err := built()
 	release := ""
 	if err == nil && p.upgrade {
-		release, err = clustertest.BuildRelease(t.Context(), clustertest.SixthRelease)
+		release, err = clustertest.BuildRelease(t.Context(), clustertest.LastRelease())
 	}
 	if errors.Is(err, clustertest.ErrNoRelease) && p.lenient {
 		t.Skip(err)
