@@ -16,7 +16,8 @@
 // The router's range map may be out of date. A group that gets a call for a range that it does not own returns a RouteError. That
 // error lists the group's current range descriptors, which the router uses to correct its map.
 //
-// The router never returns partial results: if one group cannot be reached, the whole request fails with UNAVAILABLE. It does not decode
-// the blocks in responses, cache data, or write to disk. Clients never see the codes ABORTED and RESOURCE_EXHAUSTED from a node, nor the
-// details that a node attaches to an error.
+// If one group cannot be reached, the whole request fails with UNAVAILABLE. Only GetTenant, and queries under the
+// setting partial-queries, may return partial results. The router does not decode the blocks in responses, cache data,
+// or write to disk. Clients never see the codes ABORTED and RESOURCE_EXHAUSTED from a node, nor the details that a node
+// attaches to an error.
 package router

@@ -128,8 +128,8 @@ type Options struct {
 	// ObjectCheckInterval is the time between two requests to the bucket that check that an indexed object exists and has the right size. The default, 0,
 	// turns these checks off.
 	ObjectCheckInterval time.Duration
-	// OverridesPath names Pyroscope's runtime overrides file, which has the retention periods of tenants. Nothing expires until the
-	// file has been loaded successfully once. It may be empty.
+	// OverridesPath names Pyroscope's runtime overrides file, which has the retention periods of tenants. Nothing expires while the
+	// file is unusable. The path may be empty.
 	OverridesPath string
 	// OverridesInterval is how often the overrides file is checked for changes. Default overrides.Interval, 10 s.
 	OverridesInterval time.Duration

@@ -19,7 +19,7 @@
 //     batching, restarts and snapshots.
 //   - applied-with-changes: the applied index is written in the same transaction as the changes. So a crash leaves the state
 //     after some entry, together with that entry's index.
-//   - log-time-monotone: log time is the highest proposer timestamp in any applied entry.
+//   - log-time-monotone: log time never decreases, and is at least the proposer timestamp of every applied entry.
 //   - ownership-at-apply, ownership-in-read: a command or a read that names a part of the hash space is checked against the group's
 //     ranges, in the same state that it touches.
 //   - refusals-are-results: a command that cannot be applied changes nothing, and its result gives the reason. An error stops

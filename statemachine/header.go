@@ -19,7 +19,7 @@ var (
 type header struct {
 	// applied is the index of the last applied entry.
 	applied uint64
-	// logTime is the highest proposer timestamp in any applied entry, in Unix nanoseconds.
+	// logTime is at least the proposer timestamp of every applied entry, in Unix nanoseconds.
 	logTime int64
 	// leaderEpoch is incremented when a new leader claims the group.
 	leaderEpoch uint64

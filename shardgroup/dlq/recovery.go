@@ -54,7 +54,7 @@ type Options struct {
 	TombstoneDelay time.Duration
 	// Workers limits the process's concurrent object store operations. The limit is divided evenly among the groups that have
 	// entries. Up to four times as many entries may be in progress, counting those that wait for their block to be added. The
-	// default is 256.
+	// default is 256. A running sweep keeps its share of Workers and Bytes when others start, so neither is a hard limit.
 	Workers int
 	// Bytes limits the size of the metadata in memory. The limit is divided evenly among the groups that have entries. An entry
 	// larger than its group's share is processed alone. The default is 128 MiB.

@@ -8,5 +8,6 @@
 //   - Broken pods first, Whole or nothing: charttest.TestLife
 //   - A bad upgrade stops at one pod: kubernetes.TestBadUpgradeStopsAtOnePod, charttest.TestOldPodsKeepTheirConfig
 //   - Withdrawn means without effect: kubernetes.TestWithdrawnJobEnds
+//   - Uninstall leaves only volumes: charttest.TestUninstallDeletesLeftoverJobs
 //   - No silent new cluster: shardgroup.TestUnattendedFoundingRefusesAnOwnedBucket
 package e2e

@@ -62,8 +62,8 @@ type stateRecord struct {
 	// ShardLimits describes the placement rules at the start of a mirror that copies to Pyroscope's metastore.
 	ShardLimits shardLimits `json:"shard_limits,omitzero"`
 	Witnesses   []witness   `json:"witnesses,omitempty"`
-	// Segments lists the segments that were seen in the source and may be in the target. The mirror never removes any other
-	// segment from the target.
+	// Segments lists the segments that were seen in the source and may be in the target. The mirror removes another
+	// segment from the target only if a compaction result has its profiles, or its object is gone.
 	Segments []string `json:"segments,omitempty"`
 }
 
