@@ -44,6 +44,9 @@ const (
 	claimMemory = 25 * time.Second
 	// Doctor must name calls that have failed in each of failingSlices slices before it starts, and that go on failing.
 	failingSlice, failingSlices = 5 * time.Second, 3
+	// failingSpan is the least time from the first to the last of those failures, because three slices alone prove only
+	// 5 s. Doctor reports failures that span 10 s. One more second allows for clients that see a failure late.
+	failingSpan = 11 * time.Second
 )
 
 // Intercept is a client interceptor that records the adds and queries of a connection.
@@ -91,10 +94,12 @@ func (c *Calls) Judge(claim Claim) error {
 		}
 		start := claim.Began.Add(-failingSlices * failingSlice)
 		keptFailing := !claimed && !some(start, claim.Ended, func(e endedCall) bool { return e.router == claim.Router && lostRouter(e.err) })
+		missed := func(e endedCall) bool { return e.router == claim.Router && unserved(e.err) }
 		for from := start; keptFailing && !from.After(claim.Ended); from = from.Add(failingSlice) {
-			keptFailing = some(from, from.Add(failingSlice), func(e endedCall) bool { return e.router == claim.Router && unserved(e.err) })
+			keptFailing = some(from, from.Add(failingSlice), missed)
 		}
-		if keptFailing {
+		beginsSpan := func(e endedCall) bool { return missed(e) && some(e.at.Add(failingSpan), claim.Began, missed) }
+		if keptFailing && some(start, claim.Began, beginsSpan) {
 			return fmt.Errorf("%s through %s keep failing, but doctor says: %s", kind, claim.Router, claim.Text)
 		}
 	}

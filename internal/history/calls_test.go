@@ -46,3 +46,28 @@ func TestClaimsAreJudged(t *testing.T) {
 		})
 	}
 }
+
+// Failures from late in the first slice to early in the last one span less time than doctor waits before it reports them.
+func TestSilenceIsJudgedByTheSpanOfFailures(t *testing.T) {
+	for name, c := range map[string]struct {
+		// Adds fail in these seconds. Doctor runs at second 30, and claims nothing.
+		seconds []int
+		wrong   bool
+	}{
+		"8 s, and the next fault": {seconds: []int{18, 21, 23, 26, 32}},
+		"11 s":                    {seconds: []int{18, 21, 23, 29, 32}, wrong: true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var calls Calls
+			start := time.Now()
+			for _, second := range c.seconds {
+				time.Sleep(time.Until(start.Add(time.Duration(second) * time.Second)))
+				calls.record("router", true, status.Error(codes.Unavailable, "no leader"))
+			}
+			err := calls.Judge(Claim{Router: "router", Began: start.Add(30 * time.Second), Ended: start.Add(31 * time.Second)})
+			if (err != nil) != c.wrong {
+				t.Errorf("%s: got %v", name, err)
+			}
+		})
+	}
+}
