@@ -115,6 +115,8 @@ type operation struct {
 
 	began, ended time.Time
 	succeeded    bool
+	// refusal names a refused object and its reason. A violation shows it, because the run's files may not be kept.
+	refusal string
 }
 
 // followSteps starts the planned operations until the context ends, and then waits until they have ended.

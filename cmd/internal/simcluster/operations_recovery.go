@@ -82,6 +82,9 @@ func (o *operation) catchUp(ctx context.Context, command func(*recovery.Client, 
 		}
 		return last
 	})
+	if err != nil && o.refusal != "" {
+		return fmt.Errorf("%w; the last object that was refused without a remedy is %s", err, o.refusal)
+	}
 	return cmp.Or(err, last)
 }
 

@@ -42,6 +42,8 @@ func (o *operation) consider(report *recovery.ScanReport) {
 		if explained && (f.Verdict == rebuild.Refused || f.Verdict == rebuild.Damaged) {
 			found.events = append(found.events, m.log("%s is moved out of the bucket by #%d", f.Object, o.number))
 			m.bucket.spoil(f.Object, nil)
+		} else if f.Verdict == rebuild.Refused {
+			o.refusal = f.Object + ": " + f.Detail
 		}
 	}
 	if mayDrop {
