@@ -99,19 +99,11 @@ func (o *object) byTenant() map[string][]*metastorev1.Dataset {
 
 // profileDatasets returns the datasets that have profiles, the largest first.
 func profileDatasets(block *metastorev1.BlockMeta) []*metastorev1.Dataset {
-	all := filter(block.Datasets, func(d *metastorev1.Dataset) bool { return text(block, d.Name) != "" })
+	all := filter(block.Datasets, func(d *metastorev1.Dataset) bool { return block.StringAt(d.Name) != "" })
 	slices.SortStableFunc(all, func(a, b *metastorev1.Dataset) int { return cmp.Compare(b.Size, a.Size) })
 	return all
 }
 
 func datasetOf(block *metastorev1.BlockMeta, dataset *metastorev1.Dataset) datasetKey {
-	return datasetKey{text(block, dataset.Tenant), text(block, dataset.Name)}
-}
-
-// text resolves a reference into a block's string table. It returns "" for an invalid reference.
-func text(block *metastorev1.BlockMeta, reference int32) string {
-	if reference < 0 || int(reference) >= len(block.StringTable) {
-		return ""
-	}
-	return block.StringTable[reference]
+	return datasetKey{block.StringAt(dataset.Tenant), block.StringAt(dataset.Name)}
 }

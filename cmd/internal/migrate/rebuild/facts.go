@@ -182,7 +182,7 @@ func (o *Options) selected(x *object) bool {
 		return o.asked(x)
 	}
 	block := cmp.Or(x.footer, x.block)
-	return o.asked(x) && slices.ContainsFunc(block.Datasets, func(d *metastorev1.Dataset) bool { return text(block, d.Tenant) == o.Tenant })
+	return o.asked(x) && slices.ContainsFunc(block.Datasets, func(d *metastorev1.Dataset) bool { return block.StringAt(d.Tenant) == o.Tenant })
 }
 
 // young reports whether an object's writer may be about to add it.

@@ -91,13 +91,10 @@ func (t *Tombstones) undoable(location blockobject.Location) bool {
 	return t.name(location) && !t.blocks[location]
 }
 
+// cover reports whether a tombstone names an object, or is for a partition of its directory that ends after its id's time.
 func (t *Tombstones) cover(location blockobject.Location) bool {
-	return t.name(location) || location.ID.Time() < t.end(location)
-}
-
-// end returns the end of the newest partition that has a tombstone in an object's directory, in Unix milliseconds.
-func (t *Tombstones) end(location blockobject.Location) uint64 {
-	return t.before[directory{location.Kind, location.Shard, location.Directory}]
+	end := t.before[directory{location.Kind, location.Shard, location.Directory}]
+	return t.name(location) || location.ID.Time() < end
 }
 
 // NoteDeletion records the deletion of a tenant or a service.
@@ -126,7 +123,7 @@ func (t *Tombstones) visible(block *metastorev1.BlockMeta, indexed bool) *metast
 	block = t.Services.Visible(block)
 	id, err := metastorev1.ParseID(block.Id)
 	deleted := func(d *metastorev1.Dataset) bool {
-		until, found := t.Tenants[text(block, d.Tenant)]
+		until, found := t.Tenants[block.StringAt(d.Tenant)]
 		return found && id.Time() <= until
 	}
 	if err != nil || indexed && block.CompactionLevel > 0 || !slices.ContainsFunc(block.Datasets, deleted) {
