@@ -3,6 +3,7 @@ package simcluster
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -28,7 +29,7 @@ func (o *operation) consider(report *recovery.ScanReport) {
 		o.released = true
 		return
 	}
-	if report.Verdicts[rebuild.Overlapping] > 0 {
+	if slices.ContainsFunc(report.Findings, overlaps) {
 		o.considerOverlaps(report)
 	}
 	m := o.model
@@ -39,7 +40,7 @@ func (o *operation) consider(report *recovery.ScanReport) {
 		found := m.objects[f.Object]
 		explained := found != nil && slices.ContainsFunc(found.data.all(), m.mayLack)
 		mayDrop = mayDrop && (explained || f.Verdict != rebuild.Absent)
-		if explained && (f.Verdict == rebuild.Refused || f.Verdict == rebuild.Damaged) {
+		if explained && !overlaps(f) && (f.Verdict == rebuild.Refused || f.Verdict == rebuild.Damaged) {
 			found.events = append(found.events, m.log("%s is moved out of the bucket by #%d", f.Object, o.number))
 			m.bucket.spoil(f.Object, nil)
 		} else if f.Verdict == rebuild.Refused {
@@ -51,6 +52,13 @@ func (o *operation) consider(report *recovery.ScanReport) {
 		o.dropAbsent = true
 	}
 }
+
+var letterName = regexp.MustCompile(blockobject.DeadLetterPrefix + `\S+`)
+
+// letterOf returns the dead letter that keeps an overlapping segment from being skipped, or "".
+func letterOf(f rebuild.Finding) string { return letterName.FindString(f.Detail) }
+
+func overlaps(f rebuild.Finding) bool { return f.Verdict == rebuild.Overlapping || letterOf(f) != "" }
 
 // considerOverlaps looks at which profiles of the overlapping blocks the index lacks. If none of them is wanted, it skips
 // the blocks. It adds them only if an exception explains each overlap. Otherwise the command keeps failing.
@@ -81,7 +89,7 @@ func (o *operation) considerOverlaps(report *recovery.ScanReport) {
 	wanted := func(d *datum) bool { return d.askedTwice || !listed[d.push()] && !m.mayLack(d) }
 	var all, explained, unexplained []*object
 	for _, f := range report.Findings {
-		if f.Verdict != rebuild.Overlapping {
+		if !overlaps(f) {
 			continue
 		}
 		found := m.objects[f.Object]
@@ -116,6 +124,12 @@ func (o *operation) considerOverlaps(report *recovery.ScanReport) {
 	}
 	m.log("#%d adds -overlapping %s", o.number, decision)
 	o.decisions.Overlapping = decision
+	for _, f := range report.Findings {
+		if letter := letterOf(f); letter != "" && decision == rebuild.SkipOverlapping {
+			m.log("%s is moved out of the bucket by #%d", letter, o.number)
+			m.bucket.spoil(letter, nil)
+		}
+	}
 }
 
 // sharesSegment reports whether two blocks have profiles that came in the same segment.

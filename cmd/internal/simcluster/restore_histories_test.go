@@ -358,6 +358,33 @@ func TestRestoreHistoryPartlyRepeatedSegment(t *testing.T) {
 	})
 }
 
+// Invariant skips-are-reversible. The segment has a dead letter and a push that was repeated. An operator skips overlapping
+// blocks, and adds them after all if the segment has a profile of its own.
+func TestRestoreHistorySkippedSegmentWithDeadLetter(t *testing.T) {
+	for _, hasOwn := range []bool{true, false} {
+		t.Run(fmt.Sprint("own profile: ", hasOwn), func(t *testing.T) {
+			playHistory(t, func(s *mirrorScene) {
+				b := s.saved(s.skerry)
+				s.loseAll()
+				earlier := s.profiles(s.owner)
+				lettered := s.profiles(s.owner)
+				if hasOwn {
+					lettered = append(lettered, s.profiles(s.model.tenants[3])...)
+				}
+				s.letter(lettered)
+				var retry *datum
+				newID := !hasOwn // With the same id, a segment that has nothing else would not be overlapping.
+				s.model.locked(func() { retry = lettered[0].again(time.Now(), newID) })
+				s.write(1, earlier, []*datum{retry})
+				skip := recovery.TakeOver{Decisions: recovery.Decisions{Overlapping: rebuild.SkipOverlapping}}
+				s.wantError(s.repeatRestore(b, skip), "1 refused")
+				s.must(s.repeatRestore(b, recovery.TakeOver{Decisions: s.decisions}))
+				s.wantCopies("after the operator's decision", 1, append(lettered[1:], earlier[0], retry)...)
+			})
+		})
+	}
+}
+
 // No query shows a segment that has only deleted data. If it stayed in the index, workers would get jobs without objects.
 func TestRestoreHistoryDeletedSegmentIsGone(t *testing.T) {
 	playHistory(t, func(s *mirrorScene) {

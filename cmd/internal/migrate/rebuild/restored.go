@@ -45,7 +45,7 @@ func (r *run) catchUp(ctx context.Context, shard uint32, s *selection) (*selecti
 		replaced := filter(s.compared(), func(o *candidate) bool {
 			return !s.chosen(o) && !o.rejected() && (o.level() == 0 || o.listed) && s.complete(o)
 		})
-		if err := errors.Join(r.forget(ctx, shard, replaced, true), r.ignoreLetters(ctx, shard, s)); err != nil {
+		if err := errors.Join(r.forget(ctx, shard, replaced, true), r.settleLetters(ctx, shard, s)); err != nil {
 			return nil, err
 		}
 	}

@@ -37,7 +37,7 @@ func (r *run) shard(ctx context.Context, shard uint32) error {
 		s, err = r.catchUp(ctx, shard, s)
 	} else if _, err = r.apply(ctx, shard, s); err == nil {
 		// If a running index ignores a block, no other one takes its place, because the block may just have been compacted.
-		err = r.ignoreLetters(ctx, shard, s)
+		err = r.settleLetters(ctx, shard, s)
 	}
 	if err != nil {
 		return err
@@ -93,26 +93,35 @@ func (r *run) apply(ctx context.Context, shard uint32, s *selection) (bool, erro
 	return !slices.ContainsFunc(coming, func(o *candidate) bool { return !o.indexed() }), err
 }
 
-// ignoreLetters has the index ignore the compacted segments that still have a dead letter. A new cluster does not
-// remember their compaction, and would add them beside their results.
-func (r *run) ignoreLetters(ctx context.Context, shard uint32, s *selection) error {
+// settleLetters keeps dead letters from adding segments beside the results that have their profiles. It has the index
+// ignore a compacted segment, because a new cluster does not remember the compaction. It refuses to skip an overlapping
+// one, because the index would then ignore -overlapping add too (invariant skips-are-reversible).
+func (r *run) settleLetters(ctx context.Context, shard uint32, s *selection) error {
 	counts := func(o *candidate) bool { return o.state != unindexed }
-	compacted := map[ulid.ULID]bool{}
+	mayIgnore := r.options.IgnoreSegment != nil && r.options.Tenant == "" && !r.options.DryRun
+	unwanted := map[ulid.ULID]*candidate{}
 	for _, o := range s.compared() {
-		settled := s.complete(o) || r.options.Overlapping == SkipOverlapping
 		inResult := slices.ContainsFunc(o.rivals, counts) || slices.ContainsFunc(o.holds, func(l *lot) bool {
 			return slices.ContainsFunc(l.similar, func(other similar) bool { return counts(other.in) && other.answer() != copies.No })
 		})
-		if o.level() == 0 && !s.chosen(o) && settled && r.options.asked(o.object) && inResult {
-			compacted[o.location.ID] = true
+		compacted := mayIgnore && inResult && s.complete(o)
+		skipped := s.decision == SkipOverlapping && s.judge(o).Verdict == Overlapping
+		if o.level() == 0 && !s.chosen(o) && r.options.asked(o.object) && (compacted || skipped) {
+			unwanted[o.location.ID] = o
 		}
 	}
-	if len(compacted) == 0 || r.options.IgnoreSegment == nil || r.options.Tenant != "" || r.options.DryRun {
+	if len(unwanted) == 0 {
 		return nil
 	}
 	for entry, err := range r.bucket.List(ctx, objects.ListOptions{Prefix: shardPrefix(blockobject.DeadLetterPrefix, shard)}) {
-		if letter, _ := blockobject.ParseDeadLetter(entry.Name); err == nil && compacted[letter.ID] {
+		letter, _ := blockobject.ParseDeadLetter(entry.Name)
+		switch o := unwanted[letter.ID]; {
+		case err != nil || o == nil:
+		case s.complete(o):
 			err = r.options.IgnoreSegment(ctx, shard, letter.ID.String())
+		default:
+			o.reject(Refused, "the segment is overlapping, but its dead letter would add it: to skip it, first move "+
+				entry.Name+" out of the bucket; to keep its profiles, use -overlapping add")
 		}
 		if err != nil {
 			return err
