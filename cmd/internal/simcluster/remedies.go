@@ -117,7 +117,7 @@ func (o *operation) considerOverlaps(report *recovery.ScanReport) {
 	if len(explained) > 0 {
 		decision = rebuild.AddOverlapping
 		for _, found := range all {
-			for _, d := range found.data.all() {
+			for _, d := range slices.Concat(found.data.all(), found.dropped) { // The block has the pushes of the dropped attempts too.
 				d.askedTwice = true
 			}
 		}
