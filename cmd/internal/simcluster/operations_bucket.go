@@ -54,14 +54,23 @@ func (o *operation) fillBucket(ctx context.Context) error {
 		}
 		m.bucket.full.Store(false)
 		records, err := backup.ReadRecords(ctx, o.objects)
-		for _, r := range records {
-			if r.Deletion != nil && r.Deletion.Tenant == t.name && r.Deletion.Service == "" && !r.Deletion.Cutoff().Before(x.started) {
-				m.locked(func() { x.done = time.Now() })
-				return nil
-			}
+		if x.recordedIn(records) {
+			m.locked(func() { x.done = time.Now() })
+			return nil
 		}
 		return errors.Join(err, errors.New("the deletion has no record"))
 	})
+}
+
+// recordedIn reports whether a record covers the deletion.
+func (x *deletion) recordedIn(records backup.Records) bool {
+	for _, r := range records {
+		d := r.Deletion
+		if d != nil && d.Tenant == x.name && (d.Service == "" || d.Service == x.service) && !d.Cutoff().Before(x.started) {
+			return true
+		}
+	}
+	return false
 }
 
 // readErrors are the ways in which a store withholds an object.
