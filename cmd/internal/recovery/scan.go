@@ -160,7 +160,7 @@ func (r *ScanReport) adviseOnOverlaps() {
 
 // rebuildRemedies has the advice for the other verdicts that make a rebuild or a catch-up fail.
 var rebuildRemedies = map[rebuild.Verdict]string{
-	rebuild.Refused:    "see WHY; to go on without the block, move its object out of the bucket, and repeat the command",
+	rebuild.Refused:    "see WHY; to go on without the block, move its object and any dead letter out of the bucket, and retry",
 	rebuild.Damaged:    remedies[rebuild.Damaged],
 	rebuild.Unreadable: remedies[rebuild.Unreadable],
 	rebuild.Resized:    remedies[rebuild.Resized],
