@@ -86,7 +86,9 @@ func (o *operation) considerOverlaps(report *recovery.ScanReport) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	wanted := func(d *datum) bool { return d.askedTwice || !listed[d.push()] && !m.mayLack(d) }
+	wanted := func(d *datum) bool {
+		return d.askedTwice || (!listed[d.push()] && !m.mayLack(d) && !d.mayGoWithOtherAttempt())
+	}
 	var all, explained, unexplained []*object
 	for _, f := range report.Findings {
 		if !overlaps(f) {
