@@ -131,7 +131,7 @@ func (o *operation) limitSize(ctx context.Context) error {
 	o.linger(ctx, 20*time.Second)
 	err = await(ctx, operationTimeout+8*o.scale.sweep+o.scale.compactionTime(), func() error {
 		if err := o.enforceLimit(ctx, t, 0); err != nil {
-			return err
+			return errors.Join(err, o.rewritten(ctx)) // A limit waits for rewrites, which may have stopped.
 		}
 		return o.collects(ctx, t, orphan)
 	})
