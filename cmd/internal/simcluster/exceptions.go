@@ -85,7 +85,9 @@ func (m *model) mayLoseTombstones(call time.Time) bool {
 // mayPrecedeOlderBlocks reports whether a profile that is beyond a size limit may be gone while older blocks are listed.
 // Those may have come back, or retention by time may have removed the profile (compaction.md).
 func (m *model) mayPrecedeOlderBlocks(d *datum) bool {
-	return m.refilled(d.due) || d.tenant.period != firstPeriod && d.tenant.period != 0
+	period := d.tenant.period
+	byTime := period != 0 && (period != firstPeriod || m.pastPeriod(d.oldest, d.push().made, period))
+	return m.refilled(d.due) || byTime
 }
 
 // # Second copies
