@@ -3,6 +3,7 @@ package simcluster
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"regexp"
 	"slices"
 	"strings"
@@ -53,7 +54,11 @@ func (o *operation) consider(report *recovery.ScanReport) {
 	}
 }
 
-var letterName = regexp.MustCompile(blockobject.DeadLetterPrefix + `\S+`)
+// These patterns find the names of objects in messages.
+var (
+	letterName = regexp.MustCompile(blockobject.DeadLetterPrefix + `\S+`)
+	blockName  = regexp.MustCompile(blockobject.BlockPrefix + `\S+`)
+)
 
 // letterOf returns the dead letter that keeps an overlapping segment from being skipped, or "".
 func letterOf(f rebuild.Finding) string { return letterName.FindString(f.Detail) }
@@ -139,6 +144,25 @@ func (o *object) sharesSegment(other *object) bool {
 	return slices.ContainsFunc(o.data.all(), func(d *datum) bool {
 		return slices.ContainsFunc(other.data.all(), func(x *datum) bool { return x.objects[0] == d.objects[0] })
 	})
+}
+
+// rebuildIfAdvised runs a rebuild if skerry doctor finds an unindexed object that has only deleted data. Such an object gets
+// no tombstone if it was written after its tenant's deletion, and was too young for the rebuild of a new cluster.
+func (s *simulation) rebuildIfAdvised() error {
+	found, err := s.live.Load().warnings(s.life)
+	for _, f := range found {
+		deleted := false
+		s.model.locked(func() {
+			named := s.model.objects[blockName.FindString(f.Cause)]
+			deleted = named != nil && !slices.ContainsFunc(named.data.all(), func(d *datum) bool { return !d.mayBeDeleted() })
+		})
+		if f.Code == "bucket-not-indexed" && deleted {
+			o := &operation{simulation: s, kind: kind{name: "rebuild"}, random: rand.New(rand.NewPCG(rand.Uint64(), 0))}
+			s.model.log("doctor advises a rebuild: %s", f.Cause)
+			return o.rebuild(s.life)
+		}
+	}
+	return err
 }
 
 // removeBroken removes the listed blocks whose objects have been lost or damaged for a while, as skerry doctor advises.
