@@ -124,6 +124,32 @@ func TestDeletionsOutliveTheCluster(t *testing.T) {
 	})
 }
 
+// An object of a deleted tenant that is written after the rebuild's listing gets no tombstone. Doctor says so, and its advice helps.
+func TestLateObjectOfDeletedTenantIsReported(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		data := s.profiles(s.owner)
+		s.put(s.skerry, s.write(3, data))
+		s.takeOver(s.skerry, &nodev1.OperateRequest{}) // Otherwise the cluster may not have claimed the bucket yet.
+		s.must(s.delete(s.life, target{tenant: s.owner}))
+		s.wantRecords("after the deletion", "deletion", 1)
+		s.createAnew()
+		s.rebuildAll()
+		late := objectOf(s.write(3, s.aged(fiveDays)))
+		time.Sleep(time.Second)
+		s.takeOver(s.skerry, &nodev1.OperateRequest{})
+		time.Sleep(reviewTime)
+		s.wantFinding(s.skerry, "bucket-not-indexed", true, "after the takeover")
+		s.must(await(s.life, operationTimeout, func() error {
+			s.must(s.rebuildIfAdvised())
+			if s.work(false, time.Minute); s.model.bucket.has(late) {
+				return errors.New("the object stays in the bucket")
+			}
+			return nil
+		}))
+		s.wantFinding(s.skerry, "bucket-not-indexed", false, "after the advised rebuild")
+	})
+}
+
 func TestMistakenDeletionIsLeftOut(t *testing.T) {
 	playHistory(t, func(s *mirrorScene) {
 		data := s.profiles(s.owner)

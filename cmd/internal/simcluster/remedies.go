@@ -147,7 +147,7 @@ func (o *object) sharesSegment(other *object) bool {
 }
 
 // rebuildIfAdvised runs a rebuild if skerry doctor finds an unindexed object that has only deleted data. Such an object gets
-// no tombstone if it was written after its tenant's deletion, and was too young for the rebuild of a new cluster.
+// no tombstone if it was written after its tenant's deletion, and after the rebuild of a new cluster had listed its folder.
 func (s *simulation) rebuildIfAdvised() error {
 	found, err := s.live.Load().warnings(s.life)
 	for _, f := range found {
