@@ -234,9 +234,6 @@ func resetConnections(_ context.Context, n *Nemesis) (string, func() error, erro
 	return "all", nil, nil
 }
 
-// readyTimeout is how long a restarted node may take to become ready while all other nodes are healthy.
-const readyTimeout = 30 * second
-
 // restartAll restarts all nodes one at a time, as a rolling upgrade does.
 func restartAll(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	hit := n.some(len(n.ids))
@@ -250,10 +247,7 @@ func restartAll(ctx context.Context, n *Nemesis) (string, func() error, error) {
 		if err := node.Start(); err != nil {
 			return names(hit), nil, err
 		}
-		ready, cancel := context.WithTimeout(ctx, readyTimeout)
-		err := node.Process.AwaitReady(ready)
-		cancel()
-		if err != nil && ctx.Err() == nil && !n.left(ctx, node) {
+		if err := n.awaitReady(ctx, node); err != nil {
 			n.fault("%s did not become ready after its restart: %v", node.Name, err)
 		}
 	}

@@ -13,9 +13,7 @@ func blockLog(ctx context.Context, n *Nemesis) (string, func() error, error) {
 	if err != nil {
 		return hit.Name, nil, err
 	}
-	ready, cancel := context.WithTimeout(ctx, readyTimeout)
-	defer cancel()
-	if err := hit.Process.AwaitReady(ready); err != nil && ctx.Err() == nil && !n.left(ctx, hit) {
+	if err := n.awaitReady(ctx, hit); err != nil {
 		n.fault("%s did not become ready with a blocked log: %v", hit.Name, err)
 	}
 	return hit.Name, func() error { return errors.Join(n.stop(hit), remove(), start(hit)) }, nil
