@@ -135,10 +135,14 @@ func TestLateObjectOfDeletedTenantIsReported(t *testing.T) {
 		s.createAnew()
 		s.rebuildAll()
 		late := objectOf(s.write(3, s.aged(fiveDays)))
-		time.Sleep(time.Second)
 		s.takeOver(s.skerry, &nodev1.OperateRequest{})
-		time.Sleep(reviewTime)
-		s.wantFinding(s.skerry, "bucket-not-indexed", true, "after the takeover")
+		s.must(await(s.life, reviewTime, func() error {
+			state, err := s.skerry.state(s.life)
+			if err == nil && !finds(state, "bucket-not-indexed") {
+				return errors.New("doctor does not report the object")
+			}
+			return err
+		}))
 		s.must(await(s.life, operationTimeout, func() error {
 			s.must(s.rebuildIfAdvised())
 			if s.work(false, time.Minute); s.model.bucket.has(late) {
