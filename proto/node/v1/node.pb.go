@@ -3611,8 +3611,10 @@ type NodeReport struct {
 	Cpu *CPUReport `protobuf:"bytes,40,opt,name=cpu,proto3" json:"cpu,omitempty"`
 	// The percentage of recent Raft packets that the kernel had to retransmit, by the peer's Raft address.
 	Retransmitted map[string]uint32 `protobuf:"bytes,41,rep,name=retransmitted,proto3" json:"retransmitted,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// Up to 10 workers, the lowest limit first. Only the directory's leader knows any.
+	CrashingWorkers []*CrashingWorker `protobuf:"bytes,42,rep,name=crashing_workers,json=crashingWorkers,proto3" json:"crashing_workers,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *NodeReport) Reset() {
@@ -3865,6 +3867,13 @@ func (x *NodeReport) GetCpu() *CPUReport {
 func (x *NodeReport) GetRetransmitted() map[string]uint32 {
 	if x != nil {
 		return x.Retransmitted
+	}
+	return nil
+}
+
+func (x *NodeReport) GetCrashingWorkers() []*CrashingWorker {
+	if x != nil {
+		return x.CrashingWorkers
 	}
 	return nil
 }
@@ -7258,7 +7267,11 @@ type PollCompactionRequest struct {
 	// decision. Earlier releases ignore this, and the caller has to offer the slots again.
 	AssignCreated bool `protobuf:"varint,6,opt,name=assign_created,json=assignCreated,proto3" json:"assign_created,omitempty"`
 	// No group needs the slots for ordinary compaction, so rewrites and merges may take them.
-	Spare         bool `protobuf:"varint,7,opt,name=spare,proto3" json:"spare,omitempty"`
+	Spare bool `protobuf:"varint,7,opt,name=spare,proto3" json:"spare,omitempty"`
+	// Only for the directory's group, in place of a poll. Earlier releases refuse such a call.
+	Worker *WorkerEvent `protobuf:"bytes,8,opt,name=worker,proto3" json:"worker,omitempty"`
+	// Jobs of this group whose worker may have crashed. Earlier releases ignore this.
+	Lost          *LostJobs `protobuf:"bytes,9,opt,name=lost,proto3" json:"lost,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7342,6 +7355,20 @@ func (x *PollCompactionRequest) GetSpare() bool {
 	return false
 }
 
+func (x *PollCompactionRequest) GetWorker() *WorkerEvent {
+	if x != nil {
+		return x.Worker
+	}
+	return nil
+}
+
+func (x *PollCompactionRequest) GetLost() *LostJobs {
+	if x != nil {
+		return x.Lost
+	}
+	return nil
+}
+
 type PollCompactionResponse struct {
 	state protoimpl.MessageState          `protogen:"open.v1"`
 	Poll  *v12.PollCompactionJobsResponse `protobuf:"bytes,1,opt,name=poll,proto3" json:"poll,omitempty"`
@@ -7352,7 +7379,9 @@ type PollCompactionResponse struct {
 	// The group honoured also_fill, and filled as many slots as it had due work for.
 	Filled bool `protobuf:"varint,4,opt,name=filled,proto3" json:"filled,omitempty"`
 	// Set if count_due asked for it, even if nothing is due.
-	Due           *DueWork `protobuf:"bytes,5,opt,name=due,proto3" json:"due,omitempty"`
+	Due *DueWork `protobuf:"bytes,5,opt,name=due,proto3" json:"due,omitempty"`
+	// The response to a WorkerEvent.
+	Crashes       *CrashHistory `protobuf:"bytes,6,opt,name=crashes,proto3" json:"crashes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7418,6 +7447,13 @@ func (x *PollCompactionResponse) GetFilled() bool {
 func (x *PollCompactionResponse) GetDue() *DueWork {
 	if x != nil {
 		return x.Due
+	}
+	return nil
+}
+
+func (x *PollCompactionResponse) GetCrashes() *CrashHistory {
+	if x != nil {
+		return x.Crashes
 	}
 	return nil
 }
@@ -12186,7 +12222,7 @@ var File_node_v1_node_proto protoreflect.FileDescriptor
 
 const file_node_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x12node/v1/node.proto\x12\x0eskerry.node.v1\x1a*adaptiveplacement/adaptive_placement.proto\x1a\x18cluster/v1/cluster.proto\x1a\x1acluster/v1/rebalance.proto\x1a\x17cluster/v1/safety.proto\x1a\x1cmetastore/v1/compactor.proto\x1a\x19metastore/v1/tenant.proto\x1a\x16node/v1/activity.proto\x1a\x14node/v1/backup.proto\x1a\x14node/v1/events.proto\x1a\x17node/v1/rebalance.proto\x1a\x16node/v1/services.proto\x1a\x18raftlog/v1/command.proto\x1a\x19raftlog/v1/services.proto\x1a\x14types/v1/types.proto\"\xb5\x01\n" +
+	"\x12node/v1/node.proto\x12\x0eskerry.node.v1\x1a*adaptiveplacement/adaptive_placement.proto\x1a\x18cluster/v1/cluster.proto\x1a\x1acluster/v1/rebalance.proto\x1a\x17cluster/v1/safety.proto\x1a\x1cmetastore/v1/compactor.proto\x1a\x19metastore/v1/tenant.proto\x1a\x16node/v1/activity.proto\x1a\x14node/v1/backup.proto\x1a\x14node/v1/events.proto\x1a\x17node/v1/rebalance.proto\x1a\x16node/v1/services.proto\x1a\x15node/v1/workers.proto\x1a\x18raftlog/v1/command.proto\x1a\x19raftlog/v1/services.proto\x1a\x14types/v1/types.proto\"\xb5\x01\n" +
 	"\x0fAddBlockRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x121\n" +
 	"\x05range\x18\x02 \x01(\v2\x1b.skerry.cluster.v1.RangeRefR\x05range\x12\x1d\n" +
@@ -12422,7 +12458,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eVERDICT_AGREES\x10\x01\x12\x11\n" +
 	"\rVERDICT_WRONG\x10\x02\x12\x11\n" +
-	"\rVERDICT_SPLIT\x10\x03\"\x8c\r\n" +
+	"\rVERDICT_SPLIT\x10\x03\"\xd7\r\n" +
 	"\n" +
 	"NodeReport\x12+\n" +
 	"\x04node\x18\x01 \x01(\v2\x17.skerry.cluster.v1.NodeR\x04node\x12\x1d\n" +
@@ -12460,7 +12496,8 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\rrecords_error\x18& \x01(\tR\frecordsError\x12c\n" +
 	"\x13unapplied_deletions\x18' \x03(\v22.skerry.node.v1.NodeReport.UnappliedDeletionsEntryR\x12unappliedDeletions\x12+\n" +
 	"\x03cpu\x18( \x01(\v2\x19.skerry.node.v1.CPUReportR\x03cpu\x12S\n" +
-	"\rretransmitted\x18) \x03(\v2-.skerry.node.v1.NodeReport.RetransmittedEntryR\rretransmitted\x1ah\n" +
+	"\rretransmitted\x18) \x03(\v2-.skerry.node.v1.NodeReport.RetransmittedEntryR\rretransmitted\x12I\n" +
+	"\x10crashing_workers\x18* \x03(\v2\x1e.skerry.node.v1.CrashingWorkerR\x0fcrashingWorkers\x1ah\n" +
 	"\x17UnappliedDeletionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x127\n" +
 	"\x05value\x18\x02 \x01(\v2!.skerry.raftlog.v1.DeletedServiceR\x05value:\x028\x01\x1a@\n" +
@@ -12771,7 +12808,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x06ranges\x18\x02 \x01(\v2 .skerry.raftlog.v1.ReplaceRangesR\x06ranges\"e\n" +
 	"\x15ReplaceRangesResponse\x12\x18\n" +
 	"\arefusal\x18\x01 \x01(\tR\arefusal\x122\n" +
-	"\acurrent\x18\x02 \x03(\v2\x18.skerry.cluster.v1.RangeR\acurrent\"\x89\x02\n" +
+	"\acurrent\x18\x02 \x03(\v2\x18.skerry.cluster.v1.RangeR\acurrent\"\xec\x02\n" +
 	"\x15PollCompactionRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12;\n" +
 	"\x04poll\x18\x02 \x01(\v2'.metastore.v1.PollCompactionJobsRequestR\x04poll\x12!\n" +
@@ -12779,13 +12816,16 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\talso_fill\x18\x04 \x01(\bR\balsoFill\x12\x1b\n" +
 	"\tcount_due\x18\x05 \x01(\bR\bcountDue\x12%\n" +
 	"\x0eassign_created\x18\x06 \x01(\bR\rassignCreated\x12\x14\n" +
-	"\x05spare\x18\a \x01(\bR\x05spare\"\xe7\x01\n" +
+	"\x05spare\x18\a \x01(\bR\x05spare\x123\n" +
+	"\x06worker\x18\b \x01(\v2\x1b.skerry.node.v1.WorkerEventR\x06worker\x12,\n" +
+	"\x04lost\x18\t \x01(\v2\x18.skerry.node.v1.LostJobsR\x04lost\"\x9f\x02\n" +
 	"\x16PollCompactionResponse\x12<\n" +
 	"\x04poll\x18\x01 \x01(\v2(.metastore.v1.PollCompactionJobsResponseR\x04poll\x12\x14\n" +
 	"\x05freed\x18\x02 \x01(\rR\x05freed\x126\n" +
 	"\abacklog\x18\x03 \x03(\v2\x1c.skerry.node.v1.LevelBacklogR\abacklog\x12\x16\n" +
 	"\x06filled\x18\x04 \x01(\bR\x06filled\x12)\n" +
-	"\x03due\x18\x05 \x01(\v2\x17.skerry.node.v1.DueWorkR\x03due\"p\n" +
+	"\x03due\x18\x05 \x01(\v2\x17.skerry.node.v1.DueWorkR\x03due\x126\n" +
+	"\acrashes\x18\x06 \x01(\v2\x1c.skerry.node.v1.CrashHistoryR\acrashes\"p\n" +
 	"\aDueWork\x120\n" +
 	"\x06levels\x18\x01 \x03(\v2\x18.skerry.node.v1.DueLevelR\x06levels\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\bR\x04more\x12\x1f\n" +
@@ -13456,64 +13496,68 @@ var file_node_v1_node_proto_goTypes = []any{
 	(*v1.Range)(nil),                           // 176: skerry.cluster.v1.Range
 	(*v13.Move)(nil),                           // 177: skerry.raftlog.v1.Move
 	(*v1.Node)(nil),                            // 178: skerry.cluster.v1.Node
-	(*v1.Markers)(nil),                         // 179: skerry.cluster.v1.Markers
-	(*v1.Operation)(nil),                       // 180: skerry.cluster.v1.Operation
-	(*RebalanceStatus)(nil),                    // 181: skerry.node.v1.RebalanceStatus
-	(*v13.SetNodeState)(nil),                   // 182: skerry.raftlog.v1.SetNodeState
-	(*v13.ChangeSettings)(nil),                 // 183: skerry.raftlog.v1.ChangeSettings
-	(*v13.ActivateFormat)(nil),                 // 184: skerry.raftlog.v1.ActivateFormat
-	(*v13.TakeOver)(nil),                       // 185: skerry.raftlog.v1.TakeOver
-	(*RebalanceAction)(nil),                    // 186: skerry.node.v1.RebalanceAction
-	(*v1.BackupRecord)(nil),                    // 187: skerry.cluster.v1.BackupRecord
-	(*v1.Restoration)(nil),                     // 188: skerry.cluster.v1.Restoration
-	(*v13.DeletedService)(nil),                 // 189: skerry.raftlog.v1.DeletedService
-	(*v1.RebalanceGoal)(nil),                   // 190: skerry.cluster.v1.RebalanceGoal
-	(*v13.MoveStep)(nil),                       // 191: skerry.raftlog.v1.MoveStep
-	(*v13.MoveOutcome)(nil),                    // 192: skerry.raftlog.v1.MoveOutcome
-	(*v1.MoveProgress)(nil),                    // 193: skerry.cluster.v1.MoveProgress
-	(*v13.MovedSpan)(nil),                      // 194: skerry.raftlog.v1.MovedSpan
-	(*v13.ReplaceRanges)(nil),                  // 195: skerry.raftlog.v1.ReplaceRanges
-	(*v12.PollCompactionJobsRequest)(nil),      // 196: metastore.v1.PollCompactionJobsRequest
-	(*v12.PollCompactionJobsResponse)(nil),     // 197: metastore.v1.PollCompactionJobsResponse
-	(*v12.ListCompactionJobsRequest)(nil),      // 198: metastore.v1.ListCompactionJobsRequest
-	(*v12.CompactionJob)(nil),                  // 199: metastore.v1.CompactionJob
-	(*v12.Tombstones)(nil),                     // 200: metastore.v1.Tombstones
-	(*v13.RetentionApproval)(nil),              // 201: skerry.raftlog.v1.RetentionApproval
-	(*v13.RetentionUndone)(nil),                // 202: skerry.raftlog.v1.RetentionUndone
-	(*v13.AcceptTransfers)(nil),                // 203: skerry.raftlog.v1.AcceptTransfers
-	(*v13.AcceptOutcomes)(nil),                 // 204: skerry.raftlog.v1.AcceptOutcomes
-	(v13.ImportOutcome)(0),                     // 205: skerry.raftlog.v1.ImportOutcome
-	(*v13.RemoveBlocks)(nil),                   // 206: skerry.raftlog.v1.RemoveBlocks
-	(*v13.RemovalOutcome)(nil),                 // 207: skerry.raftlog.v1.RemovalOutcome
-	(*Recording)(nil),                          // 208: skerry.node.v1.Recording
-	(*adaptiveplacement.DatasetPlacement)(nil), // 209: adaptive_placement.DatasetPlacement
-	(*DeleteServiceRequest)(nil),               // 210: skerry.node.v1.DeleteServiceRequest
-	(*ListServiceDeletionsRequest)(nil),        // 211: skerry.node.v1.ListServiceDeletionsRequest
-	(*MeasureLoadRequest)(nil),                 // 212: skerry.node.v1.MeasureLoadRequest
-	(*ActivityRequest)(nil),                    // 213: skerry.node.v1.ActivityRequest
-	(*ListEventsRequest)(nil),                  // 214: skerry.node.v1.ListEventsRequest
-	(*Event)(nil),                              // 215: skerry.node.v1.Event
-	(*TenantSizesRequest)(nil),                 // 216: skerry.node.v1.TenantSizesRequest
-	(*PlanRebalanceRequest)(nil),               // 217: skerry.node.v1.PlanRebalanceRequest
-	(*PinRequest)(nil),                         // 218: skerry.node.v1.PinRequest
-	(*ReadTableRequest)(nil),                   // 219: skerry.node.v1.ReadTableRequest
-	(*RestoreGroupRequest)(nil),                // 220: skerry.node.v1.RestoreGroupRequest
-	(*RetireRequest)(nil),                      // 221: skerry.node.v1.RetireRequest
-	(*DigestReplicaRequest)(nil),               // 222: skerry.node.v1.DigestReplicaRequest
-	(*DeleteServiceResponse)(nil),              // 223: skerry.node.v1.DeleteServiceResponse
-	(*ListServiceDeletionsResponse)(nil),       // 224: skerry.node.v1.ListServiceDeletionsResponse
-	(*v1.MapUpdate)(nil),                       // 225: skerry.cluster.v1.MapUpdate
-	(*MeasureLoadResponse)(nil),                // 226: skerry.node.v1.MeasureLoadResponse
-	(*ActivityResponse)(nil),                   // 227: skerry.node.v1.ActivityResponse
-	(*ListEventsResponse)(nil),                 // 228: skerry.node.v1.ListEventsResponse
-	(*RecordEventResponse)(nil),                // 229: skerry.node.v1.RecordEventResponse
-	(*TenantSizesResponse)(nil),                // 230: skerry.node.v1.TenantSizesResponse
-	(*PlanRebalanceResponse)(nil),              // 231: skerry.node.v1.PlanRebalanceResponse
-	(*PinResponse)(nil),                        // 232: skerry.node.v1.PinResponse
-	(*ReadTableResponse)(nil),                  // 233: skerry.node.v1.ReadTableResponse
-	(*RestoreGroupResponse)(nil),               // 234: skerry.node.v1.RestoreGroupResponse
-	(*RetireResponse)(nil),                     // 235: skerry.node.v1.RetireResponse
-	(*DigestReplicaResponse)(nil),              // 236: skerry.node.v1.DigestReplicaResponse
+	(*CrashingWorker)(nil),                     // 179: skerry.node.v1.CrashingWorker
+	(*v1.Markers)(nil),                         // 180: skerry.cluster.v1.Markers
+	(*v1.Operation)(nil),                       // 181: skerry.cluster.v1.Operation
+	(*RebalanceStatus)(nil),                    // 182: skerry.node.v1.RebalanceStatus
+	(*v13.SetNodeState)(nil),                   // 183: skerry.raftlog.v1.SetNodeState
+	(*v13.ChangeSettings)(nil),                 // 184: skerry.raftlog.v1.ChangeSettings
+	(*v13.ActivateFormat)(nil),                 // 185: skerry.raftlog.v1.ActivateFormat
+	(*v13.TakeOver)(nil),                       // 186: skerry.raftlog.v1.TakeOver
+	(*RebalanceAction)(nil),                    // 187: skerry.node.v1.RebalanceAction
+	(*v1.BackupRecord)(nil),                    // 188: skerry.cluster.v1.BackupRecord
+	(*v1.Restoration)(nil),                     // 189: skerry.cluster.v1.Restoration
+	(*v13.DeletedService)(nil),                 // 190: skerry.raftlog.v1.DeletedService
+	(*v1.RebalanceGoal)(nil),                   // 191: skerry.cluster.v1.RebalanceGoal
+	(*v13.MoveStep)(nil),                       // 192: skerry.raftlog.v1.MoveStep
+	(*v13.MoveOutcome)(nil),                    // 193: skerry.raftlog.v1.MoveOutcome
+	(*v1.MoveProgress)(nil),                    // 194: skerry.cluster.v1.MoveProgress
+	(*v13.MovedSpan)(nil),                      // 195: skerry.raftlog.v1.MovedSpan
+	(*v13.ReplaceRanges)(nil),                  // 196: skerry.raftlog.v1.ReplaceRanges
+	(*v12.PollCompactionJobsRequest)(nil),      // 197: metastore.v1.PollCompactionJobsRequest
+	(*WorkerEvent)(nil),                        // 198: skerry.node.v1.WorkerEvent
+	(*LostJobs)(nil),                           // 199: skerry.node.v1.LostJobs
+	(*v12.PollCompactionJobsResponse)(nil),     // 200: metastore.v1.PollCompactionJobsResponse
+	(*CrashHistory)(nil),                       // 201: skerry.node.v1.CrashHistory
+	(*v12.ListCompactionJobsRequest)(nil),      // 202: metastore.v1.ListCompactionJobsRequest
+	(*v12.CompactionJob)(nil),                  // 203: metastore.v1.CompactionJob
+	(*v12.Tombstones)(nil),                     // 204: metastore.v1.Tombstones
+	(*v13.RetentionApproval)(nil),              // 205: skerry.raftlog.v1.RetentionApproval
+	(*v13.RetentionUndone)(nil),                // 206: skerry.raftlog.v1.RetentionUndone
+	(*v13.AcceptTransfers)(nil),                // 207: skerry.raftlog.v1.AcceptTransfers
+	(*v13.AcceptOutcomes)(nil),                 // 208: skerry.raftlog.v1.AcceptOutcomes
+	(v13.ImportOutcome)(0),                     // 209: skerry.raftlog.v1.ImportOutcome
+	(*v13.RemoveBlocks)(nil),                   // 210: skerry.raftlog.v1.RemoveBlocks
+	(*v13.RemovalOutcome)(nil),                 // 211: skerry.raftlog.v1.RemovalOutcome
+	(*Recording)(nil),                          // 212: skerry.node.v1.Recording
+	(*adaptiveplacement.DatasetPlacement)(nil), // 213: adaptive_placement.DatasetPlacement
+	(*DeleteServiceRequest)(nil),               // 214: skerry.node.v1.DeleteServiceRequest
+	(*ListServiceDeletionsRequest)(nil),        // 215: skerry.node.v1.ListServiceDeletionsRequest
+	(*MeasureLoadRequest)(nil),                 // 216: skerry.node.v1.MeasureLoadRequest
+	(*ActivityRequest)(nil),                    // 217: skerry.node.v1.ActivityRequest
+	(*ListEventsRequest)(nil),                  // 218: skerry.node.v1.ListEventsRequest
+	(*Event)(nil),                              // 219: skerry.node.v1.Event
+	(*TenantSizesRequest)(nil),                 // 220: skerry.node.v1.TenantSizesRequest
+	(*PlanRebalanceRequest)(nil),               // 221: skerry.node.v1.PlanRebalanceRequest
+	(*PinRequest)(nil),                         // 222: skerry.node.v1.PinRequest
+	(*ReadTableRequest)(nil),                   // 223: skerry.node.v1.ReadTableRequest
+	(*RestoreGroupRequest)(nil),                // 224: skerry.node.v1.RestoreGroupRequest
+	(*RetireRequest)(nil),                      // 225: skerry.node.v1.RetireRequest
+	(*DigestReplicaRequest)(nil),               // 226: skerry.node.v1.DigestReplicaRequest
+	(*DeleteServiceResponse)(nil),              // 227: skerry.node.v1.DeleteServiceResponse
+	(*ListServiceDeletionsResponse)(nil),       // 228: skerry.node.v1.ListServiceDeletionsResponse
+	(*v1.MapUpdate)(nil),                       // 229: skerry.cluster.v1.MapUpdate
+	(*MeasureLoadResponse)(nil),                // 230: skerry.node.v1.MeasureLoadResponse
+	(*ActivityResponse)(nil),                   // 231: skerry.node.v1.ActivityResponse
+	(*ListEventsResponse)(nil),                 // 232: skerry.node.v1.ListEventsResponse
+	(*RecordEventResponse)(nil),                // 233: skerry.node.v1.RecordEventResponse
+	(*TenantSizesResponse)(nil),                // 234: skerry.node.v1.TenantSizesResponse
+	(*PlanRebalanceResponse)(nil),              // 235: skerry.node.v1.PlanRebalanceResponse
+	(*PinResponse)(nil),                        // 236: skerry.node.v1.PinResponse
+	(*ReadTableResponse)(nil),                  // 237: skerry.node.v1.ReadTableResponse
+	(*RestoreGroupResponse)(nil),               // 238: skerry.node.v1.RestoreGroupResponse
+	(*RetireResponse)(nil),                     // 239: skerry.node.v1.RetireResponse
+	(*DigestReplicaResponse)(nil),              // 240: skerry.node.v1.DigestReplicaResponse
 }
 var file_node_v1_node_proto_depIdxs = []int32{
 	172, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
@@ -13580,236 +13624,240 @@ var file_node_v1_node_proto_depIdxs = []int32{
 	168, // 61: skerry.node.v1.NodeReport.unapplied_deletions:type_name -> skerry.node.v1.NodeReport.UnappliedDeletionsEntry
 	56,  // 62: skerry.node.v1.NodeReport.cpu:type_name -> skerry.node.v1.CPUReport
 	169, // 63: skerry.node.v1.NodeReport.retransmitted:type_name -> skerry.node.v1.NodeReport.RetransmittedEntry
-	3,   // 64: skerry.node.v1.Stall.duty:type_name -> skerry.node.v1.Stall.Duty
-	4,   // 65: skerry.node.v1.BrokenBlock.problem:type_name -> skerry.node.v1.BrokenBlock.Problem
-	60,  // 66: skerry.node.v1.OwnerMemory.standing:type_name -> skerry.node.v1.Standing
-	179, // 67: skerry.node.v1.Standing.markers:type_name -> skerry.cluster.v1.Markers
-	68,  // 68: skerry.node.v1.RetentionReport.questions:type_name -> skerry.node.v1.RetentionQuestion
-	67,  // 69: skerry.node.v1.RetentionReport.undeleted:type_name -> skerry.node.v1.UndeletedObjects
-	66,  // 70: skerry.node.v1.RetentionReport.overdue:type_name -> skerry.node.v1.OverdueData
-	170, // 71: skerry.node.v1.RetentionReport.over_limit:type_name -> skerry.node.v1.RetentionReport.OverLimitEntry
-	65,  // 72: skerry.node.v1.RetentionReport.concerns:type_name -> skerry.node.v1.LimitsConcern
-	5,   // 73: skerry.node.v1.OverdueData.cause:type_name -> skerry.node.v1.OverdueData.Cause
-	6,   // 74: skerry.node.v1.DiskReport.level:type_name -> skerry.node.v1.DiskReport.Level
-	7,   // 75: skerry.node.v1.DiskReport.health:type_name -> skerry.node.v1.DiskReport.Health
-	175, // 76: skerry.node.v1.ClusterStateResponse.map:type_name -> skerry.cluster.v1.RangeMap
-	180, // 77: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
-	72,  // 78: skerry.node.v1.ClusterStateResponse.nodes:type_name -> skerry.node.v1.NodeLiveness
-	73,  // 79: skerry.node.v1.ClusterStateResponse.findings:type_name -> skerry.node.v1.Finding
-	181, // 80: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
-	55,  // 81: skerry.node.v1.NodeLiveness.report:type_name -> skerry.node.v1.NodeReport
-	8,   // 82: skerry.node.v1.Finding.severity:type_name -> skerry.node.v1.Finding.Severity
-	182, // 83: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
-	77,  // 84: skerry.node.v1.OperateRequest.create_groups:type_name -> skerry.node.v1.CreateGroupsAction
-	78,  // 85: skerry.node.v1.OperateRequest.split:type_name -> skerry.node.v1.SplitAction
-	79,  // 86: skerry.node.v1.OperateRequest.merge:type_name -> skerry.node.v1.MergeAction
-	89,  // 87: skerry.node.v1.OperateRequest.transfer_leader:type_name -> skerry.node.v1.TransferLeaderAction
-	183, // 88: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
-	184, // 89: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
-	185, // 90: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
-	80,  // 91: skerry.node.v1.OperateRequest.move:type_name -> skerry.node.v1.MoveAction
-	82,  // 92: skerry.node.v1.OperateRequest.control_operation:type_name -> skerry.node.v1.ControlOperationAction
-	81,  // 93: skerry.node.v1.OperateRequest.remove_group:type_name -> skerry.node.v1.RemoveGroupAction
-	186, // 94: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
-	187, // 95: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
-	188, // 96: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
-	188, // 97: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
-	189, // 98: skerry.node.v1.OperateRequest.delete_until:type_name -> skerry.raftlog.v1.DeletedService
-	76,  // 99: skerry.node.v1.OperateRequest.decommission:type_name -> skerry.node.v1.DecommissionAction
-	75,  // 100: skerry.node.v1.OperateRequest.move_tenant:type_name -> skerry.node.v1.MoveTenantAction
-	190, // 101: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
-	9,   // 102: skerry.node.v1.ControlOperationAction.action:type_name -> skerry.node.v1.ControlOperationAction.Action
-	191, // 103: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
-	192, // 104: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
-	180, // 105: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
-	193, // 106: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
-	177, // 107: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
-	194, // 108: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
-	189, // 109: skerry.node.v1.OperateResponse.recorded_deletion:type_name -> skerry.raftlog.v1.DeletedService
-	10,  // 110: skerry.node.v1.ChangeMembershipRequest.change:type_name -> skerry.node.v1.ChangeMembershipRequest.Change
-	42,  // 111: skerry.node.v1.GroupMembershipResponse.membership:type_name -> skerry.node.v1.Membership
-	195, // 112: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
-	176, // 113: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
-	196, // 114: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
-	197, // 115: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
-	103, // 116: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
-	101, // 117: skerry.node.v1.PollCompactionResponse.due:type_name -> skerry.node.v1.DueWork
-	102, // 118: skerry.node.v1.DueWork.levels:type_name -> skerry.node.v1.DueLevel
-	198, // 119: skerry.node.v1.CompactionStatusRequest.only_jobs:type_name -> metastore.v1.ListCompactionJobsRequest
-	103, // 120: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
-	108, // 121: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
-	109, // 122: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
-	106, // 123: skerry.node.v1.CompactionStatusResponse.merging:type_name -> skerry.node.v1.MergeStatus
-	57,  // 124: skerry.node.v1.CompactionStatusResponse.stalls:type_name -> skerry.node.v1.Stall
-	107, // 125: skerry.node.v1.MergeStatus.tenants:type_name -> skerry.node.v1.TenantMerging
-	199, // 126: skerry.node.v1.JobInfo.job:type_name -> metastore.v1.CompactionJob
-	112, // 127: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
-	171, // 128: skerry.node.v1.ListTombstonesResponse.deleted_tenants:type_name -> skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
-	189, // 129: skerry.node.v1.ListTombstonesResponse.deleted_services:type_name -> skerry.raftlog.v1.DeletedService
-	200, // 130: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
-	125, // 131: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
-	125, // 132: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
-	68,  // 133: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
-	116, // 134: skerry.node.v1.PlanRetentionResponse.periods:type_name -> skerry.node.v1.RetentionPeriods
-	114, // 135: skerry.node.v1.PlanRetentionResponse.tenants:type_name -> skerry.node.v1.TenantRetention
-	117, // 136: skerry.node.v1.RetentionPeriods.tenants:type_name -> skerry.node.v1.TenantPeriod
-	201, // 137: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
-	119, // 138: skerry.node.v1.ApproveRetentionRequest.baselines:type_name -> skerry.node.v1.SizeBaselines
-	120, // 139: skerry.node.v1.SizeBaselines.tenants:type_name -> skerry.node.v1.SizeBaseline
-	202, // 140: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
-	68,  // 141: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
-	11,  // 142: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
-	172, // 143: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	203, // 144: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
-	204, // 145: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
-	133, // 146: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
-	132, // 147: skerry.node.v1.TransferStatusResponse.full:type_name -> skerry.node.v1.FullOutboxes
-	172, // 148: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	200, // 149: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
-	205, // 150: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
-	172, // 151: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	206, // 152: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
-	1,   // 153: skerry.node.v1.RemoveBlocksRequest.cause:type_name -> skerry.node.v1.RemovalCause
-	207, // 154: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
-	172, // 155: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	208, // 156: skerry.node.v1.DeleteTenantResponse.recording:type_name -> skerry.node.v1.Recording
-	142, // 157: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
-	143, // 158: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
-	144, // 159: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
-	144, // 160: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
-	153, // 161: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	153, // 162: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	158, // 163: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
-	161, // 164: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
-	209, // 165: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
-	162, // 166: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
-	106, // 167: skerry.node.v1.MergeScan.counts:type_name -> skerry.node.v1.MergeStatus
-	189, // 168: skerry.node.v1.NodeReport.UnappliedDeletionsEntry.value:type_name -> skerry.raftlog.v1.DeletedService
-	12,  // 169: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
-	14,  // 170: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
-	16,  // 171: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
-	16,  // 172: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
-	19,  // 173: skerry.node.v1.NodeService.QueryStreams:input_type -> skerry.node.v1.QueryStreamsRequest
-	23,  // 174: skerry.node.v1.NodeService.QueryGroups:input_type -> skerry.node.v1.QueryGroupsRequest
-	30,  // 175: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
-	32,  // 176: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
-	34,  // 177: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
-	36,  // 178: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
-	38,  // 179: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
-	99,  // 180: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
-	104, // 181: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
-	110, // 182: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
-	113, // 183: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
-	118, // 184: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
-	121, // 185: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
-	122, // 186: skerry.node.v1.NodeService.PurgeRetained:input_type -> skerry.node.v1.PurgeRetainedRequest
-	138, // 187: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
-	210, // 188: skerry.node.v1.NodeService.DeleteService:input_type -> skerry.node.v1.DeleteServiceRequest
-	211, // 189: skerry.node.v1.NodeService.ListServiceDeletions:input_type -> skerry.node.v1.ListServiceDeletionsRequest
-	126, // 190: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
-	128, // 191: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
-	134, // 192: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
-	136, // 193: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	130, // 194: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
-	140, // 195: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
-	145, // 196: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
-	147, // 197: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
-	149, // 198: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
-	151, // 199: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
-	154, // 200: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
-	43,  // 201: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
-	46,  // 202: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
-	48,  // 203: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
-	50,  // 204: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
-	51,  // 205: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
-	70,  // 206: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
-	74,  // 207: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
-	91,  // 208: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
-	93,  // 209: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
-	95,  // 210: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
-	97,  // 211: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
-	83,  // 212: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
-	85,  // 213: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
-	87,  // 214: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
-	212, // 215: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
-	213, // 216: skerry.node.v1.NodeService.Activity:input_type -> skerry.node.v1.ActivityRequest
-	214, // 217: skerry.node.v1.NodeService.ListEvents:input_type -> skerry.node.v1.ListEventsRequest
-	215, // 218: skerry.node.v1.NodeService.RecordEvent:input_type -> skerry.node.v1.Event
-	216, // 219: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
-	217, // 220: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
-	218, // 221: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
-	219, // 222: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
-	220, // 223: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
-	136, // 224: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	221, // 225: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
-	222, // 226: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
-	156, // 227: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
-	159, // 228: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
-	13,  // 229: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
-	15,  // 230: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
-	18,  // 231: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
-	25,  // 232: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
-	21,  // 233: skerry.node.v1.NodeService.QueryStreams:output_type -> skerry.node.v1.QueryStreamsResponse
-	24,  // 234: skerry.node.v1.NodeService.QueryGroups:output_type -> skerry.node.v1.QueryGroupsResponse
-	31,  // 235: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
-	33,  // 236: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
-	35,  // 237: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
-	37,  // 238: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
-	39,  // 239: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
-	100, // 240: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
-	105, // 241: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
-	111, // 242: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
-	115, // 243: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
-	124, // 244: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
-	123, // 245: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
-	123, // 246: skerry.node.v1.NodeService.PurgeRetained:output_type -> skerry.node.v1.UndoRetentionResponse
-	139, // 247: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
-	223, // 248: skerry.node.v1.NodeService.DeleteService:output_type -> skerry.node.v1.DeleteServiceResponse
-	224, // 249: skerry.node.v1.NodeService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
-	127, // 250: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
-	129, // 251: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
-	135, // 252: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
-	137, // 253: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	131, // 254: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
-	141, // 255: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
-	146, // 256: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
-	148, // 257: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
-	150, // 258: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
-	152, // 259: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
-	155, // 260: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
-	44,  // 261: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
-	47,  // 262: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
-	49,  // 263: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
-	225, // 264: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
-	52,  // 265: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
-	71,  // 266: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
-	90,  // 267: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
-	92,  // 268: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
-	94,  // 269: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
-	96,  // 270: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
-	98,  // 271: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
-	84,  // 272: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
-	86,  // 273: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
-	88,  // 274: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
-	226, // 275: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
-	227, // 276: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
-	228, // 277: skerry.node.v1.NodeService.ListEvents:output_type -> skerry.node.v1.ListEventsResponse
-	229, // 278: skerry.node.v1.NodeService.RecordEvent:output_type -> skerry.node.v1.RecordEventResponse
-	230, // 279: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
-	231, // 280: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
-	232, // 281: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
-	233, // 282: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
-	234, // 283: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
-	137, // 284: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	235, // 285: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
-	236, // 286: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
-	157, // 287: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
-	160, // 288: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
-	229, // [229:289] is the sub-list for method output_type
-	169, // [169:229] is the sub-list for method input_type
-	169, // [169:169] is the sub-list for extension type_name
-	169, // [169:169] is the sub-list for extension extendee
-	0,   // [0:169] is the sub-list for field type_name
+	179, // 64: skerry.node.v1.NodeReport.crashing_workers:type_name -> skerry.node.v1.CrashingWorker
+	3,   // 65: skerry.node.v1.Stall.duty:type_name -> skerry.node.v1.Stall.Duty
+	4,   // 66: skerry.node.v1.BrokenBlock.problem:type_name -> skerry.node.v1.BrokenBlock.Problem
+	60,  // 67: skerry.node.v1.OwnerMemory.standing:type_name -> skerry.node.v1.Standing
+	180, // 68: skerry.node.v1.Standing.markers:type_name -> skerry.cluster.v1.Markers
+	68,  // 69: skerry.node.v1.RetentionReport.questions:type_name -> skerry.node.v1.RetentionQuestion
+	67,  // 70: skerry.node.v1.RetentionReport.undeleted:type_name -> skerry.node.v1.UndeletedObjects
+	66,  // 71: skerry.node.v1.RetentionReport.overdue:type_name -> skerry.node.v1.OverdueData
+	170, // 72: skerry.node.v1.RetentionReport.over_limit:type_name -> skerry.node.v1.RetentionReport.OverLimitEntry
+	65,  // 73: skerry.node.v1.RetentionReport.concerns:type_name -> skerry.node.v1.LimitsConcern
+	5,   // 74: skerry.node.v1.OverdueData.cause:type_name -> skerry.node.v1.OverdueData.Cause
+	6,   // 75: skerry.node.v1.DiskReport.level:type_name -> skerry.node.v1.DiskReport.Level
+	7,   // 76: skerry.node.v1.DiskReport.health:type_name -> skerry.node.v1.DiskReport.Health
+	175, // 77: skerry.node.v1.ClusterStateResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	181, // 78: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
+	72,  // 79: skerry.node.v1.ClusterStateResponse.nodes:type_name -> skerry.node.v1.NodeLiveness
+	73,  // 80: skerry.node.v1.ClusterStateResponse.findings:type_name -> skerry.node.v1.Finding
+	182, // 81: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
+	55,  // 82: skerry.node.v1.NodeLiveness.report:type_name -> skerry.node.v1.NodeReport
+	8,   // 83: skerry.node.v1.Finding.severity:type_name -> skerry.node.v1.Finding.Severity
+	183, // 84: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
+	77,  // 85: skerry.node.v1.OperateRequest.create_groups:type_name -> skerry.node.v1.CreateGroupsAction
+	78,  // 86: skerry.node.v1.OperateRequest.split:type_name -> skerry.node.v1.SplitAction
+	79,  // 87: skerry.node.v1.OperateRequest.merge:type_name -> skerry.node.v1.MergeAction
+	89,  // 88: skerry.node.v1.OperateRequest.transfer_leader:type_name -> skerry.node.v1.TransferLeaderAction
+	184, // 89: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
+	185, // 90: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
+	186, // 91: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
+	80,  // 92: skerry.node.v1.OperateRequest.move:type_name -> skerry.node.v1.MoveAction
+	82,  // 93: skerry.node.v1.OperateRequest.control_operation:type_name -> skerry.node.v1.ControlOperationAction
+	81,  // 94: skerry.node.v1.OperateRequest.remove_group:type_name -> skerry.node.v1.RemoveGroupAction
+	187, // 95: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
+	188, // 96: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
+	189, // 97: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
+	189, // 98: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
+	190, // 99: skerry.node.v1.OperateRequest.delete_until:type_name -> skerry.raftlog.v1.DeletedService
+	76,  // 100: skerry.node.v1.OperateRequest.decommission:type_name -> skerry.node.v1.DecommissionAction
+	75,  // 101: skerry.node.v1.OperateRequest.move_tenant:type_name -> skerry.node.v1.MoveTenantAction
+	191, // 102: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
+	9,   // 103: skerry.node.v1.ControlOperationAction.action:type_name -> skerry.node.v1.ControlOperationAction.Action
+	192, // 104: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
+	193, // 105: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
+	181, // 106: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
+	194, // 107: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
+	177, // 108: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
+	195, // 109: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
+	190, // 110: skerry.node.v1.OperateResponse.recorded_deletion:type_name -> skerry.raftlog.v1.DeletedService
+	10,  // 111: skerry.node.v1.ChangeMembershipRequest.change:type_name -> skerry.node.v1.ChangeMembershipRequest.Change
+	42,  // 112: skerry.node.v1.GroupMembershipResponse.membership:type_name -> skerry.node.v1.Membership
+	196, // 113: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
+	176, // 114: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
+	197, // 115: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
+	198, // 116: skerry.node.v1.PollCompactionRequest.worker:type_name -> skerry.node.v1.WorkerEvent
+	199, // 117: skerry.node.v1.PollCompactionRequest.lost:type_name -> skerry.node.v1.LostJobs
+	200, // 118: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
+	103, // 119: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
+	101, // 120: skerry.node.v1.PollCompactionResponse.due:type_name -> skerry.node.v1.DueWork
+	201, // 121: skerry.node.v1.PollCompactionResponse.crashes:type_name -> skerry.node.v1.CrashHistory
+	102, // 122: skerry.node.v1.DueWork.levels:type_name -> skerry.node.v1.DueLevel
+	202, // 123: skerry.node.v1.CompactionStatusRequest.only_jobs:type_name -> metastore.v1.ListCompactionJobsRequest
+	103, // 124: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
+	108, // 125: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
+	109, // 126: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
+	106, // 127: skerry.node.v1.CompactionStatusResponse.merging:type_name -> skerry.node.v1.MergeStatus
+	57,  // 128: skerry.node.v1.CompactionStatusResponse.stalls:type_name -> skerry.node.v1.Stall
+	107, // 129: skerry.node.v1.MergeStatus.tenants:type_name -> skerry.node.v1.TenantMerging
+	203, // 130: skerry.node.v1.JobInfo.job:type_name -> metastore.v1.CompactionJob
+	112, // 131: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
+	171, // 132: skerry.node.v1.ListTombstonesResponse.deleted_tenants:type_name -> skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
+	190, // 133: skerry.node.v1.ListTombstonesResponse.deleted_services:type_name -> skerry.raftlog.v1.DeletedService
+	204, // 134: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
+	125, // 135: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
+	125, // 136: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
+	68,  // 137: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
+	116, // 138: skerry.node.v1.PlanRetentionResponse.periods:type_name -> skerry.node.v1.RetentionPeriods
+	114, // 139: skerry.node.v1.PlanRetentionResponse.tenants:type_name -> skerry.node.v1.TenantRetention
+	117, // 140: skerry.node.v1.RetentionPeriods.tenants:type_name -> skerry.node.v1.TenantPeriod
+	205, // 141: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
+	119, // 142: skerry.node.v1.ApproveRetentionRequest.baselines:type_name -> skerry.node.v1.SizeBaselines
+	120, // 143: skerry.node.v1.SizeBaselines.tenants:type_name -> skerry.node.v1.SizeBaseline
+	206, // 144: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
+	68,  // 145: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
+	11,  // 146: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
+	172, // 147: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	207, // 148: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
+	208, // 149: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
+	133, // 150: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
+	132, // 151: skerry.node.v1.TransferStatusResponse.full:type_name -> skerry.node.v1.FullOutboxes
+	172, // 152: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	204, // 153: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
+	209, // 154: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
+	172, // 155: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	210, // 156: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
+	1,   // 157: skerry.node.v1.RemoveBlocksRequest.cause:type_name -> skerry.node.v1.RemovalCause
+	211, // 158: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
+	172, // 159: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	212, // 160: skerry.node.v1.DeleteTenantResponse.recording:type_name -> skerry.node.v1.Recording
+	142, // 161: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
+	143, // 162: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
+	144, // 163: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
+	144, // 164: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
+	153, // 165: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	153, // 166: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	158, // 167: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
+	161, // 168: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
+	213, // 169: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
+	162, // 170: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
+	106, // 171: skerry.node.v1.MergeScan.counts:type_name -> skerry.node.v1.MergeStatus
+	190, // 172: skerry.node.v1.NodeReport.UnappliedDeletionsEntry.value:type_name -> skerry.raftlog.v1.DeletedService
+	12,  // 173: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
+	14,  // 174: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
+	16,  // 175: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
+	16,  // 176: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
+	19,  // 177: skerry.node.v1.NodeService.QueryStreams:input_type -> skerry.node.v1.QueryStreamsRequest
+	23,  // 178: skerry.node.v1.NodeService.QueryGroups:input_type -> skerry.node.v1.QueryGroupsRequest
+	30,  // 179: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
+	32,  // 180: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
+	34,  // 181: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
+	36,  // 182: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
+	38,  // 183: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
+	99,  // 184: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
+	104, // 185: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
+	110, // 186: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
+	113, // 187: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
+	118, // 188: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
+	121, // 189: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
+	122, // 190: skerry.node.v1.NodeService.PurgeRetained:input_type -> skerry.node.v1.PurgeRetainedRequest
+	138, // 191: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
+	214, // 192: skerry.node.v1.NodeService.DeleteService:input_type -> skerry.node.v1.DeleteServiceRequest
+	215, // 193: skerry.node.v1.NodeService.ListServiceDeletions:input_type -> skerry.node.v1.ListServiceDeletionsRequest
+	126, // 194: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
+	128, // 195: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
+	134, // 196: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
+	136, // 197: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	130, // 198: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
+	140, // 199: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
+	145, // 200: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
+	147, // 201: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
+	149, // 202: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
+	151, // 203: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
+	154, // 204: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
+	43,  // 205: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
+	46,  // 206: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
+	48,  // 207: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
+	50,  // 208: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
+	51,  // 209: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
+	70,  // 210: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
+	74,  // 211: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
+	91,  // 212: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
+	93,  // 213: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
+	95,  // 214: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
+	97,  // 215: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
+	83,  // 216: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
+	85,  // 217: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
+	87,  // 218: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
+	216, // 219: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
+	217, // 220: skerry.node.v1.NodeService.Activity:input_type -> skerry.node.v1.ActivityRequest
+	218, // 221: skerry.node.v1.NodeService.ListEvents:input_type -> skerry.node.v1.ListEventsRequest
+	219, // 222: skerry.node.v1.NodeService.RecordEvent:input_type -> skerry.node.v1.Event
+	220, // 223: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
+	221, // 224: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
+	222, // 225: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
+	223, // 226: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
+	224, // 227: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
+	136, // 228: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	225, // 229: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
+	226, // 230: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
+	156, // 231: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
+	159, // 232: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
+	13,  // 233: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
+	15,  // 234: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
+	18,  // 235: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
+	25,  // 236: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
+	21,  // 237: skerry.node.v1.NodeService.QueryStreams:output_type -> skerry.node.v1.QueryStreamsResponse
+	24,  // 238: skerry.node.v1.NodeService.QueryGroups:output_type -> skerry.node.v1.QueryGroupsResponse
+	31,  // 239: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
+	33,  // 240: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
+	35,  // 241: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
+	37,  // 242: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
+	39,  // 243: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
+	100, // 244: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
+	105, // 245: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
+	111, // 246: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
+	115, // 247: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
+	124, // 248: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
+	123, // 249: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
+	123, // 250: skerry.node.v1.NodeService.PurgeRetained:output_type -> skerry.node.v1.UndoRetentionResponse
+	139, // 251: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
+	227, // 252: skerry.node.v1.NodeService.DeleteService:output_type -> skerry.node.v1.DeleteServiceResponse
+	228, // 253: skerry.node.v1.NodeService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
+	127, // 254: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
+	129, // 255: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
+	135, // 256: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
+	137, // 257: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	131, // 258: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
+	141, // 259: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
+	146, // 260: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
+	148, // 261: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
+	150, // 262: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
+	152, // 263: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
+	155, // 264: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
+	44,  // 265: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
+	47,  // 266: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
+	49,  // 267: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
+	229, // 268: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
+	52,  // 269: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
+	71,  // 270: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
+	90,  // 271: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
+	92,  // 272: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
+	94,  // 273: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
+	96,  // 274: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
+	98,  // 275: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
+	84,  // 276: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
+	86,  // 277: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
+	88,  // 278: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
+	230, // 279: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
+	231, // 280: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
+	232, // 281: skerry.node.v1.NodeService.ListEvents:output_type -> skerry.node.v1.ListEventsResponse
+	233, // 282: skerry.node.v1.NodeService.RecordEvent:output_type -> skerry.node.v1.RecordEventResponse
+	234, // 283: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
+	235, // 284: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	236, // 285: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
+	237, // 286: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
+	238, // 287: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
+	137, // 288: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	239, // 289: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
+	240, // 290: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
+	157, // 291: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
+	160, // 292: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
+	233, // [233:293] is the sub-list for method output_type
+	173, // [173:233] is the sub-list for method input_type
+	173, // [173:173] is the sub-list for extension type_name
+	173, // [173:173] is the sub-list for extension extendee
+	0,   // [0:173] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_node_proto_init() }
@@ -13822,6 +13870,7 @@ func file_node_v1_node_proto_init() {
 	file_node_v1_events_proto_init()
 	file_node_v1_rebalance_proto_init()
 	file_node_v1_services_proto_init()
+	file_node_v1_workers_proto_init()
 	file_node_v1_node_proto_msgTypes[62].OneofWrappers = []any{
 		(*OperateRequest_SetNodeState)(nil),
 		(*OperateRequest_CreateGroups)(nil),
