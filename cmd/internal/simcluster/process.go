@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/health"
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 
+	"github.com/skerrydb/skerry/cmd/internal/server/connections"
 	"github.com/skerrydb/skerry/internal/simnet"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -199,11 +200,16 @@ func (m *machine) serveRouter(ctx context.Context, host *simnet.Host, pool *rout
 	if err != nil {
 		return err
 	}
-	server := grpc.NewServer(append(options, grpc.WaitForHandlers(true))...)
+	metrics, err := connections.NewMetrics(prometheus.NewRegistry())
+	if err != nil {
+		return err
+	}
+	listener := connections.Bound(host.Listen(m.address), connections.Options{Port: "grpc", Max: 1000}, log, metrics)
+	server := grpc.NewServer(slices.Concat(listener.ServerOptions(), options, []grpc.ServerOption{grpc.WaitForHandlers(true)})...)
 	defer server.Stop()
 	routing.RegisterPublic(server)
 	routing.RegisterAdmin(routing.PublicRegistrar(server))
-	go func() { _ = server.Serve(host.Listen(m.address)) }() // Serve ends with the host.
+	go func() { _ = server.Serve(listener) }() // Serve ends with the host.
 	<-ctx.Done()
 	return nil
 }

@@ -10,6 +10,7 @@ package connections
 import (
 	"cmp"
 	"container/list"
+	"context"
 	"net"
 	"sync"
 	"time"
@@ -56,14 +57,18 @@ type Listener struct {
 	idle list.List
 }
 
-// conn is a connection of a Listener. The Listener's mutex guards all but the first two fields.
+// conn is a connection of a Listener. The Listener's mutex guards the fields from calls on.
 type conn struct {
 	net.Conn
 	listener *Listener
 	peer     net.Addr
-	calls    int
-	since    time.Time     // when the connection became idle
-	place    *list.Element // the entry in Listener.idle; nil during calls
+	// life is cancelled by calling closed.
+	life   context.Context
+	closed context.CancelFunc
+
+	calls int
+	since time.Time     // when the connection became idle
+	place *list.Element // the entry in Listener.idle; nil during calls
 }
 
 // Bound wraps a listener with a limit on its connections.
@@ -92,6 +97,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 			_ = unacked.Limit(tcp, l.options.Unacked)
 		}
 		c := &conn{Conn: accepted, listener: l, peer: accepted.RemoteAddr()}
+		c.life, c.closed = context.WithCancel(context.Background())
 		displaced, admitted := l.admit(c, time.Now())
 		if displaced != nil {
 			l.closed.Inc()
@@ -149,25 +155,28 @@ func (c *conn) Close() error {
 	c.listener.mu.Lock()
 	c.listener.remove(c)
 	c.listener.mu.Unlock()
+	c.closed()
 	return c.Conn.Close()
 }
 
 // RemoteAddr implements net.Conn. It always returns the same pointer, which identifies the connection.
 func (c *conn) RemoteAddr() net.Addr { return c.peer }
 
-// begin marks a peer's connection as busy until end is called.
-func (l *Listener) begin(peer net.Addr) {
+// begin marks a peer's connection as busy until end is called. It returns a context that ends with the connection,
+// or nil if the connection has already been closed.
+func (l *Listener) begin(peer net.Addr) context.Context {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c := l.conns[peer]
 	if c == nil {
-		return // the connection has already been closed
+		return nil
 	}
 	c.calls++
 	if c.place != nil {
 		l.idle.Remove(c.place)
 		c.place = nil
 	}
+	return c.life
 }
 
 func (l *Listener) end(peer net.Addr) {
