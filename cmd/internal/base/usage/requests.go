@@ -6,11 +6,16 @@ import (
 	"fmt"
 	"math"
 	"strconv"
+	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 )
 
-// Price is the value of a flag, without a currency.
+// Currency is that of all prices and costs.
+const Currency = "USD"
+
+// Price is the value of a flag, in Currency.
 type Price float64
 
 // maxPrice keeps every cost finite.
@@ -20,7 +25,7 @@ const maxPrice = 1e9
 func (p *Price) Set(text string) error {
 	value, err := strconv.ParseFloat(text, 64)
 	if err != nil || math.Signbit(value) || !(value <= maxPrice) {
-		return errors.New("want a number from 0 to 1e9 without a currency, such as 0.023")
+		return errors.New("want a number of US dollars from 0 to 1e9, without a sign for the currency, such as 0.023")
 	}
 	*p = Price(value)
 	return nil
@@ -31,11 +36,11 @@ func (p *Price) String() string { return fmt.Sprint(float64(*p)) }
 // RequestPrices are the prices of a million requests to the bucket.
 type RequestPrices struct{ Put, Get Price }
 
-// PriceFlags defines the flags for the prices. The defaults are those of S3 in US dollars.
+// PriceFlags defines the flags for the prices. The defaults are those of S3.
 func PriceFlags(set *flag.FlagSet) *RequestPrices {
 	p := &RequestPrices{Put: 5, Get: 0.4}
-	set.Var(&p.Put, "put-price", "`NUMBER` price of a million PUT requests to the bucket")
-	set.Var(&p.Get, "get-price", "`NUMBER` price of a million GET requests to the bucket")
+	set.Var(&p.Put, "put-price", "`NUMBER` price of a million PUT requests to the bucket, in US dollars")
+	set.Var(&p.Get, "get-price", "`NUMBER` price of a million GET requests to the bucket, in US dollars")
 	return p
 }
 
@@ -44,16 +49,45 @@ type Requests struct {
 	PutsPerSecond float64 `json:"puts_per_second"`
 	PutsPerMonth  uint64  `json:"puts_per_month"`
 	CostPerMonth  float64 `json:"cost_per_month"`
+	Currency      string  `json:"currency"`
 }
 
 // Of returns the requests for a number of objects per second.
 func (p RequestPrices) Of(objects float64) *Requests {
 	const monthSeconds = 30 * 24 * 3600
 	puts := objects * monthSeconds
-	return &Requests{objects, uint64(puts), puts / 1e6 * float64(p.Put+p.Get)}
+	return &Requests{objects, uint64(puts), puts / 1e6 * float64(p.Put+p.Get), Currency}
 }
 
 func (r *Requests) String() string {
-	return fmt.Sprintf("%s PUTs a month (%.1f a second) and about as many GETs, costing %.2f",
-		output.Thousands(r.PutsPerMonth), r.PutsPerSecond, r.CostPerMonth)
+	return fmt.Sprintf("%s PUTs a month (%.1f a second) and about as many GETs, costing %.2f %s",
+		output.Thousands(r.PutsPerMonth), r.PutsPerSecond, r.CostPerMonth, r.Currency)
+}
+
+// behindAfter is how long segments may be due before the count of objects is too low. Leaders count finished jobs.
+const behindAfter = time.Minute
+
+// ObjectsPerSecond adds up the objects that the groups' leaders have counted. It fails if a count would mislead.
+func ObjectsPerSecond(groups []*adminv1.GroupCompaction) (objects float64, err error) {
+	if len(groups) == 0 {
+		return 0, errors.New("the cluster has no data groups")
+	}
+	for _, group := range groups {
+		status := group.GetStatus()
+		if status == nil {
+			return 0, fmt.Errorf("group %d does not respond", group.GetGroupId())
+		}
+		for _, level := range status.GetLevels() {
+			due := level.GetLevel() == 0 && level.GetDueSince() != 0
+			if due && time.Duration(status.GetNow()-level.GetDueSince()) > behindAfter {
+				return 0, fmt.Errorf("they are counted by compaction, which is behind in group %d", group.GetGroupId())
+			}
+		}
+		if status.ObjectsPerSecond == nil {
+			return 0, fmt.Errorf("the leader of group %d has counted for less than two minutes, or runs a release before 0.6.0",
+				group.GetGroupId())
+		}
+		objects += status.GetObjectsPerSecond()
+	}
+	return objects, nil
 }

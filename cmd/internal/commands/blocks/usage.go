@@ -32,7 +32,7 @@ the three before it. The row without a service has the index and metadata of the
 If tenants have a size limit, LEAVES is how many days of data fit into it at the last day's rate.
 Days are in UTC, and CUMULATIVE adds up the days so far. If a group does not respond, nothing is
 printed and the exit code is 1. The last line has the bucket requests of ingestion and compaction
-at their recent rate, once each group has had its leader for two minutes.
+at their recent rate, or says why that is not known yet. All prices are in US dollars.
 `,
 		Setup: setUpUsage,
 	}
@@ -51,7 +51,7 @@ func setUpUsage(set *flag.FlagSet) cli.Action {
 		count.Tenant = name
 		return nil
 	})
-	set.Func("price", "`NUMBER` price of storing a GiB for a month, such as 0.023; adds the monthly cost", func(text string) error {
+	set.Func("price", "`NUMBER` price of storing a GiB for a month in US dollars, such as 0.023; adds the monthly cost", func(text string) error {
 		price = new(float64)
 		return (*usage.Price)(price).Set(text)
 	})
@@ -73,27 +73,26 @@ func setUpUsage(set *flag.FlagSet) cli.Action {
 		}
 		view := newUsageView(count.Sorted(value), &count.Total, by.Value, price)
 		if count.Tenant == "" {
-			view.Requests = readRequests(ctx, c, conn, *prices)
+			view.addRequests(ctx, c, conn, *prices)
 		}
 		return client.Show(std, c, view, view.write, nil)
 	})
 }
 
-// readRequests returns the bucket requests of the whole cluster, or nil unless every group reports its part.
-func readRequests(ctx context.Context, c *client.Client, conn *grpc.ClientConn, prices usage.RequestPrices) *usage.Requests {
+// addRequests adds the bucket requests of the whole cluster, or the reason why they are unknown.
+func (v *usageView) addRequests(ctx context.Context, c *client.Client, conn *grpc.ClientConn, prices usage.RequestPrices) {
 	admin := adminv1.NewAdminServiceClient(conn)
 	response, err := client.Call(ctx, c, admin.CompactionStatus, &adminv1.CompactionStatusRequest{Limit: 1})
-	if err != nil || len(response.GetGroups()) == 0 {
-		return nil
-	}
 	objects := 0.0
-	for _, group := range response.GetGroups() {
-		if group.Status == nil || group.Status.ObjectsPerSecond == nil {
-			return nil
-		}
-		objects += group.Status.GetObjectsPerSecond()
+	if err == nil {
+		objects, err = usage.ObjectsPerSecond(response.GetGroups())
 	}
-	return prices.Of(objects)
+	if err != nil {
+		v.RequestsUnknown = err.Error()
+		return
+	}
+	v.Requests = prices.Of(objects)
+	v.Currency = usage.Currency
 }
 
 // explainNoUsage tells the user why there are no rows. It returns an error if the tenant is unknown.
@@ -118,6 +117,9 @@ type usageView struct {
 	Rows     []usageRow      `json:"rows"`
 	Total    usageRow        `json:"total"`
 	Requests *usage.Requests `json:"requests,omitempty"`
+	// RequestsUnknown says why Requests is missing.
+	RequestsUnknown string `json:"requests_unknown,omitempty"`
+	Currency        string `json:"currency,omitempty"`
 }
 
 type usageRow struct {
@@ -154,6 +156,9 @@ func newUsageView(sizes []*nodev1.TenantSize, total *nodev1.TenantSize, by strin
 		return row
 	}
 	view, sum := usageView{By: by, Price: price, Rows: []usageRow{}, Total: newRow(total)}, output.Bytes(0)
+	if price != nil {
+		view.Currency = usage.Currency
+	}
 	for _, size := range sizes {
 		row := newRow(size)
 		sum += row.Bytes
@@ -177,10 +182,13 @@ func (v usageView) write(w io.Writer) error {
 	total := fmt.Sprintf("total: %s in %s, %s in the last day", output.Size(uint64(v.Total.Bytes)), output.Plural(uint64(v.Total.Blocks), "block"),
 		output.Size(uint64(v.Total.LastDay)))
 	if v.Price != nil {
-		columns, total = append(columns, "COST/MONTH"), fmt.Sprintf("%s, costing %.4f a month", total, *v.Total.Cost)
+		columns = append(columns, "COST/MONTH")
+		total += fmt.Sprintf(", costing %.4f %s a month", *v.Total.Cost, usage.Currency)
 	}
 	if v.Requests != nil {
 		total += "\nrequests: " + v.Requests.String()
+	} else if v.RequestsUnknown != "" {
+		total += "\nrequests: not known yet: " + v.RequestsUnknown
 	}
 	limited := slices.ContainsFunc(v.Rows, func(row usageRow) bool { return row.Limit > 0 })
 	if limited {
