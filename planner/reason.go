@@ -70,6 +70,7 @@ const (
 	// AssignedNew means that the job had no owner before this assignment.
 	AssignedNew Code = iota + 40
 	// AssignedAgain means that the job is reassigned because its lease expired at time At. Have is its failure count.
+	// Want is 1 if the expiry is excused, and so has not raised that count.
 	AssignedAgain
 	// LeaseHeld means that a worker holds the job's lease until time At.
 	LeaseHeld
@@ -101,7 +102,8 @@ const (
 	GivenUp
 	// Evicted is like GivenUp, but the job was removed early because the job queue is full.
 	Evicted
-	// Regrouped means that the job was removed because it conflicts with a removal of data. Its remaining sources get new jobs.
+	// Regrouped means that the job was removed because it conflicts with a removal of data, or with a lowered limit on its
+	// sources. Its remaining sources get new jobs.
 	Regrouped
 )
 
@@ -186,6 +188,9 @@ func (r Reason) String() string {
 	case AssignedNew:
 		return "it was unassigned"
 	case AssignedAgain:
+		if r.Want > 0 {
+			return fmt.Sprintf("the job's lease ended at %v with a crash of its worker, which does not count as its failure", r.At)
+		}
 		return fmt.Sprintf("the job's lease ended at %v, which counts as failure %d", r.At, r.Have)
 	case LeaseHeld:
 		return fmt.Sprintf("leased until %v", r.At)
@@ -214,7 +219,7 @@ func (r Reason) String() string {
 	case GivenUp:
 		return fmt.Sprintf("given up after %s; the job's blocks are not retried before %v", count(r.Have, "failure"), r.At)
 	case Regrouped:
-		return "the job conflicts with a removal of data; its remaining blocks get new jobs"
+		return "the job conflicts with a removal of data, or is too large for the workers; its remaining blocks get new jobs"
 	case Evicted:
 		return fmt.Sprintf("evicted from a full queue after %s; the job's blocks are not retried before %v", count(r.Have, "failure"), r.At)
 

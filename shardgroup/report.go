@@ -34,6 +34,7 @@ func (n *Node) report(ctx context.Context) *nodev1.NodeReport {
 		BrokenBlocks: n.features.objects.Broken(),
 		Stalls:       n.stalls(), Adds: adds, SinceAdd: int64(time.Since(lastAdd)),
 	}
+	report.CrashingWorkers = n.features.Compactor.CrashingWorkers()
 	n.features.recorder.Report(report)
 	if counting, ok := n.options.Transport.(interface{ Retransmitted() map[string]uint32 }); ok {
 		report.Retransmitted = counting.Retransmitted()

@@ -65,21 +65,47 @@ type Config struct {
 	SegmentBytesMax uint64
 	// BlockBytesMax is the same for the higher levels. With a limit, the view must implement BlockSizeView.
 	BlockBytesMax uint64
-	// Shared, if set, lets jobs of segments grow beyond BlocksMax. It reports whether enough services share a shard that
-	// its jobs should wait for more segments. The view must then implement SizeView.
+	// Awaited, if set, lets jobs of segments grow beyond BlocksMax, as far as that saves objects and needs little memory.
+	// It returns the number of segments for which a shard's next job should wait: the Fitting of its last job, or 0. The
+	// view must implement DatasetView or SizeView.
+	Awaited func(shard uint32) int
+	// Shared is like Awaited, but a shard waits either for the largest job or for none.
+	//
+	// Deprecated: use Awaited.
 	Shared func(shard uint32) bool
+	// SourcesMax, if set, returns a lower limit on the sources of a queue's jobs, or 0 for none. The leader sets one
+	// after a job has crashed a worker. Merges have the level MergeLevel.
+	SourcesMax func(tenant string, shard, level uint32) int
 }
 
-// sources returns how many blocks the next job of a queue takes. Until it is overdue, the queue waits for that many.
-func (c Config) sources(key Key, now planner.Time) int {
-	rules := c.Levels[key.Level]
-	switch {
-	case key.Level > 0 || c.Shared == nil:
-		return rules.BlocksMax
-	case key.Oldest.Add(rules.AgeMax) < now, c.Shared(key.Shard):
-		return max(rules.BlocksMax, clusterv1.MaxJobSegments)
+// grows reports whether the jobs of a level may have more than BlocksMax sources.
+func (c Config) grows(level uint32) bool { return level == 0 && (c.Awaited != nil || c.Shared != nil) }
+
+// sourcesMax returns how many blocks a job of a queue takes at most.
+func (c Config) sourcesMax(key Key) int {
+	most := c.Levels[key.Level].BlocksMax
+	if c.grows(key.Level) {
+		most = max(most, clusterv1.MaxJobSegments)
 	}
-	return rules.BlocksMax
+	if c.SourcesMax != nil {
+		if lower := c.SourcesMax(key.Tenant, key.Shard, key.Level); lower > 0 {
+			return min(most, lower)
+		}
+	}
+	return most
+}
+
+// awaited returns the number of blocks for which a queue waits until it is overdue.
+func (c Config) awaited(key Key) int {
+	wanted := 0
+	switch {
+	case !c.grows(key.Level):
+	case c.Awaited != nil:
+		wanted = min(c.Awaited(key.Shard), c.sourcesMax(key))
+	case c.Shared(key.Shard):
+		wanted = c.sourcesMax(key)
+	}
+	return max(wanted, c.Levels[key.Level].BlocksMax)
 }
 
 func (c Config) bytesMax(level uint32) uint64 {

@@ -51,7 +51,7 @@ func CountDue(view View, config Config, now planner.Time, level uint32, limit in
 			return Due{}, err
 		}
 		if !blocked {
-			due.Add(max(1, key.Blocks/config.sources(key, now)), key.Oldest)
+			due.Add(max(1, key.Blocks/config.awaited(key)), key.Oldest)
 		}
 		if due.Jobs >= limit || blocked && m.skip() {
 			break
@@ -79,7 +79,7 @@ func (m *maker) dueKeys(level uint32) iter.Seq2[Key, error] {
 			return
 		}
 		for key, err := range m.view.FullKeys(level, m.rules.BlocksMax, cutoff) {
-			if err == nil && m.config.Shared != nil && key.Blocks < m.config.sources(key, m.now) {
+			if err == nil && m.config.grows(level) && key.Blocks < m.config.awaited(key) {
 				continue
 			}
 			if !yield(key, err) {

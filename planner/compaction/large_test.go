@@ -1,6 +1,7 @@
 package compaction
 
 import (
+	"cmp"
 	"fmt"
 	"iter"
 	"testing"
@@ -44,41 +45,106 @@ func (segmentQueue) Tombstones() iter.Seq2[Tombstone, error] {
 }
 func (segmentQueue) OutboxFull(uint32) (bool, error) { return false, nil }
 
+// mixedQueue is a segmentQueue that also knows the datasets.
+type mixedQueue struct {
+	segmentQueue
+	// Each segment has a light service of one of the tenants, which take turns, and the given other datasets.
+	tenants int
+	others  []Dataset
+}
+
+func (q mixedQueue) SegmentDatasets(_ uint32, id string, fn func(Dataset)) (uint64, error) {
+	n := int(ulid.MustParse(id).Time())
+	fn(Dataset{Tenant: fmt.Sprint(n % q.tenants), Service: fmt.Sprint(n % 30), ProfileBytes: 5000, SymbolBytes: 15_000})
+	for _, d := range q.others {
+		fn(d)
+	}
+	return q.bytes, nil
+}
+
+// planSizes returns the sizes of the planned jobs, and the Fitting of the first.
+func planSizes(t *testing.T, view View, config Config, now planner.Time) (sizes []int, fitting int) {
+	t.Helper()
+	plan, err := Make(view, config, now, 10)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, job := range plan.Jobs {
+		sizes = append(sizes, len(job.Sources))
+		fitting = cmp.Or(fitting, job.Fitting)
+	}
+	if due, _ := CountDue(view, config, now, 0, 10); (due.Jobs == 0) != (len(sizes) == 0) {
+		t.Errorf("%d jobs count as due, but the plan has %v", due.Jobs, sizes)
+	}
+	return sizes, fitting
+}
+
+const overdue = planner.Time(time.Minute)
+
+// This tests the invariant large-jobs-are-light.
 func TestLargeJobs(t *testing.T) {
-	const overdue = planner.Time(time.Minute)
+	queue := func(segments, tenants int, bytes uint64, others ...Dataset) mixedQueue {
+		return mixedQueue{segmentQueue{segments, bytes}, tenants, others}
+	}
+	heavy := Dataset{Tenant: "0", Service: "heap", ProfileBytes: 20_000, SymbolBytes: 200_000}
+	busy := Dataset{Tenant: "0", Service: "busy", ProfileBytes: 5000, SymbolBytes: 15_000}
+	sampled := Dataset{Tenant: "9", Service: "many samples", ProfileBytes: 14_000}
 	for name, test := range map[string]struct {
-		queue    segmentQueue
-		shared   bool
-		now      planner.Time
-		jobBytes uint64
-		want     string
+		queue               mixedQueue
+		awaited, sourcesMax int
+		now                 planner.Time
+		jobBytes            uint64
+		want                string
 	}{
-		"few services":     {queue: segmentQueue{70, 1}, want: "[20 20 20]"},
-		"a shard waits":    {queue: segmentQueue{119, 1}, shared: true, want: "[]"},
-		"many services":    {queue: segmentQueue{150, 1}, shared: true, want: "[120]"},
-		"a quiet shard":    {queue: segmentQueue{25, 1}, shared: true, now: overdue, want: "[25]"},
-		"a backlog":        {queue: segmentQueue{250, 1}, now: overdue, want: "[120 120 10]"},
-		"large segments":   {queue: segmentQueue{70, 4 << 20}, now: overdue, want: "[32 32 6]"},
-		"huge segments":    {queue: segmentQueue{45, 1 << 63}, now: overdue, want: "[20 20 5]"},
-		"a lower limit":    {queue: segmentQueue{25, 1 << 20}, now: overdue, jobBytes: 10 << 20, want: "[10 10 5]"},
-		"a tiny limit":     {queue: segmentQueue{2, 2 << 20}, now: overdue, jobBytes: 1 << 20, want: "[1 1]"},
-		"a generous limit": {queue: segmentQueue{40, 4 << 20}, now: overdue, jobBytes: 1 << 30, want: "[32 8]"},
+		"one tenant":               {queue: queue(70, 1, 1), want: "[20 20 20] 20"},
+		"one tenant's backlog":     {queue: queue(70, 1, 1), now: overdue, want: "[20 20 20 10] 20"},
+		"four tenants":             {queue: queue(45, 4, 1), now: overdue, want: "[20 20 5] 20"},
+		"a first job":              {queue: queue(25, 5, 1), want: "[25] 120"},
+		"a shard waits":            {queue: queue(119, 5, 1), awaited: 120, want: "[] 0"},
+		"a full job":               {queue: queue(150, 5, 1), awaited: 120, want: "[120] 120"},
+		"a quiet shard":            {queue: queue(25, 5, 1), awaited: 120, now: overdue, want: "[25] 120"},
+		"a backlog":                {queue: queue(250, 5, 1), now: overdue, want: "[120 120 10] 120"},
+		"a heavy service":          {queue: queue(45, 50, 1, heavy), awaited: 120, now: overdue, want: "[20 20 5] 20"},
+		"a service in all":         {queue: queue(100, 50, 1, busy), awaited: 40, want: "[40 40] 40"},
+		"a tenant of many samples": {queue: queue(60, 5, 1, sampled), now: overdue, want: "[28 28 4] 28"},
+		"large segments":           {queue: queue(70, 5, 1<<20), now: overdue, want: "[35 35] 35"},
+		"huge segments":            {queue: queue(45, 5, 1<<63), now: overdue, want: "[20 20 5] 20"},
+		"a lower limit":            {queue: queue(25, 5, 1<<20), now: overdue, jobBytes: 10 << 20, want: "[10 10 5] 20"},
+		"a limit that awaits less": {queue: queue(20, 5, 1<<10), jobBytes: 30 << 10, want: "[20] 30"},
+		"a tiny limit":             {queue: queue(2, 5, 2<<20), now: overdue, jobBytes: 1 << 20, want: "[1 1] 20"},
+		"a generous limit":         {queue: queue(40, 5, 1<<20), now: overdue, jobBytes: 1 << 30, want: "[35 5] 35"},
+		"after a crash":            {queue: queue(30, 5, 1), awaited: 120, sourcesMax: 10, want: "[10 10] 120"},
 	} {
 		config := Defaults()
-		config.Shared = func(uint32) bool { return test.shared }
+		config.Awaited = func(uint32) int { return test.awaited }
+		config.SourcesMax = func(string, uint32, uint32) int { return test.sourcesMax }
 		config.SegmentBytesMax = test.jobBytes
-		plan, err := Make(test.queue, config, test.now, 10)
-		var sizes []int
-		for _, job := range plan.Jobs {
-			sizes = append(sizes, len(job.Sources))
+		sizes, fitting := planSizes(t, test.queue, config, test.now)
+		if got := fmt.Sprint(sizes, fitting); got != test.want {
+			t.Errorf("%s: the sizes of the jobs and their Fitting are %s, want %s", name, got, test.want)
 		}
-		if err != nil || fmt.Sprint(sizes) != test.want {
-			t.Errorf("%s: jobs of %v segments, want %s: %v", name, sizes, test.want, err)
-		}
-		due, _ := CountDue(test.queue, config, test.now, 0, 10)
 		why := WhyKey(Key{Oldest: 1, Blocks: test.queue.segments}, config, test.now, false)
-		if waits := len(sizes) == 0; waits != (due.Jobs == 0) || waits != (why.Want == 120) {
-			t.Errorf("%s: %d jobs count as due, and the queue's reason is %v", name, due.Jobs, why)
+		if waits := len(sizes) == 0; waits != (why.Want == 120) {
+			t.Errorf("%s: the queue's reason is %v", name, why)
+		}
+	}
+}
+
+func TestFixedJobSizeIgnoresMemory(t *testing.T) {
+	config := Defaults()
+	config.Levels[0].BlocksMax = 60
+	view := mixedQueue{segmentQueue{130, 4 << 20}, 1, nil}
+	if sizes, _ := planSizes(t, view, config, 0); fmt.Sprint(sizes) != "[60 60]" {
+		t.Errorf("jobs of %v segments", sizes)
+	}
+}
+
+func TestSharedShardsOfAViewWithoutDatasets(t *testing.T) {
+	config := Defaults()
+	config.Shared = func(uint32) bool { return true }
+	for view, want := range map[segmentQueue]string{{119, 1}: "[]", {150, 1}: "[120]", {120, 1 << 20}: "[36]"} {
+		if sizes, _ := planSizes(t, view, config, 0); fmt.Sprint(sizes) != want {
+			t.Errorf("%v: jobs of %v segments, want %s", view, sizes, want)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/bill"
 	"github.com/skerrydb/skerry/planner"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -41,8 +42,11 @@ type Partition struct {
 	Blocks  []Finished
 	// JobBytes, if not 0, lowers the limit on the total size of a job's sources.
 	JobBytes uint64
-	// DatasetBytes, if not 0, raises the limit on a result's largest dataset, unless the data is recent.
+	// DatasetBytes, if not 0, raises the limit on a result's largest dataset, unless the data is recent. Above its
+	// default it raises the limit on a worker's memory in proportion.
 	DatasetBytes uint64
+	// SourcesMax, if not 0, lowers the limit on the number of a job's sources.
+	SourcesMax int
 }
 
 // Finished describes a block that may be merged.
@@ -113,17 +117,18 @@ func PlanMerges(p Partition, now planner.Time) (plan MergePlan, err error) {
 // divide adds neighbouring blocks to a plan. It always divides them by the large bound, and a job that passes the small
 // one waits until its data is old. So no early merge prevents a better one (invariant early-merges-are-final).
 func (p Partition) divide(plan *MergePlan, blocks []Finished, now planner.Time) {
-	jobBytes := min(cmp.Or(p.JobBytes, mergeJobBytes), mergeJobBytes)
-	datasetBytes := max(p.DatasetBytes, mergeDatasetBytes)
+	large := p.bounds()
+	small := large
+	small.dataset = mergeDatasetBytes
 	expiring := p.Retention > 0 && p.Retention-now.Sub(p.End) < mergeLifeMin
 	for len(blocks) > 0 {
-		n := fitting(blocks, jobBytes, datasetBytes)
+		n := large.fitting(blocks)
 		// Jobs of equal size leave no remainder that is too small to merge.
 		if jobs := (len(blocks) + n - 1) / n; len(blocks) >= jobs*MergeSourcesMin {
 			n = (len(blocks) + jobs - 1) / jobs
 		}
 		switch old := p.oldFrom(blocks[:n]); {
-		case n < MergeSourcesMin && fitting(slices.Repeat(blocks[:1], MergeSourcesMin), jobBytes, datasetBytes) < MergeSourcesMin:
+		case n < MergeSourcesMin && large.fitting(slices.Repeat(blocks[:1], MergeSourcesMin)) < MergeSourcesMin:
 			plan.TooLarge++
 			n = 1
 		case n < MergeSourcesMin:
@@ -131,7 +136,7 @@ func (p Partition) divide(plan *MergePlan, blocks []Finished, now planner.Time) 
 			n = 1
 		case expiring:
 			plan.Expiring += n
-		case now < old && fitting(blocks[:n], jobBytes, mergeDatasetBytes) < n:
+		case now < old && small.fitting(blocks[:n]) < n:
 			plan.Expires = min(old, cmp.Or(plan.Expires, old))
 		default:
 			plan.Merges = append(plan.Merges, p.merge(blocks[:n]))
@@ -152,19 +157,38 @@ func (p Partition) oldFrom(blocks []Finished) planner.Time {
 	return p.End.Add(MergeLatest + (beyond + MergeAfter - 1).Truncate(MergeAfter))
 }
 
+// mergeBounds limits one merge: its sources, their total size, the result's largest dataset, and the worker's memory.
+type mergeBounds struct {
+	sources                int
+	bytes, dataset, memory float64
+}
+
+func (p Partition) bounds() mergeBounds {
+	dataset := float64(max(p.DatasetBytes, mergeDatasetBytes))
+	return mergeBounds{
+		sources: min(cmp.Or(p.SourcesMax, mergeSourcesMax), mergeSourcesMax),
+		bytes:   float64(min(cmp.Or(p.JobBytes, mergeJobBytes), mergeJobBytes)),
+		dataset: dataset,
+		memory:  bill.MergeMemory * max(1, dataset/clusterv1.DefaultMergeDatasetBytes),
+	}
+}
+
 // fitting returns how many of the first blocks fit into one job, and at least 1. Sizes and times come from clients, so
 // the comparisons avoid overflows.
-func fitting(blocks []Finished, bytesMax, datasetMax uint64) int {
-	var bytes, profiles, symbols float64
+func (most mergeBounds) fitting(blocks []Finished) int {
+	var bytes, profiles, symbols, sourceMemory, serviceMemory float64
 	for n, b := range blocks {
 		bytes += float64(b.Bytes)
 		profiles += float64(b.ProfileBytes)
 		symbols = max(symbols, float64(b.SymbolBytes))
+		sourceMemory += bill.SourceMemory(b.Bytes)
+		serviceMemory += bill.ServiceMemory(b.SymbolBytes)
 		// Blocks share most of their symbols. In measurements, those of a result grew by less than this cube root.
 		dataset := profiles + symbols*math.Cbrt(float64(n+1))
-		tooLarge := bytes > float64(bytesMax) || dataset > float64(datasetMax)
+		tooLarge := bytes > most.bytes || dataset > most.dataset
+		tooHeavy := bill.Memory(sourceMemory, serviceMemory) > most.memory
 		tooLong := uint64(b.MaxTime-blocks[0].MinTime) > uint64(mergeSpanMax.Milliseconds())
-		if n == mergeSourcesMax || tooLarge || tooLong {
+		if n == most.sources || tooLarge || tooHeavy || tooLong {
 			return max(1, n)
 		}
 	}

@@ -20,6 +20,12 @@ func TestMerges(t *testing.T) {
 			}
 		}
 	}
+	heavySymbols := func(datasetBytes uint64) func(*Partition) {
+		return func(p *Partition) {
+			p.DatasetBytes = datasetBytes
+			each(func(b *Finished) { b.SymbolBytes = 1500 << 10 })(p)
+		}
+	}
 	for name, test := range map[string]struct {
 		change func(*Partition)
 		age    time.Duration
@@ -37,6 +43,10 @@ func TestMerges(t *testing.T) {
 		"large datasets":     {each(func(b *Finished) { b.ProfileBytes = mergeDatasetBytes / 2 }), time.Hour, "[]"},
 		"many symbols":       {each(func(b *Finished) { b.SymbolBytes = mergeDatasetBytes / 2 }), time.Hour, "[7 7 7]"},
 		"many services":      {each(func(b *Finished) { b.Bytes = mergeJobBytes / 6 }), time.Hour, "[6 5 5 5]"},
+		"much memory":        {each(func(b *Finished) { b.Bytes = 4 << 20 }), time.Hour, "[11 10]"},
+		"heavy symbols":      {heavySymbols(32 << 20), 5 * time.Hour, "[7 7 7]"},
+		"a higher setting":   {heavySymbols(128 << 20), 5 * time.Hour, "[21]"},
+		"after a crash":      {func(p *Partition) { p.SourcesMax = 8 }, time.Hour, "[7 7 7]"},
 		"job-bytes":          {func(p *Partition) { p.JobBytes = 14_000 }, time.Hour, "[7 7 7]"},
 		"unknown sizes":      {each(func(b *Finished) { b.Bytes = 0 }), time.Hour, "[]"},
 		"an impossible size": {func(p *Partition) { p.Blocks[7].Bytes = math.MaxUint64 }, time.Hour, "[7 13]"},

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skerrydb/skerry/internal/bill"
 	"github.com/skerrydb/skerry/planner"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
@@ -40,6 +39,9 @@ type Job struct {
 	Reason   planner.Reason
 	// Filtered means that the job has a delete filter. A worker that applies it keeps the level of the source.
 	Filtered bool
+	// Fitting is the number of segments like these that one job may have. It is set only for new jobs that may grow; see
+	// Config.Awaited.
+	Fitting int
 }
 
 // Make plans at most jobsMax jobs.
@@ -228,14 +230,15 @@ func (m *maker) retry(batch Batch) {
 // take plans one job from the remaining blocks of a queue, or several jobs if a deletion's cutoff time falls between the blocks.
 func (m *maker) take(key Key) error {
 	queue := queueID{key.Tenant, key.Shard, key.Level}
-	batch, next, closed, err := m.batch(key, m.taken[queue])
+	var held contents
+	batch, next, closed, err := m.batch(key, m.taken[queue], &held)
 	if err != nil || len(batch) == 0 {
 		return err
 	}
 	key.Oldest = batch[0].At // the key may be from an earlier plan
 	reason := planner.Reason{Have: int64(len(batch)), At: key.Oldest}
 	switch {
-	case len(batch) == m.config.sources(key, m.now), next != nil && !closed:
+	case len(batch) >= m.config.awaited(key), next != nil && !closed:
 		reason.Code = planner.BatchFull
 	case closed:
 		reason.Code = planner.SpanClosed
@@ -245,6 +248,9 @@ func (m *maker) take(key Key) error {
 		return nil
 	}
 	job := Job{Tenant: key.Tenant, Shard: key.Shard, Level: key.Level, Reason: reason}
+	if m.config.grows(key.Level) {
+		job.Fitting = max(m.rules.BlocksMax, held.fitting(m.config.SegmentBytesMax))
+	}
 	for _, place := range batch {
 		job.Sources = append(job.Sources, place.ID)
 	}
@@ -262,7 +268,7 @@ func (m *maker) take(key Key) error {
 	}
 	key.Blocks -= len(batch)
 	key.Oldest = next.At
-	if m.aged(key.Oldest) || key.Blocks >= m.config.sources(key, m.now) {
+	if m.aged(key.Oldest) || key.Blocks >= m.config.awaited(key) {
 		heap.Push(&m.open, key)
 	}
 	return nil
@@ -272,21 +278,19 @@ func (m *maker) aged(oldest planner.Time) bool { return oldest.Add(m.rules.AgeMa
 
 // batch reads the blocks of one job, and also returns the next queued block, if any. The boolean result is true if that next block
 // was left out of the job because of SpanMax, the limit on how far apart the creation times of a job's blocks may be.
-func (m *maker) batch(key Key, after Place) (batch []Place, next *Place, closed bool, err error) {
+// If the job may grow, batch also adds up the segments that it reads in held.
+func (m *maker) batch(key Key, after Place, held *contents) (batch []Place, next *Place, closed bool, err error) {
 	var span span
 	var bytes uint64
-	sources := m.config.sources(key, m.now)
+	sources := m.config.sourcesMax(key)
 	bytesMax := cmp.Or(m.config.bytesMax(key.Level), math.MaxUint64)
-	weighs := bytesMax < math.MaxUint64 || sources > m.rules.BlocksMax
+	grows := m.config.grows(key.Level)
 	for place, err := range m.view.Blocks(key.Level, key.Tenant, key.Shard, after) {
 		if err != nil {
 			return nil, nil, false, err
 		}
 		if len(batch) == sources {
 			return batch, &place, false, nil
-		}
-		if len(batch) == m.rules.BlocksMax {
-			bytesMax = min(bytesMax, bill.LargeJobBytes)
 		}
 		fits, err := span.extend(place.ID, m.config.SpanMax)
 		if err != nil {
@@ -295,14 +299,19 @@ func (m *maker) batch(key Key, after Place) (batch []Place, next *Place, closed 
 		if !fits {
 			return batch, &place, true, nil
 		}
-		if weighs {
-			size, err := m.blockBytes(key, place)
-			if err != nil {
-				return nil, nil, false, err
-			}
-			bytes += min(size, math.MaxUint64/2/uint64(sources)) // so that the sum cannot overflow
+		var size uint64
+		if grows {
+			size, err = m.addSegment(held, key, place)
+		} else if bytesMax < math.MaxUint64 {
+			size, err = m.blockBytes(key, place)
 		}
-		if len(batch) > 0 && bytes > bytesMax {
+		if err != nil {
+			return nil, nil, false, err
+		}
+		bytes += min(size, math.MaxUint64/2/uint64(sources)) // so that the sum cannot overflow
+		tooLarge := len(batch) > 0 && bytes > bytesMax
+		tooHeavy := len(batch) >= m.rules.BlocksMax && held.fitting(0) < held.segments
+		if tooLarge || tooHeavy {
 			return batch, &place, false, nil
 		}
 		batch = append(batch, place)

@@ -92,7 +92,7 @@ func WhyKey(key Key, config Config, now planner.Time, outboxFull bool) planner.R
 		return planner.Reason{Code: planner.NothingDue}
 	}
 	rules := config.Levels[key.Level]
-	rules.BlocksMax = config.sources(key, now)
+	rules.BlocksMax = config.awaited(key)
 	due := key.Blocks >= rules.BlocksMax || key.Oldest.Add(rules.AgeMax) < now
 	switch {
 	case !due:

@@ -93,7 +93,12 @@ func (p *poll) assignClass(level, failures uint32) (next uint32, err error) {
 		if job.Failures != class || job.LeaseExpiresAt >= p.Now || p.config.exhausted(class) {
 			return class + 1, nil
 		}
-		err = p.grant(job, failed(job), planner.Reason{Code: planner.AssignedAgain, Have: int64(failed(job)), At: job.LeaseExpiresAt})
+		reason := planner.Reason{Code: planner.AssignedAgain, Have: int64(failed(job)), At: job.LeaseExpiresAt}
+		if p.config.Excused != nil && p.config.Excused(job) {
+			reason.Have = int64(job.Failures)
+			reason.Want = 1
+		}
+		err = p.grant(job, uint32(reason.Have), reason)
 		if err != nil || p.assigned() {
 			return class + 1, err
 		}

@@ -1,6 +1,8 @@
 package schedule
 
 import (
+	"slices"
+
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/compaction"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -15,7 +17,8 @@ type RemovalView interface {
 	Tombstoned(ofSegments bool, results []*metastorev1.BlockMeta) (bool, error)
 }
 
-// regroupWaiting removes a job whose sources were removed or lie on both sides of a deletion, and reports whether it did.
+// regroupWaiting removes a job whose sources were removed or lie on both sides of a deletion, or exceed a lowered
+// limit. It reports whether it did.
 //
 // The check precedes each assignment, because planning alone cannot prevent such jobs. A deletion may be applied between the planning
 // of a job and its creation, and the blocks of a failed job can be retried only all together.
@@ -33,12 +36,33 @@ func (p *poll) regroupWaiting(job Job) (bool, error) {
 		return false, err
 	}
 	parts, err := compaction.Separate(p.view, plan)
-	if err != nil || len(parts) == 1 && !outdated {
+	if err != nil {
 		return false, err
+	}
+	parts = p.withinSourcesMax(plan, parts)
+	if len(parts) == 1 && !outdated {
+		return false, nil
 	}
 	p.regroup(job, plan, parts...)
 	p.regrouped++
 	return true, nil
+}
+
+// withinSourcesMax halves the parts of a job's sources until none exceeds compaction.Config.SourcesMax.
+func (p *poll) withinSourcesMax(plan compaction.Job, parts [][]string) [][]string {
+	if p.config.Compaction.SourcesMax == nil {
+		return parts
+	}
+	most := p.config.Compaction.SourcesMax(plan.Tenant, plan.Shard, plan.Level)
+	for i := 0; most > 0 && i < len(parts); {
+		if part := parts[i]; len(part) > most {
+			middle := (len(part) + 1) / 2
+			parts = slices.Replace(parts, i, i+1, part[:middle], part[middle:])
+		} else {
+			i++
+		}
+	}
+	return parts
 }
 
 // regroupFinished removes a finished job whose results can be neither indexed nor deleted safely, and reports whether it did.

@@ -154,3 +154,37 @@ func (r Reader) ObjectBytes(key ShardKey, id ulid.ULID) (uint64, error) {
 	err = other.UnmarshalVT(b.other)
 	return other.GetSize(), wrap(key, err)
 }
+
+// DatasetFunc receives the size of a dataset's table of profiles, and that of its series and symbols.
+type DatasetFunc func(tenant, service string, profileBytes, symbolBytes uint64)
+
+// Datasets is like ObjectBytes, and also calls fn for each of the block's services.
+func (r Reader) Datasets(key ShardKey, id ulid.ULID, fn DatasetFunc) (objectBytes uint64, err error) {
+	shard, err := r.open(key)
+	if shard == nil || err != nil {
+		return 0, err
+	}
+	number := shard.bucket.Get(idKey(id))
+	if number == nil {
+		return 0, nil
+	}
+	if _, err := r.loadTerms(shard); err != nil {
+		return 0, err
+	}
+	h, b, err := readEntry(shard.bucket.Get(append([]byte{tagBlock}, number...)))
+	if err != nil {
+		return 0, shard.wrap(err)
+	}
+	names := shard.terms.strings
+	for len(b.datasets.rest) > 0 {
+		d, _, err := b.next(h)
+		if err != nil || int(max(d.tenant, d.name)) >= len(names) {
+			return 0, shard.wrap(errEntry)
+		}
+		if d.name != 0 { // The other datasets are the tenants' indexes.
+			profiles, symbols := d.sizes()
+			fn(names[d.tenant], names[d.name], profiles, symbols)
+		}
+	}
+	return varintField(b.other, blockSize), nil
+}

@@ -21,7 +21,10 @@ func (o *operation) pileUp(ctx context.Context, t *tenant) (end func()) {
 	o.say("piles up blocks of %s", t.name)
 	// Large jobs would make too few blocks. If a change of the setting fails, the run only covers less.
 	_ = o.live.Load().changeSettings(ctx, func(s *clusterv1.Settings) { s.JobSegments = clusterv1.MinJobSegments })
-	o.sendSegments(ctx, t, pileJobs*clusterv1.MinJobSegments)
+	o.sendSegments(ctx, pileJobs*clusterv1.MinJobSegments, func(made time.Time) (data []*datum) {
+		o.model.locked(func() { data = append(data, t.send(0, made)) })
+		return data
+	})
 	w := &worker{simulation: o.simulation, jobs: map[string]*job{}}
 	working, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -48,16 +51,18 @@ func (o *operation) pileUp(ctx context.Context, t *tenant) (end func()) {
 		o.longQueues.Add(1)
 	}
 	_ = o.live.Load().changeSettings(ctx, func(s *clusterv1.Settings) { s.JobSegments = 0 })
-	o.sendSegments(ctx, t, clusterv1.MaxJobSegments) // These wait for the workers, and then make a large job.
+	// These segments wait for the workers. They have all tenants, and so make a large job.
+	o.sendSegments(ctx, clusterv1.MaxJobSegments, o.model.ingest)
 	return func() { o.piling.Store(false) }
 }
 
-func (o *operation) sendSegments(ctx context.Context, t *tenant, n int) {
+func (o *operation) sendSegments(ctx context.Context, n int, profiles func(made time.Time) []*datum) {
 	for ; n > 0 && sleep(ctx, 10*time.Millisecond); n-- {
 		id := ulid.Make()
-		var d *datum
-		o.model.locked(func() { d = t.send(0, id.Timestamp()) })
-		if o.flush(o.life, id, 1, []*datum{d}); time.Since(id.Timestamp()) >= addTimeout {
+		if data := profiles(id.Timestamp()); len(data) > 0 {
+			o.flush(o.life, id, 1, data)
+		}
+		if time.Since(id.Timestamp()) >= addTimeout {
 			return // During an outage the rest would take half an hour.
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/clock"
 	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
+	"github.com/skerrydb/skerry/shardgroup/internal/crashes"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 	"github.com/skerrydb/skerry/shardgroup/internal/load"
@@ -65,7 +66,7 @@ type Options struct {
 const autoBlockBytes = 4 << 30
 
 // config returns the configured rules, with the job size from the cluster's settings.
-func (o *Options) config(shared func(shard uint32) bool) schedule.Config {
+func (o *Options) config(awaited func(shard uint32) int) schedule.Config {
 	config, m := o.Config, o.Cluster.Map()
 	if m == nil || len(config.Compaction.Levels) == 0 {
 		return config
@@ -76,7 +77,7 @@ func (o *Options) config(shared func(shard uint32) bool) schedule.Config {
 		config.Compaction.Levels[0].BlocksMax = int(settings.GetJobSegments())
 	}
 	if settings.LargeJobs() {
-		config.Compaction.Shared = shared
+		config.Compaction.Awaited = awaited
 	}
 	config.Compaction.SegmentBytesMax = cmp.Or(settings.JobBytesOrDefault(), config.Compaction.SegmentBytesMax)
 	config.Compaction.BlockBytesMax = cmp.Or(settings.GetJobBytes(), config.Compaction.BlockBytesMax, autoBlockBytes)
@@ -88,6 +89,7 @@ type Compactor struct {
 	options  Options
 	metrics  *metrics
 	failures failures
+	workers  crashes.Registry
 	log      *zap.Logger
 	// polls maps a group id to its *polls, for each data group with a running replica.
 	polls sync.Map

@@ -67,7 +67,9 @@ func (p *polls) once(ctx context.Context, batch []*waiter) (decision, error) {
 		p.options.Pace.Delayed(p.group.Delay(time.Since(w.queued)), pace.Poll)
 	}
 	p.countJobs(d.Decision)
+	p.objects.created(d.Create, p.options.Clock.Time())
 	p.objects.completed(d.Complete, p.options.Clock.Time())
+	p.lost.forget(d.Decision)
 	p.metrics.decisions.WithLabelValues("applied").Inc()
 	p.metrics.reported(d.Decision)
 	p.metrics.carriedOut(d.Decision)
@@ -128,6 +130,9 @@ func (p *polls) decide(batch []*waiter) (d decision, err error) {
 // plan decides the polls that have not failed. A poll fails if its deadline is too close to receive its jobs; the others are then decided again.
 func (p *polls) plan(v statemachine.View, batch []*waiter) (decision, error) {
 	view, config, now := planview.Of(v), p.rules(), p.group.LogTime(v)
+	if err := p.lost.halve(view, now, time.Now(), p.log); err != nil {
+		return decision{}, err
+	}
 	config.Paused = config.Paused || v.Paused
 	config.Compaction.Limits = p.limits()
 	config.Spare = batch[0].request.GetSpare()
@@ -194,7 +199,9 @@ func OwnsJobs(v statemachine.View, updates []schedule.Update) error {
 // rules returns the compaction settings for the next decision, with the restrictions of guarded. Workers also get no
 // tombstones while a deletion lacks its record in the bucket, unless the record lacks room.
 func (p *polls) rules() schedule.Config {
-	config := p.guarded(p.options.config(p.objects.isShared))
+	config := p.guarded(p.options.config(p.objects.awaited))
+	config.Excused = p.lost.excused
+	config.Compaction.SourcesMax = p.lost.sourcesMax
 	if !p.options.Deletions.Recorded(p.group.GroupID) {
 		config.Compaction.TombstonesMax = 0
 	}

@@ -28,7 +28,8 @@ func (c *Compactor) explain(v statemachine.View, request *nodev1.CompactionStatu
 	if running, found := c.polls.Load(groupID); found {
 		p = running.(*polls)
 	}
-	config := c.options.config(p.objects.isShared)
+	config := c.options.config(p.objects.awaited)
+	config.Compaction.SourcesMax = p.lost.sourcesMax
 	config.Paused = config.Paused || v.Paused
 	describer := describer{
 		view: planview.Of(v), config: config, now: g.LogTime(v), limit: reads.ListLimit(request.GetLimit()), onlyJobs: request.GetOnlyJobs(),

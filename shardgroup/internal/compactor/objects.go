@@ -6,91 +6,91 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skerrydb/skerry/internal/bill"
+	"github.com/skerrydb/skerry/planner/compaction"
 	"github.com/skerrydb/skerry/planner/schedule"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
 const (
-	// A job's segments describe their shard's traffic for sharedFor after the newest was created. So the jobs of an
+	// A job's segments describe their shard's traffic for trafficKept after the newest was created. So the jobs of an
 	// import, or of old dead letters, wait for nothing.
-	sharedFor = 2 * time.Minute
+	trafficKept = 2 * time.Minute
+	// Without a backlog, a segment is compacted within compactedWithin.
+	compactedWithin = time.Minute
 	// The rate of objects is averaged over about objectsMemory, and is known after objectsKnownAfter.
 	objectsMemory, objectsKnownAfter = 10 * time.Minute, 2 * time.Minute
 )
 
-// objects is what a leader learns about the bucket's objects from completed jobs. It is safe for concurrent use.
+// objects is what a leader learns about the bucket's objects from its jobs. It is safe for concurrent use.
 type objects struct {
-	mu sync.Mutex
-	// shared lists the shards whose jobs wait for more segments, each with the time of the segment that showed it.
-	shared map[uint32]time.Time
-	// count is the decayed number of objects at the time countedAt.
-	count     float64
-	countedAt time.Time
+	mu     sync.Mutex
+	shards map[uint32]traffic
+	// count is the decayed number of objects at the time countedAt. It was started at the time since.
+	count            float64
+	countedAt, since time.Time
 }
 
+// traffic is what a shard's last job has shown: how many of its segments fit into a job, and when they were created.
+type traffic struct {
+	fitting int
+	at      time.Time
+}
+
+// created notes for how many segments the next jobs of the same shards should wait.
+func (o *objects) created(jobs []compaction.Job, now time.Time) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.shards == nil {
+		o.shards = map[uint32]traffic{}
+	}
+	for _, job := range jobs {
+		if job.Fitting > 0 {
+			o.shards[job.Shard] = traffic{job.Fitting, lastCreated(job.Sources)}
+		}
+	}
+	maps.DeleteFunc(o.shards, func(_ uint32, t traffic) bool { return now.Sub(t.at).Abs() > trafficKept })
+}
+
+// awaited implements compaction.Config.Awaited.
+func (o *objects) awaited(shard uint32) int {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.shards[shard].fitting
+}
+
+// completed counts the objects of finished jobs. Those of a backlog count at the time when they were due, so that
+// catching up does not look like a higher rate.
 func (o *objects) completed(jobs []schedule.Completion, now time.Time) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.count *= faded(now.Sub(o.countedAt))
 	o.countedAt = now
 	for _, job := range jobs {
-		o.count += float64(len(job.NewBlocks))
+		count := float64(len(job.NewBlocks))
 		if job.Was.Level == 0 && len(job.Sources) > 0 {
-			o.count += float64(len(job.Sources))
-			o.judgeShard(job, now)
-		}
-	}
-}
-
-func (o *objects) judgeShard(job schedule.Completion, now time.Time) {
-	if o.shared == nil {
-		o.shared = map[uint32]time.Time{}
-	}
-	var bytes float64
-	for _, block := range job.NewBlocks {
-		bytes += float64(block.GetSize())
-	}
-	canGrow := bytes/float64(len(job.Sources))*bill.SharedSegments <= bill.LargeJobBytes
-	newest, _ := metastorev1.ParseID(job.Sources[len(job.Sources)-1]) // A job has no invalid id.
-	delete(o.shared, job.Shard)
-	if canGrow && haveManyServices(job.NewBlocks) {
-		o.shared[job.Shard] = newest.Timestamp()
-	}
-	maps.DeleteFunc(o.shared, func(_ uint32, at time.Time) bool { return now.Sub(at).Abs() > sharedFor })
-}
-
-func haveManyServices(blocks []*metastorev1.BlockMeta) bool {
-	if len(blocks) >= bill.SharedServices {
-		return true
-	}
-	services := map[[2]string]bool{}
-	for _, sealed := range blocks { // A poll leaves the datasets of its results undecoded.
-		encoded, _ := sealed.MarshalVT()
-		block := &metastorev1.BlockMeta{}
-		_ = block.UnmarshalVT(encoded) // The block has been validated.
-		for _, dataset := range block.Datasets {
-			if dataset.Name != 0 {
-				services[[2]string{block.TenantName(), block.StringAt(dataset.Name)}] = true
+			due := lastCreated(job.Sources).Add(compactedWithin)
+			if due.Before(o.since) {
+				continue
 			}
+			count = (count + float64(len(job.Sources))) * faded(max(0, now.Sub(due)))
 		}
+		o.count += count
 	}
-	return len(services) >= bill.SharedServices
 }
 
-func (o *objects) isShared(shard uint32) bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return !o.shared[shard].IsZero()
+func lastCreated(sources []string) time.Time {
+	id, _ := metastorev1.ParseID(sources[len(sources)-1]) // A job has no invalid id.
+	return id.Timestamp()
 }
 
 func faded(after time.Duration) float64 { return math.Exp(-after.Seconds() / objectsMemory.Seconds()) }
 
 // restart begins a new count, for a new term of leadership.
-func (o *objects) restart() {
+func (o *objects) restart(now time.Time) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.count = 0
+	o.since = now
 }
 
 // rate returns the objects per second, given how long the replica has led. It returns nil if that is too short.

@@ -8,52 +8,60 @@ import (
 
 	"github.com/oklog/ulid/v2"
 
+	"github.com/skerrydb/skerry/planner/compaction"
 	"github.com/skerrydb/skerry/planner/schedule"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-func jobOfSegments(created time.Time, tenants int, blockBytes uint64) []schedule.Completion {
+func jobOfSegments(created time.Time, tenants int) []schedule.Completion {
 	return []schedule.Completion{{
 		Shard: 1, Sources: slices.Repeat([]string{ulid.MustNewDefault(created).String()}, 20),
-		NewBlocks: slices.Repeat([]*metastorev1.BlockMeta{{Size: blockBytes}}, tenants),
+		NewBlocks: slices.Repeat([]*metastorev1.BlockMeta{{}}, tenants),
 	}}
 }
 
-func TestShardsWaitOnlyWhereThatSavesObjects(t *testing.T) {
+func TestShardsWaitForWhatFitsIntoAJob(t *testing.T) {
 	now := time.Now()
-	for name, job := range map[string][]schedule.Completion{
-		"few tenants":    jobOfSegments(now, 4, 1<<20),
-		"large segments": jobOfSegments(now, 5, 8<<20),
-		"old segments":   jobOfSegments(now.Add(-time.Hour), 5, 1<<20),
+	job := func(created time.Time, fitting int) []compaction.Job {
+		return []compaction.Job{{Shard: 1, Sources: []string{ulid.MustNewDefault(created).String()}, Fitting: fitting}}
+	}
+	for name, test := range map[string]struct {
+		next []compaction.Job
+		want int
+	}{
+		"a heavier job": {job(now, 20), 20},
+		"a retry":       {job(now, 0), 90},
+		"old segments":  {job(now.Add(-time.Hour), 90), 0},
 	} {
 		var o objects
-		o.completed(jobOfSegments(now, 5, 7<<20), now)
-		if !o.isShared(1) || o.isShared(2) {
-			t.Fatalf("the shared shards are %v", o.shared)
-		}
-		o.completed(job, now)
-		if o.isShared(1) {
-			t.Errorf("a shard with %s waits", name)
+		o.created(job(now, 90), now)
+		o.created(test.next, now)
+		if o.awaited(1) != test.want || o.awaited(2) != 0 {
+			t.Errorf("after %s the shards are %v, want %d", name, o.shards, test.want)
 		}
 	}
 }
 
-func TestOneTenantCanShareAShard(t *testing.T) {
-	block := &metastorev1.BlockMeta{StringTable: []string{"", "a", "b", "c", "d", "e"}}
-	for name := range int32(6) {
-		block.Datasets = append(block.Datasets, &metastorev1.Dataset{Name: name}, &metastorev1.Dataset{Name: name})
-		if got := haveManyServices([]*metastorev1.BlockMeta{block}); got != (name == 5) {
-			t.Errorf("%d services are many: %t", name, got)
-		}
-	}
-}
-
+// The rate must be right from two minutes on, and again as soon as a backlog is gone.
 func TestRateOfObjects(t *testing.T) {
 	var o objects
-	for start, led := time.Now(), time.Second; led < time.Hour; led += time.Second {
-		o.completed(jobOfSegments(start, 5, 1), start.Add(led))
+	start := time.Now()
+	o.restart(start)
+	o.completed(jobOfSegments(start.Add(-time.Hour), 5000), start)
+	var backlog []schedule.Completion
+	for led := time.Second; led < time.Hour; led += time.Second {
+		backlog = append(backlog, jobOfSegments(start.Add(led), 5)...)
+		if led > 20*time.Minute && led < 40*time.Minute {
+			continue
+		}
+		o.completed(backlog, start.Add(led))
+		backlog = nil
+		tolerance := 0.1
+		if led >= 40*time.Minute { // The backlog's objects count as if they were a minute younger.
+			tolerance = 2.5
+		}
 		rate := o.rate(led, start.Add(led))
-		if (rate == nil) != (led < objectsKnownAfter) || rate != nil && math.Abs(*rate-25) > 0.1 {
+		if (rate == nil) != (led < objectsKnownAfter) || rate != nil && math.Abs(*rate-25) > tolerance {
 			t.Fatalf("the rate after %s is not 25", led)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/shardgroup/internal/planview"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/statemachine"
 )
@@ -49,6 +50,7 @@ type polls struct {
 	unclaimed unclaimed
 	progress  progress
 	objects   objects
+	lost      lostJobs
 	// leadsSince is nil unless the replica leads.
 	leadsSince atomic.Pointer[time.Time]
 	// lastProposal is how long the last decision took to be applied. Only the holder of pollQueue.turn may access it.
@@ -75,6 +77,12 @@ func (p *polls) poll(ctx context.Context, request *nodev1.PollCompactionRequest)
 	}
 	if p.group.Epoch() == 0 {
 		return nil, groups.ErrNotLeading // fail early, before queueing for a decision
+	}
+	if lost := request.GetLost(); lost != nil {
+		note := func(v statemachine.View) error { return p.lost.note(planview.Of(v), lost, time.Now()) }
+		if err := p.group.Inspect(note); err != nil {
+			return nil, err
+		}
 	}
 	if w.mode == probe {
 		return p.probe(request)

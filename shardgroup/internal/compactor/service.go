@@ -18,6 +18,9 @@ import (
 
 // PollCompaction serves a worker's poll. Only the group's leader can serve it.
 func (c *Compactor) PollCompaction(ctx context.Context, request *nodev1.PollCompactionRequest) (*nodev1.PollCompactionResponse, error) {
+	if event := request.GetWorker(); event != nil {
+		return c.observeWorker(event)
+	}
 	response, err := c.poll(ctx, request)
 	if errors.Is(err, groups.ErrNotLeading) {
 		err = c.options.Groups.WithLeader(err, request.GetGroupId())

@@ -140,7 +140,7 @@ func (c *Compactor) Lead(ctx context.Context, g *raft.Replica) {
 	}
 	p := found.(*polls)
 	since := time.Now()
-	p.objects.restart()
+	p.objects.restart(p.options.Clock.Time())
 	p.leadsSince.Store(&since)
 	defer p.leadsSince.CompareAndSwap(&since, nil)
 	p.progress.reset()

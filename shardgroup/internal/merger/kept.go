@@ -19,7 +19,7 @@ const (
 	// A scan of fewer than keptRowsMin rows is cheaper to repeat than to store.
 	keptRowsMin = 100
 	// rulesVersion must grow when compaction.PlanMerges changes its plans, or a scan stores more.
-	rulesVersion = 2
+	rulesVersion = 3
 )
 
 // basis is a checksum of the settings and ranges on which a scan depends.

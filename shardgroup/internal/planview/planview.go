@@ -72,6 +72,7 @@ var (
 	_ retention.BlockView          = View{}
 	_ schedule.TurnView            = View{}
 	_ compaction.BlockSizeView     = View{}
+	_ compaction.DatasetView       = View{}
 	_ compaction.CutoffView        = View{}
 	_ compaction.ServiceCutoffView = View{}
 )
@@ -164,6 +165,17 @@ func (v View) BlockBytes(tenant string, shard uint32, id string) (uint64, error)
 		return 0, err
 	}
 	return v.ObjectBytes(tenant, shard, parsed)
+}
+
+// SegmentDatasets calls fn for each service in a segment, and returns the size of its object.
+func (v View) SegmentDatasets(shard uint32, id string, fn func(compaction.Dataset)) (uint64, error) {
+	parsed, err := metastorev1.ParseID(id)
+	if err != nil {
+		return 0, err
+	}
+	return v.Index.Datasets(index.KeyOf(parsed, "", shard), parsed, func(tenant, service string, profiles, symbols uint64) {
+		fn(compaction.Dataset{Tenant: tenant, Service: service, ProfileBytes: profiles, SymbolBytes: symbols})
+	})
 }
 
 // Blocks lists the queued blocks of a key that follow the given position.

@@ -67,10 +67,7 @@ func (c *counter) add(blocks []*metastorev1.BlockMeta) {
 			c.count(b, key.shard)
 		}
 		for _, dataset := range block.GetDatasets() {
-			var profiles uint64
-			if offsets := dataset.GetTableOfContents(); len(offsets) > 1 {
-				profiles = min(dataset.GetSize(), offsets[1]-offsets[0])
-			}
+			profiles := profileBytes(dataset)
 			b.ProfileBytes = max(b.ProfileBytes, profiles)
 			b.SymbolBytes = max(b.SymbolBytes, dataset.GetSize()-profiles)
 		}

@@ -115,8 +115,8 @@ func (e *estimate) price(prices usage.RequestPrices) {
 	if saved := e.objectsToday - e.objectsWithSkerry; worthNaming(e.objectsToday, e.objectsWithSkerry) {
 		e.GainsLittle = false
 		e.Verdict = strings.TrimPrefix(e.Verdict, gainsLittle) + fmt.Sprintf(
-			"\nThe setting fewer-objects would save %.0f %% of the bucket requests, or %.0f a month.",
-			100*saved/e.objectsToday, prices.Of(saved).CostPerMonth)
+			"\nThe setting fewer-objects would save %.0f %% of the bucket requests, or %.0f %s a month.",
+			100*saved/e.objectsToday, prices.Of(saved).CostPerMonth, usage.Currency)
 	} else {
 		e.Verdict += "\nThere is little to gain on bucket requests with the default settings."
 	}

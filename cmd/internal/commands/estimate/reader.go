@@ -29,8 +29,8 @@ const (
 	responseBytesMax = 32 << 20
 	// errorsMax is the number of tenants that may fail before the command gives up.
 	errorsMax = 10
-	// The segments are listed in rateRounds rounds, ratePause apart. Each query names up to rateTenants tenants.
-	rateRounds, ratePause, rateTenants = 3, time.Second, 50
+	// The segments are listed in up to rateRounds rounds, ratePause apart. Each query names up to rateTenants tenants.
+	rateRounds, ratePause, rateTenants = 7, 2 * time.Second, 50
 	// sampleBytes is how much metadata the command reads by default. Pyroscope's cache keeps it, several times as large.
 	sampleBytes = 16 << 20
 	// Data of the last compactedAfter has more blocks than will stay, so older data is a better sample of the history.
@@ -177,12 +177,12 @@ func (r *reader) readTenant(ctx context.Context, tenant string, share int64, pro
 
 // readRates measures the rates of segments and of all objects, from the blocks of the last minute.
 func (r *reader) readRates(ctx context.Context, tenants []string, result *estimate) error {
-	gaps, spans := map[uint32]int{}, map[uint32]time.Duration{}
+	longest := traffic{}
 	for round := range rateRounds {
-		if round > 0 && len(tenants) > 0 {
+		if round > 0 {
 			retry.Pause(ctx, ratePause)
 		}
-		seen := newTraffic()
+		seen := traffic{}
 		for some := range slices.Chunk(tenants, rateTenants) {
 			now := time.Now()
 			blocks, err := r.query(ctx, some, now.Add(-time.Minute).UnixMilli(), now.Add(time.Minute).UnixMilli())
@@ -193,22 +193,15 @@ func (r *reader) readRates(ctx context.Context, tenants []string, result *estima
 				seen.add(block)
 			}
 		}
-		for shard := range seen.segments {
-			span, n := seen.span(shard)
-			gaps[shard] += n
-			spans[shard] += span
-		}
-		today, fewer := seen.objects(clusterv1.DefaultShardServices)
-		_, fewest := seen.objects(manyServices)
-		result.objectsAtBest += fewest / rateRounds
-		result.objectsToday += today / rateRounds
-		result.objectsWithSkerry += fewer / rateRounds
-	}
-	for shard, total := range spans {
-		if total > 0 {
-			result.SegmentsPerSecond += float64(gaps[shard]) / total.Seconds()
+		longest.keepLonger(seen)
+		// The first listing may come just after a job has taken all segments.
+		if len(longest) == 0 || round > 0 && longest.measured(time.Now()) {
+			break
 		}
 	}
+	result.SegmentsPerSecond = longest.segmentsPerSecond()
+	result.objectsToday, result.objectsWithSkerry = longest.objects(clusterv1.DefaultShardServices)
+	_, result.objectsAtBest = longest.objects(manyServices)
 	return nil
 }
 

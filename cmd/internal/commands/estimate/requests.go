@@ -6,135 +6,137 @@ import (
 	"slices"
 	"time"
 
-	"github.com/oklog/ulid/v2"
-
 	"github.com/skerrydb/skerry/internal/bill"
 	"github.com/skerrydb/skerry/planner/adaptive"
-	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// These are Pyroscope's defaults.
-const pushInterval, segmentDuration = 15 * time.Second, 500 * time.Millisecond
+// This file derives the bucket requests from the traffic. Today's segments are counted. A model predicts how they would
+// change on fewer shards, after it has been fitted to that count.
 
-// traffic derives the bucket requests from the blocks of the last minute. All blocks show which services send to which
-// shards, and the segments show how often and how much.
-type traffic struct {
-	tenants map[string]*tenantTraffic
-	// segments lists the segments of each shard. Those of a shard are consecutive.
-	segments map[uint32][]ulid.ULID
-}
+// placement lists the senders of each shard.
+type placement map[uint32][]bill.Senders
 
+// tenantTraffic adds up a tenant's services on all shards.
 type tenantTraffic struct {
-	// services has the names of the services on each shard.
-	services map[uint32]map[string]bool
-	// datasets and bytes count what the tenant has in the segments.
-	datasets, bytes float64
+	serviceTraffic
+	// seconds is the sum of the times for which each service was watched.
+	seconds float64
+	// services counts the services on each shard, and shards the shards of each service.
+	services map[uint32]float64
+	shards   map[string]uint64
+	// memories holds each service's bill.ServiceMemory per second.
+	memories []float64
 }
 
-func newTraffic() *traffic {
-	return &traffic{tenants: map[string]*tenantTraffic{}, segments: map[uint32][]ulid.ULID{}}
+func (t traffic) byTenant() map[string]*tenantTraffic {
+	tenants := map[string]*tenantTraffic{}
+	for number, shard := range t {
+		seconds := shard.seconds()
+		for key, service := range shard.services {
+			if tenants[key.tenant] == nil {
+				tenants[key.tenant] = &tenantTraffic{services: map[uint32]float64{}, shards: map[string]uint64{}}
+			}
+			tenant := tenants[key.tenant]
+			tenant.datasets += service.datasets
+			tenant.bytes += service.bytes
+			tenant.samples += service.samples
+			tenant.seconds += seconds
+			tenant.services[number]++
+			tenant.shards[key.name]++
+			tenant.memories = append(tenant.memories, service.memory/cmp.Or(seconds, pushInterval.Seconds()))
+		}
+	}
+	return tenants
 }
 
-// add takes a block. It may come again with the datasets of other tenants.
-func (t *traffic) add(block *metastorev1.BlockMeta) {
-	id, err := metastorev1.ParseID(block.GetId())
-	if err != nil {
-		return
-	}
-	shard, segment := block.GetShard(), block.GetCompactionLevel() == 0
-	if at, known := slices.BinarySearchFunc(t.segments[shard], id, ulid.ULID.Compare); segment && !known {
-		t.segments[shard] = slices.Insert(t.segments[shard], at, id)
-	}
-	for _, d := range block.GetDatasets() {
-		name, service := block.StringAt(d.GetTenant()), block.StringAt(d.GetName())
-		if service == "" { // This is the tenant's index.
-			continue
-		}
-		if t.tenants[name] == nil {
-			t.tenants[name] = &tenantTraffic{services: map[uint32]map[string]bool{}}
-		}
-		tenant := t.tenants[name]
-		if tenant.services[shard] == nil {
-			tenant.services[shard] = map[string]bool{}
-		}
-		tenant.services[shard][service] = true
-		if segment {
-			tenant.datasets++
-			tenant.bytes += float64(d.GetSize())
-		}
-	}
-}
-
-// span returns the time from a shard's first segment to its last one, and the number of gaps between them.
-func (t *traffic) span(shard uint32) (_ time.Duration, gaps int) {
-	ids := t.segments[shard]
-	if len(ids) == 0 {
-		return 0, 0
-	}
-	return ids[len(ids)-1].Timestamp().Sub(ids[0].Timestamp()), len(ids) - 1
-}
-
-// flushInterval returns the segment-writers' setting, which the shortest gaps between segments show.
-func (t *traffic) flushInterval() time.Duration {
-	gaps := []time.Duration{0}
-	for _, ids := range t.segments {
-		for i, id := range ids[1:] {
-			gaps = append(gaps, id.Timestamp().Sub(ids[i].Timestamp()))
-		}
-	}
-	slices.Sort(gaps)
-	return max(segmentDuration, gaps[len(gaps)/8].Round(segmentDuration))
-}
-
-// senders returns a tenant's services on all shards, and the most shards that one service has.
-func (t *traffic) senders(tenant *tenantTraffic) (all bill.Senders, widest uint64) {
+// senders returns the tenant's services on all shards.
+func (t *tenantTraffic) senders() bill.Senders {
 	// One push at the default interval is assumed, for tenants that are in few segments. It fades with each one seen.
-	assumed := 1 / (1 + tenant.datasets)
-	watched, shards := assumed*pushInterval.Seconds(), map[string]uint64{}
-	for shard, services := range tenant.services {
-		span, gaps := t.span(shard)
-		watched += float64(len(services)) * span.Seconds() * float64(gaps+1) / float64(max(1, gaps))
-		all.Services += float64(len(services))
-		for name := range services {
-			shards[name]++
-			widest = max(widest, shards[name])
+	assumed := 1 / (1 + t.datasets)
+	seconds := t.seconds + assumed*pushInterval.Seconds()
+	return bill.Senders{
+		Services: float64(len(t.memories)),
+		Rate:     (t.datasets + assumed) / seconds, Bytes: t.bytes / seconds, Samples: t.samples / seconds,
+	}
+}
+
+// width returns the number of shards that the setting fewer-objects gives the tenant.
+func (t *tenantTraffic) width(shardServices float64, ring uint32) uint64 {
+	all := t.senders()
+	perShard := float64(bill.TenantUnits * adaptive.DefaultLimits().UnitBytes)
+	width := max(bill.Shards(all.Services*all.Bytes, perShard), bill.ServiceShards(0, float64(len(t.shards)), shardServices))
+	for _, shards := range t.shards {
+		width = max(width, shards)
+	}
+	if ring < bill.FailoverRing {
+		width = bill.WithFailover(width)
+	}
+	return min(width, uint64(len(t.services)))
+}
+
+// placements returns the senders as they are, and as the setting fewer-objects would place them.
+func (t traffic) placements(shardServices float64) (scattered, gathered placement) {
+	scattered, gathered = placement{}, placement{}
+	var ring, next uint32
+	for number := range t {
+		ring = max(ring, number)
+	}
+	tenants := t.byTenant()
+	for _, name := range slices.Sorted(maps.Keys(tenants)) {
+		tenant := tenants[name]
+		part := tenant.senders()
+		for shard, services := range tenant.services {
+			part.Services = services
+			scattered[shard] = append(scattered[shard], part)
+		}
+		width := tenant.width(shardServices, ring)
+		part.Services = float64(len(tenant.memories)) / float64(width)
+		slices.Sort(tenant.memories)
+		for _, heaviest := range tenant.memories[len(tenant.memories)-int(width):] {
+			part.Heaviest = heaviest
+			gathered[next] = append(gathered[next], part)
+			next = (next + 1) % cmp.Or(ring, 1)
 		}
 	}
-	all.Rate = (tenant.datasets + assumed) / watched
-	all.Bytes = tenant.bytes / watched
-	return all, widest
+	return scattered, gathered
+}
+
+// sendingShare returns the share of the time in which the services must be sending to make the measured segments.
+func (t traffic) sendingShare(scattered placement, flush time.Duration) float64 {
+	measured := t.segmentsPerSecond()
+	low, high := 0.0, 1.0
+	for range 12 {
+		share, predicted := (low+high)/2, 0.0
+		for number, senders := range scattered {
+			if t[number].rate() > 0 {
+				predicted += bill.Segments(senders, flush, share)
+			}
+		}
+		if predicted > measured {
+			high = share
+		} else {
+			low = share
+		}
+	}
+	return high
 }
 
 // objects returns the objects per second with today's placement and Pyroscope's jobs, and with the setting fewer-objects.
-func (t *traffic) objects(shardServices float64) (today, fewer float64) {
-	var shards, next uint32
-	for _, tenant := range t.tenants {
-		shards = max(shards, slices.Max(slices.Collect(maps.Keys(tenant.services))))
+func (t traffic) objects(shardServices float64) (today, fewer float64) {
+	scattered, gathered := t.placements(shardServices)
+	flush := t.flushInterval()
+	share := t.sendingShare(scattered, flush)
+	var modelled float64
+	for number, senders := range scattered {
+		predicted := bill.Segments(senders, flush, share)
+		modelled += bill.Objects(senders, predicted, false)
+		today += bill.Objects(senders, cmp.Or(t[number].rate(), predicted), false)
 	}
-	perShard := float64(bill.TenantUnits * adaptive.DefaultLimits().UnitBytes)
-	scattered, gathered := map[uint32][]bill.Senders{}, map[uint32][]bill.Senders{}
-	for _, name := range slices.Sorted(maps.Keys(t.tenants)) {
-		tenant := t.tenants[name]
-		all, widest := t.senders(tenant)
-		part := all
-		for shard, services := range tenant.services {
-			part.Services = float64(len(services))
-			scattered[shard] = append(scattered[shard], part)
-		}
-		width := max(bill.Shards(all.Services*all.Bytes, perShard), bill.Shards(all.Services-1, shardServices), widest)
-		width = min(width, uint64(len(tenant.services)))
-		part.Services = all.Services / float64(width)
-		for range width {
-			gathered[next] = append(gathered[next], part)
-			next = (next + 1) % cmp.Or(shards, 1)
-		}
+	for _, senders := range gathered {
+		fewer += bill.Objects(senders, bill.Segments(senders, flush, share), true)
 	}
-	interval := t.flushInterval()
-	for _, shard := range scattered {
-		today += bill.Objects(shard, interval, false)
+	if fewer >= modelled {
+		return today, today
 	}
-	for _, shard := range gathered {
-		fewer += bill.Objects(shard, interval, true)
-	}
-	return today, min(today, fewer)
+	return today, today * fewer / modelled
 }
