@@ -162,7 +162,8 @@ func (m *Manager) update(ctx context.Context) (outcome, error) {
 	if saver, ok := m.cluster.(Saver); ok {
 		settings = saver.Settings()
 	}
-	p.choices = m.tenants.limit(p.rules, now, settings, m.options.Config.MaxRules, limits)
+	m.tenants.seeShards(p.stats.GetShards())
+	p.choices = m.tenants.limit(p.rules, now, settings, m.options.Config.MaxRules, m.options.Limits, overrides)
 	m.publish(p)
 	switch {
 	case now.Sub(m.since) < max(m.options.Confidence, m.options.PutTimeout):

@@ -36,7 +36,7 @@ func TestTenantShardsFollowLoad(t *testing.T) {
 			var limits []uint64
 			for range length / interval {
 				for service := range min(32, 32*kib) {
-					c.add("a", 1, "w", fmt.Sprintf("acme/s%d=%d", service, kib*1024*15/32))
+					c.add("a", 8, "w", fmt.Sprintf("acme/s%d=%d", service, kib*1024*15/32))
 				}
 				time.Sleep(interval)
 				synctest.Wait()
@@ -88,11 +88,78 @@ func TestTenantShardsFollowLoad(t *testing.T) {
 	})
 }
 
+// lightTenant has the rules of one tenant whose load needs one shard.
+type lightTenant struct {
+	tenants
+	override adaptive.Override
+}
+
+func newLightTenant() *lightTenant {
+	return &lightTenant{tenants: tenants{byName: map[string]*tenant{"acme": {shards: 1}}}}
+}
+
+// update returns the tenant's limit, given its services and the highest shard that any tenant uses.
+func (l *lightTenant) update(services int, highest uint32) uint64 {
+	rules := &adaptiveplacement.PlacementRules{Tenants: []*adaptiveplacement.TenantPlacement{{TenantId: "acme"}}}
+	for range services {
+		rules.Datasets = append(rules.Datasets, &adaptiveplacement.DatasetPlacement{DatasetShardLimit: 1})
+	}
+	l.seeShards([]*adaptiveplacement.ShardStats{{Id: highest}, {Id: 1}})
+	settings, overrides := &clusterv1.Settings{FewerObjects: true}, map[string]adaptive.Override{"acme": l.override}
+	l.limit(rules, l.updated.Add(interval), settings, 100, adaptive.DefaultLimits(), overrides)
+	return rules.Datasets[0].TenantShardLimit
+}
+
+// This tests the invariant limits-keep-failover.
+func TestSmallRingsKeepFailover(t *testing.T) {
+	l := newLightTenant()
+	for _, step := range []struct {
+		what     string
+		services int
+		highest  uint32
+		want     uint64
+	}{
+		{"a ring that is known to be large", 15, 5, 2},
+		{"a ring of three", 15, 3, 4},
+		{"the shards that the raised limit has added", 15, 6, 4},
+		{"a ring that has grown", 15, 7, 2},
+		{"the same ring without the added shards", 15, 5, 2},
+		{"a ring of four", 15, 4, 4},
+		{"one shard, which leaves out at least two", 10, 3, 1},
+		{"many services", 70, 3, 8},
+	} {
+		if got := l.update(step.services, step.highest); got != step.want {
+			t.Errorf("%s: the limit is %d, want %d", step.what, got, step.want)
+		}
+	}
+}
+
+func TestOccasionalServicesChangeNoLimit(t *testing.T) {
+	l := newLightTenant()
+	var limits []uint64
+	for _, services := range []int{11, 10, 12, 10, 13, 11, 12, 10} {
+		limits = append(limits, l.update(services, 12))
+	}
+	if got := fmt.Sprint(limits); got != "[1 1 1 1 2 2 2 1]" {
+		t.Errorf("the limits are %s", got)
+	}
+}
+
+func TestExplicitNoLimitWins(t *testing.T) {
+	for _, override := range []adaptive.Override{{TenantShards: new(uint64)}, {IngestionTenantShards: new(uint64)}} {
+		l := newLightTenant()
+		l.override = override
+		if got := l.update(5, 12); got != 0 {
+			t.Errorf("the limit is %d", got)
+		}
+	}
+}
+
 func TestTenantsWithoutRulesAreBounded(t *testing.T) {
 	ts := &tenants{byName: map[string]*tenant{"a": {}, "b": {}, "c": {}, "ruled": {}}}
 	rules := &adaptiveplacement.PlacementRules{Tenants: []*adaptiveplacement.TenantPlacement{{TenantId: "ruled"}}}
 	for _, want := range []int{3, 1} {
-		ts.limit(rules, ts.updated.Add(silentMax), nil, 3, func(string) adaptive.Limits { return adaptive.DefaultLimits() })
+		ts.limit(rules, ts.updated.Add(silentMax), nil, 3, adaptive.DefaultLimits(), nil)
 		if len(ts.byName) != want || ts.byName["ruled"] == nil {
 			t.Errorf("the tenants are %v, want %d", ts.byName, want)
 		}
