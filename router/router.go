@@ -71,7 +71,9 @@ func New(options Options, nodes Nodes, seeds Seeds, log *zap.Logger, registerer 
 	fanout := fanout.New(source, nodes, background, options.FanOut, options.Zone, options.Tracing, log)
 	r := &Router{
 		options: options, source: source, watcher: watcher, fanout: fanout, reader: merge.NewReader(fanout, log), health: newHealthService(),
-		compaction: polls.New(fanout, polls.Options{Budget: options.PollBudget, MaxUpdates: options.MaxUpdates, Calls: options.FanOut}, log),
+		compaction: polls.New(fanout, polls.Options{
+			Budget: options.PollBudget, MaxUpdates: options.MaxUpdates, Calls: options.FanOut, Background: background,
+		}, log),
 		background: background, log: log, metrics: newQueryMetrics(), identical: newIdenticalQueries(),
 		requests: receive.NewBudget(options.RequestsMemoryBytes, log),
 	}

@@ -93,10 +93,28 @@ func (w *workers) run(ctx context.Context, o pace.Options) (_ *pace.Measurement,
 		}
 		return w.poll(ctx, caller, jobs[caller])
 	})
+	if slices.ContainsFunc(jobs, func(held map[string]*heldJob) bool { return len(held) > 0 }) {
+		w.signOff(ctx)
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.done.Seconds = time.Unix(0, w.lastJob.Load()).Sub(w.began).Seconds()
 	return m, w.done, cmp.Or(err, ctx.Err())
+}
+
+// signOff sends the last poll of a worker that shuts down, also after an interrupt. Without it, the workers of repeated
+// benchmarks would look like one that keeps crashing.
+func (w *workers) signOff(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	var all sync.WaitGroup
+	for _, conn := range w.own {
+		all.Go(func() {
+			// The jobs' leases expire in any case.
+			_, _ = metastorev1.NewCompactionServiceClient(conn).PollCompactionJobs(ctx, &metastorev1.PollCompactionJobsRequest{})
+		})
+	}
+	all.Wait()
 }
 
 // idle reports whether compaction is over. It measures the time without jobs only up to the last poll, because the server may have jobs by now.

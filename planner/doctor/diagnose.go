@@ -42,6 +42,7 @@ func Diagnose(p placement.Picture, operations []*clusterv1.Operation, c placemen
 	d.otherBucket()
 	d.brokenBlocks()
 	d.stalls()
+	d.crashingWorkers()
 	d.adds()
 	d.retention()
 	d.groups()

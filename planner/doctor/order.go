@@ -14,7 +14,7 @@ var urgent = strings.Fields(`calls-failing client-refused
 	bucket-denied bucket-credentials bucket-clock bucket-region bucket-missing bucket-full bucket-throttled bucket-slow bucket-failing
 	bucket-differs bucket-mirrored bucket-not-owned bucket-owner-missing bucket-owner-unknown deletion-not-recorded dead-letters-unseen
 	other-metastore adds-by-dead-letters adds-stopped dead-letters-late
-	compaction-paused outbox-full transfers-late compaction-stalled compaction-late deletion-stalled`)
+	compaction-paused outbox-full transfers-late workers-crashing compaction-stalled compaction-late deletion-stalled`)
 
 // symptoms lists the findings that nodes cause by being down, and followers lists those that mostly have another cause.
 // Both come last within their severity.

@@ -192,14 +192,14 @@ func (p *poll) probe(ctx context.Context, m *clusterv1.Map) {
 }
 
 // call sends a request to the leader of the request's group. After an error it tries another replica, if again is nil or returns true for the error.
-func (p *poll) call(
+func (s *Service) call(
 	ctx context.Context, call fanout.Call, calls chan struct{}, again func(error) bool, request *nodev1.PollCompactionRequest,
 ) (response *nodev1.PollCompactionResponse, err error) {
 	ask := func(ctx context.Context, node nodev1.NodeServiceClient, _ fanout.Part) (_ fanout.Take, err error) {
 		response, err = node.PollCompaction(ctx, request)
 		return nil, err
 	}
-	err = p.fanout.Group(ctx, call, request.GetGroupId(), calls, again, ask)
+	err = s.fanout.Group(ctx, call, request.GetGroupId(), calls, again, ask)
 	return response, err
 }
 

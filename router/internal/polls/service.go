@@ -21,6 +21,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/router/internal/fanout"
 	"github.com/skerrydb/skerry/router/internal/nodeclient"
+	"github.com/skerrydb/skerry/router/internal/tasks"
 )
 
 const (
@@ -40,6 +41,8 @@ type Service struct {
 	log     *zap.Logger
 	metrics *pollMetrics
 	workers workers
+	// sessions maps the context of each connection that has polled to its *session.
+	sessions sync.Map
 }
 
 // Options holds the limits of a poll.
@@ -47,6 +50,8 @@ type Options struct {
 	Budget     time.Duration
 	MaxUpdates int
 	Calls      int // limit of concurrent calls to groups
+	// Background runs the calls that report on the connections of workers.
+	Background *tasks.Group
 }
 
 // New returns the compaction service.
@@ -84,7 +89,8 @@ func (s *Service) PollCompactionJobs(ctx context.Context, request *metastorev1.P
 	deadline, _ := inner.Deadline()
 	budget := deadline.Sub(start)
 
-	slots := int(min(request.GetJobCapacity(), pollSlotsMax))
+	worker := s.sessionOf(ctx)
+	slots := s.admit(inner, worker, request)
 	// A job result that is not delivered fails the poll, so results may use nearly all of the timeout. Progress reports leave time for the offers.
 	forReports := budget * 5 / 8
 	if slices.ContainsFunc(p.updates, isResult) {
@@ -111,7 +117,11 @@ func (s *Service) PollCompactionJobs(ctx context.Context, request *metastorev1.P
 		outcome = "degraded"
 	}
 	outcomes.WithLabelValues(outcome).Inc()
-	return p.answer(), nil
+	response := p.answer()
+	if worker != nil {
+		s.sendInBackground(worker, worker.finish(response))
+	}
+	return response, nil
 }
 
 // poll is one request in progress.
@@ -168,6 +178,11 @@ func newPoll(s *Service, updates []*metastorev1.CompactionJobStatusUpdate) *poll
 		}
 	}
 	return p
+}
+
+func validName(job string) bool {
+	_, _, _, err := metastorev1.ParseJobName(job)
+	return err == nil && utf8.ValidString(job)
 }
 
 func isResult(update *metastorev1.CompactionJobStatusUpdate) bool {

@@ -353,7 +353,7 @@ groups:
       - alert: SkerryCompactionFailing
         expr: |-
           max by (cluster, namespace, job, code) (
-            skerry_cluster_findings{job=~".*skerry.*", code="compaction-stalled"}
+            skerry_cluster_findings{job=~".*skerry.*", code=~"compaction-stalled|workers-crashing"}
             or (skerry_cluster_findings{job=~".*skerry.*", code="deletion-stalled"} unless on (cluster, namespace, job) skerry_compaction_overdue_seconds{job=~".*skerry.*"} > 300)
           )
         for: 5m

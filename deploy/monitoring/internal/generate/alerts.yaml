@@ -228,7 +228,7 @@ warning:
   # Without workers, deletions stall too, and SkerryCompactionLate names that cause.
   expr: |
     max by ($scope, code) (
-      skerry_cluster_findings{code="compaction-stalled"}
+      skerry_cluster_findings{code=~"compaction-stalled|workers-crashing"}
       or (skerry_cluster_findings{code="deletion-stalled"} unless on ($scope) skerry_compaction_overdue_seconds > 300)
     )
   for: 5m

@@ -157,6 +157,7 @@ var cases = []ruleCase{
 	{name: "clock", fires: "SkerryClockWrong", series: "b skerry_clock_trusted 0+0… \n" + `b skerry_retention_sweeps_total{outcome="failed"} 0+1…`},
 	{name: "no workers", fires: "SkerryCompactionLate", series: `a skerry_compaction_overdue_seconds{group="2"} 0+60…`},
 	{name: "paused", fires: "SkerryCompactionLate", series: `a skerry_compaction_paused{group="2"} 1+0…`},
+	{name: "workers crash", fires: "SkerryCompactionFailing", series: `a skerry_cluster_findings{code="workers-crashing",severity="warning"} 1+0…`},
 	{name: "jobs stall", fires: "SkerryCompactionFailing", series: `a skerry_cluster_findings{code="compaction-stalled",severity="warning"} 1+0…`},
 	{name: "deletion stalls", fires: "SkerryCompactionFailing", series: `a skerry_cluster_findings{code="deletion-stalled",severity="warning"} 1+0…`},
 	{name: "one job given up", series: `a skerry_compaction_given_up_jobs_total{level="0"} 0x10 1+0…`},
