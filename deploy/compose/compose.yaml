@@ -52,6 +52,7 @@ services:
       - -architecture.storage=v2
       - -target=distributor,segment-writer,compaction-worker,query-frontend,query-backend
       - -metastore.address=node-1:9095,node-2:9095,node-3:9095
+      - -compaction-worker.job-concurrency=8
       - -storage.backend=filesystem
       - -storage.filesystem.dir=/bucket
     user: "65534:65534" # the same user as Skerry, because both write to the bucket
