@@ -200,7 +200,7 @@ func TestOldBackup(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds and runs processes")
 	}
-	for _, release := range []string{FixedGroups, ThirdRelease, FourthRelease, FifthRelease, SixthRelease, SeventhRelease} { // The first release had no backups.
+	for _, release := range releases[slices.Index(releases, FixedGroups):] { // Earlier commits had no backups.
 		t.Run(release[:8], func(t *testing.T) { testOldBackup(t, release) })
 	}
 }

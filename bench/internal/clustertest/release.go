@@ -44,10 +44,13 @@ const SixthRelease = "786feab42c828d6b001a1082f6e1dc2f9a7bf3bd"
 // SeventhRelease is the commit of version 0.5.0. It uses data format 13.
 const SeventhRelease = "464b912b7cbd79556b46a4b9b93fbed792c9c063"
 
+// EighthRelease is the commit of version 0.6.0. It uses data format 14.
+const EighthRelease = "6d8693063d96f64012712081ed77f604dc9354f8"
+
 // releases lists the old commits that tests run alongside the current build, from oldest to newest.
 var releases = []string{
 	FirstRelease, SecondFormat, ThirdFormat, FourthFormat, FifthFormat, SixthFormat,
-	FixedGroups, ThirdRelease, FourthRelease, FifthRelease, SixthRelease, SeventhRelease,
+	FixedGroups, ThirdRelease, FourthRelease, FifthRelease, SixthRelease, SeventhRelease, EighthRelease,
 }
 
 // LastRelease returns the commit of the newest release.

@@ -190,6 +190,10 @@ func TestUpgradeOfThirteenthFormat(t *testing.T) {
 	upgraded(t, SeventhRelease, clusterv1.ThirteenthFormat)
 }
 
+func TestUpgradeOfFourteenthFormat(t *testing.T) {
+	upgraded(t, EighthRelease, clusterv1.FourteenthFormat)
+}
+
 func TestUpgradeRecordsEarlierDeletions(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds and runs processes")
