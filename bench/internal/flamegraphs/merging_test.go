@@ -1,5 +1,5 @@
-// Package flamegraphs measures what merging and fewer objects gain, with a real Pyroscope and an S3 server.
-// See ../../README.md.
+// Package flamegraphs measures what merging and fewer objects gain, and rehearses a production deployment, with a real
+// Pyroscope and an S3 server. See ../../README.md.
 package flamegraphs
 
 import (
@@ -37,7 +37,7 @@ var (
 	cache    = flag.String("cache", "", "existing folder that keeps the blocks for later runs with the same profiles")
 	length   = flag.Duration("history", 24*time.Hour, "length of the history until now; it starts with a partition")
 	bounds   = flag.String("bounds", "32MiB", "values of merge-dataset-bytes to compare, the largest first")
-	latency  = flag.Duration("latency", 30*time.Millisecond, "delay of each request of a query to the bucket")
+	latency  = flag.Duration("latency", 30*time.Millisecond, "delay of a query's requests to the bucket, and of all in the rehearsal")
 	repeats  = flag.Int("repeats", 9, "repeats of each query of up to an hour; longer ones get a third")
 )
 
@@ -58,7 +58,7 @@ type rig struct {
 	cluster                *local.Cluster
 	conn                   *grpc.ClientConn
 	front                  *front
-	writer, reader, worker pyroscope
+	writer, reader, worker *pyroscope
 }
 
 // newBucket returns a rig that has only a bucket.
@@ -70,7 +70,7 @@ func newBucket(b *testing.B) *rig {
 	s3 := objectstest.StartS3(b).Bucket(b)
 	bucket, err := objects.OpenS3(s3, prometheus.NewRegistry())
 	check(b, err)
-	return &rig{b: b, s3: s3.Endpoint, bucket: bucket, cache: cmp.Or(*cache, b.TempDir()), storage: []string{
+	return &rig{b: b, s3: s3.Endpoint, bucket: bucket, cache: cmp.Or(*cache, b.TempDir()), flags: tolerantFlags, storage: []string{
 		"-storage.backend=s3", "-storage.s3.insecure", "-storage.s3.bucket-lookup-type=path-style",
 		"-storage.s3.endpoint=" + s3.Endpoint, "-storage.s3.bucket-name=" + s3.Bucket, "-storage.s3.region=" + s3.Region,
 		"-storage.s3.access-key-id=" + s3.AccessKeyID, "-storage.s3.secret-access-key=" + s3.SecretAccessKey,
@@ -85,23 +85,23 @@ func (r *rig) loadRecordings(types int) {
 	}
 }
 
-func (r *rig) startSkerry() {
+func (r *rig) startSkerry(executable string, nodes int) {
 	args := append([]string{"-retention-period=0"}, r.storage...)
-	cluster, err := local.New(local.Options{Executable: *skerry, Dir: r.b.TempDir(), Nodes: 1, Args: args})
+	cluster, err := local.New(local.Options{Executable: executable, Dir: r.b.TempDir(), Nodes: nodes, Args: args})
 	check(r.b, err)
 	r.b.Cleanup(func() { _ = cluster.Close() })
 	check(r.b, cluster.Start(r.b.Context()))
 	r.cluster = cluster
-	r.metastore = cluster.Addresses()[0]
-	r.connect(r.metastore)
+	r.metastore = strings.Join(cluster.Addresses(), ",")
+	r.conn = r.connect(cluster.Addresses()[0])
 }
 
-func (r *rig) connect(address string) {
+func (r *rig) connect(address string) *grpc.ClientConn {
 	conn, err := grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(100<<20)))
 	check(r.b, err)
 	r.b.Cleanup(func() { _ = conn.Close() })
-	r.conn = conn
+	return conn
 }
 
 func newRig(b *testing.B) *rig {
@@ -110,13 +110,13 @@ func newRig(b *testing.B) *rig {
 	r.end = time.Now().Truncate(blockSpan)
 	r.start = r.end.Add(-*length).Truncate(partition)
 	r.old = r.end.Add(-4 * time.Hour).Truncate(partition)
-	r.startSkerry()
+	r.startSkerry(*skerry, 1)
 	r.front = startFront(b, r.conn)
 	r.metastore = r.front.address
 	delayed := proxy(b, r.s3, func(*http.Request) { time.Sleep(*latency) })
 	r.command("settings", "set", "merging=off")
 	r.reader = r.startPyroscope("query-frontend,query-backend", "-storage.s3.endpoint="+delayed)
-	r.writer = r.startPyroscope("distributor,segment-writer")
+	r.writer = r.startPyroscope("distributor,segment-writer", "-segment-writer.segment-duration=50ms")
 	r.worker = r.startPyroscope("compaction-worker", "-compaction-worker.job-poll-interval=30ms")
 	await(b, "Pyroscope", func() bool { return r.push(firstTenant, []service{tiny}, r.end, time.Second) == nil })
 	return r
@@ -168,7 +168,7 @@ func (r *rig) restartWorker() {
 }
 
 func (r *rig) reportWorker(what string) {
-	used, err := usage.Measure(r.worker.Process.Pid, r.worker.Dir)
+	used, err := usage.Measure(r.worker.PID(), r.worker.dir)
 	check(r.b, err)
 	fmt.Printf("%s: the worker has used %.1f s of CPU, and at most %.0f MiB\n", what, used.CPU, used.Peak/(1<<20))
 }

@@ -12,7 +12,6 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -23,6 +22,7 @@ import (
 
 	"github.com/skerrydb/skerry/bench/local/addresstest"
 	"github.com/skerrydb/skerry/internal/retry"
+	"github.com/skerrydb/skerry/internal/subprocess"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
@@ -46,27 +46,35 @@ func await(b *testing.B, what string, done func() bool) {
 	}
 }
 
-// pyroscope is a process with some of Pyroscope's components.
+// pyroscope is a process with some of Pyroscope's components. It keeps its addresses and its folder across restarts.
 type pyroscope struct {
-	*exec.Cmd
-	address string
+	*subprocess.Process
+	address, gossip, dir string
 }
 
-func (r *rig) startPyroscope(targets string, own ...string) pyroscope {
-	port := func() string {
-		_, port, _ := net.SplitHostPort(addresstest.Free(r.b, loopback))
-		return port
-	}
-	web, api, dir := port(), port(), r.b.TempDir()
+// tolerantFlags let Pyroscope take old data, and any load on a busy machine.
+var tolerantFlags = []string{
+	"-validation.reject-older-than=0", "-querier.max-query-length=0", "-querier.max-query-lookback=0",
+	"-distributor.ingestion-rate-limit-mb=10000", "-distributor.ingestion-burst-size-mb=10000",
+	"-write-path.segment-writer-timeout=2m", "-segment-writer.upload-timeout=1m",
+	"-segment-writer.metadata-update-timeout=1m", "-segment-writer.upload-hedge-after=1m",
+}
+
+func (r *rig) freePort() string {
+	_, port, _ := net.SplitHostPort(addresstest.Free(r.b, loopback))
+	return port
+}
+
+// newPyroscope prepares a process without starting it.
+func (r *rig) newPyroscope(targets string, own ...string) *pyroscope {
+	web, api, gossip := r.freePort(), r.freePort(), r.freePort()
+	dir := r.b.TempDir()
 	args := []string{"-target=" + targets, "-architecture.storage=v2", "-metastore.address=" + r.metastore,
-		"-server.http-listen-port=" + web, "-server.grpc-listen-port=" + api, "-memberlist.bind-port=" + port(),
+		"-server.http-listen-port=" + web, "-server.grpc-listen-port=" + api,
+		"-memberlist.bind-port=" + gossip, "-memberlist.advertise-port=" + gossip,
 		"-query-backend.address=" + net.JoinHostPort(loopback, api), "-compaction-worker.temp-dir=" + dir + "/jobs",
 		"-auth.multitenancy-enabled", "-usage-stats.enabled=false", "-self-profiling.disable-push", "-tracing.enabled=false",
-		"-validation.reject-older-than=0", "-querier.max-query-length=0", "-querier.max-query-lookback=0",
-		"-segment-writer.min-ready-duration=0", "-segment-writer.num-tokens=1", "-segment-writer.segment-duration=50ms",
-		"-distributor.ingestion-rate-limit-mb=10000", "-distributor.ingestion-burst-size-mb=10000",
-		"-write-path.segment-writer-timeout=2m", "-segment-writer.upload-timeout=1m",
-		"-segment-writer.metadata-update-timeout=1m", "-segment-writer.upload-hedge-after=1m", "-log.level=warn"}
+		"-segment-writer.min-ready-duration=0", "-segment-writer.num-tokens=1", "-log.level=warn"}
 	for _, name := range []string{
 		"server.http-listen-address", "server.grpc-listen-address", "memberlist.bind-addr", "memberlist.advertise-addr",
 		"segment-writer.lifecycler.addr", "distributor.ring.instance-addr", "overrides-exporter.ring.instance-addr",
@@ -74,29 +82,38 @@ func (r *rig) startPyroscope(targets string, own ...string) pyroscope {
 	} {
 		args = append(args, "-"+name+"="+loopback)
 	}
-	p := pyroscope{exec.Command(*binary, slices.Concat(r.storage, args, r.flags, own)...), net.JoinHostPort(loopback, web)}
-	log, err := os.Create(filepath.Join(dir, "log"))
-	check(r.b, err)
-	defer log.Close()
-	p.Dir = dir
-	p.Stderr = log
-	check(r.b, p.Start())
+	// Pyroscope keeps its data below the working directory.
+	shell := []string{"-c", `cd "$0" && exec "$@"`, dir, *binary}
+	p := &pyroscope{address: net.JoinHostPort(loopback, web), gossip: net.JoinHostPort(loopback, gossip), dir: dir}
+	p.Process = &subprocess.Process{
+		Name: targets, Path: "/bin/sh", Args: slices.Concat(shell, r.storage, args, r.flags, own),
+		LogPath: filepath.Join(dir, "log"), ReadyURL: "http://" + p.address + "/ready", ReadyPoll: 200 * time.Millisecond,
+	}
 	r.b.Cleanup(func() {
 		p.stop()
-		if text, _ := os.ReadFile(log.Name()); r.b.Failed() {
+		if text, _ := os.ReadFile(p.LogPath); r.b.Failed() {
 			fmt.Printf("the log of %s ends with:\n%s\n", targets, text[max(0, len(text)-2000):])
 		}
 	})
 	return p
 }
 
-func (p pyroscope) stop() {
-	_ = p.Process.Kill()
-	_ = p.Wait()
+func (r *rig) startPyroscope(targets string, own ...string) *pyroscope {
+	p := r.newPyroscope(targets, own...)
+	check(r.b, p.Start())
+	return p
 }
 
+// lowerPriority lets other processes have the CPU first, from the next start on.
+func (p *pyroscope) lowerPriority() {
+	p.Args = slices.Concat([]string{"-n", "10", p.Path}, p.Args)
+	p.Path = "nice"
+}
+
+func (p *pyroscope) stop() { _ = p.Kill() }
+
 // call sends a request of the Connect protocol, encoded as "json" or "proto".
-func (p pyroscope) call(tenant, method, encoding string, body []byte) ([]byte, error) {
+func (p *pyroscope) call(tenant, method, encoding string, body []byte) ([]byte, error) {
 	request, err := http.NewRequest(http.MethodPost, "http://"+p.address+"/"+method, bytes.NewReader(body))
 	if err != nil {
 		return nil, err

@@ -71,15 +71,25 @@ func (r *rig) compare(s scenario, tenants []string) {
 // cost is the wait for a query and the reader's CPU time, in milliseconds.
 type cost struct{ wait, cpu float64 }
 
-func (r *rig) ask(tenant string, q query, from, to time.Time) (found totals, c cost) {
+// tryToAsk returns the reader's response, which may be empty.
+func (r *rig) tryToAsk(tenant string, q query, from, to time.Time) (found totals, err error) {
 	request := fmt.Appendf(nil, `{%s,"start":%d,"end":%d}`, q.fields, from.UnixMilli(), to.UnixMilli())
-	began, cpu := time.Now(), usage.CPUSeconds(r.reader.Process.Pid)
 	response, err := r.reader.call(tenant, "querier.v1.QuerierService/"+q.method, "json", request)
-	c = cost{1000 * time.Since(began).Seconds(), 1000 * (usage.CPUSeconds(r.reader.Process.Pid) - cpu)}
+	if err != nil {
+		return found, err
+	}
+	err = json.Unmarshal(response, &found)
+	return found, err
+}
+
+func (r *rig) ask(tenant string, q query, from, to time.Time) (totals, cost) {
+	began := time.Now()
+	cpu := usage.CPUSeconds(r.reader.PID())
+	found, err := r.tryToAsk(tenant, q, from, to)
+	c := cost{1000 * time.Since(began).Seconds(), 1000 * (usage.CPUSeconds(r.reader.PID()) - cpu)}
 	check(r.b, err)
-	check(r.b, json.Unmarshal(response, &found))
 	if reflect.DeepEqual(found, totals{}) || found.Flamegraph.Total == "0" {
-		r.b.Fatalf("%s %s: %s has no data", q.method, request, tenant)
+		r.b.Fatalf("%v from %s to %s: %s has no data", q, from, to, tenant)
 	}
 	return found, c
 }
@@ -134,3 +144,11 @@ func (r *rig) largestBlocks(s service, tenants []string) (waits []float64) {
 }
 
 func median(sample []float64) float64 { return result.Median(sample).Estimate }
+
+func mean(sample []float64) float64 {
+	sum := 0.0
+	for _, value := range sample {
+		sum += value
+	}
+	return sum / float64(len(sample))
+}

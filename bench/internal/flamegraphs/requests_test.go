@@ -11,11 +11,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
-
-	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/skerrydb/skerry/bench/usage"
 	"github.com/skerrydb/skerry/internal/retry"
@@ -29,19 +26,26 @@ type deployment struct {
 	tenants, services, shards int
 	// growth is the number of instances of each service after the warm-up. Until then it has one.
 	growth int
+	// heavyTenant also has the heavy service, unless it is empty.
+	heavyTenant string
+	// heapStacks, if not 0, is the number of stacks in one of its heap profiles.
+	heapStacks int
 }
 
 // BenchmarkRequests counts the bucket requests of a whole Pyroscope with each metastore, and checks its totals.
 func BenchmarkRequests(b *testing.B) {
 	for _, d := range []deployment{
-		{"tenants", 50, 10, 4, 1}, {"half", 25, 10, 2, 1}, {"services", 1, 100, 12, 1}, {"surge", 1, 6, 2, 100},
+		{name: "tenants", tenants: 50, services: 10, shards: 4, growth: 1},
+		{name: "half", tenants: 25, services: 10, shards: 2, growth: 1},
+		{name: "services", tenants: 1, services: 100, shards: 12, growth: 1},
+		{name: "surge", tenants: 1, services: 6, shards: 2, growth: 100},
 	} {
 		b.Run(d.name, func(b *testing.B) {
 			var figures table
 			for names := range slices.Chunk(strings.Split(*sideNames, ","), *atOnce) {
 				d.compare(b, names, &figures)
 			}
-			figures.print()
+			figures.print(*sideNames)
 		})
 	}
 }
@@ -50,66 +54,43 @@ func BenchmarkRequests(b *testing.B) {
 type installation struct {
 	*side
 	deployment
-	// pool has the profiles that are sent, and pushed counts the acknowledged ones of each tenant.
-	pool   [][]byte
-	pushed []atomic.Int64
+	load
 	// counted is the end of the warm-up, which has the first placement and is not queried.
 	counted time.Time
 	// samples has the measurements of queries by their names.
 	samples map[string][]float64
 }
 
+func (d deployment) newInstallation(s *side) *installation {
+	in := &installation{side: s, deployment: d, samples: map[string][]float64{}}
+	in.prepareLoad()
+	return in
+}
+
 func (d deployment) install(b *testing.B, name string) *installation {
-	in := &installation{side: startSide(b, name), deployment: d, samples: map[string][]float64{}}
-	in.pushed = make([]atomic.Int64, d.tenants)
-	in.loadRecordings(1)
-	random := rand.New(rand.NewPCG(1, 1))
-	for range 500 { // Drawing each profile anew would take much of a small machine.
-		in.pool = append(in.pool, in.recordings[0].draw(random, time.Unix(0, 0)))
-	}
-	in.writer = in.startPyroscope("distributor,segment-writer",
-		"-segment-writer.segment-duration=500ms", fmt.Sprint("-segment-writer.num-tokens=", d.shards))
+	in := d.newInstallation(startSide(b, name))
+	in.writer = in.startPyroscope("distributor,segment-writer", fmt.Sprint("-segment-writer.num-tokens=", d.shards))
 	in.worker = in.startPyroscope("compaction-worker", "-compaction-worker.job-poll-interval=500ms", "-compaction-worker.job-concurrency=4")
-	in.startReader()
+	in.startReader(in.newReader())
 	await(b, "Pyroscope", func() bool { return in.push(firstTenant, []service{tiny}, time.Now(), time.Second) == nil })
 	return in
 }
 
-func (in *installation) startReader() {
-	in.reader = in.startPyroscope("query-frontend,query-backend", "-storage.s3.endpoint="+proxy(in.b, in.s3, func(r *http.Request) {
+func (in *installation) newReader() *pyroscope {
+	return in.newPyroscope("query-frontend,query-backend", "-storage.s3.endpoint="+proxy(in.b, in.s3, func(r *http.Request) {
 		in.reads.count(r)
 		time.Sleep(*latency)
 	}))
+}
+
+func (in *installation) startReader(reader *pyroscope) {
+	in.reader = reader
+	check(in.b, reader.Start())
 	await(in.b, "the query-frontend", func() bool {
 		request := fmt.Appendf(nil, `{"start":%d,"end":%d}`, time.Now().Add(-time.Hour).UnixMilli(), time.Now().UnixMilli())
 		_, err := in.reader.call(firstTenant, "querier.v1.QuerierService/LabelNames", "json", request)
 		return err == nil
 	})
-}
-
-func tenantName(n int) string  { return fmt.Sprint("tenant-", n) }
-func serviceName(n int) string { return fmt.Sprint("service-", n) }
-
-// send starts one more instance of each service, each at its own phase.
-func (in *installation) send(ctx context.Context, senders *sync.WaitGroup, instance int) {
-	for n := range in.tenants * in.services {
-		random, tenant := rand.New(rand.NewPCG(uint64(n), uint64(instance))), n/in.services
-		labels := slices.Concat(label("__name__", profileTypes[0].name), label("service_name", serviceName(n%in.services)),
-			label("pod", fmt.Sprint(instance)))
-		first := time.Now().Add(time.Duration(random.Int64N(int64(pushInterval))))
-		senders.Go(func() {
-			for at := first; retry.Pause(ctx, time.Until(at)); at = at.Add(pushInterval) {
-				const timeField = 9
-				stamp := protowire.AppendVarint(protowire.AppendTag(nil, timeField, protowire.VarintType), uint64(at.UnixNano()))
-				request := field(1, labels, field(2, field(1, in.pool[random.IntN(len(in.pool))], stamp)))
-				if _, err := in.writer.call(tenantName(tenant), "push.v1.PusherService/Push", "proto", request); err != nil {
-					in.b.Errorf("%s: %v", in.side.name, err)
-					return
-				}
-				in.pushed[tenant].Add(1)
-			}
-		})
-	}
 }
 
 // compare gives some sides their load at the same time.
@@ -165,26 +146,22 @@ func (d deployment) compare(b *testing.B, names []string, figures *table) {
 func (in *installation) startMeter() func(*table) {
 	in.counted = time.Now()
 	puts, gets := in.writes.puts.Load(), in.writes.gets.Load()
-	writer, worker := usage.CPUSeconds(in.writer.Process.Pid), usage.CPUSeconds(in.worker.Process.Pid)
+	writer, worker := usage.CPUSeconds(in.writer.PID()), usage.CPUSeconds(in.worker.PID())
 	segmentBytes := in.writes.segmentBytes.Load()
 	return func(t *table) {
 		seconds := time.Since(in.counted).Seconds()
-		used, err := usage.Measure(in.worker.Process.Pid, in.b.TempDir())
+		used, err := usage.Measure(in.worker.PID(), in.b.TempDir())
 		check(in.b, err)
 		t.add("PUTs per second", float64(in.writes.puts.Load()-puts)/seconds)
 		t.add("GETs per second, without queries", float64(in.writes.gets.Load()-gets)/seconds)
 		t.add("KiB of segments per second", float64(in.writes.segmentBytes.Load()-segmentBytes)/1024/seconds)
-		t.add("distributor and segment-writer: % of a CPU", 100*(usage.CPUSeconds(in.writer.Process.Pid)-writer)/seconds)
+		t.add("distributor and segment-writer: % of a CPU", 100*(usage.CPUSeconds(in.writer.PID())-writer)/seconds)
 		t.add("worker: % of a CPU", 100*(used.CPU-worker)/seconds)
 		t.add("worker: peak MiB", used.Peak/(1<<20))
 		t.add("rounds of queries", float64(len(in.samples["flame graph of a tenant, whole history: ms"])))
 		for _, name := range slices.Sorted(maps.Keys(in.samples)) {
 			// The cost rises and falls with each cycle of compaction, so this is the mean.
-			sum, n := 0.0, len(in.samples[name])
-			for _, sample := range in.samples[name] {
-				sum += sample
-			}
-			t.add(name, sum/float64(n))
+			t.add(name, mean(in.samples[name]))
 		}
 	}
 }
@@ -201,8 +178,8 @@ func (in *installation) watchSpreading(ctx context.Context) {
 	fmt.Printf("%s: the tenant was not spread\n", in.side.name)
 }
 
-func wholeTenant() query {
-	return query{"tenant", "SelectMergeStacktraces", fmt.Sprintf(`"profileTypeID":%q,"labelSelector":"{}"`, profileTypes[0].id)}
+func wholeTenant(t profileType) query {
+	return query{"tenant", "SelectMergeStacktraces", fmt.Sprintf(`"profileTypeID":%q,"labelSelector":"{}"`, t.id)}
 }
 
 // query measures the flame graphs of a tenant, and of three of its services.
@@ -211,7 +188,7 @@ func (in *installation) query(round int) {
 	for i := range 4 {
 		whose, q := "service", service{name: serviceName((3*round + i) % in.services)}.flameGraph(profileTypes[0])
 		if i == 0 {
-			whose, q = "tenant", wholeTenant()
+			whose, q = "tenant", wholeTenant(profileTypes[0])
 		}
 		for when, from := range map[string]time.Time{"last five minutes": now.Add(-5 * time.Minute), "whole history": in.counted} {
 			gets := in.reads.gets.Load()
@@ -227,26 +204,27 @@ func (in *installation) query(round int) {
 func (in *installation) finish() {
 	in.writer.stop()
 	in.worker.stop()
+	if failed := in.failedPushes.Load(); failed > 0 {
+		in.b.Errorf("%s: %d pushes failed", in.side.name, failed)
+	}
 	in.checkTotals("its index")
 	if in.cluster != nil {
 		check(in.b, in.cluster.Close())
-		in.startSkerry()
+		in.startSkerry(*skerry, 1)
 		in.command(append([]string{"rebuild", "-min-age=0s"}, in.storage...)...)
-		in.startReader()
+		in.startReader(in.newReader())
 		in.checkTotals("a rebuilt index")
 	}
 }
 
 func (in *installation) checkTotals(index string) {
 	defer in.reader.stop()
-	perProfile, all := int64(profileTypes[0].samples)*in.recordings[0].first.Period, int64(0)
-	for tenant := range in.pushed {
-		pushed := in.pushed[tenant].Load()
-		found, _ := in.ask(tenantName(tenant), wholeTenant(), in.start.Add(-time.Minute), time.Now())
-		if want := fmt.Sprint(pushed * perProfile); found.Flamegraph.Total != want {
-			in.b.Errorf("%s with %s: tenant %d has the total %s, want %s", in.side.name, index, tenant, found.Flamegraph.Total, want)
+	for _, a := range in.accounts {
+		total, err := in.total(a)
+		check(in.b, err)
+		if err := a.verify(total); err != nil {
+			in.b.Errorf("%s with %s: %v", in.side.name, index, err)
 		}
-		all += pushed
 	}
-	fmt.Printf("%s: checked the totals of %d profiles with %s\n", in.side.name, all, index)
+	fmt.Printf("%s: checked the totals of %d profiles with %s\n", in.side.name, in.pushes.Load(), index)
 }

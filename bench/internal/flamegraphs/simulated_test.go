@@ -27,9 +27,10 @@ import (
 const (
 	fleetTenants, fleetServices, fleetSkew = 2000, 20_000, 0.7
 	fleetShards, fleetWriters              = 32, 8
-	pushBytes                              = 45_000
-	flushInterval                          = 500 * time.Millisecond
-	turns                                  = int(pushInterval / flushInterval)
+	// A push has a table of profiles. The rest is its series and symbols.
+	pushBytes, tableBytes = 45_000, 6000
+	flushInterval         = 500 * time.Millisecond
+	turns                 = int(pushInterval / flushInterval)
 )
 
 // BenchmarkSimulatedRequests counts the objects of a deployment that is too large for one machine. The metastores are
@@ -62,7 +63,7 @@ func BenchmarkSimulatedRequests(b *testing.B) {
 			f.checkTotals()
 		}
 	}
-	figures.print()
+	figures.print(*sideNames)
 }
 
 type sender struct{ tenant, service string }
@@ -147,7 +148,7 @@ func segmentOf(shard uint64, senders []sender) *metastorev1.BlockMeta {
 	for _, s := range senders {
 		block.Datasets = append(block.Datasets, &metastorev1.Dataset{
 			Tenant: ref(s.tenant), Name: ref(s.service), MinTime: now, MaxTime: now, Size: pushBytes,
-			TableOfContents: []uint64{0, 1, 2}, Labels: []int32{1, ref("service_name"), ref(s.service)},
+			TableOfContents: []uint64{0, tableBytes, tableBytes}, Labels: []int32{1, ref("service_name"), ref(s.service)},
 		})
 	}
 	return block
