@@ -696,7 +696,7 @@ func (x ControlCompactionRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlCompactionRequest_Action.Descriptor instead.
 func (ControlCompactionRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{114, 0}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{115, 0}
 }
 
 type AddBlockRequest struct {
@@ -9171,8 +9171,10 @@ type SizeBaseline struct {
 	Tenant []byte                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	Limit  uint64                 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
 	// Unix nanoseconds.
-	Since         int64  `protobuf:"varint,3,opt,name=since,proto3" json:"since,omitempty"`
-	Room          uint64 `protobuf:"varint,4,opt,name=room,proto3" json:"room,omitempty"`
+	Since int64  `protobuf:"varint,3,opt,name=since,proto3" json:"since,omitempty"`
+	Room  uint64 `protobuf:"varint,4,opt,name=room,proto3" json:"room,omitempty"`
+	// The settings under which the tenant was counted. Leaders of 0.6.0 do not store them.
+	Counted       *MergeSettings `protobuf:"bytes,5,opt,name=counted,proto3" json:"counted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9235,6 +9237,74 @@ func (x *SizeBaseline) GetRoom() uint64 {
 	return 0
 }
 
+func (x *SizeBaseline) GetCounted() *MergeSettings {
+	if x != nil {
+		return x.Counted
+	}
+	return nil
+}
+
+// MergeSettings are the cluster-wide settings that decide which blocks are merged.
+type MergeSettings struct {
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Merging           bool                   `protobuf:"varint,1,opt,name=merging,proto3" json:"merging,omitempty"`
+	JobBytes          uint64                 `protobuf:"varint,2,opt,name=job_bytes,json=jobBytes,proto3" json:"job_bytes,omitempty"`
+	MergeDatasetBytes uint64                 `protobuf:"varint,3,opt,name=merge_dataset_bytes,json=mergeDatasetBytes,proto3" json:"merge_dataset_bytes,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *MergeSettings) Reset() {
+	*x = MergeSettings{}
+	mi := &file_node_v1_node_proto_msgTypes[109]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MergeSettings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MergeSettings) ProtoMessage() {}
+
+func (x *MergeSettings) ProtoReflect() protoreflect.Message {
+	mi := &file_node_v1_node_proto_msgTypes[109]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MergeSettings.ProtoReflect.Descriptor instead.
+func (*MergeSettings) Descriptor() ([]byte, []int) {
+	return file_node_v1_node_proto_rawDescGZIP(), []int{109}
+}
+
+func (x *MergeSettings) GetMerging() bool {
+	if x != nil {
+		return x.Merging
+	}
+	return false
+}
+
+func (x *MergeSettings) GetJobBytes() uint64 {
+	if x != nil {
+		return x.JobBytes
+	}
+	return 0
+}
+
+func (x *MergeSettings) GetMergeDatasetBytes() uint64 {
+	if x != nil {
+		return x.MergeDatasetBytes
+	}
+	return 0
+}
+
 type UndoRetentionRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
@@ -9250,7 +9320,7 @@ type UndoRetentionRequest struct {
 
 func (x *UndoRetentionRequest) Reset() {
 	*x = UndoRetentionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[109]
+	mi := &file_node_v1_node_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9262,7 +9332,7 @@ func (x *UndoRetentionRequest) String() string {
 func (*UndoRetentionRequest) ProtoMessage() {}
 
 func (x *UndoRetentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[109]
+	mi := &file_node_v1_node_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9275,7 +9345,7 @@ func (x *UndoRetentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoRetentionRequest.ProtoReflect.Descriptor instead.
 func (*UndoRetentionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{109}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *UndoRetentionRequest) GetGroupId() uint64 {
@@ -9319,7 +9389,7 @@ type PurgeRetainedRequest struct {
 
 func (x *PurgeRetainedRequest) Reset() {
 	*x = PurgeRetainedRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[110]
+	mi := &file_node_v1_node_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9331,7 +9401,7 @@ func (x *PurgeRetainedRequest) String() string {
 func (*PurgeRetainedRequest) ProtoMessage() {}
 
 func (x *PurgeRetainedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[110]
+	mi := &file_node_v1_node_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9344,7 +9414,7 @@ func (x *PurgeRetainedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeRetainedRequest.ProtoReflect.Descriptor instead.
 func (*PurgeRetainedRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{110}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *PurgeRetainedRequest) GetGroupId() uint64 {
@@ -9378,7 +9448,7 @@ type UndoRetentionResponse struct {
 
 func (x *UndoRetentionResponse) Reset() {
 	*x = UndoRetentionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[111]
+	mi := &file_node_v1_node_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9390,7 +9460,7 @@ func (x *UndoRetentionResponse) String() string {
 func (*UndoRetentionResponse) ProtoMessage() {}
 
 func (x *UndoRetentionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[111]
+	mi := &file_node_v1_node_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9403,7 +9473,7 @@ func (x *UndoRetentionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoRetentionResponse.ProtoReflect.Descriptor instead.
 func (*UndoRetentionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{111}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *UndoRetentionResponse) GetOutcome() *v13.RetentionUndone {
@@ -9423,7 +9493,7 @@ type ApproveRetentionResponse struct {
 
 func (x *ApproveRetentionResponse) Reset() {
 	*x = ApproveRetentionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[112]
+	mi := &file_node_v1_node_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9435,7 +9505,7 @@ func (x *ApproveRetentionResponse) String() string {
 func (*ApproveRetentionResponse) ProtoMessage() {}
 
 func (x *ApproveRetentionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[112]
+	mi := &file_node_v1_node_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9448,7 +9518,7 @@ func (x *ApproveRetentionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApproveRetentionResponse.ProtoReflect.Descriptor instead.
 func (*ApproveRetentionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{112}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *ApproveRetentionResponse) GetApproved() []*RetentionQuestion {
@@ -9474,7 +9544,7 @@ type RetentionVerdict struct {
 
 func (x *RetentionVerdict) Reset() {
 	*x = RetentionVerdict{}
-	mi := &file_node_v1_node_proto_msgTypes[113]
+	mi := &file_node_v1_node_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9486,7 +9556,7 @@ func (x *RetentionVerdict) String() string {
 func (*RetentionVerdict) ProtoMessage() {}
 
 func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[113]
+	mi := &file_node_v1_node_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9499,7 +9569,7 @@ func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionVerdict.ProtoReflect.Descriptor instead.
 func (*RetentionVerdict) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{113}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *RetentionVerdict) GetPartition() uint64 {
@@ -9556,7 +9626,7 @@ type ControlCompactionRequest struct {
 
 func (x *ControlCompactionRequest) Reset() {
 	*x = ControlCompactionRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[114]
+	mi := &file_node_v1_node_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9568,7 +9638,7 @@ func (x *ControlCompactionRequest) String() string {
 func (*ControlCompactionRequest) ProtoMessage() {}
 
 func (x *ControlCompactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[114]
+	mi := &file_node_v1_node_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9581,7 +9651,7 @@ func (x *ControlCompactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlCompactionRequest.ProtoReflect.Descriptor instead.
 func (*ControlCompactionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{114}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *ControlCompactionRequest) GetGroupId() uint64 {
@@ -9615,7 +9685,7 @@ type ControlCompactionResponse struct {
 
 func (x *ControlCompactionResponse) Reset() {
 	*x = ControlCompactionResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[115]
+	mi := &file_node_v1_node_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9627,7 +9697,7 @@ func (x *ControlCompactionResponse) String() string {
 func (*ControlCompactionResponse) ProtoMessage() {}
 
 func (x *ControlCompactionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[115]
+	mi := &file_node_v1_node_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9640,7 +9710,7 @@ func (x *ControlCompactionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlCompactionResponse.ProtoReflect.Descriptor instead.
 func (*ControlCompactionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{115}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *ControlCompactionResponse) GetChanged() bool {
@@ -9661,7 +9731,7 @@ type AcceptTransfersRequest struct {
 
 func (x *AcceptTransfersRequest) Reset() {
 	*x = AcceptTransfersRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[116]
+	mi := &file_node_v1_node_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9673,7 +9743,7 @@ func (x *AcceptTransfersRequest) String() string {
 func (*AcceptTransfersRequest) ProtoMessage() {}
 
 func (x *AcceptTransfersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[116]
+	mi := &file_node_v1_node_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9686,7 +9756,7 @@ func (x *AcceptTransfersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptTransfersRequest.ProtoReflect.Descriptor instead.
 func (*AcceptTransfersRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{116}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *AcceptTransfersRequest) GetGroupId() uint64 {
@@ -9719,7 +9789,7 @@ type AcceptTransfersResponse struct {
 
 func (x *AcceptTransfersResponse) Reset() {
 	*x = AcceptTransfersResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[117]
+	mi := &file_node_v1_node_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9731,7 +9801,7 @@ func (x *AcceptTransfersResponse) String() string {
 func (*AcceptTransfersResponse) ProtoMessage() {}
 
 func (x *AcceptTransfersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[117]
+	mi := &file_node_v1_node_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9744,7 +9814,7 @@ func (x *AcceptTransfersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptTransfersResponse.ProtoReflect.Descriptor instead.
 func (*AcceptTransfersResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{117}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *AcceptTransfersResponse) GetOutcomes() *v13.AcceptOutcomes {
@@ -9767,7 +9837,7 @@ type TransferStatusRequest struct {
 
 func (x *TransferStatusRequest) Reset() {
 	*x = TransferStatusRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[118]
+	mi := &file_node_v1_node_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9779,7 +9849,7 @@ func (x *TransferStatusRequest) String() string {
 func (*TransferStatusRequest) ProtoMessage() {}
 
 func (x *TransferStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[118]
+	mi := &file_node_v1_node_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9792,7 +9862,7 @@ func (x *TransferStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferStatusRequest.ProtoReflect.Descriptor instead.
 func (*TransferStatusRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{118}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *TransferStatusRequest) GetGroupId() uint64 {
@@ -9836,7 +9906,7 @@ type TransferStatusResponse struct {
 
 func (x *TransferStatusResponse) Reset() {
 	*x = TransferStatusResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[119]
+	mi := &file_node_v1_node_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9848,7 +9918,7 @@ func (x *TransferStatusResponse) String() string {
 func (*TransferStatusResponse) ProtoMessage() {}
 
 func (x *TransferStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[119]
+	mi := &file_node_v1_node_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9861,7 +9931,7 @@ func (x *TransferStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferStatusResponse.ProtoReflect.Descriptor instead.
 func (*TransferStatusResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{119}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *TransferStatusResponse) GetTransfers() uint64 {
@@ -9928,7 +9998,7 @@ type FullOutboxes struct {
 
 func (x *FullOutboxes) Reset() {
 	*x = FullOutboxes{}
-	mi := &file_node_v1_node_proto_msgTypes[120]
+	mi := &file_node_v1_node_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9940,7 +10010,7 @@ func (x *FullOutboxes) String() string {
 func (*FullOutboxes) ProtoMessage() {}
 
 func (x *FullOutboxes) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[120]
+	mi := &file_node_v1_node_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9953,7 +10023,7 @@ func (x *FullOutboxes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FullOutboxes.ProtoReflect.Descriptor instead.
 func (*FullOutboxes) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{120}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *FullOutboxes) GetStreams() []uint32 {
@@ -10000,7 +10070,7 @@ type OutboxInfo struct {
 
 func (x *OutboxInfo) Reset() {
 	*x = OutboxInfo{}
-	mi := &file_node_v1_node_proto_msgTypes[121]
+	mi := &file_node_v1_node_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10012,7 +10082,7 @@ func (x *OutboxInfo) String() string {
 func (*OutboxInfo) ProtoMessage() {}
 
 func (x *OutboxInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[121]
+	mi := &file_node_v1_node_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10025,7 +10095,7 @@ func (x *OutboxInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutboxInfo.ProtoReflect.Descriptor instead.
 func (*OutboxInfo) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{121}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *OutboxInfo) GetStream() uint32 {
@@ -10082,7 +10152,7 @@ type ImportTombstonesRequest struct {
 
 func (x *ImportTombstonesRequest) Reset() {
 	*x = ImportTombstonesRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[122]
+	mi := &file_node_v1_node_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10094,7 +10164,7 @@ func (x *ImportTombstonesRequest) String() string {
 func (*ImportTombstonesRequest) ProtoMessage() {}
 
 func (x *ImportTombstonesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[122]
+	mi := &file_node_v1_node_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10107,7 +10177,7 @@ func (x *ImportTombstonesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTombstonesRequest.ProtoReflect.Descriptor instead.
 func (*ImportTombstonesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{122}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *ImportTombstonesRequest) GetGroupId() uint64 {
@@ -10141,7 +10211,7 @@ type ImportTombstonesResponse struct {
 
 func (x *ImportTombstonesResponse) Reset() {
 	*x = ImportTombstonesResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[123]
+	mi := &file_node_v1_node_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10153,7 +10223,7 @@ func (x *ImportTombstonesResponse) String() string {
 func (*ImportTombstonesResponse) ProtoMessage() {}
 
 func (x *ImportTombstonesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[123]
+	mi := &file_node_v1_node_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10166,7 +10236,7 @@ func (x *ImportTombstonesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTombstonesResponse.ProtoReflect.Descriptor instead.
 func (*ImportTombstonesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{123}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *ImportTombstonesResponse) GetOutcomes() []v13.ImportOutcome {
@@ -10189,7 +10259,7 @@ type RemoveBlocksRequest struct {
 
 func (x *RemoveBlocksRequest) Reset() {
 	*x = RemoveBlocksRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[124]
+	mi := &file_node_v1_node_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10201,7 +10271,7 @@ func (x *RemoveBlocksRequest) String() string {
 func (*RemoveBlocksRequest) ProtoMessage() {}
 
 func (x *RemoveBlocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[124]
+	mi := &file_node_v1_node_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10214,7 +10284,7 @@ func (x *RemoveBlocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBlocksRequest.ProtoReflect.Descriptor instead.
 func (*RemoveBlocksRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{124}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *RemoveBlocksRequest) GetGroupId() uint64 {
@@ -10256,7 +10326,7 @@ type RemoveBlocksResponse struct {
 
 func (x *RemoveBlocksResponse) Reset() {
 	*x = RemoveBlocksResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[125]
+	mi := &file_node_v1_node_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10268,7 +10338,7 @@ func (x *RemoveBlocksResponse) String() string {
 func (*RemoveBlocksResponse) ProtoMessage() {}
 
 func (x *RemoveBlocksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[125]
+	mi := &file_node_v1_node_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10281,7 +10351,7 @@ func (x *RemoveBlocksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBlocksResponse.ProtoReflect.Descriptor instead.
 func (*RemoveBlocksResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{125}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *RemoveBlocksResponse) GetOutcome() *v13.RemovalOutcome {
@@ -10309,13 +10379,19 @@ type DeleteTenantRequest struct {
 	Recorded bool `protobuf:"varint,5,opt,name=recorded,proto3" json:"recorded,omitempty"`
 	// The router reads the response's field recording, so a record that cannot be written is no error.
 	ReadsRecording bool `protobuf:"varint,6,opt,name=reads_recording,json=readsRecording,proto3" json:"reads_recording,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// A leader sets this instead of tenant, to complete a deletion that has begun. Nodes of 0.6.0 refuse the request.
+	UnfinishedTenant string `protobuf:"bytes,7,opt,name=unfinished_tenant,json=unfinishedTenant,proto3" json:"unfinished_tenant,omitempty"`
+	// With unfinished_tenant: only report what is left.
+	DryRun bool `protobuf:"varint,8,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// If set, nothing is deleted. The node writes the records that the group's deletions lack.
+	WriteRecords  bool `protobuf:"varint,9,opt,name=write_records,json=writeRecords,proto3" json:"write_records,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DeleteTenantRequest) Reset() {
 	*x = DeleteTenantRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[126]
+	mi := &file_node_v1_node_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10327,7 +10403,7 @@ func (x *DeleteTenantRequest) String() string {
 func (*DeleteTenantRequest) ProtoMessage() {}
 
 func (x *DeleteTenantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[126]
+	mi := &file_node_v1_node_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10340,7 +10416,7 @@ func (x *DeleteTenantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenantRequest.ProtoReflect.Descriptor instead.
 func (*DeleteTenantRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{126}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *DeleteTenantRequest) GetGroupId() uint64 {
@@ -10385,19 +10461,44 @@ func (x *DeleteTenantRequest) GetReadsRecording() bool {
 	return false
 }
 
+func (x *DeleteTenantRequest) GetUnfinishedTenant() string {
+	if x != nil {
+		return x.UnfinishedTenant
+	}
+	return ""
+}
+
+func (x *DeleteTenantRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+func (x *DeleteTenantRequest) GetWriteRecords() bool {
+	if x != nil {
+		return x.WriteRecords
+	}
+	return false
+}
+
 type DeleteTenantResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The blocks that were removed from the index. Datasets in segments are only hidden, and are not counted.
-	Blocks        uint64     `protobuf:"varint,1,opt,name=blocks,proto3" json:"blocks,omitempty"`
-	ObjectBytes   uint64     `protobuf:"varint,2,opt,name=object_bytes,json=objectBytes,proto3" json:"object_bytes,omitempty"`
-	Recording     *Recording `protobuf:"bytes,3,opt,name=recording,proto3" json:"recording,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Blocks      uint64     `protobuf:"varint,1,opt,name=blocks,proto3" json:"blocks,omitempty"`
+	ObjectBytes uint64     `protobuf:"varint,2,opt,name=object_bytes,json=objectBytes,proto3" json:"object_bytes,omitempty"`
+	Recording   *Recording `protobuf:"bytes,3,opt,name=recording,proto3" json:"recording,omitempty"`
+	// A dry run sets blocks to the number that is left. It also says whether the group knows the deletion, and whether
+	// those blocks have later data or could be compacted with some.
+	Known           bool `protobuf:"varint,4,opt,name=known,proto3" json:"known,omitempty"`
+	BesideLaterData bool `protobuf:"varint,5,opt,name=beside_later_data,json=besideLaterData,proto3" json:"beside_later_data,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *DeleteTenantResponse) Reset() {
 	*x = DeleteTenantResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[127]
+	mi := &file_node_v1_node_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10409,7 +10510,7 @@ func (x *DeleteTenantResponse) String() string {
 func (*DeleteTenantResponse) ProtoMessage() {}
 
 func (x *DeleteTenantResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[127]
+	mi := &file_node_v1_node_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10422,7 +10523,7 @@ func (x *DeleteTenantResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenantResponse.ProtoReflect.Descriptor instead.
 func (*DeleteTenantResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{127}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *DeleteTenantResponse) GetBlocks() uint64 {
@@ -10446,6 +10547,20 @@ func (x *DeleteTenantResponse) GetRecording() *Recording {
 	return nil
 }
 
+func (x *DeleteTenantResponse) GetKnown() bool {
+	if x != nil {
+		return x.Known
+	}
+	return false
+}
+
+func (x *DeleteTenantResponse) GetBesideLaterData() bool {
+	if x != nil {
+		return x.BesideLaterData
+	}
+	return false
+}
+
 type GetDLQStatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -10454,7 +10569,7 @@ type GetDLQStatusRequest struct {
 
 func (x *GetDLQStatusRequest) Reset() {
 	*x = GetDLQStatusRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[128]
+	mi := &file_node_v1_node_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10466,7 +10581,7 @@ func (x *GetDLQStatusRequest) String() string {
 func (*GetDLQStatusRequest) ProtoMessage() {}
 
 func (x *GetDLQStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[128]
+	mi := &file_node_v1_node_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10479,7 +10594,7 @@ func (x *GetDLQStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetDLQStatusRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{128}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{129}
 }
 
 type GetDLQStatusResponse struct {
@@ -10516,7 +10631,7 @@ type GetDLQStatusResponse struct {
 
 func (x *GetDLQStatusResponse) Reset() {
 	*x = GetDLQStatusResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[129]
+	mi := &file_node_v1_node_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10528,7 +10643,7 @@ func (x *GetDLQStatusResponse) String() string {
 func (*GetDLQStatusResponse) ProtoMessage() {}
 
 func (x *GetDLQStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[129]
+	mi := &file_node_v1_node_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10541,7 +10656,7 @@ func (x *GetDLQStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetDLQStatusResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{129}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *GetDLQStatusResponse) GetObjects() string {
@@ -10668,7 +10783,7 @@ type DLQSweep struct {
 
 func (x *DLQSweep) Reset() {
 	*x = DLQSweep{}
-	mi := &file_node_v1_node_proto_msgTypes[130]
+	mi := &file_node_v1_node_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10680,7 +10795,7 @@ func (x *DLQSweep) String() string {
 func (*DLQSweep) ProtoMessage() {}
 
 func (x *DLQSweep) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[130]
+	mi := &file_node_v1_node_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10693,7 +10808,7 @@ func (x *DLQSweep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQSweep.ProtoReflect.Descriptor instead.
 func (*DLQSweep) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{130}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *DLQSweep) GetGroupId() uint64 {
@@ -10787,7 +10902,7 @@ type DLQFailure struct {
 
 func (x *DLQFailure) Reset() {
 	*x = DLQFailure{}
-	mi := &file_node_v1_node_proto_msgTypes[131]
+	mi := &file_node_v1_node_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10799,7 +10914,7 @@ func (x *DLQFailure) String() string {
 func (*DLQFailure) ProtoMessage() {}
 
 func (x *DLQFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[131]
+	mi := &file_node_v1_node_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10812,7 +10927,7 @@ func (x *DLQFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQFailure.ProtoReflect.Descriptor instead.
 func (*DLQFailure) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{131}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *DLQFailure) GetKey() string {
@@ -10855,7 +10970,7 @@ type DLQEntry struct {
 
 func (x *DLQEntry) Reset() {
 	*x = DLQEntry{}
-	mi := &file_node_v1_node_proto_msgTypes[132]
+	mi := &file_node_v1_node_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10867,7 +10982,7 @@ func (x *DLQEntry) String() string {
 func (*DLQEntry) ProtoMessage() {}
 
 func (x *DLQEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[132]
+	mi := &file_node_v1_node_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10880,7 +10995,7 @@ func (x *DLQEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQEntry.ProtoReflect.Descriptor instead.
 func (*DLQEntry) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{132}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *DLQEntry) GetKey() string {
@@ -10918,7 +11033,7 @@ type ListDLQRequest struct {
 
 func (x *ListDLQRequest) Reset() {
 	*x = ListDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[133]
+	mi := &file_node_v1_node_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10930,7 +11045,7 @@ func (x *ListDLQRequest) String() string {
 func (*ListDLQRequest) ProtoMessage() {}
 
 func (x *ListDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[133]
+	mi := &file_node_v1_node_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10943,7 +11058,7 @@ func (x *ListDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDLQRequest.ProtoReflect.Descriptor instead.
 func (*ListDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{133}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *ListDLQRequest) GetRejected() bool {
@@ -10981,7 +11096,7 @@ type ListDLQResponse struct {
 
 func (x *ListDLQResponse) Reset() {
 	*x = ListDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[134]
+	mi := &file_node_v1_node_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10993,7 +11108,7 @@ func (x *ListDLQResponse) String() string {
 func (*ListDLQResponse) ProtoMessage() {}
 
 func (x *ListDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[134]
+	mi := &file_node_v1_node_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11006,7 +11121,7 @@ func (x *ListDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDLQResponse.ProtoReflect.Descriptor instead.
 func (*ListDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{134}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *ListDLQResponse) GetEntries() []*DLQEntry {
@@ -11039,7 +11154,7 @@ type GetDLQEntryRequest struct {
 
 func (x *GetDLQEntryRequest) Reset() {
 	*x = GetDLQEntryRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[135]
+	mi := &file_node_v1_node_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11051,7 +11166,7 @@ func (x *GetDLQEntryRequest) String() string {
 func (*GetDLQEntryRequest) ProtoMessage() {}
 
 func (x *GetDLQEntryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[135]
+	mi := &file_node_v1_node_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11064,7 +11179,7 @@ func (x *GetDLQEntryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQEntryRequest.ProtoReflect.Descriptor instead.
 func (*GetDLQEntryRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{135}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *GetDLQEntryRequest) GetKey() string {
@@ -11092,7 +11207,7 @@ type GetDLQEntryResponse struct {
 
 func (x *GetDLQEntryResponse) Reset() {
 	*x = GetDLQEntryResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[136]
+	mi := &file_node_v1_node_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11104,7 +11219,7 @@ func (x *GetDLQEntryResponse) String() string {
 func (*GetDLQEntryResponse) ProtoMessage() {}
 
 func (x *GetDLQEntryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[136]
+	mi := &file_node_v1_node_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11117,7 +11232,7 @@ func (x *GetDLQEntryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDLQEntryResponse.ProtoReflect.Descriptor instead.
 func (*GetDLQEntryResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{136}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *GetDLQEntryResponse) GetEntry() *DLQEntry {
@@ -11175,7 +11290,7 @@ type RetryDLQRequest struct {
 
 func (x *RetryDLQRequest) Reset() {
 	*x = RetryDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[137]
+	mi := &file_node_v1_node_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11187,7 +11302,7 @@ func (x *RetryDLQRequest) String() string {
 func (*RetryDLQRequest) ProtoMessage() {}
 
 func (x *RetryDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[137]
+	mi := &file_node_v1_node_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11200,7 +11315,7 @@ func (x *RetryDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryDLQRequest.ProtoReflect.Descriptor instead.
 func (*RetryDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{137}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *RetryDLQRequest) GetKeys() []string {
@@ -11244,7 +11359,7 @@ type RetryDLQResponse struct {
 
 func (x *RetryDLQResponse) Reset() {
 	*x = RetryDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[138]
+	mi := &file_node_v1_node_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11256,7 +11371,7 @@ func (x *RetryDLQResponse) String() string {
 func (*RetryDLQResponse) ProtoMessage() {}
 
 func (x *RetryDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[138]
+	mi := &file_node_v1_node_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11269,7 +11384,7 @@ func (x *RetryDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryDLQResponse.ProtoReflect.Descriptor instead.
 func (*RetryDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{138}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *RetryDLQResponse) GetMoved() uint64 {
@@ -11306,7 +11421,7 @@ type PurgeDLQRequest struct {
 
 func (x *PurgeDLQRequest) Reset() {
 	*x = PurgeDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[139]
+	mi := &file_node_v1_node_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11318,7 +11433,7 @@ func (x *PurgeDLQRequest) String() string {
 func (*PurgeDLQRequest) ProtoMessage() {}
 
 func (x *PurgeDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[139]
+	mi := &file_node_v1_node_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11331,7 +11446,7 @@ func (x *PurgeDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDLQRequest.ProtoReflect.Descriptor instead.
 func (*PurgeDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{139}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *PurgeDLQRequest) GetKeys() []string {
@@ -11376,7 +11491,7 @@ type PurgeDLQResponse struct {
 
 func (x *PurgeDLQResponse) Reset() {
 	*x = PurgeDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[140]
+	mi := &file_node_v1_node_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11388,7 +11503,7 @@ func (x *PurgeDLQResponse) String() string {
 func (*PurgeDLQResponse) ProtoMessage() {}
 
 func (x *PurgeDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[140]
+	mi := &file_node_v1_node_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11401,7 +11516,7 @@ func (x *PurgeDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDLQResponse.ProtoReflect.Descriptor instead.
 func (*PurgeDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{140}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *PurgeDLQResponse) GetDeleted() uint64 {
@@ -11443,7 +11558,7 @@ type DLQFault struct {
 
 func (x *DLQFault) Reset() {
 	*x = DLQFault{}
-	mi := &file_node_v1_node_proto_msgTypes[141]
+	mi := &file_node_v1_node_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11455,7 +11570,7 @@ func (x *DLQFault) String() string {
 func (*DLQFault) ProtoMessage() {}
 
 func (x *DLQFault) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[141]
+	mi := &file_node_v1_node_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11468,7 +11583,7 @@ func (x *DLQFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DLQFault.ProtoReflect.Descriptor instead.
 func (*DLQFault) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{141}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *DLQFault) GetKey() string {
@@ -11493,7 +11608,7 @@ type SweepDLQRequest struct {
 
 func (x *SweepDLQRequest) Reset() {
 	*x = SweepDLQRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[142]
+	mi := &file_node_v1_node_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11505,7 +11620,7 @@ func (x *SweepDLQRequest) String() string {
 func (*SweepDLQRequest) ProtoMessage() {}
 
 func (x *SweepDLQRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[142]
+	mi := &file_node_v1_node_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11518,7 +11633,7 @@ func (x *SweepDLQRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SweepDLQRequest.ProtoReflect.Descriptor instead.
 func (*SweepDLQRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{142}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{143}
 }
 
 type SweepDLQResponse struct {
@@ -11531,7 +11646,7 @@ type SweepDLQResponse struct {
 
 func (x *SweepDLQResponse) Reset() {
 	*x = SweepDLQResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[143]
+	mi := &file_node_v1_node_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11543,7 +11658,7 @@ func (x *SweepDLQResponse) String() string {
 func (*SweepDLQResponse) ProtoMessage() {}
 
 func (x *SweepDLQResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[143]
+	mi := &file_node_v1_node_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11556,7 +11671,7 @@ func (x *SweepDLQResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SweepDLQResponse.ProtoReflect.Descriptor instead.
 func (*SweepDLQResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{143}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *SweepDLQResponse) GetGroups() uint32 {
@@ -11578,7 +11693,7 @@ type PlacementSamplesRequest struct {
 
 func (x *PlacementSamplesRequest) Reset() {
 	*x = PlacementSamplesRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[144]
+	mi := &file_node_v1_node_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11590,7 +11705,7 @@ func (x *PlacementSamplesRequest) String() string {
 func (*PlacementSamplesRequest) ProtoMessage() {}
 
 func (x *PlacementSamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[144]
+	mi := &file_node_v1_node_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11603,7 +11718,7 @@ func (x *PlacementSamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementSamplesRequest.ProtoReflect.Descriptor instead.
 func (*PlacementSamplesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{144}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *PlacementSamplesRequest) GetAfter() uint64 {
@@ -11637,7 +11752,7 @@ type PlacementSamplesResponse struct {
 
 func (x *PlacementSamplesResponse) Reset() {
 	*x = PlacementSamplesResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[145]
+	mi := &file_node_v1_node_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11649,7 +11764,7 @@ func (x *PlacementSamplesResponse) String() string {
 func (*PlacementSamplesResponse) ProtoMessage() {}
 
 func (x *PlacementSamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[145]
+	mi := &file_node_v1_node_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11662,7 +11777,7 @@ func (x *PlacementSamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementSamplesResponse.ProtoReflect.Descriptor instead.
 func (*PlacementSamplesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{145}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *PlacementSamplesResponse) GetProcessId() string {
@@ -11717,7 +11832,7 @@ type PlacementCounter struct {
 
 func (x *PlacementCounter) Reset() {
 	*x = PlacementCounter{}
-	mi := &file_node_v1_node_proto_msgTypes[146]
+	mi := &file_node_v1_node_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11729,7 +11844,7 @@ func (x *PlacementCounter) String() string {
 func (*PlacementCounter) ProtoMessage() {}
 
 func (x *PlacementCounter) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[146]
+	mi := &file_node_v1_node_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11742,7 +11857,7 @@ func (x *PlacementCounter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementCounter.ProtoReflect.Descriptor instead.
 func (*PlacementCounter) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{146}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *PlacementCounter) GetNumber() uint64 {
@@ -11802,7 +11917,7 @@ type DescribePlacementRequest struct {
 
 func (x *DescribePlacementRequest) Reset() {
 	*x = DescribePlacementRequest{}
-	mi := &file_node_v1_node_proto_msgTypes[147]
+	mi := &file_node_v1_node_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11814,7 +11929,7 @@ func (x *DescribePlacementRequest) String() string {
 func (*DescribePlacementRequest) ProtoMessage() {}
 
 func (x *DescribePlacementRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[147]
+	mi := &file_node_v1_node_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11827,7 +11942,7 @@ func (x *DescribePlacementRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribePlacementRequest.ProtoReflect.Descriptor instead.
 func (*DescribePlacementRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{147}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *DescribePlacementRequest) GetTenant() string {
@@ -11884,7 +11999,7 @@ type DescribePlacementResponse struct {
 
 func (x *DescribePlacementResponse) Reset() {
 	*x = DescribePlacementResponse{}
-	mi := &file_node_v1_node_proto_msgTypes[148]
+	mi := &file_node_v1_node_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11896,7 +12011,7 @@ func (x *DescribePlacementResponse) String() string {
 func (*DescribePlacementResponse) ProtoMessage() {}
 
 func (x *DescribePlacementResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[148]
+	mi := &file_node_v1_node_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11909,7 +12024,7 @@ func (x *DescribePlacementResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribePlacementResponse.ProtoReflect.Descriptor instead.
 func (*DescribePlacementResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{148}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *DescribePlacementResponse) GetNodeId() string {
@@ -12008,7 +12123,7 @@ type PlacedDataset struct {
 
 func (x *PlacedDataset) Reset() {
 	*x = PlacedDataset{}
-	mi := &file_node_v1_node_proto_msgTypes[149]
+	mi := &file_node_v1_node_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12020,7 +12135,7 @@ func (x *PlacedDataset) String() string {
 func (*PlacedDataset) ProtoMessage() {}
 
 func (x *PlacedDataset) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[149]
+	mi := &file_node_v1_node_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12033,7 +12148,7 @@ func (x *PlacedDataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacedDataset.ProtoReflect.Descriptor instead.
 func (*PlacedDataset) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{149}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *PlacedDataset) GetTenant() string {
@@ -12097,7 +12212,7 @@ type PlacedShard struct {
 
 func (x *PlacedShard) Reset() {
 	*x = PlacedShard{}
-	mi := &file_node_v1_node_proto_msgTypes[150]
+	mi := &file_node_v1_node_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12109,7 +12224,7 @@ func (x *PlacedShard) String() string {
 func (*PlacedShard) ProtoMessage() {}
 
 func (x *PlacedShard) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[150]
+	mi := &file_node_v1_node_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12122,7 +12237,7 @@ func (x *PlacedShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacedShard.ProtoReflect.Descriptor instead.
 func (*PlacedShard) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{150}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *PlacedShard) GetId() uint32 {
@@ -12162,7 +12277,7 @@ type MergeScan struct {
 
 func (x *MergeScan) Reset() {
 	*x = MergeScan{}
-	mi := &file_node_v1_node_proto_msgTypes[151]
+	mi := &file_node_v1_node_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12174,7 +12289,7 @@ func (x *MergeScan) String() string {
 func (*MergeScan) ProtoMessage() {}
 
 func (x *MergeScan) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_node_proto_msgTypes[151]
+	mi := &file_node_v1_node_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12187,7 +12302,7 @@ func (x *MergeScan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeScan.ProtoReflect.Descriptor instead.
 func (*MergeScan) Descriptor() ([]byte, []int) {
-	return file_node_v1_node_proto_rawDescGZIP(), []int{151}
+	return file_node_v1_node_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *MergeScan) GetBasis() uint64 {
@@ -12985,12 +13100,17 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\aplan_id\x18\x05 \x01(\tR\x06planId\x12;\n" +
 	"\tbaselines\x18\x06 \x01(\v2\x1d.skerry.node.v1.SizeBaselinesR\tbaselines\"G\n" +
 	"\rSizeBaselines\x126\n" +
-	"\atenants\x18\x01 \x03(\v2\x1c.skerry.node.v1.SizeBaselineR\atenants\"f\n" +
+	"\atenants\x18\x01 \x03(\v2\x1c.skerry.node.v1.SizeBaselineR\atenants\"\x9f\x01\n" +
 	"\fSizeBaseline\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x04R\x05limit\x12\x14\n" +
 	"\x05since\x18\x03 \x01(\x03R\x05since\x12\x12\n" +
-	"\x04room\x18\x04 \x01(\x04R\x04room\"x\n" +
+	"\x04room\x18\x04 \x01(\x04R\x04room\x127\n" +
+	"\acounted\x18\x05 \x01(\v2\x1d.skerry.node.v1.MergeSettingsR\acounted\"v\n" +
+	"\rMergeSettings\x12\x18\n" +
+	"\amerging\x18\x01 \x01(\bR\amerging\x12\x1b\n" +
+	"\tjob_bytes\x18\x02 \x01(\x04R\bjobBytes\x12.\n" +
+	"\x13merge_dataset_bytes\x18\x03 \x01(\x04R\x11mergeDatasetBytes\"x\n" +
 	"\x14UndoRetentionRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12\x14\n" +
 	"\x05since\x18\x02 \x01(\x03R\x05since\x12\x17\n" +
@@ -13074,18 +13194,23 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\aoutcome\x18\x01 \x01(\v2!.skerry.raftlog.v1.RemovalOutcomeR\aoutcome\x12\x1e\n" +
 	"\n" +
 	"unrecorded\x18\x02 \x01(\tR\n" +
-	"unrecorded\"\xd8\x01\n" +
+	"unrecorded\"\xc3\x02\n" +
 	"\x13DeleteTenantRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x123\n" +
 	"\x06ranges\x18\x02 \x03(\v2\x1b.skerry.cluster.v1.RangeRefR\x06ranges\x12\x16\n" +
 	"\x06tenant\x18\x03 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05until\x18\x04 \x01(\x04R\x05until\x12\x1a\n" +
 	"\brecorded\x18\x05 \x01(\bR\brecorded\x12'\n" +
-	"\x0freads_recording\x18\x06 \x01(\bR\x0ereadsRecording\"\x8a\x01\n" +
+	"\x0freads_recording\x18\x06 \x01(\bR\x0ereadsRecording\x12+\n" +
+	"\x11unfinished_tenant\x18\a \x01(\tR\x10unfinishedTenant\x12\x17\n" +
+	"\adry_run\x18\b \x01(\bR\x06dryRun\x12#\n" +
+	"\rwrite_records\x18\t \x01(\bR\fwriteRecords\"\xcc\x01\n" +
 	"\x14DeleteTenantResponse\x12\x16\n" +
 	"\x06blocks\x18\x01 \x01(\x04R\x06blocks\x12!\n" +
 	"\fobject_bytes\x18\x02 \x01(\x04R\vobjectBytes\x127\n" +
-	"\trecording\x18\x03 \x01(\v2\x19.skerry.node.v1.RecordingR\trecording\"\x15\n" +
+	"\trecording\x18\x03 \x01(\v2\x19.skerry.node.v1.RecordingR\trecording\x12\x14\n" +
+	"\x05known\x18\x04 \x01(\bR\x05known\x12*\n" +
+	"\x11beside_later_data\x18\x05 \x01(\bR\x0fbesideLaterData\"\x15\n" +
 	"\x13GetDLQStatusRequest\"\xf3\x03\n" +
 	"\x14GetDLQStatusResponse\x12\x18\n" +
 	"\aobjects\x18\x01 \x01(\tR\aobjects\x12\x1a\n" +
@@ -13315,7 +13440,7 @@ func file_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 160)
+var file_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 161)
 var file_node_v1_node_proto_goTypes = []any{
 	(ReplicaState)(0),                          // 0: skerry.node.v1.ReplicaState
 	(RemovalCause)(0),                          // 1: skerry.node.v1.RemovalCause
@@ -13438,135 +13563,136 @@ var file_node_v1_node_proto_goTypes = []any{
 	(*ApproveRetentionRequest)(nil),            // 118: skerry.node.v1.ApproveRetentionRequest
 	(*SizeBaselines)(nil),                      // 119: skerry.node.v1.SizeBaselines
 	(*SizeBaseline)(nil),                       // 120: skerry.node.v1.SizeBaseline
-	(*UndoRetentionRequest)(nil),               // 121: skerry.node.v1.UndoRetentionRequest
-	(*PurgeRetainedRequest)(nil),               // 122: skerry.node.v1.PurgeRetainedRequest
-	(*UndoRetentionResponse)(nil),              // 123: skerry.node.v1.UndoRetentionResponse
-	(*ApproveRetentionResponse)(nil),           // 124: skerry.node.v1.ApproveRetentionResponse
-	(*RetentionVerdict)(nil),                   // 125: skerry.node.v1.RetentionVerdict
-	(*ControlCompactionRequest)(nil),           // 126: skerry.node.v1.ControlCompactionRequest
-	(*ControlCompactionResponse)(nil),          // 127: skerry.node.v1.ControlCompactionResponse
-	(*AcceptTransfersRequest)(nil),             // 128: skerry.node.v1.AcceptTransfersRequest
-	(*AcceptTransfersResponse)(nil),            // 129: skerry.node.v1.AcceptTransfersResponse
-	(*TransferStatusRequest)(nil),              // 130: skerry.node.v1.TransferStatusRequest
-	(*TransferStatusResponse)(nil),             // 131: skerry.node.v1.TransferStatusResponse
-	(*FullOutboxes)(nil),                       // 132: skerry.node.v1.FullOutboxes
-	(*OutboxInfo)(nil),                         // 133: skerry.node.v1.OutboxInfo
-	(*ImportTombstonesRequest)(nil),            // 134: skerry.node.v1.ImportTombstonesRequest
-	(*ImportTombstonesResponse)(nil),           // 135: skerry.node.v1.ImportTombstonesResponse
-	(*RemoveBlocksRequest)(nil),                // 136: skerry.node.v1.RemoveBlocksRequest
-	(*RemoveBlocksResponse)(nil),               // 137: skerry.node.v1.RemoveBlocksResponse
-	(*DeleteTenantRequest)(nil),                // 138: skerry.node.v1.DeleteTenantRequest
-	(*DeleteTenantResponse)(nil),               // 139: skerry.node.v1.DeleteTenantResponse
-	(*GetDLQStatusRequest)(nil),                // 140: skerry.node.v1.GetDLQStatusRequest
-	(*GetDLQStatusResponse)(nil),               // 141: skerry.node.v1.GetDLQStatusResponse
-	(*DLQSweep)(nil),                           // 142: skerry.node.v1.DLQSweep
-	(*DLQFailure)(nil),                         // 143: skerry.node.v1.DLQFailure
-	(*DLQEntry)(nil),                           // 144: skerry.node.v1.DLQEntry
-	(*ListDLQRequest)(nil),                     // 145: skerry.node.v1.ListDLQRequest
-	(*ListDLQResponse)(nil),                    // 146: skerry.node.v1.ListDLQResponse
-	(*GetDLQEntryRequest)(nil),                 // 147: skerry.node.v1.GetDLQEntryRequest
-	(*GetDLQEntryResponse)(nil),                // 148: skerry.node.v1.GetDLQEntryResponse
-	(*RetryDLQRequest)(nil),                    // 149: skerry.node.v1.RetryDLQRequest
-	(*RetryDLQResponse)(nil),                   // 150: skerry.node.v1.RetryDLQResponse
-	(*PurgeDLQRequest)(nil),                    // 151: skerry.node.v1.PurgeDLQRequest
-	(*PurgeDLQResponse)(nil),                   // 152: skerry.node.v1.PurgeDLQResponse
-	(*DLQFault)(nil),                           // 153: skerry.node.v1.DLQFault
-	(*SweepDLQRequest)(nil),                    // 154: skerry.node.v1.SweepDLQRequest
-	(*SweepDLQResponse)(nil),                   // 155: skerry.node.v1.SweepDLQResponse
-	(*PlacementSamplesRequest)(nil),            // 156: skerry.node.v1.PlacementSamplesRequest
-	(*PlacementSamplesResponse)(nil),           // 157: skerry.node.v1.PlacementSamplesResponse
-	(*PlacementCounter)(nil),                   // 158: skerry.node.v1.PlacementCounter
-	(*DescribePlacementRequest)(nil),           // 159: skerry.node.v1.DescribePlacementRequest
-	(*DescribePlacementResponse)(nil),          // 160: skerry.node.v1.DescribePlacementResponse
-	(*PlacedDataset)(nil),                      // 161: skerry.node.v1.PlacedDataset
-	(*PlacedShard)(nil),                        // 162: skerry.node.v1.PlacedShard
-	(*MergeScan)(nil),                          // 163: skerry.node.v1.MergeScan
-	nil,                                        // 164: skerry.node.v1.GroupReplica.SilentFollowersEntry
-	nil,                                        // 165: skerry.node.v1.Membership.VotersEntry
-	nil,                                        // 166: skerry.node.v1.Membership.LearnersEntry
-	nil,                                        // 167: skerry.node.v1.HeartbeatResponse.SilentEntry
-	nil,                                        // 168: skerry.node.v1.NodeReport.UnappliedDeletionsEntry
-	nil,                                        // 169: skerry.node.v1.NodeReport.RetransmittedEntry
-	nil,                                        // 170: skerry.node.v1.RetentionReport.OverLimitEntry
-	nil,                                        // 171: skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
-	(*v1.RangeRef)(nil),                        // 172: skerry.cluster.v1.RangeRef
-	(*v11.Labels)(nil),                         // 173: types.v1.Labels
-	(*v12.TenantStats)(nil),                    // 174: metastore.v1.TenantStats
-	(*v1.RangeMap)(nil),                        // 175: skerry.cluster.v1.RangeMap
-	(*v1.Range)(nil),                           // 176: skerry.cluster.v1.Range
-	(*v13.Move)(nil),                           // 177: skerry.raftlog.v1.Move
-	(*v1.Node)(nil),                            // 178: skerry.cluster.v1.Node
-	(*CrashingWorker)(nil),                     // 179: skerry.node.v1.CrashingWorker
-	(*v1.Markers)(nil),                         // 180: skerry.cluster.v1.Markers
-	(*v1.Operation)(nil),                       // 181: skerry.cluster.v1.Operation
-	(*RebalanceStatus)(nil),                    // 182: skerry.node.v1.RebalanceStatus
-	(*v13.SetNodeState)(nil),                   // 183: skerry.raftlog.v1.SetNodeState
-	(*v13.ChangeSettings)(nil),                 // 184: skerry.raftlog.v1.ChangeSettings
-	(*v13.ActivateFormat)(nil),                 // 185: skerry.raftlog.v1.ActivateFormat
-	(*v13.TakeOver)(nil),                       // 186: skerry.raftlog.v1.TakeOver
-	(*RebalanceAction)(nil),                    // 187: skerry.node.v1.RebalanceAction
-	(*v1.BackupRecord)(nil),                    // 188: skerry.cluster.v1.BackupRecord
-	(*v1.Restoration)(nil),                     // 189: skerry.cluster.v1.Restoration
-	(*v13.DeletedService)(nil),                 // 190: skerry.raftlog.v1.DeletedService
-	(*v1.RebalanceGoal)(nil),                   // 191: skerry.cluster.v1.RebalanceGoal
-	(*v13.MoveStep)(nil),                       // 192: skerry.raftlog.v1.MoveStep
-	(*v13.MoveOutcome)(nil),                    // 193: skerry.raftlog.v1.MoveOutcome
-	(*v1.MoveProgress)(nil),                    // 194: skerry.cluster.v1.MoveProgress
-	(*v13.MovedSpan)(nil),                      // 195: skerry.raftlog.v1.MovedSpan
-	(*v13.ReplaceRanges)(nil),                  // 196: skerry.raftlog.v1.ReplaceRanges
-	(*v12.PollCompactionJobsRequest)(nil),      // 197: metastore.v1.PollCompactionJobsRequest
-	(*WorkerEvent)(nil),                        // 198: skerry.node.v1.WorkerEvent
-	(*LostJobs)(nil),                           // 199: skerry.node.v1.LostJobs
-	(*v12.PollCompactionJobsResponse)(nil),     // 200: metastore.v1.PollCompactionJobsResponse
-	(*CrashHistory)(nil),                       // 201: skerry.node.v1.CrashHistory
-	(*v12.ListCompactionJobsRequest)(nil),      // 202: metastore.v1.ListCompactionJobsRequest
-	(*v12.CompactionJob)(nil),                  // 203: metastore.v1.CompactionJob
-	(*v12.Tombstones)(nil),                     // 204: metastore.v1.Tombstones
-	(*v13.RetentionApproval)(nil),              // 205: skerry.raftlog.v1.RetentionApproval
-	(*v13.RetentionUndone)(nil),                // 206: skerry.raftlog.v1.RetentionUndone
-	(*v13.AcceptTransfers)(nil),                // 207: skerry.raftlog.v1.AcceptTransfers
-	(*v13.AcceptOutcomes)(nil),                 // 208: skerry.raftlog.v1.AcceptOutcomes
-	(v13.ImportOutcome)(0),                     // 209: skerry.raftlog.v1.ImportOutcome
-	(*v13.RemoveBlocks)(nil),                   // 210: skerry.raftlog.v1.RemoveBlocks
-	(*v13.RemovalOutcome)(nil),                 // 211: skerry.raftlog.v1.RemovalOutcome
-	(*Recording)(nil),                          // 212: skerry.node.v1.Recording
-	(*adaptiveplacement.DatasetPlacement)(nil), // 213: adaptive_placement.DatasetPlacement
-	(*DeleteServiceRequest)(nil),               // 214: skerry.node.v1.DeleteServiceRequest
-	(*ListServiceDeletionsRequest)(nil),        // 215: skerry.node.v1.ListServiceDeletionsRequest
-	(*MeasureLoadRequest)(nil),                 // 216: skerry.node.v1.MeasureLoadRequest
-	(*ActivityRequest)(nil),                    // 217: skerry.node.v1.ActivityRequest
-	(*ListEventsRequest)(nil),                  // 218: skerry.node.v1.ListEventsRequest
-	(*Event)(nil),                              // 219: skerry.node.v1.Event
-	(*TenantSizesRequest)(nil),                 // 220: skerry.node.v1.TenantSizesRequest
-	(*PlanRebalanceRequest)(nil),               // 221: skerry.node.v1.PlanRebalanceRequest
-	(*PinRequest)(nil),                         // 222: skerry.node.v1.PinRequest
-	(*ReadTableRequest)(nil),                   // 223: skerry.node.v1.ReadTableRequest
-	(*RestoreGroupRequest)(nil),                // 224: skerry.node.v1.RestoreGroupRequest
-	(*RetireRequest)(nil),                      // 225: skerry.node.v1.RetireRequest
-	(*DigestReplicaRequest)(nil),               // 226: skerry.node.v1.DigestReplicaRequest
-	(*DeleteServiceResponse)(nil),              // 227: skerry.node.v1.DeleteServiceResponse
-	(*ListServiceDeletionsResponse)(nil),       // 228: skerry.node.v1.ListServiceDeletionsResponse
-	(*v1.MapUpdate)(nil),                       // 229: skerry.cluster.v1.MapUpdate
-	(*MeasureLoadResponse)(nil),                // 230: skerry.node.v1.MeasureLoadResponse
-	(*ActivityResponse)(nil),                   // 231: skerry.node.v1.ActivityResponse
-	(*ListEventsResponse)(nil),                 // 232: skerry.node.v1.ListEventsResponse
-	(*RecordEventResponse)(nil),                // 233: skerry.node.v1.RecordEventResponse
-	(*TenantSizesResponse)(nil),                // 234: skerry.node.v1.TenantSizesResponse
-	(*PlanRebalanceResponse)(nil),              // 235: skerry.node.v1.PlanRebalanceResponse
-	(*PinResponse)(nil),                        // 236: skerry.node.v1.PinResponse
-	(*ReadTableResponse)(nil),                  // 237: skerry.node.v1.ReadTableResponse
-	(*RestoreGroupResponse)(nil),               // 238: skerry.node.v1.RestoreGroupResponse
-	(*RetireResponse)(nil),                     // 239: skerry.node.v1.RetireResponse
-	(*DigestReplicaResponse)(nil),              // 240: skerry.node.v1.DigestReplicaResponse
+	(*MergeSettings)(nil),                      // 121: skerry.node.v1.MergeSettings
+	(*UndoRetentionRequest)(nil),               // 122: skerry.node.v1.UndoRetentionRequest
+	(*PurgeRetainedRequest)(nil),               // 123: skerry.node.v1.PurgeRetainedRequest
+	(*UndoRetentionResponse)(nil),              // 124: skerry.node.v1.UndoRetentionResponse
+	(*ApproveRetentionResponse)(nil),           // 125: skerry.node.v1.ApproveRetentionResponse
+	(*RetentionVerdict)(nil),                   // 126: skerry.node.v1.RetentionVerdict
+	(*ControlCompactionRequest)(nil),           // 127: skerry.node.v1.ControlCompactionRequest
+	(*ControlCompactionResponse)(nil),          // 128: skerry.node.v1.ControlCompactionResponse
+	(*AcceptTransfersRequest)(nil),             // 129: skerry.node.v1.AcceptTransfersRequest
+	(*AcceptTransfersResponse)(nil),            // 130: skerry.node.v1.AcceptTransfersResponse
+	(*TransferStatusRequest)(nil),              // 131: skerry.node.v1.TransferStatusRequest
+	(*TransferStatusResponse)(nil),             // 132: skerry.node.v1.TransferStatusResponse
+	(*FullOutboxes)(nil),                       // 133: skerry.node.v1.FullOutboxes
+	(*OutboxInfo)(nil),                         // 134: skerry.node.v1.OutboxInfo
+	(*ImportTombstonesRequest)(nil),            // 135: skerry.node.v1.ImportTombstonesRequest
+	(*ImportTombstonesResponse)(nil),           // 136: skerry.node.v1.ImportTombstonesResponse
+	(*RemoveBlocksRequest)(nil),                // 137: skerry.node.v1.RemoveBlocksRequest
+	(*RemoveBlocksResponse)(nil),               // 138: skerry.node.v1.RemoveBlocksResponse
+	(*DeleteTenantRequest)(nil),                // 139: skerry.node.v1.DeleteTenantRequest
+	(*DeleteTenantResponse)(nil),               // 140: skerry.node.v1.DeleteTenantResponse
+	(*GetDLQStatusRequest)(nil),                // 141: skerry.node.v1.GetDLQStatusRequest
+	(*GetDLQStatusResponse)(nil),               // 142: skerry.node.v1.GetDLQStatusResponse
+	(*DLQSweep)(nil),                           // 143: skerry.node.v1.DLQSweep
+	(*DLQFailure)(nil),                         // 144: skerry.node.v1.DLQFailure
+	(*DLQEntry)(nil),                           // 145: skerry.node.v1.DLQEntry
+	(*ListDLQRequest)(nil),                     // 146: skerry.node.v1.ListDLQRequest
+	(*ListDLQResponse)(nil),                    // 147: skerry.node.v1.ListDLQResponse
+	(*GetDLQEntryRequest)(nil),                 // 148: skerry.node.v1.GetDLQEntryRequest
+	(*GetDLQEntryResponse)(nil),                // 149: skerry.node.v1.GetDLQEntryResponse
+	(*RetryDLQRequest)(nil),                    // 150: skerry.node.v1.RetryDLQRequest
+	(*RetryDLQResponse)(nil),                   // 151: skerry.node.v1.RetryDLQResponse
+	(*PurgeDLQRequest)(nil),                    // 152: skerry.node.v1.PurgeDLQRequest
+	(*PurgeDLQResponse)(nil),                   // 153: skerry.node.v1.PurgeDLQResponse
+	(*DLQFault)(nil),                           // 154: skerry.node.v1.DLQFault
+	(*SweepDLQRequest)(nil),                    // 155: skerry.node.v1.SweepDLQRequest
+	(*SweepDLQResponse)(nil),                   // 156: skerry.node.v1.SweepDLQResponse
+	(*PlacementSamplesRequest)(nil),            // 157: skerry.node.v1.PlacementSamplesRequest
+	(*PlacementSamplesResponse)(nil),           // 158: skerry.node.v1.PlacementSamplesResponse
+	(*PlacementCounter)(nil),                   // 159: skerry.node.v1.PlacementCounter
+	(*DescribePlacementRequest)(nil),           // 160: skerry.node.v1.DescribePlacementRequest
+	(*DescribePlacementResponse)(nil),          // 161: skerry.node.v1.DescribePlacementResponse
+	(*PlacedDataset)(nil),                      // 162: skerry.node.v1.PlacedDataset
+	(*PlacedShard)(nil),                        // 163: skerry.node.v1.PlacedShard
+	(*MergeScan)(nil),                          // 164: skerry.node.v1.MergeScan
+	nil,                                        // 165: skerry.node.v1.GroupReplica.SilentFollowersEntry
+	nil,                                        // 166: skerry.node.v1.Membership.VotersEntry
+	nil,                                        // 167: skerry.node.v1.Membership.LearnersEntry
+	nil,                                        // 168: skerry.node.v1.HeartbeatResponse.SilentEntry
+	nil,                                        // 169: skerry.node.v1.NodeReport.UnappliedDeletionsEntry
+	nil,                                        // 170: skerry.node.v1.NodeReport.RetransmittedEntry
+	nil,                                        // 171: skerry.node.v1.RetentionReport.OverLimitEntry
+	nil,                                        // 172: skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
+	(*v1.RangeRef)(nil),                        // 173: skerry.cluster.v1.RangeRef
+	(*v11.Labels)(nil),                         // 174: types.v1.Labels
+	(*v12.TenantStats)(nil),                    // 175: metastore.v1.TenantStats
+	(*v1.RangeMap)(nil),                        // 176: skerry.cluster.v1.RangeMap
+	(*v1.Range)(nil),                           // 177: skerry.cluster.v1.Range
+	(*v13.Move)(nil),                           // 178: skerry.raftlog.v1.Move
+	(*v1.Node)(nil),                            // 179: skerry.cluster.v1.Node
+	(*CrashingWorker)(nil),                     // 180: skerry.node.v1.CrashingWorker
+	(*v1.Markers)(nil),                         // 181: skerry.cluster.v1.Markers
+	(*v1.Operation)(nil),                       // 182: skerry.cluster.v1.Operation
+	(*RebalanceStatus)(nil),                    // 183: skerry.node.v1.RebalanceStatus
+	(*v13.SetNodeState)(nil),                   // 184: skerry.raftlog.v1.SetNodeState
+	(*v13.ChangeSettings)(nil),                 // 185: skerry.raftlog.v1.ChangeSettings
+	(*v13.ActivateFormat)(nil),                 // 186: skerry.raftlog.v1.ActivateFormat
+	(*v13.TakeOver)(nil),                       // 187: skerry.raftlog.v1.TakeOver
+	(*RebalanceAction)(nil),                    // 188: skerry.node.v1.RebalanceAction
+	(*v1.BackupRecord)(nil),                    // 189: skerry.cluster.v1.BackupRecord
+	(*v1.Restoration)(nil),                     // 190: skerry.cluster.v1.Restoration
+	(*v13.DeletedService)(nil),                 // 191: skerry.raftlog.v1.DeletedService
+	(*v1.RebalanceGoal)(nil),                   // 192: skerry.cluster.v1.RebalanceGoal
+	(*v13.MoveStep)(nil),                       // 193: skerry.raftlog.v1.MoveStep
+	(*v13.MoveOutcome)(nil),                    // 194: skerry.raftlog.v1.MoveOutcome
+	(*v1.MoveProgress)(nil),                    // 195: skerry.cluster.v1.MoveProgress
+	(*v13.MovedSpan)(nil),                      // 196: skerry.raftlog.v1.MovedSpan
+	(*v13.ReplaceRanges)(nil),                  // 197: skerry.raftlog.v1.ReplaceRanges
+	(*v12.PollCompactionJobsRequest)(nil),      // 198: metastore.v1.PollCompactionJobsRequest
+	(*WorkerEvent)(nil),                        // 199: skerry.node.v1.WorkerEvent
+	(*LostJobs)(nil),                           // 200: skerry.node.v1.LostJobs
+	(*v12.PollCompactionJobsResponse)(nil),     // 201: metastore.v1.PollCompactionJobsResponse
+	(*CrashHistory)(nil),                       // 202: skerry.node.v1.CrashHistory
+	(*v12.ListCompactionJobsRequest)(nil),      // 203: metastore.v1.ListCompactionJobsRequest
+	(*v12.CompactionJob)(nil),                  // 204: metastore.v1.CompactionJob
+	(*v12.Tombstones)(nil),                     // 205: metastore.v1.Tombstones
+	(*v13.RetentionApproval)(nil),              // 206: skerry.raftlog.v1.RetentionApproval
+	(*v13.RetentionUndone)(nil),                // 207: skerry.raftlog.v1.RetentionUndone
+	(*v13.AcceptTransfers)(nil),                // 208: skerry.raftlog.v1.AcceptTransfers
+	(*v13.AcceptOutcomes)(nil),                 // 209: skerry.raftlog.v1.AcceptOutcomes
+	(v13.ImportOutcome)(0),                     // 210: skerry.raftlog.v1.ImportOutcome
+	(*v13.RemoveBlocks)(nil),                   // 211: skerry.raftlog.v1.RemoveBlocks
+	(*v13.RemovalOutcome)(nil),                 // 212: skerry.raftlog.v1.RemovalOutcome
+	(*Recording)(nil),                          // 213: skerry.node.v1.Recording
+	(*adaptiveplacement.DatasetPlacement)(nil), // 214: adaptive_placement.DatasetPlacement
+	(*DeleteServiceRequest)(nil),               // 215: skerry.node.v1.DeleteServiceRequest
+	(*ListServiceDeletionsRequest)(nil),        // 216: skerry.node.v1.ListServiceDeletionsRequest
+	(*MeasureLoadRequest)(nil),                 // 217: skerry.node.v1.MeasureLoadRequest
+	(*ActivityRequest)(nil),                    // 218: skerry.node.v1.ActivityRequest
+	(*ListEventsRequest)(nil),                  // 219: skerry.node.v1.ListEventsRequest
+	(*Event)(nil),                              // 220: skerry.node.v1.Event
+	(*TenantSizesRequest)(nil),                 // 221: skerry.node.v1.TenantSizesRequest
+	(*PlanRebalanceRequest)(nil),               // 222: skerry.node.v1.PlanRebalanceRequest
+	(*PinRequest)(nil),                         // 223: skerry.node.v1.PinRequest
+	(*ReadTableRequest)(nil),                   // 224: skerry.node.v1.ReadTableRequest
+	(*RestoreGroupRequest)(nil),                // 225: skerry.node.v1.RestoreGroupRequest
+	(*RetireRequest)(nil),                      // 226: skerry.node.v1.RetireRequest
+	(*DigestReplicaRequest)(nil),               // 227: skerry.node.v1.DigestReplicaRequest
+	(*DeleteServiceResponse)(nil),              // 228: skerry.node.v1.DeleteServiceResponse
+	(*ListServiceDeletionsResponse)(nil),       // 229: skerry.node.v1.ListServiceDeletionsResponse
+	(*v1.MapUpdate)(nil),                       // 230: skerry.cluster.v1.MapUpdate
+	(*MeasureLoadResponse)(nil),                // 231: skerry.node.v1.MeasureLoadResponse
+	(*ActivityResponse)(nil),                   // 232: skerry.node.v1.ActivityResponse
+	(*ListEventsResponse)(nil),                 // 233: skerry.node.v1.ListEventsResponse
+	(*RecordEventResponse)(nil),                // 234: skerry.node.v1.RecordEventResponse
+	(*TenantSizesResponse)(nil),                // 235: skerry.node.v1.TenantSizesResponse
+	(*PlanRebalanceResponse)(nil),              // 236: skerry.node.v1.PlanRebalanceResponse
+	(*PinResponse)(nil),                        // 237: skerry.node.v1.PinResponse
+	(*ReadTableResponse)(nil),                  // 238: skerry.node.v1.ReadTableResponse
+	(*RestoreGroupResponse)(nil),               // 239: skerry.node.v1.RestoreGroupResponse
+	(*RetireResponse)(nil),                     // 240: skerry.node.v1.RetireResponse
+	(*DigestReplicaResponse)(nil),              // 241: skerry.node.v1.DigestReplicaResponse
 }
 var file_node_v1_node_proto_depIdxs = []int32{
-	172, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	172, // 1: skerry.node.v1.GetBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	172, // 2: skerry.node.v1.QueryRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	173, // 0: skerry.node.v1.AddBlockRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	173, // 1: skerry.node.v1.GetBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	173, // 2: skerry.node.v1.QueryRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
 	17,  // 3: skerry.node.v1.QueryBlocksResponse.blocks:type_name -> skerry.node.v1.EncodedBlock
 	29,  // 4: skerry.node.v1.QueryBlocksResponse.cost:type_name -> skerry.node.v1.QueryCost
 	26,  // 5: skerry.node.v1.QueryBlocksResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	172, // 6: skerry.node.v1.QueryStreamsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	173, // 6: skerry.node.v1.QueryStreamsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
 	20,  // 7: skerry.node.v1.QueryStreamsRequest.queries:type_name -> skerry.node.v1.StreamsQuery
 	16,  // 8: skerry.node.v1.StreamsQuery.query:type_name -> skerry.node.v1.QueryRequest
 	22,  // 9: skerry.node.v1.QueryStreamsResponse.responses:type_name -> skerry.node.v1.StreamsResponse
@@ -13574,43 +13700,43 @@ var file_node_v1_node_proto_depIdxs = []int32{
 	25,  // 11: skerry.node.v1.StreamsResponse.labels:type_name -> skerry.node.v1.QueryLabelsResponse
 	19,  // 12: skerry.node.v1.QueryGroupsRequest.requests:type_name -> skerry.node.v1.QueryStreamsRequest
 	21,  // 13: skerry.node.v1.QueryGroupsResponse.responses:type_name -> skerry.node.v1.QueryStreamsResponse
-	173, // 14: skerry.node.v1.QueryLabelsResponse.labels:type_name -> types.v1.Labels
+	174, // 14: skerry.node.v1.QueryLabelsResponse.labels:type_name -> types.v1.Labels
 	29,  // 15: skerry.node.v1.QueryLabelsResponse.cost:type_name -> skerry.node.v1.QueryCost
 	26,  // 16: skerry.node.v1.QueryLabelsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
 	27,  // 17: skerry.node.v1.Watermarks.issued:type_name -> skerry.node.v1.IssuedWatermark
 	28,  // 18: skerry.node.v1.Watermarks.accepted:type_name -> skerry.node.v1.AcceptedWatermark
-	172, // 19: skerry.node.v1.ListTenantsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	172, // 20: skerry.node.v1.TenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	174, // 21: skerry.node.v1.TenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
+	173, // 19: skerry.node.v1.ListTenantsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	173, // 20: skerry.node.v1.TenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	175, // 21: skerry.node.v1.TenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
 	26,  // 22: skerry.node.v1.TenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	172, // 23: skerry.node.v1.ListTenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	174, // 24: skerry.node.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
+	173, // 23: skerry.node.v1.ListTenantStatsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	175, // 24: skerry.node.v1.ListTenantStatsResponse.stats:type_name -> metastore.v1.TenantStats
 	26,  // 25: skerry.node.v1.ListTenantStatsResponse.watermarks:type_name -> skerry.node.v1.Watermarks
-	175, // 26: skerry.node.v1.RangeMapResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	176, // 26: skerry.node.v1.RangeMapResponse.map:type_name -> skerry.cluster.v1.RangeMap
 	40,  // 27: skerry.node.v1.GroupStatusResponse.replicas:type_name -> skerry.node.v1.GroupReplica
 	69,  // 28: skerry.node.v1.GroupStatusResponse.disk:type_name -> skerry.node.v1.DiskReport
-	176, // 29: skerry.node.v1.GroupReplica.ranges:type_name -> skerry.cluster.v1.Range
+	177, // 29: skerry.node.v1.GroupReplica.ranges:type_name -> skerry.cluster.v1.Range
 	42,  // 30: skerry.node.v1.GroupReplica.membership:type_name -> skerry.node.v1.Membership
 	0,   // 31: skerry.node.v1.GroupReplica.state:type_name -> skerry.node.v1.ReplicaState
-	177, // 32: skerry.node.v1.GroupReplica.moves:type_name -> skerry.raftlog.v1.Move
+	178, // 32: skerry.node.v1.GroupReplica.moves:type_name -> skerry.raftlog.v1.Move
 	41,  // 33: skerry.node.v1.GroupReplica.failure:type_name -> skerry.node.v1.ReplicaFailure
-	164, // 34: skerry.node.v1.GroupReplica.silent_followers:type_name -> skerry.node.v1.GroupReplica.SilentFollowersEntry
-	165, // 35: skerry.node.v1.Membership.voters:type_name -> skerry.node.v1.Membership.VotersEntry
-	166, // 36: skerry.node.v1.Membership.learners:type_name -> skerry.node.v1.Membership.LearnersEntry
-	178, // 37: skerry.node.v1.HelloRequest.node:type_name -> skerry.cluster.v1.Node
-	178, // 38: skerry.node.v1.HelloResponse.node:type_name -> skerry.cluster.v1.Node
-	178, // 39: skerry.node.v1.HelloResponse.nodes:type_name -> skerry.cluster.v1.Node
-	175, // 40: skerry.node.v1.HelloResponse.founding:type_name -> skerry.cluster.v1.RangeMap
+	165, // 34: skerry.node.v1.GroupReplica.silent_followers:type_name -> skerry.node.v1.GroupReplica.SilentFollowersEntry
+	166, // 35: skerry.node.v1.Membership.voters:type_name -> skerry.node.v1.Membership.VotersEntry
+	167, // 36: skerry.node.v1.Membership.learners:type_name -> skerry.node.v1.Membership.LearnersEntry
+	179, // 37: skerry.node.v1.HelloRequest.node:type_name -> skerry.cluster.v1.Node
+	179, // 38: skerry.node.v1.HelloResponse.node:type_name -> skerry.cluster.v1.Node
+	179, // 39: skerry.node.v1.HelloResponse.nodes:type_name -> skerry.cluster.v1.Node
+	176, // 40: skerry.node.v1.HelloResponse.founding:type_name -> skerry.cluster.v1.RangeMap
 	45,  // 41: skerry.node.v1.HelloResponse.clock:type_name -> skerry.node.v1.WallClock
-	175, // 42: skerry.node.v1.FoundRequest.map:type_name -> skerry.cluster.v1.RangeMap
-	178, // 43: skerry.node.v1.JoinRequest.node:type_name -> skerry.cluster.v1.Node
-	175, // 44: skerry.node.v1.JoinResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	176, // 42: skerry.node.v1.FoundRequest.map:type_name -> skerry.cluster.v1.RangeMap
+	179, // 43: skerry.node.v1.JoinRequest.node:type_name -> skerry.cluster.v1.Node
+	176, // 44: skerry.node.v1.JoinResponse.map:type_name -> skerry.cluster.v1.RangeMap
 	55,  // 45: skerry.node.v1.HeartbeatRequest.report:type_name -> skerry.node.v1.NodeReport
 	53,  // 46: skerry.node.v1.HeartbeatResponse.clock:type_name -> skerry.node.v1.ClockReference
-	167, // 47: skerry.node.v1.HeartbeatResponse.silent:type_name -> skerry.node.v1.HeartbeatResponse.SilentEntry
+	168, // 47: skerry.node.v1.HeartbeatResponse.silent:type_name -> skerry.node.v1.HeartbeatResponse.SilentEntry
 	59,  // 48: skerry.node.v1.HeartbeatResponse.owner_memory:type_name -> skerry.node.v1.OwnerMemory
 	2,   // 49: skerry.node.v1.ClockReport.verdict:type_name -> skerry.node.v1.ClockReport.Verdict
-	178, // 50: skerry.node.v1.NodeReport.node:type_name -> skerry.cluster.v1.Node
+	179, // 50: skerry.node.v1.NodeReport.node:type_name -> skerry.cluster.v1.Node
 	40,  // 51: skerry.node.v1.NodeReport.replicas:type_name -> skerry.node.v1.GroupReplica
 	69,  // 52: skerry.node.v1.NodeReport.disk:type_name -> skerry.node.v1.DiskReport
 	64,  // 53: skerry.node.v1.NodeReport.retention:type_name -> skerry.node.v1.RetentionReport
@@ -13621,243 +13747,244 @@ var file_node_v1_node_proto_depIdxs = []int32{
 	59,  // 58: skerry.node.v1.NodeReport.owner_memory:type_name -> skerry.node.v1.OwnerMemory
 	58,  // 59: skerry.node.v1.NodeReport.broken_blocks:type_name -> skerry.node.v1.BrokenBlock
 	57,  // 60: skerry.node.v1.NodeReport.stalls:type_name -> skerry.node.v1.Stall
-	168, // 61: skerry.node.v1.NodeReport.unapplied_deletions:type_name -> skerry.node.v1.NodeReport.UnappliedDeletionsEntry
+	169, // 61: skerry.node.v1.NodeReport.unapplied_deletions:type_name -> skerry.node.v1.NodeReport.UnappliedDeletionsEntry
 	56,  // 62: skerry.node.v1.NodeReport.cpu:type_name -> skerry.node.v1.CPUReport
-	169, // 63: skerry.node.v1.NodeReport.retransmitted:type_name -> skerry.node.v1.NodeReport.RetransmittedEntry
-	179, // 64: skerry.node.v1.NodeReport.crashing_workers:type_name -> skerry.node.v1.CrashingWorker
+	170, // 63: skerry.node.v1.NodeReport.retransmitted:type_name -> skerry.node.v1.NodeReport.RetransmittedEntry
+	180, // 64: skerry.node.v1.NodeReport.crashing_workers:type_name -> skerry.node.v1.CrashingWorker
 	3,   // 65: skerry.node.v1.Stall.duty:type_name -> skerry.node.v1.Stall.Duty
 	4,   // 66: skerry.node.v1.BrokenBlock.problem:type_name -> skerry.node.v1.BrokenBlock.Problem
 	60,  // 67: skerry.node.v1.OwnerMemory.standing:type_name -> skerry.node.v1.Standing
-	180, // 68: skerry.node.v1.Standing.markers:type_name -> skerry.cluster.v1.Markers
+	181, // 68: skerry.node.v1.Standing.markers:type_name -> skerry.cluster.v1.Markers
 	68,  // 69: skerry.node.v1.RetentionReport.questions:type_name -> skerry.node.v1.RetentionQuestion
 	67,  // 70: skerry.node.v1.RetentionReport.undeleted:type_name -> skerry.node.v1.UndeletedObjects
 	66,  // 71: skerry.node.v1.RetentionReport.overdue:type_name -> skerry.node.v1.OverdueData
-	170, // 72: skerry.node.v1.RetentionReport.over_limit:type_name -> skerry.node.v1.RetentionReport.OverLimitEntry
+	171, // 72: skerry.node.v1.RetentionReport.over_limit:type_name -> skerry.node.v1.RetentionReport.OverLimitEntry
 	65,  // 73: skerry.node.v1.RetentionReport.concerns:type_name -> skerry.node.v1.LimitsConcern
 	5,   // 74: skerry.node.v1.OverdueData.cause:type_name -> skerry.node.v1.OverdueData.Cause
 	6,   // 75: skerry.node.v1.DiskReport.level:type_name -> skerry.node.v1.DiskReport.Level
 	7,   // 76: skerry.node.v1.DiskReport.health:type_name -> skerry.node.v1.DiskReport.Health
-	175, // 77: skerry.node.v1.ClusterStateResponse.map:type_name -> skerry.cluster.v1.RangeMap
-	181, // 78: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
+	176, // 77: skerry.node.v1.ClusterStateResponse.map:type_name -> skerry.cluster.v1.RangeMap
+	182, // 78: skerry.node.v1.ClusterStateResponse.operations:type_name -> skerry.cluster.v1.Operation
 	72,  // 79: skerry.node.v1.ClusterStateResponse.nodes:type_name -> skerry.node.v1.NodeLiveness
 	73,  // 80: skerry.node.v1.ClusterStateResponse.findings:type_name -> skerry.node.v1.Finding
-	182, // 81: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
+	183, // 81: skerry.node.v1.ClusterStateResponse.rebalance:type_name -> skerry.node.v1.RebalanceStatus
 	55,  // 82: skerry.node.v1.NodeLiveness.report:type_name -> skerry.node.v1.NodeReport
 	8,   // 83: skerry.node.v1.Finding.severity:type_name -> skerry.node.v1.Finding.Severity
-	183, // 84: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
+	184, // 84: skerry.node.v1.OperateRequest.set_node_state:type_name -> skerry.raftlog.v1.SetNodeState
 	77,  // 85: skerry.node.v1.OperateRequest.create_groups:type_name -> skerry.node.v1.CreateGroupsAction
 	78,  // 86: skerry.node.v1.OperateRequest.split:type_name -> skerry.node.v1.SplitAction
 	79,  // 87: skerry.node.v1.OperateRequest.merge:type_name -> skerry.node.v1.MergeAction
 	89,  // 88: skerry.node.v1.OperateRequest.transfer_leader:type_name -> skerry.node.v1.TransferLeaderAction
-	184, // 89: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
-	185, // 90: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
-	186, // 91: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
+	185, // 89: skerry.node.v1.OperateRequest.change_settings:type_name -> skerry.raftlog.v1.ChangeSettings
+	186, // 90: skerry.node.v1.OperateRequest.activate_format:type_name -> skerry.raftlog.v1.ActivateFormat
+	187, // 91: skerry.node.v1.OperateRequest.take_over:type_name -> skerry.raftlog.v1.TakeOver
 	80,  // 92: skerry.node.v1.OperateRequest.move:type_name -> skerry.node.v1.MoveAction
 	82,  // 93: skerry.node.v1.OperateRequest.control_operation:type_name -> skerry.node.v1.ControlOperationAction
 	81,  // 94: skerry.node.v1.OperateRequest.remove_group:type_name -> skerry.node.v1.RemoveGroupAction
-	187, // 95: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
-	188, // 96: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
-	189, // 97: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
-	189, // 98: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
-	190, // 99: skerry.node.v1.OperateRequest.delete_until:type_name -> skerry.raftlog.v1.DeletedService
+	188, // 95: skerry.node.v1.OperateRequest.rebalance:type_name -> skerry.node.v1.RebalanceAction
+	189, // 96: skerry.node.v1.OperateRequest.record_backup:type_name -> skerry.cluster.v1.BackupRecord
+	190, // 97: skerry.node.v1.OperateRequest.recover_groups:type_name -> skerry.cluster.v1.Restoration
+	190, // 98: skerry.node.v1.OperateRequest.advance_restoration:type_name -> skerry.cluster.v1.Restoration
+	191, // 99: skerry.node.v1.OperateRequest.delete_until:type_name -> skerry.raftlog.v1.DeletedService
 	76,  // 100: skerry.node.v1.OperateRequest.decommission:type_name -> skerry.node.v1.DecommissionAction
 	75,  // 101: skerry.node.v1.OperateRequest.move_tenant:type_name -> skerry.node.v1.MoveTenantAction
-	191, // 102: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
+	192, // 102: skerry.node.v1.CreateGroupsAction.fill:type_name -> skerry.cluster.v1.RebalanceGoal
 	9,   // 103: skerry.node.v1.ControlOperationAction.action:type_name -> skerry.node.v1.ControlOperationAction.Action
-	192, // 104: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
-	193, // 105: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
-	181, // 106: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
-	194, // 107: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
-	177, // 108: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
-	195, // 109: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
-	190, // 110: skerry.node.v1.OperateResponse.recorded_deletion:type_name -> skerry.raftlog.v1.DeletedService
+	193, // 104: skerry.node.v1.StepMoveRequest.step:type_name -> skerry.raftlog.v1.MoveStep
+	194, // 105: skerry.node.v1.StepMoveResponse.outcome:type_name -> skerry.raftlog.v1.MoveOutcome
+	182, // 106: skerry.node.v1.CopyRangeRequest.operation:type_name -> skerry.cluster.v1.Operation
+	195, // 107: skerry.node.v1.CopyRangeResponse.progress:type_name -> skerry.cluster.v1.MoveProgress
+	178, // 108: skerry.node.v1.CopyRangeResponse.obstacle:type_name -> skerry.raftlog.v1.Move
+	196, // 109: skerry.node.v1.DigestMoveRequest.span:type_name -> skerry.raftlog.v1.MovedSpan
+	191, // 110: skerry.node.v1.OperateResponse.recorded_deletion:type_name -> skerry.raftlog.v1.DeletedService
 	10,  // 111: skerry.node.v1.ChangeMembershipRequest.change:type_name -> skerry.node.v1.ChangeMembershipRequest.Change
 	42,  // 112: skerry.node.v1.GroupMembershipResponse.membership:type_name -> skerry.node.v1.Membership
-	196, // 113: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
-	176, // 114: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
-	197, // 115: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
-	198, // 116: skerry.node.v1.PollCompactionRequest.worker:type_name -> skerry.node.v1.WorkerEvent
-	199, // 117: skerry.node.v1.PollCompactionRequest.lost:type_name -> skerry.node.v1.LostJobs
-	200, // 118: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
+	197, // 113: skerry.node.v1.ReplaceRangesRequest.ranges:type_name -> skerry.raftlog.v1.ReplaceRanges
+	177, // 114: skerry.node.v1.ReplaceRangesResponse.current:type_name -> skerry.cluster.v1.Range
+	198, // 115: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
+	199, // 116: skerry.node.v1.PollCompactionRequest.worker:type_name -> skerry.node.v1.WorkerEvent
+	200, // 117: skerry.node.v1.PollCompactionRequest.lost:type_name -> skerry.node.v1.LostJobs
+	201, // 118: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
 	103, // 119: skerry.node.v1.PollCompactionResponse.backlog:type_name -> skerry.node.v1.LevelBacklog
 	101, // 120: skerry.node.v1.PollCompactionResponse.due:type_name -> skerry.node.v1.DueWork
-	201, // 121: skerry.node.v1.PollCompactionResponse.crashes:type_name -> skerry.node.v1.CrashHistory
+	202, // 121: skerry.node.v1.PollCompactionResponse.crashes:type_name -> skerry.node.v1.CrashHistory
 	102, // 122: skerry.node.v1.DueWork.levels:type_name -> skerry.node.v1.DueLevel
-	202, // 123: skerry.node.v1.CompactionStatusRequest.only_jobs:type_name -> metastore.v1.ListCompactionJobsRequest
+	203, // 123: skerry.node.v1.CompactionStatusRequest.only_jobs:type_name -> metastore.v1.ListCompactionJobsRequest
 	103, // 124: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
 	108, // 125: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
 	109, // 126: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
 	106, // 127: skerry.node.v1.CompactionStatusResponse.merging:type_name -> skerry.node.v1.MergeStatus
 	57,  // 128: skerry.node.v1.CompactionStatusResponse.stalls:type_name -> skerry.node.v1.Stall
 	107, // 129: skerry.node.v1.MergeStatus.tenants:type_name -> skerry.node.v1.TenantMerging
-	203, // 130: skerry.node.v1.JobInfo.job:type_name -> metastore.v1.CompactionJob
+	204, // 130: skerry.node.v1.JobInfo.job:type_name -> metastore.v1.CompactionJob
 	112, // 131: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
-	171, // 132: skerry.node.v1.ListTombstonesResponse.deleted_tenants:type_name -> skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
-	190, // 133: skerry.node.v1.ListTombstonesResponse.deleted_services:type_name -> skerry.raftlog.v1.DeletedService
-	204, // 134: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
-	125, // 135: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
-	125, // 136: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
+	172, // 132: skerry.node.v1.ListTombstonesResponse.deleted_tenants:type_name -> skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
+	191, // 133: skerry.node.v1.ListTombstonesResponse.deleted_services:type_name -> skerry.raftlog.v1.DeletedService
+	205, // 134: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
+	126, // 135: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
+	126, // 136: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
 	68,  // 137: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
 	116, // 138: skerry.node.v1.PlanRetentionResponse.periods:type_name -> skerry.node.v1.RetentionPeriods
 	114, // 139: skerry.node.v1.PlanRetentionResponse.tenants:type_name -> skerry.node.v1.TenantRetention
 	117, // 140: skerry.node.v1.RetentionPeriods.tenants:type_name -> skerry.node.v1.TenantPeriod
-	205, // 141: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
+	206, // 141: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
 	119, // 142: skerry.node.v1.ApproveRetentionRequest.baselines:type_name -> skerry.node.v1.SizeBaselines
 	120, // 143: skerry.node.v1.SizeBaselines.tenants:type_name -> skerry.node.v1.SizeBaseline
-	206, // 144: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
-	68,  // 145: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
-	11,  // 146: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
-	172, // 147: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	207, // 148: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
-	208, // 149: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
-	133, // 150: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
-	132, // 151: skerry.node.v1.TransferStatusResponse.full:type_name -> skerry.node.v1.FullOutboxes
-	172, // 152: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	204, // 153: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
-	209, // 154: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
-	172, // 155: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
-	210, // 156: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
-	1,   // 157: skerry.node.v1.RemoveBlocksRequest.cause:type_name -> skerry.node.v1.RemovalCause
-	211, // 158: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
-	172, // 159: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	212, // 160: skerry.node.v1.DeleteTenantResponse.recording:type_name -> skerry.node.v1.Recording
-	142, // 161: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
-	143, // 162: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
-	144, // 163: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
-	144, // 164: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
-	153, // 165: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	153, // 166: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
-	158, // 167: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
-	161, // 168: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
-	213, // 169: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
-	162, // 170: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
-	106, // 171: skerry.node.v1.MergeScan.counts:type_name -> skerry.node.v1.MergeStatus
-	190, // 172: skerry.node.v1.NodeReport.UnappliedDeletionsEntry.value:type_name -> skerry.raftlog.v1.DeletedService
-	12,  // 173: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
-	14,  // 174: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
-	16,  // 175: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
-	16,  // 176: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
-	19,  // 177: skerry.node.v1.NodeService.QueryStreams:input_type -> skerry.node.v1.QueryStreamsRequest
-	23,  // 178: skerry.node.v1.NodeService.QueryGroups:input_type -> skerry.node.v1.QueryGroupsRequest
-	30,  // 179: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
-	32,  // 180: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
-	34,  // 181: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
-	36,  // 182: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
-	38,  // 183: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
-	99,  // 184: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
-	104, // 185: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
-	110, // 186: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
-	113, // 187: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
-	118, // 188: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
-	121, // 189: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
-	122, // 190: skerry.node.v1.NodeService.PurgeRetained:input_type -> skerry.node.v1.PurgeRetainedRequest
-	138, // 191: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
-	214, // 192: skerry.node.v1.NodeService.DeleteService:input_type -> skerry.node.v1.DeleteServiceRequest
-	215, // 193: skerry.node.v1.NodeService.ListServiceDeletions:input_type -> skerry.node.v1.ListServiceDeletionsRequest
-	126, // 194: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
-	128, // 195: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
-	134, // 196: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
-	136, // 197: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	130, // 198: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
-	140, // 199: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
-	145, // 200: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
-	147, // 201: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
-	149, // 202: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
-	151, // 203: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
-	154, // 204: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
-	43,  // 205: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
-	46,  // 206: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
-	48,  // 207: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
-	50,  // 208: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
-	51,  // 209: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
-	70,  // 210: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
-	74,  // 211: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
-	91,  // 212: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
-	93,  // 213: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
-	95,  // 214: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
-	97,  // 215: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
-	83,  // 216: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
-	85,  // 217: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
-	87,  // 218: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
-	216, // 219: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
-	217, // 220: skerry.node.v1.NodeService.Activity:input_type -> skerry.node.v1.ActivityRequest
-	218, // 221: skerry.node.v1.NodeService.ListEvents:input_type -> skerry.node.v1.ListEventsRequest
-	219, // 222: skerry.node.v1.NodeService.RecordEvent:input_type -> skerry.node.v1.Event
-	220, // 223: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
-	221, // 224: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
-	222, // 225: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
-	223, // 226: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
-	224, // 227: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
-	136, // 228: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	225, // 229: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
-	226, // 230: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
-	156, // 231: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
-	159, // 232: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
-	13,  // 233: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
-	15,  // 234: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
-	18,  // 235: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
-	25,  // 236: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
-	21,  // 237: skerry.node.v1.NodeService.QueryStreams:output_type -> skerry.node.v1.QueryStreamsResponse
-	24,  // 238: skerry.node.v1.NodeService.QueryGroups:output_type -> skerry.node.v1.QueryGroupsResponse
-	31,  // 239: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
-	33,  // 240: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
-	35,  // 241: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
-	37,  // 242: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
-	39,  // 243: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
-	100, // 244: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
-	105, // 245: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
-	111, // 246: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
-	115, // 247: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
-	124, // 248: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
-	123, // 249: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
-	123, // 250: skerry.node.v1.NodeService.PurgeRetained:output_type -> skerry.node.v1.UndoRetentionResponse
-	139, // 251: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
-	227, // 252: skerry.node.v1.NodeService.DeleteService:output_type -> skerry.node.v1.DeleteServiceResponse
-	228, // 253: skerry.node.v1.NodeService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
-	127, // 254: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
-	129, // 255: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
-	135, // 256: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
-	137, // 257: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	131, // 258: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
-	141, // 259: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
-	146, // 260: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
-	148, // 261: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
-	150, // 262: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
-	152, // 263: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
-	155, // 264: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
-	44,  // 265: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
-	47,  // 266: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
-	49,  // 267: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
-	229, // 268: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
-	52,  // 269: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
-	71,  // 270: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
-	90,  // 271: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
-	92,  // 272: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
-	94,  // 273: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
-	96,  // 274: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
-	98,  // 275: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
-	84,  // 276: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
-	86,  // 277: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
-	88,  // 278: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
-	230, // 279: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
-	231, // 280: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
-	232, // 281: skerry.node.v1.NodeService.ListEvents:output_type -> skerry.node.v1.ListEventsResponse
-	233, // 282: skerry.node.v1.NodeService.RecordEvent:output_type -> skerry.node.v1.RecordEventResponse
-	234, // 283: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
-	235, // 284: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
-	236, // 285: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
-	237, // 286: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
-	238, // 287: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
-	137, // 288: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	239, // 289: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
-	240, // 290: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
-	157, // 291: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
-	160, // 292: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
-	233, // [233:293] is the sub-list for method output_type
-	173, // [173:233] is the sub-list for method input_type
-	173, // [173:173] is the sub-list for extension type_name
-	173, // [173:173] is the sub-list for extension extendee
-	0,   // [0:173] is the sub-list for field type_name
+	121, // 144: skerry.node.v1.SizeBaseline.counted:type_name -> skerry.node.v1.MergeSettings
+	207, // 145: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
+	68,  // 146: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
+	11,  // 147: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
+	173, // 148: skerry.node.v1.AcceptTransfersRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	208, // 149: skerry.node.v1.AcceptTransfersRequest.transfers:type_name -> skerry.raftlog.v1.AcceptTransfers
+	209, // 150: skerry.node.v1.AcceptTransfersResponse.outcomes:type_name -> skerry.raftlog.v1.AcceptOutcomes
+	134, // 151: skerry.node.v1.TransferStatusResponse.outboxes:type_name -> skerry.node.v1.OutboxInfo
+	133, // 152: skerry.node.v1.TransferStatusResponse.full:type_name -> skerry.node.v1.FullOutboxes
+	173, // 153: skerry.node.v1.ImportTombstonesRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	205, // 154: skerry.node.v1.ImportTombstonesRequest.tombstones:type_name -> metastore.v1.Tombstones
+	210, // 155: skerry.node.v1.ImportTombstonesResponse.outcomes:type_name -> skerry.raftlog.v1.ImportOutcome
+	173, // 156: skerry.node.v1.RemoveBlocksRequest.range:type_name -> skerry.cluster.v1.RangeRef
+	211, // 157: skerry.node.v1.RemoveBlocksRequest.blocks:type_name -> skerry.raftlog.v1.RemoveBlocks
+	1,   // 158: skerry.node.v1.RemoveBlocksRequest.cause:type_name -> skerry.node.v1.RemovalCause
+	212, // 159: skerry.node.v1.RemoveBlocksResponse.outcome:type_name -> skerry.raftlog.v1.RemovalOutcome
+	173, // 160: skerry.node.v1.DeleteTenantRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	213, // 161: skerry.node.v1.DeleteTenantResponse.recording:type_name -> skerry.node.v1.Recording
+	143, // 162: skerry.node.v1.GetDLQStatusResponse.groups:type_name -> skerry.node.v1.DLQSweep
+	144, // 163: skerry.node.v1.GetDLQStatusResponse.failures:type_name -> skerry.node.v1.DLQFailure
+	145, // 164: skerry.node.v1.ListDLQResponse.entries:type_name -> skerry.node.v1.DLQEntry
+	145, // 165: skerry.node.v1.GetDLQEntryResponse.entry:type_name -> skerry.node.v1.DLQEntry
+	154, // 166: skerry.node.v1.RetryDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	154, // 167: skerry.node.v1.PurgeDLQResponse.faults:type_name -> skerry.node.v1.DLQFault
+	159, // 168: skerry.node.v1.PlacementSamplesResponse.counters:type_name -> skerry.node.v1.PlacementCounter
+	162, // 169: skerry.node.v1.DescribePlacementResponse.datasets:type_name -> skerry.node.v1.PlacedDataset
+	214, // 170: skerry.node.v1.PlacedDataset.rule:type_name -> adaptive_placement.DatasetPlacement
+	163, // 171: skerry.node.v1.PlacedDataset.shards:type_name -> skerry.node.v1.PlacedShard
+	106, // 172: skerry.node.v1.MergeScan.counts:type_name -> skerry.node.v1.MergeStatus
+	191, // 173: skerry.node.v1.NodeReport.UnappliedDeletionsEntry.value:type_name -> skerry.raftlog.v1.DeletedService
+	12,  // 174: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
+	14,  // 175: skerry.node.v1.NodeService.GetBlocks:input_type -> skerry.node.v1.GetBlocksRequest
+	16,  // 176: skerry.node.v1.NodeService.QueryBlocks:input_type -> skerry.node.v1.QueryRequest
+	16,  // 177: skerry.node.v1.NodeService.QueryLabels:input_type -> skerry.node.v1.QueryRequest
+	19,  // 178: skerry.node.v1.NodeService.QueryStreams:input_type -> skerry.node.v1.QueryStreamsRequest
+	23,  // 179: skerry.node.v1.NodeService.QueryGroups:input_type -> skerry.node.v1.QueryGroupsRequest
+	30,  // 180: skerry.node.v1.NodeService.ListTenants:input_type -> skerry.node.v1.ListTenantsRequest
+	32,  // 181: skerry.node.v1.NodeService.TenantStats:input_type -> skerry.node.v1.TenantStatsRequest
+	34,  // 182: skerry.node.v1.NodeService.ListTenantStats:input_type -> skerry.node.v1.ListTenantStatsRequest
+	36,  // 183: skerry.node.v1.NodeService.RangeMap:input_type -> skerry.node.v1.RangeMapRequest
+	38,  // 184: skerry.node.v1.NodeService.GroupStatus:input_type -> skerry.node.v1.GroupStatusRequest
+	99,  // 185: skerry.node.v1.NodeService.PollCompaction:input_type -> skerry.node.v1.PollCompactionRequest
+	104, // 186: skerry.node.v1.NodeService.CompactionStatus:input_type -> skerry.node.v1.CompactionStatusRequest
+	110, // 187: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
+	113, // 188: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
+	118, // 189: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
+	122, // 190: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
+	123, // 191: skerry.node.v1.NodeService.PurgeRetained:input_type -> skerry.node.v1.PurgeRetainedRequest
+	139, // 192: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
+	215, // 193: skerry.node.v1.NodeService.DeleteService:input_type -> skerry.node.v1.DeleteServiceRequest
+	216, // 194: skerry.node.v1.NodeService.ListServiceDeletions:input_type -> skerry.node.v1.ListServiceDeletionsRequest
+	127, // 195: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
+	129, // 196: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
+	135, // 197: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
+	137, // 198: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	131, // 199: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
+	141, // 200: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
+	146, // 201: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
+	148, // 202: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
+	150, // 203: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
+	152, // 204: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
+	155, // 205: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
+	43,  // 206: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
+	46,  // 207: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
+	48,  // 208: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
+	50,  // 209: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
+	51,  // 210: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
+	70,  // 211: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
+	74,  // 212: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
+	91,  // 213: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
+	93,  // 214: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
+	95,  // 215: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
+	97,  // 216: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
+	83,  // 217: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
+	85,  // 218: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
+	87,  // 219: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
+	217, // 220: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
+	218, // 221: skerry.node.v1.NodeService.Activity:input_type -> skerry.node.v1.ActivityRequest
+	219, // 222: skerry.node.v1.NodeService.ListEvents:input_type -> skerry.node.v1.ListEventsRequest
+	220, // 223: skerry.node.v1.NodeService.RecordEvent:input_type -> skerry.node.v1.Event
+	221, // 224: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
+	222, // 225: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
+	223, // 226: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
+	224, // 227: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
+	225, // 228: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
+	137, // 229: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	226, // 230: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
+	227, // 231: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
+	157, // 232: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
+	160, // 233: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
+	13,  // 234: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
+	15,  // 235: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
+	18,  // 236: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
+	25,  // 237: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
+	21,  // 238: skerry.node.v1.NodeService.QueryStreams:output_type -> skerry.node.v1.QueryStreamsResponse
+	24,  // 239: skerry.node.v1.NodeService.QueryGroups:output_type -> skerry.node.v1.QueryGroupsResponse
+	31,  // 240: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
+	33,  // 241: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
+	35,  // 242: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
+	37,  // 243: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
+	39,  // 244: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
+	100, // 245: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
+	105, // 246: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
+	111, // 247: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
+	115, // 248: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
+	125, // 249: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
+	124, // 250: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
+	124, // 251: skerry.node.v1.NodeService.PurgeRetained:output_type -> skerry.node.v1.UndoRetentionResponse
+	140, // 252: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
+	228, // 253: skerry.node.v1.NodeService.DeleteService:output_type -> skerry.node.v1.DeleteServiceResponse
+	229, // 254: skerry.node.v1.NodeService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
+	128, // 255: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
+	130, // 256: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
+	136, // 257: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
+	138, // 258: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	132, // 259: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
+	142, // 260: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
+	147, // 261: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
+	149, // 262: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
+	151, // 263: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
+	153, // 264: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
+	156, // 265: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
+	44,  // 266: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
+	47,  // 267: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
+	49,  // 268: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
+	230, // 269: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
+	52,  // 270: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
+	71,  // 271: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
+	90,  // 272: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
+	92,  // 273: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
+	94,  // 274: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
+	96,  // 275: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
+	98,  // 276: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
+	84,  // 277: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
+	86,  // 278: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
+	88,  // 279: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
+	231, // 280: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
+	232, // 281: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
+	233, // 282: skerry.node.v1.NodeService.ListEvents:output_type -> skerry.node.v1.ListEventsResponse
+	234, // 283: skerry.node.v1.NodeService.RecordEvent:output_type -> skerry.node.v1.RecordEventResponse
+	235, // 284: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
+	236, // 285: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	237, // 286: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
+	238, // 287: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
+	239, // 288: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
+	138, // 289: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	240, // 290: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
+	241, // 291: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
+	158, // 292: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
+	161, // 293: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
+	234, // [234:294] is the sub-list for method output_type
+	174, // [174:234] is the sub-list for method input_type
+	174, // [174:174] is the sub-list for extension type_name
+	174, // [174:174] is the sub-list for extension extendee
+	0,   // [0:174] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_node_proto_init() }
@@ -13903,7 +14030,7 @@ func file_node_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_node_proto_rawDesc), len(file_node_v1_node_proto_rawDesc)),
 			NumEnums:      12,
-			NumMessages:   160,
+			NumMessages:   161,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
