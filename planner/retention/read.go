@@ -61,6 +61,8 @@ type Block struct {
 	// Shrinks means that a compaction, merge or rewrite will replace the block, so its size is no reason to remove data
 	// (invariant backlog-removes-nothing). Only a SizeView needs to set it.
 	Shrinks bool
+	// DataStart is in Unix milliseconds. Only an AgeView needs to set it.
+	DataStart int64
 }
 
 // Place is the position of an index shard in the order of View.Rows.

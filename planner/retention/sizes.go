@@ -1,6 +1,7 @@
 package retention
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -44,6 +45,8 @@ type SizePlan struct {
 	Until planner.Time
 	// Asks is the reason why the removals need an approval, or empty if they need none.
 	Asks string
+	// DoubtsSize means that Asks is only about the size of a block, which further blocks may confirm.
+	DoubtsSize bool
 	// Stays is the reason why the tenant is still above its limit after the removals, or empty if it is not.
 	Stays string
 	// Spends is set only by PlanSize. It is the part of the last day's growth that the removals use up.
@@ -64,16 +67,78 @@ func (p SizePlan) Totals() (blocks, bytes uint64) {
 // It reads nothing of a tenant that is below its limit.
 func PlanSizeFrom(view SizeView, config Config, tenant string, sizes Sizes, baseline Baseline, now planner.Time,
 ) (plan SizePlan, err error) {
+	limit := config.Periods.BytesOf(tenant)
+	plan, partitions, err := planOldest(view, config, tenant, sizes, now)
+	blocks, removed := plan.Totals()
+	if err != nil || blocks == 0 {
+		return plan, err
+	}
+	if record := config.Record; record != nil {
+		if undone := max(record.Undone, record.TenantUndone[tenant]); undone != 0 {
+			plan.Asks = fmt.Sprintf("earlier removals were undone at %v", undone)
+			return plan, nil
+		}
+	}
+	if !baseline.Holds(limit) { // The recent blocks are then read only to give the best reason.
+		baseline.Since = now.Add(-recentWindow)
+	}
+	recent, err := readRecent(view, tenant, sizes, baseline.Since)
+	if err != nil {
+		return SizePlan{}, err
+	}
+	if !baseline.explains(limit, sizes.Total()-min(sizes.Total(), recent.newBytes)) {
+		plan.Asks = notNewProfiles
+		if recent.anyAbove(limit) {
+			plan.Asks = aboveLimit
+		}
+		return plan, nil
+	}
+
+	// Only new profiles have arrived, but a block may state a wrong size (invariant new-profiles-always-displace).
+	witnesses := 1
+	if 2*partitions > len(sizes) {
+		witnesses = 3
+	}
+	cautious, certain, err := planOldest(view, config, tenant, recent.believed(sizes, witnesses, removed/blocks, limit), now)
+	doubt := ""
+	if recent.anyAbove(limit) {
+		doubt = aboveLimit
+	} else if partitions-certain > int(recentWindow/PartitionDuration) {
+		doubt = farLarger
+	}
+	switch {
+	case doubt == "":
+	case len(cautious.Remove) > 0:
+		plan = cautious
+		plan.Stays = "it stays above its size limit, because " + doubt
+	default:
+		plan.Asks = doubt
+		plan.DoubtsSize = true
+	}
+	return plan, err
+}
+
+// These are the reasons for a request.
+const (
+	notNewProfiles = "new profiles alone have not put the tenant above its size limit: " +
+		"the limit is new or lower, old profiles were sent, imported or restored, or a block has a wrong size"
+	aboveLimit = "a single block is larger than the size limit: the limit is mistyped, or the block has a wrong size"
+	farLarger  = "a block is far larger than the others: a surge has just started, or the block has a wrong size"
+)
+
+// planOldest plans the removals that bring the given sizes below the limit, and returns the number of their partitions.
+func planOldest(view SizeView, config Config, tenant string, sizes Sizes, now planner.Time,
+) (plan SizePlan, oldest int, err error) {
 	limit, total := config.Periods.BytesOf(tenant), sizes.Total()
 	if limit == 0 || total <= limit {
-		return SizePlan{}, nil
+		return SizePlan{}, 0, nil
 	}
 	partitions := slices.Sorted(maps.Keys(sizes))
 	newest := now.Add(-NewestKept)
 	if config.Record != nil { // A clock that has jumped makes the newest data look older.
 		newest = newest.Add(-max(config.Record.Jump, 0))
 	}
-	left, oldest := total, 0
+	left := total
 	for ; left > limit && partitions[oldest].Add(PartitionDuration) <= newest; oldest++ {
 		left -= min(sizes[partitions[oldest]], partitionBytesMax)
 		plan.Until = partitions[oldest].Add(PartitionDuration)
@@ -83,25 +148,17 @@ func PlanSizeFrom(view SizeView, config Config, tenant string, sizes Sizes, base
 	for _, partition := range partitions[:oldest] {
 		removals, err := removalsIn(view, partition, tenant, before)
 		if err != nil {
-			return SizePlan{}, err
+			return SizePlan{}, 0, err
 		}
 		plan.Remove = append(plan.Remove, removals...)
 	}
-	blocks, removed := plan.Totals()
+	_, removed := plan.Totals()
 	if left > limit {
 		plan.Stays = "its newest 6 to 12 hours, which always stay, are above its size limit by themselves"
 	} else if total-min(removed, total) > limit {
 		plan.Stays = "it stays above its size limit, because its oldest blocks also have recent data, or a wrong date"
 	}
-	if blocks == 0 {
-		return plan, nil
-	}
-	if !baseline.Holds(limit) { // The recent blocks are then read only to give the best reason.
-		baseline.Since = now.Add(-recentWindow)
-	}
-	e := excess{tenant: tenant, sizes: sizes, limit: limit, partitions: oldest, meanBlock: removed / blocks}
-	plan.Asks, err = e.asks(view, config.Record, baseline)
-	return plan, err
+	return plan, oldest, nil
 }
 
 // removalsIn returns the removals of the blocks in a partition whose data ends before a time, in Unix milliseconds.
@@ -133,21 +190,32 @@ func removalsIn(view SizeView, partition planner.Time, tenant string, before int
 
 // LastingBlocks lists a tenant's blocks in one partition that compaction will not shrink. Absurd sizes are capped.
 func LastingBlocks(view SizeView, partition planner.Time, tenant string) (lasting []Block, err error) {
+	err = eachLasting(view, partition, tenant, func(_ Place, block Block) error {
+		lasting = append(lasting, block)
+		return nil
+	})
+	return lasting, err
+}
+
+func eachLasting(view SizeView, partition planner.Time, tenant string, fn func(Place, Block) error) error {
 	rows, err := view.RowsIn(partition, tenant)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	for _, row := range rows {
 		blocks, err := view.BlocksAt(row.Place)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		for _, block := range blocks {
-			if !block.Shrinks {
-				block.Bytes = min(block.Bytes, partitionBytesMax)
-				lasting = append(lasting, block)
+			if block.Shrinks {
+				continue
+			}
+			block.Bytes = min(block.Bytes, partitionBytesMax)
+			if err := fn(row.Place, block); err != nil {
+				return err
 			}
 		}
 	}
-	return lasting, nil
+	return nil
 }

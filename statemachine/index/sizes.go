@@ -155,11 +155,16 @@ func (r Reader) ObjectBytes(key ShardKey, id ulid.ULID) (uint64, error) {
 	return other.GetSize(), wrap(key, err)
 }
 
-// DatasetFunc receives the size of a dataset's table of profiles, and that of its series and symbols.
-type DatasetFunc func(tenant, service string, profileBytes, symbolBytes uint64)
+// DatasetInfo describes one service's data in a block.
+type DatasetInfo struct {
+	Tenant, Service string
+	Bounds
+	// ProfileBytes is the size of the table of profiles, and SymbolBytes that of the series and symbols.
+	ProfileBytes, SymbolBytes uint64
+}
 
 // Datasets is like ObjectBytes, and also calls fn for each of the block's services.
-func (r Reader) Datasets(key ShardKey, id ulid.ULID, fn DatasetFunc) (objectBytes uint64, err error) {
+func (r Reader) Datasets(key ShardKey, id ulid.ULID, fn func(DatasetInfo)) (objectBytes uint64, err error) {
 	shard, err := r.open(key)
 	if shard == nil || err != nil {
 		return 0, err
@@ -183,7 +188,7 @@ func (r Reader) Datasets(key ShardKey, id ulid.ULID, fn DatasetFunc) (objectByte
 		}
 		if d.name != 0 { // The other datasets are the tenants' indexes.
 			profiles, symbols := d.sizes()
-			fn(names[d.tenant], names[d.name], profiles, symbols)
+			fn(DatasetInfo{names[d.tenant], names[d.name], d.Bounds, profiles, symbols})
 		}
 	}
 	return varintField(b.other, blockSize), nil

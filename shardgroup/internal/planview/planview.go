@@ -173,8 +173,8 @@ func (v View) SegmentDatasets(shard uint32, id string, fn func(compaction.Datase
 	if err != nil {
 		return 0, err
 	}
-	return v.Index.Datasets(index.KeyOf(parsed, "", shard), parsed, func(tenant, service string, profiles, symbols uint64) {
-		fn(compaction.Dataset{Tenant: tenant, Service: service, ProfileBytes: profiles, SymbolBytes: symbols})
+	return v.Index.Datasets(index.KeyOf(parsed, "", shard), parsed, func(d index.DatasetInfo) {
+		fn(compaction.Dataset{Tenant: d.Tenant, Service: d.Service, ProfileBytes: d.ProfileBytes, SymbolBytes: d.SymbolBytes})
 	})
 }
 

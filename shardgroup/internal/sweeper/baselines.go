@@ -26,7 +26,7 @@ import (
 // approval, so losing one costs an approval, and never data.
 
 const (
-	// baselinesBytesMax bounds the stored baselines of a group, which is enough for about 40,000 tenants.
+	// baselinesBytesMax bounds the stored baselines of a group, which is enough for about 35,000 tenants.
 	baselinesBytesMax = 2 << 20
 	// rangesInterval is the time between two checks of whether the group's ranges have changed.
 	rangesInterval = 5 * time.Second
@@ -34,15 +34,35 @@ const (
 	strayBaselineAge = 54 * time.Hour
 )
 
+// baseline is a retention.Baseline, with the settings under which the tenant was counted.
+type baseline struct {
+	retention.Baseline
+	// counted is nil if an earlier release has stored the baseline.
+	counted *merging
+}
+
+func (v lastingView) newBaseline(limit uint64, sizes retention.Sizes) baseline {
+	return baseline{retention.NewBaseline(limit, sizes, v.now), new(v.merging)}
+}
+
+func (b baseline) after(removals []retention.Removal) baseline {
+	return baseline{b.After(removals), b.counted}
+}
+
 // baselines holds a baseline for each tenant that may lose data without an approval.
-type baselines map[string]retention.Baseline
+type baselines map[string]baseline
 
 // adopt adds the baselines of the tenants that have none.
 func (b baselines) adopt(list *nodev1.SizeBaselines) {
 	for _, t := range list.GetTenants() {
-		if _, known := b[string(t.Tenant)]; !known {
-			b[string(t.Tenant)] = retention.Baseline{Limit: t.Limit, Since: planner.Time(t.Since), Room: t.Room}
+		if _, known := b[string(t.Tenant)]; known {
+			continue
 		}
+		own := baseline{Baseline: retention.Baseline{Limit: t.Limit, Since: planner.Time(t.Since), Room: t.Room}}
+		if c := t.Counted; c != nil {
+			own.counted = &merging{enabled: c.Merging, jobBytes: c.JobBytes, datasetBytes: c.MergeDatasetBytes}
+		}
+		b[string(t.Tenant)] = own
 	}
 }
 
@@ -52,6 +72,9 @@ func (b baselines) list() *nodev1.SizeBaselines {
 	for _, tenant := range slices.Sorted(maps.Keys(b)) {
 		own := b[tenant]
 		t := &nodev1.SizeBaseline{Tenant: []byte(tenant), Limit: own.Limit, Since: int64(own.Since), Room: own.Room}
+		if c := own.counted; c != nil {
+			t.Counted = &nodev1.MergeSettings{Merging: c.enabled, JobBytes: c.jobBytes, MergeDatasetBytes: c.datasetBytes}
+		}
 		size += t.SizeVT()
 		if size > baselinesBytesMax {
 			break

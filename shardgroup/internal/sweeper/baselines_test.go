@@ -3,6 +3,7 @@ package sweeper
 import (
 	"fmt"
 	"maps"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/skerrydb/skerry/planner/retention"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 )
@@ -28,7 +30,7 @@ func (g *sweptGroup) sweepSizes() string {
 	} else if len(plan.Remove) > 0 {
 		outcome = fmt.Sprint("removes ", len(plan.Remove))
 		g.apply(sweepCommand(retentionDecision(1, plan.Remove), all.on, nil))
-		g.sizes.baselines["a"] = g.sizes.baselines["a"].After(plan.Remove)
+		g.sizes.baselines["a"] = g.sizes.baselines["a"].after(plan.Remove)
 	}
 	if _, err := g.sizes.storeBaselines(g.keeper()); err != nil {
 		g.t.Fatal(err)
@@ -146,7 +148,7 @@ func TestStoredBaselinesAreBounded(t *testing.T) {
 		t.Error("unchanged baselines are written again")
 	}
 	for i := range 3000 {
-		g.sizes.baselines[fmt.Sprintf("%1000d", i)] = retention.Baseline{Limit: 1}
+		g.sizes.baselines[fmt.Sprintf("%1000d", i)] = baseline{Baseline: retention.Baseline{Limit: 1}}
 	}
 	if omitted, err := g.sizes.storeBaselines(g.keeper()); omitted < 900 || omitted > 1000 || err != nil {
 		t.Errorf("%d baselines were omitted: %v", omitted, err)
@@ -160,5 +162,48 @@ func TestNoRequestForEmptyShards(t *testing.T) {
 	}
 	if requests := requestsOf(2, asked, true); len(requests) != 2 {
 		t.Errorf("a request that holds up the pass is hidden: %v", requests)
+	}
+}
+
+// Leaders of different releases read each other's baselines. The first three numbers are as 0.6.0 stores them.
+func TestStoredBaselinesKeepTheirMeaning(t *testing.T) {
+	const stored = "\x0a\x09\x0a\x01a\x10\x01\x18\x02\x20\x03" + "\x0a\x11\x0a\x01b\x10\x04\x18\x05\x20\x06\x2a\x06\x08\x01\x10\x07\x18\x08"
+	want := baselines{
+		"a": {Baseline: retention.Baseline{Limit: 1, Since: 2, Room: 3}},
+		"b": {retention.Baseline{Limit: 4, Since: 5, Room: 6}, &merging{enabled: true, jobBytes: 7, datasetBytes: 8}},
+	}
+	list, read := &nodev1.SizeBaselines{}, baselines{}
+	err := list.UnmarshalVT([]byte(stored))
+	if read.adopt(list); err != nil || !reflect.DeepEqual(read, want) {
+		t.Errorf("the stored baselines are read as %v: %v", read, err)
+	}
+	if written, err := want.list().MarshalVT(); err != nil || string(written) != stored {
+		t.Errorf("the baselines are stored as %q: %v", written, err)
+	}
+}
+
+// A surge starts with one large block, whose size may be wrong until a second one confirms it.
+func TestSurgeKeepsTheLimit(t *testing.T) {
+	g, _ := limitedGroup(t, 120, 12_000)
+	for i, step := range []struct {
+		size uint64
+		want string
+	}{{1200, "removes 4, asks for 8"}, {100, "removes 1, asks for 8"}, {1200, "removes 20, nothing"}, {1200, "removes 12, nothing"}} {
+		g.size = step.size
+		g.add("a", 3, 0, 0)
+		if got := g.sweepSizes() + ", " + g.sweepSizes(); got != step.want {
+			t.Fatalf("after block %d the sweeps say: %s", i, got)
+		}
+	}
+}
+
+// Two wrong sizes confirm each other, but that is too little evidence to give up most of a tenant's history.
+func TestTwoHugeBlocksAsk(t *testing.T) {
+	g, _ := limitedGroup(t, 120, 12_000)
+	g.size = 5000
+	g.add("a", 3, 0, 0)
+	g.add("a", 3, 0, 0)
+	if got := g.sweepSizes() + ", " + g.sweepSizes(); got != "removes 8, asks for 92" {
+		t.Errorf("the sweeps say: %s", got)
 	}
 }

@@ -1,13 +1,18 @@
 package sweeper
 
 import (
+	"cmp"
+	"context"
 	"slices"
 
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/compaction"
 	"github.com/skerrydb/skerry/planner/retention"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/planview"
+	"github.com/skerrydb/skerry/shardgroup/internal/turns"
+	"github.com/skerrydb/skerry/statemachine/index"
 )
 
 // merging holds the cluster's settings that decide which blocks will be merged.
@@ -64,9 +69,47 @@ func (v lastingView) BlocksAt(at retention.Place) (blocks []retention.Block, err
 	for _, b := range p.Blocks {
 		_, merges := slices.BinarySearch(merged, b.ID)
 		shrinks := merges || rewritten[b.ID] || b.Level < compaction.MergeLevel
-		blocks = append(blocks, retention.Block{ID: b.ID, DataEnd: b.MaxTime, Bytes: b.Bytes, Shrinks: shrinks})
+		blocks = append(blocks, retention.Block{ID: b.ID, DataStart: b.MinTime, DataEnd: b.MaxTime, Bytes: b.Bytes, Shrinks: shrinks})
 	}
 	return blocks, nil
+}
+
+// OldShares implements retention.AgeView.
+func (v lastingView) OldShares(at retention.Place, id string, before int64) (old, mixed float64, err error) {
+	parsed, err := metastorev1.ParseID(id)
+	if err != nil {
+		return 0, 0, err
+	}
+	var total float64
+	_, err = v.Index.Datasets(index.KeyOf(parsed, at.Tenant, at.Shard), parsed, func(d index.DatasetInfo) {
+		bytes := float64(d.ProfileBytes + d.SymbolBytes)
+		total += bytes
+		if d.Max < before {
+			old += bytes
+		} else if d.Min < before {
+			mixed += bytes
+		}
+	})
+	if total == 0 { // Nothing says how the block is divided.
+		return 0, 1, err
+	}
+	return old / total, mixed / total, err
+}
+
+// countsMoreThan reports whether more of a tenant's bytes last than under other settings.
+func (v lastingView) countsMoreThan(ctx context.Context, other merging, tenant string, lasting retention.Sizes) (bool, error) {
+	v.merging = other
+	before := retention.Sizes{}
+	for partition := range lasting {
+		blocks, err := retention.LastingBlocks(v, partition, tenant)
+		if err = cmp.Or(err, turns.Await(ctx)); err != nil {
+			return false, err
+		}
+		for _, block := range blocks {
+			before[partition] += block.Bytes
+		}
+	}
+	return lasting.Total() > before.Total(), nil
 }
 
 // precedesDeletion reports whether a partition may hold services that were deleted at the given sorted cutoff times.

@@ -116,7 +116,7 @@ type sizePlans struct {
 	fitting, trimmed baselines
 }
 
-// plan counts the sizes, and plans the removals. A tenant that needs an approval loses its baseline, so that the request
+// plan counts the sizes, and plans the removals. A tenant with an import loses its baseline, so that the request
 // stands (invariant requests-stand). The caller must store the baselines before it shows the request.
 func (t *tenantSizes) plan(ctx context.Context, v statemachine.View, config retention.Config, m merging, now time.Time,
 ) (sizePlans, error) {
@@ -154,7 +154,7 @@ func (t *tenantSizes) plan(ctx context.Context, v statemachine.View, config rete
 		case !ownsAll(v.Ranges, clusterv1.TenantRef(tenant)):
 			all.overLimit[tenant] = "its blocks are in several groups, so its size limit is not enforced"
 		case listed.Total() <= limit:
-			all.fitting[tenant] = retention.NewBaseline(limit, listed, view.now)
+			all.fitting[tenant] = view.newBaseline(limit, listed)
 		default:
 			if err := t.planTenant(ctx, view, config, tenant, all); err != nil {
 				return all, err
@@ -166,7 +166,7 @@ func (t *tenantSizes) plan(ctx context.Context, v statemachine.View, config rete
 
 // dropUnused drops the baselines of tenants without a limit or blocks. An invalid override only suspends a limit.
 func (t *tenantSizes) dropUnused(v lastingView) {
-	maps.DeleteFunc(t.baselines, func(tenant string, b retention.Baseline) bool {
+	maps.DeleteFunc(t.baselines, func(tenant string, b baseline) bool {
 		if _, suspended := v.periods.DoubtOf(tenant); suspended {
 			return false
 		}
@@ -185,9 +185,18 @@ func (t *tenantSizes) planTenant(ctx context.Context, v lastingView, config rete
 		return err
 	}
 	limit, baseline := config.Periods.BytesOf(tenant), t.baselines[tenant]
-	plan, err := retention.PlanSizeFrom(v, config, tenant, lasting, baseline, v.now)
+	plan, err := retention.PlanSizeFrom(v, config, tenant, lasting, baseline.Baseline, v.now)
 	if err != nil {
 		return err
+	}
+	recounted := false
+	if was := baseline.counted; len(plan.Remove) > 0 && was != nil && *was != v.merging {
+		if recounted, err = v.countsMoreThan(ctx, *was, tenant, lasting); err != nil {
+			return err
+		}
+	}
+	if recounted {
+		plan.Asks = "a change of merging, merge-dataset-bytes or job-bytes makes the size limit count blocks that would have shrunk"
 	}
 	cutoffs, err := v.CutoffsOf(tenant)
 	if err != nil {
@@ -205,11 +214,12 @@ func (t *tenantSizes) planTenant(ctx context.Context, v lastingView, config rete
 	}
 	renews := baseline.Holds(limit) && len(plan.Remove) == 0 && atMost == lasting.Total()
 	if atMost <= limit || renews {
-		all.fitting[tenant] = retention.NewBaseline(limit, lasting, v.now)
+		all.fitting[tenant] = v.newBaseline(limit, lasting)
 	} else if len(plan.Remove) == 0 {
-		all.trimmed[tenant] = retention.NewBaseline(limit, lasting, v.now)
+		all.trimmed[tenant] = v.newBaseline(limit, lasting)
 	}
-	if plan.Asks != "" && baseline.Holds(limit) { // The baseline of a higher limit stays, for when a typo is corrected.
+	// The baseline of a higher limit or of other settings stays, for when the change is taken back.
+	if plan.Asks != "" && !plan.DoubtsSize && !recounted && baseline.Holds(limit) {
 		delete(t.baselines, tenant)
 	}
 	if plan.Stays == "" && t.withLateBlocks(tenant, plan.Until, nil, v.now) > limit {

@@ -47,7 +47,7 @@ func (s *groupSweeper) sweepSizes(ctx context.Context, epoch uint64, now time.Ti
 			return err
 		}
 		if complete {
-			s.sizes.baselines[tenant] = s.sizes.baselines[tenant].After(plan.Remove)
+			s.sizes.baselines[tenant] = s.sizes.baselines[tenant].after(plan.Remove)
 		}
 	}
 	return s.keepBaselines(ctx)

@@ -1,0 +1,121 @@
+package retention
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/skerrydb/skerry/planner"
+)
+
+// This file tells new profiles from the rest of a tenant's recent blocks (invariant only-new-profiles-displace).
+
+const (
+	// A profile is old if it is dated more than lateMax before the partition in which it has arrived.
+	lateMax = 24 * time.Hour
+	// Old profiles are merely late, and count as new, while they are at most one part in lateShare of a partition.
+	lateShare = 16
+	// A service may have old and new profiles in one block. They count as new up to mixedFactor times a busy partition.
+	mixedFactor = 2
+	// A block's size is believed up to largestFactor times that of another block.
+	largestFactor = 4
+)
+
+// AgeView is a SizeView that knows the ages of a block's services. Without it, one new profile makes its block new.
+type AgeView interface {
+	// OldShares returns the share of a block's bytes that services with only older profiles than the given time take, and
+	// the share of those with both older and newer ones. The time is in Unix milliseconds.
+	OldShares(at Place, id string, before int64) (old, mixed float64, err error)
+}
+
+// recentBlocks holds the lasting blocks of a tenant's partitions from a time on.
+type recentBlocks struct {
+	// newBytes is the size of their new profiles.
+	newBytes uint64
+	blocks   []sizedBlock
+}
+
+type sizedBlock struct {
+	partition planner.Time
+	bytes     uint64
+}
+
+func readRecent(view SizeView, tenant string, sizes Sizes, since planner.Time) (recent recentBlocks, err error) {
+	busy := sizes.busyBefore(since)
+	for partition := range sizes {
+		if partition >= since {
+			if err := recent.add(view, tenant, partition, busy); err != nil {
+				return recentBlocks{}, err
+			}
+		}
+	}
+	return recent, nil
+}
+
+// add reads one partition, given the size of a busy one.
+func (r *recentBlocks) add(view SizeView, tenant string, partition planner.Time, busy uint64) error {
+	before := int64(partition.Add(-lateMax)) / int64(time.Millisecond)
+	ages, knowsAges := view.(AgeView)
+	var total, old, mixed uint64
+	err := eachLasting(view, partition, tenant, func(at Place, block Block) (err error) {
+		var oldShare, mixedShare float64
+		if block.DataEnd < before {
+			oldShare = 1
+		} else if knowsAges && block.DataStart < before {
+			oldShare, mixedShare, err = ages.OldShares(at, block.ID, before)
+		}
+		r.blocks = append(r.blocks, sizedBlock{partition, block.Bytes})
+		total = min(total+block.Bytes, partitionBytesMax)
+		old = min(old+uint64(oldShare*float64(block.Bytes)), total)
+		mixed = min(mixed+uint64(mixedShare*float64(block.Bytes)), total)
+		return err
+	})
+	if old > total/lateShare {
+		total -= old
+	}
+	unusual := total - min(total, mixedFactor*busy)
+	r.newBytes += total - min(mixed, unusual)
+	return err
+}
+
+// busyBefore returns the size that a quarter of the partitions reached in the week before a time. So a daily peak counts,
+// but a single surge does not. Without such partitions, it returns the size of the oldest one.
+func (s Sizes) busyBefore(end planner.Time) uint64 {
+	var week []uint64
+	for partition, bytes := range s {
+		if partition < end && partition >= end.Add(-7*24*time.Hour) {
+			week = append(week, bytes)
+		}
+	}
+	if len(week) == 0 {
+		week = append(week, s[slices.Min(slices.Collect(maps.Keys(s)))])
+	}
+	slices.Sort(week)
+	return min(week[len(week)*3/4], partitionBytesMax)
+}
+
+// anyAbove reports whether a block is larger than the given size.
+func (r recentBlocks) anyAbove(bytes uint64) bool {
+	return slices.ContainsFunc(r.blocks, func(b sizedBlock) bool { return b.bytes > bytes })
+}
+
+// believed returns the sizes without what may be an error in a block's metadata. A size is believed if the given number
+// of other blocks are nearly as large, or if it is near the typical size. A block above the limit confirms no other.
+func (r recentBlocks) believed(sizes Sizes, witnesses int, typical, limit uint64) Sizes {
+	var plausible []uint64
+	for _, b := range r.blocks {
+		if b.bytes <= limit {
+			plausible = append(plausible, b.bytes)
+		}
+	}
+	slices.Sort(plausible)
+	if len(plausible) > witnesses {
+		typical = max(typical, plausible[len(plausible)-1-witnesses])
+	}
+	most := min(largestFactor*typical, limit)
+	believed := maps.Clone(sizes)
+	for _, b := range r.blocks {
+		believed[b.partition] -= min(believed[b.partition], b.bytes-min(b.bytes, most))
+	}
+	return believed
+}
