@@ -117,7 +117,8 @@ func assemble(options Options, recordWork int64, log *zap.Logger, registerer pro
 	}
 	n.life, n.cancelBackground = context.WithCancel(context.Background())
 	n.disk = &diskGuard{
-		dir: options.DataDir, files: inventory.New(), log: log, fail: n.fail, life: n.life, background: &n.background,
+		dir: options.DataDir, files: inventory.New(filepath.Join(options.DataDir, "store")),
+		log: log, fail: n.fail, life: n.life, background: &n.background,
 	}
 	n.clock = &clockWatch{Clock: clock.New(options.Now, options.ClockOff, n.alone), log: log}
 	n.meter = load.NewMeter(time.Now())
