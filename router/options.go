@@ -27,7 +27,7 @@ type Options struct {
 	// GetBlocksBudget is the timeout of GetBlockMetadata. Compaction workers time out after 5 s. Default 4.5 s.
 	GetBlocksBudget time.Duration
 	// QueryBudget is the timeout of queries and tenant calls. Query-frontends time out after 20 s. Default 18 s.
-	// DeleteTenant has half of it for each of its three steps.
+	// DeleteTenant has half of it for each of its three steps, or its caller's deadline.
 	QueryBudget time.Duration
 
 	// PollBudget is the timeout of PollCompactionJobs. Workers time out after 5 s, and never see the jobs in a later response. Default 4 s.

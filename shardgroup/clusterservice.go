@@ -178,6 +178,10 @@ func (s service) Operate(ctx context.Context, request *nodev1.OperateRequest) (*
 		steps, err = keeper.TakeOver(ctx, request)
 		answer.Steps = append(answer.Steps, steps...)
 		answer.Changed = answer.Changed || (len(steps) > 0 && !request.GetDryRun())
+		// Nothing can be deleted during a restore.
+		if err == nil && !request.GetDryRun() && !s.node.cluster.Restoring() && s.node.bucket.Store() != nil {
+			err = s.node.features.Deletions.AwaitRecords(ctx)
+		}
 	}
 	return answer, fault.ToStatus(err, clusterv1.DirectoryGroup)
 }

@@ -20,6 +20,15 @@ func DeleteUntil(d *raftlogv1.DeletedService) string {
 	return shell.Command("tenants delete ? -service ? -confirm ? -until ?", d.GetTenant(), d.GetService(), both, until)
 }
 
+// PartlyDeleted says what to do after a deletion has failed halfway.
+func PartlyDeleted(d *raftlogv1.DeletedService) string {
+	text := "the data may be partly deleted; "
+	if d.GetService() == "" {
+		text += "if the deletion has begun, the nodes complete it, which skerry usage shows; "
+	}
+	return text + "to delete the rest, and nothing that was sent since, run: " + DeleteUntil(d)
+}
+
 // records reports the problems with the bucket's records of deletions.
 func (d *diagnosis) records() {
 	var unrecorded, withoutRoom, unreadable alike

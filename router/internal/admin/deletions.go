@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"sync"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -51,14 +52,13 @@ func (s *Service) Delete(ctx context.Context, d *raftlogv1.DeletedService, recor
 		return nil, err
 	}
 	for i, where := range places {
-		err := s.fanout.Run(ctx, call, s.options.LongBudget/2, []fanout.Span{where}, send)
+		err := s.runUntilDeadline(ctx, call, where, send)
 		refused := i == 0 && status.Code(err) == codes.InvalidArgument
 		if err != nil && (refused || recorded || d.Until == 0) {
 			return "", err
 		}
 		if err != nil {
-			return "", status.Errorf(status.Code(err), "%s; the data may be partly deleted; to delete the rest, "+
-				"and nothing that was sent since, run: %s", status.Convert(err).Message(), doctor.DeleteUntil(d))
+			return "", status.Errorf(status.Code(err), "%s; %s", status.Convert(err).Message(), doctor.PartlyDeleted(d))
 		}
 	}
 	mu.Lock()
@@ -67,6 +67,24 @@ func (s *Service) Delete(ctx context.Context, d *raftlogv1.DeletedService, recor
 		return "", Unrecorded(failure)
 	}
 	return unrecorded, nil
+}
+
+// runUntilDeadline runs one step of a deletion. A large tenant takes longer than the router's own timeout, so the step
+// is repeated for as long as the caller waits. It ends a little earlier, so that the caller receives the error.
+func (s *Service) runUntilDeadline(ctx context.Context, call fanout.Call, where fanout.Span, send fanout.Ask) error {
+	end := time.Now().Add(s.options.LongBudget / 2)
+	if deadline, found := ctx.Deadline(); found {
+		end = deadline.Add(-min(time.Second, time.Until(deadline)/10))
+	}
+	for {
+		began := time.Now()
+		budget := min(s.options.LongBudget/2, time.Until(end))
+		err := s.fanout.Run(ctx, call, budget, []fanout.Span{where}, send)
+		timedOut := err != nil && time.Since(began) >= budget
+		if !timedOut || !time.Now().Before(end) {
+			return err
+		}
+	}
 }
 
 // Unrecorded is the error of a deletion that all groups have applied, but whose record cannot be written. Its value is

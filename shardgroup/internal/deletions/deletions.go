@@ -46,6 +46,8 @@ type Deletions struct {
 	undeleted sync.Map
 	// stalls maps the id of a led group to a []*nodev1.Stall.
 	stalls sync.Map
+	// unfinished maps the id of a led group to a []records.Deletion that it must not complete.
+	unfinished sync.Map
 }
 
 // New returns the deletion service of a node.
@@ -61,11 +63,12 @@ func New(options Options, log *zap.Logger) *Deletions {
 	}
 }
 
-// Lead runs three tasks for a group until the context ends: it hands tombstones outside the group's ranges to their owners, has blocks rewritten without their
-// deleted services, and checks that deleted objects are gone.
+// Lead runs four tasks for a group until the context ends: it completes interrupted deletions of tenants, hands tombstones outside the
+// group's ranges to their owners, has blocks rewritten without their deleted services, and checks that deleted objects are gone.
 func (d *Deletions) Lead(ctx context.Context, g *raft.Replica) {
 	d.options.Recorder.Lead(g)
 	var tasks sync.WaitGroup
+	tasks.Go(func() { d.finishDeletions(ctx, g) })
 	tasks.Go(func() { d.sendStrays(ctx, g) })
 	tasks.Go(func() { d.rewriteBlocks(ctx, g) })
 	d.confirmDeletions(ctx, g)

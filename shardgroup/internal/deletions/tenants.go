@@ -1,6 +1,7 @@
 package deletions
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,7 +36,14 @@ func (d *Deletions) DeleteTenant(ctx context.Context, request *nodev1.DeleteTena
 }
 
 func (d *Deletions) deleteTenant(ctx context.Context, request *nodev1.DeleteTenantRequest) (*nodev1.DeleteTenantResponse, error) {
-	tenant := request.GetTenant()
+	if request.GetWriteRecords() {
+		group, err := d.options.Groups.Data(request.GetGroupId())
+		if err != nil {
+			return nil, err
+		}
+		return &nodev1.DeleteTenantResponse{}, d.options.Recorder.WriteAll(ctx, group)
+	}
+	tenant := cmp.Or(request.GetTenant(), request.GetUnfinishedTenant())
 	if tenant == "" || len(tenant) > metastorev1.MaxTenantBytes {
 		return nil, fmt.Errorf("%w: the tenant's name has %d bytes, want 1 to %d", fault.ErrBadRequest, len(tenant), metastorev1.MaxTenantBytes)
 	}
@@ -45,6 +53,9 @@ func (d *Deletions) deleteTenant(ctx context.Context, request *nodev1.DeleteTena
 	}
 	if d.options.Cluster.Restoring() && !request.GetRecorded() {
 		return nil, errRestoring
+	}
+	if request.GetDryRun() {
+		return d.describeUnfinished(ctx, group, request)
 	}
 	var pieces []Piece
 	err = group.Inspect(func(v statemachine.View) error {
@@ -80,7 +91,7 @@ func (d *Deletions) deleteTenant(ctx context.Context, request *nodev1.DeleteTena
 		d.log.Info("removed the blocks of a deleted tenant", events.Data.Field(), zap.Uint64("group", group.GroupID),
 			zap.String("tenant", tenant), zap.Uint64("blocks", total.Blocks), zap.Uint64("object_bytes", total.ObjectBytes))
 	}
-	if request.GetRecorded() {
+	if request.GetRecorded() || request.GetUnfinishedTenant() != "" { // Leaders write the records that are missing.
 		return total, nil
 	}
 	total.Recording = d.record(ctx, request.GetRanges(), records.Deletion{Tenant: tenant, Until: request.GetUntil()})

@@ -29,6 +29,7 @@ type Node interface {
 	QueryBlocks(context.Context, *nodev1.QueryRequest) (*nodev1.QueryBlocksResponse, error)
 	AcceptTransfers(context.Context, *nodev1.AcceptTransfersRequest) (*nodev1.AcceptTransfersResponse, error)
 	ApproveRetention(context.Context, *nodev1.ApproveRetentionRequest) (*nodev1.ApproveRetentionResponse, error)
+	DeleteTenant(context.Context, *nodev1.DeleteTenantRequest) (*nodev1.DeleteTenantResponse, error)
 	ImportTombstones(context.Context, *nodev1.ImportTombstonesRequest) (*nodev1.ImportTombstonesResponse, error)
 	ControlCompaction(context.Context, *nodev1.ControlCompactionRequest) (*nodev1.ControlCompactionResponse, error)
 	CompactionStatus(context.Context, *nodev1.CompactionStatusRequest) (*nodev1.CompactionStatusResponse, error)

@@ -76,3 +76,7 @@ func (c remoteClient) CompactionStatus(ctx context.Context, in *nodev1.Compactio
 func (c remoteClient) ApproveRetention(ctx context.Context, in *nodev1.ApproveRetentionRequest) (*nodev1.ApproveRetentionResponse, error) {
 	return c.NodeServiceClient.ApproveRetention(ctx, in)
 }
+
+func (c remoteClient) DeleteTenant(ctx context.Context, in *nodev1.DeleteTenantRequest) (*nodev1.DeleteTenantResponse, error) {
+	return c.NodeServiceClient.DeleteTenant(ctx, in)
+}

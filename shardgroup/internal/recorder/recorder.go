@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/skerrydb/skerry/proto/blockobject"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -23,11 +24,15 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/owner"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/shardgroup/internal/records"
+	"github.com/skerrydb/skerry/statemachine"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
 // writeTimeout bounds the requests for one record, so that a caller learns the bucket's error before its own deadline.
 const writeTimeout = 3 * time.Second
+
+// writesAtOnce is the number of records that a takeover checks or writes in parallel.
+const writesAtOnce = 32
 
 // Options holds the settings and dependencies of a Recorder.
 type Options struct {
@@ -107,16 +112,58 @@ func (r *Recorder) put(ctx context.Context, store objects.Bucket, id string, rec
 	if err := records.Put(ctx, store, id, record); err != nil {
 		return err
 	}
+	r.remember(id, record)
+	return nil
+}
+
+func (r *Recorder) remember(id string, record records.Record) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.known[id] = record
-	return nil
 }
 
 // Deleted records a deletion that a group has applied.
 func (r *Recorder) Deleted(ctx context.Context, deletion records.Deletion) error {
 	return r.asOwner(ctx, func(ctx context.Context, store objects.Bucket) error {
 		return r.create(ctx, store, records.Record{Deletion: &deletion})
+	})
+}
+
+// WriteAll returns once each deletion that a group has applied has its record, or if the node must write none.
+func (r *Recorder) WriteAll(ctx context.Context, g *raft.Replica) error {
+	unknown := map[records.Deletion]bool{}
+	_, err := g.Read(ctx, statemachine.Inspect{Fn: func(v statemachine.View) error { return r.addUnrecorded(v, unknown) }})
+	store := r.options.Bucket.Store()
+	if err != nil || store == nil {
+		return err
+	}
+	var writes errgroup.Group
+	writes.SetLimit(writesAtOnce)
+	for deletion := range unknown {
+		writes.Go(func() error {
+			// Only the bucket's owner lists the records, so a rebuilt cluster knows none of those that it has applied.
+			id := records.Record{Deletion: &deletion}.ID()
+			if found, err := records.Get(ctx, store, id); err == nil && found.Deletion != nil && found.LeftOut == "" {
+				r.remember(id, found)
+				return nil
+			}
+			err := r.Deleted(ctx, deletion)
+			if _, skipped := errors.AsType[owner.NotOwned](err); skipped {
+				return nil
+			}
+			return err
+		})
+	}
+	return writes.Wait()
+}
+
+// addUnrecorded adds the group's deletions of which the node knows no valid record to a set.
+func (r *Recorder) addUnrecorded(v statemachine.View, set map[records.Deletion]bool) error {
+	return v.EachDeletion(func(tenant, service string, until uint64) {
+		deletion := records.Deletion{Tenant: tenant, Service: service, Until: until}
+		if record, _ := r.lookUp(records.Record{Deletion: &deletion}.ID()); record.Deletion == nil || record.LeftOut != "" {
+			set[deletion] = true
+		}
 	})
 }
 

@@ -183,12 +183,7 @@ func (r *Recorder) writeMissing(ctx context.Context, g *raft.Replica) error {
 			return err
 		}
 		r.checked[g] = version
-		return v.EachDeletion(func(tenant, service string, until uint64) {
-			deletion := records.Deletion{Tenant: tenant, Service: service, Until: until}
-			if record, _ := r.lookUp(records.Record{Deletion: &deletion}.ID()); record.Deletion == nil || record.LeftOut != "" {
-				missing[deletion] = true
-			}
-		})
+		return r.addUnrecorded(v, missing)
 	})
 	r.setComplete(g, err == nil && len(missing) == 0)
 	if err != nil || !r.options.Bucket.Allows() {

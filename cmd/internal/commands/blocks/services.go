@@ -138,6 +138,9 @@ func deletionFailed(tenant, service string, began time.Time, err error) error {
 		return err
 	}
 	d := &raftlogv1.DeletedService{Tenant: tenant, Service: service, Until: uint64(began.UnixMilli())}
+	if service == "" {
+		err = fmt.Errorf("%w; if the deletion has begun, the nodes complete it, which skerry usage shows", err)
+	}
 	return fmt.Errorf("%w; the data may be partly deleted; to delete what was stored before this command started, "+
 		"by this machine's clock, run: %s", err, doctor.DeleteUntil(d))
 }

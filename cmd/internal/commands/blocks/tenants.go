@@ -189,7 +189,8 @@ func tenantsDeleteCommand() cli.Command {
 		Advises: true,
 		Detail: "The tenant's blocks and its part of segments disappear from all query results; compaction-workers delete\n" +
 			"the objects later. Data added afterwards is kept. This cannot be undone. The router\n" +
-			"must run with -tenants.allow-delete.\n\n" +
+			"must run with -tenants.allow-delete. The command waits up to five minutes, or for -timeout.\n" +
+			"The nodes complete a tenant's deletion that has begun.\n\n" +
 			"With -service only that service's data disappears, and workers rewrite the blocks that hold it.\n\n" +
 			"-until completes a deletion that has failed halfway, without deleting what was sent since.\n",
 		Setup: setUpTenantsDelete,
@@ -243,7 +244,14 @@ func setUpTenantsDelete(set *flag.FlagSet) cli.Action {
 		var trailer metadata.MD
 		request := &metastorev1.DeleteTenantRequest{TenantId: args[0]}
 		began := time.Now()
-		if _, err := client.Call(ctx, c, tenants.DeleteTenant, request, grpc.Trailer(&trailer)); err != nil {
+		deleting := *c
+		if !flags.Given(set, "timeout") {
+			deleting.Timeout = tenantDeletionTimeout
+		}
+		stopProgress := showBlocksLeft(ctx, std, c, conn, args[0])
+		_, err = client.Call(ctx, &deleting, tenants.DeleteTenant, request, grpc.Trailer(&trailer))
+		stopProgress()
+		if err != nil {
 			return deletionFailed(args[0], "", began, err)
 		}
 		sayUnrecorded(std, strings.Join(trailer.Get(router.UnrecordedTrailer), ""))
