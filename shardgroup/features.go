@@ -73,7 +73,7 @@ func (n *Node) wireFeatures() {
 		SourcesMax: func(group uint64) int { return f.Compactor.MergeSourcesMax(group) },
 	}, n.log.Named("merger"))
 	f.Compactor = compactor.New(compactor.Options{
-		Config: o.Compaction, Merging: f.merger.Status, RetryMerges: f.merger.Retry, Pace: &n.host.Pace,
+		Config: o.Compaction, Merging: f.merger.Status, RetryMerges: f.merger.Retry, Pace: &n.host.Pace, HandingOut: f.Writes.HandingOut,
 		Groups: n.groups, Reads: f.Reads, Cluster: n.cluster, Clock: clock, Bucket: n.bucket, Relays: f.Relays, Deletions: f.Deletions, Meter: n.meter,
 	}, n.log)
 	f.Moves = moves.New(moves.Options{

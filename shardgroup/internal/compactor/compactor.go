@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/skerrydb/skerry/planner/schedule"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/clock"
@@ -60,6 +61,8 @@ type Options struct {
 	Merging   func(group uint64, v statemachine.View, tenants int) (*nodev1.MergeStatus, error)
 	// RetryMerges retries the merges that were given up, and reports whether there are any.
 	RetryMerges func(group uint64) bool
+	// HandingOut, if set, is called with the jobs that a worker is about to receive.
+	HandingOut func([]*metastorev1.CompactionJob)
 }
 
 // autoBlockBytes limits the sources of a job above level 0 while job-bytes is auto. Only very large tenants reach it.

@@ -111,6 +111,9 @@ func (p *polls) decide(batch []*waiter) (d decision, err error) {
 			if w.response.Poll, err = d.shares[i].Answer(planview.Of(v).WorkerJob); err != nil {
 				return err
 			}
+			if p.options.HandingOut != nil {
+				p.options.HandingOut(w.response.Poll.GetCompactionJobs())
+			}
 			for _, assignment := range w.response.GetPoll().GetAssignments() {
 				assignment.LeaseExpiresAt += lag // convert log time to wall-clock time, which workers use
 			}

@@ -18,7 +18,9 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 	"github.com/skerrydb/skerry/shardgroup/internal/peers"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
+	"github.com/skerrydb/skerry/shardgroup/internal/records"
 	"github.com/skerrydb/skerry/statemachine"
+	"github.com/skerrydb/skerry/storage/objects"
 )
 
 // Lead recovers the dead letters of a group while this node leads it.
@@ -92,6 +94,12 @@ func (c recoveryCluster) Add(ctx context.Context, block *metastorev1.BlockMeta, 
 	if m == nil {
 		return fmt.Errorf("%w: the node has no range map yet", dlq.ErrMoved)
 	}
+	if removed, err := c.wasRemoved(ctx, block); removed || err != nil {
+		return err
+	}
+	if err := c.options.Writes.CheckNotCleaning(block); err != nil {
+		return fmt.Errorf("%w: %w", dlq.ErrInvalid, err)
+	}
 	keyspace, point := clusterv1.BlockPoint(block.TenantName(), block.GetShard())
 	owner := m.Lookup(keyspace, point)
 	request := &nodev1.AddBlockRequest{
@@ -114,6 +122,22 @@ func (c recoveryCluster) Add(ctx context.Context, block *metastorev1.BlockMeta, 
 		return fmt.Errorf("%w: %w", dlq.ErrMoved, err)
 	}
 	return err
+}
+
+// wasRemoved reports whether an operator has removed a block, which a dead letter must not undo (invariant
+// letters-spare-removals). The index keeps no trace of a removal, so this reads its record.
+func (c recoveryCluster) wasRemoved(ctx context.Context, block *metastorev1.BlockMeta) (bool, error) {
+	store := c.options.Bucket.Store()
+	if store == nil {
+		return false, nil
+	}
+	removal := &records.Removal{Tenant: block.TenantName(), Shard: block.GetShard(), Block: block.GetId()}
+	record, err := records.Get(ctx, store, records.Record{Removal: removal}.ID())
+	// A policy that hides the records must not stop all dead letters. doctor reports it.
+	if errors.Is(err, objects.ErrNotFound) || objects.CauseOf(err) == objects.CauseDenied {
+		return false, nil
+	}
+	return err == nil && record.LeftOut == "", err
 }
 
 // ask adds a block to a group that has no replica on this node.

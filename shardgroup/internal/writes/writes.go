@@ -43,8 +43,9 @@ type Options struct {
 
 // Writes serves the AddBlock calls of the node API.
 type Writes struct {
-	options Options
-	serving atomic.Bool
+	options  Options
+	serving  atomic.Bool
+	cleanups cleanups
 }
 
 // New returns the writes of a node.
@@ -65,6 +66,9 @@ func (w *Writes) AddBlock(ctx context.Context, request *nodev1.AddBlockRequest) 
 // AddCheckedBlock is like AddBlock, but for a router in the same process. The router must already have decoded the request's block,
 // and checked as AddBlock would that the block is valid and within the limits.
 func (w *Writes) AddCheckedBlock(ctx context.Context, request *nodev1.AddBlockRequest, block *metastorev1.BlockMeta) (*nodev1.AddBlockResponse, error) {
+	if err := w.CheckNotCleaning(block); err != nil {
+		return nil, fault.ToStatus(err, request.GetGroupId())
+	}
 	began := time.Now()
 	added, err := w.ProposeBlock(ctx, request, w.options.Placement.Counting(block))
 	response := &nodev1.AddBlockResponse{Added: added}
