@@ -13,6 +13,7 @@ import (
 	"github.com/skerrydb/skerry/planner/compaction"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
 // This file has all exceptions to the model's rules. Each section is a line under "Exceptions" in docs/guarantees.md,
@@ -86,7 +87,7 @@ func (m *model) mayLoseTombstones(call time.Time) bool {
 // Those may have come back, or retention by time may have removed the profile (compaction.md).
 func (m *model) mayPrecedeOlderBlocks(d *datum) bool {
 	period := d.tenant.period
-	byTime := period != 0 && (period != firstPeriod || m.pastPeriod(d.oldest, d.push().made, period))
+	byTime := period != 0 && m.pastPeriod(d.oldest, d.push().made, period)
 	return m.refilled(d.due) || byTime
 }
 
@@ -98,7 +99,41 @@ func (d *datum) mayCountTwice(a, b *object) bool {
 	return d.askedTwice || a.twin || b.twin || a.lost || b.lost
 }
 
+// askTwice records that an operator adds some overlapping blocks. Only a push that two of them have, or that one has
+// and the index lists, may then count twice. A block also has the pushes of the attempts that its jobs have dropped.
+func askTwice(added []*object, listed map[*datum]bool) {
+	holders := map[*datum]int{}
+	for _, o := range added {
+		pushes := map[*datum]bool{}
+		for _, d := range slices.Concat(o.data.all(), o.dropped) {
+			pushes[d.push()] = true
+		}
+		for push := range pushes {
+			holders[push]++
+		}
+	}
+	for _, o := range added {
+		for _, d := range slices.Concat(o.data.all(), o.dropped) {
+			if listed[d.push()] || holders[d.push()] > 1 {
+				d.askedTwice = true
+			}
+		}
+	}
+}
+
+// mayRetryCountTwice reports whether the dropped attempt of a retried push may be back beside the other one. Footers
+// name no sources, so a restore or a rebuild since the two were last seen as one cannot tell (recovery.md).
+func (m *model) mayRetryCountTwice(d *datum) bool {
+	return d.other != nil && (m.restores.since(d.seenOnce) || m.readds.since(d.seenOnce))
+}
+
 // # Overlapping blocks
+
+// maySkip reports whether an operator may leave out an overlapping block's copy of a profile, given the pushes that
+// queries find. That gives up a retry whose other attempt was removed (recovery.md).
+func (m *model) maySkip(d *datum, listed map[*datum]bool) bool {
+	return !d.askedTwice && (listed[d.push()] || m.mayLack(d) || d.mayGoWithOtherAttempt())
+}
 
 // mayNeedDecision reports whether a scan may leave it to the operator to add a block beside a rival (recovery.md). The map
 // holds the pushes that queries find.
@@ -170,19 +205,20 @@ func (d *datum) mayGoWithOtherAttempt() bool {
 	return d.other != nil && (d.other.givenUp || !d.other.due.IsZero())
 }
 
-// addedAgain reports whether a block's removal may have ended, because a job has written its object anew, or its writer has
-// added it again by a dead letter (objects.md).
-func (o *object) addedAgain() bool {
-	return o.written.After(o.removing) || o.level == 0 && o.data.all()[0].lettered
-}
+// addedAgain reports whether a block's removal may have ended, because a job has written its object anew (objects.md).
+func (o *object) addedAgain() bool { return o.written.After(o.removing) }
 
 // # Deletions
 
-// mayGoWithPartition reports whether a fully compacted block was uploaded into a partition after a worker had got that
-// partition's tombstone. No metastore can keep the worker from deleting it (guarantees.md).
-func (o *object) mayGoWithPartition(assigned time.Time) bool {
-	return o.level == 3 && o.written.After(assigned)
+// mayGoWithPartition reports whether a worker may delete a block that was uploaded after the worker had got its partition's
+// tombstone. Only the leader that has handed that out refuses the block, so a fault or a move must have intervened (guarantees.md).
+func (s *simulation) mayGoWithPartition(o *object, assigned time.Time) bool {
+	return o.level == 3 && o.written.After(assigned) && (s.mayFail(assigned) || s.model.moves.since(assigned))
 }
+
+// mayNeedRetry reports whether an operator may have to restart the rewrites of a deleted service. They stop while workers
+// copy the deleted data, and doctor says so (compaction.md).
+func mayNeedRetry(d *nodev1.ServiceDeletion) bool { return d.GetStopped() }
 
 // mayBeDeleted reports whether a profile was sent before a deletion of its tenant or service had succeeded. Only data that arrives
 // after the deletion is sure to be kept (compaction.md).
@@ -203,6 +239,10 @@ func mayOutlastLimit(block *metastorev1.BlockMeta) bool {
 	end := ulid.MustParse(block.Id).Timestamp().Truncate(partition).Add(partition)
 	return min(time.Since(end), time.Since(time.UnixMilli(block.MaxTime))) < partition
 }
+
+// mayAskForNothing reports whether a request for approval may cover no block. After an undo, only an approval ends the
+// wait (compaction.md).
+func mayAskForNothing(reason string) bool { return strings.Contains(reason, "were undone") }
 
 // awaitingMerges returns the size of a tenant's partitions that are too young to be merged, if merging is on. Their final
 // size is not known yet, so the limit need not count them.
@@ -261,6 +301,12 @@ func (m *model) mayLoseTombstone(o *object) bool {
 // retention collects orphans, and only from data format 13 on (compaction.md).
 func (m *model) mayKeepOrphan(o *object, since time.Time) bool {
 	return o.data.all()[0].mayBeGone() || m.restores.since(since) || m.keepsOrphans.since(since)
+}
+
+// mayNeedRebuild reports whether an object may stay until an operator runs a rebuild. An object with only deleted data gets
+// no tombstone if it was written after its tenant's deletion, and after the rebuild of a new cluster had listed its folder.
+func (o *object) mayNeedRebuild() bool {
+	return !slices.ContainsFunc(o.data.all(), func(d *datum) bool { return !d.mayBeDeleted() })
 }
 
 // abandon stops requiring that an object is listed or deleted, for example because a worker reported a deletion that had failed (compaction.md).

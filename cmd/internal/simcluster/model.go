@@ -66,9 +66,10 @@ type datum struct {
 	givenUp bool
 	objects []*object
 	// other is the other attempt of a push that was repeated. The second attempt has the first as its original, and may
-	// have a new id. seenOnce is set once a query has shown that compaction has dropped this attempt.
+	// have a new id. seenOnce is when a query last showed that compaction has dropped this attempt.
 	other, original *datum
-	newID, seenOnce bool
+	newID           bool
+	seenOnce        time.Time
 }
 
 type tenant struct {

@@ -212,35 +212,12 @@ func (o *operation) rebuildAnew(ctx context.Context) error {
 	o.live.Store(c)
 	o.lastRestored = nil
 	o.say("rebuilds a new cluster")
-	began := time.Now()
-	err = o.repeat(ctx, func(c *cluster) error {
+	return o.repeat(ctx, func(c *cluster) error {
 		report, err := o.commands(c).Rebuild(ctx, o.scan(), recovery.RebuildOptions{Decisions: o.decisions})
 		if o.record(report); err != nil {
 			return err
 		}
 		_, err = c.operate(ctx, &nodev1.OperateRequest{Action: &nodev1.OperateRequest_TakeOver{TakeOver: &raftlogv1.TakeOver{}}})
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	return o.awaitRecords(ctx, began)
-}
-
-// awaitRecords waits until the bucket has the records of the deletions that have succeeded since a time. A cluster writes
-// them only after its takeover, and another disaster before then would bring the deleted data back (recovery.md).
-func (o *operation) awaitRecords(ctx context.Context, since time.Time) error {
-	return o.repeat(ctx, func(*cluster) error {
-		records, err := backup.ReadRecords(ctx, o.objects)
-		o.model.locked(func() {
-			for _, t := range o.model.tenants {
-				for _, x := range t.deletions {
-					if !x.done.Before(since) && !x.forgotten && !x.recordedIn(records) {
-						err = errors.Join(err, fmt.Errorf("the deletion of %s %s has no record", t.name, x.service))
-					}
-				}
-			}
-		})
 		return err
 	})
 }

@@ -37,7 +37,7 @@ func (s *simulation) rewritten(ctx context.Context) error {
 	for _, t := range s.model.tenants[steadyTenants:] {
 		response, err := ask(ctx, c.admin.ListServiceDeletions, &adminv1.ListServiceDeletionsRequest{Tenant: t.name})
 		for _, d := range response.GetDeletions() {
-			if d.GetStopped() {
+			if mayNeedRetry(d) {
 				s.footersOff.Store(true)
 				_, err = ask(ctx, c.admin.DeleteService, &adminv1.DeleteServiceRequest{Tenant: t.name, Service: d.GetService(), Retry: true})
 			}

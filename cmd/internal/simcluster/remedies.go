@@ -91,9 +91,7 @@ func (o *operation) considerOverlaps(report *recovery.ScanReport) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	wanted := func(d *datum) bool {
-		return d.askedTwice || (!listed[d.push()] && !m.mayLack(d) && !d.mayGoWithOtherAttempt())
-	}
+	wanted := func(d *datum) bool { return !m.maySkip(d, listed) }
 	var all, explained, unexplained []*object
 	for _, f := range report.Findings {
 		if !overlaps(f) {
@@ -123,11 +121,7 @@ func (o *operation) considerOverlaps(report *recovery.ScanReport) {
 	decision := rebuild.SkipOverlapping
 	if len(explained) > 0 {
 		decision = rebuild.AddOverlapping
-		for _, found := range all {
-			for _, d := range slices.Concat(found.data.all(), found.dropped) { // The block has the pushes of the dropped attempts too.
-				d.askedTwice = true
-			}
-		}
+		askTwice(all, listed)
 	}
 	m.log("#%d adds -overlapping %s", o.number, decision)
 	o.decisions.Overlapping = decision
@@ -146,15 +140,14 @@ func (o *object) sharesSegment(other *object) bool {
 	})
 }
 
-// rebuildIfAdvised runs a rebuild if skerry doctor finds an unindexed object that has only deleted data. Such an object gets
-// no tombstone if it was written after its tenant's deletion, and after the rebuild of a new cluster had listed its folder.
+// rebuildIfAdvised runs a rebuild if skerry doctor finds an unindexed object that has only deleted data.
 func (s *simulation) rebuildIfAdvised() error {
 	found, err := s.live.Load().warnings(s.life)
 	for _, f := range found {
 		deleted := false
 		s.model.locked(func() {
 			named := s.model.objects[blockName.FindString(f.Cause)]
-			deleted = named != nil && !slices.ContainsFunc(named.data.all(), func(d *datum) bool { return !d.mayBeDeleted() })
+			deleted = named != nil && named.mayNeedRebuild()
 		})
 		if f.Code == "bucket-not-indexed" && deleted {
 			o := &operation{simulation: s, kind: kind{name: "rebuild"}, random: rand.New(rand.NewPCG(rand.Uint64(), 0))}

@@ -113,8 +113,8 @@ func (m *model) judgeDropped(in []*object) {
 		for _, d := range o.dropped {
 			back := in[d.Serial]
 			if back == nil {
-				d.seenOnce = true
-			} else if d.seenOnce && back != o && !d.mayCountTwice(back, o) {
+				d.seenOnce = time.Now()
+			} else if !d.seenOnce.IsZero() && back != o && !d.mayCountTwice(back, o) && !m.mayRetryCountTwice(d) {
 				m.violate(RuleOnce, fmt.Sprintf("%s is back in %s, although %s has its push", d, back.name, o.name), d.tenant, back, o)
 			}
 		}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -320,7 +319,7 @@ func (c *cluster) approveSize(ctx context.Context, t *tenant) (enforced bool, er
 		}
 		for _, q := range g.GetPlan().GetQuestions() {
 			switch {
-			case q.Blocks == 0 && !strings.Contains(q.Reason, "were undone"): // After an undo, only an approval ends the wait.
+			case q.Blocks == 0 && !mayAskForNothing(q.Reason):
 				c.model.locked(func() { c.model.violate(RuleCommand, fmt.Sprintf("the request %v is for nothing", q), t) })
 			case q.SizeLimit == 0:
 			case rand.N(2) == 0 && !c.model.anyUnapproved():

@@ -273,7 +273,7 @@ func (w *worker) clean(ctx context.Context, tombstone *metastorev1.Tombstones) {
 			w.deleted.Add(1)
 			w.model.touch(name, "is deleted"+by, func(o *object) {
 				o.abandon() // A late job may write it again, unknown to the cluster.
-				if tombstone.GetShard() != nil && o.mayGoWithPartition(assigned) {
+				if tombstone.GetShard() != nil && w.mayGoWithPartition(o, assigned) {
 					o.lose()
 				}
 			})

@@ -1,0 +1,116 @@
+package simcluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/backup"
+)
+
+// This file has an operator who does not repeat a failed deletion (invariant begun-deletions-finish).
+
+// abandonDeletion plays a router that crashes after some of a deletion's calls. It reports whether the cluster has then
+// finished the deletion. Otherwise the operator has a reason to act: the deletion may not have begun, doctor has asked
+// for it, or a restore or a switch of metastores has intervened.
+func (o *operation) abandonDeletion(ctx context.Context, x *deletion) (finished bool, err error) {
+	c, m := o.live.Load(), o.model
+	calls, _ := c.deletionCalls(ctx, x) // Without a map there are no calls.
+	if len(calls) == 0 {
+		return false, nil
+	}
+	// A group's first command records the cutoff at a single point.
+	calls = calls[:1+o.random.IntN(len(calls))]
+	first := calls[len(calls)-1].Ranges[0]
+	first.Lo = first.Hi - 1
+	for _, call := range calls {
+		call.Tenant = x.name
+		call.Recorded = true // The router does not live to have the record written.
+		if _, err := c.callGroup(ctx, call); err != nil {
+			return false, nil
+		}
+	}
+	o.say("leaves the deletion of %s after %d calls", x.name, len(calls))
+	err = await(ctx, operationTimeout, func() error {
+		disturbed := false
+		m.locked(func() { disturbed = m.restores.since(x.started) || m.switches.since(x.started) })
+		if disturbed {
+			return nil
+		}
+		unfinished := o.checkFinished(ctx, c, x)
+		if unfinished == nil {
+			m.locked(func() { finished = !m.restores.since(x.started) && !m.switches.since(x.started) })
+			return nil
+		}
+		found, _ := c.warnings(ctx) // Without a response the operator keeps waiting.
+		if slices.ContainsFunc(found, func(f *nodev1.Finding) bool {
+			return f.Code == "deletion-not-applied" && strings.Contains(f.Subject, x.name)
+		}) {
+			return nil
+		}
+		return unfinished
+	})
+	return finished, err
+}
+
+// checkFinished returns nil if each group has applied a deletion, and the bucket has its record. The model then checks
+// that queries find none of its data.
+func (o *operation) checkFinished(ctx context.Context, c *cluster, x *deletion) error {
+	calls, err := c.deletionCalls(ctx, x)
+	if err != nil {
+		return err
+	}
+	for _, call := range calls {
+		call.UnfinishedTenant = x.name
+		call.DryRun = true
+		left, err := c.callGroup(ctx, call)
+		if err != nil {
+			return err
+		}
+		if !left.GetKnown() || left.GetBlocks() > 0 {
+			return fmt.Errorf("group %d has not finished the deletion: %v", call.GroupId, left)
+		}
+	}
+	records, err := backup.ReadRecords(ctx, o.objects)
+	if err == nil && !x.recordedIn(records) {
+		return errors.New("the deletion has no record")
+	}
+	return err
+}
+
+// deletionCalls returns a request without a tenant for each range that a deletion must reach, in a router's order.
+func (c *cluster) deletionCalls(ctx context.Context, x *deletion) (calls []*nodev1.DeleteTenantRequest, err error) {
+	state, err := c.state(ctx)
+	if err != nil {
+		return nil, err
+	}
+	m, err := clusterv1.NewMap(state.GetMap())
+	if err != nil {
+		return nil, err
+	}
+	for _, span := range []*clusterv1.RangeRef{{Keyspace: clusterv1.Keyspace_KEYSPACE_STREAM}, clusterv1.TenantRef(x.name)} {
+		for _, piece := range m.Cover(span.Keyspace, span.Lo, span.Hi) {
+			calls = append(calls, &nodev1.DeleteTenantRequest{
+				GroupId: piece.GroupID, Ranges: []*clusterv1.RangeRef{piece.Ref}, Until: uint64(x.started.UnixMilli()),
+			})
+		}
+	}
+	return calls, nil
+}
+
+// callGroup sends a request to the leader of its group.
+func (c *cluster) callGroup(ctx context.Context, request *nodev1.DeleteTenantRequest) (*nodev1.DeleteTenantResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	for _, m := range c.members() {
+		if node := m.node.Load(); node != nil && node.LeaderEpoch(request.GetGroupId()) > 0 {
+			return node.Service().DeleteTenant(ctx, request)
+		}
+	}
+	return nil, fmt.Errorf("group %d has no leader", request.GetGroupId())
+}
