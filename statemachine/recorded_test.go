@@ -1,9 +1,13 @@
 package statemachine_test
 
 import (
+	"bytes"
+	"compress/gzip"
 	"encoding/binary"
+	"errors"
 	"flag"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"testing"
@@ -49,6 +53,7 @@ func recordedLogs() map[string]recipe {
 			logs[fmt.Sprintf("%s-v%d", name, format)] = recipe{log, []uint32{format}}
 		}
 	}
+	maps.Copy(logs, limitLogs())
 	return logs
 }
 
@@ -121,7 +126,16 @@ func encodeLog(t *testing.T, log []*raftlogv1.Entry) (content []byte) {
 		content = binary.BigEndian.AppendUint32(content, uint32(len(encoded)))
 		content = append(content, encoded...)
 	}
-	return content
+	if len(content) < 64<<10 {
+		return content
+	}
+	var compressed bytes.Buffer
+	w := gzip.NewWriter(&compressed)
+	_, err := w.Write(content)
+	if err = errors.Join(err, w.Close()); err != nil {
+		t.Fatal(err)
+	}
+	return compressed.Bytes()
 }
 
 // Only leaders compute this key, so no log depends on it.

@@ -1,10 +1,13 @@
 package statemachine_test
 
 import (
+	"bytes"
+	"compress/gzip"
 	"crypto/sha256"
 	"encoding/binary"
 	"flag"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -59,6 +62,10 @@ func replay(t *testing.T, machine sm.IOnDiskStateMachine, file string, succeeded
 	}
 	rest, err := os.ReadFile(file)
 	must(err)
+	if compressed, err := gzip.NewReader(bytes.NewReader(rest)); err == nil { // Only large logs are compressed.
+		rest, err = io.ReadAll(compressed)
+		must(err)
+	}
 	statuses, steps := sha256.New(), sha256.New()
 	var state statemachine.Hash
 	for index := uint64(1); len(rest) > 0; index++ {
