@@ -274,6 +274,14 @@ func TestHealthyWorkersKeepTheirSlots(t *testing.T) {
 			w.send(request)
 			return kill(w)
 		}},
+		"connections that end while jobs fail in an outage of the bucket": {4, func(w *workerProcess) *workerProcess {
+			clear(w.jobs) // A worker does not report a failed job.
+			w.poll()
+			clear(w.jobs)
+			w.disconnect()
+			w.connect()
+			return w
+		}},
 		"changes of router": {4, func(w *workerProcess) *workerProcess {
 			w.disconnect()
 			w.connect()

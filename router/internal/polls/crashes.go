@@ -47,7 +47,9 @@ type session struct {
 	stopping bool
 	// shared is when a poll last reported a job that another worker must have received on this connection.
 	shared time.Time
-	ended  bool
+	// abandoned is when a poll last left out a job, as a worker does after an error such as an outage of the bucket.
+	abandoned time.Time
+	ended     bool
 
 	history   *nodev1.CrashHistory
 	confirmed time.Time
@@ -114,6 +116,11 @@ func (w *session) begin(request *metastorev1.PollCompactionJobsRequest, now time
 			delete(w.held, job)
 		}
 	}
+	for job := range w.held {
+		if !reported[job] {
+			w.abandoned = now
+		}
+	}
 	slots := min(request.GetJobCapacity(), pollSlotsMax) + uint32(running(request))
 	w.slots = max(w.slots, slots)
 	w.stopping = request.GetJobCapacity() == 0 && slots < w.slots
@@ -155,6 +162,8 @@ func (w *session) end(now time.Time) *nodev1.WorkerEvent {
 		return nil
 	case w.stopping:
 		return w.event(nodev1.WorkerEvent_KIND_STOPPED, nil)
+	case now.Sub(w.abandoned) <= workerKept: // If its next connection lacks these jobs too, that proves no crash.
+		return w.event(nodev1.WorkerEvent_KIND_LEFT, nil)
 	}
 	return w.event(nodev1.WorkerEvent_KIND_LEFT, w.held)
 }

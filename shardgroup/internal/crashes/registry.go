@@ -34,9 +34,11 @@ const (
 type Registry struct {
 	mu sync.Mutex
 	// hosts holds the connections by host and id.
-	hosts  map[string]map[string]*connection
-	count  int
-	pruned time.Time
+	hosts map[string]map[string]*connection
+	count int
+	// lastHost says from where each job was last reported, because a worker can come through several proxies.
+	lastHost map[job]string
+	pruned   time.Time
 }
 
 type job struct {
@@ -81,6 +83,7 @@ func (r *Registry) Observe(event *nodev1.WorkerEvent, now time.Time) *nodev1.Cra
 		return c.afterCrash()
 	}
 	c.update(event, now)
+	defer r.noteHost(c)
 	switch event.GetKind() {
 	case nodev1.WorkerEvent_KIND_ARRIVED:
 		if !known {
@@ -128,10 +131,16 @@ func (r *Registry) remove(c *connection) {
 
 func (r *Registry) prune(now time.Time) {
 	r.pruned = now
+	r.lastHost = map[job]string{}
 	for _, connections := range r.hosts {
 		for _, c := range connections {
 			if c.expired(now) {
 				r.remove(c)
+				continue
+			}
+			r.noteHost(c)
+			if c.crashed != nil {
+				r.noteHost(c.crashed)
 			}
 		}
 	}
@@ -167,7 +176,7 @@ func (r *Registry) reclaim(c *connection) *connection {
 		r.remove(before)
 		return before
 	}
-	for _, other := range r.hosts[c.host] {
+	for _, other := range r.near(c) {
 		if before := other.crashed; before != nil && before.sharesJob(c) {
 			other.crashed = nil
 			other.history = nil
@@ -177,9 +186,27 @@ func (r *Registry) reclaim(c *connection) *connection {
 	return nil
 }
 
+// near returns the connections of the hosts that have reported any of a connection's jobs.
+func (r *Registry) near(c *connection) (found []*connection) {
+	hosts := map[string]bool{c.host: true}
+	for j := range c.jobs {
+		hosts[r.lastHost[j]] = true
+	}
+	for host := range hosts {
+		found = slices.AppendSeq(found, maps.Values(r.hosts[host]))
+	}
+	return found
+}
+
+func (r *Registry) noteHost(c *connection) {
+	for j := range c.jobs {
+		r.lastHost[j] = c.host
+	}
+}
+
 // holder returns another connection that has one of a connection's jobs, or nil.
 func (r *Registry) holder(c *connection) *connection {
-	for _, other := range r.hosts[c.host] {
+	for _, other := range r.near(c) {
 		if other != c && other.sharesJob(c) {
 			return other
 		}

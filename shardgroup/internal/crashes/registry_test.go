@@ -51,3 +51,22 @@ func TestRegistryIsBounded(t *testing.T) {
 		t.Errorf("%d connections of %d hosts have not expired", r.count, len(r.hosts))
 	}
 }
+
+// A busy worker reconnects through two proxies in turn, and each time an idle one then comes through the other.
+func TestJobsFromAnotherAddressDisproveACrash(t *testing.T) {
+	var r Registry
+	now, proxies := time.Now(), []string{"a", "b"}
+	jobs := []*nodev1.HeldJob{{Name: "job", Token: 1}}
+	for n := range 6 {
+		observe := func(kind nodev1.WorkerEvent_Kind, worker, host string, jobs []*nodev1.HeldJob) {
+			event := &nodev1.WorkerEvent{Kind: kind, Connection: fmt.Sprint(worker, n), Host: host, Slots: 8, Jobs: jobs}
+			now = now.Add(time.Second)
+			if history := r.Observe(event, now); kind == nodev1.WorkerEvent_KIND_ARRIVED && history != nil {
+				t.Fatalf("in round %d the %s worker has the history %v", n, worker, history)
+			}
+		}
+		observe(nodev1.WorkerEvent_KIND_ARRIVED, "busy", proxies[n%2], jobs)
+		observe(nodev1.WorkerEvent_KIND_ARRIVED, "idle", proxies[(n+1)%2], nil)
+		observe(nodev1.WorkerEvent_KIND_LEFT, "busy", proxies[n%2], jobs)
+	}
+}
