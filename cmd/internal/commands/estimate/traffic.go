@@ -16,6 +16,8 @@ const (
 	// Some agents all upload in the same second of every ten. A shard's segments show its rate only if they cover
 	// measuredSpan, which a busy shard reaches before each job.
 	measuredSpan = 7 * time.Second
+	// A shard whose segments cover less time has a rate only if it has burstSegments of them.
+	burstSegments = 6
 	// A shard is idle if its last segment is older than idleAfter.
 	idleAfter = 2 * pushInterval
 )
@@ -112,6 +114,9 @@ func (s *shardTraffic) between(i, j int) time.Duration {
 // rate returns the shard's segments per second, or 0 if there are too few. It counts up to the last long gap, so that
 // each burst of segments counts with the silence after it.
 func (s *shardTraffic) rate() float64 {
+	if len(s.segments) < burstSegments && s.span() < measuredSpan { // A few services may have sent together by chance.
+		return 0
+	}
 	var longest time.Duration
 	last := 0
 	for i := 1; i < len(s.segments); i++ {
