@@ -13,8 +13,9 @@ import (
 const (
 	// A profile is old if it is dated more than lateMax before the partition in which it has arrived.
 	lateMax = 24 * time.Hour
-	// Old profiles are merely late, and count as new, while they are at most one part in lateShare of a partition.
-	lateShare = 16
+	// Old profiles are merely late, and count as new, while they are at most one part in lateShare of their partition, and of
+	// a busy one.
+	lateShare = 3
 	// A service may have old and new profiles in one block. They count as new up to mixedFactor times a busy partition.
 	mixedFactor = 2
 	// A block's size is believed up to largestFactor times that of another block.
@@ -70,7 +71,7 @@ func (r *recentBlocks) add(view SizeView, tenant string, partition planner.Time,
 		mixed = min(mixed+uint64(mixedShare*float64(block.Bytes)), total)
 		return err
 	})
-	if old > total/lateShare {
+	if old > min(total, busy)/lateShare {
 		total -= old
 	}
 	unusual := total - min(total, mixedFactor*busy)
@@ -78,20 +79,19 @@ func (r *recentBlocks) add(view SizeView, tenant string, partition planner.Time,
 	return err
 }
 
-// busyBefore returns the size that a quarter of the partitions reached in the week before a time. So a daily peak counts,
-// but a single surge does not. Without such partitions, it returns the size of the oldest one.
+// busyBefore returns the median of each day's largest partition in the week before a time. So a peak on most days
+// counts, but a single surge does not. Without such partitions, it returns the size of the oldest one.
 func (s Sizes) busyBefore(end planner.Time) uint64 {
-	var week []uint64
+	days := map[time.Duration]uint64{}
 	for partition, bytes := range s {
-		if partition < end && partition >= end.Add(-7*24*time.Hour) {
-			week = append(week, bytes)
+		if day := (end.Sub(partition) - 1) / (24 * time.Hour); partition < end && day < 7 {
+			days[day] = max(days[day], bytes)
 		}
 	}
-	if len(week) == 0 {
-		week = append(week, s[slices.Min(slices.Collect(maps.Keys(s)))])
+	if len(days) == 0 {
+		days[0] = s[slices.Min(slices.Collect(maps.Keys(s)))]
 	}
-	slices.Sort(week)
-	return min(week[len(week)*3/4], partitionBytesMax)
+	return min(slices.Sorted(maps.Values(days))[len(days)/2], partitionBytesMax)
 }
 
 // anyAbove reports whether a block is larger than the given size.
@@ -99,9 +99,9 @@ func (r recentBlocks) anyAbove(bytes uint64) bool {
 	return slices.ContainsFunc(r.blocks, func(b sizedBlock) bool { return b.bytes > bytes })
 }
 
-// believed returns the sizes without what may be an error in a block's metadata. A size is believed if the given number
-// of other blocks are nearly as large, or if it is near the typical size. A block above the limit confirms no other.
-func (r recentBlocks) believed(sizes Sizes, witnesses int, typical, limit uint64) Sizes {
+// usual returns the size of a block that the given number of larger blocks confirm, and at least the typical size. A
+// block above the limit confirms nothing.
+func (r recentBlocks) usual(witnesses int, typical, limit uint64) uint64 {
 	var plausible []uint64
 	for _, b := range r.blocks {
 		if b.bytes <= limit {
@@ -110,12 +110,18 @@ func (r recentBlocks) believed(sizes Sizes, witnesses int, typical, limit uint64
 	}
 	slices.Sort(plausible)
 	if len(plausible) > witnesses {
-		typical = max(typical, plausible[len(plausible)-1-witnesses])
+		return max(typical, plausible[len(plausible)-1-witnesses])
 	}
-	most := min(largestFactor*typical, limit)
-	believed := maps.Clone(sizes)
+	return typical
+}
+
+// counting returns the sizes as they would be if each block above a bound had the given size.
+func (r recentBlocks) counting(sizes Sizes, bound, bytes uint64) Sizes {
+	counted := maps.Clone(sizes)
 	for _, b := range r.blocks {
-		believed[b.partition] -= min(believed[b.partition], b.bytes-min(b.bytes, most))
+		if b.bytes > bound {
+			counted[b.partition] -= min(counted[b.partition], b.bytes-min(bytes, bound))
+		}
 	}
-	return believed
+	return counted
 }

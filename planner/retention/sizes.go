@@ -94,27 +94,32 @@ func PlanSizeFrom(view SizeView, config Config, tenant string, sizes Sizes, base
 		return plan, nil
 	}
 
-	// Only new profiles have arrived, but a block may state a wrong size (invariant new-profiles-always-displace).
-	witnesses := 1
+	// Only new profiles have arrived, but a block may state a wrong size. If believing it would cost much history, it
+	// counts as a usual block, and the rest needs an approval (invariant new-profiles-always-displace).
+	witnesses, tolerated := 1, recentWindow
 	if 2*partitions > len(sizes) {
 		witnesses = 3
+		tolerated = 0
 	}
-	cautious, certain, err := planOldest(view, config, tenant, recent.believed(sizes, witnesses, removed/blocks, limit), now)
-	doubt := ""
+	usual := recent.usual(witnesses, removed/blocks, limit)
+	bound := min(largestFactor*usual, limit)
+	believed, _, err := planOldest(view, config, tenant, recent.counting(sizes, bound, bound), now)
+	if err != nil {
+		return SizePlan{}, err
+	}
+	doubt := farLarger
 	if recent.anyAbove(limit) {
 		doubt = aboveLimit
-	} else if partitions-certain > int(recentWindow/PartitionDuration) {
-		doubt = farLarger
+	} else if plan.Until.Sub(max(believed.Until, plan.Remove[0].Partition)) <= tolerated {
+		return plan, nil
 	}
-	switch {
-	case doubt == "":
-	case len(cautious.Remove) > 0:
-		plan = cautious
-		plan.Stays = "it stays above its size limit, because " + doubt
-	default:
-		plan.Asks = doubt
-		plan.DoubtsSize = true
+	cautious, _, err := planOldest(view, config, tenant, recent.counting(sizes, bound, usual), now)
+	if len(cautious.Remove) > 0 {
+		cautious.Stays = "it stays above its size limit, because " + doubt
+		return cautious, err
 	}
+	plan.Asks = doubt
+	plan.DoubtsSize = true
 	return plan, err
 }
 

@@ -188,7 +188,7 @@ func TestSurgeKeepsTheLimit(t *testing.T) {
 	for i, step := range []struct {
 		size uint64
 		want string
-	}{{1200, "removes 4, asks for 8"}, {100, "removes 1, asks for 8"}, {1200, "removes 20, nothing"}, {1200, "removes 12, nothing"}} {
+	}{{1200, "removes 1, asks for 11"}, {100, "removes 1, asks for 11"}, {1200, "removes 23, nothing"}, {1200, "removes 12, nothing"}} {
 		g.size = step.size
 		g.add("a", 3, 0, 0)
 		if got := g.sweepSizes() + ", " + g.sweepSizes(); got != step.want {
@@ -203,7 +203,64 @@ func TestTwoHugeBlocksAsk(t *testing.T) {
 	g.size = 5000
 	g.add("a", 3, 0, 0)
 	g.add("a", 3, 0, 0)
-	if got := g.sweepSizes() + ", " + g.sweepSizes(); got != "removes 8, asks for 92" {
+	if got := g.sweepSizes() + ", " + g.sweepSizes(); got != "removes 2, asks for 98" {
 		t.Errorf("the sweeps say: %s", got)
+	}
+}
+
+// Each tenant fills its limit with some history, and then gets some blocks. The function gives the size of a partition by
+// its age, and the share of it that is two days late, in the same service or in one of its own.
+func TestSizeLimitsOfUnevenTenants(t *testing.T) {
+	type shape func(age int) (bytes float64, lateInService bool, lateShare float64)
+	spike := func(every int) shape {
+		return func(age int) (float64, bool, float64) {
+			if age == 0 {
+				return 8, false, 0
+			}
+			return float64(1 - min(1, age%every)), false, 0
+		}
+	}
+	for name, c := range map[string]struct {
+		history, arriving int
+		of                shape
+		want              string
+	}{
+		"a large block in three days of history": {13, 1, spike(1), "removes 1, asks for 7"},
+		"a large block of a nightly job":         {121, 1, spike(4), "removes 1, asks for 7"},
+		"a service that is always late":          {60, 4, func(int) (float64, bool, float64) { return 1, false, 0.1 }, "removes 1, nothing"},
+		"a late profile in a peak on weekdays": {60, 4, func(age int) (float64, bool, float64) {
+			if age%4 == 0 && age/4%7 < 5 {
+				return 4, age == 0, 0
+			}
+			return 1, false, 0
+		}, "removes 1, nothing"},
+	} {
+		w := &world{sweptGroup: newSweptGroup(t, retention.Periods{Bytes: map[string]uint64{"a": 1 << 40}})}
+		got := ""
+		for age := c.history - 1; age >= 0; age-- {
+			if age == c.arriving-1 {
+				w.config.Periods.Bytes["a"] = uint64(bytesOf(w.blocks)) + 10
+				w.sweepSizes()
+			}
+			at := w.now.Add(-time.Duration(age) * retention.PartitionDuration)
+			late := at.Add(-2 * day)
+			bytes, lateInService, lateShare := c.of(age)
+			parts := []part{{service: "cart", from: at, to: at, fresh: 1000 * bytes * (1 - lateShare)}}
+			if lateInService {
+				parts[0].from = late
+			}
+			if lateShare > 0 {
+				parts = append(parts, part{service: "laptop", from: late, to: late, fresh: 1000 * bytes * lateShare})
+			}
+			if bytes > 0 {
+				w.put(at, 4, parts...)
+			}
+			if age < c.arriving {
+				got = w.sweepSizes() + ", " + w.sweepSizes()
+			}
+		}
+		if got != c.want {
+			t.Errorf("%s: the last sweeps say %q, want %q", name, got, c.want)
+		}
 	}
 }

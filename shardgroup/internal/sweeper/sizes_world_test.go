@@ -135,7 +135,7 @@ func (w *world) send(draw int) {
 	cart := part{service: "cart", from: w.now.Add(-time.Minute), to: w.now, fresh: 0.8 * bytes}
 	search := part{service: "search", from: cart.from, to: w.now, fresh: 0.2 * bytes}
 	past := w.now.Add(-time.Duration(2+w.random.IntN(60)) * day)
-	backfill := part{service: "batch", from: past, to: past, foreign: partitionBytes * (0.2 + 8*w.random.Float64())}
+	backfill := part{service: "batch", from: past, to: past, foreign: partitionBytes * (0.5 + 8*w.random.Float64())}
 	calm := w.now.Sub(w.surgeEnds) > 9*day
 	parts := []part{cart, search}
 	switch {
@@ -147,7 +147,7 @@ func (w *world) send(draw int) {
 		}
 	case draw < 12:
 		w.say("a small service is late")
-		parts = append(parts, part{service: "laptop", from: past, to: past, fresh: blockBytes / 100})
+		parts = append(parts, part{service: "laptop", from: past, to: past, fresh: 0.1 * blockBytes * w.random.Float64()})
 	case draw == 12:
 		w.say("a backfill has a block of its own")
 		w.put(w.now, 3, backfill)
