@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -208,6 +209,37 @@ func TestServiceDeletionsAddUp(t *testing.T) {
 					}
 				}
 			})
+		})
+	}
+}
+
+// A large tenant's group needs longer than the router's own timeout, and keeps what each attempt has deleted.
+func TestDeletionWaitsAsLongAsItsCaller(t *testing.T) {
+	for timeout, succeeds := range map[time.Duration]bool{time.Minute: true, 20 * time.Second: false} {
+		synctest.Test(t, func(t *testing.T) {
+			c, began := deletingCluster(t, nil, nil), time.Now()
+			c.status = []*nodev1.GroupReplica{{GroupId: 2, LeaderReplicaId: 1}, {GroupId: 3, LeaderReplicaId: 1}}
+			c.before = func(e entry) error {
+				if e.call != "DeleteTenant" || !refer(e.refs, "acme", 0) {
+					return nil
+				}
+				select {
+				case <-e.ctx.Done():
+					return status.FromContextError(e.ctx.Err()).Err()
+				case <-time.After(time.Until(began.Add(30 * time.Second))):
+					return nil
+				}
+			}
+			s := &tenantService{router: c.start(t, Options{AllowTenantDeletion: true})}
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
+			defer cancel()
+			_, err := s.DeleteTenant(ctx, &metastorev1.DeleteTenantRequest{TenantId: "acme"})
+			if (err == nil) != succeeds || ctx.Err() != nil || time.Since(began) < 19*time.Second {
+				t.Errorf("with a timeout of %s the call returns after %s: %v", timeout, time.Since(began), err)
+			}
+			if err != nil && !strings.Contains(err.Error(), "the nodes complete it") {
+				t.Errorf("the error lacks advice: %v", err)
+			}
 		})
 	}
 }

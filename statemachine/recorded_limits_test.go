@@ -84,7 +84,7 @@ func (r *replica) queueEach(from uint64, blocks ...int) {
 	wantStatus(r.t, r.apply(acceptCommand(transfers...)), raftlogv1.Result_STATUS_OK)
 }
 
-// purgeLimits crosses purgedRows and shardRows.
+// purgeLimits crosses purgedRows.
 func purgeLimits(t *testing.T, formats ...uint32) []*raftlogv1.Entry {
 	e := newExchange(t, 1, layouts["two groups"], formats...)
 	for range 1000 {

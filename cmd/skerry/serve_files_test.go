@@ -53,3 +53,27 @@ func TestServeStopsWithoutItsFiles(t *testing.T) {
 		})
 	}
 }
+
+// A clean-up job empties or deletes files by the name *.log. Only the Raft log's is needed.
+func TestServeStopsOnlyForNeededLogs(t *testing.T) {
+	slowtest.Skip(t)
+	t.Parallel()
+	dir := filepath.Join(t.TempDir(), "data")
+	s := startServe(t, dir, "-groups", "1")
+	s.addInOrder(history("shop", 1, 3))
+	each := func(pattern string, change func(path string) error) {
+		found, err := filepath.Glob(filepath.Join(dir, pattern))
+		for _, path := range found {
+			err = errors.Join(err, change(path))
+		}
+		if err != nil || len(found) == 0 {
+			t.Fatalf("%s matches %v: %v", pattern, found, err)
+		}
+	}
+	each("store/data/*.log", os.Remove)
+	each("raft/*/*/log/*.log", func(path string) error { return os.Truncate(path, 0) })
+	s.await("the exit", func() bool { return !s.child.Running() })
+	if said := s.stderr.String(); !strings.Contains(said, "was truncated by another program") {
+		t.Errorf("the server ended with %v:\n%s", s.child.End(), said)
+	}
+}
