@@ -28,6 +28,8 @@ const (
 	downtime = 20 * time.Second
 	// Both metastores put a segment into a job within 36 s, so one that is this old is part of a backlog.
 	overdueAge = time.Minute
+	// On a small machine the workers may need this long after the load has ended, because they share its CPUs.
+	overtime = 2 * time.Minute
 )
 
 // timeOf returns the time at which a share of the rehearsal has passed.
@@ -127,9 +129,15 @@ func (r *rehearsal) disturbWorker(ctx context.Context) {
 	}
 
 	r.waitUntil(ctx, outageEndsAt)
+	working, stop := context.WithDeadline(r.b.Context(), r.timeOf(1).Add(overtime))
+	defer stop()
 	var watcher sync.WaitGroup
-	watcher.Go(func() { r.watchBacklog(ctx) })
-	r.superviseWorker(ctx)
+	watcher.Go(func() {
+		r.watchBacklog(working)
+		<-ctx.Done()
+		stop()
+	})
+	r.superviseWorker(working)
 	r.worker.stop()
 	watcher.Wait()
 }
