@@ -273,6 +273,12 @@ func TestWrongValues(t *testing.T) {
 	for values, want := range map[string]string{
 		"replica: 3":                                  "replica",
 		"config: {runtime_config: {file: x}}":         "the value overrides",
+		"config: 'runtime-config.file: x'":            "the value overrides",
+		"config: {data_dir: /other}":                  "the chart sets -data-dir=/data/skerry",
+		"config: {shutdown: {wait-for-quorum: 1s}}":   "shutdown.wait-for-quorum in config would be ignored",
+		"routers: {enabled: true, config: {zone: a}}": "zone in routers.config would be ignored",
+		"config: {a: b}\nextraArgs: [-config.file=c]": "would replace the whole value config",
+		tlsValues + "extraArgs: [-auth.file=a]":       "would replace all roles",
 		"settings: {backup-evry: 1h}":                 "backup-evry",
 		"settings: {backup-keep: [1]}":                "backup-keep",
 		"overrides: {012345678901: {}}":               "put the name in quotes",

@@ -148,6 +148,8 @@ func TestCheckHook(t *testing.T) {
 		"settings: {backup-every: 1ms}":                  "backup-every",
 		"settings: {backup-keep: 7}":                     "",
 		`config: {storage.prefix: "${OF_A_NEW_SECRET}"}`: "",
+		"extraArgs: [-storage.backend=s3, '-storage.s3.endpoint=$(HOST):$(PORT)', '-storage.s3.bucket-name=$(NAME)']": "",
+
 		cases["S3"]: "", cases["routers"]: "", cases["extended"]: "",
 	} {
 		r, failures := skerry(t, values, nil), ""
@@ -159,6 +161,59 @@ func TestCheckHook(t *testing.T) {
 		}
 		if (failures == "") != (want == "") || !strings.Contains(failures, want) {
 			t.Errorf("%s: the hook's failures are %q, want %q", values, failures, want)
+		}
+	}
+}
+
+// A parent chart creates its objects after the hooks of a first install.
+func TestFirstInstallNeedsNoOtherObjects(t *testing.T) {
+	for values, want := range map[string]string{
+		"{}":                             "pre-install,pre-upgrade",
+		"serviceAccount: {create: true}": "pre-install,pre-upgrade",
+		"serviceAccountName: pyroscope":  "pre-upgrade",
+		"imagePullSecrets: [{name: a}]":  "pre-upgrade",
+		"priorityClassName: high":        "pre-upgrade",
+	} {
+		r := skerry(t, values, nil)
+		if got := r.job(t, "check").Annotations["helm.sh/hook"]; got != want {
+			t.Errorf("%s: the check runs at %s, want %s", values, got, want)
+		}
+	}
+}
+
+func TestObjectsNameTheirNamespace(t *testing.T) {
+	for name, values := range cases {
+		for _, object := range skerry(t, values, nil).objects {
+			if o := object.(metav1.Object); o.GetNamespace() != namespace {
+				t.Errorf("%s: %T %s has the namespace %q", name, object, o.GetName(), o.GetNamespace())
+			}
+		}
+	}
+}
+
+func TestFurtherOverridesKeepThoseOfTheValues(t *testing.T) {
+	const own, limits = "/etc/skerry/overrides/overrides.yaml", "\noverrides: {shop: {retention_period: 365d}}"
+	for values, want := range map[string]string{
+		tlsValues + "extraArgs: [-auth.file=/etc/skerry/auth/other.yaml]": own,
+		"config: '{}'\nextraArgs: [-config.file=/a]":                      own,
+
+		limits:                                 own,
+		"extraArgs: [-runtime-config.file=/a]": "/a",
+		"extraArgs: [-runtime-config.file=/a]" + limits:                  own + ",/a",
+		"extraArgs: [--runtime-config.file, '/a,/b']" + limits:           own + ",/a,/b",
+		"extraArgs: [-runtime-config.file=]" + limits:                    own,
+		"extraArgs: ['-runtime-config.file=/a," + own + "']" + limits:    "/a," + own,
+		"extraArgs: [-zone=b, -shutdown.delay=1s]\nconfig: {zone: a}":    own,
+		"config: {http: {address: ':9096'}, runtime_config: {file: ''}}": own,
+	} {
+		got := ""
+		for _, arg := range all[*appsv1.StatefulSet](skerry(t, values, nil))[0].Spec.Template.Spec.Containers[0].Args {
+			if files, found := strings.CutPrefix(arg, "-runtime-config.file="); found {
+				got = files
+			}
+		}
+		if got != want {
+			t.Errorf("%s: the nodes read %q, want %q", values, got, want)
 		}
 	}
 }

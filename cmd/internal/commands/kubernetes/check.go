@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"path/filepath"
+	"regexp"
 	"strings"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
@@ -42,9 +43,16 @@ func checkCommand() cli.Command {
 	}
 }
 
+// unexpanded matches what Kubernetes leaves in an argument for an unknown variable.
+var unexpanded = regexp.MustCompile(`\$\([\w.-]+\)`)
+
 func (r *release) checkServer(dir string, args []string) error {
 	_, _, err := config.Explain(config.Command(args[0]), filepath.Join(dir, args[0]+".yaml"), args[1:], r.std.Env)
-	if errors.Is(err, config.ErrUnset) { // Hooks run before the secrets of the same release are created or updated.
+	// Hooks run before the secrets of the same release are created or updated.
+	if name := unexpanded.FindString(strings.Join(args, " ")); name != "" && err != nil {
+		err = fmt.Errorf("the variable %s %w", name, config.ErrUnset)
+	}
+	if errors.Is(err, config.ErrUnset) {
 		r.say("config and extraArgs were not checked: %v", err)
 		return nil
 	}

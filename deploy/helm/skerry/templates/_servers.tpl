@@ -18,6 +18,14 @@
 - -runtime-config.file=/etc/skerry/overrides/overrides.yaml
 {{- include "skerry.serverArgs" . | nindent 0 }}
 {{- include "skerry.items" .Values.extraArgs }}
+{{- /* Only the last flag counts, so it must also name the file of the value overrides. */}}
+{{- $own := "/etc/skerry/overrides/overrides.yaml" }}
+{{- with and .Values.overrides (include "skerry.flag" (list .Values.extraArgs "runtime-config.file")) }}
+{{- $files := trimPrefix "=" . | splitList "," | compact }}
+{{- if not (has $own $files) }}
+- {{ prepend $files $own | join "," | print "-runtime-config.file=" | toJson }}
+{{- end }}
+{{- end }}
 {{- end }}
 
 {{/* The arguments of a router. */}}
@@ -79,5 +87,67 @@
 {{- end }}
 {{- end }}
 {{- include "skerry.file" (dict "overrides" $overrides) }}
+{{- end }}
+{{- end }}
+
+{{/* The value of the last flag of a name in a list of arguments, after an equals sign, or nothing. Call with (list ARGS NAME). */}}
+{{- define "skerry.flag" -}}
+{{- $name := last . }}
+{{- $found := "" }}
+{{- $follows := false }}
+{{- range $arg := first . }}
+{{- $bare := regexReplaceAll "^--?" (toString $arg) "-" }}
+{{- if $follows }}
+{{- $found = print "=" $arg }}
+{{- else if hasPrefix (printf "-%s=" $name) $bare }}
+{{- $found = trimPrefix (print "-" $name) $bare }}
+{{- end }}
+{{- $follows = eq $bare (print "-" $name) }}
+{{- end }}
+{{- $found }}
+{{- end }}
+
+{{/* Copies a config into a flat dict whose keys are the names of flags. Call with (list CONFIG PREFIX DICT). */}}
+{{- define "skerry.flatten" -}}
+{{- $prefix := index . 1 }}
+{{- $flat := index . 2 }}
+{{- range $key, $value := first . }}
+{{- $name := print $prefix (replace "_" "-" $key) }}
+{{- if kindIs "map" $value }}
+{{- include "skerry.flatten" (list $value (print $name ".") $flat) }}
+{{- else if not (kindIs "invalid" $value) }}
+{{- $_ := set $flat $name (toString $value) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Fails if one value would silently replace another. Call with (list $ PATH VALUES ARGS), where ARGS include the extraArgs. */}}
+{{- define "skerry.checkArgs" -}}
+{{- $ := index . 0 }}
+{{- $path := index . 1 }}
+{{- $values := index . 2 }}
+{{- $args := index . 3 }}
+{{- $extra := $values.extraArgs | default list }}
+{{- $config := $values.config | default dict }}
+{{- if kindIs "string" $config }}
+{{- $config = fromYaml $config }}
+{{- end }}
+{{- $ownFile := "=/etc/skerry/config/skerry.yaml" }}
+{{- if and $config (ne (include "skerry.flag" (list $args "config.file")) $ownFile) }}
+{{- fail (printf "-config.file in %sextraArgs would replace the whole value %sconfig: keep only one of them" $path $path) }}
+{{- end }}
+{{- if and $.Values.auth.secretName (not (hasPrefix "=/etc/skerry/auth/" (include "skerry.flag" (list $args "auth.file")))) }}
+{{- fail (printf "-auth.file in %sextraArgs would replace all roles of auth.secretName: keep only one of them" $path) }}
+{{- end }}
+{{- $flat := dict }}
+{{- include "skerry.flatten" (list $config "" $flat) }}
+{{- if get $flat "runtime-config.file" }}
+{{- fail (printf "runtime-config.file in %sconfig would be ignored: put the per-tenant limits in the value overrides, or name further files with -runtime-config.file in extraArgs" $path) }}
+{{- end }}
+{{- range $name, $value := $flat }}
+{{- $set := include "skerry.flag" (list $args $name) }}
+{{- if and $value $set (ne $set (print "=" $value)) (not (include "skerry.flag" (list $extra $name))) }}
+{{- fail (printf "%s in %sconfig would be ignored, because the chart sets -%s%s: remove the key, or set the flag in %sextraArgs" $name $path $name $set $path) }}
+{{- end }}
 {{- end }}
 {{- end }}

@@ -8,6 +8,10 @@
 {{- $args = append $args (print "-set=" .) }}
 {{- end }}
 {{- $pod := include "skerry.jobPod" (list . "check" list) | fromYaml }}
+{{- /* A parent chart may create what the pod names only after the hooks of a first install, which has nothing to protect. */}}
+{{- $account := and .Values.serviceAccountName (not .Values.serviceAccount.create) }}
+{{- $needsObjects := or $account $pod.spec.imagePullSecrets $pod.spec.priorityClassName }}
+{{- $events := empty $needsObjects | ternary "pre-install,pre-upgrade" "pre-upgrade" }}
 {{- $servers := dict "node" .Values }}
 {{- if .Values.routers.enabled }}
 {{- $_ := set $servers "router" .Values.routers }}
@@ -39,10 +43,11 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "skerry.labels" (list . "job") | nindent 4 }}
   annotations:
     # post-delete removes what a failed check has left behind.
-    helm.sh/hook: pre-install,pre-upgrade{{ if $byHelm }},post-delete{{ end }}
+    helm.sh/hook: {{ $events }}{{ if $byHelm }},post-delete{{ end }}
     helm.sh/hook-weight: "-2"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 data:
@@ -56,9 +61,10 @@ kind: Job
 metadata:
   {{- /* Helm deletes the previous job of this name first. kubectl apply does not, so there the job needs a new name. */}}
   name: {{ $name }}{{ if not $byHelm }}-{{ include "skerry.suffix" . }}{{ end }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "skerry.labels" (list . "job") | nindent 4 }}
   annotations:
-    helm.sh/hook: pre-install,pre-upgrade
+    helm.sh/hook: {{ $events }}
     helm.sh/hook-weight: "-1"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-output-log-policy: hook-failed

@@ -19,6 +19,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ . }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "skerry.labels" (list $ "job") | nindent 4 }}
   annotations:
     helm.sh/hook: post-delete

@@ -1,10 +1,7 @@
 {{- $name := include "skerry.name" . }}
-{{- $config := .Values.config | default dict }}
-{{- if kindIs "string" $config }}
-{{- $config = fromYaml $config }}
-{{- end }}
-{{- if ($config.runtime_config | default dict).file }}
-{{- fail "config.runtime_config.file does not exist in these pods: remove it, and put the per-tenant limits in the value overrides" }}
+{{- include "skerry.checkArgs" (list . "" .Values (include "skerry.nodeArgs" . | fromYamlArray)) }}
+{{- if .Values.routers.enabled }}
+{{- include "skerry.checkArgs" (list . "routers." .Values.routers (include "skerry.routerArgs" . | fromYamlArray)) }}
 {{- end }}
 {{- $files := dict (include "skerry.configName" (list . .Values.config)) (include "skerry.file" .Values.config) }}
 {{- if .Values.routers.enabled }}
@@ -27,6 +24,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}-overrides
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "skerry.labels" (list . "node") | nindent 4 }}
 data:
   overrides.yaml: {{ include "skerry.overrides" . }}
@@ -36,6 +34,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $map }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "skerry.labels" (list $ "node") | nindent 4 }}
   annotations:
     # Argo CD cannot look pods up. This keeps their config until the upgrade has succeeded.

@@ -14,6 +14,7 @@ kind: Job
 metadata:
   {{- /* Helm deletes the previous job of this name first. kubectl apply does not, so there the job needs a new name. */}}
   name: {{ $name }}-decommission{{ if not $present }}-{{ include "skerry.suffix" . }}{{ end }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "skerry.labels" (list . "job") | nindent 4 }}
   annotations:
     helm.sh/hook: pre-upgrade,pre-rollback

@@ -23,6 +23,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ include "skerry.name" $ }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- merge (deepCopy (.labels | default dict)) (include "skerry.labels" (list $ "monitoring") | fromYaml) | toYaml | nindent 4 }}
 spec:
   groups: {{- toYaml $groups | nindent 2 }}
@@ -35,6 +36,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "skerry.name" $ }}-dashboards
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- merge (deepCopy (.labels | default dict)) (include "skerry.labels" (list $ "monitoring") | fromYaml) | toYaml | nindent 4 }}
   {{- with .annotations }}
   annotations: {{- toYaml . | nindent 4 }}

@@ -7,6 +7,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ include "skerry.name" . }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "skerry.labels" (list . "node") | nindent 4 }}
   annotations:
     # The setup job of a withdrawn upgrade ends when this changes.
@@ -137,6 +138,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ include "skerry.name" . }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "skerry.labels" (list . "node") | nindent 4 }}
 spec:
   # With fewer than three nodes, any eviction would break the quorum.
@@ -152,6 +154,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ include "skerry.serviceAccount" . | quote }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "skerry.labels" (list . "node") | nindent 4 }}
   {{- with .Values.serviceAccount.annotations }}
   annotations: {{ toJson . }}

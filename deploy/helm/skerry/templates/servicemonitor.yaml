@@ -14,6 +14,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: {{ include "skerry.name" . }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels:
     {{- include "skerry.labels" (list . "node") | nindent 4 }}
     {{- with .Values.serviceMonitor.labels }}

@@ -3,6 +3,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "skerry.name" . }}-internal
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "skerry.labels" (list . "node") | nindent 4 }}
   {{- with .Values.service.internalAnnotations }}
   annotations: {{ toJson . }}
@@ -22,6 +23,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "skerry.name" . }}
+  namespace: {{ $.Release.Namespace | quote }}
   # Prometheus discovers nodes through the headless service, and routers through this one.
   labels: {{- include "skerry.labels" (list . (.Values.routers.enabled | ternary "router" "clients")) | nindent 4 }}
   {{- with .Values.service.annotations }}

@@ -13,6 +13,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ $name }}-setup-{{ include "skerry.suffix" . }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "skerry.labels" (list . "job") | nindent 4 }}
 spec:
   {{- include "skerry.jobPolicy" . | nindent 2 }}
@@ -26,12 +27,14 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ $account }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "skerry.labels" (list . "job") | nindent 4 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: {{ $account }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "skerry.labels" (list . "job") | nindent 4 }}
 rules:
 - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ $name }}], verbs: [get]}
@@ -49,6 +52,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: {{ $account }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "skerry.labels" (list . "job") | nindent 4 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $account }}}
 subjects:

@@ -5,6 +5,7 @@ apiVersion: v1
 kind: Pod
 metadata:
   name: {{ include "skerry.name" . }}-test
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{ toJson $pod.metadata.labels }}
   annotations:
     helm.sh/hook: test
