@@ -15,10 +15,10 @@ import (
 
 // This file has an operator who does not repeat a failed deletion (invariant begun-deletions-finish).
 
-// abandonDeletion plays a router that crashes after some of a deletion's calls. It reports whether the cluster has then
+// interruptDeletion plays a router that crashes after some of a deletion's calls. It reports whether the cluster has then
 // finished the deletion. Otherwise the operator has a reason to act: the deletion may not have begun, doctor has asked
 // for it, or a restore or a switch of metastores has intervened.
-func (o *operation) abandonDeletion(ctx context.Context, x *deletion) (finished bool, err error) {
+func (o *operation) interruptDeletion(ctx context.Context, x *deletion) (finished bool, err error) {
 	c, m := o.live.Load(), o.model
 	calls, _ := c.deletionCalls(ctx, x) // Without a map there are no calls.
 	if len(calls) == 0 {

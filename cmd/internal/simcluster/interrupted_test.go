@@ -31,7 +31,7 @@ func TestInterruptedDeletionFinishes(t *testing.T) {
 			x := &deletion{target: target{tenant: s.owner}, started: time.Now().Truncate(time.Millisecond)}
 			s.model.locked(func() { s.owner.deletions = append(s.owner.deletions, x) })
 			o := &operation{simulation: s.simulation, random: rand.New(rand.NewPCG(seed, 0))}
-			if finished, err := o.abandonDeletion(s.life, x); !finished || time.Since(x.started) > time.Minute {
+			if finished, err := o.interruptDeletion(s.life, x); !finished || time.Since(x.started) > time.Minute {
 				s.t.Fatalf("seed %d: after %s the deletion is not finished: %v", seed, time.Since(x.started), err)
 			}
 			s.wantCopies("after the deletion", 0, append(old, segment...)...)

@@ -110,8 +110,8 @@ type operation struct {
 	// These are the flags that the operator has added after a report; see consider.
 	dropAbsent bool
 	decisions  recovery.Decisions
-	// abandons means that the operator does not repeat a failed deletion.
-	abandons bool
+	// interrupts means that the operator does not repeat a failed deletion.
+	interrupts bool
 	// released is set once the operator has made objects readable that a report had named.
 	released bool
 

@@ -168,15 +168,15 @@ func (o *operation) deleteTenant(ctx context.Context) error {
 	if o.random.IntN(4) == 0 {
 		o.model.locked(func() { o.tenant.silentUntil = time.Now().Add(time.Minute) })
 	}
-	o.abandons = o.random.IntN(3) == 0
+	o.interrupts = o.random.IntN(3) == 0
 	return o.delete(ctx, target{tenant: o.tenant})
 }
 
 func (o *operation) delete(ctx context.Context, t target) error {
 	x := &deletion{target: t, started: time.Now().Truncate(time.Millisecond)}
 	o.model.locked(func() { t.deletions = append(t.deletions, x) })
-	if t.service == "" && o.abandons {
-		if finished, err := o.abandonDeletion(ctx, x); finished || err != nil {
+	if t.service == "" && o.interrupts {
+		if finished, err := o.interruptDeletion(ctx, x); finished || err != nil {
 			o.model.locked(func() { x.done = time.Now() })
 			o.say("finds the deletion of %s finished", t.name)
 			return err
