@@ -248,3 +248,26 @@ func TestNewRowsAreChecked(t *testing.T) {
 	}
 	want(t, rows, 1+heads.Full+3+6)
 }
+
+// A transfer applies a deletion to its shard first, so its blocks are later data, whatever their ids.
+func TestUndeletedSparesTransferredBlocks(t *testing.T) {
+	const until = 2 * partitionMillis
+	r := claimed(t)
+	r.addAll(tenantBlock(1, 3, partitionMillis), tenantBlock(2, 3, partitionMillis), tenantBlock(2, 3, until+1))
+	r.acceptUnindexed(tenantBlock(3, 1, until))
+	r.deleteService("other", "cart", until)
+	wantStatus(t, r.apply(acceptCommand(&raftlogv1.OutgoingTransfer{
+		Stream: 1, Incarnation: 1, Tenant: "acme", Number: 1, DeletedUntil: until, Blocks: []*metastorev1.BlockMeta{tenantBlock(1, 1, until)},
+	})), raftlogv1.Result_STATUS_OK)
+	r.lookup(statemachine.Inspect{Fn: func(v statemachine.View) error {
+		all, err := v.TenantDeletions()
+		if err != nil || len(all) != 1 {
+			t.Fatalf("the deletions are %v: %v", all, err)
+		}
+		left, err := v.Undeleted(t.Context(), all[0])
+		if !left.Known || left.Blocks != 2 {
+			t.Errorf("got %+v, want the old blocks of shards 2 and 3", left)
+		}
+		return err
+	}})
+}

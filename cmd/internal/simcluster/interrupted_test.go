@@ -45,6 +45,27 @@ func TestInterruptedDeletionFinishes(t *testing.T) {
 	})
 }
 
+// The tenant's group has recorded a deletion long ago, as under an earlier release, but has kept its blocks.
+func TestInterruptedDeletionOfAnyAgeFinishes(t *testing.T) {
+	playHistory(t, func(s *mirrorScene) {
+		old := s.aged(fiveDays)
+		s.put(s.skerry, s.write(3, old))
+		s.takeOver(s.skerry, &nodev1.OperateRequest{})
+		x := &deletion{target: target{tenant: s.owner}, started: time.Now().Add(-2 * day).Truncate(time.Millisecond)}
+		s.model.locked(func() { s.owner.deletions = append(s.owner.deletions, x) })
+		calls, err := s.skerry.deletionCalls(s.life, x)
+		s.must(err)
+		first := calls[len(calls)-1]
+		first.Tenant = x.name
+		first.Ranges[0].Lo = first.Ranges[0].Hi - 1
+		_, err = s.skerry.callGroup(s.life, first)
+		s.must(err)
+		s.wantCopies("after the first piece", 1, old...)
+		s.must(await(s.life, time.Minute, func() error { return s.checkFinished(s.life, s.skerry, x) }))
+		s.wantCopies("in the end", 0, old...)
+	})
+}
+
 // Only the streams have heard of a deletion, and the tenant's group has since compacted across its cutoff.
 func TestInterruptedDeletionSparesLaterData(t *testing.T) {
 	playHistory(t, func(s *mirrorScene) {

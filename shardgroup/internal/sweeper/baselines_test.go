@@ -76,6 +76,8 @@ func TestOnlyNewProfilesDisplace(t *testing.T) {
 		"growth in a rewrite":   "drop noisy: nothing; delete: nothing; new: nothing; rewrite: removes 1",
 		"a backlog of days":     "queued later: nothing; later: nothing; rewrite: removes 1",
 		"a young merge":         "merging drop source lower: asks for 1; source: nothing; merge: asks for 2",
+		"merging turned off":    "merging: nothing; source source: nothing; unmerged: asks for 2; merging: nothing; merge: removes 2",
+		"a harmless setting":    "new bytes: removes 1",
 		"nothing to approve":    "lower unindexed: nothing",
 	} {
 		for _, elections := range []bool{false, true} {
@@ -124,6 +126,8 @@ func (g *sweptGroup) sizeActions(old []string) map[string]func() {
 		"shrink":    func() { replace(0) },
 		"unindexed": func() { g.transfer(1, 9*day) },
 		"merging":   func() { g.merging.enabled = true },
+		"unmerged":  func() { g.merging.enabled = false },
+		"bytes":     func() { g.merging.jobBytes = 1 << 30 },
 		"source":    func() { pending = append(pending, g.add("a", 3, 0, 0)) },
 		"merge": func() {
 			g.remove(pending...)
