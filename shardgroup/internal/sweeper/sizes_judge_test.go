@@ -87,10 +87,11 @@ func bytesOf(blocks []*worldBlock) (sum float64) {
 	return sum
 }
 
-func (b *worldBlock) accept() {
+// accept makes a share of the block's foreign bytes fresh.
+func (b *worldBlock) accept(share float64) {
 	for i, p := range b.parts {
-		b.parts[i].fresh = p.fresh + p.foreign
-		b.parts[i].foreign = 0
+		b.parts[i].fresh += share * p.foreign
+		b.parts[i].foreign -= share * p.foreign
 	}
 }
 
@@ -109,10 +110,12 @@ func (w *world) acceptWhatFits() {
 			foreign += p.foreign
 		}
 	}
-	if fits || foreign <= w.room {
-		for _, b := range candidates {
-			b.accept()
-		}
+	share := 1.0
+	if !fits && foreign > 0 {
+		share = min(1, max(0, w.room)/foreign)
+	}
+	for _, b := range candidates {
+		b.accept(share)
 	}
 }
 
@@ -166,12 +169,12 @@ func (w *world) approve() {
 	w.acceptedLimit = w.limit()
 	w.acceptedSettings = w.merging
 	for _, b := range w.settled() {
-		b.accept()
+		b.accept(1)
 	}
 }
 
 // judgeRemoval checks that no more has gone than if the tenant had only the fresh bytes and one more partition, at their
-// final size, and under the accepted limit and settings.
+// final size, and under the accepted limit and settings. That partition is as large as the largest of the last two days.
 func (w *world) judgeRemoval(gone []*worldBlock) {
 	merged := slices.Concat(slices.Concat(w.merges(w.merging), w.merges(w.acceptedSettings))...)
 	var newest time.Time
@@ -181,6 +184,7 @@ func (w *world) judgeRemoval(gone []*worldBlock) {
 		}
 	}
 	needed := 0.0
+	recent := map[time.Time]float64{{}: partitionBytes}
 	for _, b := range w.blocks {
 		b.beforeRemoval = true
 		share := 1.0
@@ -191,9 +195,12 @@ func (w *world) judgeRemoval(gone []*worldBlock) {
 			if !b.partition().Before(newest) && !w.isDeleted(b, p) {
 				needed += share * p.fresh
 			}
+			if w.now.Sub(b.partition()) < 2*day {
+				recent[b.partition()] += share * p.fresh
+			}
 		}
 	}
-	if spare := max(w.limit(), w.acceptedLimit) - needed; spare > partitionBytes {
+	if spare := max(w.limit(), w.acceptedLimit) - needed; spare > slices.Max(slices.Collect(maps.Values(recent))) {
 		w.fail("the partition of %s has gone without an approval, but fits with %.1f partitions to spare",
 			newest.Format("Jan 2 15h"), spare/partitionBytes)
 	}
