@@ -137,8 +137,10 @@ func TestNoAddsRightAfterAReport(t *testing.T) {
 			block.Id = ulid.MustNewDefault(time.Now().Add(-fiveDays)).String()
 			return block
 		}
+		w := s.startWorker(1)
+		// Only the leader refuses the block, and the worker's router is sure to know which node that is.
 		add := func(block *metastorev1.BlockMeta) error {
-			_, err := ask(s.life, s.cluster.index.AddBlock, &metastorev1.AddBlockRequest{Block: block})
+			_, err := ask(s.life, metastorev1.NewIndexServiceClient(w.conn).AddBlock, &metastorev1.AddBlockRequest{Block: block})
 			return err
 		}
 		_, err := ask(s.life, s.cluster.admin.ImportTombstones, &adminv1.ImportTombstonesRequest{
@@ -150,7 +152,6 @@ func TestNoAddsRightAfterAReport(t *testing.T) {
 		s.must(err)
 		ctx, cancel := context.WithTimeout(s.life, time.Hour)
 		defer cancel()
-		w := s.startWorker(1)
 		for w.poll() == 0 {
 			s.must(ctx.Err())
 		}
