@@ -97,7 +97,8 @@ func (s *tenantService) GetTenant(ctx context.Context, request *metastorev1.GetT
 // tenant's datasets in segments that arrive later, if the segment's creation time (by its writer's clock) is before the deletion
 // time.
 //
-// After an error the nodes complete a deletion that has begun, and a retry deletes up to its own time. Refusals use INVALID_ARGUMENT, the only code that clients do not retry.
+// After an error the nodes complete a deletion that has begun, and a retry deletes up to its own time.
+// Refusals use INVALID_ARGUMENT, the only code that clients do not retry.
 func (s *tenantService) DeleteTenant(ctx context.Context, request *metastorev1.DeleteTenantRequest) (*metastorev1.DeleteTenantResponse, error) {
 	tenant := request.GetTenantId()
 	switch {

@@ -51,7 +51,8 @@ func setUpUsage(set *flag.FlagSet) cli.Action {
 		count.Tenant = name
 		return nil
 	})
-	set.Func("price", "`NUMBER` price of storing a GiB for a month in US dollars, such as 0.023; adds the monthly cost", func(text string) error {
+	const priceHelp = "`NUMBER` price of storing a GiB for a month in US dollars, such as 0.023; adds the monthly cost"
+	set.Func("price", priceHelp, func(text string) error {
 		price = new(float64)
 		return (*usage.Price)(price).Set(text)
 	})
