@@ -34,6 +34,8 @@ type Network struct {
 	healed chan struct{}
 	// raftDelay is added to the Latency of Raft messages.
 	raftDelay atomic.Int64
+	// chunks counts the chunks of snapshots that were sent.
+	chunks atomic.Int64
 }
 
 // New returns a network without hosts. It must be called inside the bubble that uses the network.

@@ -108,7 +108,11 @@ func (l link) SendMessageBatch(batch raftpb.MessageBatch) error {
 	return nil
 }
 
+// SnapshotChunks returns how many chunks of snapshots have been sent.
+func (n *Network) SnapshotChunks() int64 { return n.chunks.Load() }
+
 func (l link) SendChunk(chunk raftpb.Chunk) error {
+	l.from.network.chunks.Add(1)
 	var received raftpb.Chunk
 	raftpb.MustUnmarshal(&received, raftpb.MustMarshal(&chunk))
 	taken := false

@@ -73,6 +73,58 @@ func (Breakdown) EnumDescriptor() ([]byte, []int) {
 	return file_node_v1_activity_proto_rawDescGZIP(), []int{0}
 }
 
+type ServedClient_Role int32
+
+const (
+	ServedClient_ROLE_UNSPECIFIED ServedClient_Role = 0
+	ServedClient_ROLE_WRITER      ServedClient_Role = 1
+	ServedClient_ROLE_FRONTEND    ServedClient_Role = 2
+	ServedClient_ROLE_WORKER      ServedClient_Role = 3
+)
+
+// Enum value maps for ServedClient_Role.
+var (
+	ServedClient_Role_name = map[int32]string{
+		0: "ROLE_UNSPECIFIED",
+		1: "ROLE_WRITER",
+		2: "ROLE_FRONTEND",
+		3: "ROLE_WORKER",
+	}
+	ServedClient_Role_value = map[string]int32{
+		"ROLE_UNSPECIFIED": 0,
+		"ROLE_WRITER":      1,
+		"ROLE_FRONTEND":    2,
+		"ROLE_WORKER":      3,
+	}
+)
+
+func (x ServedClient_Role) Enum() *ServedClient_Role {
+	p := new(ServedClient_Role)
+	*p = x
+	return p
+}
+
+func (x ServedClient_Role) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ServedClient_Role) Descriptor() protoreflect.EnumDescriptor {
+	return file_node_v1_activity_proto_enumTypes[1].Descriptor()
+}
+
+func (ServedClient_Role) Type() protoreflect.EnumType {
+	return &file_node_v1_activity_proto_enumTypes[1]
+}
+
+func (x ServedClient_Role) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ServedClient_Role.Descriptor instead.
+func (ServedClient_Role) EnumDescriptor() ([]byte, []int) {
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{5, 0}
+}
+
 type ActivityRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The approximate number of load samples to return; 0 for none.
@@ -138,7 +190,7 @@ type ActivityResponse struct {
 	// Adds by clients, and queries of one group, counted by their latency. LatencyBound gives the upper bound of each bucket.
 	Adds    []uint64 `protobuf:"varint,4,rep,packed,name=adds,proto3" json:"adds,omitempty"`
 	Queries []uint64 `protobuf:"varint,5,rep,packed,name=queries,proto3" json:"queries,omitempty"`
-	// How long the oldest segment has waited for a compaction job, in nanoseconds.
+	// How long the oldest segment has waited for a compaction job, or for one that succeeds, in nanoseconds.
 	CompactionLag int64 `protobuf:"varint,6,opt,name=compaction_lag,json=compactionLag,proto3" json:"compaction_lag,omitempty"`
 	// Dead letters that remained after the last sweeps.
 	DeadLetters uint64        `protobuf:"varint,7,opt,name=dead_letters,json=deadLetters,proto3" json:"dead_letters,omitempty"`
@@ -473,7 +525,10 @@ type CallFailures struct {
 	// Some of the certificates of the router's clients that are refused, or that expire soon.
 	ClientCertificates []*ClientCertificate `protobuf:"bytes,14,rep,name=client_certificates,json=clientCertificates,proto3" json:"client_certificates,omitempty"`
 	// The calls of the window. Releases before 0.6.0 do not set this field.
-	Outcomes      []*CallOutcome `protobuf:"bytes,15,rep,name=outcomes,proto3" json:"outcomes,omitempty"`
+	Outcomes []*CallOutcome `protobuf:"bytes,15,rep,name=outcomes,proto3" json:"outcomes,omitempty"`
+	// Up to 50 clients of each role that the router has served in the last 15 minutes, the latest first. Releases before 0.7.0
+	// do not set this field.
+	Clients       []*ServedClient `protobuf:"bytes,16,rep,name=clients,proto3" json:"clients,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -613,6 +668,76 @@ func (x *CallFailures) GetOutcomes() []*CallOutcome {
 	return nil
 }
 
+func (x *CallFailures) GetClients() []*ServedClient {
+	if x != nil {
+		return x.Clients
+	}
+	return nil
+}
+
+// ServedClient is a client in one role. A process that runs several of Pyroscope's components has several roles.
+type ServedClient struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The client's host, and the name in its certificate.
+	Client string            `protobuf:"bytes,1,opt,name=client,proto3" json:"client,omitempty"`
+	Role   ServedClient_Role `protobuf:"varint,2,opt,name=role,proto3,enum=skerry.node.v1.ServedClient_Role" json:"role,omitempty"`
+	// Nanoseconds since the client's last successful call in this role.
+	SilentFor     int64 `protobuf:"varint,3,opt,name=silent_for,json=silentFor,proto3" json:"silent_for,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServedClient) Reset() {
+	*x = ServedClient{}
+	mi := &file_node_v1_activity_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServedClient) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServedClient) ProtoMessage() {}
+
+func (x *ServedClient) ProtoReflect() protoreflect.Message {
+	mi := &file_node_v1_activity_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServedClient.ProtoReflect.Descriptor instead.
+func (*ServedClient) Descriptor() ([]byte, []int) {
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ServedClient) GetClient() string {
+	if x != nil {
+		return x.Client
+	}
+	return ""
+}
+
+func (x *ServedClient) GetRole() ServedClient_Role {
+	if x != nil {
+		return x.Role
+	}
+	return ServedClient_ROLE_UNSPECIFIED
+}
+
+func (x *ServedClient) GetSilentFor() int64 {
+	if x != nil {
+		return x.SilentFor
+	}
+	return 0
+}
+
 // CallOutcome counts the calls of one client and method that ended in the same way.
 type CallOutcome struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -631,7 +756,7 @@ type CallOutcome struct {
 
 func (x *CallOutcome) Reset() {
 	*x = CallOutcome{}
-	mi := &file_node_v1_activity_proto_msgTypes[5]
+	mi := &file_node_v1_activity_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -643,7 +768,7 @@ func (x *CallOutcome) String() string {
 func (*CallOutcome) ProtoMessage() {}
 
 func (x *CallOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[5]
+	mi := &file_node_v1_activity_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -656,7 +781,7 @@ func (x *CallOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallOutcome.ProtoReflect.Descriptor instead.
 func (*CallOutcome) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{5}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *CallOutcome) GetClient() string {
@@ -708,7 +833,7 @@ type ClientCertificate struct {
 
 func (x *ClientCertificate) Reset() {
 	*x = ClientCertificate{}
-	mi := &file_node_v1_activity_proto_msgTypes[6]
+	mi := &file_node_v1_activity_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -720,7 +845,7 @@ func (x *ClientCertificate) String() string {
 func (*ClientCertificate) ProtoMessage() {}
 
 func (x *ClientCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[6]
+	mi := &file_node_v1_activity_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -733,7 +858,7 @@ func (x *ClientCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientCertificate.ProtoReflect.Descriptor instead.
 func (*ClientCertificate) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{6}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ClientCertificate) GetSubject() string {
@@ -769,7 +894,7 @@ type JobFailure struct {
 
 func (x *JobFailure) Reset() {
 	*x = JobFailure{}
-	mi := &file_node_v1_activity_proto_msgTypes[7]
+	mi := &file_node_v1_activity_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -781,7 +906,7 @@ func (x *JobFailure) String() string {
 func (*JobFailure) ProtoMessage() {}
 
 func (x *JobFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[7]
+	mi := &file_node_v1_activity_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -794,7 +919,7 @@ func (x *JobFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFailure.ProtoReflect.Descriptor instead.
 func (*JobFailure) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{7}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *JobFailure) GetJob() string {
@@ -835,7 +960,7 @@ type Worker struct {
 
 func (x *Worker) Reset() {
 	*x = Worker{}
-	mi := &file_node_v1_activity_proto_msgTypes[8]
+	mi := &file_node_v1_activity_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -847,7 +972,7 @@ func (x *Worker) String() string {
 func (*Worker) ProtoMessage() {}
 
 func (x *Worker) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[8]
+	mi := &file_node_v1_activity_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -860,7 +985,7 @@ func (x *Worker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Worker.ProtoReflect.Descriptor instead.
 func (*Worker) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{8}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Worker) GetAddress() string {
@@ -914,7 +1039,7 @@ type TenantSizesRequest struct {
 
 func (x *TenantSizesRequest) Reset() {
 	*x = TenantSizesRequest{}
-	mi := &file_node_v1_activity_proto_msgTypes[9]
+	mi := &file_node_v1_activity_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -926,7 +1051,7 @@ func (x *TenantSizesRequest) String() string {
 func (*TenantSizesRequest) ProtoMessage() {}
 
 func (x *TenantSizesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[9]
+	mi := &file_node_v1_activity_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -939,7 +1064,7 @@ func (x *TenantSizesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantSizesRequest.ProtoReflect.Descriptor instead.
 func (*TenantSizesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{9}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *TenantSizesRequest) GetGroupId() uint64 {
@@ -994,7 +1119,7 @@ type TenantSizesResponse struct {
 
 func (x *TenantSizesResponse) Reset() {
 	*x = TenantSizesResponse{}
-	mi := &file_node_v1_activity_proto_msgTypes[10]
+	mi := &file_node_v1_activity_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1006,7 +1131,7 @@ func (x *TenantSizesResponse) String() string {
 func (*TenantSizesResponse) ProtoMessage() {}
 
 func (x *TenantSizesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[10]
+	mi := &file_node_v1_activity_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1019,7 +1144,7 @@ func (x *TenantSizesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantSizesResponse.ProtoReflect.Descriptor instead.
 func (*TenantSizesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{10}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *TenantSizesResponse) GetTenants() []*TenantSize {
@@ -1080,7 +1205,7 @@ type TenantSize struct {
 
 func (x *TenantSize) Reset() {
 	*x = TenantSize{}
-	mi := &file_node_v1_activity_proto_msgTypes[11]
+	mi := &file_node_v1_activity_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1092,7 +1217,7 @@ func (x *TenantSize) String() string {
 func (*TenantSize) ProtoMessage() {}
 
 func (x *TenantSize) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[11]
+	mi := &file_node_v1_activity_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1105,7 +1230,7 @@ func (x *TenantSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantSize.ProtoReflect.Descriptor instead.
 func (*TenantSize) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{11}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *TenantSize) GetTenant() string {
@@ -1183,7 +1308,7 @@ type TenantLimits struct {
 
 func (x *TenantLimits) Reset() {
 	*x = TenantLimits{}
-	mi := &file_node_v1_activity_proto_msgTypes[12]
+	mi := &file_node_v1_activity_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1195,7 +1320,7 @@ func (x *TenantLimits) String() string {
 func (*TenantLimits) ProtoMessage() {}
 
 func (x *TenantLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[12]
+	mi := &file_node_v1_activity_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1208,7 +1333,7 @@ func (x *TenantLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantLimits.ProtoReflect.Descriptor instead.
 func (*TenantLimits) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{12}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TenantLimits) GetRetention() int64 {
@@ -1267,7 +1392,7 @@ type TenantLoads struct {
 
 func (x *TenantLoads) Reset() {
 	*x = TenantLoads{}
-	mi := &file_node_v1_activity_proto_msgTypes[13]
+	mi := &file_node_v1_activity_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1279,7 +1404,7 @@ func (x *TenantLoads) String() string {
 func (*TenantLoads) ProtoMessage() {}
 
 func (x *TenantLoads) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[13]
+	mi := &file_node_v1_activity_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1292,7 +1417,7 @@ func (x *TenantLoads) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantLoads.ProtoReflect.Descriptor instead.
 func (*TenantLoads) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{13}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *TenantLoads) GetTenants() []*TenantLoad {
@@ -1339,7 +1464,7 @@ type TenantLoad struct {
 
 func (x *TenantLoad) Reset() {
 	*x = TenantLoad{}
-	mi := &file_node_v1_activity_proto_msgTypes[14]
+	mi := &file_node_v1_activity_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1351,7 +1476,7 @@ func (x *TenantLoad) String() string {
 func (*TenantLoad) ProtoMessage() {}
 
 func (x *TenantLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[14]
+	mi := &file_node_v1_activity_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1364,7 +1489,7 @@ func (x *TenantLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantLoad.ProtoReflect.Descriptor instead.
 func (*TenantLoad) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{14}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *TenantLoad) GetTenant() string {
@@ -1468,7 +1593,7 @@ const file_node_v1_activity_proto_rawDesc = "" +
 	"\x05limit\x18\x03 \x01(\x04R\x05limit\"9\n" +
 	"\tCallCount\x12\x14\n" +
 	"\x05calls\x18\x01 \x01(\x04R\x05calls\x12\x16\n" +
-	"\x06failed\x18\x02 \x01(\x04R\x06failed\"\xd6\x04\n" +
+	"\x06failed\x18\x02 \x01(\x04R\x06failed\"\x8e\x05\n" +
 	"\fCallFailures\x12\x1b\n" +
 	"\trouter_id\x18\x01 \x01(\tR\brouterId\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\x04R\arefused\x12\x16\n" +
@@ -1486,7 +1611,18 @@ const file_node_v1_activity_proto_rawDesc = "" +
 	"\aqueries\x18\f \x01(\v2\x19.skerry.node.v1.CallCountR\aqueries\x12/\n" +
 	"\x05polls\x18\r \x01(\v2\x19.skerry.node.v1.CallCountR\x05polls\x12R\n" +
 	"\x13client_certificates\x18\x0e \x03(\v2!.skerry.node.v1.ClientCertificateR\x12clientCertificates\x127\n" +
-	"\boutcomes\x18\x0f \x03(\v2\x1b.skerry.node.v1.CallOutcomeR\boutcomes\"\x8a\x01\n" +
+	"\boutcomes\x18\x0f \x03(\v2\x1b.skerry.node.v1.CallOutcomeR\boutcomes\x126\n" +
+	"\aclients\x18\x10 \x03(\v2\x1c.skerry.node.v1.ServedClientR\aclients\"\xcf\x01\n" +
+	"\fServedClient\x12\x16\n" +
+	"\x06client\x18\x01 \x01(\tR\x06client\x125\n" +
+	"\x04role\x18\x02 \x01(\x0e2!.skerry.node.v1.ServedClient.RoleR\x04role\x12\x1d\n" +
+	"\n" +
+	"silent_for\x18\x03 \x01(\x03R\tsilentFor\"Q\n" +
+	"\x04Role\x12\x14\n" +
+	"\x10ROLE_UNSPECIFIED\x10\x00\x12\x0f\n" +
+	"\vROLE_WRITER\x10\x01\x12\x11\n" +
+	"\rROLE_FRONTEND\x10\x02\x12\x0f\n" +
+	"\vROLE_WORKER\x10\x03\"\x8a\x01\n" +
 	"\vCallOutcome\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\x16\n" +
 	"\x06method\x18\x02 \x01(\tR\x06method\x12\x16\n" +
@@ -1578,49 +1714,53 @@ func file_node_v1_activity_proto_rawDescGZIP() []byte {
 	return file_node_v1_activity_proto_rawDescData
 }
 
-var file_node_v1_activity_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_node_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_node_v1_activity_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_node_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_node_v1_activity_proto_goTypes = []any{
 	(Breakdown)(0),              // 0: skerry.node.v1.Breakdown
-	(*ActivityRequest)(nil),     // 1: skerry.node.v1.ActivityRequest
-	(*ActivityResponse)(nil),    // 2: skerry.node.v1.ActivityResponse
-	(*Resource)(nil),            // 3: skerry.node.v1.Resource
-	(*CallCount)(nil),           // 4: skerry.node.v1.CallCount
-	(*CallFailures)(nil),        // 5: skerry.node.v1.CallFailures
-	(*CallOutcome)(nil),         // 6: skerry.node.v1.CallOutcome
-	(*ClientCertificate)(nil),   // 7: skerry.node.v1.ClientCertificate
-	(*JobFailure)(nil),          // 8: skerry.node.v1.JobFailure
-	(*Worker)(nil),              // 9: skerry.node.v1.Worker
-	(*TenantSizesRequest)(nil),  // 10: skerry.node.v1.TenantSizesRequest
-	(*TenantSizesResponse)(nil), // 11: skerry.node.v1.TenantSizesResponse
-	(*TenantSize)(nil),          // 12: skerry.node.v1.TenantSize
-	(*TenantLimits)(nil),        // 13: skerry.node.v1.TenantLimits
-	(*TenantLoads)(nil),         // 14: skerry.node.v1.TenantLoads
-	(*TenantLoad)(nil),          // 15: skerry.node.v1.TenantLoad
-	(*LoadSample)(nil),          // 16: skerry.node.v1.LoadSample
+	(ServedClient_Role)(0),      // 1: skerry.node.v1.ServedClient.Role
+	(*ActivityRequest)(nil),     // 2: skerry.node.v1.ActivityRequest
+	(*ActivityResponse)(nil),    // 3: skerry.node.v1.ActivityResponse
+	(*Resource)(nil),            // 4: skerry.node.v1.Resource
+	(*CallCount)(nil),           // 5: skerry.node.v1.CallCount
+	(*CallFailures)(nil),        // 6: skerry.node.v1.CallFailures
+	(*ServedClient)(nil),        // 7: skerry.node.v1.ServedClient
+	(*CallOutcome)(nil),         // 8: skerry.node.v1.CallOutcome
+	(*ClientCertificate)(nil),   // 9: skerry.node.v1.ClientCertificate
+	(*JobFailure)(nil),          // 10: skerry.node.v1.JobFailure
+	(*Worker)(nil),              // 11: skerry.node.v1.Worker
+	(*TenantSizesRequest)(nil),  // 12: skerry.node.v1.TenantSizesRequest
+	(*TenantSizesResponse)(nil), // 13: skerry.node.v1.TenantSizesResponse
+	(*TenantSize)(nil),          // 14: skerry.node.v1.TenantSize
+	(*TenantLimits)(nil),        // 15: skerry.node.v1.TenantLimits
+	(*TenantLoads)(nil),         // 16: skerry.node.v1.TenantLoads
+	(*TenantLoad)(nil),          // 17: skerry.node.v1.TenantLoad
+	(*LoadSample)(nil),          // 18: skerry.node.v1.LoadSample
 }
 var file_node_v1_activity_proto_depIdxs = []int32{
-	16, // 0: skerry.node.v1.ActivityResponse.load:type_name -> skerry.node.v1.LoadSample
-	9,  // 1: skerry.node.v1.ActivityResponse.workers:type_name -> skerry.node.v1.Worker
-	8,  // 2: skerry.node.v1.ActivityResponse.job_failures:type_name -> skerry.node.v1.JobFailure
-	5,  // 3: skerry.node.v1.ActivityResponse.call_failures:type_name -> skerry.node.v1.CallFailures
-	14, // 4: skerry.node.v1.ActivityResponse.tenants:type_name -> skerry.node.v1.TenantLoads
-	3,  // 5: skerry.node.v1.ActivityResponse.resources:type_name -> skerry.node.v1.Resource
-	4,  // 6: skerry.node.v1.CallFailures.adds:type_name -> skerry.node.v1.CallCount
-	4,  // 7: skerry.node.v1.CallFailures.queries:type_name -> skerry.node.v1.CallCount
-	4,  // 8: skerry.node.v1.CallFailures.polls:type_name -> skerry.node.v1.CallCount
-	7,  // 9: skerry.node.v1.CallFailures.client_certificates:type_name -> skerry.node.v1.ClientCertificate
-	6,  // 10: skerry.node.v1.CallFailures.outcomes:type_name -> skerry.node.v1.CallOutcome
-	0,  // 11: skerry.node.v1.TenantSizesRequest.by:type_name -> skerry.node.v1.Breakdown
-	12, // 12: skerry.node.v1.TenantSizesResponse.tenants:type_name -> skerry.node.v1.TenantSize
-	13, // 13: skerry.node.v1.TenantSizesResponse.limits:type_name -> skerry.node.v1.TenantLimits
-	0,  // 14: skerry.node.v1.TenantSizesResponse.by:type_name -> skerry.node.v1.Breakdown
-	15, // 15: skerry.node.v1.TenantLoads.tenants:type_name -> skerry.node.v1.TenantLoad
-	16, // [16:16] is the sub-list for method output_type
-	16, // [16:16] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	18, // 0: skerry.node.v1.ActivityResponse.load:type_name -> skerry.node.v1.LoadSample
+	11, // 1: skerry.node.v1.ActivityResponse.workers:type_name -> skerry.node.v1.Worker
+	10, // 2: skerry.node.v1.ActivityResponse.job_failures:type_name -> skerry.node.v1.JobFailure
+	6,  // 3: skerry.node.v1.ActivityResponse.call_failures:type_name -> skerry.node.v1.CallFailures
+	16, // 4: skerry.node.v1.ActivityResponse.tenants:type_name -> skerry.node.v1.TenantLoads
+	4,  // 5: skerry.node.v1.ActivityResponse.resources:type_name -> skerry.node.v1.Resource
+	5,  // 6: skerry.node.v1.CallFailures.adds:type_name -> skerry.node.v1.CallCount
+	5,  // 7: skerry.node.v1.CallFailures.queries:type_name -> skerry.node.v1.CallCount
+	5,  // 8: skerry.node.v1.CallFailures.polls:type_name -> skerry.node.v1.CallCount
+	9,  // 9: skerry.node.v1.CallFailures.client_certificates:type_name -> skerry.node.v1.ClientCertificate
+	8,  // 10: skerry.node.v1.CallFailures.outcomes:type_name -> skerry.node.v1.CallOutcome
+	7,  // 11: skerry.node.v1.CallFailures.clients:type_name -> skerry.node.v1.ServedClient
+	1,  // 12: skerry.node.v1.ServedClient.role:type_name -> skerry.node.v1.ServedClient.Role
+	0,  // 13: skerry.node.v1.TenantSizesRequest.by:type_name -> skerry.node.v1.Breakdown
+	14, // 14: skerry.node.v1.TenantSizesResponse.tenants:type_name -> skerry.node.v1.TenantSize
+	15, // 15: skerry.node.v1.TenantSizesResponse.limits:type_name -> skerry.node.v1.TenantLimits
+	0,  // 16: skerry.node.v1.TenantSizesResponse.by:type_name -> skerry.node.v1.Breakdown
+	17, // 17: skerry.node.v1.TenantLoads.tenants:type_name -> skerry.node.v1.TenantLoad
+	18, // [18:18] is the sub-list for method output_type
+	18, // [18:18] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_activity_proto_init() }
@@ -1629,14 +1769,14 @@ func file_node_v1_activity_proto_init() {
 		return
 	}
 	file_node_v1_rebalance_proto_init()
-	file_node_v1_activity_proto_msgTypes[12].OneofWrappers = []any{}
+	file_node_v1_activity_proto_msgTypes[13].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_activity_proto_rawDesc), len(file_node_v1_activity_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   15,
+			NumEnums:      2,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

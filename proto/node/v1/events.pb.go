@@ -37,7 +37,11 @@ type Event struct {
 	Text   string            `protobuf:"bytes,5,opt,name=text,proto3" json:"text,omitempty"`
 	Fields map[string]string `protobuf:"bytes,6,rep,name=fields,proto3" json:"fields,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// The number of earlier events like this one that were left out.
-	Repeats       uint64 `protobuf:"varint,7,opt,name=repeats,proto3" json:"repeats,omitempty"`
+	Repeats uint64 `protobuf:"varint,7,opt,name=repeats,proto3" json:"repeats,omitempty"`
+	// What has happened, by a name that stays when the text is reworded. Releases before 0.7.0 do not set this field.
+	Name string `protobuf:"bytes,8,opt,name=name,proto3" json:"name,omitempty"`
+	// Parts of the text, by the names that the sentence for the event uses.
+	Values        map[string]string `protobuf:"bytes,9,rep,name=values,proto3" json:"values,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -119,6 +123,20 @@ func (x *Event) GetRepeats() uint64 {
 		return x.Repeats
 	}
 	return 0
+}
+
+func (x *Event) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Event) GetValues() map[string]string {
+	if x != nil {
+		return x.Values
+	}
+	return nil
 }
 
 type ListEventsRequest struct {
@@ -329,7 +347,7 @@ var File_node_v1_events_proto protoreflect.FileDescriptor
 
 const file_node_v1_events_proto_rawDesc = "" +
 	"\n" +
-	"\x14node/v1/events.proto\x12\x0eskerry.node.v1\"\xf7\x01\n" +
+	"\x14node/v1/events.proto\x12\x0eskerry.node.v1\"\x81\x03\n" +
 	"\x05Event\x12\x0e\n" +
 	"\x02at\x18\x01 \x01(\x03R\x02at\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
@@ -337,8 +355,13 @@ const file_node_v1_events_proto_rawDesc = "" +
 	"\x06source\x18\x04 \x01(\tR\x06source\x12\x12\n" +
 	"\x04text\x18\x05 \x01(\tR\x04text\x129\n" +
 	"\x06fields\x18\x06 \x03(\v2!.skerry.node.v1.Event.FieldsEntryR\x06fields\x12\x18\n" +
-	"\arepeats\x18\a \x01(\x04R\arepeats\x1a9\n" +
+	"\arepeats\x18\a \x01(\x04R\arepeats\x12\x12\n" +
+	"\x04name\x18\b \x01(\tR\x04name\x129\n" +
+	"\x06values\x18\t \x03(\v2!.skerry.node.v1.Event.ValuesEntryR\x06values\x1a9\n" +
 	"\vFieldsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a9\n" +
+	"\vValuesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb0\x01\n" +
 	"\x11ListEventsRequest\x12\x14\n" +
@@ -375,26 +398,28 @@ func file_node_v1_events_proto_rawDescGZIP() []byte {
 	return file_node_v1_events_proto_rawDescData
 }
 
-var file_node_v1_events_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_node_v1_events_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_node_v1_events_proto_goTypes = []any{
 	(*Event)(nil),               // 0: skerry.node.v1.Event
 	(*ListEventsRequest)(nil),   // 1: skerry.node.v1.ListEventsRequest
 	(*ListEventsResponse)(nil),  // 2: skerry.node.v1.ListEventsResponse
 	(*RecordEventResponse)(nil), // 3: skerry.node.v1.RecordEventResponse
 	nil,                         // 4: skerry.node.v1.Event.FieldsEntry
-	nil,                         // 5: skerry.node.v1.ListEventsResponse.NotAskedEntry
-	nil,                         // 6: skerry.node.v1.ListEventsResponse.NodeNamesEntry
+	nil,                         // 5: skerry.node.v1.Event.ValuesEntry
+	nil,                         // 6: skerry.node.v1.ListEventsResponse.NotAskedEntry
+	nil,                         // 7: skerry.node.v1.ListEventsResponse.NodeNamesEntry
 }
 var file_node_v1_events_proto_depIdxs = []int32{
 	4, // 0: skerry.node.v1.Event.fields:type_name -> skerry.node.v1.Event.FieldsEntry
-	0, // 1: skerry.node.v1.ListEventsResponse.events:type_name -> skerry.node.v1.Event
-	5, // 2: skerry.node.v1.ListEventsResponse.not_asked:type_name -> skerry.node.v1.ListEventsResponse.NotAskedEntry
-	6, // 3: skerry.node.v1.ListEventsResponse.node_names:type_name -> skerry.node.v1.ListEventsResponse.NodeNamesEntry
-	4, // [4:4] is the sub-list for method output_type
-	4, // [4:4] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	5, // 1: skerry.node.v1.Event.values:type_name -> skerry.node.v1.Event.ValuesEntry
+	0, // 2: skerry.node.v1.ListEventsResponse.events:type_name -> skerry.node.v1.Event
+	6, // 3: skerry.node.v1.ListEventsResponse.not_asked:type_name -> skerry.node.v1.ListEventsResponse.NotAskedEntry
+	7, // 4: skerry.node.v1.ListEventsResponse.node_names:type_name -> skerry.node.v1.ListEventsResponse.NodeNamesEntry
+	5, // [5:5] is the sub-list for method output_type
+	5, // [5:5] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_events_proto_init() }
@@ -408,7 +433,7 @@ func file_node_v1_events_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_events_proto_rawDesc), len(file_node_v1_events_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   7,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
