@@ -54,9 +54,6 @@ func (s Settings) services() []int {
 	return slices.Repeat([]int{f.services}, s.Tenants)
 }
 
-// width returns the number of shards over which a tenant's services are spread in turn.
-func (s Settings) width(services int) int { return min(services, cmp.Or(s.TenantShards, s.Shards)) }
-
 func (s Settings) slots() (slots uint64) {
 	for _, services := range s.services() {
 		slots += uint64(s.width(services))
@@ -85,9 +82,8 @@ func (s Settings) validateDeployment(f *form) error {
 	switch least := s.slots() + s.youngBlocks(); {
 	case s.Days < daysMin:
 		return fmt.Errorf("days is %g: the shape %s needs at least %g", s.Days, s.Shape, daysMin)
-	case s.Shape == Large && (s.TenantShards > 0 || s.LargeTenant > 0 || s.slots() < uint64(s.Shards)):
-		return fmt.Errorf("the shape %s places its tenants itself: leave out tenant-shards and large-tenant, "+
-			"and give it enough tenants for its shards", s.Shape)
+	case s.Shape == Large && (s.LargeTenant > 0 || s.slots() < uint64(s.Shards)):
+		return fmt.Errorf("the shape %s places its tenants itself: leave out large-tenant, and give it enough tenants for its shards", s.Shape)
 	case s.Shape != Large && (s.TenantShards*datasetsMax < f.services || s.TenantShards > f.services):
 		return fmt.Errorf("tenant-shards is %d: the shape %s needs %d to %d", s.TenantShards, s.Shape, f.services/datasetsMax, f.services)
 	case s.Blocks < least:
@@ -217,8 +213,12 @@ func (g *Generator) planSlot(p *plan, tenant int, random *draw) {
 
 // planService adds one dataset. Only the history has unsymbolized datasets, so adds never change the response to a label query.
 func (g *Generator) planService(p *plan, tenant, service int, random *draw) {
+	size := datasetBytes[p.level]
+	if g.settings.Realistic {
+		size = max(size, realSegmentBytes)
+	}
 	p.datasets = append(p.datasets, planned{
 		tenant: tenant, service: service, profiles: profiles{last: all}, min: p.min, max: p.max,
-		size: datasetBytes[p.level] + random.below(97), unsymbolized: p.level == 3 && random.below(g.form.unsymbolizedEach) == 0,
+		size: size + random.below(97), unsymbolized: p.level == 3 && random.below(g.form.unsymbolizedEach) == 0,
 	})
 }

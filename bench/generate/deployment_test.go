@@ -81,7 +81,7 @@ func TestInvalidDeployments(t *testing.T) {
 	for want, s := range map[string]generate.Settings{
 		"days is 0.01":       {Shape: generate.Dense, Days: 0.01},
 		"tenant-shards is 1": {Shape: generate.Dense, TenantShards: 1},
-		"places its tenants": {Shape: generate.Large, TenantShards: 2},
+		"places its tenants": {Shape: generate.Large, LargeTenant: 0.5},
 		"at least 4048":      {Shape: generate.Dense, Blocks: 4047},
 	} {
 		if err := withDefaults(s).Validate(); err == nil || !strings.Contains(err.Error(), want) {

@@ -37,6 +37,9 @@ type Settings struct {
 	LargeTenant float64 `json:"large_tenant,omitempty"`
 	// TenantShards is the number of shards that each tenant writes to, or 0 for all.
 	TenantShards int `json:"tenant_shards,omitempty"`
+	// Realistic gives a deployment's segments the size of real symbols. In the shape Large, it also gives tenants the shards
+	// that Skerry's placement rules would, unless TenantShards is set. The result files of releases up to 0.6.0 lack it.
+	Realistic bool `json:"realistic,omitempty"`
 }
 
 // DefaultEnd returns the start of the current UTC day. This keeps the workload the same for a day, and keeps fresh blocks from being

@@ -19,11 +19,15 @@ const (
 )
 
 // Grow adds nodes, and then creates groups and moves ranges to them. It waits until ranges, replicas and leaders are balanced, and
-// returns the time of the last change.
+// returns the time of the last change. If only nodes are added, a rebalance chooses the groups.
 func (c *Cluster) Grow(ctx context.Context, nodes, groups int) (even time.Time, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, growthLimit, fmt.Errorf("the cluster did not become balanced within %s", growthLimit))
 	defer cancel()
-	if err := c.Join(ctx, nodes); err != nil {
+	join := c.Join
+	if nodes > 0 && groups == 0 {
+		join = c.ScaleOut // Without a rebalance, large replicas would stay on the old nodes for ten minutes.
+	}
+	if err := join(ctx, nodes); err != nil {
 		return even, err
 	}
 	if groups > 0 {
@@ -65,23 +69,26 @@ func (c *Cluster) awaitCalm(ctx context.Context) (even time.Time, err error) {
 
 // ScaleOut starts more nodes, and runs skerry rebalance start -wait.
 func (c *Cluster) ScaleOut(ctx context.Context, nodes int) error {
-	if err := c.Join(ctx, nodes); err != nil {
-		return err
-	}
-	err := c.await(ctx, "the map has all nodes", func(state *nodev1.ClusterStateResponse) bool {
-		return len(state.GetMap().GetNodes()) >= len(c.nodes)
-	})
-	if err != nil {
+	if err := c.joinAndAwait(ctx, nodes); err != nil {
 		return err
 	}
 	return c.rebalance(ctx)
+}
+
+func (c *Cluster) joinAndAwait(ctx context.Context, nodes int) error {
+	if err := c.Join(ctx, nodes); err != nil {
+		return err
+	}
+	return c.await(ctx, "the map has all nodes", func(state *nodev1.ClusterStateResponse) bool {
+		return len(state.GetMap().GetNodes()) >= len(c.nodes)
+	})
 }
 
 // Adapt fits the cluster to a load that runs meanwhile, and returns the number of groups that then own streams. It repeats skerry
 // rebalance start -wait until the cluster chooses no further such group. It sets rebalance-after, which determines how soon the
 // nodes have measured the load, and waits half of that before each rebalance.
 func (c *Cluster) Adapt(ctx context.Context, after time.Duration) (streamGroups int, err error) {
-	if err := c.command(ctx, "settings", "set", "rebalance-after="+after.String(), "-addr", c.nodes[0].public); err != nil {
+	if err := c.Set(ctx, "rebalance-after="+after.String()); err != nil {
 		return 0, err
 	}
 	// A rebalance fails if the load has meanwhile risen to need another group, or if an overloaded group has lost its leader.
@@ -106,7 +113,7 @@ func (c *Cluster) Adapt(ctx context.Context, after time.Duration) (streamGroups 
 }
 
 func (c *Cluster) rebalance(ctx context.Context) error {
-	return c.command(ctx, "rebalance", "start", "-wait", "-addr", c.nodes[0].public)
+	return c.command(ctx, "rebalance", "start", "-wait", "-wait-timeout", growthLimit.String(), "-addr", c.nodes[0].public)
 }
 
 // spread returns a fingerprint of the cluster state, which changes whenever the map or a leader changes.

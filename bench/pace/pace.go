@@ -37,6 +37,9 @@ type Options struct {
 	Callers int
 	// Rate is the number of calls started per second, or 0 for a closed loop.
 	Rate float64
+	// FirstRate, if not 0, replaces Rate for the time First.
+	FirstRate float64
+	First     time.Duration
 	// No call is scheduled after Duration has passed, except the first, so that even a starved machine measures something.
 	Duration time.Duration
 	// Calls limits the total number of calls.
@@ -177,12 +180,22 @@ func (r *run) arrival(ctx context.Context, n uint64) (intended time.Time, more b
 		now := time.Now()
 		return now, n == 0 || r.options.Duration <= 0 || now.Sub(r.began) < r.options.Duration
 	}
-	offset := time.Duration(float64(n) / r.options.Rate * float64(time.Second))
+	offset := r.options.offset(float64(n))
 	if r.options.Duration > 0 && offset >= r.options.Duration {
 		return time.Time{}, false
 	}
 	intended = r.began.Add(offset)
 	return intended, sleep(ctx, time.Until(intended))
+}
+
+// offset returns the time from the start at which call number n is due.
+func (o *Options) offset(n float64) time.Duration {
+	early := min(n, o.FirstRate*o.First.Seconds())
+	seconds := (n - early) / o.Rate
+	if early > 0 {
+		seconds += early / o.FirstRate
+	}
+	return time.Duration(seconds * float64(time.Second))
 }
 
 func (r *run) showProgress() (stop func()) {

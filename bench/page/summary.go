@@ -22,6 +22,7 @@ type Summary struct {
 // headlines lists the figures that users decide by.
 var headlines = []struct{ scenario, metric, name string }{
 	{"write", "throughput", "writes per second"},
+	{"load", "throughput", "blocks loaded per second"},
 	{"live write", "p50", "write beside compaction, ms"},
 	{"failover write", "p99", "write during a failover, p99, ms"},
 	{"service-1h", "p50", "query for a flame graph, ms"},

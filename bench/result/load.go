@@ -28,9 +28,10 @@ type Load struct {
 	// SegmentCPUSeconds is the target's CPU time until the backlog was drained, divided by the segments.
 	SegmentCPUSeconds float64 `json:"segment_cpu_seconds"`
 	// OutageSeconds is how long the workers stayed away at the start. ClearedSeconds is how long they then took to
-	// clear the backlog while the load went on, or 0 if they did not.
+	// clear the backlog while the load went on, or 0 if they did not. After a surge, it counts from the surge's end.
 	OutageSeconds  float64 `json:"outage_seconds,omitempty"`
 	ClearedSeconds float64 `json:"cleared_seconds,omitempty"`
+	Surge          *Surge  `json:"surge,omitempty"`
 	// These are latencies in milliseconds.
 	AddP50  float64 `json:"add_p50_ms"`
 	AddMax  float64 `json:"add_max_ms"`
@@ -48,6 +49,16 @@ type Load struct {
 	UsableCPUs  float64 `json:"usable_cpus"`
 	// Missed says why the rate does not count. It is empty if the target has kept up.
 	Missed string `json:"missed,omitempty"`
+}
+
+// Surge is a higher rate at the start of a Load, and what failed after it.
+type Surge struct {
+	Rate    float64 `json:"rate"`
+	Seconds float64 `json:"seconds"`
+	// These count the calls that started after the surge. PagesFailedSeconds is when the last failed page load did.
+	FailedAdds         uint64  `json:"failed_adds_after"`
+	FailedPages        uint64  `json:"failed_pages_after"`
+	PagesFailedSeconds float64 `json:"pages_failed_seconds"`
 }
 
 // LevelLoad describes the compaction of one level during a Load.
@@ -68,12 +79,12 @@ func (l *Load) Judge(adds, polls, pages Run) {
 	}
 	l.FailedAdds = adds.Failed
 	for level, of := range l.Levels {
-		if l.OutageSeconds == 0 && of.Lag[2] > idleLag && of.Lag[2]-of.Lag[0] > lagGrowthMax*l.Seconds*2/3 {
+		if l.OutageSeconds == 0 && l.Surge == nil && of.Lag[2] > idleLag && of.Lag[2]-of.Lag[0] > lagGrowthMax*l.Seconds*2/3 {
 			l.Missed = fmt.Sprintf("the backlog of level %d grows", level)
 			break
 		}
 	}
-	if l.OutageSeconds > 0 && l.ClearedSeconds == 0 {
+	if (l.OutageSeconds > 0 || l.Surge != nil) && l.ClearedSeconds == 0 {
 		l.Missed = "the backlog outlasted the load"
 	}
 	switch {
@@ -93,6 +104,8 @@ func (l Load) Verdict() string {
 	full := l.MachineCPUs >= busyShare*l.UsableCPUs
 	others := l.MachineCPUs - l.TargetCPUs - l.ClientCPUs
 	switch {
+	case l.Surge != nil:
+		return l.recovery()
 	case l.Missed == "" && l.OutageSeconds > 0:
 		return fmt.Sprintf("cleared the backlog in %.0f s", l.ClearedSeconds)
 	case l.OutageSeconds > 0 && l.ClearedSeconds > 0:
@@ -105,6 +118,19 @@ func (l Load) Verdict() string {
 		return fmt.Sprintf("%s; other processes took %.2f CPUs", l.Missed, others)
 	}
 	return l.Missed
+}
+
+// recovery describes what followed a surge.
+func (l Load) recovery() string {
+	text := "the backlog outlasted the load"
+	if l.ClearedSeconds > 0 {
+		text = fmt.Sprintf("cleared the backlog in %.0f s", l.ClearedSeconds)
+	}
+	text += fmt.Sprintf("; after the surge %d adds failed, and %d page loads", l.Surge.FailedAdds, l.Surge.FailedPages)
+	if l.Surge.FailedPages > 0 {
+		text += fmt.Sprintf(", the last at %.0f s", l.Surge.PagesFailedSeconds)
+	}
+	return text
 }
 
 // HighestLoad returns the highest rate that a target has kept up with, or 0, and the number of higher rates that it missed.

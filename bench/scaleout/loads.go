@@ -19,7 +19,8 @@ const (
 	adds      = "adds"
 	lives     = "segments added and compacted"
 	queries   = "small queries"
-	adapting  = "steady mix, while the cluster adapts"
+	sizing    = "steady mix, before the growth"
+	growing   = "steady mix, while the cluster grows"
 	steadyMix = "steady mix, segments"
 )
 
@@ -30,6 +31,8 @@ const (
 	// for a job are still waiting. The timeout is longer than a job's lease, so that a job whose worker never received it is
 	// reassigned before the step ends.
 	quiet = 20 * time.Second
+	// pollInterval is shorter than Pyroscope's, so that a few workers can stand for many.
+	pollInterval = 2 * time.Second
 	// refusalPause is how long a caller backs off after the server rejected its call.
 	refusalPause = 100 * time.Millisecond
 
@@ -48,7 +51,7 @@ func (r *run) workers() int { return r.Nodes * max(1, r.Callers/16) }
 
 // measure runs the loads in sequence. Each load starts from the data that the previous one left.
 func (r *run) measure(ctx context.Context) error {
-	if err := r.adapt(ctx); err != nil {
+	if err := r.grow(ctx); err != nil || r.GrowAt > 0 {
 		return err
 	}
 	if err := r.measureSteady(ctx); err != nil {
@@ -61,24 +64,6 @@ func (r *run) measure(ctx context.Context) error {
 		return err
 	}
 	return r.measureQueries(ctx)
-}
-
-// adapt runs the steady load until the cluster has chosen its number of stream groups.
-func (r *run) adapt(ctx context.Context) error {
-	if r.cluster == nil {
-		return nil
-	}
-	r.Step(adapting)
-	done, err := r.session.Steady(ctx, scenario.SteadyOptions{
-		Callers: r.workers(), Workers: r.workers(), Slots: slots, Rate: r.Rate, Started: func() {}, Ended: func() {},
-		Prepare: func() (err error) {
-			r.streamGroups, err = r.cluster.Adapt(ctx, max(6*r.Duration, time.Second))
-			return err
-		},
-	})
-	err = r.noteCalls(adapting, r.workers(), done.Calls, err)
-	r.calls = result.CallCounts{}
-	return err
 }
 
 // measureLives adds a backlog of segments, and then compacts them.
@@ -187,15 +172,23 @@ func (r *run) measureQueries(ctx context.Context) error {
 	return nil
 }
 
+// steady returns the options of the steady mix for the nodes that the cluster has now.
+func (r *run) steady(duration time.Duration) scenario.SteadyOptions {
+	workers := len(r.Addresses) * max(1, r.Callers/16)
+	return scenario.SteadyOptions{
+		Callers: 2 * workers, Workers: workers, Slots: 4 * slots, PollInterval: min(pollInterval, r.Duration/5), Rate: r.Rate,
+		Warmup: r.Duration, Duration: duration, Started: func() {}, Ended: func() {},
+	}
+}
+
 func (r *run) measureSteady(ctx context.Context) error {
 	r.Step(steadyMix)
 	var start, used cpuTimes
-	callers := r.workers()
-	done, err := r.session.Steady(ctx, scenario.SteadyOptions{
-		Callers: callers, Workers: r.workers(), Slots: slots, Rate: r.Rate, Warmup: r.Duration, Duration: 6 * r.Duration,
-		Started: func() { start = r.cpuNow() }, Ended: func() { used = r.cpuNow().since(start) },
-	})
-	if err := errors.Join(r.noteCalls(steadyMix, callers, done.Calls, err), r.noteCalls("steady mix, polls", r.workers(), done.Polls, nil)); err != nil {
+	o := r.steady(6 * r.Duration)
+	o.Started = func() { start = r.cpuNow() }
+	o.Ended = func() { used = r.cpuNow().since(start) }
+	done, err := r.session.Steady(ctx, o)
+	if err := errors.Join(r.noteCalls(steadyMix, o.Callers, done.Calls, err), r.noteCalls("steady mix, polls", r.workers(), done.Polls, nil)); err != nil {
 		return err
 	}
 	r.note(steadyMix, done.Rate()*used.seconds, used, done.Jobs[:])

@@ -1,7 +1,7 @@
 // Package scaleout measures the throughput of a cluster whose nodes each have a fixed CPU quota. This allows clusters of different
 // sizes to be compared on one machine.
 //
-//	three nodes ─► some blocks, compacted ─► more nodes, skerry rebalance start -wait ─► quotas ─► rebalances under load ─► loads ─► check
+//	three nodes ─► some blocks, compacted ─► quotas ─► more nodes and a rebalance, under load ─► loads ─► check
 //
 // Each run creates a new cluster. All sizes start with the same blocks, and get the same kinds of load.
 //
@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"strconv"
 	"time"
 
 	"google.golang.org/grpc"
@@ -30,7 +31,7 @@ import (
 const FirstNodes = 3
 
 // backlogPerShard is the number of segments that each shard of a deployment gets before compaction starts: two jobs.
-const backlogPerShard = 40
+const backlogPerShard = 80
 
 // Options describe one run.
 type Options struct {
@@ -55,6 +56,9 @@ type Options struct {
 	Callers int
 	// Rate limits the segments per second of the steady load, or is 0 for the highest rate.
 	Rate float64
+	// GrowAt, if not 0, is the load under which the cluster grows, as a share of the busiest node's CPU quota.
+	// Nothing is measured after the growth then.
+	GrowAt float64
 	// Duration is how long queries are measured. The mixed load of adds, queries and compaction is measured six times as long.
 	Duration time.Duration
 
@@ -133,7 +137,7 @@ func (r *run) start(ctx context.Context) (err error) {
 	return nil
 }
 
-// prepare loads the initial blocks and compacts them, so that the cluster has data and load when it grows. To save time, no quota
+// prepare loads the initial blocks and compacts them, so that the cluster has data when it grows. To save time, no quota
 // applies yet.
 func (r *run) prepare(ctx context.Context, g *generate.Generator) error {
 	conns, err := r.connect()
@@ -158,21 +162,21 @@ func (r *run) prepare(ctx context.Context, g *generate.Generator) error {
 	if _, _, err := r.session.Compact(ctx, scenario.CompactOptions{Slots: slots, Quiet: quiet}, r.paced(FirstNodes)); err != nil {
 		return err
 	}
-	if r.Nodes == len(r.Addresses) {
+	if r.cluster == nil {
 		return nil
 	}
-	r.Step("scale out")
-	began := time.Now()
-	if err := r.cluster.ScaleOut(ctx, r.Nodes-FirstNodes); err != nil {
-		return err
+	r.session.ExpectJobsOf(jobSize(g))
+	// With a short rebalance-after, the nodes soon forget the load of the first blocks.
+	return r.cluster.Set(ctx, "rebalance-after="+r.rebalanceAfter().String(), "job-segments="+strconv.Itoa(jobSize(g)))
+}
+
+// jobSize returns the job-segments that gives all sizes of cluster the same work for a segment. Otherwise the one with the longer
+// backlog would make larger jobs. Real segments fill a worker's slot at about 40.
+func jobSize(g *generate.Generator) int {
+	if g.Settings().Shape.Deployment() {
+		return 40
 	}
-	r.file.Steps = append(r.file.Steps, result.Step{Name: "scale out", Target: r.Target, Blocks: r.session.Added(), Seconds: time.Since(began).Seconds()})
-	r.Addresses, r.PIDs = r.cluster.Addresses(), r.cluster.PIDs()
-	if conns, err = r.connect(); err != nil {
-		return err
-	}
-	r.session.Use(conns)
-	return nil
+	return 20
 }
 
 // connect returns a connection to each node.

@@ -42,6 +42,30 @@ func (s *Session) CheckDisposable(ctx context.Context) error {
 	return nil
 }
 
+// ErrNotLoaded means that wrong responses say nothing about the target, because it never had the workload's blocks.
+var ErrNotLoaded = errors.New("the target does not have the blocks of this workload, so its responses cannot be " +
+	"checked; no data was lost or changed. A benchmark queries only blocks that it has generated: load them into an " +
+	"empty metastore with skerry bench load -out FILE, and pass that file as -data")
+
+// CheckLoaded returns ErrNotLoaded if the target has generated data neither at the start nor at the end of the workload.
+// A target that has lost only some blocks passes. Call it after a measurement, because it warms the caches.
+func (s *Session) CheckLoaded(ctx context.Context) error {
+	if s.Added() == 0 {
+		return nil
+	}
+	in := inspection{conn: s.conns[0], timeout: s.timeout}
+	for _, i := range []uint64{0, s.Added() - 1} {
+		found, err := in.sample(ctx, s.g.Tenants(), s.g.Block(i).GetMaxTime(), sampleReach)
+		if errors.Is(err, ErrForeignData) {
+			continue
+		}
+		if found || err != nil {
+			return err
+		}
+	}
+	return ErrNotLoaded
+}
+
 // inspection looks for foreign data behind one address.
 type inspection struct {
 	conn    grpc.ClientConnInterface

@@ -86,6 +86,24 @@ func TestRealTargetIsRefused(t *testing.T) {
 	}
 }
 
+func TestTargetWithoutTheWorkloadHasLostNothing(t *testing.T) {
+	session, g, f := loadedFake(t, none, generate.Settings{Shape: generate.Real, Blocks: 200, Tenants: 3})
+	for name, test := range map[string]struct {
+		blocks []*metastorev1.BlockMeta
+		want   error
+	}{
+		"loaded":                  {f.blocks, nil},
+		"the newest half is lost": {f.blocks[:100], nil},
+		"empty":                   {nil, scenario.ErrNotLoaded},
+		"real data":               {[]*metastorev1.BlockMeta{realBlock(g.Tenants()[0], 3, g.Block(0).GetMaxTime())}, scenario.ErrNotLoaded},
+	} {
+		f.blocks = test.blocks
+		if err := session.CheckLoaded(t.Context()); !errors.Is(err, test.want) {
+			t.Errorf("%s: got %v, want %v", name, err, test.want)
+		}
+	}
+}
+
 // This tests the invariant foreign-jobs-never-complete.
 func TestForeignJobIsNeverCompleted(t *testing.T) {
 	settings := generate.Settings{Blocks: 10}

@@ -58,6 +58,11 @@ type FrontendOptions struct {
 	PollInterval time.Duration
 	// Outage is how long the workers stay away at the start of Session.Offer.
 	Outage time.Duration
+	// SurgeRate, if not 0, replaces AddRate for the first Surge of Session.Offer.
+	SurgeRate float64
+	Surge     time.Duration
+	// JobTime is how long a job of segments takes on average in Session.Offer.
+	JobTime time.Duration
 	// Workers, if not 0, gives Session.Offer this many workers with four slots that poll every 5 s, as Pyroscope's do.
 	Workers int
 	// WorkerConns, if set, are the workers' connections in Session.Offer. On shared ones, adds wait behind large reports.
@@ -125,7 +130,10 @@ func (s *Session) Frontend(ctx context.Context, o FrontendOptions) (runs []resul
 	return runs, nil
 }
 
-type frontend struct{ *Session }
+type frontend struct {
+	*Session
+	aftermath *aftermath
+}
 
 func (s *Session) newFrontend() (*frontend, error) {
 	if shape := s.g.Settings().Shape; !shape.Deployment() {
@@ -137,7 +145,7 @@ func (s *Session) newFrontend() (*frontend, error) {
 	if s.young == nil {
 		s.young = newYoungSizes(s.g, s.Added())
 	}
-	return &frontend{s}, nil
+	return &frontend{Session: s}, nil
 }
 
 // visit is the work whose latency is measured: a single call, or a page load. Its stages run in order, and the calls of a stage run
@@ -231,7 +239,12 @@ func (f *frontend) measure(ctx context.Context, name string, visits []visit, o *
 	var items atomic.Uint64
 	run, before := result.Run{Scenario: name, Callers: paced.Callers, Rate: paced.Rate, Blocks: f.Added()}, cpu()
 	m, err := pace.Run(ctx, paced, func(ctx context.Context, caller int, n uint64) (func() error, error) {
-		return f.visit(ctx, caller, visits[n%uint64(len(visits))], &items)
+		began := time.Now()
+		check, err := f.visit(ctx, caller, visits[n%uint64(len(visits))], &items)
+		if err != nil {
+			f.aftermath.pageFailed(began)
+		}
+		return check, err
 	})
 	if err := errors.Join(err, ctx.Err()); err != nil {
 		return run, err
@@ -305,6 +318,7 @@ func (s *Session) addAndCompact(ctx context.Context, rate float64, interval time
 		done              Compacted
 		blocks            = s.Added()
 	)
+	s.dates.on.Store(true)
 	writers := pace.Options{Callers: liveWriters, Rate: rate, Stop: stopped.Load}
 	slots, workers := liveSlots, pace.Options{Callers: liveWorkers, Stop: stopped.Load, Pause: retryPause}
 	if interval > 0 {

@@ -23,7 +23,7 @@ type responseCheck func(begun uint64) (items int, err error)
 // end returns the end of a query's time range. For a range that ends now, that time is late enough to include the given number of blocks.
 func (f *frontend) end(r timeRange, blocks uint64) int64 {
 	if r.recent {
-		return f.g.At(blocks) + generate.SegmentSpan
+		return f.newest(blocks)
 	}
 	return r.to
 }
@@ -118,7 +118,7 @@ func (f *frontend) getTenant(tenant int) frontendCall {
 	return func(ctx context.Context, conn grpc.ClientConnInterface, _ uint64) (responseCheck, error) {
 		response, err := metastorev1.NewTenantServiceClient(conn).GetTenant(ctx, request)
 		return func(begun uint64) (int, error) {
-			got, most := response.GetStats(), f.g.At(begun)+generate.SegmentSpan
+			got, most := response.GetStats(), f.newest(begun)
 			if newest := got.GetNewestProfileTime(); !got.GetDataIngested() || got.GetOldestProfileTime() != oldest || newest < least || newest > most {
 				return 1, fmt.Errorf("GetTenant of %s: the response is {%v}, want data from %d until between %d and %d%s",
 					request.GetTenantId(), got, oldest, least, most, staleHint(newest > most))

@@ -14,7 +14,6 @@ import (
 	"github.com/skerrydb/skerry/bench/result"
 	"github.com/skerrydb/skerry/bench/usage"
 	"github.com/skerrydb/skerry/internal/retry"
-	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
 const (
@@ -65,6 +64,10 @@ func (s *Session) Offer(ctx context.Context, o FrontendOptions) (_ result.Load, 
 		}
 	}
 	cpuBefore, blocksBefore := o.CPU(), s.Added()
+	if o.SurgeRate > 0 {
+		load.Surge = &result.Surge{Rate: o.SurgeRate, Seconds: o.Surge.Seconds()}
+		f.aftermath = &aftermath{from: time.Now().Add(o.Surge)}
+	}
 	var (
 		running                     sync.WaitGroup
 		added                       atomic.Bool
@@ -72,7 +75,7 @@ func (s *Session) Offer(ctx context.Context, o FrontendOptions) (_ result.Load, 
 		addsErr, pollsErr, pagesErr error
 	)
 	running.Go(func() {
-		adds, addsErr = s.offerAdds(ctx, o)
+		adds, addsErr = f.offerAdds(ctx, o)
 		added.Store(true)
 	})
 	running.Go(func() {
@@ -96,6 +99,9 @@ func (s *Session) Offer(ctx context.Context, o FrontendOptions) (_ result.Load, 
 		return load, nil, err
 	}
 	load.SegmentCPUSeconds = (o.CPU() - cpuBefore) / float64(max(1, s.Added()-blocksBefore))
+	if load.Surge != nil {
+		f.aftermath.report(load.Surge)
+	}
 	load.Judge(adds, polls, pages)
 	if o.Pace.Rate == 0 {
 		return load, []result.Run{adds, polls}, nil
@@ -106,22 +112,24 @@ func (s *Session) Offer(ctx context.Context, o FrontendOptions) (_ result.Load, 
 // offerPolls runs workers until the adds have ended, and the backlog is drained or no longer shrinks.
 func (s *Session) offerPolls(ctx context.Context, o FrontendOptions, added func() bool,
 ) (run result.Run, failedReads uint64, err error) {
-	rate := o.AddRate
+	rate := max(o.AddRate, o.SurgeRate)
 	if s.g.Settings().Shape == generate.Large {
 		rate *= largeSlotsFactor
 	}
-	each := CompactOptions{Slots: offerSlots + int(rate)/ratePerSlot, Quiet: offerQuiet}
+	running := int(rate * o.JobTime.Seconds() / float64(jobBlocks[0]))
+	each := CompactOptions{Slots: offerSlots + int(rate)/ratePerSlot + running/offerWorkers, Quiet: offerQuiet}
 	polls := pace.Options{Callers: offerWorkers, Rate: offerPollsPerSecond}
 	if o.Workers > 0 {
 		each = CompactOptions{Slots: workerSlots, Quiet: offerQuiet + workerInterval}
 		polls = pace.Options{Callers: o.Workers, Rate: float64(o.Workers) / workerInterval.Seconds()}
 	}
+	each.JobTime = o.JobTime
 	w := s.newWorkers(each)
 	if len(o.WorkerConns) > 0 {
 		w.own = retrying(o.WorkerConns)
 	}
 	polls.Stop = func() bool {
-		stuck := time.Since(time.Unix(0, w.lastJob.Load())) > retryTimeout
+		stuck := time.Since(time.Unix(0, w.lastJob.Load())) > retryTimeout+2*o.JobTime
 		return added() && (w.idle() || stuck)
 	}
 	m, _, err := w.run(ctx, polls)
@@ -131,23 +139,25 @@ func (s *Session) offerPolls(ctx context.Context, o FrontendOptions, added func(
 	return run, w.failedReads.Load(), err
 }
 
-// offerAdds starts enough goroutines to hold the rate while adds stay within their timeout. Unlike Write, it generates no
-// blocks in advance, because those of idle callers would keep queries from being checked against the newest adds.
-func (s *Session) offerAdds(ctx context.Context, o FrontendOptions) (result.Run, error) {
+// offerAdds starts enough goroutines to hold the rate while adds stay within their timeout.
+func (f *frontend) offerAdds(ctx context.Context, o FrontendOptions) (result.Run, error) {
 	writers := o.Pace
 	writers.Rate = o.AddRate
-	writers.Callers = min(1+int(o.AddRate*result.AddTimeout.Seconds()), offerWritersMax)
+	writers.Callers = min(1+int(max(o.AddRate, o.SurgeRate)*result.AddTimeout.Seconds()), offerWritersMax)
 	writers.Grace = result.AddTimeout
-	run := result.Run{Scenario: "live write", Callers: writers.Callers, Rate: o.AddRate, Blocks: s.Added()}
-	m, err := pace.Run(ctx, writers, func(ctx context.Context, caller int, _ uint64) (func() error, error) {
-		i := s.ledger.begin()
-		err := s.add(ctx, caller, &metastorev1.AddBlockRequest{Block: s.g.Block(i)})
-		if err == nil {
-			s.ledger.acknowledged(i)
+	run := result.Run{Scenario: "live write", Callers: writers.Callers, Rate: o.AddRate, Blocks: f.Added()}
+	add := func(ctx context.Context, caller int, _ uint64) (func() error, error) {
+		began := time.Now()
+		err := f.addNext(ctx, caller, func() {})
+		if err != nil {
+			f.aftermath.addFailed(began)
 		}
 		return nil, err
-	})
-	if err = errors.Join(err, s.Settle(ctx)); err != nil {
+	}
+	writers.FirstRate = o.SurgeRate
+	writers.First = o.Surge
+	m, err := pace.Run(ctx, writers, add)
+	if err = errors.Join(err, f.Settle(ctx)); err != nil {
 		return run, err
 	}
 	return result.NewRun(run, m)
@@ -167,14 +177,13 @@ func (s *Session) watchLoad(ctx context.Context, load *result.Load, o FrontendOp
 	for n := range 3 * lagSamples {
 		retry.Pause(ctx, time.Until(start.Add(o.Pace.Duration*time.Duration(n+1)/(3*lagSamples))))
 		s.tally.mu.Lock()
-		var behind time.Duration
+		cleared := s.tally.lag(0) <= usual+o.JobTime*5/4 && max(s.tally.lag(1), s.tally.lag(2)) <= usual
 		for level := range load.Levels {
-			behind = max(behind, s.tally.lag(level))
 			load.Levels[level].Lag[n/lagSamples] += s.tally.lag(level).Seconds() / lagSamples
 			load.Levels[level].Jobs = s.tally.done.Jobs[level] - before.Jobs[level]
 		}
 		s.tally.mu.Unlock()
-		if since := time.Since(start) - o.Outage; since > 0 && behind <= usual && load.ClearedSeconds == 0 {
+		if since := time.Since(start) - max(o.Outage, o.Surge); since > 0 && cleared && load.ClearedSeconds == 0 {
 			load.ClearedSeconds = since.Seconds()
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -14,8 +15,8 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
-	"github.com/skerrydb/skerry/bench/internal/merge"
 	"github.com/skerrydb/skerry/bench/pace"
+	"github.com/skerrydb/skerry/internal/merge"
 	"github.com/skerrydb/skerry/internal/retry"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
@@ -41,9 +42,11 @@ type CompactOptions struct {
 	AllSegments bool
 	// Merges, if set, makes the workers also run the jobs that merge finished blocks. That changes the generated history.
 	Merges bool
+	// JobTime is how long a job of segments takes on average. Others end at once, because they are much smaller.
+	JobTime time.Duration
 }
 
-// workers simulates compaction workers. They merge metadata instantly and access no objects, so only the metastore's cost is measured.
+// workers simulates compaction workers. They merge metadata and access no objects, so only the metastore's cost is measured.
 type workers struct {
 	*Session
 	// own holds the connections that the workers use.
@@ -64,6 +67,8 @@ type heldJob struct {
 	job    *metastorev1.CompactionJob
 	token  uint64
 	result *metastorev1.CompactedBlocks
+	// done is the time from which the result is reported.
+	done time.Time
 }
 
 // Compact runs workers until nothing is left to compact, and measures their polls. Blocks that are too few to fill a job stay
@@ -130,7 +135,7 @@ func (w *workers) poll(ctx context.Context, caller int, jobs map[string]*heldJob
 	request := &metastorev1.PollCompactionJobsRequest{JobCapacity: uint32(w.options.Slots)}
 	for name, job := range jobs {
 		update := &metastorev1.CompactionJobStatusUpdate{Name: name, Token: job.token, Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_IN_PROGRESS}
-		if job.result != nil {
+		if job.result != nil && !time.Now().Before(job.done) {
 			update.Status, update.CompactedBlocks = metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS, job.result
 		} else if !w.ignores(job.job) {
 			request.JobCapacity -= min(1, request.JobCapacity)
@@ -223,7 +228,8 @@ func (w *workers) reported(job *metastorev1.CompactionJob, result *metastorev1.C
 // the next poll.
 func (w *workers) compactAll(ctx context.Context, caller int, jobs map[string]*heldJob) error {
 	running := slices.DeleteFunc(slices.Collect(maps.Values(jobs)), func(j *heldJob) bool {
-		return w.ignores(j.job) && w.foreignPart(j.job, nil) == "" // Holding a real merge would keep it from real workers.
+		// Holding a real merge would keep it from real workers.
+		return j.result != nil || w.ignores(j.job) && w.foreignPart(j.job, nil) == ""
 	})
 	if len(running) == 0 {
 		retry.Pause(ctx, idlePause)
@@ -232,9 +238,7 @@ func (w *workers) compactAll(ctx context.Context, caller int, jobs map[string]*h
 	var slots errgroup.Group
 	slots.SetLimit(w.options.Slots)
 	for _, job := range running {
-		if job.result == nil {
-			slots.Go(func() error { return w.compact(ctx, caller, job) })
-		}
+		slots.Go(func() error { return w.compact(ctx, caller, job) })
 	}
 	return slots.Wait()
 }
@@ -260,6 +264,9 @@ func (w *workers) compact(ctx context.Context, caller int, job *heldJob) error {
 		return nil
 	}
 	job.result = &metastorev1.CompactedBlocks{SourceBlocks: found}
+	if mean := w.options.JobTime; mean > 0 && job.job.GetCompactionLevel() == 0 {
+		job.done = time.Now().Add(mean*3/4 + rand.N(mean/2+1))
+	}
 	if len(found.Blocks) > 0 {
 		job.result.NewBlocks = merge.Blocks(job.job, job.token, answer.GetBlocks(), true)
 	}

@@ -29,6 +29,7 @@ type Session struct {
 	conns   []grpc.ClientConnInterface
 	timeout time.Duration
 	ledger  ledger
+	dates   dates
 	// pools caches the queries and their expected responses, by the name of their kind.
 	pools   map[string]*pool
 	decoded decoded
@@ -140,7 +141,7 @@ func (s *Session) writer(callers int, add func(context.Context, int, *metastorev
 	next := s.dealer(callers, math.MaxUint64)
 	prepare := func(caller int) *prepared {
 		i, _ := next(caller)
-		return &prepared{i, &metastorev1.AddBlockRequest{Block: s.g.Block(i)}}
+		return &prepared{i, &metastorev1.AddBlockRequest{Block: s.block(i)}}
 	}
 	return func(ctx context.Context, caller int, _ uint64) (func() error, error) {
 		p := ready[caller]
@@ -151,13 +152,25 @@ func (s *Session) writer(callers int, add func(context.Context, int, *metastorev
 		if err := add(ctx, caller, p.request); err != nil {
 			return nil, err
 		}
-		s.ledger.acknowledged(p.index)
+		s.acknowledged(p.index)
 		acknowledged(p.request.GetBlock().GetShard())
 		return func() error {
 			ready[caller] = prepare(caller)
 			return nil
 		}, nil
 	}
+}
+
+// addNext adds a new block. Unlike writer, it generates none in advance, because an idle caller's would have an old time, and
+// would keep queries from being checked against the newest adds.
+func (s *Session) addNext(ctx context.Context, caller int, acknowledged func()) error {
+	i := s.ledger.begin()
+	err := s.add(ctx, caller, &metastorev1.AddBlockRequest{Block: s.block(i)})
+	if err == nil {
+		s.acknowledged(i)
+		acknowledged()
+	}
+	return err
 }
 
 func (s *Session) add(ctx context.Context, caller int, request *metastorev1.AddBlockRequest) error {
@@ -207,16 +220,16 @@ func (s *Session) Load(ctx context.Context, last uint64, o pace.Options) (*pace.
 		if !found {
 			return nil, pace.ErrCallerDone
 		}
-		request := &metastorev1.AddBlockRequest{Block: s.g.Block(i)}
+		request := &metastorev1.AddBlockRequest{Block: s.block(i)}
 		err := s.add(ctx, caller, request)
 		if err == nil {
-			s.ledger.acknowledged(i)
+			s.acknowledged(i)
 			return nil, nil
 		}
 		if last := s.addAtLast(ctx, caller, request); last != nil {
 			stop(fmt.Errorf("block %d cannot be added: %w", i, last))
 		} else {
-			s.ledger.acknowledged(i)
+			s.acknowledged(i)
 		}
 		return nil, err
 	})
@@ -239,11 +252,11 @@ func (s *Session) Settle(ctx context.Context) error {
 	for caller := range settleCallers {
 		running.Go(func() {
 			for at := next.Add(1) - 1; at < int64(len(open)); at = next.Add(1) - 1 {
-				if err := s.addAtLast(ctx, caller, &metastorev1.AddBlockRequest{Block: s.g.Block(open[at])}); err != nil {
+				if err := s.addAtLast(ctx, caller, &metastorev1.AddBlockRequest{Block: s.block(open[at])}); err != nil {
 					faults[caller] = fmt.Errorf("cannot tell whether block %d was stored, because all retries failed: %w", open[at], err)
 					return
 				}
-				s.ledger.acknowledged(open[at])
+				s.acknowledged(open[at])
 			}
 		})
 	}

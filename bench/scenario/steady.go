@@ -36,10 +36,12 @@ func (s *Session) smallQuery(ctx context.Context, caller int, n uint64) (func() 
 	key := serviceKey{tenants[n%uint64(len(tenants))], services[n/uint64(len(tenants))%uint64(len(services))]}
 	query := check.Query{Matchers: []check.Matcher{{Name: generate.LabelService, Value: key.service}}}
 	least := s.tally.bounds(key).least
+	_, begun := s.ledger.bounds()
 	limited, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
 	response, err := s.queries(caller).QueryMetadata(limited, &metastorev1.QueryMetadataRequest{
-		TenantId: []string{key.tenant}, StartTime: s.tally.from, EndTime: s.tally.to, Query: query.Selector(), Labels: []string{generate.LabelUnsymbolized},
+		TenantId: []string{key.tenant}, StartTime: s.tally.from, EndTime: min(s.tally.to, s.newest(begun)),
+		Query: query.Selector(), Labels: []string{generate.LabelUnsymbolized},
 	})
 	if err != nil {
 		return nil, err
@@ -65,6 +67,10 @@ type SteadyOptions struct {
 	Callers, Workers, Slots int
 	// Rate, if not 0, limits the segments that are added in a second.
 	Rate float64
+	// Open makes the callers keep to Rate whatever the backlog, as segment-writers do.
+	Open bool
+	// PollInterval, if not 0, is the time between two polls of a worker.
+	PollInterval time.Duration
 	// The load runs for Warmup before it is measured for Duration.
 	Warmup, Duration time.Duration
 	// Started and Ended are called at the start and the end of the measured time.
@@ -105,13 +111,20 @@ func (s *Session) Steady(ctx context.Context, o SteadyOptions) (_ SteadyResult, 
 		write                  = s.writer(o.Callers, s.add, func(uint32) { added.Add(1) })
 	)
 	workers.Go(func() {
-		r.Polls, _, workersErr = s.Compact(ctx, CompactOptions{Slots: o.Slots}, pace.Options{Callers: o.Workers, Stop: workersEnd.Load, Pause: retryPause})
+		polls := pace.Options{Callers: o.Workers, Stop: workersEnd.Load, Pause: retryPause}
+		if o.PollInterval > 0 {
+			polls.Rate = float64(o.Workers) / o.PollInterval.Seconds()
+		}
+		r.Polls, _, workersErr = s.Compact(ctx, CompactOptions{Slots: o.Slots}, polls)
 	})
 	callers.Go(func() {
 		options := pace.Options{Callers: o.Callers, Rate: o.Rate * (AddsPerQuery + 1) / AddsPerQuery, Stop: callersEnd.Load, Pause: retryPause}
 		r.Calls, callersErr = pace.Run(ctx, options, func(ctx context.Context, caller int, n uint64) (func() error, error) {
 			if n%(AddsPerQuery+1) == AddsPerQuery {
 				return s.smallQuery(ctx, caller, n/(AddsPerQuery+1))
+			}
+			if o.Open {
+				return nil, s.addNext(ctx, caller, func() { added.Add(1) })
 			}
 			limited, cancel := context.WithTimeout(ctx, retryTimeout)
 			defer cancel()

@@ -2,9 +2,11 @@ package scenario
 
 import (
 	"context"
+	"math"
 	"sync"
 	"time"
 
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
@@ -24,6 +26,12 @@ type tally struct {
 
 	mu     sync.Mutex
 	queued map[queueKey]int
+	// jobs counts each queue's entries in backlog.
+	jobs map[queueKey]int
+	// lastJob is the number of segments in each shard's last job. A server that makes large jobs lets about as many wait.
+	lastJob map[uint32]int
+	// fixedJob, if not 0, is the number of segments that the server is set to put into each job.
+	fixedJob int
 	// balance is 1 for each queued block. It is -1 for a block that was compacted before its arrival was noted, or that
 	// the server had before the tally started.
 	balance map[string]int
@@ -65,8 +73,19 @@ func (s *Session) Track() {
 	to := s.g.Settings().End + hour/60
 	s.tally = &tally{
 		from: to - hour, to: to, queued: map[queueKey]int{}, balance: map[string]int{},
-		progress: make(chan struct{}), sizes: map[serviceKey]sizeBounds{},
+		progress: make(chan struct{}), sizes: map[serviceKey]sizeBounds{}, jobs: map[queueKey]int{}, lastJob: map[uint32]int{},
 	}
+	if s.g.Settings().Shape.Deployment() {
+		s.dates.on.Store(true)
+		s.tally.to = math.MaxInt64
+	}
+}
+
+// ExpectJobsOf tells a tracking session that the server has this value of the setting job-segments.
+func (s *Session) ExpectJobsOf(segments int) {
+	s.tally.mu.Lock()
+	defer s.tally.mu.Unlock()
+	s.tally.fixedJob = segments
 }
 
 func (t *tally) sending(block *metastorev1.BlockMeta) {
@@ -103,6 +122,9 @@ func (t *tally) compacted(job *metastorev1.CompactionJob, result *metastorev1.Co
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	sources := result.GetSourceBlocks().GetBlocks()
+	if job.GetCompactionLevel() == 0 {
+		t.lastJob[job.GetShard()] = min(len(sources), clusterv1.MaxJobSegments)
+	}
 	for _, id := range sources {
 		t.queue(queueKey{job.GetTenant(), job.GetShard(), job.GetCompactionLevel()}, id, -1)
 	}
@@ -135,13 +157,15 @@ func (t *tally) queue(key queueKey, id string, change int) {
 		t.segments += change
 	}
 	size := jobBlocks[key.level]
-	jobs := t.queued[key] / size
+	if key.level == 0 {
+		size = max(size, t.lastJob[key.shard], t.fixedJob)
+	}
 	t.queued[key] += change
-	switch t.queued[key] / size {
-	case jobs + 1:
+	for ; t.jobs[key] < t.queued[key]/size; t.jobs[key]++ {
 		t.backlog[key.level] = append(t.backlog[key.level], time.Now())
-	case jobs - 1:
-		// The oldest entry goes, whichever job has completed, so that a server's order of jobs does not matter.
+	}
+	// The oldest entries go, whichever job has completed, so that a server's order of jobs does not matter.
+	for ; t.jobs[key] > t.queued[key]/size; t.jobs[key]-- {
 		t.backlog[key.level] = t.backlog[key.level][1:]
 	}
 }

@@ -28,8 +28,9 @@ const ticksPerSecond = 100 // the unit of CPU times in /proc
 
 // Measure returns the resource usage of a process and a directory.
 func Measure(pid int, dir string) (Usage, error) {
+	status := readStatus(pid)
 	u := Usage{
-		Memory: statusBytes(pid, "VmRSS"), Peak: statusBytes(pid, "VmHWM"), Anonymous: AnonymousBytes(pid), CPU: CPUSeconds(pid),
+		Memory: status.bytes("VmRSS"), Peak: status.bytes("VmHWM"), Anonymous: status.bytes("RssAnon"), CPU: CPUSeconds(pid),
 	}
 	var err error
 	u.Disk, err = Folder(dir)
@@ -37,7 +38,7 @@ func Measure(pid int, dir string) (Usage, error) {
 }
 
 // AnonymousBytes returns the resident memory of a process that is not backed by files.
-func AnonymousBytes(pid int) float64 { return statusBytes(pid, "RssAnon") }
+func AnonymousBytes(pid int) float64 { return readStatus(pid).bytes("RssAnon") }
 
 // ResetPeak resets the peak memory counter of a process. On systems that do not support this, the peak counts from the process's
 // start.
@@ -45,12 +46,16 @@ func ResetPeak(pid int) {
 	_ = os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte("5"), 0)
 }
 
-func statusBytes(pid int, key string) float64 {
-	content, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	if err != nil {
-		return 0
-	}
-	for line := range strings.Lines(string(content)) {
+// processStatus is the kernel's description of a process at one moment. Only values of the same moment agree with each other.
+type processStatus string
+
+func readStatus(pid int) processStatus {
+	content, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid)) // Without the file, all values are zero.
+	return processStatus(content)
+}
+
+func (s processStatus) bytes(key string) float64 {
+	for line := range strings.Lines(string(s)) {
 		name, value, _ := strings.Cut(line, ":")
 		if fields := strings.Fields(value); name == key && len(fields) > 0 {
 			kib, _ := strconv.ParseFloat(fields[0], 64)

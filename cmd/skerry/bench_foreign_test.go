@@ -42,7 +42,12 @@ func TestBenchLeavesRealDataAlone(t *testing.T) {
 	} {
 		code, said := skerry(t, strings.Fields(names.Replace("bench "+line))...)
 		refusal := code == exitFailure && strings.Contains(said, "Use an empty metastore")
-		if measured := strings.Contains(said, "ANSWERED"); refusal != refused || measured == refused {
+		// A benchmark that checks its responses finds that its blocks were never loaded. Only mixed checks none.
+		ran := code == exitFailure && strings.Contains(said, "no data was lost or changed")
+		if strings.HasPrefix(line, "mixed") {
+			ran = strings.Contains(said, "ANSWERED")
+		}
+		if refusal != refused || ran == refused {
 			t.Errorf("%s: exit code %d:\n%s", line, code, said)
 		}
 	}

@@ -39,6 +39,8 @@ type Options struct {
 	RoundTrip time.Duration
 	// StreamGroups is the value of -streams.groups for Skerry.
 	StreamGroups int
+	// JobSegments, if not 0, is the value of Skerry's setting job-segments.
+	JobSegments int
 }
 
 // Cluster is three running nodes with default settings, and their network.
@@ -92,6 +94,26 @@ func (c *Cluster) start(ctx context.Context) (err error) {
 		if err := c.awaitReady(ctx, host); err != nil {
 			return err
 		}
+	}
+	if c.options.Pyroscope || c.options.JobSegments == 0 {
+		return nil
+	}
+	return c.set(ctx, "job-segments="+strconv.Itoa(c.options.JobSegments))
+}
+
+// set changes a setting of Skerry.
+func (c *Cluster) set(ctx context.Context, setting string) error {
+	if err := c.run(clientHost, "settings", "set", setting, "-addr", Addresses()[0]); err != nil {
+		return err
+	}
+	p := c.processes[len(c.processes)-1]
+	for p.Running() {
+		if !retry.Pause(ctx, 100*time.Millisecond) {
+			return withLog(p, context.Cause(ctx))
+		}
+	}
+	if err := p.End(); err != nil {
+		return withLog(p, err)
 	}
 	return nil
 }

@@ -54,7 +54,7 @@ func TestCostDoesNotGrow(t *testing.T) {
 func (s situation) cost(t *testing.T) blockCost {
 	const jobSegments, counting = 20, 80
 	j := newJobs(t, s.format)
-	j.store.counts, j.pebble = nil, overPebble(t)
+	j.counts, j.pebble = nil, overPebble(t)
 	settings := generate.Settings{Shape: generate.Large, Shards: 1, Tenants: s.tenants, Days: s.days}
 	g, err := generate.New(settings.WithDefaults(time.Unix(1_800_000_000, 0)))
 	if err != nil {

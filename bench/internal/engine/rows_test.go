@@ -2,7 +2,6 @@ package engine
 
 import (
 	"fmt"
-	"io"
 	"maps"
 	"runtime"
 	"slices"
@@ -11,7 +10,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/bench/generate"
-	"github.com/skerrydb/skerry/bench/internal/merge"
+	"github.com/skerrydb/skerry/internal/merge"
 	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -19,27 +18,20 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 	"github.com/skerrydb/skerry/storage/kv"
 	"github.com/skerrydb/skerry/storage/kv/boltrows"
-	"github.com/skerrydb/skerry/storage/kv/rowstore"
+	"github.com/skerrydb/skerry/storage/kv/kvtest"
 )
 
 // rowCounts counts a command's row operations, by the package that made them.
 type rowCounts map[string]*[counted]int
 
 const (
-	written = iota
-	read
-	sought
-	deleted
-	dropped // range deletions
-	counted
+	written = kvtest.Written
+	read    = kvtest.Read
+	sought  = kvtest.Sought
+	deleted = kvtest.Deleted
+	dropped = kvtest.Dropped
+	counted = kvtest.Kinds
 )
-
-func (s *countingStore) add(what int) {
-	s.all[what]++
-	if s.counts != nil {
-		s.counts.add(what)
-	}
-}
 
 func (c rowCounts) add(what int) {
 	var frames [32]uintptr
@@ -82,102 +74,13 @@ func (c rowCounts) String() string {
 	return text
 }
 
-// countingStore counts the row operations of writers and views.
-type countingStore struct {
-	rowstore.Store
-	all [counted]int
-	// bytes is the size of the keys and values that were written.
-	bytes int
-	// counts is nil while heap allocations are being measured. Counting a row operation looks up the calling package, which allocates.
-	counts rowCounts
-}
-
-func (s *countingStore) Begin(n rowstore.Namespace) (rowstore.Writer, error) {
-	w, err := s.Store.Begin(n)
-	return &countingWriter{w, s}, err
-}
-
-func (s *countingStore) View(n rowstore.Namespace) (rowstore.View, error) {
-	v, err := s.Store.View(n)
-	return &countingView{v, s}, err
-}
-
-type countingView struct {
-	rowstore.View
-	store *countingStore
-}
-
-func (v *countingView) Get(key []byte) ([]byte, io.Closer, bool, error) {
-	v.store.add(read)
-	return v.View.Get(key)
-}
-
-func (v *countingView) Iterate(lower, upper []byte) (rowstore.Iterator, error) {
-	it, err := v.View.Iterate(lower, upper)
-	return &countingIterator{it, v.store}, err
-}
-
-type countingWriter struct {
-	rowstore.Writer
-	store *countingStore
-}
-
-func (w *countingWriter) Get(key []byte) ([]byte, io.Closer, bool, error) {
-	w.store.add(read)
-	return w.Writer.Get(key)
-}
-
-func (w *countingWriter) Iterate(lower, upper []byte) (rowstore.Iterator, error) {
-	it, err := w.Writer.Iterate(lower, upper)
-	return &countingIterator{it, w.store}, err
-}
-
-func (w *countingWriter) Set(key, value []byte) error {
-	w.store.add(written)
-	w.store.bytes += len(key) + len(value)
-	return w.Writer.Set(key, value)
-}
-
-func (w *countingWriter) Delete(key []byte) error {
-	w.store.add(deleted)
-	return w.Writer.Delete(key)
-}
-
-func (w *countingWriter) DeleteRange(lower, upper []byte) error {
-	w.store.add(dropped)
-	return w.Writer.DeleteRange(lower, upper)
-}
-
-type countingIterator struct {
-	rowstore.Iterator
-	store *countingStore
-}
-
-func (it *countingIterator) First() bool {
-	it.store.add(sought)
-	return it.Iterator.First()
-}
-
-func (it *countingIterator) Last() bool {
-	it.store.add(sought)
-	return it.Iterator.Last()
-}
-
-func (it *countingIterator) SeekGE(key []byte) bool {
-	it.store.add(sought)
-	return it.Iterator.SeekGE(key)
-}
-
-func (it *countingIterator) SeekLT(key []byte) bool {
-	it.store.add(sought)
-	return it.Iterator.SeekLT(key)
-}
-
 // jobs drives compaction jobs directly, on one group that owns all ranges.
 type jobs struct {
 	*testing.T
 	*Machine
-	store            *countingStore
+	store *kvtest.CountingStore
+	// counts is nil while heap allocations are being measured. Counting by package looks up the caller, which allocates.
+	counts           rowCounts
 	token            uint64
 	decides, accepts raftlogv1.Kind
 	// pebble is an optional second state machine, on Pebble, that applies the same entries. Allocations are counted on that machine,
@@ -193,7 +96,12 @@ func newJobs(t *testing.T, format uint32) *jobs {
 	if err != nil {
 		t.Fatal(err)
 	}
-	j := &jobs{T: t, store: &countingStore{Store: rows, counts: rowCounts{}}}
+	j := &jobs{T: t, store: &kvtest.CountingStore{Store: rows}, counts: rowCounts{}}
+	j.store.Each = func(kind int) {
+		if j.counts != nil {
+			j.counts.add(kind)
+		}
+	}
 	j.decides = statemachine.KindIn(format, raftlogv1.Kind_KIND_DECIDE_COMPACTION)
 	j.accepts = statemachine.KindIn(format, raftlogv1.Kind_KIND_ACCEPT_TRANSFERS)
 	over, err := kv.EngineOver(j.store, dir, kv.EngineOptions{Durability: kv.NoWAL})
@@ -256,28 +164,21 @@ func (j *jobs) apply(kind raftlogv1.Kind, span clusterv1.Keyspace, payload messa
 	if err != nil {
 		j.Fatal(err)
 	}
-	if j.store.counts != nil {
-		j.store.counts = rowCounts{}
+	if j.counts != nil {
+		j.counts = rowCounts{}
 	}
 	if err := j.Apply(raw); err != nil {
 		j.Fatalf("%s: %v", kind, err)
 	}
 	if j.pebble != nil {
-		before := allocated()
+		before := kvtest.Allocations()
 		err = j.pebble.Apply(raw)
-		j.allocations += allocated() - before
+		j.allocations += kvtest.Allocations() - before
 	}
 	if err != nil {
 		j.Fatalf("%s: %v", kind, err)
 	}
-	return j.store.counts
-}
-
-// allocated uses ReadMemStats, because package runtime/metrics counts objects late, and so for other code.
-func allocated() uint64 {
-	var stats runtime.MemStats
-	runtime.ReadMemStats(&stats)
-	return stats.Mallocs
+	return j.counts
 }
 
 func (j *jobs) decide(d *raftlogv1.CompactionDecision) rowCounts {
@@ -360,19 +261,19 @@ func (c blockCost) String() string {
 
 // resetCounts starts a count for blockCost.add, and returns the index of the last entry.
 func (j *jobs) resetCounts() uint64 {
-	j.store.all = [counted]int{}
-	j.store.bytes = 0
+	j.store.All = [counted]int{}
+	j.store.Bytes = 0
 	j.allocations = 0
 	return j.applied
 }
 
 // add adds the work since resetCounts has returned the given index.
 func (c *blockCost) add(j *jobs, applied uint64) {
-	rows := j.store.all
+	rows := j.store.All
 	c.read += float64(rows[read] + rows[sought])
 	c.written += float64(rows[written])
 	c.deleted += float64(rows[deleted] + rows[dropped])
-	c.bytes += float64(j.store.bytes)
+	c.bytes += float64(j.store.Bytes)
 	c.entries += float64(j.applied - applied)
 	c.allocations += float64(j.allocations)
 }
@@ -386,7 +287,7 @@ func (c blockCost) per(blocks int) blockCost {
 // level. It returns the cost measured over the second half of the run.
 func costOfBlocks(t *testing.T, format uint32, tenants int) blockCost {
 	j := newJobs(t, format)
-	j.store.counts, j.pebble = nil, overPebble(t)
+	j.counts, j.pebble = nil, overPebble(t)
 	g, err := generate.New(generate.Settings{Blocks: 4000, Days: 0.01, Shards: 1, Tenants: tenants}.WithDefaults(time.Unix(1_800_000_000, 0)))
 	if err != nil {
 		t.Fatal(err)

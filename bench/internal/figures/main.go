@@ -22,7 +22,7 @@ import (
 	"github.com/skerrydb/skerry/bench/result"
 )
 
-const help = `Usage: go run ./bench/internal/figures -skerry FILE [-pyroscope FILE] -dir DIR [flags] STEP
+const help = `Usage: go run ./bench/internal/figures -skerry FILE [-pyroscope FILE] [-earlier FILE] -dir DIR [flags] STEP
 
 Steps:
   million      load a million blocks, and measure queries, memory, disk and restarts after kill -9
@@ -45,11 +45,12 @@ var steps = map[string]func(*session, context.Context) error{
 
 // session holds the flags and the output of one step.
 type session struct {
-	skerry, pyroscope, dir, results, host string
-	days, cpuPerNode                      float64
-	skerryRate, pyroscopeRate             float64
-	tenants, queries, pairs, rates        int
-	duration                              time.Duration
+	skerry, earlier, pyroscope     string
+	dir, results, host             string
+	days, cpuPerNode               float64
+	skerryRate, pyroscopeRate      float64
+	tenants, queries, pairs, rates int
+	duration                       time.Duration
 
 	step string
 	// command is the command line, with placeholders for local paths.
@@ -77,6 +78,7 @@ func (s *session) parse(args []string) error {
 	}
 	set.StringVar(&s.skerry, "skerry", "", "the `FILE` of Skerry's binary")
 	set.StringVar(&s.pyroscope, "pyroscope", "", "the `FILE` of Pyroscope's binary; without it, only Skerry is measured")
+	set.StringVar(&s.earlier, "earlier", "", "the `FILE` of an earlier Skerry to measure too, except in ten-million")
 	set.StringVar(&s.dir, "dir", "", "`DIR` for the servers' data and logs, on the disk to measure; it is not removed")
 	set.StringVar(&s.results, "results", publishedResults, "`DIR` for the transcript")
 	set.StringVar(&s.host, "host", "127.0.0.1", "loopback `IP` of single servers, which use the ports 23095 to 23098")
@@ -124,7 +126,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 		return err
 	}
 	published := filepath.Clean(s.results) == publishedResults
-	for _, path := range []*string{&s.skerry, &s.pyroscope, &s.results} {
+	for _, path := range []*string{&s.skerry, &s.earlier, &s.pyroscope, &s.results} {
 		if *path == "" {
 			continue
 		}
@@ -153,7 +155,7 @@ func (s *session) printHeader(ctx context.Context) error {
 	fmt.Fprintf(s.out, "command: %s\ndate:    %s\n", s.command, time.Now().UTC().Format(time.RFC3339))
 	fmt.Fprintf(s.out, "machine: %s, %d CPUs, %.1f GiB, %s/%s, load average %.2f\n",
 		m.CPU, m.CPUs, float64(m.MemoryBytes)/(1<<30), m.OS, m.Arch, m.Load)
-	for _, command := range [][]string{{s.skerry, "version"}, {s.pyroscope, "-version"}} {
+	for _, command := range [][]string{{s.skerry, "version"}, {s.earlier, "version"}, {s.pyroscope, "-version"}} {
 		if command[0] == "" {
 			continue
 		}

@@ -39,8 +39,8 @@ func newServer(name, path, dataset string) *server {
 	}
 }
 
-func (s *session) newSkerry(dataset string) *server {
-	srv := newServer("skerry", s.skerry, dataset)
+func (s *session) newSkerry(name, path, dataset string) *server {
+	srv := newServer(name, path, dataset)
 	srv.firstRate = s.skerryRate
 	srv.ReadyURL = "http://" + s.address(httpPort) + "/readyz"
 	srv.Args = []string{
@@ -74,10 +74,15 @@ func (s *session) newPyroscope(dataset string) *server {
 }
 
 func (s *session) servers(dataset string) []*server {
-	if s.pyroscope == "" {
-		return []*server{s.newSkerry(dataset)}
+	var servers []*server
+	if s.pyroscope != "" {
+		servers = append(servers, s.newPyroscope(dataset))
 	}
-	return []*server{s.newPyroscope(dataset), s.newSkerry(dataset)}
+	servers = append(servers, s.newSkerry("skerry", s.skerry, dataset))
+	if s.earlier != "" {
+		servers = append(servers, s.newSkerry("earlier", s.earlier, dataset))
+	}
+	return servers
 }
 
 // with starts a server, calls use once the server is ready, and then ends it with SIGKILL. The function use gets the

@@ -30,7 +30,7 @@ func (s *session) million(ctx context.Context) error {
 }
 
 func (s *session) tenMillion(ctx context.Context) error {
-	return s.index(ctx, 10*s.tenants, s.newSkerry(s.step))
+	return s.index(ctx, 10*s.tenants, s.newSkerry("skerry", s.skerry, s.step))
 }
 
 // index loads and queries each server, and then restarts them alternately. No server ever stops cleanly.
@@ -170,18 +170,31 @@ func search(rate float64, attempts int, sustains func(float64) (bool, error)) (s
 	return sustained, missed, nil
 }
 
-// scale saturates three nodes and nine. A rate with failed requests is not a sustained one, so in that case nine nodes
-// run once more, at 90 % of that rate.
 func (s *session) scale(ctx context.Context) error {
-	three, err := s.steadyMix(ctx, "scale-3.json", "-nodes 3")
+	if err := s.scaleOut(ctx, "skerry", ""); err != nil || s.earlier == "" {
+		return err
+	}
+	// The link keeps the local path out of the transcript.
+	const link = "./earlier-skerry"
+	if err := os.Symlink(s.earlier, link); err != nil {
+		return err
+	}
+	defer os.Remove(link)
+	return s.scaleOut(ctx, "earlier", " -program "+link)
+}
+
+// scaleOut saturates three nodes and nine. A rate with failed requests is not a sustained one, so in that case nine
+// nodes run once more, at 90 % of that rate.
+func (s *session) scaleOut(ctx context.Context, name, flags string) error {
+	three, err := s.steadyMix(ctx, name+"-scale-3.json", "-nodes 3"+flags)
 	if err != nil {
 		return err
 	}
 	compare := func(nine result.Scaling, how string) {
-		s.report("nine nodes, %s: %.0f segments per second, %.2f times the %.0f of three; %d and %d failed requests",
-			how, nine.Rate, nine.Rate/three.Rate, three.Rate, nine.Failed, three.Failed)
+		s.report("%s, nine nodes, %s: %.0f segments per second, %.2f times the %.0f of three; %d and %d failed requests",
+			name, how, nine.Rate, nine.Rate/three.Rate, three.Rate, nine.Failed, three.Failed)
 	}
-	nine, err := s.steadyMix(ctx, "scale-9.json", "-nodes 9")
+	nine, err := s.steadyMix(ctx, name+"-scale-9.json", "-nodes 9"+flags)
 	if err != nil {
 		return err
 	}
@@ -189,7 +202,8 @@ func (s *session) scale(ctx context.Context) error {
 	if nine.Failed == 0 {
 		return nil
 	}
-	nine, err = s.steadyMix(ctx, "scale-9-fixed.json", fmt.Sprintf("-nodes 9 -write-rate %.0f", 0.9*nine.Rate))
+	flags += fmt.Sprintf(" -write-rate %.0f", 0.9*nine.Rate)
+	nine, err = s.steadyMix(ctx, name+"-scale-9-fixed.json", "-nodes 9"+flags)
 	if err != nil {
 		return err
 	}

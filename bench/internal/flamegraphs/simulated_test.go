@@ -16,7 +16,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"github.com/oklog/ulid/v2"
 
-	"github.com/skerrydb/skerry/bench/internal/merge"
+	"github.com/skerrydb/skerry/internal/merge"
 	"github.com/skerrydb/skerry/internal/retry"
 	"github.com/skerrydb/skerry/internal/testworker"
 	"github.com/skerrydb/skerry/proto/adaptiveplacement"

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/skerrydb/skerry/bench/internal/merge"
+	"github.com/skerrydb/skerry/internal/merge"
 
 	"github.com/skerrydb/skerry/internal/history"
 	"github.com/skerrydb/skerry/internal/testworker"

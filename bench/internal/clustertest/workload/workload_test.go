@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skerrydb/skerry/bench/internal/merge"
+	"github.com/skerrydb/skerry/internal/merge"
 	"github.com/skerrydb/skerry/internal/slowtest"
 
 	"go.uber.org/goleak"

@@ -108,7 +108,8 @@ func (f *benchFlags) declare(set *flag.FlagSet) {
 	set.Float64Var(&f.workload.LargeTenant, "large-tenant", 0,
 		"`SHARE` fraction of blocks (0 to 1) that belong to one large tenant; queries of the kind tenant-24h then go to this tenant")
 	set.IntVar(&f.workload.Shards, "shards", 0, "`N` number of data shards; 0 means 16, or 32 for -shape large")
-	set.IntVar(&f.workload.TenantShards, "tenant-shards", 0, "`N` shards that each tenant writes to; 0 for all, or for 12 with -shape dense and sparse")
+	set.IntVar(&f.workload.TenantShards, "tenant-shards", 0,
+		"`N` shards that each tenant writes to; 0 for all, for 12 with -shape dense and sparse, and for Skerry's placement rules with large")
 	set.StringVar(&f.out, "out", "", "`FILE` write the results as JSON, for use with -data and skerry bench compare")
 	set.Var(f.format, "o", "`FORMAT` output: table, json")
 	f.security.Declare(set)
@@ -122,6 +123,7 @@ func (f *benchFlags) deployment() bool { return generate.Shape(f.shape.Value).De
 func (f *benchFlags) settings(blocks uint64) (generate.Settings, error) {
 	s := f.workload
 	s.Blocks, s.Shape = blocks, generate.Shape(f.shape.Value)
+	s.Realistic = s.Shape.Deployment()
 	if f.end != "" {
 		end, err := timearg.Parse(f.end, time.Now())
 		if err != nil {

@@ -18,6 +18,8 @@ type benchFrontend struct {
 	writeRate float64
 	raise     float64
 	outage    time.Duration
+	surge     float64
+	jobTime   time.Duration
 	workers   int
 	cpus      float64
 }
@@ -42,7 +44,8 @@ after two misses in a row, or after -repeat rates.
 
 With -outage the command measures what a segment costs, and how long a backlog takes to clear. It holds
 -write-rate for -duration, on all targets at the same time, and the workers stay away for the first
--outage, which may be 0s. It loads pages only if -rate is given.
+-outage, which may be 0s. It loads pages only if -rate is given. With -surge, the workers stay,
+and the segments come at that higher rate for the first -outage. The result then shows the recovery.
 `+zonesHelp, f.declareFrontend, f.measure)
 }
 
@@ -54,13 +57,13 @@ func (f *benchFrontend) declareFrontend(set *flag.FlagSet) {
 	set.DurationVar(&f.duration, "duration", 0, "`DURATION` repeat the queries of each kind for this long; 0 sends each query once")
 	set.Float64Var(&f.writeRate, "write-rate", 0,
 		"`N` segments added per second, while workers compact without writing objects; 0 for no writes and no workers")
-	set.Float64Var(&f.raise, "raise", 0,
-		"`FACTOR` find the highest load: multiply -write-rate by this, such as 1.25, until a target falls behind")
+	set.Float64Var(&f.raise, "raise", 0, "`FACTOR` find the highest load: raise -write-rate by this factor, such as 1.25")
 	set.DurationVar(&f.outage, "outage", 0, "`DURATION` stop the workers for this long at the start, and measure how the backlog clears")
+	set.Float64Var(&f.surge, "surge", 0, "`N` segments per second during -outage, for which the workers then stay")
+	set.DurationVar(&f.jobTime, "job-time", time.Second, "`DURATION` with -raise or -outage: the mean time of a job of segments")
 	set.IntVar(&f.workers, "workers", 0,
 		"`N` with -raise or -outage: workers with four slots that poll every 5 s, as Pyroscope's do; 0 for eight fast ones")
-	set.Float64Var(&f.cpus, "cpu-per-node", 0,
-		"`CPUS` with -raise or -outage: a CPU quota for each process of -pid or -start while the load runs; 0 for none")
+	set.Float64Var(&f.cpus, "cpu-per-node", 0, "`CPUS` with -raise or -outage: a quota for each process of -pid or -start")
 }
 
 func (f *benchFrontend) checkFrontend() error {
@@ -73,8 +76,8 @@ func (f *benchFrontend) checkFrontend() error {
 	if f.offers() {
 		return f.checkRaise()
 	}
-	if f.workers != 0 || f.cpus != 0 {
-		return flags.Usagef("-workers and -cpu-per-node need -raise or -outage")
+	if f.workers != 0 || f.cpus != 0 || f.surge != 0 || f.hasFlag("job-time") {
+		return flags.Usagef("-surge, -job-time, -workers and -cpu-per-node need -raise or -outage")
 	}
 	f.readOnly = f.writeRate == 0
 	if len(f.kinds) == 0 {

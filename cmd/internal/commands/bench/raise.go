@@ -28,6 +28,7 @@ const (
 	// In less than raiseDurationMin, a backlog cannot be told from the time that jobs take anyway.
 	raiseDurationMin = 5 * time.Second
 	workersMax       = 10_000
+	jobTimeMax       = 10 * time.Minute
 )
 
 func (f *benchFrontend) offers() bool { return f.raise != 0 || f.hasFlag("outage") }
@@ -56,6 +57,14 @@ func (f *benchFrontend) checkRaise() error {
 		return flags.Usagef("-outage is %s: want at least 0s, and less than -duration", f.outage)
 	case f.duration < raiseDurationMin:
 		return flags.Usagef("-duration is %s: with -raise or -outage, want at least %s", f.duration, raiseDurationMin)
+	case f.surge != 0 && !(f.surge > f.writeRate && f.surge <= frontendWriteRateMax):
+		return flags.Usagef("-surge is %g: want more than -write-rate, and at most %d", f.surge, frontendWriteRateMax)
+	case f.surge != 0 && f.hasFlag("raise"):
+		return flags.Usagef("give -surge or -raise, not both")
+	case f.surge != 0 && f.outage == 0:
+		return flags.Usagef("-surge needs its length: give -outage, such as -outage 2m")
+	case f.jobTime < 0 || f.jobTime > jobTimeMax:
+		return flags.Usagef("-job-time is %s: want 0s to %s", f.jobTime, jobTimeMax)
 	case f.workers < 0 || f.workers > workersMax:
 		return flags.Usagef("-workers is %d: want 0 to %d", f.workers, workersMax)
 	case f.cpus != 0 && !(f.cpus >= cgroup.MinCPUs):
@@ -82,11 +91,17 @@ func (f *benchFrontend) offer(ctx context.Context, m *benchMeasured) error {
 		return err
 	}
 	defer hangUp()
-	load, runs, err := m.session.Offer(ctx, scenario.FrontendOptions{
+	o := scenario.FrontendOptions{
 		Repetition: m.repetition, Pace: m.paced(m.progress), AddRate: rate, Outage: f.outage, CPU: m.pids.cpu(m.target.Name),
-		Workers: f.workers, WorkerConns: workerConns,
+		Workers: f.workers, JobTime: f.jobTime, WorkerConns: workerConns,
 		Limit: func() (func() error, error) { return m.pids.limit(m.target.Name, f.cpus) },
-	})
+	}
+	if f.surge > 0 {
+		o.SurgeRate = f.surge
+		o.Surge = f.outage
+		o.Outage = 0
+	}
+	load, runs, err := m.session.Offer(ctx, o)
 	if err != nil && f.raise != 0 && highest > 0 && ctx.Err() == nil { // A target that breaks down must not end the search of the others.
 		load.Missed = output.OneLine(err.Error())
 	} else if err != nil {

@@ -164,7 +164,12 @@ func (r *benchRun) run(ctx context.Context, std cli.Streams, measure func(contex
 		}
 	}
 	show.clear()
+	wrong := slices.ContainsFunc(r.file.Runs, func(run result.Run) bool { return run.Wrong > 0 })
 	for _, m := range all {
+		// Any other error of the check leaves the wrong responses unexplained, and they are reported.
+		if wrong && r.readOnly && errors.Is(m.session.CheckLoaded(ctx), scenario.ErrNotLoaded) {
+			return fmt.Errorf("%s: %w", m.target.Name, scenario.ErrNotLoaded)
+		}
 		m.target.Added = m.session.Added()
 		r.file.Targets = append(r.file.Targets, *m.target)
 	}

@@ -25,6 +25,8 @@ type benchScale struct {
 	addRate, askRate float64
 	nodeCounts       nodeCounts
 	cpuPerNode       float64
+	growAt           float64
+	program          string
 	pids             benchPids
 }
 
@@ -48,6 +50,8 @@ the command checks that no acknowledged block was lost.
 			set.Var(&f.nodeCounts, "nodes", "`N[,N...]` processes to start on this machine: 1 for a single server, 3 or 5 for a cluster; "+
 				"give several numbers to compare cluster sizes")
 			set.Float64Var(&f.cpuPerNode, "cpu-per-node", 0, "`CPUS` CPU quota of each node, such as 0.15; needs permission to create cgroups")
+			set.Float64Var(&f.growAt, "grow-at", 0, "`SHARE` with -cpu-per-node: measure only the growth, with this share of a quota in use")
+			set.StringVar(&f.program, "program", "", "`FILE` with -cpu-per-node: the Skerry that the nodes run; default is this one")
 			set.Var(f.pids, "pid", "`PID[,PID...]` processes of the -target on this machine, one for each node")
 			set.StringVar(&f.blocks, "blocks", "10000,100000,1000000", "`N[,N...]` numbers of blocks to measure")
 			set.BoolVar(&f.dense, "dense", false, "spread the blocks over the same number of days for every value of -blocks")
@@ -62,6 +66,9 @@ the command checks that no acknowledged block was lost.
 				f.nodes = f.nodeCounts[0]
 				if len(f.nodeCounts) > 1 || f.cpuPerNode != 0 || len(f.pids) > 0 {
 					return f.scaleOut(ctx, std, set)
+				}
+				if f.growAt != 0 || f.program != "" {
+					return flags.Usagef("-grow-at and -program need -cpu-per-node or several numbers of -nodes")
 				}
 				return f.runParts(ctx, std, f.parts)
 			})

@@ -24,9 +24,9 @@ const scaleOutHelp = `With -cpu-per-node, or several numbers of -nodes, the comm
 
   skerry bench scale -nodes 3,9 -cpu-per-node 0.19 -shards 12
 
-Each run creates a cluster of three nodes, loads it, and grows it with skerry rebalance start -wait.
-Each node then gets its CPU quota. Under a steady mix of writes, compaction and queries, further rebalances
-choose the number of stream groups. The command then measures the highest rate of that mix at which
+Each run creates a cluster of three nodes, loads it, and gives each node its CPU quota. Under a steady
+mix of writes, compaction and queries that takes 70 % of a quota, the other nodes join, and skerry rebalance
+start -wait spreads the work. The command then measures the highest rate of that mix at which
 the compaction backlog stays flat, and three single loads: adding segments, adding and compacting
 them, and small queries. The runs alternate between the cluster sizes, and the table shows the
 medians. In this mode -callers is per node, and the defaults are -shape large -days 0.05 -repeat 3
@@ -134,6 +134,10 @@ func (f *benchScale) checkScaleOut() error {
 		return flags.Usagef("-nodes is %s: want numbers from %d to %d", &f.nodeCounts, scaleout.FirstNodes, scaleOutNodesMax)
 	case f.cpuPerNode != 0 && !(f.cpuPerNode >= cgroup.MinCPUs):
 		return flags.Usagef("-cpu-per-node is %g: want %g or more", f.cpuPerNode, cgroup.MinCPUs)
+	case f.growAt != 0 && !(f.growAt > 0 && f.growAt <= 1 && slices.Min(f.nodeCounts) > scaleout.FirstNodes && len(f.targets) == 0):
+		return flags.Usagef("-grow-at is %g: want a share of up to 1, with more than %d -nodes and no -target", f.growAt, scaleout.FirstNodes)
+	case f.growAt != 0 && f.cpuPerNode == 0:
+		return flags.Usagef("-grow-at is a share of a quota: give -cpu-per-node too")
 	case f.repeat < 1 || f.duration <= 0 || f.callers < 1 || f.callers > 512:
 		return flags.Usagef("-repeat is %d, -duration %s, -callers %d: want more than 0, and 512 callers at most", f.repeat, f.duration, f.callers)
 	}
@@ -155,7 +159,7 @@ func (f *benchScale) runScaleOut(ctx context.Context, show *benchProgress, g *ge
 		for _, nodes := range f.nodeCounts {
 			o := scaleout.Options{
 				Target: output.Plural(uint64(nodes), "node"), Repetition: repetition, Nodes: nodes, CPUPerNode: f.cpuPerNode,
-				Executable: processes.Executable, Args: processes.Args, WorkDir: f.workDir,
+				GrowAt: f.growAt, Executable: cmp.Or(f.program, processes.Executable), Args: processes.Args, WorkDir: f.workDir,
 				Callers: f.callers, Rate: f.addRate, Duration: f.duration, Dial: f.dial, Timeout: f.timeout,
 			}
 			if len(f.targets) > 0 {

@@ -50,7 +50,7 @@ func setUpBenchSuite(set *flag.FlagSet) cli.Action {
 	f := &benchSuite{benchLocal: benchLocal{name: "suite"}}
 	f.size = flags.NewChoice(append([]string{"small"}, slices.DeleteFunc(sizes, func(s string) bool { return s == "small" })...)...)
 	f.declareLocal(set, 1, "4")
-	set.Var(f.size, "size", "`WORD` size of the workload: tiny (2,000 blocks, for a first look), small (100,000), 1M, 5M; "+
+	set.Var(f.size, "size", "`WORD` size of the workload: tiny (2,000 blocks, only a smoke test), small (100,000), 1M, 5M; "+
 		"for -shape dense, sparse and large it sets only the length of the measurements, and tiny also shortens -days")
 	f.pids = benchPids{}
 	set.Var(f.pids, "pid", "`PID[,PID...]` local processes of the -target, whose CPU time for each query is reported; for -shape dense, sparse and large")

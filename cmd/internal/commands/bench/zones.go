@@ -46,14 +46,15 @@ func (z *benchZones) declare(set *flag.FlagSet) {
 	set.Var(&z.programs, "start", "`NAME=PROGRAM` start three nodes of this program as a target; "+
 		"it must be Pyroscope if the name starts with pyroscope, and Skerry otherwise; repeat the flag for several")
 	set.DurationVar(&z.options.RoundTrip, "round-trip", 1500*time.Microsecond, "`DURATION` with -start: the round trip between any two processes")
+	set.IntVar(&z.options.JobSegments, "job-segments", 0, "`N` with -start: Skerry's setting of that name; 20 is Pyroscope's size")
 	set.IntVar(&z.options.StreamGroups, "streams.groups", 0, "`N` with -start: groups that receive segments; 0 for skerry's default, -1 for all")
 }
 
 // checkZones validates the flags, and makes a target of each program.
 func (r *benchRun) checkZones() error {
 	if len(r.zones.programs) == 0 {
-		if r.hasFlag("round-trip") || r.hasFlag("streams.groups") {
-			return flags.Usagef("-round-trip and -streams.groups apply only to the targets of -start")
+		if slices.ContainsFunc([]string{"round-trip", "job-segments", "streams.groups"}, r.hasFlag) {
+			return flags.Usagef("-round-trip, -job-segments and -streams.groups apply only to the targets of -start")
 		}
 		return nil
 	}
