@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/internal/reasons"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -452,4 +453,22 @@ func TestHedgesAreBounded(t *testing.T) {
 			t.Errorf("%d reads became %d calls more", reads, extra)
 		}
 	})
+}
+
+// Writes that a stalled group does not respond to are timeouts. Only a group that reports no leader is unavailable.
+func TestLateWritesAreNotBlamedOnTheQuorum(t *testing.T) {
+	for want, before := range map[string]func(entry) error{
+		reasons.Timeout:          hanging("n1", "n2", "n3"),
+		reasons.GroupUnavailable: func(entry) error { return status.Error(codes.Unavailable, "connection refused") },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newFakeCluster(t, 1, 1, 3)
+			r := c.start(t, Options{})
+			c.setBefore(before)
+			err := addBlock(t.Context(), r, newBlock("tenant", 1, 1))
+			if got := reasons.Of(err).Name; got != want {
+				t.Errorf("%v counts as %s, want %s", err, got, want)
+			}
+		})
+	}
 }

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/reasons"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -76,7 +78,8 @@ type selection struct {
 // any tenant.
 func (o Options) selectBlocks(request queryRequest) (*selection, error) {
 	if err := o.checkQuery(request); err != nil {
-		return nil, status.Errorf(codes.InvalidArgument, "invalid query: %v", err)
+		invalid := status.Errorf(codes.InvalidArgument, "invalid query: %v", err)
+		return nil, reasons.Mark(cmp.Or(reasons.Marked(err), reasons.InvalidRequest), invalid)
 	}
 	return newSelection(request, request.GetTenantId()), nil
 }
@@ -109,7 +112,7 @@ func (o Options) checkQuery(request queryRequest) error {
 		return fmt.Errorf("the request has %d labels, at most %d are allowed", n, o.MaxLabels)
 	}
 	if n := request.SizeVT(); n > o.MaxQueryBytes {
-		return fmt.Errorf("the request has %d bytes, at most %d are allowed", n, o.MaxQueryBytes)
+		return reasons.Mark(reasons.TooLarge, fmt.Errorf("the request has %d bytes, at most %d are allowed", n, o.MaxQueryBytes))
 	}
 	// Our codec does not check for valid UTF-8, and a gRPC call to a node would fail on invalid strings.
 	if !utf8.ValidString(request.GetQuery()) {

@@ -17,6 +17,8 @@ type forHost struct{ node *Node }
 
 func (h forHost) FirstMap() *clusterv1.RangeMap { return h.node.cluster.FirstMap() }
 
+func (h forHost) Restoring() bool { return h.node.cluster.Restoring() }
+
 func (h forHost) Incomplete(ctx context.Context) map[uint64]bool {
 	return h.node.member.Incomplete(ctx)
 }

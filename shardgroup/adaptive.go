@@ -3,6 +3,7 @@ package shardgroup
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -108,12 +109,11 @@ func (a *adaptivePlacement) Findings() []*nodev1.Finding {
 	if finding := a.abandoned.Load(); finding != nil {
 		return []*nodev1.Finding{finding}
 	}
-	if m := a.manager.Load(); m != nil {
-		if finding := m.Finding(); finding != nil {
-			return []*nodev1.Finding{finding}
-		}
+	m := a.manager.Load()
+	if m == nil {
+		return nil
 	}
-	return nil
+	return slices.DeleteFunc([]*nodev1.Finding{m.Finding(), m.OtherWriter()}, func(f *nodev1.Finding) bool { return f == nil })
 }
 
 // placedCluster gives the adaptive placement manager access to the cluster, for one leader epoch of the directory.

@@ -17,6 +17,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/skerrydb/skerry/internal/inventory"
+	"github.com/skerrydb/skerry/internal/reasons"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/disk"
 	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
@@ -142,7 +143,8 @@ func (g *diskGuard) RoomForBlocks() error {
 		return nil
 	}
 	if _, level := g.watchdog.Worst(); level != disk.Normal {
-		return fmt.Errorf("%w: the disk of node %s is almost full: free up space, add nodes, or shorten retention", fault.ErrNotReady, g.host.NodeID())
+		return reasons.Mark(reasons.DiskSpace, fmt.Errorf(
+			"%w: the disk of node %s is almost full: free up space, add nodes, or shorten retention", fault.ErrNotReady, g.host.NodeID()))
 	}
 	return nil
 }

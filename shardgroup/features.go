@@ -20,6 +20,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/reads"
 	"github.com/skerrydb/skerry/shardgroup/internal/recorder"
 	"github.com/skerrydb/skerry/shardgroup/internal/relay"
+	"github.com/skerrydb/skerry/shardgroup/internal/segmentcheck"
 	"github.com/skerrydb/skerry/shardgroup/internal/sweeper"
 	"github.com/skerrydb/skerry/shardgroup/internal/writes"
 	"github.com/skerrydb/skerry/storage/objects"
@@ -40,6 +41,7 @@ type features struct {
 	merger   *merger.Merger
 	gaps     *gaps.Finder
 	objects  *objectcheck.Checker
+	segments *segmentcheck.Checker
 }
 
 // wireFeatures makes the features and registers their metrics. None of them runs before a replica starts.
@@ -50,11 +52,11 @@ func (n *Node) wireFeatures() {
 	}, n.log.Named("recorder"))
 	f.Writes = writes.New(writes.Options{
 		Groups: n.groups, Cluster: n.cluster, Disk: n.disk, Bucket: n.bucket, Placement: &n.adaptive, Meter: n.meter, Brake: &n.brake,
-		Recorder: f.recorder, Pace: &n.host.Pace,
+		Recorder: f.recorder,
 	})
 	f.Reads = reads.New(reads.Options{
 		MaxReads: o.MaxReads, MaxQueuedReads: o.MaxQueuedReads, MaxAnswersBytes: o.MaxAnswersBytes, QueryTimeout: o.QueryTimeout, Overrides: n.overrides,
-		Groups: n.groups, Meter: n.meter, Brake: &n.brake,
+		Groups: n.groups, Meter: n.meter, Brake: &n.brake, CompactionStarved: n.host.Pace.Starved,
 	}, n.log.Named("reads"))
 	f.Deletions = deletions.New(deletions.Options{
 		Groups: n.groups, Peers: n.peers, Cluster: n.cluster, Clock: clock, Bucket: n.bucket, Interval: 5 * o.HeartbeatInterval,
@@ -70,7 +72,7 @@ func (n *Node) wireFeatures() {
 	}, n.log)
 	f.merger = merger.New(merger.Options{
 		Groups: n.groups, Cluster: n.cluster, Clock: clock, Bucket: n.bucket, Periods: f.Sweeper.Periods, Interval: 5 * o.HeartbeatInterval,
-		SourcesMax: func(group uint64) int { return f.Compactor.MergeSourcesMax(group) },
+		SourcesMax: func(group uint64) int { return f.Compactor.MergeSourcesMax(group) }, Throttle: &n.throttle,
 	}, n.log.Named("merger"))
 	f.Compactor = compactor.New(compactor.Options{
 		Config: o.Compaction, Merging: f.merger.Status, RetryMerges: f.merger.Retry, Pace: &n.host.Pace, HandingOut: f.Writes.HandingOut,
@@ -78,7 +80,7 @@ func (n *Node) wireFeatures() {
 	}, n.log)
 	f.Moves = moves.New(moves.Options{
 		Groups: n.groups, Peers: n.peers, Cluster: n.cluster, Disk: n.disk, Scans: n.scans, Census: n.census,
-		Brake: &n.brake, Pace: &n.host.Pace,
+		Brake: &n.brake, Throttle: &n.throttle, Pace: &n.host.Pace,
 	})
 	f.DeadLetters = deadletters.New(deadletters.Options{
 		TombstoneDelay: o.Compaction.Compaction.TombstoneDelay, ObjectsUnset: o.ObjectsUnset,
@@ -86,11 +88,14 @@ func (n *Node) wireFeatures() {
 	}, n.log)
 	f.gaps = gaps.New(gaps.Options{Bucket: n.bucket, Cluster: n.cluster, Peers: n.peers, Limits: f.Sweeper.RetentionOf}, n.log.Named("gaps"))
 	f.objects = objectcheck.New(n.bucket, n.cluster, f.Sweeper.RetentionOf, n.log.Named("objectcheck"))
+	f.segments = segmentcheck.New(segmentcheck.Options{
+		Bucket: n.bucket, Cluster: n.cluster, Throttle: &n.throttle, Interval: o.ObjectCheckInterval,
+	}, n.log.Named("segmentcheck"))
 	f.Backups = backups.New(backups.Options{Scans: n.scans, Groups: n.groups, Cluster: n.cluster, Disk: n.disk, Host: n.host, Engine: n.engine})
 	n.metrics.add(slices.Concat(
 		f.Reads.Collectors(), f.Deletions.Collectors(), f.Relays.Collectors(), f.Compactor.Collectors(), f.Sweeper.Collectors(),
 		f.Moves.Collectors(), f.DeadLetters.Collectors(), n.scans.Collectors(), n.bucket.Collectors(), f.objects.Collectors(),
-		f.merger.Collectors(),
+		f.merger.Collectors(), f.segments.Collectors(),
 	)...)
 }
 
@@ -104,6 +109,7 @@ func (f *features) leadData(ctx context.Context, g *raft.Replica, epoch uint64) 
 	leading.Go(func() { f.merger.Lead(ctx, g) })
 	leading.Go(func() { f.Moves.Lead(ctx, g) })
 	leading.Go(func() { f.DeadLetters.Lead(ctx, g) })
+	leading.Go(func() { f.segments.Lead(ctx, g) })
 	leading.Wait()
 }
 

@@ -18,7 +18,8 @@ func TestJobsOfABacklogGrowOnlyIfTheyAreLight(t *testing.T) {
 	}{
 		"light tenants":                       {5, cpu, 40},
 		"light tenants beside a heap profile": {5, heap, 20},
-		"few tenants":                         {4, cpu, 20},
+		"few tenants":                         {4, cpu, 40},
+		"few tenants with a heap profile":     {4, heap, 20},
 	} {
 		t.Run(name, func(t *testing.T) {
 			node, m, clock := openAt(t, nil)

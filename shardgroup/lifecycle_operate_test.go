@@ -16,6 +16,7 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 )
 
@@ -57,10 +58,7 @@ func TestSplitAndMergeUnderWrites(t *testing.T) {
 			_, err = a.Service().AddBlock(t.Context(), addRequest(t, old, block))
 			return status.Code(err) != codes.Unavailable
 		})
-		var corrected []*clusterv1.Range
-		for _, detail := range status.Convert(err).Details() {
-			corrected = detail.(*clusterv1.RouteError).GetCurrent()
-		}
+		corrected := fault.RouteDetail(err).GetCurrent()
 		if status.Code(err) != codes.Aborted || len(corrected) == 0 || corrected[0].GetEpoch() != split.GetEpoch()+1 {
 			t.Errorf("an old epoch: %v, corrected to %v", err, corrected)
 		}

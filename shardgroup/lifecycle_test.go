@@ -7,6 +7,8 @@ import (
 	"time"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
@@ -89,4 +91,40 @@ func wantFault(t testing.TB, node *shardgroup.Node, why string) {
 	case <-time.After(time.Minute):
 		t.Fatalf("the node does not end: want %q", why)
 	}
+}
+
+// This tests the invariant new-replicas-do-not-replay. A tiny log is still replayed, which is cheaper than a snapshot.
+func TestNewReplicasDoNotReplay(t *testing.T) {
+	for blocks, wantSnapshot := range map[int]bool{3: false, 400: true} {
+		simulated(t, func(t *testing.T, cl *cluster) {
+			a := cl.start("a", func(o *shardgroup.Options) { o.Found = true })
+			written := cl.add(a, 0, blocks)
+			b := cl.start("b", nil)
+			cl.start("c", nil)
+			cl.awaitVoters(3)
+			if got := cl.network.SnapshotChunks() > 0; got != wantSnapshot {
+				t.Errorf("after %d writes, a snapshot was sent: %t", blocks, got)
+			}
+			wantBlocks(t, b, rangeMapSoon(t, b), written)
+		})
+	}
+}
+
+// Two termination hooks at once leave a single copy, and the second one is told so.
+func TestForcedDecommissionWarns(t *testing.T) {
+	simulated(t, func(t *testing.T, cl *cluster) {
+		a := cl.start("a", func(o *shardgroup.Options) { o.Found = true })
+		b := cl.start("b", nil)
+		cl.start("c", nil)
+		cl.awaitVoters(3)
+		cl.setState(a.ID(), clusterv1.NodeState_NODE_STATE_DECOMMISSIONING)
+		second := cl.do(&nodev1.OperateRequest{Force: true, Action: &nodev1.OperateRequest_SetNodeState{
+			SetNodeState: &raftlogv1.SetNodeState{NodeId: b.ID(), State: clusterv1.NodeState_NODE_STATE_DECOMMISSIONING},
+		}})
+		if steps := strings.Join(second.GetSteps(), "\n"); !strings.Contains(steps, "warning, overridden by -force") {
+			t.Errorf("the response has no warning: %s", steps)
+		}
+		wantRemoved(t, a)
+		wantRemoved(t, b)
+	})
 }

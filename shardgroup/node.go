@@ -47,6 +47,7 @@ type Node struct {
 	peerless bool
 	member   *membership.Member
 	brake    load.Brake
+	throttle load.Throttle
 	meter    *load.Meter
 	cpu      load.CPU
 	census   *load.Census
@@ -122,8 +123,8 @@ func assemble(options Options, recordWork int64, log *zap.Logger, registerer pro
 	}
 	n.clock = &clockWatch{Clock: clock.New(options.Now, options.ClockOff, n.alone), log: log}
 	n.meter = load.NewMeter(time.Now())
-	n.census = load.NewCensus(n.counted, n.meter.Reads)
-	n.scans = backups.NewScans(n.brake.Rest)
+	n.census = load.NewCensus(n.counted, &n.throttle)
+	n.scans = backups.NewScans(&n.throttle)
 	n.adaptive.node, n.adaptive.begun = n, make(chan struct{})
 	if err := n.openParts(id, recordWork); err != nil {
 		return nil, n.abandon(err)
@@ -180,6 +181,7 @@ func (n *Node) openParts(id cluster.Identity, recordWork int64) error {
 // start creates the feature packages, and starts the replicas and the background tasks.
 func (n *Node) start() error {
 	n.wireFeatures()
+	n.background.Go(func() { n.host.Pace.Watch(n.life) })
 	for _, collector := range []prometheus.Collector{n.engine.Metrics(), clockState{n.clock}} {
 		if err := n.metrics.registerer.Register(collector); err != nil {
 			return err

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/reasons"
 	"github.com/skerrydb/skerry/internal/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -65,8 +66,12 @@ func TestOverloadIsRefusedAtOnce(t *testing.T) {
 	if status.Code(err) != codes.ResourceExhausted || !strings.Contains(err.Error(), "try again later") {
 		t.Errorf("got %v", err)
 	}
-	if details := status.Convert(err).Details(); len(details) != 1 || details[0].(*clusterv1.RouteError).GetReason() != clusterv1.RouteError_REASON_OVERLOADED {
+	details := status.Convert(err).Details()
+	if len(details) != 2 || details[0].(*clusterv1.RouteError).GetReason() != clusterv1.RouteError_REASON_OVERLOADED {
 		t.Errorf("got details %v", details)
+	}
+	if got := reasons.InDetail(status.Convert(err)); got != reasons.Overload {
+		t.Errorf("got the reason %q", got)
 	}
 	// The overloaded node still serves the map and accepts writes.
 	rangeMap(t, node)

@@ -11,26 +11,27 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-func TestReturningWorkersGetFewJobsAtFirst(t *testing.T) {
+// The node must be able to take all jobs back, so even an idle one hands out only those of a few seconds at once.
+func TestReturningWorkersDoNotGetAllJobsAtOnce(t *testing.T) {
 	simulated(t, func(t *testing.T, cl *cluster) {
 		cl.foundByOptions(1, 1, peerless)
-		node, due := cl.node("a"), 20*runtime.GOMAXPROCS(0)
+		node, due := cl.node("a"), 100*runtime.GOMAXPROCS(0)
 		m := rangeMapSoon(t, node)
 		for serial := range due {
 			add(t, node, m, testBlock(serial, "", uint32(1+serial), 0, "anna"))
 		}
 		time.Sleep(time.Minute) // All blocks become due.
-		paced := func() bool {
-			status, _ := node.Service().CompactionStatus(t.Context(), &nodev1.CompactionStatusRequest{GroupId: dataGroup})
-			return status.GetPaced()
+		round := func() (jobs int) {
+			for range due / 16 {
+				response, _ := node.Service().PollCompaction(t.Context(), pollRequest(32))
+				jobs += len(response.GetPoll().GetCompactionJobs())
+			}
+			return jobs
 		}
-		jobs, before := 0, paced()
-		for range due {
-			response, _ := node.Service().PollCompaction(t.Context(), pollRequest(4))
-			jobs += len(response.GetPoll().GetCompactionJobs())
-		}
-		if jobs < due/4 || jobs > due*3/4 || before || !paced() {
-			t.Errorf("%d of %d jobs were assigned; paced before: %t, and after: %t", jobs, due, before, paced())
+		first := round()
+		time.Sleep(5 * time.Second)
+		if second := round(); first == 0 || first > due*3/4 || second == 0 {
+			t.Errorf("of %d jobs, %d were assigned at first, and %d in the next round", due, first, second)
 		}
 	})
 }

@@ -35,6 +35,7 @@ func (n *Node) report(ctx context.Context) *nodev1.NodeReport {
 		Stalls:       n.stalls(), Adds: adds, SinceAdd: int64(time.Since(lastAdd)),
 	}
 	report.CrashingWorkers = n.features.Compactor.CrashingWorkers()
+	report.UnindexedSegments = n.features.segments.Reports()
 	n.features.recorder.Report(report)
 	n.features.Deletions.ReportUnfinished(report)
 	if counting, ok := n.options.Transport.(interface{ Retransmitted() map[string]uint32 }); ok {

@@ -11,6 +11,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/backups"
 	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
+	"github.com/skerrydb/skerry/shardgroup/internal/load"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/storage/kv"
 )
@@ -44,7 +45,7 @@ func OpenStopped(dataDir string) (*StoppedNode, error) {
 	if err != nil {
 		return nil, errors.Join(err, engine.Close())
 	}
-	return &StoppedNode{id: identity.NodeID, known: known, engine: engine, scans: backups.NewScans(func() float64 { return 0 })}, nil
+	return &StoppedNode{id: identity.NodeID, known: known, engine: engine, scans: backups.NewScans(&load.Throttle{})}, nil
 }
 
 // ID returns the node's identity.

@@ -11,6 +11,7 @@ import (
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
 
 // Each query of a shared call gets what it would get alone, or nothing at all if it is large or invalid.
@@ -58,7 +59,7 @@ func TestStreamsAreQueriedTogether(t *testing.T) {
 			}
 		}
 		request.Ranges[0].Epoch++
-		if _, err := node.Service().QueryStreams(t.Context(), request); len(status.Convert(err).Details()) != 1 {
+		if _, err := node.Service().QueryStreams(t.Context(), request); fault.RouteDetail(err) == nil {
 			t.Errorf("with another epoch: %v, want a routing error", err)
 		}
 		request.Queries = make([]*nodev1.StreamsQuery, nodev1.MaxStreamsQueries+1)

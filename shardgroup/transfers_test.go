@@ -19,6 +19,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/wait"
 )
 
@@ -191,8 +192,8 @@ func TestLeaderKnowsWhyTransfersWait(t *testing.T) {
 			return cl.node(leader).Service().TransferStatus(t.Context(), request)
 		})
 		_, err := cl.node(follower).Service().TransferStatus(t.Context(), request)
-		told := status.Convert(err).Details()
-		if len(told) != 1 || told[0].(*clusterv1.RouteError).GetLeaderNodeId() != cl.node(leader).ID() {
+		told := fault.RouteDetail(err)
+		if told.GetLeaderNodeId() != cl.node(leader).ID() {
 			t.Errorf("a follower answered %v, %v", err, told)
 		}
 		request.FromLeader = false

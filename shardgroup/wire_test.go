@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/reasons"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/proto/wirecodec"
@@ -57,7 +58,7 @@ func TestNodeAPIOverGRPC(t *testing.T) {
 	query.Ranges[0].Epoch = 0
 	_, err = client.QueryBlocks(t.Context(), query)
 	refusal := status.Convert(err)
-	if refusal.Code() != codes.Aborted || len(refusal.Details()) != 1 {
+	if refusal.Code() != codes.Aborted || len(refusal.Details()) != 2 || reasons.InDetail(refusal) != reasons.GroupUnavailable {
 		t.Fatalf("a stale epoch: %v", err)
 	}
 	detail, ok := refusal.Details()[0].(*clusterv1.RouteError)

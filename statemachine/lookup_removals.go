@@ -15,6 +15,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/deletions"
 	"github.com/skerrydb/skerry/statemachine/index"
 	"github.com/skerrydb/skerry/statemachine/internal/heads"
+	"github.com/skerrydb/skerry/statemachine/internal/replaced"
 )
 
 // This file has the reads that a leader uses to check that a job or a tombstone cannot destroy live data. None of them sees blocks in an outbox.
@@ -65,6 +66,30 @@ func (v View) Absent(tenant string, shard uint32, blocks []string) ([]ulid.ULID,
 	return v.Index.Absent(tenant, shard, slices.DeleteFunc(ids, head.Has)), err
 }
 
+// UnknownSegments returns those of a stream's segments that the group neither has, nor remembers as compacted or
+// removed, nor is having deleted. The group remembers segments for a day, from data format 8 on.
+func (v View) UnknownSegments(shard uint32, ids []ulid.ULID) (unknown []ulid.ULID, err error) {
+	ids, err = replaced.Without(v.tx, replaced.Owner{Shard: shard}, ids)
+	if err != nil {
+		return nil, err
+	}
+	for _, id := range v.Index.Absent("", shard, ids) {
+		tombstone, err := v.Tombstones.Naming("", shard, id)
+		if tombstone == nil && err == nil {
+			for tombstone, err = range v.Tombstones.Taking("", shard, index.PartitionOf(id)) {
+				break
+			}
+		}
+		if err != nil {
+			return nil, err
+		}
+		if tombstone == nil {
+			unknown = append(unknown, id)
+		}
+	}
+	return unknown, nil
+}
+
 // ObjectBytes returns the size of a block's object, or 0 if the group does not have the block or its size.
 func (v View) ObjectBytes(tenant string, shard uint32, id ulid.ULID) (uint64, error) {
 	head, err := v.headOf(tenant, shard)
@@ -84,6 +109,31 @@ func (v View) ObjectBytes(tenant string, shard uint32, id ulid.ULID) (uint64, er
 		return head.Blocks[i].ObjectBytes, nil
 	}
 	return 0, nil
+}
+
+// Datasets is like ObjectBytes, and also calls fn for each of the block's services.
+func (v View) Datasets(tenant string, shard uint32, id ulid.ULID, fn func(index.DatasetInfo)) (uint64, error) {
+	head, err := v.headOf(tenant, shard)
+	if err != nil {
+		return 0, err
+	}
+	if !head.Has(id) {
+		return v.Index.Datasets(index.KeyOf(id, tenant, shard), id, fn)
+	}
+	var block metastorev1.BlockMeta
+	err = v.heads.Read(head, []ulid.ULID{id}, func(_ ulid.ULID, encoded []byte) error { return block.UnmarshalVT(encoded) })
+	for _, d := range block.GetDatasets() {
+		if d.GetName() == 0 { // This is the tenant's index.
+			continue
+		}
+		info := index.DatasetInfo{Tenant: tenant, Service: block.StringAt(d.GetName())}
+		if sections := d.GetTableOfContents(); len(sections) > 1 {
+			info.ProfileBytes = min(d.GetSize(), sections[1]-sections[0])
+		}
+		info.SymbolBytes = d.GetSize() - info.ProfileBytes
+		fn(info)
+	}
+	return block.GetSize(), err
 }
 
 // HasUpTo reports whether the group has a block of a tenant and shard in the given partition or in an older one.

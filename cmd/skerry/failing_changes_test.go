@@ -59,12 +59,11 @@ func TestFailedChangesSayWhatHappened(t *testing.T) {
 				}
 				running.Go(func() {
 					said, code := allOutput(t.Context(), strings.Fields(c.Name+" "+fill.Replace(args)+" -addr "+address)...)
-					t.Logf("%s: %s", c.Name, said)
 					if c.Name == "dlq purge" && test.effect == either && code == exitOK {
 						return // It needs only a node and the bucket.
 					}
 					if code != exitFailure || !regexp.MustCompile(test.cause).MatchString(said) || !regexp.MustCompile(test.effect).MatchString(said) {
-						t.Errorf("%s exits with %d, want %q and %q", c.Name, code, test.cause, test.effect)
+						t.Errorf("%s exits with %d, want %q and %q in: %s", c.Name, code, test.cause, test.effect, said)
 					}
 				})
 			}
@@ -90,7 +89,7 @@ func startObstacle(t *testing.T, name, bucket string) string {
 		addresses = append(addresses, n.node)
 	}
 	if len(nodes) == 0 {
-		return addresstest.Free(t, hostIP(1))
+		return addresstest.Free(t, addresstest.OwnIP()) // No other test process may start a server there.
 	}
 	first := nodes[0]
 	says := func(text string, args ...string) {

@@ -18,7 +18,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/config/clustersettings"
+	"github.com/skerrydb/skerry/internal/settingtable"
 )
 
 var (
@@ -97,7 +97,7 @@ func checkArgument(command *cli.Command, word string, exact bool) error {
 	if command.Name != "settings set" || !assigns || placeholder.MatchString(name) {
 		return nil
 	}
-	for _, setting := range clustersettings.All() {
+	for _, setting := range settingtable.All {
 		if setting.Name == name {
 			return nil
 		}

@@ -56,7 +56,7 @@ func (s *switchover) sk(line string) *runningCommand {
 	case strings.HasPrefix(line, "mirror"):
 		line += " -interval 100ms -full-interval 200ms -quiet-for 2s"
 	case strings.HasPrefix(line, "check objects"):
-		line += " -min-age 0s"
+		line = strings.Replace(line, " -min-age 24h", "", 1) + " -min-age 0s"
 	}
 	if !strings.HasPrefix(line, "check bucket") {
 		line += " -timeout 30s"
@@ -113,7 +113,7 @@ func TestManualLeadsBackWithTLSAndRoles(t *testing.T) {
 	s.add(s.stock.store, s.segment(0, "a"))
 	mirror.interrupt()
 	mirror.exits(0, "not finished")
-	s.sk("dlq take-over").exits(0, "")
+	s.sk("dlq take-over").exits(0, "skerry rebuild -min-age 0s -since 2") // A whole rebuild would turn settings off.
 	s.sk("compaction resume").exits(0, "resumed")
 	s.sk("rebuild $BUCKET -min-age 0s -since TIME_OF_STEP_1").exits(0, "added")
 	s.wantEachProfileOnce(s.skerry)
@@ -122,5 +122,7 @@ func TestManualLeadsBackWithTLSAndRoles(t *testing.T) {
 	s.sk("mirror -from skerry:9095 -to $OLD -plaintext to $BUCKET").says("the target is in sync")
 	s.sk("mirror finish -from skerry:9095 -to $OLD -plaintext to $BUCKET").exits(0, "Pyroscope's metastore has all blocks")
 	s.wantEachProfileOnce(s.stock.store)
-	s.sk("check objects -addr OLD_LEADER -plaintext $BUCKET -leftovers").exits(1, "20 leftovers")
+	check := s.sk("check objects -addr OLD_LEADER -plaintext $BUCKET -leftovers -min-age 24h -limit 1000000")
+	check.says("delete those from the bucket yourself")
+	check.exits(1, "20 leftovers")
 }

@@ -245,8 +245,8 @@ func TestMirrorToSkerry(t *testing.T) {
 	letter := s.deadLetter(takenByOld)
 	s.wantOutput("bucket-mirrored", "doctor")
 	soon(t, "the mirror on the status page", func() bool {
-		_, page := s.skerry.get("/settings")
-		return strings.Contains(page, "Its lag is")
+		_, page := s.skerry.get("/")
+		return strings.Contains(page, "the mirror runs, with a lag of")
 	})
 	s.wantOutput("resumed", "compaction", "resume")
 	const heldSweeps = `skerry_retention_sweeps_total{outcome="held"}`

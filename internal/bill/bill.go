@@ -11,7 +11,7 @@ import (
 const (
 	// TenantUnits is the load for which a tenant gets another shard, as a multiple of the load for which a dataset does.
 	TenantUnits = 4
-	// A job writes one block for each tenant, so only jobs of at least SharedTenants tenants grow. With fewer, that would
+	// A job writes one block for each tenant, so only jobs of at least SharedTenants tenants wait. With fewer, that would
 	// save less than a sixth of a busy shard's objects.
 	SharedTenants = 5
 	// FailoverRing is the smallest number of shards with which every limit leaves a tenant a second segment-writer.

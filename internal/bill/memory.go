@@ -12,6 +12,10 @@ const (
 	// MergeMemory bounds the estimate for a merge. A router leaves one slot free for each merge, so it has two shares.
 	MergeMemory = 2 * JobMemory
 
+	// BacklogSegments and BacklogBlocks are the most sources that a job of level 0 or 1 takes from a backlog, however
+	// light they are. A group applies a job's result in one piece, for which its writes wait.
+	BacklogSegments, BacklogBlocks = 240, 32
+
 	baseMemory = 20 << 20
 	// A worker reads larger sources from its disk.
 	loadedBytesMax = 8 << 20

@@ -30,9 +30,6 @@ var Kinds = []Kind{Process, Election, Layout, Finding, Operator, Data, Warning}
 
 const kindField = "event"
 
-// Field returns the field that makes a log line an event of this kind.
-func (k Kind) Field() zap.Field { return zap.String(kindField, string(k)) }
-
 // Redact removes the fields that say who made a call, and what it contained.
 func Redact(events []*nodev1.Event) {
 	for i, e := range events {
@@ -66,12 +63,16 @@ func (c core) Check(entry zapcore.Entry, checked *zapcore.CheckedEntry) *zapcore
 }
 
 func (c core) Write(entry zapcore.Entry, fields []zap.Field) error {
-	e := &nodev1.Event{Kind: string(Warning), Text: entry.Message, Fields: map[string]string{}}
-	if i := slices.IndexFunc(fields, func(f zap.Field) bool { return f.Key == kindField }); i >= 0 {
-		e.Kind = fields[i].String
-	} else if entry.Level < zap.WarnLevel {
+	t, isEvent := tag{kind: Warning, name: General}, entry.Level >= zap.WarnLevel
+	for _, field := range fields {
+		if given, isTag := field.Interface.(tag); isTag {
+			t, isEvent = given, true
+		}
+	}
+	if !isEvent {
 		return nil
 	}
+	e := t.kind.New(t.name, entry.Message, t.values)
 	values := zapcore.NewMapObjectEncoder()
 	for _, field := range slices.Concat(c.fields, fields) {
 		field.AddTo(values)

@@ -102,6 +102,9 @@ func (h *History) Complete(e *nodev1.Event) {
 			delete(e.Fields, name)
 		}
 	}
+	for name, value := range e.Values {
+		e.Values[name] = shorten(value)
+	}
 }
 
 func shorten(text string) string {
@@ -118,7 +121,7 @@ func (h *History) Add(e *nodev1.Event) {
 	defer h.mu.Unlock()
 	if len(h.waiting) >= waitingMax || len(h.counted) >= waitingMax {
 		if e.Kind != string(Operator) || len(h.waiting) >= 2*waitingMax {
-			e = &nodev1.Event{At: e.At, Id: e.Id, Source: h.source, Kind: string(Warning), Text: lostText}
+			e = &nodev1.Event{At: e.At, Id: e.Id, Source: h.source, Kind: string(Warning), Name: string(General), Text: lostText}
 		}
 	}
 	if e.Kind == string(Operator) || !h.sumUp(e) {

@@ -46,11 +46,11 @@ func TestLogLinesOutlastARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir, h := filepath.Join(t.TempDir(), Folder), New()
 		log := h.Tee(zap.NewNop())
-		log.Info("early", Process.Field())
+		log.Info("early", Process.Field(General, nil))
 		h.Keep("node-a", dir)
 		for _, line := range []func(){
 			func() { log.Info("no event") },
-			func() { log.With(zap.Uint64("group", 12)).Info("elected", Election.Field()) },
+			func() { log.With(zap.Uint64("group", 12)).Info("elected", Election.Field(Elected, nil)) },
 			func() { log.Warn("slow", zap.String("tenant", "shop")) },
 			func() {
 				h.Add(&nodev1.Event{Kind: "operator", Source: "router r:1", Text: `delete "shop" {"group_ids":["1","2"]}`})

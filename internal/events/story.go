@@ -18,77 +18,33 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// rule turns events into a sentence. Rules recognise events by their texts, because older nodes store nothing else.
-type rule struct {
-	// pattern matches the event's kind, description, request and response. Its named groups add to the event's fields.
-	pattern *regexp.Regexp
-	level   string
-	// Events that are alike share a line, within this time after the first.
-	window time.Duration
-	// sentence names fields with $. It is empty for a routine event.
-	sentence string
+const quoted = `"(?:[^"\\]|\\.)*"`
+
+// named is an event with its name, and with the values for its sentence.
+type named struct {
+	*nodev1.Event
+	name   Name
+	values Values
 }
 
-func starts(pattern string) *regexp.Regexp { return regexp.MustCompile(`(?s)^(?:` + pattern + `)`) }
+// rebalanceStart matches the JSON of a request that starts a rebalance, followed by that of its response.
+var rebalanceStart = regexp.MustCompile(`(?s)"ACTION_START".*"rebalance_id":(\d+)`)
 
-const (
-	step    = `layout: the controller \w+ a step: `
-	finding = `finding: (?P<code>[^:]*): (?P<subject>.*?)`
-	end     = `( \(and \d+ more like it before\))?$`
-	elected = "this node was elected the group's leader"
-	joined  = "the node is part of a cluster now"
-	quoted  = `"(?:[^"\\]|\\.)*"`
-	moment  = 10 * time.Second
-)
-
-// The first rule that matches applies. The last ones match everything (invariant problems-are-told).
-var rules = []rule{
-	{starts(`data: (made a backup|removed expired data|counted the blocks|Pin(:|$))`), "", 0, ""},
-	{starts(step + `(transfer leader|remove replica|activate group)`), "", 0, ""},
-	{starts(`layout: operation [^:]*, has (started|ended: rebalance \d+, state done)`), "", 0, ""},
-	{starts(`process: starting`), "", 0, "$nodes started, with version $version"},
-	{starts(`process: stopping`), "", 0, "$nodes was shut down"},
-	{starts(`process: the process ended without`), "warning", 0, "$nodes crashed or was killed, or its machine failed"},
-	{starts(`layout: ` + joined), "", 2 * moment, "$nodes joined the cluster"},
-	{starts(`election: ` + elected), "", moment, "$groups elected a new leader, on $nodes"},
-	{starts(`election: this node has known no`), "warning", moment / 3, "$groups had no leader for 5 s, as seen by $nodes"},
-	{starts(`election: the group has a leader`), "resolved", moment / 3, "$groups had a leader again, as seen by $nodes"},
-	{starts(step + `add replica, group (?P<groups>\d+), node (?P<nodes>[^:]+): (?P<cause>.*?)` + end), "", time.Minute,
-		"$groups got new replicas on $nodes (first reason: $cause)"},
-	{starts(step + `remove node, node (?P<nodes>[^:]+)`), "", 0, "$nodes was removed from the cluster"},
-	{starts(step + `give up node, node (?P<nodes>[^:]+): (?P<cause>.*)`), "warning", 0, "$nodes was given up as lost: $cause"},
-	{starts(`layout: operation \d+, (?P<items>[^:]*), has ended: state done`), "", time.Minute, "the cluster completed $items"},
-	{starts(`operator: rebalance\{.*"ACTION_START".*"rebalance_id":(?P<id>\d+)`), "", time.Minute, "rebalance $id was started$by"},
-	{starts(`layout: rebalance (?P<id>\d+) has started`), "", time.Minute, "rebalance $id was started$by"},
-	{starts(`layout: rebalance `), "", 0, "$text"},
-	{starts(finding + `: state gone` + end), "resolved", 0, "doctor no longer finds $code for $subject"},
-	{starts(finding + `: (cause .*, )?state critical` + end), "critical", 0, "doctor found $code for $subject: $cause"},
-	{starts(finding + `: (cause|state) `), "warning", 0, "doctor found $code for $subject: $cause"},
-	{starts(`operator: (?P<text>(?:[^:{"]|` + quoted + `)*) \(failed\): error `), "", 0, "a request$by failed: $text$change: $error"},
-	{starts(`operator: `), "", 0, "a change was made$by: $text$change"},
-	{starts(`data: ImportBlocks(:|$)`), "", time.Hour, "blocks were imported through $nodes"},
-	{starts(`data: ImportTombstones(:|$)`), "", time.Hour, "objects were scheduled for deletion$by"},
-	{starts(`data: ForgetBlocks(:|$)`), "", time.Hour, "blocks were taken out of the index$by"},
-	{starts(`data: RestoreGroup(:|$)`), "", time.Hour, "a backup was loaded$by"},
-	{starts(`warning: a node cannot be reached by Raft`), "warning", time.Minute, "$nodes could not reach the Raft port $address"},
-	{starts(`process: .*: error `), "warning", 0, "$nodes reported: $details"},
-	{starts(`warning: |.*[:,] error `), "warning", period, "$nodes reported: $details"},
-	{starts(``), "", period, "$nodes reported: $details"},
-}
-
-// match returns the rule for an event, and the values for its sentence. Patterns do not see who made a change and why, because
-// these are free text.
-func match(e *nodev1.Event) (rule, map[string]string) {
-	details := e.Redacted().Describe()
-	text := e.Kind + ": " + details + e.Fields["request"] + e.Fields["response"]
-	r := rules[slices.IndexFunc(rules, func(r rule) bool { return r.pattern.MatchString(text) })]
-	values := map[string]string{"by": strings.TrimSuffix(" by "+e.Fields["who"], " by ")} // It is empty without a name.
-	maps.Copy(values, e.Fields)
-	maps.Copy(values, map[string]string{"nodes": e.Source, "groups": e.Fields["group"], "text": e.Text, "details": details})
-	for i, value := range r.pattern.FindStringSubmatch(text) {
-		values[r.pattern.SubexpNames()[i]] = value
+func nameOf(e *nodev1.Event) named {
+	name, own := Name(e.Name), e.Values
+	if name == "" {
+		name, own = legacyName(e)
 	}
-	return r, values
+	values := Values{"by": strings.TrimSuffix(" by "+e.Fields["who"], " by ")} // It is empty without a name.
+	maps.Copy(values, e.Fields)
+	maps.Copy(values, Values{"nodes": e.Source, "groups": e.Fields["group"], "text": e.Text, "details": e.Redacted().Describe()})
+	maps.Copy(values, own)
+	// The operator's request and the directory's event about it share a line.
+	if start := rebalanceStart.FindStringSubmatch(e.Fields["request"] + e.Fields["response"]); start != nil && name == ChangeMade {
+		name = RebalanceStarted
+		values["id"] = start[1]
+	}
+	return named{e, name, values}
 }
 
 // These match JSON even if it is cut off: the steps of a response, and the plain values and lists of a request.
@@ -118,20 +74,22 @@ func change(e *nodev1.Event) string {
 }
 
 // explained reports whether an event needs no line, because of the events around it.
-func explained(e *nodev1.Event, all []*nodev1.Event) bool {
-	if e.Text != "starting" && e.Text != elected || e.Repeats > 0 {
+func explained(e named, all []named) bool {
+	if e.name != Started && e.name != Elected || e.Repeats > 0 {
 		return false
 	}
 	index := func(offset time.Duration) int {
 		return sort.Search(len(all), func(i int) bool { return all[i].At >= e.At+int64(offset) })
 	}
 	// Term 2 is a new group's first. A node hands its groups over when it stops, and when the controller tells it to.
-	return e.Fields["term"] == "2" || slices.ContainsFunc(all[index(-moment):index(moment)], func(other *nodev1.Event) bool {
-		if e.Text != elected {
-			return other.Text == joined && other.Source == e.Source && other.At >= e.At
+	return e.Fields["term"] == "2" || slices.ContainsFunc(all[index(-moment):index(moment)], func(other named) bool {
+		if e.name == Started {
+			return other.name == Joined && other.Source == e.Source && other.At >= e.At
 		}
-		transfer := strings.Contains(other.Text, "transfer leader, group "+e.Fields["group"]+",")
-		return transfer && strings.Contains(other.Text, ", node "+e.Source+":") || other.Text == "stopping" && other.At < e.At
+		if other.name == LeaderTransfer {
+			return other.values["groups"] == e.Fields["group"] && other.values["nodes"] == e.Source
+		}
+		return other.name == Stopped && other.At < e.At
 	})
 }
 
@@ -153,9 +111,13 @@ var digits = regexp.MustCompile(`\d+`)
 // Tell returns what an operator would report of the events, oldest first. Those that skip selects only explain others.
 func Tell(response *nodev1.ListEventsResponse, skip func(*nodev1.Event) bool) (lines []*Line) {
 	open, name := map[string]*Line{}, namer(response)
+	var all []named
 	for _, e := range response.GetEvents() {
-		r, v := match(e)
-		if r.sentence == "" || skip != nil && skip(e) || explained(e, response.Events) {
+		all = append(all, nameOf(e))
+	}
+	for _, n := range all {
+		e, r, v := n.Event, ruleOf(n.name, n.Event), maps.Clone(n.values)
+		if r.sentence == "" || skip != nil && skip(e) || explained(n, all) {
 			continue
 		}
 		key := fmt.Sprint([]string{r.sentence, v["id"], v["address"], v["tenant"], v["tenants"], v["object"], v["path"]})

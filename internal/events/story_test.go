@@ -224,3 +224,21 @@ func TestStoredEventsUntilATime(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 }
+
+func TestNamedEventsSurviveRewording(t *testing.T) {
+	added := Layout.New(ReplicaAdded, "some new words", Values{"groups": "2", "nodes": "b", "cause": "it is light"})
+	lookalike := Process.New(General, "stopping a scan", nil)
+	later := Warning.New("of-a-later-release", "something new", nil)
+	response := &nodev1.ListEventsResponse{Events: []*nodev1.Event{added, lookalike, later}}
+	for _, e := range response.Events {
+		e.Source = "a"
+	}
+	want := []string{
+		"Group 2 got new replicas on node b (first reason: it is light).",
+		"Node a reported: stopping a scan.",
+		"warning Node a reported: something new.",
+	}
+	if got := sentences(Tell(response, nil)); !slices.Equal(got, want) {
+		t.Errorf("got %q", got)
+	}
+}

@@ -24,6 +24,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/bill"
 	"github.com/skerrydb/skerry/planner"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
@@ -67,7 +68,7 @@ type Config struct {
 	BlockBytesMax uint64
 	// Awaited, if set, lets jobs of segments grow beyond BlocksMax, as far as that saves objects and needs little memory.
 	// It returns the number of segments for which a shard's next job should wait: the Fitting of its last job, or 0. The
-	// view must implement DatasetView or SizeView.
+	// view must implement DatasetView or SizeView. With a BlockDatasetView, jobs of level 1 grow during a backlog too.
 	Awaited func(shard uint32) int
 	// Shared is like Awaited, but a shard waits either for the largest job or for none.
 	//
@@ -81,11 +82,21 @@ type Config struct {
 // grows reports whether the jobs of a level may have more than BlocksMax sources.
 func (c Config) grows(level uint32) bool { return level == 0 && (c.Awaited != nil || c.Shared != nil) }
 
+// blocksGrow reports whether a queue of level 1 has a backlog, from which a job may take more than BlocksMax.
+func (c Config) blocksGrow(key Key) bool {
+	return key.Level == 1 && c.Awaited != nil && key.Blocks >= 2*c.Levels[1].BlocksMax
+}
+
 // sourcesMax returns how many blocks a job of a queue takes at most.
 func (c Config) sourcesMax(key Key) int {
 	most := c.Levels[key.Level].BlocksMax
-	if c.grows(key.Level) {
+	switch {
+	case c.grows(key.Level) && c.Awaited == nil:
 		most = max(most, clusterv1.MaxJobSegments)
+	case c.grows(key.Level):
+		most = max(most, bill.BacklogSegments)
+	case c.blocksGrow(key):
+		most = max(most, bill.BacklogBlocks)
 	}
 	if c.SourcesMax != nil {
 		if lower := c.SourcesMax(key.Tenant, key.Shard, key.Level); lower > 0 {

@@ -97,13 +97,14 @@ func TestLargeJobs(t *testing.T) {
 		want                string
 	}{
 		"one tenant":               {queue: queue(70, 1, 1), want: "[20 20 20] 20"},
-		"one tenant's backlog":     {queue: queue(70, 1, 1), now: overdue, want: "[20 20 20 10] 20"},
-		"four tenants":             {queue: queue(45, 4, 1), now: overdue, want: "[20 20 5] 20"},
+		"one tenant's backlog":     {queue: queue(70, 1, 1), now: overdue, want: "[70] 20"},
+		"a lone heavy service":     {queue: queue(45, 1, 1, heavy), now: overdue, want: "[20 20 5] 20"},
+		"four tenants":             {queue: queue(45, 4, 1), want: "[20 20] 20"},
 		"a first job":              {queue: queue(25, 5, 1), want: "[25] 120"},
 		"a shard waits":            {queue: queue(119, 5, 1), awaited: 120, want: "[] 0"},
-		"a full job":               {queue: queue(150, 5, 1), awaited: 120, want: "[120] 120"},
+		"a full job":               {queue: queue(150, 5, 1), awaited: 120, want: "[150] 120"},
 		"a quiet shard":            {queue: queue(25, 5, 1), awaited: 120, now: overdue, want: "[25] 120"},
-		"a backlog":                {queue: queue(250, 5, 1), now: overdue, want: "[120 120 10] 120"},
+		"a backlog":                {queue: queue(250, 5, 1), now: overdue, want: "[240 10] 120"},
 		"a heavy service":          {queue: queue(45, 50, 1, heavy), awaited: 120, now: overdue, want: "[20 20 5] 20"},
 		"a service in all":         {queue: queue(100, 50, 1, busy), awaited: 40, want: "[40 40] 40"},
 		"a tenant of many samples": {queue: queue(60, 5, 1, sampled), now: overdue, want: "[28 28 4] 28"},
@@ -145,6 +146,57 @@ func TestSharedShardsOfAViewWithoutDatasets(t *testing.T) {
 	for view, want := range map[segmentQueue]string{{119, 1}: "[]", {150, 1}: "[120]", {120, 1 << 20}: "[36]"} {
 		if sizes, _ := planSizes(t, view, config, 0); fmt.Sprint(sizes) != want {
 			t.Errorf("%v: jobs of %v segments, want %s", view, sizes, want)
+		}
+	}
+}
+
+// blockQueue is a View with one tenant's queue of level 1. Each block has the same dataset.
+type blockQueue struct {
+	segmentQueue
+	dataset Dataset
+}
+
+func (q blockQueue) OldestKeys(level uint32) iter.Seq2[Key, error] { return q.FullKeys(level, 1, 0) }
+
+func (q blockQueue) FullKeys(level uint32, blocksMin int, from planner.Time) iter.Seq2[Key, error] {
+	return func(yield func(Key, error) bool) {
+		if level == 1 && q.segments >= blocksMin && from <= 1 {
+			yield(Key{Tenant: "a", Level: 1, Oldest: 1, Blocks: q.segments}, nil)
+		}
+	}
+}
+
+func (q blockQueue) BlockDatasets(_ string, _ uint32, _ string, fn func(Dataset)) (uint64, error) {
+	fn(q.dataset)
+	return q.bytes, nil
+}
+
+// This tests the invariant large-jobs-are-light at level 1.
+func TestBacklogOfBlocks(t *testing.T) {
+	light := Dataset{ProfileBytes: 6000, SymbolBytes: 15_000}
+	for name, test := range map[string]struct {
+		queue blockQueue
+		fixed bool
+		want  string
+	}{
+		"no backlog":    {queue: blockQueue{segmentQueue{19, 1}, light}, want: "[10]"},
+		"a backlog":     {queue: blockQueue{segmentQueue{76, 1}, light}, want: "[32 32 10]"},
+		"a fixed size":  {queue: blockQueue{segmentQueue{30, 1}, light}, fixed: true, want: "[10 10 10]"},
+		"large blocks":  {queue: blockQueue{segmentQueue{40, 2 << 20}, light}, want: "[15 15 10]"},
+		"large symbols": {queue: blockQueue{segmentQueue{30, 1}, Dataset{SymbolBytes: 1 << 20}}, want: "[10 10 10]"},
+		"many samples":  {queue: blockQueue{segmentQueue{40, 1}, Dataset{ProfileBytes: 180_000}}, want: "[15 15 10]"},
+	} {
+		config := Defaults()
+		if !test.fixed {
+			config.Awaited = func(uint32) int { return 0 }
+		}
+		plan, err := Make(test.queue, config, 0, 10)
+		var sizes []int
+		for _, job := range plan.Jobs {
+			sizes = append(sizes, len(job.Sources))
+		}
+		if got := fmt.Sprint(sizes); got != test.want || err != nil {
+			t.Errorf("%s: jobs of %s blocks, want %s: %v", name, got, test.want, err)
 		}
 	}
 }

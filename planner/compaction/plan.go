@@ -278,13 +278,13 @@ func (m *maker) aged(oldest planner.Time) bool { return oldest.Add(m.rules.AgeMa
 
 // batch reads the blocks of one job, and also returns the next queued block, if any. The boolean result is true if that next block
 // was left out of the job because of SpanMax, the limit on how far apart the creation times of a job's blocks may be.
-// If the job may grow, batch also adds up the segments that it reads in held.
+// If the job may grow, batch also adds up the sources that it reads in held.
 func (m *maker) batch(key Key, after Place, held *contents) (batch []Place, next *Place, closed bool, err error) {
 	var span span
 	var bytes uint64
 	sources := m.config.sourcesMax(key)
 	bytesMax := cmp.Or(m.config.bytesMax(key.Level), math.MaxUint64)
-	grows := m.config.grows(key.Level)
+	grows := m.weighs(key)
 	for place, err := range m.view.Blocks(key.Level, key.Tenant, key.Shard, after) {
 		if err != nil {
 			return nil, nil, false, err
@@ -301,7 +301,7 @@ func (m *maker) batch(key Key, after Place, held *contents) (batch []Place, next
 		}
 		var size uint64
 		if grows {
-			size, err = m.addSegment(held, key, place)
+			size, err = m.addSource(held, key, place)
 		} else if bytesMax < math.MaxUint64 {
 			size, err = m.blockBytes(key, place)
 		}
@@ -310,7 +310,7 @@ func (m *maker) batch(key Key, after Place, held *contents) (batch []Place, next
 		}
 		bytes += min(size, math.MaxUint64/2/uint64(sources)) // so that the sum cannot overflow
 		tooLarge := len(batch) > 0 && bytes > bytesMax
-		tooHeavy := len(batch) >= m.rules.BlocksMax && held.fitting(0) < held.segments
+		tooHeavy := len(batch) >= m.rules.BlocksMax && !held.light(key.Level, m.aged(batch[0].At))
 		if tooLarge || tooHeavy {
 			return batch, &place, false, nil
 		}

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/findingcode"
 	"github.com/skerrydb/skerry/internal/words"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -39,7 +40,7 @@ func (d *review) examineCompaction() {
 	}
 	if len(late) > 0 {
 		d.find(&nodev1.Finding{
-			Severity: warning, Code: "compaction-late", Subject: nodev1.GroupNames(late), Cause: worst.String(),
+			Severity: warning, Code: findingcode.CompactionLate, Subject: nodev1.GroupNames(late), Cause: worst.String(),
 			Consequence: "blocks pile up, and queries become slower",
 			Command:     advice + "skerry compaction status; skerry compaction jobs",
 		})
@@ -48,7 +49,7 @@ func (d *review) examineCompaction() {
 		return
 	}
 	d.find(&nodev1.Finding{
-		Severity: warning, Code: "compaction-paused", Subject: nodev1.GroupNames(paused),
+		Severity: warning, Code: findingcode.CompactionPaused, Subject: nodev1.GroupNames(paused),
 		Cause:       "compaction was paused by an operator or by an unfinished import",
 		Consequence: "blocks pile up, and queries become slower",
 		Command:     "complete the import: skerry import -boltdb FILE; if there is no import: skerry compaction resume",
@@ -109,7 +110,7 @@ func (d *review) examineLetters() {
 	}
 	if rejected {
 		d.find(&nodev1.Finding{
-			Severity: warning, Code: "dead-letters-rejected", Subject: "objects",
+			Severity: warning, Code: findingcode.DeadLettersRejected, Subject: "objects",
 			Cause:       "metadata below dlq-rejected/ in " + where + " was rejected, and cannot be indexed in its current form",
 			Consequence: "queries do not find the blocks that this metadata describes; this is harmless if their objects have already been deleted",
 			Command: "see why: skerry dlq list -rejected; skerry dlq show KEY; if an object is absent, check that the bucket is mounted " +
@@ -128,7 +129,7 @@ func (d *review) examineObjects(nodes []*adminv1.NodeDLQ) {
 	}
 	first := unset[0]
 	finding := &nodev1.Finding{
-		Severity: warning, Code: "objects-unset", Subject: "objects",
+		Severity: warning, Code: findingcode.ObjectsUnset, Subject: "objects",
 		Cause: fmt.Sprintf("no object store is set on %s: dead letter recovery reads a folder that writers do not use (%s on node %s)",
 			count(len(unset), "node"), first.GetStatus().GetObjects(), first.GetNodeId()),
 		Consequence: "blocks that writers could not add are never found by queries",
@@ -145,7 +146,7 @@ func (d *review) examineObjects(nodes []*adminv1.NodeDLQ) {
 // warning if some dead letters are old, because that shows that the other metastore does not recover them either.
 func lettersLeftAlone(status *nodev1.GetDLQStatusResponse) *nodev1.Finding {
 	finding := &nodev1.Finding{
-		Severity: info, Code: "dead-letters-left", Subject: "objects",
+		Severity: info, Code: findingcode.DeadLettersLeft, Subject: "objects",
 		Cause:       "this cluster has not taken over its bucket: dead letters in " + status.GetObjects() + " are left to another metastore",
 		Consequence: "queries on this cluster do not find the dead letters' blocks until this cluster takes over the bucket",
 		Command:     "nothing while the other metastore runs; once that metastore is stopped for good: skerry dlq take-over",
@@ -160,14 +161,14 @@ func lettersLeftAlone(status *nodev1.GetDLQStatusResponse) *nodev1.Finding {
 func (d *review) examineRecovery(node string, status *nodev1.GetDLQStatusResponse) {
 	if why := status.GetListError(); why != "" && status.GetInterval() != 0 && d.BucketFaults[node] == (BucketFault{}) {
 		d.find(&nodev1.Finding{
-			Severity: warning, Code: "dead-letters-unseen", Subject: "node " + node, Cause: "the node cannot list dead letters: " + why,
+			Severity: warning, Code: findingcode.DeadLettersUnseen, Subject: "node " + node, Cause: "the node cannot list dead letters: " + why,
 			Consequence: "in the groups that this node leads, queries do not find the blocks that writers could not add",
 			Command:     "check that the node can reach its object store and has permission to list it; see: skerry dlq list",
 		})
 	}
 	if lasting := time.Duration(status.GetArrivingFor()); lasting >= lettersArriving {
 		d.find(&nodev1.Finding{
-			Severity: warning, Code: "adds-by-dead-letters", Subject: "node " + node,
+			Severity: warning, Code: findingcode.AddsByDeadLetters, Subject: "node " + node,
 			Cause:       fmt.Sprintf("%s arrived as dead letters within %s", count(status.GetArrivals(), "new block"), span(lasting)),
 			Consequence: "writes of some segment-writers fail, or take too long; queries find their profiles only after a delay",
 			Command:     "read the logs of the segment-writers, and check their -metastore.address",
@@ -188,7 +189,7 @@ func (d *review) examineRecovery(node string, status *nodev1.GetDLQStatusRespons
 		}
 		cause += because(g.GetError())
 		d.find(&nodev1.Finding{
-			Severity: warning, Code: "dead-letters-late", Subject: fmt.Sprintf("group %d", g.GetGroupId()), Cause: strings.TrimSpace(cause),
+			Severity: warning, Code: findingcode.DeadLettersLate, Subject: fmt.Sprintf("group %d", g.GetGroupId()), Cause: strings.TrimSpace(cause),
 			Consequence: "blocks that writers could not add are not found by queries yet",
 			Command:     "see why: skerry dlq list; once that is fixed: skerry dlq retry",
 		})
@@ -222,7 +223,7 @@ func outboxesFull(group uint64, full *nodev1.FullOutboxes) *nodev1.Finding {
 		to = nodev1.GroupNames(full.GetDestinations())
 	}
 	return &nodev1.Finding{
-		Severity: warning, Code: "outbox-full", Subject: fmt.Sprintf("group %d", group),
+		Severity: warning, Code: findingcode.OutboxFull, Subject: fmt.Sprintf("group %d", group),
 		Cause: fmt.Sprintf("too many transfers wait for %s, so compaction has stopped in %s", to, full.StreamNames()),
 		Consequence: "segments pile up, and queries become slower, for all tenants with data in them: " + full.TenantNames() +
 			"; writes still work, and nothing is lost",
@@ -257,7 +258,7 @@ func (d *review) examineOutboxes(group *adminv1.GroupTransfers, now int64) {
 		noun, strings.Join(streams, ", "), age(now, first.GetOldest()), first.GetStream(), first.GetTenant(), to)
 	cause += because(first.GetError())
 	d.find(&nodev1.Finding{
-		Severity: warning, Code: "transfers-late", Subject: fmt.Sprintf("group %d", group.GetGroupId()), Cause: cause,
+		Severity: warning, Code: findingcode.TransfersLate, Subject: fmt.Sprintf("group %d", group.GetGroupId()), Cause: cause,
 		Consequence: "queries can still find the waiting blocks, but the blocks are not compacted further; " +
 			"once a stream's outbox (its queue of transfers) is full, compaction of that stream stops",
 		Command: fmt.Sprintf("check that %s has a leader, and that its nodes have free disk space: skerry groups; skerry nodes; "+

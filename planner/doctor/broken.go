@@ -3,6 +3,7 @@ package doctor
 import (
 	"slices"
 
+	"github.com/skerrydb/skerry/internal/findingcode"
 	"github.com/skerrydb/skerry/internal/shell"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -19,7 +20,7 @@ func (d *diagnosis) otherBucket() {
 			}
 		}
 	}
-	d.findAlike(differing, warning, "bucket-differs",
+	d.findAlike(differing, warning, findingcode.BucketDiffers,
 		"queries may miss profiles, dead letters are not recovered, placement rules do not reach Pyroscope, and lost objects go unnoticed",
 		"give the nodes and all of Pyroscope's components the same bucket and -storage.prefix, and check that a folder is "+
 			"mounted; undo the change on the side that has changed; the segment-writers' bucket has "+example+"; remove no blocks")
@@ -27,7 +28,7 @@ func (d *diagnosis) otherBucket() {
 
 // bucketDiffers reports whether otherBucket has found anything. Healthy blocks then look lost.
 func (d *diagnosis) bucketDiffers() bool {
-	return slices.ContainsFunc(d.findings, func(f *nodev1.Finding) bool { return f.GetCode() == "bucket-differs" })
+	return slices.ContainsFunc(d.findings, func(f *nodev1.Finding) bool { return f.GetCode() == findingcode.BucketDiffers })
 }
 
 // brokenBlocks reports the blocks whose objects are lost or damaged.
@@ -50,16 +51,16 @@ func (d *diagnosis) brokenBlocks() {
 			remedy := "put a copy of the object back, or remove the block: " + remove + "; to find all such blocks: skerry check objects"
 			switch b.GetProblem() {
 			case nodev1.BrokenBlock_PROBLEM_ABSENT:
-				d.find(warning, "object-absent", object, "the index lists this object, but the bucket of node "+n.ID+" does not have it",
-					"if it is lost, queries lack its profiles without an error, and its compaction fails",
+				d.find(warning, findingcode.ObjectAbsent, object, "the index lists this object, but the bucket of node "+n.ID+" does not have it",
+					"queries miss the profiles of a lost object without an error, and its compaction fails",
 					"check that the nodes and all of Pyroscope's components have the same storage settings, with the prefix, and "+
 						"that the bucket is mounted and completely copied; if the object is really lost, "+remedy)
 			case nodev1.BrokenBlock_PROBLEM_RESIZED:
-				d.find(warning, "object-resized", object, "the object does not have the size that the index records",
+				d.find(warning, findingcode.ObjectResized, object, "the object does not have the size that the index records",
 					"queries that read it may fail, and so may its compaction",
 					"check the node's storage settings, and that no copy of the bucket is under way; if the object is really corrupt, "+remedy)
 			case nodev1.BrokenBlock_PROBLEM_FAILS_COMPACTION:
-				d.find(warning, "block-fails-compaction", object, "compaction of this block keeps failing, even in a job of its own",
+				d.find(warning, findingcode.BlockFailsCompaction, object, "compaction of this block keeps failing, even in a job of its own",
 					"the block is not compacted; if its object is corrupt, queries that read it fail",
 					"look for the block's id in the logs of the compaction-workers, and check their memory and storage settings; "+
 						"if the object is lost or corrupt, "+remedy)

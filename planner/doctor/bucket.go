@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/findingcode"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -12,6 +13,10 @@ import (
 // bucket reports nodes that have suspended deletions because the bucket's owner record (skerry-owner.json) does not allow this cluster to delete.
 func (d *diagnosis) bucket() {
 	var superseded, copying, mirrored, owned, missing, unreadable alike
+	migration := d.migration()
+	if migration != nil {
+		d.findings = append(d.findings, migration.finding())
+	}
 	for _, n := range d.Nodes {
 		report := n.Report.GetBucket()
 		if !n.Alive || report == nil {
@@ -24,6 +29,7 @@ func (d *diagnosis) bucket() {
 		switch {
 		case report.GetSuperseded():
 			superseded.add(n.ID, fmt.Sprintf("cluster %s has superseded this cluster, and has owned the bucket since %s", report.GetOwner(), since))
+		case report.GetMirror() && migration != nil:
 		case report.GetMirrorIncomplete():
 			copying.add(n.ID, "skerry mirror has reserved the bucket for Pyroscope's metastore since "+since+", and its copy is not complete yet")
 		case report.GetMirror():
@@ -38,23 +44,23 @@ func (d *diagnosis) bucket() {
 		}
 	}
 	const held = "this cluster deletes no objects, recovers no dead letters and writes no placement rules"
-	d.findAlike(superseded, critical, "cluster-superseded", "blocks that are added here are missing in the new cluster; "+held,
+	d.findAlike(superseded, critical, findingcode.ClusterSuperseded, "blocks that are added here are missing in the new cluster; "+held,
 		"stop this cluster's nodes and routers, then run skerry rebuild on the new cluster")
-	d.findAlike(copying, warning, "bucket-mirrored", "the mirror's target may lack blocks; compaction and retention do not run; "+held,
+	d.findAlike(copying, warning, findingcode.BucketMirrored, "the mirror's target may lack blocks; compaction and retention do not run; "+held,
 		"keep skerry mirror running until it reports a full pass; if it has stopped, follow its last message")
-	d.findAlike(mirrored, warning, "bucket-mirrored", "compaction and retention do not run; "+held,
+	d.findAlike(mirrored, warning, findingcode.BucketMirrored, "compaction and retention do not run; "+held,
 		"nothing while the mirror runs; to complete the migration: skerry mirror finish")
-	d.findAlike(owned, warning, "bucket-not-owned",
+	d.findAlike(owned, warning, findingcode.BucketNotOwned,
 		held+"; if the owner serves another installation, it takes this cluster's dead letters, and its retention and "+
 			"deletions also delete this cluster's objects of tenants with the same name",
 		"nothing if this is a test copy; check the node's -storage settings; if two installations share the prefix, stop the "+
 			"owner's compaction-workers, and move this one to its own -storage.prefix (see docs/objects.md); "+
 			"if this cluster replaces a lost one, restore a backup into new nodes, or run skerry rebuild; "+
 			"once the other cluster is stopped for good: skerry dlq take-over")
-	d.findAlike(missing, warning, "bucket-owner-missing", held+"; AddBlock calls and queries still work",
+	d.findAlike(missing, warning, findingcode.BucketOwnerMissing, held+"; AddBlock calls and queries still work",
 		"check the node's -storage settings, that its folder is mounted, and that no lifecycle rule removes the record; "+
 			"then, if the bucket is this cluster's: skerry dlq take-over")
-	d.findAlike(unreadable, warning, "bucket-owner-unknown", held+"; AddBlock calls and queries still work",
+	d.findAlike(unreadable, warning, findingcode.BucketOwnerUnknown, held+"; AddBlock calls and queries still work",
 		"run skerry check bucket with the node's settings; if the record is corrupt and the bucket is this cluster's: skerry dlq take-over")
 }
 
@@ -67,19 +73,19 @@ func (d *diagnosis) claims() {
 			failing.add(n.ID, "the bucket's owner record, skerry-owner.json, cannot be written: "+why)
 		}
 		if why := n.Report.GetMarkerError(); why != "" {
-			d.find(warning, "bucket-claim-fails", "cluster", "the cluster's marker, skerry-marker-*.json, cannot be written: "+why,
+			d.find(warning, findingcode.BucketClaimFails, "cluster", "the cluster's marker, skerry-marker-*.json, cannot be written: "+why,
 				"a rollback of the disks to this time would go unnoticed, and so would a second copy of the cluster",
 				"let the nodes write the objects skerry-*; run skerry check bucket with the node's settings")
 		}
 		if object := n.Report.GetUnindexedObject(); object != "" {
-			d.find(warning, "bucket-not-indexed", "cluster", "this cluster has taken over a bucket with blocks that its index lacks, such as "+object,
+			d.find(warning, findingcode.BucketNotIndexed, "cluster", "this cluster has taken over a bucket with blocks that its index lacks, such as "+object,
 				"queries do not find their profiles, and retention never deletes them",
 				"if another installation writes them, move this one to its own -storage.prefix (see docs/objects.md); "+
 					"otherwise add them with the nodes' -storage settings: skerry rebuild; or restore a backup into new nodes; "+
 					"if the cluster starts without them on purpose: skerry dlq take-over -afresh")
 		}
 	}
-	d.findAlike(failing, warning, "bucket-claim-fails", "without the record, a second cluster on this bucket may delete objects too",
+	d.findAlike(failing, warning, findingcode.BucketClaimFails, "without the record, a second cluster on this bucket may delete objects too",
 		"run skerry check bucket with the node's settings; if no other cluster uses the bucket, "+
 			"write the record without a condition: skerry dlq take-over")
 }
@@ -114,7 +120,7 @@ func (d *diagnosis) outdated() bool {
 		remedy = "if writers have reached this copy, stop it, and run skerry rebuild on the other one; " +
 			"if it is to replace the other one, stop that, and on this copy run: skerry rebuild"
 	}
-	d.find(critical, "rebuild-needed", "cluster", cause, consequence, "nothing if this is a test copy; "+remedy)
+	d.find(critical, findingcode.RebuildNeeded, "cluster", cause, consequence, "nothing if this is a test copy; "+remedy)
 	return true
 }
 

@@ -3,6 +3,7 @@ package doctor
 import (
 	"fmt"
 
+	"github.com/skerrydb/skerry/internal/findingcode"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -15,15 +16,15 @@ var bucketFindings = []struct {
 	cause string
 	Code  string
 }{
-	{cause: "denied", Code: "bucket-denied"},
-	{cause: "credentials", Code: "bucket-credentials"},
-	{cause: "clock", Code: "bucket-clock"},
-	{cause: "region", Code: "bucket-region"},
-	{cause: "missing", Code: "bucket-missing"},
-	{cause: "full", Code: "bucket-full"},
-	{cause: "throttled", Code: "bucket-throttled"},
-	{cause: "slow", Code: "bucket-slow"},
-	{cause: "failing", Code: "bucket-failing"},
+	{cause: "denied", Code: findingcode.BucketDenied},
+	{cause: "credentials", Code: findingcode.BucketCredentials},
+	{cause: "clock", Code: findingcode.BucketClock},
+	{cause: "region", Code: findingcode.BucketRegion},
+	{cause: "missing", Code: findingcode.BucketMissing},
+	{cause: "full", Code: findingcode.BucketFull},
+	{cause: "throttled", Code: findingcode.BucketThrottled},
+	{cause: "slow", Code: findingcode.BucketSlow},
+	{cause: "failing", Code: findingcode.BucketFailing},
 }
 
 // examineBucket reports bucket errors, with one finding for all nodes that have the same cause.

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/findingcode"
 	"github.com/skerrydb/skerry/internal/reasons"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -67,7 +68,7 @@ func isStranger(o *nodev1.CallOutcome) bool { return o.GetMethod() == "" }
 // failingFinding reports a router's lasting failures, together with those of the other routers.
 func (s Survey) failingFinding(router *nodev1.CallFailures) *nodev1.Finding {
 	f := &nodev1.Finding{
-		Severity: warning, Code: "calls-failing", Subject: "cluster",
+		Severity: warning, Code: findingcode.CallsFailing, Subject: "cluster",
 		Cause:       "calls have been failing for " + span(time.Duration(router.GetLasting())),
 		Consequence: "some queries or writes fail",
 		Command:     "fix the other findings first; if there are none, read the routers' logs",
@@ -130,11 +131,11 @@ func (d *review) examineStrangers() {
 		return
 	}
 	f := &nodev1.Finding{
-		Severity: info, Code: "client-refused", Subject: "client " + cmp.Or(clients[0], "unknown"),
+		Severity: info, Code: findingcode.ClientRefused, Subject: "client " + cmp.Or(clients[0], "unknown"),
 		Cause:       "its connections are rejected, because " + reason.Text + ": " + alike[0].GetLastError(),
 		Consequence: "if it is a part of Pyroscope, all its requests fail", Command: reason.Remedy,
 	}
-	if hasCode(d.findings, "adds-by-dead-letters", "adds-stopped", "compaction-late") {
+	if hasCode(d.findings, findingcode.AddsByDeadLetters, findingcode.AddsStopped, findingcode.CompactionLate) {
 		f.Severity = warning
 	}
 	d.find(f)

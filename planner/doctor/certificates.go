@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/findingcode"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -28,9 +29,9 @@ func (d *diagnosis) certificates() {
 		}
 	}
 	const consequence = "existing connections keep working, but new ones fail after the expiry: restarted nodes and clients cannot connect"
-	d.findAlike(ended, critical, "certificate-ended", consequence, "renew the certificate: the file is reloaded automatically")
-	d.findAlike(due, warning, "certificate-ends", consequence, "renew the certificate: the file is reloaded automatically")
-	d.findAlike(young, info, "certificate-ends", consequence, "nothing, if the certificate will be renewed in time")
+	d.findAlike(ended, critical, findingcode.CertificateEnded, consequence, "renew the certificate: the file is reloaded automatically")
+	d.findAlike(due, warning, findingcode.CertificateEnds, consequence, "renew the certificate: the file is reloaded automatically")
+	d.findAlike(young, info, findingcode.CertificateEnds, consequence, "nothing, if the certificate will be renewed in time")
 }
 
 func ends(c *nodev1.CertificateReport, left time.Duration) string {
@@ -46,12 +47,12 @@ func clientFinding(c *nodev1.ClientCertificate) *nodev1.Finding {
 	subject := fmt.Sprintf("client %q", c.GetSubject())
 	if c.GetRefusal() != "" {
 		return &nodev1.Finding{
-			Severity: critical, Code: "client-refused", Subject: subject, Cause: "its certificate is refused: " + c.GetRefusal(),
+			Severity: critical, Code: findingcode.ClientRefused, Subject: subject, Cause: "its certificate is refused: " + c.GetRefusal(),
 			Consequence: "all calls of this client fail", Command: "give the client a new certificate; the routers' logs have its address",
 		}
 	}
 	return &nodev1.Finding{
-		Severity: warning, Code: "client-certificate-ends", Subject: subject,
+		Severity: warning, Code: findingcode.ClientCertificateEnds, Subject: subject,
 		Cause:       "it is connected with a certificate that is valid until " + time.Unix(0, c.GetNotAfter()).UTC().Format("2006-01-02 15:04 MST"),
 		Consequence: "after that time, all its calls fail once it has to reconnect",
 		Command:     "give the client a new certificate, and restart it",

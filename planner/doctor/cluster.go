@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/findingcode"
 	"github.com/skerrydb/skerry/planner/placement"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
@@ -23,7 +24,7 @@ func (d *diagnosis) operations(all []*clusterv1.Operation) {
 			continue
 		}
 		kind := strings.ToLower(strings.TrimPrefix(o.GetKind().String(), "KIND_"))
-		d.find(warning, "operation-stuck", fmt.Sprintf("operation %d", o.GetOperationId()),
+		d.find(warning, findingcode.OperationStuck, fmt.Sprintf("operation %d", o.GetOperationId()),
 			fmt.Sprintf("a %s in group %d has been running for %s%s", kind, o.GetGroupId(), span(lasting), because(o.GetError())),
 			"until this operation ends, no other split or merge of the same ranges can start", "skerry ranges; skerry groups: the group must have a leader")
 	}
@@ -35,10 +36,10 @@ func (d *diagnosis) move(o *clusterv1.Operation, lasting time.Duration) {
 	what := fmt.Sprintf("a move from group %d to group %d", o.GetGroupId(), o.GetAfter()[0].GetGroupId())
 	switch waits := o.GetProgress().GetWaits(); {
 	case o.GetPaused():
-		d.find(info, "operation-paused", subject, fmt.Sprintf("%s, which started %s ago, is paused", what, span(lasting)),
+		d.find(info, findingcode.OperationPaused, subject, fmt.Sprintf("%s, which started %s ago, is paused", what, span(lasting)),
 			"no other split, merge or move of the same range can start", "skerry operations; resume or cancel the move")
 	case waits != "":
-		d.find(warning, "operation-stuck", subject, fmt.Sprintf("%s, which started %s ago, is not making progress: %s", what, span(lasting), waits),
+		d.find(warning, findingcode.OperationStuck, subject, fmt.Sprintf("%s, which started %s ago, is not making progress: %s", what, span(lasting), waits),
 			"until this move ends, no other split, merge or move of the same range can start",
 			"skerry operations; skerry groups: both groups must have a leader")
 	}
@@ -65,7 +66,7 @@ func (d *diagnosis) formats() {
 	}
 	callers := d.namelessCallers()
 	if clusterv1.FeatureNamedCalls.In(active) && len(callers) > 0 {
-		d.find(warning, "old-router", "cluster", "calls from routers of an older version are refused; they come from "+strings.Join(callers, ", "),
+		d.find(warning, findingcode.OldRouter, "cluster", "calls from routers of an older version are refused; they come from "+strings.Join(callers, ", "),
 			"the clients of these routers can neither add blocks nor run queries", "upgrade or stop these routers")
 	}
 	switch {
@@ -74,14 +75,14 @@ func (d *diagnosis) formats() {
 		for _, version := range slices.Sorted(maps.Keys(versions)) {
 			parts = append(parts, fmt.Sprintf("%s running %s", count(versions[version], "node"), cmp.Or(version, "an unknown version")))
 		}
-		d.find(info, "mixed-versions", "cluster", strings.Join(parts, ", "),
+		d.find(info, findingcode.MixedVersions, "cluster", strings.Join(parts, ", "),
 			"new features stay off until all nodes support them", "upgrade the remaining nodes, one by one")
 	case len(versions) == 1 && lowest > active:
 		command := "skerry upgrade finalize"
 		if len(callers) > 0 {
 			command = "upgrade or stop the routers of the older version, which call from " + strings.Join(callers, ", ") + "; then " + command
 		}
-		d.find(info, "format-pending", "cluster", fmt.Sprintf("data format %d is in use, but all nodes support format %d", active, lowest),
+		d.find(info, findingcode.FormatPending, "cluster", fmt.Sprintf("data format %d is in use, but all nodes support format %d", active, lowest),
 			"new features are off, and a rollback to the older version is still possible", command)
 	}
 }
@@ -123,7 +124,7 @@ func (d *diagnosis) leaders() {
 	if low == nil || high.Leaders-low.Leaders <= usual+high.Leaders/10*min(1, len(d.picture.Weights)) || low.Replicas == 0 {
 		return
 	}
-	d.find(info, "leaders-uneven", "cluster",
+	d.find(info, findingcode.LeadersUneven, "cluster",
 		fmt.Sprintf("node %s has a leader weight of %d, but node %s has only %d (%s)", high.ID, high.Leaders, low.ID, low.Leaders, counted),
 		"the node with more leaders does most of the work", "nothing, if it is temporary; skerry leaders lists the leaders")
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/findingcode"
 	"github.com/skerrydb/skerry/internal/words"
 	"github.com/skerrydb/skerry/planner/placement"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -41,6 +42,7 @@ func Diagnose(p placement.Picture, operations []*clusterv1.Operation, c placemen
 	d.records()
 	d.otherBucket()
 	d.brokenBlocks()
+	d.unindexedSegments()
 	d.stalls()
 	d.crashingWorkers()
 	d.adds()
@@ -106,7 +108,7 @@ func (d *diagnosis) join() {
 	for _, key := range d.order {
 		about := d.together[key]
 		about.finding.Subject = nodev1.GroupNames(about.groups)
-		if about.finding.Code == "no-leader" {
+		if about.finding.Code == findingcode.NoLeader {
 			about.finding.Consequence = cmp.Or(impact(d.picture.Map, about.groups...), about.finding.Consequence)
 		}
 		d.findings = append(d.findings, about.finding)

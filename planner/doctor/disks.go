@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/findingcode"
 	"github.com/skerrydb/skerry/planner/placement"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -16,21 +17,21 @@ func (d *diagnosis) disk(n placement.NodeHealth) {
 	disk := n.Report.GetDisk()
 	switch disk.GetLevel() {
 	case nodev1.DiskReport_LEVEL_LOW:
-		d.find(warning, "disk-low", "node "+n.ID, disk.Space(),
+		d.find(warning, findingcode.DiskLow, "node "+n.ID, disk.Space(),
 			"the node leads no group and refuses new blocks; once the disk is full, the node's replicas stop",
 			"give the node a larger disk, or "+decommission(n.ID))
 	case nodev1.DiskReport_LEVEL_FULL:
 		d.findings = append(d.findings, disk.FullFinding(n.ID, d.halted(n.ID)))
 	}
 	if damage := disk.GetDamage(); damage != "" {
-		d.find(warning, "disk-damaged", "node "+n.ID, damage, "the file cannot be compacted, so the node's writes may eventually stop",
+		d.find(warning, findingcode.DiskDamaged, "node "+n.ID, damage, "the file cannot be compacted, so the node's writes may eventually stop",
 			"skerry check replicas finds the affected groups; afterwards stop the node, and "+d.replacement(n.ID))
 	}
 	switch disk.GetHealth() {
 	case nodev1.DiskReport_HEALTH_SLOW:
 		d.slowDisk(n)
 	case nodev1.DiskReport_HEALTH_STALLED:
-		d.find(critical, "disk-stalled", "node "+n.ID, "writes to the node's disk hang or fail",
+		d.find(critical, findingcode.DiskStalled, "node "+n.ID, "writes to the node's disk hang or fail",
 			"the node stops", "check the disk, and start the node again; if the node's data is lost, "+d.replacement(n.ID))
 	}
 }
@@ -65,19 +66,19 @@ func (d *diagnosis) slowDisk(n placement.NodeHealth) {
 		cause = fmt.Sprintf("a sync of the node's disk takes %s, while the median of the live nodes is %s", short(sync), short(d.UsualSync))
 	}
 	if !n.SlowDisk {
-		d.find(warning, "disk-slow", "node "+n.ID, cause,
+		d.find(warning, findingcode.DiskSlow, "node "+n.ID, cause,
 			"writes are slow; the node keeps leading its groups, because most other nodes' disks are not much faster",
 			"give the nodes faster or dedicated disks")
 		return
 	}
-	d.find(warning, "disk-slow", "node "+n.ID, cause,
+	d.find(warning, findingcode.DiskSlow, "node "+n.ID, cause,
 		"the node leads only groups that no other node can lead; groups that need this node for a quorum wait for its disk",
 		"look for a failing or overloaded disk, or "+decommission(n.ID))
 }
 
 func starvedFinding(node string, disk *nodev1.DiskReport) *nodev1.Finding {
 	return &nodev1.Finding{
-		Severity: warning, Code: "cpu-starved", Subject: "node " + node,
+		Severity: warning, Code: findingcode.CPUStarved, Subject: "node " + node,
 		Cause:       "the node waits " + short(time.Duration(disk.GetCpuDelay())) + " for a CPU each time it wakes",
 		Consequence: "its calls and writes are slow; its groups get other leaders, if other nodes are faster",
 		Command:     "raise the node's CPU limit, or move other work off its machine",

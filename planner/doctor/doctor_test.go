@@ -127,7 +127,7 @@ func TestAdviceAboutNodesIsAccepted(t *testing.T) {
 // TestEveryCode checks that each finding code occurs in the test data, with all fields filled in.
 func TestEveryCode(t *testing.T) {
 	sources, _ := filepath.Glob("*.go")
-	code := regexp.MustCompile(`(?:info|warning|critical), "([a-z-]+)"`)
+	code := regexp.MustCompile(`(?:info|warning|critical), findingcode\.(\w+)`)
 	var texts strings.Builder
 	names, _ := filepath.Glob("testdata/*.txt")
 	for _, name := range names {
@@ -142,7 +142,7 @@ func TestEveryCode(t *testing.T) {
 		}
 		for _, m := range code.FindAllStringSubmatch(string(content), -1) {
 			codes++
-			if !strings.Contains(texts.String(), " "+m[1]+": ") {
+			if !strings.Contains(strings.ReplaceAll(texts.String(), "-", ""), " "+strings.ToLower(m[1])+": ") {
 				t.Errorf("%s is found in no drawing", m[1])
 			}
 		}

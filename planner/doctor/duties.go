@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/findingcode"
 	"github.com/skerrydb/skerry/internal/shell"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -31,7 +32,7 @@ func stallFinding(s *nodev1.Stall) *nodev1.Finding {
 		whose = fmt.Sprintf("tenant %q, and perhaps others", s.GetTenant())
 	}
 	const logs = "read the logs of the compaction-workers, and check their memory, temporary directory, storage settings and access to the bucket"
-	f := &nodev1.Finding{Severity: warning, Code: "deletion-stalled"}
+	f := &nodev1.Finding{Severity: warning, Code: findingcode.DeletionStalled}
 	switch s.GetDuty() {
 	case nodev1.Stall_DUTY_REWRITES:
 		f.Subject = "deletion of a service"
@@ -49,7 +50,7 @@ func stallFinding(s *nodev1.Stall) *nodev1.Finding {
 		f.Command = "check that compaction-workers run: skerry compaction status"
 	default:
 		f = &nodev1.Finding{
-			Severity: warning, Code: "compaction-stalled", Subject: "compaction", Cause: "workers take jobs, but have not finished them",
+			Severity: warning, Code: findingcode.CompactionStalled, Subject: "compaction", Cause: "workers take jobs, but have not finished them",
 			Consequence: "blocks pile up and queries become slower, for " + whose,
 			Command:     logs + "; see: skerry compaction jobs; after the repair: skerry compaction retry -all",
 		}
@@ -80,13 +81,13 @@ func (d *diagnosis) adds() {
 		}
 	}
 	cause, suspicious := "no block has arrived for "+span(pause), adds > addsMin && pause >= addsPause
-	if adds > addsMin && pause >= time.Minute && hasCode(d.findings, "compaction-stalled") {
+	if adds > addsMin && pause >= time.Minute && hasCode(d.findings, findingcode.CompactionStalled) {
 		suspicious = true
 		cause += ", and jobs fail too, so Pyroscope may have lost its access to the bucket"
 	}
 	if suspicious {
 		d.findings = append(d.findings, &nodev1.Finding{
-			Severity: warning, Code: "adds-stopped", Subject: "cluster", Cause: cause,
+			Severity: warning, Code: findingcode.AddsStopped, Subject: "cluster", Cause: cause,
 			Consequence: "new profiles are missing, for all tenants",
 			Command: "unless the senders were stopped on purpose, check that the segment-writers run, and read their logs: " +
 				"they must reach the bucket with valid credentials, and the metastore",

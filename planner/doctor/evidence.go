@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/findingcode"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -19,7 +20,7 @@ func (d *review) examineResources() {
 			d.find(starvedFinding(node.GetNodeId(), disk))
 		} else if disk.GetHealth() == nodev1.DiskReport_HEALTH_SLOW {
 			d.find(&nodev1.Finding{
-				Severity: warning, Code: "disk-slow", Subject: "node " + node.GetNodeId(), Consequence: "writes and elections are slow",
+				Severity: warning, Code: findingcode.DiskSlow, Subject: "node " + node.GetNodeId(), Consequence: "writes and elections are slow",
 				Cause: "a sync of the node's disk takes " + short(time.Duration(disk.GetSync())), Command: "give the node a faster disk",
 			})
 		}
@@ -35,7 +36,7 @@ func (d *review) examineResources() {
 		}
 		if len(scarce) > 0 {
 			d.find(&nodev1.Finding{
-				Severity: warning, Code: "resource-low", Subject: "node " + node.GetNodeId(), Cause: "in use are " + strings.Join(scarce, ", "),
+				Severity: warning, Code: findingcode.ResourceLow, Subject: "node " + node.GetNodeId(), Cause: "in use are " + strings.Join(scarce, ", "),
 				Consequence: "at the limit, the node refuses connections, cannot write, or ends", Command: "raise the limit, or free some",
 			})
 		}
@@ -56,7 +57,7 @@ const (
 // addEvidence completes a verdict that knows only a symptom.
 func (s Survey) addEvidence(v *Verdict, findings []*nodev1.Finding, lost []uint64) {
 	v.Unexplained = true
-	if v.Code != "calls-failing" {
+	if v.Code != findingcode.CallsFailing {
 		v.Remedy = "start with what is abnormal; if nothing is, check that -raft.address is open between all nodes"
 	}
 	v.Remedy += "; to see what happened before: skerry events -since 1h"

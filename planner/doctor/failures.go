@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/skerrydb/skerry/internal/findingcode"
 	"github.com/skerrydb/skerry/planner/placement"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -41,7 +42,7 @@ func stoppedFinding(m *clusterv1.RangeMap, groupID uint64, voters int, failures 
 		return nil
 	}
 	finding := &nodev1.Finding{
-		Severity: critical, Code: "group-stopped", Subject: fmt.Sprintf("group %d", groupID),
+		Severity: critical, Code: findingcode.GroupStopped, Subject: fmt.Sprintf("group %d", groupID),
 		Cause:       fmt.Sprintf("%d of %d voters have stopped: %s", len(failures), voters, failures[0].GetError()),
 		Consequence: cmp.Or(impact(m, groupID), "the group accepts no blocks and answers no queries; the other groups are not affected"),
 		Command:     cmp.Or(recovery, fmt.Sprintf("skerry recover %d", groupID)),
@@ -77,10 +78,10 @@ func (d *diagnosis) replicaFailure(g placement.GroupHealth, r placement.ReplicaH
 			"or stop the node, and " + d.replacement(r.Node)
 	}
 	if stopped(r) != nil {
-		d.find(critical, "replica-failed", subject, failure.GetError(), "the group runs without this replica", remedy)
+		d.find(critical, findingcode.ReplicaFailed, subject, failure.GetError(), "the group runs without this replica", remedy)
 		return
 	}
-	d.find(warning, "replica-damaged", subject, failure.GetError(), "reads of the corrupt data go to other replicas, or fail", remedy)
+	d.find(warning, findingcode.ReplicaDamaged, subject, failure.GetError(), "reads of the corrupt data go to other replicas, or fail", remedy)
 }
 
 // findStoppedGroups reports stopped groups, based on the nodes' responses to the router. It is used when the directory is

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/skerrydb/skerry/internal/findingcode"
 	"github.com/skerrydb/skerry/internal/shell"
 	"github.com/skerrydb/skerry/planner/placement"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -28,10 +29,10 @@ func (d *diagnosis) groups() {
 			}
 		case g.Creating:
 		case g.Leader == 0: // without a leader the members are unknown too, so this case must come first
-			d.findTogether(g.ID, critical, "no-leader", fmt.Sprintf("%d of %d voters alive, but none leads", g.Alive, g.Voters),
+			d.findTogether(g.ID, critical, findingcode.NoLeader, fmt.Sprintf("%d of %d voters alive, but none leads", g.Alive, g.Voters),
 				"the group accepts no blocks and serves no up-to-date queries", "see what happened before: skerry events -since 1h")
 		case g.MembersUnknown:
-			d.findTogether(g.ID, warning, "members-unknown", "no node reports the group's members",
+			d.findTogether(g.ID, warning, findingcode.MembersUnknown, "no node reports the group's members",
 				"replicas cannot be added, moved or removed", "skerry groups; look at the logs of the nodes")
 		}
 		if !g.Creating && !g.MembersUnknown && g.Alive >= g.Quorum {
@@ -69,7 +70,7 @@ func (d *diagnosis) noQuorum(g placement.GroupHealth) {
 		consequence = "the group cannot start"
 		remedy += "; if they never come back, see the findings about these nodes"
 		if g.Voters-d.lost(g) < g.Quorum {
-			d.find(warning, "never-begins", subject, fmt.Sprintf("%d of %d initial members are lost, at least %d needed", d.lost(g), g.Voters, g.Quorum),
+			d.find(warning, findingcode.NeverBegins, subject, fmt.Sprintf("%d of %d initial members are lost, at least %d needed", d.lost(g), g.Voters, g.Quorum),
 				"the group stays empty, but does not hold up other work", "nothing; to create a new group instead: skerry groups create")
 			return
 		}
@@ -78,7 +79,7 @@ func (d *diagnosis) noQuorum(g placement.GroupHealth) {
 	} else {
 		remedy += "; if they are lost for good: " + d.recovery() + offerPartial(d.picture.Map, g.ID)
 	}
-	d.find(critical, "no-quorum", subject,
+	d.find(critical, findingcode.NoQuorum, subject,
 		fmt.Sprintf("%d of %d voters alive, at least %d needed; missing: %s", g.Alive, g.Voters, g.Quorum, strings.Join(missing, ", ")),
 		consequence, remedy)
 }
@@ -94,35 +95,39 @@ func (d *diagnosis) redundancy(g placement.GroupHealth) {
 	switch {
 	case g.Alive < g.Voters && g.Alive+waitForSpace(g) >= g.Voters: // the disk-full finding covers it
 	case slices.ContainsFunc(g.Replicas, func(r placement.ReplicaHealth) bool { return r.Voter && r.CutOff }):
-		d.findTogether(g.ID, warning, "under-replicated", fmt.Sprintf("%d of %d voters respond to the leader", g.Alive, g.Voters), fails(g.Alive-g.Quorum),
+		d.findTogether(g.ID, warning, findingcode.UnderReplicated, fmt.Sprintf("%d of %d voters respond to the leader", g.Alive, g.Voters), fails(g.Alive-g.Quorum),
 			"see the findings about the nodes whose voters do not respond")
 	case g.Alive < g.Voters:
-		d.findTogether(g.ID, warning, "under-replicated", fmt.Sprintf("%d of %d voters alive", g.Alive, g.Voters), fails(g.Alive-g.Quorum),
+		d.findTogether(g.ID, warning, findingcode.UnderReplicated, fmt.Sprintf("%d of %d voters alive", g.Alive, g.Voters), fails(g.Alive-g.Quorum),
 			"skerry nodes: start the nodes that are missing, or replace them")
 	case g.Voters < g.Goal:
-		d.findTogether(g.ID, warning, "under-replicated", fmt.Sprintf("%s, wanted %d", count(g.Voters, "voter"), g.Goal), fails(g.Alive-g.Quorum),
+		d.findTogether(g.ID, warning, findingcode.UnderReplicated, fmt.Sprintf("%s, wanted %d", count(g.Voters, "voter"), g.Goal), fails(g.Alive-g.Quorum),
 			"nothing: replicas are being added; to see what they are waiting for: skerry operations")
+	case nodes == 1 && g.Voters == 1 && len(d.Nodes) > 1 && d.picture.Map.GetCluster().GetSettings().ReplicationFactorOrDefault() > 1:
+		d.findTogether(g.ID, warning, findingcode.SingleReplica, "all other nodes have left the cluster",
+			"the data has only one copy: if the disk with that copy fails, the data is lost",
+			"add two nodes; or, if one copy is intended: "+shell.Command("settings set", "replication-factor=1"))
 	case nodes == 1 && g.Voters == 1:
-		d.findTogether(g.ID, info, "single-replica", "the cluster has one node", "there is one copy of the index; "+fails(0),
+		d.findTogether(g.ID, info, findingcode.SingleReplica, "the cluster has one node", "there is one copy of the index; "+fails(0),
 			"add nodes: with three nodes, each group has three voters")
 	case g.Voters == 1 && g.Factor == 1: // configured deliberately, but easily forgotten
 		setting := "replication-factor"
 		if g.ID == placement.DirectoryGroup {
 			setting = "directory-replicas"
 		}
-		d.findTogether(g.ID, warning, "single-replica", fmt.Sprintf("the setting %s is 1, though there are %d nodes", setting, nodes),
+		d.findTogether(g.ID, warning, findingcode.SingleReplica, fmt.Sprintf("the setting %s is 1, though there are %d nodes", setting, nodes),
 			"the data has only one copy: if the disk with that copy fails, the data is lost", shell.Command("settings set", setting+"=default"))
 	// A directory with three voters is normal in a three-node cluster, so it is not reported.
 	case g.Voters < g.Factor && g.Voters%2 == 1 && (g.ID != placement.DirectoryGroup || g.Voters < 3):
-		d.findTogether(g.ID, info, "few-nodes",
+		d.findTogether(g.ID, info, findingcode.FewNodes,
 			fmt.Sprintf("%s instead of %d: there are not enough nodes", count(g.Voters, "voter"), g.Factor), fails(g.Alive-g.Quorum), "add nodes")
 	}
 	if g.Voters%2 == 0 && g.Alive == g.Voters && g.Voters >= g.Goal && !d.moving(g) {
-		d.findTogether(g.ID, info, "even-voters", fmt.Sprintf("%d voters", g.Voters),
+		d.findTogether(g.ID, info, findingcode.EvenVoters, fmt.Sprintf("%d voters", g.Voters),
 			fails(g.Alive-g.Quorum)+", which is no better than with one voter less", "add a node")
 	}
 	if g.Crowded && !d.moving(g) {
-		d.findTogether(g.ID, warning, "zone-spread", "two voters are in one zone, though another zone has none",
+		d.findTogether(g.ID, warning, findingcode.ZoneSpread, "two voters are in one zone, though another zone has none",
 			"the group may lose its quorum if one zone fails",
 			"nothing: one of the two voters is moved once all nodes are UP and alive; for details: skerry operations")
 	}
@@ -161,13 +166,13 @@ func (d *diagnosis) replicas(g placement.GroupHealth) {
 		case r.Report.GetFailure() != nil:
 			d.replicaFailure(g, r, subject)
 		case r.Report.GetState() == nodev1.ReplicaState_REPLICA_STATE_FAILED:
-			d.find(critical, "replica-failed", subject, cmp.Or(r.Report.GetError(), "the replica cannot be started"),
+			d.find(critical, findingcode.ReplicaFailed, subject, cmp.Or(r.Report.GetError(), "the replica cannot be started"),
 				"the group runs without this replica; the replica is replaced if another node is available",
 				"look at the node's log; if the node's data is corrupt, stop the node, and "+d.replacement(r.Node))
 		case r.Alive && r.Report.GetError() != "":
-			d.find(warning, "replica-unread", subject, r.Report.GetError(), "the replica's contents are unknown", "look at the node's log")
+			d.find(warning, findingcode.ReplicaUnread, subject, r.Report.GetError(), "the replica's contents are unknown", "look at the node's log")
 		case r.Alive && r.Voter && g.Leader != 0 && !r.CaughtUp:
-			d.find(warning, "replica-lagging", subject,
+			d.find(warning, findingcode.ReplicaLagging, subject,
 				fmt.Sprintf("the replica is %d log entries behind its leader; a lag of up to %d is normal", r.Behind, d.c.GapMax),
 				"the replica cannot become the leader, and its queries are delayed", "look at the node's disk and network; the replica catches up by itself")
 		}

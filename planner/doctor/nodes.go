@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/findingcode"
 	"github.com/skerrydb/skerry/internal/shell"
 	"github.com/skerrydb/skerry/planner/placement"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -34,12 +35,12 @@ func (d *diagnosis) sickness(n placement.NodeHealth) {
 		consequence = "its requests are slow, so its leaders and clients move to other nodes"
 	}
 	if cpu := n.Report.GetCpu(); n.Alive && cpu.GetThrottled() > 0 && !n.Report.GetDisk().Starved() {
-		d.find(warning, "cpu-starved", "node "+n.ID,
+		d.find(warning, findingcode.CPUStarved, "node "+n.ID,
 			fmt.Sprintf("the node is at its CPU limit of %.3g cores, and was throttled in %d %% of the periods", cpu.GetCores(), cpu.GetThrottled()),
 			consequence, "raise the node's CPU limit, or limit the heaviest tenant: skerry tenants -load")
 	}
 	if n.Alive && n.Loss > 0 {
-		d.find(warning, "packet-loss", "node "+n.ID, fmt.Sprintf("%d %% of the packets between this node and the others are lost", n.Loss),
+		d.find(warning, findingcode.PacketLoss, "node "+n.ID, fmt.Sprintf("%d %% of the packets between this node and the others are lost", n.Loss),
 			consequence, "check the network interface, link and MTU of the node's machine")
 	}
 }
@@ -61,11 +62,11 @@ func (d *diagnosis) reads(n placement.NodeHealth) {
 		grow = "give the nodes more cores, because every query reads this node's streams, however many nodes there are"
 	}
 	if r.GetRefused() == 0 {
-		d.find(info, "reads-heavy", "node "+n.ID, cause, "large queries are queued; small queries and AddBlock calls are not delayed",
+		d.find(info, findingcode.ReadsHeavy, "node "+n.ID, cause, "large queries are queued; small queries and AddBlock calls are not delayed",
 			"look for dashboards that query long time ranges, or "+grow)
 		return
 	}
-	d.find(warning, "reads-refused", "node "+n.ID, fmt.Sprintf("%d reads were refused in the last minute; %s", r.GetRefused(), cause),
+	d.find(warning, findingcode.ReadsRefused, "node "+n.ID, fmt.Sprintf("%d reads were refused in the last minute; %s", r.GetRefused(), cause),
 		"large queries fail; small queries and AddBlock calls are not affected",
 		"narrow the tenant's queries, raise limits.max-answers-bytes, or "+grow)
 }
@@ -99,7 +100,7 @@ func (d *diagnosis) silence(n placement.NodeHealth) {
 	case !n.Dead:
 		consequence = fmt.Sprintf("%s missing; rebuilding on other nodes starts in %s", count(n.Replicas, "replica"), span(after-n.Silent))
 	}
-	d.find(warning, "node-silent", "node "+n.ID, cause, consequence, "start the node again; if it will never come back, "+d.replacement(n.ID))
+	d.find(warning, findingcode.NodeSilent, "node "+n.ID, cause, consequence, "start the node again; if it will never come back, "+d.replacement(n.ID))
 }
 
 // cutOff reports a node that runs and sends reports, but whose replicas do not respond to their leaders.
@@ -120,7 +121,7 @@ func (d *diagnosis) cutOff(n placement.NodeHealth) {
 	if address := d.row(n.ID).GetRaftAddress(); address != "" {
 		cause += "; its Raft address is " + address
 	}
-	d.find(warning, "raft-unreachable", "node "+n.ID, cause,
+	d.find(warning, findingcode.RaftUnreachable, "node "+n.ID, cause,
 		"the node's replicas count as missing, and are not replaced automatically; do not stop any other node",
 		`look for "cannot be reached by Raft" in the logs of all nodes; check -raft.advertise-address, DNS, firewalls and certificates`)
 }
@@ -138,13 +139,13 @@ func (d *diagnosis) clocks() {
 		if clock.GetAhead() < 0 {
 			word = "behind"
 		}
-		d.find(warning, "clock-skew", "node "+n.ID,
+		d.find(warning, findingcode.ClockSkew, "node "+n.ID,
 			fmt.Sprintf("the node's clock is %s %s the clocks of most nodes", span(time.Duration(clock.GetAhead()).Abs()), word),
 			"the node leads only groups that no other node can lead, and deletes no data in those groups",
 			"correct the node's clock: the node then recovers automatically")
 	}
 	if split {
-		d.find(warning, "clock-skew", "cluster", "the nodes' clocks disagree, and no majority agrees on the time",
+		d.find(warning, findingcode.ClockSkew, "cluster", "the nodes' clocks disagree, and no majority agrees on the time",
 			"nothing expires, and no objects are deleted", "set the clocks of all nodes")
 	}
 }
@@ -158,11 +159,11 @@ func (d *diagnosis) forgotten(n placement.NodeHealth) {
 	}
 	switch n.State {
 	case clusterv1.NodeState_NODE_STATE_DRAINING:
-		d.find(warning, "drain-forgotten", "node "+n.ID, fmt.Sprintf("the node has been DRAINING for %s%s", span(lasting), why(row)),
+		d.find(warning, findingcode.DrainForgotten, "node "+n.ID, fmt.Sprintf("the node has been DRAINING for %s%s", span(lasting), why(row)),
 			"the node leads no groups and gets no new replicas: the other nodes carry its load, and replicas are not balanced", shell.Command("drain ? -off", n.ID))
 	case clusterv1.NodeState_NODE_STATE_DECOMMISSIONING, clusterv1.NodeState_NODE_STATE_LOST:
 		state := strings.TrimPrefix(n.State.String(), "NODE_STATE_")
-		d.find(warning, "node-leaving", "node "+n.ID,
+		d.find(warning, findingcode.NodeLeaving, "node "+n.ID,
 			fmt.Sprintf("the node has been %s for %s%s, with %s left", state, span(lasting), why(row), count(len(d.groupsOn(n.ID)), "replica")),
 			"the node becomes REMOVED only after its last replica has moved", "to see what each group is waiting for: skerry operations")
 	}

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/skerrydb/skerry/internal/findingcode"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -28,9 +29,9 @@ func (d *diagnosis) openPorts() {
 			open.add(n.ID, cause)
 		}
 	}
-	d.findAlike(open, info, "ports-open",
+	d.findAlike(open, info, findingcode.PortsOpen,
 		"anybody who reaches these ports can read, change and delete data, or do whatever -auth.file allows anonymous callers", portsRemedy)
-	d.findAlike(onlyHTTP, info, "ports-open",
+	d.findAlike(onlyHTTP, info, findingcode.PortsOpen,
 		"anybody who reaches this port can read metrics, which include tenant names, and can profile the process", portsRemedy)
 }
 
@@ -40,7 +41,7 @@ func (d *review) examineRouterPorts() {
 		return
 	}
 	d.find(&nodev1.Finding{
-		Severity: info, Code: "ports-open", Subject: "router " + d.Router, Cause: portsCause(d.OpenPorts),
+		Severity: info, Code: findingcode.PortsOpen, Subject: "router " + d.Router, Cause: portsCause(d.OpenPorts),
 		Consequence: "anybody who reaches these ports can use every API that they serve", Command: portsRemedy,
 	})
 }

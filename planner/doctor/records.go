@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/findingcode"
 	"github.com/skerrydb/skerry/internal/shell"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
@@ -45,20 +46,20 @@ func (d *diagnosis) records() {
 		}
 		maps.Copy(unapplied, n.Report.GetUnappliedDeletions())
 	}
-	d.findAlike(unrecorded, warning, "deletion-not-recorded",
+	d.findAlike(unrecorded, warning, findingcode.DeletionNotRecorded,
 		"a restore would bring the deleted data back, and the groups that know the deletion have no objects deleted",
 		"let the nodes write the objects skerry-record-*; run skerry check bucket with the node's settings")
-	d.findAlike(withoutRoom, warning, "deletion-not-recorded",
+	d.findAlike(withoutRoom, warning, findingcode.DeletionNotRecorded,
 		"the bucket takes no writes and may be full, so objects are deleted without the record; "+
 			"until it is written, a restore would bring back what is left of the deleted data",
 		"if the bucket is full, keep compaction-workers running: they start to delete the objects 15 minutes after the deletion, "+
 			"and the nodes write the record once there is room; otherwise run skerry check bucket with the node's settings")
-	d.findAlike(unreadable, warning, "records-unreadable", "no restore, recovery or rebuild can complete",
+	d.findAlike(unreadable, warning, findingcode.RecordsUnreadable, "no restore, recovery or rebuild can complete",
 		"let the nodes list and read the objects skerry-record-*, and exempt them from lifecycle rules; replace a damaged "+
 			"record with a good copy; run skerry check bucket with the node's settings")
 	for _, id := range slices.Sorted(maps.Keys(unapplied)) {
 		deletion := unapplied[id]
-		d.find(warning, "deletion-not-applied", fmt.Sprintf("tenant %q", deletion.GetTenant()),
+		d.find(warning, findingcode.DeletionNotApplied, fmt.Sprintf("tenant %q", deletion.GetTenant()),
 			"the bucket has the record "+id+", but the index still has data that this deletion covers",
 			"queries find deleted data; a rebuild of a new cluster would delete it",
 			"check the nodes' -storage settings, because the record may be another installation's; to keep the data, as after "+

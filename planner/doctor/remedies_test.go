@@ -80,7 +80,7 @@ func TestOtherBucketAdvisesNoRemoval(t *testing.T) {
 		}
 		first := findings[0]
 		named := first.GetCode() == "bucket-differs" && first.GetSubject() == "node a" && strings.HasSuffix(first.GetCause(), "/bucket")
-		want := []string{"deletion-stalled", "object-absent"}
+		want := []string{"object-absent", "deletion-stalled"}
 		if differs {
 			want = nil
 		}

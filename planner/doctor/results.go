@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/findingcode"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -106,7 +107,7 @@ func (s Survey) addOutage(v *Verdict, lost []uint64) {
 	case !needAdds && v.AddsFail, !needQueries && v.QueriesFail:
 		v.Effect += "; besides, " + failingText(failing)
 	case streams > 0:
-	case slices.ContainsFunc(s.Findings(), func(f *nodev1.Finding) bool { return f.GetCode() == "outbox-full" }):
+	case slices.ContainsFunc(s.Findings(), func(f *nodev1.Finding) bool { return f.GetCode() == findingcode.OutboxFull }):
 		v.Effect += "; writes still work, but compaction has stopped for all tenants of the streams with a full outbox"
 	default:
 		v.Effect += "; other tenants and all writes are not affected"
@@ -141,10 +142,10 @@ func (s Survey) addFailures(v *Verdict) {
 	v.Measured = counts
 	v.AddsFail, v.QueriesFail = counted.adds.failed > 0, counted.queries.failed > 0
 	switch failures := s.outcomes().where(isFailure); {
-	case v.Code == "calls-failing" && v.Level == Critical: // The finding says that all fail.
-	case v.Code == "calls-failing" && len(failures) > 0:
+	case v.Code == findingcode.CallsFailing && v.Level == Critical: // The finding says that all fail.
+	case v.Code == findingcode.CallsFailing && len(failures) > 0:
 		v.Effect = effect + ": " + v.Effect
-	case v.Code == "", v.Code == "calls-failing", slices.Contains(symptoms, v.Code):
+	case v.Code == "", v.Code == findingcode.CallsFailing, nodesCause(v.Code):
 		v.Effect = effect
 	default:
 		v.Effect = effect + "; " + v.Effect

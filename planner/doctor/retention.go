@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/findingcode"
 	"github.com/skerrydb/skerry/internal/shell"
 	"github.com/skerrydb/skerry/planner"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -30,7 +31,7 @@ func (d *diagnosis) retention() {
 		d.undeleted(r.GetUndeleted())
 		d.overdue(n.ID, r)
 		for _, tenant := range slices.Sorted(maps.Keys(r.GetOverLimit())) {
-			d.find(warning, "size-limit-exceeded", fmt.Sprintf("tenant %q", tenant), r.OverLimit[tenant],
+			d.find(warning, findingcode.SizeLimitExceeded, fmt.Sprintf("tenant %q", tenant), r.OverLimit[tenant],
 				"the tenant can take more of the bucket than its limit; its writes are still accepted",
 				"if the limit waits for compaction, add workers; otherwise raise the limit, or make the tenant send less; "+
 					"to put it into one group: "+
@@ -55,18 +56,18 @@ func (d *diagnosis) retention() {
 		following.add(n.ID, periods(r))
 		spreading = spreading || r.GetUnchangedFor() > 0 && r.GetUnchangedFor() < int64(spreadAfter)
 	}
-	d.findAlike(stopped, warning, "overrides-unusable",
+	d.findAlike(stopped, warning, findingcode.OverridesUnusable,
 		"no data expires in the groups that these nodes lead", "correct the overrides file: it is reloaded automatically")
 	for _, same := range faulty.all {
 		consequence := "these limits are not enforced"
 		if n := tenants[same.text]; n > 0 {
 			consequence = fmt.Sprintf("no data expires for %s", count(int(n), "tenant"))
 		}
-		d.find(warning, "overrides-wrong", same.subject(), same.text, consequence+" in the groups that these nodes lead",
+		d.find(warning, findingcode.OverridesWrong, same.subject(), same.text, consequence+" in the groups that these nodes lead",
 			"correct the overrides file: it is reloaded automatically")
 	}
 	for _, same := range concerned.all {
-		d.find(warning, "limits-doubtful", same.subject(), same.text, concerns[same.text].GetConsequence(), concerns[same.text].GetRemedy())
+		d.find(warning, findingcode.LimitsDoubtful, same.subject(), same.text, concerns[same.text].GetConsequence(), concerns[same.text].GetRemedy())
 	}
 	if len(following.all) > 1 && !spreading {
 		var parts []string
@@ -78,7 +79,7 @@ func (d *diagnosis) retention() {
 			text, _, _ := strings.Cut(same.text, "\x00")
 			parts = append(parts, same.subject()+": "+text)
 		}
-		d.find(warning, "retention-differs", "cluster", "nodes have different retention periods or size limits: "+strings.Join(parts, "; "),
+		d.find(warning, findingcode.RetentionDiffers, "cluster", "nodes have different retention periods or size limits: "+strings.Join(parts, "; "),
 			"how long a tenant's data is kept depends on which node leads its group", "give all nodes the same -retention-period and the same -runtime-config.file")
 	}
 }
@@ -87,12 +88,12 @@ func (d *diagnosis) retention() {
 func (d *diagnosis) unanswered(questions []*nodev1.RetentionQuestion) {
 	for _, q := range questions {
 		if q.GetSizeLimit() > 0 && len(q.GetTenants()) == 1 {
-			d.find(warning, "retention-asks", fmt.Sprintf("tenant %q", q.Tenants[0]), q.GetReason(),
+			d.find(warning, findingcode.RetentionAsks, fmt.Sprintf("tenant %q", q.Tenants[0]), q.GetReason(),
 				"the data is kept until its removal is approved, and the tenant grows beyond its size limit",
 				"to see which data is affected, and how to approve its removal: "+shell.Command("retention plan -tenant ?", q.Tenants[0]))
 			continue
 		}
-		d.findTogether(q.GetGroupId(), warning, "retention-asks",
+		d.findTogether(q.GetGroupId(), warning, findingcode.RetentionAsks,
 			fmt.Sprintf("an unexpectedly large amount of data is past its retention period of %s: old data was imported or rebuilt, a clock has jumped, "+
 				"retention has not run for a long time, or the period has become shorter or is less than 6h", days(q.GetPeriod())),
 			"the data is kept until its removal is approved", "to see which data is affected, and how to approve its removal: skerry retention plan")
@@ -114,10 +115,10 @@ func (d *diagnosis) overdue(node string, r *nodev1.RetentionReport) {
 		case nodev1.OverdueData_CAUSE_NOT_SWEPT:
 			remedy = "remove that cause on node " + node + "; if the data is meant to stay, set a longer retention period, or 0"
 		}
-		d.find(warning, "retention-overdue", fmt.Sprintf("tenant %q", data.GetTenant()), cause, consequence, remedy)
+		d.find(warning, findingcode.RetentionOverdue, fmt.Sprintf("tenant %q", data.GetTenant()), cause, consequence, remedy)
 	}
 	if more := int(r.GetOverdueTenants()) - len(r.GetOverdue()); more > 0 {
-		d.find(warning, "retention-overdue", "node "+node, fmt.Sprintf("data of at least %s should have expired too", count(more, "more tenant")),
+		d.find(warning, findingcode.RetentionOverdue, "node "+node, fmt.Sprintf("data of at least %s should have expired too", count(more, "more tenant")),
 			consequence, "skerry retention plan")
 	}
 }
@@ -134,7 +135,7 @@ func (d *diagnosis) undeleted(groups []*nodev1.UndeletedObjects) {
 			cause = "a worker reported objects as deleted, but the bucket cannot be checked: " + u.GetError()
 			remedy = "grant the nodes permission to read and list blocks/ and segments/ in the bucket; see: skerry check bucket"
 		}
-		d.findTogether(u.GetGroupId(), warning, "objects-not-deleted", cause, consequence, remedy)
+		d.findTogether(u.GetGroupId(), warning, findingcode.ObjectsNotDeleted, cause, consequence, remedy)
 	}
 }
 

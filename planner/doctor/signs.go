@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/skerrydb/skerry/internal/findingcode"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -55,7 +56,7 @@ const openNodePort = "open -node.address between all nodes and routers; also che
 
 func unreachableFinding(node, how string) *nodev1.Finding {
 	return &nodev1.Finding{
-		Severity: warning, Code: "node-unreachable", Subject: "node " + node, Command: openNodePort,
+		Severity: warning, Code: findingcode.NodeUnreachable, Subject: "node " + node, Command: openNodePort,
 		Cause:       "the node runs and takes part in Raft, but " + how,
 		Consequence: "its groups keep their quorum, but requests that need this node may fail, and so may compaction",
 	}
@@ -87,7 +88,7 @@ func (d *review) checkOutages() {
 				f.Command = recoveryAdvice.ReplaceAllString(f.GetCommand(), "")
 			}
 		}
-		if (f.GetCode() == "no-quorum" || f.GetCode() == "no-leader") && !failed {
+		if (f.GetCode() == findingcode.NoQuorum || f.GetCode() == findingcode.NoLeader) && !failed {
 			f.Severity = warning
 			f.Consequence = "none so far: a probe through this router has succeeded"
 		}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/findingcode"
 	"github.com/skerrydb/skerry/internal/reasons"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -101,7 +102,7 @@ func (d *review) find(f *nodev1.Finding) {
 func (d *review) routerFailed(failed *Failure) {
 	if failed.NoCluster != "" {
 		d.find(&nodev1.Finding{
-			Severity: critical, Code: "no-cluster", Subject: "router " + d.Router, Cause: failed.NoCluster,
+			Severity: critical, Code: findingcode.NoCluster, Subject: "router " + d.Router, Cause: failed.NoCluster,
 			Consequence: "nothing can be written or queried",
 			Command: "if there is a cluster, start its nodes, and check their volumes and the router's -join; " +
 				"if not, create it once, with the -node.address of each initial node: " +
@@ -111,7 +112,7 @@ func (d *review) routerFailed(failed *Failure) {
 		return
 	}
 	finding := &nodev1.Finding{
-		Severity: critical, Code: "router-unreachable", Subject: "router " + d.Router, Cause: failed.Cause,
+		Severity: critical, Code: findingcode.RouterUnreachable, Subject: "router " + d.Router, Cause: failed.Cause,
 		Consequence: "clients of this router can neither write nor query; other routers may work",
 		Command:     "check that the router is running, and read its log; or use -addr to ask another router or a node",
 	}
@@ -124,13 +125,13 @@ func (d *review) routerFailed(failed *Failure) {
 func (d *review) directoryFailed(failed *Failure) {
 	if failed.Unimplemented {
 		d.find(&nodev1.Finding{
-			Severity: warning, Code: "router-old", Subject: "router " + d.Router, Cause: failed.Cause,
+			Severity: warning, Code: findingcode.RouterOld, Subject: "router " + d.Router, Cause: failed.Cause,
 			Consequence: "the problems that the directory has found are not shown", Command: "upgrade the router, or ask another one with -addr",
 		})
 		return
 	}
 	d.find(&nodev1.Finding{
-		Severity: critical, Code: "directory-unavailable", Subject: "group 1", Cause: failed.Cause,
+		Severity: critical, Code: findingcode.DirectoryUnavailable, Subject: "group 1", Cause: failed.Cause,
 		Consequence: "reads and writes go on, but nothing is repaired, split or changed, and no node can join",
 		Command:     "start the nodes that have replicas of group 1; see: skerry status",
 	})
@@ -143,7 +144,7 @@ func (d *review) examineLeaders() {
 	for _, id := range d.unavailable() {
 		if id != clusterv1.DirectoryGroup { // A separate finding covers the directory.
 			d.find(&nodev1.Finding{
-				Severity: critical, Code: "no-leader", Subject: fmt.Sprintf("group %d", id),
+				Severity: critical, Code: findingcode.NoLeader, Subject: fmt.Sprintf("group %d", id),
 				Cause:       "no reachable node leads the group",
 				Consequence: cmp.Or(impact(d.Status.GetMap(), id), "the group's data can be neither written nor queried"),
 				Command:     "start the nodes that have replicas of the group; see: skerry status",
@@ -161,13 +162,14 @@ func (d *review) examineNodes() {
 		live := d.liveness(node.GetNodeId())
 		if known >= 0 && !live.GetAlive() {
 			// The node runs but has a certificate problem. Add that cause to the existing finding.
-			if f := d.findings[known]; strings.Contains(node.GetError(), "certificate") && f.GetCode() == "node-silent" {
+			if f := d.findings[known]; reasons.IsTLSFailure(node.GetError()) && f.GetCode() == findingcode.NodeSilent {
 				f.Cause += "; the router cannot call the node: " + node.GetError() // checkOutages has made it a copy.
+				f.Command = reasons.Named(reasons.NodeUntrusted).Remedy
 			}
 			continue
 		}
 		finding := &nodev1.Finding{
-			Severity: warning, Code: "node-unreachable", Subject: "node " + node.GetNodeId(), Cause: node.GetError(),
+			Severity: warning, Code: findingcode.NodeUnreachable, Subject: "node " + node.GetNodeId(), Cause: node.GetError(),
 			Consequence: "each group on this node is missing a replica; a group that loses its quorum becomes unavailable",
 			Command:     "check that the node is running, and that the router can reach the node's address; see: skerry nodes",
 		}
@@ -188,7 +190,7 @@ func (d *review) examineCalls() {
 	for _, failures := range d.callFailures() {
 		if host := failures.GetOtherMetastore(); host != "" {
 			d.find(&nodev1.Finding{
-				Severity: warning, Code: "other-metastore", Subject: "Pyroscope at " + host,
+				Severity: warning, Code: findingcode.OtherMetastore, Subject: "Pyroscope at " + host,
 				Cause: "this Pyroscope is connected to Skerry, but also runs its own metastore, as with -target=all",
 				Consequence: "that metastore takes dead letters, so profiles that were acknowledged while Skerry was unavailable " +
 					"are in no query; it also overwrites the placement rules",
@@ -202,7 +204,7 @@ func (d *review) examineCalls() {
 		}
 		for _, tenant := range failures.GetLimitedTenants() {
 			d.find(&nodev1.Finding{
-				Severity: info, Code: "tenant-limited", Subject: fmt.Sprintf("tenant %q", tenant),
+				Severity: info, Code: findingcode.TenantLimited, Subject: fmt.Sprintf("tenant %q", tenant),
 				Cause: reasons.Named(reasons.TenantLimit).Text, Consequence: "some of its queries fail; other tenants are not affected",
 				Command: reasons.Named(reasons.TenantLimit).Remedy,
 			})
@@ -252,7 +254,7 @@ func (d *review) examineVersions() {
 		return
 	}
 	d.find(&nodev1.Finding{
-		Severity: info, Code: "mixed-versions", Subject: "router " + d.Router,
+		Severity: info, Code: findingcode.MixedVersions, Subject: "router " + d.Router,
 		Cause:       fmt.Sprintf("the router runs %s, but the nodes run %s", router, strings.Join(slices.Sorted(maps.Keys(versions)), ", ")),
 		Consequence: "new features are off until all processes run the same release", Command: "finish the upgrade; see: skerry upgrade status",
 	})
@@ -267,7 +269,7 @@ func (d *review) examineMaps() {
 	want := d.State.GetMap().GetCluster().GetMapVersion()
 	for _, who := range d.behind() {
 		d.find(&nodev1.Finding{
-			Severity: warning, Code: "map-behind", Subject: who.subject,
+			Severity: warning, Code: findingcode.MapBehind, Subject: who.subject,
 			Cause: fmt.Sprintf("this process's copy of the cluster map has version %d, but version %d was already current %s ago",
 				who.version, want, d.Later.After),
 			Consequence: "calls take longer: groups must redirect callers that have an outdated map",

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/skerrydb/skerry/internal/findingcode"
 	"github.com/skerrydb/skerry/internal/reasons"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -32,6 +33,8 @@ type Verdict struct {
 	Nodes, Tenants []string
 	// Code is the code of the finding from which the texts were taken, if any. Only such texts may contain tenant names.
 	Code string
+	// Besides says what is wrong with the Nodes, if missing data has taken their place in Cause. Effect ends with it.
+	Besides string
 	// Outage is set if Effect says whose calls fail. That text never contains a tenant name.
 	Outage bool
 	// AddsFail and QueriesFail are set if Effect says that such calls fail. Measured gives the counts and probes behind that.
@@ -47,7 +50,7 @@ type Verdict struct {
 // Verdict summarizes the survey and its findings in one headline.
 func (s Survey) Verdict() Verdict {
 	findings := Fold(s.Findings())
-	isFailing := func(f *nodev1.Finding) bool { return f.GetCode() == "calls-failing" }
+	isFailing := func(f *nodev1.Finding) bool { return f.GetCode() == findingcode.CallsFailing }
 	slices.SortStableFunc(findings, CompareFindings)
 	reason, _ := s.outcomes().where(isFailure).commonest()
 	vague := reason.Kind != reasons.Cause
@@ -65,11 +68,20 @@ func (s Survey) Verdict() Verdict {
 	}
 	lost := s.unavailable()
 	// Nodes that are down or have a full disk are reported as the cause, unless a finding names an unrelated cause.
-	unrelated := v.Level == Critical && v.Code != "disk-full" && !slices.Contains(symptoms, v.Code)
-	if v.Code == "calls-failing" {
-		unrelated = !vague && !hasCode(findings, "disk-full", "no-quorum")
+	unrelated := v.Level == Critical && v.Code != findingcode.DiskFull && !nodesCause(v.Code)
+	if v.Code == findingcode.CallsFailing {
+		unrelated = !vague && !hasCode(findings, findingcode.DiskFull, findingcode.NoQuorum)
 	}
-	if nodes := s.nodesVerdict(); nodes.Cause != "" && !unrelated {
+	missesData := v.Level == Warning && findingcode.RoleOf(v.Code) == findingcode.MissingData
+	if v.Code == findingcode.ObjectAbsent {
+		v.Cause = absentCause(findings)
+	}
+	if nodes := s.nodesVerdict(); nodes.Cause != "" && missesData && len(lost) == 0 {
+		v.Besides = nodes.Cause
+		v.Effect += "; besides, " + nodes.Cause
+		v.Remedy += "; also " + nodes.Remedy
+		v.Nodes = nodes.Nodes
+	} else if nodes.Cause != "" && !unrelated {
 		nodes.Level, nodes.Effect = Warning, "queries and writes still work, with less redundancy"
 		if v.Level == Critical {
 			nodes.Level = Critical
@@ -79,12 +91,12 @@ func (s Survey) Verdict() Verdict {
 			nodes.Effect = "some queries or writes have failed in the last seconds"
 		case slices.Contains(lost, clusterv1.DirectoryGroup):
 			nodes.Effect = "queries and writes still work, but nothing is repaired or changed"
-		case v.Code == "no-quorum" || v.Code == "no-leader": // A leader takes a moment to notice a lost quorum.
+		case v.Code == findingcode.NoQuorum || v.Code == findingcode.NoLeader: // A leader takes a moment to notice a lost quorum.
 			nodes.Effect = "some groups are losing their quorum"
 		}
 		v = nodes
 	}
-	isSymptom := (v.Code == "calls-failing" && vague) || (v.Level == Critical && slices.Contains(symptoms, v.Code))
+	isSymptom := (v.Code == findingcode.CallsFailing && vague) || (v.Level == Critical && nodesCause(v.Code))
 	if isSymptom {
 		s.addEvidence(&v, findings, lost)
 	}
@@ -100,6 +112,17 @@ func (s Survey) Verdict() Verdict {
 		s.addFailures(&v)
 	}
 	return v
+}
+
+// absentCause sums up the findings about single objects. Nodes check only samples, so there may be many more.
+func absentCause(findings []*nodev1.Finding) string {
+	var objects []string
+	for _, f := range findings {
+		if f.GetCode() == findingcode.ObjectAbsent {
+			objects = append(objects, f.GetSubject())
+		}
+	}
+	return fmt.Sprintf("the bucket lacks at least %s, such as %s", count(len(objects), "indexed object"), objects[0])
 }
 
 // If a cause is longer than headlineMax, the headline shows only its first clause. The finding still has the whole text.
@@ -119,7 +142,10 @@ func verdictOf(f *nodev1.Finding) Verdict {
 	if word, _, _ := strings.Cut(f.GetSubject(), " "); strings.Contains(word, "/") { // Sentence must not capitalize a name.
 		v.Cause = "object " + v.Cause
 	}
-	if v.Code == "compaction-late" {
+	if f.GetSubject() == migrationSubject {
+		v.Cause = "the migration goes " + f.GetCause()
+	}
+	if v.Code == findingcode.CompactionLate {
 		v.Cause, v.Effect = "compaction is late: no compaction-worker takes the jobs, or the workers are too slow", "queries and writes still work, but "+v.Effect
 	}
 	return v
@@ -127,7 +153,7 @@ func verdictOf(f *nodev1.Finding) Verdict {
 
 // nodesVerdict returns the cause and the remedy for nodes that are down. If none is down, it does so for nodes with a full disk.
 func (s Survey) nodesVerdict() Verdict {
-	var down, closed, full []string
+	var down, closed, refused, full []string
 	all, state, signs := 0, "down", s.signs()
 	for _, node := range s.Status.GetMap().GetNodes() {
 		id := node.GetNodeId()
@@ -140,7 +166,9 @@ func (s Survey) nodesVerdict() Verdict {
 		if node.GetZone() != "" {
 			name += ", zone " + node.GetZone()
 		}
-		if status := s.Status.GetNodes()[at]; status.GetError() != "" && signs.running[id] {
+		if status := s.Status.GetNodes()[at]; reasons.IsTLSFailure(status.GetError()) {
+			refused = append(refused, name)
+		} else if status.GetError() != "" && signs.running[id] {
 			closed = append(closed, name)
 		} else if status.GetError() != "" {
 			down = append(down, name)
@@ -168,6 +196,16 @@ func (s Survey) nodesVerdict() Verdict {
 		state = "unreachable from this router"
 		v = Verdict{Nodes: append(closed, down...), Remedy: openNodePort + "; start those that do not run"}
 	}
+	if len(refused) > 0 { // A node that takes part in a handshake is running.
+		tls := reasons.Named(reasons.NodeUntrusted).Remedy
+		if len(down)+len(closed) == 0 {
+			state = "running, but refused because of TLS"
+			v = Verdict{Nodes: refused, Remedy: tls}
+		} else {
+			state = "unreachable from this router, in part because of TLS"
+			v = Verdict{Nodes: slices.Concat(refused, closed, down), Remedy: tls + "; start those that do not run"}
+		}
+	}
 	if n := len(v.Nodes); n > 0 {
 		v.Cause = fmt.Sprintf("%d of %s %s %s", n, count(all, "node"), []string{"are", "is"}[one(n == 1)], state)
 		if n > namesMax {
@@ -190,7 +228,7 @@ func CompactionVerdict(response *adminv1.CompactionStatusResponse) Verdict {
 		}
 	}
 	switch {
-	case len(d.findings) > 0 && d.findings[0].GetCode() == "compaction-paused": // Only a whole survey knows who has paused it.
+	case len(d.findings) > 0 && d.findings[0].GetCode() == findingcode.CompactionPaused: // Only a whole survey knows who has paused it.
 		return Verdict{
 			Level: Warning, Cause: "compaction is paused", Effect: d.findings[0].GetConsequence(),
 			Remedy: "unless a mirror, an import or a restore is running: skerry compaction resume",

@@ -42,6 +42,16 @@ func TestVerdict(t *testing.T) {
 			s.Activity = &adminv1.GetActivityResponse{CallFailures: &nodev1.CallFailures{Lasting: int64(lasting), LastError: "no", Tenants: tenants}}
 		}
 	}
+	finding := func(codes ...string) func(*Survey) {
+		return func(s *Survey) {
+			s.State = &nodev1.ClusterStateResponse{}
+			for i, code := range codes {
+				s.State.Findings = append(s.State.Findings, &nodev1.Finding{
+					Severity: warning, Code: code, Subject: fmt.Sprint("s", i), Cause: "cause", Consequence: "effect",
+				})
+			}
+		}
+	}
 	byHalf := map[uint64]string{}
 	for _, tenant := range strings.Fields("p q r s t u v w") {
 		lo, _ := clusterv1.TenantSpan(tenant)
@@ -67,6 +77,21 @@ func TestVerdict(t *testing.T) {
 			failing(time.Minute)(s)
 			s.Compaction.Groups = []*adminv1.GroupCompaction{{Status: &nodev1.CompactionStatusResponse{Paused: true}}}
 		}, "warning: cluster: calls have been failing for 1m00s; the last error was: no; some queries or writes fail [] []"},
+		"lost segments stall compaction": {"", finding("compaction-stalled", "object-absent", "object-absent"),
+			"warning: the bucket lacks at least 2 indexed objects, such as s1; effect [] []"},
+		"missing data and a node": {"a", func(s *Survey) {
+			finding("segments-not-indexed")(s)
+			s.State.LeaderNodeId = "b"
+		}, "warning: s0: cause; effect; besides, 1 of 4 nodes is down [a at a:1] []"},
+		"an old dead letter and a node": {"a", func(s *Survey) {
+			finding("dead-letters-rejected")(s)
+			s.State.LeaderNodeId = "b"
+		}, "warning: 1 of 4 nodes is down; queries and writes still work, with less redundancy [a at a:1] []"},
+		"a lost object and no writes": {"", finding("object-absent", "adds-stopped"), "warning: s1: cause; effect [] []"},
+		"TLS": {"c", func(s *Survey) {
+			s.Status.Nodes[2].Error = "x509: certificate signed by unknown authority"
+			s.Status.ServingGroups = []uint64{2, 3, 4}
+		}, "warning: 1 of 4 nodes is running, but refused because of TLS; queries and writes still work, with less redundancy [c at c:1] []"},
 		"directory and calls": {"a", failing(time.Minute), "warning: 1 of 4 nodes is down; some queries or writes have failed in the last seconds [a at a:1] []"},
 		"an election":         {"", func(s *Survey) { s.Status.Nodes[1].Replicas, s.Status.ServingGroups = nil, []uint64{3, 4} }, "unknown: not all groups respond; the probe of group 2 has failed, so calls may fail [] []"},
 		"no response":         {"", func(s *Survey) { s.Compaction = nil }, "unknown: not all groups respond; their calls may fail [] []"},
@@ -209,7 +234,7 @@ func TestHeadlineNamesTheCause(t *testing.T) {
 	for want, findings := range map[string][]*nodev1.Finding{
 		"Bucket: down.":                     {{Code: "objects-not-deleted"}, {Code: "bucket-owner-unknown"}, {Code: "bucket-failing", Subject: "bucket", Cause: "down"}},
 		"Compaction: workers take jobs":     {{Code: "block-fails-compaction"}, {Code: "backup-folder"}, stallFinding(&nodev1.Stall{})},
-		"Object " + object:                  {{Code: "object-absent", Subject: object}},
+		"Object " + object:                  {{Code: "object-resized", Subject: object}},
 		`Cluster: tenant "a: (b)" is late.`: {{Subject: "cluster", Cause: `tenant "a: (b)" is late: ` + strings.Repeat("very ", 30)}},
 	} {
 		for _, f := range findings {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/skerrydb/skerry/internal/findingcode"
 	"github.com/skerrydb/skerry/internal/shell"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -28,7 +29,7 @@ func WithoutDirectory(m *clusterv1.Map, statuses []*adminv1.NodeStatus, reason s
 			silent = append(silent, unreachableFinding(id, "the router cannot call it at "+whereIs(node)+": "+answer.GetError()))
 		} else if !alive[id] && node.GetState() != clusterv1.NodeState_NODE_STATE_REMOVED {
 			silent = append(silent, &nodev1.Finding{
-				Severity: warning, Code: "node-silent", Subject: "node " + id,
+				Severity: warning, Code: findingcode.NodeSilent, Subject: "node " + id,
 				Cause:       "the router cannot reach the node at " + whereIs(node) + ": " + answer.GetError(),
 				Consequence: "the node's replicas count as missing until the node responds again",
 				Command:     "start the node again, or fix its network",
@@ -51,7 +52,7 @@ func WithoutDirectory(m *clusterv1.Map, statuses []*adminv1.NodeStatus, reason s
 		case len(nodes) > 0:
 		case id == clusterv1.DirectoryGroup:
 			f := directoryFinding(m, alive, full, reason)
-			if signs.led[id] && hasCode(silent, "node-unreachable") {
+			if signs.led[id] && hasCode(silent, findingcode.NodeUnreachable) {
 				f.Command = "the directory group has a quorum: " + openNodePort
 			}
 			findings = append(findings, f)
@@ -60,7 +61,7 @@ func WithoutDirectory(m *clusterv1.Map, statuses []*adminv1.NodeStatus, reason s
 			cause := fmt.Sprintf("none of the reachable replicas knows a leader; %d of %d nodes answer", up, len(group.GetReplicas()))
 			key := cause + remedy
 			if leaderless[key] == nil {
-				leaderless[key] = &nodev1.Finding{Severity: critical, Code: "no-quorum", Cause: cause, Command: remedy}
+				leaderless[key] = &nodev1.Finding{Severity: critical, Code: findingcode.NoQuorum, Cause: cause, Command: remedy}
 				findings = append(findings, leaderless[key])
 			}
 			lost[key] = append(lost[key], id)
@@ -103,7 +104,7 @@ func directoryFinding(m *clusterv1.Map, alive, full map[string]bool, reason stri
 	up, remedy := members(m, group, alive, full)
 	remedy += directoryRecovery(m, alive)
 	return &nodev1.Finding{
-		Severity: critical, Code: "directory-unavailable", Subject: fmt.Sprintf("group %d", clusterv1.DirectoryGroup),
+		Severity: critical, Code: findingcode.DirectoryUnavailable, Subject: fmt.Sprintf("group %d", clusterv1.DirectoryGroup),
 		Cause: fmt.Sprintf("the directory's leader does not answer (%s); %d of the directory's %d nodes answer", reason, up, len(group.GetReplicas())),
 		Consequence: fmt.Sprintf("groups that have a quorum keep serving with the current cluster map, version %d; "+
 			"nodes, groups and ranges cannot change, and lost replicas are not rebuilt", m.Version()),

@@ -3,6 +3,7 @@ package doctor
 import (
 	"fmt"
 
+	"github.com/skerrydb/skerry/internal/findingcode"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -19,7 +20,7 @@ func (d *diagnosis) crashingWorkers() {
 func crashesFinding(worker *nodev1.CrashingWorker, others int) *nodev1.Finding {
 	history := worker.GetHistory()
 	f := &nodev1.Finding{
-		Severity: warning, Code: "workers-crashing", Subject: "compaction",
+		Severity: warning, Code: findingcode.WorkersCrashing, Subject: "compaction",
 		Cause: fmt.Sprintf("the compaction-worker at %s has crashed %d times, last with %s, probably for lack of memory",
 			worker.GetHost(), history.GetCrashes(), count(int(history.GetJobsHeld()), "job")),
 		Consequence: fmt.Sprintf("compaction is slower, because the worker now gets %s at a time, and twice as many "+

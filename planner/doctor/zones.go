@@ -3,6 +3,7 @@ package doctor
 import (
 	"fmt"
 
+	"github.com/skerrydb/skerry/internal/findingcode"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
@@ -36,7 +37,7 @@ func ZoneMajority(nodes []*clusterv1.Node, settings *clusterv1.Settings, leaving
 
 func (d *diagnosis) zones() {
 	if cause := ZoneMajority(d.picture.Map.GetNodes(), d.picture.Map.GetCluster().GetSettings(), ""); cause != "" {
-		d.find(warning, "zone-majority", "cluster", cause, "a group loses its quorum if that zone fails",
+		d.find(warning, findingcode.ZoneMajority, "cluster", cause, "a group loses its quorum if that zone fails",
 			"add nodes, so that there are at least three zones of similar size")
 	}
 }

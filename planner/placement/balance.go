@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/skerrydb/skerry/planner"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -37,12 +38,17 @@ type move struct {
 // balanceReplicas starts replica moves if the cluster is otherwise idle: either one move of a large group, or several moves of
 // small groups. Each move is chosen as if the earlier ones had completed.
 func (w balancer) balanceReplicas() {
-	if w.Unsteady || !w.calm() {
+	rebalancing := w.Rebalance.GetState() == clusterv1.Rebalance_STATE_RUNNING
+	if w.Unsteady && rebalancing || !w.calm() {
 		return
 	}
 	for w.adding == 0 && w.addingSmall < max(1, w.c.SmallAddsMax) {
 		m := w.bestMove()
-		if m.group == nil {
+		if m.group == nil || m.onlyByWeight() && w.justGrown() {
+			return
+		}
+		// A move into another zone protects the quorum whatever the weights become, so it does not wait for them.
+		if w.Unsteady && m.gain.zones <= 0 {
 			return
 		}
 		from, place := m.from.node, fmt.Sprintf("to take the place of replica %d on node %s", m.from.id, m.from.nodeID)
@@ -65,8 +71,25 @@ func (w balancer) balanceReplicas() {
 	}
 }
 
-// lacksCPU reports whether a node is too busy for several moves at once. A new replica replays its group's log at full
-// speed, and a few of them can starve the node's other groups until they lose their leaders.
+func (m move) onlyByWeight() bool {
+	return m.gain.zones == 0 && m.gain.streams == 0 && m.from.node.replicas <= m.to.replicas+1
+}
+
+// justGrown reports whether a rebalance has lately filled new nodes. The weights are still those that the crowded old nodes
+// measured then, where a query that waited for a CPU counted as heavy (invariant growth-copies-no-replica).
+func (w balancer) justGrown() bool {
+	after := w.settings.RebalanceAfterOrDefault()
+	if w.Rebalance.GetEndedAt() == 0 || w.Now.Sub(planner.Time(w.Rebalance.GetEndedAt())) >= after {
+		return false
+	}
+	started := planner.Time(w.Rebalance.GetStartedAt())
+	return slices.ContainsFunc(w.Map.GetNodes(), func(n *clusterv1.Node) bool {
+		return n.GetJoinedAt() > w.Map.GetCluster().GetCreatedAt() && started.Sub(planner.Time(n.GetJoinedAt())) < 2*after
+	})
+}
+
+// lacksCPU reports whether a node is too busy for several moves at once. A new replica catches up at full speed, and a
+// few of them can starve the node's other groups until they lose their leaders.
 func (n *node) lacksCPU() bool {
 	cpu := n.report.GetCpu()
 	return n.alive && cpu.GetBusy() > cpu.GetCores()/2

@@ -213,7 +213,11 @@ func (v *verdict) retire(w, after *world, nodes []*node) {
 			continue
 		}
 		moves += len(leaving)
-		switch now, then := w.goal(g, true), after.goal(after.groups[i], true); {
+		now := w.goal(g, true)
+		if now > 2 && now%2 == 0 { // A group aims at an even number only beside a dead voter, and one less is as safe.
+			now--
+		}
+		switch then := after.goal(after.groups[i], true); {
 		case then == 0:
 			why := after.noTarget(after.groups[i])[len(noTarget):]
 			nowhere[why] = append(nowhere[why], g.id)

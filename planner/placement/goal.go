@@ -14,11 +14,15 @@ func compare[T cmp.Ordered](a, b T) int { return cmp.Compare(a, b) }
 //
 // A group never grows to an even number of voters. For example, four voters survive no more failures than three, and with four it
 // is more likely that some voter fails. But a shrinking group keeps two voters rather than one, because a second copy of the data
-// is better than none.
+// is better than none. And a group with more voters than nodes, because some are dead, uses every node: four live voters of
+// five survive a failure, and three do not.
 func (w *world) goal(g *group, soon bool) int {
 	most := w.most(g, soon)
 	voters, _ := g.count()
 	if most%2 == 1 || most == 0 || most == 2 && (votersOf(g.kept()) >= 2 || voters > 2) {
+		return most
+	}
+	if voters > most && slices.ContainsFunc(g.voters(), (*replica).dead) {
 		return most
 	}
 	return most - 1
@@ -59,11 +63,11 @@ func (w stepper) resize() (enough bool) {
 	if !w.settled {
 		w.note("the controller has just started, and will collect node reports for another %v before it changes anything",
 			rounded(w.c.Settle-w.Now.Sub(w.Since)))
-		return false
 	}
 	var needs []need
 	for _, g := range w.groups {
-		if !w.busy[g.id] && !w.dismiss(g) {
+		due := w.settled || w.informed && g.needsRepair()
+		if due && !w.busy[g.id] && !w.dismiss(g) {
 			if n, some := w.need(g); some {
 				needs = append(needs, n)
 			}
@@ -76,7 +80,7 @@ func (w stepper) resize() (enough bool) {
 	for _, n := range needs {
 		w.add(n)
 	}
-	return len(needs) == 0
+	return w.settled && len(needs) == 0
 }
 
 // need reports whether a group needs another replica, and why.

@@ -83,6 +83,14 @@ func (r *replica) gone() bool { return r.node == nil || r.node.gone() }
 // broken reports whether the replica will not recover by itself: its node is dead, or it has failed.
 func (r *replica) broken() bool { return r.node != nil && r.node.dead || r.failed() }
 
+// dead reports whether the replica's node is not expected back, although nobody has removed it from the cluster.
+func (r *replica) dead() bool { return !r.gone() && r.node.dead }
+
+// needsRepair reports whether the group has a replica that must be replaced, on a node that does not report.
+func (g *group) needsRepair() bool {
+	return slices.ContainsFunc(g.rows, func(r *replica) bool { return r.node != nil && !r.node.alive && r.trouble() != "" })
+}
+
 // trouble returns the reason why the replica must be replaced, or "" if it stays.
 func (r *replica) trouble() string {
 	switch {

@@ -37,6 +37,9 @@ type world struct {
 	c        Config
 	settings *clusterv1.Settings
 	settled  bool
+	// informed is set if every node has reported or is not expected to. Repairs wait only for that, because on starved
+	// machines no controller may last until it is settled (invariant repairs-outlast-elections).
+	informed bool
 	// usualSync is the median disk sync time of the live nodes, or 0 if it is unknown.
 	usualSync time.Duration
 	// nodes and groups are sorted by id.
@@ -89,6 +92,7 @@ func newWorld(p Picture, c Config) *world {
 		}
 	}
 	slices.SortFunc(w.nodes, func(a, b *node) int { return cmp.Compare(a.id, b.id) })
+	w.informed = !slices.ContainsFunc(w.nodes, func(n *node) bool { return n.report == nil && n.trouble() == "" })
 	w.compareDisks()
 	w.compareCPUs()
 	w.compareLinks()
@@ -187,13 +191,13 @@ func (w *world) raft(kind Kind, g *group, r *replica, format string, args ...any
 
 // removeNodes completes the decommission, loss or replacement of nodes that have no replicas left.
 func (w stepper) removeNodes() {
-	if !w.settled {
+	if !w.settled && !w.informed {
 		return
 	}
 	for _, n := range w.nodes {
 		leaves := n.state == clusterv1.NodeState_NODE_STATE_DECOMMISSIONING || n.state == clusterv1.NodeState_NODE_STATE_LOST
 		switch {
-		case !leaves && !(n.replaced && n.dead):
+		case !leaves && !(n.replaced && n.dead), n.alive && !w.settled:
 		case slices.ContainsFunc(w.groups, func(g *group) bool { return g.occupied(n.id) }):
 		case leaves:
 			w.act(Action{Kind: RemoveNode, Node: n.id}, "the node is %s and has no replicas left", stateName(n.state))
@@ -221,7 +225,7 @@ type Picture struct {
 	// Weights holds the extra weight of groups with much load or data. If it is empty, replicas and leaders are balanced by
 	// count.
 	Weights map[uint64]Weight
-	// Unsteady is set while the weights are about to change. Balancing moves no replicas or leaders during that time.
+	// Unsteady is set while the weights are about to change. Balancing then moves no leaders, and replicas only into other zones.
 	Unsteady bool
 }
 
@@ -243,7 +247,7 @@ type Config struct {
 	AliveWithin time.Duration
 	// LearnerSilence is how long a learner's node may be silent before the learner is removed.
 	LearnerSilence time.Duration
-	// Settle is how long a new controller waits for reports before it starts any change. Changes in progress continue.
+	// Settle is how long a new controller waits for reports before it starts any change but a repair. Changes in progress continue.
 	Settle time.Duration
 	// Seasoned is how long a node must have been reporting before balancing moves leaders to it, unless it has just joined.
 	Seasoned time.Duration

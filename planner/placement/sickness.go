@@ -1,21 +1,47 @@
 package placement
 
+import "slices"
+
 // This file finds the nodes that lack CPU time or lose packets. Such a node counts as slow only if most others are
 // better off, because otherwise leaders would just be passed around.
 
 // lossyFrom is the percentage of retransmitted packets from which a link between two nodes counts as lossy.
 const lossyFrom = 10
 
-// compareCPUs marks a node at its CPU limit as slow, if most nodes could take half of its load.
+// compareCPUs marks a node at its CPU limit as slow, if most voters of its data groups could take half of its load. Other
+// nodes cannot take its leaders, however idle they are.
 func (w *world) compareCPUs() {
 	for _, n := range w.nodes {
 		own := n.report.GetCpu()
-		n.throttled = own.GetThrottled() > 0 && w.mostNodes(func(other *node) bool {
+		if own.GetThrottled() == 0 {
+			continue
+		}
+		live, roomy := 0, 0
+		for _, other := range w.peersOf(n) {
 			cpu := other.report.GetCpu()
-			return cpu.GetThrottled() == 0 && cpu.GetCores()-cpu.GetBusy() >= own.GetCores()/2
-		})
+			live++
+			roomy += yes(cpu.GetThrottled() == 0 && cpu.GetCores()-cpu.GetBusy() >= own.GetCores()/2)
+		}
+		n.throttled = 2*roomy > live
 		n.slow = n.slow || n.throttled
 	}
+}
+
+// peersOf returns the live nodes that vote in a node's data groups, itself included, once for each group. A node
+// without such groups could be given any, so all live nodes are its peers.
+func (w *world) peersOf(n *node) (peers []*node) {
+	for _, g := range w.Map.GetGroups() {
+		if g.GetGroupId() == DirectoryGroup || g.ReplicaOn(n.id) == nil {
+			continue
+		}
+		for _, r := range g.Voters() {
+			peers = append(peers, w.byID[r.GetNodeId()])
+		}
+	}
+	if len(peers) == 0 {
+		peers = slices.Clone(w.nodes)
+	}
+	return slices.DeleteFunc(peers, func(other *node) bool { return other == nil || !other.alive })
 }
 
 // compareLinks blames a node for lost packets if most of its links lose them, in either direction.

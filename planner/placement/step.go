@@ -308,10 +308,12 @@ func (w stepper) retire(g *group, r *replica, after int) bool {
 	return true
 }
 
-// troubled returns the replicas that must be replaced, with those that are not alive first.
+// troubled returns the replicas that must be replaced, with those that are not alive first. Among those, the
+// replicas that a new node waits for come first, because it has taken their address.
 func (g *group) troubled() []*replica {
 	out := g.rowsWhere(func(r *replica) bool { return r.role != leavingRole && r.trouble() != "" })
-	slices.SortStableFunc(out, func(a, b *replica) int { return compare(yes(a.alive()), yes(b.alive())) })
+	replaced := func(r *replica) int { return yes(r.node != nil && r.node.replaced) }
+	slices.SortStableFunc(out, func(a, b *replica) int { return cmp.Or(yes(a.alive())-yes(b.alive()), replaced(b)-replaced(a)) })
 	return out
 }
 

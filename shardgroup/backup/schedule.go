@@ -169,7 +169,7 @@ func (s *Schedule) backUp(ctx context.Context, cluster *clusterv1.Cluster) error
 		return s.trimIfFull(ctx, cluster, err)
 	}
 	blocks, _ := Sum(b.Tables())
-	s.log.Info("made a backup", events.Data.Field(),
+	s.log.Info("made a backup", events.Data.Field(events.Routine, nil),
 		zap.String("backup", b.Name()), zap.Uint64("blocks", blocks), zap.Uint64("new_bytes", b.GetNewBytes()), zap.Duration("took", time.Since(began)))
 	// Recording the backup in the directory clears the last backup error. So prune first and record afterwards: if pruning fails
 	// again, the alert for that error keeps firing.

@@ -181,7 +181,7 @@ func (s *sweep) logResult(result string) {
 		s.log.Warn("some dead letters could not be recovered, will try again", append(fields, zap.Error(s.entryErr))...)
 		return
 	}
-	s.log.Info("recovered dead letters", append(fields, events.Data.Field())...)
+	s.log.Info("recovered dead letters", append(fields, events.Data.Field(events.General, nil))...)
 }
 
 var errStopped = errors.New("the sweep was stopped")

@@ -60,7 +60,7 @@ func (k kind) String() string {
 type hello struct {
 	kind       kind
 	deployment uint64
-	address    string // the caller's Raft address, for the log
+	address    string // the caller's Raft address
 	compresses bool
 }
 

@@ -31,6 +31,9 @@ func (t *Transport) serve(raw net.Conn) {
 		log.Error("closed a Raft connection after a corrupt or unexpected frame; Raft will resend the messages", zap.Error(err))
 	default:
 		log.Debug("a Raft connection ended", zap.Error(err))
+		if t.hungUp != nil && caller.kind == messageKind {
+			t.wg.Go(func() { t.hungUp(caller.address) })
+		}
 	}
 }
 

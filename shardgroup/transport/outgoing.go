@@ -66,11 +66,7 @@ func (t *Transport) dial(ctx context.Context, target string, k kind) (net.Conn, 
 	if err := t.damage(faultCtx, target, Dial); err != nil {
 		return nil, nil, err
 	}
-	dialer := net.Dialer{Timeout: t.timeouts.dial, KeepAlive: -1} // Transport.tune sets the keep-alive instead
-	if ip := t.options.LocalIP; ip.IsValid() {
-		dialer.LocalAddr = &net.TCPAddr{IP: ip.AsSlice(), Zone: ip.Zone()}
-	}
-	raw, err := t.resolver.DialNode(ctx, dialer, target)
+	raw, err := t.resolver.DialNode(ctx, t.dialer(), target)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -87,6 +83,14 @@ func (t *Transport) dial(ctx context.Context, target string, k kind) (net.Conn, 
 		return nil, nil, err
 	}
 	return raw, writer, nil
+}
+
+func (t *Transport) dialer() net.Dialer {
+	dialer := net.Dialer{Timeout: t.timeouts.dial, KeepAlive: -1} // Transport.tune sets the keep-alive instead
+	if ip := t.options.LocalIP; ip.IsValid() {
+		dialer.LocalAddr = &net.TCPAddr{IP: ip.AsSlice(), Zone: ip.Zone()}
+	}
+	return dialer
 }
 
 // present performs the caller's side of the handshake: TLS, if configured, and then the hello.

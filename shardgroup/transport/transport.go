@@ -35,6 +35,7 @@ type Transport struct {
 	chunks     raftio.ChunkHandler
 	proposers  proposers
 	losses     *losses
+	hungUp     func(address string)
 
 	ctx    context.Context // ends at Close
 	cancel context.CancelFunc

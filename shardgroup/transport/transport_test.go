@@ -638,3 +638,18 @@ func TestDialIsGivenUp(t *testing.T) {
 		cancel()
 	}
 }
+
+func TestOnlyAClosedPortRefuses(t *testing.T) {
+	a, b := startPeer(t, peerOptions{}), startPeer(t, peerOptions{})
+	if a.Refuses(t.Context(), b.address) {
+		t.Error("a peer that listens refuses")
+	}
+	if err := b.Close(); err != nil {
+		t.Fatal(err)
+	}
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
+	if !a.Refuses(t.Context(), b.address) || a.Refuses(canceled, b.address) {
+		t.Error("want a refusal from the closed port, and none from an attempt that has not ended")
+	}
+}

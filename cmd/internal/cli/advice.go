@@ -42,19 +42,32 @@ func carried(set *flag.FlagSet) shell.Given {
 // advise runs an action, and completes the commands that it prints with the flags of its own command line. The others
 // are in preset, and come from defaults or the environment.
 func (c *Command) advise(ctx context.Context, std Streams, set *flag.FlagSet, preset shell.Given, act Action, args []string) error {
+	if c.OwnAdvice {
+		return act(ctx, std, args)
+	}
 	given := carried(set)
 	maps.DeleteFunc(given, func(name, value string) bool { return value != "" && preset[name] == value })
 	complete := func(text string) string { return shell.Complete(text, given, std.Catalog) }
 	if format := set.Lookup("o"); c.Advises && (format == nil || format.Value.String() == "table") {
-		std.Out = adviceWriter{std.Out, complete}
+		std.Out = Advising(std.Out, complete)
 	}
 	if set.Lookup("addr") != nil {
-		std.Err = adviceWriter{std.Err, complete}
+		std.Err = Advising(std.Err, complete)
 	}
-	if err := act(ctx, std, args); err != nil {
-		return adviceError{err, complete}
+	return Advised(act(ctx, std, args), complete)
+}
+
+// Advising returns a writer that completes the commands in each write.
+func Advising(to io.Writer, complete func(string) string) io.Writer {
+	return adviceWriter{to, complete}
+}
+
+// Advised returns an error in whose text the commands are complete, or nil for nil.
+func Advised(err error, complete func(string) string) error {
+	if err == nil {
+		return nil
 	}
-	return nil
+	return adviceError{err, complete}
 }
 
 type adviceWriter struct {

@@ -49,6 +49,8 @@ type Command struct {
 	// Advises is set if the standard output can name commands to run next. These get the flags that they need. The
 	// output of other commands is data, which must stay as it is.
 	Advises bool
+	// OwnAdvice is set if the command completes all commands that it prints by itself.
+	OwnAdvice bool
 	// Required lists the flags without which the command cannot run, for advice that names it; see shell.Needs.
 	Required string
 	// Offline is the flag, if any, with which the command needs no router although it accepts -addr.

@@ -62,7 +62,7 @@ var examples = map[string]string{
 	"kubernetes test":   "-statefulset skerry",
 	"kubernetes stop":   "-data-dir /data/skerry",
 	"completion":        "bash",
-	"bench suite":       "-shape dense -size tiny -duration 1s -repeat 4 -out before.json",
+	"bench suite":       "-shape dense -duration 2s -repeat 4 -out before.json",
 	"bench compare":     "before.json after.json -html report.html",
 	"bench load":        "-target 10.0.0.1:9095 -shape dense -out data.json",
 	"bench write":       "-target 10.0.0.1:9095 -data data.json",
@@ -80,10 +80,11 @@ var examples = map[string]string{
 }
 
 // benchExamples leads the list of the benchmarks.
-const benchExamples = `A first result takes about a minute. Repeat it with another binary or flag, and compare:
+const benchExamples = `A first result, on a week of 250,000 blocks, takes under four minutes on two cores. Repeat it with another binary or
+flag, and compare:
 
-  skerry bench suite -shape dense -size tiny -duration 1s -repeat 4 -out before.json
-  skerry bench suite -shape dense -size tiny -duration 1s -repeat 4 -groups 1 -out after.json
+  skerry bench suite -shape dense -duration 2s -repeat 4 -out before.json
+  skerry bench suite -shape dense -duration 2s -repeat 4 -groups 1 -out after.json
   skerry bench compare before.json after.json -html report.html
 
 Two million blocks take about 25 minutes on two cores, with 1 GB of disk space and 2 GB of memory for the server:

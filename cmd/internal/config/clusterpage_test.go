@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/skerrydb/skerry/cmd/internal/config/clustersettings"
+	"github.com/skerrydb/skerry/internal/settingtable"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
 
@@ -45,6 +47,31 @@ func TestSettingsPageOfCluster(t *testing.T) {
 	}
 	if flag.Lookup("update").Value.String() != "true" { // page_test.go defines the flag
 		t.Fatal("docs/settings.md is out of date: run go test ./cmd/internal/config -run TestSettingsPage -update")
+	}
+	if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// schemaNames matches the list of settings in the chart's schema.
+var schemaNames = regexp.MustCompile(`(?s)("settings": \{.*?"enum": \[\n).*?(\n +\])`)
+
+func TestSettingsPageOfTheChart(t *testing.T) {
+	const path = "../../../deploy/helm/skerry/values.schema.json"
+	content, err := os.ReadFile(path)
+	if err != nil || !schemaNames.Match(content) {
+		t.Fatalf("the schema has no list of settings: %v", err)
+	}
+	var lines []string
+	for _, s := range settingtable.All {
+		lines = append(lines, fmt.Sprintf("          %q", s.Name))
+	}
+	want := schemaNames.ReplaceAllString(string(content), "${1}"+strings.Join(lines, ",\n")+"${2}")
+	if want == string(content) {
+		return
+	}
+	if flag.Lookup("update").Value.String() != "true" {
+		t.Fatal("the chart's schema is out of date: run go test ./cmd/internal/config -run TestSettingsPage -update")
 	}
 	if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
 		t.Fatal(err)

@@ -48,9 +48,11 @@ func (c *Client) CheckObjects(ctx context.Context, s Scan, o CheckOptions) (*Sca
 			options.Absent = func(block *metastorev1.BlockMeta) { absent = append(absent, newRemoval(block)) }
 		}
 		changes, findsLeftovers := (o.Repair || o.DropAbsent || o.DeleteLeftovers) && !o.DryRun, o.Leftovers || o.DeleteLeftovers
+		lacksAdmin := false
 		if changes || findsLeftovers || o.DropAbsent {
 			err := index.checkWhole(ctx, &options)
-			if noOperatorAccess(err) && !changes { // Pyroscope's own metastore has no admin API, and no restores.
+			lacksAdmin = noOperatorAccess(err)
+			if lacksAdmin && !changes { // Pyroscope's own metastore has no admin API, and no restores.
 				options.MayChange, err = nil, index.checkNoRestore(ctx, err)
 			}
 			if err != nil {
@@ -58,7 +60,7 @@ func (c *Client) CheckObjects(ctx context.Context, s Scan, o CheckOptions) (*Sca
 			}
 		}
 		if findsLeftovers {
-			report.Leftovers = &LeftoverReport{}
+			report.Leftovers = &LeftoverReport{LacksAdmin: lacksAdmin}
 			options.Leftover = report.Leftovers.note
 			options.CurrentTombstones = func(ctx context.Context) (rebuild.Tombstones, error) {
 				tombstones, _, err := index.tombstones(ctx) // The first fetch has already reported the warnings.
@@ -142,6 +144,8 @@ type LeftoverReport struct {
 	Bytes   uint64 `json:"bytes"`
 	// Tombstoned is the number of objects that now have a tombstone. It is 0 in a dry run.
 	Tombstoned uint64 `json:"tombstoned"`
+	// LacksAdmin is set if the admin API, which deletes leftovers, was out of reach.
+	LacksAdmin bool `json:"-"`
 
 	found []rebuild.Leftover
 }

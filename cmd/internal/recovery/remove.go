@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/rebuild"
+	"github.com/skerrydb/skerry/internal/findingcode"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -110,7 +111,7 @@ func (i *clusterIndex) checkSettings(ctx context.Context) error {
 	// A removal needs no directory, so it goes on if this call fails.
 	state, _ := call(ctx, i.operator.Client, i.operator.Admin.ClusterState, &adminv1.ClusterStateRequest{})
 	for _, f := range state.GetState().GetFindings() {
-		if f.GetCode() == "bucket-differs" {
+		if f.GetCode() == findingcode.BucketDiffers {
 			return fmt.Errorf("%s: %s, so healthy blocks may look lost; correct that first, see: skerry doctor", f.GetSubject(), f.GetCause())
 		}
 	}

@@ -24,10 +24,14 @@ const crashText = "the process ended without a shutdown: it crashed or was kille
 func (s *server) noteStart() {
 	if probe, err := os.Stat(filepath.Join(s.settings.DataDir, disk.ProbeFile)); err == nil && s.settings.HasNode() {
 		s.crashed = probe.ModTime()
-		s.history.Add(&nodev1.Event{At: s.crashed.UnixNano(), Kind: string(events.Process), Text: crashText})
+		crash := events.Process.New(events.Crashed, crashText, nil)
+		crash.At = s.crashed.UnixNano()
+		s.history.Add(crash)
 	}
 	// This is no log line, so that a refused start prints only its reason.
-	s.history.Add(&nodev1.Event{Kind: string(events.Process), Text: "starting", Fields: map[string]string{"version": build.Read().Version}})
+	start := events.Process.New(events.Started, "starting", nil)
+	start.Fields["version"] = build.Read().Version
+	s.history.Add(start)
 }
 
 // startHistory stores the events of a node on its disk, and those of a router on the nodes.

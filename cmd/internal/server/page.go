@@ -18,7 +18,6 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/base/build"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/config"
-	"github.com/skerrydb/skerry/cmd/internal/migrate/mirror"
 	"github.com/skerrydb/skerry/cmd/internal/security/access"
 	"github.com/skerrydb/skerry/cmd/internal/server/statuspage"
 	"github.com/skerrydb/skerry/internal/cgroup"
@@ -76,9 +75,6 @@ func (s *server) pageOptions(conn *grpc.ClientConn) statuspage.Options {
 		options.Process, options.Address = "node "+output.Short(s.node.ID()), s.ports.nodeAdvertised
 	} else {
 		options.Address = dialable(s.ports.public.Addr())
-	}
-	if s.objects != nil {
-		options.Mirror = func(ctx context.Context) (mirror.Progress, error) { return mirror.ReadProgress(ctx, s.objects) }
 	}
 	return options
 }

@@ -74,12 +74,17 @@ func provocations(t *testing.T) map[string]provocation {
 			RootCAs: trusts.Pool(), GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &certificate, nil },
 		})
 	}
+	stranger := certstest.Write(t, t.TempDir(), other.Issue(t, certstest.Leaf{OrganizationalUnits: []string{"skerry:node"}}), ca.PEM)
 	plain := insecure.NewCredentials()
 	return map[string]provocation{
 		"no-tls":           {secured, plain, addBlock},
 		"server-untrusted": {secured, client(other, ca), addBlock},
 		"client-untrusted": {secured, client(ca, other), addBlock},
 		"denied":           {secured, client(ca, ca), addBlock},
+		"node-untrusted": {
+			[]string{"-tls.cert-file", stranger.Cert, "-tls.key-file", stranger.Key, "-tls.ca-file", stranger.CA},
+			client(other, ca), addBlock,
+		},
 		"connection-limit": {[]string{"-limits.max-connections=1"}, plain, func(ctx context.Context, conn *grpc.ClientConn) error {
 			return addBlock(ctx, dialTest(t, conn.Target(), plain))
 		}},
@@ -145,6 +150,14 @@ func startProvoked(t *testing.T, reason string, flags []string) (_ *server, addr
 	}
 	s := startProcess(t, settings)
 	eventually(t, "the start", func() bool { return s.ready() == nil })
+	if reason == "node-untrusted" { // A separate router does not trust the node's certificate.
+		args = append([]string{"-join", s.ports.nodeAdvertised, "-grpc.address=127.0.0.1:0", "-http.address=127.0.0.1:0"}, flags...)
+		settings, err = config.ParseWithOrigins(config.CommandRouter, args, func(string) (string, bool) { return "", false }, io.Discard)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s = startProcess(t, settings)
+	}
 	return s, s.ports.public.Addr().String()
 }
 

@@ -147,7 +147,7 @@ func run(ctx context.Context, settings config.Server, commands shell.Catalog, st
 			err = nil
 		default:
 			cause := map[string]string{"error": err.Error()}
-			s.history.Add(&nodev1.Event{Kind: string(events.Process), Text: "the start has failed", Fields: cause})
+			s.history.Add(&nodev1.Event{Kind: string(events.Process), Name: string(events.General), Text: "the start has failed", Fields: cause})
 		}
 		s.flushHistory()
 		return errors.Join(err, s.stop())
@@ -257,13 +257,13 @@ func (s *server) serve(ctx context.Context, stdout io.Writer, failed chan error)
 			s.log.Info("told to stop: reporting not ready, and still serving calls", zap.Duration("delay", s.settings.ShutdownDelay))
 			look.Reset(0)
 		case <-mayStop:
-			s.log.Info("stopping", events.Process.Field(), zap.Duration("at_most", s.settings.ShutdownTimeout))
+			s.log.Info("stopping", events.Process.Field(events.Stopped, nil), zap.Duration("at_most", s.settings.ShutdownTimeout))
 			return nil
 		case err := <-failed:
 			return err
 		case err := <-faults:
 			if errors.Is(err, shardgroup.ErrRemoved) {
-				s.log.Info("this node was removed from its cluster: shutting down", events.Process.Field(), zap.String("cause", err.Error()))
+				s.log.Info("this node was removed from its cluster: shutting down", events.Process.Field(events.General, nil), zap.String("cause", err.Error()))
 				s.leaveBalancers(mayStop)
 				return nil
 			}
@@ -271,7 +271,7 @@ func (s *server) serve(ctx context.Context, stdout io.Writer, failed chan error)
 				return err
 			}
 			s.setPhase("exiting because of a fatal error")
-			s.log.Error("exiting because of a fatal error", events.Process.Field(), zap.Error(err))
+			s.log.Error("exiting because of a fatal error", events.Process.Field(events.General, nil), zap.Error(err))
 			return &FaultError{err}
 		case now := <-look.C:
 			if err := watch.look(now, stdout); err != nil {

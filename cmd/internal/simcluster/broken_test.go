@@ -190,12 +190,12 @@ func TestFailedJobsNameTheirBlock(t *testing.T) {
 		_, err := s.remove(c, recovery.RemoveOptions{}, names...)
 		s.must(err)
 
-		// This object has its size, so only its jobs show that it is damaged.
+		// This object has its size, so only its jobs show that it is damaged. Five failures halve a job of 32 blocks to one.
 		damaged := s.addBlocks(c, 1, 1)[0]
-		s.failJobs(c, 4)
+		s.failJobs(c, 5)
 		s.wantBroken(c, recoveryTime, "while the block may have failed beside others")
 		s.failJobs(c, 1)
-		s.wantBroken(c, recoveryTime, "after five failed jobs", "block-fails-compaction", damaged)
+		s.wantBroken(c, recoveryTime, "after six failed jobs", "block-fails-compaction", damaged)
 		_, err = s.remove(c, recovery.RemoveOptions{}, damaged)
 		s.must(err)
 		s.wantBroken(c, recoveryTime, "after the removal")

@@ -82,6 +82,29 @@ func (s *simulation) judgeHeadlines(ctx context.Context) {
 	}
 }
 
+// RuleUnindexed is the invariant only-unknown-segments-are-reported.
+const RuleUnindexed Rule = "doctor misses only segments that the cluster was never told of"
+
+// judgeUnindexed watches the reports of segments that the index lacks. A writer causes a true one if it gives up on
+// many segments, because their uploads or their dead letters seem to fail.
+func (s *simulation) judgeUnindexed(ctx context.Context) {
+	for sleep(ctx, 10*time.Second) {
+		state, _ := s.live.Load().state(ctx) // A cluster that does not respond reports nothing.
+		for _, node := range state.GetNodes() {
+			for _, report := range node.GetReport().GetUnindexedSegments() {
+				s.model.log("node %s reports unindexed segments: %v", node.GetNodeId(), report)
+				s.model.locked(func() {
+					// A report is out of date until its node has reviewed it, or for as long as the node is cut off.
+					o := s.model.objects[report.GetExample()]
+					if node.GetAlive() && !o.owed.IsZero() && time.Since(o.owed) > recoveryTime {
+						s.model.violate(RuleUnindexed, fmt.Sprintf("%v, but the cluster has known that segment", report), nil)
+					}
+				})
+			}
+		}
+	}
+}
+
 // stallJobs makes all jobs fail while segments arrive. The manual promises a warning a minute after the first failure,
 // which takes a job and a lease. The same time is allowed once more, for a change of leader.
 func (s *simulation) stallJobs() {
@@ -107,6 +130,7 @@ func (s *simulation) silent() error {
 	for _, f := range found {
 		switch f.Code {
 		case "adds-stopped": // The writers have stopped.
+		case "segments-not-indexed": // judgeUnindexed checks that the writers have given up on these segments.
 		default:
 			return &unmet{rule: RuleCommand, detail: fmt.Sprintf("all faults are healed, but doctor finds %v", f)}
 		}

@@ -3,6 +3,7 @@ package simcluster
 import (
 	"context"
 	"errors"
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -15,7 +16,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/mirror"
+	"github.com/skerrydb/skerry/internal/mirrorstate"
 	"github.com/skerrydb/skerry/internal/slowtest"
+	"github.com/skerrydb/skerry/planner/doctor"
 	"github.com/skerrydb/skerry/proto/adaptiveplacement"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -221,22 +224,25 @@ func (s *mirrorScene) wantError(err error, text string) {
 	}
 }
 
-// wantAdvice waits until the nodes have read the owner record, and checks whether skerry doctor offers to finish.
-func (s *mirrorScene) wantAdvice(finish bool) {
+// migration returns the migration as skerry doctor shows it, once it meets a condition.
+func (s *mirrorScene) migration(want string, met func(*doctor.Migration) bool) (m *doctor.Migration) {
 	s.t.Helper()
-	s.must(await(s.life, time.Minute, func() error {
+	s.must(await(s.life, 3*time.Minute, func() error {
 		state, err := s.skerry.state(s.life)
-		var advice []bool
-		for _, f := range state.GetFindings() {
-			if f.GetCode() == "bucket-mirrored" {
-				advice = append(advice, strings.Contains(f.String(), "mirror finish"))
-			}
-		}
-		if !slices.Equal(advice, []bool{finish}) {
-			err = errors.Join(err, errors.New("the advice of skerry doctor is wrong"))
+		if m = (doctor.Survey{State: state}).Migration(); m == nil || !met(m) {
+			err = errors.Join(err, fmt.Errorf("doctor shows %+v, want %s", m, want))
 		}
 		return err
 	}))
+	return m
+}
+
+// wantAdvice waits until the nodes have read the mirror's state, and checks whether skerry doctor calls the copy complete.
+func (s *mirrorScene) wantAdvice(complete bool) {
+	s.t.Helper()
+	s.migration(fmt.Sprint("complete: ", complete), func(m *doctor.Migration) bool {
+		return complete == (m.Phase != string(mirrorstate.Copying) && m.Phase != string(mirrorstate.NeedsOperator))
+	})
 }
 
 // TestMirrorKnowsAnEmptiedSource tests the invariant same-sides.

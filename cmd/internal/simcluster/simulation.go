@@ -132,6 +132,7 @@ func (s *simulation) run() {
 	s.processes.Go(func() { s.removeBroken(s.life) })
 	s.processes.Go(func() { s.watchAlarms(s.life) })
 	s.processes.Go(func() { s.judgeHeadlines(s.life) })
+	s.processes.Go(func() { s.judgeUnindexed(s.life) })
 	writing, stopWriting := context.WithCancel(s.life)
 	var flushing, faults sync.WaitGroup
 	for shard := range uint32(shards) {

@@ -130,6 +130,9 @@ func spread(load *nodev1.Load, among []*atom) {
 // tenant.
 const largeTenant = 0.5
 
+// A tenant with less than smallTenantBytes of index is never divided, however empty the other groups are.
+const smallTenantBytes = 64 << 10
+
 // wholeTenants keeps small tenants (see largeTenant), and those with a size limit, in one piece: it merges such a tenant's
 // adjacent atoms if they belong to the same group.
 func wholeTenants(atoms []*atom, share vector, survey Survey) (joined []*atom) {
@@ -138,7 +141,7 @@ func wholeTenants(atoms []*atom, share vector, survey Survey) (joined []*atom) {
 		for ; n < len(atoms) && clusterv1.TenantStart(atoms[n].lo) == clusterv1.TenantStart(atoms[0].lo); n++ {
 			sum = sum.plus(vectorOf(atoms[n].load))
 		}
-		divisible := sum.over(share).most() > largeTenant
+		divisible := sum.over(share).most() > largeTenant && sum[bySize] >= smallTenantBytes
 		if divisible {
 			_, limited := survey.sizeLimited(atoms[0].lo)
 			divisible = !limited

@@ -67,7 +67,11 @@ func (c Cluster) demandOf(ofStreams, ofTenants []*atom) (d demand, crowded strin
 		if cpu != nil && load.all > 0 {
 			slowness = min(cpu.GetBusy()/load.all, slowestNode)
 		}
-		d.cores += slowness * a.load.WriteProcessors()
+		cost := slowness
+		if cpu.GetBusy() > crowdedShare*cpu.GetCores() {
+			cost = max(cost, 1) // Queries are timed by the clock, so on a full node their waits would hide the writes.
+		}
+		d.cores += cost * a.load.WriteProcessors()
 		if writing := slowness * load.writes; cpu != nil && writing > crowdedShare*cpu.GetCores() {
 			crowded = fmt.Sprintf("writes and compaction take %.2f of the %.2f cores of node %s, which leads a stream group",
 				writing, cpu.GetCores(), leader)

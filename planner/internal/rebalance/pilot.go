@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/findingcode"
 	"github.com/skerrydb/skerry/planner"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -107,9 +108,13 @@ func (p *Pilot) knows(c Cluster) bool {
 
 // advises reports whether a rebalance is recommended. It is recommended once the same problem has shown in every survey for the
 // duration of the setting rebalance-after. The problem is either an unbalanced group, or a number of groups that should change.
+// New nodes are no fluctuation, so their groups are recommended as soon as no more nodes join.
 func (p *Pilot) advises(c Cluster) bool {
 	if !p.knows(c) || c.Rebalance.Open() || p.plan.Empty() {
 		return false
+	}
+	if len(p.plan.GetCreatedGroups()) > 0 && c.awaitsGroups() {
+		return !c.joining()
 	}
 	lasted := func(since planner.Time) bool {
 		return since != 0 && p.looked.Sub(since) >= c.settings().RebalanceAfterOrDefault()
@@ -272,19 +277,19 @@ func (p *Pilot) findings(c Cluster, waits string) (all []*nodev1.Finding) {
 	const stays = "groups stay uneven, and no other rebalance can start"
 	switch subject := fmt.Sprintf("rebalance %d", c.Rebalance.GetId()); {
 	case c.Rebalance.GetState() == clusterv1.Rebalance_STATE_PAUSED:
-		find(info, "rebalance-paused", subject, "the rebalance is paused", stays, "skerry rebalance resume, or skerry rebalance stop")
+		find(info, findingcode.RebalancePaused, subject, "the rebalance is paused", stays, "skerry rebalance resume, or skerry rebalance stop")
 	case c.Rebalance.Open() && p.stuck(c) && waits != "":
-		find(warning, "rebalance-stuck", subject, "the rebalance is not making progress: "+waits, stays, "fix the cause, or run skerry rebalance stop")
-	case p.knows(c) && !c.Rebalance.Open() && p.resizing != 0 && !p.plan.spreads:
-		find(info, "groups-mismatch-nodes", "cluster", p.plan.reason(),
+		find(warning, findingcode.RebalanceStuck, subject, "the rebalance is not making progress: "+waits, stays, "fix the cause, or run skerry rebalance stop")
+	case p.knows(c) && !c.Rebalance.Open() && p.resizing != 0 && (!p.plan.spreads || len(p.plan.GetCreatedGroups()) > 0):
+		find(info, findingcode.GroupsMismatchNodes, "cluster", p.plan.reason(),
 			"with too few groups, some nodes do not get their share of the work; with too many, each query costs more",
 			command("skerry rebalance start -wait"))
 	case p.advises(c) && !p.plan.spreads:
-		find(info, "groups-uneven", "cluster", p.plan.reason(),
+		find(info, findingcode.GroupsUneven, "cluster", p.plan.reason(),
 			fmt.Sprintf("a rebalance would change the load skew from %.2f to %.2f, and the size skew from %.2f to %.2f",
 				p.plan.Before.Load, p.plan.After.Load, p.plan.Before.Size, p.plan.After.Size), command("skerry rebalance plan, then skerry rebalance start"))
 	case p.knows(c) && !c.Rebalance.Open() && p.plan.count.spare != "":
-		find(info, "groups-mismatch-nodes", "cluster", p.plan.count.spare,
+		find(info, findingcode.GroupsMismatchNodes, "cluster", p.plan.count.spare,
 			"each stream group makes all queries dearer, and its loss stops them",
 			fmt.Sprintf("skerry rebalance start -wait; or, to keep the number: skerry rebalance start -streams.groups %d", p.plan.count.have))
 	}

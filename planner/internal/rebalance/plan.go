@@ -240,12 +240,16 @@ func (m *planning) explain(ofTenants []*atom, survey Survey) {
 	}
 	for _, a := range ofTenants {
 		times := vectorOf(a.load).over(m.mean).most()
-		if times <= largeTenant || m.reserved(a.home) {
+		small := a.load.GetBytes() < smallTenantBytes && a.load.Processors() <= m.mean[byLoad]
+		if times <= largeTenant || small || m.reserved(a.home) {
 			continue
 		}
 		if tenant, limited := survey.sizeLimited(a.lo); limited {
 			m.note("%s has %.1f times a group's fair share, and is not divided, because its size limit works only "+
 				"within one group", tenant, times)
+		} else if a.load.GetBytes() < smallTenantBytes {
+			m.note("the tenant at hash %016x has %.1f times a group's fair share of the load, but too little data to divide",
+				a.lo, times)
 		} else if times > 1+tolerance {
 			m.note("one shard of a tenant, at hash %016x, is %.1f times a group's fair share and cannot be divided: "+
 				"have Pyroscope spread the tenant over more shards", a.lo, times)

@@ -139,5 +139,7 @@ func (p *Pilot) Weights(c Cluster) (weights map[uint64]Weight, steady bool) {
 			weights[id] = w
 		}
 	}
-	return weights, !runs && !p.weightTracker.stale(c)
+	// Groups without a weight cost nothing to copy, so they need not wait for a rebalance.
+	waits := len(weights) > 0 && c.growing()
+	return weights, !runs && !waits && !p.weightTracker.stale(c)
 }

@@ -31,6 +31,7 @@ var rewrite = flag.Bool("rewrite", false, "write what the scripts print into the
 //   - plans.txt (and world.tick): a range never moves to a less healthy group.
 //   - streams.txt: stream groups follow the adds, a lull or a peak changes nothing, a chosen number wins, and an upgrade moves nothing.
 //   - capacity.txt: stream groups follow their work and their nodes' CPU, and the advice names what would help.
+//   - growth.txt: growth-copies-no-replica.
 //   - nodes.txt: a node that is temporarily down does not change the number of groups.
 func TestScripts(t *testing.T) {
 	slowtest.Skip(t)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 
+	"github.com/skerrydb/skerry/internal/findingcode"
 	"github.com/skerrydb/skerry/planner"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -67,14 +68,20 @@ func (c Cluster) countStreamGroups(goal *clusterv1.RebalanceGoal, ofStreams, ofT
 		chosen = c.ChosenStreamGroups()
 		count.why = fmt.Sprintf("an operator chose to have %d of the groups own streams", chosen)
 	}
+	// Streams that move anyway get room to grow, as far as nodes have none. Otherwise the next rebalance would be due at
+	// once, because the same streams measure higher on a node that has lost its other work.
+	roomy := min(c.groupsFor(work.times(headroom)), c.Capacity.StreamGroups)
 	switch needed := min(c.groupsFor(work), c.usefulGroups()); {
 	case chosen > 0:
 		count.want = int(chosen)
 		count.chosen = true
 	case needed > have:
-		count.want = needed
+		count.want = max(needed, roomy)
 		count.why = count.need
 		count.overloaded = true
+	case roomy > have && c.missingGroups() > 0:
+		count.want = roomy
+		count.why = "the new nodes take their share of the streams"
 	default:
 		return c.gathering(count, goal != nil)
 	}
@@ -121,9 +128,9 @@ func (c Cluster) ChosenStreamGroups() uint32 {
 func (c Cluster) shortage(count streamCount) *nodev1.Finding {
 	needed, useful, groups := c.groupsFor(count.work), c.usefulGroups(), len(c.Shared())
 	more := min(needed, useful)
-	tooFew := &nodev1.Finding{Code: "groups-too-few", Cause: fmt.Sprintf("%s, but the streams are in %d", count.need, count.have)}
+	tooFew := &nodev1.Finding{Code: findingcode.GroupsTooFew, Cause: fmt.Sprintf("%s, but the streams are in %d", count.need, count.have)}
 	busy := &nodev1.Finding{
-		Code: "nodes-busy", Cause: count.crowded,
+		Code: findingcode.NodesBusy, Cause: count.crowded,
 		Command: "give the nodes more cores; or add nodes, as many in each zone, and run skerry rebalance start -wait",
 	}
 	switch {

@@ -17,6 +17,7 @@
 //   - backup= is the age of the last backup, or "failed" or "full".
 //   - restore= is "loading" or "loaded", and may be followed by "copy".
 //   - unsteady means that the groups' weights are about to change.
+//   - rebalanced=1m means that a rebalance ended that long ago.
 //
 // Keys of a node:
 //   - keeps= gives the retention settings: default period, number of overrides, digest, time since the digest changed, number of

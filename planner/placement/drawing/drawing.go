@@ -95,6 +95,9 @@ func (d *Drawing) cluster(key, value string) error {
 		c.Settings.RepairAfter = int64(span(value))
 	case "balance":
 		c.Settings.LeaderBalanceOff = value == "off"
+	case "rebalanced":
+		ended := int64(ago(value))
+		d.Rebalance = &clusterv1.Rebalance{Id: 1, State: clusterv1.Rebalance_STATE_DONE, StartedAt: ended, EndedAt: ended}
 	case "unsteady":
 		d.Unsteady = true
 	case "next":
@@ -197,6 +200,10 @@ func (d *Drawing) node(id string, words []string) error {
 			view.Report.Bucket = &nodev1.BucketReport{Outdated: true, CopyRuns: value == "copy"}
 		case "unindexed":
 			view.Report.UnindexedObject = value
+		case "unknown": // The bucket has segments of this writer that the index lacks.
+			view.Report.UnindexedSegments = []*nodev1.UnindexedSegments{{
+				Segments: 12, Oldest: int64(25 * time.Hour), Newest: int64(26 * time.Hour), Example: "segments/1", Writers: []string{value},
+			}}
 		case "absent", "resized", "fails_compaction":
 			problem := nodev1.BrokenBlock_Problem(nodev1.BrokenBlock_Problem_value["PROBLEM_"+strings.ToUpper(key)])
 			view.Report.BrokenBlocks = append(view.Report.BrokenBlocks, &nodev1.BrokenBlock{Object: value, Problem: problem})

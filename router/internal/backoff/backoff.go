@@ -25,6 +25,12 @@ func (b *Backoff) Retry(ctx context.Context) error {
 	return Wait(ctx, RetryPace().Nth(b.retries))
 }
 
+// RetrySoon is like Retry, but waits at most 64 ms.
+func (b *Backoff) RetrySoon(ctx context.Context) error {
+	b.retries++
+	return Wait(ctx, RetryPace().Nth(min(b.retries, 6)))
+}
+
 // RetryUnless is like Retry, but stops waiting as soon as the channel news is closed.
 func (b *Backoff) RetryUnless(ctx context.Context, news <-chan struct{}) error {
 	b.retries++

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/reasons"
 	"github.com/skerrydb/skerry/internal/refusal"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/proto/wirecodec"
@@ -111,7 +112,13 @@ func (e *overloadError) Error() string { return nodeclient.AsStatus(e.cause).Mes
 func (e *overloadError) Unwrap() error { return e.cause }
 
 // Overloaded marks an error as caused by overload. Clients see it as UNAVAILABLE.
-func Overloaded(cause error) error { return &overloadError{cause} }
+func Overloaded(cause error) error {
+	reason := reasons.Overload
+	if reasons.OfNode(cause) == reasons.TenantLimit {
+		reason = reasons.TenantLimit
+	}
+	return reasons.Mark(reason, &overloadError{cause})
+}
 
 // IsOverload reports whether a request failed because of overload.
 func IsOverload(err error) bool {
@@ -132,7 +139,7 @@ func (e *spentError) Unwrap() error { return e.cause }
 
 // edge converts an internal error into the one that the client gets. Pyroscope's clients retry every code except INVALID_ARGUMENT up to 50 times, follow
 // leader hints in error details, and do not handle ABORTED. This function therefore drops all details, and returns only INVALID_ARGUMENT, UNAVAILABLE,
-// INTERNAL, CANCELLED or DEADLINE_EXCEEDED.
+// INTERNAL, CANCELLED or DEADLINE_EXCEEDED. The node's reason stays with the error as a mark.
 func (f *Fanout) edge(caller, inner context.Context, name string, err error) error {
 	if lost := AsLost(err); lost != nil {
 		f.metrics.spent.WithLabelValues(name).Inc()
@@ -146,10 +153,10 @@ func (f *Fanout) edge(caller, inner context.Context, name string, err error) err
 		if !wirecodec.IsNoMemory(err) { // a lack of memory is not counted as overload, because the read waits and runs again
 			f.CountOverload(name)
 		}
-		return &overloadError{err}
+		return Overloaded(err)
 	}
 	if s.Code() == codes.InvalidArgument {
-		return status.Error(codes.InvalidArgument, s.Message())
+		return reasons.Mark(reasons.OfNode(err), status.Error(codes.InvalidArgument, s.Message()))
 	}
 	f.log.Error("request failed", zap.String("call", name), zap.Error(err))
 	return status.Error(codes.Internal, s.Message())
@@ -172,5 +179,5 @@ func (f *Fanout) Ended(caller, inner context.Context, name string, err error) er
 	}
 	f.metrics.spent.WithLabelValues(name).Inc()
 	f.log.Warn("gave up", zap.String("call", name), zap.Error(err))
-	return status.Errorf(codes.Unavailable, "%s: gave up: %s", name, nodeclient.AsStatus(err).Message())
+	return reasons.Mark(reasons.OfLastAttempt(err), status.Errorf(codes.Unavailable, "%s: gave up: %s", name, nodeclient.AsStatus(err).Message()))
 }

@@ -35,6 +35,9 @@ const immediateReroutes = 3
 // overloadRetryTimeout is how long a read keeps trying other replicas after one refused it because of overload.
 const overloadRetryTimeout = 500 * time.Millisecond
 
+// electionTime is how long a write is retried at short intervals, because its group is probably electing a leader.
+const electionTime = 2 * time.Second
+
 // Span is an interval of hash values that a request touches. Each tenant's shard and each stream hashes to one value, called a point.
 type Span struct {
 	Keyspace clusterv1.Keyspace
@@ -211,7 +214,7 @@ func (j *job) serve(ctx context.Context, spans []Span, pauses backoff.Backoff) e
 				continue
 			}
 			if !j.call.persists {
-				return &overloadError{err}
+				return Overloaded(err)
 			}
 			next.tried = nil
 			err = j.pause(ctx, p, err, pauses.Overload)
@@ -228,7 +231,11 @@ func (j *job) serve(ctx context.Context, spans []Span, pauses backoff.Backoff) e
 				// result, because a leader election is the more likely cause.
 				j.Source.RefreshSoon()
 			}
-			err = j.pause(ctx, p, err, pauses.Retry)
+			retry := pauses.Retry
+			if j.call.toLeader() && time.Since(begun) < electionTime && !j.replicas.namesLiveLeader(err) {
+				retry = pauses.RetrySoon
+			}
+			err = j.pause(ctx, p, err, retry)
 		case reroute:
 			reroutes++
 			next.tried = nil

@@ -203,6 +203,15 @@ func (r *replicas) overtaken(m *clusterv1.Map, group uint64, node string) {
 	r.suspect(m, node)
 }
 
+// namesLiveLeader reports whether a replica's error points to a leader whose node responds. No election is under way then.
+func (r *replicas) namesLiveLeader(err error) bool {
+	hint := refusal.RouteDetail(nodeclient.AsStatus(err)).GetLeaderNodeId()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	known := r.hosts[hint]
+	return hint != "" && (known == nil || !known.suspect)
+}
+
 // The methods below require the lock.
 
 func (r *replicas) host(node string) *host {
@@ -250,6 +259,11 @@ func (r *replicas) pick(group *clusterv1.Group, tried []string) (node string, ok
 		}
 	}
 	if len(isUsable) == 0 {
+		// During an election the live replicas refuse at once, and a call to the silent one would outlast the election.
+		responds := func(node string) bool { return !r.host(node).suspect }
+		if !slices.ContainsFunc(fresh, responds) && slices.ContainsFunc(tried, responds) {
+			return r.pick(group, nil)
+		}
 		// No candidate is healthy. Prefer a node that is not suspect, and then the replica that failed longest ago.
 		return slices.MinFunc(fresh, func(a, b string) int {
 			if sa, sb := r.host(a).suspect, r.host(b).suspect; sa != sb {
@@ -374,6 +388,10 @@ func (r *replicas) learnLeaders(ctx context.Context, m *clusterv1.Map, node stri
 			r.endSilence(id)
 		}
 		member := m.Group(id).Replica(replica.GetLeaderReplicaId())
+		if member != nil && replica.GetTerm() > r.leaders[id].term {
+			// The winner of an election refused calls while the election lasted, which is no reason to avoid it now.
+			delete(r.rests, replicaKey{id, member.GetNodeId()})
+		}
 		if member != nil && replica.GetTerm() >= r.leaders[id].term {
 			r.leaders[id] = leader{member.GetNodeId(), replica.GetTerm(), now}
 		}

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/skerrydb/skerry/internal/collectors"
+	"github.com/skerrydb/skerry/internal/reasons"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/proto/wirecodec"
 	"github.com/skerrydb/skerry/router/internal/fanout"
@@ -216,8 +217,8 @@ func (a *Size) Left() uint64 { return uint64(max(1, a.limit-a.used.Load())) }
 // cannot help and clients retry all other codes.
 func (a *Size) Add(bytes int) error {
 	if a.used.Add(int64(bytes)) > a.limit {
-		return status.Errorf(codes.InvalidArgument,
-			"the answer is larger than %d bytes: narrow the time range or the selector", a.limit)
+		return reasons.Mark(reasons.TooLarge, status.Errorf(codes.InvalidArgument,
+			"the answer is larger than %d bytes: narrow the time range or the selector", a.limit))
 	}
 	return nil
 }
@@ -250,15 +251,15 @@ func (a *Size) Limit(ctx context.Context, node nodev1.NodeServiceClient) Limit {
 // Explain converts INVALID_ARGUMENT into an out-of-memory error if the limit was lowered, so that the query waits for memory and runs again. If the request
 // was invalid for another reason, the second run fails with the node's error. Timeouts are returned unchanged.
 func (l Limit) Explain(err error) error {
-	if l.loweredFor != nil && status.Code(err) == codes.InvalidArgument && !isTimeout(status.Convert(err)) {
+	if l.loweredFor != nil && status.Code(err) == codes.InvalidArgument && !isFinal(status.Convert(err)) {
 		return fanout.Overloaded(l.loweredFor.Lack())
 	}
 	return err
 }
 
-// isTimeout reports whether a node's INVALID_ARGUMENT means that the query took too long. Current nodes attach an error detail in that case. For older nodes,
-// which attach none, it checks the message.
-func isTimeout(s *status.Status) bool {
+// isFinal reports whether a node's INVALID_ARGUMENT has another cause than the size limit. Current nodes attach a detail in that case. The
+// oldest nodes attach none, so their timeouts are recognized by the message.
+func isFinal(s *status.Status) bool {
 	return len(s.Details()) > 0 || strings.Contains(s.Message(), nodev1.QueryTimeoutText)
 }
 

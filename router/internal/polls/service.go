@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/skerrydb/skerry/internal/collectors"
+	"github.com/skerrydb/skerry/internal/reasons"
 	"github.com/skerrydb/skerry/planner/offers"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/router/internal/fanout"
@@ -231,8 +232,9 @@ func (p *poll) checkReports(caller context.Context) error {
 	if p.heard == 0 && nodeclient.AsStatus(p.lost).Code() == codes.Unimplemented {
 		return status.Error(codes.Unimplemented, "the nodes do not support compaction: upgrade them, then report the results again")
 	}
-	return status.Errorf(codes.Unavailable, "%d results were not accepted, including the result of job %.128s: report them again (%s)",
-		unanswered, example, nodeclient.AsStatus(p.lost).Message())
+	return reasons.Mark(reasons.OfLastAttempt(p.lost), status.Errorf(codes.Unavailable,
+		"%d results were not accepted, including the result of job %.128s: report them again (%s)",
+		unanswered, example, nodeclient.AsStatus(p.lost).Message()))
 }
 
 // failure returns the metric label for a failed poll.

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/skerrydb/skerry/internal/reasons"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -68,7 +69,11 @@ type use struct {
 }
 
 // standing has the time of the last successful call of a use, and the times of the rejections since.
-type standing struct{ served, firstRejected, lastRejected time.Time }
+type standing struct {
+	served, firstRejected, lastRejected time.Time
+	// component is like served, but leaves out Skerry's own commands. A mirror's queries would look like a frontend's.
+	component time.Time
+}
 
 // outcome is how a call has ended. The reason is empty for a success.
 type outcome struct {
@@ -90,11 +95,15 @@ func (s *second) add(o outcome, message string) {
 
 // The methods of failures in this file require the lock.
 
-func (f *failures) remember(u use) {
+func (f *failures) remember(u use, isCommand bool) {
 	if f.known == nil || len(f.known) >= clientsMax { // The clients that still run are known again with their next call.
 		f.known = map[use]standing{}
 	}
-	f.known[u] = standing{served: time.Now()}
+	s := standing{served: time.Now(), component: f.known[u].component}
+	if !isCommand {
+		s.component = s.served
+	}
+	f.known[u] = s
 }
 
 // usesOf returns what is known under a client's name, or else under its host.
@@ -185,4 +194,25 @@ func (f *failures) outcomesIn(window time.Duration) (all []*nodev1.CallOutcome) 
 		}
 	}
 	return all
+}
+
+// A report lists up to servedShown clients of each role that were served within servedLately.
+const servedShown, servedLately = 50, 15 * time.Minute
+
+// roles has the methods by which Pyroscope's components are recognized.
+var roles = map[string]nodev1.ServedClient_Role{
+	metastorev1.IndexService_AddBlock_FullMethodName:                    nodev1.ServedClient_ROLE_WRITER,
+	metastorev1.MetadataQueryService_QueryMetadata_FullMethodName:       nodev1.ServedClient_ROLE_FRONTEND,
+	metastorev1.MetadataQueryService_QueryMetadataLabels_FullMethodName: nodev1.ServedClient_ROLE_FRONTEND,
+	metastorev1.CompactionService_PollCompactionJobs_FullMethodName:     nodev1.ServedClient_ROLE_WORKER,
+}
+
+// served lists the components of Pyroscope that were served lately.
+func (f *failures) served() (all []*nodev1.ServedClient) {
+	for u, s := range f.known {
+		if silent := time.Since(s.component); silent < servedLately && roles[u.route] != nodev1.ServedClient_ROLE_UNSPECIFIED {
+			all = append(all, &nodev1.ServedClient{Client: u.client.String(), Role: roles[u.route], SilentFor: int64(silent)})
+		}
+	}
+	return nodev1.LatestClients(all, servedShown)
 }

@@ -9,7 +9,9 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"google.golang.org/grpc/metadata"
 
+	"github.com/skerrydb/skerry/internal/actorheader"
 	"github.com/skerrydb/skerry/internal/reasons"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
@@ -35,14 +37,14 @@ func TestOnlyKnownClientsAreLockedOut(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			b := NewBudget(1<<20, zap.NewNop())
-			b.failures.remember(frontend)
-			b.failures.remember(writer)
+			b.failures.remember(frontend, false)
+			b.failures.remember(writer, false)
 			time.Sleep(test.idle)
 			for range 30 {
 				time.Sleep(time.Second)
 				b.CountRefused(test.rejected, "", reasons.Handshake("x509"))
 				for _, u := range test.served {
-					b.failures.remember(u)
+					b.failures.remember(u, false)
 				}
 			}
 			if got := strings.Join(slices.Sorted(slices.Values(b.Failures().Methods)), " "); got != test.want {
@@ -67,4 +69,19 @@ func TestReportNamesTheWorstClients(t *testing.T) {
 			t.Error(calls)
 		}
 	})
+}
+
+func TestCommandsAreNotListedAsFrontends(t *testing.T) {
+	const query = metastorev1.MetadataQueryService_QueryMetadata_FullMethodName
+	command := metadata.NewIncomingContext(t.Context(), metadata.Pairs(actorheader.Name, "root"))
+	var f failures
+	f.succeeded(command, query)
+	if got := f.served(); len(got) != 0 {
+		t.Errorf("after a command's query the clients are %v, want none", got)
+	}
+	f.succeeded(t.Context(), query)
+	f.succeeded(command, query)
+	if got := f.served(); len(got) != 1 {
+		t.Errorf("with a frontend on the command's host the clients are %v, want one", got)
+	}
 }

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/actorheader"
 	"github.com/skerrydb/skerry/internal/reasons"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -108,10 +109,11 @@ func (f *failures) count(route string, failed bool) *second {
 // succeeded counts a call that the router has served.
 func (f *failures) succeeded(ctx context.Context, route string) {
 	u := use{clientOf(ctx), route}
+	isCommand := actorheader.IsSet(ctx)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.count(route, false).add(outcome{use: u}, "")
-	f.remember(u)
+	f.remember(u, isCommand)
 }
 
 // addCounts adds the recent calls to a report. A run of failures is not watered down by the successes before it, unless
@@ -238,6 +240,7 @@ func (b *Budget) Failures() *nodev1.CallFailures {
 		report.Methods = slices.Sorted(maps.Keys(f.methods))
 	}
 	f.addCounts(report)
+	report.Clients = f.served()
 	f.forgetLimited()
 	report.LimitedTenants = slices.Sorted(maps.Keys(f.limited))
 	return report

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/reasons"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/router/internal/fanout"
@@ -81,9 +82,10 @@ func TestRejectedCallsCountUnlessAQueryIsWrong(t *testing.T) {
 	b.failures.note(t.Context(), add, nil, status.Error(codes.InvalidArgument, ""))
 	b.failures.note(t.Context(), "GetTenant", query, status.Error(codes.Unauthenticated, ""))
 	b.failures.note(t.Context(), "GetTenant", query, status.Error(codes.InvalidArgument, "no selector"))
-	b.failures.note(t.Context(), "GetTenant", query, status.Error(codes.InvalidArgument, "raise skerry_max_answer_bytes"))
-	b.failures.note(t.Context(), "GetTenant", query, status.Error(codes.InvalidArgument, nodev1.QueryTimeoutText))
-	b.failures.note(t.Context(), "GetTenant", query, status.Error(codes.InvalidArgument, nodev1.QueryTimeoutText+" skerry_query_timeout"))
+	for _, text := range []string{"raise skerry_max_answer_bytes", nodev1.QueryTimeoutText, nodev1.QueryTimeoutText + " skerry_query_timeout"} {
+		ofOlderNode := status.Error(codes.InvalidArgument, text)
+		b.failures.note(t.Context(), "GetTenant", query, reasons.Mark(reasons.OfNode(ofOlderNode), ofOlderNode))
+	}
 	if got := b.Failures(); got.Adds.Failed != 2 || got.Queries.Failed != 2 || !slices.Equal(got.LimitedTenants, []string{"shop"}) {
 		t.Error(got)
 	}
@@ -92,7 +94,8 @@ func TestRejectedCallsCountUnlessAQueryIsWrong(t *testing.T) {
 func TestTenantAtItsLimitIsNoOutage(t *testing.T) {
 	b := &Budget{}
 	for range 2 * runFailures {
-		b.failures.note(t.Context(), "GetTenant", &metastorev1.GetTenantRequest{TenantId: "noisy"}, status.Error(codes.Unavailable, nodev1.TenantLimitAdvice))
+		b.failures.note(t.Context(), "GetTenant", &metastorev1.GetTenantRequest{TenantId: "noisy"},
+			fanout.Overloaded(status.Error(codes.Unavailable, nodev1.TenantLimitAdvice)))
 	}
 	if got := b.Failures(); got.LastError != "" || !slices.Equal(got.LimitedTenants, []string{"noisy"}) {
 		t.Error(got)

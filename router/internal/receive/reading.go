@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/reasons"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/router/internal/fanout"
 )
@@ -168,7 +169,7 @@ func (c *call) read(into []byte) error {
 	err := c.from.ReadMessageHeader(into)
 	if !c.timer.Stop() {
 		c.timedOut = true
-		return c.refuse(reasonTimeout, c.timeoutStatus())
+		return reasons.Mark(reasons.Timeout, c.refuse(reasonTimeout, c.timeoutStatus()))
 	}
 	return err
 }
@@ -255,10 +256,10 @@ func (u *unpacking) admit() error {
 func (c *call) checkSize(size int64, note string) error {
 	const text = "the request has %d bytes%s, at most %d are allowed"
 	if size > int64(c.port.MaxBytes) {
-		return c.refuse(reasonSize, status.Newf(codes.ResourceExhausted, text, size, note, c.port.MaxBytes))
+		return reasons.Mark(reasons.TooLarge, c.refuse(reasonSize, status.Newf(codes.ResourceExhausted, text, size, note, c.port.MaxBytes)))
 	}
 	if size > int64(c.maxBytes) {
-		return c.refuse(reasonSize, status.Newf(codes.InvalidArgument, text, size, note, c.maxBytes))
+		return reasons.Mark(reasons.TooLarge, c.refuse(reasonSize, status.Newf(codes.InvalidArgument, text, size, note, c.maxBytes)))
 	}
 	return nil
 }
@@ -293,6 +294,9 @@ func (c *call) refuseMemory(needed, mark int64) error {
 	err := c.refuse(reasonMemory, status.New(code, text))
 	if code == codes.Unavailable {
 		return fanout.Overloaded(err)
+	}
+	if needed > mark {
+		return reasons.Mark(reasons.TooLarge, err)
 	}
 	return err
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/findingcode"
 	"github.com/skerrydb/skerry/proto/adaptiveplacement"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/storage/objects"
@@ -54,7 +55,7 @@ func Abandoned(ctx context.Context, bucket objects.Bucket, now time.Time) *nodev
 
 func oldRules(cause, remedy string) *nodev1.Finding {
 	return &nodev1.Finding{
-		Severity: nodev1.Finding_SEVERITY_WARNING, Code: "placement-rules-old", Subject: "adaptive placement", Cause: cause,
+		Severity: nodev1.Finding_SEVERITY_WARNING, Code: findingcode.PlacementRulesOld, Subject: "adaptive placement", Cause: cause,
 		Consequence: "Pyroscope's distributors keep using the last rules, so a growing dataset or tenant overloads its shards",
 		Command:     remedy,
 	}
@@ -67,7 +68,7 @@ func (m *Manager) limitNote() *nodev1.Finding {
 		return nil
 	}
 	return &nodev1.Finding{
-		Severity: nodev1.Finding_SEVERITY_INFO, Code: "placement-limited", Subject: "adaptive placement",
+		Severity: nodev1.Finding_SEVERITY_INFO, Code: findingcode.PlacementLimited, Subject: "adaptive placement",
 		Cause: fmt.Sprintf("there are more services and shards than placement tracks; the %d heaviest services have a rule",
 			len(m.published.rules.GetDatasets())),
 		Consequence: "Pyroscope's distributors give the lighter services their default number of shards",

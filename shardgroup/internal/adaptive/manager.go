@@ -64,6 +64,7 @@ type Manager struct {
 	limited   planner.Time // when a limit last dropped something; 0 for never
 	fault     error
 	idle      bool
+	writers   writers
 }
 
 // NewManager returns a manager for one term of directory leadership. The manager reads the wall clock only once, and then uses the
@@ -173,6 +174,7 @@ func (m *Manager) update(ctx context.Context) (outcome, error) {
 		// This manager must not overwrite those with empty rules.
 		return idle, missed
 	}
+	m.lookForOtherWriter(ctx, p.rules.GetCreatedAt())
 	switch err := m.write(ctx, p); {
 	case err != nil:
 		return failed, errors.Join(err, missed)

@@ -705,3 +705,37 @@ func TestBusyServiceInLargeDeployment(t *testing.T) {
 		}
 	})
 }
+
+func TestAnotherWriterOfTheRulesIsReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, bucket := newFakeCluster("a", "b"), newBucket()
+		put := func(created time.Time) {
+			content, _ := (&adaptiveplacement.PlacementRules{CreatedAt: created.UnixNano()}).MarshalVT()
+			if err := bucket.Put(t.Context(), rulesName, content); err != nil {
+				t.Fatal(err)
+			}
+		}
+		put(time.Now().Add(time.Hour)) // The previous manager's clock was ahead.
+		m := c.takeOver(t, Options{Bucket: bucket}, 0)
+		defer m.end()
+		want := func(reported bool, when string) {
+			t.Helper()
+			if f := m.OtherWriter(); (f != nil) != reported {
+				t.Errorf("%s: the finding is %v", when, f)
+			}
+		}
+		c.write(4)
+		for late := range 3 {
+			put(time.Now().Add(-time.Hour + time.Duration(late)))
+			c.write(1)
+		}
+		want(false, "after late writes of earlier managers")
+		for range 2 {
+			put(time.Now())
+			c.write(1)
+		}
+		want(true, "after two writes of another metastore")
+		c.write(9)
+		want(false, "two minutes later")
+	})
+}

@@ -11,7 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
-	"github.com/skerrydb/skerry/shardgroup/internal/loops"
+	"github.com/skerrydb/skerry/shardgroup/internal/load"
 )
 
 // idleTimeout is how long a pinned state is kept without being requested. Pinned states are released because they hold disk space.
@@ -21,9 +21,9 @@ var errClosed = fmt.Errorf("%w: the node is shutting down", fault.ErrNotReady)
 
 // Scans manages the backup sessions and the digest computation of a node. All methods may be called concurrently.
 type Scans struct {
-	metrics *metrics
-	rest    func() float64
-	digests sync.WaitGroup
+	metrics  *metrics
+	throttle *load.Throttle
+	digests  sync.WaitGroup
 
 	mu       sync.Mutex
 	sessions map[string]*session
@@ -31,9 +31,9 @@ type Scans struct {
 	closed   bool
 }
 
-// NewScans returns the Scans of a node. rest returns how long a scan must pause, as a multiple of the time that it has just worked.
-func NewScans(rest func() float64) *Scans {
-	return &Scans{metrics: newMetrics(), rest: rest, sessions: map[string]*session{}}
+// NewScans returns the Scans of a node.
+func NewScans(throttle *load.Throttle) *Scans {
+	return &Scans{metrics: newMetrics(), throttle: throttle, sessions: map[string]*session{}}
 }
 
 // Busy reports whether a backup session is open or a digest is being computed.
@@ -62,8 +62,7 @@ func (s *Scans) Close() {
 func (s *Scans) worked(ctx context.Context, kind string, bytes int, took time.Duration) {
 	s.metrics.bytes.WithLabelValues(kind).Add(float64(bytes))
 	s.metrics.seconds.WithLabelValues(kind).Add(took.Seconds())
-	// Cap the duration from which the pause is computed. Work that took longer than the cap was mostly waiting for something else.
-	loops.Pause(ctx, time.Duration(s.rest()*float64(min(took, 100*time.Millisecond))))
+	s.throttle.Pause(ctx, took)
 }
 
 // These are the values of the metrics' "kind" label.

@@ -194,7 +194,7 @@ func (c *Cluster) Join(join func(Identity) (Identity, error), m *clusterv1.Range
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.identity, c.founding = id, founding
-	c.log.Info("the node is part of a cluster now", events.Layout.Field(), zap.String("cluster", id.ClusterID), zap.String("node", id.NodeID))
+	c.log.Info("the node is part of a cluster now", events.Layout.Field(events.Joined, nil), zap.String("cluster", id.ClusterID), zap.String("node", id.NodeID))
 	return nil
 }
 

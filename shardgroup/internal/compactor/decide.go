@@ -63,9 +63,8 @@ func (p *polls) once(ctx context.Context, batch []*waiter) (decision, error) {
 	if err != nil {
 		return decision{}, err
 	}
-	for _, w := range batch {
-		p.options.Pace.Delayed(p.group.Delay(time.Since(w.queued)), pace.Poll)
-	}
+	oldest := slices.MinFunc(batch, func(a, b *waiter) int { return a.queued.Compare(b.queued) })
+	p.options.Pace.Delayed(&p.delays, p.group.Delay(time.Since(oldest.queued)), pace.Poll)
 	p.countJobs(d.Decision)
 	p.objects.created(d.Create, p.options.Clock.Time())
 	p.objects.completed(d.Complete, p.options.Clock.Time())

@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/oklog/ulid/v2"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/skerrydb/skerry/planner"
@@ -150,9 +151,15 @@ func (c groupState) add(sum *ledState, g *raft.Replica, v statemachine.View, met
 	return nil
 }
 
-// SegmentLag returns how long the oldest segment has waited for a job, in the groups that the node leads.
+// SegmentLag returns how long the oldest segment has waited for a job, in the groups that the node leads. A segment
+// whose job has failed or hangs is still waiting.
 func (c *Compactor) SegmentLag() (lag time.Duration) {
 	for _, g := range c.options.Groups.Led() {
+		for _, stall := range c.StalledJobs(g.GroupID) {
+			if stall.GetDuty() == nodev1.Stall_DUTY_COMPACTION && stall.GetTenant() == "" {
+				lag = max(lag, time.Duration(stall.GetLasting()))
+			}
+		}
 		// A group that cannot be read is stopping, and its next leader reports it.
 		_ = g.Inspect(func(v statemachine.View) error {
 			now := g.LogTime(v)
@@ -162,8 +169,29 @@ func (c *Compactor) SegmentLag() (lag time.Duration) {
 					lag = max(lag, now.Sub(planner.Time(level.GetOldest())))
 				}
 			}
+			lag = max(lag, returnedLag(v, now))
 			return err
 		})
+	}
+	return lag
+}
+
+// returnedRead limits the batches that returnedLag reads.
+const returnedRead = 200
+
+// returnedLag returns the age of the oldest segment that a failed job has returned. The queue does not keep the time of
+// its arrival, so the time in its id stands for that.
+func returnedLag(v statemachine.View, now planner.Time) (lag time.Duration) {
+	read := 0
+	for batch, err := range v.Queue.Returned(0) {
+		if err != nil || read == returnedRead {
+			break
+		}
+		read++
+		for _, text := range batch.GetBlocks() {
+			id, _ := ulid.Parse(text) // The queue has no invalid id.
+			lag = max(lag, now.Sub(planner.Time(id.Timestamp().UnixNano())))
+		}
 	}
 	return lag
 }

@@ -4,7 +4,6 @@ import (
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/compaction"
 	"github.com/skerrydb/skerry/planner/schedule"
-	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/pace"
 )
 
@@ -45,21 +44,9 @@ func (p *polls) countJobs(d schedule.Decision) {
 	}
 	for _, job := range d.Complete {
 		returned[pace.ClassOf(job.Was.Level)]++
-		returned[pace.Segments] += extraJobs(job.Was.Level, job.Sources)
-	}
-	for _, job := range d.Create {
-		assigned[pace.Segments] += extraJobs(job.Level, job.Sources)
 	}
 	p.options.Pace.Decided(p.group.GroupID, assigned, returned)
 	if assigned[pace.Segments] > 0 && assigned[pace.Blocks] == 0 {
 		p.segmentDecisions++
 	}
-}
-
-// extraJobs returns how many jobs of the default size a large job of segments counts for, beyond the first.
-func extraJobs(level uint32, sources []string) int {
-	if level > 0 {
-		return 0
-	}
-	return max(0, len(sources)/clusterv1.MinJobSegments-1)
 }

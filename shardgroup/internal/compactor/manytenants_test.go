@@ -26,6 +26,8 @@ type tableGroup struct {
 	t       *testing.T
 	machine *statemachine.Machine
 	applied uint64
+	// now is the log time of the next entry.
+	now planner.Time
 }
 
 // newTableGroup returns a group that owns all tenants and streams, and has a leader.
@@ -34,6 +36,11 @@ func newTableGroup(t *testing.T) *tableGroup {
 	if err != nil {
 		t.Fatal(err)
 	}
+	return tableGroupOn(t, engine)
+}
+
+// tableGroupOn is like newTableGroup. It closes the engine when the test ends.
+func tableGroupOn(t *testing.T, engine *kv.Engine) *tableGroup {
 	t.Cleanup(func() {
 		if err := engine.Close(); err != nil {
 			t.Error(err)
@@ -43,7 +50,7 @@ func newTableGroup(t *testing.T) *tableGroup {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g := &tableGroup{t: t, machine: statemachine.NewData(db, statemachine.NewCache(8<<20))}
+	g := &tableGroup{t: t, machine: statemachine.NewData(db, statemachine.NewCache(8<<20)), now: planner.Time(time.Hour)}
 	whole := clusterv1.Keyspace_KEYSPACE_TENANT
 	g.apply(g.command(raftlogv1.Kind_KIND_INIT_GROUP, &raftlogv1.InitGroup{ClusterId: "c", GroupId: 2, Ranges: []*clusterv1.Range{
 		{RangeId: 1, Keyspace: whole, GroupId: 2, Epoch: 1},
@@ -54,7 +61,7 @@ func newTableGroup(t *testing.T) *tableGroup {
 
 func (g *tableGroup) apply(commands ...*raftlogv1.Command) {
 	g.t.Helper()
-	encoded, err := (&raftlogv1.Entry{ProposedAt: uint64(time.Hour), Commands: commands}).MarshalVT()
+	encoded, err := (&raftlogv1.Entry{ProposedAt: uint64(g.now), Commands: commands}).MarshalVT()
 	if err != nil {
 		g.t.Fatal(err)
 	}

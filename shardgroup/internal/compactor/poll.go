@@ -15,6 +15,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/shardgroup/internal/pace"
 	"github.com/skerrydb/skerry/shardgroup/internal/planview"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/statemachine"
@@ -51,6 +52,7 @@ type polls struct {
 	progress  progress
 	objects   objects
 	lost      lostJobs
+	delays    pace.History
 	// leadsSince is nil unless the replica leads.
 	leadsSince atomic.Pointer[time.Time]
 	// lastProposal is how long the last decision took to be applied. Only the holder of pollQueue.turn may access it.

@@ -24,7 +24,8 @@ func (c *Controller) Silent() map[string]int64 {
 		if heard {
 			silence = now.Sub(view.LastHeard)
 		}
-		if silence > within && !node.Gone() {
+		// Even a short silence counts if the node has not reported at all, or none would add up between frequent elections.
+		if (silence > within || !heard) && !node.Gone() {
 			silent[id] = int64(silence)
 		}
 	}

@@ -38,6 +38,10 @@ func (c *Controller) act(ctx context.Context, picture placement.Picture, a place
 	case placement.RaftAddLearner:
 		request.Change = nodev1.ChangeMembershipRequest_CHANGE_ADD_LEARNER
 	case placement.RaftPromote:
+		// A gap in entries says little, because one entry can take as long as a thousand others.
+		if err := c.readsAt(ctx, a); err != nil {
+			return version, fmt.Errorf("node %s has not caught up: %w", a.Node, err)
+		}
 		request.Change = nodev1.ChangeMembershipRequest_CHANGE_ADD_VOTER
 	case placement.RaftRemove:
 		request.Change = nodev1.ChangeMembershipRequest_CHANGE_REMOVE

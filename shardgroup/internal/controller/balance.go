@@ -113,6 +113,10 @@ func (b *balancer) status(p placement.Picture, operations []*clusterv1.Operation
 	defer b.piloting.Unlock()
 	status, findings := b.pilot.Status(ranges)
 	status.Spreading, status.SpreadingBlocked = spreading, blocked
+	if b.pilot.AwaitsRebalance(ranges) {
+		status.Spreading = ""
+		status.SpreadingBlocked = "the newest nodes wait for the groups that the next rebalance creates"
+	}
 	if b.unmeasured != nil && len(status.GetStages()) == 0 {
 		status.Waits = "the load is not measured: " + b.unmeasured.Error()
 	}

@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/internal/settingtable"
 	"github.com/skerrydb/skerry/planner/placement"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -227,7 +228,7 @@ func (o *operating) storeStreamGroups(ctx context.Context, goal *clusterv1.Rebal
 	_, err = o.change(ctx, nil, &raftlogv1.DirectoryChange{
 		Change: &raftlogv1.DirectoryChange_ChangeSettings{ChangeSettings: &raftlogv1.ChangeSettings{Settings: settings, Before: before}},
 	})
-	return settingsChanged(before, settings), err
+	return settingtable.Changes(before, settings), err
 }
 
 func rateText(bytesPerSecond uint64) string {

@@ -14,7 +14,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
-	"github.com/skerrydb/skerry/internal/events"
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/placement"
 	"github.com/skerrydb/skerry/planner/retention"
@@ -401,7 +400,7 @@ func (c *Controller) taken(action placement.Action, err error) bool {
 		if action.Kind == placement.GiveUpNode { // The node has lost its disk.
 			level = zap.WarnLevel
 		}
-		c.log.Log(level, "the controller completed a step: "+action.String(), events.Layout.Field())
+		c.log.Log(level, "the controller completed a step: "+action.String(), stepEvent(action))
 		return true
 	}
 	return c.count(action.Kind.String(), fmt.Sprint(action.Group, action.Replica, action.Node), action.String(), err)

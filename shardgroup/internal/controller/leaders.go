@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/skerrydb/skerry/internal/events"
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/placement"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -47,20 +46,25 @@ func (c *Controller) noteLeaders(report *nodev1.NodeReport, now planner.Time) {
 // The group takes no writes until the target responds or an election timeout has passed. So the target must first complete a
 // linearizable read, which shows that it runs, reaches the leader, and has caught up.
 func (c *Controller) takeTransfer(ctx context.Context, picture placement.Picture, a placement.Action) bool {
-	target, err := c.node(a.Node)
-	if err == nil {
-		_, err = target.GroupMembership(ctx, &nodev1.GroupMembershipRequest{GroupId: a.Group})
-	}
-	if err != nil {
+	if err := c.readsAt(ctx, a); err != nil {
 		return c.taken(a, fmt.Errorf("node %s is not fit to lead: %w", a.Node, err))
 	}
 	if _, err := c.act(ctx, picture, a, 0); err != nil {
 		return c.taken(a, err)
 	}
 	if a.Group == clusterv1.DirectoryGroup { // Success ends this controller, so it cannot see it.
-		c.log.Info("the controller began a step: "+a.String(), events.Layout.Field())
+		c.log.Info("the controller began a step: "+a.String(), stepEvent(a))
 	}
 	return c.taken(a, c.awaitLeader(ctx, a))
+}
+
+// readsAt has the replica of an action complete a linearizable read.
+func (c *Controller) readsAt(ctx context.Context, a placement.Action) error {
+	target, err := c.node(a.Node)
+	if err == nil {
+		_, err = target.GroupMembership(ctx, &nodev1.GroupMembershipRequest{GroupId: a.Group})
+	}
+	return err
 }
 
 // requestTransfer asks a group's leader to hand over. It records the transfer first, because the new leader may report before the

@@ -5,12 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
-	"strconv"
 	"strings"
-	"time"
 
+	"github.com/skerrydb/skerry/internal/events"
+	"github.com/skerrydb/skerry/internal/settingtable"
 	"github.com/skerrydb/skerry/planner/placement"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -95,7 +94,7 @@ func (c *Controller) Operate(ctx context.Context, request *nodev1.OperateRequest
 		if err := action.ChangeSettings.GetSettings().Check(o.picture.Map.GetCluster().FormatOrFirst()); err != nil {
 			return nil, fmt.Errorf("%w: %w", fault.ErrUnwise, err)
 		}
-		return o.change(ctx, settingsChanged(o.picture.Map.GetCluster().GetSettings(), action.ChangeSettings.GetSettings()),
+		return o.change(ctx, settingtable.Changes(o.picture.Map.GetCluster().GetSettings(), action.ChangeSettings.GetSettings()),
 			&raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_ChangeSettings{ChangeSettings: action.ChangeSettings}})
 	case *nodev1.OperateRequest_RecordBackup, *nodev1.OperateRequest_RecoverGroups, *nodev1.OperateRequest_AdvanceRestoration,
 		*nodev1.OperateRequest_AskComparisons:
@@ -189,6 +188,10 @@ func (o *operating) setNodeStates(ctx context.Context, ids []string, state clust
 		o.heldUntil.Store(hold)
 	}
 	response := &nodev1.OperateResponse{Steps: verdict.Steps, MapVersion: o.picture.Map.GetCluster().GetMapVersion()}
+	// A script always passes -force, so it learns only here what the change costs.
+	for _, obstacle := range verdict.Obstacles {
+		response.Steps = append(response.Steps, "warning, overridden by -force: "+obstacle)
+	}
 	for _, id := range ids {
 		marked, err := o.change(ctx, nil, &raftlogv1.DirectoryChange{
 			// The safety check was made at this map version, and a change of the map by anybody else may invalidate the check.
@@ -202,6 +205,9 @@ func (o *operating) setNodeStates(ctx context.Context, ids []string, state clust
 		response.MapVersion = marked.GetMapVersion()
 	}
 	o.heldUntil.CompareAndSwap(hold, 0)
+	if response.Changed && len(verdict.Obstacles) > 0 {
+		o.log.Warn("a change of nodes was forced: "+strings.Join(verdict.Obstacles, "; "), events.Layout.Field(events.General, nil))
+	}
 	return response, nil
 }
 
@@ -362,72 +368,4 @@ func (o *operating) nextLeader(group *clusterv1.Group, leader, named string) (ne
 		}
 	}
 	return nextLeader, obstacle
-}
-
-// settingsChanged describes the changed settings, under the names that `skerry settings` uses.
-func settingsChanged(before, after *clusterv1.Settings) []string {
-	period := func(wait time.Duration) string {
-		if wait != math.MaxInt64 {
-			return wait.String()
-		}
-		return "never"
-	}
-	onOff := map[bool]string{true: "on", false: "off"}
-	mergeBound := func(s *clusterv1.Settings) string {
-		return fmt.Sprintf("%g MiB", float64(s.MergeDatasetBound())/(1<<20))
-	}
-	jobBytes := func(s *clusterv1.Settings) string {
-		size := "unlimited"
-		if s.JobBytesOrDefault() > 0 {
-			size = fmt.Sprintf("%g MiB", float64(s.JobBytesOrDefault())/(1<<20))
-		}
-		if s.GetJobBytes() == 0 { // auto has another limit for the higher levels
-			return size + " for segments"
-		}
-		return size
-	}
-	jobSegments := func(s *clusterv1.Settings) string {
-		if s.LargeJobs() {
-			return fmt.Sprint(clusterv1.MinJobSegments, " to ", clusterv1.MaxJobSegments)
-		}
-		return fmt.Sprint(s.JobSegmentsOrDefault())
-	}
-	orAuto := func(n uint32) string {
-		if n == 0 {
-			return "auto"
-		}
-		return fmt.Sprint(n)
-	}
-	var steps []string
-	for _, setting := range []struct{ name, was, is string }{
-		{"replication-factor", strconv.Itoa(before.ReplicationFactorOrDefault()), strconv.Itoa(after.ReplicationFactorOrDefault())},
-		{"directory-replicas", strconv.Itoa(before.DirectoryReplicasOrDefault()), strconv.Itoa(after.DirectoryReplicasOrDefault())},
-		{"repair-after", period(before.RepairAfterOrDefault()), period(after.RepairAfterOrDefault())},
-		{"leader-balance", onOff[!before.GetLeaderBalanceOff()], onOff[!after.GetLeaderBalanceOff()]},
-		{"rebalance", before.GetRebalance().Word(), after.GetRebalance().Word()},
-		{"rebalance-after", before.RebalanceAfterOrDefault().String(), after.RebalanceAfterOrDefault().String()},
-		{"rebalance-rate", rateText(before.RebalanceRateOrDefault()), rateText(after.RebalanceRateOrDefault())},
-		{"rebalance-moves", fmt.Sprint(before.RebalanceMovesOrDefault()), fmt.Sprint(after.RebalanceMovesOrDefault())},
-		{"group-adds", orAuto(before.GetGroupAdds()), orAuto(after.GetGroupAdds())},
-		{"stream-groups", orAuto(before.GetStreamGroups()), orAuto(after.GetStreamGroups())},
-		{"backup-to", cmp.Or(before.GetBackupTo(), "off"), cmp.Or(after.GetBackupTo(), "off")},
-		{"backup-every", period(before.BackupEveryOrDefault()), period(after.BackupEveryOrDefault())},
-		{"backup-keep", fmt.Sprint(before.BackupKeepOrDefault()), fmt.Sprint(after.BackupKeepOrDefault())},
-		{"compare-every", period(before.CompareEveryOrDefault()), period(after.CompareEveryOrDefault())},
-		{"job-segments", jobSegments(before), jobSegments(after)},
-		{"job-bytes", jobBytes(before), jobBytes(after)},
-		{"merging", onOff[before.GetMerging()], onOff[after.GetMerging()]},
-		{"merge-dataset-bytes", mergeBound(before), mergeBound(after)},
-		{"partial-queries", onOff[before.GetPartialQueries()], onOff[after.GetPartialQueries()]},
-		{"fewer-objects", onOff[before.GetFewerObjects()], onOff[after.GetFewerObjects()]},
-		{"shard-services", fmt.Sprint(before.ShardServicesOrDefault()), fmt.Sprint(after.ShardServicesOrDefault())},
-	} {
-		if setting.was != setting.is {
-			steps = append(steps, fmt.Sprintf("%s becomes %s, was %s", setting.name, setting.is, setting.was))
-		}
-	}
-	if len(steps) == 0 {
-		return []string{"the effective settings do not change"}
-	}
-	return steps
 }

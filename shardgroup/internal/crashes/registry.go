@@ -23,6 +23,9 @@ const (
 	openKept = time.Minute
 	// A worker that merely reconnects does so within reconnectTime, which is the length of a job's lease.
 	reconnectTime = 15 * time.Second
+	// A connection that ends within briefLife has served one poll. If its worker lives on, the host is a proxy that ends
+	// each connection, and no end from there counts as a crash for proxyKept.
+	briefLife, proxyKept = time.Second, time.Hour
 	// connectionsMax bounds the registry. Further workers are served, but get no limit.
 	connectionsMax = 10_000
 	// listedMax bounds the workers in a node's report.
@@ -38,7 +41,9 @@ type Registry struct {
 	count int
 	// lastHost says from where each job was last reported, because a worker can come through several proxies.
 	lastHost map[job]string
-	pruned   time.Time
+	// proxies says when each host has last proved to be a proxy that ends connections.
+	proxies map[string]time.Time
+	pruned  time.Time
 }
 
 type job struct {
@@ -52,9 +57,11 @@ type connection struct {
 	slots    uint32
 	jobs     map[job]bool
 	done     uint64
-	// seen is the time of the last event.
-	seen  time.Time
-	ended bool
+	// arrived and seen are the times of the first and the last event.
+	arrived, seen time.Time
+	ended         bool
+	// proxied is set if the connection's end says nothing about its worker.
+	proxied bool
 
 	// history is replaced but never changed, because responses refer to it. It is nil for a healthy worker.
 	history *nodev1.CrashHistory
@@ -110,6 +117,8 @@ func (r *Registry) Observe(event *nodev1.WorkerEvent, now time.Time) *nodev1.Cra
 
 func (r *Registry) add(event *nodev1.WorkerEvent, now time.Time) *connection {
 	c := &connection{id: event.GetConnection(), host: event.GetHost(), history: event.GetHistory(), calmSince: now}
+	c.arrived = now
+	_, c.proxied = r.proxies[c.host]
 	if r.hosts == nil {
 		r.hosts = map[string]map[string]*connection{}
 	}
@@ -132,6 +141,7 @@ func (r *Registry) remove(c *connection) {
 func (r *Registry) prune(now time.Time) {
 	r.pruned = now
 	r.lastHost = map[job]string{}
+	maps.DeleteFunc(r.proxies, func(_ string, proved time.Time) bool { return now.Sub(proved) > proxyKept })
 	for _, connections := range r.hosts {
 		for _, c := range connections {
 			if c.expired(now) {
@@ -152,6 +162,10 @@ func (r *Registry) link(c *connection, now time.Time) {
 		if before := r.reclaim(c); before != nil {
 			c.history = before.history
 			c.calmSince = before.calmSince
+			if before.ended && before.seen.Sub(before.arrived) < briefLife {
+				r.noteProxy(before.host, now)
+				c.history = nil
+			}
 		}
 		return
 	}
@@ -167,6 +181,20 @@ func (r *Registry) link(c *connection, now time.Time) {
 		c.calmSince = now
 		c.crashed = before
 		before.crashed = nil // Otherwise a loop of crashes would keep all its connections in memory.
+	}
+}
+
+// noteProxy forgets the crashes that were inferred from the ends of a host's connections.
+func (r *Registry) noteProxy(host string, now time.Time) {
+	if r.proxies == nil {
+		r.proxies = map[string]time.Time{}
+	}
+	if _, known := r.proxies[host]; known || len(r.proxies) < connectionsMax {
+		r.proxies[host] = now
+	}
+	for _, c := range r.hosts[host] {
+		c.proxied = true
+		c.history = nil
 	}
 }
 
@@ -291,7 +319,7 @@ func (c *connection) update(event *nodev1.WorkerEvent, now time.Time) {
 // the next one sets a limit, which is a quarter of the jobs because it also counts the crashes before it.
 func (c *connection) afterCrash() *nodev1.CrashHistory {
 	held := uint32(len(c.jobs))
-	if held == 0 {
+	if held == 0 || c.proxied {
 		return c.history
 	}
 	next := &nodev1.CrashHistory{

@@ -70,3 +70,58 @@ func TestJobsFromAnotherAddressDisproveACrash(t *testing.T) {
 		observe(nodev1.WorkerEvent_KIND_LEFT, "busy", proxies[n%2], jobs)
 	}
 }
+
+// By default nginx opens a connection for each request. Four healthy workers poll through it, and each takes a job that
+// it reports in its next poll.
+func TestProxyThatEndsEachConnectionCausesNoLimit(t *testing.T) {
+	var r Registry
+	now := time.Now()
+	var held [4][]*nodev1.HeldJob
+	for n := range 4000 {
+		now = now.Add(1250 * time.Millisecond)
+		worker := n % len(held)
+		event := &nodev1.WorkerEvent{
+			Kind: nodev1.WorkerEvent_KIND_ARRIVED, Connection: fmt.Sprint(n), Host: "proxy", Slots: 8, Jobs: held[worker],
+		}
+		history := r.Observe(event, now)
+		if proved := n >= 2*len(held); proved && (history != nil || len(r.Crashing(now)) > 0) {
+			t.Fatalf("poll %d has the history %v, and the crashing workers are %v", n, history, r.Crashing(now))
+		}
+		if len(held[worker]) > 0 {
+			held[worker] = nil
+		} else {
+			held[worker] = []*nodev1.HeldJob{{Name: "job", Token: uint64(n)}}
+		}
+		event.Kind = nodev1.WorkerEvent_KIND_LEFT
+		event.Jobs = held[worker]
+		r.Observe(event, now.Add(10*time.Millisecond))
+	}
+	// A worker that has the address later is judged again.
+	now = now.Add(proxyKept + time.Minute)
+	crash(&r, "proxy", now)
+	crash(&r, "proxy", now.Add(time.Minute))
+	if got := crash(&r, "proxy", now.Add(2*time.Minute)); got != 2 {
+		t.Errorf("the third life has the limit %d, want 2", got)
+	}
+}
+
+func TestWorkerThatHasChangedRoutersIsNoProxy(t *testing.T) {
+	var r Registry
+	now := time.Now()
+	event := &nodev1.WorkerEvent{
+		Kind: nodev1.WorkerEvent_KIND_ARRIVED, Connection: "first", Host: "a", Slots: 8,
+		Jobs: []*nodev1.HeldJob{{Name: "job", Token: 1}},
+	}
+	r.Observe(event, now)
+	now = now.Add(30 * time.Second)
+	event.Kind = nodev1.WorkerEvent_KIND_LEFT
+	r.Observe(event, now)
+	event.Kind = nodev1.WorkerEvent_KIND_ARRIVED
+	event.Connection = "second"
+	r.Observe(event, now)
+	crash(&r, "a", now.Add(time.Minute))
+	crash(&r, "a", now.Add(2*time.Minute))
+	if got := crash(&r, "a", now.Add(3*time.Minute)); got != 2 {
+		t.Errorf("the third life has the limit %d, want 2", got)
+	}
+}

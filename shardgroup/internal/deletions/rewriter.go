@@ -168,7 +168,7 @@ func (r *rewriter) work(ctx context.Context, tenant string, b *backlog, record *
 			return err
 		}
 		if len(b.blocks) != b.found {
-			r.log.Info("counted the blocks that still hold deleted services", events.Data.Field(), zap.Uint64("group", r.group.GroupID),
+			r.log.Info("counted the blocks that still hold deleted services", events.Data.Field(events.Routine, nil), zap.Uint64("group", r.group.GroupID),
 				zap.String("tenant", tenant), zap.Int("blocks", len(b.blocks)), zap.Int("before", b.found))
 			b.found = len(b.blocks)
 			b.since = time.Now()

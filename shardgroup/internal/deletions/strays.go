@@ -16,6 +16,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/shardgroup/internal/load"
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 	"github.com/skerrydb/skerry/shardgroup/internal/peers"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
@@ -27,9 +28,6 @@ const (
 	straysAtOnce = 100
 	// strayBlocks limits the blocks in one imported tombstone.
 	strayBlocks = 1000
-	// straysRest is how many times as long as a search the pause after it is. A search also reads the group's own
-	// tombstones of deleted tenants, which may be millions.
-	straysRest = 50
 )
 
 // sendStrays hands stray tombstones, which lie outside the group's ranges, to the groups that own them. It runs until the context
@@ -62,7 +60,8 @@ func (d *Deletions) sendStraysOnce(ctx context.Context, g *raft.Replica, m *clus
 		answer, err := g.ReadStale(query)
 		strays, _ := answer.([]*raftlogv1.Tombstone)
 		if len(strays) == 0 {
-			loops.Pause(ctx, straysRest*time.Since(started))
+			// A search also reads the group's own tombstones of deleted tenants, which may be millions.
+			loops.Pause(ctx, load.RepeatAfter(time.Since(started)))
 			return cmp.Or(first, err)
 		}
 		sent := &raftlogv1.ForgetStrays{}

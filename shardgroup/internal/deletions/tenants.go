@@ -88,7 +88,7 @@ func (d *Deletions) deleteTenant(ctx context.Context, request *nodev1.DeleteTena
 		}
 	}
 	if total.Blocks > 0 {
-		d.log.Info("removed the blocks of a deleted tenant", events.Data.Field(), zap.Uint64("group", group.GroupID),
+		d.log.Info("removed the blocks of a deleted tenant", events.Data.Field(events.General, nil), zap.Uint64("group", group.GroupID),
 			zap.String("tenant", tenant), zap.Uint64("blocks", total.Blocks), zap.Uint64("object_bytes", total.ObjectBytes))
 	}
 	if request.GetRecorded() || request.GetUnfinishedTenant() != "" { // Leaders write the records that are missing.

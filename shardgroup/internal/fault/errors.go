@@ -2,8 +2,10 @@
 package fault
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
@@ -11,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/protoadapt"
 
+	"github.com/skerrydb/skerry/internal/reasons"
 	"github.com/skerrydb/skerry/internal/refusal"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -69,37 +72,41 @@ type statusRow struct {
 	err    error
 	code   codes.Code
 	reason clusterv1.RouteError_Reason
+	// counted is the reason under which routers count the failure, unless the error is marked with another one.
+	counted string
 }
 
 // An error is mapped by the first row that matches it. If the row has a reason, the status gets a RouteError detail, which tells the
 // router what to do.
 var statusTable = []statusRow{
-	{context.Canceled, codes.Canceled, 0},
-	{context.DeadlineExceeded, codes.DeadlineExceeded, 0},
-	{ErrBadRequest, codes.InvalidArgument, 0},
-	{metastorev1.ErrInvalidBlock, codes.InvalidArgument, 0},
-	{metastorev1.ErrInvalidID, codes.InvalidArgument, 0},
-	{selector.ErrInvalid, codes.InvalidArgument, 0},
-	{refusal.ErrWrongSpan, codes.InvalidArgument, 0},
-	{refusal.ErrTooLarge, codes.InvalidArgument, 0},
-	{ErrAmbiguous, codes.Unavailable, clusterv1.RouteError_REASON_AMBIGUOUS},
-	{ErrNotReady, codes.Unavailable, clusterv1.RouteError_REASON_NOT_READY},
-	{ErrNotHere, codes.Aborted, clusterv1.RouteError_REASON_NOT_OWNER},
-	{ErrOtherCluster, codes.NotFound, 0},
-	{ErrUnwanted, codes.FailedPrecondition, 0},
-	{ErrUnwise, codes.FailedPrecondition, 0},
-	{ErrAdaptiveOff, codes.FailedPrecondition, 0},
-	{ErrOverloaded, codes.ResourceExhausted, clusterv1.RouteError_REASON_OVERLOADED},
-	{ErrRefused, codes.Internal, 0},
+	{context.Canceled, codes.Canceled, 0, reasons.Timeout},
+	{context.DeadlineExceeded, codes.DeadlineExceeded, 0, reasons.Timeout},
+	{ErrBadRequest, codes.InvalidArgument, 0, reasons.InvalidRequest},
+	{metastorev1.ErrInvalidBlock, codes.InvalidArgument, 0, reasons.InvalidBlock},
+	{metastorev1.ErrInvalidID, codes.InvalidArgument, 0, reasons.InvalidRequest},
+	{selector.ErrInvalid, codes.InvalidArgument, 0, reasons.InvalidRequest},
+	{refusal.ErrWrongSpan, codes.InvalidArgument, 0, reasons.InvalidRequest},
+	{ErrAmbiguous, codes.Unavailable, clusterv1.RouteError_REASON_AMBIGUOUS, reasons.Timeout},
+	{ErrNotReady, codes.Unavailable, clusterv1.RouteError_REASON_NOT_READY, reasons.GroupUnavailable},
+	{ErrNotHere, codes.Aborted, clusterv1.RouteError_REASON_NOT_OWNER, reasons.GroupUnavailable},
+	{ErrOtherCluster, codes.NotFound, 0, reasons.Internal},
+	{ErrUnwanted, codes.FailedPrecondition, 0, reasons.Internal},
+	{ErrUnwise, codes.FailedPrecondition, 0, reasons.Internal},
+	{ErrAdaptiveOff, codes.FailedPrecondition, 0, reasons.Internal},
+	{ErrOverloaded, codes.ResourceExhausted, clusterv1.RouteError_REASON_OVERLOADED, reasons.Overload},
+	{ErrRefused, codes.Internal, 0, reasons.Internal},
 }
 
-// ToStatus turns an error into a gRPC status error.
+// ToStatus turns an error into a gRPC status error, which carries the reason for the failure.
 func ToStatus(err error, groupID uint64) error {
 	if err == nil {
 		return nil
 	}
+	because := func(standard string) protoadapt.MessageV1 {
+		return reasons.Detail(cmp.Or(reasons.Marked(err), standard))
+	}
 	if refused, ok := errors.AsType[*refusal.Route](err); ok {
-		return detailedStatus(routeCode(refused.Detail.GetReason()), err.Error(), refused.Detail)
+		return detailedStatus(routeCode(refused.Detail.GetReason()), err.Error(), refused.Detail, because(reasons.GroupUnavailable))
 	}
 	if errors.Is(err, ErrRemoved) {
 		return removedStatus(err)
@@ -108,30 +115,37 @@ func ToStatus(err error, groupID uint64) error {
 		return wirecodec.ErrNoMemory // this error already carries a gRPC status
 	}
 	if errors.Is(err, ErrTooSlow) {
-		// The detail lets routers tell a timeout from an exceeded size limit, which has the same code.
-		return detailedStatus(codes.InvalidArgument, err.Error(), &errdetails.ErrorInfo{Reason: "QUERY_TIMEOUT"})
+		return detailedStatus(codes.InvalidArgument, err.Error(), &errdetails.ErrorInfo{Reason: "QUERY_TIMEOUT"}, because(reasons.QueryTimeout))
 	}
 	if errors.Is(err, refusal.ErrTooLarge) {
-		return status.Errorf(codes.InvalidArgument, "%v: narrow the time range or the selector", err)
+		// Routers ask again with more memory if an INVALID_ARGUMENT has no detail. That does not help at a tenant's limit.
+		text := fmt.Sprintf("%v: narrow the time range or the selector", err)
+		if reasons.Marked(err) == "" {
+			return status.Error(codes.InvalidArgument, text)
+		}
+		return detailedStatus(codes.InvalidArgument, text, because(reasons.TooLarge))
 	}
 	for _, row := range statusTable {
 		if !errors.Is(err, row.err) {
 			continue
 		}
 		if row.reason == 0 {
-			return status.Error(row.code, err.Error())
+			return detailedStatus(row.code, err.Error(), because(row.counted))
 		}
 		detail := &clusterv1.RouteError{Reason: row.reason, GroupId: groupID}
 		if hinted, ok := errors.AsType[*hintedError](err); ok {
 			detail.LeaderNodeId = hinted.leader
 		}
-		return detailedStatus(row.code, err.Error(), detail)
+		return detailedStatus(row.code, err.Error(), detail, because(row.counted))
 	}
 	if from, ok := status.FromError(err); ok {
-		// The status came from another node, to which the call was forwarded. Keep its code.
+		// The status came from another node, to which the call was forwarded. Keep its code, and its reason if it has one.
+		if name := reasons.InDetail(from); name != "" {
+			return detailedStatus(from.Code(), err.Error(), because(name))
+		}
 		return status.Error(from.Code(), err.Error())
 	}
-	return status.Error(codes.Internal, err.Error())
+	return detailedStatus(codes.Internal, err.Error(), because(reasons.Internal))
 }
 
 // routeCode returns ABORTED if the router must look for another owner of the range, and UNAVAILABLE if it may repeat the same call.
@@ -144,9 +158,9 @@ func routeCode(reason clusterv1.RouteError_Reason) codes.Code {
 	}
 }
 
-func detailedStatus(code codes.Code, message string, detail protoadapt.MessageV1) error {
+func detailedStatus(code codes.Code, message string, details ...protoadapt.MessageV1) error {
 	plain := status.New(code, message)
-	detailed, err := plain.WithDetails(detail)
+	detailed, err := plain.WithDetails(details...)
 	if err != nil {
 		return plain.Err()
 	}

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/reasons"
 	"github.com/skerrydb/skerry/internal/refusal"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -48,12 +49,13 @@ func TestStatusOfErrors(t *testing.T) {
 		if got.Code() != test.code {
 			t.Errorf("%v is %s, want %s", test.err, got.Code(), test.code)
 		}
-		var reason clusterv1.RouteError_Reason
-		for _, detail := range got.Details() {
-			reason = detail.(*clusterv1.RouteError).GetReason()
-		}
-		if reason != test.reason {
+		if reason := RouteDetail(got.Err()).GetReason(); reason != test.reason {
 			t.Errorf("%v has reason %s, want %s", test.err, reason, test.reason)
+		}
+		// Routers of all releases ask again with more memory only if the status has no detail.
+		_, forwarded := status.FromError(test.err)
+		if bare := forwarded || errors.Is(test.err, refusal.ErrTooLarge); bare != (reasons.InDetail(got) == "") {
+			t.Errorf("%v has the details %v", test.err, got.Details())
 		}
 	}
 	if ToStatus(nil, 1) != nil {

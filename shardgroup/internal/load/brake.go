@@ -123,10 +123,3 @@ func (b *Brake) Look(moving bool) float64 {
 	}
 	return b.rest
 }
-
-// Rest returns the pause that the last Look computed, as a multiple of a move's working time.
-func (b *Brake) Rest() float64 {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.rest
-}

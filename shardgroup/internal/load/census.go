@@ -16,15 +16,14 @@ import (
 )
 
 const (
-	// shardsAtOnce is the number of index shards read in one transaction. After each transaction, the count pauses for as long as the
-	// transaction took, or yieldFactor times as long if the node has served a query since the previous one.
-	shardsAtOnce, yieldFactor = 256, 19
+	// shardsAtOnce is the number of index shards read in one transaction.
+	shardsAtOnce = 256
 	// pointsMost limits how many points (positions in the hash space) of a range are counted separately. Beyond that, neighbours are merged.
 	pointsMost = 1 << 17
 	// A range is recounted when its group's block count has changed by the fraction 1/driftOneIn, or at all
-	// after countLasts. The Census spends at most the fraction 1/busyOneIn of its time on recounting.
-	driftOneIn, busyOneIn = 50, 50
-	countLasts            = time.Hour
+	// after countLasts.
+	driftOneIn = 50
+	countLasts = time.Hour
 	// After exactShards index shards of a tenant range, a count reads as few as one in sampledOneIn partitions. That
 	// number is odd, so that the sample has all times of day.
 	exactShards, sampledOneIn = 4096, 17
@@ -44,10 +43,9 @@ type Replica interface {
 // rows of each index shard. A Census is safe for concurrent use.
 type Census struct {
 	// replica returns nil for a group that has no replica on this node.
-	replica func(group uint64) Replica
-	// reads returns the number of queries that the node has served.
-	reads func() uint64
-	wake  chan struct{}
+	replica  func(group uint64) Replica
+	throttle *Throttle
+	wake     chan struct{}
 	// worked is the time that the current round of counts has taken, without its pauses. Only Run uses it.
 	worked time.Duration
 
@@ -68,8 +66,8 @@ type counted struct {
 }
 
 // NewCensus returns a Census for a node's replicas. The caller must start Run.
-func NewCensus(replica func(group uint64) Replica, reads func() uint64) *Census {
-	return &Census{replica: replica, reads: reads, wake: make(chan struct{}, 1), ranges: map[uint64]*counted{}}
+func NewCensus(replica func(group uint64) Replica, throttle *Throttle) *Census {
+	return &Census{replica: replica, throttle: throttle, wake: make(chan struct{}, 1), ranges: map[uint64]*counted{}}
 }
 
 // Samples returns the requested sizes, and the number of ranges whose size is still unknown. It waits for pending counts until the
@@ -161,7 +159,7 @@ func (c *Census) Run(ctx context.Context) {
 				known.size = size
 			}
 			close(known.done)
-			known.done, c.rests = nil, began.Add(busyOneIn*c.worked)
+			known.done, c.rests = nil, began.Add(RepeatAfter(c.worked))
 			c.mu.Unlock()
 		}
 	}
@@ -202,7 +200,7 @@ func (c *Census) measure(ctx context.Context, r *clusterv1.Range) (s size, err e
 
 func (c *Census) count(ctx context.Context, replica Replica, r *clusterv1.Range) (points []point, visited int, err error) {
 	oneIn := uint64(1)
-	for next, reads := []byte(nil), c.reads(); ctx.Err() == nil; visited += shardsAtOnce {
+	for next := []byte(nil); ctx.Err() == nil; visited += shardsAtOnce {
 		if visited == exactShards && r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_TENANT {
 			oneIn = sampledOneIn
 		}
@@ -229,10 +227,7 @@ func (c *Census) count(ctx context.Context, replica Replica, r *clusterv1.Range)
 		}
 		took := time.Since(began)
 		c.worked += took
-		if now := c.reads(); now != reads {
-			reads, took = now, yieldFactor*took
-		}
-		loops.Pause(ctx, took)
+		c.throttle.Pause(ctx, took)
 	}
 	return nil, 0, ctx.Err()
 }

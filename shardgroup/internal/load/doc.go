@@ -3,5 +3,6 @@
 //	Meter    calls per second, by position in the hash space
 //	CPU      the cores that the process has, and uses
 //	Census   blocks and bytes, by position in the hash space
-//	Brake    whether range moves slow down the calls of clients
+//	Brake    whether moves and other scans slow down the calls of clients
+//	Throttle how long those scans must pause
 package load

@@ -6,7 +6,6 @@ import (
 	"math"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -34,8 +33,6 @@ type Meter struct {
 	// at is the time of the last Fade, and seconds is the length of the period that the sums covered then. It decays at the same rate as the sums.
 	at      time.Time
 	seconds float64
-	// reads counts the calls of Read.
-	reads atomic.Uint64
 }
 
 type span struct {
@@ -86,7 +83,6 @@ func (e *Effort) Add(keyspace clusterv1.Keyspace, work uint64) { e[keyspace] += 
 // the tenant and stream keyspaces in proportion to the given Effort, and within a keyspace in proportion to the width of the spans. So
 // a tenant's load is the same whether or not its group also owns streams.
 func (m *Meter) Read(spans []*clusterv1.RangeRef, effort *Effort, worked time.Duration) {
-	m.reads.Add(1)
 	width := func(ref *clusterv1.RangeRef) float64 { return float64(ref.GetHi()-1-ref.GetLo()) + 1 }
 	var widths Effort
 	all := 0.0
@@ -161,6 +157,3 @@ func (m *Meter) Samples(now time.Time, count int) []*nodev1.LoadSample {
 	}
 	return c.samples
 }
-
-// Reads returns how many queries the meter has counted.
-func (m *Meter) Reads() uint64 { return m.reads.Load() }

@@ -18,6 +18,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/clock"
 	"github.com/skerrydb/skerry/shardgroup/internal/cluster"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
+	"github.com/skerrydb/skerry/shardgroup/internal/load"
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
 	"github.com/skerrydb/skerry/shardgroup/internal/owner"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
@@ -29,11 +30,12 @@ type Options struct {
 	// SourcesMax returns the limit that crashed workers have put on the sources of a group's merges, or 0.
 	SourcesMax func(group uint64) int
 
-	Groups  groups.Groups
-	Cluster *cluster.Cluster
-	Clock   *clock.Clock
-	Bucket  *owner.Bucket
-	Periods func() (retention.Periods, error)
+	Groups   groups.Groups
+	Cluster  *cluster.Cluster
+	Clock    *clock.Clock
+	Bucket   *owner.Bucket
+	Throttle *load.Throttle
+	Periods  func() (retention.Periods, error)
 	// Interval is the time between two passes.
 	Interval time.Duration
 }
@@ -74,10 +76,12 @@ func (m *Merger) Lead(ctx context.Context, g *raft.Replica) {
 			now: now, periods: periods, bounds: most,
 			format: m.options.Cluster.DataFormat(), enabled: settings.GetMerging(), held: held, retries: m.retries.Load(),
 		}
+		began := time.Now()
 		if err := s.pass(c); err != nil && ctx.Err() == nil {
 			m.log.Info("blocks cannot be merged now, will try again", zap.Uint64("group", g.GroupID), zap.Error(err))
 		}
 		m.publish(g.GroupID, s.report())
+		m.options.Throttle.Pause(ctx, time.Since(began))
 	}
 }
 

@@ -31,14 +31,15 @@ type Scans interface {
 
 // Options holds the dependencies of Moves.
 type Options struct {
-	Groups  groups.Groups
-	Peers   peers.Peers
-	Cluster *cluster.Cluster
-	Disk    groups.Disk
-	Scans   Scans
-	Census  *load.Census
-	Brake   *load.Brake
-	Pace    *pace.Pace
+	Groups   groups.Groups
+	Peers    peers.Peers
+	Cluster  *cluster.Cluster
+	Disk     groups.Disk
+	Scans    Scans
+	Census   *load.Census
+	Brake    *load.Brake
+	Throttle *load.Throttle
+	Pace     *pace.Pace
 }
 
 // Moves serves the calls of the node API that move, split and merge ranges.
@@ -65,10 +66,7 @@ func (m *Moves) Lead(ctx context.Context, g *raft.Replica) {
 func (m *Moves) Rest() float64 {
 	known := m.options.Cluster.Map()
 	moving := known != nil && slices.ContainsFunc(known.Proto().GetRanges(), func(r *clusterv1.Range) bool { return r.GetOperationId() != 0 })
-	rest := m.options.Brake.Look(moving || m.options.Scans.Busy())
-	if rest > 0 { // The brake compares with earlier latencies, so it misses an overload that began before the move.
-		rest = max(rest, m.options.Pace.Pressure())
-	}
+	rest := m.options.Throttle.Look(m.options.Brake, moving || m.options.Scans.Busy(), m.options.Pace.Pressure())
 	m.metrics.rest.Set(rest)
 	return rest
 }

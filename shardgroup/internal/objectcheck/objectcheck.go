@@ -27,6 +27,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"github.com/skerrydb/skerry/internal/bill"
 	"github.com/skerrydb/skerry/internal/collectors"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -262,7 +263,8 @@ func (w *checks) review(v statemachine.View) error {
 	largest := queue.Full
 	largest[0] = max(largest[0], int(c.GetSettings().GetJobSegments()))
 	if c.GetSettings().LargeJobs() {
-		largest[0] = clusterv1.MaxJobSegments
+		largest[0] = bill.BacklogSegments
+		largest[1] = bill.BacklogBlocks
 	}
 	for level := range uint32(queue.Levels) {
 		limit := len(w.suspects) + reviewedMax

@@ -107,6 +107,7 @@ func (g *Guard) Check(ctx context.Context) {
 		s, err = g.claim(ctx, s, first)
 	}
 	g.adopt(s, err)
+	g.watchMirror(ctx, s)
 }
 
 // seesBlocks reports whether the bucket shows any block. An empty store may be a mount point, or a bucket that was created anew.
@@ -213,6 +214,7 @@ func (g *Guard) TakeOver(ctx context.Context, request *nodev1.OperateRequest) (s
 		}
 		s = g.look(ctx)
 		g.adopt(s, nil)
+		g.mirror.Store(nil)
 	}
 	if s.err == nil && !s.found.isOf(s.cluster) {
 		return nil, errors.New("the owner record was written, but reads back differently")
@@ -257,14 +259,23 @@ func (g *Guard) succeed(s sighting, request *nodev1.OperateRequest) (*record, []
 	if restore.Open() { // A catch-up makes the comparison needless, but the operator may finish the restore without one.
 		return next, []string{step}
 	}
-	return next, []string{step, "skerry doctor warns if the bucket holds blocks that the index lacks; to add them: skerry rebuild"}
+	rebuild := "skerry rebuild"
+	if old != nil && old.Mirror && !old.Incomplete {
+		// The index has the older blocks, and a whole rebuild would turn settings off. A restarted mirror may have renewed
+		// the record, so the rebuild starts a day earlier.
+		rebuild += " -min-age 0s -since " + old.Since.Add(-24*time.Hour).Format(time.RFC3339)
+	}
+	return next, []string{step, "skerry doctor warns if the bucket holds blocks that the index lacks; to add them: " + rebuild}
 }
 
 // endsMirror reports whether a takeover comes from `skerry mirror finish` of release 0.1.0, which does not set Afresh. The reason counts
 // too, because a router with access control replaces the actor by the caller's name.
 func endsMirror(request *nodev1.OperateRequest) bool {
-	return request.GetActor() == "skerry mirror finish" || request.GetReason() == "the migration from Pyroscope's metastore is complete"
+	return request.GetActor() == "skerry mirror finish" || request.GetReason() == legacyFinishReason
 }
+
+// legacyFinishReason is a text that release 0.1.0 sends, so it must not be reworded.
+const legacyFinishReason = "the switch from Pyroscope's metastore is complete"
 
 func newRecord(c *clusterv1.Cluster, actor, reason string) *record {
 	return &record{

@@ -179,7 +179,7 @@ func TestWhichTakeOversAreChecked(t *testing.T) {
 		"of a cluster":       {request: &nodev1.OperateRequest{Actor: "skerry mirror finish"}, checked: true},
 		"of a mirror":        {mirror: true, request: &nodev1.OperateRequest{}, checked: true},
 		"mirror finish":      {mirror: true, request: &nodev1.OperateRequest{Actor: "skerry mirror finish"}},
-		"signed finish":      {mirror: true, request: &nodev1.OperateRequest{Actor: "anna", Reason: "the migration from Pyroscope's metastore is complete"}},
+		"signed finish":      {mirror: true, request: &nodev1.OperateRequest{Actor: "anna", Reason: "the switch from Pyroscope's metastore is complete"}},
 		"without a catch-up": {restoring: true, request: &nodev1.OperateRequest{}, checked: true},
 		"afresh":             {request: &nodev1.OperateRequest{Afresh: true}},
 	} {

@@ -55,6 +55,8 @@ type Guard struct {
 	// copySeen is set once this process has seen a newer copy of the cluster run. It stays set, because that copy may only
 	// be idle or restarting.
 	copySeen atomic.Bool
+	// mirror is nil unless a mirror of this cluster has reserved the bucket, and its state can be read.
+	mirror atomic.Pointer[mirrorSighting]
 
 	mu sync.Mutex
 	// owner is the owner's record according to the last read, or nil if there is no owner. readAt is when that read started.
@@ -142,7 +144,7 @@ func (g *Guard) Report() *nodev1.BucketReport {
 	case g.owner != nil && g.owner.ClusterID != id:
 		return &nodev1.BucketReport{
 			Owner: g.owner.ClusterID, OwnerSince: g.owner.Since.UnixNano(), Superseded: slices.Contains(g.owner.Predecessors, id),
-			Mirror: g.owner.Mirror, MirrorIncomplete: g.owner.Incomplete, Missing: g.missing,
+			Mirror: g.owner.Mirror, MirrorIncomplete: g.owner.Incomplete, MirrorReport: g.mirror.Load().report(), Missing: g.missing,
 		}
 	case g.err != nil && !g.fresh():
 		return &nodev1.BucketReport{Error: fault.Reportable(g.err.Error())}

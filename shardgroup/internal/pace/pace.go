@@ -1,12 +1,12 @@
 // Package pace keeps a node's background work from delaying its writes. See docs/overload.md.
 //
-// The pressure is the longest recent delay that load has caused, as a multiple of what is tolerated. It limits the
-// assignment of compaction jobs, from which their reads, reports and transfers follow, and spaces out other bulk work.
+// The pressure is the longest recent delay that load has caused, as a multiple of what is tolerated. The pressure and
+// the idle CPU time limit the assignment of compaction jobs, from which their reads, reports and transfers follow. The
+// pressure also spaces out other bulk work.
 package pace
 
 import (
 	"context"
-	"runtime"
 	"sync"
 	"time"
 
@@ -30,83 +30,44 @@ func ClassOf(level uint32) Class { return Class(min(level, 1)) }
 type Jobs [classes]int
 
 var (
-	// startRates are in jobs per second and CPU. Under pressure, the classes share the node in this proportion. A job
-	// of segments causes up to 30 others, which are thus finished before more are started.
-	startRates = [classes]float64{Segments: 2, Blocks: 60}
+	// units are the jobs that a second of CPU time earns at any pressure, so the classes then share the node in this
+	// proportion. A job of segments causes up to 30 others, which are thus finished before more are started.
+	units = [classes]float64{Segments: 2, Blocks: 60}
 	// batches are the fewest tokens that are handed out. Each assignment costs two Raft entries, however small it is.
 	batches = [classes]float64{Segments: 1, Blocks: 8}
-	// jobSources are the default sizes of jobs.
-	jobSources = [classes]float64{Segments: 20, Blocks: 10}
-)
-
-// Tolerance is the delay that makes a pressure of 1.
-type Tolerance time.Duration
-
-// The tolerances of writes and polls are far below their timeouts, because calls also wait before they are measured.
-const (
-	Write    = Tolerance(300 * time.Millisecond)
-	Poll     = Tolerance(time.Second)
-	Delivery = Tolerance(4 * time.Second)
 )
 
 const (
 	// A bucket counts as in use, or as the limit, for recently after it last was.
 	recently = 10 * time.Second
-	// For moveHold after each step of a move of streams, delays count moveWeight times.
-	moveHold, moveWeight = 3 * time.Second, 4
+	// Compaction is starved once CPUs have limited it for starvedAfter. Shorter waits are normal, because jobs of many
+	// shards fall due together.
+	starvedAfter = 15 * time.Second
+	// A move of streams is the first step of a rebalance, whose other moves take about rebalanceLasts.
+	rebalanceLasts = time.Minute
 	// bulkPause is the pause before a piece of bulk work at a pressure of 1. It is about the CPU time of a piece.
 	bulkPause = 20 * time.Millisecond
 )
 
-// Pace is the pace of one node. The zero value is ready to use, and is safe for concurrent use.
+// Pace is the pace of one node. It is safe for concurrent use. The zero value is ready to use, but allows few jobs until
+// its CPUs have been measured.
 type Pace struct {
 	mu sync.Mutex
-	// peak is the pressure at peakAt, from which it decays. longPeak decays more slowly, and is at most 1.
-	peak, longPeak float64
-	peakAt         time.Time
-	movedAt        time.Time
+	// peak is the pressure at peakAt, from which it decays.
+	peak    float64
+	peakAt  time.Time
+	movedAt time.Time
+	cpus    CPUs
+	// Scarce CPUs have limited jobs from starvedFrom to starvedUntil, without a gap of recently.
+	starvedFrom, starvedUntil time.Time
 	// Each group has its own buckets, so that no backlog holds up another group.
 	groups map[uint64]*[classes]flow
 }
 
-// flow is a bucket with the times of its last update, its last assignment, and the last one that emptied it.
+// flow is a bucket with the times of its last update, its last assignment, and the last one that a shortage limited.
 type flow struct {
 	bucket
-	updated, used, emptied time.Time
-}
-
-// Delayed records how much longer something took than it would on an idle node.
-func (p *Pace) Delayed(delay time.Duration, tolerated Tolerance) {
-	if delay <= 0 {
-		return
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	now, pressure := time.Now(), float64(delay)/float64(tolerated)
-	if now.Sub(p.movedAt) < moveHold && tolerated != Delivery {
-		pressure *= moveWeight
-	}
-	p.peak = max(p.pressure(now), min(pressure, pressureMax))
-	p.longPeak = max(decay(p.longPeak, now.Sub(p.peakAt), longMemory), min(pressure, 1))
-	p.peakAt = now
-}
-
-// MovesStreams makes background work give way to a move of streams, which is the remedy for a saturated node.
-func (p *Pace) MovesStreams() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.movedAt = time.Now()
-}
-
-func (p *Pace) pressure(now time.Time) float64 {
-	return decay(p.peak, now.Sub(p.peakAt), pressureMemory)
-}
-
-// Pressure is 0 on an idle node, and about 1 on one that does as much as it can.
-func (p *Pace) Pressure() float64 {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.pressure(time.Now())
+	updated, used, limited time.Time
 }
 
 // Yield pauses before a piece of bulk work, for less than a second.
@@ -135,20 +96,20 @@ func (p *Pace) flow(group uint64, class Class, now time.Time) *flow {
 			sharing++
 		}
 	}
-	start := startRates[class] * float64(runtime.GOMAXPROCS(0)) / sharing
-	remembered := decay(p.longPeak, now.Sub(p.peakAt), longMemory)
-	f.bucket = f.after(now.Sub(f.updated), conditions{
-		pressure: p.pressure(now), remembered: remembered, start: start, batch: batches[class],
-	})
+	c := p.conditions(now)
+	c.unit = units[class] / sharing
+	c.batch = batches[class]
+	f.bucket = f.after(now.Sub(f.updated), c)
 	f.updated = now
 	return f
 }
 
-// Queued records that a group has got blocks to compact.
-func (p *Pace) Queued(group uint64, class Class, blocks int) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.flow(group, class, time.Now()).arriving += float64(blocks) / jobSources[class] / rateMemory.Seconds()
+func (p *Pace) conditions(now time.Time) conditions {
+	c := conditions{pressure: p.pressure(now), cpus: p.cpus}
+	if now.Sub(p.movedAt) < rebalanceLasts {
+		c.spread = p.cpus.scarcity()
+	}
+	return c
 }
 
 // Allowed returns how many jobs a group may assign now.
@@ -170,23 +131,51 @@ func (p *Pace) Decided(group uint64, assigned, returned Jobs) {
 	now := time.Now()
 	for class := range classes {
 		f := p.flow(group, class, now)
-		f.bucket = f.took(assigned[class], returned[class], p.pressure(now))
+		f.bucket = f.took(assigned[class], returned[class], p.conditions(now))
 		if assigned[class] == 0 {
 			continue
 		}
 		f.used = now
 		if f.tokens < batches[class] {
-			f.emptied = now
+			p.noteEmptied(f, now)
 		}
 	}
 }
 
-// Limits reports whether a group has lately assigned all the jobs that it was allowed.
+// noteEmptied records that a bucket has run out. On a node that lacks nothing, that only spreads a burst of jobs over
+// a few seconds, and does not count as a limit.
+func (p *Pace) noteEmptied(f *flow, now time.Time) {
+	scarce := p.cpus.scarcity() == 1
+	if scarce || p.pressure(now) > 0.5 {
+		f.limited = now
+	}
+	// Once compaction is starved, queries leave CPU time to it. That alone must not end the state.
+	if !scarce && !p.starved(now) {
+		return
+	}
+	if now.Sub(p.starvedUntil) > recently {
+		p.starvedFrom = now
+	}
+	p.starvedUntil = now
+}
+
+// Limits reports whether a shortage has lately kept a group from assigning more jobs.
 func (p *Pace) Limits(group uint64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	flows := p.groups[group]
-	return flows != nil && min(time.Since(flows[Segments].emptied), time.Since(flows[Blocks].emptied)) < recently
+	return flows != nil && min(time.Since(flows[Segments].limited), time.Since(flows[Blocks].limited)) < recently
+}
+
+// Starved reports whether workers wait for jobs because the node lacks CPU time. Workers that are away do not wait.
+func (p *Pace) Starved() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.starved(time.Now())
+}
+
+func (p *Pace) starved(now time.Time) bool {
+	return now.Sub(p.starvedUntil) < recently && p.starvedUntil.Sub(p.starvedFrom) >= starvedAfter
 }
 
 // Forget drops the buckets of a group.

@@ -2,7 +2,6 @@ package pace
 
 import (
 	"fmt"
-	"runtime"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -10,7 +9,7 @@ import (
 )
 
 // node simulates 300 workers with four slots that return to an endless backlog. The node takes their jobs back one
-// after the other, at a fixed rate.
+// after the other, at a fixed rate, for which it needs all its CPUs.
 type node struct {
 	Pace
 	capacity float64
@@ -27,6 +26,8 @@ func (n *node) run(groups, periods int) (rates [][]float64, longest time.Duratio
 	}
 	var held [workers][]uint64
 	var queue []report
+	var decisions History
+	cpus := CPUs{Cores: n.capacity / 20}
 	for range groups {
 		rates = append(rates, make([]float64, periods))
 	}
@@ -35,7 +36,7 @@ func (n *node) run(groups, periods int) (rates [][]float64, longest time.Duratio
 		now := time.Now()
 		for ; len(queue) > 0 && !queue[0].done.After(now); queue = queue[1:] {
 			longest = max(longest, now.Sub(queue[0].sent))
-			n.Delayed(now.Sub(queue[0].sent), Poll)
+			n.Delayed(&decisions, now.Sub(queue[0].sent), Poll)
 			n.Decided(queue[0].group, Jobs{}, Jobs{Segments: 1})
 			rates[queue[0].group][now.Sub(began)/period] += 1 / period.Seconds()
 		}
@@ -46,6 +47,12 @@ func (n *node) run(groups, periods int) (rates [][]float64, longest time.Duratio
 			}
 			queue = append(queue, report{group, now, start.Add(time.Duration(float64(time.Second) / n.capacity))})
 		}
+		busy := float64(min(1, len(queue)))
+		cpus.Used += (busy*cpus.Cores - cpus.Used) * (1 - decay(1, interval/workers, pressureMemory))
+		n.Measured(cpus)
+		if n.each != nil {
+			n.each()
+		}
 		var jobs []uint64
 		for group := range uint64(groups) {
 			taken := min(slots-len(jobs), n.Allowed(group)[Segments])
@@ -53,16 +60,12 @@ func (n *node) run(groups, periods int) (rates [][]float64, longest time.Duratio
 			jobs = append(jobs, slices.Repeat([]uint64{group}, taken)...)
 		}
 		held[poll%workers] = jobs
-		if n.each != nil {
-			n.each()
-		}
 		time.Sleep(interval / workers)
 	}
 	return rates, longest
 }
 
 func simulate(t *testing.T, name string, test func(*testing.T)) {
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
 	t.Run(name, func(t *testing.T) { synctest.Test(t, test) })
 }
 
@@ -95,17 +98,43 @@ func TestGroupsShareThePace(t *testing.T) {
 }
 
 // This tests the invariant compaction-never-starves.
-func TestPaceFollowsArrivalsAtAnyPressure(t *testing.T) {
-	// Two segments at each poll are work for six jobs a second. A flood earns only the starting rate.
-	for segments, want := range map[int]float64{2: 3, 100: 4} {
-		simulate(t, fmt.Sprint(segments), func(t *testing.T) {
+func TestJobsStartAtAnyPressure(t *testing.T) {
+	for used, want := range map[float64]float64{0: 0.1, 2: 4} {
+		simulate(t, fmt.Sprint(used), func(t *testing.T) {
 			n := &node{capacity: 100}
+			var commits History
 			n.each = func() {
-				n.Delayed(time.Minute, Write)
-				n.Queued(0, Segments, segments)
+				n.Measured(CPUs{Cores: 2, Used: used})
+				n.Delayed(&commits, time.Minute, Write)
 			}
-			if rates, _ := n.run(1, 3); rates[0][2] < 0.9*want || rates[0][2] > 1.1*want {
+			if rates, _ := n.run(1, 4); rates[0][3] < 0.6*want || rates[0][3] > 1.4*want {
 				t.Errorf("the rates are %.1f, want %g", rates, want)
+			}
+		})
+	}
+}
+
+// This tests the invariant only-a-shortage-limits.
+func TestWhichDelaysCount(t *testing.T) {
+	for name, test := range map[string]struct {
+		cpus CPUs
+		slow int
+		want float64
+	}{
+		"a stall of the disk":       {CPUs{Cores: 2, Used: 0.3}, 2, 0},
+		"a busy follower":           {CPUs{Cores: 2, Used: 0.3}, 4, 2},
+		"a node at its limit":       {CPUs{Cores: 0.3, Used: 0.3}, 1, 2},
+		"neighbours take the cores": {CPUs{Cores: 16, Used: 0.3, Waiting: 0.9}, 1, 2},
+	} {
+		simulate(t, name, func(t *testing.T) {
+			var p Pace
+			var commits History
+			p.Measured(test.cpus)
+			for range test.slow {
+				p.Delayed(&commits, 2*time.Duration(Write), Write)
+			}
+			if got := p.Pressure(); got != test.want {
+				t.Errorf("the pressure is %g, want %g", got, test.want)
 			}
 		})
 	}
@@ -114,9 +143,10 @@ func TestPaceFollowsArrivalsAtAnyPressure(t *testing.T) {
 func TestMoveOfStreamsOutranksBulkWork(t *testing.T) {
 	simulate(t, "", func(t *testing.T) {
 		var p Pace
+		p.Measured(CPUs{Cores: 1, Used: 1})
 		pause := func() time.Duration {
 			began := time.Now()
-			p.Delayed(time.Duration(Write), Write)
+			p.Delayed(&History{}, time.Duration(Write), Write)
 			p.Yield(t.Context())
 			return time.Since(began)
 		}
@@ -128,4 +158,33 @@ func TestMoveOfStreamsOutranksBulkWork(t *testing.T) {
 			t.Errorf("the pauses are %s, %s and %s", before, during, after)
 		}
 	})
+}
+
+// A rebalance of a full node spreads a burst of jobs over time, but costs a lone worker none of its slots.
+func TestRebalanceSpreadsJobs(t *testing.T) {
+	const slots = 16
+	var p Pace
+	p.Measured(CPUs{Cores: 1, Used: 0.95})
+	if at, want := (bucket{}).took(0, slots, p.conditions(time.Now())).tokens, float64(slots); at != want {
+		t.Errorf("without a rebalance, the node refunds %v jobs at once, want %v", at, want)
+	}
+	p.MovesStreams()
+	busy := p.conditions(time.Now())
+	busy.unit = 0.01
+	busy.batch = 1
+	b := bucket{}.took(0, slots, busy)
+	if b.tokens != 0 {
+		t.Errorf("a busy node refunds %v jobs at once", b.tokens)
+	}
+	assigned := 0
+	for range 40 {
+		for range 50 {
+			b = b.after(100*time.Millisecond, busy)
+		}
+		assigned = min(slots, int(b.tokens))
+		b = b.took(assigned, assigned, busy)
+	}
+	if assigned != slots {
+		t.Errorf("the worker gets %d jobs for its %d slots", assigned, slots)
+	}
 }

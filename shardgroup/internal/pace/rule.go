@@ -13,13 +13,14 @@ const (
 	// These are the time constants of the exponential decays. Rates are averaged over a poll
 	// interval of Pyroscope's workers.
 	pressureMemory = 1500 * time.Millisecond
-	longMemory     = 10 * time.Second
 	rateMemory     = 5 * time.Second
-	// A bucket holds the tokens of savedSeconds, so that a worker with many slots can fill them in one poll. An idle
-	// one holds those of idleSeconds at the starting rate.
-	savedSeconds, idleSeconds = 4, 3
-	// keptShare is the part of the arriving work that is compacted at any pressure (invariant compaction-never-starves).
-	keptShare = 0.5
+	// A bucket holds the tokens of savedSeconds, so that a worker with many slots can fill them in one poll.
+	savedSeconds = 4
+	// A second of idle CPU time earns idleGain units, which is about the number of jobs that it can take back. A used one
+	// earns usedGain units, which replace lost jobs, and make the groups converge on equal shares.
+	idleGain, usedGain = 8, 0.25
+	// leastCPUs is the CPU time for which a node earns jobs even if it uses less (invariant compaction-never-starves).
+	leastCPUs = 0.05
 )
 
 func decay(value float64, passed, memory time.Duration) float64 {
@@ -29,22 +30,22 @@ func decay(value float64, passed, memory time.Duration) float64 {
 // gain is the number of jobs that may start for each one that has come back. Counting only those keeps a node from
 // assigning more than it can take back, whatever a job costs. The throughput settles where the pressure is 1.
 //
-// Jobs come back seconds later, so a steep response would oscillate. As in TCP's slow start, the throughput grows
-// quickly only while there has been no sign of the limit.
-func (c conditions) gain() float64 {
-	return max(0, 1+0.2*(1-c.pressure)) + 0.5*max(0, 1-2*c.remembered)
-}
+// Jobs come back seconds later, so a steep response would oscillate.
+func (c conditions) gain() float64 { return max(0, 1+0.2*(1-c.pressure)) }
 
 // refund is the part of the gain that is available at once, so that workers do not wait while the node copes. The rest
-// accrues evenly, because jobs that start together also come back together.
-func refund(pressure float64) float64 { return min(1, max(0, 2-2*pressure)) }
+// accrues evenly, because jobs that start together also come back together. During a rebalance of a full node, the
+// whole gain accrues evenly, which parts the shards whose jobs fall due together.
+func (c conditions) refund() float64 { return min(1, max(0, 2-2*c.pressure)) * (1 - c.spread) }
 
 // conditions are what all buckets of one class on a node have in common.
 type conditions struct {
-	// remembered is like pressure, but is at most 1, and decays over longMemory.
-	pressure, remembered float64
-	// start is the number of jobs per second with which a bucket starts.
-	start float64
+	pressure float64
+	cpus     CPUs
+	// spread is the part of the refund that is withheld.
+	spread float64
+	// unit is the bucket's part of the jobs that a second of CPU time earns at any pressure.
+	unit float64
 	// batch is the number of tokens that a bucket can always hold.
 	batch float64
 }
@@ -52,29 +53,29 @@ type conditions struct {
 // bucket is a token bucket for one class of jobs in one group.
 type bucket struct {
 	tokens float64
-	// returned and arriving are the recent rates at which jobs came back, and at which work for new ones was queued.
-	returned, arriving float64
+	// returned is the recent rate at which jobs came back.
+	returned float64
 }
 
 // after returns the bucket after some time.
 func (b bucket) after(passed time.Duration, c conditions) bucket {
-	// A node can take segments far faster than it can compact them, so arrivals earn no more than the starting rate.
-	b.arriving = min(b.arriving, c.start/keptShare)
-	next := bucket{returned: decay(b.returned, passed, rateMemory), arriving: decay(b.arriving, passed, rateMemory)}
-	// The starting rate would overload a very small node, so it fades to an eighth.
-	start := c.start / math.Pow(1+c.remembered, 3)
+	next := bucket{returned: decay(b.returned, passed, rateMemory)}
 	// What an average has lost is the number of jobs that it stood for during that time.
 	returned := (b.returned - next.returned) * rateMemory.Seconds()
-	arrived := (b.arriving - next.arriving) * rateMemory.Seconds()
-	earned := max(start*passed.Seconds()+(c.gain()-refund(c.pressure))*returned, keptShare*arrived)
-	most := c.batch + idleSeconds*start + savedSeconds*max(c.gain()*next.returned, keptShare*next.arriving)
+	refunded := c.refund() * returned
+	// These two are rates: what the CPUs earn beyond the gain, and what they earn at least.
+	extra := c.unit * (usedGain*c.cpus.Used + idleGain*c.cpus.idle()*max(0, 1-c.pressure))
+	least := c.unit * max(c.cpus.Used, leastCPUs)
+	earned := max(extra*passed.Seconds()+c.gain()*returned, least*passed.Seconds()) - refunded
+	// Without a refund, a worker that polls rarely needs the tokens of all the jobs that it returned last time.
+	most := c.batch + savedSeconds*max(extra+c.gain()*next.returned*(1+c.spread), least)
 	next.tokens = min(b.tokens+earned, most)
 	return next
 }
 
 // took returns the bucket after a decision that has assigned some jobs, and taken others back.
-func (b bucket) took(assigned, returned int, pressure float64) bucket {
-	b.tokens += refund(pressure)*float64(returned) - float64(assigned)
+func (b bucket) took(assigned, returned int, c conditions) bucket {
+	b.tokens += c.refund()*float64(returned) - float64(assigned)
 	b.returned += float64(returned) / rateMemory.Seconds()
 	return b
 }

@@ -169,11 +169,16 @@ func (v View) BlockBytes(tenant string, shard uint32, id string) (uint64, error)
 
 // SegmentDatasets calls fn for each service in a segment, and returns the size of its object.
 func (v View) SegmentDatasets(shard uint32, id string, fn func(compaction.Dataset)) (uint64, error) {
+	return v.BlockDatasets("", shard, id, fn)
+}
+
+// BlockDatasets calls fn for each service in a block, and returns the size of its object.
+func (v View) BlockDatasets(tenant string, shard uint32, id string, fn func(compaction.Dataset)) (uint64, error) {
 	parsed, err := metastorev1.ParseID(id)
 	if err != nil {
 		return 0, err
 	}
-	return v.Index.Datasets(index.KeyOf(parsed, "", shard), parsed, func(d index.DatasetInfo) {
+	return v.Datasets(tenant, shard, parsed, func(d index.DatasetInfo) {
 		fn(compaction.Dataset{Tenant: d.Tenant, Service: d.Service, ProfileBytes: d.ProfileBytes, SymbolBytes: d.SymbolBytes})
 	})
 }

@@ -40,6 +40,7 @@ type batcher struct {
 	tracing tracing
 	pace    *pace.Pace
 	commits commitTimes
+	delays  pace.History
 
 	mu       sync.Mutex
 	waiting  []*proposal

@@ -24,6 +24,8 @@ const (
 	catchUpWarnAfter = 10 * time.Second
 )
 
+var errAwaitsFirstMap = errors.New("waits for a node that has the cluster's first range map")
+
 // catchUp runs once after each start of a replica. It initializes a new group with its cluster id and group id, and waits until the replica has caught up. It
 // retries until it succeeds or the replica stops. Repeating it, also on other replicas, is harmless.
 func (h *Host) catchUp(ctx context.Context, g *Replica, record *clusterv1.Group) {
@@ -90,6 +92,13 @@ func (h *Host) identify(ctx context.Context, g *Replica, record *clusterv1.Group
 	init := &raftlogv1.InitGroup{ClusterId: clusterID, GroupId: g.GroupID}
 	// Only groups in the cluster's first map start with ranges. A restored group gets its ranges after its data is loaded.
 	founding := h.options.Cluster.FirstMap()
+	// A group is active before it is initialized only if it is in the first map, or if a recovery has just created it.
+	inFirstMap := record.GetState() == clusterv1.GroupState_GROUP_STATE_ACTIVE && !h.options.Cluster.Restoring()
+	if inFirstMap && founding == nil {
+		// This node joined while the others bootstrapped the cluster, so it does not know the group's ranges
+		// (invariant first-groups-get-their-ranges).
+		return fmt.Errorf("%w: group %d %w", fault.ErrNotReady, g.GroupID, errAwaitsFirstMap)
+	}
 	if slices.ContainsFunc(founding.GetGroups(), func(f *clusterv1.Group) bool { return f.GetGroupId() == g.GroupID }) {
 		g.Clock.Found()
 	}

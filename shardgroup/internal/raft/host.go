@@ -22,6 +22,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 	"go.uber.org/zap"
 
+	"github.com/skerrydb/skerry/internal/reasons"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/clock"
@@ -75,6 +76,8 @@ type Host struct {
 	refusals *refusals
 	failures failures
 	records  *records
+	// opened is shortly before dragonboat began to count ticks.
+	opened time.Time
 	// life ends when the node closes.
 	life       context.Context
 	background sync.WaitGroup
@@ -129,6 +132,7 @@ func (h *Host) Open(clusterID string) error {
 	if err := followHostname(h.raftDir(), hostname, DeploymentID(clusterID)); err != nil {
 		return err
 	}
+	h.opened = time.Now()
 	raft, err := h.openRaft(DeploymentID(clusterID))
 	if err != nil {
 		return err
@@ -225,7 +229,9 @@ var (
 // LeaderUpdated implements raftio.IRaftEventListener.
 func (h *Host) LeaderUpdated(info raftio.LeaderInfo) {
 	if g := h.Replica(info.ShardID); g != nil && g.ID == info.ReplicaID {
+		before := g.leader.current()
 		g.leader.observe(info)
+		h.noteLeaderLost(g, before, info)
 	}
 	h.options.Listener.Led(info.ShardID, info.LeaderID)
 }
@@ -319,7 +325,8 @@ func (h *Host) halt(g *Replica) {
 }
 
 // ErrSuspended means that replicas are stopped until the disk has space.
-var ErrSuspended = fmt.Errorf("%w: the disk is full: replicas are stopped until there is space", fault.ErrNotReady)
+var ErrSuspended = reasons.Mark(reasons.DiskSpace,
+	fmt.Errorf("%w: the disk is full: replicas are stopped until there is space", fault.ErrNotReady))
 
 // Place ensures that this node's replica of a group is running, and reports whether it had to be started.
 func (h *Host) Place(record *clusterv1.Group) (started bool, err error) {

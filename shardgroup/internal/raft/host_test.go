@@ -27,6 +27,16 @@ func openHost(t *testing.T) *Host {
 // openHostWith is like openHost, with the given listener. The listener cannot be changed once replicas run.
 func openHostWith(t *testing.T, listener Listener) *Host {
 	t.Helper()
+	h, first := openEmptyHost(t, listener, true, false)
+	if _, err := h.Place(first.GetGroups()[0]); err != nil {
+		t.Fatal(err)
+	}
+	return h
+}
+
+// openEmptyHost returns a host without replicas, and the first map of its cluster.
+func openEmptyHost(t *testing.T, listener Listener, hasFirstMap, restoring bool) (*Host, *clusterv1.RangeMap) {
+	t.Helper()
 	dir, nodeID := filepath.Join(t.TempDir(), "node"), uuid.NewString()
 	engine, err := kv.OpenEngine(filepath.Join(dir, "store"), kv.EngineOptions{Durability: kv.NoWAL, CompactAfter: time.Minute})
 	if err != nil {
@@ -43,7 +53,10 @@ func openHostWith(t *testing.T, listener Listener) *Host {
 	if err != nil {
 		t.Fatal(err)
 	}
-	node := quietNode{t, first}
+	node := quietNode{t: t, restoring: restoring}
+	if hasFirstMap {
+		node.first = first
+	}
 	h := NewHost(t.Context(), Options{
 		DataDir: dir, NodeID: nodeID, RaftAddress: addresstest.Free(t, addresstest.OwnIP()), RTT: 10 * time.Millisecond, RecordWork: DefaultRecordWork,
 		Engine: engine, Cache: statemachine.NewCache(1 << 20), Clock: clock.New(time.Now, nil, func() bool { return true }),
@@ -55,20 +68,19 @@ func openHostWith(t *testing.T, listener Listener) *Host {
 		t.Fatal(err)
 	}
 	t.Cleanup(h.Close)
-	if _, err := h.Place(first.GetGroups()[0]); err != nil {
-		t.Fatal(err)
-	}
-	return h
+	return h, first
 }
 
 // quietNode is a stub of the host's callbacks. It reports a large disk, and otherwise does nothing.
 type quietNode struct {
-	t     testing.TB
-	first *clusterv1.RangeMap
+	t         testing.TB
+	first     *clusterv1.RangeMap
+	restoring bool
 }
 
 func (quietNode) Room() (free, kept uint64)                     { return 1 << 40, 0 }
 func (quietNode) Synced(time.Duration)                          {}
+func (n quietNode) Restoring() bool                             { return n.restoring }
 func (n quietNode) FirstMap() *clusterv1.RangeMap               { return n.first }
 func (quietNode) Incomplete(context.Context) map[uint64]bool    { return nil }
 func (quietNode) EnterFormat(uint32) error                      { return nil }

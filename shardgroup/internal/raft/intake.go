@@ -16,7 +16,8 @@ import (
 //	snapshot chunks   are accepted only for running replicas, and only while they fit on the disk
 //	heartbeats        are checked against the log, to detect the loss of acknowledged entries
 //
-// It also repeats TimeoutNow messages (see remind), and records which followers respond (see followers).
+// It also repeats TimeoutNow messages (see remind), records which followers respond (see followers), and shortens
+// elections (see hurry.go).
 type intake struct {
 	host *Host
 	// logLost is set once the log is known to have lost entries. All messages are then dropped, so that the node cannot vote; see
@@ -104,7 +105,7 @@ func (i *intake) messages(next raftio.MessageHandler) raftio.MessageHandler {
 			return
 		}
 		batch.Requests = slices.DeleteFunc(batch.Requests, func(message raftpb.Message) bool {
-			return message.Type == raftpb.Heartbeat && !i.agrees(message)
+			return message.Type == raftpb.Heartbeat && !i.agrees(message) || i.host.watchElection(&message)
 		})
 		now := time.Now()
 		for j := range batch.Requests {
@@ -139,13 +140,7 @@ func (i *intake) remind(next raftio.MessageHandler, batch raftpb.MessageBatch, c
 		return
 	}
 	another, over := g.leader.another(), time.After(ElectionRTT*i.host.options.RTT)
-	i.host.mu.RLock()
-	defer i.host.mu.RUnlock()
-	if i.host.closed {
-		return
-	}
-	// The host must wait for the repeats, because dragonboat panics on a message after it was closed.
-	i.host.background.Go(func() {
+	i.host.spawn(func() {
 		for pause := time.Millisecond; ; pause += pause / 2 {
 			select {
 			case <-another:

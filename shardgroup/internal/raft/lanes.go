@@ -129,5 +129,5 @@ func (b *batcher) noteDelay(batch []*proposal, sent time.Time) {
 	if work < pieceBytes/16 {
 		b.commits.note(now.Sub(sent), now)
 	}
-	b.pace.Delayed(b.commits.delay(now.Sub(oldest)), pace.Write)
+	b.pace.Delayed(&b.delays, b.commits.delay(now.Sub(oldest)), pace.Write)
 }

@@ -68,7 +68,7 @@ func (l *leadership) observe(info raftio.LeaderInfo) {
 	if !l.leads() {
 		return
 	}
-	l.log.Info("this node was elected the group's leader", events.Election.Field(), zap.Uint64("term", info.Term))
+	l.log.Info("this node was elected the group's leader", events.Election.Field(events.Elected, nil), zap.Uint64("term", info.Term))
 	ctx, cancel := context.WithCancel(context.Background())
 	l.cancel = cancel
 	l.done.Go(func() { l.tenure(ctx, info.Term) })
@@ -84,11 +84,11 @@ func (l *leadership) logLeaderless() {
 		l.lostAt = time.Now()
 		l.leaderless = time.AfterFunc(leaderlessAfter, func() {
 			l.log.Warn("this node has known no leader of the group for 5 s: it reaches no quorum, or elections fail",
-				events.Election.Field())
+				events.Election.Field(events.LeaderLost, nil))
 		})
 	case !lost && l.leaderless != nil:
 		if !l.leaderless.Stop() && !l.closed {
-			l.log.Info("the group has a leader again", events.Election.Field(),
+			l.log.Info("the group has a leader again", events.Election.Field(events.LeaderBack, nil),
 				zap.Duration("after", time.Since(l.lostAt).Round(time.Second)))
 		}
 		l.leaderless = nil
@@ -116,6 +116,12 @@ func (l *leadership) known() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.info.LeaderID != 0
+}
+
+func (l *leadership) current() raftio.LeaderInfo {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.info
 }
 
 func (l *leadership) leads() bool {

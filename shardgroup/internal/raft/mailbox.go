@@ -12,6 +12,8 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
+
+	"github.com/skerrydb/skerry/internal/events"
 )
 
 // redialAfter is the pause before an unreachable node is dialed again. It is shorter than the minimum election timeout, so that
@@ -64,7 +66,7 @@ func (o *outages) fail(address string, began time.Time, err error, log *zap.Logg
 	if !current.warned && time.Since(current.first) >= unreachableAfter {
 		current.warned = true
 		log.Warn("a node cannot be reached by Raft, retrying: check that it is running and that its Raft address is reachable",
-			zap.String("address", address), zap.Error(err))
+			events.Warning.Field(events.RaftUnreachable, nil), zap.String("address", address), zap.Error(err))
 	}
 	if o.failing == nil {
 		o.failing = map[string]outage{}
@@ -85,7 +87,11 @@ func (o *outages) end(address string, log *zap.Logger) {
 // Create implements config.TransportFactory.
 func (m *mailbox) Create(c config.NodeHostConfig, messages raftio.MessageHandler, chunks raftio.ChunkHandler) raftio.ITransport {
 	m.deliver.Store(&messages)
-	return &mailTransport{ITransport: m.TransportFactory.Create(c, m.intake.messages(messages), m.intake.chunks(chunks)), mailbox: m}
+	transport := m.TransportFactory.Create(c, m.intake.messages(messages), m.intake.chunks(chunks))
+	if detector, ok := transport.(crashDetector); ok {
+		detector.OnHangUp(func(address string) { m.intake.host.hungUp(detector, address) })
+	}
+	return &mailTransport{ITransport: transport, mailbox: m}
 }
 
 // mailTransport wraps a transport, and strips the group suffix from the addresses that dragonboat dials.

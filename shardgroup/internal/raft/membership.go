@@ -90,6 +90,7 @@ func (g *Replica) ChangeMembership(ctx context.Context, request *nodev1.ChangeMe
 	replica, config := request.GetReplicaId(), request.GetConfigId()
 	switch request.GetChange() {
 	case nodev1.ChangeMembershipRequest_CHANGE_ADD_LEARNER:
+		g.forgetStart(ctx)
 		state, err = g.host.RequestAddNonVoting(g.GroupID, replica, request.GetNodeId(), config, timeout)
 	case nodev1.ChangeMembershipRequest_CHANGE_ADD_VOTER:
 		state, err = g.host.RequestAddReplica(g.GroupID, replica, request.GetNodeId(), config, timeout)

@@ -20,6 +20,8 @@ type Disk interface {
 type Cluster interface {
 	// FirstMap returns the first map of the cluster, or nil unless this node helped to create the cluster.
 	FirstMap() *clusterv1.RangeMap
+	// Restoring reports whether the cluster has an unfinished restore or recovery.
+	Restoring() bool
 	// Incomplete returns the groups in which a member is unavailable.
 	Incomplete(context.Context) map[uint64]bool
 	// EnterFormat is called before a replica applies the first command of a data format.

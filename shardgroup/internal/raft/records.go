@@ -163,6 +163,22 @@ func (g *Replica) record(ctx context.Context) error {
 	return nil
 }
 
+// forgetStart removes the log's first entry, so that a new replica gets a snapshot (invariant new-replicas-do-not-replay).
+// Replaying the log would repeat all the work that the group has ever done. Lagging followers still find their entries.
+// It tries only once, because a replay is better than no repair.
+func (g *Replica) forgetStart(ctx context.Context) {
+	log := g.log.Load()
+	if log == nil {
+		return
+	}
+	first, _ := (*log).GetRange()
+	short := (*log).Snapshot().Index == 0 && g.records.work.Load() < DefaultRecordWork/recordPart
+	if first > 1 || short || g.startForgotten.Swap(true) {
+		return
+	}
+	_, _ = g.RequestRecord(ctx, dragonboat.SnapshotOption{OverrideCompactionOverhead: true, CompactionIndex: 1})
+}
+
 // RequestRecord makes a snapshot record and returns its index, or 0 if there is nothing to record.
 func (g *Replica) RequestRecord(ctx context.Context, option dragonboat.SnapshotOption) (uint64, error) {
 	if err := ctx.Err(); err != nil {

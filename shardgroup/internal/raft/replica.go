@@ -84,6 +84,9 @@ type Replica struct {
 	// followers tracks which members respond while this replica leads. A voter counts as silent after followerTimeout.
 	followers       followers
 	followerTimeout time.Duration
+	election        election
+	// startForgotten is set once forgetStart has been tried.
+	startForgotten atomic.Bool
 	// rtt is Options.RTT.
 	rtt time.Duration
 	// roundTimeout is the timeout of a ReadIndex round.

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/reasons"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/proto/wirecodec"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
@@ -88,11 +89,6 @@ func (l *limits) of(who readKind) bounds {
 // enter admits a read, or returns ErrOverloaded. If it returns nil, the caller must call leave.
 func (l *limits) enter(who readKind, group uint64) error {
 	own, tenant, as := l.of(who), who.tenant, tenantGroup{who.tenant, group}
-	if who.isQuery() && l.turns.Congested(tenant) {
-		l.metrics.readsRefused.WithLabelValues("queue").Inc()
-		l.usage.refused()
-		return fmt.Errorf("%w: reads wait for seconds on this node: try again later, or add CPUs or nodes", fault.ErrOverloaded)
-	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if who.isGetTenant() {
@@ -105,8 +101,8 @@ func (l *limits) enter(who readKind, group uint64) error {
 	}
 	if own.AtATime != nil && l.asked[as] >= int(*own.AtATime) {
 		l.metrics.readsRefused.WithLabelValues("tenant").Inc()
-		return fmt.Errorf("%w: tenant %.64q has reached its limit of %d concurrent queries: "+
-			"try again later, or %s", fault.ErrOverloaded, tenant, *own.AtATime, nodev1.TenantLimitAdvice)
+		return reasons.Mark(reasons.TenantLimit, fmt.Errorf("%w: tenant %.64q has reached its limit of %d concurrent queries: "+
+			"try again later, or %s", fault.ErrOverloaded, tenant, *own.AtATime, nodev1.TenantLimitAdvice))
 	}
 	if l.entered >= l.most || l.tenants[tenant] >= own.places {
 		l.metrics.readsRefused.WithLabelValues("queue").Inc()
@@ -177,7 +173,7 @@ func (l *limits) within(ctx context.Context, who readKind, read func(context.Con
 		l.metrics.readsRefused.WithLabelValues("time").Inc()
 		err = fmt.Errorf("%w than %s: narrow the time range or the selector", fault.ErrTooSlow, own.time)
 		if own.Time != nil {
-			err = fmt.Errorf("%w, or raise the tenant's skerry_query_timeout in the overrides file", err)
+			err = reasons.Mark(reasons.TenantLimit, fmt.Errorf("%w, or raise the tenant's skerry_query_timeout in the overrides file", err))
 		}
 		return nil, err
 	case errors.Is(err, wirecodec.ErrNoMemory):
@@ -211,7 +207,8 @@ const (
 
 func (g *growing) to(bytes uint64) error {
 	if g.most != nil && bytes > *g.most {
-		return fmt.Errorf("%w: the response exceeds the tenant's limit of %d bytes (skerry_max_answer_bytes)", statemachine.ErrTooLarge, *g.most)
+		return reasons.Mark(reasons.TenantLimit, fmt.Errorf(
+			"%w: the response exceeds the tenant's limit of %d bytes (skerry_max_answer_bytes)", statemachine.ErrTooLarge, *g.most))
 	}
 	if bytes <= g.taken {
 		return nil

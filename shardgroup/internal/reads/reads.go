@@ -25,6 +25,8 @@ type Options struct {
 	Groups groups.Groups
 	Meter  *load.Meter
 	Brake  *load.Brake
+	// CompactionStarved, if set, reports whether compaction lacks the node's CPU time.
+	CompactionStarved func() bool
 }
 
 // Reads serves the queries of the node API.
@@ -36,6 +38,9 @@ type Reads struct {
 // New returns the reads of a node.
 func New(options Options, log *zap.Logger) *Reads {
 	r := &Reads{options: options, limits: newLimits(options, newMetrics(), newReadUsage(log))}
+	if options.CompactionStarved != nil {
+		r.limits.turns.ShareWhile(options.CompactionStarved)
+	}
 	if options.Overrides != nil {
 		r.limits.own = options.Overrides.Reads
 	}

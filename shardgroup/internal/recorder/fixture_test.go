@@ -246,6 +246,7 @@ type quietNode struct {
 
 func (quietNode) Room() (free, kept uint64)                          { return 1 << 40, 0 }
 func (quietNode) Synced(time.Duration)                               {}
+func (quietNode) Restoring() bool                                    { return false }
 func (n quietNode) FirstMap() *clusterv1.RangeMap                    { return n.first }
 func (quietNode) Incomplete(context.Context) map[uint64]bool         { return nil }
 func (quietNode) EnterFormat(uint32) error                           { return nil }

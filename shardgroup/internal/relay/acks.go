@@ -46,7 +46,7 @@ func (t *tenure) ackAll(groups []ackGroup, scale int) error {
 	var errs []error
 	first := firstAcks(scale * t.size.partAcks)
 	for _, g := range groups {
-		err := inParts(t.ctx, t.node.turns, g.Acks, first, func(part []*raftlogv1.TransferAck) error {
+		err := inParts(g.Acks, first, func(part []*raftlogv1.TransferAck) error {
 			err := t.ack(g.Ref, part)
 			if errors.Is(err, fault.ErrRefused) { // a refusal affects only this subset of the acks, so continue with the rest
 				errs, err = append(errs, err), nil

@@ -17,7 +17,6 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/delivery"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/loops"
-	"github.com/skerrydb/skerry/shardgroup/internal/pace"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/statemachine"
 )
@@ -217,9 +216,8 @@ func (t *tenure) step() (wait, rest time.Duration) {
 		t.working.Go(func() {
 			started := time.Now()
 			outcomes, err := t.send(batch, attempt, t.group.PieceScale())
-			// A slow destination keeps compaction from growing. It does not reduce it, because other groups may cope.
 			if err == nil {
-				t.node.options.Pace.Delayed(min(time.Since(started)-usualDelivery, time.Duration(pace.Delivery)), pace.Delivery)
+				t.node.options.Pace.DeliveryDelayed(time.Since(started) - usualDelivery)
 			}
 			t.metrics.sent(len(batch.Transfers), time.Since(started))
 			t.metrics.aged(batch, outcomes, t.group.Clock.Now())

@@ -60,54 +60,19 @@ func TestPartsAreBounded(t *testing.T) {
 	}
 }
 
-func TestTurns(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		turns := newTurns(2, turnMax)
-		waited := func(ctx context.Context) (time.Duration, func()) {
-			began := time.Now()
-			end := turns.take(ctx)
-			return time.Since(began), end
-		}
-		want := func(what string, got, want time.Duration) {
-			t.Helper()
-			if got != want {
-				t.Errorf("%s waited for %s, want %s", what, got, want)
-			}
-		}
-		_, endSick := waited(t.Context())
-		time.Sleep(turnMax / 4)
-		took, end := waited(t.Context())
-		want("the second", took, 0)
-		time.AfterFunc(turnMax/4, end)
-		took, _ = waited(t.Context())
-		want("who follows one that ends", took, turnMax/4)
-		took, _ = waited(t.Context())
-		want("who follows one that does not end", took, turnMax/2)
-		endSick() // this turn has already expired, and ending it must not end another turn
-		ctx, cancel := context.WithTimeout(t.Context(), turnMax/4)
-		defer cancel()
-		took, _ = waited(ctx)
-		want("who gives up", took, turnMax/4)
-	})
-}
-
 // Parts stay small however slow the group is. A failure stops the sending.
 func TestPartsStaySmall(t *testing.T) {
 	for fails, want := range map[error][][]int{nil: {{1, 2}, {3, 4}, {5}}, errors.New("failure"): {{1, 2}}} {
 		synctest.Test(t, func(t *testing.T) {
 			var got [][]int
-			turns := newTurns(1, time.Hour)
 			first := func(items []int) []int { return items[:min(2, len(items))] }
-			err := inParts(t.Context(), turns, []int{1, 2, 3, 4, 5}, first, func(part []int) error {
-				if len(turns.taken) != 1 {
-					t.Errorf("%v is sent without a turn", part)
-				}
+			err := inParts([]int{1, 2, 3, 4, 5}, first, func(part []int) error {
 				got = append(got, part)
 				time.Sleep(time.Minute)
 				return fails
 			})
-			if !errors.Is(err, fails) || !slices.EqualFunc(got, want, slices.Equal) || len(turns.taken) > 0 {
-				t.Errorf("sent %v, want %v; error %v, %d turns are left", got, want, err, len(turns.taken))
+			if !errors.Is(err, fails) || !slices.EqualFunc(got, want, slices.Equal) {
+				t.Errorf("sent %v, want %v; error %v", got, want, err)
 			}
 		})
 	}
@@ -122,7 +87,7 @@ func (leaderless) Propose(context.Context, *raft.Replica, groups.Command) (*raft
 
 func TestFailedAcksAreNotRepeatedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		node := &Relays{options: Options{Groups: leaderless{}}, turns: newTurns(1, turnMax)}
+		node := &Relays{options: Options{Groups: leaderless{}}}
 		term, began := &tenure{relay: &relay{node: node}, ctx: t.Context(), size: bundledSizes}, time.Now()
 		err := term.ackAll([]ackGroup{{Acks: []*raftlogv1.TransferAck{{}}}}, 1)
 		if took := time.Since(began); !errors.Is(err, fault.ErrNotReady) || took < ackRetry {

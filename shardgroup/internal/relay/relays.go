@@ -4,7 +4,6 @@ package relay
 
 import (
 	"context"
-	"runtime"
 	"sync"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -45,14 +44,13 @@ type Relays struct {
 	options Options
 	metrics *metrics
 	log     *zap.Logger
-	turns   turns
 	// led maps a group id to its *relay, for each group that the node leads.
 	led sync.Map
 }
 
 // New returns the relays of a node.
 func New(options Options, log *zap.Logger) *Relays {
-	return &Relays{options: options, metrics: newMetrics(), log: log, turns: newTurns(max(1, runtime.GOMAXPROCS(0)/2), turnMax)}
+	return &Relays{options: options, metrics: newMetrics(), log: log}
 }
 
 // Lead delivers the transfers in a group's outboxes until the context ends.

@@ -28,7 +28,7 @@ func (t *tenure) send(batch *delivery.Batch, attempt, scale int) (outcomes []*ra
 		scale = max(scale, min(attempt, retryScaleMax))
 	}
 	size := partSize{pairs: scale * t.size.part.pairs, bytes: scale * t.size.part.bytes}
-	err = inParts(t.ctx, t.node.turns, batch.Transfers, size.first, func(part []*raftlogv1.OutgoingTransfer) error {
+	err = inParts(batch.Transfers, size.first, func(part []*raftlogv1.OutgoingTransfer) error {
 		ctx, cancel := context.WithTimeout(t.ctx, t.group.Stretch(peers.ProposalTimeout))
 		defer cancel()
 		request := &nodev1.AcceptTransfersRequest{GroupId: batch.Group, Range: batch.Range, Transfers: &raftlogv1.AcceptTransfers{Transfers: part}}
@@ -68,6 +68,18 @@ func readable(transfers *raftlogv1.AcceptTransfers) error {
 	}
 	if err != nil {
 		return status.Errorf(codes.InvalidArgument, "a block in the outbox is corrupt: inspect the store: %v", err)
+	}
+	return nil
+}
+
+// inParts sends items in order, in the parts that first cuts off, and stops at the first error.
+func inParts[T any](items []T, first func([]T) []T, send func([]T) error) error {
+	for len(items) > 0 {
+		part := first(items)
+		if err := send(part); err != nil {
+			return err
+		}
+		items = items[len(part):]
 	}
 	return nil
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/compactor"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
-	"github.com/skerrydb/skerry/shardgroup/internal/pace"
 	"github.com/skerrydb/skerry/shardgroup/internal/reads"
 	"github.com/skerrydb/skerry/statemachine"
 )
@@ -61,7 +60,6 @@ func (r *Relays) acceptTransfers(ctx context.Context, request *nodev1.AcceptTran
 	if _, err := r.options.Groups.Propose(ctx, group, command); err != nil {
 		return nil, err
 	}
-	r.options.Pace.Queued(group.GroupID, pace.Blocks, len(request.GetTransfers().GetTransfers()))
 	for _, transfer := range request.GetTransfers().GetTransfers() {
 		r.options.Meter.Added(transfer.GetTenant(), transfer.GetStream(), len(transfer.GetBlocks()), transfer.SizeVT())
 	}

@@ -55,7 +55,7 @@ func TestNewLeaderDoesNotCountRangesAgain(t *testing.T) {
 				r.add(fmt.Sprint(r.blocks), 3, day, 0)
 			}
 			r.reads = 0
-			census := load.NewCensus(func(uint64) load.Replica { return r }, func() uint64 { return 0 })
+			census := load.NewCensus(func(uint64) load.Replica { return r }, &load.Throttle{})
 			ctx, stop := context.WithCancel(t.Context())
 			var running sync.WaitGroup
 			running.Go(func() { census.Run(ctx) })

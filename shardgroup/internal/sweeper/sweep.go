@@ -386,11 +386,11 @@ func (s *groupSweeper) noteRemoved(remove []retention.Removal, outcome *raftlogv
 		tenants[strconv.Quote(r.Tenant)] = true
 	}
 	delete(tenants, `""`)
-	text := "removed expired data"
+	name, text := events.Routine, "removed expired data"
 	if remove[0].Reason.Code == planner.OverSizeLimit {
-		text = "removed the oldest data of a tenant that is above its size limit"
+		name, text = events.General, "removed the oldest data of a tenant that is above its size limit"
 	}
-	s.log.Info(text, events.Data.Field(),
+	s.log.Info(text, events.Data.Field(name, nil),
 		zap.String("tenants", fmt.Sprintf("%.900s", strings.Join(slices.Sorted(maps.Keys(tenants)), " "))),
 		zap.Uint64("index_shards", outcome.GetShards()), zap.Uint64("blocks", outcome.GetBlocks()),
 		zap.Uint64("object_bytes", outcome.GetObjectBytes()), zap.Uint64("changed_meanwhile", outcome.GetSkipped()))

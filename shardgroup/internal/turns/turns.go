@@ -17,7 +17,8 @@
 //   - within a tenant, the read that has used the least time goes first, rounded to powers of two. So cheap reads do not wait for
 //     expensive ones, and similar reads finish one after another instead of all at the end.
 //
-// Every eighth turn goes to the oldest read, so that no read starves.
+// Every eighth turn goes to the oldest read, so that no read starves. Once reads wait for seconds, the order changes; see
+// congestion.go.
 //
 // Every second turn goes to a compaction job's read, if one waits (invariant queries-do-not-starve-compaction). Blocks that
 // are not compacted make queries more expensive, so an overload that held up the workers would keep itself going.
@@ -30,6 +31,7 @@ import (
 	"errors"
 	"math/bits"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -73,9 +75,13 @@ type Turns struct {
 	now        func() time.Time
 	yield      func()
 
+	compactionStarved func() bool
+
 	mu      sync.Mutex
 	arrived uint64
 	given   uint64
+	// restUntil is the time before which no query gets a long turn.
+	restUntil time.Time
 	// sliceLeft is the unused part of the last long turn's time slice, with which the next long turn starts. In a busy
 	// process a yield takes far longer than a small query, so a yield for each turn would let few queries through.
 	sliceLeft time.Duration
@@ -95,12 +101,18 @@ type tenant struct {
 	name  string
 	reads int
 	had   time.Duration
+	// unfinished is the time that its reads in progress have used.
+	unfinished time.Duration
+	// burst is its last burst, or nil. lateAt is the last turn at which it had late reads.
+	burst  *burst
+	lateAt uint64
 }
 
 // New returns a scheduler that lets at most the given number of reads run at a time.
 func New(most int) *Turns {
 	return &Turns{processors: func() int { return runtime.GOMAXPROCS(0) }, most: most, now: time.Now, yield: yield,
-		disk: diskBound{processorTime: processorTime, wantingCPU: wantingCPU}, tenants: map[string]*tenant{}}
+		compactionStarved: func() bool { return false },
+		disk:              diskBound{processorTime: processorTime, wantingCPU: wantingCPU}, tenants: map[string]*tenant{}}
 }
 
 // Wrote records a write, so that reads leave some CPUs free for a while.
@@ -118,22 +130,29 @@ func (t *Turns) mayBegin(k kind) bool {
 	if len(t.waiting[k]) == 0 || t.working[short]+t.working[long] >= t.most {
 		return false
 	}
+	if t.onlyJobs(k) && !slices.ContainsFunc(t.waiting[k], func(r *Read) bool { return r.forJob }) {
+		return false
+	}
 	now, processors := t.now(), t.processors()
 	places := processors
 	switch {
 	case now.UnixNano()-t.wrote.Load() < int64(writing):
-		places = max(1, places-max(1, places/4))
+		places = besideWrites(processors)
 	case k == short:
 		places *= 2
 	}
 	return t.working[k] < places || t.working[k] < places+t.disk.more(now, min(places, processors), t.most)
 }
 
+// besideWrites returns the number of slots of each kind while there are writes.
+func besideWrites(processors int) int { return max(1, processors-max(1, processors/4)) }
+
 // Read is the context of one read. A single goroutine does the read's work, and must call AwaitTurn regularly.
 type Read struct {
 	context.Context
 	turns   *Turns
 	tenant  *tenant
+	burst   *burst // nil unless the read has been chosen in an overload
 	allowed time.Duration
 	number  uint64
 	arrived time.Time
@@ -171,6 +190,7 @@ func (t *Turns) begin(r *Read, name string) (*Read, error) {
 	}
 	r.tenant.had = max(r.tenant.had, t.level-savedMost)
 	r.tenant.reads++
+	r.joinBurst()
 	t.waiting[short] = append(t.waiting[short], r)
 	t.fill()
 	t.mu.Unlock()
@@ -187,6 +207,7 @@ func (r *Read) End() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r.stop()
+	r.tenant.unfinished -= r.spent
 	r.tenant.reads--
 	if r.tenant.reads == 0 {
 		delete(t.tenants, r.tenant.name)
@@ -295,6 +316,7 @@ func (r *Read) pass() {
 	defer t.mu.Unlock()
 	r.stop()
 	r.kind = long
+	r.joinBurst()
 	t.waiting[long] = append(t.waiting[long], r)
 	t.fill()
 }
@@ -307,10 +329,17 @@ func (r *Read) stop() {
 	length := r.turns.now().Sub(r.begun)
 	r.spent += length
 	r.tenant.had += length
+	r.tenant.unfinished += length
+	if r.burst != nil {
+		r.burst.spent += length
+	}
 	r.working = false
 	r.turns.working[r.kind]--
 	if r.kind == long {
 		r.turns.sliceLeft = max(0, r.slice-length)
+	}
+	if r.kind == long && !r.forJob {
+		r.turns.charge(length)
 	}
 }
 
@@ -382,17 +411,20 @@ func (t *Turns) next(shorts, longs bool) (kind, int) {
 	if !shorts {
 		k = long
 	}
-	if !t.jobHad[k] {
+	if !t.jobHad[k] || t.onlyJobs(k) {
 		if i := t.first(k, (*Read).jobBefore); t.waiting[k][i].forJob {
 			return k, i
 		}
 	}
 	t.given++
+	if late := t.lateTenants(k); late > 0 {
+		return k, t.nextWhileLate(k, late)
+	}
 	if t.given%oldestEach != 0 {
 		return k, t.first(k, (*Read).before)
 	}
 	first := t.first(k, (*Read).earlier)
-	if shorts && longs {
+	if shorts && longs && !t.onlyJobs(long) {
 		if other := t.first(long, (*Read).earlier); t.waiting[long][other].earlier(t.waiting[short][first]) {
 			return long, other
 		}

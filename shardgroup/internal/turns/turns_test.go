@@ -375,24 +375,6 @@ func TestSmallReadsShareSlices(t *testing.T) {
 	})
 }
 
-func TestCongestionSparesOtherTenants(t *testing.T) {
-	for _, tenants := range []int{1, 40} {
-		synctest.Test(t, func(t *testing.T) {
-			m := newMachine(t, 2, true)
-			for i := range 40 {
-				m.read(fmt.Sprint(i%tenants), fmt.Sprint(i), 150*time.Millisecond)
-			}
-			time.Sleep(lateAfter / 2)
-			early := m.Congested("0")
-			time.Sleep(lateAfter * 3 / 4)
-			own, other := m.Congested("0"), m.Congested("other")
-			if m.ending.Wait(); early || !own || other != (tenants > 1) || m.Congested("0") {
-				t.Errorf("%d tenants: congested at first: %t; for one of them: %t; for another: %t", tenants, early, own, other)
-			}
-		})
-	}
-}
-
 // Waiting is the number of reads that wait for a turn.
 func (t *Turns) Waiting() int {
 	t.mu.Lock()

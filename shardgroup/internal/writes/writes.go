@@ -17,7 +17,6 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 	"github.com/skerrydb/skerry/shardgroup/internal/load"
 	"github.com/skerrydb/skerry/shardgroup/internal/owner"
-	"github.com/skerrydb/skerry/shardgroup/internal/pace"
 	"github.com/skerrydb/skerry/shardgroup/internal/raft"
 	"github.com/skerrydb/skerry/shardgroup/internal/recorder"
 )
@@ -38,7 +37,6 @@ type Options struct {
 	Placement Placement
 	Meter     *load.Meter
 	Brake     *load.Brake
-	Pace      *pace.Pace
 }
 
 // Writes serves the AddBlock calls of the node API.
@@ -88,9 +86,6 @@ func (w *Writes) AddCheckedBlock(ctx context.Context, request *nodev1.AddBlockRe
 			w.serving.Store(true)
 		}
 		w.options.Brake.Took(load.Add, began, time.Now())
-		if block.GetCompactionLevel() == 0 {
-			w.options.Pace.Queued(request.GetGroupId(), pace.Segments, 1)
-		}
 	}
 	return response, nil
 }

@@ -274,3 +274,22 @@ func (w Writer) oldestRows(before int64, limit int) ([][]byte, error) {
 	}
 	return keys, nil
 }
+
+// Without drops the replaced blocks from a list of ids. It only reads, and reads each row once if the ids are sorted.
+func Without(tx *kv.Tx, of Owner, ids []ulid.ULID) (rest []ulid.ULID, err error) {
+	w := NewWriter(tx, NewKnown())
+	var inRow []ulid.ULID
+	for _, id := range ids {
+		if !slices.Contains(inRow, id) {
+			row, err := w.find(of, id)
+			if err != nil {
+				return nil, err
+			}
+			inRow = row.ids()
+		}
+		if !slices.Contains(inRow, id) {
+			rest = append(rest, id)
+		}
+	}
+	return rest, nil
+}

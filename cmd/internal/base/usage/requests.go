@@ -36,9 +36,12 @@ func (p *Price) String() string { return fmt.Sprint(float64(*p)) }
 // RequestPrices are the prices of a million requests to the bucket.
 type RequestPrices struct{ Put, Get Price }
 
-// PriceFlags defines the flags for the prices. The defaults are those of S3.
+// S3Prices are the default prices.
+var S3Prices = RequestPrices{Put: 5, Get: 0.4}
+
+// PriceFlags defines the flags for the prices.
 func PriceFlags(set *flag.FlagSet) *RequestPrices {
-	p := &RequestPrices{Put: 5, Get: 0.4}
+	p := new(S3Prices)
 	set.Var(&p.Put, "put-price", "`NUMBER` price of a million PUT requests to the bucket, in US dollars")
 	set.Var(&p.Get, "get-price", "`NUMBER` price of a million GET requests to the bucket, in US dollars")
 	return p

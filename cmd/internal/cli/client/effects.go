@@ -2,14 +2,18 @@ package client
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/security/access"
 	"github.com/skerrydb/skerry/cmd/internal/security/audit"
+	"github.com/skerrydb/skerry/internal/findingcode"
 	"github.com/skerrydb/skerry/internal/retry"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 )
@@ -18,10 +22,14 @@ import (
 func (c *Client) noteEffects(ctx context.Context, method string, request, response any, conn *grpc.ClientConn,
 	invoke grpc.UnaryInvoker, options ...grpc.CallOption,
 ) error {
-	err := invoke(ctx, method, request, response, conn, options...)
+	var server peer.Peer
+	err := invoke(ctx, method, request, response, conn, append(slices.Clip(options), grpc.Peer(&server))...)
 	effects := cli.EffectsOf(ctx)
 	if effects == nil {
 		return err
+	}
+	if status.Code(err) == codes.Canceled && server.Addr == nil {
+		return err // The call was cancelled before it had a connection, so it has changed nothing.
 	}
 	effects.Outage.Store(new(c.outage))
 	if failed := (&Error{Status: status.Convert(err)}); failed.Unsent() {
@@ -45,9 +53,9 @@ func (c *Client) outage(ctx context.Context) string {
 	cause := ""
 	for _, f := range response.GetState().GetFindings() {
 		switch f.GetCode() {
-		case "disk-full":
+		case findingcode.DiskFull:
 			return "the disk of " + f.GetSubject() + " is full"
-		case "no-quorum":
+		case findingcode.NoQuorum:
 			cause = "there is no quorum in " + f.GetSubject()
 			if response.GetState().GetLeaderNodeId() == "" {
 				cause += ", and the directory group has no leader"

@@ -163,6 +163,11 @@ func leftoversText(r *recovery.ScanReport) string {
 	case l.Tombstoned > 0:
 		text = fmt.Sprintf("\n%s of %s (%s) got tombstones: compaction-workers delete them after the deletion delay; see: skerry tombstones list\n",
 			output.Thousands(l.Tombstoned), output.Plural(l.Objects, "leftover"), output.Size(l.Bytes))
+	case l.Objects > 0 && l.LacksAdmin:
+		text = fmt.Sprintf("\n%s (%s) can be deleted, but only through Skerry's admin API: give -admin-addr and an operator's "+
+			"credentials; for Pyroscope's metastore, list them with -limit and -min-age 24h, which spares the results of "+
+			"running jobs, and delete those from the bucket yourself\n",
+			output.Plural(l.Objects, "leftover"), output.Size(l.Bytes))
 	case l.Objects > 0:
 		text = fmt.Sprintf("\n%s (%s) can be deleted: skerry check objects -delete-leftovers -confirm remove\n",
 			output.Plural(l.Objects, "leftover"), output.Size(l.Bytes))

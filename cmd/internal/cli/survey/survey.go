@@ -17,6 +17,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/security/access"
+	"github.com/skerrydb/skerry/internal/findingcode"
 	"github.com/skerrydb/skerry/internal/retry"
 	diagnosis "github.com/skerrydb/skerry/planner/doctor"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
@@ -88,7 +89,7 @@ func FailureOf(err error) *diagnosis.Failure {
 const looks = 3
 
 // transientCodes lists the findings that appear briefly with every leader or membership change.
-var transientCodes = []string{"members-unknown", "no-leader"}
+var transientCodes = []string{findingcode.MembersUnknown, findingcode.NoLeader}
 
 // askSettled fetches the cluster's state, and retries a few times while the state has transient findings.
 func (d *collector) askSettled() (clusterstate.State, error) {

@@ -14,7 +14,6 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
 	"github.com/skerrydb/skerry/cmd/internal/recovery/localnode"
 	"github.com/skerrydb/skerry/internal/events"
-	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
 const restoreHelp = `The data directory must be new or empty. It will hold a single-node cluster with a new id. A
@@ -58,7 +57,7 @@ func setUpRestore(set *flag.FlagSet) cli.Action {
 			}
 			history := events.New()
 			history.Keep("skerry restore", filepath.Join(*dir, events.Folder))
-			_ = history.Record(&nodev1.Event{Kind: string(events.Data), Text: "restored a backup"}) // The data is complete without it.
+			_ = history.Record(events.Data.New(events.General, "restored a backup", nil)) // The data is complete without it.
 			return map[string]any{"backup": viewOf(b), "data_dir": *dir, "taken_over": t.Bucket != nil}, nil
 		})
 	}

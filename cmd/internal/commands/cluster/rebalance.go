@@ -6,6 +6,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
@@ -71,8 +72,9 @@ func keeps[N uint32 | uint64](given, value N) bool { return given == 0 || given 
 
 func limitFlags(set *flag.FlagSet, action *nodev1.RebalanceAction) {
 	set.Func("rate", "`BYTES` maximum bytes to copy per second; overrides the setting rebalance-rate",
-		func(text string) error { return clustersettings.SetRate(&action.BytesPerSecond, text) })
-	set.Func("moves", "`N` number of concurrent range moves; overrides the setting rebalance-moves", clustersettings.SetNumber(&action.MovesAtOnce, clusterv1.MaxMovesAtOnce))
+		clustersettings.Flag("rebalance-rate", &action.BytesPerSecond))
+	set.Func("moves", "`N` number of concurrent range moves; overrides the setting rebalance-moves",
+		clustersettings.Flag("rebalance-moves", &action.MovesAtOnce))
 }
 
 func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
@@ -108,7 +110,7 @@ func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
 			}
 			plan, err := askPlan(ask, std, goal)
 			if err == nil && ch.Client.Format.Value == client.FormatTable {
-				err = newPlanView(plan).write(std.Out)
+				err = describePlan(ask, plan).write(std.Out)
 			}
 			switch {
 			case err != nil:
@@ -117,7 +119,7 @@ func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
 				// have joined or left, replicas and leaders are still moving between nodes. Given only a goal, the cluster plans
 				// after that movement has ended.
 				action.Goal = goal
-				w.Left = untilResized(w.Left, plan, func() (bool, error) { return stillResizes(ask, std, goal) })
+				w.Left = untilResized(w.Left, plan, func() (bool, error) { return fellShort(ask, std, goal, plan) })
 			case !plan.Empty():
 				action.PlanId = plan.GetId()
 			case plan.GetHindered():
@@ -187,15 +189,29 @@ func untilResized(
 	}
 }
 
-// stillResizes reports whether a new plan for the same goal would change the number of groups or of stream groups.
-func stillResizes(ask *change.Asker, std cli.Streams, goal *clusterv1.RebalanceGoal) (bool, error) {
+// fellShort reports whether a rebalance has left out a change of the groups that its preview showed. If the load or the
+// nodes have changed meanwhile, and ask for more, it only prints a note.
+func fellShort(ask *change.Asker, std cli.Streams, goal *clusterv1.RebalanceGoal, preview *nodev1.RebalancePlan) (bool, error) {
 	plan, err := askPlan(ask, std, goal)
+	streamsLeft := plan.GetStreamGroupsAfter() != plan.GetStreamGroupsBefore()
 	if goal.GetStreamGroups() > 0 {
 		// The plan's Resizes field cannot tell whether anything is left to do. It is also set if the cluster has not recorded the
 		// requested number of stream groups.
-		return plan.GetStreamGroupsAfter() != plan.GetStreamGroupsBefore() || len(plan.GetCreatedGroups()) > 0, err
+		return streamsLeft || len(plan.GetCreatedGroups()) > 0, err
 	}
-	return plan.GetResizes(), err
+	if !plan.GetResizes() {
+		return false, err
+	}
+	previewed := func(id uint64) bool {
+		return slices.Contains(preview.GetCreatedGroups(), id) || slices.Contains(preview.GetRemovedGroups(), id)
+	}
+	had := preview.GetStreamGroupsBefore()
+	streamsStayed := had != preview.GetStreamGroupsAfter() && had == plan.GetStreamGroupsBefore()
+	if streamsStayed || slices.ContainsFunc(slices.Concat(plan.GetCreatedGroups(), plan.GetRemovedGroups()), previewed) || plan.GetHindered() {
+		return true, nil
+	}
+	fmt.Fprintln(std.Err, "note: the load or the nodes have changed, so another rebalance would help: see skerry rebalance plan")
+	return false, nil
 }
 
 func planFill(ask *change.Asker, count uint32, goal *clusterv1.RebalanceGoal) (*change.Plan, error) {

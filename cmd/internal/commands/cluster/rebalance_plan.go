@@ -40,11 +40,12 @@ divided by the mean of all groups, so 1 is perfectly even.
 		Setup: func(set *flag.FlagSet) cli.Action {
 			c, goal := client.Flags(set), goalFlags(set)
 			return c.Connected(func(ctx context.Context, std cli.Streams, conn *grpc.ClientConn) error {
-				plan, err := askPlan(&change.Asker{Context: ctx, Client: c, Conn: conn}, std, goal)
+				ask := &change.Asker{Context: ctx, Client: c, Conn: conn}
+				plan, err := askPlan(ask, std, goal)
 				if err != nil {
 					return err
 				}
-				view, last := newPlanView(plan), noMoves
+				view, last := describePlan(ask, plan), noMoves
 				if !plan.Empty() {
 					last = "to carry out this plan: " + shell.Command("rebalance start -plan ?", view.ID)
 				} else if plan.GetHindered() {
@@ -61,7 +62,7 @@ divided by the mean of all groups, so 1 is perfectly even.
 func goalFlags(set *flag.FlagSet) *clusterv1.RebalanceGoal {
 	goal := &clusterv1.RebalanceGoal{}
 	set.Func("streams.groups", "`N` number of groups that share the streams from now on (default: the setting stream-groups)",
-		clustersettings.SetNumber(&goal.StreamGroups, 4096))
+		clustersettings.Flag("stream-groups", &goal.StreamGroups))
 	return goal
 }
 
@@ -113,6 +114,8 @@ type plannedMoveView struct {
 	Why        string  `json:"why"`
 	// Stage is set only while the rebalance is unfinished.
 	Stage string `json:"stage,omitempty"`
+	// Tenants names the largest tenants of a move that has not started, if they could be counted.
+	Tenants []string `json:"largest_tenants,omitempty"`
 }
 
 type groupLoadView struct {
@@ -192,7 +195,7 @@ func (v planView) write(w io.Writer) error {
 		}
 		text = fmt.Sprintf("\n%s, %s: %s\n", output.Plural(uint64(len(v.Moves)), "move"), output.Size(bytes), v.gain())
 		fmt.Fprintln(w)
-		if err := movesTable(v.Moves, "WHY", func(m plannedMoveView) string { return m.Why }).Write(w); err != nil {
+		if err := movesTable(v.Moves, "WHY", func(m plannedMoveView) string { return m.Why + m.tenantsText() }).Write(w); err != nil {
 			return err
 		}
 	}

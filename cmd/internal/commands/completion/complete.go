@@ -8,7 +8,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
-	"github.com/skerrydb/skerry/cmd/internal/config/clustersettings"
+	"github.com/skerrydb/skerry/internal/settingtable"
 )
 
 // completion is the list of candidates for the word at the cursor.
@@ -149,7 +149,7 @@ func (c *completer) named(placeholder, word string) completion {
 		return completion{kind: completeFolders}
 	case "NAME=VALUE":
 		var all []candidate
-		for _, s := range clustersettings.All() {
+		for _, s := range settingtable.All {
 			all = append(all, candidate{s.Name + "=", s.Meaning})
 		}
 		return completion{completeBegins, beginning(all, word)}

@@ -9,6 +9,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/config/clustersettings"
+	"github.com/skerrydb/skerry/internal/settingtable"
 	"github.com/skerrydb/skerry/internal/textfile"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 )
@@ -16,7 +17,7 @@ import (
 // hasClusterSettings reports whether a file's first key is a cluster-wide setting.
 func hasClusterSettings(path string) bool {
 	content, _ := textfile.Read(path, kindBytesMax) // The caller reports a file that cannot be read.
-	return slices.ContainsFunc(clustersettings.All(), func(s clustersettings.Setting) bool {
+	return slices.ContainsFunc(settingtable.All, func(s settingtable.Setting) bool {
 		return regexp.MustCompile(firstKey + strings.ReplaceAll(s.Name, "-", "[-_]") + `"?\s*:`).Match(content)
 	})
 }

@@ -71,6 +71,8 @@ type doctorView struct {
 	// Whole is true if the directory's leader responded. The node counts are valid only then.
 	Whole    bool         `json:"directory_answered"`
 	Headline headlineView `json:"headline"`
+	// Migration is set while a mirror has reserved the bucket.
+	Migration *diagnosis.Migration `json:"migration,omitempty"`
 
 	headline diagnosis.Verdict
 	folded   []*nodev1.Finding
@@ -100,6 +102,7 @@ func newDoctorView(found *diagnosis.Survey) doctorView {
 		ClusterID: cmp.Or(state.GetMap().GetCluster().GetClusterId(), found.Status.GetMap().GetCluster().GetClusterId()),
 		Findings:  []findingView{}, Plan: append([]string{}, state.GetPlan()...), Whole: state.Whole(), headline: found.Verdict(),
 	}
+	view.Migration = found.Migration()
 	v := view.headline
 	view.Headline = headlineView{v.Level, v.Cause, v.Effect, v.AddsFail, v.QueriesFail, v.Measured}
 	if view.Whole {

@@ -9,9 +9,12 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"os"
+	"os/signal"
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -27,15 +30,19 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
+const needsSides = "-from HOST:PORT -to HOST:PORT " + cli.NeedsBucket
+
 // Commands returns skerry mirror and skerry mirror finish.
 func Commands() []cli.Command {
 	return []cli.Command{
 		{
 			Name: "mirror", Summary: "copy a running metastore to or from Skerry, and keep the copy up to date",
+			Required: needsSides, OwnAdvice: true,
 			Detail: `One of -from and -to is Pyroscope's own metastore, and the other is Skerry. The target must
-be empty at the first start. The command runs until Ctrl-C or skerry mirror finish, and
-continues where it was when it is started again. It keeps its state in the bucket, so it
-needs the storage settings of the nodes. In Skerry it needs the role operate.
+be empty at the first start. The command runs until Ctrl-C or skerry mirror finish, also
+if its terminal is lost, and continues where it was when it is started again. skerry doctor
+shows its progress. It keeps its state in the bucket, so it needs the storage settings of the
+nodes. In Skerry it needs the role operate.
 
 From the first start until skerry mirror finish, Skerry runs no compaction or retention,
 and leaves the bucket alone. Connect no compaction-worker to the target before then.
@@ -47,7 +54,7 @@ Exit codes: 0 stopped cleanly; 1 failed, or -compare found a difference; 2 wrong
 		},
 		{
 			Name: "mirror finish", Summary: "complete a migration of metastores: verify the target, which then owns the bucket",
-			Required: "-from HOST:PORT -to HOST:PORT " + cli.NeedsBucket,
+			Required: needsSides, OwnAdvice: true,
 			Detail: `Give it the same -from, -to and storage settings as the mirror. It takes over from the running
 mirror, and follows the source until no compaction-worker or segment-writer uses it. Then it
 compares the metadata of every block on both sides. Where they differ, the block's footer decides.
@@ -63,6 +70,7 @@ be repeated after an interruption.
 }
 
 type settings struct {
+	set         *flag.FlagSet
 	from, to    string
 	plaintext   *flags.Choice
 	security    client.Security
@@ -73,7 +81,7 @@ type settings struct {
 }
 
 func declare(set *flag.FlagSet) *settings {
-	s := &settings{store: config.ObjectFlags(set), plaintext: flags.NewChoice("neither", "from", "to")}
+	s := &settings{set: set, store: config.ObjectFlags(set), plaintext: flags.NewChoice("neither", "from", "to")}
 	set.StringVar(&s.from, "from", "", "`HOST:PORT,...` gRPC addresses of the source; for Pyroscope's metastore, list all replicas")
 	set.StringVar(&s.to, "to", "", "`HOST:PORT,...` gRPC addresses of the target")
 	s.security.Declare(set)
@@ -142,7 +150,7 @@ func (s *settings) dial(name, list string) (*mirror.Side, error) {
 }
 
 // run opens the bucket, the connections and the port for metrics, and closes them after the work.
-func (s *settings) run(std cli.Streams, args []string, work func(*mirror.Mirror) error) error {
+func (s *settings) run(std cli.Streams, args []string, work func(*mirror.Mirror, io.Writer) error) error {
 	if err := s.check(args); err != nil {
 		return err
 	}
@@ -166,13 +174,16 @@ func (s *settings) run(std cli.Streams, args []string, work func(*mirror.Mirror)
 	if err != nil {
 		return err
 	}
+	var m *mirror.Mirror
+	complete := func(text string) string { return s.complete(text, m.FromSkerry(), std.Catalog) }
 	var mu sync.Mutex
+	s.options.Flags = repeatedFlags(s.set)
 	s.options.Note = func(line string) {
 		mu.Lock()
 		defer mu.Unlock()
-		fmt.Fprintln(std.Err, time.Now().UTC().Format(time.RFC3339), output.OneLine(line))
+		fmt.Fprintln(std.Err, time.Now().UTC().Format(time.RFC3339), complete(output.OneLine(line)))
 	}
-	m := mirror.New(source, target, s.options)
+	m = mirror.New(source, target, s.options)
 	if s.httpAddress != "" {
 		listener, err := net.Listen("tcp", s.httpAddress)
 		if err != nil {
@@ -185,7 +196,11 @@ func (s *settings) run(std cli.Streams, args []string, work func(*mirror.Mirror)
 		go server.Serve(listener) //nolint:errcheck // it ends when the server is closed
 		s.options.Note("metrics are at http://" + listener.Addr().String() + "/metrics")
 	}
-	return work(m)
+	// A migration must not depend on a terminal. The signals are received and dropped, so that writes to it merely fail.
+	hangups := make(chan os.Signal, 1)
+	signal.Notify(hangups, syscall.SIGHUP, syscall.SIGPIPE)
+	defer signal.Stop(hangups)
+	return cli.Advised(work(m, cli.Advising(std.Out, complete)), complete)
 }
 
 func setUpMirror(set *flag.FlagSet) cli.Action {
@@ -199,12 +214,12 @@ func setUpMirror(set *flag.FlagSet) cli.Action {
 		if *compare {
 			s.options.Compare = *interval
 		}
-		return s.run(std, args, func(m *mirror.Mirror) error {
+		return s.run(std, args, func(m *mirror.Mirror, out io.Writer) error {
 			next, err := m.Follow(ctx)
 			if next == "" {
 				return operation.Interrupted(ctx, err)
 			}
-			fmt.Fprintf(std.Out, "%s; %s\n", totals(m), next)
+			fmt.Fprintf(out, "%s; %s\n", totals(m), next)
 			if *compare {
 				return cmp.Or(writeComparison(std.Out, m.Comparison()), err)
 			}
@@ -243,12 +258,13 @@ func writeComparison(w io.Writer, c mirror.Comparison) error {
 func setUpFinish(set *flag.FlagSet) cli.Action {
 	s, c := declare(set), &client.Client{Format: client.FormatFlag(set)}
 	return func(ctx context.Context, std cli.Streams, args []string) error {
-		return s.run(std, args, func(m *mirror.Mirror) error {
+		return s.run(std, args, func(m *mirror.Mirror, out io.Writer) error {
+			std.Out = out
 			next, err := m.Finish(ctx)
 			text := output.Textf("%s; %s\n", totals(m), next)
 			switch {
 			case err != nil && ctx.Err() != nil:
-				return fmt.Errorf("%w; no mirror is running now; to continue, run either: skerry mirror, or: skerry mirror finish", client.ErrInterrupted)
+				return fmt.Errorf("%w; no mirror is running now; to continue, run: skerry mirror finish", client.ErrInterrupted)
 			case err != nil:
 				return err
 			case next == "":

@@ -37,11 +37,11 @@ func turnOff(ctx context.Context, admin adminv1.AdminServiceClient, note func(st
 	}
 	if before.GetFewerObjects() {
 		note("fewer-objects is now off, so that shards and jobs stay as they were; " +
-			"to save bucket requests, run: skerry settings set fewer-objects=on")
+			"to save bucket requests, run afterwards: skerry settings set fewer-objects=on")
 	}
 	if before.GetMerging() {
 		note("merging is now off, because it would rewrite the small blocks of the whole history; " +
-			"to have that done, run: skerry settings set merging=on")
+			"to have that done, run afterwards: skerry settings set merging=on")
 	}
 	return nil
 }

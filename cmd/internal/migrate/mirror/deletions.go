@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/internal/shell"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -88,7 +89,8 @@ func (m *Mirror) checkRewritten(ctx context.Context) error {
 		for _, d := range response.GetDeletions() {
 			if d.GetIncomplete() || d.GetBlocks()+d.GetTombstoned() > 0 {
 				return fmt.Errorf("objects may still hold the deleted service %q of tenant %q (%s), and Pyroscope's metastore can neither hide nor delete it: "+
-					"let the compaction-workers run until skerry tenants deletions shows done", d.GetService(), tenant, d.State())
+					"let the compaction-workers run until %s shows done", d.GetService(), tenant, d.State(),
+					shell.Command("tenants deletions", tenant))
 			}
 		}
 	}

@@ -56,7 +56,7 @@ func (m *Mirror) Finish(ctx context.Context) (next string, err error) {
 		return "", err
 	}
 	return "Skerry has all blocks, and now owns the bucket: connect the compaction-workers to Skerry; " +
-		"later, to delete the old metastore's leftover objects, run: skerry check objects -delete-leftovers", nil
+		"a day later, list the objects that the old metastore has orphaned: skerry check objects -leftovers", nil
 }
 
 // checkStopped checks, after the old metastore has stopped, that the verification still holds. That metastore may have kept running

@@ -77,13 +77,17 @@ func (m *Mirror) fullPass(ctx context.Context, thorough bool) (*fullPass, error)
 	}
 	m.metrics.fullPass.Set(float64(started.UnixMilli()) / 1000)
 	after, verdict := m.Totals(), "no new compaction results: the target is in sync"
+	outcome := passOutcome{started: started, needsOperator: m.unexplained != nil || after.Rejected > before.Rejected}
 	switch _, lastResult := m.activity(); {
 	case m.unexplained != nil:
 		verdict = "the target is not in sync, and needs an operator: " + m.unexplained.Error()
 	case lastResult.After(started) || after.Rejected > before.Rejected || p.undecided > 0:
 		verdict = "the target may not be in sync yet"
+	default:
+		outcome.inSync = true
 	}
-	m.state.setIncomplete(m.unexplained != nil || after.Rejected > before.Rejected)
+	m.notePass(outcome)
+	m.state.setIncomplete(outcome.needsOperator)
 	m.notef("full pass in %s: %d blocks listed, %d objects checked, %d added, %d forgotten, %d rejected; %s", time.Since(started).Round(time.Millisecond),
 		len(p.seen), p.objects, after.Added-before.Added, after.Forgotten-before.Forgotten, after.Rejected-before.Rejected, verdict)
 	return p, nil

@@ -51,8 +51,10 @@ func (m *Mirror) stopCompaction(ctx context.Context) error {
 	if err := m.control(ctx, &adminv1.ControlCompactionRequest{Action: nodev1.ControlCompactionRequest_ACTION_PAUSE}); err != nil {
 		return err
 	}
-	if err := merging.TurnOff(ctx, m.skerry.admin, m.options.Note); err != nil {
-		return err
+	if m.toSkerry() { // The way back changes no setting, so cancelling it has none to restore.
+		if err := merging.TurnOff(ctx, m.skerry.admin, m.options.Note); err != nil {
+			return err
+		}
 	}
 	for started := time.Now(); ; {
 		jobs, err := m.jobs(ctx)

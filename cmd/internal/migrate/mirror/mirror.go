@@ -18,7 +18,7 @@ import (
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Options configure a mirror. All are required, except Compare, Rate and DropUnexplained.
+// Options configure a mirror. All are required, except Compare, Rate, DropUnexplained and Flags.
 type Options struct {
 	Bucket objects.Bucket
 	// Interval is the time between the starts of two passes over the newest blocks.
@@ -33,6 +33,8 @@ type Options struct {
 	Compare time.Duration
 	// DropUnexplained is how many blocks the run may remove from Skerry although the source has lost them without a known reason.
 	DropUnexplained int
+	// Flags are the words of the command line with which skerry doctor advises the next command. They hold no secret.
+	Flags []string
 	// Note receives messages for the operator. It is called from several goroutines.
 	Note       func(line string)
 	Registerer prometheus.Registerer
@@ -65,6 +67,9 @@ type Mirror struct {
 	lastSegment, lastResult time.Time
 	// current is the start time of the last successful pass over the newest blocks.
 	current time.Time
+	// began is when the run started, and lastPass is zero until its first full pass has ended.
+	began    time.Time
+	lastPass passOutcome
 	// awaitingStop is set while the source is expected to go away, so that failures to reach it are not reported.
 	awaitingStop bool
 }
@@ -81,6 +86,7 @@ type Totals struct {
 // New returns a mirror. It makes no calls yet.
 func New(source, target *Side, options Options) *Mirror {
 	m := &Mirror{source: source, target: target, options: options, current: time.Now(), copying: semaphore.NewWeighted(1)}
+	m.began = m.current
 	m.deleted.until = map[string]uint64{}
 	m.metrics = newMetrics(options.Registerer, m)
 	m.comparison = &comparison{mirror: m, outcomes: map[Outcome]uint64{}}
@@ -102,6 +108,9 @@ func isFatal(err error) bool { return errors.As(err, &fatalError{}) }
 // toSkerry reports whether the mirror copies to Skerry. A mirror in the other direction only adds blocks, because only Skerry can
 // remove blocks from its index.
 func (m *Mirror) toSkerry() bool { return m.target == m.skerry }
+
+// FromSkerry reports whether the source has turned out to be Skerry.
+func (m *Mirror) FromSkerry() bool { return m.source == m.skerry }
 
 func (m *Mirror) notef(format string, args ...any) { m.options.Note(fmt.Sprintf(format, args...)) }
 
@@ -180,6 +189,7 @@ func (m *Mirror) following(ctx context.Context, work func(context.Context) error
 	err := group.Wait()
 	if isFatal(err) {
 		m.state.setIncomplete(true)
+		m.notePass(passOutcome{needsOperator: true})
 	}
 	return err
 }

@@ -1,49 +1,55 @@
 package mirror
 
 import (
-	"bytes"
-	"context"
-	"encoding/json"
-	"fmt"
 	"time"
 
-	"github.com/skerrydb/skerry/storage/objects"
+	"github.com/skerrydb/skerry/internal/mirrorstate"
 )
 
-// progressBytes is how much of the state object ReadProgress reads. It is enough for all fields that precede the long lists.
-const progressBytes = 4 << 10
-
-// Progress is what a mirror stores about itself for the status page.
-type Progress struct {
-	// Reported is when the mirror stored this, by its own clock.
-	Reported         time.Time
-	ToSkerry         bool
-	Lag              time.Duration
-	Added, Forgotten uint64
+// passOutcome is what the last complete full pass has found.
+type passOutcome struct {
+	started               time.Time
+	inSync, needsOperator bool
 }
 
-// Running reports whether the mirror has stored its progress lately.
-func (p Progress) Running(now time.Time) bool { return now.Sub(p.Reported) < 2*leaseWatch }
-
-func (m *Mirror) progress() Progress {
+// progress returns what operators see of the mirror, given its state.
+func (m *Mirror) progress(record stateRecord) mirrorstate.Progress {
 	totals := m.Totals()
-	return Progress{Reported: time.Now(), ToSkerry: m.toSkerry(), Lag: m.Lag(), Added: totals.Added, Forgotten: totals.Forgotten}
+	return mirrorstate.Progress{
+		Reported: time.Now(), ToSkerry: m.toSkerry(), Lag: m.Lag(), Added: totals.Added, Forgotten: totals.Forgotten,
+		Phase: m.phase(record), Flags: m.options.Flags,
+	}
 }
 
-// ReadProgress returns what the last mirror has stored in a bucket.
-func ReadProgress(ctx context.Context, bucket objects.Bucket) (Progress, error) {
-	content, _, err := bucket.GetRange(ctx, stateName, 0, progressBytes)
-	for _, long := range []string{`,"witnesses":`, `,"segments":`} {
-		if before, _, found := bytes.Cut(content, []byte(long)); found {
-			content = append(before, '}')
-		}
+func (m *Mirror) phase(record stateRecord) mirrorstate.Phase {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	// The source counts as quiet only for the time in which the mirror has watched it.
+	quietSince := func(t time.Time) bool {
+		return m.current.Sub(t) >= m.options.Quiet && m.current.Sub(m.began) >= m.options.Quiet
 	}
-	var record stateRecord
-	if err == nil {
-		err = json.Unmarshal(content, &record)
+	inSync := m.lastPass.inSync && m.lastPass.started.After(m.lastResult)
+	switch {
+	case record.Finished:
+		return mirrorstate.Finished
+	case m.lastPass.needsOperator:
+		return mirrorstate.NeedsOperator
+	case !record.Verified.IsZero():
+		return mirrorstate.Verified
+	case record.Finishing:
+		return mirrorstate.Verifying
+	case m.lastPass.started.IsZero(), !inSync && !m.toSkerry():
+		return mirrorstate.Copying
+	case !inSync, m.toSkerry() && !quietSince(m.lastResult): // Skerry hands out no jobs while it is the source.
+		return mirrorstate.Following
+	case quietSince(m.lastSegment):
+		return mirrorstate.SourceIdle
 	}
-	if err != nil {
-		return Progress{}, fmt.Errorf("read %s in %s: %w", stateName, bucket, err)
-	}
-	return record.Progress, nil
+	return mirrorstate.InSync
+}
+
+func (m *Mirror) notePass(outcome passOutcome) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.lastPass = outcome
 }

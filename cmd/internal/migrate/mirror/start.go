@@ -137,7 +137,8 @@ func (m *Mirror) checkNew(ctx context.Context) error {
 		return err
 	}
 	if len(tenants) == 0 {
-		return fmt.Errorf("the source %s lists no tenant, so there is nothing to copy: are -from and -to swapped?", m.source)
+		return fmt.Errorf("the source %s lists no tenant, so there is nothing to copy: are -from and -to swapped? "+
+			"A new Pyroscope lists a tenant only after its first compaction, so try again in a few minutes", m.source)
 	}
 	if err := cmp.Or(m.checkEarlierDeletions(ctx), m.checkRewritten(ctx)); err != nil {
 		return err

@@ -14,13 +14,14 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"github.com/skerrydb/skerry/internal/mirrorstate"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
 const (
 	// stateName is the object in which a mirror keeps what it must know after a restart.
-	stateName = "skerry-mirror.json"
+	stateName = mirrorstate.Name
 	// maxStateBytes is large enough for the ids of about two million segments.
 	maxStateBytes = 64 << 20
 
@@ -57,8 +58,8 @@ type stateRecord struct {
 	Verified time.Time `json:"verified,omitzero"`
 	// Finished is set when a switch back to Pyroscope's metastore is complete.
 	Finished bool `json:"finished,omitempty"`
-	// Progress comes before the long fields, so that ReadProgress need not read them.
-	Progress Progress `json:"progress"`
+	// Progress comes before the long fields, so that nodes need not read those. See mirrorstate.Head.
+	Progress mirrorstate.Progress `json:"progress"`
 	// ShardLimits describes the placement rules at the start of a mirror that copies to Pyroscope's metastore.
 	ShardLimits shardLimits `json:"shard_limits,omitzero"`
 	Witnesses   []witness   `json:"witnesses,omitempty"`
@@ -156,7 +157,7 @@ func (s *state) setIncomplete(incomplete bool) {
 
 // claim stores the state without checking who holds the lease. The caller holds s.writing, or is the only user.
 func (s *state) claim(ctx context.Context) error {
-	progress := s.mirror.progress()
+	progress := s.mirror.progress(s.get())
 	s.mu.Lock()
 	s.record.Writes++
 	record := s.record

@@ -8,13 +8,14 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/skerrydb/skerry/internal/actorheader"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
 // actorHeader names the person on whose behalf a call is made. CLI commands send their user name, and routers forward their
 // caller's name to nodes. The -bin suffix lets gRPC carry non-ASCII names.
-const actorHeader = "skerry-actor-bin"
+const actorHeader = actorheader.Name
 
 // reasonHeader carries the flag -reason of a command.
 const reasonHeader = "skerry-reason-bin"

@@ -16,21 +16,33 @@ func (a *action) event(outcome Record) *nodev1.Event {
 		return nil
 	}
 	method := path.Base(outcome.Method)
-	e := &nodev1.Event{
-		At: a.record.Time.UnixNano(), Kind: string(events.Operator), Text: cmp.Or(outcome.Action, method),
-		Fields: map[string]string{"who": cmp.Or(outcome.Who, outcome.Actor), "why": outcome.Why, "from": outcome.Peer},
-	}
-	if outcome.Code != "OK" {
-		e.Text += " (failed)"
-		e.Fields["error"] = outcome.Code + ": " + outcome.Message
-	}
-	switch method {
-	case "ImportBlocks", "ImportTombstones", "ForgetBlocks", "RestoreGroup", "Pin":
-		// One import, restore, mirror or backup makes many of these calls, so they are summed up.
+	action := cmp.Or(outcome.Action, method)
+	e := events.Operator.New(events.ChangeMade, action, nil)
+	e.At = a.record.Time.UnixNano()
+	e.Fields = map[string]string{"who": cmp.Or(outcome.Who, outcome.Actor), "why": outcome.Why, "from": outcome.Peer}
+	failure := events.RequestFailed
+	if name, isBulk := bulkCalls[method]; isBulk {
 		e.Kind = string(events.Data)
-	default:
+		e.Name = string(name)
+		failure = events.General
+	} else {
 		e.Fields["request"] = string(a.record.Request)
 		e.Fields["response"] = string(outcome.Response)
 	}
+	if outcome.Code != "OK" {
+		e.Name = string(failure)
+		e.Values = events.Values{"text": action}
+		e.Text += " (failed)"
+		e.Fields["error"] = outcome.Code + ": " + outcome.Message
+	}
 	return e
+}
+
+// bulkCalls names the events of the calls that one import, restore, mirror or backup makes many of. They are summed up.
+var bulkCalls = map[string]events.Name{
+	"ImportBlocks":     events.BlocksImported,
+	"ImportTombstones": events.TombstonesImported,
+	"ForgetBlocks":     events.BlocksForgotten,
+	"RestoreGroup":     events.BackupLoaded,
+	"Pin":              events.Routine,
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/skerrydb/skerry/internal/findingcode"
 	diagnosis "github.com/skerrydb/skerry/planner/doctor"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -122,7 +123,7 @@ func (p *Pages) cluster(ctx context.Context, f *frame) (v clusterView) {
 	data := slices.DeleteFunc(slices.Clone(v.Groups), func(g *groupView) bool { return g.ID == clusterv1.DirectoryGroup })
 	v.Ribbons = drawRibbons(status.GetMap(), activity.GetNodes(), data)
 	// Judge balance and capacity only while the cluster serves normally. With failed nodes or failing calls, the measured load is misleading.
-	if v.Verdict.Level == diagnosis.Good || v.Verdict.Level == diagnosis.Warning && len(v.Verdict.Nodes) == 0 && v.Verdict.Code != "calls-failing" {
+	if v.Verdict.Level == diagnosis.Good || v.Verdict.Level == diagnosis.Warning && len(v.Verdict.Nodes) == 0 && v.Verdict.Code != findingcode.CallsFailing {
 		v.Balance, v.Capacity = judgeBalance(f, state, data), judgeCapacity(f, state, nodes)
 	}
 	v.Rebalance, v.Operations = rebalanceOf(state.GetRebalance()), operationsOf(state.GetOperations())
@@ -280,7 +281,7 @@ func judgeCapacity(f *frame, state *nodev1.ClusterStateResponse, nodes []nodeVie
 }
 
 func limitsIngestion(f *nodev1.Finding) bool {
-	return f.GetCode() == "groups-too-few" || f.GetCode() == "nodes-busy"
+	return f.GetCode() == findingcode.GroupsTooFew || f.GetCode() == findingcode.NodesBusy
 }
 
 func rebalanceOf(status *nodev1.RebalanceStatus) *rebalanceView {

@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/findings"
@@ -100,42 +101,68 @@ func (p *Pages) recordFindings(before map[string]string, findings []*nodev1.Find
 		if isNew := before[name] == "" || before[name] == "gone"; isNew && f.GetSeverity() == nodev1.Finding_SEVERITY_WARNING {
 			open[name] = unconfirmed
 		} else if before[name] != open[name] {
-			fields := map[string]string{"state": open[name], "cause": f.GetCause()}
-			p.options.Record(&nodev1.Event{Kind: string(events.Finding), Text: name, Fields: fields})
+			p.recordFinding(name, open[name], f.GetCause())
 		}
 	}
 	for name, state := range before {
 		if state != "gone" && state != unconfirmed && open[name] == "" {
-			p.options.Record(&nodev1.Event{Kind: string(events.Finding), Text: name, Fields: map[string]string{"state": "gone"}})
+			p.recordFinding(name, "gone", "")
 		}
 	}
 	return open
 }
 
+var findingEvents = map[string]events.Name{
+	"warning": events.FindingWarning, "critical": events.FindingCritical, "gone": events.FindingGone,
+}
+
+// recordFinding records a change of a finding's state. The finding is identified by its code, a colon and its subject.
+func (p *Pages) recordFinding(finding, state, cause string) {
+	code, subject, _ := strings.Cut(finding, ": ")
+	e := events.Finding.New(findingEvents[state], finding, events.Values{"code": code, "subject": subject})
+	e.Fields["state"] = state
+	if cause != "" {
+		e.Fields["cause"] = cause
+	}
+	p.options.Record(e)
+}
+
 // recordOperations records the starts and ends of splits, merges, moves and the latest rebalance. The ids make it harmless to
 // do that twice.
 func (p *Pages) recordOperations(operations []*clusterv1.Operation, r *clusterv1.Rebalance, since time.Time) {
-	record := func(at int64, text string, fields map[string]string) {
+	record := func(at int64, e *nodev1.Event, fields map[string]string) {
 		if at >= since.UnixNano() {
-			p.options.Record(&nodev1.Event{At: at, Id: fmt.Sprint(text, at), Kind: string(events.Layout), Text: text, Fields: fields})
+			e.At = at
+			e.Id = fmt.Sprint(e.Text, at)
+			e.Fields = fields
+			p.options.Record(e)
 		}
 	}
 	for _, o := range operations {
-		name := fmt.Sprintf("operation %d, a %s in group %d", o.GetOperationId(), enumWord(o.GetKind(), "KIND_"), o.GetGroupId())
+		what := fmt.Sprintf("a %s in group %d", enumWord(o.GetKind(), "KIND_"), o.GetGroupId())
 		if o.GetKind() == clusterv1.Operation_KIND_MOVE {
-			name += fmt.Sprintf(" to group %d", o.GetAfter()[0].GetGroupId())
+			what += fmt.Sprintf(" to group %d", o.GetAfter()[0].GetGroupId())
 		}
-		record(o.GetStartedAt(), name+", has started", map[string]string{"who": o.GetActor(), "why": o.GetReason()})
+		title := fmt.Sprintf("operation %d, %s", o.GetOperationId(), what)
+		started := events.Layout.New(events.Routine, title+", has started", nil)
+		record(o.GetStartedAt(), started, map[string]string{"who": o.GetActor(), "why": o.GetReason()})
 		end := map[string]string{"state": output.EnumName(o.GetState().String(), "STATE_"), "error": o.GetError()}
+		name := events.OperationDone
 		if o.Rebalance() != 0 {
 			end["rebalance"] = fmt.Sprint(o.Rebalance())
+			name = events.Routine
 		}
-		record(o.GetEndedAt(), name+", has ended", end)
+		if o.GetState() != clusterv1.Operation_STATE_DONE || o.GetError() != "" {
+			name = events.General
+		}
+		record(o.GetEndedAt(), events.Layout.New(name, title+", has ended", events.Values{"items": what}), end)
 	}
-	record(r.GetStartedAt(), fmt.Sprintf("rebalance %d has started", r.GetId()), map[string]string{"why": r.GetReason()})
+	id := fmt.Sprint(r.GetId())
+	started := events.Layout.New(events.RebalanceStarted, "rebalance "+id+" has started", events.Values{"id": id})
+	record(r.GetStartedAt(), started, map[string]string{"why": r.GetReason()})
 	end, why := "was stopped", r.GetOutcome()
 	if r.GetState() == clusterv1.Rebalance_STATE_DONE {
 		end, why = "has finished, with "+plural(uint64(len(r.GetMoves())), "range move")+" in its plan", ""
 	}
-	record(r.GetEndedAt(), fmt.Sprintf("rebalance %d %s", r.GetId(), end), map[string]string{"why": why})
+	record(r.GetEndedAt(), events.Layout.New(events.RebalanceEnded, "rebalance "+id+" "+end, nil), map[string]string{"why": why})
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/base/usage"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -39,6 +40,8 @@ type count struct {
 	bySize, byGrowth   []*nodev1.TenantSize
 	largest, fastest   uint64
 	blocks, objectSize uint64
+	// layout is the range map by which the tenants were counted.
+	layout *clusterv1.RangeMap
 	// errors name the groups whose tenants are missing.
 	errors []string
 }
@@ -107,7 +110,8 @@ func (p *Pages) count(ctx context.Context) *count {
 	if err != nil {
 		c.errors = append(c.errors, "The tenants cannot be counted: "+errorText(err))
 	}
-	for _, err := range sizes.Read(ctx, response.GetState().GetMap().GetRanges()) {
+	c.layout = response.GetState().GetMap()
+	for _, err := range sizes.Read(ctx, c.layout.GetRanges()) {
 		c.errors = append(c.errors, "Some tenants cannot be listed: "+errorText(err))
 	}
 	if len(c.errors) == 0 {

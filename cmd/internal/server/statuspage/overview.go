@@ -10,7 +10,9 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/findings"
+	"github.com/skerrydb/skerry/cmd/internal/base/usage"
 	"github.com/skerrydb/skerry/internal/events"
+	"github.com/skerrydb/skerry/internal/findingcode"
 	diagnosis "github.com/skerrydb/skerry/planner/doctor"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -34,6 +36,10 @@ type overviewView struct {
 	Versions      []string
 	Charts        []chart
 	Marks         []eventMark
+	// Migration is nil unless a mirror is active, and Bill is nil while the requests are not known.
+	Migration *diagnosis.Migration
+	Bill      *usage.Requests
+	Roles     []roleView
 }
 
 type totals struct {
@@ -59,6 +65,13 @@ func (p *Pages) overview(ctx context.Context, f *frame) overviewView {
 	m := found.Status.GetMap()
 	readable := f.readable(m)
 	v := overviewView{Verdict: f.headline(found.Verdict(), m), Cards: cardsOf(found.Findings(), f.Details, readable), Cluster: m.GetCluster()}
+	v.Roles = rolesOf(found.Activity)
+	if v.Migration = found.Migration(); v.Migration != nil {
+		v.Migration.Next = readable(v.Migration.Next)
+	}
+	if objects, err := usage.ObjectsPerSecond(found.Compaction.GetGroups()); err == nil && v.Migration == nil {
+		v.Bill = usage.S3Prices.Of(objects)
+	}
 	v.Charts = p.charts(f)
 	v.Marks = marksOf(events.Tell(listed, nil), f, v.Charts[0].Span)
 	versions := map[string]bool{}
@@ -148,10 +161,13 @@ func (f *frame) readable(m *clusterv1.RangeMap) func(string) string {
 func (f *frame) headline(v diagnosis.Verdict, m *clusterv1.RangeMap) diagnosis.Verdict {
 	if !f.Details {
 		v.Tenants, v.Evidence = nil, nil
-		if v.Code != "" && v.Code != "compaction-late" && v.Code != "compaction-paused" {
+		if v.Code != "" && v.Code != findingcode.CompactionLate && v.Code != findingcode.CompactionPaused {
 			v.Cause, v.Remedy = "there is a finding: "+v.Code, "see its cause and remedy: "+f.Command("doctor")
-			if !v.Outage && v.Code != "calls-failing" {
-				v.Effect = ""
+			if findingcode.RoleOf(v.Code) == findingcode.MissingData {
+				v.Cause = "queries may miss profiles: " + v.Code
+			}
+			if !v.Outage && v.Code != findingcode.CallsFailing {
+				v.Effect = v.Besides
 			} else if !v.Outage {
 				v.Effect, _, _ = strings.Cut(v.Effect, ": ") // The rest names clients.
 			}

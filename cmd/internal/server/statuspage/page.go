@@ -18,7 +18,6 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/skerrydb/skerry/cmd/internal/config"
-	"github.com/skerrydb/skerry/cmd/internal/migrate/mirror"
 	"github.com/skerrydb/skerry/internal/shell"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -59,8 +58,6 @@ type Options struct {
 	LeadsDirectory func() bool
 	// Record adds an event to the history. It is nil in a process without a node.
 	Record func(*nodev1.Event)
-	// Mirror reads from the bucket how far skerry mirror has copied another metastore's index. It is nil in a process without a bucket.
-	Mirror func(context.Context) (mirror.Progress, error)
 	Log    *zap.Logger
 }
 

@@ -139,6 +139,13 @@ func TestViewersWithoutDetailsSeeWhoIsAffected(t *testing.T) {
 	}
 }
 
+func TestViewersWithoutDetailsSeeNodesThatAreDownBesideMissingData(t *testing.T) {
+	v := diagnosis.Verdict{Code: "object-absent", Cause: "anna", Effect: "anna; besides, a is down", Besides: "a is down"}
+	if got := (&frame{}).headline(v, nil); got.Effect != "a is down" || strings.Contains(got.Cause, "anna") {
+		t.Errorf("got %+v", got)
+	}
+}
+
 func TestQuotedWordsSurviveTheShell(t *testing.T) {
 	for _, word := range []string{"plain", `it's $(true) "so" \`, "line\nbreak\u202e", "שלום"} {
 		printed, err := exec.Command("bash", "-c", "printf %s "+shell.Quote(word)).Output()

@@ -3,6 +3,7 @@ package statuspage
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net/url"
 	"slices"
 	"strconv"
@@ -14,6 +15,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/base/usage"
 	"github.com/skerrydb/skerry/internal/partial"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -33,6 +35,18 @@ type tenantListView struct {
 	SizeLink, GrowingLink string
 	// Load is set if the page lists the heaviest tenants instead of the sizes.
 	Load *nodev1.TenantLoads
+
+	layout *clusterv1.RangeMap
+}
+
+// GroupsOf names the groups that own a tenant's blocks.
+func (v tenantListView) GroupsOf(tenant string) string {
+	groups, isolated := v.layout.GroupsOf(tenant)
+	text := strings.Trim(fmt.Sprint(groups), "[]")
+	if isolated {
+		text += " (its own)"
+	}
+	return text
 }
 
 func (p *Pages) tenantList(ctx context.Context, f *frame) tenantListView {
@@ -59,6 +73,7 @@ func (p *Pages) tenantList(ctx context.Context, f *frame) tenantListView {
 	}
 	f.Errors = append(f.Errors, c.errors...)
 	v.Counted, v.Tenants, v.Blocks, v.ObjectBytes, v.Largest, v.Fastest = c.at, len(c.bySize), c.blocks, c.objectSize, c.largest, c.fastest
+	v.layout = c.layout
 	matches := c.bySize
 	if v.ByGrowth {
 		matches = c.byGrowth

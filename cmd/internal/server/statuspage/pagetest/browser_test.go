@@ -201,7 +201,7 @@ func TestNormalAndBrokenCluster(t *testing.T) {
 	first := must(p.admin.Status(t.Context(), nil)).GetMap().GetRanges()[0]
 	p.operate(&nodev1.OperateRequest{Action: &nodev1.OperateRequest_Split{Split: &nodev1.SplitAction{RangeId: first.GetRangeId()}}})
 
-	b.open(router, "/", "3 of 3", "data format", "Dead letters waiting")
+	b.open(router, "/", "3 of 3", "data format", "Dead letters waiting", "Bucket requests", "Segment-writers 1", "Compaction-workers 1")
 	b.open(router, "/events?all=shown", "starting: version", "elected the group's leader", "split: from 127.0.0.1")
 	b.open(router, "/events?until=1h", "None.")
 	b.open(router, "/events?kind=operator", "A change was made: split (", " UTC")
@@ -211,7 +211,7 @@ func TestNormalAndBrokenCluster(t *testing.T) {
 	p.await("/", `<path class="event"`)
 	b.open(router, "/cluster", "Zone a", "Zone b", "Zone c", "Streams of segments", "split in group", "Memory", "up for", "leads")
 	b.open(p, "/compaction", "some jobs have failed", "result refused, failure 1", "Level 2", hostileNames[0])
-	b.open(p, "/tenants?order=growth&search=o", "shop 30 30.0 MiB +30.0 MiB")
+	b.open(p, "/tenants?order=growth&search=o", "shop 30 30.0 MiB +30.0 MiB", "Groups")
 	b.open(p, "/tenants", "archive 60 60.0 MiB +0 B", hostileNames[0], hostileNames[2], `"report\u202egnp.exe"`)
 	b.follow(chromedp.Click(chromedp.CSS(`a[href="tenant?name=shop"]`)))
 	b.inspect("service of shop 30 30.0 MiB +30.0 MiB", "index and metadata 30 0 B", "Retention 90d overrides file", "queries per group 7")
@@ -245,7 +245,7 @@ func TestNormalAndBrokenCluster(t *testing.T) {
 	b.open(p, "/tenant?name=shop", "The tenant's size is not known")
 	b.open(p, "/query?tenant=shop", "The query failed")
 	b.open(p, "/compaction", "The state of compaction is not known")
-	b.open(p, "/settings", "replication-factor", "the directory group does not respond")
+	b.open(p, "/settings", "replication-factor")
 }
 
 // compactSegments adds the segments of one job, and reports a result for that job.

@@ -1,0 +1,178 @@
+package raft
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/lni/dragonboat/v4/raftio"
+	"github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/skerrydb/skerry/shardgroup/internal/loops"
+)
+
+// This file shortens elections. It only makes a replica's clock run faster, and drops some messages. Raft's safety
+// depends on neither, and the pre-vote keeps a mistaken replica from deposing a leader (invariant healthy-leaders-stay).
+
+// hurriedCampaigns is how often a replica campaigns early, about one RTT apart, before it waits for its timeout again.
+const hurriedCampaigns = 8
+
+// election is what a replica has noticed of its group's elections.
+type election struct {
+	// hurried is the term in which the replica campaigns early, or 0.
+	hurried atomic.Uint64
+	// heartbeats counts those of any leader.
+	heartbeats atomic.Uint64
+	// votedAt is when a pre-vote was last granted to the replica, or another one asked for its vote.
+	votedAt atomic.Pointer[time.Time]
+	rival   atomic.Pointer[rival]
+}
+
+// rival is a replica with a lower id and a log at least as long, which has asked for a pre-vote.
+type rival struct {
+	term uint64
+	at   time.Time
+}
+
+// hurry makes a replica's election timeout pass after a pause, and then several times more. It stops at a heartbeat, or
+// if the group has another term or leader than the given ones. So real votes have their time, even on a slow disk.
+func (h *Host) hurry(g *Replica, from raftio.LeaderInfo, pause time.Duration) {
+	e, rtt := &g.election, h.options.RTT
+	if h.mailbox == nil || e.hurried.Swap(from.Term) == from.Term {
+		return
+	}
+	heartbeats := e.heartbeats.Load()
+	h.spawn(func() {
+		defer e.hurried.CompareAndSwap(from.Term, 0)
+		for range hurriedCampaigns {
+			if !loops.Pause(h.life, pause) || g.life.Err() != nil || h.mailbox.intake.logLost.Load() {
+				return
+			}
+			now := g.leader.current()
+			settled := now.Term != from.Term || now.LeaderID != 0 && now.LeaderID != from.LeaderID
+			if settled || e.heartbeats.Load() != heartbeats {
+				return
+			}
+			// The message that starts a vote may still wait behind a sync, and ticks would then end that vote.
+			if at := e.votedAt.Load(); at == nil || time.Since(*at) > tickRTT*rtt {
+				h.deliverTimeout(g)
+			}
+			pause = rtt/2 + rand.N(rtt)
+		}
+	})
+}
+
+// deliverTimeout gives a replica the ticks of the longest election timeout.
+func (h *Host) deliverTimeout(g *Replica) {
+	// Hint sets the clock of the requests' timeouts until the next real tick, so it must not be too low.
+	ticks := uint64(time.Since(h.opened) / (tickRTT * h.options.RTT))
+	tick := raftpb.Message{Type: raftpb.LocalTick, ShardID: g.GroupID, From: g.ID, To: g.ID, Hint: ticks}
+	(*h.mailbox.deliver.Load())(raftpb.MessageBatch{
+		DeploymentId: DeploymentID(h.clusterID), BinVer: raftio.TransportBinVersion,
+		Requests: slices.Repeat([]raftpb.Message{tick}, 2*ElectionRTT/tickRTT-1),
+	})
+}
+
+// noteLeaderLost repeats a follower's first campaign. That fails if the others still count on the leader, and theirs
+// fail if this follower's log is longer.
+func (h *Host) noteLeaderLost(g *Replica, before, now raftio.LeaderInfo) {
+	followed := before.LeaderID != 0 && before.LeaderID != g.ID
+	if followed && now.LeaderID == 0 && now.Term == before.Term {
+		h.hurry(g, now, h.options.RTT/2+rand.N(h.options.RTT))
+	}
+}
+
+// watchElection notes an incoming message, and reports whether to drop it.
+//
+// Two replicas whose requests for a pre-vote cross would grant each other's, and then split the vote. So for one tick the
+// higher id ignores its grants (invariant crossed-campaigns-do-not-split).
+func (h *Host) watchElection(m *raftpb.Message) (drop bool) {
+	switch m.Type {
+	case raftpb.Heartbeat, raftpb.RequestPreVote, raftpb.RequestPreVoteResp, raftpb.RequestVote, raftpb.RequestVoteResp:
+	default:
+		return false
+	}
+	g := h.Replica(m.ShardID)
+	if g == nil || g.ID != m.To {
+		return false
+	}
+	e, tick := &g.election, tickRTT*h.options.RTT
+	switch {
+	case m.Type == raftpb.Heartbeat:
+		e.heartbeats.Add(1)
+	case m.Type == raftpb.RequestPreVote:
+		// A rival that has not won within an election timeout may be unable to. So a replica gives way once at most.
+		if m.From < g.ID && m.LogIndex >= g.lastIndex() && !e.hasRival(m.Term, 2*ElectionRTT*h.options.RTT) {
+			e.rival.Store(&rival{m.Term, time.Now()})
+		}
+	case m.Type == raftpb.RequestVoteResp && m.Reject:
+		// The vote is probably split. The pause leaves the other voters time to decide it, and parts the candidates.
+		h.hurry(g, raftio.LeaderInfo{Term: m.Term}, tick/2+rand.N(tick))
+	case m.Type == raftpb.RequestVoteResp, m.Reject:
+	case m.Type == raftpb.RequestPreVoteResp && e.hasRival(m.Term, tick):
+		return true
+	default:
+		e.votedAt.Store(new(time.Now()))
+	}
+	return false
+}
+
+func (e *election) hasRival(term uint64, within time.Duration) bool {
+	r := e.rival.Load()
+	return r != nil && r.term == term && time.Since(r.at) < within
+}
+
+// lastIndex returns the index of the last entry in the replica's log, or 0 if the log is not open yet.
+func (g *Replica) lastIndex() (last uint64) {
+	if log := g.log.Load(); log != nil {
+		_, last = (*log).GetRange()
+	}
+	return last
+}
+
+// crashDetector is a transport that can tell a crashed peer from a silent one.
+type crashDetector interface {
+	OnHangUp(func(address string))
+	Refuses(ctx context.Context, address string) bool
+}
+
+// hungUp is called when a peer's connection has ended. If the peer's port then refuses connections for an RTT, its
+// process is gone, and the groups that it led elect at once. Any other failure is left to the election timeout.
+func (h *Host) hungUp(transport crashDetector, address string) {
+	led := map[*Replica]raftio.LeaderInfo{}
+	for _, g := range h.Replicas() {
+		info := g.leader.current()
+		if target, _, _ := h.registry.Resolve(g.GroupID, info.LeaderID); addressOf(target) == address && info.LeaderID != g.ID {
+			led[g] = info
+		}
+	}
+	if len(led) == 0 {
+		return
+	}
+	// A dying process may close its listener last, so the first attempt need not be refused.
+	refusals := 0
+	for attempt := 0; attempt < 4 && refusals < 3; attempt++ {
+		if attempt > 0 && !loops.Pause(h.life, h.options.RTT/2) {
+			return
+		}
+		if transport.Refuses(h.life, address) {
+			refusals++
+		} else if attempt > 0 {
+			return
+		}
+	}
+	for g, info := range led {
+		h.hurry(g, info, rand.N(h.options.RTT/2+1))
+	}
+}
+
+// spawn runs a function that Close waits for, because dragonboat panics on a message after it was closed.
+func (h *Host) spawn(do func()) {
+	h.mu.RLock()
+	defer h.mu.RUnlock()
+	if !h.closed {
+		h.background.Go(do)
+	}
+}
