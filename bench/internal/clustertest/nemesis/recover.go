@@ -2,6 +2,7 @@ package nemesis
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -39,6 +40,9 @@ func loseMajority(ctx context.Context, n *Nemesis) (string, func() error, error)
 	if len(left) == 0 || len(n.pendingStates) > 0 {
 		return "", nil, nothing("no replica of the directory would be left, or some node state changes are still pending")
 	}
+	if err := requireJoined(lost); err != nil {
+		return "", nil, err
+	}
 	on := fmt.Sprintf("%s lost, %s left", names(lost), names(left))
 	// Finish a recovery that has started, even if the run ends.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), recoverTimeout)
@@ -65,6 +69,36 @@ func loseMajority(ctx context.Context, n *Nemesis) (string, func() error, error)
 	}
 	rejoin := func(node *clustertest.Node) error { return errors.Join(kill(node), node.Wipe(), node.Start()) }
 	return on, nil, errors.Join(n.cluster.Router.Kill(), n.cluster.StartRouter(), each(lost, rejoin))
+}
+
+// requireJoined postpones the fault while a node has no cluster yet. Such a node cannot be superseded: it would join the new cluster.
+func requireJoined(nodes []*clustertest.Node) error {
+	for _, node := range nodes {
+		cluster, err := storedCluster(node)
+		if err != nil {
+			return err
+		}
+		if cluster == "" {
+			return nothing("%s has not joined yet", node.Name)
+		}
+	}
+	return nil
+}
+
+// storedCluster returns the cluster that a node's data directory belongs to, or "".
+func storedCluster(node *clustertest.Node) (string, error) {
+	content, err := os.ReadFile(filepath.Join(node.DataDir(), "identity.json"))
+	if errors.Is(err, os.ErrNotExist) {
+		return "", nil
+	}
+	if err != nil {
+		return "", err
+	}
+	var identity struct {
+		Cluster string `json:"cluster_id"`
+	}
+	err = json.Unmarshal(content, &identity)
+	return identity.Cluster, err
 }
 
 // majority splits the members into lost and surviving nodes. The survivors are the largest possible minority of the directory's

@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/skerrydb/skerry/bench/internal/merge"
+	"github.com/skerrydb/skerry/internal/merge"
 	"github.com/skerrydb/skerry/internal/testworker"
 
 	"github.com/oklog/ulid/v2"
