@@ -182,7 +182,7 @@ groups:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryclientrefused
           summary: The certificate of the client {{ $labels.subject }} is refused, so all its calls fail.
       - alert: SkerryReplicasDiffer
-        expr: max by (cluster, namespace, job) (skerry_cluster_findings{job=~".*skerry.*", code="replicas-differ", severity="critical"})
+        expr: max by (cluster, namespace, job) (skerry_cluster_findings{job=~".*skerry.*", code=~"replicas-differ", severity="critical"})
         for: 2m
         keep_firing_for: 2m
         labels:
@@ -240,7 +240,7 @@ groups:
       - alert: SkerryReplicasAtRisk
         expr: |-
           max by (cluster, namespace, job, code) (
-            skerry_cluster_findings{job=~".*skerry.*", severity!="info", code=~"disk-damaged|replica-damaged|replica-failed|replica-lagging|replica-unread|single-replica"}
+            skerry_cluster_findings{job=~".*skerry.*", severity!="info", code=~"single-replica|replica-unread|replica-failed|replica-damaged|replica-lagging|raft-unreachable|disk-damaged"}
             or
             (
               skerry_cluster_findings{job=~".*skerry.*", code=~"under-replicated|members-unknown|zone-spread|zone-majority"}
@@ -303,6 +303,15 @@ groups:
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrydiskslow
           summary: Disk writes on {{ or $labels.pod $labels.instance }} are slow or failing.
+      - alert: SkerryNodeSlow
+        expr: max by (cluster, namespace, job, code) (skerry_cluster_findings{job=~".*skerry.*", code=~"cpu-starved|packet-loss"})
+        for: 15m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrynodeslow
+          summary: 'A node is short of CPU time, or loses packets: {{ $labels.code }}.'
       - alert: SkerryMemoryHigh
         expr: process_resident_memory_bytes{job=~".*skerry.*"} / skerry_memory_limit_bytes{job=~".*skerry.*"} > 0.9
         for: 15m
@@ -339,6 +348,8 @@ groups:
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryclientcertificateexpiring
           summary: The certificate of the client {{ $labels.subject }} expires soon.
+  - name: skerry-3
+    rules:
       - alert: SkerryCompactionLate
         expr: max by (cluster, namespace, job) (skerry_compaction_overdue_seconds{job=~".*skerry.*"} > 300 or skerry_compaction_paused{job=~".*skerry.*"} == 1)
         for: 15m
@@ -348,12 +359,10 @@ groups:
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrycompactionlate
           summary: 'Compaction is behind: no worker is taking jobs, or compaction is paused.'
-  - name: skerry-3
-    rules:
       - alert: SkerryCompactionFailing
         expr: |-
           max by (cluster, namespace, job, code) (
-            skerry_cluster_findings{job=~".*skerry.*", code=~"compaction-stalled|workers-crashing"}
+            skerry_cluster_findings{job=~".*skerry.*", code=~"workers-crashing|compaction-stalled"}
             or (skerry_cluster_findings{job=~".*skerry.*", code="deletion-stalled"} unless on (cluster, namespace, job) skerry_compaction_overdue_seconds{job=~".*skerry.*"} > 300)
           )
         for: 5m
@@ -374,8 +383,17 @@ groups:
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryblockbroken
           summary: The object {{ $labels.object }} seems lost or damaged ({{ $labels.problem }}). Check the storage settings and mounts before you remove its block.
+      - alert: SkerryProfilesMissing
+        expr: max by (cluster, namespace, job, code) (skerry_cluster_findings{job=~".*skerry.*", code=~"segments-not-indexed|other-placement-writer"})
+        for: 5m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryprofilesmissing
+          summary: 'Segments do not reach the index, or another metastore uses the bucket: {{ $labels.code }}.'
       - alert: SkerryObjectsNotDeleted
-        expr: max by (cluster, namespace, job) (skerry_cluster_findings{job=~".*skerry.*", code="objects-not-deleted"})
+        expr: max by (cluster, namespace, job) (skerry_cluster_findings{job=~".*skerry.*", code=~"objects-not-deleted"})
         for: 15m
         keep_firing_for: 2m
         labels:
@@ -386,7 +404,7 @@ groups:
       - alert: SkerryRetentionStopped
         expr: |-
           max by (cluster, namespace, job) (
-            skerry_cluster_findings{job=~".*skerry.*", code=~"overrides-unusable|overrides-wrong|limits-doubtful|retention-differs|retention-asks|retention-overdue"}
+            skerry_cluster_findings{job=~".*skerry.*", code=~"overrides-unusable|overrides-wrong|limits-doubtful|retention-differs|retention-asks|retention-overdue|size-limit-exceeded"}
             or increase(skerry_retention_sweeps_total{job=~".*skerry.*", outcome="failed"}[1h]) > 2 and on (cluster, namespace, job, instance) skerry_clock_trusted{job=~".*skerry.*"} == 1
           )
         for: 15m
@@ -400,7 +418,7 @@ groups:
         expr: |-
           max by (cluster, namespace, job) (
             rate(skerry_objects_operation_failures_total{job=~".*skerry.*"}[5m]) / rate(skerry_objects_operations_total{job=~".*skerry.*"}[5m]) > 0.2
-            or skerry_cluster_findings{job=~".*skerry.*", code=~"placement-rules-old|bucket-claim-fails|bucket-full|deletion-not-recorded|records-unreadable"}
+            or skerry_cluster_findings{job=~".*skerry.*", code=~"deletion-not-recorded|bucket-claim-fails|records-unreadable|placement-rules-old"}
           )
         for: 15m
         keep_firing_for: 2m
@@ -437,7 +455,7 @@ groups:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrybucketnotowned
           summary: 'Deletions and dead letter recovery are blocked by the bucket''s owner record: {{ $labels.reason }}.'
       - alert: SkerryBackupOld
-        expr: max by (cluster, namespace, job, code) (skerry_cluster_findings{job=~".*skerry.*", code=~"backup-old|backup-failed|backup-folder"})
+        expr: max by (cluster, namespace, job, code) (skerry_cluster_findings{job=~".*skerry.*", code=~"backup-failed|backup-old|backup-folder"})
         for: 30m
         keep_firing_for: 2m
         labels:
@@ -446,7 +464,7 @@ groups:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrybackupold
           summary: 'Scheduled backups are not succeeding: {{ $labels.code }}.'
       - alert: SkerryRestoreUnfinished
-        expr: max by (cluster, namespace, job, code) (skerry_cluster_findings{job=~".*skerry.*", code=~"restore-unfinished|rebuild-needed|bucket-not-indexed|deletion-not-applied"})
+        expr: max by (cluster, namespace, job, code) (skerry_cluster_findings{job=~".*skerry.*", code=~"bucket-not-indexed|deletion-not-applied|restore-unfinished|rebuild-needed"})
         for: 30m
         keep_firing_for: 2m
         labels:
@@ -502,8 +520,7 @@ groups:
           summary: '{{ or $labels.pod $labels.instance }} hit an internal error, such as a recovered panic, and kept running.'
       - alert: SkerryAdvice
         expr: |-
-          max by (cluster, namespace, job, code) (max_over_time(skerry_cluster_findings{job=~".*skerry.*", severity="info", code!~"single-replica|certificate-ends|backup-old|backup-waits"}[5m]))
-          or max by (cluster, namespace, job, code) (max_over_time(skerry_cluster_findings{job=~".*skerry.*", code="never-begins"}[5m]))
+          max by (cluster, namespace, job, code) (max_over_time(skerry_cluster_findings{job=~".*skerry.*", code=~"never-begins|few-nodes|even-voters|operation-paused|rebalance-paused|groups-uneven|groups-mismatch-nodes|leaders-uneven|ports-open|mixed-versions|format-pending|reads-heavy|placement-limited"}[5m]))
           or label_replace(count by (cluster, namespace, job) (count by (cluster, namespace, job, version, revision) (skerry_build_info{job=~".*skerry.*"})) > 1, "code", "mixed-versions", "", "")
         for: 12h
         keep_firing_for: 2m

@@ -66,6 +66,10 @@ var borders = []border{
 		reason: "routers count by it and doctor concludes from it, so it must know neither",
 	},
 	{
+		folder: "internal/settingtable", ours: []string{"internal/bytesize", "proto"},
+		reason: "commands parse by it and nodes describe changes by it, so it must know neither",
+	},
+	{
 		folder: "internal/history", ours: []string{"internal", "proto"},
 		reason: "it judges a cluster from outside, so it knows only the API",
 	},
@@ -80,6 +84,10 @@ var borders = []border{
 	{
 		folder: "internal/refusal", ours: []string{"proto"},
 		reason: "the state machine imports it, so it must bring in nothing else",
+	},
+	{
+		folder: "internal/merge", ours: []string{"proto", "internal/synthetic"},
+		reason: "it stands for Pyroscope's workers, so it must know nothing of the server",
 	},
 	{
 		folder: "internal/testworker", ours: []string{"proto"},
@@ -97,7 +105,11 @@ var borders = []border{
 		reason: "replicas stay equal only if the log entry is the only input and the transaction the only output",
 	},
 	{
-		folder: "planner", ours: []string{"planner", "proto", "internal/shell", "internal/patterns", "internal/bill", "internal/reasons", "internal/words"},
+		folder: "planner",
+		ours: []string{
+			"planner", "proto", "internal/shell", "internal/patterns", "internal/bill", "internal/reasons", "internal/words",
+			"internal/findingcode", "internal/mirrorstate",
+		},
 		// No external packages are allowed except the standard library.
 		deny: []string{
 			"net", "os", "log", "crypto/rand", "testing",
@@ -129,7 +141,7 @@ var borders = []border{
 		folder: "bench",
 		ours: []string{
 			"bench", "proto", "internal/history", "internal/subprocess", "internal/cgroup", "internal/retry", "internal/testworker",
-			"internal/profileids", "internal/synthetic",
+			"internal/profileids", "internal/synthetic", "internal/merge",
 		},
 		reason: "an outside client checks answers only if it shares nothing with those who give them",
 	},
@@ -149,7 +161,7 @@ var borders = []border{
 		folder: "cmd/internal/migrate/mirror",
 		ours: []string{
 			"cmd/internal/migrate/merging", "cmd/internal/migrate/copies", "internal/partial", "internal/profileids",
-			"internal/patterns", "internal/retry", "storage/objects", "proto",
+			"internal/mirrorstate", "internal/patterns", "internal/retry", "internal/shell", "storage/objects", "proto",
 		},
 		reason: "it knows both metastores only by their APIs, and the bucket that they share",
 	},

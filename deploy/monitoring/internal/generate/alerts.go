@@ -33,8 +33,12 @@ func rules() (all []rule, err error) {
 	}
 	for _, severity := range []string{"critical", "warning", "info"} {
 		for _, a := range source[severity] {
+			expr, err := selectFindings(a.Alert, a.Expr)
+			if err != nil {
+				return nil, err
+			}
 			all = append(all, rule{
-				Alert: a.Alert, Expr: expand(a.Expr, anySkerry), For: a.For, KeepFiringFor: keepFiring, Labels: map[string]string{"severity": severity},
+				Alert: a.Alert, Expr: expand(expr, anySkerry), For: a.For, KeepFiringFor: keepFiring, Labels: map[string]string{"severity": severity},
 				Annotations: map[string]string{
 					"summary":     strings.ReplaceAll(a.Summary, "$process", "or $labels.pod $labels.instance"),
 					"runbook_url": runbooks + "#" + strings.ToLower(a.Alert),

@@ -1,6 +1,7 @@
 # Each alert has a section in docs/runbooks.md, and a case in cases_test.go.
 #
 # The generator adds the selector for Skerry's job to each metric, and replaces $scope with the labels that identify a cluster.
+# It replaces $codes with a matcher for the findings that internal/findingcode assigns to the alert.
 # Ranges are 5m or longer, so that one scrape a minute is enough. "unless" suppresses an alert while another alert covers its cause.
 
 # Writes or queries are failing, or soon will.
@@ -79,7 +80,7 @@ critical:
   summary: 'The certificate of the client {{ $labels.subject }} is refused, so all its calls fail.'
 
 - alert: SkerryReplicasDiffer
-  expr: max by ($scope) (skerry_cluster_findings{code="replicas-differ", severity="critical"})
+  expr: max by ($scope) (skerry_cluster_findings{$codes, severity="critical"})
   for: 2m
   summary: Replicas of a group hold different data, and the cluster cannot repair this automatically.
 
@@ -139,7 +140,7 @@ warning:
 - alert: SkerryReplicasAtRisk
   expr: |
     max by ($scope, code) (
-      skerry_cluster_findings{severity!="info", code=~"disk-damaged|replica-damaged|replica-failed|replica-lagging|replica-unread|single-replica"}
+      skerry_cluster_findings{severity!="info", $codes}
       or
       (
         skerry_cluster_findings{code=~"under-replicated|members-unknown|zone-spread|zone-majority"}
@@ -190,6 +191,11 @@ warning:
   for: 10m
   summary: Disk writes on {{ $process }} are slow or failing.
 
+- alert: SkerryNodeSlow
+  expr: max by ($scope, code) (skerry_cluster_findings{$codes})
+  for: 15m
+  summary: 'A node is short of CPU time, or loses packets: {{ $labels.code }}.'
+
 - alert: SkerryMemoryHigh
   # Use resident memory, because the container's memory usage includes page cache that the kernel can reclaim.
   expr: process_resident_memory_bytes / skerry_memory_limit_bytes > 0.9
@@ -228,7 +234,7 @@ warning:
   # Without workers, deletions stall too, and SkerryCompactionLate names that cause.
   expr: |
     max by ($scope, code) (
-      skerry_cluster_findings{code=~"compaction-stalled|workers-crashing"}
+      skerry_cluster_findings{$codes}
       or (skerry_cluster_findings{code="deletion-stalled"} unless on ($scope) skerry_compaction_overdue_seconds > 300)
     )
   for: 5m
@@ -242,8 +248,13 @@ warning:
   for: 5m
   summary: 'The object {{ $labels.object }} seems lost or damaged ({{ $labels.problem }}). Check the storage settings and mounts before you remove its block.'
 
+- alert: SkerryProfilesMissing
+  expr: max by ($scope, code) (skerry_cluster_findings{$codes})
+  for: 5m
+  summary: 'Segments do not reach the index, or another metastore uses the bucket: {{ $labels.code }}.'
+
 - alert: SkerryObjectsNotDeleted
-  expr: max by ($scope) (skerry_cluster_findings{code="objects-not-deleted"})
+  expr: max by ($scope) (skerry_cluster_findings{$codes})
   for: 15m
   summary: Compaction-workers report objects as deleted, but the bucket still has them. Check their permission to delete.
 
@@ -257,7 +268,7 @@ warning:
 - alert: SkerryRetentionStopped
   expr: |
     max by ($scope) (
-      skerry_cluster_findings{code=~"overrides-unusable|overrides-wrong|limits-doubtful|retention-differs|retention-asks|retention-overdue"}
+      skerry_cluster_findings{$codes}
       or increase(skerry_retention_sweeps_total{outcome="failed"}[1h]) > 2 and on ($scope, instance) skerry_clock_trusted == 1
     )
   for: 15m
@@ -267,7 +278,7 @@ warning:
   expr: |
     max by ($scope) (
       rate(skerry_objects_operation_failures_total[5m]) / rate(skerry_objects_operations_total[5m]) > 0.2
-      or skerry_cluster_findings{code=~"placement-rules-old|bucket-claim-fails|bucket-full|deletion-not-recorded|records-unreadable"}
+      or skerry_cluster_findings{$codes}
     )
   for: 15m
   summary: Requests to the object store are failing.
@@ -300,29 +311,29 @@ warning:
   summary: The setting {{ $labels.setting }} is missing or wrong, or its file cannot be used.
 
 - alert: SkerryBackupOld
-  expr: max by ($scope, code) (skerry_cluster_findings{code=~"backup-old|backup-failed|backup-folder"})
+  expr: max by ($scope, code) (skerry_cluster_findings{$codes})
   for: 30m
   summary: 'Scheduled backups are not succeeding: {{ $labels.code }}.'
 
 - alert: SkerryRestoreUnfinished
-  expr: max by ($scope, code) (skerry_cluster_findings{code=~"restore-unfinished|rebuild-needed|bucket-not-indexed|deletion-not-applied"})
+  expr: max by ($scope, code) (skerry_cluster_findings{$codes})
   for: 30m
   summary: 'A restore is unfinished and needs operator action: {{ $labels.code }}.'
 
 - alert: SkerryReplicaDiffered
-  expr: max by ($scope) (skerry_cluster_findings{code=~"replicas-differ|replica-replaced", severity="warning"})
+  expr: max by ($scope) (skerry_cluster_findings{$codes, severity="warning"})
   for: 5m
   summary: A replica's data differed from the majority of its group.
 
 - alert: SkerryIngestionNearLimit
-  expr: max by ($scope) (skerry_cluster_findings{code=~"groups-too-few|nodes-busy"})
+  expr: max by ($scope) (skerry_cluster_findings{$codes})
   for: 10m
   summary: The groups with streams are near the load that they can take.
 
 - alert: SkerryChangeStuck
   expr: |
     max by ($scope, code) (
-      skerry_cluster_findings{code=~"operation-stuck|rebalance-stuck|drain-forgotten|node-leaving|old-router"}
+      skerry_cluster_findings{$codes}
     )
   for: 15m
   summary: 'A cluster change is stuck and needs operator action: {{ $labels.code }}.'
@@ -343,8 +354,7 @@ warning:
 info:
 - alert: SkerryAdvice
   expr: |
-    max by ($scope, code) (max_over_time(skerry_cluster_findings{severity="info", code!~"single-replica|certificate-ends|backup-old|backup-waits"}[5m]))
-    or max by ($scope, code) (max_over_time(skerry_cluster_findings{code="never-begins"}[5m]))
+    max by ($scope, code) (max_over_time(skerry_cluster_findings{$codes}[5m]))
     or label_replace(count by ($scope) (count by ($scope, version, revision) (skerry_build_info)) > 1, "code", "mixed-versions", "", "")
   for: 12h
   summary: 'skerry doctor has reported a recommendation for 12 hours: {{ $labels.code }}.'

@@ -3,13 +3,14 @@ package main
 import (
 	"bytes"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/prometheus/prometheus/model/labels"
 	"github.com/prometheus/prometheus/promql/parser"
+
+	"github.com/skerrydb/skerry/internal/findingcode"
 )
 
 func must[T any](value T, err error) T {
@@ -63,14 +64,13 @@ func TestQueries(t *testing.T) {
 	}
 }
 
-// Each alert must have a complete runbook, and each finding of skerry doctor must appear in some alert's runbook.
+// Each alert must have a complete runbook.
 func TestRunbooks(t *testing.T) {
 	sections := map[string]string{}
 	for _, section := range strings.Split(page("runbooks.md"), "\n### ")[1:] {
 		name, text, _ := strings.Cut(section, "\n")
 		sections[name] = text
 	}
-	var covered string
 	for _, r := range must(rules()) {
 		text := sections[r.Alert]
 		delete(sections, r.Alert)
@@ -79,29 +79,23 @@ func TestRunbooks(t *testing.T) {
 				t.Errorf("the runbook of %s lacks %s", r.Alert, part)
 			}
 		}
-		_, findings, _ := strings.Cut(text, "**Findings:**")
-		covered += findings
-		for _, codes := range regexp.MustCompile(`\bcode=~?"([a-z|-]+)"`).FindAllStringSubmatch(r.Expr, -1) {
-			for code := range strings.SplitSeq(codes[1], "|") {
-				code = "`" + code + "`"
-				if !strings.Contains(findings, code) || !strings.Contains(page("troubleshooting.md"), code) {
-					t.Errorf("%s asks for %s, which its runbook does not list, or doctor does not find", r.Alert, code)
-				}
-			}
-		}
 	}
 	for name := range sections {
 		t.Errorf("%s has a runbook, but is no alert", name)
 	}
-	_, table, _ := strings.Cut(page("troubleshooting.md"), "## Findings of skerry doctor")
-	rows := regexp.MustCompile("(?m)^\\| (`.*?`) \\|").FindAllStringSubmatch(table, -1)
-	if len(rows) == 0 {
-		t.Fatal("troubleshooting.md lists no findings")
-	}
-	for _, row := range rows {
-		for code := range strings.SplitSeq(row[1], ", ") {
-			if !strings.Contains(covered, code) {
-				t.Errorf("no alert stands for the finding %s", code)
+}
+
+// Each alert that a finding names must exist. If it has a condition of its own, a test case must show that this fires.
+func TestFindingsReachTheirAlerts(t *testing.T) {
+	all := must(rules())
+	for _, f := range findingcode.All {
+		for _, a := range f.Alerts {
+			exists := slices.ContainsFunc(all, func(r rule) bool { return r.Alert == a.Name })
+			fires := slices.ContainsFunc(cases, func(c ruleCase) bool {
+				return c.name == a.Case && slices.Contains(strings.Fields(c.fires), a.Name)
+			})
+			if a.NoneBecause == "" && !exists || a.Case != "" && !fires {
+				t.Errorf("%s: the alert %s does not exist, or does not fire in the case %q", f.Code, a.Name, a.Case)
 			}
 		}
 	}

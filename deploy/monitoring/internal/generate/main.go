@@ -1,4 +1,4 @@
-// Command generate writes the alerts and the dashboards.
+// Command generate writes the alerts, the dashboards, and the lists of findings in the runbooks.
 package main
 
 import (
@@ -39,6 +39,12 @@ func files(folder, chart string) (map[string][]byte, error) {
 		return nil, err
 	}
 	made := map[string][]byte{filepath.Join(folder, "alerts.yaml"): rules, filepath.Join(chart, "alerts.yaml"): rules}
+	page := filepath.Join(folder, "../../docs/runbooks.md")
+	text, err := os.ReadFile(page)
+	if err != nil {
+		return nil, err
+	}
+	made[page] = []byte(listFindings(string(text)))
 	var dashboards []dashboard
 	if err := decode(dashboardSource, &dashboards); err != nil {
 		return nil, err
