@@ -31,6 +31,12 @@ func approvalOf(q *nodev1.RetentionQuestion) *raftlogv1.RetentionApproval {
 // approveAsked approves all deletions for which retention awaits approval.
 func approveAsked(t *testing.T, node *shardgroup.Node) {
 	t.Helper()
+	// A plan by tenant, which operators ask for, waits for the running sweep. That sweep may have read the test's clock before it
+	// advanced, and would then use up the approval without removing anything.
+	byTenant := &nodev1.PlanRetentionRequest{GroupId: dataGroup, ByTenant: true}
+	if _, err := node.Service().PlanRetention(t.Context(), byTenant); err != nil {
+		t.Fatal(err)
+	}
 	for _, q := range planRetention(t, node, 0).GetQuestions() {
 		if _, err := approve(t, node, false, approvalOf(q)); err != nil {
 			t.Fatal(err)
