@@ -19,7 +19,7 @@ import (
 // incidents_test.go.
 
 var (
-	earlierSkerry   = flag.String("earlier", "", "path of the binary of an earlier Skerry, for the rehearsal")
+	earlierSkerry   = flag.String("earlier", "", "path of the binary of an earlier Skerry, for the rehearsal and -sides")
 	rehearsalLength = flag.Duration("rehearsal", 15*time.Minute, "length of a rehearsal's load; its phases scale with it")
 	workerMiB       = flag.Float64("worker-mib", 2048, "memory above which the rehearsal kills a worker, in MiB")
 )

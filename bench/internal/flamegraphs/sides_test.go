@@ -26,7 +26,7 @@ import (
 var (
 	sideNames = flag.String("sides", "pyroscope,pyroscope-1,skerry",
 		"metastores to compare with the first; pyroscope-N limits tenants to N shards, "+
-			"skerry-N sets shard-services, and skerry-off turns fewer-objects off")
+			"skerry-N sets shard-services, skerry-off turns fewer-objects off, and earlier runs -earlier")
 	warmUp   = flag.Duration("warm-up", 150*time.Second, "load before the requests are counted")
 	duration = flag.Duration("duration", 10*time.Minute, "load while the requests are counted")
 )
@@ -84,13 +84,18 @@ func startSide(b *testing.B, name string) *side {
 		} else if variant != "" {
 			s.command("settings", "set", "shard-services="+variant)
 		}
+	case "earlier":
+		if *earlierSkerry == "" {
+			b.Fatal("-sides has earlier: give its binary with -earlier")
+		}
+		s.startSkerry(*earlierSkerry, 1)
 	case "pyroscope":
 		if variant != "" {
 			s.flags = append(slices.Clone(s.flags), "-adaptive-placement.tenant-shards="+variant)
 		}
 		s.startMetastore(1)
 	default:
-		b.Fatalf("-sides has %q: want pyroscope, pyroscope-N, skerry, skerry-N or skerry-off", name)
+		b.Fatalf("-sides has %q: want pyroscope, pyroscope-N, skerry, skerry-N, skerry-off or earlier", name)
 	}
 	return s
 }
