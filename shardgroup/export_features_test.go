@@ -29,8 +29,13 @@ func (n *Node) Gap() string { return n.features.gaps.Gap() }
 // Load returns the node's measurements of load.
 func (n *Node) Load() []*nodev1.LoadSample { return n.meter.Samples(time.Now(), 100) }
 
-// WarmUp gives a group the pace of one that has just taken many jobs back.
-func (n *Node) WarmUp(group uint64) { n.host.Pace.Decided(group, pace.Jobs{}, pace.Jobs{1e9, 1e9}) }
+// WarmUp gives a group the pace of one that has just taken so many jobs back that nothing limits it for over two minutes.
+// It reports whether that has taken effect, which needs a millisecond on a node under pressure.
+func (n *Node) WarmUp(group uint64) bool {
+	n.host.Pace.Decided(group, pace.Jobs{}, pace.Jobs{1e14, 1e14})
+	allowed := n.host.Pace.Allowed(group)
+	return min(allowed[pace.Segments], allowed[pace.Blocks]) > 1e6
+}
 
 // UnindexedCount returns the length of a queue of unindexed blocks.
 func (n *Node) UnindexedCount(group uint64, tenant string, shard uint32) (blocks int, err error) {

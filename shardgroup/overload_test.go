@@ -33,7 +33,14 @@ func openWith(t *testing.T, change func(*shardgroup.Options)) *shardgroup.Node {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { closeNode(t, node) })
+	warmUp(t, node)
 	return node
+}
+
+// warmUp keeps the pace from limiting jobs. It follows the real machine's load, so tests could not count jobs otherwise.
+func warmUp(t *testing.T, node *shardgroup.Node) {
+	t.Helper()
+	wait.For(t, "a pace without limits", func() bool { return node.WarmUp(dataGroup) })
 }
 
 const dataGroup = clusterv1.DirectoryGroup + 1

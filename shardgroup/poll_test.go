@@ -156,7 +156,6 @@ func TestConcurrentPolls(t *testing.T) {
 		add(t, node, m, testBlock(serial, "", uint32(1+serial), 0, "anna"))
 	}
 	clock.advance(time.Minute) // now all blocks are due for compaction
-	node.WarmUp(dataGroup)
 	var mu sync.Mutex
 	got, tokens := map[string]bool{}, map[uint64]bool{}
 	before := applied(t, node)
@@ -339,7 +338,6 @@ func TestDueWork(t *testing.T) {
 	}
 	wantDue("while blocks wait for more", ask(0, 0), 0, false)
 	clock.advance(time.Minute)
-	node.WarmUp(dataGroup)
 	aged := ask(0, 0)
 	wantDue("once blocks have aged", aged, 16, true)
 	if age := time.Duration(aged.GetDue().GetLevels()[0].GetAgeNanos()); age < 59*time.Second || age > time.Minute {

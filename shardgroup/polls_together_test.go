@@ -27,7 +27,7 @@ func TestPollsDoNotQueueForSlowCommits(t *testing.T) {
 			add(t, node, m, testBlock(serial, "", uint32(1+serial), 0, "anna"))
 		}
 		time.Sleep(time.Minute) // All blocks become due.
-		node.WarmUp(dataGroup)
+		warmUp(t, node)
 		var entries, jobs atomic.Int64
 		node.OnDecision(dataGroup, func() {
 			entries.Add(1)
