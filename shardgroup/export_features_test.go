@@ -29,7 +29,7 @@ func (n *Node) Gap() string { return n.features.gaps.Gap() }
 // Load returns the node's measurements of load.
 func (n *Node) Load() []*nodev1.LoadSample { return n.meter.Samples(time.Now(), 100) }
 
-// WarmUp gives a group the pace of one that has just taken so many jobs back that nothing limits it for over two minutes.
+// WarmUp records so many completed jobs for a group that the pace does not limit it for over two minutes.
 // It reports whether that has taken effect, which needs a millisecond on a node under pressure.
 func (n *Node) WarmUp(group uint64) bool {
 	n.host.Pace.Decided(group, pace.Jobs{}, pace.Jobs{1e14, 1e14})

@@ -110,7 +110,7 @@ func TestNewReplicasDoNotReplay(t *testing.T) {
 	}
 }
 
-// Two termination hooks at once leave a single copy, and the second one is told so.
+// Two termination hooks at once leave a single copy, which the second one reports.
 func TestForcedDecommissionWarns(t *testing.T) {
 	simulated(t, func(t *testing.T, cl *cluster) {
 		a := cl.start("a", func(o *shardgroup.Options) { o.Found = true })
