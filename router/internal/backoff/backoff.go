@@ -25,10 +25,10 @@ func (b *Backoff) Retry(ctx context.Context) error {
 	return Wait(ctx, RetryPace().Nth(b.retries))
 }
 
-// RetrySoon is like Retry, but waits at most 64 ms.
+// RetrySoon is like Retry, but waits at most 32 ms.
 func (b *Backoff) RetrySoon(ctx context.Context) error {
 	b.retries++
-	return Wait(ctx, RetryPace().Nth(min(b.retries, 6)))
+	return Wait(ctx, RetryPace().Nth(min(b.retries, 5)))
 }
 
 // RetryUnless is like Retry, but stops waiting as soon as the channel news is closed.
