@@ -20,8 +20,6 @@ const (
 	unrelatedAfter = 10 * time.Minute
 	// After a job has finished, a limit stays for holdTime, and then doubles each riseTime. Trying more may cost a crash.
 	holdTime, riseTime = 4 * time.Minute, time.Minute
-	// A limit that was set in doubt doubles each doubtfulRiseTime instead.
-	doubtfulRiseTime = 10 * time.Second
 	// A run of losses sets a limit when their weights add up to weightMax. See loss.weight.
 	weightMax = 4
 )
@@ -41,7 +39,7 @@ type Limit struct {
 	Worker string
 	// Recovered is when a job first finished after that loss, or zero.
 	Recovered time.Time
-	// Doubtful means that the workers seem to be alive, as in an outage of the bucket.
+	// Doubtful means that the workers seem to be alive, as in an outage of the bucket. The first result ends it.
 	Doubtful bool
 	// Host is the workers' host if all the losses had the same, and otherwise empty.
 	Host string
@@ -65,12 +63,8 @@ func (l Limit) At(now time.Time) int {
 		}
 		return l.Value
 	}
-	calm := now.Sub(l.Recovered)
-	doublings := max(0, calm-holdTime+riseTime) / riseTime
-	if l.Doubtful {
-		doublings = calm / doubtfulRiseTime
-	}
-	if value := l.Value << min(doublings, 16); value < l.Fatal {
+	doublings := max(0, now.Sub(l.Recovered)-holdTime+riseTime) / riseTime
+	if value := l.Value << min(doublings, 16); value < l.Fatal && !l.Doubtful {
 		return value
 	}
 	return 0
@@ -79,6 +73,7 @@ func (l Limit) At(now time.Time) int {
 // loss is the sum of what the groups have lost after one poll.
 type loss struct {
 	at, recovered        time.Time
+	busy                 time.Duration
 	worker               string
 	jobs, held, finished int
 	repeated, connected  bool
@@ -104,7 +99,11 @@ func LimitAfter(reports []Losses) (limit Limit) {
 	for _, l := range sumLosses(reports) {
 		// A worker's death takes all its jobs. One of them may explain it, unless their number was recently to blame.
 		again := l.at.Sub(limit.Lost) <= unrelatedAfter
-		if l.jobs < max(2, l.held) || l.repeated && !again || l.at.Sub(previous) <= togetherWithin {
+		if l.jobs < max(2, l.held) || l.repeated && !again {
+			continue
+		}
+		// A worker that was already busy at the previous loss is a neighbour, not the same worker after a restart.
+		if l.at.Sub(previous) <= max(togetherWithin, l.busy) {
 			continue
 		}
 		if l.at.Sub(previous) > unrelatedAfter || l.weight() == 0 && !again {
@@ -146,6 +145,7 @@ func sumLosses(reports []Losses) []*loss {
 			l.worker = part.GetAddress()
 			l.jobs += int(part.GetJobs())
 			l.held = max(l.held, int(part.GetJobsHeld()))
+			l.busy = max(l.busy, time.Duration(part.GetBusyNanos()))
 			l.finished += int(part.GetFinishedBefore())
 			l.repeated = l.repeated || part.GetRepeated()
 			l.connected = l.connected || part.GetConnected()

@@ -23,6 +23,7 @@ func TestLimitAfter(t *testing.T) {
 	}
 	repeated := func(l *nodev1.Loss) { l.Repeated = true }
 	connected := func(l *nodev1.Loss) { l.Connected = true }
+	busy := func(l *nodev1.Loss) { l.BusyNanos = int64(time.Minute) }
 	partly := func(l *nodev1.Loss) { l.JobsHeld++ }
 	type losses = []*nodev1.Loss
 	for name, test := range map[string]struct {
@@ -33,6 +34,8 @@ func TestLimitAfter(t *testing.T) {
 		"two in a row":                      {losses{lost(60, 16, 99), lost(30, 16, 15)}, 4},
 		"two, each in two groups":           {losses{lost(60, 8, 0), lost(60, 8, 0), lost(30, 15, 0), lost(30, 1, 0)}, 4},
 		"two workers of one machine":        {losses{lost(34, 16, 0), lost(30, 16, 0)}, 0},
+		"two neighbours":                    {losses{lost(60, 16, 0), lost(30, 16, 0, busy)}, 0},
+		"two neighbours, and one again":     {losses{lost(99, 16, 0), lost(50, 16, 0, busy), lost(30, 16, 0, busy)}, 4},
 		"two, far apart":                    {losses{lost(700, 16, 0), lost(30, 16, 0)}, 0},
 		"one job explains both":             {losses{lost(60, 16, 0), lost(30, 8, 1, repeated)}, 0},
 		"a retry with less company":         {losses{lost(60, 16, 0), lost(30, 8, 0)}, 2},
@@ -49,7 +52,8 @@ func TestLimitAfter(t *testing.T) {
 		"three minutes of progress":         {losses{lost(400, 16, 0), lost(390, 16, 0, recovered(180))}, 4},
 		"four minutes of progress":          {losses{lost(400, 16, 0), lost(390, 16, 0, recovered(240))}, 8},
 		"five minutes of progress":          {losses{lost(400, 16, 0), lost(390, 16, 0, recovered(300))}, 0},
-		"after an outage of the bucket":     {losses{lost(60, 16, 0, connected), lost(50, 16, 0, connected, recovered(20))}, 0},
+		"after an outage of the bucket":     {losses{lost(60, 16, 0, connected), lost(50, 16, 0, connected, recovered(1))}, 0},
+		"before the bucket has returned":    {losses{lost(60, 16, 0, connected), lost(50, 16, 0, connected)}, 4},
 		"a relapse behind a pool": {
 			losses{lost(99, 16, 0, connected), lost(90, 16, 0, connected, recovered(70)), lost(55, 8, 4, connected, recovered(30))}, 4,
 		},

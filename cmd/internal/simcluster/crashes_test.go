@@ -409,7 +409,7 @@ func TestHealthyWorkersKeepTheirSlots(t *testing.T) {
 			delete(w.jobs, slices.Min(slices.Collect(maps.Keys(w.jobs)))) // A worker does not report a failed job.
 			return w
 		}},
-		"an outage of the bucket": {12, time.Minute, func(w *workerProcess, _ int) *workerProcess {
+		"an outage of the bucket": {12, 3 * pollInterval, func(w *workerProcess, _ int) *workerProcess {
 			clear(w.jobs)
 			return w
 		}},
@@ -522,6 +522,44 @@ func TestEvictionsOfProvenWorkersSetNoLimit(t *testing.T) {
 		workers[1].disconnect()
 		time.Sleep(2 * pollInterval)
 		s.wantAdvice("")
+	})
+}
+
+// Two workers that held jobs at the same time are not one worker that crashes twice, although neither has a result yet.
+func TestEvictionsOfNewNeighboursSetNoLimit(t *testing.T) {
+	slowtest.Skip(t)
+	playCrashes(t, func(s *crashScene) {
+		s.queueJobs(1, 8)
+		first, second := s.startWorkerAt("first", 4), s.startWorkerAt("second", 4)
+		for range 2 {
+			first.poll()
+			second.send(second.jobs.Poll(second.slots))
+		}
+		first.disconnect()
+		second.fill(2 * pollInterval)
+		second.disconnect()
+		time.Sleep(4 * pollInterval)
+		s.wantAdvice("")
+	})
+}
+
+// A worker that is known to poll seldom is not overdue between its polls, so an eviction stays a single loss.
+func TestRarePollsAreNoLosses(t *testing.T) {
+	slowtest.Skip(t)
+	playCrashes(t, func(s *crashScene) {
+		s.queueJobs(1, 8)
+		evicted := s.startWorkerAt("first", 4)
+		evicted.poll()
+		evicted.disconnect()
+		time.Sleep(8 * time.Second)
+		w := s.startWorkerAt("second", 4)
+		for n := range 4 {
+			w.send(w.jobs.Poll(w.slots))
+			time.Sleep(10 * time.Second)
+			if n > 0 {
+				s.wantAdvice("")
+			}
+		}
 	})
 }
 

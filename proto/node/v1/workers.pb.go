@@ -116,7 +116,9 @@ type Loss struct {
 	// One of the jobs was also in the previous loss, and may have caused both: others have finished since.
 	Repeated bool `protobuf:"varint,9,opt,name=repeated,proto3" json:"repeated,omitempty"`
 	// Later polls came from the same address and port.
-	Connected     bool `protobuf:"varint,10,opt,name=connected,proto3" json:"connected,omitempty"`
+	Connected bool `protobuf:"varint,10,opt,name=connected,proto3" json:"connected,omitempty"`
+	// How long the worker had been holding jobs of the group at that poll, without a break.
+	BusyNanos     int64 `protobuf:"varint,11,opt,name=busy_nanos,json=busyNanos,proto3" json:"busy_nanos,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -219,6 +221,13 @@ func (x *Loss) GetConnected() bool {
 		return x.Connected
 	}
 	return false
+}
+
+func (x *Loss) GetBusyNanos() int64 {
+	if x != nil {
+		return x.BusyNanos
+	}
+	return 0
 }
 
 // CrashHistory describes a worker's recent crashes. It is empty for a healthy worker.
@@ -366,7 +375,7 @@ const file_node_v1_workers_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x1b\n" +
 	"\tjobs_held\x18\x03 \x01(\rR\bjobsHeld\x12\x12\n" +
-	"\x04full\x18\x04 \x01(\bR\x04full\"\xc1\x02\n" +
+	"\x04full\x18\x04 \x01(\bR\x04full\"\xe0\x02\n" +
 	"\x04Loss\x12\x12\n" +
 	"\x04poll\x18\x01 \x01(\x06R\x04poll\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x1b\n" +
@@ -378,7 +387,9 @@ const file_node_v1_workers_proto_rawDesc = "" +
 	"\apending\x18\b \x01(\bR\apending\x12\x1a\n" +
 	"\brepeated\x18\t \x01(\bR\brepeated\x12\x1c\n" +
 	"\tconnected\x18\n" +
-	" \x01(\bR\tconnectedB\x12\n" +
+	" \x01(\bR\tconnected\x12\x1d\n" +
+	"\n" +
+	"busy_nanos\x18\v \x01(\x03R\tbusyNanosB\x12\n" +
 	"\x10_recovered_nanos\"\x80\x01\n" +
 	"\fCrashHistory\x12\x18\n" +
 	"\acrashes\x18\x01 \x01(\rR\acrashes\x12#\n" +

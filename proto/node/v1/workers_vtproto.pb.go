@@ -110,6 +110,11 @@ func (m *Loss) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.BusyNanos != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.BusyNanos))
+		i--
+		dAtA[i] = 0x58
+	}
 	if m.Connected {
 		i--
 		if m.Connected {
@@ -348,6 +353,9 @@ func (m *Loss) SizeVT() (n int) {
 	}
 	if m.Connected {
 		n += 2
+	}
+	if m.BusyNanos != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.BusyNanos))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -755,6 +763,25 @@ func (m *Loss) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.Connected = bool(v != 0)
+		case 11:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field BusyNanos", wireType)
+			}
+			m.BusyNanos = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.BusyNanos |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// A report is overdue after a little more than Pyroscope's default poll interval.
+	// A report is overdue after a little more than Pyroscope's default poll interval, or than the worker's own.
 	overdueAfter = 6 * time.Second
 	// Losses and the workers of unreported jobs are kept for keptFor, which exceeds the life of a limit.
 	keptFor   = 20 * time.Minute
@@ -64,6 +64,8 @@ type batch struct {
 	worker string
 	at     time.Time
 	jobs   []string
+	// busy is how long the worker had been holding jobs, and interval the time since its previous poll, if known.
+	busy, interval time.Duration
 	// held is a lower bound on the worker's jobs in all groups.
 	held int
 	// finished and own are the results of all workers and of this one, at the poll.
@@ -102,7 +104,11 @@ func (t *Tracker) Responded(request *nodev1.PollCompactionRequest, response *nod
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.tidy(now)
+	var previous *batch // Whoever reports a job is the worker that held it, whatever its address is.
 	for _, update := range request.GetPoll().GetStatusUpdates() {
+		if a := t.jobs[update.GetName()]; a.token == update.GetToken() {
+			previous = cmp.Or(a.batch, previous)
+		}
 		if update.GetStatus() == metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS {
 			t.finish(update, request.GetOrigin().GetAddress(), now)
 		}
@@ -113,6 +119,10 @@ func (t *Tracker) Responded(request *nodev1.PollCompactionRequest, response *nod
 	}
 	b := cmp.Or(t.open[origin.GetId()], &batch{poll: origin.GetId(), worker: origin.GetAddress()})
 	t.open[b.poll] = b
+	if previous != nil && previous != b {
+		b.interval = now.Sub(previous.at)
+		b.busy = previous.busy + b.interval
+	}
 	b.at, b.finished, b.own = now, t.finished, t.finishedBy[b.worker].results
 	b.held = max(b.held, int(origin.GetJobsHeld())-int(response.GetFreed())+len(granted))
 	for _, job := range granted {
@@ -223,7 +233,7 @@ func (t *Tracker) Sweep(view schedule.View, owned func(job string) bool, logTime
 // overdue returns the open batches that should have been reported by now, oldest first.
 func (t *Tracker) overdue(now time.Time) (late []*batch) {
 	for _, b := range t.open {
-		if now.Sub(b.at) > overdueAfter {
+		if now.Sub(b.at) > max(overdueAfter, b.interval*6/5) {
 			late = append(late, b)
 		}
 	}
@@ -244,6 +254,7 @@ func (t *Tracker) Losses(now time.Time) (losses []*nodev1.Loss, retries bool) {
 		loss := &nodev1.Loss{
 			Poll: b.poll, Address: b.worker, AgeNanos: int64(now.Sub(b.at)), Jobs: uint32(len(b.jobs)), JobsHeld: uint32(b.held),
 			FinishedBefore: uint32(max(0, b.own-countedBy[b.worker])), Pending: i >= len(t.lost), Connected: b.connected,
+			BusyNanos: int64(b.busy),
 			// One job explains two losses only if others have finished between them.
 			Repeated: b.repeated && b.finished > counted,
 		}
