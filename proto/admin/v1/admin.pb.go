@@ -1281,9 +1281,10 @@ type PlanRetentionRequest struct {
 	// Maximum length of each group's lists; 0 means 100.
 	Limit uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
 	// As in the request to a node.
-	ByTenant      bool   `protobuf:"varint,3,opt,name=by_tenant,json=byTenant,proto3" json:"by_tenant,omitempty"`
-	Tenant        string `protobuf:"bytes,4,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	PlanId        string `protobuf:"bytes,5,opt,name=plan_id,json=planId,proto3" json:"plan_id,omitempty"`
+	ByTenant      bool     `protobuf:"varint,3,opt,name=by_tenant,json=byTenant,proto3" json:"by_tenant,omitempty"`
+	Tenant        string   `protobuf:"bytes,4,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	PlanId        string   `protobuf:"bytes,5,opt,name=plan_id,json=planId,proto3" json:"plan_id,omitempty"`
+	Overrides     [][]byte `protobuf:"bytes,6,rep,name=overrides,proto3" json:"overrides,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1351,6 +1352,13 @@ func (x *PlanRetentionRequest) GetPlanId() string {
 		return x.PlanId
 	}
 	return ""
+}
+
+func (x *PlanRetentionRequest) GetOverrides() [][]byte {
+	if x != nil {
+		return x.Overrides
+	}
+	return nil
 }
 
 type PlanRetentionResponse struct {
@@ -3099,13 +3107,14 @@ const file_admin_v1_admin_proto_rawDesc = "" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12>\n" +
 	"\x06status\x18\x02 \x01(\v2&.skerry.node.v1.TransferStatusResponseR\x06status\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\x12\"\n" +
-	"\fdestinations\x18\x04 \x03(\x04R\fdestinations\"\x97\x01\n" +
+	"\fdestinations\x18\x04 \x03(\x04R\fdestinations\"\xb5\x01\n" +
 	"\x14PlanRetentionRequest\x12\x1b\n" +
 	"\tgroup_ids\x18\x01 \x03(\x04R\bgroupIds\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\rR\x05limit\x12\x1b\n" +
 	"\tby_tenant\x18\x03 \x01(\bR\bbyTenant\x12\x16\n" +
 	"\x06tenant\x18\x04 \x01(\tR\x06tenant\x12\x17\n" +
-	"\aplan_id\x18\x05 \x01(\tR\x06planId\"P\n" +
+	"\aplan_id\x18\x05 \x01(\tR\x06planId\x12\x1c\n" +
+	"\toverrides\x18\x06 \x03(\fR\toverrides\"P\n" +
 	"\x15PlanRetentionResponse\x127\n" +
 	"\x06groups\x18\x01 \x03(\v2\x1f.skerry.admin.v1.GroupRetentionR\x06groups\"|\n" +
 	"\x0eGroupRetention\x12\x19\n" +

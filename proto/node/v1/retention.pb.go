@@ -586,7 +586,9 @@ type PlanRetentionRequest struct {
 	// If set, the lists have only this tenant.
 	Tenant string `protobuf:"bytes,4,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// If set, the leader remembers under this id which removals for size limits wait for an approval.
-	PlanId        string `protobuf:"bytes,5,opt,name=plan_id,json=planId,proto3" json:"plan_id,omitempty"`
+	PlanId string `protobuf:"bytes,5,opt,name=plan_id,json=planId,proto3" json:"plan_id,omitempty"`
+	// If set, the plan is for these contents of the overrides files, and removes what an approval would let go.
+	Overrides     [][]byte `protobuf:"bytes,6,rep,name=overrides,proto3" json:"overrides,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -656,6 +658,138 @@ func (x *PlanRetentionRequest) GetPlanId() string {
 	return ""
 }
 
+func (x *PlanRetentionRequest) GetOverrides() [][]byte {
+	if x != nil {
+		return x.Overrides
+	}
+	return nil
+}
+
+// OverridesPreview says how other overrides differ from the node's own.
+// Public.
+type OverridesPreview struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Changes []*LimitChange         `protobuf:"bytes,1,rep,name=changes,proto3" json:"changes,omitempty"`
+	// Why the node does not apply overrides now, for display.
+	Caveat        string `protobuf:"bytes,2,opt,name=caveat,proto3" json:"caveat,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OverridesPreview) Reset() {
+	*x = OverridesPreview{}
+	mi := &file_node_v1_retention_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OverridesPreview) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OverridesPreview) ProtoMessage() {}
+
+func (x *OverridesPreview) ProtoReflect() protoreflect.Message {
+	mi := &file_node_v1_retention_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OverridesPreview.ProtoReflect.Descriptor instead.
+func (*OverridesPreview) Descriptor() ([]byte, []int) {
+	return file_node_v1_retention_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *OverridesPreview) GetChanges() []*LimitChange {
+	if x != nil {
+		return x.Changes
+	}
+	return nil
+}
+
+func (x *OverridesPreview) GetCaveat() string {
+	if x != nil {
+		return x.Caveat
+	}
+	return ""
+}
+
+// LimitChange has a limit's key in the overrides, and its values for display.
+// Public.
+type LimitChange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Limit         string                 `protobuf:"bytes,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	Before        string                 `protobuf:"bytes,3,opt,name=before,proto3" json:"before,omitempty"`
+	After         string                 `protobuf:"bytes,4,opt,name=after,proto3" json:"after,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LimitChange) Reset() {
+	*x = LimitChange{}
+	mi := &file_node_v1_retention_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LimitChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LimitChange) ProtoMessage() {}
+
+func (x *LimitChange) ProtoReflect() protoreflect.Message {
+	mi := &file_node_v1_retention_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LimitChange.ProtoReflect.Descriptor instead.
+func (*LimitChange) Descriptor() ([]byte, []int) {
+	return file_node_v1_retention_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *LimitChange) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *LimitChange) GetLimit() string {
+	if x != nil {
+		return x.Limit
+	}
+	return ""
+}
+
+func (x *LimitChange) GetBefore() string {
+	if x != nil {
+		return x.Before
+	}
+	return ""
+}
+
+func (x *LimitChange) GetAfter() string {
+	if x != nil {
+		return x.After
+	}
+	return ""
+}
+
 // TenantRetention sums up a plan for one tenant. The empty tenant stands for segments.
 // Public.
 type TenantRetention struct {
@@ -672,7 +806,7 @@ type TenantRetention struct {
 
 func (x *TenantRetention) Reset() {
 	*x = TenantRetention{}
-	mi := &file_node_v1_retention_proto_msgTypes[6]
+	mi := &file_node_v1_retention_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -684,7 +818,7 @@ func (x *TenantRetention) String() string {
 func (*TenantRetention) ProtoMessage() {}
 
 func (x *TenantRetention) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_retention_proto_msgTypes[6]
+	mi := &file_node_v1_retention_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -697,7 +831,7 @@ func (x *TenantRetention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantRetention.ProtoReflect.Descriptor instead.
 func (*TenantRetention) Descriptor() ([]byte, []int) {
-	return file_node_v1_retention_proto_rawDescGZIP(), []int{6}
+	return file_node_v1_retention_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *TenantRetention) GetTenant() string {
@@ -749,14 +883,16 @@ type PlanRetentionResponse struct {
 	MoreObjectBytes uint64             `protobuf:"varint,10,opt,name=more_object_bytes,json=moreObjectBytes,proto3" json:"more_object_bytes,omitempty"`
 	Tenants         []*TenantRetention `protobuf:"bytes,11,rep,name=tenants,proto3" json:"tenants,omitempty"`
 	// The id of the request, if the node has remembered the plan.
-	PlanId        string `protobuf:"bytes,12,opt,name=plan_id,json=planId,proto3" json:"plan_id,omitempty"`
+	PlanId string `protobuf:"bytes,12,opt,name=plan_id,json=planId,proto3" json:"plan_id,omitempty"`
+	// Set if the plan is for the overrides of the request. Release 0.7.0 ignores those.
+	Preview       *OverridesPreview `protobuf:"bytes,13,opt,name=preview,proto3" json:"preview,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PlanRetentionResponse) Reset() {
 	*x = PlanRetentionResponse{}
-	mi := &file_node_v1_retention_proto_msgTypes[7]
+	mi := &file_node_v1_retention_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -768,7 +904,7 @@ func (x *PlanRetentionResponse) String() string {
 func (*PlanRetentionResponse) ProtoMessage() {}
 
 func (x *PlanRetentionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_retention_proto_msgTypes[7]
+	mi := &file_node_v1_retention_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -781,7 +917,7 @@ func (x *PlanRetentionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRetentionResponse.ProtoReflect.Descriptor instead.
 func (*PlanRetentionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_retention_proto_rawDescGZIP(), []int{7}
+	return file_node_v1_retention_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *PlanRetentionResponse) GetNow() int64 {
@@ -868,6 +1004,13 @@ func (x *PlanRetentionResponse) GetPlanId() string {
 	return ""
 }
 
+func (x *PlanRetentionResponse) GetPreview() *OverridesPreview {
+	if x != nil {
+		return x.Preview
+	}
+	return nil
+}
+
 // RetentionPeriods are the retention periods that a node applies, in nanoseconds; 0 means forever.
 // Public.
 type RetentionPeriods struct {
@@ -889,7 +1032,7 @@ type RetentionPeriods struct {
 
 func (x *RetentionPeriods) Reset() {
 	*x = RetentionPeriods{}
-	mi := &file_node_v1_retention_proto_msgTypes[8]
+	mi := &file_node_v1_retention_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -901,7 +1044,7 @@ func (x *RetentionPeriods) String() string {
 func (*RetentionPeriods) ProtoMessage() {}
 
 func (x *RetentionPeriods) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_retention_proto_msgTypes[8]
+	mi := &file_node_v1_retention_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -914,7 +1057,7 @@ func (x *RetentionPeriods) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionPeriods.ProtoReflect.Descriptor instead.
 func (*RetentionPeriods) Descriptor() ([]byte, []int) {
-	return file_node_v1_retention_proto_rawDescGZIP(), []int{8}
+	return file_node_v1_retention_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RetentionPeriods) GetDefaultPeriod() int64 {
@@ -970,7 +1113,7 @@ type TenantPeriod struct {
 
 func (x *TenantPeriod) Reset() {
 	*x = TenantPeriod{}
-	mi := &file_node_v1_retention_proto_msgTypes[9]
+	mi := &file_node_v1_retention_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -982,7 +1125,7 @@ func (x *TenantPeriod) String() string {
 func (*TenantPeriod) ProtoMessage() {}
 
 func (x *TenantPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_retention_proto_msgTypes[9]
+	mi := &file_node_v1_retention_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -995,7 +1138,7 @@ func (x *TenantPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantPeriod.ProtoReflect.Descriptor instead.
 func (*TenantPeriod) Descriptor() ([]byte, []int) {
-	return file_node_v1_retention_proto_rawDescGZIP(), []int{9}
+	return file_node_v1_retention_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *TenantPeriod) GetTenant() string {
@@ -1030,7 +1173,7 @@ type ApproveRetentionRequest struct {
 
 func (x *ApproveRetentionRequest) Reset() {
 	*x = ApproveRetentionRequest{}
-	mi := &file_node_v1_retention_proto_msgTypes[10]
+	mi := &file_node_v1_retention_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1042,7 +1185,7 @@ func (x *ApproveRetentionRequest) String() string {
 func (*ApproveRetentionRequest) ProtoMessage() {}
 
 func (x *ApproveRetentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_retention_proto_msgTypes[10]
+	mi := &file_node_v1_retention_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1055,7 +1198,7 @@ func (x *ApproveRetentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApproveRetentionRequest.ProtoReflect.Descriptor instead.
 func (*ApproveRetentionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_retention_proto_rawDescGZIP(), []int{10}
+	return file_node_v1_retention_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ApproveRetentionRequest) GetGroupId() uint64 {
@@ -1110,7 +1253,7 @@ type AdoptBaselinesRequest struct {
 
 func (x *AdoptBaselinesRequest) Reset() {
 	*x = AdoptBaselinesRequest{}
-	mi := &file_node_v1_retention_proto_msgTypes[11]
+	mi := &file_node_v1_retention_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1122,7 +1265,7 @@ func (x *AdoptBaselinesRequest) String() string {
 func (*AdoptBaselinesRequest) ProtoMessage() {}
 
 func (x *AdoptBaselinesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_retention_proto_msgTypes[11]
+	mi := &file_node_v1_retention_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1135,7 +1278,7 @@ func (x *AdoptBaselinesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdoptBaselinesRequest.ProtoReflect.Descriptor instead.
 func (*AdoptBaselinesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_retention_proto_rawDescGZIP(), []int{11}
+	return file_node_v1_retention_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *AdoptBaselinesRequest) GetGroupId() uint64 {
@@ -1160,7 +1303,7 @@ type AdoptBaselinesResponse struct {
 
 func (x *AdoptBaselinesResponse) Reset() {
 	*x = AdoptBaselinesResponse{}
-	mi := &file_node_v1_retention_proto_msgTypes[12]
+	mi := &file_node_v1_retention_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1172,7 +1315,7 @@ func (x *AdoptBaselinesResponse) String() string {
 func (*AdoptBaselinesResponse) ProtoMessage() {}
 
 func (x *AdoptBaselinesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_retention_proto_msgTypes[12]
+	mi := &file_node_v1_retention_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1185,7 +1328,7 @@ func (x *AdoptBaselinesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdoptBaselinesResponse.ProtoReflect.Descriptor instead.
 func (*AdoptBaselinesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_retention_proto_rawDescGZIP(), []int{12}
+	return file_node_v1_retention_proto_rawDescGZIP(), []int{14}
 }
 
 // SizeBaselines lists the tenants whose size limits may remove data without an approval. Groups store it as a scan.
@@ -1198,7 +1341,7 @@ type SizeBaselines struct {
 
 func (x *SizeBaselines) Reset() {
 	*x = SizeBaselines{}
-	mi := &file_node_v1_retention_proto_msgTypes[13]
+	mi := &file_node_v1_retention_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1210,7 +1353,7 @@ func (x *SizeBaselines) String() string {
 func (*SizeBaselines) ProtoMessage() {}
 
 func (x *SizeBaselines) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_retention_proto_msgTypes[13]
+	mi := &file_node_v1_retention_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1223,7 +1366,7 @@ func (x *SizeBaselines) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SizeBaselines.ProtoReflect.Descriptor instead.
 func (*SizeBaselines) Descriptor() ([]byte, []int) {
-	return file_node_v1_retention_proto_rawDescGZIP(), []int{13}
+	return file_node_v1_retention_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *SizeBaselines) GetTenants() []*SizeBaseline {
@@ -1249,7 +1392,7 @@ type SizeBaseline struct {
 
 func (x *SizeBaseline) Reset() {
 	*x = SizeBaseline{}
-	mi := &file_node_v1_retention_proto_msgTypes[14]
+	mi := &file_node_v1_retention_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1261,7 +1404,7 @@ func (x *SizeBaseline) String() string {
 func (*SizeBaseline) ProtoMessage() {}
 
 func (x *SizeBaseline) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_retention_proto_msgTypes[14]
+	mi := &file_node_v1_retention_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1274,7 +1417,7 @@ func (x *SizeBaseline) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SizeBaseline.ProtoReflect.Descriptor instead.
 func (*SizeBaseline) Descriptor() ([]byte, []int) {
-	return file_node_v1_retention_proto_rawDescGZIP(), []int{14}
+	return file_node_v1_retention_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *SizeBaseline) GetTenant() []byte {
@@ -1324,7 +1467,7 @@ type MergeSettings struct {
 
 func (x *MergeSettings) Reset() {
 	*x = MergeSettings{}
-	mi := &file_node_v1_retention_proto_msgTypes[15]
+	mi := &file_node_v1_retention_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1336,7 +1479,7 @@ func (x *MergeSettings) String() string {
 func (*MergeSettings) ProtoMessage() {}
 
 func (x *MergeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_retention_proto_msgTypes[15]
+	mi := &file_node_v1_retention_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1349,7 +1492,7 @@ func (x *MergeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergeSettings.ProtoReflect.Descriptor instead.
 func (*MergeSettings) Descriptor() ([]byte, []int) {
-	return file_node_v1_retention_proto_rawDescGZIP(), []int{15}
+	return file_node_v1_retention_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *MergeSettings) GetMerging() bool {
@@ -1388,7 +1531,7 @@ type UndoRetentionRequest struct {
 
 func (x *UndoRetentionRequest) Reset() {
 	*x = UndoRetentionRequest{}
-	mi := &file_node_v1_retention_proto_msgTypes[16]
+	mi := &file_node_v1_retention_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1400,7 +1543,7 @@ func (x *UndoRetentionRequest) String() string {
 func (*UndoRetentionRequest) ProtoMessage() {}
 
 func (x *UndoRetentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_retention_proto_msgTypes[16]
+	mi := &file_node_v1_retention_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1413,7 +1556,7 @@ func (x *UndoRetentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoRetentionRequest.ProtoReflect.Descriptor instead.
 func (*UndoRetentionRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_retention_proto_rawDescGZIP(), []int{16}
+	return file_node_v1_retention_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *UndoRetentionRequest) GetGroupId() uint64 {
@@ -1458,7 +1601,7 @@ type PurgeRetainedRequest struct {
 
 func (x *PurgeRetainedRequest) Reset() {
 	*x = PurgeRetainedRequest{}
-	mi := &file_node_v1_retention_proto_msgTypes[17]
+	mi := &file_node_v1_retention_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1470,7 +1613,7 @@ func (x *PurgeRetainedRequest) String() string {
 func (*PurgeRetainedRequest) ProtoMessage() {}
 
 func (x *PurgeRetainedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_retention_proto_msgTypes[17]
+	mi := &file_node_v1_retention_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1483,7 +1626,7 @@ func (x *PurgeRetainedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeRetainedRequest.ProtoReflect.Descriptor instead.
 func (*PurgeRetainedRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_retention_proto_rawDescGZIP(), []int{17}
+	return file_node_v1_retention_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PurgeRetainedRequest) GetGroupId() uint64 {
@@ -1517,7 +1660,7 @@ type UndoRetentionResponse struct {
 
 func (x *UndoRetentionResponse) Reset() {
 	*x = UndoRetentionResponse{}
-	mi := &file_node_v1_retention_proto_msgTypes[18]
+	mi := &file_node_v1_retention_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1529,7 +1672,7 @@ func (x *UndoRetentionResponse) String() string {
 func (*UndoRetentionResponse) ProtoMessage() {}
 
 func (x *UndoRetentionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_retention_proto_msgTypes[18]
+	mi := &file_node_v1_retention_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1542,7 +1685,7 @@ func (x *UndoRetentionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoRetentionResponse.ProtoReflect.Descriptor instead.
 func (*UndoRetentionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_retention_proto_rawDescGZIP(), []int{18}
+	return file_node_v1_retention_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *UndoRetentionResponse) GetOutcome() *v1.RetentionUndone {
@@ -1563,7 +1706,7 @@ type ApproveRetentionResponse struct {
 
 func (x *ApproveRetentionResponse) Reset() {
 	*x = ApproveRetentionResponse{}
-	mi := &file_node_v1_retention_proto_msgTypes[19]
+	mi := &file_node_v1_retention_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1575,7 +1718,7 @@ func (x *ApproveRetentionResponse) String() string {
 func (*ApproveRetentionResponse) ProtoMessage() {}
 
 func (x *ApproveRetentionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_retention_proto_msgTypes[19]
+	mi := &file_node_v1_retention_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1588,7 +1731,7 @@ func (x *ApproveRetentionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApproveRetentionResponse.ProtoReflect.Descriptor instead.
 func (*ApproveRetentionResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_retention_proto_rawDescGZIP(), []int{19}
+	return file_node_v1_retention_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ApproveRetentionResponse) GetApproved() []*RetentionQuestion {
@@ -1615,7 +1758,7 @@ type RetentionVerdict struct {
 
 func (x *RetentionVerdict) Reset() {
 	*x = RetentionVerdict{}
-	mi := &file_node_v1_retention_proto_msgTypes[20]
+	mi := &file_node_v1_retention_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1627,7 +1770,7 @@ func (x *RetentionVerdict) String() string {
 func (*RetentionVerdict) ProtoMessage() {}
 
 func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_retention_proto_msgTypes[20]
+	mi := &file_node_v1_retention_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1640,7 +1783,7 @@ func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionVerdict.ProtoReflect.Descriptor instead.
 func (*RetentionVerdict) Descriptor() ([]byte, []int) {
-	return file_node_v1_retention_proto_rawDescGZIP(), []int{20}
+	return file_node_v1_retention_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RetentionVerdict) GetPartition() uint64 {
@@ -1743,18 +1886,27 @@ const file_node_v1_retention_proto_rawDesc = "" +
 	"\x06reason\x18\t \x01(\tR\x06reason\x12\x1d\n" +
 	"\n" +
 	"size_limit\x18\n" +
-	" \x01(\x04R\tsizeLimit\"\x95\x01\n" +
+	" \x01(\x04R\tsizeLimit\"\xb3\x01\n" +
 	"\x14PlanRetentionRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\rR\x05limit\x12\x1b\n" +
 	"\tby_tenant\x18\x03 \x01(\bR\bbyTenant\x12\x16\n" +
 	"\x06tenant\x18\x04 \x01(\tR\x06tenant\x12\x17\n" +
-	"\aplan_id\x18\x05 \x01(\tR\x06planId\"z\n" +
+	"\aplan_id\x18\x05 \x01(\tR\x06planId\x12\x1c\n" +
+	"\toverrides\x18\x06 \x03(\fR\toverrides\"a\n" +
+	"\x10OverridesPreview\x125\n" +
+	"\achanges\x18\x01 \x03(\v2\x1b.skerry.node.v1.LimitChangeR\achanges\x12\x16\n" +
+	"\x06caveat\x18\x02 \x01(\tR\x06caveat\"i\n" +
+	"\vLimitChange\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
+	"\x05limit\x18\x02 \x01(\tR\x05limit\x12\x16\n" +
+	"\x06before\x18\x03 \x01(\tR\x06before\x12\x14\n" +
+	"\x05after\x18\x04 \x01(\tR\x05after\"z\n" +
 	"\x0fTenantRetention\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x16\n" +
 	"\x06blocks\x18\x02 \x01(\x04R\x06blocks\x12!\n" +
 	"\fobject_bytes\x18\x03 \x01(\x04R\vobjectBytes\x12\x14\n" +
-	"\x05stays\x18\x04 \x01(\tR\x05stays\"\x90\x04\n" +
+	"\x05stays\x18\x04 \x01(\tR\x05stays\"\xcc\x04\n" +
 	"\x15PlanRetentionResponse\x12\x10\n" +
 	"\x03now\x18\x01 \x01(\x03R\x03now\x128\n" +
 	"\x06remove\x18\x02 \x03(\v2 .skerry.node.v1.RetentionVerdictR\x06remove\x124\n" +
@@ -1770,7 +1922,8 @@ const file_node_v1_retention_proto_rawDesc = "" +
 	"\x11more_object_bytes\x18\n" +
 	" \x01(\x04R\x0fmoreObjectBytes\x129\n" +
 	"\atenants\x18\v \x03(\v2\x1f.skerry.node.v1.TenantRetentionR\atenants\x12\x17\n" +
-	"\aplan_id\x18\f \x01(\tR\x06planId\"\xd3\x01\n" +
+	"\aplan_id\x18\f \x01(\tR\x06planId\x12:\n" +
+	"\apreview\x18\r \x01(\v2 .skerry.node.v1.OverridesPreviewR\apreview\"\xd3\x01\n" +
 	"\x10RetentionPeriods\x12%\n" +
 	"\x0edefault_period\x18\x01 \x01(\x03R\rdefaultPeriod\x126\n" +
 	"\atenants\x18\x02 \x03(\v2\x1c.skerry.node.v1.TenantPeriodR\atenants\x12\x1c\n" +
@@ -1839,7 +1992,7 @@ func file_node_v1_retention_proto_rawDescGZIP() []byte {
 }
 
 var file_node_v1_retention_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_node_v1_retention_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_node_v1_retention_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_node_v1_retention_proto_goTypes = []any{
 	(OverdueData_Cause)(0),           // 0: skerry.node.v1.OverdueData.Cause
 	(*RetentionReport)(nil),          // 1: skerry.node.v1.RetentionReport
@@ -1848,50 +2001,54 @@ var file_node_v1_retention_proto_goTypes = []any{
 	(*UndeletedObjects)(nil),         // 4: skerry.node.v1.UndeletedObjects
 	(*RetentionQuestion)(nil),        // 5: skerry.node.v1.RetentionQuestion
 	(*PlanRetentionRequest)(nil),     // 6: skerry.node.v1.PlanRetentionRequest
-	(*TenantRetention)(nil),          // 7: skerry.node.v1.TenantRetention
-	(*PlanRetentionResponse)(nil),    // 8: skerry.node.v1.PlanRetentionResponse
-	(*RetentionPeriods)(nil),         // 9: skerry.node.v1.RetentionPeriods
-	(*TenantPeriod)(nil),             // 10: skerry.node.v1.TenantPeriod
-	(*ApproveRetentionRequest)(nil),  // 11: skerry.node.v1.ApproveRetentionRequest
-	(*AdoptBaselinesRequest)(nil),    // 12: skerry.node.v1.AdoptBaselinesRequest
-	(*AdoptBaselinesResponse)(nil),   // 13: skerry.node.v1.AdoptBaselinesResponse
-	(*SizeBaselines)(nil),            // 14: skerry.node.v1.SizeBaselines
-	(*SizeBaseline)(nil),             // 15: skerry.node.v1.SizeBaseline
-	(*MergeSettings)(nil),            // 16: skerry.node.v1.MergeSettings
-	(*UndoRetentionRequest)(nil),     // 17: skerry.node.v1.UndoRetentionRequest
-	(*PurgeRetainedRequest)(nil),     // 18: skerry.node.v1.PurgeRetainedRequest
-	(*UndoRetentionResponse)(nil),    // 19: skerry.node.v1.UndoRetentionResponse
-	(*ApproveRetentionResponse)(nil), // 20: skerry.node.v1.ApproveRetentionResponse
-	(*RetentionVerdict)(nil),         // 21: skerry.node.v1.RetentionVerdict
-	nil,                              // 22: skerry.node.v1.RetentionReport.OverLimitEntry
-	(*v1.RetentionApproval)(nil),     // 23: skerry.raftlog.v1.RetentionApproval
-	(*v1.RetentionUndone)(nil),       // 24: skerry.raftlog.v1.RetentionUndone
+	(*OverridesPreview)(nil),         // 7: skerry.node.v1.OverridesPreview
+	(*LimitChange)(nil),              // 8: skerry.node.v1.LimitChange
+	(*TenantRetention)(nil),          // 9: skerry.node.v1.TenantRetention
+	(*PlanRetentionResponse)(nil),    // 10: skerry.node.v1.PlanRetentionResponse
+	(*RetentionPeriods)(nil),         // 11: skerry.node.v1.RetentionPeriods
+	(*TenantPeriod)(nil),             // 12: skerry.node.v1.TenantPeriod
+	(*ApproveRetentionRequest)(nil),  // 13: skerry.node.v1.ApproveRetentionRequest
+	(*AdoptBaselinesRequest)(nil),    // 14: skerry.node.v1.AdoptBaselinesRequest
+	(*AdoptBaselinesResponse)(nil),   // 15: skerry.node.v1.AdoptBaselinesResponse
+	(*SizeBaselines)(nil),            // 16: skerry.node.v1.SizeBaselines
+	(*SizeBaseline)(nil),             // 17: skerry.node.v1.SizeBaseline
+	(*MergeSettings)(nil),            // 18: skerry.node.v1.MergeSettings
+	(*UndoRetentionRequest)(nil),     // 19: skerry.node.v1.UndoRetentionRequest
+	(*PurgeRetainedRequest)(nil),     // 20: skerry.node.v1.PurgeRetainedRequest
+	(*UndoRetentionResponse)(nil),    // 21: skerry.node.v1.UndoRetentionResponse
+	(*ApproveRetentionResponse)(nil), // 22: skerry.node.v1.ApproveRetentionResponse
+	(*RetentionVerdict)(nil),         // 23: skerry.node.v1.RetentionVerdict
+	nil,                              // 24: skerry.node.v1.RetentionReport.OverLimitEntry
+	(*v1.RetentionApproval)(nil),     // 25: skerry.raftlog.v1.RetentionApproval
+	(*v1.RetentionUndone)(nil),       // 26: skerry.raftlog.v1.RetentionUndone
 }
 var file_node_v1_retention_proto_depIdxs = []int32{
 	5,  // 0: skerry.node.v1.RetentionReport.questions:type_name -> skerry.node.v1.RetentionQuestion
 	4,  // 1: skerry.node.v1.RetentionReport.undeleted:type_name -> skerry.node.v1.UndeletedObjects
 	3,  // 2: skerry.node.v1.RetentionReport.overdue:type_name -> skerry.node.v1.OverdueData
-	22, // 3: skerry.node.v1.RetentionReport.over_limit:type_name -> skerry.node.v1.RetentionReport.OverLimitEntry
+	24, // 3: skerry.node.v1.RetentionReport.over_limit:type_name -> skerry.node.v1.RetentionReport.OverLimitEntry
 	2,  // 4: skerry.node.v1.RetentionReport.concerns:type_name -> skerry.node.v1.LimitsConcern
 	0,  // 5: skerry.node.v1.OverdueData.cause:type_name -> skerry.node.v1.OverdueData.Cause
-	21, // 6: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
-	21, // 7: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
-	5,  // 8: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
-	9,  // 9: skerry.node.v1.PlanRetentionResponse.periods:type_name -> skerry.node.v1.RetentionPeriods
-	7,  // 10: skerry.node.v1.PlanRetentionResponse.tenants:type_name -> skerry.node.v1.TenantRetention
-	10, // 11: skerry.node.v1.RetentionPeriods.tenants:type_name -> skerry.node.v1.TenantPeriod
-	23, // 12: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
-	14, // 13: skerry.node.v1.ApproveRetentionRequest.baselines:type_name -> skerry.node.v1.SizeBaselines
-	14, // 14: skerry.node.v1.AdoptBaselinesRequest.baselines:type_name -> skerry.node.v1.SizeBaselines
-	15, // 15: skerry.node.v1.SizeBaselines.tenants:type_name -> skerry.node.v1.SizeBaseline
-	16, // 16: skerry.node.v1.SizeBaseline.counted:type_name -> skerry.node.v1.MergeSettings
-	24, // 17: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
-	5,  // 18: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
-	19, // [19:19] is the sub-list for method output_type
-	19, // [19:19] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	8,  // 6: skerry.node.v1.OverridesPreview.changes:type_name -> skerry.node.v1.LimitChange
+	23, // 7: skerry.node.v1.PlanRetentionResponse.remove:type_name -> skerry.node.v1.RetentionVerdict
+	23, // 8: skerry.node.v1.PlanRetentionResponse.keep:type_name -> skerry.node.v1.RetentionVerdict
+	5,  // 9: skerry.node.v1.PlanRetentionResponse.questions:type_name -> skerry.node.v1.RetentionQuestion
+	11, // 10: skerry.node.v1.PlanRetentionResponse.periods:type_name -> skerry.node.v1.RetentionPeriods
+	9,  // 11: skerry.node.v1.PlanRetentionResponse.tenants:type_name -> skerry.node.v1.TenantRetention
+	7,  // 12: skerry.node.v1.PlanRetentionResponse.preview:type_name -> skerry.node.v1.OverridesPreview
+	12, // 13: skerry.node.v1.RetentionPeriods.tenants:type_name -> skerry.node.v1.TenantPeriod
+	25, // 14: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
+	16, // 15: skerry.node.v1.ApproveRetentionRequest.baselines:type_name -> skerry.node.v1.SizeBaselines
+	16, // 16: skerry.node.v1.AdoptBaselinesRequest.baselines:type_name -> skerry.node.v1.SizeBaselines
+	17, // 17: skerry.node.v1.SizeBaselines.tenants:type_name -> skerry.node.v1.SizeBaseline
+	18, // 18: skerry.node.v1.SizeBaseline.counted:type_name -> skerry.node.v1.MergeSettings
+	26, // 19: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
+	5,  // 20: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
+	21, // [21:21] is the sub-list for method output_type
+	21, // [21:21] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_retention_proto_init() }
@@ -1905,7 +2062,7 @@ func file_node_v1_retention_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_retention_proto_rawDesc), len(file_node_v1_retention_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   22,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
