@@ -123,7 +123,7 @@ func (x ServedClient_Role) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ServedClient_Role.Descriptor instead.
 func (ServedClient_Role) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{5, 0}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{7, 0}
 }
 
 // Public.
@@ -132,7 +132,9 @@ type ActivityRequest struct {
 	// The approximate number of load samples to return; 0 for none.
 	LoadSamples uint32 `protobuf:"varint,1,opt,name=load_samples,json=loadSamples,proto3" json:"load_samples,omitempty"`
 	// The number of heaviest tenants to return, at most 1,000.
-	Tenants       uint32 `protobuf:"varint,2,opt,name=tenants,proto3" json:"tenants,omitempty"`
+	Tenants uint32 `protobuf:"varint,2,opt,name=tenants,proto3" json:"tenants,omitempty"`
+	// If set instead of tenants, each node's response has this tenant's settings and load.
+	Tenant        string `protobuf:"bytes,3,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -181,6 +183,13 @@ func (x *ActivityRequest) GetTenants() uint32 {
 	return 0
 }
 
+func (x *ActivityRequest) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
 // ActivityResponse has counters since the start of the node's process, and gauges of the groups that it leads.
 // Public.
 type ActivityResponse struct {
@@ -217,9 +226,10 @@ type ActivityResponse struct {
 	// The limits, besides memory and disk space, that the process can reach.
 	Resources []*Resource `protobuf:"bytes,18,rep,name=resources,proto3" json:"resources,omitempty"`
 	// The percentage of the last 10 s in which threads waited for a CPU; 0 if unknown.
-	CpuPressure   float64 `protobuf:"fixed64,19,opt,name=cpu_pressure,json=cpuPressure,proto3" json:"cpu_pressure,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	CpuPressure    float64         `protobuf:"fixed64,19,opt,name=cpu_pressure,json=cpuPressure,proto3" json:"cpu_pressure,omitempty"`
+	TenantSettings *TenantSettings `protobuf:"bytes,20,opt,name=tenant_settings,json=tenantSettings,proto3" json:"tenant_settings,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ActivityResponse) Reset() {
@@ -385,6 +395,159 @@ func (x *ActivityResponse) GetCpuPressure() float64 {
 	return 0
 }
 
+func (x *ActivityResponse) GetTenantSettings() *TenantSettings {
+	if x != nil {
+		return x.TenantSettings
+	}
+	return nil
+}
+
+// TenantSettings are the retention period and the limits that a node has for a tenant.
+// Public.
+type TenantSettings struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Settings []*TenantSetting       `protobuf:"bytes,1,rep,name=settings,proto3" json:"settings,omitempty"`
+	// The overrides file has an entry for the tenant.
+	Configured bool `protobuf:"varint,2,opt,name=configured,proto3" json:"configured,omitempty"`
+	// Otherwise, a few of the file's tenants that have a similar name.
+	Similar       []string `protobuf:"bytes,3,rep,name=similar,proto3" json:"similar,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TenantSettings) Reset() {
+	*x = TenantSettings{}
+	mi := &file_node_v1_activity_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TenantSettings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TenantSettings) ProtoMessage() {}
+
+func (x *TenantSettings) ProtoReflect() protoreflect.Message {
+	mi := &file_node_v1_activity_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TenantSettings.ProtoReflect.Descriptor instead.
+func (*TenantSettings) Descriptor() ([]byte, []int) {
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *TenantSettings) GetSettings() []*TenantSetting {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *TenantSettings) GetConfigured() bool {
+	if x != nil {
+		return x.Configured
+	}
+	return false
+}
+
+func (x *TenantSettings) GetSimilar() []string {
+	if x != nil {
+		return x.Similar
+	}
+	return nil
+}
+
+// Public.
+type TenantSetting struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The key in the overrides file.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The value in force, for display.
+	Value string `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	// The value as a count, in bytes or in seconds. It is 0 for no limit, and for a value that is a word.
+	Number float64 `protobuf:"fixed64,3,opt,name=number,proto3" json:"number,omitempty"`
+	// Where the value comes from, for display. The name of a node's setting starts with a dash.
+	Source string `protobuf:"bytes,4,opt,name=source,proto3" json:"source,omitempty"`
+	// The node applies the value to the tenant, because it leads the group that is responsible.
+	Applied       bool `protobuf:"varint,5,opt,name=applied,proto3" json:"applied,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TenantSetting) Reset() {
+	*x = TenantSetting{}
+	mi := &file_node_v1_activity_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TenantSetting) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TenantSetting) ProtoMessage() {}
+
+func (x *TenantSetting) ProtoReflect() protoreflect.Message {
+	mi := &file_node_v1_activity_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TenantSetting.ProtoReflect.Descriptor instead.
+func (*TenantSetting) Descriptor() ([]byte, []int) {
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *TenantSetting) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *TenantSetting) GetValue() string {
+	if x != nil {
+		return x.Value
+	}
+	return ""
+}
+
+func (x *TenantSetting) GetNumber() float64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *TenantSetting) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
+func (x *TenantSetting) GetApplied() bool {
+	if x != nil {
+		return x.Applied
+	}
+	return false
+}
+
 // Public.
 type Resource struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -398,7 +561,7 @@ type Resource struct {
 
 func (x *Resource) Reset() {
 	*x = Resource{}
-	mi := &file_node_v1_activity_proto_msgTypes[2]
+	mi := &file_node_v1_activity_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -410,7 +573,7 @@ func (x *Resource) String() string {
 func (*Resource) ProtoMessage() {}
 
 func (x *Resource) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[2]
+	mi := &file_node_v1_activity_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -423,7 +586,7 @@ func (x *Resource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resource.ProtoReflect.Descriptor instead.
 func (*Resource) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{2}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Resource) GetName() string {
@@ -459,7 +622,7 @@ type CallCount struct {
 
 func (x *CallCount) Reset() {
 	*x = CallCount{}
-	mi := &file_node_v1_activity_proto_msgTypes[3]
+	mi := &file_node_v1_activity_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -471,7 +634,7 @@ func (x *CallCount) String() string {
 func (*CallCount) ProtoMessage() {}
 
 func (x *CallCount) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[3]
+	mi := &file_node_v1_activity_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -484,7 +647,7 @@ func (x *CallCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallCount.ProtoReflect.Descriptor instead.
 func (*CallCount) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{3}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *CallCount) GetCalls() uint64 {
@@ -540,7 +703,7 @@ type CallFailures struct {
 
 func (x *CallFailures) Reset() {
 	*x = CallFailures{}
-	mi := &file_node_v1_activity_proto_msgTypes[4]
+	mi := &file_node_v1_activity_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -552,7 +715,7 @@ func (x *CallFailures) String() string {
 func (*CallFailures) ProtoMessage() {}
 
 func (x *CallFailures) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[4]
+	mi := &file_node_v1_activity_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -565,7 +728,7 @@ func (x *CallFailures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallFailures.ProtoReflect.Descriptor instead.
 func (*CallFailures) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{4}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *CallFailures) GetRouterId() string {
@@ -695,7 +858,7 @@ type ServedClient struct {
 
 func (x *ServedClient) Reset() {
 	*x = ServedClient{}
-	mi := &file_node_v1_activity_proto_msgTypes[5]
+	mi := &file_node_v1_activity_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -707,7 +870,7 @@ func (x *ServedClient) String() string {
 func (*ServedClient) ProtoMessage() {}
 
 func (x *ServedClient) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[5]
+	mi := &file_node_v1_activity_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -720,7 +883,7 @@ func (x *ServedClient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServedClient.ProtoReflect.Descriptor instead.
 func (*ServedClient) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{5}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ServedClient) GetClient() string {
@@ -763,7 +926,7 @@ type CallOutcome struct {
 
 func (x *CallOutcome) Reset() {
 	*x = CallOutcome{}
-	mi := &file_node_v1_activity_proto_msgTypes[6]
+	mi := &file_node_v1_activity_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -775,7 +938,7 @@ func (x *CallOutcome) String() string {
 func (*CallOutcome) ProtoMessage() {}
 
 func (x *CallOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[6]
+	mi := &file_node_v1_activity_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -788,7 +951,7 @@ func (x *CallOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallOutcome.ProtoReflect.Descriptor instead.
 func (*CallOutcome) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{6}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CallOutcome) GetClient() string {
@@ -841,7 +1004,7 @@ type ClientCertificate struct {
 
 func (x *ClientCertificate) Reset() {
 	*x = ClientCertificate{}
-	mi := &file_node_v1_activity_proto_msgTypes[7]
+	mi := &file_node_v1_activity_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -853,7 +1016,7 @@ func (x *ClientCertificate) String() string {
 func (*ClientCertificate) ProtoMessage() {}
 
 func (x *ClientCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[7]
+	mi := &file_node_v1_activity_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -866,7 +1029,7 @@ func (x *ClientCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientCertificate.ProtoReflect.Descriptor instead.
 func (*ClientCertificate) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{7}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ClientCertificate) GetSubject() string {
@@ -903,7 +1066,7 @@ type JobFailure struct {
 
 func (x *JobFailure) Reset() {
 	*x = JobFailure{}
-	mi := &file_node_v1_activity_proto_msgTypes[8]
+	mi := &file_node_v1_activity_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -915,7 +1078,7 @@ func (x *JobFailure) String() string {
 func (*JobFailure) ProtoMessage() {}
 
 func (x *JobFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[8]
+	mi := &file_node_v1_activity_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -928,7 +1091,7 @@ func (x *JobFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFailure.ProtoReflect.Descriptor instead.
 func (*JobFailure) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{8}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *JobFailure) GetJob() string {
@@ -970,7 +1133,7 @@ type Worker struct {
 
 func (x *Worker) Reset() {
 	*x = Worker{}
-	mi := &file_node_v1_activity_proto_msgTypes[9]
+	mi := &file_node_v1_activity_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -982,7 +1145,7 @@ func (x *Worker) String() string {
 func (*Worker) ProtoMessage() {}
 
 func (x *Worker) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[9]
+	mi := &file_node_v1_activity_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -995,7 +1158,7 @@ func (x *Worker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Worker.ProtoReflect.Descriptor instead.
 func (*Worker) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{9}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Worker) GetAddress() string {
@@ -1050,7 +1213,7 @@ type TenantSizesRequest struct {
 
 func (x *TenantSizesRequest) Reset() {
 	*x = TenantSizesRequest{}
-	mi := &file_node_v1_activity_proto_msgTypes[10]
+	mi := &file_node_v1_activity_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1062,7 +1225,7 @@ func (x *TenantSizesRequest) String() string {
 func (*TenantSizesRequest) ProtoMessage() {}
 
 func (x *TenantSizesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[10]
+	mi := &file_node_v1_activity_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1075,7 +1238,7 @@ func (x *TenantSizesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantSizesRequest.ProtoReflect.Descriptor instead.
 func (*TenantSizesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{10}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *TenantSizesRequest) GetGroupId() uint64 {
@@ -1131,7 +1294,7 @@ type TenantSizesResponse struct {
 
 func (x *TenantSizesResponse) Reset() {
 	*x = TenantSizesResponse{}
-	mi := &file_node_v1_activity_proto_msgTypes[11]
+	mi := &file_node_v1_activity_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1143,7 +1306,7 @@ func (x *TenantSizesResponse) String() string {
 func (*TenantSizesResponse) ProtoMessage() {}
 
 func (x *TenantSizesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[11]
+	mi := &file_node_v1_activity_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1156,7 +1319,7 @@ func (x *TenantSizesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantSizesResponse.ProtoReflect.Descriptor instead.
 func (*TenantSizesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{11}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TenantSizesResponse) GetTenants() []*TenantSize {
@@ -1218,7 +1381,7 @@ type TenantSize struct {
 
 func (x *TenantSize) Reset() {
 	*x = TenantSize{}
-	mi := &file_node_v1_activity_proto_msgTypes[12]
+	mi := &file_node_v1_activity_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1230,7 +1393,7 @@ func (x *TenantSize) String() string {
 func (*TenantSize) ProtoMessage() {}
 
 func (x *TenantSize) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[12]
+	mi := &file_node_v1_activity_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1243,7 +1406,7 @@ func (x *TenantSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantSize.ProtoReflect.Descriptor instead.
 func (*TenantSize) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{12}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *TenantSize) GetTenant() string {
@@ -1322,7 +1485,7 @@ type TenantLimits struct {
 
 func (x *TenantLimits) Reset() {
 	*x = TenantLimits{}
-	mi := &file_node_v1_activity_proto_msgTypes[13]
+	mi := &file_node_v1_activity_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1334,7 +1497,7 @@ func (x *TenantLimits) String() string {
 func (*TenantLimits) ProtoMessage() {}
 
 func (x *TenantLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[13]
+	mi := &file_node_v1_activity_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1347,7 +1510,7 @@ func (x *TenantLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantLimits.ProtoReflect.Descriptor instead.
 func (*TenantLimits) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{13}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *TenantLimits) GetRetention() int64 {
@@ -1407,7 +1570,7 @@ type TenantLoads struct {
 
 func (x *TenantLoads) Reset() {
 	*x = TenantLoads{}
-	mi := &file_node_v1_activity_proto_msgTypes[14]
+	mi := &file_node_v1_activity_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1419,7 +1582,7 @@ func (x *TenantLoads) String() string {
 func (*TenantLoads) ProtoMessage() {}
 
 func (x *TenantLoads) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[14]
+	mi := &file_node_v1_activity_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1432,7 +1595,7 @@ func (x *TenantLoads) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantLoads.ProtoReflect.Descriptor instead.
 func (*TenantLoads) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{14}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *TenantLoads) GetTenants() []*TenantLoad {
@@ -1480,7 +1643,7 @@ type TenantLoad struct {
 
 func (x *TenantLoad) Reset() {
 	*x = TenantLoad{}
-	mi := &file_node_v1_activity_proto_msgTypes[15]
+	mi := &file_node_v1_activity_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1492,7 +1655,7 @@ func (x *TenantLoad) String() string {
 func (*TenantLoad) ProtoMessage() {}
 
 func (x *TenantLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[15]
+	mi := &file_node_v1_activity_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1505,7 +1668,7 @@ func (x *TenantLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantLoad.ProtoReflect.Descriptor instead.
 func (*TenantLoad) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{15}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *TenantLoad) GetTenant() string {
@@ -1575,10 +1738,11 @@ var File_node_v1_activity_proto protoreflect.FileDescriptor
 
 const file_node_v1_activity_proto_rawDesc = "" +
 	"\n" +
-	"\x16node/v1/activity.proto\x12\x0eskerry.node.v1\x1a\x17node/v1/rebalance.proto\"N\n" +
+	"\x16node/v1/activity.proto\x12\x0eskerry.node.v1\x1a\x17node/v1/rebalance.proto\"f\n" +
 	"\x0fActivityRequest\x12!\n" +
 	"\fload_samples\x18\x01 \x01(\rR\vloadSamples\x12\x18\n" +
-	"\atenants\x18\x02 \x01(\rR\atenants\"\xf9\x05\n" +
+	"\atenants\x18\x02 \x01(\rR\atenants\x12\x16\n" +
+	"\x06tenant\x18\x03 \x01(\tR\x06tenant\"\xc2\x06\n" +
 	"\x10ActivityResponse\x12\x1d\n" +
 	"\n" +
 	"process_id\x18\x01 \x01(\tR\tprocessId\x12\x1f\n" +
@@ -1602,7 +1766,20 @@ const file_node_v1_activity_proto_rawDesc = "" +
 	"\rcall_failures\x18\x10 \x01(\v2\x1c.skerry.node.v1.CallFailuresR\fcallFailures\x125\n" +
 	"\atenants\x18\x11 \x01(\v2\x1b.skerry.node.v1.TenantLoadsR\atenants\x126\n" +
 	"\tresources\x18\x12 \x03(\v2\x18.skerry.node.v1.ResourceR\tresources\x12!\n" +
-	"\fcpu_pressure\x18\x13 \x01(\x01R\vcpuPressure\"H\n" +
+	"\fcpu_pressure\x18\x13 \x01(\x01R\vcpuPressure\x12G\n" +
+	"\x0ftenant_settings\x18\x14 \x01(\v2\x1e.skerry.node.v1.TenantSettingsR\x0etenantSettings\"\x85\x01\n" +
+	"\x0eTenantSettings\x129\n" +
+	"\bsettings\x18\x01 \x03(\v2\x1d.skerry.node.v1.TenantSettingR\bsettings\x12\x1e\n" +
+	"\n" +
+	"configured\x18\x02 \x01(\bR\n" +
+	"configured\x12\x18\n" +
+	"\asimilar\x18\x03 \x03(\tR\asimilar\"\x83\x01\n" +
+	"\rTenantSetting\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value\x12\x16\n" +
+	"\x06number\x18\x03 \x01(\x01R\x06number\x12\x16\n" +
+	"\x06source\x18\x04 \x01(\tR\x06source\x12\x18\n" +
+	"\aapplied\x18\x05 \x01(\bR\aapplied\"H\n" +
 	"\bResource\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04used\x18\x02 \x01(\x04R\x04used\x12\x14\n" +
@@ -1731,52 +1908,56 @@ func file_node_v1_activity_proto_rawDescGZIP() []byte {
 }
 
 var file_node_v1_activity_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_node_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_node_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_node_v1_activity_proto_goTypes = []any{
 	(Breakdown)(0),              // 0: skerry.node.v1.Breakdown
 	(ServedClient_Role)(0),      // 1: skerry.node.v1.ServedClient.Role
 	(*ActivityRequest)(nil),     // 2: skerry.node.v1.ActivityRequest
 	(*ActivityResponse)(nil),    // 3: skerry.node.v1.ActivityResponse
-	(*Resource)(nil),            // 4: skerry.node.v1.Resource
-	(*CallCount)(nil),           // 5: skerry.node.v1.CallCount
-	(*CallFailures)(nil),        // 6: skerry.node.v1.CallFailures
-	(*ServedClient)(nil),        // 7: skerry.node.v1.ServedClient
-	(*CallOutcome)(nil),         // 8: skerry.node.v1.CallOutcome
-	(*ClientCertificate)(nil),   // 9: skerry.node.v1.ClientCertificate
-	(*JobFailure)(nil),          // 10: skerry.node.v1.JobFailure
-	(*Worker)(nil),              // 11: skerry.node.v1.Worker
-	(*TenantSizesRequest)(nil),  // 12: skerry.node.v1.TenantSizesRequest
-	(*TenantSizesResponse)(nil), // 13: skerry.node.v1.TenantSizesResponse
-	(*TenantSize)(nil),          // 14: skerry.node.v1.TenantSize
-	(*TenantLimits)(nil),        // 15: skerry.node.v1.TenantLimits
-	(*TenantLoads)(nil),         // 16: skerry.node.v1.TenantLoads
-	(*TenantLoad)(nil),          // 17: skerry.node.v1.TenantLoad
-	(*LoadSample)(nil),          // 18: skerry.node.v1.LoadSample
+	(*TenantSettings)(nil),      // 4: skerry.node.v1.TenantSettings
+	(*TenantSetting)(nil),       // 5: skerry.node.v1.TenantSetting
+	(*Resource)(nil),            // 6: skerry.node.v1.Resource
+	(*CallCount)(nil),           // 7: skerry.node.v1.CallCount
+	(*CallFailures)(nil),        // 8: skerry.node.v1.CallFailures
+	(*ServedClient)(nil),        // 9: skerry.node.v1.ServedClient
+	(*CallOutcome)(nil),         // 10: skerry.node.v1.CallOutcome
+	(*ClientCertificate)(nil),   // 11: skerry.node.v1.ClientCertificate
+	(*JobFailure)(nil),          // 12: skerry.node.v1.JobFailure
+	(*Worker)(nil),              // 13: skerry.node.v1.Worker
+	(*TenantSizesRequest)(nil),  // 14: skerry.node.v1.TenantSizesRequest
+	(*TenantSizesResponse)(nil), // 15: skerry.node.v1.TenantSizesResponse
+	(*TenantSize)(nil),          // 16: skerry.node.v1.TenantSize
+	(*TenantLimits)(nil),        // 17: skerry.node.v1.TenantLimits
+	(*TenantLoads)(nil),         // 18: skerry.node.v1.TenantLoads
+	(*TenantLoad)(nil),          // 19: skerry.node.v1.TenantLoad
+	(*LoadSample)(nil),          // 20: skerry.node.v1.LoadSample
 }
 var file_node_v1_activity_proto_depIdxs = []int32{
-	18, // 0: skerry.node.v1.ActivityResponse.load:type_name -> skerry.node.v1.LoadSample
-	11, // 1: skerry.node.v1.ActivityResponse.workers:type_name -> skerry.node.v1.Worker
-	10, // 2: skerry.node.v1.ActivityResponse.job_failures:type_name -> skerry.node.v1.JobFailure
-	6,  // 3: skerry.node.v1.ActivityResponse.call_failures:type_name -> skerry.node.v1.CallFailures
-	16, // 4: skerry.node.v1.ActivityResponse.tenants:type_name -> skerry.node.v1.TenantLoads
-	4,  // 5: skerry.node.v1.ActivityResponse.resources:type_name -> skerry.node.v1.Resource
-	5,  // 6: skerry.node.v1.CallFailures.adds:type_name -> skerry.node.v1.CallCount
-	5,  // 7: skerry.node.v1.CallFailures.queries:type_name -> skerry.node.v1.CallCount
-	5,  // 8: skerry.node.v1.CallFailures.polls:type_name -> skerry.node.v1.CallCount
-	9,  // 9: skerry.node.v1.CallFailures.client_certificates:type_name -> skerry.node.v1.ClientCertificate
-	8,  // 10: skerry.node.v1.CallFailures.outcomes:type_name -> skerry.node.v1.CallOutcome
-	7,  // 11: skerry.node.v1.CallFailures.clients:type_name -> skerry.node.v1.ServedClient
-	1,  // 12: skerry.node.v1.ServedClient.role:type_name -> skerry.node.v1.ServedClient.Role
-	0,  // 13: skerry.node.v1.TenantSizesRequest.by:type_name -> skerry.node.v1.Breakdown
-	14, // 14: skerry.node.v1.TenantSizesResponse.tenants:type_name -> skerry.node.v1.TenantSize
-	15, // 15: skerry.node.v1.TenantSizesResponse.limits:type_name -> skerry.node.v1.TenantLimits
-	0,  // 16: skerry.node.v1.TenantSizesResponse.by:type_name -> skerry.node.v1.Breakdown
-	17, // 17: skerry.node.v1.TenantLoads.tenants:type_name -> skerry.node.v1.TenantLoad
-	18, // [18:18] is the sub-list for method output_type
-	18, // [18:18] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	20, // 0: skerry.node.v1.ActivityResponse.load:type_name -> skerry.node.v1.LoadSample
+	13, // 1: skerry.node.v1.ActivityResponse.workers:type_name -> skerry.node.v1.Worker
+	12, // 2: skerry.node.v1.ActivityResponse.job_failures:type_name -> skerry.node.v1.JobFailure
+	8,  // 3: skerry.node.v1.ActivityResponse.call_failures:type_name -> skerry.node.v1.CallFailures
+	18, // 4: skerry.node.v1.ActivityResponse.tenants:type_name -> skerry.node.v1.TenantLoads
+	6,  // 5: skerry.node.v1.ActivityResponse.resources:type_name -> skerry.node.v1.Resource
+	4,  // 6: skerry.node.v1.ActivityResponse.tenant_settings:type_name -> skerry.node.v1.TenantSettings
+	5,  // 7: skerry.node.v1.TenantSettings.settings:type_name -> skerry.node.v1.TenantSetting
+	7,  // 8: skerry.node.v1.CallFailures.adds:type_name -> skerry.node.v1.CallCount
+	7,  // 9: skerry.node.v1.CallFailures.queries:type_name -> skerry.node.v1.CallCount
+	7,  // 10: skerry.node.v1.CallFailures.polls:type_name -> skerry.node.v1.CallCount
+	11, // 11: skerry.node.v1.CallFailures.client_certificates:type_name -> skerry.node.v1.ClientCertificate
+	10, // 12: skerry.node.v1.CallFailures.outcomes:type_name -> skerry.node.v1.CallOutcome
+	9,  // 13: skerry.node.v1.CallFailures.clients:type_name -> skerry.node.v1.ServedClient
+	1,  // 14: skerry.node.v1.ServedClient.role:type_name -> skerry.node.v1.ServedClient.Role
+	0,  // 15: skerry.node.v1.TenantSizesRequest.by:type_name -> skerry.node.v1.Breakdown
+	16, // 16: skerry.node.v1.TenantSizesResponse.tenants:type_name -> skerry.node.v1.TenantSize
+	17, // 17: skerry.node.v1.TenantSizesResponse.limits:type_name -> skerry.node.v1.TenantLimits
+	0,  // 18: skerry.node.v1.TenantSizesResponse.by:type_name -> skerry.node.v1.Breakdown
+	19, // 19: skerry.node.v1.TenantLoads.tenants:type_name -> skerry.node.v1.TenantLoad
+	20, // [20:20] is the sub-list for method output_type
+	20, // [20:20] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_activity_proto_init() }
@@ -1785,14 +1966,14 @@ func file_node_v1_activity_proto_init() {
 		return
 	}
 	file_node_v1_rebalance_proto_init()
-	file_node_v1_activity_proto_msgTypes[13].OneofWrappers = []any{}
+	file_node_v1_activity_proto_msgTypes[15].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_activity_proto_rawDesc), len(file_node_v1_activity_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   16,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
