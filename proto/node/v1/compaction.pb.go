@@ -843,8 +843,12 @@ type CompactionStatusResponse struct {
 	Paced bool `protobuf:"varint,11,opt,name=paced,proto3" json:"paced,omitempty"`
 	// The segments and result blocks of the group's jobs, averaged over about ten minutes. A new leader leaves it unset.
 	ObjectsPerSecond *float64 `protobuf:"fixed64,12,opt,name=objects_per_second,json=objectsPerSecond,proto3,oneof" json:"objects_per_second,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Nanoseconds since a worker's poll last reached the leader, through any router. Unless polled is set, none has
+	// since it began to lead, and this is its time in office. Followers and release 0.7.0 leave it 0.
+	UnpolledFor   int64 `protobuf:"varint,13,opt,name=unpolled_for,json=unpolledFor,proto3" json:"unpolled_for,omitempty"`
+	Polled        bool  `protobuf:"varint,14,opt,name=polled,proto3" json:"polled,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CompactionStatusResponse) Reset() {
@@ -959,6 +963,20 @@ func (x *CompactionStatusResponse) GetObjectsPerSecond() float64 {
 		return *x.ObjectsPerSecond
 	}
 	return 0
+}
+
+func (x *CompactionStatusResponse) GetUnpolledFor() int64 {
+	if x != nil {
+		return x.UnpolledFor
+	}
+	return 0
+}
+
+func (x *CompactionStatusResponse) GetPolled() bool {
+	if x != nil {
+		return x.Polled
+	}
+	return false
 }
 
 // MergeStatus describes the merging of finished blocks.
@@ -1921,7 +1939,7 @@ const file_node_v1_compaction_proto_rawDesc = "" +
 	"\vfrom_leader\x18\x03 \x01(\bR\n" +
 	"fromLeader\x12D\n" +
 	"\tonly_jobs\x18\x04 \x01(\v2'.metastore.v1.ListCompactionJobsRequestR\bonlyJobs\x12*\n" +
-	"\x11merging_by_tenant\x18\x05 \x01(\bR\x0fmergingByTenant\"\x88\x04\n" +
+	"\x11merging_by_tenant\x18\x05 \x01(\bR\x0fmergingByTenant\"\xc3\x04\n" +
 	"\x18CompactionStatusResponse\x124\n" +
 	"\x06levels\x18\x01 \x03(\v2\x1c.skerry.node.v1.LevelBacklogR\x06levels\x12\x16\n" +
 	"\x06paused\x18\x02 \x01(\bR\x06paused\x12\x10\n" +
@@ -1937,7 +1955,9 @@ const file_node_v1_compaction_proto_rawDesc = "" +
 	"\x06stalls\x18\n" +
 	" \x03(\v2\x15.skerry.node.v1.StallR\x06stalls\x12\x14\n" +
 	"\x05paced\x18\v \x01(\bR\x05paced\x121\n" +
-	"\x12objects_per_second\x18\f \x01(\x01H\x00R\x10objectsPerSecond\x88\x01\x01B\x15\n" +
+	"\x12objects_per_second\x18\f \x01(\x01H\x00R\x10objectsPerSecond\x88\x01\x01\x12!\n" +
+	"\funpolled_for\x18\r \x01(\x03R\vunpolledFor\x12\x16\n" +
+	"\x06polled\x18\x0e \x01(\bR\x06polledB\x15\n" +
 	"\x13_objects_per_second\"\xf3\x03\n" +
 	"\vMergeStatus\x12\x18\n" +
 	"\aenabled\x18\x01 \x01(\bR\aenabled\x12\x18\n" +

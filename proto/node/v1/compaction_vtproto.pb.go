@@ -583,6 +583,21 @@ func (m *CompactionStatusResponse) MarshalToSizedBufferVT(dAtA []byte) (int, err
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Polled {
+		i--
+		if m.Polled {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x70
+	}
+	if m.UnpolledFor != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.UnpolledFor))
+		i--
+		dAtA[i] = 0x68
+	}
 	if m.ObjectsPerSecond != nil {
 		i -= 8
 		binary.LittleEndian.PutUint64(dAtA[i:], uint64(math.Float64bits(float64(*m.ObjectsPerSecond))))
@@ -1703,6 +1718,12 @@ func (m *CompactionStatusResponse) SizeVT() (n int) {
 	}
 	if m.ObjectsPerSecond != nil {
 		n += 9
+	}
+	if m.UnpolledFor != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.UnpolledFor))
+	}
+	if m.Polled {
+		n += 2
 	}
 	n += len(m.unknownFields)
 	return n
@@ -3656,6 +3677,45 @@ func (m *CompactionStatusResponse) UnmarshalVT(dAtA []byte) error {
 			iNdEx += 8
 			v2 := float64(math.Float64frombits(v))
 			m.ObjectsPerSecond = &v2
+		case 13:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field UnpolledFor", wireType)
+			}
+			m.UnpolledFor = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.UnpolledFor |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 14:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Polled", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Polled = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

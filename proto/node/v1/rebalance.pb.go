@@ -792,7 +792,7 @@ type RebalanceStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The latest rebalance; unset if there has never been one.
 	Rebalance *v1.Rebalance `protobuf:"bytes,1,opt,name=rebalance,proto3" json:"rebalance,omitempty"`
-	// The stage of each move, as long as the rebalance has not ended.
+	// The stage of each move, unless the rebalance is done. For a stopped one, it says where the spans are now.
 	Stages []RebalanceStatus_Stage `protobuf:"varint,2,rep,packed,name=stages,proto3,enum=skerry.node.v1.RebalanceStatus_Stage" json:"stages,omitempty"`
 	// Why the rebalance is blocked, or why none is started; for display.
 	Waits string `protobuf:"bytes,3,opt,name=waits,proto3" json:"waits,omitempty"`
