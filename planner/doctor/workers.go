@@ -3,11 +3,48 @@ package doctor
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/skerrydb/skerry/internal/findingcode"
 	"github.com/skerrydb/skerry/planner/offers"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
+
+// absentAfter is how long no worker may poll. Workers poll every 5 s, and routers pass a poll on at least every 5 s.
+const absentAfter = 30 * time.Second
+
+// WorkersAbsent returns for how long no compaction-worker has polled, given the status of all groups. It returns 0 if
+// workers poll, or may do so: a busy worker's polls reach only the groups of its jobs, so every leader must agree.
+func WorkersAbsent(response *adminv1.CompactionStatusResponse) time.Duration {
+	var sincePoll, longestTerm time.Duration
+	for _, group := range response.GetGroups() {
+		status := group.GetStatus()
+		unpolled := time.Duration(status.GetUnpolledFor())
+		leased := slices.ContainsFunc(status.GetLevels(), func(l *nodev1.LevelBacklog) bool { return l.GetJobsInProgress() > 0 })
+		switch {
+		case unpolled == 0:
+			return 0
+		case status.GetPolled() || leased:
+			sincePoll = min(cmp.Or(sincePoll, unpolled), unpolled)
+		default: // A new leader that has seen no poll must not shorten what the others have seen.
+			longestTerm = max(longestTerm, unpolled)
+		}
+	}
+	if absent := cmp.Or(sincePoll, longestTerm); absent >= absentAfter {
+		return absent
+	}
+	return 0
+}
+
+// NoWorkers returns the result of WorkersAbsent as a clause, or "".
+func NoWorkers(response *adminv1.CompactionStatusResponse) string {
+	if absent := WorkersAbsent(response); absent > 0 {
+		return "no compaction-worker has polled for " + waited(absent)
+	}
+	return ""
+}
 
 // crashingWorkers reports that the compaction-workers get less work because they keep losing their jobs.
 func (d *diagnosis) crashingWorkers() {

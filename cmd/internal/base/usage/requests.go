@@ -73,17 +73,21 @@ const behindAfter = time.Minute
 // ObjectsPerSecond adds up the objects that the groups' leaders have counted. It fails if a count would mislead.
 func ObjectsPerSecond(groups []*adminv1.GroupCompaction) (objects float64, err error) {
 	if len(groups) == 0 {
-		return 0, errors.New("the cluster has no data groups")
+		return 0, errors.New("no group responds")
 	}
 	for _, group := range groups {
 		status := group.GetStatus()
 		if status == nil {
 			return 0, fmt.Errorf("group %d does not respond", group.GetGroupId())
 		}
+		state := "behind"
+		if status.GetPaused() {
+			state = "paused"
+		}
 		for _, level := range status.GetLevels() {
 			due := level.GetLevel() == 0 && level.GetDueSince() != 0
 			if due && time.Duration(status.GetNow()-level.GetDueSince()) > behindAfter {
-				return 0, fmt.Errorf("they are counted by compaction, which is behind in group %d", group.GetGroupId())
+				return 0, fmt.Errorf("they are counted by compaction, which is %s in group %d", state, group.GetGroupId())
 			}
 		}
 		if status.ObjectsPerSecond == nil {

@@ -19,9 +19,12 @@ func TestRequestsAreUnknownIfACountWouldMislead(t *testing.T) {
 			Levels: []*nodev1.LevelBacklog{{Level: level, DueSince: now.Add(-due).UnixNano()}},
 		}
 	}
+	paused := counted(0, 2*time.Minute)
+	paused.Paused = true
 	for want, second := range map[string]*nodev1.CompactionStatusResponse{
 		"5 <nil>":                    counted(1, time.Hour),
 		"which is behind in group 3": counted(0, 2*time.Minute),
+		"which is paused in group 3": paused,
 		"for less than two minutes":  {Now: now.UnixNano()},
 		"group 3 does not respond":   nil,
 	} {
