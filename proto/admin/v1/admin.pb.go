@@ -751,6 +751,8 @@ type CompactionStatusRequest struct {
 	Limit uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
 	// The response shall have MergeStatus.tenants.
 	MergingByTenant bool `protobuf:"varint,3,opt,name=merging_by_tenant,json=mergingByTenant,proto3" json:"merging_by_tenant,omitempty"`
+	// Each group's status shall have objects_by_tenant.
+	ObjectsByTenant bool `protobuf:"varint,4,opt,name=objects_by_tenant,json=objectsByTenant,proto3" json:"objects_by_tenant,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -802,6 +804,13 @@ func (x *CompactionStatusRequest) GetLimit() uint32 {
 func (x *CompactionStatusRequest) GetMergingByTenant() bool {
 	if x != nil {
 		return x.MergingByTenant
+	}
+	return false
+}
+
+func (x *CompactionStatusRequest) GetObjectsByTenant() bool {
+	if x != nil {
+		return x.ObjectsByTenant
 	}
 	return false
 }
@@ -3074,11 +3083,12 @@ const file_admin_v1_admin_proto_rawDesc = "" +
 	"\aoutcome\x18\x01 \x01(\v2!.skerry.raftlog.v1.RemovalOutcomeR\aoutcome\x12\x1e\n" +
 	"\n" +
 	"unrecorded\x18\x02 \x01(\tR\n" +
-	"unrecorded\"x\n" +
+	"unrecorded\"\xa4\x01\n" +
 	"\x17CompactionStatusRequest\x12\x1b\n" +
 	"\tgroup_ids\x18\x01 \x03(\x04R\bgroupIds\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\rR\x05limit\x12*\n" +
-	"\x11merging_by_tenant\x18\x03 \x01(\bR\x0fmergingByTenant\"\xc1\x01\n" +
+	"\x11merging_by_tenant\x18\x03 \x01(\bR\x0fmergingByTenant\x12*\n" +
+	"\x11objects_by_tenant\x18\x04 \x01(\bR\x0fobjectsByTenant\"\xc1\x01\n" +
 	"\x18CompactionStatusResponse\x124\n" +
 	"\x06levels\x18\x01 \x03(\v2\x1c.skerry.node.v1.LevelBacklogR\x06levels\x128\n" +
 	"\x06groups\x18\x02 \x03(\v2 .skerry.admin.v1.GroupCompactionR\x06groups\x125\n" +

@@ -1375,6 +1375,9 @@ type TenantSize struct {
 	SizeLimit uint64 `protobuf:"varint,7,opt,name=size_limit,json=sizeLimit,proto3" json:"size_limit,omitempty"`
 	// The seconds from the start of the oldest partition in recent_bytes until now.
 	RecentSeconds uint64 `protobuf:"varint,8,opt,name=recent_seconds,json=recentSeconds,proto3" json:"recent_seconds,omitempty"`
+	// With BREAKDOWN_TENANT, the tenant's retention period on the responding node, in nanoseconds; 0 keeps data forever.
+	// It is unset if the node removes nothing at present, or runs release 0.7.0.
+	Retention     *int64 `protobuf:"varint,9,opt,name=retention,proto3,oneof" json:"retention,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1461,6 +1464,13 @@ func (x *TenantSize) GetSizeLimit() uint64 {
 func (x *TenantSize) GetRecentSeconds() uint64 {
 	if x != nil {
 		return x.RecentSeconds
+	}
+	return 0
+}
+
+func (x *TenantSize) GetRetention() int64 {
+	if x != nil && x.Retention != nil {
+		return *x.Retention
 	}
 	return 0
 }
@@ -1851,7 +1861,7 @@ const file_node_v1_activity_proto_rawDesc = "" +
 	"\x04next\x18\x02 \x01(\x06R\x04next\x124\n" +
 	"\x06limits\x18\x03 \x01(\v2\x1c.skerry.node.v1.TenantLimitsR\x06limits\x12)\n" +
 	"\x02by\x18\x04 \x01(\x0e2\x19.skerry.node.v1.BreakdownR\x02by\x12\x18\n" +
-	"\apartial\x18\x05 \x01(\bR\apartial\"\xf4\x01\n" +
+	"\apartial\x18\x05 \x01(\bR\apartial\"\xa5\x02\n" +
 	"\n" +
 	"TenantSize\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x16\n" +
@@ -1862,7 +1872,10 @@ const file_node_v1_activity_proto_rawDesc = "" +
 	"\x03day\x18\x06 \x01(\x03R\x03day\x12\x1d\n" +
 	"\n" +
 	"size_limit\x18\a \x01(\x04R\tsizeLimit\x12%\n" +
-	"\x0erecent_seconds\x18\b \x01(\x04R\rrecentSeconds\"\xaa\x02\n" +
+	"\x0erecent_seconds\x18\b \x01(\x04R\rrecentSeconds\x12!\n" +
+	"\tretention\x18\t \x01(\x03H\x00R\tretention\x88\x01\x01B\f\n" +
+	"\n" +
+	"_retention\"\xaa\x02\n" +
 	"\fTenantLimits\x12\x1c\n" +
 	"\tretention\x18\x01 \x01(\x03R\tretention\x12#\n" +
 	"\rown_retention\x18\x02 \x01(\bR\fownRetention\x12'\n" +
@@ -1966,6 +1979,7 @@ func file_node_v1_activity_proto_init() {
 		return
 	}
 	file_node_v1_rebalance_proto_init()
+	file_node_v1_activity_proto_msgTypes[14].OneofWrappers = []any{}
 	file_node_v1_activity_proto_msgTypes[15].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

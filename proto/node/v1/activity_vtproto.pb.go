@@ -1135,6 +1135,11 @@ func (m *TenantSize) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Retention != nil {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(*m.Retention))
+		i--
+		dAtA[i] = 0x48
+	}
 	if m.RecentSeconds != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.RecentSeconds))
 		i--
@@ -1897,6 +1902,9 @@ func (m *TenantSize) SizeVT() (n int) {
 	}
 	if m.RecentSeconds != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.RecentSeconds))
+	}
+	if m.Retention != nil {
+		n += 1 + protohelpers.SizeOfVarint(uint64(*m.Retention))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -5079,6 +5087,26 @@ func (m *TenantSize) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
+		case 9:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Retention", wireType)
+			}
+			var v int64
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Retention = &v
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -752,6 +752,8 @@ type CompactionStatusRequest struct {
 	OnlyJobs *v1.ListCompactionJobsRequest `protobuf:"bytes,4,opt,name=only_jobs,json=onlyJobs,proto3" json:"only_jobs,omitempty"`
 	// The response shall have MergeStatus.tenants.
 	MergingByTenant bool `protobuf:"varint,5,opt,name=merging_by_tenant,json=mergingByTenant,proto3" json:"merging_by_tenant,omitempty"`
+	// The response shall have objects_by_tenant.
+	ObjectsByTenant bool `protobuf:"varint,6,opt,name=objects_by_tenant,json=objectsByTenant,proto3" json:"objects_by_tenant,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -821,6 +823,13 @@ func (x *CompactionStatusRequest) GetMergingByTenant() bool {
 	return false
 }
 
+func (x *CompactionStatusRequest) GetObjectsByTenant() bool {
+	if x != nil {
+		return x.ObjectsByTenant
+	}
+	return false
+}
+
 // Public.
 type CompactionStatusResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -845,10 +854,13 @@ type CompactionStatusResponse struct {
 	ObjectsPerSecond *float64 `protobuf:"fixed64,12,opt,name=objects_per_second,json=objectsPerSecond,proto3,oneof" json:"objects_per_second,omitempty"`
 	// Nanoseconds since a worker's poll last reached the leader, through any router. Unless polled is set, none has
 	// since it began to lead, and this is its time in office. Followers and release 0.7.0 leave it 0.
-	UnpolledFor   int64 `protobuf:"varint,13,opt,name=unpolled_for,json=unpolledFor,proto3" json:"unpolled_for,omitempty"`
-	Polled        bool  `protobuf:"varint,14,opt,name=polled,proto3" json:"polled,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	UnpolledFor int64 `protobuf:"varint,13,opt,name=unpolled_for,json=unpolledFor,proto3" json:"unpolled_for,omitempty"`
+	Polled      bool  `protobuf:"varint,14,opt,name=polled,proto3" json:"polled,omitempty"`
+	// Each tenant's part of objects_per_second: its own blocks, and an equal share of the segments of each of its jobs.
+	// Release 0.7.0 leaves it empty.
+	ObjectsByTenant map[string]float64 `protobuf:"bytes,15,rep,name=objects_by_tenant,json=objectsByTenant,proto3" json:"objects_by_tenant,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *CompactionStatusResponse) Reset() {
@@ -977,6 +989,13 @@ func (x *CompactionStatusResponse) GetPolled() bool {
 		return x.Polled
 	}
 	return false
+}
+
+func (x *CompactionStatusResponse) GetObjectsByTenant() map[string]float64 {
+	if x != nil {
+		return x.ObjectsByTenant
+	}
+	return nil
 }
 
 // MergeStatus describes the merging of finished blocks.
@@ -1932,14 +1951,15 @@ const file_node_v1_compaction_proto_rawDesc = "" +
 	"\rblocks_queued\x18\x04 \x01(\x04R\fblocksQueued\x12'\n" +
 	"\x0fblocks_returned\x18\x05 \x01(\x04R\x0eblocksReturned\x12\x16\n" +
 	"\x06oldest\x18\x06 \x01(\x03R\x06oldest\x12\x1b\n" +
-	"\tdue_since\x18\a \x01(\x03R\bdueSince\"\xdd\x01\n" +
+	"\tdue_since\x18\a \x01(\x03R\bdueSince\"\x89\x02\n" +
 	"\x17CompactionStatusRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\rR\x05limit\x12\x1f\n" +
 	"\vfrom_leader\x18\x03 \x01(\bR\n" +
 	"fromLeader\x12D\n" +
 	"\tonly_jobs\x18\x04 \x01(\v2'.metastore.v1.ListCompactionJobsRequestR\bonlyJobs\x12*\n" +
-	"\x11merging_by_tenant\x18\x05 \x01(\bR\x0fmergingByTenant\"\xc3\x04\n" +
+	"\x11merging_by_tenant\x18\x05 \x01(\bR\x0fmergingByTenant\x12*\n" +
+	"\x11objects_by_tenant\x18\x06 \x01(\bR\x0fobjectsByTenant\"\xf2\x05\n" +
 	"\x18CompactionStatusResponse\x124\n" +
 	"\x06levels\x18\x01 \x03(\v2\x1c.skerry.node.v1.LevelBacklogR\x06levels\x12\x16\n" +
 	"\x06paused\x18\x02 \x01(\bR\x06paused\x12\x10\n" +
@@ -1957,7 +1977,11 @@ const file_node_v1_compaction_proto_rawDesc = "" +
 	"\x05paced\x18\v \x01(\bR\x05paced\x121\n" +
 	"\x12objects_per_second\x18\f \x01(\x01H\x00R\x10objectsPerSecond\x88\x01\x01\x12!\n" +
 	"\funpolled_for\x18\r \x01(\x03R\vunpolledFor\x12\x16\n" +
-	"\x06polled\x18\x0e \x01(\bR\x06polledB\x15\n" +
+	"\x06polled\x18\x0e \x01(\bR\x06polled\x12i\n" +
+	"\x11objects_by_tenant\x18\x0f \x03(\v2=.skerry.node.v1.CompactionStatusResponse.ObjectsByTenantEntryR\x0fobjectsByTenant\x1aB\n" +
+	"\x14ObjectsByTenantEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01B\x15\n" +
 	"\x13_objects_per_second\"\xf3\x03\n" +
 	"\vMergeStatus\x12\x18\n" +
 	"\aenabled\x18\x01 \x01(\bR\aenabled\x12\x18\n" +
@@ -2072,7 +2096,7 @@ func file_node_v1_compaction_proto_rawDescGZIP() []byte {
 }
 
 var file_node_v1_compaction_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_node_v1_compaction_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_node_v1_compaction_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_node_v1_compaction_proto_goTypes = []any{
 	(PollMode)(0),                         // 0: skerry.node.v1.PollMode
 	(Stall_Duty)(0),                       // 1: skerry.node.v1.Stall.Duty
@@ -2095,44 +2119,46 @@ var file_node_v1_compaction_proto_goTypes = []any{
 	(*ControlCompactionRequest)(nil),      // 18: skerry.node.v1.ControlCompactionRequest
 	(*ControlCompactionResponse)(nil),     // 19: skerry.node.v1.ControlCompactionResponse
 	(*MergeScan)(nil),                     // 20: skerry.node.v1.MergeScan
-	nil,                                   // 21: skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
-	(*v1.PollCompactionJobsRequest)(nil),  // 22: metastore.v1.PollCompactionJobsRequest
-	(*WorkerPoll)(nil),                    // 23: skerry.node.v1.WorkerPoll
-	(*v1.PollCompactionJobsResponse)(nil), // 24: metastore.v1.PollCompactionJobsResponse
-	(*Loss)(nil),                          // 25: skerry.node.v1.Loss
-	(*v1.ListCompactionJobsRequest)(nil),  // 26: metastore.v1.ListCompactionJobsRequest
-	(*v1.CompactionJob)(nil),              // 27: metastore.v1.CompactionJob
-	(*v11.DeletedService)(nil),            // 28: skerry.raftlog.v1.DeletedService
-	(*v1.Tombstones)(nil),                 // 29: metastore.v1.Tombstones
+	nil,                                   // 21: skerry.node.v1.CompactionStatusResponse.ObjectsByTenantEntry
+	nil,                                   // 22: skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
+	(*v1.PollCompactionJobsRequest)(nil),  // 23: metastore.v1.PollCompactionJobsRequest
+	(*WorkerPoll)(nil),                    // 24: skerry.node.v1.WorkerPoll
+	(*v1.PollCompactionJobsResponse)(nil), // 25: metastore.v1.PollCompactionJobsResponse
+	(*Loss)(nil),                          // 26: skerry.node.v1.Loss
+	(*v1.ListCompactionJobsRequest)(nil),  // 27: metastore.v1.ListCompactionJobsRequest
+	(*v1.CompactionJob)(nil),              // 28: metastore.v1.CompactionJob
+	(*v11.DeletedService)(nil),            // 29: skerry.raftlog.v1.DeletedService
+	(*v1.Tombstones)(nil),                 // 30: metastore.v1.Tombstones
 }
 var file_node_v1_compaction_proto_depIdxs = []int32{
 	1,  // 0: skerry.node.v1.Stall.duty:type_name -> skerry.node.v1.Stall.Duty
-	22, // 1: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
+	23, // 1: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
 	0,  // 2: skerry.node.v1.PollCompactionRequest.mode:type_name -> skerry.node.v1.PollMode
-	23, // 3: skerry.node.v1.PollCompactionRequest.origin:type_name -> skerry.node.v1.WorkerPoll
-	24, // 4: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
+	24, // 3: skerry.node.v1.PollCompactionRequest.origin:type_name -> skerry.node.v1.WorkerPoll
+	25, // 4: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
 	6,  // 5: skerry.node.v1.PollCompactionResponse.due:type_name -> skerry.node.v1.DueWork
 	7,  // 6: skerry.node.v1.DueWork.levels:type_name -> skerry.node.v1.DueLevel
-	25, // 7: skerry.node.v1.DueWork.losses:type_name -> skerry.node.v1.Loss
-	26, // 8: skerry.node.v1.CompactionStatusRequest.only_jobs:type_name -> metastore.v1.ListCompactionJobsRequest
+	26, // 7: skerry.node.v1.DueWork.losses:type_name -> skerry.node.v1.Loss
+	27, // 8: skerry.node.v1.CompactionStatusRequest.only_jobs:type_name -> metastore.v1.ListCompactionJobsRequest
 	8,  // 9: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
 	13, // 10: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
 	14, // 11: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
 	11, // 12: skerry.node.v1.CompactionStatusResponse.merging:type_name -> skerry.node.v1.MergeStatus
 	3,  // 13: skerry.node.v1.CompactionStatusResponse.stalls:type_name -> skerry.node.v1.Stall
-	12, // 14: skerry.node.v1.MergeStatus.tenants:type_name -> skerry.node.v1.TenantMerging
-	27, // 15: skerry.node.v1.JobInfo.job:type_name -> metastore.v1.CompactionJob
-	17, // 16: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
-	21, // 17: skerry.node.v1.ListTombstonesResponse.deleted_tenants:type_name -> skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
-	28, // 18: skerry.node.v1.ListTombstonesResponse.deleted_services:type_name -> skerry.raftlog.v1.DeletedService
-	29, // 19: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
-	2,  // 20: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
-	11, // 21: skerry.node.v1.MergeScan.counts:type_name -> skerry.node.v1.MergeStatus
-	22, // [22:22] is the sub-list for method output_type
-	22, // [22:22] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	21, // 14: skerry.node.v1.CompactionStatusResponse.objects_by_tenant:type_name -> skerry.node.v1.CompactionStatusResponse.ObjectsByTenantEntry
+	12, // 15: skerry.node.v1.MergeStatus.tenants:type_name -> skerry.node.v1.TenantMerging
+	28, // 16: skerry.node.v1.JobInfo.job:type_name -> metastore.v1.CompactionJob
+	17, // 17: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
+	22, // 18: skerry.node.v1.ListTombstonesResponse.deleted_tenants:type_name -> skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
+	29, // 19: skerry.node.v1.ListTombstonesResponse.deleted_services:type_name -> skerry.raftlog.v1.DeletedService
+	30, // 20: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
+	2,  // 21: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
+	11, // 22: skerry.node.v1.MergeScan.counts:type_name -> skerry.node.v1.MergeStatus
+	23, // [23:23] is the sub-list for method output_type
+	23, // [23:23] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_compaction_proto_init() }
@@ -2148,7 +2174,7 @@ func file_node_v1_compaction_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_compaction_proto_rawDesc), len(file_node_v1_compaction_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   19,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
