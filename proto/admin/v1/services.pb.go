@@ -30,7 +30,9 @@ type DeleteServiceRequest struct {
 	// If set, no more data is deleted. The rewriting of an earlier deletion starts again.
 	Retry bool `protobuf:"varint,4,opt,name=retry,proto3" json:"retry,omitempty"`
 	// If set, the deletion is recorded even if no indexed block holds the service.
-	Force         bool `protobuf:"varint,5,opt,name=force,proto3" json:"force,omitempty"`
+	Force bool `protobuf:"varint,5,opt,name=force,proto3" json:"force,omitempty"`
+	// Makes this a dry run of TenantService.DeleteTenant. The service must be empty.
+	PreviewTenant bool `protobuf:"varint,6,opt,name=preview_tenant,json=previewTenant,proto3" json:"preview_tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -100,6 +102,13 @@ func (x *DeleteServiceRequest) GetForce() bool {
 	return false
 }
 
+func (x *DeleteServiceRequest) GetPreviewTenant() bool {
+	if x != nil {
+		return x.PreviewTenant
+	}
+	return false
+}
+
 type ListServiceDeletionsRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
@@ -157,13 +166,14 @@ var File_admin_v1_services_proto protoreflect.FileDescriptor
 
 const file_admin_v1_services_proto_rawDesc = "" +
 	"\n" +
-	"\x17admin/v1/services.proto\x12\x0fskerry.admin.v1\"\x8d\x01\n" +
+	"\x17admin/v1/services.proto\x12\x0fskerry.admin.v1\"\xb4\x01\n" +
 	"\x14DeleteServiceRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x17\n" +
 	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12\x14\n" +
 	"\x05retry\x18\x04 \x01(\bR\x05retry\x12\x14\n" +
-	"\x05force\x18\x05 \x01(\bR\x05force\"V\n" +
+	"\x05force\x18\x05 \x01(\bR\x05force\x12%\n" +
+	"\x0epreview_tenant\x18\x06 \x01(\bR\rpreviewTenant\"V\n" +
 	"\x1bListServiceDeletionsRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1f\n" +
 	"\vwith_bucket\x18\x02 \x01(\bR\n" +

@@ -1,33 +1,59 @@
 package nodev1
 
 import (
-	fmt "fmt"
+	"cmp"
+	"fmt"
 	"math"
+	"slices"
 	"time"
 )
 
+// All returns the deletion of the whole tenant, unless there was none, followed by those of its services.
+func (r *ListServiceDeletionsResponse) All() []*ServiceDeletion {
+	whole := cmp.Or(r.GetTenant(), &ServiceDeletion{Unknown: true})
+	if r == nil || whole.Until == 0 && !whole.Unknown {
+		return r.GetDeletions()
+	}
+	return append([]*ServiceDeletion{whole}, r.GetDeletions()...)
+}
+
+// Hidden reports whether a service was deleted, but still counts in sizes.
+func (r *ListServiceDeletionsResponse) Hidden(service string) bool {
+	return slices.ContainsFunc(r.GetDeletions(), func(d *ServiceDeletion) bool {
+		return d.Service == service && d.Blocks > d.Segments
+	})
+}
+
 // State describes the progress of the deletion in a few words.
 func (d *ServiceDeletion) State() string {
+	hidden, removed := "hidden, rewriting", "rewritten"
+	if d.GetService() == "" {
+		hidden, removed = "hidden, compacting segments", "removed"
+	}
 	switch {
+	case d.GetUnknown():
+		return "unknown until all nodes and routers are upgraded"
 	case d.GetIncomplete():
 		return "incomplete"
 	case d.GetStopped():
 		return "hidden, but no space was freed"
 	case d.GetPaused():
 		return "hidden, but compaction is paused"
+	case d.GetNoWorkers():
+		return "hidden, waiting for workers"
 	case d.GetBlocks() > 0:
-		return "hidden, rewriting"
+		return hidden
 	case d.GetTombstoned() > 0:
-		return "rewritten, deleting objects"
+		return removed + ", deleting objects"
 	case d.GetExpired():
-		return "rewritten, expired objects stay for a day"
+		return removed + ", expired objects stay for a day"
 	}
 	return "done"
 }
 
 // Estimate returns the remaining time of the rewrites as a suffix for State, or "" if it is unknown.
 func (d *ServiceDeletion) Estimate() string {
-	if d.GetRemaining() == 0 || d.GetStopped() || d.GetPaused() {
+	if d.GetRemaining() == 0 || d.GetStopped() || d.GetPaused() || d.GetNoWorkers() {
 		return ""
 	}
 	return fmt.Sprintf(" (about %.0f min left)", math.Ceil(time.Duration(d.GetRemaining()).Minutes()))

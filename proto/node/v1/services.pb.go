@@ -209,7 +209,9 @@ type ListServiceDeletionsRequest struct {
 	// If set, the response describes only this service, with all the blocks that a deletion would affect now.
 	Preview string `protobuf:"bytes,4,opt,name=preview,proto3" json:"preview,omitempty"`
 	// The response shall have bucket_keeps, which costs requests to the bucket.
-	WithBucket    bool `protobuf:"varint,5,opt,name=with_bucket,json=withBucket,proto3" json:"with_bucket,omitempty"`
+	WithBucket bool `protobuf:"varint,5,opt,name=with_bucket,json=withBucket,proto3" json:"with_bucket,omitempty"`
+	// Like preview, but for the whole tenant.
+	PreviewTenant bool `protobuf:"varint,6,opt,name=preview_tenant,json=previewTenant,proto3" json:"preview_tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -279,13 +281,22 @@ func (x *ListServiceDeletionsRequest) GetWithBucket() bool {
 	return false
 }
 
+func (x *ListServiceDeletionsRequest) GetPreviewTenant() bool {
+	if x != nil {
+		return x.PreviewTenant
+	}
+	return false
+}
+
 // Public.
 type ListServiceDeletionsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Sorted by service.
 	Deletions []*ServiceDeletion `protobuf:"bytes,1,rep,name=deletions,proto3" json:"deletions,omitempty"`
 	// For display: how the bucket keeps deleted objects, or why that is unknown.
-	BucketKeeps   []string `protobuf:"bytes,2,rep,name=bucket_keeps,json=bucketKeeps,proto3" json:"bucket_keeps,omitempty"`
+	BucketKeeps []string `protobuf:"bytes,2,rep,name=bucket_keeps,json=bucketKeeps,proto3" json:"bucket_keeps,omitempty"`
+	// The deletion of the whole tenant, with an empty service. It is set even if there was none, except by release 0.7.0.
+	Tenant        *ServiceDeletion `protobuf:"bytes,3,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -334,7 +345,14 @@ func (x *ListServiceDeletionsResponse) GetBucketKeeps() []string {
 	return nil
 }
 
-// ServiceDeletion is the progress of a service's deletion.
+func (x *ListServiceDeletionsResponse) GetTenant() *ServiceDeletion {
+	if x != nil {
+		return x.Tenant
+	}
+	return nil
+}
+
+// ServiceDeletion is the progress of the deletion of a service, or of a whole tenant.
 // Public.
 type ServiceDeletion struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -361,7 +379,16 @@ type ServiceDeletion struct {
 	// In a preview: why the deletion would be refused.
 	Refusal string `protobuf:"bytes,12,opt,name=refusal,proto3" json:"refusal,omitempty"`
 	// After a deletion: why no record of it was written into the bucket, if that is not an error.
-	Unrecorded    string `protobuf:"bytes,13,opt,name=unrecorded,proto3" json:"unrecorded,omitempty"`
+	Unrecorded string `protobuf:"bytes,13,opt,name=unrecorded,proto3" json:"unrecorded,omitempty"`
+	// The part of blocks that are segments, which all tenants share.
+	Segments uint64 `protobuf:"varint,14,opt,name=segments,proto3" json:"segments,omitempty"`
+	// Only for a whole tenant of which nothing is left: the time by which the last object had gone, in Unix milliseconds.
+	// Nodes keep it in memory, so after a restart it is that of the restart.
+	GoneBy uint64 `protobuf:"varint,15,opt,name=gone_by,json=goneBy,proto3" json:"gone_by,omitempty"`
+	// A node of release 0.7.0 has responded, so the counts may be too low. Only routers set it.
+	Unknown bool `protobuf:"varint,16,opt,name=unknown,proto3" json:"unknown,omitempty"`
+	// No compaction-worker polls, so the deletion cannot advance. Only routers set it.
+	NoWorkers     bool `protobuf:"varint,17,opt,name=no_workers,json=noWorkers,proto3" json:"no_workers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -487,6 +514,34 @@ func (x *ServiceDeletion) GetUnrecorded() string {
 	return ""
 }
 
+func (x *ServiceDeletion) GetSegments() uint64 {
+	if x != nil {
+		return x.Segments
+	}
+	return 0
+}
+
+func (x *ServiceDeletion) GetGoneBy() uint64 {
+	if x != nil {
+		return x.GoneBy
+	}
+	return 0
+}
+
+func (x *ServiceDeletion) GetUnknown() bool {
+	if x != nil {
+		return x.Unknown
+	}
+	return false
+}
+
+func (x *ServiceDeletion) GetNoWorkers() bool {
+	if x != nil {
+		return x.NoWorkers
+	}
+	return false
+}
+
 var File_node_v1_services_proto protoreflect.FileDescriptor
 
 const file_node_v1_services_proto_rawDesc = "" +
@@ -502,17 +557,19 @@ const file_node_v1_services_proto_rawDesc = "" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12\x18\n" +
 	"\askipped\x18\x02 \x01(\tR\askipped\"P\n" +
 	"\x15DeleteServiceResponse\x127\n" +
-	"\trecording\x18\x01 \x01(\v2\x19.skerry.node.v1.RecordingR\trecording\"\xc0\x01\n" +
+	"\trecording\x18\x01 \x01(\v2\x19.skerry.node.v1.RecordingR\trecording\"\xe7\x01\n" +
 	"\x1bListServiceDeletionsRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x123\n" +
 	"\x06ranges\x18\x02 \x03(\v2\x1b.skerry.cluster.v1.RangeRefR\x06ranges\x12\x16\n" +
 	"\x06tenant\x18\x03 \x01(\tR\x06tenant\x12\x18\n" +
 	"\apreview\x18\x04 \x01(\tR\apreview\x12\x1f\n" +
 	"\vwith_bucket\x18\x05 \x01(\bR\n" +
-	"withBucket\"\x80\x01\n" +
+	"withBucket\x12%\n" +
+	"\x0epreview_tenant\x18\x06 \x01(\bR\rpreviewTenant\"\xb9\x01\n" +
 	"\x1cListServiceDeletionsResponse\x12=\n" +
 	"\tdeletions\x18\x01 \x03(\v2\x1f.skerry.node.v1.ServiceDeletionR\tdeletions\x12!\n" +
-	"\fbucket_keeps\x18\x02 \x03(\tR\vbucketKeeps\"\x85\x03\n" +
+	"\fbucket_keeps\x18\x02 \x03(\tR\vbucketKeeps\x127\n" +
+	"\x06tenant\x18\x03 \x01(\v2\x1f.skerry.node.v1.ServiceDeletionR\x06tenant\"\xf3\x03\n" +
 	"\x0fServiceDeletion\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x14\n" +
 	"\x05until\x18\x02 \x01(\x04R\x05until\x12\x16\n" +
@@ -533,7 +590,12 @@ const file_node_v1_services_proto_rawDesc = "" +
 	"\arefusal\x18\f \x01(\tR\arefusal\x12\x1e\n" +
 	"\n" +
 	"unrecorded\x18\r \x01(\tR\n" +
-	"unrecordedB1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
+	"unrecorded\x12\x1a\n" +
+	"\bsegments\x18\x0e \x01(\x04R\bsegments\x12\x17\n" +
+	"\agone_by\x18\x0f \x01(\x04R\x06goneBy\x12\x18\n" +
+	"\aunknown\x18\x10 \x01(\bR\aunknown\x12\x1d\n" +
+	"\n" +
+	"no_workers\x18\x11 \x01(\bR\tnoWorkersB1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
 
 var (
 	file_node_v1_services_proto_rawDescOnce sync.Once
@@ -564,11 +626,12 @@ var file_node_v1_services_proto_depIdxs = []int32{
 	1, // 2: skerry.node.v1.DeleteServiceResponse.recording:type_name -> skerry.node.v1.Recording
 	6, // 3: skerry.node.v1.ListServiceDeletionsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
 	5, // 4: skerry.node.v1.ListServiceDeletionsResponse.deletions:type_name -> skerry.node.v1.ServiceDeletion
-	5, // [5:5] is the sub-list for method output_type
-	5, // [5:5] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	5, // 5: skerry.node.v1.ListServiceDeletionsResponse.tenant:type_name -> skerry.node.v1.ServiceDeletion
+	6, // [6:6] is the sub-list for method output_type
+	6, // [6:6] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_services_proto_init() }
