@@ -34,6 +34,9 @@ func (s service) Activity(_ context.Context, request *nodev1.ActivityRequest) (*
 	if listed := request.GetTenants(); listed > 0 {
 		response.Tenants = n.meter.Tenants.Heaviest(time.Now(), int(listed))
 	}
+	if tenant := request.GetTenant(); tenant != "" {
+		response.Tenants, response.TenantSettings = n.meter.Tenants.Of(time.Now(), tenant), s.tenantSettings(tenant)
+	}
 	if n.options.Workers != nil {
 		response.Workers = n.options.Workers()
 	}
@@ -82,16 +85,10 @@ func (s service) TenantSizes(ctx context.Context, request *nodev1.TenantSizesReq
 		}
 	}
 	if tenant := request.GetLimitsOf(); tenant != "" {
-		response.Limits = s.limitsOf(tenant)
+		response.Limits = s.RetentionOf(tenant)
+		own := s.node.overrides.Reads(tenant)
+		response.Limits.MaxReads, response.Limits.MaxAnswerBytes = own.AtATime, own.AnswerBytes
+		response.Limits.QueryTimeout = (*int64)(own.Time)
 	}
 	return response, nil
-}
-
-func (s service) limitsOf(tenant string) *nodev1.TenantLimits {
-	limits := s.RetentionOf(tenant)
-	if s.node.overrides != nil {
-		own := s.node.overrides.Reads(tenant)
-		limits.MaxReads, limits.MaxAnswerBytes, limits.QueryTimeout = own.AtATime, own.AnswerBytes, (*int64)(own.Time)
-	}
-	return limits
 }

@@ -1,7 +1,12 @@
 // Package spelling finds the name that a misspelled word probably means.
 package spelling
 
-import "strings"
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+)
 
 // typoBytesMax is the length above which a word is not treated as a typo.
 const typoBytesMax = 64
@@ -29,6 +34,35 @@ func Nearest(word string, among []string) string {
 		}
 	}
 	return best
+}
+
+// similarMax is the number of names that Similar returns at most.
+const similarMax = 3
+
+// Similar returns up to three other names that a name of a tenant or service may mean, the nearest first. It ignores case
+// and surrounding white space, and also takes the word for a list, or for the start of a name. For example, "shop,Crat " may mean
+// shop and cart.
+func Similar(word string, among []string) []string {
+	meant := strings.FieldsFunc(strings.ToLower(word), func(r rune) bool { return r == ',' || r == '|' })
+	distances := map[string]int{}
+	for _, part := range meant[:min(len(meant), similarMax)] {
+		part = strings.TrimSpace(part)
+		most := min(3, (len(part)+1)/3)
+		for _, known := range among {
+			lower, n := strings.ToLower(strings.TrimSpace(known)), most+1
+			if len(part) <= typoBytesMax && max(len(lower)-len(part), len(part)-len(lower)) <= most {
+				n = editDistance(part, lower)
+			}
+			near := n <= most || len(part) > 2 && strings.HasPrefix(lower, part)
+			if before, found := distances[known]; near && known != word && (!found || n < before) {
+				distances[known] = n
+			}
+		}
+	}
+	nearest := slices.SortedFunc(maps.Keys(distances), func(a, b string) int {
+		return cmp.Or(cmp.Compare(distances[a], distances[b]), cmp.Compare(a, b))
+	})
+	return nearest[:min(len(nearest), similarMax)]
 }
 
 // editDistance returns the edit distance of two words. Inserting, deleting or replacing a letter, or swapping two adjacent ones, costs 1.

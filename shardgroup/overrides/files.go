@@ -104,6 +104,7 @@ func parseAll(paths []string, contents [][]byte) (all *Overrides, err error) {
 // overlay merges a later file into o. The later file wins for each limit that it sets. If either file suspends a tenant's
 // retention (see Overrides.Doubts), it stays suspended.
 func (o *Overrides) overlay(later *Overrides) {
+	maps.Copy(o.Named, later.Named)
 	maps.Copy(o.Periods, later.Periods)
 	maps.Copy(o.StoredBytes, later.StoredBytes)
 	maps.Copy(o.Doubts, later.Doubts)

@@ -14,6 +14,7 @@ package overrides
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -127,15 +128,21 @@ func (f *File) Placement() (map[string]adaptive.Override, error) {
 	return f.parsed.Placement, nil
 }
 
-// Reads returns a tenant's read limits from the last usable content of the file.
-func (f *File) Reads(tenant string) ReadLimits {
+// none is the content of no file.
+var none = &Overrides{}
+
+// Last returns the last usable content of the file. It is empty if there has been none, or if f is nil.
+func (f *File) Last() *Overrides {
+	if f == nil {
+		return none
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.parsed == nil {
-		return ReadLimits{}
-	}
-	return f.parsed.Reads[tenant]
+	return cmp.Or(f.parsed, none)
 }
+
+// Reads returns a tenant's read limits from the last usable content of the file.
+func (f *File) Reads(tenant string) ReadLimits { return f.Last().Reads[tenant] }
 
 // Since returns when the retention periods last changed.
 func (f *File) Since() time.Time {

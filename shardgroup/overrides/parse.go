@@ -21,6 +21,8 @@ import (
 
 // Overrides is the parsed content of a file, by tenant. It is immutable once it has been returned.
 type Overrides struct {
+	// Named is the set of all tenants that have an entry, even if it has only limits that Skerry ignores.
+	Named map[string]bool
 	// Periods has the per-tenant retention periods, where 0 means forever. Tenants in Doubts have the period 0.
 	Periods map[string]time.Duration
 	// StoredBytes has the per-tenant size limits, where 0 means none.
@@ -93,6 +95,7 @@ func parse(content []byte) (*Overrides, error) {
 	r := &reader{left: entriesMax, hints: map[string]string{}, parsed: &Overrides{
 		Periods: map[string]time.Duration{}, Doubts: map[string]string{}, Placement: map[string]adaptive.Override{},
 		StoredBytes: map[string]uint64{}, Reads: map[string]ReadLimits{}, V1Retention: map[string]bool{}, mistaken: map[string]bool{},
+		Named: map[string]bool{},
 	}}
 	if err := r.document(document); err != nil {
 		return nil, err
@@ -222,6 +225,7 @@ func (r *reader) tenants(entries []entry) error {
 
 // tenant reads the limits of one tenant.
 func (r *reader) tenant(tenant string, entries []entry) {
+	r.parsed.Named[tenant] = true
 	limits := map[string]*yaml.Node{}
 	for _, e := range entries {
 		switch {

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -132,6 +133,12 @@ func (s *server) describeActivity(a *nodev1.ActivityResponse) {
 	a.CpuPressure = cgroup.CPUPressure(root)
 	if a.Tenants != nil {
 		a.Tenants.Window = min(a.Tenants.Window, a.Uptime)
+	}
+	for _, limit := range a.GetTenantSettings().GetSettings() {
+		at := slices.IndexFunc(s.settings.InForce, func(setting config.InForce) bool { return "-"+setting.Name == limit.Source })
+		if at >= 0 {
+			limit.Source += " (" + s.settings.InForce[at].From + ")"
+		}
 	}
 	if s.page.Load() != nil { // The page is stored after the router, so the router exists now.
 		a.CallFailures = s.router.CallFailures()

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"google.golang.org/grpc/codes"
@@ -49,7 +50,12 @@ func heaviestTenants(nodes []*adminv1.NodeActivity, m *clusterv1.RangeMap, liste
 		parts = append(parts, node.Activity.Tenants)
 		node.Activity.Tenants = nil
 	}
-	sums := nodev1.SumTenantLoads(listed, parts...)
+	sums := nodev1.SumTenantLoads(nodev1.TenantLoadsMax, parts...)
+	// A name that was only mistyped in a query is no tenant. A flood of such queries is load all the same.
+	sums.Tenants = slices.DeleteFunc(sums.Tenants, func(t *nodev1.TenantLoad) bool {
+		return t.Blocks+t.QueryBytes+t.Refused == 0 && t.CostSeconds < 1
+	})
+	sums = nodev1.SumTenantLoads(listed, sums)
 	for _, t := range sums.Tenants {
 		t.GroupIds, t.Isolated = m.GroupsOf(t.Tenant)
 	}

@@ -1,6 +1,7 @@
 package load
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -80,6 +81,17 @@ func (t *Tenants) turn(now time.Time) {
 	}
 	t.current = map[string]*nodev1.TenantLoad{}
 	t.start = now.Truncate(tenantsPeriod)
+}
+
+// Of returns a list with only one tenant's load.
+func (t *Tenants) Of(now time.Time, tenant string) *nodev1.TenantLoads {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.turn(now)
+	sum, key := &nodev1.TenantLoad{Tenant: tenant}, tenant[:min(len(tenant), tenantBytesMost)]
+	sum.Add(cmp.Or(t.previous[key], &nodev1.TenantLoad{}))
+	sum.Add(cmp.Or(t.current[key], &nodev1.TenantLoad{}))
+	return &nodev1.TenantLoads{Tenants: []*nodev1.TenantLoad{sum}, Window: int64(now.Sub(t.start) + tenantsPeriod)}
 }
 
 // Heaviest returns at most the given number of tenants.

@@ -50,6 +50,9 @@ func New(options Options, log *zap.Logger) *Reads {
 // Wrote notes that the node has applied an entry, so that reads leave some CPUs free for writes.
 func (r *Reads) Wrote() { r.limits.turns.Wrote() }
 
+// Places returns how many reads of one tenant may run or wait on the node.
+func (r *Reads) Places(tenant string) int { return r.limits.of(readKind{tenant: tenant}).places }
+
 // Usage reports which tenant's reads took the most CPU time in the last minute.
 func (r *Reads) Usage() *nodev1.ReadReport { return r.limits.usage.report() }
 
