@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/config"
 )
@@ -114,6 +115,9 @@ func TestHelpIsShortAndComplete(t *testing.T) {
 			help += "\n" + more
 		}
 		c.FlagSet().VisitAll(func(f *flag.Flag) {
+			if described := flags.Help(f); len(regexp.MustCompile(`[(;]\s*default\b`).FindAllString(described, -1)) > 1 {
+				t.Errorf("%s: the help states two defaults:\n%s", c.Name, described)
+			}
 			if !strings.Contains(help, "\n  -"+f.Name) {
 				t.Errorf("%s: the help does not lead to -%s", c.Name, f.Name)
 			}

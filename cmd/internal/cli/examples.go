@@ -13,6 +13,7 @@ var examples = map[string]string{
 	"labels":            "service_name -tenant acme",
 	"usage":             "-tenant acme -by service",
 	"tenants":           "-load",
+	"tenants describe":  "acme",
 	"tenants delete":    "acme -service cart -dry-run",
 	"tenants deletions": "acme",
 	"tenants move":      "acme -to 5 -wait",

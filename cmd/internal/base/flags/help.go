@@ -3,6 +3,7 @@ package flags
 import (
 	"flag"
 	"io"
+	"regexp"
 	"strings"
 )
 
@@ -28,11 +29,16 @@ func WriteHelp(w io.Writer, set *flag.FlagSet, chosen func(name string) bool) er
 // usage text. Boolean flags have none.
 func Help(f *flag.Flag) string { return describe(f, 7) }
 
+// statesDefault matches a description that names its flag's default.
+var statesDefault = regexp.MustCompile(`(\(|; )default\b`)
+
 func describe(f *flag.Flag, width int) string {
 	indent := strings.Repeat(" ", width)
 	placeholder, usage := SplitUsage(f.Usage)
 	words := strings.Fields(usage)
-	if f.DefValue != "" && f.DefValue != "false" {
+	// A zero that stands for a computed default is no default to show.
+	computed := (f.DefValue == "0" || f.DefValue == "-1") && statesDefault.MatchString(usage)
+	if f.DefValue != "" && f.DefValue != "false" && !computed {
 		words = append(words, "(default "+f.DefValue+")")
 	}
 	lines := []string{strings.TrimRight("  -"+f.Name+" "+placeholder, " "), indent}

@@ -2,10 +2,20 @@ package usage
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
+
+// LimitText describes a tenant's size limit in a few words, or returns "" if it has none.
+func LimitText(size *nodev1.TenantSize) string {
+	limit, share, leaves := Limit(size)
+	if limit == "" {
+		return ""
+	}
+	return strings.TrimSuffix(share+" of "+limit+", enough for "+leaves, ", enough for ")
+}
 
 // Limit formats a tenant's size limit, the share of it that is used, and the days of data that it leaves. Each is empty
 // if it does not apply.

@@ -42,8 +42,6 @@ type Count struct {
 	// Total is the sum of all sizes, and Groups has each group's part of it.
 	Total  nodev1.TenantSize
 	Groups map[uint64]*nodev1.TenantSize
-	// Limits holds the limits of the tenant that the field Tenant names.
-	Limits *nodev1.TenantLimits
 	// Worked is the total time of the successful calls.
 	Worked time.Duration
 
@@ -85,7 +83,7 @@ func (c *Count) read(ctx context.Context, ranges []*clusterv1.Range, span *clust
 		rest := &clusterv1.RangeRef{Keyspace: span.Keyspace, Lo: max(span.Lo, r.GetLo()), Hi: min(span.Hi-1, r.GetHi()-1) + 1}
 		for more := r.Overlaps(span); more; {
 			started := time.Now()
-			page, err := c.Admin.ListTenantSizes(ctx, &nodev1.TenantSizesRequest{GroupId: r.GetGroupId(), Lo: rest.Lo, Hi: rest.Hi, By: c.By, LimitsOf: c.Tenant})
+			page, err := c.Admin.ListTenantSizes(ctx, &nodev1.TenantSizesRequest{GroupId: r.GetGroupId(), Lo: rest.Lo, Hi: rest.Hi, By: c.By})
 			switch {
 			case err != nil:
 			case page.GetPartial():
@@ -119,7 +117,7 @@ func (c *Count) addPage(group uint64, page *nodev1.TenantSizesResponse, took tim
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.Worked += took
-	c.Limits, c.Groups[group] = page.GetLimits(), cmp.Or(c.Groups[group], &nodev1.TenantSize{})
+	c.Groups[group] = cmp.Or(c.Groups[group], &nodev1.TenantSize{})
 	for _, part := range page.GetTenants() {
 		if c.Tenant != "" && part.Tenant != c.Tenant {
 			continue // Another tenant has the same hash.

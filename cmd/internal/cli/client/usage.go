@@ -3,10 +3,13 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/tenantinfo"
 	"github.com/skerrydb/skerry/cmd/internal/base/usage"
 	"github.com/skerrydb/skerry/internal/retry"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
@@ -33,6 +36,43 @@ func (a timedAdmin) ListTenantSizes(ctx context.Context, request *nodev1.TenantS
 		return page, err
 	}
 	return Call(ctx, a.client, retried, request)
+}
+
+// Identify finds out a tenant's state and settings within the client's timeout.
+func (c *Client) Identify(ctx context.Context, conn grpc.ClientConnInterface, tenant string) *tenantinfo.Identity {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	return tenantinfo.Identify(ctx, conn, tenant)
+}
+
+// WhyNoUsage says why a tenant has no compacted blocks, or returns "" if all its data is in segments. An unknown name is an error.
+func (c *Client) WhyNoUsage(ctx context.Context, conn grpc.ClientConnInterface, tenant string) (string, error) {
+	t := c.Identify(ctx, conn, tenant)
+	switch t.State {
+	case tenantinfo.Active:
+		return "", nil
+	case tenantinfo.Unknown, "":
+		return "", errors.Join(errors.New(t.Summary()), c.Missing(ctx, t))
+	}
+	return t.Summary(), nil
+}
+
+// Missing returns an error that names the facts of a tenant that could not be read, or nil.
+func (c *Client) Missing(ctx context.Context, t *tenantinfo.Identity) error {
+	if ctx.Err() != nil {
+		return ErrInterrupted
+	}
+	var missing []error
+	for _, m := range t.Missing {
+		if s, ok := status.FromError(m.Err); ok {
+			m.Err = &Error{Addr: c.Addr, Timeout: c.Timeout, Status: s}
+		}
+		if t.Stats == nil && len(t.Settings) == 0 { // Nothing could be read, which has one cause.
+			return m.Err
+		}
+		missing = append(missing, fmt.Errorf("%s: %w", m.What, m.Err))
+	}
+	return errors.Join(missing...)
 }
 
 // ReadUsage reads the tenants' sizes into a usage.Count. It returns an error if any are missing.

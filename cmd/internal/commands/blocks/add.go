@@ -31,7 +31,7 @@ const listedMax = 10
 func Commands() []cli.Command {
 	return []cli.Command{
 		blockAddCommand(), blockGetCommand(), blockRemoveCommand(), queryCommand(), labelsCommand(), usageCommand(),
-		tenantsCommand(), tenantsDeleteCommand(), tenantsDeletionsCommand(), importCommand(),
+		tenantsCommand(), tenantsDescribeCommand(), tenantsDeleteCommand(), tenantsDeletionsCommand(), importCommand(),
 	}
 }
 

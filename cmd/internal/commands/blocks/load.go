@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 	"time"
 
 	"google.golang.org/grpc"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
+	"github.com/skerrydb/skerry/cmd/internal/base/tenantinfo"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
@@ -36,6 +36,10 @@ type tenantLoadView struct {
 	Isolated     bool     `json:"isolated"`
 }
 
+func newTenantLoadView(t *nodev1.TenantLoad) tenantLoadView {
+	return tenantLoadView{t.Tenant, t.CostSeconds, t.Queries, t.QuerySeconds, t.QueryBytes, t.Blocks, t.Refused, t.GroupIds, t.Isolated}
+}
+
 // showLoad runs "tenants -load".
 func showLoad(ctx context.Context, std cli.Streams, c *client.Client, conn *grpc.ClientConn, limit uint) error {
 	if limit < 1 || limit > nodev1.TenantLoadsMax {
@@ -58,15 +62,9 @@ func showLoad(ctx context.Context, std cli.Streams, c *client.Client, conn *grpc
 	view := loadView{window.Seconds(), []tenantLoadView{}, loads.More}
 	table := output.NewGrid("TENANT", "CPU MS", "QUERIES", "QUERY MS", "RETURNED", "ADDED BLOCKS", "REFUSED", "GROUPS")
 	for _, t := range loads.Tenants {
-		view.Tenants = append(view.Tenants, tenantLoadView{
-			t.Tenant, t.CostSeconds, t.Queries, t.QuerySeconds, t.QueryBytes, t.Blocks, t.Refused, t.GroupIds, t.Isolated,
-		})
-		groups := strings.Trim(fmt.Sprint(t.GroupIds), "[]")
-		if t.Isolated {
-			groups += " (its own)"
-		}
+		view.Tenants = append(view.Tenants, newTenantLoadView(t))
 		table.Row(t.Tenant, output.Count(1000*t.CostSeconds), output.Count(t.Queries), output.Count(1000*t.QuerySeconds),
-			output.Bytes(t.QueryBytes), output.Count(t.Blocks), output.Count(t.Refused), groups)
+			output.Bytes(t.QueryBytes), output.Count(t.Blocks), output.Count(t.Refused), tenantinfo.GroupsText(t.GroupIds, t.Isolated))
 	}
 	return client.Show(std, c, view, func(w io.Writer) error {
 		fmt.Fprintf(std.Err, "the load of the last %s, heaviest first\n", window)

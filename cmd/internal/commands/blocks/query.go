@@ -14,6 +14,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
+	"github.com/skerrydb/skerry/cmd/internal/base/tenantinfo"
 	"github.com/skerrydb/skerry/cmd/internal/base/timearg"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/blockview"
@@ -46,9 +47,7 @@ func setUpQuery(set *flag.FlagSet) cli.Action {
 			}, q.options...)
 			if err == nil {
 				err = writeBlocks(c.Out(std), c.Format.Value, answer.GetBlocks(), len(labels) > 0)
-				if len(answer.GetBlocks()) == 0 && c.Format.Value == client.FormatTable {
-					nothingFound(std.Err, "blocks", q.from, q.to)
-				}
+				s.explainResult(ctx, std.Err, q, "blocks", args[0], len(answer.GetBlocks()) > 0)
 			}
 			return err
 		})
@@ -83,11 +82,8 @@ func setUpLabels(set *flag.FlagSet) cli.Action {
 			}, q.options...)
 			if err == nil {
 				err = writeLabels(c.Out(std), c.Format.Value, names, answer)
-				switch {
-				case c.Format.Value != client.FormatTable:
-				case len(answer.GetLabels()) == 0:
-					nothingFound(std.Err, "labels", q.from, q.to)
-				case unlabelled(answer):
+				s.explainResult(ctx, std.Err, q, "labels", *selector, len(answer.GetLabels()) > 0)
+				if c.Format.Value == client.FormatTable && len(answer.GetLabels()) > 0 && unlabelled(answer) {
 					fmt.Fprintf(std.Err, "there is data, but none with the label %s\n", output.OneLine(strings.Join(names, " or ")))
 				}
 			}
@@ -144,6 +140,7 @@ type search struct {
 
 // prepared is what a search's call needs. The times are in Unix milliseconds.
 type prepared struct {
+	conn     grpc.ClientConnInterface
 	service  metastorev1.MetadataQueryServiceClient
 	from, to int64
 	options  []grpc.CallOption
@@ -182,10 +179,22 @@ func (s *search) span(now time.Time) (from, to int64, err error) {
 	return begin.UnixMilli(), end.UnixMilli(), nil
 }
 
-// nothingFound reports an empty result. It shows the time range, because the user may have relied on the default.
-func nothingFound(w io.Writer, what string, from, to int64) {
-	fmt.Fprintf(w, "no %s from %s to %s; to look further back: -from -7d; to list tenants with data: skerry tenants\n", what, blockview.Time(from),
-		blockview.Time(to))
+// explainResult tells the reader of a table which names have matched nothing. For an empty result it also shows the time range,
+// because the user may have relied on the default.
+func (s *search) explainResult(ctx context.Context, w io.Writer, q prepared, what, selector string, found bool) {
+	if s.client.Format.Value != client.FormatTable {
+		return
+	}
+	if !found {
+		fmt.Fprintf(w, "no %s from %s to %s; to look further back: -from -7d; to list tenants with data: skerry tenants\n",
+			what, blockview.Time(q.from), blockview.Time(q.to))
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.client.Timeout)
+	defer cancel()
+	query := &metastorev1.QueryMetadataRequest{TenantId: s.tenants, StartTime: q.from, EndTime: q.to, Query: selector}
+	for _, note := range tenantinfo.Unmatched(ctx, q.conn, query, found) {
+		fmt.Fprintln(w, output.OneLine(note))
+	}
 }
 
 const strictHelp = `With -strict the result is one consistent snapshot across streams: if it includes a write, it
@@ -208,7 +217,7 @@ func (s *search) run(ctx context.Context, std cli.Streams, ask func(context.Cont
 	if s.strict {
 		ctx = metadata.AppendToOutgoingContext(ctx, router.StrictHeader, "1")
 	}
-	q := prepared{service: metastorev1.NewMetadataQueryServiceClient(conn), from: from, to: to}
+	q := prepared{conn: conn, service: metastorev1.NewMetadataQueryServiceClient(conn), from: from, to: to}
 	if !s.explain {
 		return ask(ctx, q)
 	}

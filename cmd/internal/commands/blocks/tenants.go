@@ -29,6 +29,8 @@ const (
 	tenantsPerCall = 1000
 	// tenantCallsMax limits the calls in flight when each tenant needs its own call.
 	tenantCallsMax = 16
+	// loadsListed is the default length of the list of -load.
+	loadsListed = 20
 )
 
 func tenantsCommand() cli.Command {
@@ -42,13 +44,13 @@ func setUpTenants(set *flag.FlagSet) cli.Action {
 	c := client.Flags(set, client.FormatCSV)
 	withStats := set.Bool("stats", false, "show the times of each tenant's oldest and newest profile, and the size of its blocks")
 	byLoad := set.Bool("load", false, "list the tenants that have cost the most in the last minutes")
-	limit := set.Uint("limit", 0, "`N` with -load: number of tenants to list (default 20)")
+	limit := set.Uint("limit", loadsListed, "`N` with -load: number of tenants to list")
 	return c.Connected(func(ctx context.Context, std cli.Streams, conn *grpc.ClientConn) error {
 		switch {
-		case *byLoad && *withStats, !*byLoad && *limit != 0:
+		case *byLoad && *withStats, !*byLoad && flags.Given(set, "limit"):
 			return flags.Usagef("-load excludes -stats, and -limit needs -load")
 		case *byLoad:
-			return showLoad(ctx, std, c, conn, cmp.Or(*limit, 20))
+			return showLoad(ctx, std, c, conn, cmp.Or(*limit, loadsListed))
 		}
 		defer c.WarnIfIncomplete(std.Err)
 		answer, err := client.Call(ctx, c, metastorev1.NewTenantServiceClient(conn).GetTenants, &metastorev1.GetTenantsRequest{})

@@ -14,7 +14,6 @@ import (
 	"unicode"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/usage"
-	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -35,18 +34,9 @@ var functions = template.FuncMap{
 	"nanos":  func(d int64) string { return span(time.Duration(d)) },
 	"millis": func(at int64) string { return moment(time.UnixMilli(at)) },
 	"cutoff": func(at uint64) string { return moment(time.UnixMilli(int64(at))) },
-	"limit":  sizeLimit, "moment": moment, "plain": netfault.Plain, "phrases": shell.Split, "sentence": diagnosis.Sentence,
+	"limit":  usage.LimitText, "moment": moment, "plain": netfault.Plain, "phrases": shell.Split, "sentence": diagnosis.Sentence,
 	"kinds": func() []events.Kind { return events.Kinds },
 	"ago":   ago, "seconds": func(s float64) string { return span(time.Duration(s * float64(time.Second))) },
-}
-
-// sizeLimit describes a tenant's size limit, or returns "" if it has none.
-func sizeLimit(size *nodev1.TenantSize) string {
-	limit, share, leaves := usage.Limit(size)
-	if limit == "" {
-		return ""
-	}
-	return strings.TrimSuffix(share+" of "+limit+", enough for "+leaves, ", enough for ")
 }
 
 // zeroUnit matches a last unit whose value is zero, such as the "0h" of "90d0h", so that span can drop it.

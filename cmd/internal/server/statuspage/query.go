@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/tenantinfo"
 	"github.com/skerrydb/skerry/cmd/internal/base/timearg"
 	"github.com/skerrydb/skerry/internal/partial"
 	"github.com/skerrydb/skerry/internal/shell"
@@ -41,9 +42,11 @@ const (
 type queryView struct {
 	Tenant, Selector, From, To string
 	// Ran is set if the query has succeeded.
-	Ran           bool
-	Start, End    time.Time
-	Found, Drawn  int
+	Ran          bool
+	Start, End   time.Time
+	Found, Drawn int
+	// Unmatched says which names of the query match nothing.
+	Unmatched     []string
 	Levels        []timelineLevel
 	Listed        []blockRow
 	Explanation   *adminv1.QueryExplanation
@@ -91,9 +94,11 @@ func (p *Pages) query(ctx context.Context, f *frame) queryView {
 	}
 	v.SameByCommand = f.complete(shell.Command("query ? -tenant ? -from ? -to ? -explain", v.Selector, v.Tenant, v.From, v.To))
 	var trailer metadata.MD
-	response, err := p.queries.QueryMetadata(metadata.AppendToOutgoingContext(ctx, router.ExplainHeader, "1"), &metastorev1.QueryMetadataRequest{
+	request := &metastorev1.QueryMetadataRequest{
 		TenantId: []string{v.Tenant}, StartTime: v.Start.UnixMilli(), EndTime: v.End.UnixMilli(), Query: strings.ToValidUTF8(v.Selector, "\uFFFD"),
-	}, grpc.Trailer(&trailer), grpc.MaxCallRecvMsgSize(maxResponseBytes))
+	}
+	response, err := p.queries.QueryMetadata(metadata.AppendToOutgoingContext(ctx, router.ExplainHeader, "1"), request,
+		grpc.Trailer(&trailer), grpc.MaxCallRecvMsgSize(maxResponseBytes))
 	for _, encoded := range trailer.Get(router.ExplainTrailer) {
 		v.Explanation = &adminv1.QueryExplanation{}
 		f.failed("The cost of the query is not known", v.Explanation.UnmarshalVT([]byte(encoded)))
@@ -105,6 +110,7 @@ func (p *Pages) query(ctx context.Context, f *frame) queryView {
 			f.Errors = append(f.Errors, diagnosis.Sentence(warning))
 		}
 		v.draw(response.GetBlocks())
+		v.Unmatched = tenantinfo.Unmatched(ctx, p.options.Conn, request, v.Found > 0)
 	case codes.InvalidArgument:
 		f.badRequest("%s", errorText(err))
 	case codes.ResourceExhausted:

@@ -3,7 +3,6 @@ package statuspage
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"net/url"
 	"slices"
 	"strconv"
@@ -11,12 +10,8 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/skerrydb/skerry/cmd/internal/base/output"
-	"github.com/skerrydb/skerry/cmd/internal/base/usage"
-	"github.com/skerrydb/skerry/internal/partial"
-	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	"github.com/skerrydb/skerry/cmd/internal/base/tenantinfo"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
-	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -41,12 +36,7 @@ type tenantListView struct {
 
 // GroupsOf names the groups that own a tenant's blocks.
 func (v tenantListView) GroupsOf(tenant string) string {
-	groups, isolated := v.layout.GroupsOf(tenant)
-	text := strings.Trim(fmt.Sprint(groups), "[]")
-	if isolated {
-		text += " (its own)"
-	}
-	return text
+	return tenantinfo.GroupsText(v.layout.GroupsOf(tenant))
 }
 
 func (p *Pages) tenantList(ctx context.Context, f *frame) tenantListView {
@@ -97,23 +87,14 @@ func (p *Pages) tenantList(ctx context.Context, f *frame) tenantListView {
 }
 
 type tenantView struct {
-	Name   string
-	Stats  *metastorev1.TenantStats
-	Total  *nodev1.TenantSize
-	Groups []tenantGroup
-	Limits []limit
-	// Services has the largest services. MoreServices is set if there are others.
-	Services     []*nodev1.TenantSize
-	MoreServices bool
-	Deletions    []*nodev1.ServiceDeletion
+	*tenantinfo.Description
+	GroupRows []tenantGroup
 }
 
 type tenantGroup struct {
 	*groupView
 	Size *nodev1.TenantSize
 }
-
-type limit struct{ Name, Value, From string }
 
 // tenantParam returns a parameter that names a tenant. If it is invalid, tenantParam records an error and returns "".
 func (f *frame) tenantParam(name string) string {
@@ -125,70 +106,19 @@ func (f *frame) tenantParam(name string) string {
 	return tenant
 }
 
-func (p *Pages) tenant(ctx context.Context, f *frame) tenantView {
-	v := tenantView{Name: f.tenantParam("name")}
-	if v.Name == "" {
-		return v
+func (p *Pages) tenant(ctx context.Context, f *frame) *tenantView {
+	name := f.tenantParam("name")
+	if name == "" {
+		return nil
 	}
-	stats := call(partial.Refuse(ctx), p.tenants.GetTenant, &metastorev1.GetTenantRequest{TenantId: v.Name})
-	deletions := call(ctx, p.admin.ListServiceDeletions, &adminv1.ListServiceDeletionsRequest{Tenant: v.Name})
-	status, err := p.admin.Status(ctx, &adminv1.StatusRequest{})
-	if f.failed("The tenant cannot be shown", err) {
-		return v
+	v := &tenantView{Description: tenantinfo.Describe(ctx, p.options.Conn, name, servicesPerPage)}
+	for _, missing := range v.Missing {
+		f.failed(strings.ToUpper(missing.What[:1])+missing.What[1:], missing.Err)
 	}
-	// Counting the services reads every block, so it may time out for a tenant whose totals can still be shown.
-	sizes, services := usage.Count{Admin: p.admin, Tenant: v.Name}, usage.Count{Admin: p.admin, Tenant: v.Name, By: nodev1.Breakdown_BREAKDOWN_SERVICE}
-	servicesFailed := make(chan error, 1)
-	go func() { servicesFailed <- cmp.Or(services.Read(ctx, status.GetMap().GetRanges())...) }()
-	if !f.failed("The tenant's size is not known", cmp.Or(sizes.Read(ctx, status.GetMap().GetRanges())...)) {
-		v.Total = &sizes.Total
-	}
-	for _, group := range groupsOf(status) {
-		if size := sizes.Groups[group.ID]; size != nil {
-			v.Groups, v.Limits = append(v.Groups, tenantGroup{group, size}), limitsOf(sizes.Limits)
+	for _, group := range groupsOf(v.Cluster) {
+		if size := v.GroupSizes[group.ID]; size != nil {
+			v.GroupRows = append(v.GroupRows, tenantGroup{group, size})
 		}
 	}
-	if text := sizeLimit(sizes.Of(v.Name)); text != "" {
-		v.Limits = append(v.Limits, limit{"Stored bytes", text, "overrides file, or the nodes' settings"})
-	}
-	if err := <-servicesFailed; v.Total != nil && !f.failed("The tenant's services are not known", err) {
-		if services.Truncated() {
-			f.Errors = append(f.Errors, "The tenant has too many services for this page, so their sizes may be too low.")
-		}
-		all := services.Sorted((*nodev1.TenantSize).GetObjectBytes)
-		v.Services, v.MoreServices = all[:min(len(all), servicesPerPage)], len(all) > servicesPerPage
-	}
-	response, err := stats()
-	f.failed("The time range of the tenant's data is not known", err)
-	v.Stats = response.GetStats()
-	deleted, err := deletions()
-	f.failed("The tenant's deleted services are not known", err)
-	v.Deletions = deleted.GetDeletions()
 	return v
-}
-
-func limitsOf(l *nodev1.TenantLimits) []limit {
-	const own, shared = "overrides file", "the nodes' settings"
-	retention := limit{"Retention", "for ever", shared}
-	if l.GetRetention() > 0 {
-		retention.Value = span(time.Duration(l.GetRetention()))
-	}
-	if l.GetOwnRetention() {
-		retention.From = own
-	}
-	if l.GetRetentionError() != "" {
-		retention.Value, retention.From = "nothing expires: "+l.GetRetentionError(), own
-	}
-	readLimit := func(name string, set bool, value string) limit {
-		if set {
-			return limit{name, value, own}
-		}
-		return limit{name, "same as for all tenants", shared}
-	}
-	return []limit{
-		retention,
-		readLimit("Concurrent queries per group", l.MaxReads != nil, output.Thousands(l.GetMaxReads())),
-		readLimit("Size of a group's response", l.MaxAnswerBytes != nil, output.Size(l.GetMaxAnswerBytes())),
-		readLimit("Duration of a query in a group", l.QueryTimeout != nil, time.Duration(l.GetQueryTimeout()).String()),
-	}
 }

@@ -146,7 +146,7 @@ func TestEmptyCluster(t *testing.T) {
 	b.open(p, "/", "The cluster is healthy", "1 of 1", "never")
 	b.open(p, "/cluster", "There is no load", "No range is being moved")
 	b.open(p, "/tenants", "No tenant has data yet")
-	b.open(p, "/tenant?name=nobody", "Is the name right?")
+	b.open(p, "/tenant?name=nobody", "is unknown")
 	b.open(p, "/query", "Find blocks")
 	b.open(p, "/query?tenant=nobody", "0 blocks")
 	b.open(p, "/query?tenant=nobody&selector={", "invalid query")
@@ -195,7 +195,7 @@ func TestNormalAndBrokenCluster(t *testing.T) {
 		return body + overview, strings.Count(body, "<small>lag ") == 2*5 &&
 			strings.Contains(overview, "The cluster is healthy") && !strings.Contains(overview, "finding")
 	})
-	p.await("/tenant?name=fresh", "<b>1.0 MiB</b>")
+	p.await("/tenant?name=fresh", "1.0 MiB in 1 block")
 	p.await("/tenant?name=fresh", "service of fresh")
 	p.await("/tenants", "fresh")
 	first := must(p.admin.Status(t.Context(), nil)).GetMap().GetRanges()[0]
@@ -214,7 +214,8 @@ func TestNormalAndBrokenCluster(t *testing.T) {
 	b.open(p, "/tenants?order=growth&search=o", "shop 30 30.0 MiB +30.0 MiB", "Groups")
 	b.open(p, "/tenants", "archive 60 60.0 MiB +0 B", hostileNames[0], hostileNames[2], `"report\u202egnp.exe"`)
 	b.follow(chromedp.Click(chromedp.CSS(`a[href="tenant?name=shop"]`)))
-	b.inspect("service of shop 30 30.0 MiB +30.0 MiB", "index and metadata 30 0 B", "Retention 90d overrides file", "queries per group 7")
+	b.inspect("service of shop 30 30.0 MiB +30.0 MiB", "index and metadata 30 0 B", "retention_period 90d overrides file",
+		"skerry_max_reads 7 in each group")
 	b.follow(chromedp.Click(chromedp.CSS(`a[href^="query?"]`)))
 	b.inspect("30 blocks", "Level 3", "Blocks tested")
 	b.follow(chromedp.SetValue(chromedp.CSS(`[name=from]`), "-30m"), chromedp.Click(chromedp.CSS("button")))
