@@ -108,6 +108,9 @@ func newTenantSetting(name string, value any, zero string) *nodev1.TenantSetting
 		setting.Number = float64(value)
 		if strings.HasSuffix(name, "_bytes") {
 			setting.Value = bytesize.Format(int64(value))
+			if decimal := fmt.Sprintf("%dG", value/1e9); value%1e9 == 0 && len(decimal) < len(setting.Value) {
+				setting.Value = decimal // 100G, and not 97656250KiB
+			}
 		}
 	}
 	if setting.Number == 0 {

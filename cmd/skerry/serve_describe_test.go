@@ -55,7 +55,7 @@ func TestServeDescribesTenants(t *testing.T) {
 	names := []string{"shop", "gone", `<b>"&`, "=1+1", "red\x1b[31m\nline"}
 	s := startTenants(t, `overrides:
   shop: {retention_period: 7d, skerry_max_stored_bytes: 4MiB, skerry_max_reads: 7, ingestion_tenant_shard_size: 3}
-  new: {retention_period: 14d}
+  new: {retention_period: 14d, skerry_max_stored_bytes: 100G}
   only-pyroscope: {ingestion_rate_mb: 4}
   faulty: {retention_period: 3m}
 `, names, "-retention-period", "90d", "-tenants.allow-delete")
@@ -69,7 +69,8 @@ func TestServeDescribesTenants(t *testing.T) {
 		`^adaptive_placement_tenant_shards +3 +raised to ingestion_tenant_shard_size$`)
 
 	const configured = "has an entry in the overrides file, but no data"
-	s.prints(f("tenants describe new"), 0, configured, `^retention_period +14d +overrides file$`, `^skerry_max_reads +816 on each node`)
+	s.prints(f("tenants describe new"), 0, configured, `^retention_period +14d +overrides file$`, `^skerry_max_reads +816 on each node`,
+		`^skerry_max_stored_bytes +100G +overrides file$`)
 	s.prints(f("tenants describe faulty"), 0, `^retention_period +nothing expires +overrides file: .*less than an hour`)
 	s.prints(f("usage -tenant new"), 0, configured)
 	s.prints(f("retention plan -tenant new"), 0, configured, `^retention_period: 14d; source: overrides file$`)

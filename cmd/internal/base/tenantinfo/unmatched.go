@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/skerrydb/skerry/internal/partial"
 	"github.com/skerrydb/skerry/internal/spelling"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/proto/selector"
@@ -22,8 +23,10 @@ func Unmatched(ctx context.Context, conn grpc.ClientConnInterface, query *metast
 		return nil
 	}
 	for _, tenant := range query.TenantId[:min(len(query.TenantId), namesMax)] {
-		if t := Identify(ctx, conn, tenant); t.Stats != nil && t.State != Active {
-			notes = append(notes, t.Summary())
+		// Identify waits for every node, so a tenant that has data is spared it.
+		response, err := metastorev1.NewTenantServiceClient(conn).GetTenant(partial.Refuse(ctx), &metastorev1.GetTenantRequest{TenantId: tenant})
+		if err == nil && !response.GetStats().GetDataIngested() {
+			notes = append(notes, Identify(ctx, conn, tenant).Summary())
 		}
 	}
 	if found || len(notes) == len(query.TenantId) {

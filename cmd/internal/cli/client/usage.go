@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
@@ -51,8 +52,10 @@ func (c *Client) WhyNoUsage(ctx context.Context, conn grpc.ClientConnInterface, 
 	switch t.State {
 	case tenantinfo.Active:
 		return "", nil
-	case tenantinfo.Unknown, "":
-		return "", errors.Join(errors.New(t.Summary()), c.Missing(ctx, t))
+	case tenantinfo.Unknown:
+		return "", errors.New(t.Summary())
+	case "":
+		return "", cmp.Or(c.Missing(ctx, t), errors.New(t.Summary()))
 	}
 	return t.Summary(), nil
 }
@@ -62,7 +65,7 @@ func (c *Client) Missing(ctx context.Context, t *tenantinfo.Identity) error {
 	if ctx.Err() != nil {
 		return ErrInterrupted
 	}
-	var missing []error
+	var missing []string
 	for _, m := range t.Missing {
 		if s, ok := status.FromError(m.Err); ok {
 			m.Err = &Error{Addr: c.Addr, Timeout: c.Timeout, Status: s}
@@ -70,9 +73,12 @@ func (c *Client) Missing(ctx context.Context, t *tenantinfo.Identity) error {
 		if t.Stats == nil && len(t.Settings) == 0 { // Nothing could be read, which has one cause.
 			return m.Err
 		}
-		missing = append(missing, fmt.Errorf("%s: %w", m.What, m.Err))
+		missing = append(missing, m.What+": "+m.Err.Error())
 	}
-	return errors.Join(missing...)
+	if len(missing) == 0 {
+		return nil
+	}
+	return errors.New(strings.Join(missing, "; "))
 }
 
 // ReadUsage reads the tenants' sizes into a usage.Count. It returns an error if any are missing.

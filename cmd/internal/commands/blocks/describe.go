@@ -9,6 +9,7 @@ import (
 	"io"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
@@ -35,8 +36,8 @@ some facts could not be read within -timeout.
 func setUpDescribe(set *flag.FlagSet) cli.Action {
 	c := client.Flags(set)
 	return func(ctx context.Context, std cli.Streams, args []string) error {
-		if len(args) != 1 || args[0] == "" {
-			return flags.Usagef("give one tenant")
+		if len(args) != 1 || args[0] == "" || !utf8.ValidString(args[0]) {
+			return flags.Usagef("give one tenant, in valid UTF-8")
 		}
 		conn, err := c.Dial()
 		if err != nil {
@@ -57,7 +58,7 @@ func setUpDescribe(set *flag.FlagSet) cli.Action {
 	}
 }
 
-// descriptionView is the JSON form of a description. A fact that could not be read is null, and is named in Missing.
+// descriptionView is the JSON form of a description. A fact is null if it does not apply, or if Missing names it.
 type descriptionView struct {
 	Tenant       string               `json:"tenant"`
 	State        tenantinfo.State     `json:"state"`
@@ -87,7 +88,7 @@ func newDescriptionView(d *tenantinfo.Description) descriptionView {
 		GroupIDs: d.Groups, Isolated: d.Isolated, Shards: d.Shards, Deletions: []serviceDeletion{},
 		LoadSeconds: time.Duration(d.Load.GetWindow()).Round(time.Second).Seconds(),
 	}
-	if d.Stats != nil {
+	if d.Stats.GetDataIngested() {
 		view.Stats = newTenantStats(d.Stats)
 	}
 	if d.Size != nil {
