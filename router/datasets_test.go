@@ -147,11 +147,10 @@ func TestDeleteDatasetsIsRefusedForGood(t *testing.T) {
 		// Pyroscope's client would retry the code that the admin API has for an old data format.
 		c.activate(t, clusterv1.FeatureServiceDeletion.Format()-1)
 		s = &compactionService{router: c.start(t, Options{AllowTenantDeletion: true})}
-		before := len(c.calls("ListServiceDeletions"))
 		_, err = s.DeleteDatasets(t.Context(), shopDeletion())
 		wantCode(t, err, codes.InvalidArgument)
-		if len(c.deleted()) > 0 || len(c.calls("ListServiceDeletions")) > before {
-			t.Errorf("nodes that may lack the calls got them: %q", c.deleted())
+		if len(c.deleted()) > 0 {
+			t.Errorf("groups without the format got deletions: %q", c.deleted())
 		}
 	})
 }

@@ -38,6 +38,9 @@ func (n *fakeNode) ListServiceDeletions(
 		if in.GetTenant() == "acme" && (d.Until > 0 || in.GetPreview() == d.Service) {
 			out.Deletions = append(out.Deletions, d)
 		}
+		if whole := c.receipts[in.GetRanges()[0].GetKeyspace()]; whole != nil && in.GetPreview() == "" {
+			out.Tenant = proto.CloneOf(whole)
+		}
 		if in.GetWithBucket() {
 			out.BucketKeeps = []string{"versions"}
 		}
@@ -200,7 +203,7 @@ func TestServiceDeletionsAddUp(t *testing.T) {
 				test.want.Service = "shop"
 				for i, c := range []*fakeCluster{deletingCluster(t, test.one, test.other), deletingCluster(t, test.other, test.one)} {
 					request := &adminv1.ListServiceDeletionsRequest{Tenant: "acme", WithBucket: i == 1}
-					want := &nodev1.ListServiceDeletionsResponse{Deletions: []*state{test.want}}
+					want := &nodev1.ListServiceDeletionsResponse{Deletions: []*state{test.want}, Tenant: &state{Unknown: true}}
 					if request.WithBucket {
 						want.BucketKeeps = []string{"versions"}
 					}
@@ -210,6 +213,46 @@ func TestServiceDeletionsAddUp(t *testing.T) {
 					}
 				}
 			})
+		})
+	}
+}
+
+// A nil state stands for a node of release 0.7.0.
+func TestReceiptsAddUp(t *testing.T) {
+	type state = nodev1.ServiceDeletion
+	for _, test := range []struct {
+		inStreams, inTenant *state
+		want                string
+		preview             codes.Code
+	}{
+		{&state{}, &state{}, "", codes.NotFound},
+		{&state{Blocks: 1, Segments: 1}, &state{}, "", codes.OK},
+		{&state{}, nil, "unknown until all nodes and routers are upgraded", codes.OK},
+		{nil, &state{Until: 5, GoneBy: 1}, "unknown until all nodes and routers are upgraded", codes.OK},
+		{&state{Until: 5, GoneBy: 1}, &state{}, "incomplete", codes.OK},
+		{&state{Until: 5}, &state{Until: 5, Blocks: 1}, "incomplete", codes.OK},
+		{&state{Until: 5, Blocks: 1, Segments: 1}, &state{Until: 5, GoneBy: 1}, "hidden, compacting segments", codes.OK},
+		{&state{Until: 5, Tombstoned: 1}, &state{Until: 5, GoneBy: 1}, "removed, deleting objects", codes.OK},
+		{&state{Until: 5}, &state{Until: 5, Expired: true, GoneBy: 1}, "removed, expired objects stay for a day", codes.OK},
+		{&state{Until: 5, GoneBy: 7001}, &state{Until: 5, GoneBy: 1}, "done (last object gone by 1970-01-01T00:00:08Z)", codes.OK},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := deletingCluster(t, nil, nil)
+			c.receipts = map[clusterv1.Keyspace]*state{clusterv1.Keyspace_KEYSPACE_STREAM: test.inStreams, tenantSpace: test.inTenant}
+			admin, got := c.start(t, Options{AllowTenantDeletion: true}).admin, ""
+			response, err := admin.ListServiceDeletions(t.Context(), &adminv1.ListServiceDeletionsRequest{Tenant: "acme"})
+			for _, d := range response.All() {
+				got += d.State() + d.Estimate()
+			}
+			if got != test.want || err != nil || len(response.GetDeletions()) > 0 {
+				t.Errorf("%v and %v: got %q, %v, %v, want %q", test.inStreams, test.inTenant, got, response, err, test.want)
+			}
+			for force, want := range map[bool]codes.Code{false: test.preview, true: codes.OK} {
+				_, err := admin.DeleteService(t.Context(), &adminv1.DeleteServiceRequest{Tenant: "acme", PreviewTenant: true, DryRun: true, Force: force})
+				if status.Code(err) != want || len(c.deleted()) > 0 {
+					t.Errorf("%v and %v: the preview returns %v, and sends %q", test.inStreams, test.inTenant, err, c.deleted())
+				}
+			}
 		})
 	}
 }

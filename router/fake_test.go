@@ -60,8 +60,8 @@ type fakeCluster struct {
 	transfers fakeTransfers
 	// clocks holds the time that each node reports. By default that is the right time.
 	clocks map[string]*nodev1.WallClock
-	// deletions holds what the groups of each keyspace know of a deleted service.
-	deletions map[clusterv1.Keyspace]*nodev1.ServiceDeletion
+	// deletions holds what the groups of each keyspace know of a deleted service, and receipts of a deleted tenant.
+	deletions, receipts map[clusterv1.Keyspace]*nodev1.ServiceDeletion
 }
 
 // entry is a call that a node got.

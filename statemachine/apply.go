@@ -130,6 +130,7 @@ type update struct {
 	heads   *heads.Writer
 	cache   *index.GroupCache
 	changes *changes
+	gone    *goneTimes
 	// The field blocks decodes the blocks in commands. The decoder can reuse its memory for the next block, because the index keeps
 	// nothing of a decoded block except its strings.
 	blocks *metastorev1.BlockDecoder
@@ -153,7 +154,7 @@ func (m *Machine) newUpdate(tx *kv.Tx, known *groupState) *update {
 	u := &update{
 		tx: tx, handlers: m.handlers, beforeFormat: m.beforeFormat, mark: m.awaited.mark,
 		groupState: known, index: index.NewWriter(tx, m.memory.index), cache: m.memory.index, blocks: m.memory.blocks,
-		heads: heads.NewWriter(tx), changes: &m.memory.changes,
+		heads: heads.NewWriter(tx), changes: &m.memory.changes, gone: &m.memory.gone,
 	}
 	u.index.Hide(u.deleted.Hidden())
 	return u

@@ -255,6 +255,7 @@ func (d *decided) dropTombstones(job *raftlogv1.CompactionJob) error {
 		if held.GetJob() != job.GetName() {
 			continue
 		}
+		d.noteGone(held)
 		last, err := d.isLastChance(held)
 		if err != nil {
 			return err

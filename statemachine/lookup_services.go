@@ -64,7 +64,7 @@ func (v View) CutoffsOf(tenant string) (cutoffs []uint64, err error) {
 	return cutoffs, err
 }
 
-// ServiceDeletions finds the blocks that hold a tenant's deleted services. It returns a *nodev1.ListServiceDeletionsResponse.
+// ServiceDeletions finds what is left of a deleted tenant, and of its deleted services. It returns a *nodev1.ListServiceDeletionsResponse.
 type ServiceDeletions struct {
 	Context context.Context
 	// All ranges must be of one keyspace.
@@ -72,6 +72,8 @@ type ServiceDeletions struct {
 	Tenant string
 	// Preview, if set, selects all blocks of this one service instead, whether it was deleted or not.
 	Preview string
+	// PreviewTenant is like Preview, but for the whole tenant.
+	PreviewTenant bool
 	// Format is the cluster's data format, which decides whether the previewed deletion is possible.
 	Format uint32
 	// Found, if not nil, is called for each block. The block has only the datasets of the deleted services.
@@ -87,6 +89,11 @@ func (q ServiceDeletions) read(v *view) (any, error) {
 	record, err := deletions.Row(v.tx, keyspace, q.Tenant)
 	if err != nil {
 		return nil, err
+	}
+	if q.Preview == "" && q.Found == nil {
+		if response.Tenant, err = q.ofTenant(v, record); err != nil || q.PreviewTenant {
+			return response, err
+		}
 	}
 	for _, s := range record.GetServices() {
 		if q.Preview == "" || q.Preview == s.GetService() {
@@ -112,7 +119,7 @@ func (q ServiceDeletions) read(v *view) (any, error) {
 	if err := q.countBlocks(v, wanted, response.Deletions); err != nil || q.Found != nil {
 		return response, err
 	}
-	return response, q.countObjects(v, record, response.Deletions)
+	return response, q.countObjects(v, record.GetServicesAt(), response.Deletions)
 }
 
 // AwaitingRewrite returns the ids of a tenant's blocks that still hold deleted services. It fails while a range of the
@@ -132,26 +139,33 @@ func (v View) AwaitingRewrite(ctx context.Context, tenant string) (map[string]bo
 const rateWindow = 10 * time.Minute
 
 // countObjects adds the objects that await their deletion to the totals. The recent ones give the rate of the rewrites.
-func (q ServiceDeletions) countObjects(v *view, record *raftlogv1.Deletion, totals []*nodev1.ServiceDeletion) error {
-	owner := q.Tenant
-	if q.Ranges[0].GetKeyspace() == ofStreams {
-		owner = ""
-	}
+func (q ServiceDeletions) countObjects(v *view, deletedAt int64, totals []*nodev1.ServiceDeletion) error {
+	inStreams := q.Ranges[0].GetKeyspace() == ofStreams
 	now := v.header.logTime
-	from := max(now-int64(rateWindow), record.GetServicesAt())
+	from := max(now-int64(rateWindow), deletedAt)
 	recent := make([]uint64, len(totals))
 	// With a short cleanup delay the window's first tombstones are gone, so the rate counts from the oldest that is left.
 	oldest := max(from, now-int64(time.Minute))
 	err := tombstones.NewView(v.tx).All(func(t *raftlogv1.Tombstone) bool {
-		// A stream's group also has tombstones of the tenant's discarded results.
-		if t.GetTenant() != owner && t.GetTenant() != q.Tenant {
+		counts := t.GetTenant() == q.Tenant
+		if counts && inStreams { // These are discarded results, unless the read of the tenant's ranges finds them here too.
+			point := clusterv1.TenantPoint(q.Tenant, t.GetShard())
+			counts = len(v.ranges.Overlapping(&clusterv1.RangeRef{Keyspace: ofTenants, Lo: point, Hi: point + 1})) == 0
+		}
+		if !counts && (t.GetTenant() != "" || !inStreams) {
 			return true
 		}
 		expired := t.CoversPartition() || t.State(now) == raftlogv1.TombstoneUndoable
-		if expired && len(t.GetServices()) == 0 && t.GetSince() > record.GetServicesAt()+int64(RetentionKept) {
-			return true // Older data formats list no services, and every sweep would keep the deletion open.
-		}
 		for i, d := range totals {
+			// Every later sweep would keep the deletion open, unless its tombstone says that it has the data. But a worker's
+			// attempt resets a tombstone's time, so from then on it counts.
+			vague := len(t.GetServices()) == 0
+			if d.Service == "" {
+				vague = t.CoversPartition()
+			}
+			if vague && t.Cancellable() && expired && sweptAfter(t, deletedAt) {
+				continue
+			}
 			objects := objectsWith(t, q.Tenant, d)
 			if expired {
 				d.Expired = d.Expired || objects > 0
@@ -173,17 +187,34 @@ func (q ServiceDeletions) countObjects(v *view, record *raftlogv1.Deletion, tota
 	return err
 }
 
-// objectsWith counts the objects of a tombstone that may hold a deleted service. A whole partition counts as one.
+// sweptAfter reports whether retention has made a tombstone after the given log time.
+func sweptAfter(t *raftlogv1.Tombstone, at int64) bool { return t.GetSince() > at+int64(RetentionKept) }
+
+// createdAt returns the time of a stored id, which is always valid.
+func createdAt(text string) uint64 {
+	id, _ := metastorev1.ParseID(text)
+	return id.Time()
+}
+
+// countBlock counts a block that holds deleted data.
+func countBlock(total *nodev1.ServiceDeletion, block *metastorev1.BlockMeta) {
+	total.Blocks, total.ObjectBytes = total.Blocks+1, total.ObjectBytes+block.GetSize()
+	if block.TenantName() == "" {
+		total.Segments++
+	}
+}
+
+// objectsWith counts the objects of a tombstone that may hold deleted data. A whole partition counts as one.
 func objectsWith(t *raftlogv1.Tombstone, tenant string, d *nodev1.ServiceDeletion) (objects uint64) {
 	_, listed := slices.BinarySearch(t.GetServices(), serviceChecksum(tenant, d.GetService()))
-	if len(t.GetServices()) > 0 && !listed {
+	if d.GetService() != "" && len(t.GetServices()) > 0 && !listed {
 		return 0
 	}
 	if t.CoversPartition() && t.GetPartition()*1000 <= d.GetUntil() {
 		return 1
 	}
 	for _, text := range t.GetBlocks() {
-		if id, _ := metastorev1.ParseID(text); id.Time() <= d.GetUntil() { // stored tombstones hold only valid ids
+		if createdAt(text) <= d.GetUntil() {
 			objects++
 		}
 	}
@@ -202,30 +233,40 @@ func (q ServiceDeletions) countBlocks(v *view, wanted raftlogv1.ServiceCutoffs, 
 	if err != nil {
 		return err
 	}
-	visit := func(encoded []byte) error {
-		block := &metastorev1.BlockMeta{}
-		if err := block.UnmarshalVT(encoded); err != nil {
-			return err
-		}
-		id, err := metastorev1.ParseID(block.GetId())
+	return q.eachBlock(v, until, nil, []*labels.Matcher{matcher}, func(block *metastorev1.BlockMeta) {
 		block.Datasets = slices.DeleteFunc(block.Datasets, func(d *metastorev1.Dataset) bool {
-			return !wanted.Hides(q.Tenant, block.StringAt(d.GetName()), id.Time())
+			return !wanted.Hides(q.Tenant, block.StringAt(d.GetName()), createdAt(block.GetId()))
 		})
 		for i, d := range block.Datasets {
 			total := byName[block.StringAt(d.GetName())]
 			total.ServiceBytes += d.GetSize()
 			if !slices.ContainsFunc(block.Datasets[:i], func(other *metastorev1.Dataset) bool { return other.GetName() == d.GetName() }) {
-				total.Blocks, total.ObjectBytes = total.Blocks+1, total.ObjectBytes+block.GetSize()
+				countBlock(total, block)
 			}
 		}
 		if q.Found != nil && len(block.Datasets) > 0 {
 			q.Found(block)
 		}
+	})
+}
+
+// eachBlock calls fn with the tenant's part of each matching block up to a time, also if a deletion hides it. If shards is
+// not nil, it replaces the index shards that list the tenant.
+func (q ServiceDeletions) eachBlock(v *view, until uint64, shards *[]index.ShardKey, matchers []*labels.Matcher, fn func(*metastorev1.BlockMeta)) error {
+	visit := func(encoded []byte) error {
+		block := &metastorev1.BlockMeta{}
+		err := block.UnmarshalVT(encoded)
+		if err == nil && createdAt(block.GetId()) <= until {
+			fn(block)
+		}
 		return err
 	}
-	all := BlockQuery{Tenants: []string{q.Tenant}, Start: math.MinInt64, End: math.MaxInt64, Matchers: []*labels.Matcher{matcher}}
-	_, err = search(v.blocks(q.Context, q.Ranges...), all, func(ctx context.Context, of index.Query) (*index.BlockSearch, error) {
+	all := BlockQuery{Tenants: []string{q.Tenant}, Start: math.MinInt64, End: math.MaxInt64, Matchers: matchers}
+	_, err := search(v.blocks(q.Context, q.Ranges...), all, func(ctx context.Context, of index.Query) (*index.BlockSearch, error) {
 		of.Services, of.Visit, of.VisitUntil = nil, visit, until
+		if shards != nil {
+			of.Shards, of.Hidden = shards, nil
+		}
 		return v.index.SearchBlocks(ctx, of)
 	})
 	return err

@@ -51,8 +51,12 @@ func (d *ServiceDeletion) State() string {
 	return "done"
 }
 
-// Estimate returns the remaining time of the rewrites as a suffix for State, or "" if it is unknown.
+// Estimate returns the remaining time of the rewrites, or the end of the deletion, as a suffix for State. It is "" if
+// that is unknown.
 func (d *ServiceDeletion) Estimate() string {
+	if d.GetGoneBy() > 0 {
+		return " (last object gone by " + time.UnixMilli(int64(d.GetGoneBy())+999).UTC().Format(time.RFC3339) + ")"
+	}
 	if d.GetRemaining() == 0 || d.GetStopped() || d.GetPaused() || d.GetNoWorkers() {
 		return ""
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// ServiceDeletions returns what is left of a tenant's deleted services in some ranges.
+// ServiceDeletions returns what is left of a deleted tenant, and of its deleted services, in some ranges.
 func (r *Reads) ServiceDeletions(
 	ctx context.Context, request *nodev1.ListServiceDeletionsRequest, format uint32,
 ) (*nodev1.ListServiceDeletionsResponse, error) {
@@ -15,6 +15,7 @@ func (r *Reads) ServiceDeletions(
 	return read[*nodev1.ListServiceDeletionsResponse](ctx, r, what, func(ctx context.Context, _ growth) statemachine.Query {
 		return statemachine.ServiceDeletions{
 			Context: ctx, Ranges: request.GetRanges(), Tenant: request.GetTenant(), Preview: request.GetPreview(), Format: format,
+			PreviewTenant: request.GetPreviewTenant(),
 		}
 	})
 }

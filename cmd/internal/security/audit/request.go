@@ -32,6 +32,9 @@ func summarize(request any) string {
 	case *metastorev1.DeleteTenantRequest:
 		return fmt.Sprintf("delete tenant %q", shorten(request.GetTenantId(), tenantBytesMax))
 	case *adminv1.DeleteServiceRequest:
+		if request.GetPreviewTenant() {
+			return fmt.Sprintf("preview the deletion of tenant %q", shorten(request.GetTenant(), tenantBytesMax))
+		}
 		return fmt.Sprintf("delete service %q of tenant %q", shorten(request.GetService(), tenantBytesMax), shorten(request.GetTenant(), tenantBytesMax))
 	case *metastorev1.DeleteDatasetsRequest:
 		return fmt.Sprintf("delete the services that match %q of tenant %q",

@@ -1,0 +1,118 @@
+package statemachine
+
+import (
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine/index"
+	"github.com/skerrydb/skerry/statemachine/internal/points"
+)
+
+// This file finds what is left of a deleted tenant (invariant receipts-are-true).
+
+// ofTenant describes the deletion of the whole tenant, or in a preview all that a deletion would remove now.
+func (q ServiceDeletions) ofTenant(v *view, record *raftlogv1.Deletion) (*nodev1.ServiceDeletion, error) {
+	d, until := &nodev1.ServiceDeletion{Until: record.GetUntil(), Paused: v.header.paused}, record.GetUntil()
+	var err error
+	if q.PreviewTenant {
+		until = math.MaxUint64
+	}
+	switch {
+	case until == 0:
+		return d, nil
+	case q.Ranges[0].GetKeyspace() == ofStreams:
+		err = q.countInStreams(v, until, d)
+	default:
+		_, err = Inspect{Fn: func(v View) error { return q.countOwnBlocks(v, d) }}.read(v)
+	}
+	if err != nil || q.PreviewTenant {
+		return d, err
+	}
+	err = q.countObjects(v, record.GetAt(), []*nodev1.ServiceDeletion{d})
+	d.Remaining = 0 // The rate of rewrites says nothing about segments.
+	d.GoneBy = uint64(max(record.GetAt(), v.memory.gone.of(q.Tenant)) / int64(time.Millisecond))
+	return d, err
+}
+
+// countOwnBlocks counts the blocks in the tenant's ranges. A preview reads only the totals of index shards, because it
+// precedes every deletion, also that of millions of blocks.
+func (q ServiceDeletions) countOwnBlocks(v View, d *nodev1.ServiceDeletion) error {
+	if !q.PreviewTenant {
+		left, err := v.Undeleted(q.Context, TenantDeletion{Keyspace: ofTenants, Tenant: q.Tenant, Until: d.Until})
+		d.Blocks = left.Blocks
+		return err
+	}
+	lo, hi := clusterv1.TenantSpan(q.Tenant)
+	sizes, err := v.Usage(q.Context, &nodev1.TenantSizesRequest{Lo: lo, Hi: hi}, math.MaxInt32, time.Time{})
+	for _, size := range sizes.GetTenants() {
+		if size.GetTenant() == q.Tenant {
+			d.Blocks, d.ObjectBytes, d.ServiceBytes = size.GetBlocks(), size.GetObjectBytes(), size.GetObjectBytes()
+		}
+	}
+	return err
+}
+
+// countInStreams counts the segments and the blocks in transfers that hold the tenant's data, hidden or not.
+func (q ServiceDeletions) countInStreams(v *view, until uint64, d *nodev1.ServiceDeletion) error {
+	// After a deletion the shards of segments no longer list the tenant, so all of them are searched.
+	shards, asked := []index.ShardKey{}, points.Of(q.Ranges)
+	for _, owner := range []string{"", q.Tenant} {
+		err := v.index.EachOwned(ofStreams, owner, func(key index.ShardKey, _ index.Bounds) error {
+			if key.Tenant == owner && key.Partition*1000 <= until && asked.Has(ofStreams, key.Point) {
+				shards = append(shards, key)
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return q.eachBlock(v, until, &shards, nil, func(block *metastorev1.BlockMeta) {
+		countBlock(d, block)
+		for _, dataset := range block.GetDatasets() {
+			d.ServiceBytes += dataset.GetSize()
+		}
+	})
+}
+
+// goneTimes remembers when objects of each deleted tenant last left the bucket, in log time. No row holds these times,
+// so of earlier objects it knows only that they had left when the replica last loaded its state, or a moved range.
+type goneTimes struct {
+	loaded   atomic.Int64
+	byTenant sync.Map
+}
+
+func (g *goneTimes) of(tenant string) int64 {
+	stored, _ := g.byTenant.Load(tenant)
+	noted, _ := stored.(int64)
+	return max(noted, g.loaded.Load())
+}
+
+// noteGone is called when a worker or the bucket says that a tombstone's objects are gone. It changes no row.
+func (u *update) noteGone(t *raftlogv1.Tombstone) {
+	if len(u.deleted) == 0 {
+		return
+	}
+	created, tenants := t.GetPartition()*1000, []string{t.GetTenant()}
+	if !t.CoversPartition() {
+		created = createdAt(slices.Min(t.GetBlocks()))
+	}
+	if t.GetTenant() == "" {
+		tenants = u.cutoffs.affecting(created)
+	}
+	for _, tenant := range tenants {
+		until := max(u.deleted[ofStreams][tenant], u.deleted[ofTenants][tenant])
+		// Retention goes on sweeping the emptied partitions. Only a second attempt shows that one of them had objects.
+		empty := t.CoversPartition() && t.GetReports() < 2 && sweptAfter(t, time.UnixMilli(int64(until)).UnixNano())
+		if created <= until && !empty {
+			u.gone.byTenant.Store(tenant, u.header.logTime)
+		}
+	}
+}
