@@ -116,6 +116,7 @@ var examples = []example{
 	{"drain NODE", true, "drain 127.0.0.1:1"},
 	{"drain NODE -off", true, ""},
 	{"tenants delete b -service cart -confirm b/cart", true, "tenants delete b -service crat -confirm b/crat"},
+	{"tenants delete b -confirm b", true, "tenants delete bb -confirm bb"},
 }
 
 // withoutExample says why a command that changes something is not among the examples.
@@ -164,7 +165,7 @@ func TestChangesCanBePreviewedAndRepeated(t *testing.T) {
 		command, _ := cli.Find(commands(), strings.Fields(line))
 		for _, want := range []bool{e.changes, false} {
 			if command.FlagSet().Lookup("dry-run") != nil {
-				// The blocks of a deleted service stay until a worker has rewritten them.
+				// The segments of deleted data stay until a worker has rewritten them.
 				want = want || command.Name == "tenants delete"
 				if got := c.must(line + " -dry-run")["would_change"]; got != want {
 					t.Errorf("%s: would_change is %v, want %v", line, got, want)

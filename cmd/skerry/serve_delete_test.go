@@ -1,18 +1,28 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"math"
+	"net"
+	"net/url"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/oklog/ulid/v2"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/harness/slowtest"
+	"github.com/skerrydb/skerry/internal/profileids"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/storage/objects"
 )
 
 // A deleted tenant's blocks and datasets disappear from all responses, even after a crash. Other tenants' data stays, and so does
@@ -68,6 +78,74 @@ func TestServeDeletesTenants(t *testing.T) {
 	s.stop()
 }
 
+// No worker runs, so all objects stay. The first tenant has data only in a segment.
+func TestDeletionHasAPreviewAndAReceipt(t *testing.T) {
+	t.Parallel()
+	const markup, formula = `<b>"&`, "=1+1"
+	s := startServe(t, t.TempDir(), "-groups", "1", "-retention-period", "0", "-tenants.allow-delete")
+	w := &objectWorker{t, s, must(objects.OpenFolder(t.TempDir()))}
+	add := func(tenant string, level uint32, services ...string) {
+		data := map[string]*pushed{}
+		for _, service := range services {
+			data[service] = &pushed{from: 1, to: 2, ids: []profileids.ID{{1}}}
+		}
+		must(0, s.add(w.write(tenant, level, ulid.MustNewDefault(time.Now().Add(-time.Minute)).String(), data)))
+	}
+	add("", 0, markup+"/cart", "shop/cart")
+	add("shop", 3, "shop/"+formula, "shop/cart")
+	add("shop", 3, "shop/cart")
+	run := func(code int, pattern, line string) {
+		t.Helper()
+		got, said := skerry(t, append(strings.Fields(line), "-addr", s.conn.Target())...)
+		if got != code || !regexp.MustCompile("(?ms)"+pattern).MatchString(said) {
+			t.Errorf("%s exits with %d, want %d and %s: %s", line, got, code, pattern, said)
+		}
+	}
+	for _, flags := range []string{"-confirm shpo", "-dry-run", "-confirm shpo -until 1s"} {
+		run(1, `"shpo" has no data.*-force.*nearest tenant is "shop"`, "tenants delete shpo "+flags)
+	}
+	run(0, `^\[\]$`, "tenants deletions shpo -o json")
+	run(0, "would delete shop: .* in 3 blocks of .*, including 1 shared segment; nothing", "tenants delete shop -dry-run")
+
+	run(0, "deleted shop/", "tenants delete shop -service "+formula+" -confirm shop/"+formula)
+	run(0, `^'=1\+1,`, "tenants deletions shop -o csv")
+	for range 2 {
+		run(0, "deleted shop: .*skerry tenants deletions shop", "tenants delete shop -confirm shop")
+		run(0, `^\(whole tenant\) +20\S+Z +1 +\S+ \S+ +2 +hidden, [a-z ]+ 1$`, "tenants deletions shop")
+	}
+	run(0, "not dead letters, backups, old versions .* orphaned objects", "tenants deletions shop")
+	run(0, "deleted "+markup, "tenants delete "+markup+" -confirm "+markup)
+	run(0, `"segments": 1,\s+"not_covered"`, "tenants deletions "+markup+" -o json")
+	if _, page := s.get("/tenant?name=" + url.QueryEscape(markup)); !strings.Contains(page, "whole tenant") || strings.Contains(page, markup) {
+		t.Errorf("the page lacks the deletion, or has the name as markup: %s", page)
+	}
+	s.says("compaction pause", "")
+	run(1, "compaction is paused", "tenants delete shop -confirm shop -wait")
+}
+
+// deletingGateway passes nothing but the deletion itself.
+type deletingGateway struct {
+	metastorev1.UnimplementedTenantServiceServer
+}
+
+func (deletingGateway) DeleteTenant(context.Context, *metastorev1.DeleteTenantRequest) (*metastorev1.DeleteTenantResponse, error) {
+	return &metastorev1.DeleteTenantResponse{}, nil
+}
+
+func TestDeletingNeedsNoRightToList(t *testing.T) {
+	slowtest.Skip(t)
+	t.Parallel()
+	listener := must(net.Listen("tcp", "127.0.0.1:0"))
+	server := grpc.NewServer(grpc.UnknownServiceHandler(func(any, grpc.ServerStream) error { return status.Error(codes.PermissionDenied, "no") }))
+	metastorev1.RegisterTenantServiceServer(server, deletingGateway{})
+	go func() { _ = server.Serve(listener) }()
+	defer server.Stop()
+	code, said := skerry(t, "tenants", "delete", "shop", "-confirm", "shop", "-addr", listener.Addr().String())
+	if code != 0 || !strings.Contains(said, "deleted shop") || !strings.Contains(said, `cannot tell whether "shop" had data`) {
+		t.Errorf("the deletion exits with %d: %s", code, said)
+	}
+}
+
 func TestBlockAddReportsIgnoredBlocks(t *testing.T) {
 	s := startServe(t, t.TempDir(), "-groups", "1", "-retention-period", "0", "-tenants.allow-delete")
 	write := func(tenant string, created time.Time) (id, file string) {
@@ -90,7 +168,7 @@ func TestBlockAddReportsIgnoredBlocks(t *testing.T) {
 	removedID, removed := write("other", hourAgo)
 	_, listed := write("other", hourAgo)
 	add(0, []string{removed, listed, listed}, "added 3 blocks")
-	s.says("tenants delete gone -confirm gone", "gone")
+	s.says("tenants delete gone -confirm gone -force", "gone")
 	s.says("block remove -confirm remove -delete-object -tenant other -shard 1 "+removedID, "removed")
 
 	oldID, old := write("gone", hourAgo)
@@ -125,10 +203,13 @@ func deleteOneService(t *testing.T, s *serverProcess, tenant string) {
 	run(2, "-service is empty", "delete", tenant, "-service", "", "-confirm", tenant)
 	run(2, "-confirm "+name, "delete", tenant, "-service", service, "-confirm", tenant)
 	run(2, "-service is missing", "delete", tenant, "-confirm", name)
-	run(2, "need -service", "delete", tenant, "-confirm", tenant, "-dry-run")
+	run(2, "needs -service", "delete", tenant, "-confirm", tenant, "-retry")
+	run(2, "exclude", "delete", tenant, "-confirm", tenant, "-dry-run", "-wait")
+	run(2, "-until is", "delete", tenant, "-confirm", tenant, "-until", "")
+	run(0, "would delete "+tenant+":", "delete", tenant, "-confirm", tenant, "-dry-run")
 	run(1, "has no data of a service", "delete", tenant, "-service", "typo", "-confirm", tenant+"/typo")
 	run(0, "would delete "+name, "delete", tenant, "-service", service, "-confirm", name, "-dry-run")
-	run(0, "no service of", "deletions", tenant)
+	run(0, "nor a service", "deletions", tenant)
 	if got := services(); !slices.Equal(got, before) {
 		t.Errorf("after refusals the services are %v, want %v", got, before)
 	}
@@ -136,8 +217,8 @@ func deleteOneService(t *testing.T, s *serverProcess, tenant string) {
 	if got := services(); !slices.Equal(got, before[1:]) {
 		t.Errorf("the services are %v, want %v", got, before[1:])
 	}
-	run(0, "hidden, rewriting", "deletions", tenant)
-	if _, page := s.get("/tenant?name=" + tenant); !strings.Contains(page, "hidden, rewriting") {
+	run(0, "hidden, ", "deletions", tenant)
+	if _, page := s.get("/tenant?name=" + tenant); !strings.Contains(page, "hidden, ") {
 		t.Errorf("the tenant's page shows no progress: %s", page)
 	}
 }

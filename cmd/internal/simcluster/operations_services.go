@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -31,13 +32,17 @@ func (o *operation) sendServiceDeletion(ctx context.Context, c *cluster, of targ
 	return false, err
 }
 
-// rewritten returns an error until all deletions of services are done. If the cluster has stopped rewriting a service's blocks, it
+// rewritten returns an error until all deletions are done. If the cluster has stopped rewriting a service's blocks, it
 // follows the manual: it makes all workers take metadata from the metastore instead of the bucket, and retries the deletion.
 func (s *simulation) rewritten(ctx context.Context) error {
 	c := s.live.Load()
 	for _, t := range s.model.tenants[steadyTenants:] {
+		asked := time.Now()
 		response, err := ask(ctx, c.admin.ListServiceDeletions, &adminv1.ListServiceDeletionsRequest{Tenant: t.name})
-		for _, d := range response.GetDeletions() {
+		if err == nil && response.GetTenant().State() == "done" {
+			s.judgeReceipt(ctx, t, asked)
+		}
+		for _, d := range response.All() {
 			if mayNeedRetry(d) {
 				s.footersOff.Store(true)
 				_, err = ask(ctx, c.admin.DeleteService, &adminv1.DeleteServiceRequest{Tenant: t.name, Service: d.GetService(), Retry: true})
@@ -52,6 +57,33 @@ func (s *simulation) rewritten(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// judgeReceipt checks a receipt that shows nothing left (invariant receipts-are-true). It does not cover orphans, which are
+// the objects that the cluster did not know, and those that had expired.
+func (s *simulation) judgeReceipt(ctx context.Context, t *tenant, asked time.Time) {
+	deleted := func(d *datum) bool {
+		whole := func(x *deletion) bool { return x.service == "" && x.removes(d) && x.done.Before(asked) }
+		return d.tenant == t && d.due.IsZero() && slices.ContainsFunc(t.deletions, whole)
+	}
+	var left []*object
+	find := func() {
+		left = nil
+		for _, o := range s.model.objects {
+			known := !o.owed.IsZero() && o.owed.Before(asked)
+			if known && slices.ContainsFunc(o.data.all(), deleted) && s.model.bucket.has(o.name) && !s.model.mayBeLeftOver(o) {
+				left = append(left, o)
+			}
+		}
+	}
+	// Before data format 8 the nodes trust a worker's report, which may come before it has deleted.
+	if s.model.locked(find); len(left) > 0 && sleep(ctx, cleanupTimeout) {
+		s.model.locked(func() {
+			if find(); len(left) > 0 {
+				s.model.violate(RuleObjectGone, "the receipt of "+t.name+" shows nothing left", nil, left...)
+			}
+		})
+	}
 }
 
 // holdsDeletedService reports whether an object has data of a service that the cluster knows as deleted. The caller holds the model's lock.

@@ -2,12 +2,17 @@ package simcluster
 
 import (
 	"context"
+	"fmt"
+	"net/http/httptest"
 	"slices"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/mirror"
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
+	"github.com/skerrydb/skerry/cmd/internal/server/statuspage"
 	"github.com/skerrydb/skerry/internal/harness/slowtest"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -105,6 +110,53 @@ func TestServiceLeavesTheBucket(t *testing.T) {
 		_, err = s.deleteService(&adminv1.DeleteServiceRequest{DryRun: true})
 		s.wantError(err, "while a mirror owns the bucket")
 		s.wantServices(s.stock, want...)
+	})
+}
+
+func TestPageFollowsDeletions(t *testing.T) {
+	playMirror(t, toPyroscope, func(s *mirrorScene) {
+		pages := statuspage.New(statuspage.Options{Conn: s.skerry.conn, Public: true, Log: s.log})
+		read := func() string {
+			page := httptest.NewRecorder()
+			pages.ServeHTTP(page, httptest.NewRequest("GET", "/tenant?name="+s.owner.name, nil))
+			return page.Body.String()
+		}
+		// follow starts a worker a minute after a deletion. The page must show the states in order, and claim no time without workers.
+		follow := func(marked bool, states ...string) {
+			time.Sleep(time.Minute)
+			if page := read(); !strings.Contains(page, ">hidden, waiting for workers<") || strings.Contains(page, ">deleted</span>") != marked {
+				s.t.Fatalf("without workers the page shows:\n%s", page)
+			}
+			ctx, cancel := context.WithCancel(s.life)
+			var working sync.WaitGroup
+			defer working.Wait()
+			defer cancel()
+			working.Go(func() { (&worker{simulation: s.simulation, jobs: map[string]*job{}}).run(ctx) })
+			for _, state := range states {
+				s.must(await(s.life, 10*time.Minute, func() error {
+					if page := read(); !strings.Contains(page, ">"+state) || strings.Contains(page, ">deleted</span>") {
+						return fmt.Errorf("want %q in:\n%s", state, page)
+					}
+					return nil
+				}))
+			}
+		}
+		s.put(s.skerry, s.mixed(0))
+		s.put(s.skerry, s.mixed(3))
+		_, err := s.deleteService(&adminv1.DeleteServiceRequest{})
+		s.must(err)
+		follow(true, "rewritten, deleting objects<", "done<")
+
+		s.put(s.skerry, s.write(0, s.profiles(s.owner, s.model.tenants[0])))
+		time.Sleep(time.Second)
+		_, err = ask(s.life, s.skerry.tenants.DeleteTenant, &metastorev1.DeleteTenantRequest{TenantId: s.owner.name})
+		s.must(err)
+		follow(false, "removed, deleting objects<", "done (last object gone by ")
+		for name, o := range s.model.objects {
+			if s.model.bucket.has(name) && slices.ContainsFunc(o.data.all(), func(d *datum) bool { return d.tenant == s.owner }) {
+				s.t.Errorf("%s still has the tenant", name)
+			}
+		}
 	})
 }
 

@@ -32,9 +32,9 @@ func showBlocksLeft(ctx context.Context, std cli.Streams, c *client.Client, conn
 			count := &usage.Count{Tenant: tenant}
 			// A caller may be allowed to delete tenants, but not to count their blocks.
 			if err := c.ReadUsage(ctx, conn, count); err == nil {
-				line.Write(fmt.Sprintf("deleting %s: %s left", tenant, output.Plural(count.Total.Blocks, "block")))
+				line.Write(fmt.Sprintf("deleting %s: %s left", output.OneLine(tenant), output.Plural(count.Total.Blocks, "block")))
 			} else if ctx.Err() == nil {
-				line.Write("deleting " + tenant)
+				line.Write("deleting " + output.OneLine(tenant))
 			}
 		}
 	}()

@@ -16,11 +16,8 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
-	"github.com/skerrydb/skerry/cmd/internal/base/timearg"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
-	"github.com/skerrydb/skerry/cmd/internal/cli/recoverycli"
-	"github.com/skerrydb/skerry/cmd/internal/recovery"
 	"github.com/skerrydb/skerry/internal/retry"
 	"github.com/skerrydb/skerry/internal/shell"
 	"github.com/skerrydb/skerry/planner/doctor"
@@ -56,20 +53,49 @@ type serviceDeletion struct {
 	State        string `json:"state"`
 	// Seconds estimates how long the rewriting of the remaining blocks takes. It is 0 if that is unknown.
 	Seconds int64 `json:"seconds_left,omitempty"`
+	// Segments is the part of Blocks that other tenants share.
+	Segments uint64 `json:"segments"`
+	// GoneBy and NotCovered are set only for a whole tenant, whose Service is empty.
+	GoneBy     string `json:"gone_by,omitempty"`
+	NotCovered string `json:"not_covered,omitempty"`
 	operation.Preview
 }
 
 func deletionOf(d *nodev1.ServiceDeletion) serviceDeletion {
-	until := time.UnixMilli(int64(d.GetUntil())).UTC().Format(cutoffLayout)
-	seconds := int64(math.Ceil(time.Duration(d.GetRemaining()).Seconds()))
 	return serviceDeletion{
-		d.GetService(), until, d.GetBlocks(), d.GetObjectBytes(), d.GetServiceBytes(), d.GetTombstoned(), d.State(), seconds,
-		operation.Preview{},
+		Service: d.GetService(), Until: formatMillis(d.GetUntil()), Blocks: d.GetBlocks(), Segments: d.GetSegments(),
+		ObjectBytes: d.GetObjectBytes(), ServiceBytes: d.GetServiceBytes(), Tombstoned: d.GetTombstoned(), State: d.State(),
+		Seconds: int64(math.Ceil(time.Duration(d.GetRemaining()).Seconds())), GoneBy: formatMillis(d.GetGoneBy()),
 	}
 }
 
+func formatMillis(at uint64) string {
+	if at == 0 {
+		return ""
+	}
+	return time.UnixMilli(int64(at)).UTC().Format(cutoffLayout)
+}
+
+// nameOf returns what -confirm repeats for a tenant, or for one of its services.
+func nameOf(tenant, service string) string {
+	if service == "" {
+		return tenant
+	}
+	return tenant + "/" + service
+}
+
+// notCovered says what the index cannot know about a deleted tenant.
+func notCovered(tenant string) string {
+	return "this covers the objects that the index knows, but not dead letters, backups, old versions that the bucket keeps, " +
+		"or orphaned objects; to look for orphans: " + shell.Command("check objects -tenant ?", tenant)
+}
+
 func (d serviceDeletion) size() string {
-	return fmt.Sprintf("%s in %s of %s", output.Size(d.ServiceBytes), output.Plural(d.Blocks, "block"), output.Size(d.ObjectBytes))
+	text := fmt.Sprintf("%s in %s of %s", output.Size(d.ServiceBytes), output.Plural(d.Blocks, "block"), output.Size(d.ObjectBytes))
+	if d.Segments > 0 {
+		text += ", including " + output.Plural(d.Segments, "shared segment")
+	}
+	return text
 }
 
 // sayWhatStays tells the user if the bucket keeps deleted objects. It ignores a failed call, because the deletion has
@@ -79,57 +105,6 @@ func sayWhatStays(ctx context.Context, std cli.Streams, c *client.Client, admin 
 	for _, note := range response.GetBucketKeeps() {
 		fmt.Fprintln(std.Err, output.OneLine(note))
 	}
-}
-
-// deleteService runs "tenants delete -service".
-func deleteService(ctx context.Context, std cli.Streams, c *client.Client, request *adminv1.DeleteServiceRequest, confirm string, wait bool) error {
-	name := request.Tenant + "/" + request.Service
-	switch {
-	case request.Service == "":
-		return flags.Usagef("-service is empty: give a service's name; nothing was deleted")
-	case request.DryRun && (request.Retry || wait):
-		return flags.Usagef("-dry-run cannot be combined with -retry or -wait")
-	case confirm != name && !request.DryRun && !request.Retry:
-		return flags.Usagef("this cannot be undone: to delete all that %q has sent add -confirm %s, or see what that is with -dry-run", name, shell.Quote(name))
-	}
-	conn, err := c.Dial()
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	admin := adminv1.NewAdminServiceClient(conn)
-	began := time.Now()
-	affected, err := client.Call(ctx, c, admin.DeleteService, request)
-	if err != nil && !request.DryRun && !request.Retry {
-		return deletionFailed(request.Tenant, request.Service, began, err)
-	}
-	if err != nil {
-		return err
-	}
-	sayUnrecorded(std, affected.GetUnrecorded())
-	d, name := deletionOf(affected), output.OneLine(name)
-	text := fmt.Sprintf("deleted %s: all data stored until %s\nworkers now remove %s", name, d.Until, d.size())
-	switch {
-	case request.DryRun:
-		d.Until, d.State, text = "", "dry run", fmt.Sprintf("would delete %s: %s; nothing was changed", name, d.size())
-		d.Preview = operation.PreviewOf(true, d.Blocks > 0 || request.Force)
-		if refusal := affected.GetRefusal(); refusal != "" {
-			fmt.Fprintln(std.Err, "without -dry-run this would be refused:", output.OneLine(refusal))
-		}
-	case request.Retry:
-		text = "workers try again to rewrite the blocks of " + name
-	default:
-		retry.Pause(ctx, recovery.OpenSegmentTime)
-	}
-	if !request.DryRun && !wait {
-		text += "; to follow the progress, run: " + shell.Command("tenants deletions", request.Tenant)
-	}
-	err = client.Show(std, c, d, output.Text(text+"\n"), nil)
-	if err == nil && wait {
-		err = awaitDeletion(ctx, std, c, admin, request.Tenant, request.Service)
-	}
-	sayWhatStays(ctx, std, c, admin, request.Tenant)
-	return err
 }
 
 // deletionFailed says how to complete a deletion, unless it was refused or never sent, or the router's error says that already.
@@ -158,50 +133,32 @@ func sayUnrecorded(std cli.Streams, why string) {
 	}
 }
 
-// deleteUntil runs "tenants delete -until".
-func deleteUntil(ctx context.Context, std cli.Streams, c *client.Client, d *raftlogv1.DeletedService, until, confirm string) error {
-	name := strings.TrimSuffix(d.Tenant+"/"+d.Service, "/")
-	cutoff, err := timearg.Parse(until, time.Now())
-	switch {
-	case err != nil || cutoff.UnixMilli() <= 0:
-		return flags.Usagef("-until is %.64q: want a time such as 2026-01-31T10:00:00.000Z; nothing was deleted", until)
-	case confirm != name:
-		return flags.Usagef("this cannot be undone: to delete the data of %q until that time add -confirm %s", name, shell.Quote(name))
-	}
-	d.Until = uint64(cutoff.UnixMilli())
-	unrecorded, err := recoverycli.Client(c, nil, std).DeleteUntil(ctx, d)
-	if err != nil {
-		return err
-	}
-	sayUnrecorded(std, unrecorded)
-	until = cutoff.UTC().Format(cutoffLayout)
-	document := map[string]string{"tenant": d.Tenant, "service": d.Service, "until": until}
-	return client.Show(std, c, document, output.Textf("deleted %s: all data stored until %s\n", output.OneLine(name), until), nil)
-}
-
 // awaitDeletion shows the progress of a deletion until its objects are gone, or until it needs an operator.
 func awaitDeletion(ctx context.Context, std cli.Streams, c *client.Client, admin adminv1.AdminServiceClient, tenant, service string) error {
 	line := cli.ProgressLine{Std: std, Lines: time.Minute}
 	defer line.Clear()
+	name := nameOf(tenant, service)
 	for left, advanced := uint64(0), time.Now(); ; {
 		response, err := client.Call(ctx, c, admin.ListServiceDeletions, &adminv1.ListServiceDeletionsRequest{Tenant: tenant})
-		at := slices.IndexFunc(response.GetDeletions(), func(d *nodev1.ServiceDeletion) bool { return d.GetService() == service })
+		at := slices.IndexFunc(response.All(), func(d *nodev1.ServiceDeletion) bool { return d.GetService() == service })
 		switch {
 		case err != nil:
-			return fmt.Errorf("the service is deleted, but the progress is not known: %w; see: %s", err, shell.Command("tenants deletions", tenant))
+			return fmt.Errorf("%q is deleted, but the progress is not known: %w; see: %s", name, err, shell.Command("tenants deletions", tenant))
 		case at < 0:
 			return errors.New("the cluster no longer knows the deletion: if it was restored from a backup, let it catch up; see: skerry doctor")
 		}
-		d := response.GetDeletions()[at]
+		d := response.All()[at]
+		if d.GetUnknown() {
+			return fmt.Errorf("%q is deleted, but the progress is %s", name, d.State())
+		}
 		if d.GetIncomplete() && time.Since(advanced) < completionTime {
 			line.Write("waiting for the nodes to complete the deletion")
 			retry.Pause(ctx, deletionPollInterval)
 			continue
 		}
 		if err := needsOperator(tenant, d); err != nil || d.GetBlocks()+d.GetTombstoned() == 0 {
-			if err == nil && d.GetExpired() {
-				line.Clear()
-				fmt.Fprintln(std.Err, "blocks that retention has removed may hold the service too; their objects are deleted within a day")
+			if line.Clear(); err == nil {
+				fmt.Fprintf(std.Err, "%s: %s%s\n%s\n", output.OneLine(name), d.State(), d.Estimate(), output.OneLine(notCovered(tenant)))
 			}
 			return err
 		}
@@ -209,34 +166,36 @@ func awaitDeletion(ctx context.Context, std cli.Streams, c *client.Client, admin
 		if now := cmp.Or(d.GetBlocks(), d.GetTombstoned()); now != left {
 			left, advanced = now, time.Now()
 		} else if time.Since(advanced) >= stallTime {
-			return fmt.Errorf("%q stays hidden, but its removal has not advanced for an hour (%s): %s", service, d.State(), stallAdvice)
+			return fmt.Errorf("%q stays hidden, but its removal has not advanced for an hour (%s): %s", name, d.State(), stallAdvice)
 		}
-		line.Write(fmt.Sprintf("left to remove: %s%s; left to delete: %s", deletionOf(d).size(), d.Estimate(), output.Plural(d.GetTombstoned(), "object")))
+		line.Write(fmt.Sprintf("%s%s; left to remove: %s; left to delete: %s", d.State(), d.Estimate(), deletionOf(d).size(),
+			output.Plural(d.GetTombstoned(), "object")))
 		retry.Pause(ctx, deletionPollInterval) // If the context ends, the next call fails.
 	}
 }
 
 // needsOperator returns an error if a deletion cannot end by itself.
 func needsOperator(tenant string, d *nodev1.ServiceDeletion) error {
-	switch {
+	switch name := nameOf(tenant, d.GetService()); {
 	case d.GetIncomplete():
 		return fmt.Errorf("the deletion of %q has not reached all groups, so queries may still find the data: the nodes normally "+
 			"complete it within seconds; if this lasts, follow the advice of skerry doctor; if that has none, run: %s",
-			d.GetService(), doctor.DeleteUntil(&raftlogv1.DeletedService{Tenant: tenant, Service: d.GetService(), Until: d.GetUntil()}))
+			name, doctor.DeleteUntil(&raftlogv1.DeletedService{Tenant: tenant, Service: d.GetService(), Until: d.GetUntil()}))
 	case d.GetStopped():
 		return fmt.Errorf("%q stays hidden, but no space was freed in %s, because compaction-workers copy the deleted data: "+
 			"run them with -compaction-worker.metadata-source=metastore, and then: %s",
-			d.GetService(), output.Plural(d.GetBlocks(), "block"), shell.Command("tenants delete ? -service ? -retry", tenant, d.GetService()))
+			name, output.Plural(d.GetBlocks(), "block"), shell.Command("tenants delete ? -service ? -retry", tenant, d.GetService()))
 	case d.GetPaused():
-		return fmt.Errorf("%q stays hidden, but no space is freed while compaction is paused: to go on, run: skerry compaction resume", d.GetService())
+		return fmt.Errorf("%q stays hidden, but no space is freed while compaction is paused: to go on, run: skerry compaction resume", name)
 	}
 	return nil
 }
 
 func tenantsDeletionsCommand() cli.Command {
 	return cli.Command{
-		Name: "tenants deletions", Args: "TENANT", Summary: "show how far the deletions of a tenant's services have come",
-		Detail: "The table shows the blocks that still hold a deleted service, and the replaced objects that may hold it.\n" +
+		Name: "tenants deletions", Args: "TENANT", Summary: "show how far the deletions of a tenant and its services have come",
+		Detail: "The table shows when each was ordered, the blocks that still hold the data, how many of them are shared\n" +
+			"segments, and the objects that await deletion and may hold it. A tenant's state says by when the last one went.\n" +
 			"The exit code is 1 if a deletion is incomplete, has stopped, or waits for paused compaction.\n" +
 			"A lost or corrupt block also keeps a deletion from ending: skerry doctor finds those.\n",
 		Setup: setUpTenantsDeletions,
@@ -254,20 +213,26 @@ func setUpTenantsDeletions(set *flag.FlagSet) cli.Action {
 		if err != nil {
 			return err
 		}
-		all, table := []serviceDeletion{}, output.NewGrid("SERVICE", "DELETED UNTIL", "BLOCKS LEFT", "SIZE LEFT", "OBJECTS TO DELETE", "STATE")
-		for _, found := range response.GetDeletions() {
+		all, notes := []serviceDeletion{}, response.GetBucketKeeps()
+		table := output.NewGrid("SERVICE", "DELETED UNTIL", "BLOCKS LEFT", "SIZE LEFT", "OBJECTS TO DELETE", "STATE", "SEGMENTS LEFT")
+		for _, found := range response.All() {
 			d := deletionOf(found)
+			if d.Service == "" && !found.GetUnknown() {
+				d.NotCovered = notCovered(args[0])
+				notes = append(notes, d.NotCovered)
+			}
 			all, err = append(all, d), cmp.Or(err, needsOperator(args[0], found))
 			if d.Blocks > 0 && time.Since(time.UnixMilli(int64(found.GetUntil()))) > stallTime {
-				fmt.Fprintf(std.Err, "%q was deleted over an hour ago; if its blocks do not become fewer, %s\n", d.Service, stallAdvice)
+				fmt.Fprintf(std.Err, "%q was deleted over an hour ago; if its blocks do not become fewer, %s\n", nameOf(args[0], d.Service), stallAdvice)
 			}
-			table.Row(d.Service, d.Until, d.Blocks, output.Bytes(d.ServiceBytes), d.Tombstoned, d.State+found.Estimate())
+			table.Row(cmp.Or(d.Service, "(whole tenant)"), d.Until, d.Blocks, output.Bytes(d.ServiceBytes), d.Tombstoned,
+				d.State+found.Estimate(), d.Segments)
 		}
 		if len(all) == 0 && c.Format.Value == client.FormatTable {
-			fmt.Fprintf(std.Err, "no service of %s was deleted\n", output.OneLine(args[0]))
+			fmt.Fprintf(std.Err, "neither %s nor a service of it was deleted\n", output.OneLine(args[0]))
 			return nil
 		}
-		for _, note := range response.GetBucketKeeps() {
+		for _, note := range notes {
 			fmt.Fprintln(std.Err, output.OneLine(note))
 		}
 		return client.Show(std, c, all, table.Write, err)
