@@ -17,8 +17,11 @@ import (
 // The alert SkerryCompactionLate has the same bound.
 const compactionLate = 5 * time.Minute
 
+// The groups do not know why they are paused, so the advice assumes no reason.
+const resumeCompaction = "once the reason for the pause has gone: skerry compaction resume"
+
 // examineCompaction reports groups with blocks that are due for compaction but that no worker takes. It also reports groups whose
-// compaction is paused, for example by an interrupted import.
+// compaction is paused.
 func (d *review) examineCompaction() {
 	var paused, late []uint64
 	var worst backlogged
@@ -39,8 +42,12 @@ func (d *review) examineCompaction() {
 		}
 	}
 	if len(late) > 0 {
+		cause := worst.String()
+		if none := NoWorkers(d.Compaction); none != "" {
+			cause, advice = none+"; "+cause, startWorkers+"; see: "
+		}
 		d.find(&nodev1.Finding{
-			Severity: warning, Code: findingcode.CompactionLate, Subject: nodev1.GroupNames(late), Cause: worst.String(),
+			Severity: warning, Code: findingcode.CompactionLate, Subject: nodev1.GroupNames(late), Cause: cause,
 			Consequence: "blocks pile up, and queries become slower",
 			Command:     advice + "skerry compaction status; skerry compaction jobs",
 		})
@@ -50,9 +57,9 @@ func (d *review) examineCompaction() {
 	}
 	d.find(&nodev1.Finding{
 		Severity: warning, Code: findingcode.CompactionPaused, Subject: nodev1.GroupNames(paused),
-		Cause:       "compaction was paused by an operator or by an unfinished import",
+		Cause:       "compaction is paused",
 		Consequence: "blocks pile up, and queries become slower",
-		Command:     "complete the import: skerry import -boltdb FILE; if there is no import: skerry compaction resume",
+		Command:     "see who paused it: skerry events -kind operator -since 30d; " + resumeCompaction,
 	})
 }
 

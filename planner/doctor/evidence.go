@@ -57,7 +57,9 @@ const (
 // addEvidence completes a verdict that knows only a symptom.
 func (s Survey) addEvidence(v *Verdict, findings []*nodev1.Finding, lost []uint64) {
 	v.Unexplained = true
-	if v.Code != findingcode.CallsFailing {
+	started, _ := s.catchingUp()
+	catchingUp := started != "" && strings.Contains(v.Remedy, started)
+	if v.Code != findingcode.CallsFailing && !catchingUp {
 		v.Remedy = "start with what is abnormal; if nothing is, check that -raft.address is open between all nodes"
 	}
 	v.Remedy += "; to see what happened before: skerry events -since 1h"
@@ -67,6 +69,11 @@ func (s Survey) addEvidence(v *Verdict, findings []*nodev1.Finding, lost []uint6
 	if len(lost) > 0 {
 		v.Code = ""
 		v.Cause = fmt.Sprintf("no node leads %s, although all nodes respond", nodev1.GroupNames(lost))
+	}
+	if catchingUp && len(lost) > 0 {
+		v.Cause += ": " + started
+	} else if catchingUp {
+		v.Code, v.Cause = "", started
 	}
 	slow, slowest := 0, time.Duration(0)
 	for _, node := range s.Status.GetNodes() {

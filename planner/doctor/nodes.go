@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -92,6 +93,8 @@ func (d *diagnosis) silence(n placement.NodeHealth) {
 	}
 	after := d.picture.Map.GetCluster().GetSettings().RepairAfterOrDefault()
 	consequence := "the node's replicas are rebuilt on other nodes, if there are enough nodes"
+	stuck, obstacle := d.beyondRepair(n.ID)
+	possible := len(d.groupsOn(n.ID)) > stuck
 	switch {
 	case n.Replicas == 0:
 		consequence = "the node has no replicas: nothing is missing"
@@ -99,10 +102,34 @@ func (d *diagnosis) silence(n placement.NodeHealth) {
 	case after == math.MaxInt64:
 		consequence = fmt.Sprintf("%s missing until the node is back: replicas are not rebuilt automatically, "+
 			"because repair-after is set to never", count(n.Replicas, "replica"))
-	case !n.Dead:
-		consequence = fmt.Sprintf("%s missing; rebuilding on other nodes starts in %s", count(n.Replicas, "replica"), span(after-n.Silent))
+	case !possible:
+		consequence = fmt.Sprintf("%s missing, and none can be rebuilt: %s", count(n.Replicas, "replica"), obstacle)
+	default:
+		if !n.Dead {
+			consequence = fmt.Sprintf("%s missing; rebuilding on other nodes starts in %s", count(n.Replicas, "replica"), span(after-n.Silent))
+		}
+		if stuck > 0 {
+			consequence += fmt.Sprintf("; %d cannot be rebuilt: %s", stuck, obstacle)
+		}
 	}
 	d.find(warning, findingcode.NodeSilent, "node "+n.ID, cause, consequence, "start the node again; if it will never come back, "+d.replacement(n.ID))
+}
+
+// beyondRepair counts the replicas of a silent node that cannot be rebuilt, and returns the worst obstacle.
+func (d *diagnosis) beyondRepair(node string) (replicas int, obstacle string) {
+	for _, g := range d.Groups {
+		holds := func(id string) bool {
+			return slices.ContainsFunc(g.Replicas, func(r placement.ReplicaHealth) bool { return r.Node == id && (r.Voter || id == node) })
+		}
+		switch {
+		case !holds(node):
+		case g.Alive < g.Quorum:
+			replicas, obstacle = replicas+1, "a group needs its quorum for that"
+		case !slices.ContainsFunc(d.Nodes, func(n placement.NodeHealth) bool { return n.Eligible && !holds(n.ID) }):
+			replicas, obstacle = replicas+1, cmp.Or(obstacle, "there is no spare node")
+		}
+	}
+	return replicas, obstacle
 }
 
 // cutOff reports a node that runs and sends reports, but whose replicas do not respond to their leaders.

@@ -90,7 +90,7 @@ func (s Survey) addOutage(v *Verdict, lost []uint64) {
 	probed := s.Status.GetProbed()
 	v.Measured = counts + "; the probe of " + owners + " failed"
 	if !probed {
-		v.Measured = counts + "; this router is too old to probe groups"
+		v.Measured = counts + "; no group was probed"
 	}
 	v.AddsFail = counted.adds.failed > 0 || probed && needAdds && counted.adds.calls == 0
 	v.QueriesFail = counted.queries.failed > 0 || probed && needQueries && counted.queries.calls == 0
@@ -143,6 +143,8 @@ func (s Survey) addFailures(v *Verdict) {
 	v.AddsFail, v.QueriesFail = counted.adds.failed > 0, counted.queries.failed > 0
 	switch failures := s.outcomes().where(isFailure); {
 	case v.Code == findingcode.CallsFailing && v.Level == Critical: // The finding says that all fail.
+	case v.Code == "" && v.Unexplained && len(silent) == 0: // All groups respond again.
+		v.Effect = "some " + failing + " have failed in the last seconds"
 	case v.Code == findingcode.CallsFailing && len(failures) > 0:
 		v.Effect = effect + ": " + v.Effect
 	case v.Code == "", v.Code == findingcode.CallsFailing, nodesCause(v.Code):

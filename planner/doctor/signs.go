@@ -1,9 +1,11 @@
 package doctor
 
 import (
+	"cmp"
 	"regexp"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/skerrydb/skerry/internal/findingcode"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
@@ -82,6 +84,54 @@ func groupsIn(text string) (ids []uint64) {
 		ids = append(ids, id)
 	}
 	return ids
+}
+
+// recoveryOffer returns the first offer of a recovery among the findings, or "".
+func recoveryOffer(findings []*nodev1.Finding) (offer string) {
+	for _, f := range findings {
+		offer = cmp.Or(offer, recoveryAdvice.FindString(f.GetCommand()))
+	}
+	return offer
+}
+
+// catchUpTime is how long after its start a node may explain missing leaders and failed calls.
+const catchUpTime = time.Minute
+
+// catchingUp reports whether all nodes respond. If so, it also describes those that have just started, if any.
+func (s Survey) catchingUp() (nodes string, allRespond bool) {
+	for _, node := range s.Status.GetNodes() {
+		removed := func(n *clusterv1.Node) bool {
+			return n.GetNodeId() == node.GetNodeId() && n.GetState() == clusterv1.NodeState_NODE_STATE_REMOVED
+		}
+		if node.GetError() != "" && !slices.ContainsFunc(s.Status.GetMap().GetNodes(), removed) {
+			return "", false
+		}
+	}
+	n := countFunc(s.Activity.GetNodes(), func(node *adminv1.NodeActivity) bool {
+		return node.GetActivity().GetUptime() > 0 && time.Duration(node.GetActivity().GetUptime()) < catchUpTime
+	})
+	if n > 0 {
+		nodes = count(n, "node") + []string{" have just started, and are", " has just started, and is"}[one(n == 1)] + " catching up"
+	}
+	return nodes, len(s.Status.GetNodes()) > 0
+}
+
+// startAdvice matches the advice to start nodes.
+var startAdvice = regexp.MustCompile(`^(skerry nodes: )?start the (missing nodes|node again|nodes that)[^;]*`)
+
+// checkStarts corrects the advice to start nodes, if all nodes respond. Reports and counts of calls outlast an outage
+// (invariant advice-is-observed).
+func (d *review) checkStarts() {
+	const checkPorts = "check that -node.address and -raft.address are open between all nodes"
+	started, allRespond := d.catchingUp()
+	for _, f := range d.findings {
+		advised := startAdvice.MatchString(f.GetCommand())
+		if started != "" && (advised || f.GetSeverity() == critical && nodesCause(f.GetCode())) {
+			f.Command = "nothing yet: " + started + "; if this lasts for a minute, " + checkPorts
+		} else if allRespond && advised {
+			f.Command = startAdvice.ReplaceAllString(f.GetCommand(), "all nodes respond, so "+checkPorts)
+		}
+	}
 }
 
 // checkOutages corrects the findings that infer an outage from missing reports, if the router has seen the groups work.

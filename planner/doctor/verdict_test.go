@@ -137,7 +137,7 @@ func TestVerdictRestsOnResults(t *testing.T) {
 func TestOldRouterClaimsNoProbe(t *testing.T) {
 	s := surveyOf("b")
 	s.Status.Probed = false
-	if v := s.Verdict(); v.AddsFail || v.QueriesFail || !strings.HasSuffix(v.Measured, "too old to probe groups") {
+	if v := s.Verdict(); v.AddsFail || v.QueriesFail || !strings.HasSuffix(v.Measured, "no group was probed") {
 		t.Errorf("got %+v", v)
 	}
 }
@@ -202,10 +202,11 @@ func TestVerdictOffersPartialQueries(t *testing.T) {
 
 func TestCompactionVerdict(t *testing.T) {
 	for want, status := range map[string]*nodev1.CompactionStatusResponse{
-		"good: compaction keeps up; ":                     {},
-		"warning: compaction is paused; unless a mirror,": {Paused: true},
-		"warning: compaction is stalled":                  {Stalls: []*nodev1.Stall{{Duty: nodev1.Stall_DUTY_COMPACTION}}},
-		"good: compaction is running, but some jobs":      {Jobs: []*nodev1.JobInfo{{Failures: 1}}},
+		"good: compaction keeps up; ":                                  {},
+		"warning: compaction is paused; see why":                       {Paused: true, UnpolledFor: int64(time.Hour)},
+		"warning: no compaction-worker has polled for 1h0m; start the": {UnpolledFor: int64(time.Hour)},
+		"warning: compaction is stalled":                               {Stalls: []*nodev1.Stall{{Duty: nodev1.Stall_DUTY_COMPACTION}}},
+		"good: compaction is running, but some jobs":                   {Jobs: []*nodev1.JobInfo{{Failures: 1}}},
 	} {
 		v := CompactionVerdict(&adminv1.CompactionStatusResponse{Groups: []*adminv1.GroupCompaction{{Status: status}}})
 		if got := fmt.Sprintf("%s: %s; %s", v.Level, v.Cause, v.Remedy); !strings.HasPrefix(got, want) {

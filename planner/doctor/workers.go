@@ -12,6 +12,8 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
+const startWorkers = "start the compaction-workers; if they run, check their -metastore.address, and read their logs"
+
 // absentAfter is how long no worker may poll. Workers poll every 5 s, and routers pass a poll on at least every 5 s.
 const absentAfter = 30 * time.Second
 
@@ -44,6 +46,11 @@ func NoWorkers(response *adminv1.CompactionStatusResponse) string {
 		return "no compaction-worker has polled for " + waited(absent)
 	}
 	return ""
+}
+
+// JobRuns reports whether a worker has a job at a group's log time. A job stays assigned after its lease has expired.
+func JobRuns(job *nodev1.JobInfo, now int64) bool {
+	return job.GetInProgress() && job.GetLeaseExpiresAt() >= now
 }
 
 // crashingWorkers reports that the compaction-workers get less work because they keep losing their jobs.

@@ -11,7 +11,6 @@ import (
 
 	"google.golang.org/grpc/peer"
 
-	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -39,7 +38,7 @@ type worker struct {
 	spareSince, restsUntil time.Time
 }
 
-func (w *workers) note(ctx context.Context, request *metastorev1.PollCompactionJobsRequest, now time.Time) {
+func (w *workers) note(ctx context.Context, now time.Time) {
 	address := addressOf(ctx)
 	if address == "" {
 		return
@@ -49,22 +48,28 @@ func (w *workers) note(ctx context.Context, request *metastorev1.PollCompactionJ
 	if now.Sub(w.pruned) > workerKept {
 		w.prune(now)
 	}
-	before, listed := w.seen[address]
+	latest, listed := w.seen[address]
 	if !listed && len(w.seen) >= maxWorkers {
 		return
 	}
-	latest := worker{polled: now, free: request.GetJobCapacity(), done: before.done, spareSince: before.spareSince, restsUntil: before.restsUntil}
-	for _, update := range request.GetStatusUpdates() {
-		if update.GetStatus() == metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS {
-			latest.done++
-		} else {
-			latest.inProgress++
-		}
-	}
+	latest.polled, latest.surplus = now, 0
 	if w.seen == nil {
 		w.seen = map[string]worker{}
 	}
 	w.seen[address] = latest
+}
+
+// noteJobs records a worker's jobs after a poll has succeeded. The request would not show them, because most jobs start
+// and end between two polls, and the results of a failed poll are sent again.
+func (w *workers) noteJobs(p *poll, offered int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if one, listed := w.seen[p.address]; listed {
+		one.inProgress = uint32(len(p.renewed) + len(p.granted))
+		one.free = uint32(max(0, offered+p.running-int(one.inProgress)))
+		one.done += uint64(len(p.updates) - p.running)
+		w.seen[p.address] = one
+	}
 }
 
 // noteSlots records the slots that a poll has left free, and those that rewrites and merges hold.
@@ -133,6 +138,9 @@ func (w *workers) list(now time.Time) (all []*nodev1.Worker) {
 	defer w.mu.Unlock()
 	w.prune(now)
 	for address, one := range w.seen {
+		if now.Sub(one.polled) > keptLease { // The worker has probably stopped, and its leases have expired.
+			one.free, one.inProgress = 0, 0
+		}
 		all = append(all, &nodev1.Worker{
 			Address: address, SilentFor: int64(now.Sub(one.polled)), FreeSlots: one.free, JobsInProgress: one.inProgress, JobsDone: one.done,
 		})

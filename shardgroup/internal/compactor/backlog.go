@@ -48,9 +48,13 @@ func backlog(v statemachine.View, now planner.Time, config compaction.Config, si
 		waiting = append(waiting, level)
 	}
 	deletions, err := dueDeletions(v, now, config)
+	if err != nil {
+		return nil, err
+	}
 	// The extra last level counts the jobs that only remove data: rewrites of blocks, and deletions of objects.
 	last := &levels[queue.Levels]
 	last.Level, last.JobsWaiting = queue.Levels, last.GetJobsWaiting()+deletions
+	_, err = countSilent(v, last, now, silentMax)
 	if last.GetJobsWaiting()+last.GetJobsInProgress() > 0 {
 		waiting = append(waiting, last)
 	}
@@ -66,15 +70,11 @@ func addTimes(v statemachine.View, level *nodev1.LevelBacklog, now planner.Time,
 			return err
 		}
 	}
-	if level.GetJobsInProgress() > 0 {
-		silent, since, err := silentJobs(v, n, now, silentMax)
-		if err != nil {
-			return err
-		}
-		level.JobsWaiting += silent
-		level.JobsInProgress -= min(level.JobsInProgress, silent)
-		level.DueSince = earlier(level.DueSince, since)
+	since, err := countSilent(v, level, now, silentMax)
+	if err != nil {
+		return err
 	}
+	level.DueSince = earlier(level.DueSince, since)
 	if level.GetBlocksQueued() == 0 {
 		return nil
 	}
@@ -91,6 +91,17 @@ func addTimes(v statemachine.View, level *nodev1.LevelBacklog, now planner.Time,
 		break
 	}
 	return nil
+}
+
+// countSilent counts a level's jobs with an expired lease as waiting, and returns the earliest expiry, or 0.
+func countSilent(v statemachine.View, level *nodev1.LevelBacklog, now planner.Time, silentMax uint64) (int64, error) {
+	if level.GetJobsInProgress() == 0 {
+		return 0, nil
+	}
+	silent, since, err := silentJobs(v, level.GetLevel(), now, silentMax)
+	level.JobsWaiting += silent
+	level.JobsInProgress -= min(level.JobsInProgress, silent)
+	return since, err
 }
 
 // dueDeletions returns the number of waiting jobs that would only delete objects: 1 if any tombstone is due, and 0 otherwise. If there

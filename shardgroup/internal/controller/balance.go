@@ -120,7 +120,7 @@ func (b *balancer) status(p placement.Picture, operations []*clusterv1.Operation
 		status.Spreading = ""
 		status.SpreadingBlocked = "the newest nodes wait for the groups that the next rebalance creates"
 	}
-	if b.unmeasured != nil && len(status.GetStages()) == 0 {
+	if b.unmeasured != nil && (len(status.GetStages()) == 0 || !status.GetRebalance().Open()) {
 		status.Waits = "the load is not measured: " + b.unmeasured.Error()
 	}
 	return status, findings
@@ -153,5 +153,9 @@ func (m *BalanceMetrics) show(status *nodev1.RebalanceStatus) {
 	m.skew.WithLabelValues("load").Set(status.GetSkew().GetLoad())
 	m.skew.WithLabelValues("size").Set(status.GetSkew().GetSize())
 	m.advised.Set(float64(status.GetAdvisedMoves()))
-	m.left.Set(float64(status.Pending()))
+	left := 0
+	if status.GetRebalance().Open() {
+		left = status.Pending()
+	}
+	m.left.Set(float64(left))
 }

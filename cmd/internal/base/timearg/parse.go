@@ -26,7 +26,8 @@ const want = "want now, 1h or -1h for an hour ago, now-2d, 2026-01-31, 2026-01-3
 var layouts = []string{time.RFC3339, "2006-01-02T15:04Z07:00", "2006-01-02T15:04:05", "2006-01-02T15:04", time.DateOnly}
 
 // Parse accepts "now", a duration before now (1h, -1h, now-1d12h) or after it (+5m, now+5m), RFC 3339, and Unix seconds or
-// milliseconds. RFC 3339 may be shortened, down to a date, which means the start of that day.
+// milliseconds. RFC 3339 may be shortened, down to a date, which means the start of that day. It also accepts
+// times as Skerry prints them, such as 2026-01-31 12:00:00 UTC.
 func Parse(text string, now time.Time) (time.Time, error) {
 	offset, relative := strings.CutPrefix(text, "now")
 	if relative && offset == "" {
@@ -56,7 +57,7 @@ func Parse(text string, now time.Time) (time.Time, error) {
 		return now.Add(-ago), nil
 	}
 	for _, layout := range layouts {
-		if t, err := time.Parse(layout, strings.Replace(text, " ", "T", 1)); err == nil {
+		if t, err := time.Parse(layout, strings.Replace(strings.TrimSuffix(text, " UTC"), " ", "T", 1)); err == nil {
 			return t, nil
 		}
 	}

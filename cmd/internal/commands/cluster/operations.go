@@ -3,9 +3,9 @@ package cluster
 import (
 	"fmt"
 	"io"
-	"strings"
 	"time"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/findings"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
@@ -83,10 +83,7 @@ func writeOperations(w io.Writer, view operationsView, state clusterstate.State)
 		if o.ToGroupID != 0 {
 			group = fmt.Sprintf("%d to %d", o.GroupID, o.ToGroupID)
 		}
-		stage := strings.ReplaceAll(o.State, "_", " ")
-		if o.Paused && record.GetState() == clusterv1.Operation_STATE_RUNNING {
-			stage = "paused"
-		}
+		stage := findings.OperationState(record)
 		table.Row(o.ID, o.Kind, stage, group, spans(o.Before), spans(o.After), started, took, output.OneLine(o.Actor), output.OneLine(o.Reason),
 			output.OneLine(o.Error))
 	}

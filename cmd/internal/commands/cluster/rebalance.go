@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/findings"
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
@@ -265,7 +266,8 @@ func rebalanceLeft(state clusterstate.State, answer *nodev1.OperateResponse) (st
 	case r.GetState() == clusterv1.Rebalance_STATE_PAUSED:
 		return fmt.Sprintf("rebalance %d is paused", id), nil
 	}
-	parts := []string{fmt.Sprintf("%d of %d moves made", len(r.GetMoves())-status.Pending(), len(r.GetMoves()))}
+	_, made := findings.MovesMade(status)
+	parts := []string{cmp.Or(made, "no moves are planned")}
 	if open := state.OperationsOf(id); len(open) > 0 && targetOf(open[len(open)-1]) != 0 {
 		parts = append(parts, moveText(open[len(open)-1]))
 	}

@@ -112,7 +112,7 @@ type plannedMoveView struct {
 	Bytes      uint64  `json:"index_bytes"`
 	Processors float64 `json:"processors"`
 	Why        string  `json:"why"`
-	// Stage is set only while the rebalance is unfinished.
+	// Stage is set only for a rebalance that is unfinished or was stopped.
 	Stage string `json:"stage,omitempty"`
 	// Tenants names the largest tenants of a move that has not started, if they could be counted.
 	Tenants []string `json:"largest_tenants,omitempty"`

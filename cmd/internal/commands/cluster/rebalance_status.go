@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/findings"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
@@ -91,6 +92,9 @@ func (v balanceView) write(w io.Writer, state clusterstate.State) error {
 	default:
 		text += fmt.Sprintf("\nrebalance %d is %s\nbegun %s: %s\nended %s: %s", r.ID, r.State, r.StartedAt, output.OneLine(r.Reason), r.EndedAt,
 			output.OneLine(r.Outcome))
+	}
+	if _, made := findings.MovesMade(state.GetRebalance()); made != "" {
+		text += "\n" + made
 	}
 	if v.Waits != "" {
 		text += "\nwaiting: " + output.OneLine(v.Waits)

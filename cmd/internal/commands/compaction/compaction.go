@@ -146,7 +146,7 @@ func newCompactionView(answer *adminv1.CompactionStatusResponse) compactionView 
 		}
 		for _, job := range status.GetJobs() {
 			g.Jobs = append(g.Jobs, jobView{
-				job.GetName(), job.GetLevel(), job.GetTenant(), job.GetShard(), jobState(job), job.GetSources(), job.GetTombstones(), job.GetFailures(),
+				job.GetName(), job.GetLevel(), job.GetTenant(), job.GetShard(), jobState(job, status.GetNow()), job.GetSources(), job.GetTombstones(), job.GetFailures(),
 				job.GetToken(), output.Moment(job.GetLeaseExpiresAt()), output.Moment(job.GetCreatedAt()), job.GetReason(), job.GetWorker(),
 			})
 		}
@@ -164,8 +164,8 @@ func levelViews(levels []*nodev1.LevelBacklog) []levelView {
 	return views
 }
 
-func jobState(job *nodev1.JobInfo) string {
-	if job.GetInProgress() {
+func jobState(job *nodev1.JobInfo, now int64) string {
+	if doctor.JobRuns(job, now) {
 		return "in progress"
 	}
 	return "waiting"
@@ -195,7 +195,7 @@ func writeCompactionStatus(w io.Writer, view compactionView, answer *adminv1.Com
 		if status.GetPaced() {
 			paced = append(paced, group.GetGroupId())
 		}
-		trouble := doctor.CompactionTrouble(group)
+		trouble := doctor.CompactionTrouble(group, answer)
 		troubled[trouble] = append(troubled[trouble], group.GetGroupId())
 		for _, key := range status.GetKeys() {
 			rows = append(rows, listed[*nodev1.QueueKey]{group.GetGroupId(), status.GetNow(), key})
@@ -266,7 +266,7 @@ func writeCompactionJobs(w io.Writer, view compactionView, answer *adminv1.Compa
 	})
 	for _, r := range rows {
 		j := r.row
-		table.Row(j.GetLevel(), jobState(j), output.Age(r.now, j.GetCreatedAt()), j.GetName(), j.GetSources(), j.GetTombstones(), j.GetFailures(),
+		table.Row(j.GetLevel(), jobState(j, r.now), output.Age(r.now, j.GetCreatedAt()), j.GetName(), j.GetSources(), j.GetTombstones(), j.GetFailures(),
 			leaseText(r.now, j.GetLeaseExpiresAt()), j.GetWorker(), r.group, output.OneLine(j.GetReason()))
 	}
 	summary := fmt.Sprintf("%d of %s\n", len(rows), output.Plural(max(total, uint64(len(rows))), "job"))

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/findings"
 	"github.com/skerrydb/skerry/internal/findingcode"
 	diagnosis "github.com/skerrydb/skerry/planner/doctor"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
@@ -81,8 +82,8 @@ type member struct {
 }
 
 type rebalanceView struct {
-	State, Waits, Outcome string
-	Done, Moves           int
+	State, Waits, Outcome, Progress string
+	Done, Moves                     int
 }
 
 type operationView struct {
@@ -94,7 +95,7 @@ type operationView struct {
 func (p *Pages) cluster(ctx context.Context, f *frame) (v clusterView) {
 	stateCall := call(ctx, p.admin.ClusterState, &adminv1.ClusterStateRequest{})
 	activityCall := call(ctx, p.admin.GetActivity, &nodev1.ActivityRequest{LoadSamples: loadSamples})
-	status, err := p.admin.Status(ctx, &adminv1.StatusRequest{})
+	status, err := p.admin.Status(ctx, &adminv1.StatusRequest{Probe: true})
 	if f.failed("The cluster cannot be shown", err) {
 		return v
 	}
@@ -123,7 +124,8 @@ func (p *Pages) cluster(ctx context.Context, f *frame) (v clusterView) {
 	data := slices.DeleteFunc(slices.Clone(v.Groups), func(g *groupView) bool { return g.ID == clusterv1.DirectoryGroup })
 	v.Ribbons = drawRibbons(status.GetMap(), activity.GetNodes(), data)
 	// Judge balance and capacity only while the cluster serves normally. With failed nodes or failing calls, the measured load is misleading.
-	if v.Verdict.Level == diagnosis.Good || v.Verdict.Level == diagnosis.Warning && len(v.Verdict.Nodes) == 0 && v.Verdict.Code != findingcode.CallsFailing {
+	callsFail := v.Verdict.Code == findingcode.CallsFailing || v.Verdict.Unexplained
+	if v.Verdict.Level == diagnosis.Good || v.Verdict.Level == diagnosis.Warning && len(v.Verdict.Nodes) == 0 && !callsFail {
 		v.Balance, v.Capacity = judgeBalance(f, state, data), judgeCapacity(f, state, nodes)
 	}
 	v.Rebalance, v.Operations = rebalanceOf(state.GetRebalance()), operationsOf(state.GetOperations())
@@ -292,14 +294,7 @@ func rebalanceOf(status *nodev1.RebalanceStatus) *rebalanceView {
 	v := &rebalanceView{
 		State: enumWord(r.GetState(), "STATE_"), Waits: cmp.Or(status.GetWaits(), status.GetSpreading()), Outcome: r.GetOutcome(), Moves: len(r.GetMoves()),
 	}
-	for _, stage := range status.GetStages() {
-		if stage >= nodev1.RebalanceStatus_STAGE_DONE {
-			v.Done++
-		}
-	}
-	if r.GetState() == clusterv1.Rebalance_STATE_DONE {
-		v.Done = v.Moves
-	}
+	v.Done, v.Progress = findings.MovesMade(status)
 	return v
 }
 
@@ -307,7 +302,7 @@ func rebalanceOf(status *nodev1.RebalanceStatus) *rebalanceView {
 func operationsOf(all []*clusterv1.Operation) []operationView {
 	var running, ended []operationView
 	for _, o := range all {
-		v := operationView{Operation: o, What: fmt.Sprintf("%s in group %d", enumWord(o.GetKind(), "KIND_"), o.GetGroupId()), Phase: enumWord(o.GetState(), "STATE_")}
+		v := operationView{Operation: o, What: fmt.Sprintf("%s in group %d", enumWord(o.GetKind(), "KIND_"), o.GetGroupId()), Phase: findings.OperationState(o)}
 		if o.GetKind() == clusterv1.Operation_KIND_MOVE && len(o.GetAfter()) > 0 {
 			v.What = fmt.Sprintf("move from group %d to %d", o.GetGroupId(), o.GetAfter()[0].GetGroupId())
 		}
@@ -316,9 +311,7 @@ func operationsOf(all []*clusterv1.Operation) []operationView {
 		case !v.Running:
 			ended = append(ended, v)
 			continue
-		case o.GetPaused():
-			v.Phase = "paused"
-		case o.GetProgress().GetPhase() != "":
+		case v.Phase == "running" && o.GetProgress().GetPhase() != "":
 			v.Phase = o.GetProgress().GetPhase()
 		}
 		running = append(running, v)

@@ -20,6 +20,7 @@ type compactionView struct {
 	Verdict         diagnosis.Verdict
 	Merging         string
 	WorkersKnown    bool
+	WorkersAbsent   bool
 	Levels          []*nodev1.LevelBacklog
 	MostQueued      uint64
 	Tombstones      uint64
@@ -49,11 +50,15 @@ func (p *Pages) compaction(ctx context.Context, f *frame) (v compactionView) {
 		s := group.GetStatus()
 		v.GroupsResponded, v.Tombstones = true, v.Tombstones+s.GetTombstones()
 		v.Queues, v.SomeAreLeftOut = append(v.Queues, s.GetKeys()...), v.SomeAreLeftOut || s.GetTruncated()
-		v.Jobs = append(v.Jobs, s.GetJobs()...)
+		for _, job := range s.GetJobs() {
+			job.InProgress = diagnosis.JobRuns(job, s.GetNow())
+			v.Jobs = append(v.Jobs, job)
+		}
 	}
 	if len(silent) > 0 {
 		f.Errors = append(f.Errors, "This page lacks the blocks and jobs of "+nodev1.GroupNames(silent)+". The Overview page says why.")
 	}
+	v.WorkersAbsent = diagnosis.WorkersAbsent(response) > 0
 	v.Levels = response.GetLevels()
 	v.Merging = output.Merging(response.GetMerging())
 	for _, level := range v.Levels {

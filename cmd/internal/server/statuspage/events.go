@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/findings"
-	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/internal/events"
 	"github.com/skerrydb/skerry/internal/retry"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -66,7 +65,7 @@ func (p *Pages) watchCluster(ctx context.Context) {
 		cancel()
 		if found.State.GetLeaderNodeId() != "" {
 			open = p.recordFindings(open, found.Findings())
-			p.recordOperations(found.State.GetOperations(), found.State.GetRebalance().GetRebalance(), looked.Add(-watchInterval))
+			p.recordOperations(found.State.GetOperations(), found.State.GetRebalance(), looked.Add(-watchInterval))
 			looked = began
 		}
 	}
@@ -129,7 +128,7 @@ func (p *Pages) recordFinding(finding, state, cause string) {
 
 // recordOperations records the starts and ends of splits, merges, moves and the latest rebalance. The ids make it harmless to
 // do that twice.
-func (p *Pages) recordOperations(operations []*clusterv1.Operation, r *clusterv1.Rebalance, since time.Time) {
+func (p *Pages) recordOperations(operations []*clusterv1.Operation, status *nodev1.RebalanceStatus, since time.Time) {
 	record := func(at int64, e *nodev1.Event, fields map[string]string) {
 		if at >= since.UnixNano() {
 			e.At = at
@@ -146,7 +145,7 @@ func (p *Pages) recordOperations(operations []*clusterv1.Operation, r *clusterv1
 		title := fmt.Sprintf("operation %d, %s", o.GetOperationId(), what)
 		started := events.Layout.New(events.Routine, title+", has started", nil)
 		record(o.GetStartedAt(), started, map[string]string{"who": o.GetActor(), "why": o.GetReason()})
-		end := map[string]string{"state": output.EnumName(o.GetState().String(), "STATE_"), "error": o.GetError()}
+		end := map[string]string{"state": findings.OperationState(o), "error": o.GetError()}
 		name := events.OperationDone
 		if o.Rebalance() != 0 {
 			end["rebalance"] = fmt.Sprint(o.Rebalance())
@@ -155,14 +154,35 @@ func (p *Pages) recordOperations(operations []*clusterv1.Operation, r *clusterv1
 		if o.GetState() != clusterv1.Operation_STATE_DONE || o.GetError() != "" {
 			name = events.General
 		}
+		switch end["state"] { // These are no faults. The rebalance's end, or the operator's request, has a line of its own.
+		case "stopped", "cancelled":
+			name = events.Routine
+			delete(end, "error")
+		}
 		record(o.GetEndedAt(), events.Layout.New(name, title+", has ended", events.Values{"items": what}), end)
 	}
+	r := status.GetRebalance()
 	id := fmt.Sprint(r.GetId())
 	started := events.Layout.New(events.RebalanceStarted, "rebalance "+id+" has started", events.Values{"id": id})
-	record(r.GetStartedAt(), started, map[string]string{"why": r.GetReason()})
-	end, why := "was stopped", r.GetOutcome()
-	if r.GetState() == clusterv1.Rebalance_STATE_DONE {
-		end, why = "has finished, with "+plural(uint64(len(r.GetMoves())), "range move")+" in its plan", ""
+	record(r.GetStartedAt(), started, whoAndWhy(r.GetReason()))
+	end, fields := "was stopped", whoAndWhy(r.GetOutcome())
+	details := strings.TrimSuffix(" by "+fields["who"], " by ")
+	if _, made := findings.MovesMade(status); made != "" {
+		details += " (" + made + ")"
 	}
-	record(r.GetEndedAt(), events.Layout.New(events.RebalanceEnded, "rebalance "+id+" "+end, nil), map[string]string{"why": why})
+	if r.GetState() == clusterv1.Rebalance_STATE_DONE {
+		end, fields = "has finished, with "+plural(uint64(len(r.GetMoves())), "range move")+" in its plan", nil
+	}
+	end = "rebalance " + id + " " + end // The event's id depends on this text, so the progress is no part of it.
+	record(r.GetEndedAt(), events.Layout.New(events.RebalanceEnded, end, events.Values{"text": end + details}), fields)
+}
+
+// whoAndWhy splits the text in which the directory has joined an operator's name and reason.
+func whoAndWhy(text string) map[string]string {
+	text, byOperator := strings.CutPrefix(text, "requested by ")
+	if !byOperator {
+		return map[string]string{"why": text}
+	}
+	who, why, _ := strings.Cut(text, ": ")
+	return map[string]string{"who": who, "why": why}
 }

@@ -33,7 +33,9 @@ func TestFindingsAndOperationsBecomeEvents(t *testing.T) {
 			OperationId: 3, Kind: clusterv1.Operation_KIND_SPLIT, GroupId: 2, EndedAt: 40, State: clusterv1.Operation_STATE_DONE,
 			RequestId: clusterv1.RebalanceRequestID(7, 1),
 		},
-	}, &clusterv1.Rebalance{Id: 7, StartedAt: 30, EndedAt: 40, State: clusterv1.Rebalance_STATE_DONE}, time.Unix(0, 10))
+	}, &nodev1.RebalanceStatus{
+		Rebalance: &clusterv1.Rebalance{Id: 7, StartedAt: 30, EndedAt: 40, State: clusterv1.Rebalance_STATE_DONE},
+	}, time.Unix(0, 10))
 	want := []string{
 		"disk-slow: node a warning", "disk-slow: node a gone", "disk-slow: node a warning",
 		"disk-slow: node a critical", `stalled: compaction for tenant "a" warning`,

@@ -36,10 +36,11 @@ type overviewView struct {
 	Versions      []string
 	Charts        []chart
 	Marks         []eventMark
-	// Migration is nil unless a mirror is active, and Bill is nil while the requests are not known.
-	Migration *diagnosis.Migration
-	Bill      *usage.Requests
-	Roles     []roleView
+	// Migration is nil unless a mirror is active. Bill is nil while the requests are not known, and BillUnknown says why.
+	Migration   *diagnosis.Migration
+	Bill        *usage.Requests
+	BillUnknown string
+	Roles       []roleView
 }
 
 type totals struct {
@@ -69,7 +70,11 @@ func (p *Pages) overview(ctx context.Context, f *frame) overviewView {
 	if v.Migration = found.Migration(); v.Migration != nil {
 		v.Migration.Next = readable(v.Migration.Next)
 	}
-	if objects, err := usage.ObjectsPerSecond(found.Compaction.GetGroups()); err == nil && v.Migration == nil {
+	if objects, err := usage.ObjectsPerSecond(found.Compaction.GetGroups()); v.Migration != nil {
+		v.BillUnknown = "during the migration"
+	} else if err != nil {
+		v.BillUnknown = err.Error()
+	} else {
 		v.Bill = usage.S3Prices.Of(objects)
 	}
 	v.Charts = p.charts(f)

@@ -96,6 +96,8 @@ func (b *browser) missing(texts []string) (missing []string) {
 const flaws = `[
 	document.querySelector("script, iframe, main img, [onerror], [style]") && "an element or attribute that a name has injected",
 	document.documentElement.scrollWidth > innerWidth && "content that is wider than the window",
+	[...document.querySelectorAll("th")].some(th => th.innerText == "State" && th.getBoundingClientRect().right > innerWidth) &&
+		"a State column that is out of sight",
 	getComputedStyle(document.body).margin != "0px" && "no style sheet",
 	document.body.innerText.includes("\u202e") && "a character that reverses text",
 	document.documentElement.outerHTML.match(/ZgotmplZ|NaN|%!/) && "a value that was not formatted",
@@ -152,7 +154,7 @@ func TestEmptyCluster(t *testing.T) {
 	b.open(p, "/query?tenant=nobody&selector={", "invalid query")
 	b.open(p, "/query?tenant=nobody&from=yesterday", "From: ")
 	b.open(p, "/block?id=01J8E68YM0Z2RRKCY9SYGX3054&shard=1", "no such block")
-	b.open(p, "/compaction", "Compaction keeps up", "No job has failed")
+	b.open(p, "/compaction", "No blocks are waiting", "No job has failed")
 	b.open(p, "/settings", "replication-factor", "storage.filesystem.dir")
 }
 
@@ -210,6 +212,7 @@ func TestNormalAndBrokenCluster(t *testing.T) {
 	b.inspect("None.")
 	p.await("/", `<path class="event"`)
 	b.open(router, "/cluster", "Zone a", "Zone b", "Zone c", "Streams of segments", "split in group", "Memory", "up for", "leads")
+	must(workers.PollCompactionJobs(t.Context(), &metastorev1.PollCompactionJobsRequest{JobCapacity: 1}))
 	b.open(p, "/compaction", "some jobs have failed", "result refused, failure 1", "Level 2", hostileNames[0])
 	b.open(p, "/tenants?order=growth&search=o", "shop 30 30.0 MiB +30.0 MiB", "Groups")
 	b.open(p, "/tenants", "archive 60 60.0 MiB +0 B", hostileNames[0], hostileNames[2], `"report\u202egnp.exe"`)
@@ -240,7 +243,8 @@ func TestNormalAndBrokenCluster(t *testing.T) {
 	p.await("/", "directory-unavailable")
 	p.await("/tenants", "Some tenants cannot be listed")
 	b.open(p, "/", "2 of 3 nodes are down", "All queries and writes fail", "directory-unavailable", "1 of 3", "skerry recover")
-	b.open(p, "/cluster", "2 of 3 nodes are down", "no response", "Unknown: the directory group does not respond", "Streams of segments")
+	b.open(p, "/cluster", "2 of 3 nodes are down", "no response", "Unknown: the directory group does not respond", "Streams of segments",
+		"the probe of groups", "skerry recover")
 	b.open(p, "/events", "could not be asked", "A change was made: split (")
 	b.open(p, "/tenants", "Some tenants cannot be listed")
 	b.open(p, "/tenant?name=shop", "The tenant's size is not known")
