@@ -244,3 +244,8 @@ func (f *Router) PollCompactionJobs(_ context.Context, request *metastorev1.Poll
 	}
 	return answer, nil
 }
+
+// GetActivity reports no activity.
+func (f *Router) GetActivity(context.Context, *nodev1.ActivityRequest) (*adminv1.GetActivityResponse, error) {
+	return &adminv1.GetActivityResponse{}, nil
+}
