@@ -14,7 +14,10 @@ func TestConfigCheckOfOtherFiles(t *testing.T) {
 	}
 	// Without a flag, the file is given in place of the config file.
 	for _, c := range []struct{ content, flag, want string }{
-		{"# limits\noverrides:\n  a: {retention_period: 1d}\n", "", "-runtime-config.file FILE"},
+		{"# limits\noverrides:\n  a: {retention_period: 1d}\n", "", "are valid"},
+		{"x-gold: &gold\n  retention_period: 1y\noverrides:\n  a: *gold\n", "", "are valid"},
+		{"overrides:\n  a: {retention_period: 1 month}\n", "", "line 2"},
+		{"overrides:\n  a:\n", "", "half written"},
 		{`{"tokens": []}`, "", "-auth.file FILE"},
 		{"-----BEGIN CERTIFICATE-----\nAAAA\n", "", "-tls.cert-file CERT"},
 		{"[default]\naws_access_key_id = a\n", "", "credentials-file FILE"},
@@ -22,6 +25,7 @@ func TestConfigCheckOfOtherFiles(t *testing.T) {
 		{"replicas: 3\noverrides: {}\n", "", "helm template"},
 		{"overrides:\n  a: {}\n", "-runtime-config.file", "accepts these settings"},
 		{"overrides:\n  a:\n", "-runtime-config.file", "half written"},
+		{"", "", "the file is empty"},
 		{"", "-auth.file", "is empty"},
 	} {
 		if err := os.WriteFile(other, []byte(c.content), 0o600); err != nil {
@@ -32,7 +36,7 @@ func TestConfigCheckOfOtherFiles(t *testing.T) {
 			args = []string{"config", "check", config, "--", c.flag, other}
 		}
 		got, code := allOutput(t.Context(), args...)
-		if !strings.Contains(got, c.want) || (code == exitOK) != strings.HasPrefix(c.want, "accepts") {
+		if !strings.Contains(got, c.want) || (code == exitOK) != (c.want == "are valid" || strings.HasPrefix(c.want, "accepts")) {
 			t.Errorf("%q: exit %d, want %q in: %s", c.content, code, c.want, got)
 		}
 	}

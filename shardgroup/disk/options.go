@@ -72,6 +72,12 @@ func (o Options) limits(total uint64) (soft, hard uint64) {
 	return soft, hard
 }
 
+// LimitsAt returns the soft and the hard limit for the disk of a directory.
+func (o Options) LimitsAt(directory string) (soft, hard uint64) {
+	_, total, _ := space(directory) // A disk of unknown size has the lowest limits.
+	return o.limits(total)
+}
+
 // level classifies the free space as Normal, Low or Full. A disk leaves Low or Full only when its free space is 25% above the
 // limit of that level, so that the level does not flap.
 func (o Options) level(before Level, free, total uint64) Level {

@@ -33,7 +33,7 @@ func TestCompressedFiles(t *testing.T) {
 		if err := os.WriteFile(path, test.content, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		parsed, err := Load(path)
+		parsed, _, err := Check(path)
 		got := fmt.Sprint(err)
 		if err == nil {
 			got = fmt.Sprint(parsed.Periods)

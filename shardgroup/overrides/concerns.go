@@ -42,3 +42,11 @@ func (o *Overrides) Concerns(defaultBytes uint64) []*nodev1.LimitsConcern {
 	}
 	return all
 }
+
+// Notes returns the concerns and the warnings, one line for each.
+func (o *Overrides) Notes(defaultBytes uint64) (notes []string) {
+	for _, c := range o.Concerns(defaultBytes) {
+		notes = append(notes, fmt.Sprintf("warning: %s; %s; %s", c.Cause, c.Consequence, c.Remedy))
+	}
+	return append(notes, o.Warnings...)
+}

@@ -25,8 +25,8 @@ func loadFiles(t *testing.T, contents ...string) *overrides.Overrides {
 			t.Fatal(err)
 		}
 	}
-	parsed, err := overrides.Load(strings.Join(paths, ","))
-	if err != nil {
+	parsed, _, err := overrides.Check(strings.Join(paths, ","))
+	if parsed == nil {
 		t.Fatal(err)
 	}
 	return parsed

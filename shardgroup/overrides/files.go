@@ -28,26 +28,25 @@ func Paths(list string) []string {
 	return paths
 }
 
-// Load reads and merges a comma-separated list of files in the same way as a node.
-func Load(list string) (*Overrides, error) {
+// Check reads and merges a comma-separated list of files in the same way as a node. It fails for any error in them, and if
+// one looks half written. The overrides are nil only if a node could not use the files at all.
+func Check(list string) (parsed *Overrides, contents [][]byte, err error) {
 	paths := Paths(list)
-	contents, err := readAll(paths)
-	if err != nil {
-		return nil, err
+	if contents, err = readAll(paths); err == nil {
+		parsed, err = parseAll(paths, contents)
 	}
-	return parseAll(paths, contents)
-}
-
-// CheckWhole returns an error if one of the files looks half written.
-func CheckWhole(list string) error {
-	paths := Paths(list)
-	contents, err := readAll(paths)
-	for i := 0; i < len(contents) && err == nil; i++ {
-		if err = textfile.WholeYAML(contents[i]); err != nil {
-			err = fmt.Errorf("%s: %w", paths[i], err)
+	if err != nil {
+		return nil, nil, fmt.Errorf("the overrides cannot be used, so nothing would expire: %w", err)
+	}
+	if parsed.FaultCount > 0 {
+		return parsed, nil, fmt.Errorf("the overrides have errors (%d): %s", parsed.FaultCount, strings.Join(parsed.Faults, "; "))
+	}
+	for i, content := range contents {
+		if err := textfile.WholeYAML(content); err != nil {
+			return parsed, nil, fmt.Errorf("%s: %w", paths[i], err)
 		}
 	}
-	return err
+	return parsed, contents, nil
 }
 
 // checkCut returns an error if a file has changed since its last good version, and now ends in the middle of an entry.

@@ -48,7 +48,7 @@ func TestSeveralFiles(t *testing.T) {
 		t.Errorf("after a change of the second: %+v, %v", then, err)
 	}
 	put("with,comma", "")
-	if _, err := overrides.Load("with,comma"); err != nil {
+	if _, _, err := overrides.Check("with,comma"); err != nil {
 		t.Error(err)
 	}
 }
@@ -76,18 +76,18 @@ func TestHalfWrittenFileIsNotLoaded(t *testing.T) {
 	}
 }
 
-func TestCheckWholeLooksAtEachFile(t *testing.T) {
+func TestCheckLooksAtEachFile(t *testing.T) {
 	t.Chdir(t.TempDir())
 	for name, content := range map[string]string{"whole": "overrides: {}\n", "cut": "overrides:\n  a:\n"} {
 		if err := os.WriteFile(name, []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := overrides.CheckWhole("whole,whole"); err != nil {
+	if _, _, err := overrides.Check("whole,whole"); err != nil {
 		t.Error(err)
 	}
 	for _, list := range []string{"whole,cut", "cut,whole"} {
-		if err := overrides.CheckWhole(list); err == nil || !strings.HasPrefix(err.Error(), "cut: line 2") {
+		if _, _, err := overrides.Check(list); err == nil || !strings.HasPrefix(err.Error(), "cut: line 2") {
 			t.Errorf("%s: got %v", list, err)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/skerrydb/skerry/planner/retention"
 	"github.com/skerrydb/skerry/shardgroup/overrides"
 )
 
@@ -30,6 +31,20 @@ func TestSettingsPageNamesTheLimits(t *testing.T) {
 		}
 		if parsed.FaultCount > 0 {
 			read = append(read, name)
+		}
+	}
+	// A preview must show a change of each.
+	for _, name := range read {
+		value := map[bool]string{false: "8", true: "8h"}[regexp.MustCompile(`period|window|timeout`).MatchString(name)]
+		if strings.HasSuffix(name, "balancing") {
+			value = "fingerprint"
+		}
+		preview, err := (*overrides.File)(nil).Preview([][]byte{fmt.Appendf(nil, "overrides: {tenant: {%s: %s}}", name, value)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if changes := preview.Changes(retention.Periods{}, nil); len(changes) != 1 || changes[0].Limit != name {
+			t.Errorf("%s: the changes are %v", name, changes)
 		}
 	}
 	page, err := os.ReadFile("../../docs/settings.md")

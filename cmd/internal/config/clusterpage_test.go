@@ -35,7 +35,7 @@ func TestSettingsPageOfCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := page[:at[2]]
-	for _, setting := range clustersettings.Views(created.GetCluster().GetSettings()) {
+	for _, setting := range clustersettings.Views(created) {
 		if !setting.IsDefault {
 			t.Errorf("a new cluster has %s=%s, want the setting's default", setting.Name, setting.Value)
 		}

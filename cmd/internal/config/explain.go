@@ -21,14 +21,19 @@ type InForce struct {
 	Value string `json:"value"`
 	// From is the value's origin: FromDefault, "flag", or a line of the file with its key and variables.
 	From string `json:"from"`
+	// Why is set if Value differs from what its origin says, such as for an automatic size.
+	Why string `json:"why,omitempty"`
 }
+
+// Source describes where the value comes from.
+func (s InForce) Source() string { return strings.TrimSuffix(s.From+"; "+s.Why, "; ") }
 
 // FromDefault is the origin of a setting that has its default value.
 const FromDefault = "default"
 
-// Explain reads a file and flags as a server command would, and returns the effective settings. If no command is given, it assumes
+// Explain reads a file and flags as a server command would, and fills Server.InForce. If no command is given, it assumes
 // "serve", or "node" if the file has settings that only skerry node accepts.
-func Explain(command Command, file string, args []string, env func(string) (string, bool)) (Server, []InForce, error) {
+func Explain(command Command, file string, args []string, env func(string) (string, bool)) (Server, error) {
 	if command == "" {
 		command = likelyCommand(file, env)
 	}
@@ -38,15 +43,16 @@ func Explain(command Command, file string, args []string, env func(string) (stri
 		err = errors.Join(err, server.RequireStorage())
 	}
 	if err != nil {
-		return Server{}, nil, err
+		return Server{}, err
 	}
-	return server, inForce(server, from), nil
+	server.InForce = inForce(server, from)
+	return server, nil
 }
 
 func inForce(server Server, from map[string]string) (all []InForce) {
 	for _, s := range server.settings() {
 		if server.whyIdle(s.name) == "" {
-			all = append(all, InForce{s.name, s.shown(), from[s.name]})
+			all = append(all, InForce{Name: s.name, Value: s.shown(), From: from[s.name]})
 		}
 	}
 	return all

@@ -57,7 +57,7 @@ func TestStorageMustBeChosen(t *testing.T) {
 		"storage: {backend: gcs, gcs.bucket_name: b}": false,
 	} {
 		for _, command := range []Command{CommandServe, CommandNode} {
-			if _, _, err := Explain(command, writeFile(t, file), nil, environment()); errors.Is(err, ErrNoStorage) != refused {
+			if _, err := Explain(command, writeFile(t, file), nil, environment()); errors.Is(err, ErrNoStorage) != refused {
 				t.Errorf("%s with %q: %v", command, file, err)
 			}
 		}

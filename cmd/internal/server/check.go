@@ -12,28 +12,50 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/cmd/internal/security/access"
 	"github.com/skerrydb/skerry/cmd/internal/security/certs"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
-// Check reports problems that would stop a process with valid settings from starting on this machine as this user. It reads the
+// Check reports problems that would stop a process with valid settings from working on this machine as this user. It reads the
 // configured files with the same code as a real start. It leaves no files behind, and tolerates ports that are in use.
-func Check(settings config.Server) error {
-	return errors.Join(checkAddresses(settings), checkFolders(settings), checkParts(settings))
-}
-
-// checkParts reads certificates, tokens and the access file, and has the node and the router check their options.
-func checkParts(settings config.Server) error {
-	settings.AuditFile = "" // skip the audit file, because opening it would create it
+func Check(settings config.Server) (warnings []string, err error) {
 	s := &server{settings: settings, log: zap.NewNop(), metrics: prometheus.NewRegistry()}
-	var err error
+	s.settings.AuditFile = "" // skip the audit file, because opening it would create it
 	s.security, err = s.openSecurity()
 	defer s.security.close()
-	if err != nil {
-		return err
+	if err == nil {
+		err = s.checkParts()
 	}
+	if err == nil && s.security.certs != nil {
+		warnings, err = s.checkCertificate()
+	}
+	return warnings, errors.Join(checkAddresses(settings), checkFolders(settings), err)
+}
+
+// checkCertificate fails only if the process has peers, which verify the advertised hosts. Clients may instead use a proxy,
+// a DNS name or a server name of their own, so their ports get at most a warning.
+func (s *server) checkCertificate() (warnings []string, err error) {
+	for _, pair := range listenAddresses(s.settings) {
+		setting := pair[0]
+		host, _, _ := net.SplitHostPort(pair[1])
+		ip := net.ParseIP(host)
+		mayHaveName := host == "" || ip.IsUnspecified() || ip != nil && s.security.certs.HasNames()
+		if setting != "node.address" && setting != "raft.address" && !mayHaveName && !s.security.certs.Covers(host) {
+			warnings = append(warnings, fmt.Sprintf("warning: the certificate is not valid for %s, so clients that dial %s refuse it", host, setting))
+		}
+	}
+	if err = s.security.certs.CheckPeers(); err != nil && len(s.settings.Join) == 0 {
+		return append(warnings, "warning: this node works only without peers: "+output.OneLine(err.Error())), nil
+	}
+	return warnings, err
+}
+
+// checkParts checks the files that a reload would refuse, and has the node and the router check their options.
+func (s *server) checkParts() (err error) {
+	settings := s.settings
 	if settings.AccessFile != "" {
 		err = access.Validate(settings.AccessFile)
 	}
@@ -73,12 +95,18 @@ func checkCredentials(settings config.Server) error {
 	return nil
 }
 
-// checkAddresses reports configured addresses that do not belong to this machine, and ports that this user may not listen on.
-func checkAddresses(settings config.Server) error {
+// listenAddresses returns the names and values of the settings for the process's ports. An unused port has no value.
+func listenAddresses(settings config.Server) [][2]string {
 	addresses := [][2]string{{"grpc.address", settings.GRPCAddress}, {"http.address", settings.HTTPAddress}, {"admin.address", settings.AdminAddress}}
 	if settings.HasNode() {
 		addresses = append(addresses, [2]string{"node.address", settings.NodeAddress}, [2]string{"raft.address", settings.RaftAddress})
 	}
+	return addresses
+}
+
+// checkAddresses reports configured addresses that do not belong to this machine, and ports that this user may not listen on.
+func checkAddresses(settings config.Server) error {
+	addresses := listenAddresses(settings)
 	if settings.LocalIP != "" {
 		addresses = append(addresses, [2]string{"dial.local-ip", net.JoinHostPort(settings.LocalIP, "0")})
 	}

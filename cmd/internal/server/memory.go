@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/cmd/internal/server/memory"
 	"github.com/skerrydb/skerry/internal/cgroup"
 	"github.com/skerrydb/skerry/internal/retry"
@@ -22,13 +23,8 @@ const memoryLimitInterval = 5 * time.Second
 func (s *server) divideMemory() {
 	root := os.DirFS("/")
 	limit, limited := cgroup.Find(root)
-	set := memory.Sizes{
-		StoreCache: s.settings.CacheBytes, Memtable: s.settings.MemtableBytes,
-		IndexCache: s.settings.IndexCacheBytes, Answers: s.settings.AnswersBytesMax, Requests: s.settings.RequestsBytesMax,
-	}
-	plan := memory.Unlimited(limit.Bytes, set) // without a limit, Find returns the memory of the machine
+	plan := planMemory(s.settings, limit, limited)
 	if limited {
-		plan = memory.Divide(limit.Bytes, set, s.settings.HasNode())
 		s.boundMemory(limit, plan)
 	}
 	s.settings.CacheBytes, s.settings.MemtableBytes = plan.StoreCache, plan.Memtable
@@ -39,6 +35,17 @@ func (s *server) divideMemory() {
 		plan.KeepHeadroom()
 	}
 	s.background.Go(func() { s.followMemoryLimit(root, limit, plan.Sizes) })
+}
+
+func planMemory(settings config.Server, limit cgroup.Limit, limited bool) memory.Plan {
+	set := memory.Sizes{
+		StoreCache: settings.CacheBytes, Memtable: settings.MemtableBytes,
+		IndexCache: settings.IndexCacheBytes, Answers: settings.AnswersBytesMax, Requests: settings.RequestsBytesMax,
+	}
+	if limited {
+		return memory.Divide(limit.Bytes, set, settings.HasNode())
+	}
+	return memory.Unlimited(limit.Bytes, set) // without a limit, cgroup.Find returns the memory of the machine
 }
 
 // followMemoryLimit adapts Go's memory limit and the metrics when the cgroup's limit is set, changed or removed. The given sizes stay fixed.

@@ -65,7 +65,7 @@ func (s *server) startPage() error {
 
 func (s *server) pageOptions(conn *grpc.ClientConn) statuspage.Options {
 	options := statuspage.Options{
-		Conn: conn, Process: "router", Version: build.Read().Version, Settings: s.settings.InForce, Log: s.log.Named("page"),
+		Conn: conn, Process: "router", Version: build.Read().Version, Settings: s.inForce, Log: s.log.Named("page"),
 		Prefix: s.settings.PathPrefix, Commands: s.commands,
 		// With access control enabled, only callers with the read role get as far as the page, so it may show them everything.
 		Public:         s.security.rolesEnabled() || s.settings.PageDetails == config.PageDetailsEverybody,

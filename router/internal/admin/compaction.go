@@ -115,7 +115,7 @@ func (s *Service) PlanRetention(ctx context.Context, request *adminv1.PlanRetent
 		func(ctx context.Context, node nodev1.NodeServiceClient, id uint64) (*nodev1.PlanRetentionResponse, error) {
 			return node.PlanRetention(ctx, &nodev1.PlanRetentionRequest{
 				GroupId: id, Limit: request.GetLimit(), ByTenant: request.GetByTenant(), Tenant: request.GetTenant(),
-				PlanId: request.GetPlanId(),
+				PlanId: request.GetPlanId(), Overrides: request.GetOverrides(),
 			})
 		})
 	if err != nil {

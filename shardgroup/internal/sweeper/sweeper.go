@@ -45,6 +45,8 @@ type Sweeper struct {
 	overdue   overdue
 	// leaders holds a *groupSweeper for each group that the node leads.
 	leaders sync.Map
+	// parsing bounds the memory of previews: one parses its overrides at a time.
+	parsing sync.Mutex
 }
 
 // New returns the sweeper of a node.

@@ -25,7 +25,7 @@ func settingsCommand() cli.Command {
 		Name: "settings", Summary: "show the cluster-wide settings",
 		Setup: func(set *flag.FlagSet) cli.Action {
 			return setUpCluster(set, func(std cli.Streams, c *client.Client, state clusterstate.State) error {
-				view := settingsView{clustersettings.Views(state.GetMap().GetCluster().GetSettings())}
+				view := settingsView{clustersettings.Views(state.GetMap())}
 				if c.Format.Value == "yaml" {
 					_, err := io.WriteString(std.Out, clustersettings.FormatFile(view.Settings))
 					return err
@@ -43,11 +43,10 @@ type settingsView struct {
 func (v settingsView) write(w io.Writer) error {
 	table := output.NewGrid("SETTING", "VALUE", "FROM", "MEANING")
 	for _, s := range v.Settings {
-		from := "set"
-		if s.IsDefault {
-			from = "default"
+		if !output.WantsCSV(w) {
+			s.Value = s.Shown()
 		}
-		table.Row(s.Name, s.Value, from, s.Meaning)
+		table.Row(s.Name, s.Value, s.From, s.Meaning)
 	}
 	return table.Write(w)
 }

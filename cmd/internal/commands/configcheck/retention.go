@@ -36,15 +36,29 @@ func (v *view) examineRetention(settings config.Retention) error {
 	if settings.Interval == 0 {
 		v.Notes = append(v.Notes, "metastore.index.cleanup-interval is 0, so nothing expires, whatever the retention periods are")
 	}
-	if settings.OverridesFile == "" {
-		v.showLimits(settings, &overrides.Overrides{})
+	return v.examineOverrides(settings.OverridesFile, periodText(settings.Period), uint64(settings.StoredBytes))
+}
+
+// checkOverrides checks overrides files by themselves, so the default period is not known.
+func checkOverrides(files string) (view, error) {
+	v := view{Command: asOverrides, Settings: []config.InForce{}, Unused: []config.Unused{}, Notes: []string{}}
+	err := v.examineOverrides(files, "default", 0)
+	return v, err
+}
+
+func (v *view) examineOverrides(files, defaultPeriod string, defaultBytes uint64) (err error) {
+	said := &overrides.Overrides{}
+	if files != "" {
+		said, _, err = overrides.Check(files)
+	}
+	if said == nil {
+		return err
+	}
+	v.Retention = newRetentionView(defaultPeriod, said)
+	v.Notes = append(v.Notes, said.Notes(defaultBytes)...)
+	if files == "" {
 		return nil
 	}
-	said, err := overrides.Load(settings.OverridesFile)
-	if err != nil {
-		return fmt.Errorf("the overrides cannot be used, so nothing would expire: %w", err)
-	}
-	v.showLimits(settings, said)
 	if len(said.StoredBytes)+len(said.Reads) > 0 {
 		v.Notes = append(v.Notes, "overrides: keys that start with skerry_ must be in a file that Pyroscope does not read")
 	}
@@ -55,23 +69,12 @@ func (v *view) examineRetention(settings config.Retention) error {
 			v.Notes = append(v.Notes, fmt.Sprintf("overrides: tenant %+q may store %s", tenant, output.Size(limit)))
 		}
 	}
-	v.Notes = append(v.Notes, said.Warnings...)
-	if said.FaultCount > 0 {
-		return fmt.Errorf("the overrides have %s: %s", output.Plural(uint64(said.FaultCount), "error"), strings.Join(said.Faults, "; "))
-	}
-	return overrides.CheckWhole(settings.OverridesFile)
+	return err
 }
 
-func (v *view) showLimits(settings config.Retention, said *overrides.Overrides) {
-	v.Retention = newRetentionView(settings.Period, said)
-	for _, c := range said.Concerns(uint64(settings.StoredBytes)) {
-		v.Notes = append(v.Notes, fmt.Sprintf("warning: %s; %s; %s", c.Cause, c.Consequence, c.Remedy))
-	}
-}
-
-func newRetentionView(fallback time.Duration, said *overrides.Overrides) *retentionView {
-	r := &retentionView{Default: periodText(fallback), Tenants: []tenantPeriod{}}
-	periods := retention.Periods{Overrides: said.Periods, Doubts: said.Doubts, Patterns: said.Patterns}
+func newRetentionView(defaultPeriod string, said *overrides.Overrides) *retentionView {
+	r := &retentionView{Default: defaultPeriod, Tenants: []tenantPeriod{}}
+	periods := said.Apply(retention.Periods{})
 	tenants := slices.AppendSeq(slices.Collect(maps.Keys(said.Periods)), maps.Keys(said.V1Retention))
 	for _, tenant := range slices.Compact(slices.Sorted(slices.Values(tenants))) {
 		period, own := said.Periods[tenant]

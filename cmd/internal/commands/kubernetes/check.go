@@ -37,7 +37,8 @@ func checkCommand() cli.Command {
 					return flags.Usagef("give the server's command, node or router, and its flags")
 				}
 				r := &release{std: std}
-				err := errors.Join(r.checkServer(ctx, *dir, args), checkOverrides(*dir), r.checkSettings(ctx, settings))
+				_, _, err := overrides.Check(filepath.Join(*dir, "overrides.yaml"))
+				err = errors.Join(r.checkServer(ctx, *dir, args), err, r.checkSettings(ctx, settings))
 				if err == nil {
 					r.say("found no error in the values")
 				}
@@ -65,7 +66,7 @@ func (r *release) checkServer(ctx context.Context, dir string, args []string) er
 			unseen = other
 		}
 	}
-	_, _, err := config.Explain(command, file, args[1:], r.std.Env)
+	_, err := config.Explain(command, file, args[1:], r.std.Env)
 	noStorage := errors.Is(err, config.ErrNoStorage) || unexpandedBackend.MatchString(line)
 	if name := unexpanded.FindString(line); name != "" && err != nil {
 		err = fmt.Errorf("the variable %s %w", name, config.ErrUnset)
@@ -111,14 +112,6 @@ func (r *release) runningNodes(ctx context.Context) []*adminv1.NodeDLQ {
 	defer conn.Close()
 	status, _ := client.Call(ctx, c, adminv1.NewAdminServiceClient(conn).GetDLQStatus, &adminv1.GetDLQStatusRequest{})
 	return status.GetNodes()
-}
-
-func checkOverrides(dir string) error {
-	parsed, err := overrides.Load(filepath.Join(dir, "overrides.yaml"))
-	if err == nil && parsed.FaultCount > 0 {
-		return errors.New(strings.Join(parsed.Faults, "; "))
-	}
-	return err
 }
 
 // checkSettings also checks that the cluster's data format has the settings, if there is a cluster and it responds.

@@ -141,19 +141,12 @@ func writeQuestions(w io.Writer, questions []*nodev1.RetentionQuestion, planID s
 	if len(questions) == 0 {
 		return nil
 	}
-	slices.SortStableFunc(questions, func(a, b *nodev1.RetentionQuestion) int { return cmp.Compare(a.GetPeriod(), b.GetPeriod()) })
-	table := output.NewGrid("PERIOD", "ENDED BEFORE", "SHARDS", "BLOCKS", "SIZE", "TENANTS", "GROUP", "WHY")
+	table := questionTable(questions)
 	var commands []string
 	if planID != "" {
 		commands = append(commands, shell.Command("retention approve -plan ?", planID)+"\n")
 	}
 	for i, q := range questions {
-		rule := periodText(q.GetPeriod())
-		if q.GetSizeLimit() > 0 {
-			rule = "size " + output.Size(q.GetSizeLimit())
-		}
-		table.Row(rule, untilText(q), output.Thousands(q.GetIndexShards()), output.Thousands(q.GetBlocks()),
-			output.Size(q.GetObjectBytes()), tenantsText(q.GetTenants(), q.GetTenantCount()), q.GetGroupId(), output.OneLine(q.GetReason()))
 		// Suggest one approval command for each retention period. The groups were queried at slightly different times, so their
 		// cutoff times differ. The command uses the earliest cutoff, which is valid for all groups.
 		switch {
@@ -168,6 +161,21 @@ func writeQuestions(w io.Writer, questions []*nodev1.RetentionQuestion, planID s
 	}
 	return output.WriteAll(w, output.Titled("waits for approval", table),
 		output.Text("\nfirst rule out a wrong period, size limit or clock; to approve the removal:\n\n"+strings.Join(commands, "")))
+}
+
+// questionTable sorts the questions by period, and lists them.
+func questionTable(questions []*nodev1.RetentionQuestion) *output.Grid {
+	slices.SortStableFunc(questions, func(a, b *nodev1.RetentionQuestion) int { return cmp.Compare(a.GetPeriod(), b.GetPeriod()) })
+	table := output.NewGrid("PERIOD", "ENDED BEFORE", "SHARDS", "BLOCKS", "SIZE", "TENANTS", "GROUP", "WHY")
+	for _, q := range questions {
+		rule := periodText(q.GetPeriod())
+		if q.GetSizeLimit() > 0 {
+			rule = "size " + output.Size(q.GetSizeLimit())
+		}
+		table.Row(rule, untilText(q), output.Thousands(q.GetIndexShards()), output.Thousands(q.GetBlocks()),
+			output.Size(q.GetObjectBytes()), tenantsText(q.GetTenants(), q.GetTenantCount()), q.GetGroupId(), output.OneLine(q.GetReason()))
+	}
+	return table
 }
 
 // first returns the earliest cutoff time among the pending approvals that have the same retention period as questions[0].

@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/base/usage"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
@@ -33,6 +34,10 @@ size limit. -tenant adds a line for each of the tenant's index shards, which hol
 shard and partition. Data that expired long ago stays until its removal is approved, and the output
 shows the command for that.
 
+With -overrides, it lists the tenants whose periods and limits would change, and what they would
+lose once all approvals are given. Name all files that the nodes would read. The exit code is 1,
+without a plan, if the files have errors or a group cannot plan with them.
+
 ` + client.GroupsHelp,
 		Setup: setUpRetention,
 	}
@@ -43,7 +48,11 @@ func setUpRetention(set *flag.FlagSet) cli.Action {
 	g := client.GroupListFlags(set)
 	sizes := &usage.Count{}
 	set.StringVar(&sizes.Tenant, "tenant", "", "`TENANT` show only this tenant, with each of its index shards")
+	files := set.String("overrides", "", "`FILE` preview these overrides in place of the nodes' own; several files may be comma separated")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
+		if flags.Given(set, "overrides") {
+			return preview(ctx, std, c, g, args, *files, sizes.Tenant)
+		}
 		id := strings.ToLower(rand.Text()[:planIDLength])
 		answer, err := client.AskOperator(ctx, c, g, args, adminv1.AdminServiceClient.PlanRetention, func(ids []uint64) *adminv1.PlanRetentionRequest {
 			return &adminv1.PlanRetentionRequest{
@@ -54,6 +63,9 @@ func setUpRetention(set *flag.FlagSet) cli.Action {
 			return err
 		}
 		count := c.Connected(func(ctx context.Context, _ cli.Streams, conn *grpc.ClientConn) error {
+			if sizes.Tenant != "" {
+				fmt.Fprintln(std.Out, c.Identify(ctx, conn, sizes.Tenant).Retention())
+			}
 			return c.ReadUsage(ctx, conn, sizes)
 		})
 		// The sizes need all groups, so they would only delay a plan that lacks some.
@@ -127,6 +139,9 @@ func writeRetentionTables(w io.Writer, answer *adminv1.PlanRetentionResponse, si
 	detailed := sizes.Tenant != ""
 	for _, group := range answer.GetGroups() {
 		plan := group.GetPlan()
+		if plan.GetPeriods().GetOff() {
+			fmt.Fprintf(w, "nothing expires in group %d, whatever this plan lists: its leader has -metastore.index.cleanup-interval 0\n", group.GetGroupId())
+		}
 		truncated.Note(group.GetGroupId(), plan.GetTruncated() && detailed)
 		shards += uint64(len(plan.GetRemove())) + plan.GetMoreShards()
 		blocks += plan.GetMoreBlocks()

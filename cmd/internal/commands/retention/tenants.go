@@ -26,12 +26,9 @@ func tenantViews(sums []*nodev1.TenantRetention) (views []tenantView) {
 	return views
 }
 
-// tenantTable has one line for each tenant: its size and limits, and what retention would do.
-func tenantTable(answer *adminv1.PlanRetentionResponse, sizes *usage.Count) *output.Grid {
+// sumTenants adds up the groups' plans for each tenant.
+func sumTenants(answer *adminv1.PlanRetentionResponse) map[string]*nodev1.TenantRetention {
 	plans := map[string]*nodev1.TenantRetention{}
-	for _, size := range sizes.Sorted((*nodev1.TenantSize).GetObjectBytes) {
-		plans[size.Tenant] = &nodev1.TenantRetention{}
-	}
 	for _, group := range answer.GetGroups() {
 		for _, t := range group.GetPlan().GetTenants() {
 			sum := cmp.Or(plans[t.Tenant], &nodev1.TenantRetention{})
@@ -40,6 +37,15 @@ func tenantTable(answer *adminv1.PlanRetentionResponse, sizes *usage.Count) *out
 			sum.Stays = cmp.Or(sum.Stays, t.Stays)
 			plans[t.Tenant] = sum
 		}
+	}
+	return plans
+}
+
+// tenantTable has one line for each tenant: its size and limits, and what retention would do.
+func tenantTable(answer *adminv1.PlanRetentionResponse, sizes *usage.Count) *output.Grid {
+	plans := sumTenants(answer)
+	for _, size := range sizes.Sorted((*nodev1.TenantSize).GetObjectBytes) {
+		plans[size.Tenant] = cmp.Or(plans[size.Tenant], &nodev1.TenantRetention{})
 	}
 	table := output.NewGrid("TENANT", "SIZE", "LIMIT", "LEAVES", "WOULD REMOVE", "THE REST STAYS")
 	for _, tenant := range slices.Sorted(maps.Keys(plans)) {

@@ -61,7 +61,7 @@ func TestPrintedFileRoundTrips(t *testing.T) {
 		{every, every, clusterv1.MaxFormat}, {every, fresh, clusterv1.MaxFormat}, {fresh, every, clusterv1.MaxFormat},
 		{&clusterv1.Settings{}, &clusterv1.Settings{}, 1}, // The oldest format must accept what it prints.
 	} {
-		text := FormatFile(Views(c.printed))
+		text := FormatFile(Views(&clusterv1.RangeMap{Cluster: &clusterv1.Cluster{Settings: c.printed}}))
 		if got, err := applyFile(t, text, c.before, c.format); err != nil || !proto.Equal(got, c.printed) {
 			t.Errorf("got %v, %v from:\n%s", got, err, text)
 		}

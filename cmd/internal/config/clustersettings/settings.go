@@ -3,6 +3,7 @@
 package clustersettings
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -100,20 +101,70 @@ func Flag[T uint32 | uint64](name string, to *T) func(string) error {
 	}
 }
 
-// View is a setting of the cluster with the value that is in force.
+// View is a setting of the cluster.
 type View struct {
-	Name      string `json:"name"`
+	Name string `json:"name"`
+	// Value is what Change accepts. InForce is set if something else applies now, or is "unused".
 	Value     string `json:"value"`
+	InForce   string `json:"in_force,omitempty"`
 	IsDefault bool   `json:"is_default"`
+	From      string `json:"from"`
 	Meaning   string `json:"meaning"`
 }
 
+// Shown returns the value together with what applies now.
+func (v View) Shown() string {
+	if v.InForce == "" {
+		return v.Value
+	}
+	return v.Value + " (now " + v.InForce + ")"
+}
+
 // Views lists all settings of the cluster.
-func Views(settings *clusterv1.Settings) (rows []View) {
+func Views(m *clusterv1.RangeMap) (rows []View) {
+	settings, inForce := m.GetCluster().GetSettings(), map[string]string{"stream-groups": strconv.Itoa(StreamGroups(m))}
+	fewest := map[string]int{}
+	for _, group := range m.GetGroups() {
+		name, voters := "replication-factor", len(group.Voters())
+		if group.GetGroupId() == clusterv1.DirectoryGroup {
+			name = "directory-replicas"
+		}
+		fewest[name] = min(cmp.Or(fewest[name], voters), voters)
+		inForce[name] = strconv.Itoa(fewest[name])
+	}
+	unused := map[string]bool{
+		"backup-every": settings.GetBackupTo() == "", "backup-keep": settings.GetBackupTo() == "",
+		"merge-dataset-bytes": !settings.GetMerging(), "shard-services": !settings.GetFewerObjects(),
+		"compare-every": !m.GetCluster().Supports(clusterv1.FeatureComparisons),
+		"rebalance":     !m.GetCluster().Supports(clusterv1.FeatureRebalancing),
+	}
 	for _, s := range settingtable.All {
-		rows = append(rows, View{s.Name, s.Value(settings), s.Stored(settings) == s.Default, s.Meaning})
+		v := View{Name: s.Name, Value: s.Value(settings), IsDefault: s.Stored(settings) == s.Default, From: "set", Meaning: s.Meaning}
+		if unused[s.Name] {
+			v.InForce = "unused"
+		} else if inForce[s.Name] != v.Value {
+			v.InForce = inForce[s.Name]
+		}
+		switch {
+		case v.IsDefault:
+			v.From = "default"
+		case s.Stored(settings) == 0 && (s.Min > 0 || !m.GetCluster().Supports(s.Feature)): // No operator can have stored this.
+			v.From = "older release"
+		}
+		rows = append(rows, v)
 	}
 	return rows
+}
+
+// StreamGroups counts the groups that have streams now.
+func StreamGroups(m *clusterv1.RangeMap) int {
+	groups := map[uint64]bool{}
+	for _, r := range m.GetRanges() {
+		if r.GetKeyspace() == clusterv1.Keyspace_KEYSPACE_STREAM {
+			groups[r.GetGroupId()] = true
+		}
+	}
+	return len(groups)
 }
 
 // Change applies arguments of the form NAME=VALUE to settings. It returns a usage error for a bad argument.

@@ -2,6 +2,8 @@ package certs
 
 import (
 	"crypto/x509"
+	"errors"
+	"fmt"
 	"slices"
 	"time"
 )
@@ -57,4 +59,32 @@ func firstToEnd(certificates []*x509.Certificate, fallback *x509.Certificate) *x
 		return fallback
 	}
 	return slices.MinFunc(certificates, byEnd)
+}
+
+// Covers reports whether a client that dials a host accepts the certificate without a server name of its own.
+func (r *Reloader) Covers(host string) bool { return r.current.Load().leaf.VerifyHostname(host) == nil }
+
+// HasNames reports whether the certificate lists host names.
+func (r *Reloader) HasNames() bool { return len(r.current.Load().leaf.DNSNames) > 0 }
+
+// CheckPeers returns the reasons for which other processes of a cluster would refuse the certificate. It does not check the
+// chain, because their CA files may differ from this one.
+func (r *Reloader) CheckPeers() error {
+	var errs []error
+	file, leaf := r.options.CertFile, r.current.Load().leaf
+	for _, host := range slices.Compact(slices.Clone(r.options.Hosts)) {
+		if !r.Covers(host) {
+			errs = append(errs, fmt.Errorf("certificate %s is not valid for %s, where peers reach this node: "+
+				"issue one with that host in its subjectAltName, or advertise a host that it lists", file, host))
+		}
+	}
+	if !usableFor(leaf, x509.ExtKeyUsageClientAuth) {
+		errs = append(errs, fmt.Errorf("certificate %s cannot call peers: issue it with the extended key usage clientAuth too", file))
+	}
+	if r.options.CheckRole != nil {
+		if err := r.options.CheckRole(leaf); err != nil {
+			errs = append(errs, fmt.Errorf("peers would refuse the certificate %s: %w", file, err))
+		}
+	}
+	return errors.Join(errs...)
 }

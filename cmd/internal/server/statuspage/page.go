@@ -52,8 +52,8 @@ type Options struct {
 	Prefix string
 	// Public shows tenant names, queries and settings to every client that reaches the pages, and not only to clients on this machine.
 	Public bool
-	// Settings are those of this process, without secrets.
-	Settings []config.InForce
+	// Settings returns those of this process, without secrets.
+	Settings func() []config.InForce
 	// LeadsDirectory reports whether this process leads the directory, which makes it the one that reports the largest tenants.
 	LeadsDirectory func() bool
 	// Record adds an event to the history. It is nil in a process without a node.

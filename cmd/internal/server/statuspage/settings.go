@@ -14,7 +14,7 @@ type settingsView struct {
 }
 
 func (p *Pages) settings(ctx context.Context, f *frame) (v settingsView) {
-	for _, setting := range p.options.Settings {
+	for _, setting := range p.options.Settings() {
 		if setting.From == config.FromDefault {
 			v.Defaults = append(v.Defaults, setting)
 		} else {
@@ -25,6 +25,6 @@ func (p *Pages) settings(ctx context.Context, f *frame) (v settingsView) {
 	if f.failed("The cluster's settings are not known", err) {
 		return v
 	}
-	v.Cluster = clustersettings.Views(status.GetMap().GetCluster().GetSettings())
+	v.Cluster = clustersettings.Views(status.GetMap())
 	return v
 }
