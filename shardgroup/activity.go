@@ -82,6 +82,9 @@ func (s service) TenantSizes(ctx context.Context, request *nodev1.TenantSizesReq
 	if limits, err := s.Periods(); err == nil && request.GetBy() == nodev1.Breakdown_BREAKDOWN_TENANT { // Doctor reports the error.
 		for _, size := range response.GetTenants() {
 			size.SizeLimit = limits.BytesOf(size.GetTenant())
+			if _, doubtful := limits.DoubtOf(size.GetTenant()); !doubtful && s.node.options.RetentionInterval >= 0 {
+				size.Retention = new(int64(limits.Of(size.GetTenant())))
+			}
 		}
 	}
 	if tenant := request.GetLimitsOf(); tenant != "" {

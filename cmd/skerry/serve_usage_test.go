@@ -4,6 +4,7 @@ import (
 	"encoding/csv"
 	"encoding/json"
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -42,17 +43,26 @@ func TestServeUsage(t *testing.T) {
 		return o.String(), e.String()
 	}
 	for line, want := range map[string]string{
-		"usage -price 0.5": "TENANT  BLOCKS  SIZE     LAST DAY  COST/MONTH\n" +
-			"old     2       9.0 GiB  1.0 GiB   4.5000\nnew     1       4.0 GiB  4.0 GiB   2.0000\n\n" +
-			"total: 13.0 GiB in 3 blocks, 5.0 GiB in the last day, costing 6.5000 USD a month\n" +
-			"requests: not known yet: the leader of group 2 has counted for less than two minutes\n",
-		"usage -sort growth -o csv": "TENANT,BLOCKS,SIZE,LAST DAY\nnew,1,4294967296,4294967296\nold,2,9663676416,1073741824\n",
 		"usage -by service -tenant new -o csv -price 2": "TENANT,SERVICE,BLOCKS,SIZE,LAST DAY,COST/MONTH\n" +
 			"new,'=cart,1,3221225472,3221225472,6.000000\nnew,,1,1073741824,1073741824,2.000000\n",
 		"usage -by day -o csv": fmt.Sprintf("DAY,BLOCKS,SIZE,CUMULATIVE\n%s,1,8589934592,8589934592\n%s,2,5368709120,13958643712\n",
 			earlier.Format(time.DateOnly), now.Format(time.DateOnly)),
 	} {
 		if got, _ := command(line, 0); got != want {
+			t.Errorf("%s prints\n%s\nwant\n%s", line, got, want)
+		}
+	}
+	// A GiB in the last 18 to 24 hours is 31 to 41 GiB in a period of 31 days.
+	for line, want := range map[string]string{
+		"usage -price 0.5": `TENANT  BLOCKS  SIZE     LAST DAY  COST/MONTH  SETTLES AT  SETTLED COST\n` +
+			`old     2       9.0 GiB  1.0 GiB   4.5000      (3[1-9]|4[01])\.\d GiB    (1[5-9]|20)\.\d{4}\n` +
+			`new     1       4.0 GiB  4.0 GiB   2.0000      unknown *\n\n` +
+			`total: 13.0 GiB in 3 blocks, 5.0 GiB in the last day, costing 6.5000 USD a month\n` +
+			`requests: not known yet: the leader of group 2 has counted for less than two minutes\n`,
+		"usage -sort growth -o csv": `TENANT,BLOCKS,SIZE,LAST DAY,SETTLES AT\n` +
+			`new,1,4294967296,4294967296,unknown\nold,2,9663676416,1073741824,\d{11}\n`,
+	} {
+		if got, _ := command(line, 0); !regexp.MustCompile("^" + want + "$").MatchString(got) {
 			t.Errorf("%s prints\n%s\nwant\n%s", line, got, want)
 		}
 	}

@@ -26,6 +26,7 @@ func (s *Service) CompactionStatus(ctx context.Context, request *adminv1.Compact
 		func(ctx context.Context, node nodev1.NodeServiceClient, id uint64) (*nodev1.CompactionStatusResponse, error) {
 			return node.CompactionStatus(ctx, &nodev1.CompactionStatusRequest{
 				GroupId: id, Limit: request.GetLimit(), FromLeader: true, MergingByTenant: request.GetMergingByTenant(),
+				ObjectsByTenant: request.GetObjectsByTenant(),
 			})
 		})
 	if err != nil {

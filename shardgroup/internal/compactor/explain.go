@@ -37,6 +37,9 @@ func (c *Compactor) explain(v statemachine.View, request *nodev1.CompactionStatu
 		out: &nodev1.CompactionStatusResponse{Paused: config.Paused, Stalls: c.StalledJobs(groupID), Paced: c.options.Pace.Limits(groupID)},
 	}
 	describer.out.ObjectsPerSecond = p.objects.rate(p.led(), c.options.Clock.Time())
+	if request.GetObjectsByTenant() && describer.out.ObjectsPerSecond != nil {
+		describer.out.ObjectsByTenant = p.objects.rateByTenant(p.led(), c.options.Clock.Time())
+	}
 	describer.out.UnpolledFor = int64(p.led())
 	if at := p.polledAt.Load(); at != nil && time.Since(*at) < p.led() {
 		describer.out.UnpolledFor, describer.out.Polled = int64(max(1, time.Since(*at))), true

@@ -3,9 +3,11 @@ package compactor
 import (
 	"maps"
 	"math"
+	"strings"
 	"sync"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/heaviest"
 	"github.com/skerrydb/skerry/planner/compaction"
 	"github.com/skerrydb/skerry/planner/schedule"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -19,15 +21,33 @@ const (
 	compactedWithin = time.Minute
 	// The rate of objects is averaged over about objectsMemory, and is known after objectsKnownAfter.
 	objectsMemory, objectsKnownAfter = 10 * time.Minute, 2 * time.Minute
+	// Beyond countedTenantsMax tenants, the half with the fewest objects is forgotten.
+	countedTenantsMax = 50_000
 )
 
 // objects is what a leader learns about the bucket's objects from its jobs. It is safe for concurrent use.
 type objects struct {
 	mu     sync.Mutex
 	shards map[uint32]traffic
-	// count is the decayed number of objects at the time countedAt. It was started at the time since.
-	count            float64
-	countedAt, since time.Time
+	// all counts the objects from the time since on, and byTenant each tenant's part of them.
+	all      fading
+	byTenant map[string]fading
+	since    time.Time
+}
+
+// fading is a count that decays with objectsMemory.
+type fading struct {
+	count float64
+	at    time.Time
+}
+
+func (f fading) plus(count float64, now time.Time) fading {
+	return fading{f.count*faded(now.Sub(f.at)) + count, now}
+}
+
+// rate returns the count per second, if counting began the given time ago.
+func (f fading) rate(counted time.Duration, now time.Time) float64 {
+	return f.plus(0, now).count / (1 - faded(counted)) / objectsMemory.Seconds()
 }
 
 // traffic is what a shard's last job has shown: how many of its segments fit into a job, and when they were created.
@@ -59,12 +79,14 @@ func (o *objects) awaited(shard uint32) int {
 }
 
 // completed counts the objects of finished jobs. Those of a backlog count at the time when they were due, so that
-// catching up does not look like a higher rate.
+// catching up does not look like a higher rate. A job's objects are shared equally among its results: 20 segments that
+// become blocks of four tenants are six objects for each.
 func (o *objects) completed(jobs []schedule.Completion, now time.Time) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.count *= faded(now.Sub(o.countedAt))
-	o.countedAt = now
+	if o.byTenant == nil {
+		o.byTenant = map[string]fading{}
+	}
 	for _, job := range jobs {
 		count := float64(len(job.NewBlocks))
 		if job.Was.Level == 0 && len(job.Sources) > 0 {
@@ -74,7 +96,14 @@ func (o *objects) completed(jobs []schedule.Completion, now time.Time) {
 			}
 			count = (count + float64(len(job.Sources))) * faded(max(0, now.Sub(due)))
 		}
-		o.count += count
+		o.all = o.all.plus(count, now)
+		for _, block := range job.NewBlocks {
+			tenant := strings.Clone(block.TenantName()) // The name would otherwise keep its whole block in memory.
+			o.byTenant[tenant] = o.byTenant[tenant].plus(count/float64(len(job.NewBlocks)), now)
+		}
+	}
+	if len(o.byTenant) > countedTenantsMax {
+		heaviest.DropLighterHalf(o.byTenant, func(f fading) float64 { return f.plus(0, now).count })
 	}
 }
 
@@ -89,8 +118,7 @@ func faded(after time.Duration) float64 { return math.Exp(-after.Seconds() / obj
 func (o *objects) restart(now time.Time) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.count = 0
-	o.since = now
+	o.all, o.byTenant, o.since = fading{}, nil, now
 }
 
 // rate returns the objects per second, given how long the replica has led. It returns nil if that is too short.
@@ -100,5 +128,16 @@ func (o *objects) rate(led time.Duration, now time.Time) *float64 {
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return new(o.count * faded(now.Sub(o.countedAt)) / (1 - faded(led)) / objectsMemory.Seconds())
+	return new(o.all.rate(led, now))
+}
+
+// rateByTenant divides the rate.
+func (o *objects) rateByTenant(led time.Duration, now time.Time) map[string]float64 {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	rates := map[string]float64{}
+	for tenant, f := range o.byTenant {
+		rates[tenant] = f.rate(led, now)
+	}
+	return rates
 }

@@ -1,8 +1,10 @@
 package compactor
 
 import (
+	"maps"
 	"math"
 	"slices"
+	"strconv"
 	"testing"
 	"time"
 
@@ -64,5 +66,42 @@ func TestRateOfObjects(t *testing.T) {
 		if (rate == nil) != (led < objectsKnownAfter) || rate != nil && math.Abs(*rate-25) > tolerance {
 			t.Fatalf("the rate after %s is not 25", led)
 		}
+	}
+}
+
+func TestTenantsShareTheObjectsOfTheirJobs(t *testing.T) {
+	var o objects
+	start := time.Now()
+	o.restart(start)
+	finish := func(led time.Duration, level uint32, tenants ...string) {
+		jobs := jobOfSegments(start.Add(led), 0)
+		jobs[0].Was.Level = level
+		for _, tenant := range tenants {
+			jobs[0].NewBlocks = append(jobs[0].NewBlocks, &metastorev1.BlockMeta{Tenant: 1, StringTable: []string{"", tenant}})
+		}
+		o.completed(jobs, start.Add(led))
+	}
+	finish(0, 0, "gone")
+	led := time.Duration(0)
+	for ; led < 2*time.Hour; led += time.Second {
+		finish(led, 0, "a", "b", "c", "d")
+		finish(led, 0, "a")
+		finish(led, 1, "b")
+	}
+	got := o.rateByTenant(led, start.Add(led))
+	near := func(a, b float64) bool { return math.Abs(a-b) < 0.1 }
+	if !maps.EqualFunc(got, map[string]float64{"a": 27, "b": 7, "c": 6, "d": 6, "gone": 0}, near) || !near(*o.rate(led, start.Add(led)), 46) {
+		t.Errorf("the rates are %v", got)
+	}
+
+	for n := range countedTenantsMax {
+		finish(led, 1, strconv.Itoa(n))
+	}
+	if got = o.rateByTenant(led, start.Add(led)); len(got) > countedTenantsMax || !near(got["a"], 27) {
+		t.Errorf("%d tenants are counted, and the busiest has the rate %v", len(got), got["a"])
+	}
+	o.restart(start.Add(led))
+	if got = o.rateByTenant(led, start.Add(led)); len(got) > 0 {
+		t.Errorf("a new leader counts %d tenants", len(got))
 	}
 }

@@ -18,7 +18,6 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/base/usage"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
-	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -30,9 +29,11 @@ func usageCommand() cli.Command {
 compacted. LAST DAY is the growth: the part that was stored in the current 6-hour partition and
 the three before it. The row without a service has the index and metadata of the tenant's blocks.
 If tenants have a size limit, LEAVES is how many days of data fit into it at the last day's rate.
+SETTLES AT is the size after a whole retention period at that rate, or the size limit if that is less.
 Days are in UTC, and CUMULATIVE adds up the days so far. If a group does not respond, nothing is
 printed and the exit code is 1. The last line has the bucket requests of ingestion and compaction
-at their recent rate, or says why that is not known yet. All prices are in US dollars.
+at their recent rate, or says why that is not known yet. A tenant's part of them is its own blocks,
+and an equal share of the segments of each job that it is in. All prices are in US dollars.
 `,
 		Setup: setUpUsage,
 	}
@@ -73,27 +74,14 @@ func setUpUsage(set *flag.FlagSet) cli.Action {
 			value = (*nodev1.TenantSize).GetRecentBytes
 		}
 		view := newUsageView(count.Sorted(value), &count.Total, by.Value, price)
-		if count.Tenant == "" {
-			view.addRequests(ctx, c, conn, *prices)
+		if view.By == "tenant" {
+			view.addOutlook(ctx, c, conn)
+		}
+		if view.By == "tenant" || count.Tenant == "" {
+			view.addRequests(ctx, c, conn, count.Tenant, *prices)
 		}
 		return client.Show(std, c, view, view.write, nil)
 	})
-}
-
-// addRequests adds the bucket requests of the whole cluster, or the reason why they are unknown.
-func (v *usageView) addRequests(ctx context.Context, c *client.Client, conn *grpc.ClientConn, prices usage.RequestPrices) {
-	admin := adminv1.NewAdminServiceClient(conn)
-	response, err := client.Call(ctx, c, admin.CompactionStatus, &adminv1.CompactionStatusRequest{Limit: 1})
-	objects := 0.0
-	if err == nil {
-		objects, err = usage.ObjectsPerSecond(response.GetGroups())
-	}
-	if err != nil {
-		v.RequestsUnknown = err.Error()
-		return
-	}
-	v.Requests = prices.Of(objects)
-	v.Currency = usage.Currency
 }
 
 // explainNoUsage tells the user why there are no rows. It returns an error if the tenant is unknown.
@@ -118,7 +106,7 @@ type usageView struct {
 	Rows     []usageRow      `json:"rows"`
 	Total    usageRow        `json:"total"`
 	Requests *usage.Requests `json:"requests,omitempty"`
-	// RequestsUnknown says why Requests is missing.
+	// RequestsUnknown says why Requests, or the rows' part of them, is missing.
 	RequestsUnknown string `json:"requests_unknown,omitempty"`
 	Currency        string `json:"currency,omitempty"`
 }
@@ -133,6 +121,7 @@ type usageRow struct {
 	Limit      output.Bytes  `json:"size_limit,omitempty"`
 	Share      float64       `json:"share_of_limit,omitempty"`
 	Days       float64       `json:"days_within_limit,omitempty"`
+	billView
 
 	size *nodev1.TenantSize
 }
@@ -147,21 +136,21 @@ func newSizeView(size *nodev1.TenantSize) *sizeView {
 	return &sizeView{output.Count(size.GetBlocks()), output.Bytes(size.GetObjectBytes()), output.Bytes(size.GetRecentBytes())}
 }
 
-func newUsageView(sizes []*nodev1.TenantSize, total *nodev1.TenantSize, by string, price *float64) usageView {
-	newRow := func(size *nodev1.TenantSize) usageRow {
-		row := usageRow{Tenant: size.Tenant, sizeView: newSizeView(size), size: size}
-		row.Limit, row.Share, row.Days = output.Bytes(size.SizeLimit), size.LimitShare(), size.LimitDays()
-		if price != nil {
-			row.Cost = new(*price * float64(size.ObjectBytes) / (1 << 30))
-		}
-		return row
+func (v *usageView) newRow(size *nodev1.TenantSize) usageRow {
+	return usageRow{
+		Tenant: size.Tenant, sizeView: newSizeView(size), Cost: storageCost(size.ObjectBytes, v.Price), size: size,
+		Limit: output.Bytes(size.SizeLimit), Share: size.LimitShare(), Days: size.LimitDays(),
 	}
-	view, sum := usageView{By: by, Price: price, Rows: []usageRow{}, Total: newRow(total)}, output.Bytes(0)
+}
+
+func newUsageView(sizes []*nodev1.TenantSize, total *nodev1.TenantSize, by string, price *float64) usageView {
+	view, sum := usageView{By: by, Price: price, Rows: []usageRow{}}, output.Bytes(0)
+	view.Total = view.newRow(total)
 	if price != nil {
 		view.Currency = usage.Currency
 	}
 	for _, size := range sizes {
-		row := newRow(size)
+		row := view.newRow(size)
 		sum += row.Bytes
 		switch by {
 		case "service":
@@ -186,18 +175,40 @@ func (v usageView) write(w io.Writer) error {
 		columns = append(columns, "COST/MONTH")
 		total += fmt.Sprintf(", costing %.4f %s a month", *v.Total.Cost, usage.Currency)
 	}
+	if settled := v.Total.Settled; settled != nil {
+		total += "\nsettles at: " + output.Size(uint64(*settled))
+	}
+	if cost := v.Total.SettledCost; cost != nil {
+		total += fmt.Sprintf(", costing %.4f %s a month", *cost, usage.Currency)
+	}
 	if v.Requests != nil {
 		total += "\nrequests: " + v.Requests.String()
-	} else if v.RequestsUnknown != "" {
+	}
+	if v.RequestsUnknown != "" {
 		total += "\nrequests: not known yet: " + v.RequestsUnknown
 	}
 	limited := slices.ContainsFunc(v.Rows, func(row usageRow) bool { return row.Limit > 0 })
 	if limited {
 		columns = append(columns, "LIMIT", "USED", "LEAVES")
 	}
+	if v.By == "tenant" {
+		columns = append(columns, "SETTLES AT")
+	}
+	if v.By == "tenant" && v.Price != nil {
+		columns = append(columns, "SETTLED COST")
+	}
+	if v.Total.Requests != nil {
+		columns = append(columns, "PUTS/MONTH", "REQUEST COST")
+	}
 	table, decimals := output.NewGrid(columns...), 4
 	if output.WantsCSV(w) {
 		decimals = 6 // Spreadsheets add up the rows, so small costs must not be rounded away.
+	}
+	money := func(cost *float64) string {
+		if cost == nil {
+			return ""
+		}
+		return strconv.FormatFloat(*cost, 'f', decimals, 64)
 	}
 	for _, row := range v.Rows {
 		cells := []any{row.Tenant, row.Blocks, row.Bytes, row.LastDay}
@@ -207,12 +218,23 @@ func (v usageView) write(w io.Writer) error {
 			cells = []any{row.Day, row.Blocks, row.Bytes, *row.Cumulative}
 		}
 		if row.Cost != nil {
-			cells = append(cells, strconv.FormatFloat(*row.Cost, 'f', decimals, 64))
+			cells = append(cells, money(row.Cost))
 		}
 		if _, share, leaves := usage.Limit(row.size); row.Limit > 0 {
 			cells = append(cells, row.Limit, share, leaves)
 		} else if limited {
 			cells = append(cells, "", "", "")
+		}
+		if row.Settled != nil {
+			cells = append(cells, *row.Settled)
+		} else if v.By == "tenant" {
+			cells = append(cells, string(row.Outlook))
+		}
+		if v.By == "tenant" && v.Price != nil {
+			cells = append(cells, money(row.SettledCost))
+		}
+		if r := row.Requests; r != nil {
+			cells = append(cells, output.Count(r.PutsPerMonth), money(&r.CostPerMonth))
 		}
 		table.Row(cells...)
 	}
