@@ -56,7 +56,7 @@ func TestServeUsage(t *testing.T) {
 	for line, want := range map[string]string{
 		"usage -price 0.5": `TENANT  BLOCKS  SIZE     LAST DAY  COST/MONTH  SETTLES AT  SETTLED COST\n` +
 			`old     2       9.0 GiB  1.0 GiB   4.5000      (3[1-9]|4[01])\.\d GiB    (1[5-9]|20)\.\d{4}\n` +
-			`new     1       4.0 GiB  4.0 GiB   2.0000      unknown *\n\n` +
+			`new     1       4.0 GiB  4.0 GiB   2.0000      unknown     -\n\n` +
 			`total: 13.0 GiB in 3 blocks, 5.0 GiB in the last day, costing 6.5000 USD a month\n` +
 			`requests: not known yet: the leader of group 2 has counted for less than two minutes\n`,
 		"usage -sort growth -o csv": `TENANT,BLOCKS,SIZE,LAST DAY,SETTLES AT\n` +
@@ -82,7 +82,7 @@ func TestServeUsage(t *testing.T) {
 		}
 	}
 	command("usage -tenant=", 2)
-	if out, screen := command("usage -tenant nobody", 1); out != "" || !strings.Contains(screen, `tenant "nobody" has no data`) {
+	if out, screen := command("usage -tenant nobody", 1); out != "" || !strings.Contains(screen, `tenant "nobody" is unknown`) {
 		t.Errorf("an unknown tenant gives %s%s", out, screen)
 	}
 

@@ -1,6 +1,7 @@
 package blocks
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -18,7 +19,6 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/base/usage"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
-	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -86,16 +86,14 @@ func setUpUsage(set *flag.FlagSet) cli.Action {
 
 // explainNoUsage tells the user why there are no rows. It returns an error if the tenant is unknown.
 func explainNoUsage(ctx context.Context, c *client.Client, conn grpc.ClientConnInterface, w io.Writer, tenant string) error {
+	note := ""
 	if tenant != "" {
-		known, err := client.Call(ctx, c, metastorev1.NewTenantServiceClient(conn).GetTenants, &metastorev1.GetTenantsRequest{})
-		if err != nil {
+		var err error
+		if note, err = c.WhyNoUsage(ctx, conn, tenant); err != nil {
 			return err
 		}
-		if !slices.Contains(known.GetTenantIds(), tenant) {
-			return fmt.Errorf("tenant %q has no data: see: skerry tenants", tenant)
-		}
 	}
-	_, err := fmt.Fprintln(w, "there are no compacted blocks yet; data in segments is counted once it is compacted")
+	_, err := fmt.Fprintln(w, cmp.Or(note, "there are no compacted blocks yet; data in segments is counted once it is compacted"))
 	return err
 }
 

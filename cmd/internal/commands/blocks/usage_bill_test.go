@@ -45,8 +45,8 @@ func TestRowsOfTheBillAddUp(t *testing.T) {
 		want   []string
 	}{
 		{"", []*nodev1.TenantSize{limited, young}, parts, []string{
-			"SETTLES AT SETTLED COST PUTS/MONTH REQUEST COST\n", "8.0 GiB 4.0000 2,592,000 2.5920\nyoung", "unknown 5,184,000 5.1840\n",
-			"deleted 0 0 B 0 B 0.0000 2,592,000 2.5920\n\ntotal", "requests: 10,368,000 PUTs",
+			"SETTLES AT SETTLED COST PUTS/MONTH REQUEST COST\n", "8.0 GiB 4.0000 2,592,000 2.5920\nyoung", "unknown - 5,184,000 5.1840\n",
+			"deleted 0 0 B 0 B 0.0000 - - - - - 2,592,000 2.5920\n\ntotal", "requests: 10,368,000 PUTs",
 		}},
 		{"=1+1", []*nodev1.TenantSize{limited}, parts, []string{
 			"2.5920\n\ntotal", "settles at: 8.0 GiB, costing 4.0000 USD", "requests: 2,592,000 PUTs",
