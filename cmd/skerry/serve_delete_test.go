@@ -116,7 +116,8 @@ func TestDeletionHasAPreviewAndAReceipt(t *testing.T) {
 	run(0, "not dead letters, backups, old versions .* orphaned objects", "tenants deletions shop")
 	run(0, "deleted "+markup, "tenants delete "+markup+" -confirm "+markup)
 	run(0, `"segments": 1,\s+"not_covered"`, "tenants deletions "+markup+" -o json")
-	if _, page := s.get("/tenant?name=" + url.QueryEscape(markup)); !strings.Contains(page, "whole tenant") || strings.Contains(page, markup) {
+	if _, page := s.get("/tenant?name=" + url.QueryEscape(markup)); !regexp.MustCompile(`(?s)whole tenant.*not dead letters`).MatchString(page) ||
+		strings.Contains(page, markup) {
 		t.Errorf("the page lacks the deletion, or has the name as markup: %s", page)
 	}
 	s.says("compaction pause", "")

@@ -41,6 +41,9 @@ func (s State) Meaning() string {
 	}[s]
 }
 
+// NotCovered says what the state of a deletion cannot know.
+const NotCovered = "this covers the objects that the index knows, but not dead letters, backups, old versions that the bucket keeps, or orphaned objects"
+
 // Identity is a tenant's state, and the facts that need no count of its blocks.
 type Identity struct {
 	Name  string

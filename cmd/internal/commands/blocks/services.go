@@ -16,6 +16,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
+	"github.com/skerrydb/skerry/cmd/internal/base/tenantinfo"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/internal/retry"
@@ -86,8 +87,7 @@ func nameOf(tenant, service string) string {
 
 // notCovered says what the index cannot know about a deleted tenant.
 func notCovered(tenant string) string {
-	return "this covers the objects that the index knows, but not dead letters, backups, old versions that the bucket keeps, " +
-		"or orphaned objects; to look for orphans: " + shell.Command("check objects -tenant ?", tenant)
+	return tenantinfo.NotCovered + "; to look for orphans: " + shell.Command("check objects -tenant ?", tenant)
 }
 
 func (d serviceDeletion) size() string {

@@ -91,6 +91,9 @@ type tenantView struct {
 	GroupRows []tenantGroup
 }
 
+// NotCovered is the note below the deletions.
+func (tenantView) NotCovered() string { return tenantinfo.NotCovered }
+
 type tenantGroup struct {
 	*groupView
 	Size *nodev1.TenantSize
