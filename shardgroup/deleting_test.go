@@ -74,6 +74,9 @@ func TestDeletionsAreRecordedOrRefused(t *testing.T) {
 			try("in its range", tenants, blockTime, false, codes.OK, true, true)
 			try("in segments", streams, blockTime, false, codes.OK, true, false)
 			try("before its data", tenants, blockTime.Add(-time.Millisecond), false, codes.OK, false, true)
+			if service != "" {
+				try("only a retry", tenants, time.UnixMilli(0), false, codes.OK, false, false)
+			}
 			try("in the future", tenants, time.Now().Add(time.Hour), false, codes.InvalidArgument, false, false)
 
 			s.bucket.failing.Store(true)

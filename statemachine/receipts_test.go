@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -85,6 +86,28 @@ func TestReceiptFollowsEachObject(t *testing.T) {
 	want(t, r.receipt(false).GoneBy, restarted)
 }
 
+// A router may ask one group about each of its ranges, and adds up the responses.
+func TestReceiptCountsOnlyTheAskedStreams(t *testing.T) {
+	r, whole := filled(t, withServices(1, "", 0, "acme/cart")), wholeSpans()[1]
+	r.deleteTenant("acme", serviceCutoff)
+	point := pointRef("", 1).GetLo()
+	for lo, segments := range map[uint64]int{point: 1, point + 1: 0} {
+		ref := &clusterv1.RangeRef{Keyspace: whole.GetKeyspace(), Lo: lo, Hi: lo + 1, Epoch: whole.GetEpoch()}
+		q := statemachine.ServiceDeletions{Context: t.Context(), Ranges: []*clusterv1.RangeRef{ref}, Tenant: "acme"}
+		want(t, r.lookup(q).(*nodev1.ListServiceDeletionsResponse).GetTenant().GetSegments(), segments)
+	}
+}
+
+func TestServiceWaitsOnlyForItsOwnObjects(t *testing.T) {
+	source := withServices(1, "acme", 1, "acme/kept")
+	r := claimed(t).swept()
+	r.deleteService("acme", "gone", serviceCutoff)
+	r.finishJob([]*metastorev1.BlockMeta{source}, []*metastorev1.BlockMeta{withServices(2, "acme", 2, "acme/kept")})
+	q := statemachine.ServiceDeletions{Context: t.Context(), Ranges: wholeSpans()[:1], Tenant: "acme"}
+	want(t, len(r.heldNames()), 1)
+	want(t, r.lookup(q).(*nodev1.ListServiceDeletionsResponse).GetDeletions()[0].State(), "done")
+}
+
 func TestPreviewFindsATenantAnywhere(t *testing.T) {
 	for place, put := range map[string]func(*replica){
 		"transfer": func(r *replica) {
@@ -117,6 +140,7 @@ func TestReceiptWaitsOnlyForEarlierSweeps(t *testing.T) {
 		if r.advance(0); sweptFirst {
 			sweep()
 		}
+		r.deleteService("acme", "cart", serviceCutoff) // The later sweep's tombstone then lists services.
 		r.deleteTenant("acme", serviceCutoff)
 		if !sweptFirst {
 			r.confirmGone(r.reportDone(r.heldNames()[0]))

@@ -34,7 +34,7 @@ func BenchmarkLifeOfATenant(b *testing.B) {
 	r.reader, r.writer = r.startPyroscope("query-frontend,query-backend"), r.startPyroscope("distributor,segment-writer")
 	r.worker = r.startPyroscope("compaction-worker")
 	await(b, "Pyroscope", func() bool { return r.pushMarked(busy) == nil })
-	// Tombstones go to workers with other jobs, or else half an hour later.
+	// Another tenant keeps sending. The deleted tenant's group may get no job, and then hands out its tombstones last.
 	var traffic sync.WaitGroup
 	ctx, stop := context.WithCancel(b.Context())
 	defer traffic.Wait()

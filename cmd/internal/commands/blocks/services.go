@@ -225,8 +225,11 @@ func setUpTenantsDeletions(set *flag.FlagSet) cli.Action {
 			if d.Blocks > 0 && time.Since(time.UnixMilli(int64(found.GetUntil()))) > stallTime {
 				fmt.Fprintf(std.Err, "%q was deleted over an hour ago; if its blocks do not become fewer, %s\n", nameOf(args[0], d.Service), stallAdvice)
 			}
-			table.Row(cmp.Or(d.Service, "(whole tenant)"), d.Until, d.Blocks, output.Bytes(d.ServiceBytes), d.Tombstoned,
-				d.State+found.Estimate(), d.Segments)
+			if name := cmp.Or(d.Service, "(whole tenant)"); found.GetUnknown() {
+				table.Row(name, d.Until, "", "", "", d.State, "")
+			} else {
+				table.Row(name, d.Until, d.Blocks, output.Bytes(d.ServiceBytes), d.Tombstoned, d.State+found.Estimate(), d.Segments)
+			}
 		}
 		if len(all) == 0 && c.Format.Value == client.FormatTable {
 			fmt.Fprintf(std.Err, "neither %s nor a service of it was deleted\n", output.OneLine(args[0]))
