@@ -58,7 +58,7 @@ func TestServeDescribesTenants(t *testing.T) {
   new: {retention_period: 14d, skerry_max_stored_bytes: 100G}
   only-pyroscope: {ingestion_rate_mb: 4}
   faulty: {retention_period: 3m}
-`, names, "-retention-period", "90d", "-tenants.allow-delete")
+`, names, "-retention-period", "90d", "-tenants.allow-delete", "-adaptive-placement.placement-rules-update-interval", "1s")
 	f := strings.Fields
 	s.prints(f("query {} -tenant shop"), 0, "^01")
 	s.prints(f("tenants describe shop"), 0,
@@ -113,6 +113,14 @@ func TestServeDescribesTenants(t *testing.T) {
 	if heavy := f(s.prints(f("tenants -load"), 0)); !slices.Contains(heavy, "shop") || slices.Contains(heavy, "shpo") {
 		t.Errorf("the heavy tenants are %q", heavy)
 	}
+
+	s.await("the tenant's shards", func() bool { // Placement counts only segments.
+		segment := history("shop", 1, 1)[0]
+		segment.Tenant, segment.CompactionLevel, segment.StringTable = 0, 0, []string{"", "shop", "cart"}
+		segment.Datasets[0].Name, segment.Datasets[0].Size = 2, 1<<19
+		s.addInOrder([]*metastorev1.BlockMeta{segment})
+		return strings.Contains(s.prints(f("tenants describe shop"), 0), "shards:     1 in use, 3 allowed")
+	})
 
 	s.prints(f("tenants delete gone -confirm gone"), 0)
 	s.prints(f("tenants describe gone"), 0, `^state: +was deleted`, `^\(whole tenant\) +20`)

@@ -223,6 +223,12 @@ func handle[View any](p *Pages, r route, build func(context.Context, *frame) Vie
 		}
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")
 		w.Header().Set("Cache-Control", "no-store")
+		if r.private {
+			// Back must not show an old result below newly typed values. Chromium restores a page with its form, despite
+			// no-store and autocomplete=off, unless a cookie has changed. Nothing reads this one.
+			cookie := &http.Cookie{Name: "skerry-page", Value: fmt.Sprint(f.Now.UnixNano()), MaxAge: 1, HttpOnly: true, SameSite: http.SameSiteStrictMode}
+			http.SetCookie(w, cookie)
+		}
 		w.WriteHeader(f.status)
 		_, _ = w.Write(page) // An error means that the client has gone.
 	})

@@ -60,8 +60,14 @@ func TestNamesThatMatchNothing(t *testing.T) {
 	// After Back, the form must have the selector of the result below it.
 	b.open(p, "/query?tenant=shop", "1 block")
 	b.follow(chromedp.SendKeys(chromedp.CSS("[name=selector]"), "x"), chromedp.Click(chromedp.CSS("button")))
-	b.inspect("invalid query")
-	b.do(chromedp.NavigateBack())
+	b.inspect("0 blocks")
+	// A page that comes from the browser's cache has no load event to wait for.
+	_, _ = chromedp.Run(b.ctx, chromedp.Evaluate[bool]("history.back(); true"))
+	p.until("the previous page", func() (string, bool) {
+		const back = `document.readyState == "complete" && document.body.innerText.includes("1 block")`
+		done, err := chromedp.Run(b.ctx, chromedp.Evaluate[bool](back))
+		return fmt.Sprint(err), done
+	})
 	b.inspect("1 block")
 	if selector := must(chromedp.Run(b.ctx, chromedp.Evaluate[string](`document.querySelector("[name=selector]").value`))); selector != "{}" {
 		t.Errorf("after Back the selector is %q", selector)
