@@ -109,6 +109,8 @@ func TestDeletionHasAPreviewAndAReceipt(t *testing.T) {
 
 	run(0, "deleted shop/", "tenants delete shop -service "+formula+" -confirm shop/"+formula)
 	run(0, `^'=1\+1,`, "tenants deletions shop -o csv")
+	run(0, `^shop +=1\+1 \(deleted\) `, "usage -by service")
+	run(0, `^shop +cart +2 `, "usage -by service")
 	for range 2 {
 		run(0, "deleted shop: .*skerry tenants deletions shop", "tenants delete shop -confirm shop")
 		run(0, `^\(whole tenant\) +20\S+Z +1 +\S+ \S+ +2 +hidden, [a-z ]+ 1$`, "tenants deletions shop")

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
@@ -105,6 +106,25 @@ func sayWhatStays(ctx context.Context, std cli.Streams, c *client.Client, admin 
 	for _, note := range response.GetBucketKeeps() {
 		fmt.Fprintln(std.Err, output.OneLine(note))
 	}
+}
+
+// markDeleted marks the rows of services that were deleted, but still count. It asks only about tenants that have some.
+func (v *usageView) markDeleted(ctx context.Context, c *client.Client, conn grpc.ClientConnInterface) error {
+	admin, deleted := adminv1.NewAdminServiceClient(conn), raftlogv1.ServiceCutoffs{}
+	known, err := client.Call(ctx, c, admin.ListTombstones, &adminv1.ListTombstonesRequest{Limit: 1})
+	for _, group := range known.GetGroups() {
+		for _, s := range group.GetList().GetDeletedServices() {
+			deleted.Add(s.GetTenant(), s.GetService(), s.GetUntil())
+		}
+	}
+	asked := map[string]*nodev1.ListServiceDeletionsResponse{}
+	for i, row := range v.Rows {
+		if err == nil && asked[row.Tenant] == nil && deleted.Hides(row.Tenant, *row.Service, 0) {
+			asked[row.Tenant], err = client.Call(ctx, c, admin.ListServiceDeletions, &adminv1.ListServiceDeletionsRequest{Tenant: row.Tenant})
+		}
+		v.Rows[i].Deleted = asked[row.Tenant].Hidden(*row.Service)
+	}
+	return err
 }
 
 // deletionFailed says how to complete a deletion, unless it was refused or never sent, or the router's error says that already.

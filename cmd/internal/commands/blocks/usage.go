@@ -80,7 +80,11 @@ func setUpUsage(set *flag.FlagSet) cli.Action {
 		if view.By == "tenant" || count.Tenant == "" {
 			view.addRequests(ctx, c, conn, count.Tenant, *prices)
 		}
-		return client.Show(std, c, view, view.write, nil)
+		var unmarked error
+		if view.By == "service" {
+			unmarked = view.markDeleted(ctx, c, conn)
+		}
+		return client.Show(std, c, view, view.write, unmarked)
 	})
 }
 
@@ -114,6 +118,7 @@ type usageRow struct {
 	Service *string `json:"service,omitempty"`
 	Day     string  `json:"day,omitempty"`
 	*sizeView
+	Deleted    bool          `json:"deleted,omitempty"`
 	Cumulative *output.Bytes `json:"cumulative_bytes,omitempty"`
 	Cost       *float64      `json:"cost_per_month,omitempty"`
 	Limit      output.Bytes  `json:"size_limit,omitempty"`
@@ -210,7 +215,9 @@ func (v usageView) write(w io.Writer) error {
 	}
 	for _, row := range v.Rows {
 		cells := []any{row.Tenant, row.Blocks, row.Bytes, row.LastDay}
-		if row.Service != nil {
+		if row.Deleted && !output.WantsCSV(w) {
+			cells = slices.Insert(cells, 1, any(*row.Service+" (deleted)"))
+		} else if row.Service != nil {
 			cells = slices.Insert(cells, 1, any(*row.Service))
 		} else if row.Cumulative != nil {
 			cells = []any{row.Day, row.Blocks, row.Bytes, *row.Cumulative}
