@@ -40,7 +40,7 @@ func tenantsDeleteCommand() cli.Command {
 			"the objects later. Data added afterwards is kept. This cannot be undone. The router\n" +
 			"must run with -tenants.allow-delete. The command waits up to five minutes, or for -timeout.\n" +
 			"The nodes complete a deletion that has begun.\n\n" +
-			"A name without data is refused, unless it was deleted before. skerry tenants deletions shows what is left.\n\n" +
+			"A name without data is refused, unless it was deleted before. To see what is left, run:\nskerry tenants deletions TENANT\n\n" +
 			"With -service only that service's data disappears, and workers rewrite the blocks that hold it.\n\n" +
 			"-until deletes nothing that was sent after that time, and pauses compaction for a moment to be sure of it.\n",
 		Setup: setUpTenantsDelete,
