@@ -130,6 +130,7 @@ func (h *Host) newReplica(id, replicaID uint64) *Replica {
 		tracing: newTracing(h.options.Tracing, id), rtt: h.options.RTT,
 		lostAfter: max(100*time.Millisecond, 2*h.options.RTT),
 		Clock:     h.options.Clock.Group(),
+		election:  election{voterFree: make(chan struct{}, 1)},
 	}
 	if id == clusterv1.DirectoryGroup {
 		g.Clock = h.options.Clock.Directory()
