@@ -30,6 +30,9 @@ func RangeScan(r *clusterv1.Range) ScanKey { return ScanKey(r.GetLo() | 3) }
 // BaselineScan names the baselines of the tenants' size limits. No block removes it.
 const BaselineScan ScanKey = 2
 
+// LossScan names the recent losses of jobs, which limit crashing workers. No block removes it.
+const LossScan ScanKey = 4 | 2
+
 // Covers reports whether a change of the partition outdates the scan.
 func (k ScanKey) Covers(partition uint64) bool {
 	return k == MergeScan(partition) || k == SizeScan(partition)

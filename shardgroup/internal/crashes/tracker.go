@@ -35,6 +35,8 @@ type Tracker struct {
 	// open has the batches whose leases run, by poll. lost has those that have expired, oldest first.
 	open map[uint64]*batch
 	lost []*batch
+	// inherited has the losses of earlier leaders, with their ages at Unix time 0.
+	inherited []*nodev1.Loss
 	// finished counts all results, because those of suspects may be a healthy worker's only ones in this group.
 	finished   int
 	finishedBy map[string]progress
@@ -161,6 +163,11 @@ func (t *Tracker) finish(update *metastorev1.CompactionJobStatusUpdate, worker s
 	for _, b := range t.lost {
 		b.recovered = cmp.Or(b.recovered, now)
 	}
+	for _, l := range t.inherited {
+		if l.RecoveredNanos == nil {
+			l.RecoveredNanos = new(-now.UnixNano())
+		}
+	}
 	if tenant, shard, level, err := metastorev1.ParseJobName(update.GetName()); err == nil {
 		key := keyOf(tenant, shard, level)
 		switch h := t.halved[key]; {
@@ -246,6 +253,7 @@ func (t *Tracker) overdue(now time.Time) (late []*batch) {
 func (t *Tracker) Losses(now time.Time) (losses []*nodev1.Loss, retries bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	losses = t.inheritedAt(now)
 	counted, countedBy, overdue := 0, map[string]int{}, t.overdue(now)
 	for i, b := range slices.Concat(t.lost, overdue) {
 		if b.stopping || now.Sub(b.at) > keptFor {
@@ -281,8 +289,8 @@ func (t *Tracker) WorkerOf(job string, token uint64) string {
 func (t *Tracker) Reset() (changed bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	changed = len(t.lost) > 0
-	t.lost, t.suspects = nil, suspects{}
+	changed = len(t.lost)+len(t.inheritedAt(time.Now())) > 0
+	t.lost, t.inherited, t.suspects = nil, nil, suspects{}
 	clear(t.open)
 	clear(t.halved)
 	return changed
