@@ -227,14 +227,15 @@ func TestReceiptsAddUp(t *testing.T) {
 	}{
 		{&state{}, &state{}, "", codes.NotFound},
 		{&state{Blocks: 1, Segments: 1}, &state{}, "", codes.OK},
-		{&state{}, nil, "unknown until all nodes and routers are upgraded", codes.OK},
+		{&state{}, &state{Expired: true}, "", codes.OK},
+		{&state{}, nil, "", codes.OK},
 		{nil, &state{Until: 5, GoneBy: 1}, "unknown until all nodes and routers are upgraded", codes.OK},
 		{&state{Until: 5, GoneBy: 1}, &state{}, "incomplete", codes.OK},
 		{&state{Until: 5}, &state{Until: 5, Blocks: 1}, "incomplete", codes.OK},
 		{&state{Until: 5, Blocks: 1, Segments: 1}, &state{Until: 5, GoneBy: 1}, "hidden, compacting segments", codes.OK},
 		{&state{Until: 5, Tombstoned: 1}, &state{Until: 5, GoneBy: 1}, "removed, deleting objects", codes.OK},
 		{&state{Until: 5}, &state{Until: 5, Expired: true, GoneBy: 1}, "removed, expired objects stay for a day", codes.OK},
-		{&state{Until: 5, GoneBy: 7001}, &state{Until: 5, GoneBy: 1}, "done (last object gone by 1970-01-01T00:00:08Z)", codes.OK},
+		{&state{Until: 5, GoneBy: 7001}, &state{Until: 5, GoneBy: 1}, "done (last known object gone by 1970-01-01T00:00:08Z)", codes.OK},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := deletingCluster(t, nil, nil)
@@ -244,7 +245,8 @@ func TestReceiptsAddUp(t *testing.T) {
 			for _, d := range response.All() {
 				got += d.State() + d.Estimate()
 			}
-			if got != test.want || err != nil || len(response.GetDeletions()) > 0 {
+			known := test.inStreams != nil && test.inTenant != nil
+			if got != test.want || err != nil || response.KnowsTenant() != known || len(response.GetDeletions()) > 0 {
 				t.Errorf("%v and %v: got %q, %v, %v, want %q", test.inStreams, test.inTenant, got, response, err, test.want)
 			}
 			for force, want := range map[bool]codes.Code{false: test.preview, true: codes.OK} {

@@ -32,6 +32,12 @@ func (q ServiceDeletions) ofTenant(v *view, record *raftlogv1.Deletion) (*nodev1
 	default:
 		_, err = Inspect{Fn: func(v View) error { return q.countOwnBlocks(v, d) }}.read(v)
 	}
+	if err == nil && q.PreviewTenant && q.Ranges[0].GetKeyspace() == ofTenants {
+		// A tenant that has left may have only expired objects, which an undo could bring back.
+		held := &nodev1.ServiceDeletion{Until: math.MaxUint64}
+		err = q.countObjects(v, v.header.logTime, []*nodev1.ServiceDeletion{held})
+		d.Expired = held.Expired
+	}
 	if err != nil || q.PreviewTenant {
 		return d, err
 	}

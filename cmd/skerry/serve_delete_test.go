@@ -126,6 +126,17 @@ func TestDeletionHasAPreviewAndAReceipt(t *testing.T) {
 	run(1, "compaction is paused", "tenants delete shop -confirm shop -wait")
 }
 
+// A customer who has left may have only expired objects, which an undo could still bring back.
+func TestTenantWithOnlyExpiredDataCanBeDeleted(t *testing.T) {
+	slowtest.Skip(t)
+	t.Parallel()
+	s := startServe(t, t.TempDir(), "-groups", "1", "-retention-period", "1d", "-metastore.index.cleanup-interval", "1s", "-tenants.allow-delete")
+	s.addInOrder(history("left", 1, 30)[27:])
+	s.says(s.says("retention plan", `^skerry (retention approve .*) -addr`)[1], "left")
+	s.await("the removal", func() bool { return s.blocksHeld() == 0 })
+	s.says("tenants delete left -confirm left", "deleted left")
+}
+
 // deletingGateway passes nothing but the deletion itself.
 type deletingGateway struct {
 	metastorev1.UnimplementedTenantServiceServer
@@ -144,7 +155,7 @@ func TestDeletingNeedsNoRightToList(t *testing.T) {
 	go func() { _ = server.Serve(listener) }()
 	defer server.Stop()
 	code, said := skerry(t, "tenants", "delete", "shop", "-confirm", "shop", "-addr", listener.Addr().String())
-	if code != 0 || !strings.Contains(said, "deleted shop") || !strings.Contains(said, `cannot tell whether "shop" had data`) {
+	if code != 0 || !strings.Contains(said, "deleted shop") || strings.Contains(said, "was not among") {
 		t.Errorf("the deletion exits with %d: %s", code, said)
 	}
 }

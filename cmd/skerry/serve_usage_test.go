@@ -58,6 +58,7 @@ func TestServeUsage(t *testing.T) {
 			`old     2       9.0 GiB  1.0 GiB   4.5000      (3[1-9]|4[01])\.\d GiB    (1[5-9]|20)\.\d{4}\n` +
 			`new     1       4.0 GiB  4.0 GiB   2.0000      unknown     -\n\n` +
 			`total: 13.0 GiB in 3 blocks, 5.0 GiB in the last day, costing 6.5000 USD a month\n` +
+			`settles at: \S+ GiB, costing \S+ USD a month, without 1 tenant whose size grows or is unknown\n` +
 			`requests: not known yet: the leader of group 2 has counted for less than two minutes\n`,
 		"usage -sort growth -o csv": `TENANT,BLOCKS,SIZE,LAST DAY,SETTLES AT\n` +
 			`new,1,4294967296,4294967296,unknown\nold,2,9663676416,1073741824,\d{11}\n`,

@@ -151,7 +151,7 @@ func TestPageFollowsDeletions(t *testing.T) {
 		time.Sleep(time.Second)
 		_, err = ask(s.life, s.skerry.tenants.DeleteTenant, &metastorev1.DeleteTenantRequest{TenantId: s.owner.name})
 		s.must(err)
-		follow(false, "removed, deleting objects<", "done (last object gone by ")
+		follow(false, "removed, deleting objects<", "done (last known object gone by ")
 		for name, o := range s.model.objects {
 			if s.model.bucket.has(name) && slices.ContainsFunc(o.data.all(), func(d *datum) bool { return d.tenant == s.owner }) {
 				s.t.Errorf("%s still has the tenant", name)

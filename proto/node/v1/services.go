@@ -1,20 +1,26 @@
 package nodev1
 
 import (
-	"cmp"
 	"fmt"
 	"math"
 	"slices"
 	"time"
 )
 
-// All returns the deletion of the whole tenant, unless there was none, followed by those of its services.
+// DeletionUnknown is the state of a tenant's deletion while release 0.7.0 runs.
+const DeletionUnknown = "unknown until all nodes and routers are upgraded"
+
+// All returns the deletion of the whole tenant, if one is known, followed by those of its services.
 func (r *ListServiceDeletionsResponse) All() []*ServiceDeletion {
-	whole := cmp.Or(r.GetTenant(), &ServiceDeletion{Unknown: true})
-	if r == nil || whole.Until == 0 && !whole.Unknown {
+	if r.GetTenant().GetUntil() == 0 {
 		return r.GetDeletions()
 	}
-	return append([]*ServiceDeletion{whole}, r.GetDeletions()...)
+	return append([]*ServiceDeletion{r.Tenant}, r.Deletions...)
+}
+
+// KnowsTenant reports whether all routers and nodes could tell about the deletion of the whole tenant.
+func (r *ListServiceDeletionsResponse) KnowsTenant() bool {
+	return r.GetTenant() != nil && !r.Tenant.Unknown
 }
 
 // Hidden reports whether a service was deleted, but still counts in sizes.
@@ -32,7 +38,7 @@ func (d *ServiceDeletion) State() string {
 	}
 	switch {
 	case d.GetUnknown():
-		return "unknown until all nodes and routers are upgraded"
+		return DeletionUnknown
 	case d.GetIncomplete():
 		return "incomplete"
 	case d.GetStopped():
@@ -55,7 +61,7 @@ func (d *ServiceDeletion) State() string {
 // that is unknown.
 func (d *ServiceDeletion) Estimate() string {
 	if d.GetGoneBy() > 0 {
-		return " (last object gone by " + time.UnixMilli(int64(d.GetGoneBy())+999).UTC().Format(time.RFC3339) + ")"
+		return " (last known object gone by " + time.UnixMilli(int64(d.GetGoneBy())+999).UTC().Format(time.RFC3339) + ")"
 	}
 	if d.GetRemaining() == 0 || d.GetStopped() || d.GetPaused() || d.GetNoWorkers() {
 		return ""

@@ -111,7 +111,7 @@ func Identify(ctx context.Context, conn grpc.ClientConnInterface, name string) *
 		t.State = Configured
 	case len(t.Deletions.GetDeletions()) > 0:
 		t.State = Empty
-	case len(t.Settings) > 0 && !t.Deletions.GetTenant().GetUnknown():
+	case len(t.Settings) > 0 && t.Deletions.KnowsTenant():
 		known, err := tenants.GetTenants(ctx, &metastorev1.GetTenantsRequest{}, grpc.MaxCallRecvMsgSize(usage.MaxBytes))
 		t.failed("the tenants with a similar name are not known", err)
 		t.State, t.Similar = Unknown, spelling.Similar(name, append(names, known.GetTenantIds()...))

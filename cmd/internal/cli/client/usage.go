@@ -55,7 +55,10 @@ func (c *Client) WhyNoUsage(ctx context.Context, conn grpc.ClientConnInterface, 
 	case tenantinfo.Unknown:
 		return "", errors.New(t.Summary())
 	case "":
-		return "", cmp.Or(c.Missing(ctx, t), errors.New(t.Summary()))
+		if t.Stats == nil {
+			return "", c.Missing(ctx, t)
+		}
+		return "", errors.Join(errors.New(t.Summary()), c.Missing(ctx, t))
 	}
 	return t.Summary(), nil
 }

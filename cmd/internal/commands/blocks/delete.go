@@ -5,6 +5,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -159,7 +160,7 @@ func (o order) showPreview(ctx context.Context) error {
 		fmt.Fprintln(o.std.Err, "without -dry-run this would be refused:", output.OneLine(refusal))
 	}
 	d := deletionOf(affected)
-	d.Until, d.State, d.Preview = "", "dry run", operation.PreviewOf(true, d.Blocks > 0 || o.request.Force)
+	d.Until, d.State, d.Preview = "", "dry run", operation.PreviewOf(true, d.Blocks > 0 || affected.GetExpired() || o.request.Force)
 	return o.finish(ctx, d, fmt.Sprintf("would delete %s: %s; nothing was changed", output.OneLine(o.name()), d.size()))
 }
 
@@ -211,6 +212,11 @@ func (o order) deleteTenant(ctx context.Context, timeout time.Duration) error {
 	if err != nil {
 		return err
 	}
+	unlisted := false
+	if !checked { // A caller may also be allowed to delete tenants, but not to list them.
+		known, err := client.Call(ctx, o.c, metastorev1.NewTenantServiceClient(o.conn).GetTenants, &metastorev1.GetTenantsRequest{})
+		unlisted = err == nil && !slices.Contains(known.GetTenantIds(), o.request.Tenant)
+	}
 	var trailer metadata.MD
 	tenant, began, deleting := o.request.Tenant, time.Now(), *o.c
 	deleting.Timeout = timeout
@@ -222,8 +228,8 @@ func (o order) deleteTenant(ctx context.Context, timeout time.Duration) error {
 		return deletionFailed(tenant, "", began, err)
 	}
 	sayUnrecorded(o.std, strings.Join(trailer.Get(router.UnrecordedTrailer), ""))
-	if !checked {
-		fmt.Fprintf(o.std.Err, "the server cannot tell whether %q had data: to be sure of the name, see: skerry tenants\n", tenant)
+	if unlisted {
+		fmt.Fprintf(o.std.Err, "%q was not among the tenants that have data: if you meant another tenant, see: skerry tenants\n", tenant)
 	}
 	retry.Pause(ctx, recovery.OpenSegmentTime)
 	until := strings.Join(trailer.Get(router.DeletedUntilTrailer), "")

@@ -119,7 +119,10 @@ func writeDescription(w io.Writer, d *tenantinfo.Description) error {
 	for _, s := range d.Settings {
 		settings.Row(s.Name, s.Value, s.Origin())
 	}
-	parts := []func(io.Writer) error{output.Text(head), output.Titled("retention and limits", settings)}
+	parts := []func(io.Writer) error{output.Text(head)}
+	if len(d.Settings) > 0 {
+		parts = append(parts, output.Titled("retention and limits", settings))
+	}
 	view := newDescriptionView(d)
 	services, deletions := output.NewGrid("SERVICE", "BLOCKS", "SIZE", "LAST DAY"), output.NewGrid("SERVICE", "DELETED UNTIL", "STATE")
 	for _, s := range view.Services {
@@ -138,7 +141,7 @@ func writeDescription(w io.Writer, d *tenantinfo.Description) error {
 	for i, deletion := range d.Deletions.All() {
 		deletions.Row(cmp.Or(deletion.Service, "(whole tenant)"), view.Deletions[i].Until, deletion.State()+deletion.Estimate())
 	}
-	if d.Deletions != nil {
+	if d.Deletions.KnowsTenant() || len(deletions.Rows) > 0 {
 		parts = append(parts, output.Titled("deletions", deletions))
 	}
 	return output.WriteAll(w, parts...)

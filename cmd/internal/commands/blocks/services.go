@@ -164,13 +164,12 @@ func awaitDeletion(ctx context.Context, std cli.Streams, c *client.Client, admin
 		switch {
 		case err != nil:
 			return fmt.Errorf("%q is deleted, but the progress is not known: %w; see: %s", name, err, shell.Command("tenants deletions", tenant))
+		case service == "" && !response.KnowsTenant():
+			return fmt.Errorf("%q is deleted, but the progress is %s", name, nodev1.DeletionUnknown)
 		case at < 0:
 			return errors.New("the cluster no longer knows the deletion: if it was restored from a backup, let it catch up; see: skerry doctor")
 		}
 		d := response.All()[at]
-		if d.GetUnknown() {
-			return fmt.Errorf("%q is deleted, but the progress is %s", name, d.State())
-		}
 		if d.GetIncomplete() && time.Since(advanced) < completionTime {
 			line.Write("waiting for the nodes to complete the deletion")
 			retry.Pause(ctx, deletionPollInterval)
@@ -251,7 +250,9 @@ func setUpTenantsDeletions(set *flag.FlagSet) cli.Action {
 				table.Row(name, d.Until, d.Blocks, output.Bytes(d.ServiceBytes), d.Tombstoned, d.State+found.Estimate(), d.Segments)
 			}
 		}
-		if len(all) == 0 && c.Format.Value == client.FormatTable {
+		if !response.KnowsTenant() {
+			notes = append(notes, "a deletion of the whole tenant is "+nodev1.DeletionUnknown)
+		} else if len(all) == 0 && c.Format.Value == client.FormatTable {
 			fmt.Fprintf(std.Err, "neither %s nor a service of it was deleted\n", output.OneLine(args[0]))
 			return nil
 		}

@@ -111,6 +111,9 @@ type usageView struct {
 	// RequestsUnknown says why Requests, or the rows' part of them, is missing.
 	RequestsUnknown string `json:"requests_unknown,omitempty"`
 	Currency        string `json:"currency,omitempty"`
+
+	// settled is the sum of the sizes at which tenants settle, and unsettled counts the other tenants.
+	settled, unsettled uint64
 }
 
 type usageRow struct {
@@ -178,11 +181,14 @@ func (v usageView) write(w io.Writer) error {
 		columns = append(columns, "COST/MONTH")
 		total += fmt.Sprintf(", costing %.4f %s a month", *v.Total.Cost, usage.Currency)
 	}
-	if settled := v.Total.Settled; settled != nil {
-		total += "\nsettles at: " + output.Size(uint64(*settled))
-	}
-	if cost := v.Total.SettledCost; cost != nil {
-		total += fmt.Sprintf(", costing %.4f %s a month", *cost, usage.Currency)
+	if v.Total.Settled != nil || v.settled > 0 {
+		total += "\nsettles at: " + output.Size(v.settled)
+		if v.Price != nil {
+			total += fmt.Sprintf(", costing %.4f %s a month", *storageCost(v.settled, v.Price), usage.Currency)
+		}
+		if v.unsettled > 0 {
+			total += ", without " + output.Plural(v.unsettled, "tenant") + " whose size grows or is unknown"
+		}
 	}
 	if v.Requests != nil {
 		total += "\nrequests: " + v.Requests.String()

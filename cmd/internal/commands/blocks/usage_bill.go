@@ -79,15 +79,21 @@ func (v *usageView) addOutlook(ctx context.Context, c *client.Client, conn grpc.
 			oldest[t.Tenant] = time.UnixMilli(t.Stats.OldestMS)
 		}
 	}
-	sum, all := uint64(0), usage.Settles
+	all := usage.Settles
 	for i, row := range v.Rows {
 		bytes, outlook := usage.Settled(row.size, oldest[row.Tenant], now)
 		v.Rows[i].settle(bytes, outlook, v.Price)
-		if sum += bytes; outlook != usage.Settles && all != usage.Grows {
+		v.settled += bytes
+		if outlook != usage.Settles {
+			v.unsettled++
+		}
+		if outlook != usage.Settles && all != usage.Grows {
 			all = outlook
 		}
 	}
-	v.Total.settle(sum, all, v.Price)
+	if len(v.Rows) > 0 { // Otherwise all data is in segments, which tell nothing about the size.
+		v.Total.settle(v.settled, all, v.Price)
+	}
 }
 
 func (b *billView) settle(bytes uint64, outlook usage.Outlook, price *float64) {

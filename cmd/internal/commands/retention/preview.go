@@ -53,6 +53,7 @@ func writePreview(std cli.Streams, c *client.Client, response *adminv1.PlanReten
 	v := previewView{Changes: []changeView{}, Removals: []tenantView{}, Notes: append([]string{}, notes...)}
 	changes, changed := output.NewGrid("TENANT", "LIMIT", "NOW", "NEW"), map[string]bool{}
 	var asked []*nodev1.RetentionQuestion
+	others := false
 	for _, group := range response.GetGroups() {
 		preview := group.GetPlan().GetPreview()
 		if preview == nil {
@@ -64,12 +65,17 @@ func writePreview(std cli.Streams, c *client.Client, response *adminv1.PlanReten
 			if tenant == "" || change.Tenant == tenant {
 				v.Changes = append(v.Changes, changeView{change.Tenant, change.Limit, change.Before, change.After})
 				changed[change.Tenant], changed[""] = true, true
+			} else {
+				others = true
 			}
 		}
 		if note := "warning: " + output.OneLine(preview.Caveat); preview.Caveat != "" && !slices.Contains(v.Notes, note) {
 			v.Notes = append(v.Notes, note)
 		}
 		asked = append(asked, group.GetPlan().GetQuestions()...)
+	}
+	if others {
+		v.Notes = append(v.Notes, "the limits of other tenants would change: leave out -tenant to see them")
 	}
 	slices.SortFunc(v.Changes, func(a, b changeView) int {
 		return slices.Compare([]string{a.Tenant, a.Limit, a.Before, a.After}, []string{b.Tenant, b.Limit, b.Before, b.After})
