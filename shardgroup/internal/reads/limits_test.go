@@ -89,7 +89,7 @@ func TestOwnLimitsOfATenant(t *testing.T) {
 		if err := l.enter(compaction, 2); err != nil {
 			t.Errorf("what compaction reads: %v", err)
 		}
-		_, err := l.within(t.Context(), compaction, func(ctx context.Context, grown growth) (any, error) {
+		_, err := l.within(t.Context(), compaction, turns.Likeness{}, func(ctx context.Context, grown growth) (any, error) {
 			time.Sleep(100 * time.Millisecond)
 			return nil, errors.Join(turns.Await(ctx), grown(1001))
 		})
@@ -101,11 +101,11 @@ func TestOwnLimitsOfATenant(t *testing.T) {
 			t.Errorf("the same question, to another group: %v", err)
 		}
 		for tenant, own := range map[string]bool{"a": true, "b": false, "": false} {
-			_, err := l.within(t.Context(), readKind{tenant, "blocks"}, func(_ context.Context, grown growth) (any, error) { return nil, grown(1001) })
+			_, err := l.within(t.Context(), readKind{tenant, "blocks"}, turns.Likeness{}, func(_ context.Context, grown growth) (any, error) { return nil, grown(1001) })
 			if errors.Is(err, statemachine.ErrTooLarge) != own || err != nil && !own {
 				t.Errorf("a large answer to %q: %v", tenant, err)
 			}
-			_, err = l.within(t.Context(), readKind{tenant, "blocks"}, func(ctx context.Context, _ growth) (any, error) {
+			_, err = l.within(t.Context(), readKind{tenant, "blocks"}, turns.Likeness{}, func(ctx context.Context, _ growth) (any, error) {
 				time.Sleep(100 * time.Millisecond)
 				return nil, turns.Await(ctx)
 			})
@@ -122,7 +122,7 @@ func TestAnswersAreBoundedInBytes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := testLimits(func(o *Options) { o.MaxReads = 3 })
 		answer := func(size uint64, then func()) error {
-			_, err := l.within(t.Context(), readKind{"a", "blocks"}, func(_ context.Context, grown growth) (any, error) {
+			_, err := l.within(t.Context(), readKind{"a", "blocks"}, turns.Likeness{}, func(_ context.Context, grown growth) (any, error) {
 				for bytes := uint64(0); bytes < size; bytes += 100 << 10 {
 					if err := grown(bytes); err != nil {
 						return nil, fmt.Errorf("index: %w", err)
@@ -169,14 +169,14 @@ func TestReadsAreBoundedInTime(t *testing.T) {
 			}
 		}
 		start := time.Now()
-		if _, err := l.within(t.Context(), readKind{"a", "blocks"}, slow); !errors.Is(err, fault.ErrTooSlow) ||
+		if _, err := l.within(t.Context(), readKind{"a", "blocks"}, turns.Likeness{}, slow); !errors.Is(err, fault.ErrTooSlow) ||
 			time.Since(start).Round(10*time.Millisecond) != time.Second {
 			t.Errorf("ended after %s with %v", time.Since(start), err)
 		}
 		// If the caller's own deadline expires, the error is DeadlineExceeded and not the node's ErrTooSlow.
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Millisecond)
 		defer cancel()
-		if _, err := l.within(ctx, readKind{"a", "blocks"}, slow); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, fault.ErrTooSlow) {
+		if _, err := l.within(ctx, readKind{"a", "blocks"}, turns.Likeness{}, slow); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, fault.ErrTooSlow) {
 			t.Errorf("the caller's deadline: %v", err)
 		}
 	})
@@ -203,7 +203,7 @@ func TestWorkersReadPassesAWaitingQuery(t *testing.T) {
 		running := make(chan string)
 		for _, kind := range []string{queryLabels, queryBlocks, getBlocks} {
 			go func() {
-				_, err := l.within(t.Context(), readKind{"a", kind}, func(context.Context, growth) (any, error) {
+				_, err := l.within(t.Context(), readKind{"a", kind}, turns.Likeness{}, func(context.Context, growth) (any, error) {
 					running <- kind
 					return nil, nil
 				})

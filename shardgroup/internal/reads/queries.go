@@ -3,6 +3,7 @@ package reads
 import (
 	"cmp"
 	"context"
+	"math/bits"
 
 	"github.com/oklog/ulid/v2"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/skerrydb/skerry/proto/selector"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/load"
+	"github.com/skerrydb/skerry/shardgroup/internal/turns"
 	"github.com/skerrydb/skerry/statemachine"
 )
 
@@ -24,7 +26,7 @@ func (r *Reads) GetBlocks(ctx context.Context, request *nodev1.GetBlocksRequest)
 		}
 		ids[i] = id
 	}
-	what := reading{request.GetGroupId(), []*clusterv1.RangeRef{request.GetRange()}, readKind{request.GetTenant(), getBlocks}, nil}
+	what := reading{group: request.GetGroupId(), ranges: []*clusterv1.RangeRef{request.GetRange()}, who: readKind{request.GetTenant(), getBlocks}}
 	blocks, err := read[[][]byte](ctx, r, what, func(ctx context.Context, grown growth) statemachine.Query {
 		return statemachine.GetBlocks{
 			Context: ctx, Range: request.GetRange(), Tenant: request.GetTenant(), Shard: request.GetShard(),
@@ -72,7 +74,8 @@ func blockQuery(request *nodev1.QueryRequest) (statemachine.BlockQuery, error) {
 }
 
 func readingOf(request *nodev1.QueryRequest, kind string) reading {
-	what := reading{request.GetGroupId(), request.GetRanges(), readKind{kind: kind}, &load.Effort{}}
+	like := turns.Likeness{Group: request.GetGroupId(), Kind: kind, Span: bits.Len64(uint64(request.GetEndTime() - request.GetStartTime()))}
+	what := reading{request.GetGroupId(), request.GetRanges(), readKind{kind: kind}, &load.Effort{}, like}
 	if tenants := request.GetTenants(); len(tenants) > 0 {
 		what.who.tenant = tenants[0]
 	}
@@ -102,7 +105,7 @@ func (r *Reads) ListTenants(ctx context.Context, request *nodev1.ListTenantsRequ
 }
 
 func (r *Reads) TenantStats(ctx context.Context, request *nodev1.TenantStatsRequest) (*nodev1.TenantStatsResponse, error) {
-	what := reading{request.GetGroupId(), request.GetRanges(), readKind{request.GetTenant(), "tenants"}, nil}
+	what := reading{group: request.GetGroupId(), ranges: request.GetRanges(), who: readKind{request.GetTenant(), "tenants"}}
 	return read[*nodev1.TenantStatsResponse](ctx, r, what, func(ctx context.Context, _ growth) statemachine.Query {
 		return statemachine.TenantStats{Context: ctx, Ranges: request.GetRanges(), Tenant: request.GetTenant()}
 	})

@@ -23,6 +23,7 @@ type reading struct {
 	who readKind
 	// effort collects the work of a client query, which counts as load on its ranges. It is nil for other reads.
 	effort *load.Effort
+	like   turns.Likeness
 }
 
 // read runs a query on a group within the node's limits, and returns its result or a status error. The query's context is a
@@ -60,7 +61,7 @@ func (r *Reads) read(ctx context.Context, what reading, query func(context.Conte
 	if err != nil {
 		return nil, err
 	}
-	return l.within(ctx, what.who, func(ctx context.Context, grown growth) (any, error) {
+	return l.within(ctx, what.who, what.like, func(ctx context.Context, grown growth) (any, error) {
 		answer, err := g.Lookup(ctx, ready, query(ctx, grown))
 		if turn, timed := ctx.(*turns.Read); timed && what.effort != nil {
 			spent = turn.Spent()

@@ -17,7 +17,7 @@ func (m *machine) page(tenant string, reads int, each time.Duration) bool {
 	var all sync.WaitGroup
 	for range reads {
 		all.Go(func() {
-			r, err := m.Begin(ctx, tenant, time.Minute)
+			r, err := m.Begin(ctx, Request{Tenant: tenant, Allowed: time.Minute, Like: Likeness{Group: 1}})
 			if err != nil {
 				return
 			}
@@ -91,7 +91,7 @@ func TestShareOfQueries(t *testing.T) {
 			m.ending.Go(func() {
 				time.Sleep(test.want - 100*time.Millisecond)
 				m.read("b", "short", step)
-				m.run(m.BeginForJob, "", "job", 20*time.Millisecond)
+				m.run(Request{ForJob: true}, "job", 20*time.Millisecond)
 			})
 			began := time.Now()
 			m.page("a", 1, test.cost)

@@ -80,6 +80,7 @@ type Turns struct {
 	mu      sync.Mutex
 	arrived uint64
 	given   uint64
+	counts  uint64 // calls of lateTenants
 	// restUntil is the time before which no query gets a long turn.
 	restUntil time.Time
 	// sliceLeft is the unused part of the last long turn's time slice, with which the next long turn starts. In a busy
@@ -103,9 +104,10 @@ type tenant struct {
 	had   time.Duration
 	// unfinished is the time that its reads in progress have used.
 	unfinished time.Duration
-	// burst is its last burst, or nil. lateAt is the last turn at which it had late reads.
-	burst  *burst
-	lateAt uint64
+	// burst is its newest burst. chosenAt is the last turn at which one was chosen, and lateAt the last count at which
+	// it had late reads.
+	burst            *burst
+	chosenAt, lateAt uint64
 }
 
 // New returns a scheduler that lets at most the given number of reads run at a time.
@@ -152,7 +154,8 @@ type Read struct {
 	context.Context
 	turns   *Turns
 	tenant  *tenant
-	burst   *burst // nil unless the read has been chosen in an overload
+	burst   *burst
+	trial   *trial // nil unless other reads may wait for the end of its first turn
 	allowed time.Duration
 	number  uint64
 	arrived time.Time
@@ -163,35 +166,34 @@ type Read struct {
 	begun   time.Time     // start of the current turn, moved forward by the time spent yielding
 	slice   time.Duration // time into the current turn at which the read yields next
 	turn    chan struct{}
+	// fullTurns is set once its burst was chosen. Shorter turns would only add switches then.
+	fullTurns bool
 }
 
-// Begin waits for the first turn of a tenant's read. The parameter allowed limits the total time of the read's turns. If Begin
-// succeeds, the caller must call End.
-func (t *Turns) Begin(ctx context.Context, name string, allowed time.Duration) (*Read, error) {
-	return t.begin(&Read{Context: ctx, allowed: allowed}, name)
+// Request describes a read.
+type Request struct {
+	Tenant string
+	// Allowed limits the total time of the read's turns.
+	Allowed time.Duration
+	// ForJob marks a read of the sources of a compaction job.
+	ForJob bool
+	Like   Likeness
 }
 
-// BeginForJob is like Begin, for a read of the sources of a compaction job.
-func (t *Turns) BeginForJob(ctx context.Context, name string, allowed time.Duration) (*Read, error) {
-	return t.begin(&Read{Context: ctx, allowed: allowed, forJob: true}, name)
-}
-
-func (t *Turns) begin(r *Read, name string) (*Read, error) {
-	r.turns = t
-	r.arrived = t.now()
-	r.turn = make(chan struct{}, 1)
+// Begin waits for the first turn of a read. If Begin succeeds, the caller must call End.
+func (t *Turns) Begin(ctx context.Context, q Request) (*Read, error) {
+	r := &Read{Context: ctx, turns: t, allowed: q.Allowed, forJob: q.ForJob, arrived: t.now(), turn: make(chan struct{}, 1)}
 	t.mu.Lock()
 	t.arrived++
 	r.number = t.arrived
-	r.tenant = t.tenants[name]
+	r.tenant = t.tenants[q.Tenant]
 	if r.tenant == nil {
-		r.tenant = &tenant{name: name, had: t.level}
-		t.tenants[name] = r.tenant
+		r.tenant = &tenant{name: q.Tenant, had: t.level}
+		t.tenants[q.Tenant] = r.tenant
 	}
 	r.tenant.had = max(r.tenant.had, t.level-savedMost)
 	r.tenant.reads++
-	r.joinBurst()
-	t.waiting[short] = append(t.waiting[short], r)
+	t.enqueue(r, q.Like)
 	t.fill()
 	t.mu.Unlock()
 	if err := r.wait(); err != nil {
@@ -207,6 +209,7 @@ func (r *Read) End() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r.stop()
+	r.awaitRest()
 	r.tenant.unfinished -= r.spent
 	r.tenant.reads--
 	if r.tenant.reads == 0 {
@@ -304,6 +307,8 @@ func (r *Read) length() time.Duration {
 		return shortTurn
 	case r.turns.hurry.Load():
 		return leastTurn
+	case r.fullTurns:
+		return longTurn
 	default:
 		return min(r.spent, longTurn)
 	}
@@ -314,15 +319,16 @@ func (r *Read) pass() {
 	t := r.turns
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	r.endTrial(long)
 	r.stop()
 	r.kind = long
-	r.joinBurst()
 	t.waiting[long] = append(t.waiting[long], r)
 	t.fill()
 }
 
 // stop ends the current turn and accounts for its time. The caller must hold the lock.
 func (r *Read) stop() {
+	r.endTrial(short)
 	if !r.working {
 		return
 	}
@@ -330,9 +336,7 @@ func (r *Read) stop() {
 	r.spent += length
 	r.tenant.had += length
 	r.tenant.unfinished += length
-	if r.burst != nil {
-		r.burst.spent += length
-	}
+	r.burst.spent += length
 	r.working = false
 	r.turns.working[r.kind]--
 	if r.kind == long {

@@ -43,12 +43,15 @@ func newMachine(t *testing.T, processors int, busy bool) *machine {
 // step is the time that a simulated read works between two calls of AwaitTurn.
 const step = 100 * time.Microsecond
 
-func (m *machine) read(tenant, name string, cost time.Duration) { m.run(m.Begin, tenant, name, cost) }
+func (m *machine) read(tenant, name string, cost time.Duration) {
+	m.run(Request{Tenant: tenant}, name, cost)
+}
 
-func (m *machine) run(begin func(context.Context, string, time.Duration) (*Read, error), tenant, name string, cost time.Duration) {
+func (m *machine) run(q Request, name string, cost time.Duration) {
+	q.Allowed = time.Minute
 	m.ending.Go(func() {
 		begun := time.Now()
-		r, err := begin(m.t.Context(), tenant, time.Minute)
+		r, err := m.Begin(m.t.Context(), q)
 		if err != nil {
 			m.t.Error(err)
 			return
@@ -274,7 +277,7 @@ func TestTheTimeOfAReadIsBounded(t *testing.T) {
 		const allowed = 50 * time.Millisecond
 		for range 10 { // time spent waiting does not count towards the limit
 			m.ending.Go(func() {
-				r, err := m.Begin(t.Context(), "a", allowed)
+				r, err := m.Begin(t.Context(), Request{Tenant: "a", Allowed: allowed})
 				if err != nil {
 					t.Error(err)
 					return
@@ -303,7 +306,7 @@ func TestPlacesOfWhoLeavesAreGivenAway(t *testing.T) {
 				cost := time.Duration(random.IntN(40)) * time.Millisecond
 				m.ending.Go(func() {
 					defer leave()
-					r, err := m.Begin(ctx, fmt.Sprint(i%3), time.Minute)
+					r, err := m.Begin(ctx, Request{Tenant: fmt.Sprint(i % 3), Allowed: time.Minute})
 					if err != nil {
 						return
 					}
@@ -333,7 +336,7 @@ func TestQueriesDoNotStarveCompaction(t *testing.T) {
 		}
 		synctest.Wait()
 		for range jobs {
-			m.run(m.BeginForJob, "", "job", cost)
+			m.run(Request{ForJob: true}, "job", cost)
 		}
 		m.ending.Wait()
 		if took := m.took["job"]; took > 3*jobs*cost {
@@ -347,7 +350,7 @@ func TestCompactionDoesNotStarveQueries(t *testing.T) {
 		m := newMachine(t, 2, true)
 		const cost = 4 * time.Millisecond
 		for range 400 {
-			m.run(m.BeginForJob, "", "job", cost)
+			m.run(Request{ForJob: true}, "job", cost)
 		}
 		time.Sleep(50 * time.Millisecond)
 		m.read("a", "query", cost)
