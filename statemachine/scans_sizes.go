@@ -70,8 +70,8 @@ func (v View) KeptSizes(partition uint64) (*nodev1.TenantSizesResponse, error) {
 var errTooManyShards = errors.New("too many index shards have no kept size")
 
 // eachKeptSize passes the sizes of a span by tenant and partition. It reads the index shards that no kept count covers,
-// and fails with errTooManyShards if those are more than the given number.
-func (v View) eachKeptSize(ctx context.Context, span *clusterv1.RangeRef, shards int, count index.ServiceFunc) error {
+// and fails with errTooManyShards if those are more than the given number, or if the caller is full before the last partition.
+func (v View) eachKeptSize(ctx context.Context, span *clusterv1.RangeRef, shards int, count index.ServiceFunc, full func() bool) error {
 	read := func(shard index.ShardInfo) error {
 		shards--
 		if shards < 0 {
@@ -81,6 +81,9 @@ func (v View) eachKeptSize(ctx context.Context, span *clusterv1.RangeRef, shards
 		return turn.Await(ctx)
 	}
 	for _, start := range slices.Backward(v.Index.PartitionStarts()) { // The newest have no count, so a failure comes early.
+		if full() {
+			return errTooManyShards
+		}
 		kept, err := v.KeptSizes(start)
 		if kept == nil && err == nil {
 			err = v.Index.ShardsWithin(span, start, "", read)

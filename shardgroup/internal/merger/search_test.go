@@ -201,6 +201,34 @@ func TestUsageReadsKeptSizes(t *testing.T) {
 	}
 }
 
+// A count by day comes from the kept sizes too, unless one page would then have too many rows.
+func TestUsageByDayReadsKeptSizes(t *testing.T) {
+	const tenants, days = 10, 6
+	g := newTestGroup(t)
+	g.format = clusterv1.MaxFormat
+	for i := range days * tenants {
+		g.add(fmt.Sprint(i%tenants), 1+i/tenants, 1+i/tenants)
+	}
+	g.passes(false)
+	for shards, want := range map[int]int{1: days, 2: days * tenants} {
+		err := g.Inspect(func(v statemachine.View) error {
+			page, err := v.Usage(t.Context(), &nodev1.TenantSizesRequest{By: nodev1.Breakdown_BREAKDOWN_DAY}, shards, now)
+			if len(page.GetTenants()) != want || (page.GetNext() == 0) != (want == days*tenants) {
+				t.Errorf("a page of %d shards has %d rows, want %d", shards, len(page.GetTenants()), want)
+			}
+			for _, size := range page.GetTenants() {
+				if age := now.Sub(time.Unix(size.Day, 0)) / (24 * time.Hour); size.Blocks != uint64(age) {
+					t.Errorf("got %v", size)
+				}
+			}
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 func TestSearchKeepsFewJobs(t *testing.T) {
 	g := newTestGroup(t)
 	for tenant := range 2 * jobsMax {
