@@ -3,11 +3,38 @@ package rebuild
 import (
 	"context"
 	"errors"
+	"maps"
+	"slices"
+
+	"github.com/oklog/ulid/v2"
 
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/storage/objects"
 )
+
+// entries is a set of objects, by shard and folder. A folder is a location without an id. An object takes about 30 bytes.
+type entries map[uint32]map[blockobject.Location]map[ulid.ULID]struct{}
+
+func folderOf(at blockobject.Location) blockobject.Location {
+	at.ID = ulid.ULID{}
+	return at
+}
+
+func (e entries) has(at blockobject.Location) bool {
+	_, found := e[at.Shard][folderOf(at)][at.ID]
+	return found
+}
+
+func (e entries) add(at blockobject.Location) {
+	if e[at.Shard] == nil {
+		e[at.Shard] = map[blockobject.Location]map[ulid.ULID]struct{}{}
+	}
+	if e[at.Shard][folderOf(at)] == nil {
+		e[at.Shard][folderOf(at)] = map[ulid.ULID]struct{}{}
+	}
+	e[at.Shard][folderOf(at)][at.ID] = struct{}{}
+}
 
 // listEntries records the object location and tenant of each indexed block. It runs before the bucket is listed, so the object of
 // every recorded block was written before the bucket listing starts.
@@ -15,7 +42,7 @@ import (
 // Looking up the listed objects is not enough while compaction runs. A result may be too new for the listing while its sources have
 // already left the index. Their data would seem to be missing, and the result of a failed job would be added in its place.
 func (r *run) listEntries(ctx context.Context) error {
-	r.entries = map[uint32]map[blockobject.Location]string{}
+	r.entries, r.owners = entries{}, map[blockobject.Location]string{}
 	catalog, lists := r.index.(Catalog)
 	if !lists {
 		return nil
@@ -29,15 +56,15 @@ func (r *run) listEntries(ctx context.Context) error {
 			return err
 		}
 		r.update(func(c *Counts) { c.Entries++ })
-		if r.entries[block.Shard] == nil {
-			r.entries[block.Shard] = map[blockobject.Location]string{}
-		}
 		tenant := blockobject.Tenant(block)
 		at := blockobject.Of(tenant, block.Shard, block.CompactionLevel, id)
-		if _, repeated := r.entries[block.Shard][at]; !repeated {
-			r.options.Expiry.noteListed(block, at)
+		if at.Kind == blockobject.Segment && tenant != "" {
+			r.owners[at] = tenant
 		}
-		r.entries[block.Shard][at] = tenant
+		if !r.entries.has(at) {
+			r.options.Expiry.noteListed(block, at)
+			r.entries.add(at)
+		}
 	}
 	return r.findDisplaced(ctx)
 }
@@ -50,11 +77,20 @@ func (r *run) unlisted(ctx context.Context, shard uint32, listed []*object) (exi
 		shown[o.location] = true
 	}
 	byTenant := map[string][]*object{}
-	for location, tenant := range r.entries[shard] {
-		o := &object{location: location, entry: objects.Entry{Name: location.Name()}}
-		ofOtherTenant := r.options.Tenant != "" && tenant != "" && tenant != r.options.Tenant
-		if !shown[location] && !ofOtherTenant && (r.options.asked(o) || location.Kind == blockobject.Block) {
-			byTenant[tenant] = append(byTenant[tenant], o)
+	for at, ids := range r.entries[shard] {
+		// In the order of their ids, the blocks of one lookup are in few index shards.
+		for _, at.ID = range slices.SortedFunc(maps.Keys(ids), ulid.ULID.Compare) {
+			if shown[at] {
+				continue
+			}
+			o, tenant := &object{location: at, entry: objects.Entry{Name: at.Name()}}, at.Directory
+			if at.Kind == blockobject.Segment {
+				tenant = r.owners[at]
+			}
+			ofOtherTenant := r.options.Tenant != "" && tenant != "" && tenant != r.options.Tenant
+			if !ofOtherTenant && (r.options.asked(o) || at.Kind == blockobject.Block) {
+				byTenant[tenant] = append(byTenant[tenant], o)
+			}
 		}
 	}
 	for tenant, some := range byTenant {

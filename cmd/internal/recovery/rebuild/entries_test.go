@@ -6,6 +6,7 @@ import (
 	"iter"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -36,6 +37,23 @@ func TestUnlistedResultKeepsAFailedOneOut(t *testing.T) {
 	result := storeProfiles(t, bucket, made{level: 2, job: 2, seconds: seconds(1, 9)})
 	if found, _ := run(t, lagging{bucket, nameOf(result)}, newFakeIndex(result), nil); found[nameOf(failed)] != rebuild.Compacted {
 		t.Error(found)
+	}
+}
+
+// Ids in another order would make the index open most of the tenant's index shards for each lookup.
+func TestAbsentBlocksAreLookedUpOnceAndInOrder(t *testing.T) {
+	blocks := []*metastorev1.BlockMeta{block("t", 1, 0, 0, 1, "t/x")} // This segment belongs to a tenant.
+	for i := range 2 * rebuild.LookupMax {
+		blocks = append(blocks, block("a", 1, 3, 1+i, 2+i, "a/x"))
+	}
+	index := newFakeIndex(blocks...)
+	counts, err := rebuild.Check(t.Context(), folder(t), index, options(findings{}))
+	if err != nil || counts.Verdicts[rebuild.Absent] != uint64(len(blocks)) {
+		t.Fatal(counts, err)
+	}
+	ids := slices.DeleteFunc(slices.Concat(index.lookups...), func(id string) bool { return id == blocks[0].Id })
+	if len(index.lookups) != 3 || !slices.IsSorted(ids) {
+		t.Errorf("%d lookups asked for %v", len(index.lookups), ids)
 	}
 }
 

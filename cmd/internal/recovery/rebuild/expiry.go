@@ -121,7 +121,7 @@ func (r *run) addOlder(ctx context.Context, shard uint32, tenant string, sizes m
 		if err != nil || valid && !at.ID.Timestamp().Before(r.options.Expiry.histories[tenant].start) {
 			return err
 		}
-		if _, listed := r.entries[shard][at]; valid && !listed {
+		if valid && !r.entries.has(at) {
 			sizes[partitionOf(at.ID.Timestamp())] += uint64(entry.Size)
 		}
 	}

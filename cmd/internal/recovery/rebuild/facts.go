@@ -75,8 +75,9 @@ func (o *object) intact() bool { return o.block.Size == 0 || o.block.Size == uin
 // facts holds what the cluster and the bucket's records say about all objects.
 type facts struct {
 	options *Options
-	// entries lists, for each shard, the objects that the index referred to at the start, with the tenant of each.
-	entries map[uint32]map[blockobject.Location]string
+	// entries has the objects that the index referred to at the start. owners has the tenants of those segments that have one.
+	entries entries
+	owners  map[blockobject.Location]string
 	// quarantined lists the ids of blocks that must not be added.
 	quarantined []string
 	// removals holds the operators' removals of blocks, by object name.
@@ -155,8 +156,7 @@ func (o *object) noteTenantDeleted(cutoff time.Time) {
 // wasIndexed reports whether a block has left the index during the run. It counts as still indexed, because the listing
 // may lack the results that replaced it. No block is compacted during a catch-up.
 func (f *facts) wasIndexed(o *object) bool {
-	_, was := f.entries[o.location.Shard][o.location]
-	return was && f.options.Restored == nil
+	return f.entries.has(o.location) && f.options.Restored == nil
 }
 
 // removalOf returns the operator's removal that applies to an object, or nil.

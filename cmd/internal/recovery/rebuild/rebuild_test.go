@@ -37,6 +37,7 @@ type fakeIndex struct {
 	fail       error
 	added      []string
 	remembered []string
+	lookups    [][]string
 }
 
 func newFakeIndex(blocks ...*metastorev1.BlockMeta) *fakeIndex {
@@ -53,6 +54,7 @@ func (f *fakeIndex) Lookup(_ context.Context, tenant string, shard uint32, ids [
 	if len(ids) > rebuild.LookupMax {
 		return nil, errors.New("too many")
 	}
+	f.lookups = append(f.lookups, ids)
 	var found []*metastorev1.BlockMeta
 	for _, block := range f.blocks {
 		if blockobject.Tenant(block) == tenant && block.Shard == shard && slices.Contains(ids, block.Id) {
