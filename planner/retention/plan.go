@@ -3,6 +3,7 @@ package retention
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"time"
@@ -117,6 +118,7 @@ func Make(view View, config Config, now planner.Time, after Place) (Plan, error)
 	s := sweep{view: view, config: config, chains: map[chain]progress{}, questions: map[time.Duration]*question{}, Plan: Plan{Now: now}}
 	s.shortest = config.Periods.Shortest()
 	s.longest = config.Periods.Longest()
+	s.overridden = slices.Sorted(maps.Keys(config.Periods.Overrides))
 	if err := s.run(after); err != nil {
 		return Plan{}, err
 	}
@@ -182,6 +184,8 @@ type sweep struct {
 	blocks    uint64
 	chains    map[chain]progress
 	questions map[time.Duration]*question
+	// overridden has the sorted tenants with a period of their own.
+	overridden []string
 	// claims holds the reasons to remove the index shard that is being evaluated.
 	claims []claim
 }

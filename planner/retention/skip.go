@@ -71,9 +71,24 @@ func (s *sweep) skip(at Place) (last Place, skipped bool) {
 		return Place{Partition: next - second}, true
 	}
 	if at.Tenant != "" && !s.passed(at.Partition, s.config.Periods.Of(at.Tenant)) {
-		return Place{at.Partition, at.Tenant, math.MaxUint32}, true
+		return s.lastUnexpired(at), true
 	}
 	return at, false
+}
+
+// lastUnexpired returns the end of the rows that can be skipped together with an unexpired tenant's. Before the default
+// period has passed, those reach nearly up to the next tenant whose own period has: to "team-4", if that is "team-42".
+func (s *sweep) lastUnexpired(at Place) Place {
+	if s.passed(at.Partition, s.config.Periods.Default) {
+		return Place{at.Partition, at.Tenant, math.MaxUint32}
+	}
+	first, _ := slices.BinarySearch(s.overridden, at.Tenant)
+	for _, tenant := range s.overridden[first:] {
+		if s.passed(at.Partition, s.config.Periods.Of(tenant)) {
+			return Place{at.Partition, max(at.Tenant, tenant[:len(tenant)-1]), math.MaxUint32}
+		}
+	}
+	return Place{Partition: at.Partition.Add(PartitionDuration) - second}
 }
 
 // passed reports whether a period has passed since a partition closed.

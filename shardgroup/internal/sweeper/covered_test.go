@@ -222,3 +222,16 @@ func TestWrongDateHoldsOnlyItsBlock(t *testing.T) {
 		}
 	}
 }
+
+// A first pass, like a dry run, does not visit every tenant of each partition because of a few short periods.
+func TestShortPeriodsDoNotCostARowOfEachTenant(t *testing.T) {
+	const days, tenants = 5, 200
+	short := map[string]time.Duration{"000": day, "04": day, "040": day, "041": day, "150": 0, "177": 4*day + 12*time.Hour, "198": day}
+	g := newSweptGroup(t, retention.Periods{Default: 365 * day, Overrides: short})
+	for i := range days * tenants {
+		g.add(fmt.Sprintf("%03d", i%tenants), 3, time.Duration(2+i/tenants)*day, 0)
+	}
+	if rows, gone := g.pass(), days*tenants-len(g.listed()); rows > days*60 || gone != 4*days+2 {
+		t.Errorf("the pass has read %d rows, and removed %d blocks", rows, gone)
+	}
+}
