@@ -91,6 +91,8 @@ type Step struct {
 	// Resident memory at the end of the step, and its peak during the step.
 	MemoryBytes     float64 `json:"memory_bytes,omitempty"`
 	PeakMemoryBytes float64 `json:"peak_memory_bytes,omitempty"`
+	// AnonymousBytes is the part of MemoryBytes that is not mapped from files.
+	AnonymousBytes float64 `json:"anonymous_bytes,omitempty"`
 	// DiskBytes is the total size of the files in the data directory.
 	DiskBytes float64 `json:"disk_bytes,omitempty"`
 	// CPUSeconds is the CPU time used during the step.

@@ -28,6 +28,7 @@ const (
 	FrontendIndex   = "index-24h"
 	FrontendTenant  = "get-tenant"
 	FrontendPage    = "page-load"
+	FrontendWeek    = "service-7d"
 	// FrontendFirst waits until the target responds, and then sends the first 100 queries of the kind FrontendService.
 	FrontendFirst = "first-100"
 	// pastPrefix turns a kind whose queries end now into one whose queries lie at random times of the last week.
@@ -39,14 +40,14 @@ const (
 func FrontendKinds() []string {
 	return []string{
 		FrontendService, FrontendLabels, FrontendIndex, FrontendTenant, FrontendPage,
-		pastPrefix + FrontendService, pastPrefix + FrontendLabels, pastPrefix + FrontendIndex,
+		pastPrefix + FrontendService, pastPrefix + FrontendLabels, pastPrefix + FrontendIndex, FrontendWeek,
 	}
 }
 
 // FrontendOptions configure Session.Frontend.
 type FrontendOptions struct {
 	Kinds []string
-	// Queries is the number of queries that are drawn for each kind. A page load or a past query counts as five.
+	// Queries is the number of queries that are drawn for each kind. A page load, a week or a past query counts as five.
 	Queries int
 	// Repetition selects the random queries. All targets get the same queries in the same repetition.
 	Repetition int
@@ -161,7 +162,7 @@ func (f *frontend) draw(ctx context.Context, kind string, o *FrontendOptions) ([
 		return nil, fmt.Errorf("cannot draw %d queries of the kind %q", count, kind)
 	case kind == FrontendFirst:
 		count = firstQueries
-	case kind == FrontendPage, past:
+	case kind == FrontendPage, kind == FrontendWeek, past:
 		count = max(1, count/queriesPerPage)
 	}
 	// Each kind and repetition has its own queries, with and without adds, so that no measurement finds the caches warmed by an earlier one.
@@ -180,6 +181,8 @@ func (f *frontend) draw(ctx context.Context, kind string, o *FrontendOptions) ([
 		switch base {
 		case FrontendService, FrontendFirst:
 			visits[n] = visit{{f.serviceQuery(tenant, service, timeRangeOf(hour))}}
+		case FrontendWeek:
+			visits[n] = visit{{f.serviceQuery(tenant, service, timeRangeOf(7*24*hour))}}
 		case FrontendLabels:
 			visits[n] = visit{{f.labelsQuery(tenant, timeRangeOf(24*hour))}}
 		case FrontendIndex:

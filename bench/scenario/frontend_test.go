@@ -20,7 +20,7 @@ var deployment = generate.Settings{Seed: 3, Shape: generate.Sparse, Days: 1.5, T
 // Each bug is found by the kinds of query that it affects, and by no other kind. The last minutes are compacted first.
 func TestFrontendFindsWrongResponses(t *testing.T) {
 	slowtest.Skip(t)
-	blockKinds := []string{scenario.FrontendService, scenario.FrontendIndex, scenario.FrontendPage}
+	blockKinds := []string{scenario.FrontendWeek, scenario.FrontendService, scenario.FrontendIndex, scenario.FrontendPage}
 	for b, want := range map[bug][]string{
 		none: nil, twice: blockKinds, stray: blockKinds, other: blockKinds, lastTwice: blockKinds, forget: blockKinds, keep: blockKinds,
 		noLabels: {scenario.FrontendLabels, scenario.FrontendPage}, oldest: {scenario.FrontendTenant, scenario.FrontendPage},

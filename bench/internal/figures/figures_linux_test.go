@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"flag"
 	"io"
 	"net"
@@ -9,6 +10,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -37,7 +39,7 @@ func TestStepsWithSkerryAlone(t *testing.T) {
 	t.Chdir(dir)
 	step := func(name string) error {
 		args := []string{"-skerry", binary, "-dir", dir, "-results", dir, "-host", addresstest.OwnIP()}
-		tiny := strings.Fields("-tenants 5 -days 0.2 -queries 5 -pairs 2 -skerry-rate 10 -rates 1 -duration 5s " + name)
+		tiny := strings.Fields("-blocks 25000 -days 0.2 -queries 5 -rounds 2 -restarts 2 -skerry-rate 10 -rates 1 -duration 5s " + name)
 		return run(t.Context(), append(args, tiny...), t.Output(), t.Output())
 	}
 	fails := func(name, want string) {
@@ -51,7 +53,7 @@ func TestStepsWithSkerryAlone(t *testing.T) {
 		if err := step(name); err != nil {
 			t.Fatal(err)
 		}
-		content, err := os.ReadFile(name + ".txt")
+		content, err := os.ReadFile(strings.Replace(name, "compare", "compare-25000", 1) + ".txt")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -65,21 +67,43 @@ func TestStepsWithSkerryAlone(t *testing.T) {
 		}
 	}
 
-	fails("throughput", "run the step million first")
-	records("million", `after loading [1-9]\d* blocks`, `after the queries: disk [0.]*[1-9]\S* MiB, memory [1-9]`,
-		`ready after kill -9 in [0.]*[1-9]\S* s, the median of \[\S+ \S+\]`)
-	fails("million", "must start empty")
+	fails("throughput", "run the step compare first")
+	const number = ` +[0.]*[1-9]\S*`
+	figures := []string{
+		`\nCPU time of the load, s` + number, `\ndisk, MiB` + number, `\nmemory without mapped files, MiB` + number + ` \(`,
+		`\nCPU time of service-7d, ms` + number, `\npage-load per second` + number, `\nrestart after kill -9, s` + number + ` \(`,
+	}
+	records("compare", append(figures, `has loaded [1-9]\d* blocks`)...)
+	records("compare", append(figures, `was loaded by an earlier run`)...)
 	// Whether the rate is sustained depends on the machine.
 	records("throughput", `=> skerry: sustained .* 10 segments per second`)
 
-	listener, err := net.Listen("tcp", net.JoinHostPort(addresstest.OwnIP(), grpcPort))
+	listener, err := net.Listen("tcp", net.JoinHostPort(addresstest.OwnIP(), strconv.Itoa(skerryPort)))
 	if err != nil {
 		t.Fatalf("the server outlives its step: %v", err)
 	}
-	defer listener.Close()
-	fails("ten-million", "choose another -host")
-	if _, err := os.Stat("ten-million.txt"); err == nil {
+	if err := errors.Join(os.Remove("compare-25000.txt"), os.Remove("25000/skerry.cpu")); err != nil {
+		t.Fatal(err)
+	}
+	fails("compare", "choose another -host")
+	if err := listener.Close(); err != nil {
+		t.Fatal(err)
+	}
+	fails("compare", "was interrupted")
+	if _, err := os.Stat("compare-25000.txt"); err == nil {
 		t.Error("a step that failed has saved a transcript")
+	}
+}
+
+func TestRatiosPairTheRounds(t *testing.T) {
+	var figures table
+	for round, sample := range []float64{10, 40, 20} {
+		figures.add("time", "first", sample)
+		figures.add("time", "second", []float64{5, 8, 12}[round])
+	}
+	var out strings.Builder
+	if err := figures.write(&out); err != nil || !strings.Contains(out.String(), "20 (10-40)  8 (5-12)  0.5 (0.2-0.6)") {
+		t.Errorf("the table is %s: %v", &out, err)
 	}
 }
 
@@ -110,11 +134,11 @@ func TestSearch(t *testing.T) {
 
 func TestBadFlags(t *testing.T) {
 	for args, want := range map[string]string{
-		"-skerry s -dir d billion":          "want one step",
-		"-skerry s -dir d million -pairs 1": "want one step",
-		"-skerry s million":                 "are required",
-		"-skerry s -dir d -pairs 0 million": "at least 1",
-		"-skerry s -dir d -host= million":   "want a loopback",
+		"-skerry s -dir d billion":           "want one step",
+		"-skerry s -dir d compare -rounds 1": "want one step",
+		"-skerry s compare":                  "are required",
+		"-skerry s -dir d -rounds 0 compare": "at least 1",
+		"-skerry s -dir d -host= compare":    "want a loopback",
 	} {
 		s := &session{progress: io.Discard}
 		if err := s.parse(strings.Fields(args)); err == nil || !strings.Contains(err.Error(), want) {

@@ -25,9 +25,8 @@ import (
 const help = `Usage: go run ./bench/internal/figures -skerry FILE [-pyroscope FILE] [-earlier FILE] -dir DIR [flags] STEP
 
 Steps:
-  million      load a million blocks, and measure queries, memory, disk and restarts after kill -9
-  throughput   find the highest throughput, on the data that the step million has left in -dir
-  ten-million  like million, with ten times the tenants, and for Skerry alone
+  compare      load -blocks blocks, unless -dir has them, and compare memory, disk, CPU time, queries and restarts
+  throughput   find the highest throughput, on the data that the step compare has left in -dir
   scale        compare nine nodes of Skerry with three; needs root for the CPU quotas
 
 Flags:
@@ -37,20 +36,20 @@ Flags:
 const publishedResults = "bench/results"
 
 var steps = map[string]func(*session, context.Context) error{
-	"million":     (*session).million,
-	"throughput":  (*session).throughput,
-	"ten-million": (*session).tenMillion,
-	"scale":       (*session).scale,
+	"compare":    (*session).compare,
+	"throughput": (*session).throughput,
+	"scale":      (*session).scale,
 }
 
 // session holds the flags and the output of one step.
 type session struct {
-	skerry, earlier, pyroscope     string
-	dir, results, host             string
-	days, cpuPerNode               float64
-	skerryRate, pyroscopeRate      float64
-	tenants, queries, pairs, rates int
-	duration                       time.Duration
+	skerry, earlier, pyroscope string
+	dir, results, host         string
+	days, cpuPerNode           float64
+	skerryRate, pyroscopeRate  float64
+	blocks, queries, rates     int
+	rounds, restarts           int
+	duration                   time.Duration
 
 	step string
 	// command is the command line, with placeholders for local paths.
@@ -78,14 +77,15 @@ func (s *session) parse(args []string) error {
 	}
 	set.StringVar(&s.skerry, "skerry", "", "the `FILE` of Skerry's binary")
 	set.StringVar(&s.pyroscope, "pyroscope", "", "the `FILE` of Pyroscope's binary; without it, only Skerry is measured")
-	set.StringVar(&s.earlier, "earlier", "", "the `FILE` of an earlier Skerry to measure too, except in ten-million")
+	set.StringVar(&s.earlier, "earlier", "", "the `FILE` of an earlier Skerry to measure too")
 	set.StringVar(&s.dir, "dir", "", "`DIR` for the servers' data and logs, on the disk to measure; it is not removed")
 	set.StringVar(&s.results, "results", publishedResults, "`DIR` for the transcript")
-	set.StringVar(&s.host, "host", "127.0.0.1", "loopback `IP` of single servers, which use the ports 23095 to 23098")
+	set.StringVar(&s.host, "host", "127.0.0.1", "loopback `IP` of single servers, which use the ports 24090 to 24101")
 	set.Float64Var(&s.days, "days", 28, "days of history to load")
-	set.IntVar(&s.tenants, "tenants", 200, "tenants of the step million")
-	set.IntVar(&s.queries, "queries", 1000, "queries of each kind")
-	set.IntVar(&s.pairs, "pairs", 3, "restarts of each server")
+	set.IntVar(&s.blocks, "blocks", 1_000_000, "blocks to load in 28 days, of which each tenant has about 5,000")
+	set.IntVar(&s.queries, "queries", 1000, "queries of each kind in each round")
+	set.IntVar(&s.rounds, "rounds", 5, "rounds of queries")
+	set.IntVar(&s.restarts, "restarts", 3, "restarts of each server")
 	set.Float64Var(&s.skerryRate, "skerry-rate", 691, "segments per second at which Skerry's search starts")
 	set.Float64Var(&s.pyroscopeRate, "pyroscope-rate", 333, "segments per second at which Pyroscope's search starts")
 	set.IntVar(&s.rates, "rates", 10, "maximum number of rates in a search")
@@ -97,11 +97,11 @@ func (s *session) parse(args []string) error {
 	s.step = set.Arg(0)
 	switch {
 	case set.NArg() != 1 || steps[s.step] == nil:
-		return errors.New("want one step after the flags: million, throughput, ten-million or scale")
+		return errors.New("want one step after the flags: compare, throughput or scale")
 	case s.skerry == "" || s.dir == "":
 		return errors.New("-skerry and -dir are required")
-	case min(s.tenants, s.queries, s.pairs, s.rates) < 1:
-		return errors.New("-tenants, -queries, -pairs and -rates must be at least 1")
+	case min(s.blocks, s.queries, s.rounds, s.restarts, s.rates) < 1:
+		return errors.New("-blocks, -queries, -rounds, -restarts and -rates must be at least 1")
 	case !net.ParseIP(s.host).IsLoopback():
 		return fmt.Errorf("-host is %q: want a loopback IP address", s.host)
 	}
@@ -147,7 +147,11 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 	if err := steps[s.step](s, ctx); err != nil {
 		return err
 	}
-	return os.WriteFile(filepath.Join(s.results, s.step+".txt"), transcript.Bytes(), 0o644)
+	name := s.step
+	if name == "compare" {
+		name += fmt.Sprint("-", s.blocks)
+	}
+	return os.WriteFile(filepath.Join(s.results, name+".txt"), transcript.Bytes(), 0o644)
 }
 
 func (s *session) printHeader(ctx context.Context) error {
@@ -155,18 +159,19 @@ func (s *session) printHeader(ctx context.Context) error {
 	fmt.Fprintf(s.out, "command: %s\ndate:    %s\n", s.command, time.Now().UTC().Format(time.RFC3339))
 	fmt.Fprintf(s.out, "machine: %s, %d CPUs, %.1f GiB, %s/%s, load average %.2f\n",
 		m.CPU, m.CPUs, float64(m.MemoryBytes)/(1<<30), m.OS, m.Arch, m.Load)
-	for _, command := range [][]string{{s.skerry, "version"}, {s.earlier, "version"}, {s.pyroscope, "-version"}} {
-		if command[0] == "" {
-			continue
-		}
-		output, err := exec.CommandContext(ctx, command[0], command[1]).Output()
-		if err != nil {
-			return fmt.Errorf("read the version of %s: %w", command[0], err)
-		}
-		version, _, _ := strings.Cut(string(output), "\n")
-		fmt.Fprintf(s.out, "version: %s\n", version)
+	version, err := versionOf(ctx, s.skerry)
+	fmt.Fprintf(s.out, "client:  %s\n", version)
+	return err
+}
+
+// versionOf asks Skerry or Pyroscope for its version.
+func versionOf(ctx context.Context, program string) (string, error) {
+	output, err := exec.CommandContext(ctx, program, "-version").Output()
+	if err != nil {
+		return "", fmt.Errorf("read the version of %s: %w", program, err)
 	}
-	return nil
+	version, _, _ := strings.Cut(string(output), "\n")
+	return version, nil
 }
 
 // bench runs a subcommand of skerry bench, and returns the results that it has written to the file out.

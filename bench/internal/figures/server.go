@@ -5,14 +5,17 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
+	"path/filepath"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/skerrydb/skerry/internal/harness/subprocess"
 )
 
-// Only one server runs at a time, so all use the same ports.
-const grpcPort, httpPort, raftPort, nodePort = "23095", "23096", "23097", "23098"
+// Each server has four ports from its first one on: for gRPC, HTTP, Raft and other nodes.
+const skerryPort, earlierPort, pyroscopePort = 24090, 24094, 24098
 
 const startTimeout = 15 * time.Minute
 
@@ -23,40 +26,46 @@ type server struct {
 	dir string
 	// contents is the result file that records which blocks the server has.
 	contents string
+	// grpc, http, raft and node are its addresses.
+	grpc, http, raft, node string
 	// firstRate is the rate at which the search for the highest throughput starts.
 	firstRate float64
 	// fixedWait is how long the server delays its readiness. Restart times exclude it, because it would flatter Skerry.
 	fixedWait time.Duration
 }
 
-func (s *session) address(port string) string { return net.JoinHostPort(s.host, port) }
+// target returns the flags by which skerry bench finds the running server.
+func (srv *server) target() string {
+	return fmt.Sprintf("-target %s=%s -pid %[1]s=%[3]d", srv.Name, srv.grpc, srv.PID())
+}
 
-func newServer(name, path, dataset string) *server {
-	dir := dataset + "/" + name
+func (s *session) newServer(name, path string, port int) *server {
+	dir := fmt.Sprint(s.blocks, "/", name)
+	address := func(n int) string { return net.JoinHostPort(s.host, strconv.Itoa(port+n)) }
 	return &server{
 		Process: subprocess.Process{Name: name, Path: path, LogPath: dir + ".log"},
 		dir:     dir, contents: dir + ".json",
+		grpc: address(0), http: address(1), raft: address(2), node: address(3),
 	}
 }
 
-func (s *session) newSkerry(name, path, dataset string) *server {
-	srv := newServer(name, path, dataset)
+func (s *session) newSkerry(name, path string, port int) *server {
+	srv := s.newServer(name, path, port)
 	srv.firstRate = s.skerryRate
-	srv.ReadyURL = "http://" + s.address(httpPort) + "/readyz"
+	srv.ReadyURL = "http://" + srv.http + "/readyz"
 	srv.Args = []string{
 		"serve", "-data-dir=" + srv.dir, "-storage.filesystem.dir=" + srv.dir + "-bucket",
-		"-grpc.address=" + s.address(grpcPort), "-http.address=" + s.address(httpPort),
-		"-raft.address=" + s.address(raftPort), "-node.address=" + s.address(nodePort),
+		"-grpc.address=" + srv.grpc, "-http.address=" + srv.http, "-raft.address=" + srv.raft, "-node.address=" + srv.node,
 	}
 	return srv
 }
 
-func (s *session) newPyroscope(dataset string) *server {
-	srv := newServer("pyroscope", s.pyroscope, dataset)
+func (s *session) newPyroscope() *server {
+	srv := s.newServer("pyroscope", s.pyroscope, pyroscopePort)
 	srv.firstRate = s.pyroscopeRate
 	srv.fixedWait = 15 * time.Second
-	srv.ReadyURL = "http://" + s.address(httpPort) + "/ready"
-	raft := s.address(raftPort)
+	srv.ReadyURL = "http://" + srv.http + "/ready"
+	raft := srv.raft
 	srv.Args = []string{
 		"-target=metastore", "-architecture.storage=v2",
 		"-usage-stats.enabled=false", "-self-profiling.disable-push", "-tracing.enabled=false",
@@ -65,32 +74,30 @@ func (s *session) newPyroscope(dataset string) *server {
 		"-storage.backend=filesystem", "-storage.filesystem.dir=" + srv.dir + "-bucket",
 		"-metastore.data-dir=" + srv.dir + "/data", "-metastore.raft.dir=" + srv.dir + "/raft",
 		"-metastore.raft.snapshots-dir=" + srv.dir + "/raft",
-		"-server.grpc-listen-address=" + s.host, "-server.grpc-listen-port=" + grpcPort,
-		"-server.http-listen-address=" + s.host, "-server.http-listen-port=" + httpPort,
+		"-server.grpc-listen-address=" + s.host, "-server.grpc-listen-port=" + strconv.Itoa(pyroscopePort),
+		"-server.http-listen-address=" + s.host, "-server.http-listen-port=" + strconv.Itoa(pyroscopePort+1),
 		"-metastore.raft.bind-address=" + raft, "-metastore.raft.advertise-address=" + raft,
-		"-metastore.raft.server-id=" + raft, "-metastore.address=" + s.address(grpcPort) + "/" + raft,
+		"-metastore.raft.server-id=" + raft, "-metastore.address=" + srv.grpc + "/" + raft,
 	}
 	return srv
 }
 
-func (s *session) servers(dataset string) []*server {
+func (s *session) servers() []*server {
 	var servers []*server
 	if s.pyroscope != "" {
-		servers = append(servers, s.newPyroscope(dataset))
+		servers = append(servers, s.newPyroscope())
 	}
-	servers = append(servers, s.newSkerry("skerry", s.skerry, dataset))
 	if s.earlier != "" {
-		servers = append(servers, s.newSkerry("earlier", s.earlier, dataset))
+		servers = append(servers, s.newSkerry("earlier", s.earlier, earlierPort))
 	}
-	return servers
+	return append(servers, s.newSkerry("skerry", s.skerry, skerryPort))
 }
 
-// with starts a server, calls use once the server is ready, and then ends it with SIGKILL. The function use gets the
-// flags by which skerry bench finds the server. The result is the time from the start until the server was ready.
-func (s *session) with(ctx context.Context, srv *server, use func(target string) error) (_ time.Duration, err error) {
+// start starts a server, and returns the time until it was ready. After an error the server is not running.
+func (s *session) start(ctx context.Context, srv *server) (time.Duration, error) {
 	// Another metastore on these ports would pass for this one, and receive the benchmark's blocks.
-	for _, port := range []string{grpcPort, httpPort} {
-		listener, err := net.Listen("tcp", s.address(port))
+	for _, address := range []string{srv.grpc, srv.http} {
+		listener, err := net.Listen("tcp", address)
 		if err != nil {
 			return 0, fmt.Errorf("%w: choose another -host", err)
 		}
@@ -99,18 +106,39 @@ func (s *session) with(ctx context.Context, srv *server, use func(target string)
 		}
 	}
 	if srv.Lives() == 0 {
-		fmt.Fprintf(s.out, "\n$ %s %s &\n", srv.Name, strings.Join(srv.Args, " "))
+		if err := s.introduce(ctx, srv); err != nil {
+			return 0, err
+		}
 	}
-	start := time.Now()
+	began := time.Now()
 	if err := srv.Start(); err != nil {
 		return 0, err
 	}
-	defer func() { err = errors.Join(err, srv.Kill()) }()
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	if err := srv.AwaitReady(ctx); err != nil {
+		return 0, errors.Join(err, srv.Kill())
+	}
+	return time.Since(began) - srv.fixedWait, nil
+}
+
+// introduce prepares a server's first start in this run, and prints its command and its version.
+func (s *session) introduce(ctx context.Context, srv *server) error {
+	_, started := os.Stat(srv.dir)
+	if _, loaded := os.Stat(srv.dir + ".cpu"); started == nil && loaded != nil {
+		return fmt.Errorf("the load of %s was interrupted: remove %s", srv.Name, filepath.Join(s.dir, srv.dir))
+	}
+	version, err := versionOf(ctx, srv.Path)
+	fmt.Fprintf(s.out, "\n$ %s %s &\nversion: %s\n", srv.Name, strings.Join(srv.Args, " "), version)
+	return errors.Join(err, os.MkdirAll(filepath.Dir(srv.dir), 0o755))
+}
+
+// with starts a server, calls use once the server is ready, and then ends it with SIGKILL. It returns the time of the start.
+func (s *session) with(ctx context.Context, srv *server, use func() error) (time.Duration, error) {
+	ready, err := s.start(ctx, srv)
+	if err != nil {
 		return 0, err
 	}
-	ready := time.Since(start) - srv.fixedWait
-	return ready, use(fmt.Sprintf("-target %s=%s -pid %d", srv.Name, s.address(grpcPort), srv.PID()))
+	err = use()
+	return ready, errors.Join(err, srv.Kill())
 }

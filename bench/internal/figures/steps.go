@@ -6,11 +6,9 @@ import (
 	"fmt"
 	"math"
 	"os"
-	"slices"
 	"time"
 
 	"github.com/skerrydb/skerry/bench/result"
-	"github.com/skerrydb/skerry/bench/usage"
 )
 
 const (
@@ -25,92 +23,15 @@ func (s *session) report(format string, values ...any) {
 	fmt.Fprintf(s.out, "\n=> "+format+"\n", values...)
 }
 
-func (s *session) million(ctx context.Context) error {
-	return s.index(ctx, s.tenants, s.servers(s.step)...)
-}
-
-func (s *session) tenMillion(ctx context.Context) error {
-	return s.index(ctx, 10*s.tenants, s.newSkerry("skerry", s.skerry, s.step))
-}
-
-// index loads and queries each server, and then restarts them alternately. No server ever stops cleanly.
-func (s *session) index(ctx context.Context, tenants int, servers ...*server) error {
-	if err := os.Mkdir(s.step, 0o755); err != nil {
-		return fmt.Errorf("the servers must start empty, so use a new -dir: %w", err)
-	}
-	// With a fixed end, the servers get the same blocks even if the date changes in between.
-	end := time.Now().UTC().Truncate(24 * time.Hour).Format(time.RFC3339)
-	workload := fmt.Sprintf("-shape sparse -tenants %d -days %g -end %s", tenants, s.days, end)
-	for _, srv := range servers {
-		_, err := s.with(ctx, srv, func(target string) error { return s.loadAndQuery(ctx, srv, target, workload) })
-		if err != nil {
-			return err
-		}
-	}
-	seconds := make([][]float64, len(servers))
-	for range s.pairs {
-		for i, srv := range servers {
-			ready, err := s.with(ctx, srv, func(target string) error {
-				return s.query(ctx, srv, target, "-kind first-100")
-			})
-			if err != nil {
-				return err
-			}
-			seconds[i] = append(seconds[i], ready.Seconds())
-		}
-	}
-	for i, srv := range servers {
-		s.report("%s: ready after kill -9 in %.2f s, the median of %.2f, without its fixed wait of %s",
-			srv.Name, median(seconds[i]), seconds[i], srv.fixedWait)
-	}
-	return nil
-}
-
-func median(values []float64) float64 {
-	sorted := slices.Sorted(slices.Values(values))
-	return (sorted[(len(sorted)-1)/2] + sorted[len(sorted)/2]) / 2
-}
-
-func (s *session) loadAndQuery(ctx context.Context, srv *server, target, workload string) error {
-	loaded, err := s.bench(ctx, srv.contents, "load %s %s -callers 256", target, workload)
-	if err != nil {
-		return err
-	}
-	if err := s.reportUsage(srv, fmt.Sprintf("after loading %d blocks", loaded.Targets[0].Added)); err != nil {
-		return err
-	}
-	if err := s.query(ctx, srv, target, fmt.Sprint("-queries ", s.queries)); err != nil {
-		return err
-	}
-	return s.reportUsage(srv, "after the queries")
-}
-
-// query returns an error if a response is wrong, as it would be after a restart that has dropped blocks.
-func (s *session) query(ctx context.Context, srv *server, target, flags string) error {
-	out := fmt.Sprintf("%s-queries-%d.json", srv.dir, srv.Lives())
-	_, err := s.bench(ctx, out, "frontend %s -data %s %s", target, srv.contents, flags)
-	return err
-}
-
-func (s *session) reportUsage(srv *server, when string) error {
-	used, err := usage.Measure(srv.PID(), srv.dir)
-	if err != nil {
-		return err
-	}
-	s.report("%s %s: disk %.1f MiB, memory %.0f MiB, or %.0f MiB without mapped files",
-		srv.Name, when, used.Disk/mebibyte, used.Memory/mebibyte, used.Anonymous/mebibyte)
-	return nil
-}
-
 func (s *session) throughput(ctx context.Context) error {
-	servers := s.servers("million")
+	servers := s.servers()
 	for _, srv := range servers {
 		if _, err := os.Stat(srv.contents); err != nil {
-			return fmt.Errorf("run the step million first, with the same -dir: %w", err)
+			return fmt.Errorf("run the step compare first, with the same -dir and -blocks: %w", err)
 		}
 	}
 	for _, srv := range servers {
-		_, err := s.with(ctx, srv, func(target string) error { return s.highestRate(ctx, srv, target) })
+		_, err := s.with(ctx, srv, func() error { return s.highestRate(ctx, srv) })
 		if err != nil {
 			return err
 		}
@@ -118,10 +39,10 @@ func (s *session) throughput(ctx context.Context) error {
 	return nil
 }
 
-func (s *session) highestRate(ctx context.Context, srv *server, target string) error {
+func (s *session) highestRate(ctx context.Context, srv *server) error {
 	sustains := func(rate float64, duration time.Duration) (bool, error) {
 		file, err := s.bench(ctx, srv.contents, "frontend %s -data %s -write-rate %.0f -rate 2 -outage 0s -duration %s",
-			target, srv.contents, rate, duration)
+			srv.target(), srv.contents, rate, duration)
 		if err != nil {
 			return false, err
 		}

@@ -53,7 +53,7 @@ func (f *benchFrontend) declareFrontend(set *flag.FlagSet) {
 	f.zones.declare(set)
 	set.Var(&f.kinds, "kind", "`NAME` kind of query; repeat the flag or separate several with commas; default "+
 		strings.Join(scenario.FrontendKinds(), ",")+". "+scenario.FrontendFirst+" waits for a starting target, and measures its first 100 queries")
-	set.IntVar(&f.queries, "queries", 1000, "`N` random queries of each kind in each repetition; a page load or a past query counts as five")
+	set.IntVar(&f.queries, "queries", 1000, "`N` random queries of each kind in each repetition; a page load, a week or a past query counts as five")
 	set.DurationVar(&f.duration, "duration", 0, "`DURATION` repeat the queries of each kind for this long; 0 sends each query once")
 	set.Float64Var(&f.writeRate, "write-rate", 0,
 		"`N` segments added per second, while workers compact without writing objects; 0 for no writes and no workers")

@@ -101,6 +101,7 @@ func (p benchPids) watch(step result.Step) (done func() *result.Step) {
 		for _, pid := range pids {
 			now := took(pid)
 			step.MemoryBytes += now.Memory
+			step.AnonymousBytes += now.Anonymous
 			step.PeakMemoryBytes += now.Peak
 			step.CPUSeconds += now.CPU
 		}
