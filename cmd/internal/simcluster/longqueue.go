@@ -26,20 +26,11 @@ func (o *operation) pileUp(ctx context.Context, t *tenant) (end func()) {
 		return data
 	})
 	w := &worker{simulation: o.simulation, jobs: map[string]*job{}}
-	working, cancel := context.WithTimeout(ctx, time.Minute)
+	working, cancel := context.WithTimeout(ctx, 90*time.Second)
 	defer cancel()
-	// The pace hands the jobs out over several polls. Until one brings none, the worker keeps its results to itself.
-	for held := -1; len(w.jobs) > held && len(w.jobs) < 2*pileJobs && !o.workersStopped.Load(); {
-		held = len(w.jobs)
-		sleep(working, 2*time.Second)
-		w.poll(ctx, w.jobs.Poll(2*pileJobs))
-	}
-	for !o.workersStopped.Load() && sleep(working, pollInterval) {
-		request := w.reports()
-		request.JobCapacity = 0
-		if w.poll(ctx, request); len(w.jobs) == 0 {
-			break
-		}
+	// The other workers have dropped their jobs. Those come first and with little company, so they need rounds of their own.
+	for few := true; few && working.Err() == nil && !o.workersStopped.Load(); {
+		few = w.hoard(ctx, working) <= workerSlots
 	}
 	w.follow(ctx, &metastorev1.PollCompactionJobsResponse{}, time.Now())
 	w.running.Wait()
@@ -54,6 +45,25 @@ func (o *operation) pileUp(ctx context.Context, t *tenant) (end func()) {
 	// These segments wait for the workers. They have all tenants, and so make a large job.
 	o.sendSegments(ctx, clusterv1.MaxJobSegments, o.model.ingest)
 	return func() { o.piling.Store(false) }
+}
+
+// hoard takes all the jobs that the worker can get, finishes them while the context working lasts, and returns their number.
+func (w *worker) hoard(ctx, working context.Context) (taken int) {
+	// The pace hands the jobs out over several polls. Until one brings none, the worker keeps its results to itself.
+	for held := -1; len(w.jobs) > held && len(w.jobs) < 2*pileJobs && !w.workersStopped.Load(); {
+		held = len(w.jobs)
+		sleep(working, 2*time.Second)
+		w.poll(ctx, w.jobs.Poll(2*pileJobs))
+	}
+	taken = len(w.jobs)
+	for !w.workersStopped.Load() && sleep(working, pollInterval) {
+		request := w.reports()
+		request.JobCapacity = 0
+		if w.poll(ctx, request); len(w.jobs) == 0 {
+			break
+		}
+	}
+	return taken
 }
 
 func (o *operation) sendSegments(ctx context.Context, n int, profiles func(made time.Time) []*datum) {
