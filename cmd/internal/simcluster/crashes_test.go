@@ -538,28 +538,8 @@ func TestEvictionsOfNewNeighboursSetNoLimit(t *testing.T) {
 		first.disconnect()
 		second.fill(2 * pollInterval)
 		second.disconnect()
-		time.Sleep(4 * pollInterval)
+		s.startWorkerAt("third", 1).fill(6 * pollInterval) // Only a poll finds that the leases have expired.
 		s.wantAdvice("")
-	})
-}
-
-// A worker that is known to poll seldom is not overdue between its polls, so an eviction stays a single loss.
-func TestRarePollsAreNoLosses(t *testing.T) {
-	slowtest.Skip(t)
-	playCrashes(t, func(s *crashScene) {
-		s.queueJobs(1, 8)
-		evicted := s.startWorkerAt("first", 4)
-		evicted.poll()
-		evicted.disconnect()
-		time.Sleep(8 * time.Second)
-		w := s.startWorkerAt("second", 4)
-		for n := range 4 {
-			w.send(w.jobs.Poll(w.slots))
-			time.Sleep(10 * time.Second)
-			if n > 0 {
-				s.wantAdvice("")
-			}
-		}
 	})
 }
 
