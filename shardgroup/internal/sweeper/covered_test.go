@@ -235,3 +235,14 @@ func TestShortPeriodsDoNotCostARowOfEachTenant(t *testing.T) {
 		t.Errorf("the pass has read %d rows, and removed %d blocks", rows, gone)
 	}
 }
+
+// Skipping a tenant with a long period must not skip those after it, whose default period has passed.
+func TestLongPeriodKeepsOnlyItsTenant(t *testing.T) {
+	g := newSweptGroup(t, retention.Periods{Default: day, Overrides: map[string]time.Duration{"a": 365 * day}})
+	for _, tenant := range []string{"a", "b", "c"} {
+		g.add(tenant, 3, 3*day, 0)
+	}
+	if g.pass(); len(g.listed()) != 1 {
+		t.Errorf("%v are left, want one block", g.listed())
+	}
+}
