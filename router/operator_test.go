@@ -1,6 +1,7 @@
 package router
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"strings"
@@ -215,4 +216,39 @@ func TestControl(t *testing.T) {
 		}
 		wantCode(t, err, codes.InvalidArgument)
 	}
+}
+
+// A plan reads all expired data, which may take longer than a query may.
+func TestRetentionPlanGetsItsCallersTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, 4, 1, 1)
+		s := c.start(t, Options{}).admin
+		c.setBefore(func(e entry) error {
+			if e.call != "PlanRetention" {
+				return nil
+			}
+			select {
+			case <-time.After(time.Minute):
+			case <-e.ctx.Done():
+			}
+			return status.FromContextError(e.ctx.Err()).Err()
+		})
+		plans := func(ctx context.Context) bool {
+			response, err := s.PlanRetention(ctx, &adminv1.PlanRetentionRequest{GroupIds: []uint64{3}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			return response.Groups[0].Error == ""
+		}
+		for timeout, want := range map[time.Duration]bool{30 * time.Second: false, 2 * time.Minute: true} {
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
+			if got := plans(ctx); got != want {
+				t.Errorf("within %s the group has planned: %v", timeout, got)
+			}
+			cancel()
+		}
+		if plans(t.Context()) {
+			t.Error("a caller without a deadline has got more than a query's time")
+		}
+	})
 }

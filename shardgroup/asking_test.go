@@ -76,6 +76,10 @@ func TestShorterPeriodsAsk(t *testing.T) {
 	if len(plan.GetQuestions()) != 1 || len(plan.GetRemove()) != 0 {
 		t.Fatalf("plan %v", plan)
 	}
+	only, err := node.Service().PlanRetention(t.Context(), &nodev1.PlanRetentionRequest{GroupId: dataGroup, Tenant: retention.PeriodsOnly})
+	if err != nil || len(only.Questions)+len(only.Keep) > 0 || len(only.GetPeriods().GetTenants()) != 2 {
+		t.Errorf("a request for the periods has got %v, %v", only, err)
+	}
 	asked := plan.GetQuestions()[0]
 	if asked.GetIndexShards() != 2 || asked.GetBlocks() != 2 || asked.GetTenantCount() != 2 || asked.GetPeriod() != int64(48*time.Hour) {
 		t.Errorf("asked %v", asked)
@@ -114,7 +118,7 @@ func TestShorterPeriodsAsk(t *testing.T) {
 	if left := blocksLeft(t, node); left != "anna carl" {
 		t.Errorf("left: %s", left)
 	}
-	_, err := node.Service().ApproveRetention(t.Context(), &nodev1.ApproveRetentionRequest{GroupId: clusterv1.DirectoryGroup, Approval: ofBert})
+	_, err = node.Service().ApproveRetention(t.Context(), &nodev1.ApproveRetentionRequest{GroupId: clusterv1.DirectoryGroup, Approval: ofBert})
 	if status.Code(err) != codes.InvalidArgument {
 		t.Errorf("got %v", err)
 	}

@@ -27,6 +27,10 @@ type Config struct {
 	RowsMax     int
 	// Explain records why each remaining index shard is kept. Dry runs use it.
 	Explain bool
+	// Removes and Keeps, if not nil, get the entries of Plan.Remove and Plan.Keep instead. A dry run of millions of index shards
+	// then needs no memory for each. Entries that Removes gets do not count towards the limits, and have no tombstone name.
+	Removes func(Removal)
+	Keeps   func(Kept)
 	// Record is the progress of retention. If it is nil, the sweep never requires an approval.
 	Record *Record
 	// Leap is the tolerance for removals without an approval. Data that had already been expired for longer than Leap at the last pass
@@ -182,6 +186,7 @@ type sweep struct {
 	longest   time.Duration // the longest one, or 0 if some data may be kept forever
 	wanted    []span
 	blocks    uint64
+	explained int
 	chains    map[chain]progress
 	questions map[time.Duration]*question
 	// overridden has the sorted tenants with a period of their own.
@@ -268,14 +273,13 @@ func (s *sweep) judge(row Row) error {
 		}
 	}
 	if remove {
-		removal := Removal{Row: row, Tombstone: TombstoneName(row.Place), Reason: reason}
+		removal := Removal{Row: row, Reason: reason}
 		if byName {
 			removal.Before = math.MaxInt64
 		} else if s.chains[link].byBlock {
 			removal.Before = s.cutoffMillis(row.Tenant)
 		}
-		s.blocks += row.Blocks
-		s.Remove = append(s.Remove, removal)
+		s.remove(removal)
 	} else {
 		s.keep(row, reason, asks)
 	}
@@ -288,9 +292,26 @@ func (s *sweep) keep(row Row, reason, asks planner.Reason) {
 	if row.Blocks > 0 && !s.chains[link].stuck {
 		s.chains[link] = progress{stuck: true, at: row.Partition, asks: asks}
 	}
-	if s.config.Explain {
-		s.Keep = append(s.Keep, Kept{Row: row, Reason: reason})
+	s.explain(Kept{Row: row, Reason: reason})
+}
+
+func (s *sweep) explain(kept Kept) {
+	s.explained++
+	if s.config.Keeps != nil {
+		s.config.Keeps(kept)
+	} else if s.config.Explain {
+		s.Keep = append(s.Keep, kept)
 	}
+}
+
+func (s *sweep) remove(removal Removal) {
+	if s.config.Removes != nil {
+		s.config.Removes(removal)
+		return
+	}
+	removal.Tombstone = TombstoneName(removal.Place)
+	s.blocks += removal.Blocks
+	s.Remove = append(s.Remove, removal)
 }
 
 // before returns the state of a chain (the partitions of one tenant and data shard). The state says whether the given partition

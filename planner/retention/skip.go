@@ -54,7 +54,7 @@ func (s *sweep) firstOpen(at planner.Time) planner.Time {
 // skip reports whether nothing can have expired at the given place. If so, it also returns the last place of which that
 // is known without a read.
 func (s *sweep) skip(at Place) (last Place, skipped bool) {
-	if s.config.Explain && len(s.Keep) <= explainedMax {
+	if s.config.Explain && s.explained <= explainedMax {
 		return at, false
 	}
 	from := at.Partition

@@ -221,3 +221,18 @@ func TestWorkersReadPassesAWaitingQuery(t *testing.T) {
 		synctest.Wait()
 	})
 }
+
+func TestOperatorsReadsOutlastTheQueryTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := testLimits(nil)
+		for kind, want := range map[string]error{operations: nil, queryBlocks: fault.ErrTooSlow} {
+			_, err := l.within(t.Context(), readKind{kind: kind}, turns.Likeness{}, func(ctx context.Context, _ growth) (any, error) {
+				time.Sleep(10 * time.Minute)
+				return nil, turns.Await(ctx)
+			})
+			if !errors.Is(err, want) {
+				t.Errorf("%s: %v", kind, err)
+			}
+		}
+	})
+}

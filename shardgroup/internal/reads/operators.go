@@ -25,7 +25,7 @@ func (r *Reads) ForOperator(ctx context.Context, groupID uint64, query func(cont
 	if _, err := r.options.Groups.Data(groupID); err != nil {
 		return nil, fault.ToStatus(err, groupID)
 	}
-	what := reading{group: groupID, who: readKind{kind: "operations"}}
+	what := reading{group: groupID, who: readKind{kind: operations}}
 	answer, err := r.read(ctx, what, func(ctx context.Context, _ growth) statemachine.Query { return query(ctx) })
 	return answer, fault.ToStatus(err, groupID)
 }

@@ -11,7 +11,7 @@ import (
 func (r *Reads) ServiceDeletions(
 	ctx context.Context, request *nodev1.ListServiceDeletionsRequest, format uint32,
 ) (*nodev1.ListServiceDeletionsResponse, error) {
-	what := reading{group: request.GetGroupId(), ranges: request.GetRanges(), who: readKind{kind: "operations"}}
+	what := reading{group: request.GetGroupId(), ranges: request.GetRanges(), who: readKind{kind: operations}}
 	return read[*nodev1.ListServiceDeletionsResponse](ctx, r, what, func(ctx context.Context, _ growth) statemachine.Query {
 		return statemachine.ServiceDeletions{
 			Context: ctx, Ranges: request.GetRanges(), Tenant: request.GetTenant(), Preview: request.GetPreview(), Format: format,

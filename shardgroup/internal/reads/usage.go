@@ -30,6 +30,7 @@ const (
 	queryBlocks = "blocks"
 	queryLabels = "labels"
 	getBlocks   = "metadata"
+	operations  = "operations"
 )
 
 // readUsage tracks which tenants use the CPU time of a node's reads. It reports on the last completed period.

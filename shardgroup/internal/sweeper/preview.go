@@ -26,45 +26,56 @@ func (s *Sweeper) previewOverrides(ctx context.Context, request *nodev1.PlanRete
 	if s.options.Interval < 0 {
 		preview.Caveat = "a node has -metastore.index.cleanup-interval 0, so it removes nothing until that is changed"
 	}
-	var asking, approved retention.Plan
-	var bySize sizePlans
-	err = s.options.Reads.Inspect(ctx, group, func(ctx context.Context, v statemachine.View) (err error) {
+	sum, judged := newSummary(&nodev1.PlanRetentionRequest{ByTenant: true, Tenant: request.GetTenant()}), map[string]bool{}
+	response := &nodev1.PlanRetentionResponse{}
+	err = s.options.Reads.Inspect(ctx, group, func(ctx context.Context, v statemachine.View) error {
 		config := s.retentionConfig(v)
-		config.Periods, config.Explain = preview.After.Apply(defaults), true
+		config.Periods, config.Removes = preview.After.Apply(defaults), func(retention.Removal) {}
 		config.RemovalsMax, config.BlocksMax, config.RowsMax = math.MaxInt, math.MaxUint64, math.MaxInt
-		if asking, err = s.planWith(ctx, v, config); err != nil {
+		asking, err := s.planWith(ctx, v, config)
+		if err != nil {
 			return err
 		}
-		if bySize, err = new(tenantSizes).plan(ctx, v, config, s.merging(), s.options.Clock.Time()); err != nil {
+		bySize, err := new(tenantSizes).plan(ctx, v, config, s.merging(), s.options.Clock.Time())
+		if err != nil {
 			return err
 		}
-		config.Record = nil
-		approved, err = s.planWith(ctx, v, config)
+		response.Questions = append(requestsOf(group, asking.Questions, false), bySize.requests(group)...)
+		// A period and a size limit both remove the oldest data first, so together they remove the union.
+		forSize := map[retention.Place]retention.Removal{}
+		for _, plan := range bySize.plans {
+			for _, r := range plan.Remove {
+				forSize[r.Place] = r
+			}
+		}
+		remove := func(r retention.Removal) {
+			if r.Blocks > 0 {
+				judged[r.Tenant] = true
+				sum.remove(r)
+			}
+		}
+		config.Record, config.Explain, config.Keeps = nil, true, func(k retention.Kept) { judged[k.Tenant] = true }
+		config.Removes = func(r retention.Removal) {
+			if r.Blocks >= forSize[r.Place].Blocks {
+				delete(forSize, r.Place)
+				remove(r)
+			}
+		}
+		_, err = s.planWith(ctx, v, config)
+		for _, r := range forSize {
+			remove(r)
+		}
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	// A period and a size limit both remove the oldest data first, so together they remove the union.
-	removals, tenants := map[retention.Place]retention.Removal{}, []string{}
-	for _, plan := range bySize.plans {
-		approved.Remove = append(approved.Remove, plan.Remove...)
-	}
-	for _, r := range approved.Remove {
-		if r.Blocks > removals[r.Place].Blocks {
-			removals[r.Place], tenants = r, append(tenants, r.Tenant)
-		}
-	}
-	for _, k := range approved.Keep {
-		tenants = append(tenants, k.Tenant)
-	}
-	response := &nodev1.PlanRetentionResponse{
-		Questions: append(requestsOf(group, asking.Questions, false), bySize.requests(group)...),
-		Preview:   &nodev1.OverridesPreview{Changes: preview.Changes(defaults, tenants), Caveat: fault.Reportable(preview.Caveat)},
+	response.Tenants = sum.response.Tenants
+	response.Preview = &nodev1.OverridesPreview{
+		Changes: preview.Changes(defaults, slices.Collect(maps.Keys(judged))), Caveat: fault.Reportable(preview.Caveat),
 	}
 	for _, change := range response.Preview.Changes {
 		change.Tenant = fault.Reportable(change.Tenant)
 	}
-	addTenants(response, request, &retention.Plan{Remove: slices.Collect(maps.Values(removals))}, sizePlans{})
 	return response, nil
 }

@@ -47,7 +47,7 @@ approved. In both cases the data is removed at once, as far as the limit still r
 }
 
 func setUpApprove(set *flag.FlagSet) cli.Action {
-	c, g := client.ChangeFlags(set), client.GroupIDFlag(set)
+	c, g := withPlanTimeout(set, client.ChangeFlags(set)), client.GroupIDFlag(set)
 	var period time.Duration
 	set.Var(config.Period(&period), "period", "`PERIOD` the retention period to approve, as shown in the plan")
 	sizeLimit := set.Uint64("size-limit", 0, "`BYTES` the size limit of -tenant to approve, as shown in the plan")

@@ -25,6 +25,13 @@ import (
 // planIDLength gives the id of a plan 50 random bits.
 const planIDLength = 10
 
+// withPlanTimeout gives -timeout a default in which a group can read the index shards of ten million expired blocks.
+func withPlanTimeout(set *flag.FlagSet, c *client.Client) *client.Client {
+	c.Timeout = 10 * time.Minute
+	set.Lookup("timeout").DefValue = c.Timeout.String()
+	return c
+}
+
 func planCommand() cli.Command {
 	return cli.Command{
 		Name: "retention plan", Summary: "show what retention would remove now, and why the rest stays",
@@ -44,7 +51,7 @@ without a plan, if the files have errors or a group cannot plan with them.
 }
 
 func setUpRetention(set *flag.FlagSet) cli.Action {
-	c := client.Flags(set)
+	c := withPlanTimeout(set, client.Flags(set))
 	g := client.GroupListFlags(set)
 	sizes := &usage.Count{}
 	set.StringVar(&sizes.Tenant, "tenant", "", "`TENANT` show only this tenant, with each of its index shards")

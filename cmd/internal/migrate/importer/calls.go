@@ -20,9 +20,16 @@ const (
 
 // call makes an RPC, and retries transient errors. All of the importer's calls are idempotent.
 func call[Q, A any](ctx context.Context, i *Import, method func(context.Context, *Q, ...grpc.CallOption) (*A, error), request *Q) (*A, error) {
+	return callWithin(ctx, i, i.options.CallTimeout, method, request)
+}
+
+// callWithin is like call, with another timeout for each attempt.
+func callWithin[Q, A any](ctx context.Context, i *Import, timeout time.Duration,
+	method func(context.Context, *Q, ...grpc.CallOption) (*A, error), request *Q,
+) (*A, error) {
 	until := time.Now().Add(i.options.RetryFor)
 	for pause := pauseMin; ; pause = min(2*pause, pauseMax) {
-		limited, cancel := context.WithTimeout(ctx, i.options.CallTimeout)
+		limited, cancel := context.WithTimeout(ctx, timeout)
 		answer, err := method(limited, request)
 		cancel()
 		if err == nil {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/pyroscopedb"
 	"github.com/skerrydb/skerry/internal/patterns"
+	"github.com/skerrydb/skerry/planner/retention"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -49,7 +50,7 @@ func (i *Import) announceExpired(ctx context.Context) {
 // retentionPeriods returns the cluster's retention periods, or nil if some group would remove imported data without an approval.
 func (i *Import) retentionPeriods(ctx context.Context) (*nodev1.RetentionPeriods, error) {
 	// The full list of the tenants' periods is large, so ask all groups for a single entry, and only one group for the full list.
-	all, err := call(ctx, i, i.cluster.Admin.PlanRetention, &adminv1.PlanRetentionRequest{Limit: 1})
+	all, err := call(ctx, i, i.cluster.Admin.PlanRetention, &adminv1.PlanRetentionRequest{Limit: 1, Tenant: retention.PeriodsOnly})
 	if err != nil {
 		return nil, err
 	}
@@ -68,7 +69,8 @@ func (i *Import) retentionPeriods(ctx context.Context) (*nodev1.RetentionPeriods
 	if !first.GetPlan().GetPeriods().GetTruncated() {
 		return first.GetPlan().GetPeriods(), nil
 	}
-	one, err := call(ctx, i, i.cluster.Admin.PlanRetention, &adminv1.PlanRetentionRequest{GroupIds: []uint64{first.GetGroupId()}, Limit: expiringMax})
+	request := &adminv1.PlanRetentionRequest{GroupIds: []uint64{first.GetGroupId()}, Limit: expiringMax, Tenant: retention.PeriodsOnly}
+	one, err := call(ctx, i, i.cluster.Admin.PlanRetention, request)
 	if err != nil {
 		return nil, err
 	}
@@ -145,7 +147,8 @@ func (i *Import) expiredIn(shard *pyroscopedb.Shard, e expiry) (blocks uint64) {
 // expiring reports what retention will do with the imported data: what needs an approval, and what the next sweep removes. A
 // failure here does not fail the import.
 func (i *Import) expiring(ctx context.Context) {
-	answer, err := call(ctx, i, i.cluster.Admin.PlanRetention, &adminv1.PlanRetentionRequest{Limit: expiringMax})
+	const slower = 60 // The plan reads every expired index shard.
+	answer, err := callWithin(ctx, i, slower*i.options.CallTimeout, i.cluster.Admin.PlanRetention, &adminv1.PlanRetentionRequest{Limit: expiringMax})
 	if err != nil {
 		i.options.Note(fmt.Sprintf("cannot determine what retention is about to remove: %v; see: skerry retention plan", err))
 		return
