@@ -2,6 +2,7 @@ package statemachine
 
 import (
 	"encoding/binary"
+	"slices"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -9,7 +10,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/internal/results"
 )
 
-// This file keeps what a leader has found in a partition, until a block of that partition comes or goes (invariant
+// This file keeps what a leader has found in a partition, until a block of that partition, or a range, comes or goes (invariant
 // kept-scans-are-current). Losing a row costs only work or an approval, so they are in no move or backup.
 
 // scansBucket has a raftlog.v1.KeptScan for each ScanKey.
@@ -33,9 +34,12 @@ const BaselineScan ScanKey = 2
 // LossScan names the recent losses of jobs, which limit crashing workers. No block removes it.
 const LossScan ScanKey = 4 | 2
 
-// Covers reports whether a change of the partition outdates the scan.
-func (k ScanKey) Covers(partition uint64) bool {
-	return k == MergeScan(partition) || k == SizeScan(partition)
+// Outdates reports whether an entry after the given one has outdated a scan.
+func (v View) Outdates(key ScanKey, entry uint64) bool {
+	if ofPartition := key&2 == 0; !ofPartition {
+		return false
+	}
+	return len(v.memory.changes.movesAfter(entry)) > 0 || slices.Contains(v.ChangedAfter(entry), uint64(key&^1))
 }
 
 func (k ScanKey) row() []byte { return binary.BigEndian.AppendUint64(nil, uint64(k)) }

@@ -87,11 +87,6 @@ func (r Reader) Partitions(after ShardKey, fn func(ShardInfo) (bool, error)) err
 
 // ShardsIn calls fn for each index shard of a tenant in one partition. The empty tenant selects all shards of the partition.
 func (r Reader) ShardsIn(partition uint64, tenant string, fn func(ShardInfo) error) error {
-	return r.ShardsWithin(nil, partition, tenant, fn)
-}
-
-// ShardsWithin is like ShardsIn, but skips the shards outside a span, unless that is nil.
-func (r Reader) ShardsWithin(span *clusterv1.RangeRef, partition uint64, tenant string, fn func(ShardInfo) error) error {
 	rows := r.tx.Bucket(partitionsName)
 	if rows == nil {
 		return nil
@@ -103,13 +98,6 @@ func (r Reader) ShardsWithin(span *clusterv1.RangeRef, partition uint64, tenant 
 	cursor := rows.PrefixCursor(prefix)
 	defer cursor.Release()
 	for row, _ := cursor.First(); row != nil; row, _ = cursor.Next() {
-		key, err := decodePartitionKey(row)
-		if err != nil {
-			return err
-		}
-		if span != nil && (key.Keyspace != span.Keyspace || !span.Contains(key.Point)) {
-			continue
-		}
 		info, err := r.listedShard(row)
 		if err == nil {
 			err = fn(info)

@@ -4,7 +4,6 @@ package kept
 
 import (
 	"bytes"
-	"slices"
 
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/groups"
@@ -27,7 +26,7 @@ func (g Group) Store(key statemachine.ScanKey, from uint64, result []byte) error
 	look := func(v statemachine.View) error {
 		stored, err := v.KeptScan(key)
 		known = bytes.Equal(stored, result)
-		changed = slices.ContainsFunc(v.ChangedAfter(from), key.Covers)
+		changed = v.Outdates(key, from)
 		return err
 	}
 	if err := g.Inspect(look); err != nil || known || changed || len(result) > resultBytesMax {

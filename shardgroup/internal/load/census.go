@@ -27,6 +27,8 @@ const (
 	// After exactShards index shards of a tenant range, a count reads as few as one in sampledOneIn partitions. That
 	// number is odd, so that the sample has all times of day.
 	exactShards, sampledOneIn = 4096, 17
+	// inheritedBlocks is the size above which a new range takes its size from the range that it was split from.
+	inheritedBlocks = 2 * exactShards
 	// countKept is how long a count is cached after its last request.
 	countKept = 10 * time.Minute
 )
@@ -135,7 +137,7 @@ func (c *Census) want(r *clusterv1.Range, blocks uint64) chan struct{} {
 	defer c.mu.Unlock()
 	known := c.ranges[r.GetRangeId()]
 	if known == nil {
-		known = &counted{of: r}
+		known = &counted{of: r, size: c.inherit(r, blocks)}
 		c.ranges[r.GetRangeId()] = known
 	}
 	known.asked = time.Now()
@@ -144,6 +146,27 @@ func (c *Census) want(r *clusterv1.Range, blocks uint64) chan struct{} {
 		known.done, c.due = make(chan struct{}), append(c.due, known)
 	}
 	return known.done
+}
+
+// inherit returns a new range's part of a valid count of the range that it was split from. So moving one tenant does not count
+// the rest of its group again. A small part gets no size, because its own count is cheap and exact.
+func (c *Census) inherit(r *clusterv1.Range, blocks uint64) size {
+	span := &clusterv1.RangeRef{Keyspace: r.GetKeyspace(), Lo: r.GetLo(), Hi: r.GetHi()}
+	for _, whole := range c.ranges {
+		if whole.of.GetGroupId() != r.GetGroupId() || !whole.of.Covers(span) || whole.outdated(blocks) {
+			continue
+		}
+		part, inside := size{blocks: whole.blocks, at: whole.at}, uint64(0)
+		for _, p := range whole.points {
+			if r.Contains(p.at) {
+				part.points, inside = append(part.points, p), inside+p.blocks
+			}
+		}
+		if inside > inheritedBlocks {
+			return part
+		}
+	}
+	return size{}
 }
 
 // Run counts until the context ends.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/cespare/xxhash/v2"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/skerrydb/skerry/planner"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -19,39 +20,28 @@ const (
 	// A scan of fewer than keptRowsMin rows is cheaper to repeat than to store.
 	keptRowsMin = 100
 	// rulesVersion must grow when compaction.PlanMerges changes its plans, or a scan stores more.
-	rulesVersion = 3
+	rulesVersion = 4
 )
 
-// basis is a checksum of the settings and ranges on which a scan depends.
+// basis is a checksum of the settings on which a scan depends.
 func (s *search) basis() uint64 {
 	sum := xxhash.New()
 	fmt.Fprintln(sum, rulesVersion, s.bounds, s.periods.Default, s.periods.Overrides)
-	for _, r := range s.ranges {
-		fmt.Fprintln(sum, r.GetRangeId(), r.GetEpoch())
-	}
 	return sum.Sum64()
 }
 
 // keep stores a finished scan.
-func (s *search) keep(start uint64, done *scan) error {
-	sizes, err := done.sizes.Encode(s.ranges)
-	done.sizes = statemachine.SizeCount{}
-	if err != nil || s.partitions[start].changed || s.held || !clusterv1.FeatureKeptScans.In(s.format) {
-		return err
-	}
-	group := kept.Group{Inspect: s.group.Inspect, Propose: s.propose}
-	if err := group.Store(statemachine.SizeScan(start), done.from, sizes); err != nil {
-		return err
-	}
-	// Failures are counted by each leader, and the jobs of a scan are about to change the partition.
-	passing := done.skipped || done.failed > 0 || done.creates && done.waiting > 0
-	if passing || done.rows < keptRowsMin {
+func (s *search) keep(start uint64, done *scan, sizes []byte) error {
+	if s.partitions[start].changed || s.held || !clusterv1.FeatureKeptScans.In(s.format) {
 		return nil
 	}
-	result := &nodev1.MergeScan{Basis: s.basis(), Expires: int64(done.expires), Waiting: done.tenants, Counts: &nodev1.MergeStatus{
-		BlocksWaiting: done.waiting, BytesWaiting: done.waitingBytes, BlocksTooLarge: done.tooLarge, BlocksTooFew: done.tooFew,
-		BlocksExpiring: done.expiring, Tenants: done.byTenant.Sorted(), TenantsTruncated: done.truncated,
-	}}
+	group := kept.Group{Inspect: s.group.Inspect, Propose: s.propose}
+	err := group.Store(statemachine.SizeScan(start), done.from, sizes)
+	if err != nil || done.passing || done.rows < keptRowsMin {
+		return err
+	}
+	result := &nodev1.MergeScan{Basis: s.basis(), Expires: int64(done.expires), Waiting: done.tenants, Counts: proto.CloneOf(done.totals)}
+	result.Counts.ProtoReflect().SetUnknown(done.byTenant) // This adds the tenants without decoding them.
 	encoded, err := result.MarshalVT()
 	if err != nil {
 		return err
@@ -68,18 +58,22 @@ func (s *search) adopt(v statemachine.View) error {
 			return err
 		}
 		result := &nodev1.MergeScan{}
-		if stored == nil || result.UnmarshalVT(stored) != nil || result.Basis != basis {
+		if stored == nil || result.UnmarshalVT(stored) != nil || result.Basis != basis || result.Counts == nil {
 			continue
 		}
-		c := result.GetCounts()
-		p.changed = false
-		p.last = &scan{expires: planner.Time(result.Expires), tenants: result.Waiting, counts: counts{
-			waiting: c.GetBlocksWaiting(), waitingBytes: c.GetBytesWaiting(), tooLarge: c.GetBlocksTooLarge(), tooFew: c.GetBlocksTooFew(),
-			expiring: c.GetBlocksExpiring(), byTenant: nodev1.TenantsMerging{}, truncated: c.GetTenantsTruncated(),
-		}}
-		for _, t := range c.GetTenants() {
-			p.last.byTenant.Add(t)
+		sizes, err := v.KeptSizes(start)
+		if err != nil {
+			return err
 		}
+		p.changed = false
+		p.last = &scan{expires: planner.Time(result.Expires), tenants: result.Waiting, rows: keptRowsMin}
+		if sizes != nil {
+			p.last.holdSizes(sizes)
+		}
+		if p.last.byTenant, err = (&nodev1.MergeStatus{Tenants: result.Counts.Tenants}).MarshalVT(); err != nil {
+			return err
+		}
+		p.last.totals, result.Counts.Tenants = result.Counts, nil
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package merger
 
 import (
 	"cmp"
+	"context"
 	"maps"
 	"slices"
 	"time"
@@ -83,6 +84,8 @@ type partition struct {
 	// changed means that the last scan is outdated, and busy that the partition has jobs.
 	changed, busy bool
 	rest          int
+	// moved has the moves since the last scan. Only their tenants are scanned again (invariant moves-read-only-what-moves).
+	moved []*statemachine.Moved
 	// tries counts how often each job was created.
 	tries map[string]int
 }
@@ -91,18 +94,62 @@ type partition struct {
 type scan struct {
 	// creates means that the scan also creates the jobs, and so advances only as they are done.
 	creates bool
+	// afterChange means that the partition had changed before the scan.
+	afterChange bool
+	// partial means that the scan has started with the figures of the last one, and reads only the tenants in left.
+	partial bool
+	left    []string
 	// expires is the time at which a plan of the scan may change although its blocks do not, or 0.
 	expires planner.Time
 	// from is the last Raft entry before the scan.
 	from  uint64
 	after index.ShardKey
 	rows  int
+	// unmerged and sizes collect the figures, which a finished scan has in counts and encodedSizes.
+	unmerged unmerged
+	sizes    statemachine.SizeCount
 	counts
-	sizes statemachine.SizeCount
+	// encodedSizes is valid only if hasSizes is set.
+	encodedSizes []byte
+	hasSizes     bool
 	// tenants lists those whose blocks wait. Of jobsMax tenants one has room if the group has, so no more are listed.
 	tenants []string
 	// skipped means that the scan did not read the blocks of a tenant without room.
 	skipped bool
+	// passing means that the counts are of no use to another leader.
+	passing bool
+}
+
+func (s *scan) holdSizes(encoded []byte) {
+	if len(encoded) <= sizeBytesKept {
+		s.encodedSizes, s.hasSizes = encoded, true
+	}
+}
+
+// resume makes a new scan partial: it takes the figures of the last scan, without those of the moved tenants.
+func (s *scan) resume(last *scan, moves []*statemachine.Moved) (err error) {
+	moved := func(tenant string) bool {
+		return slices.ContainsFunc(moves, func(m *statemachine.Moved) bool { return m.Has(tenant) })
+	}
+	for _, m := range moves {
+		s.left = append(s.left, m.Present...)
+	}
+	slices.Sort(s.left)
+	s.left = slices.Compact(s.left)
+	s.partial, s.expires, s.rows, s.passing = true, last.expires, last.rows, last.passing
+	if s.sizes, err = statemachine.DecodeSizes(last.encodedSizes); err != nil {
+		return err
+	}
+	s.sizes.Drop(moved)
+	s.unmerged, err = last.decode()
+	s.unmerged = slices.DeleteFunc(s.unmerged, func(t *nodev1.TenantMerging) bool { return moved(t.Tenant) })
+	s.tenants = slices.DeleteFunc(slices.Clone(last.tenants), moved)
+	for _, t := range s.unmerged {
+		if len(last.tenants) == jobsMax && t.BlocksWaiting > 0 { // A full list may have left out tenants.
+			s.note(t.Tenant)
+		}
+	}
+	return err
 }
 
 func (s *scan) expired(now time.Time) bool {
@@ -157,10 +204,12 @@ func (s *search) pass(c conditions) error {
 // noteChanges marks the partitions whose last scan is outdated.
 func (s *search) noteChanges(v statemachine.View, c conditions) error {
 	changed := v.ChangedAfter(s.applied)
-	anew := !v.HasRanges(s.ranges) || s.held && !c.held // moves and restores bring blocks unnoticed
+	anew := s.applied == 0 || s.held && !c.held // restores bring blocks unnoticed
 	if anew {
 		clear(s.partitions)
 		changed = v.Index.PartitionStarts()
+	} else if err := s.noteMoves(v); err != nil {
+		return err
 	}
 	for _, start := range changed {
 		if s.partitions[start] == nil {
@@ -173,7 +222,7 @@ func (s *search) noteChanges(v statemachine.View, c conditions) error {
 		p.busy = false
 		p.changed = p.changed || !samePeriods || c.bounds != s.bounds
 		if (!c.enabled || c.retries != s.retries) && len(p.tries) > 0 {
-			*p = partition{last: p.last, changed: true, tries: map[string]int{}}
+			*p = partition{last: p.last, moved: p.moved, changed: true, tries: map[string]int{}}
 		}
 	}
 	s.conditions = c
@@ -181,6 +230,29 @@ func (s *search) noteChanges(v statemachine.View, c conditions) error {
 	s.ranges = v.Ranges
 	if anew {
 		return s.adopt(v)
+	}
+	return nil
+}
+
+// noteMoves marks the tenants that have come or gone since the last pass.
+func (s *search) noteMoves(v statemachine.View) error {
+	moved, err := v.MovedAfter(context.Background(), s.applied)
+	if moved == nil {
+		return err
+	}
+	for _, start := range v.Index.PartitionStarts() {
+		if s.partitions[start] == nil {
+			s.partitions[start] = &partition{tries: map[string]int{}}
+		}
+	}
+	for _, p := range s.partitions {
+		p.changed = p.changed || p.current != nil && p.current.afterChange
+		p.current = nil
+		if p.last != nil && p.last.hasSizes && !p.last.totals.TenantsTruncated {
+			p.moved = append(p.moved, moved)
+		} else {
+			p.last = nil
+		}
 	}
 	return nil
 }
@@ -220,10 +292,13 @@ func (s *search) noteJobs(v statemachine.View) (unwanted []string, err error) {
 // due reports whether a partition has a scan that can advance. It starts one if there is a reason.
 func (s *search) due(start uint64, p *partition) bool {
 	age := s.now.Sub(endOf(start))
-	next := &scan{from: s.applied, after: index.ShardKey{Partition: start}}
+	next := &scan{from: s.applied, after: index.ShardKey{Partition: start}, afterChange: p.changed}
 	switch {
 	case p.current != nil:
 		return s.room > 0 || !p.current.creates
+	case p.moved != nil:
+		p.current = next
+		return true
 	case age < compaction.MergeAfter:
 		return false
 	case p.last == nil:
@@ -243,7 +318,29 @@ func (s *search) due(start uint64, p *partition) bool {
 func (s *search) advance(start uint64, p *partition) error {
 	var found []compaction.Merge
 	current, more := p.current, false
-	err := s.group.Inspect(func(v statemachine.View) error {
+	if p.moved != nil && !current.partial {
+		if err := current.resume(p.last, p.moved); err != nil {
+			return err
+		}
+	}
+	err := s.group.Inspect(func(v statemachine.View) (err error) {
+		visit := func(shard index.ShardInfo) error {
+			plan, rows, err := s.plan(v, shard, current)
+			found = append(found, s.count(p, shard.Tenant, plan)...)
+			current.sizes.Add(v, shard)
+			s.rows -= rows
+			current.rows += rows
+			current.after = shard.ShardKey
+			return err
+		}
+		if current.partial {
+			for ; len(current.left) > 0 && s.rows > 0 && err == nil; current.left = current.left[1:] {
+				s.rows--
+				err = v.Index.ShardsIn(start, current.left[0], visit)
+			}
+			more = len(current.left) > 0
+			return err
+		}
 		return v.Index.Partitions(current.after, func(shard index.ShardInfo) (bool, error) {
 			if shard.Partition != start {
 				return false, nil
@@ -251,13 +348,7 @@ func (s *search) advance(start uint64, p *partition) error {
 			if more = s.rows <= 0 || current.creates && s.room <= 0; more {
 				return false, nil
 			}
-			plan, rows, err := s.plan(v, shard, current)
-			found = append(found, s.count(p, shard.Tenant, plan)...)
-			current.sizes.Add(v, shard)
-			s.rows -= rows
-			current.rows += rows
-			current.after = shard.ShardKey
-			return true, err
+			return true, visit(shard)
 		})
 	})
 	if err != nil {
@@ -271,17 +362,35 @@ func (s *search) advance(start uint64, p *partition) error {
 	if more {
 		return nil
 	}
-	if current.skipped { // the earlier counts are closer to the truth
-		current.counts = p.last.counts
-		current.expires = p.last.expires
+	return s.finish(start, p)
+}
+
+// finish makes a partition's current scan its last one.
+func (s *search) finish(start uint64, p *partition) error {
+	done := p.current
+	sizes, err := done.sizes.Encode()
+	if err != nil {
+		return err
 	}
-	p.last = current
-	p.current = nil
-	p.rest = current.rows / rowsPerRest
-	if current.waiting+current.failed == 0 {
+	if done.counts, err = done.unmerged.sum(); err != nil {
+		return err
+	}
+	done.holdSizes(sizes)
+	done.sizes, done.unmerged = statemachine.SizeCount{}, nil
+	if done.skipped { // the earlier counts are closer to the truth
+		done.counts = p.last.counts
+		done.expires = p.last.expires
+	}
+	// Failures are counted by each leader, and the jobs of a scan are about to change the partition.
+	done.passing = done.passing || done.skipped || done.totals.BlocksFailed > 0 || done.creates && done.totals.BlocksWaiting > 0
+	p.last, p.current, p.moved = done, nil, nil
+	if !done.partial {
+		p.rest = done.rows / rowsPerRest
+	}
+	if done.totals.BlocksWaiting+done.totals.BlocksFailed == 0 {
 		p.tries = map[string]int{}
 	}
-	return s.keep(start, current)
+	return s.keep(start, done, sizes)
 }
 
 // count adds a plan to a partition's current scan, and returns the merges that the scan is to create.
@@ -290,16 +399,17 @@ func (s *search) count(p *partition, tenant string, plan compaction.MergePlan) (
 	if plan.Expires != 0 {
 		current.expires = min(plan.Expires, cmp.Or(current.expires, plan.Expires))
 	}
-	found := &nodev1.TenantMerging{
-		Tenant: tenant, BlocksTooLarge: uint64(plan.TooLarge), BlocksTooFew: uint64(plan.TooFew), BlocksExpiring: uint64(plan.Expiring),
-	}
+	found := current.unmerged.of(tenant)
+	found.BlocksTooLarge += uint64(plan.TooLarge)
+	found.BlocksTooFew += uint64(plan.TooFew)
+	found.BlocksExpiring += uint64(plan.Expiring)
 	for _, merge := range plan.Merges {
 		if p.tries[merge.Name] >= triesMax {
 			found.BlocksFailed += uint64(len(merge.Sources))
 			continue
 		}
 		found.BlocksWaiting += uint64(len(merge.Sources))
-		current.waitingBytes += merge.Bytes
+		found.BytesSaved += int64(merge.Bytes)
 		current.note(tenant)
 		if current.creates {
 			create = append(create, merge)
@@ -307,7 +417,6 @@ func (s *search) count(p *partition, tenant string, plan compaction.MergePlan) (
 			s.jobs[tenant]++
 		}
 	}
-	current.add(found)
 	return create
 }
 

@@ -26,6 +26,7 @@ var (
 // testGroup is a state machine with a leader's search.
 type testGroup struct {
 	t       *testing.T
+	id      uint64
 	machine *statemachine.Machine
 	applied uint64
 	search  search
@@ -34,14 +35,18 @@ type testGroup struct {
 }
 
 func newTestGroup(t *testing.T, ranges ...*clusterv1.Range) *testGroup {
-	db := kvtest.Of(t, kvtest.Engine(t, kv.EngineOptions{Durability: kv.NoWAL}), 2)
-	g := &testGroup{t: t, machine: statemachine.NewData(db, statemachine.NewCache(8<<20))}
-	g.search = search{group: g, partitions: map[uint64]*partition{}}
-	g.search.propose = func(c groups.Command) (*raftlogv1.Result, error) { return g.apply(c), nil }
 	if ranges == nil {
 		ranges = []*clusterv1.Range{{RangeId: 1, Keyspace: whole.Keyspace, GroupId: 2, Epoch: 1}}
 	}
-	g.apply(groups.Command{Kind: raftlogv1.Kind_KIND_INIT_GROUP, Payload: &raftlogv1.InitGroup{ClusterId: "c", GroupId: 2, Ranges: ranges}})
+	return newGroupWithID(t, 2, ranges...)
+}
+
+func newGroupWithID(t *testing.T, id uint64, ranges ...*clusterv1.Range) *testGroup {
+	db := kvtest.Of(t, kvtest.Engine(t, kv.EngineOptions{Durability: kv.NoWAL}), id)
+	g := &testGroup{t: t, id: id, machine: statemachine.NewData(db, statemachine.NewCache(8<<20))}
+	g.search = search{group: g, partitions: map[uint64]*partition{}}
+	g.search.propose = func(c groups.Command) (*raftlogv1.Result, error) { return g.apply(c), nil }
+	g.apply(groups.Command{Kind: raftlogv1.Kind_KIND_INIT_GROUP, Payload: &raftlogv1.InitGroup{ClusterId: "c", GroupId: id, Ranges: ranges}})
 	g.apply(groups.Command{Kind: raftlogv1.Kind_KIND_CLAIM_LEADERSHIP, Payload: &raftlogv1.ClaimLeadership{NodeId: "n", Term: 1}})
 	return g
 }
@@ -74,8 +79,7 @@ func (g *testGroup) addToShard(tenant string, shard uint32, daysAgo, blocks int)
 			Id: ulid.MustNewDefault(now.AddDate(0, 0, -daysAgo)).String(), Tenant: 1, Shard: shard, CompactionLevel: 3, Size: 10,
 			StringTable: []string{"", tenant}, Datasets: []*metastorev1.Dataset{{Tenant: 1, Size: 5}},
 		}
-		point := clusterv1.TenantPoint(tenant, shard)
-		span := &clusterv1.RangeRef{Keyspace: whole.Keyspace, Lo: point, Hi: point + 1, Epoch: 1}
+		span := clusterv1.RefAt(g.ranges(), tenant, shard)
 		g.apply(groups.Command{Kind: raftlogv1.Kind_KIND_ADD_BLOCK, Range: span, Payload: block})
 		ids = append(ids, block.Id)
 	}
@@ -131,7 +135,8 @@ func TestNewLeaderReadsOnlyWhatHasChanged(t *testing.T) {
 		elect := func(what string, want int) {
 			g.search = search{group: g, partitions: map[uint64]*partition{}, propose: propose}
 			rows, report := g.passes(false), g.search.report()
-			if rows != want || !report.totals.Counted || report.totals.BlocksWaiting != uint64(waiting) || len(report.partitions[0]) != tenants {
+			listed, _ := g.tenants(100)
+			if rows != want || !report.totals.Counted || report.totals.BlocksWaiting != uint64(waiting) || len(listed) != tenants {
 				t.Errorf("%d days, %s: %d rows, want %d; %v", days, what, rows, want, report.totals)
 			}
 		}
@@ -163,11 +168,29 @@ func TestNewLeaderReadsOnlyWhatHasChanged(t *testing.T) {
 	}
 }
 
-// A count that may read only a few index shards covers a whole range, however many the range has.
+// usage adds up the pages of a range into rows of blocks by tenant and day, and returns the number of pages and the longest.
+func (g *testGroup) usage(r *clusterv1.Range, by nodev1.Breakdown, shards int, into map[nodev1.SizeKey]uint64) (pages, longest int) {
+	for request := (&nodev1.TenantSizesRequest{Lo: r.GetLo(), Hi: r.GetHi(), By: by}); pages == 0 || request.Lo != 0; pages++ {
+		err := g.Inspect(func(v statemachine.View) error {
+			page, err := v.Usage(g.t.Context(), request, shards, now)
+			for _, size := range page.GetTenants() {
+				into[nodev1.SizeKey{Tenant: size.Tenant, Day: size.Day}] += size.Blocks
+			}
+			request.Lo, longest = page.GetNext(), max(longest, len(page.GetTenants()))
+			return err
+		})
+		if err != nil {
+			g.t.Fatal(err)
+		}
+	}
+	return pages, longest
+}
+
+// A count reads only the index shards of changed partitions, so its pages do not grow with the index.
 func TestUsageReadsKeptSizes(t *testing.T) {
 	const tenants = 10
 	split := max(clusterv1.TenantPoint("split", 0), clusterv1.TenantPoint("split", 1))
-	for _, days := range []int{2, 20} {
+	for _, days := range []int{4, 40} {
 		g := newTestGroup(t,
 			&clusterv1.Range{RangeId: 1, Keyspace: whole.Keyspace, GroupId: 2, Epoch: 1, Hi: split},
 			&clusterv1.Range{RangeId: 2, Keyspace: whole.Keyspace, GroupId: 2, Epoch: 1, Lo: split})
@@ -179,52 +202,43 @@ func TestUsageReadsKeptSizes(t *testing.T) {
 		g.addToShard("split", 1, 2, 2)
 		g.passes(false)
 		g.add("0", 1, 1)
-		bytes := map[string]int{}
-		for _, r := range g.search.ranges {
-			err := g.Inspect(func(v statemachine.View) error {
-				page, err := v.Usage(t.Context(), &nodev1.TenantSizesRequest{Lo: r.Lo, Hi: r.Hi}, 2, now)
-				if page.GetNext() != 0 {
-					t.Errorf("%d days: range %d needs a second page", days, r.RangeId)
-				}
-				for _, size := range page.GetTenants() {
-					bytes[size.Tenant] += int(size.ObjectBytes)
-				}
-				return err
-			})
-			if err != nil {
-				t.Fatal(err)
+		g.add("0", 3, 1)
+		for shards, pagesMax := range map[int]int{1: tenants + 2, 100: 2} {
+			blocks, pages := map[nodev1.SizeKey]uint64{}, 0
+			for _, r := range g.search.ranges {
+				n, _ := g.usage(r, nodev1.Breakdown_BREAKDOWN_TENANT, shards, blocks)
+				pages += n
+			}
+			of := func(tenant string) int { return int(blocks[nodev1.SizeKey{Tenant: tenant}]) }
+			if pages > pagesMax || len(blocks) != tenants+1 || of("split") != 3 || of("0") != 2*days+2 || of("1") != 2*days {
+				t.Errorf("%d days: %d pages of %d shards have %v", days, pages, shards, blocks)
 			}
 		}
-		if len(bytes) != tenants+1 || bytes["split"] != 30 || bytes["0"] != 20*days+10 || bytes["1"] != 20*days {
-			t.Errorf("%d days: got %v", days, bytes)
+		if pages, _ := g.usage(g.search.ranges[0], 0, 10, map[nodev1.SizeKey]uint64{}); pages != 1 {
+			t.Errorf("%d days take %d pages", days, pages)
 		}
 	}
 }
 
-// A count by day comes from the kept sizes too, unless one page would then have too many rows.
+// A count by day comes from the kept sizes too, in several pages if one would have too many rows.
 func TestUsageByDayReadsKeptSizes(t *testing.T) {
-	const tenants, days = 10, 6
+	const tenants, days = 20, 6
 	g := newTestGroup(t)
 	g.format = clusterv1.MaxFormat
 	for i := range days * tenants {
 		g.add(fmt.Sprint(i%tenants), 1+i/tenants, 1+i/tenants)
 	}
 	g.passes(false)
-	for shards, want := range map[int]int{1: days, 2: days * tenants} {
-		err := g.Inspect(func(v statemachine.View) error {
-			page, err := v.Usage(t.Context(), &nodev1.TenantSizesRequest{By: nodev1.Breakdown_BREAKDOWN_DAY}, shards, now)
-			if len(page.GetTenants()) != want || (page.GetNext() == 0) != (want == days*tenants) {
-				t.Errorf("a page of %d shards has %d rows, want %d", shards, len(page.GetTenants()), want)
+	for shards, rowsMax := range map[int]int{1: 2*32 + tenants, 4: days * tenants} {
+		blocks := map[nodev1.SizeKey]uint64{}
+		pages, longest := g.usage(nil, nodev1.Breakdown_BREAKDOWN_DAY, shards, blocks)
+		if len(blocks) != days*tenants || longest > rowsMax || (pages == 1) != (shards == 4) || pages > tenants/2 {
+			t.Errorf("%d pages of %d shards have %d rows, and one of them %d", pages, shards, len(blocks), longest)
+		}
+		for key, n := range blocks {
+			if age := now.Sub(time.Unix(key.Day, 0)) / (24 * time.Hour); n != uint64(age) {
+				t.Errorf("%v has %d blocks", key, n)
 			}
-			for _, size := range page.GetTenants() {
-				if age := now.Sub(time.Unix(size.Day, 0)) / (24 * time.Hour); size.Blocks != uint64(age) {
-					t.Errorf("got %v", size)
-				}
-			}
-			return err
-		})
-		if err != nil {
-			t.Fatal(err)
 		}
 	}
 }

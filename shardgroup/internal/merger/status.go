@@ -1,6 +1,8 @@
 package merger
 
 import (
+	"cmp"
+	"slices"
 	"time"
 
 	"github.com/skerrydb/skerry/planner/compaction"
@@ -12,38 +14,52 @@ import (
 // This file explains which blocks are not merged, and why.
 
 const (
-	// tenantsKept is the number of tenants whose figures a partition keeps at least. It keeps at most twice as many.
-	tenantsKept = 128
+	// tenantsKept and sizeBytesKept bound a partition's figures in memory, to about 400 KB. A move has a larger one scanned again.
+	tenantsKept, sizeBytesKept = 8192, 256 << 10
 	// slotWait is how long merges may wait for a worker before the status says so. A worker polls every 5 s.
 	slotWait = time.Minute
 )
 
-// counts holds the unmerged blocks of a partition. It does not change once its scan is complete.
+// counts holds the unmerged blocks of a partition. It does not change.
 type counts struct {
-	waiting, waitingBytes, failed, tooLarge, tooFew, expiring uint64
-	// byTenant has the tenants with the most such blocks. truncated is set if others were dropped.
-	byTenant  nodev1.TenantsMerging
-	truncated bool
+	totals *nodev1.MergeStatus
+	// byTenant is an encoded MergeStatus with only the tenants, which takes a seventh of the memory.
+	byTenant []byte
 }
 
-func (c *counts) add(t *nodev1.TenantMerging) {
-	if t.Unmerged() == 0 {
-		return
+// unmerged collects the figures of tenants, which must come one after the other. Their BytesSaved holds the bytes that wait.
+type unmerged []*nodev1.TenantMerging
+
+func (u *unmerged) of(tenant string) *nodev1.TenantMerging {
+	if len(*u) == 0 || (*u)[len(*u)-1].Tenant != tenant {
+		*u = append(*u, &nodev1.TenantMerging{Tenant: tenant})
 	}
-	c.waiting += t.BlocksWaiting
-	c.failed += t.BlocksFailed
-	c.tooLarge += t.BlocksTooLarge
-	c.tooFew += t.BlocksTooFew
-	c.expiring += t.BlocksExpiring
-	if c.byTenant == nil {
-		c.byTenant = nodev1.TenantsMerging{}
+	return (*u)[len(*u)-1]
+}
+
+func (u unmerged) sum() (c counts, err error) {
+	u = slices.DeleteFunc(u, func(t *nodev1.TenantMerging) bool { return t.Unmerged() == 0 })
+	c.totals = &nodev1.MergeStatus{Counted: true, TenantsTruncated: len(u) > tenantsKept}
+	for _, t := range u {
+		c.totals.BlocksWaiting += t.BlocksWaiting
+		c.totals.BytesWaiting += uint64(t.BytesSaved)
+		c.totals.BlocksFailed += t.BlocksFailed
+		c.totals.BlocksTooLarge += t.BlocksTooLarge
+		c.totals.BlocksTooFew += t.BlocksTooFew
+		c.totals.BlocksExpiring += t.BlocksExpiring
 	}
-	if c.byTenant.Add(t); len(c.byTenant) > 2*tenantsKept {
-		c.truncated = true
-		for _, dropped := range c.byTenant.Sorted()[tenantsKept:] {
-			delete(c.byTenant, dropped.Tenant)
-		}
+	if c.totals.TenantsTruncated {
+		slices.SortStableFunc(u, func(a, b *nodev1.TenantMerging) int { return cmp.Compare(b.Unmerged(), a.Unmerged()) })
+		u = u[:tenantsKept]
 	}
+	c.byTenant, err = (&nodev1.MergeStatus{Tenants: u}).MarshalVT()
+	return c, err
+}
+
+func (c counts) decode() (unmerged, error) {
+	status := &nodev1.MergeStatus{}
+	err := status.UnmarshalVT(c.byTenant)
+	return status.Tenants, err
 }
 
 // noteHindrance finds out why no merge runs, given the group's merges that wait for a worker and those that run.
@@ -69,23 +85,18 @@ func (s *search) noteHindrance(v statemachine.View, waiting, running int) {
 type report struct {
 	totals *nodev1.MergeStatus
 	// partitions holds the figures by tenant. They are added up only if somebody asks.
-	partitions []nodev1.TenantsMerging
+	partitions []counts
 }
 
 // report adds up the last scans.
 func (s *search) report() report {
 	status := &nodev1.MergeStatus{Counted: true, BlocksSaved: s.saved.GetBlocks(), BytesSaved: s.saved.GetBytes()}
-	var partitions []nodev1.TenantsMerging
+	var partitions []counts
 	for start, p := range s.partitions {
 		if p.last != nil {
-			status.BlocksWaiting += p.last.waiting
-			status.BytesWaiting += p.last.waitingBytes
-			status.BlocksFailed += p.last.failed
-			status.BlocksTooLarge += p.last.tooLarge
-			status.BlocksTooFew += p.last.tooFew
-			status.BlocksExpiring += p.last.expiring
-			status.TenantsTruncated = status.TenantsTruncated || p.last.truncated
-			partitions = append(partitions, p.last.byTenant)
+			status.AddGroup(p.last.totals)
+			status.Counted = status.Counted && p.moved == nil
+			partitions = append(partitions, p.last.counts)
 		} else if s.now.Sub(endOf(start)) >= compaction.MergeAfter {
 			status.Counted = false
 		}
@@ -100,7 +111,12 @@ func (s *search) report() report {
 func (r report) tenants(v statemachine.View, limit int) (listed []*nodev1.TenantMerging, truncated bool, err error) {
 	all := nodev1.TenantsMerging{}
 	for _, partition := range r.partitions {
-		for _, t := range partition {
+		tenants, err := partition.decode()
+		if err != nil {
+			return nil, false, err
+		}
+		for _, t := range tenants {
+			t.BytesSaved = 0
 			all.Add(t)
 		}
 	}

@@ -74,14 +74,16 @@ func TestStatusCountsExpiringBlocks(t *testing.T) {
 
 func TestStatusKeepsTheLargestTenants(t *testing.T) {
 	g := newTestGroup(t)
-	g.add("giant", 1, 9)
-	for tenant := range 3 * tenantsKept {
-		g.add(fmt.Sprint(tenant), 1, 2)
+	var all unmerged
+	for tenant := range 2 * tenantsKept {
+		all.of(fmt.Sprint(tenant)).BlocksTooFew = 2
 	}
-	g.passes(false)
-	rows, _ := g.tenants(1000)
+	all.of("giant").BlocksWaiting = 9
+	counted, err := all.sum()
+	g.search.partitions[0] = &partition{last: &scan{counts: counted}}
+	rows, _ := g.tenants(3 * tenantsKept)
 	status := g.search.report().totals
-	if len(rows) > 2*tenantsKept || rows[0] != "giant 9 0 0" || !status.TenantsTruncated || status.BlocksTooFew != 6*tenantsKept {
-		t.Errorf("%d tenants, first %s; %v", len(rows), rows[0], status)
+	if len(rows) != tenantsKept || rows[0] != "giant 9 0 0" || !status.TenantsTruncated || status.BlocksTooFew != 4*tenantsKept {
+		t.Errorf("%d tenants, first %s; %v, %v", len(rows), rows[0], status, err)
 	}
 }

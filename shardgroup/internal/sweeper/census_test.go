@@ -6,6 +6,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/skerrydb/skerry/internal/harness/slowtest"
 	"github.com/skerrydb/skerry/planner/retention"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -34,7 +35,8 @@ type censusReplica struct {
 
 func (r *censusReplica) Inspect(fn func(statemachine.View) error) error {
 	r.reads++
-	return r.keeper().Inspect(fn)
+	_, err := r.machine.Lookup(statemachine.Inspect{Fn: fn})
+	return err
 }
 
 func (r *censusReplica) Describe() *nodev1.GroupReplica {
@@ -75,4 +77,40 @@ func TestNewLeaderDoesNotCountRangesAgain(t *testing.T) {
 		elect(1, shards, false)
 		elect(50, shards+51, true)
 	}
+}
+
+// The split before a tenant's move does not count the rest of the group again.
+func TestLargePartOfASplitRangeIsNotCounted(t *testing.T) {
+	slowtest.Skip(t)
+	const large = 9000
+	r := &censusReplica{sweptGroup: newSweptGroup(t, retention.Periods{}), blocks: large + 1}
+	r.add("small", 3, day, 0)
+	for range large {
+		r.add("large", 3, day, 0)
+	}
+	census := load.NewCensus(func(uint64) load.Replica { return r }, &load.Throttle{})
+	ctx, stop := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer stop()
+	running.Go(func() { census.Run(ctx) })
+	check := func(id, group uint64, span *clusterv1.RangeRef, want uint64, counts bool) {
+		r.reads = 0
+		ranges := []*clusterv1.Range{{RangeId: id, GroupId: group, Keyspace: clusterv1.Keyspace_KEYSPACE_TENANT, Lo: span.Lo, Hi: span.Hi}}
+		samples, _ := census.Samples(ctx, &nodev1.MeasureLoadRequest{Ranges: ranges})
+		sum := &nodev1.Load{}
+		for _, s := range samples {
+			sum.Add(s.GetLoad())
+		}
+		if sum.Blocks != want || (r.reads > 0) != counts {
+			t.Errorf("range %d: %d reads gave %v", id, r.reads, sum)
+		}
+	}
+	check(1, 2, &clusterv1.RangeRef{}, large+1, true)
+	check(10, 2, clusterv1.TenantRef("large"), large, false)
+	// The state machine lacks the next ranges, so their counts find nothing.
+	check(11, 2, clusterv1.TenantRef("small"), 0, true)
+	check(12, 3, clusterv1.TenantRef("large"), 0, true)
+	r.blocks *= 2
+	check(13, 2, clusterv1.TenantRef("large"), 0, true)
 }

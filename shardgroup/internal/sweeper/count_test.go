@@ -8,6 +8,7 @@ import (
 	"github.com/skerrydb/skerry/planner/retention"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/shardgroup/internal/groups"
 	"github.com/skerrydb/skerry/statemachine"
 )
 
@@ -46,13 +47,38 @@ func TestCountFollowsThePeriods(t *testing.T) {
 	}
 }
 
+// This tests the invariant moves-read-only-what-moves.
 func TestCountFollowsTheRanges(t *testing.T) {
 	g, _ := limitedGroup(t, 20, 2000)
+	g.config.Periods.DefaultBytes = 1000
 	g.planSizes()
-	g.sizes.ranges = nil // The count is from before the tenant moved in.
-	g.sizes.tenants = map[string]retention.Sizes{}
-	if g.planSizes(); g.sizes.tenants["a"].Total() != 2000 {
-		t.Errorf("the count is %v", g.sizes.tenants)
+	count := func(want int) {
+		g.inspect(func(v statemachine.View) error {
+			rows, err := g.sizes.count(t.Context(), v, g.config.Periods)
+			if rows != want || g.sizes.tenants["a"].Total() != 2000 || g.sizes.lasting["b"].Total() != 2000 {
+				t.Errorf("after %d rows the count is %v", rows, g.sizes)
+			}
+			return err
+		})
+	}
+	part := func(id, group, epoch, lo, hi uint64) *clusterv1.Range {
+		return &clusterv1.Range{RangeId: id, Keyspace: clusterv1.Keyspace_KEYSPACE_TENANT, GroupId: group, Epoch: epoch, Lo: lo, Hi: hi}
+	}
+	lo, hi := clusterv1.TenantSpan("a")
+	for _, split := range [][]*clusterv1.Range{
+		{part(1, 2, 1, 0, 0), part(3, 2, 2, 0, lo), part(4, 2, 2, lo, 0)}, {part(4, 2, 2, lo, 0), part(5, 2, 3, lo, hi), part(6, 2, 3, hi, 0)},
+	} {
+		g.apply(groups.Command{Kind: raftlogv1.Kind_KIND_REPLACE_RANGES, Payload: &raftlogv1.ReplaceRanges{Before: split[:1], After: split[1:]}})
+	}
+	count(0)
+	// A move that is given up counts as a move out and in.
+	g.apply(groups.Command{Kind: raftlogv1.Kind_KIND_MOVE_RANGE, Payload: &raftlogv1.MoveStep{
+		Step: raftlogv1.MoveStep_STEP_KEEP, OperationId: 1, Before: part(5, 2, 3, lo, hi), After: part(7, 3, 4, lo, hi), Kept: part(8, 2, 4, lo, hi),
+	}})
+	g.sizes.tenants["a"] = retention.Sizes{1: 5} // The count is from before the tenant moved in.
+	g.sizes.lasting["a"] = retention.Sizes{1: 5}
+	if count(20); g.sizes.lasting["a"] != nil {
+		t.Errorf("the lasting blocks are %v", g.sizes.lasting["a"])
 	}
 }
 

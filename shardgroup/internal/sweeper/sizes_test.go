@@ -282,7 +282,7 @@ func TestSizePassReadsOnlyChanges(t *testing.T) {
 			for _, start := range v.Index.PartitionStarts() {
 				var sizes statemachine.SizeCount
 				readErr := v.Index.ShardsIn(start, "", func(shard index.ShardInfo) error { sizes.Add(v, shard); return nil })
-				encoded, _ := sizes.Encode(v.Ranges)
+				encoded, _ := sizes.Encode()
 				err = cmp.Or(err, readErr, g.keeper().Store(statemachine.SizeScan(start), v.Applied, encoded))
 			}
 			return err
