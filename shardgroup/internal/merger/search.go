@@ -32,6 +32,8 @@ const (
 	rowsPerPass = 20_000
 	// After a scan, a partition rests for one pass for each rowsPerRest rows, so that a trickle of late blocks costs little.
 	rowsPerRest = 500
+	// A partition that changes in every pass, as during an import, is counted only once in fillingMax passes, which is 5 minutes.
+	fillingMax = 60
 )
 
 // conditions are the facts from outside the group on which a pass depends.
@@ -84,11 +86,15 @@ type partition struct {
 	// changed means that the last scan is outdated, and busy that the partition has jobs.
 	changed, busy bool
 	rest          int
+	// filling counts the last passes that have all found it changed, since its last scan.
+	filling int
 	// moved has the moves since the last scan. Only their tenants are scanned again (invariant moves-read-only-what-moves).
 	moved []*statemachine.Moved
 	// tries counts how often each job was created.
 	tries map[string]int
 }
+
+func (p *partition) fills() bool { return p.filling > 1 && p.filling < fillingMax }
 
 // scan counts the blocks of a partition that are not merged. It may take many passes.
 type scan struct {
@@ -211,15 +217,17 @@ func (s *search) noteChanges(v statemachine.View, c conditions) error {
 	} else if err := s.noteMoves(v); err != nil {
 		return err
 	}
+	filling := map[uint64]int{}
 	for _, start := range changed {
 		if s.partitions[start] == nil {
 			s.partitions[start] = &partition{tries: map[string]int{}}
 		}
 		s.partitions[start].changed = true
+		filling[start] = s.partitions[start].filling + 1
 	}
 	samePeriods := c.periods.Default == s.periods.Default && maps.Equal(c.periods.Overrides, s.periods.Overrides)
-	for _, p := range s.partitions {
-		p.busy = false
+	for start, p := range s.partitions {
+		p.busy, p.filling = false, filling[start]
 		p.changed = p.changed || !samePeriods || c.bounds != s.bounds
 		if (!c.enabled || c.retries != s.retries) && len(p.tries) > 0 {
 			*p = partition{last: p.last, moved: p.moved, changed: true, tries: map[string]int{}}
@@ -299,18 +307,19 @@ func (s *search) due(start uint64, p *partition) bool {
 	case p.moved != nil:
 		p.current = next
 		return true
-	case age < compaction.MergeAfter:
+	case age < compaction.MergeAfter, p.last == nil && p.fills():
 		return false
 	case p.last == nil:
 	case p.busy:
 		return false
 	case slices.ContainsFunc(p.last.tenants, s.hasRoom):
 		next.creates = true
-	case p.rest > 0 || !p.changed && !p.last.expired(s.now):
+	case p.rest > 0 || p.fills() || !p.changed && !p.last.expired(s.now):
 		return false
 	}
 	p.current = next
 	p.changed = false
+	p.filling = min(p.filling, 1)
 	return true
 }
 

@@ -2,6 +2,7 @@ package merger
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -119,6 +120,24 @@ func TestSearchReadsOnlyWhatHasChanged(t *testing.T) {
 		if first != 4*days || idle != 0 || late != 5 || g.search.report().totals.BlocksWaiting != uint64(3*days+1) {
 			t.Errorf("%d days: %d rows at first, %d without a change, %d after a late block; %v", days, first, idle, late, g.search.report().totals)
 		}
+	}
+}
+
+func TestFillingPartitionIsCountedSeldom(t *testing.T) {
+	g := newTestGroup(t)
+	var scans []int
+	for pass := range fillingMax + 12 {
+		if pass < fillingMax+10 {
+			g.add("acme", 1, 1)
+		}
+		g.check(g.search.pass(conditions{now: now}))
+		if g.search.rows < rowsPerPass {
+			scans = append(scans, pass)
+		}
+	}
+	status := g.search.report().totals
+	if !slices.Equal(scans, []int{0, fillingMax - 1, fillingMax + 10}) || status.BlocksWaiting+status.BlocksTooFew != fillingMax+10 {
+		t.Errorf("the passes %v have scanned; %v", scans, status)
 	}
 }
 
