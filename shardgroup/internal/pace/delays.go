@@ -11,8 +11,9 @@ import (
 type Tolerance time.Duration
 
 // The tolerances of writes and polls are far below their timeouts, because calls also wait before they are measured.
+// On a throttled node a single entry can delay writes by 0.3 s, so a smaller tolerance would keep a backlog from clearing.
 const (
-	Write    = Tolerance(300 * time.Millisecond)
+	Write    = Tolerance(500 * time.Millisecond)
 	Poll     = Tolerance(time.Second)
 	Delivery = Tolerance(4 * time.Second)
 )

@@ -89,6 +89,18 @@ func TestPaceSettlesAtTheCapacity(t *testing.T) {
 	})
 }
 
+// Single entries delay the writes of a throttled node, however few jobs it starts.
+func TestPaceGrowsDespiteThrottledWrites(t *testing.T) {
+	simulate(t, "", func(t *testing.T) {
+		n := &node{capacity: 10}
+		var commits History
+		n.each = func() { n.Delayed(&commits, 350*time.Millisecond, Write) }
+		if rates, _ := n.run(1, 5); rates[0][4] < 0.9*n.capacity {
+			t.Errorf("the rates are %.1f", rates)
+		}
+	})
+}
+
 func TestGroupsShareThePace(t *testing.T) {
 	simulate(t, "", func(t *testing.T) {
 		if rates, _ := (&node{capacity: 30}).run(3, 10); rates[2][9] < 7 {
