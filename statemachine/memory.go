@@ -85,6 +85,7 @@ func newMemory(db *kv.DB, cache *Cache) *memory {
 		[]kv.Rows{{Bucket: headerBucket}}, heads.HotRows(), jobs.HotRows(), queue.HotRows(), tombstones.HotRows(), outbox.HotRows(),
 		[]kv.Rows{{Bucket: deletions.Name()}, {Bucket: scansBucket}},
 	)...)
+	db.StampFamilies(index.Families()...)
 	m := &memory{db: db, index: cache.Group(), blocks: &metastorev1.BlockDecoder{}, wide: outline.Wide}
 	m.outlines.Store(outline.NewSet(m.index, m.wide))
 	return m

@@ -3,7 +3,6 @@ package statemachine_test
 import (
 	"bytes"
 	"fmt"
-	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -46,8 +45,8 @@ func (r *replica) saved() (items []*raftlogv1.Saved, end *raftlogv1.RestoreEnd) 
 		state, _ := statemachine.Pin(tx)
 		described, err := state.Describe()
 		end = &raftlogv1.RestoreEnd{Ranges: described.GetRanges(), Marks: described.GetMarks()}
-		for _, table := range []iter.Seq2[*raftlogv1.Saved, error]{state.Marks(r.owned()), state.Items(r.owned())} {
-			for item, err := range table {
+		for _, section := range slices.Concat(state.Marks(r.owned()), state.Data(r.owned())) {
+			for item, err := range section.Items {
 				if err != nil {
 					return err
 				}
@@ -135,6 +134,50 @@ func TestGroupsAreRestored(t *testing.T) {
 	if len(kinds) != 8 {
 		t.Errorf("only %v were restored", kinds)
 	}
+}
+
+// This tests the invariant backups-miss-no-change, after each entry of logs with all kinds of commands.
+func TestSectionsWithEqualStampsAreEqual(t *testing.T) {
+	slowtest.Skip(t)
+	type version struct {
+		partition uint64
+		stamp     kv.Stamp
+	}
+	reused := 0
+	test := func(t *testing.T, log []*raftlogv1.Entry) {
+		r, contents := newReplica(t), map[version][]byte{}
+		compare := func(tx *kv.Tx) error {
+			state, err := statemachine.Pin(tx)
+			for _, section := range state.Data(wholeSpans()) {
+				if section.Stamp == (kv.Stamp{}) {
+					continue
+				}
+				table := &raftlogv1.SavedTable{}
+				for item, err := range section.Items {
+					if err != nil {
+						return err
+					}
+					table.Items = append(table.Items, item)
+				}
+				content, _ := table.MarshalVT()
+				at := version{section.Partition, section.Stamp}
+				if known, found := contents[at]; found && !bytes.Equal(known, content) {
+					return fmt.Errorf("entry %d has changed partition %d, but not its stamp", r.applied, at.partition)
+				} else if found {
+					reused++
+				}
+				contents[at] = content
+			}
+			return err
+		}
+		for int(r.applied) < len(log) {
+			r.update(log, 1)
+			r.read(compare)
+		}
+	}
+	eachLog(t, test)
+	t.Run("restore", func(t *testing.T) { test(t, restores(t)) })
+	t.Cleanup(func() { want(t, reused > 100, true) })
 }
 
 // restores applies valid and invalid restore commands to a group, and returns its log.

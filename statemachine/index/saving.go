@@ -20,21 +20,29 @@ func (k ShardKey) saved() *raftlogv1.Saved {
 	return &raftlogv1.Saved{Keyspace: k.Keyspace, Tenant: []byte(k.Tenant), Shard: k.Shard}
 }
 
-// Save yields the rows of index shards for a backup, oldest partition first, and then their timeline rows. It includes a shard
-// only if the given function returns true for the shard's keyspace and point. It skips shards that are not in the partition list.
-func (r Reader) Save(at func(clusterv1.Keyspace, uint64) bool) iter.Seq2[*raftlogv1.Saved, error] {
+// Families makes all rows that Save reads of a partition one family, whose id is the partition's start.
+func Families() []kv.Members {
+	return []kv.Members{
+		{Bucket: partitionsName},
+		{Bucket: rootName(clusterv1.Keyspace_KEYSPACE_TENANT), Offset: 8},
+		{Bucket: rootName(clusterv1.Keyspace_KEYSPACE_STREAM), Offset: 8},
+	}
+}
+
+var errEnough = errors.New("index: the caller wants no more items")
+
+// Save yields the rows of a partition's index shards for a backup. It includes a shard only if the given function returns true
+// for the shard's keyspace and point. It skips shards that are not in the partition list.
+func (r Reader) Save(partition uint64, at func(clusterv1.Keyspace, uint64) bool) iter.Seq2[*raftlogv1.Saved, error] {
 	return func(yield func(*raftlogv1.Saved, error) bool) {
-		more := true
-		err := r.Partitions(ShardKey{}, func(shard ShardInfo) (bool, error) {
-			more = !at(shard.Keyspace, shard.Point) || r.saveShard(shard, yield)
-			return more, nil
+		err := r.ShardsIn(partition, "", func(shard ShardInfo) error {
+			if at(shard.Keyspace, shard.Point) && !r.saveShard(shard, yield) {
+				return errEnough
+			}
+			return nil
 		})
-		if err != nil {
+		if err != nil && !errors.Is(err, errEnough) {
 			yield(nil, err)
-			return
-		}
-		for _, keyspace := range []clusterv1.Keyspace{clusterv1.Keyspace_KEYSPACE_TENANT, clusterv1.Keyspace_KEYSPACE_STREAM} {
-			more = more && r.saveTimeline(keyspace, at, yield)
 		}
 	}
 }
@@ -63,7 +71,8 @@ func (r Reader) saveShard(shard ShardInfo, yield func(*raftlogv1.Saved, error) b
 	return true
 }
 
-func (r Reader) saveTimeline(keyspace clusterv1.Keyspace, at func(clusterv1.Keyspace, uint64) bool, yield func(*raftlogv1.Saved, error) bool) bool {
+// SaveTimeline yields the timeline rows of the shards that Save includes, and reports whether it has reached their end.
+func (r Reader) SaveTimeline(keyspace clusterv1.Keyspace, at func(clusterv1.Keyspace, uint64) bool, yield func(*raftlogv1.Saved, error) bool) bool {
 	rows := r.tx.Bucket(timelineName(keyspace))
 	if rows == nil {
 		return true

@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -28,8 +29,11 @@ func dumpBucket(b *Bucket) (text string) {
 func TestStampsAgainstContents(t *testing.T) {
 	slowtest.Skip(t)
 	top, names := []byte("top"), [][]byte{[]byte("a"), {0, 2}, {'a', 0, 2, 'b'}, []byte("d")}
+	families := [][][]byte{{member("a", 0), member("\x00", 0)}, {member("a", 2)}, {member("a", 1<<40)}}
+	names = append(names, slices.Concat(families...)...)
 	errRollback := errors.New("rollback")
 	db, random := testDB(t), rand.New(rand.NewPCG(1, 2))
+	db.StampFamilies(Members{Bucket: []byte("other")}, Members{Bucket: top, Offset: 1})
 	write := func(tx *Tx) error {
 		parent, _ := tx.CreateBucketIfNotExists(top) // The names are valid, and a failed write would only leave the test with fewer changes.
 		name, key := names[random.IntN(len(names))], fmt.Append(nil, random.IntN(3))
@@ -57,7 +61,7 @@ func TestStampsAgainstContents(t *testing.T) {
 		name  int
 		stamp Stamp
 	}
-	contents, reused := map[seen]string{}, 0
+	contents, reused, familiesReused := map[seen]string{}, 0, 0
 	var readers []*Tx
 	defer func() {
 		for _, tx := range readers {
@@ -66,6 +70,20 @@ func TestStampsAgainstContents(t *testing.T) {
 	}()
 	look := func() {
 		for _, tx := range readers {
+			for i, members := range families {
+				at, text := seen{-1 - i, tx.FamilyStamp(binary.BigEndian.Uint64(members[0][1:]))}, ""
+				for _, name := range members {
+					text += dumpBucket(tx.BucketAt(top, name)) + ";"
+				}
+				if known, found := contents[at]; found && known != text {
+					t.Fatalf("family %d has one stamp for %.80s and %.80s", i, known, text)
+				} else if found && tx == readers[len(readers)-1] {
+					familiesReused++
+				}
+				if at.stamp != (Stamp{}) {
+					contents[at] = text
+				}
+			}
 			for i, name := range names {
 				at, text := seen{i, tx.Stamp(top, name)}, dumpBucket(tx.BucketAt(top, name))
 				known, found := contents[at]
@@ -104,7 +122,39 @@ func TestStampsAgainstContents(t *testing.T) {
 		begin()
 		look()
 	}
-	if reused < rounds {
-		t.Errorf("stamps of unchanged buckets were equal only %d times", reused)
+	if reused < rounds || familiesReused < rounds/2 {
+		t.Errorf("stamps of unchanged buckets were equal only %d times, and those of families %d times", reused, familiesReused)
 	}
+}
+
+// A family has no stamp until its members are known, and a new one after a range deletion of their top-level bucket.
+func TestFamilyStampsOfKeys(t *testing.T) {
+	db, top := testDB(t), []byte("top")
+	after := func(write func(*Tx) error) (stamp Stamp) {
+		err := errors.Join(db.Update(write), db.View(func(tx *Tx) error { stamp = tx.FamilyStamp(7); return nil }))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return stamp
+	}
+	put := func(family uint64) func(*Tx) error {
+		return func(tx *Tx) error {
+			b, err := tx.CreateBucketIfNotExists(top)
+			for i := 0; i <= fewRows && err == nil; i++ {
+				err = b.Put(fmt.Append(member("", family), i), nil)
+			}
+			return err
+		}
+	}
+	unknown := after(put(7))
+	db.StampFamilies(Members{Bucket: top})
+	first, same, changed := after(put(8)), after(put(9)), after(put(7))
+	deleted := after(func(tx *Tx) error { return tx.DeleteBucket(top) })
+	if unknown != (Stamp{}) || first == unknown || same != first || changed == same || deleted == changed {
+		t.Errorf("the stamps are %v", []Stamp{unknown, first, same, changed, deleted})
+	}
+}
+
+func member(prefix string, family uint64) []byte {
+	return binary.BigEndian.AppendUint64([]byte(prefix), family)
 }

@@ -24,6 +24,8 @@ type Scans struct {
 	metrics  *metrics
 	throttle *load.Throttle
 	digests  sync.WaitGroup
+	// known has the knownTables of each group that the node has saved since it started.
+	known sync.Map
 
 	mu       sync.Mutex
 	sessions map[string]*session

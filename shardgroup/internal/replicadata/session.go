@@ -122,21 +122,23 @@ func (s *Scans) Pin(id string, group uint64, db *kv.DB) (described *nodev1.Pinne
 func (s *Scans) Read(ctx context.Context, request *nodev1.ReadTableRequest) (*nodev1.ReadTableResponse, error) {
 	began, read, response := time.Now(), 0, &nodev1.ReadTableResponse{}
 	err := s.within(request.GetSession(), func(one *session) error {
-		t, err := one.tablesOf(request)
+		t, err := s.tablesOf(one, request)
 		if err != nil {
 			return err
 		}
+		defer func() { read, t.read = t.read, 0 }()
 		if request.GetNumber() == t.made {
 			if err := t.advance(); err != nil {
 				return err
 			}
-			read = len(t.encoded)
 		}
 		response.Table = t.table
-		if request.GetContent() {
-			response.Content = compress(t.encoded)
+		if t.table == nil && !t.marks {
+			s.known.Store(t.group, t.found)
+		} else if t.table != nil && request.GetContent() {
+			response.Content, err = t.content()
 		}
-		return nil
+		return err
 	})
 	s.worked(ctx, forBackup, read, time.Since(began))
 	return response, err
@@ -144,7 +146,7 @@ func (s *Scans) Read(ctx context.Context, request *nodev1.ReadTableRequest) (*no
 
 // tablesOf returns the scan that serves the request. The request must be for the table that the current scan produced last, or for the
 // next one. A request for table 0 may also start a new scan.
-func (one *session) tablesOf(request *nodev1.ReadTableRequest) (*tables, error) {
+func (s *Scans) tablesOf(one *session, request *nodev1.ReadTableRequest) (*tables, error) {
 	t, n := one.reading, request.GetNumber()
 	switch tx := one.states[request.GetGroupId()]; {
 	case tx == nil:
@@ -159,7 +161,9 @@ func (one *session) tablesOf(request *nodev1.ReadTableRequest) (*tables, error) 
 			return nil, err
 		}
 		t.close()
-		one.reading = newTables(state, request)
+		stored, _ := s.known.Load(request.GetGroupId())
+		known, _ := stored.(knownTables)
+		one.reading = newTables(state, request, known)
 		return one.reading, nil
 	}
 }
