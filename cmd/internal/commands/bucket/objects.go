@@ -88,7 +88,8 @@ own metastore, give its leader in -addr, and -plaintext if the environment turns
 			Detail: verdictsHelp + `
 The exit code is 1 if any object is missing, damaged, resized, absent, doubled, overlapping or
 quarantined, and the report names the remedy for each. The command needs about 100 bytes of memory
-for each object. Blocks that have no data of any tenant are found only through their objects.
+for each object, and holds the metadata of one shard at a time. Blocks that have no data of any
+tenant are found only through their objects.
 
 By default nothing is changed. -repair removes doubled blocks from the index one at a time, each
 only if the other blocks with its profiles are still there. Running queries can still read a

@@ -101,3 +101,19 @@ func TestYoungResultDoesNotHideOldData(t *testing.T) {
 		t.Error(found)
 	}
 }
+
+// A check holds all blocks of a shard, and labels are most of their memory.
+func TestCheckKeepsNoLabels(t *testing.T) {
+	labelled := block("a", 1, 3, 1, 2, "a/x")
+	labelled.StringTable = append(labelled.StringTable, "pod")
+	labelled.Datasets[0].Labels = []int32{1, int32(len(labelled.StringTable) - 1), 1}
+	var kept *metastorev1.BlockMeta
+	o := options(findings{})
+	o.Absent = func(block *metastorev1.BlockMeta) { kept = block }
+	if _, err := rebuild.Check(t.Context(), folder(t), newFakeIndex(labelled), o); err != nil {
+		t.Fatal(err)
+	}
+	if d := kept.Datasets[0]; len(kept.StringTable) != 3 || d.Labels != nil || kept.TenantName() != "a" || kept.StringAt(d.Name) != "x" {
+		t.Errorf("the check has kept %v", kept)
+	}
+}

@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
+	"unique"
 
 	"github.com/oklog/ulid/v2"
 
@@ -143,10 +145,38 @@ func (r *run) lookUp(ctx context.Context, tenant string, shard uint32, all []*ob
 			if o := byID[block.Id]; o != nil {
 				o.block = r.options.Tombstones.visible(block, true)
 				o.state = indexed
+				if r.checks { // A check adds no block, so it needs no labels.
+					o.block = withoutLabels(o.block)
+				}
 			}
 		}
 	}
 	return nil
+}
+
+// withoutLabels returns a copy of a block with only the strings that name tenants and services. It shares no memory with the
+// response, and blocks share their strings.
+func withoutLabels(block *metastorev1.BlockMeta) *metastorev1.BlockMeta {
+	names, numbers := []string{""}, map[string]int32{"": 0}
+	keep := func(number int32) int32 {
+		name := block.StringAt(number)
+		if _, known := numbers[name]; !known {
+			numbers[name], names = int32(len(names)), append(names, unique.Make(name).Value())
+		}
+		return numbers[name]
+	}
+	lean := &metastorev1.BlockMeta{
+		Id: strings.Clone(block.Id), Tenant: keep(block.Tenant), Shard: block.Shard, CompactionLevel: block.CompactionLevel,
+		MinTime: block.MinTime, MaxTime: block.MaxTime, Size: block.Size, Datasets: make([]*metastorev1.Dataset, len(block.Datasets)),
+	}
+	for i, d := range block.Datasets {
+		lean.Datasets[i] = &metastorev1.Dataset{
+			Tenant: keep(d.Tenant), Name: keep(d.Name), MinTime: d.MinTime, MaxTime: d.MaxTime,
+			TableOfContents: slices.Clone(d.TableOfContents), Size: d.Size, Format: d.Format,
+		}
+	}
+	lean.StringTable = slices.Clone(names)
+	return lean
 }
 
 // readFooter reads the metadata of an unindexed object. If the object is of no further use, it reports its verdict right away.
