@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/skerrydb/skerry/internal/harness/slowtest"
+	"github.com/skerrydb/skerry/internal/patterns"
 	"github.com/skerrydb/skerry/planner/retention"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -76,7 +77,7 @@ func TestShorterPeriodsAsk(t *testing.T) {
 	if len(plan.GetQuestions()) != 1 || len(plan.GetRemove()) != 0 {
 		t.Fatalf("plan %v", plan)
 	}
-	only, err := node.Service().PlanRetention(t.Context(), &nodev1.PlanRetentionRequest{GroupId: dataGroup, Tenant: retention.PeriodsOnly})
+	only, err := node.Service().PlanRetention(t.Context(), &nodev1.PlanRetentionRequest{GroupId: dataGroup, Tenant: patterns.NoTenant})
 	if err != nil || len(only.Questions)+len(only.Keep) > 0 || len(only.GetPeriods().GetTenants()) != 2 {
 		t.Errorf("a request for the periods has got %v, %v", only, err)
 	}

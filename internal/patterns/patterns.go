@@ -8,6 +8,9 @@ import (
 	"strings"
 )
 
+// NoTenant is a name that no tenant can have. A retention plan for it reports only the periods, and reads no index shard.
+const NoTenant = "|"
+
 // keysMax bounds the work for each tenant. If there are more patterns, they are taken to mean all tenants.
 const keysMax = 100
 

@@ -88,9 +88,6 @@ type TenantEnd struct {
 	DataEnd int64
 }
 
-// PeriodsOnly is no tenant's name. A request for a plan of this tenant gets the retention periods, and reads no index shard.
-const PeriodsOnly = "|"
-
 // PartitionDuration is the length of a partition. It must never change.
 const PartitionDuration = 6 * time.Hour
 

@@ -8,7 +8,6 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/pyroscopedb"
 	"github.com/skerrydb/skerry/internal/patterns"
-	"github.com/skerrydb/skerry/planner/retention"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -50,7 +49,7 @@ func (i *Import) announceExpired(ctx context.Context) {
 // retentionPeriods returns the cluster's retention periods, or nil if some group would remove imported data without an approval.
 func (i *Import) retentionPeriods(ctx context.Context) (*nodev1.RetentionPeriods, error) {
 	// The full list of the tenants' periods is large, so ask all groups for a single entry, and only one group for the full list.
-	all, err := call(ctx, i, i.cluster.Admin.PlanRetention, &adminv1.PlanRetentionRequest{Limit: 1, Tenant: retention.PeriodsOnly})
+	all, err := call(ctx, i, i.cluster.Admin.PlanRetention, &adminv1.PlanRetentionRequest{Limit: 1, Tenant: patterns.NoTenant})
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +68,7 @@ func (i *Import) retentionPeriods(ctx context.Context) (*nodev1.RetentionPeriods
 	if !first.GetPlan().GetPeriods().GetTruncated() {
 		return first.GetPlan().GetPeriods(), nil
 	}
-	request := &adminv1.PlanRetentionRequest{GroupIds: []uint64{first.GetGroupId()}, Limit: expiringMax, Tenant: retention.PeriodsOnly}
+	request := &adminv1.PlanRetentionRequest{GroupIds: []uint64{first.GetGroupId()}, Limit: expiringMax, Tenant: patterns.NoTenant}
 	one, err := call(ctx, i, i.cluster.Admin.PlanRetention, request)
 	if err != nil {
 		return nil, err

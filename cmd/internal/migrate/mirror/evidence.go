@@ -13,7 +13,6 @@ import (
 	"github.com/skerrydb/skerry/internal/patterns"
 	"github.com/skerrydb/skerry/internal/profileids"
 	"github.com/skerrydb/skerry/internal/profileids/copies"
-	"github.com/skerrydb/skerry/planner/retention"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -248,7 +247,7 @@ const tenantPeriodsMax = 10_000
 
 // retention returns Skerry's retention periods, which the manual requires to be the same as Pyroscope's. It may return nil.
 func (m *Mirror) retention(ctx context.Context) (*nodev1.RetentionPeriods, error) {
-	response, err := m.skerry.admin.PlanRetention(ctx, &adminv1.PlanRetentionRequest{Limit: tenantPeriodsMax, Tenant: retention.PeriodsOnly})
+	response, err := m.skerry.admin.PlanRetention(ctx, &adminv1.PlanRetentionRequest{Limit: tenantPeriodsMax, Tenant: patterns.NoTenant})
 	for _, group := range response.GetGroups() {
 		if group.GetError() == "" {
 			return group.GetPlan().GetPeriods(), nil
