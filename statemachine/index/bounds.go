@@ -20,10 +20,7 @@ func (r Reader) TenantBounds(ctx context.Context, spans []*clusterv1.RangeRef, t
 // EachTenantBounds calls fn with the result of TenantBounds for each tenant, in order. Segments that several tenants share are
 // read only once.
 func (r Reader) EachTenantBounds(ctx context.Context, spans []*clusterv1.RangeRef, tenants []string, fn func(Bounds, bool)) error {
-	b := &boundsReader{Reader: r, in: points.Of(spans), shared: map[ShardKey]*segmentBounds{}, asked: make(map[string]struct{}, len(tenants))}
-	for _, tenant := range tenants {
-		b.asked[tenant] = struct{}{}
-	}
+	b := &boundsReader{Reader: r, in: points.Of(spans), shared: map[ShardKey]*segmentBounds{}}
 	for _, tenant := range tenants {
 		bounds, found, err := b.of(ctx, tenant)
 		if err != nil {
@@ -38,10 +35,8 @@ func (r Reader) EachTenantBounds(ctx context.Context, spans []*clusterv1.RangeRe
 type boundsReader struct {
 	Reader
 	in points.Set
-	// The field shared caches the segment shards that were read. The field asked is the set of requested tenants. Only
-	// EachTenantBounds sets these two fields.
+	// shared caches the segment shards that were read. Only EachTenantBounds sets it.
 	shared map[ShardKey]*segmentBounds
-	asked  map[string]struct{}
 }
 
 // segmentBounds is a segment shard, plus each tenant's time bounds in the shard's newest ("unsettled") blocks. The stored
@@ -109,7 +104,7 @@ func (r *boundsReader) exact(row timelineRow, owner string) (Bounds, error) {
 	if owner == row.shard.Tenant {
 		return shard.record.Bounds, nil
 	}
-	segments, err := r.segments(shard, owner)
+	segments, err := r.segments(shard)
 	if err != nil {
 		return Bounds{}, shard.wrap(err)
 	}
@@ -120,23 +115,35 @@ func (r *boundsReader) exact(row timelineRow, owner string) (Bounds, error) {
 	return bounds, shard.wrap(err)
 }
 
-// segments reads a segment shard's newest ("unsettled") blocks. From these it collects the time bounds of the given tenant and of
-// all other requested tenants.
-func (r *boundsReader) segments(s *shardView, owner string) (*segmentBounds, error) {
-	found := &segmentBounds{s, map[string]Bounds{}}
+// unsettledBounds holds each tenant's time bounds in the unsettled blocks of a segment shard that has the given record. It is immutable.
+type unsettledBounds struct {
+	record   Record
+	ofTenant map[string]Bounds
+}
+
+// segments collects the tenants' time bounds in a segment shard's newest ("unsettled") blocks. All tenants of a stream ask for
+// them, so they are cached until the shard changes.
+func (r *boundsReader) segments(s *shardView) (*segmentBounds, error) {
 	if s.record.Settled == s.record.Next {
-		return found, nil
+		return &segmentBounds{s, nil}, nil
 	}
 	if _, err := r.loadTerms(s); err != nil {
 		return nil, err
 	}
-	pending, err := unsettled(s.rows(), s.terms, s.record)
-	for _, p := range pending {
-		if _, asked := r.asked[p.tenant]; asked || p.tenant == owner {
-			found.pending[p.tenant] = p.Bounds
-		}
+	if known := s.dictionary.unsettled.Load(); known != nil && known.record == s.record {
+		return &segmentBounds{s, known.ofTenant}, nil
 	}
-	return found, err
+	pending, err := unsettled(s.rows(), s.terms, s.record)
+	if err != nil {
+		return nil, err
+	}
+	ofTenant := make(map[string]Bounds, len(pending))
+	for _, p := range pending {
+		ofTenant[p.tenant] = p.Bounds
+	}
+	s.dictionary.unsettled.Store(&unsettledBounds{s.record, ofTenant})
+	r.cache.grown(shardName(s.key), s.dictionary)
+	return &segmentBounds{s, ofTenant}, nil
 }
 
 // of returns the bounds of a tenant's datasets. For the empty tenant, it returns the bounds of the whole shard.

@@ -12,7 +12,7 @@ import (
 // Cache keeps the dictionaries of index shards in memory for all groups of a node, so that adds and queries need not read them
 // again. It is an LRU cache with a limit in bytes, and is safe for concurrent use.
 //
-// The cache also holds state that is needed only for writing. That state is limited to a quarter of the cache, because a shard is
+// The cache also holds state that is needed only for writing. That state is limited to half of the cache, because a shard is
 // written for hours but read for weeks. A tenant's data shard has such state only for the partition that was written last. A
 // dictionary that no query has read leaves the cache with that state (invariant only-queried-shards-stay).
 //
@@ -35,10 +35,11 @@ type Cache struct {
 	recent, writers *list.List
 	// written holds the index shard that has writer state, for each data shard of a tenant.
 	written map[cacheKey]*cachedShard
+	shared  map[sharedKey]*sharedTerms
 }
 
 // The writers' state is limited to 1/writersPart of the cache, and to mostWriterBytes, which is enough for millions of series.
-const writersPart, mostWriterBytes = 4, 256 << 20
+const writersPart, mostWriterBytes = 2, 256 << 20
 
 type cacheKey struct {
 	group uint64
@@ -58,6 +59,8 @@ type cachedShard struct {
 	key        cacheKey
 	dictionary *dictionary
 	bytes      int
+	// shared is what the dictionary has in common with others, or nil.
+	shared *sharedTerms
 	// queried is set once a query has read the shard.
 	queried bool
 	// record is the shard's cached Record. It is valid in every snapshot in which the shard's bucket has the kv.Stamp in the next field.
@@ -74,7 +77,7 @@ type cachedShard struct {
 func NewCache(limit int) *Cache {
 	return &Cache{
 		limit: limit, cached: map[cacheKey]*list.Element{}, written: map[cacheKey]*cachedShard{},
-		recent: list.New(), writers: list.New(),
+		recent: list.New(), writers: list.New(), shared: map[sharedKey]*sharedTerms{},
 	}
 }
 
@@ -170,6 +173,7 @@ func (g *GroupCache) grown(shard string, d *dictionary) {
 		if known := element.Value.(*cachedShard); known.dictionary == d {
 			c.bytes += cost - known.bytes
 			known.bytes = cost
+			c.share(known)
 			c.shrink()
 		}
 	}
@@ -238,7 +242,9 @@ func (c *Cache) evictWriter(shard *cachedShard) {
 	shard.dictionary.dropWriterIndex()
 	if _, ofTenant := shard.key.dataShard(); ofTenant && !shard.queried {
 		c.remove(c.cached[shard.key])
+		return
 	}
+	c.share(shard)
 }
 
 // forgetWriter removes the writer's state from a cached shard, and returns that state.
@@ -257,6 +263,7 @@ func (c *Cache) forgetWriter(shard *cachedShard) *writing {
 func (c *Cache) remove(element *list.Element) {
 	shard := c.recent.Remove(element).(*cachedShard)
 	c.forgetWriter(shard)
+	c.unshare(shard)
 	delete(c.cached, shard.key)
 	c.bytes -= shard.bytes
 }

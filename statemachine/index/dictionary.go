@@ -30,6 +30,8 @@ type dictionary struct {
 	frontier atomic.Pointer[frontier]
 	// removed caches how many of this generation's first blocks have been removed. It is nil until a search meets a removed block.
 	removed atomic.Pointer[removedBlocks]
+	// unsettled caches what the last query of a tenant's bounds has read in a segment shard.
+	unsettled atomic.Pointer[unsettledBounds]
 }
 
 func newDictionary(born uint64) *dictionary {
@@ -199,6 +201,9 @@ func (d *dictionary) cost() (shared, writers int) {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
 	shared = 600 + d.bytes + d.series.bytes() + d.frontier.Load().cost()
+	if known := d.unsettled.Load(); known != nil {
+		shared += mappedBytes * len(known.ofTenant)
+	}
 	if d.byTenant != nil {
 		shared += 8 * d.series.len()
 	}

@@ -42,9 +42,12 @@ func (r Reader) ShareOf(key ShardKey, tenant string) (Share, error) {
 	if !key.Segments() {
 		return share, nil
 	}
-	segments, err := (&boundsReader{Reader: r}).segments(shard, tenant)
-	if err != nil || len(segments.pending) == 0 && shard.bucket.Get(tenantKey(tenant)) == nil {
+	segments, err := (&boundsReader{Reader: r}).segments(shard)
+	if err != nil {
 		return Share{}, shard.wrap(err)
+	}
+	if _, pending := segments.pending[tenant]; !pending && shard.bucket.Get(tenantKey(tenant)) == nil {
+		return Share{}, nil
 	}
 	share.Bounds, err = segments.of(tenant)
 	return share, shard.wrap(err)

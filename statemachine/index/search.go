@@ -230,9 +230,11 @@ func (f *frontier) cost() int {
 	if f == nil {
 		return 0
 	}
-	cost := 120 + 32*cap(f.roots)
-	for i := range f.tail {
-		cost += 40 + 4*cap(f.tail[i].series)
+	cost := 64 + 32*cap(f.roots) + 40*cap(f.tail)
+	for i, block := range f.tail {
+		if i == 0 || !sameSlice(block.series, f.tail[i-1].series) {
+			cost += 4 * cap(block.series)
+		}
 	}
 	return cost
 }
@@ -311,7 +313,11 @@ func (s *shardView) readTail(f *frontier) (read int, err error) {
 		if err != nil {
 			return read, err
 		}
-		f.tail[binary.BigEndian.Uint32(k[1:])-f.first] = child{h.Bounds, slices.Clip(series)}
+		i := binary.BigEndian.Uint32(k[1:]) - f.first
+		if i > 0 && slices.Equal(series, f.tail[i-1].series) { // A tenant's blocks mostly have the same series.
+			series = f.tail[i-1].series
+		}
+		f.tail[i] = child{h.Bounds, slices.Clip(series)}
 		read += entryFixed + len(h.series)
 		found++
 	}

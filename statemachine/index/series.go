@@ -125,8 +125,10 @@ func (s *openShard) translate(block *metastorev1.BlockMeta) ([][]int32, error) {
 	d := s.dictionary
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	// The cache may have freed the lookup table since the shard was opened.
-	d.indexStrings()
+	// The cache may have freed the lookup tables since the shard was opened. A map of few strings would be a third of the shard's memory.
+	if len(d.strings)+len(block.StringTable) > worthIndexing/2 {
+		d.indexStrings()
+	}
 	d.indexSeries()
 	firstString, firstSeries := len(d.strings), d.series.len()
 	sets := d.translate(block)
@@ -186,6 +188,10 @@ func (i *interner) ref(own int32) int32 {
 	if i.known[own] == 0 {
 		text := i.block.StringTable[own]
 		number, known := i.d.byString[text]
+		if i.d.byString == nil {
+			number = int32(slices.Index(i.d.strings, text))
+			known = number != absent
+		}
 		if !known {
 			number = i.d.addString(text)
 		}

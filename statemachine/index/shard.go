@@ -102,9 +102,12 @@ func (s *openShard) load(cache *GroupCache) error {
 	if last, _ := rows.cursor.Last(); len(last) == 1+len(ulid.ULID{}) && last[0] == tagID {
 		s.writing.ids = recent.After(ulid.ULID(last[1:]))
 	}
-	if len(s.dictionary.strings) != int(s.record.Strings)+1 || s.dictionary.series.len() != int(s.record.Series) {
+	s.dictionary.mu.RLock() // The cache may be replacing the slices by shared ones.
+	strings, series := len(s.dictionary.strings)-1, s.dictionary.series.len()
+	s.dictionary.mu.RUnlock()
+	if strings != int(s.record.Strings) || series != int(s.record.Series) {
 		return fmt.Errorf("%w: found %d strings and %d series, but the record counts %d and %d", errDictionary,
-			len(s.dictionary.strings)-1, s.dictionary.series.len(), s.record.Strings, s.record.Series)
+			strings, series, s.record.Strings, s.record.Series)
 	}
 	return s.loadUnsettled()
 }
