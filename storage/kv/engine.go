@@ -125,7 +125,7 @@ func newEngine(opts EngineOptions, dir *engineDir, events *engineEvents) *Engine
 
 func (e *Engine) begin(store rowstore.Store) {
 	e.store = store
-	e.rows.setLimit(min(e.opts.CacheBytes/rowCacheShare, maxRowCacheBytes))
+	e.rows.setLimit(min(e.opts.CacheBytes/rowCacheShare, max(e.opts.CacheBytes/64, ampleRowCacheBytes), maxRowCacheBytes))
 	e.durable.sync = store.Sync
 	e.syncer = newSyncer(e.durable.flush)
 	e.gate.init()

@@ -52,7 +52,7 @@ type EngineOptions struct {
 
 	// CacheBytes is the size of the cache of uncompressed table blocks, which all namespaces share. Any memtable beyond the usual
 	// two takes its memory from this cache. The default is 128 MiB. The cache of single rows takes up to an eighth more in the Go
-	// heap, but at most 32 MiB.
+	// heap, but at most 8 MiB, or up to 32 MiB beside a cache of 2 GiB.
 	CacheBytes int64
 
 	// InitialCacheBytes, if set, is the part of CacheBytes that any read may fill, plus an eighth of the store's size.

@@ -21,10 +21,10 @@ import (
 //   - A transaction adds a row that it has read only if no commit has begun since it took its snapshot.
 
 const (
-	// The row cache takes at most 1/rowCacheShare of EngineOptions.CacheBytes, in addition to the block cache. It never takes more
-	// than maxRowCacheBytes, because it is in the Go heap, and a large block cache leaves less memory for that heap.
-	rowCacheShare    = 8
-	maxRowCacheBytes = 32 << 20
+	// The row cache takes at most 1/rowCacheShare of EngineOptions.CacheBytes, in addition to the block cache. It is in the Go heap,
+	// and rows that are used once fill it at any size. So it exceeds ampleRowCacheBytes only beside a block cache 64 times as large.
+	rowCacheShare                        = 8
+	ampleRowCacheBytes, maxRowCacheBytes = 8 << 20, 32 << 20
 	// maxCachedRowBytes limits the combined size of a cached row's key and value.
 	maxCachedRowBytes = 32 << 10
 	// maxPendingBytes limits the copies of rows that a write transaction keeps for the cache. A transaction that writes more

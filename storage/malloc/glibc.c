@@ -11,3 +11,10 @@ __attribute__((constructor)) static void one_arena(void) {
 	}
 #endif
 }
+
+// free returns only the end of the heap to the system, and one cached block there holds all free memory below it.
+void skerry_trim(void) {
+#ifdef __GLIBC__
+	malloc_trim(0);
+#endif
+}

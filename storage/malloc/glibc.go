@@ -2,4 +2,8 @@
 
 package malloc
 
-import "C" // makes cgo compile glibc.c
+// void skerry_trim(void);
+import "C"
+
+// Trim returns the allocator's free pages to the system.
+func Trim() { C.skerry_trim() }

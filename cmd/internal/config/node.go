@@ -33,7 +33,9 @@ type Node struct {
 	// group its quorum.
 	QuorumWait time.Duration
 	Objects
-	// CacheBytes is the size of Pebble's block cache, which all groups share. For this and the next two sizes, 0 lets package memory choose.
+	// MemoryBytes is the budget from which the next three sizes derive. For all four, 0 lets package memory choose.
+	MemoryBytes int64
+	// CacheBytes is the size of Pebble's block cache, which all groups share.
 	CacheBytes int64
 	// MemtableBytes is the size of one Pebble memtable.
 	MemtableBytes int64
@@ -187,13 +189,15 @@ func (n *Node) node() settings {
 			(*byteCount)(&n.Disk.FullBytes), lessThanLow(n.Disk)},
 		{"disk.stall-timeout", "DURATION", "disk write timeout, after which the process exits, 1s to 1h",
 			(*duration)(&n.Disk.StallTimeout), between(n.Disk.StallTimeout, time.Second, time.Hour)},
-		{"store.cache-bytes", "BYTES", "memory for cached database blocks, shared by all groups; 1MiB or more; " +
-			"0 is automatic: an eighth of the memory, from 256MiB to 16GiB, less in a small container",
+		{"store.memory-bytes", "BYTES", "memory budget of all caches and memtables, 64MiB or more, and capped at half of a container's limit; " +
+			"0 is automatic: 768MiB, or three eighths of a container's limit",
+			(*byteCount)(&n.MemoryBytes), automaticOrBetween(n.MemoryBytes, 64<<20, 1<<50)},
+		{"store.cache-bytes", "BYTES", "memory for cached database blocks, 1MiB or more; 0 is automatic: half of store.memory-bytes",
 			(*byteCount)(&n.CacheBytes), automaticOrBetween(n.CacheBytes, 1<<20, 1<<50)},
-		{"store.memtable-bytes", "BYTES", "memory of one database memtable, 1MiB to 1GiB; 0 is automatic: 64MiB, less in a small container",
+		{"store.memtable-bytes", "BYTES", "memory of one database memtable, 1MiB to 1GiB; 0 is automatic: 1/32 of store.memory-bytes, from 4MiB to 64MiB",
 			(*byteCount)(&n.MemtableBytes), automaticOrBetween(n.MemtableBytes, 1<<20, 1<<30)},
-		{"store.index-cache-bytes", "BYTES", "memory for cached strings and label sets of the index, shared by all groups; 1MiB or more; " +
-			"0 is automatic: 64MiB to 4GiB depending on the machine, less in a small container",
+		{"store.index-cache-bytes", "BYTES", "memory for cached strings and label sets of the index, 1MiB or more; " +
+			"0 is automatic: 3/16 of store.memory-bytes, up to 4GiB",
 			(*byteCount)(&n.IndexCacheBytes), automaticOrBetween(n.IndexCacheBytes, 1<<20, 1<<50)},
 		{"object-check.interval", "DURATION", "interval between a node's checks of an indexed object's existence and size, " +
 			"10ms to 1h; 0 for never",

@@ -35,7 +35,7 @@ func InForce(settings config.Server, m *clusterv1.RangeMap) []config.InForce {
 	low, full := diskOptions(settings.Disk).LimitsAt(nearestExisting(settings.DataDir))
 	for name, size := range map[string]int64{
 		"store.cache-bytes": plan.StoreCache, "store.memtable-bytes": plan.Memtable, "store.index-cache-bytes": plan.IndexCache,
-		"limits.max-answers-bytes": plan.Answers, "limits.max-requests-bytes": plan.Requests,
+		"store.memory-bytes": plan.Budget, "limits.max-answers-bytes": plan.Answers, "limits.max-requests-bytes": plan.Requests,
 		"disk.low-bytes": int64(low), "disk.full-bytes": int64(full),
 	} {
 		apply(name, bytesize.Format(size), automatic)

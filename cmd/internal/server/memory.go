@@ -34,12 +34,13 @@ func (s *server) divideMemory() {
 	if os.Getenv("GOGC") == "" && os.Getenv("GOMEMLIMIT") == "" {
 		plan.KeepHeadroom()
 	}
+	s.background.Go(func() { memory.ReleaseWhenIdle(s.streams) })
 	s.background.Go(func() { s.followMemoryLimit(root, limit, plan.Sizes) })
 }
 
 func planMemory(settings config.Server, limit cgroup.Limit, limited bool) memory.Plan {
 	set := memory.Sizes{
-		StoreCache: settings.CacheBytes, Memtable: settings.MemtableBytes,
+		Budget: settings.MemoryBytes, StoreCache: settings.CacheBytes, Memtable: settings.MemtableBytes,
 		IndexCache: settings.IndexCacheBytes, Answers: settings.AnswersBytesMax, Requests: settings.RequestsBytesMax,
 	}
 	if limited {

@@ -33,7 +33,7 @@ func TestMemoryLimitIsFollowed(t *testing.T) {
 		s := newServer(config.Default(config.CommandRouter), zap.NewNop())
 		defer s.endStreams()
 		none, _ := cgroup.Find(os.DirFS(dir))
-		go s.followMemoryLimit(os.DirFS(dir), none, memory.Ample)
+		go s.followMemoryLimit(os.DirFS(dir), none, memory.Sizes{})
 		for _, step := range []struct {
 			file        string
 			gauge, heap int64

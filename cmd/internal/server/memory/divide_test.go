@@ -12,33 +12,34 @@ const mib = 1 << 20
 func TestDivide(t *testing.T) {
 	for name, set := range map[string]memory.Sizes{
 		"automatic": {}, "a small cache": {StoreCache: 16 * mib}, "a large cache": {StoreCache: 1024 * mib},
-		"tables": {Memtable: 64 * mib}, "all": {StoreCache: 100 * mib, Memtable: 32 * mib, IndexCache: 16 * mib, Answers: 128 * mib},
+		"a budget": {Budget: 1024 * mib}, "tables": {Memtable: 64 * mib}, "all": {StoreCache: 100 * mib, Memtable: 32 * mib, IndexCache: 16 * mib, Answers: 128 * mib},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var before memory.Plan
-			var last int64
 			for limit := int64(64 * mib); limit < 8192*mib; limit += 37 * mib / 2 {
 				p := memory.Divide(limit, set, true)
 				outside := max(p.StoreCache+2*p.Memtable, 4*p.Memtable)
 				if p.Go < limit/4 || p.Go+outside-p.Excess > limit*9/10 {
 					t.Fatalf("limit %d: %+v", limit, p)
 				}
-				if set.Or(p.Sizes) != p.Sizes {
-					t.Fatalf("limit %d: set %+v, got %+v", limit, set, p.Sizes)
+				for _, size := range [][2]int64{
+					{set.StoreCache, p.StoreCache}, {set.Memtable, p.Memtable}, {set.IndexCache, p.IndexCache}, {set.Answers, p.Answers},
+				} {
+					if size[1] <= 0 || size[0] != 0 && size[0] != size[1] || p.Budget > limit/2 {
+						t.Fatalf("limit %d: set %+v, got %+v", limit, set, p.Sizes)
+					}
 				}
 				if p.StoreCache < before.StoreCache || p.Memtable < before.Memtable || p.IndexCache < before.IndexCache || p.Answers < before.Answers {
 					t.Fatalf("limit %d: %+v, with less memory %+v", limit, p, before)
 				}
-				before, last = p, limit
+				before = p
 			}
-			ample := memory.Ample
-			ample.StoreCache, ample.Answers, ample.IndexCache = last/8/mib*mib, before.Go/4/mib*mib, before.Go/8/mib*mib
-			if before.Sizes != set.Or(ample) || before.Excess != 0 {
+			if before.Requests != 512*mib || before.Excess != 0 {
 				t.Errorf("8 GiB are not ample: %+v", before)
 			}
 		})
 	}
-	if p := memory.Divide(400*mib, memory.Sizes{}, true); p.Excess != 0 || p.Go != 200*mib || p.Requests != 128*mib {
+	if p := memory.Divide(400*mib, memory.Sizes{}, true); p.Excess != 0 || p.Go != 213*mib || p.Requests != 128*mib {
 		t.Errorf("400 MiB: %+v", p)
 	}
 	if p := memory.Divide(400*mib, memory.Sizes{StoreCache: 300 * mib}, true); p.Excess == 0 {
@@ -58,7 +59,7 @@ func TestStoresCountOnce(t *testing.T) {
 		stores, cgo bool
 		want        int64
 	}{
-		{stores: true, cgo: true, want: 200 * mib},
+		{stores: true, cgo: true, want: 213 * mib},
 		{stores: true, cgo: false, want: 360 * mib},
 		{stores: false, cgo: true, want: 360 * mib},
 		{stores: false, cgo: false, want: 360 * mib},
@@ -70,18 +71,26 @@ func TestStoresCountOnce(t *testing.T) {
 	}
 }
 
-func TestMemoryGrowsWithTheMachine(t *testing.T) {
-	for machine, want := range map[int64]int64{1024 * mib: 512 * mib, 24 << 30: 3 << 30, 1 << 50: 16 << 30} {
-		if got := memory.Unlimited(machine, memory.Sizes{}).Answers; got != want {
-			t.Errorf("a machine with %d MiB: %d MiB", machine/mib, got/mib)
+// Only the memory for responses depends on the machine. The caches follow the budget, which a container's limit caps.
+func TestCachesFollowTheBudget(t *testing.T) {
+	byDefault := [4]int64{768, 384, 144, 24}
+	for name, test := range map[string]struct {
+		plan    memory.Plan
+		want    [4]int64 // MiB of the budget, the block cache, the index cache and a memtable
+		answers int64
+	}{
+		"a small machine":     {memory.Unlimited(1<<30, memory.Sizes{}), byDefault, 512},
+		"a large machine":     {memory.Unlimited(24<<30, memory.Sizes{}), byDefault, 3 << 10},
+		"a huge machine":      {memory.Unlimited(1<<50, memory.Sizes{}), byDefault, 16 << 10},
+		"the chart's limit":   {memory.Divide(2<<30, memory.Sizes{}, true), byDefault, 512},
+		"a large container":   {memory.Divide(16<<30, memory.Sizes{Answers: 100 * mib}, true), [4]int64{6144, 3072, 1152, 64}, 100},
+		"a budget":            {memory.Unlimited(1<<30, memory.Sizes{Budget: 256 * mib}), [4]int64{256, 128, 48, 8}, 512},
+		"a budget and a part": {memory.Unlimited(1<<30, memory.Sizes{Budget: 256 * mib, Memtable: 64 * mib}), [4]int64{256, 128, 48, 64}, 512},
+		"a budget too large":  {memory.Divide(2<<30, memory.Sizes{Budget: 8 << 30}, true), [4]int64{1024, 512, 192, 32}, 512},
+	} {
+		p := test.plan
+		if got := [4]int64{p.Budget / mib, p.StoreCache / mib, p.IndexCache / mib, p.Memtable / mib}; got != test.want || p.Answers != test.answers*mib {
+			t.Errorf("%s: %v MiB and %d for responses, want %v and %d", name, got, p.Answers/mib, test.want, test.answers)
 		}
-	}
-	for machine, want := range map[int64][2]int64{1 << 30: {256 * mib, 64 * mib}, 24 << 30: {3 << 30, 1536 * mib}, 512 << 30: {16 << 30, 4 << 30}} {
-		if got := memory.Unlimited(machine, memory.Sizes{}); [2]int64{got.StoreCache, got.IndexCache} != want {
-			t.Errorf("a machine with %d MiB gets %+v", machine/mib, got.Sizes)
-		}
-	}
-	if got := memory.Unlimited(24<<30, memory.Sizes{Answers: 100 * mib}).Answers; got != 100*mib {
-		t.Errorf("a setting of 100 MiB became %d MiB", got/mib)
 	}
 }

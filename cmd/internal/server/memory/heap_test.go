@@ -1,0 +1,62 @@
+package memory_test
+
+import (
+	"runtime"
+	"runtime/metrics"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/skerrydb/skerry/cmd/internal/server/memory"
+)
+
+func gcPercent() uint64 { return metric("/gc/gogc:percent") }
+
+func metric(name string) uint64 {
+	sample := []metrics.Sample{{Name: name}}
+	metrics.Read(sample)
+	return sample[0].Value.Uint64()
+}
+
+// collectUntil collects garbage until GOGC is within bounds.
+func collectUntil(t *testing.T, least, most uint64) {
+	t.Helper()
+	for deadline := time.Now().Add(time.Minute); gcPercent() < least || gcPercent() > most; runtime.GC() {
+		if time.Now().After(deadline) {
+			t.Fatalf("GOGC is %d, want %d to %d", gcPercent(), least, most)
+		}
+	}
+}
+
+// The headroom of the default budget is 32 MiB, however large the heap is.
+func TestHeadroom(t *testing.T) {
+	memory.Unlimited(0, memory.Sizes{}).KeepHeadroom()
+	collectUntil(t, 300, 300)
+	large := make([]byte, 256*mib)
+	collectUntil(t, 110, 112)
+	runtime.KeepAlive(large)
+	collectUntil(t, 300, 300)
+}
+
+var garbage []byte
+
+// A busy process pays for no extra collection. An idle one pays for one, which returns its garbage to the system.
+func TestOnlyAnIdleProcessReleasesMemory(t *testing.T) {
+	const forced, kept = "/gc/cycles/forced:gc-cycles", "/memory/classes/heap/free:bytes"
+	synctest.Test(t, func(t *testing.T) {
+		go memory.ReleaseWhenIdle(t.Context())
+		before := metric(forced)
+		for range 60 {
+			garbage = make([]byte, 4*mib)
+			time.Sleep(time.Second)
+		}
+		if cycles := metric(forced) - before; cycles != 0 {
+			t.Errorf("%d collections were forced on a busy process", cycles)
+		}
+		garbage = nil
+		time.Sleep(10 * time.Minute)
+		if cycles := metric(forced) - before; cycles != 1 || metric(kept) > 2*mib {
+			t.Errorf("an idle process forced %d collections, and keeps %d free bytes", cycles, metric(kept))
+		}
+	})
+}
