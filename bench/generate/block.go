@@ -93,12 +93,20 @@ func (w *writing) dataset(from *planned) {
 	tenant, service := w.ref(w.g.names[from.tenant]), w.ref(w.g.services[from.service])
 	name := w.ref(LabelService)
 	labels := make([]int32, 0, 5*(len(w.types)+1))
+	var version string
+	if releases := int64(w.g.settings.Releases); releases > 0 && w.p.level == 3 {
+		version = fmt.Sprintf("v%d.%d", from.service, (w.p.at-w.g.Begin())*releases/(24*3600*1000))
+	}
 	for k := from.profiles.first; k < from.profiles.last; k++ {
 		kind := w.ref(LabelType)
 		if w.types[k] == 0 {
 			w.types[k] = w.ref(ProfileTypes[k])
 		}
-		labels = append(labels, 2, name, service, kind, w.types[k])
+		if version == "" {
+			labels = append(labels, 2, name, service, kind, w.types[k])
+		} else {
+			labels = append(labels, 3, name, service, kind, w.types[k], w.ref("version"), w.ref(version))
+		}
 	}
 	if from.unsymbolized {
 		labels = append(labels, 2, name, service, w.ref(LabelUnsymbolized), w.ref("true"))

@@ -77,11 +77,27 @@ func TestDeploymentBlocks(t *testing.T) {
 	}
 }
 
+func TestReleasesChangeALabel(t *testing.T) {
+	for releases, want := range map[int]int{0: 0, 1: 2, 4: 8} {
+		g, err := generate.New(withDefaults(generate.Settings{Shape: generate.Sparse, Days: 2, Tenants: 2, Releases: releases}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		q := check.Query{Tenants: g.Tenants()[:1], From: g.Begin(), To: g.Settings().End, Labels: []string{"version"},
+			Matchers: []check.Matcher{{Name: generate.LabelService, Value: g.Services()[0]}}}
+		// Young blocks have no version, which counts as one more value.
+		if got := int(g.Labels(q, g.Settings().Blocks).Digest().Count) - 1; got != want {
+			t.Errorf("%d releases a day gave %d versions in two days, want %d", releases, got, want)
+		}
+	}
+}
+
 func TestInvalidDeployments(t *testing.T) {
 	for want, s := range map[string]generate.Settings{
 		"days is 0.01":       {Shape: generate.Dense, Days: 0.01},
 		"tenant-shards is 1": {Shape: generate.Dense, TenantShards: 1},
 		"places its tenants": {Shape: generate.Large, LargeTenant: 0.5},
+		"releases needs":     {Releases: 1, Blocks: 10},
 		"at least 4048":      {Shape: generate.Dense, Blocks: 4047},
 	} {
 		if err := withDefaults(s).Validate(); err == nil || !strings.Contains(err.Error(), want) {

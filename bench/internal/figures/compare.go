@@ -77,8 +77,8 @@ func (s *session) load(ctx context.Context, srv *server) (seconds float64, err e
 		return 0, err
 	}
 	before := usage.CPUSeconds(srv.PID())
-	loaded, err := s.bench(ctx, srv.contents, "load %s -shape sparse -tenants %d -days %g -end %s -callers 256 -timeout 1m",
-		srv.target(), max(1, s.blocks/blocksPerTenant), s.days, end.Format(time.RFC3339))
+	loaded, err := s.bench(ctx, srv.contents, "load %s -shape sparse -tenants %d -days %g -releases %d -end %s -callers 256 -timeout 1m",
+		srv.target(), max(1, s.blocks/blocksPerTenant), s.days, s.releases, end.Format(time.RFC3339))
 	if err != nil {
 		return 0, err
 	}

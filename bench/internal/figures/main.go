@@ -48,7 +48,7 @@ type session struct {
 	days, cpuPerNode           float64
 	skerryRate, pyroscopeRate  float64
 	blocks, queries, rates     int
-	rounds, restarts           int
+	rounds, restarts, releases int
 	duration                   time.Duration
 
 	step string
@@ -83,6 +83,7 @@ func (s *session) parse(args []string) error {
 	set.StringVar(&s.host, "host", "127.0.0.1", "loopback `IP` of single servers, which use the ports 24090 to 24101")
 	set.Float64Var(&s.days, "days", 28, "days of history to load")
 	set.IntVar(&s.blocks, "blocks", 1_000_000, "blocks to load in 28 days, of which each tenant has about 5,000")
+	set.IntVar(&s.releases, "releases", 0, "changes of each service's labels in a day of the loaded blocks")
 	set.IntVar(&s.queries, "queries", 1000, "queries of each kind in each round")
 	set.IntVar(&s.rounds, "rounds", 5, "rounds of queries")
 	set.IntVar(&s.restarts, "restarts", 3, "restarts of each server")
@@ -149,7 +150,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 	}
 	name := s.step
 	if name == "compare" {
-		name += fmt.Sprint("-", s.blocks)
+		name += "-" + s.workload()
 	}
 	return os.WriteFile(filepath.Join(s.results, name+".txt"), transcript.Bytes(), 0o644)
 }

@@ -39,8 +39,16 @@ func (srv *server) target() string {
 	return fmt.Sprintf("-target %s=%s -pid %[1]s=%[3]d", srv.Name, srv.grpc, srv.PID())
 }
 
+// workload names the loaded blocks, for directories and transcripts.
+func (s *session) workload() string {
+	if s.releases == 0 {
+		return strconv.Itoa(s.blocks)
+	}
+	return fmt.Sprintf("%d-%d-releases", s.blocks, s.releases)
+}
+
 func (s *session) newServer(name, path string, port int) *server {
-	dir := fmt.Sprint(s.blocks, "/", name)
+	dir := s.workload() + "/" + name
 	address := func(n int) string { return net.JoinHostPort(s.host, strconv.Itoa(port+n)) }
 	return &server{
 		Process: subprocess.Process{Name: name, Path: path, LogPath: dir + ".log"},

@@ -49,7 +49,7 @@ type topic struct {
 var topics = []topic{
 	{"connection", "token-file", "rebuild", regexp.MustCompile(`^(addr|admin-addr|tls-.*|token-file|insecure-token|plaintext)$`)},
 	{"storage", "storage.backend", "rebuild", regexp.MustCompile(`^(storage\.|objects\.|config\.file$)`)},
-	{"workload", "seed", "bench load", regexp.MustCompile(`^(seed|days|end|tenants|large-tenant|shards|tenant-shards)$`)},
+	{"workload", "seed", "bench load", regexp.MustCompile(`^(seed|days|end|tenants|large-tenant|releases|shards|tenant-shards)$`)},
 }
 
 func (c *Command) writeHelp(std Streams, set *flag.FlagSet) error {

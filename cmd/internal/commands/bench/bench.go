@@ -107,6 +107,7 @@ func (f *benchFlags) declare(set *flag.FlagSet) {
 		"and 62.5 for each shard of large")
 	set.Float64Var(&f.workload.LargeTenant, "large-tenant", 0,
 		"`SHARE` fraction of blocks (0 to 1) that belong to one large tenant; queries of the kind tenant-24h then go to this tenant")
+	set.IntVar(&f.workload.Releases, "releases", 0, "`N` releases of each service in a day, each of which changes a label of its compacted blocks")
 	set.IntVar(&f.workload.Shards, "shards", 0, "`N` number of data shards; 0 means 16, or 32 for -shape large")
 	set.IntVar(&f.workload.TenantShards, "tenant-shards", 0,
 		"`N` shards that each tenant writes to; 0 for all, for 12 with -shape dense and sparse, and for Skerry's placement rules with large")
