@@ -215,8 +215,8 @@ func pebbleOptions(o EngineOptions, fs vfs.FS, events *engineEvents) *pebble.Opt
 			l.BlockSize = 32 << 10
 		}
 		l.IndexBlockSize = 512 << 10
-		// With 10 bits per key, only about 1% of the gets for a missing key have to read a data block. Pebble does not use the Bloom filter
-		// in the lowest level: most gets that reach that level find their key, so the filter would only cost a cache miss.
+		// With 10 bits per key, only about 1% of the gets for a missing key have to read a data block. Most gets that reach the lowest
+		// level find their key, so its filters are used only to create buckets; see getter.
 		l.FilterPolicy = bloom.FilterPolicy(10)
 	}
 	// An ingest of tables must be durable when it returns. Pebble can queue ingested tables with the memtables (a "flushable

@@ -217,6 +217,9 @@ func (v *pebbleView) Close() error {
 
 // getter chooses how to read single committed rows. Reads in ascending key order share an iterator, which keeps its position in
 // the tables (0.5 µs per read instead of 1.9 µs). Other reads use Pebble's Get, which stops at the first level that has the row.
+//
+// But Get ignores the lowest level's Bloom filters, and so decompresses a block for each row that is missing. Before a writer creates a
+// bucket, it looks for a bucket and then for a key of that name. Those two reads use the iterator too, which asks all filters.
 type getter struct {
 	it     *pebble.Iterator
 	last   []byte // key of the previous read
@@ -236,18 +239,25 @@ func (g *getter) iterator(v *pebbleView, key []byte) (*pebble.Iterator, error) {
 	} else {
 		g.rising = max(g.rising-risingMin, 0)
 	}
+	writer := v.snap == nil
+	creating := writer && (bytes.HasSuffix(key, bucketEnd) || sameName(g.last, key))
 	g.last = append(g.last[:0], key...)
-	if g.rising <= risingMin {
+	if g.rising <= risingMin && !creating {
 		return nil, nil
 	}
 	if g.it == nil {
-		it, err := v.rows.NewIter(iterOptions(v.of.Lower, v.of.Upper))
+		it, err := v.rows.NewIter(&pebble.IterOptions{LowerBound: v.of.Lower, UpperBound: v.of.Upper, UseL6Filters: writer})
 		if err != nil {
 			return nil, err
 		}
 		g.it = it
 	}
 	return g.it, nil
+}
+
+// sameName reports whether the second row key has the name of the bucket whose row key is the first.
+func sameName(bucket, key []byte) bool {
+	return bytes.HasSuffix(bucket, bucketEnd) && len(key) == len(bucket) && bytes.HasPrefix(key, bucket[:len(bucket)-1])
 }
 
 func (g *getter) close() error {
