@@ -201,6 +201,12 @@ func (r *Recorder) Removing(ctx context.Context, block *metastorev1.BlockMeta, c
 // Listed ends the record of a block's removal, because the index has the block. It makes no request unless the node knows
 // such a record. If it fails, or does not know the record yet, a later review ends it.
 func (r *Recorder) Listed(ctx context.Context, tenant string, shard uint32, block string) {
+	r.mu.Lock()
+	none := len(r.known) == 0
+	r.mu.Unlock()
+	if none { // Each added block comes here, and the ID is dear.
+		return
+	}
 	id := records.Record{Removal: &records.Removal{Tenant: tenant, Shard: shard, Block: block}}.ID()
 	if record, found := r.lookUp(id); found && record.LeftOut == "" {
 		r.warn(ctx, r.end(ctx, id))
