@@ -49,6 +49,9 @@ func (d *dictionary) extend(rows *rowCursor, record Record) (int, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	load := loader{rows: rows}
+	if len(d.strings) == 1 {
+		d.strings = slices.Grow(d.strings, int(min(record.Strings, expectMax)))
+	}
 	err := load.chunks(tagStrings, func() uint32 { return uint32(len(d.strings)) }, record.Strings+1, d.appendStrings)
 	if err == nil {
 		err = load.chunks(tagSeries, func() uint32 { return uint32(d.series.len()) }, record.Series,

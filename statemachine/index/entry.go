@@ -75,6 +75,17 @@ func (h *head) list() ([]int32, error) {
 	return numbers, nil
 }
 
+// hasAny reports whether the entry has one of the series. A malformed list excludes nothing.
+func (h *head) hasAny(series *seriesSet) bool {
+	last, r := uint64(0), reader{rest: h.series}
+	for len(r.rest) > 0 {
+		if last += r.uvarint(); r.failed || series.has(last) {
+			return true
+		}
+	}
+	return false
+}
+
 // body is the rest of an entry; its datasets are read one by one.
 type body struct {
 	tenant, creator int32

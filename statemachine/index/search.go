@@ -38,6 +38,9 @@ type search struct {
 func (s *search) run(ctx context.Context, found func(head) error) error {
 	s.ctx, s.found = ctx, found
 	defer s.release()
+	if s.shard.hasFewBlocks() {
+		return s.all()
+	}
 	begin, read, err := s.shard.readFrontier()
 	if err != nil {
 		return err
@@ -68,6 +71,22 @@ func (s *search) run(ctx context.Context, found func(head) error) error {
 	}
 	if s.missed {
 		s.shard.findRemoved()
+	}
+	return nil
+}
+
+// A tenant's shard of up to fewBlocks blocks gets no frontier. That would cost as much to read as the blocks, and a third of the
+// shard's memory in the cache.
+const fewBlocks = 8
+
+func (s *shardView) hasFewBlocks() bool { return !s.key.Segments() && s.record.Next <= fewBlocks }
+
+// all tests each block of the shard.
+func (s *search) all() error {
+	for number := uint32(0); number < s.shard.record.Next && s.wanted.count > 0; number++ {
+		if err := s.candidate(number); err != nil {
+			return err
+		}
 	}
 	return nil
 }
@@ -155,7 +174,7 @@ func (s *search) test(stored []byte) error {
 	if err != nil {
 		return err
 	}
-	if !h.overlaps(s.time) {
+	if !h.overlaps(s.time) || s.shard.hasFewBlocks() && !h.hasAny(s.wanted) {
 		return nil
 	}
 	s.cost.BlocksDecoded++

@@ -33,6 +33,9 @@ func (l *seriesList) add(s series) {
 // cache decodes half a million series.
 func (l *seriesList) decode(chunk []byte, strings int) bool {
 	refs, ends := l.refs, l.ends
+	if refs == nil { // A reference takes a byte or more, and most series have five.
+		refs, ends = make([]int32, 0, min(len(chunk), expectMax)), make([]uint32, 0, min(len(chunk)/6+1, expectMax))
+	}
 	r := reader{rest: chunk}
 	for len(r.rest) > 0 {
 		n := r.uvarint()
