@@ -98,6 +98,8 @@ type Options struct {
 	RTT time.Duration
 	// CacheBytes is the size of the store's block cache, which all groups share. 0 selects the store's default.
 	CacheBytes int64
+	// QueryCacheBytes is the most that queries add to the part of that cache which is in use. 0 means no limit.
+	QueryCacheBytes int64
 	// MemTableBytes is the size of the store's memtable, which all groups share. 0 selects the store's default.
 	MemTableBytes int64
 	// TableFiles is the number of table files that the store keeps open. 0 selects the store's default.

@@ -33,13 +33,15 @@ func (v *pebbleView) markAsQuery() { v.query = true }
 
 // blockCache decides how much of Pebble's block cache may be used.
 type blockCache struct {
-	cache            *pebble.Cache
-	store            *pebble.DB
-	initial, maximum int64
+	cache                            *pebble.Cache
+	store                            *pebble.DB
+	initial, mostForQueries, maximum int64
 	// memtables is the room for two memtables, which Pebble counts against the cache's size.
 	memtables int64
 	// missed is what queries have loaded since the last step.
 	missed atomic.Int64
+	// grown is set once queries have released all that they may.
+	grown atomic.Bool
 
 	mu sync.Mutex
 	// limit is the room for blocks, and forQueries the part of it that queries have released.
@@ -49,7 +51,10 @@ type blockCache struct {
 }
 
 func newBlockCache(o EngineOptions) *blockCache {
-	c := &blockCache{initial: o.InitialCacheBytes, maximum: o.CacheBytes, memtables: 2 * o.MemTableBytes, release: func() {}}
+	c := &blockCache{
+		initial: o.InitialCacheBytes, mostForQueries: o.QueryCacheBytes, maximum: o.CacheBytes,
+		memtables: 2 * o.MemTableBytes, release: func() {},
+	}
 	c.cache = pebble.NewCache(c.maximum + c.memtables)
 	return c
 }
@@ -60,7 +65,8 @@ func (c *blockCache) fit() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if missed := c.missed.Swap(0); m.BlockCache.Size > c.limit*3/4 {
-		c.forQueries = min(c.forQueries+missed, c.maximum)
+		c.forQueries = min(c.forQueries+missed, c.mostForQueries)
+		c.grown.Store(c.forQueries == c.mostForQueries)
 	}
 	c.limit = min(c.initial+m.Total().TablesSize/tableIndexShare+c.forQueries, c.maximum)
 	// A slow flush or a long scan holds further memtables, which would leave a small cache no room at all.
@@ -73,7 +79,7 @@ func (c *blockCache) fit() {
 func (c *blockCache) noteMisses(it *pebble.Iterator) {
 	stats := it.Stats().InternalStats
 	loaded := blockExpansion * int64(stats.BlockBytes-stats.BlockBytesInCache)
-	if loaded == 0 || c.missed.Add(loaded) < c.initial/growthSteps {
+	if loaded == 0 || c.grown.Load() || c.missed.Add(loaded) < c.initial/growthSteps {
 		return
 	}
 	c.fit()

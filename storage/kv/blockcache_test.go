@@ -14,8 +14,10 @@ import (
 func TestOnlyQueriesGrowTheCache(t *testing.T) {
 	slowtest.Skip(t)
 	const initial, queriedMiB = 2 << 20, 8
-	for _, scannedMiB := range []int{16, 64} {
-		e, err := OpenEngine(t.TempDir(), EngineOptions{CacheBytes: 256 << 20, InitialCacheBytes: initial, MemTableBytes: 256 << 10})
+	for scannedMiB, forQueries := range map[int]int64{16: 0, 64: 0, 17: initial / 2} {
+		e, err := OpenEngine(t.TempDir(), EngineOptions{
+			CacheBytes: 256 << 20, InitialCacheBytes: initial, QueryCacheBytes: forQueries, MemTableBytes: 256 << 10,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -60,7 +62,11 @@ func TestOnlyQueriesGrowTheCache(t *testing.T) {
 		warm := read("queried")
 		read("scanned")
 		afterScan := read("queried")
-		if size := store.cache.cache.Size(); warm > cold/10 || afterScan > cold/10 || size > 3*queriedMiB<<20 {
+		if size := store.cache.cache.Size(); forQueries > 0 {
+			if size <= initial || size > 2*initial+forQueries {
+				t.Errorf("queries may add %d bytes, and the cache has %d", forQueries, size)
+			}
+		} else if warm > cold/10 || afterScan > cold/10 || size > 3*queriedMiB<<20 {
 			t.Errorf("%d MiB: the query misses %d blocks at first, then %d, and %d after a scan; the cache has %d bytes",
 				scannedMiB, cold, warm, afterScan, size)
 		}

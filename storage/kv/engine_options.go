@@ -59,6 +59,9 @@ type EngineOptions struct {
 	// The cache grows beyond that only by the misses of transactions that call Tx.GrowCache.
 	InitialCacheBytes int64
 
+	// QueryCacheBytes, if set, limits what those misses add to the cache.
+	QueryCacheBytes int64
+
 	// MemTableBytes is the size at which a memtable is flushed. With NoWAL, this size is also roughly how much data a crash loses.
 	// Up to four memtables are held when the disk is slow. The default is 32 MiB, and the maximum is 2 GiB.
 	MemTableBytes int64
@@ -117,6 +120,9 @@ func (o EngineOptions) Validate() error {
 	if o.InitialCacheBytes < 0 {
 		fault("InitialCacheBytes (%d) must not be negative", o.InitialCacheBytes)
 	}
+	if o.QueryCacheBytes < 0 {
+		fault("QueryCacheBytes (%d) must not be negative", o.QueryCacheBytes)
+	}
 	if o.MemTableBytes != 0 && (o.MemTableBytes < minMemTableBytes || o.MemTableBytes > maxMemTableBytes) {
 		fault("MemTableBytes (%d) must be between %d and %d", o.MemTableBytes, minMemTableBytes, maxMemTableBytes)
 	}
@@ -136,6 +142,7 @@ func (o EngineOptions) Validate() error {
 func (o EngineOptions) withDefaults() EngineOptions {
 	o.CacheBytes = cmp.Or(o.CacheBytes, defaultCacheBytes)
 	o.InitialCacheBytes = cmp.Or(o.InitialCacheBytes, o.CacheBytes)
+	o.QueryCacheBytes = cmp.Or(o.QueryCacheBytes, o.CacheBytes)
 	o.MemTableBytes = cmp.Or(o.MemTableBytes, defaultMemTableBytes)
 	o.MaxOpenFiles = cmp.Or(o.MaxOpenFiles, defaultMaxOpenFiles)
 	o.Logger = cmp.Or(o.Logger, zap.NewNop())

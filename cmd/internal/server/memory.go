@@ -29,7 +29,7 @@ func (s *server) divideMemory() {
 	}
 	s.settings.CacheBytes, s.settings.MemtableBytes = plan.StoreCache, plan.Memtable
 	s.settings.IndexCacheBytes, s.settings.AnswersBytesMax = plan.IndexCache, plan.Answers
-	s.settings.RequestsBytesMax = plan.Requests
+	s.settings.RequestsBytesMax, s.queryCacheBytes = plan.Requests, plan.QueryCache
 	s.boundAnswers(plan.Answers)
 	if os.Getenv("GOGC") == "" && os.Getenv("GOMEMLIMIT") == "" {
 		plan.KeepHeadroom()

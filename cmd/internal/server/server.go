@@ -56,11 +56,13 @@ const routerCutOff = 30 * time.Second
 
 // server is a running process. Fields are set in the order of the start.
 type server struct {
-	settings  config.Server
-	log       *zap.Logger
-	history   *events.History
-	metrics   *prometheus.Registry
-	readiness prometheus.Gauge
+	settings config.Server
+	// queryCacheBytes is memory.Sizes.QueryCache.
+	queryCacheBytes int64
+	log             *zap.Logger
+	history         *events.History
+	metrics         *prometheus.Registry
+	readiness       prometheus.Gauge
 	// processID lets a CLI command that follows a referral verify that it reached the same process.
 	processID string
 	// commands completes the commands that the status page shows.

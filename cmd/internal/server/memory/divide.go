@@ -12,10 +12,12 @@ import "cmp"
 
 // Sizes holds the settings that determine a node's peak memory. 0 means automatic.
 type Sizes struct {
-	// Budget is the memory of all caches and memtables when they are full. The next three sizes derive from it.
+	// Budget is the memory of all caches and memtables when they are full. The sizes of these derive from it.
 	Budget int64
 	// The block cache and each memtable are outside the Go heap.
 	StoreCache, Memtable int64
+	// QueryCache is the part of the block cache that queries may fill. It is no setting.
+	QueryCache int64
 	// The index cache, all unsent responses and all requests in progress are inside the Go heap.
 	IndexCache, Answers, Requests int64
 }
@@ -80,24 +82,28 @@ func Divide(limit int64, set Sizes, stores bool) Plan {
 		rest := p.Go - p.Stores
 		p.Go = max(rest, limit/leastGoPart)
 		p.Excess = p.Go - rest
-		p.IndexCache = size(set.IndexCache, p.Go/6, 8*mib, p.IndexCache)
+		p.IndexCache = size(set.IndexCache, p.Go/5, 8*mib, p.IndexCache)
 	}
 	p.Answers = size(set.Answers, max(p.Go/4, min(p.Go/2, ampleBytes)), leastAnswers, mostAnswers)
 	p.Requests = size(set.Requests, p.Go/4, leastRequests, ampleBytes)
 	return p
 }
 
-// spend derives the automatic sizes from a budget. What is in the Go heap counts twice, because the heap doubles between collections.
+// spend derives the automatic sizes from a budget. What is in the Go heap counts one and a half times; see KeepHeadroom.
 //
-//	block cache                   1/2       384 MiB of the default
-//	index cache                   2 × 3/16  2 × 144
-//	two memtables                 2 × 1/32  2 × 24
-//	row cache, which kv derives             2 × 8
-//	headroom of the collector     1/24      32
+//	block cache                1/2        384 MiB of the default
+//	index cache                1.5 × 1/4  1.5 × 192
+//	two memtables              2 × 1/32   2 × 24
+//	row cache, derived by kv              1.5 × 8
+//	headroom of the collector  1/24       32
+//
+// Most of the block cache is room for the tables' indexes, which grow with the store. Queries get little of it unless its size
+// is explicit: the kernel caches the files, so even a query that misses all its blocks costs only a tenth more.
 func (s Sizes) spend(budget int64) Sizes {
 	s.Budget = budget
+	s.QueryCache = size(s.StoreCache, budget/24, mib, budget)
 	s.StoreCache = size(s.StoreCache, budget/2, 8*mib, budget)
-	s.IndexCache = size(s.IndexCache, budget/16*3, 8*mib, mostIndexCache)
+	s.IndexCache = size(s.IndexCache, budget/4, 8*mib, mostIndexCache)
 	s.Memtable = size(s.Memtable, budget/32, 4*mib, 64*mib)
 	return s
 }

@@ -73,7 +73,7 @@ func TestStoresCountOnce(t *testing.T) {
 
 // Only the memory for responses depends on the machine. The caches follow the budget, which a container's limit caps.
 func TestCachesFollowTheBudget(t *testing.T) {
-	byDefault := [4]int64{768, 384, 144, 24}
+	byDefault := [4]int64{768, 384, 192, 24}
 	for name, test := range map[string]struct {
 		plan    memory.Plan
 		want    [4]int64 // MiB of the budget, the block cache, the index cache and a memtable
@@ -83,14 +83,23 @@ func TestCachesFollowTheBudget(t *testing.T) {
 		"a large machine":     {memory.Unlimited(24<<30, memory.Sizes{}), byDefault, 3 << 10},
 		"a huge machine":      {memory.Unlimited(1<<50, memory.Sizes{}), byDefault, 16 << 10},
 		"the chart's limit":   {memory.Divide(2<<30, memory.Sizes{}, true), byDefault, 512},
-		"a large container":   {memory.Divide(16<<30, memory.Sizes{Answers: 100 * mib}, true), [4]int64{6144, 3072, 1152, 64}, 100},
-		"a budget":            {memory.Unlimited(1<<30, memory.Sizes{Budget: 256 * mib}), [4]int64{256, 128, 48, 8}, 512},
-		"a budget and a part": {memory.Unlimited(1<<30, memory.Sizes{Budget: 256 * mib, Memtable: 64 * mib}), [4]int64{256, 128, 48, 64}, 512},
-		"a budget too large":  {memory.Divide(2<<30, memory.Sizes{Budget: 8 << 30}, true), [4]int64{1024, 512, 192, 32}, 512},
+		"a large container":   {memory.Divide(16<<30, memory.Sizes{Answers: 100 * mib}, true), [4]int64{6144, 3072, 1536, 64}, 100},
+		"a budget":            {memory.Unlimited(1<<30, memory.Sizes{Budget: 256 * mib}), [4]int64{256, 128, 64, 8}, 512},
+		"a budget and a part": {memory.Unlimited(1<<30, memory.Sizes{Budget: 256 * mib, Memtable: 64 * mib}), [4]int64{256, 128, 64, 64}, 512},
+		"a budget too large":  {memory.Divide(2<<30, memory.Sizes{Budget: 8 << 30}, true), [4]int64{1024, 512, 240, 32}, 512},
 	} {
 		p := test.plan
 		if got := [4]int64{p.Budget / mib, p.StoreCache / mib, p.IndexCache / mib, p.Memtable / mib}; got != test.want || p.Answers != test.answers*mib {
 			t.Errorf("%s: %v MiB and %d for responses, want %v and %d", name, got, p.Answers/mib, test.want, test.answers)
+		}
+	}
+}
+
+// Queries fill only a part of an automatic block cache, but all of one that the operator has sized.
+func TestQueriesFillAnExplicitCache(t *testing.T) {
+	for set, want := range map[memory.Sizes]int64{{}: 32, {Budget: 2400 * mib}: 100, {StoreCache: 1024 * mib}: 1024} {
+		if got := memory.Unlimited(24<<30, set).QueryCache; got != want*mib {
+			t.Errorf("%+v: queries get %d MiB, want %d", set, got/mib, want)
 		}
 	}
 }

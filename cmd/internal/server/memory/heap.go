@@ -14,9 +14,9 @@ import (
 
 var headroomOnce sync.Once
 
-// KeepHeadroom lets extra garbage accumulate between collections from now on. By default Go collects whenever the heap doubles.
-// That is too often for a node: its live heap is only about 50 MiB, but under load it allocates about 200 MiB per second. Unlike a
-// higher GOGC, the headroom does not grow with the heap.
+// KeepHeadroom makes the process collect garbage whenever the heap has grown by half, plus a fixed headroom. By default Go collects
+// whenever the heap has doubled. That makes each cached byte cost two, and yet is too often for a small heap: a busy node allocates
+// about 200 MiB per second.
 func (p Plan) KeepHeadroom() {
 	headroomOnce.Do(func() { adjust(size(0, p.Budget/24, mib, 64*mib)) })
 }
@@ -24,7 +24,7 @@ func (p Plan) KeepHeadroom() {
 // adjust sets GOGC from the current live heap, and runs again after the next collection. A tiny heap gets less headroom, and stays small.
 func adjust(headroom int64) {
 	live, _ := heap()
-	debug.SetGCPercent(100 + int(100*headroom/max(live, headroom/2)))
+	debug.SetGCPercent(50 + int(100*headroom/max(live, headroom/2)))
 	runtime.AddCleanup(new(*int), adjust, headroom)
 }
 

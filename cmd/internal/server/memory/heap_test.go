@@ -31,11 +31,11 @@ func collectUntil(t *testing.T, least, most uint64) {
 // The headroom of the default budget is 32 MiB, however large the heap is.
 func TestHeadroom(t *testing.T) {
 	memory.Unlimited(0, memory.Sizes{}).KeepHeadroom()
-	collectUntil(t, 300, 300)
+	collectUntil(t, 250, 250)
 	large := make([]byte, 256*mib)
-	collectUntil(t, 110, 112)
+	collectUntil(t, 60, 62)
 	runtime.KeepAlive(large)
-	collectUntil(t, 300, 300)
+	collectUntil(t, 250, 250)
 }
 
 var garbage []byte
