@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
@@ -163,10 +164,9 @@ func TestMovesReadOnlyWhatMoves(t *testing.T) {
 
 	// The tenant leaves after a scan, and before its result is stored.
 	source.add("1", 1, 1)
-	propose := source.search.propose
+	propose, leave := source.search.propose, sync.OnceFunc(func() { source.move(lo, target) })
 	source.search.propose = func(c groups.Command) (*raftlogv1.Result, error) {
-		source.search.propose = propose
-		source.move(lo, target)
+		leave()
 		return propose(c)
 	}
 	source.check(source.search.pass(source.search.conditions))
