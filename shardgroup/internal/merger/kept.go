@@ -68,7 +68,7 @@ func (s *search) adopt(v statemachine.View) error {
 		p.changed = false
 		p.last = &scan{expires: planner.Time(result.Expires), tenants: result.Waiting, rows: keptRowsMin}
 		if sizes != nil {
-			p.last.holdSizes(sizes)
+			p.last.holdSizes(sizes, s.tenantsKept())
 		}
 		if p.last.byTenant, err = (&nodev1.MergeStatus{Tenants: result.Counts.Tenants}).MarshalVT(); err != nil {
 			return err

@@ -126,8 +126,8 @@ type scan struct {
 	passing bool
 }
 
-func (s *scan) holdSizes(encoded []byte) {
-	if len(encoded) <= sizeBytesKept {
+func (s *scan) holdSizes(encoded []byte, tenants int) {
+	if len(encoded) <= tenants*sizeBytes {
 		s.encodedSizes, s.hasSizes = encoded, true
 	}
 }
@@ -381,10 +381,10 @@ func (s *search) finish(start uint64, p *partition) error {
 	if err != nil {
 		return err
 	}
-	if done.counts, err = done.unmerged.sum(); err != nil {
+	if done.counts, err = done.unmerged.sum(s.tenantsKept()); err != nil {
 		return err
 	}
-	done.holdSizes(sizes)
+	done.holdSizes(sizes, s.tenantsKept())
 	done.sizes, done.unmerged = statemachine.SizeCount{}, nil
 	if done.skipped { // the earlier counts are closer to the truth
 		done.counts = p.last.counts

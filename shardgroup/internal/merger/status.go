@@ -14,8 +14,11 @@ import (
 // This file explains which blocks are not merged, and why.
 
 const (
-	// tenantsKept and sizeBytesKept bound a partition's figures in memory, to about 400 KB. A move has a larger one scanned again.
-	tenantsKept, sizeBytesKept = 8192, 256 << 10
+	// A group's partitions together keep the figures of figuresKept tenants in memory, in about 25 MB. Each keeps at least 256
+	// tenants and at most tenantsKept. A move has a partition with more tenants scanned again.
+	figuresKept, tenantsKept = 1 << 19, 8192
+	// sizeBytes is the room for a tenant's encoded sizes.
+	sizeBytes = 32
 	// slotWait is how long merges may wait for a worker before the status says so. A worker polls every 5 s.
 	slotWait = time.Minute
 )
@@ -37,9 +40,14 @@ func (u *unmerged) of(tenant string) *nodev1.TenantMerging {
 	return (*u)[len(*u)-1]
 }
 
-func (u unmerged) sum() (c counts, err error) {
+// tenantsKept returns how many tenants each partition may keep.
+func (s *search) tenantsKept() int {
+	return min(max(256, figuresKept/max(1, len(s.partitions))), tenantsKept)
+}
+
+func (u unmerged) sum(kept int) (c counts, err error) {
 	u = slices.DeleteFunc(u, func(t *nodev1.TenantMerging) bool { return t.Unmerged() == 0 })
-	c.totals = &nodev1.MergeStatus{Counted: true, TenantsTruncated: len(u) > tenantsKept}
+	c.totals = &nodev1.MergeStatus{Counted: true, TenantsTruncated: len(u) > kept}
 	for _, t := range u {
 		c.totals.BlocksWaiting += t.BlocksWaiting
 		c.totals.BytesWaiting += uint64(t.BytesSaved)
@@ -50,7 +58,7 @@ func (u unmerged) sum() (c counts, err error) {
 	}
 	if c.totals.TenantsTruncated {
 		slices.SortStableFunc(u, func(a, b *nodev1.TenantMerging) int { return cmp.Compare(b.Unmerged(), a.Unmerged()) })
-		u = u[:tenantsKept]
+		u = u[:kept]
 	}
 	c.byTenant, err = (&nodev1.MergeStatus{Tenants: u}).MarshalVT()
 	return c, err

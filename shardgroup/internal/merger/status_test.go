@@ -79,11 +79,24 @@ func TestStatusKeepsTheLargestTenants(t *testing.T) {
 		all.of(fmt.Sprint(tenant)).BlocksTooFew = 2
 	}
 	all.of("giant").BlocksWaiting = 9
-	counted, err := all.sum()
+	counted, err := all.sum(g.search.tenantsKept())
 	g.search.partitions[0] = &partition{last: &scan{counts: counted}}
 	rows, _ := g.tenants(3 * tenantsKept)
 	status := g.search.report().totals
 	if len(rows) != tenantsKept || rows[0] != "giant 9 0 0" || !status.TenantsTruncated || status.BlocksTooFew != 4*tenantsKept {
 		t.Errorf("%d tenants, first %s; %v, %v", len(rows), rows[0], status, err)
+	}
+}
+
+// A month's partitions keep thousands of tenants each. Those of a year keep fewer, so that they take no more memory together.
+func TestLongRetentionKeepsFewerTenants(t *testing.T) {
+	for days, want := range map[uint64]int{1: tenantsKept, 32: 4096, 365: 359, 3650: 256} {
+		s := &search{partitions: map[uint64]*partition{}}
+		for start := range 4 * days {
+			s.partitions[start] = &partition{}
+		}
+		if got := s.tenantsKept(); got != want {
+			t.Errorf("%d days: %d tenants, want %d", days, got, want)
+		}
 	}
 }
