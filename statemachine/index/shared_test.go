@@ -122,3 +122,14 @@ func TestOnlyEqualSeriesAreShared(t *testing.T) {
 		t.Errorf("the service is in the partitions %v, want [1]", got)
 	}
 }
+
+// A shard of few blocks has no frontier, and still decodes only the blocks that have a wanted series.
+func TestFewBlocksAreDecodedOnlyIfTheyMatch(t *testing.T) {
+	s := newStore(t, 1<<20)
+	for n, service := range []string{"a", "b", "c", "b"} {
+		addServices(t, s, 0, n, service)
+	}
+	if response := ask(t, s, "acme", `{svc="b"}`, always()); len(response.Blocks) != 2 || response.Cost.BlocksDecoded != 2 {
+		t.Errorf("%d blocks at the cost %v, want 2 found and 2 decoded", len(response.Blocks), response.Cost)
+	}
+}
