@@ -168,7 +168,7 @@ func (n *Node) Stop() error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("stop %s: %w\n%s", n.Name, err, n.Process.Tail(10))
+		return fmt.Errorf("stop %s: %w\n%s", n.Name, err, n.Process.Tail(1000)) // A stop that hangs logs all goroutines.
 	}
 	return nil
 }
