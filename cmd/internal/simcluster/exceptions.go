@@ -98,7 +98,7 @@ func (m *model) mayPrecedeOlderBlocks(d *datum) bool {
 // # Second copies
 
 // mayCountTwice reports whether two listed blocks may share a profile. They may if an operator has added a second copy on
-// purpose, or if one of them cannot be read anyway (objects.md).
+// purpose, or if one of them cannot be read anyway (repairs.md).
 func (d *datum) mayCountTwice(a, b *object) bool {
 	return d.askedTwice || a.twin || b.twin || a.lost || b.lost
 }
@@ -126,24 +126,24 @@ func askTwice(added []*object, listed map[*datum]bool) {
 }
 
 // mayRetryCountTwice reports whether the dropped attempt of a retried push may be back beside the other one. Footers
-// name no sources, so a restore or a rebuild since the two were last seen as one cannot tell (recovery.md).
+// name no sources, so a restore or a rebuild since the two were last seen as one cannot tell (recovery-cases.md).
 func (m *model) mayRetryCountTwice(d *datum) bool {
 	return d.other != nil && (m.restores.since(d.seenOnce) || m.readds.since(d.seenOnce))
 }
 
 // mayPrecedeRetry reports whether a catch-up may have added a segment that was uploaded at the given time, before its
-// client had sent the pushes again. Nothing showed yet that the upload had failed (recovery.md).
+// client had sent the pushes again. Nothing showed yet that the upload had failed (recovery-cases.md).
 func (m *model) mayPrecedeRetry(uploaded time.Time) bool { return m.restores.since(uploaded) }
 
 // # Overlapping blocks
 
 // maySkip reports whether an operator may leave out an overlapping block's copy of a profile, given the pushes that
-// queries find. That gives up a retry whose other attempt was removed (recovery.md).
+// queries find. That gives up a retry whose other attempt was removed (recovery-cases.md).
 func (m *model) maySkip(d *datum, listed map[*datum]bool) bool {
 	return !d.askedTwice && (listed[d.push()] || m.mayLack(d) || d.mayGoWithOtherAttempt())
 }
 
-// mayNeedDecision reports whether a scan may leave it to the operator to add a block beside a rival (recovery.md). The map
+// mayNeedDecision reports whether a scan may leave it to the operator to add a block beside a rival (recovery-cases.md). The map
 // holds the pushes that queries find.
 func (m *model) mayNeedDecision(o *object, listed map[*datum]bool) bool {
 	// No job has taken the segment of a retry, so its other profiles cannot be had without doubling the push.
@@ -155,7 +155,7 @@ func (m *model) mayNeedDecision(o *object, listed map[*datum]bool) bool {
 }
 
 // mayHideRetry reports whether a block shares a retried push with another one, but the bucket looks the same as after a
-// failed job and a loss (recovery.md).
+// failed job and a loss (recovery-cases.md).
 func (m *model) mayHideRetry(o *object) bool {
 	return slices.ContainsFunc(o.data.all(), func(d *datum) bool {
 		return d.sentTwiceAlike() && slices.ContainsFunc(d.other.objects, func(other *object) bool {
@@ -167,7 +167,7 @@ func (m *model) mayHideRetry(o *object) bool {
 
 // mustOverlap reports whether a profile was added twice before, or is in the result of an interrupted job that also has
 // the last usable copy of a profile: its segment is lost, or has a retry that the bucket does not show. The job's other
-// segments are then needed for its missing results (recovery.md).
+// segments are then needed for its missing results (recovery-cases.md).
 func (m *model) mustOverlap(d *datum) bool {
 	retriedWithNewID := func(x *datum) bool { return x.takenElsewhere() && !x.sentTwiceAlike() }
 	ofUnusableSegment := func(other *datum) bool {
@@ -182,20 +182,20 @@ func (m *model) mustOverlap(d *datum) bool {
 // # Lost objects and removed blocks
 
 // giveUp records that an operator is about to remove a block. Queries may miss its profiles from then on, or find them
-// once, in an object that the index did not know (objects.md).
+// once, in an object that the index did not know (repairs.md).
 func (o *object) giveUp() {
 	for _, d := range o.data.all() {
 		d.givenUp = true
 	}
 }
 
-// lose records that the bucket has lost or damaged an object (objects.md).
+// lose records that the bucket has lost or damaged an object (repairs.md).
 func (o *object) lose() {
 	o.lost = true
 	o.giveUp()
 }
 
-// mayBeAbsent reports whether a listed block may lack its object, or have a damaged one (objects.md).
+// mayBeAbsent reports whether a listed block may lack its object, or have a damaged one (repairs.md).
 func (o *object) mayBeAbsent() bool { return o.lost }
 
 // mayBeGone reports whether a deletion, the loss of an object or the removal of a block may have taken a profile.
@@ -213,7 +213,7 @@ func (d *datum) mayGoWithOtherAttempt() bool {
 	return d.other != nil && (d.other.givenUp || !d.other.due.IsZero())
 }
 
-// addedAgain reports whether a block's removal may have ended, because a job has written its object anew (objects.md).
+// addedAgain reports whether a block's removal may have ended, because a job has written its object anew (repairs.md).
 func (o *object) addedAgain() bool { return o.written.After(o.removing) }
 
 // # Deletions
@@ -277,14 +277,14 @@ func (m *model) mayBeSplit(since time.Time) bool {
 // # Orphaned objects
 
 // mayBeLeftOver reports whether an object may stay in the bucket although the index does not list it. That is allowed if an operator has kept it, or
-// if the cluster has not known it since the last restore or switch of metastores, as with the results of failed jobs (recovery.md, switching.md).
+// if the cluster has not known it since the last restore or switch of metastores, as with the results of failed jobs (repairs.md, switching.md).
 func (m *model) mayBeLeftOver(o *object) bool {
 	return o.kept || m.restores.since(o.owed) || m.switches.since(o.owed) || m.mayLoseTombstone(o)
 }
 
 // mayLoseTombstone reports whether a block has expired, and a block of its folder that is in no later partition may have
 // arrived afterwards. Below data format 13 that cancels the partition's tombstone for good (CHANGELOG.md). For segments
-// that expired uncompacted, the next tombstone comes only after the longest period, which no run lasts (objects.md).
+// that expired uncompacted, the next tombstone comes only after the longest period, which no run lasts (repairs.md).
 func (m *model) mayLoseTombstone(o *object) bool {
 	at, _ := blockobject.Parse(o.name)
 	d := o.data.all()[0]
@@ -321,7 +321,7 @@ func (o *object) mayNeedRebuild() bool {
 func (o *object) abandon() { o.owed = time.Time{} }
 
 // abandonIfExpired lets an object stay in the bucket if retention may remove any of its data. It is called for compaction results, and for objects
-// whose data a scan has found in other blocks. An undo brings back either a job's sources or its result, and leaves the rest over (recovery.md).
+// whose data a scan has found in other blocks. An undo brings back either a job's sources or its result, and leaves the rest over (repairs.md).
 func (m *model) abandonIfExpired(o *object) {
 	for _, dataset := range o.data {
 		for _, d := range dataset {
@@ -333,7 +333,7 @@ func (m *model) abandonIfExpired(o *object) {
 }
 
 // abandonResults lets the results of a block's jobs stay in the bucket once the block may be removed. A removal cancels
-// the block's job, so the cluster ignores the worker's report (objects.md).
+// the block's job, so the cluster ignores the worker's report (repairs.md).
 func (o *object) abandonResults() {
 	for _, result := range o.results {
 		if !o.removing.IsZero() {
@@ -343,7 +343,7 @@ func (o *object) abandonResults() {
 }
 
 // abandonCancelled is called when a segment gets a job. If a tenant was deleted since the segment was made, a range move may have
-// cancelled an earlier job of the segment. The results of that job may then stay in the bucket (recovery.md).
+// cancelled an earlier job of the segment. The results of that job may then stay in the bucket (repairs.md).
 func (m *model) abandonCancelled(segment *object, made time.Time) {
 	for _, t := range m.tenants {
 		if slices.ContainsFunc(t.deletions, func(x *deletion) bool { return x.service == "" && (x.done.IsZero() || !x.done.Before(made)) }) {
