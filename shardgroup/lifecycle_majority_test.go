@@ -134,6 +134,27 @@ func TestStopsWaitForTheQuorum(t *testing.T) {
 	})
 }
 
+// When all nodes stop at once, the last one has a write in flight that no quorum will ever commit.
+func TestLastNodeStopsPromptly(t *testing.T) {
+	alwaysSimulated(t, func(t *testing.T, cl *cluster) {
+		cl.found(trio...)
+		write := addRequest(t, cl.ranges(), testBlock(0, "", 0, 0, "anna"))
+		last, next := cl.leader(write.GetGroupId())
+		cl.stop(next)
+		cl.stop(nextInTrio(next))
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
+		defer cancel()
+		if _, err := cl.node(last).Service().AddBlock(ctx, write); ctx.Err() == nil {
+			t.Fatalf("the write did not wait for a quorum: %v", err)
+		}
+		began := time.Now()
+		cl.stop(last)
+		if took := time.Since(began); took > time.Second {
+			t.Errorf("the stop took %s", took)
+		}
+	})
+}
+
 func TestUnattendedFoundingRefusesAnOwnedBucket(t *testing.T) {
 	simulated(t, func(t *testing.T, cl *cluster) {
 		node, err := cl.open("a", nil)

@@ -91,7 +91,7 @@ type Replica struct {
 	rtt time.Duration
 	// roundTimeout is the timeout of a ReadIndex round.
 	roundTimeout time.Duration
-	// lostAfter is how much longer a proposal waits for its result once the leader has changed.
+	// lostAfter is how much longer a proposal waits for its result once the leader has changed, or the replica is stopping.
 	lostAfter time.Duration
 	// stopped returns why the replica has stopped permanently, or nil. damaged is called when a read finds damage. See failure.go.
 	stopped func() error
@@ -295,6 +295,7 @@ func (g *Replica) sendEntry(entry *raftlogv1.Entry) (*raftlogv1.Results, error) 
 	over := time.NewTimer(g.Stretch(ProposalTimeout))
 	defer over.Stop()
 	var outcome dragonboat.RequestResult
+	var hurry string
 	select {
 	case outcome = <-request.ResultC():
 	case <-over.C:
@@ -302,11 +303,17 @@ func (g *Replica) sendEntry(entry *raftlogv1.Entry) (*raftlogv1.Results, error) 
 	case <-another:
 		// Either the entry was lost on its way to the old leader, or the new leader has it and will apply it soon. Dragonboat does not
 		// report a lost entry. Wait only briefly, because the group's other proposals are blocked meanwhile.
+		hurry = "has a new leader"
+	case <-g.life.Done():
+		// If all nodes stop at once, the entry never gets a quorum, and its timeout can be as long as that of the shutdown.
+		hurry = "is stopping"
+	}
+	if hurry != "" {
 		over.Reset(g.lostAfter)
 		select {
 		case outcome = <-request.ResultC():
 		case <-over.C:
-			return nil, fmt.Errorf("group %d has a new leader: %w", g.GroupID, fault.ErrAmbiguous)
+			return nil, fmt.Errorf("group %d %s: %w", g.GroupID, hurry, fault.ErrAmbiguous)
 		}
 	}
 	switch {
