@@ -53,9 +53,11 @@ func TestOnlyAnIdleProcessReleasesMemory(t *testing.T) {
 		if cycles := metric(forced) - before; cycles != 0 {
 			t.Errorf("%d collections were forced on a busy process", cycles)
 		}
+		// The runtime keeps a few MiB for itself, depending on the schedule, so the garbage must be much larger than that.
+		garbage = make([]byte, 256*mib)
 		garbage = nil
 		time.Sleep(10 * time.Minute)
-		if cycles := metric(forced) - before; cycles != 1 || metric(kept) > 2*mib {
+		if cycles := metric(forced) - before; cycles != 1 || metric(kept) > 64*mib {
 			t.Errorf("an idle process forced %d collections, and keeps %d free bytes", cycles, metric(kept))
 		}
 	})
