@@ -71,7 +71,7 @@ func (m *model) forgetPause(saved, lost time.Time) {
 
 // # Expired data
 
-// mayReturn reports whether a profile that retention has removed may be visible again. An undo brings it back (compaction.md). So do
+// mayReturn reports whether a profile that retention has removed may be visible again. An undo brings it back (retention.md). So do
 // a rebuild that finds its object without a tombstone, and the restore of a state that still listed it. A later state brings it back
 // only if it fits the tenant's present limits (recovery.md).
 func (m *model) mayReturn(d *datum) bool {
@@ -88,7 +88,7 @@ func (m *model) mayLoseTombstones(call time.Time) bool {
 }
 
 // mayPrecedeOlderBlocks reports whether a profile that is beyond a size limit may be gone while older blocks are listed.
-// Those may have come back, or retention by time may have removed the profile (compaction.md).
+// Those may have come back, or retention by time may have removed the profile (retention.md).
 func (m *model) mayPrecedeOlderBlocks(d *datum) bool {
 	period := d.tenant.period
 	byTime := period != 0 && m.pastPeriod(d.oldest, d.push().made, period)
@@ -225,31 +225,31 @@ func (s *simulation) mayGoWithPartition(o *object, assigned time.Time) bool {
 }
 
 // mayNeedRetry reports whether an operator may have to restart the rewrites of a deleted service. They stop while workers
-// copy the deleted data, and doctor says so (compaction.md).
+// copy the deleted data, and doctor says so (deletion.md).
 func mayNeedRetry(d *nodev1.ServiceDeletion) bool { return d.GetStopped() }
 
 // mayBeDeleted reports whether a profile was sent before a deletion of its tenant or service had succeeded. Only data that arrives
-// after the deletion is sure to be kept (compaction.md).
+// after the deletion is sure to be kept (deletion.md).
 func (d *datum) mayBeDeleted() bool {
 	return slices.ContainsFunc(d.tenant.deletions, func(x *deletion) bool { return x.concerns(d) && (x.done.IsZero() || !d.made.After(x.done)) })
 }
 
 // mayLookAlive reports whether queries may still list a tenant and its time range although all its data is deleted. They count a
-// deleted service until its blocks are gone (compaction.md).
+// deleted service until its blocks are gone (deletion.md).
 func (t *tenant) mayLookAlive() bool {
 	return slices.ContainsFunc(t.deletions, func(x *deletion) bool { return x.service != "" })
 }
 
 // # Size limits
 
-// mayOutlastLimit reports whether a block is of the newest hours, which no size limit removes (compaction.md).
+// mayOutlastLimit reports whether a block is of the newest hours, which no size limit removes (retention.md).
 func mayOutlastLimit(block *metastorev1.BlockMeta) bool {
 	end := ulid.MustParse(block.Id).Timestamp().Truncate(partition).Add(partition)
 	return min(time.Since(end), time.Since(time.UnixMilli(block.MaxTime))) < partition
 }
 
 // mayAskForNothing reports whether a request for approval may cover no block. After an undo, only an approval ends the
-// wait (compaction.md).
+// wait (retention.md).
 func mayAskForNothing(reason string) bool { return strings.Contains(reason, "were undone") }
 
 // awaitingMerges returns the size of a tenant's partitions that are too young to be merged, if merging is on. Their final
@@ -264,12 +264,12 @@ func (s *simulation) awaitingMerges(ctx context.Context, t *tenant) uint64 {
 }
 
 // mayExceedLimit reports whether a plan's reason for keeping a tenant's data is that the cluster cannot enforce the
-// tenant's size limit (compaction.md).
+// tenant's size limit (retention.md).
 func mayExceedLimit(reason string) bool {
 	return strings.Contains(reason, "several groups") || strings.Contains(reason, "needs data format")
 }
 
-// mayBeSplit reports whether something other than a rebalance may have split a tenant since a time (compaction.md).
+// mayBeSplit reports whether something other than a rebalance may have split a tenant since a time (retention.md).
 func (m *model) mayBeSplit(since time.Time) bool {
 	return m.moves.since(since) || m.restores.since(since) || m.switches.since(since)
 }
@@ -306,7 +306,7 @@ func (m *model) mayLoseTombstone(o *object) bool {
 }
 
 // mayKeepOrphan reports whether an orphaned object may get no tombstone when its partition is emptied after a time. Only
-// retention collects orphans, and only from data format 13 on (compaction.md).
+// retention collects orphans, and only from data format 13 on (deletion.md).
 func (m *model) mayKeepOrphan(o *object, since time.Time) bool {
 	return o.data.all()[0].mayBeGone() || m.restores.since(since) || m.keepsOrphans.since(since)
 }
@@ -317,7 +317,7 @@ func (o *object) mayNeedRebuild() bool {
 	return !slices.ContainsFunc(o.data.all(), func(d *datum) bool { return !d.mayBeDeleted() })
 }
 
-// abandon stops requiring that an object is listed or deleted, for example because a worker reported a deletion that had failed (compaction.md).
+// abandon stops requiring that an object is listed or deleted, for example because a worker reported a deletion that had failed (deletion.md).
 func (o *object) abandon() { o.owed = time.Time{} }
 
 // abandonIfExpired lets an object stay in the bucket if retention may remove any of its data. It is called for compaction results, and for objects
