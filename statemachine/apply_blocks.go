@@ -22,7 +22,7 @@ import (
 var ErrWrongSpan = refusal.ErrWrongSpan
 
 var errBuried = errors.New(refusal.Buried + ", and so its object too: " +
-	"once that is done, upload the object again, and repeat the add; see: skerry tombstones list")
+	"once that is done, upload the object again, and repeat the write; see: skerry tombstones list")
 
 // addBlock indexes a block and queues it for compaction. It ignores a block that is already indexed or was already compacted.
 func addBlock(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {

@@ -78,6 +78,6 @@ func (w *Writes) CheckNotCleaning(block *metastorev1.BlockMeta) error {
 	if time.Now().After(found.ends) || !id.Timestamp().Before(found.before) {
 		return nil
 	}
-	return fmt.Errorf("%w: %s, and so its object too: after %s, upload the object again, and repeat the add",
+	return fmt.Errorf("%w: %s, and so its object too: after %s, upload the object again, and repeat the write",
 		fault.ErrBadRequest, refusal.Buried, cleanupTime)
 }

@@ -179,7 +179,7 @@ func movesTable(moves []plannedMoveView, column string, of func(plannedMoveView)
 }
 
 func (v planView) write(w io.Writer) error {
-	table := output.NewGrid("GROUP", "ADDS/S", "QUERIES/S", "BLOCKS", "LOAD", "AFTER", "INDEX", "AFTER")
+	table := output.NewGrid("GROUP", "WRITES/S", "QUERIES/S", "BLOCKS", "LOAD", "AFTER", "INDEX", "AFTER")
 	for _, g := range v.Groups {
 		table.Row(g.ID, fmt.Sprintf("%.0f", g.Before.Adds), fmt.Sprintf("%.0f", g.Before.Queries), output.Thousands(g.Before.Blocks),
 			fmt.Sprintf("%.3f", g.Before.Processors), fmt.Sprintf("%.3f", g.After.Processors), output.Size(g.Before.Bytes), output.Size(g.After.Bytes))

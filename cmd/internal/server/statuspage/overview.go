@@ -219,11 +219,11 @@ func cardsOf(findings []*nodev1.Finding, details bool, readable func(string) str
 func (p *Pages) charts(f *frame) []chart {
 	samples, _ := p.history.read()
 	return []chart{
-		newChart("Adds", "/s", samples, f.Now, func(s sample) float64 { return s.adds }),
+		newChart("Writes", "/s", samples, f.Now, func(s sample) float64 { return s.adds }),
 		newChart("Queries to groups", "/s", samples, f.Now, func(s sample) float64 { return s.queries }),
 		newChart("Failed calls", "/s", samples, f.Now, func(s sample) float64 { return s.failed }),
 		newChart("Refused calls", "/s", samples, f.Now, func(s sample) float64 { return s.refused }),
-		newChart("Add latency, p99", "ms", samples, f.Now, func(s sample) float64 { return s.addLatency }),
+		newChart("Write latency, p99", "ms", samples, f.Now, func(s sample) float64 { return s.addLatency }),
 		newChart("Query latency, p99", "ms", samples, f.Now, func(s sample) float64 { return s.queryLatency }),
 		newChart("Compaction lag", "s", samples, f.Now, func(s sample) float64 { return s.lag }),
 		newChart("Dead letters waiting", "", samples, f.Now, func(s sample) float64 { return s.deadLetters }),

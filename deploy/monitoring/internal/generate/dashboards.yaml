@@ -13,7 +13,7 @@
     panels:
     - title: Cluster
       kind: stat
-      about: Broken if a group has no leader, most adds fail, or a critical alert fires. Degraded if a process is down or not ready, or if there is a warning. Run skerry doctor for details.
+      about: Broken if a group has no leader, most writes fail, or a critical alert fires. Degraded if a process is down or not ready, or if there is a warning. Run skerry doctor for details.
       show:
       - - ''
         - |
@@ -38,14 +38,14 @@
       kind: stat
       about: The fraction of AddBlock calls that fail. Segment-writers store these blocks as dead letters.
       unit: percentunit
-      empty: no adds
+      empty: no writes
       show: [['', '(sum(rate(skerry_server_calls_total{call="AddBlock", code!="OK"}[5m])) or vector(0)) / (sum(rate(skerry_server_calls_total{call="AddBlock"}[5m])) > 0)']]
       colors: [green, 0.001, orange, 0.05, red]
     - title: AddBlock latency, p99
       kind: stat
       about: Segment-writers time out after 2 s.
       unit: s
-      empty: no adds
+      empty: no writes
       show: [['', 'histogram_quantile(0.99, sum by (le) (rate(skerry_server_call_duration_seconds_bucket{call="AddBlock"}[5m]))) >= 0']]
       colors: [green, 1, orange, 2, red]
     - title: Compaction overdue
@@ -173,7 +173,7 @@
       unit: s
       show: [[p50, 'p50(skerry_group_commit_duration_seconds_bucket{group="$group"})'], [p99, 'p99(skerry_group_commit_duration_seconds_bucket{group="$group"})']]
     - title: Queued commands
-      about: Hundreds of queued commands mean that adds arrive faster than the group can write them.
+      about: Hundreds of queued commands mean that writes arrive faster than the group can commit them.
       show: [['{{instance}}', 'skerry_group_waiting_commands{group="$group"}']]
   - title: Reads and background work
     panels:
@@ -358,7 +358,7 @@
       unit: bytes
       show: [['{{instance}} index', 'skerry_kv_disk_usage_bytes'], ['{{instance}} log', 'skerry_raft_log_disk_usage_bytes']]
     - title: Raft log sync latency, p99
-      about: Each add waits for a sync. More than 10 ms is slow.
+      about: Each write waits for a sync. More than 10 ms is slow.
       unit: s
       show: [['{{instance}}', 'p99(skerry_raft_log_sync_duration_seconds_bucket; instance)']]
   - title: Store
@@ -368,7 +368,7 @@
       unit: bytes
       show: [['{{instance}}', 'skerry_kv_compaction_debt_bytes']]
     - title: Write stalls
-      about: The fraction of time in which the store stalls writes. Adds wait during a stall.
+      about: The fraction of time in which the store stalls. Writes wait during a stall.
       unit: percentunit
       show: [['{{instance}}', 'rate(skerry_kv_write_stall_seconds_total[$i])']]
     - title: Cache misses

@@ -186,10 +186,10 @@ func TestNormalAndBrokenCluster(t *testing.T) {
 	workers := metastorev1.NewCompactionServiceClient(second.conn)
 	compactSegments(second, workers, func() *metastorev1.BlockMeta { return block("fresh", 1, 0) })
 	compactSegments(second, workers, func() *metastorev1.BlockMeta { return &metastorev1.BlockMeta{Id: "no id"} })
-	p.until("a chart of adds", func() (string, bool) {
+	p.until("a chart of writes", func() (string, bool) {
 		must(metastorev1.NewIndexServiceClient(p.conn).AddBlock(t.Context(), &metastorev1.AddBlockRequest{Block: block("live", 3, 0)}))
 		_, body := router.get("/")
-		return body, strings.Contains(body, "<h3>Add latency") && !strings.Contains(body, "Add latency, p99</h3><span><b>–")
+		return body, strings.Contains(body, "<h3>Write latency") && !strings.Contains(body, "Write latency, p99</h3><span><b>–")
 	})
 	p.until("three voters in all groups", func() (string, bool) {
 		_, body := p.get("/cluster")
