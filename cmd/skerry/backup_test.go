@@ -187,7 +187,7 @@ func TestBadBackups(t *testing.T) {
 	}
 	wantExit(t, 1, "is not empty", "restore", "-from", b.Name(), "-data-dir", s.path(0))
 	wantExit(t, 1, "there is no backup in", "restore", "-from", s.path("bucket"), "-data-dir", s.path("new"))
-	wantExit(t, 2, "want a folder, or s3://", "backup", "list", "ftp://host/x")
+	wantExit(t, 2, "want a directory, or s3://", "backup", "list", "ftp://host/x")
 	s.says(0, " 0 B of it new", "backup", "-to", store.Place)
 	wantExit(t, 0, "removed", "backup", "remove", b.Name())
 	s.wantRestored(store.Place)

@@ -22,7 +22,7 @@ func (d *diagnosis) otherBucket() {
 	}
 	d.findAlike(differing, warning, findingcode.BucketDiffers,
 		"queries may miss profiles, dead letters are not recovered, placement rules do not reach Pyroscope, and lost objects go unnoticed",
-		"give the nodes and all of Pyroscope's components the same bucket and -storage.prefix, and check that a folder is "+
+		"give the nodes and all of Pyroscope's components the same bucket and -storage.prefix, and check that a directory is "+
 			"mounted; undo the change on the side that has changed; the segment-writers' bucket has "+example+"; remove no blocks")
 }
 

@@ -53,7 +53,7 @@ func (d *diagnosis) backupFolders() {
 	}
 	d.findAlike(failing, warning, findingcode.BackupFolder,
 		"backups fail while an affected node leads the directory, and existing backups may be on the local disk of a single node",
-		"mount one shared volume at that path on all nodes, and if the volume is new, make a first backup there: skerry backup -to FOLDER; "+
+		"mount one shared volume at that path on all nodes, and if the volume is new, make a first backup there: skerry backup -to DIR; "+
 			"or use a bucket: skerry settings set backup-to=s3://BUCKET/PREFIX")
 }
 

@@ -127,7 +127,7 @@ func (s Store) Open(ctx context.Context, e Entry) (Backup, error) {
 	case err != nil || !bytes.Equal(said, sum[:]) || protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(rest, b.Manifest) != nil:
 		return b, fmt.Errorf("%w: %s is truncated, modified, or not a manifest: use another backup", errDamaged, e.name())
 	case b.GetId() != e.ID || b.Cluster() != e.Cluster:
-		return b, fmt.Errorf("%w: %s contains the manifest of %s: when you copy backups, copy the cluster's whole folder",
+		return b, fmt.Errorf("%w: %s contains the manifest of %s: when you copy backups, copy the cluster's whole directory",
 			errDamaged, e.name(), Entry{b.Cluster(), b.GetId()}.name())
 	}
 	return b, nil

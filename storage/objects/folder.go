@@ -192,7 +192,7 @@ func (f *Folder) present() error {
 			return err
 		}
 		if len(holds) == 0 {
-			return fmt.Errorf("the object directory %s was replaced by an empty directory: is it mounted? If the folder should be empty, restart the process",
+			return fmt.Errorf("the object directory %s was replaced by an empty directory: is it mounted? If it should be empty, restart the process",
 				f.root)
 		}
 	}

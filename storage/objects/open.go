@@ -39,7 +39,7 @@ func (o Options) backend(metrics prometheus.Registerer) (bucket Bucket, err erro
 	case o.Remote != nil && o.Folder == "" && o.S3 == nil:
 		bucket, err = openRemote(*o.Remote)
 	case o.Remote != nil, (o.Folder == "") == (o.S3 == nil):
-		return nil, errors.New("configure exactly one object store: a folder, S3, or another service")
+		return nil, errors.New("configure exactly one object store: a directory, S3, or another service")
 	case o.S3 == nil && o.Existing:
 		return existingFolder(o.Folder)
 	case o.S3 == nil:

@@ -75,12 +75,12 @@ func (s Server) RequireStorage() error {
 		return nil
 	}
 	advice := "without Pyroscope's bucket, queries miss the profiles that arrive while Skerry is down. As flags or in the config file, " +
-		"set storage.backend (s3, gcs, azure, swift or cos) with Pyroscope's bucket settings, or storage.filesystem.dir for a folder " +
+		"set storage.backend (s3, gcs, azure, swift or cos) with Pyroscope's bucket settings, or storage.filesystem.dir for a directory " +
 		"(Pyroscope's default is its data/v2/shared). For benchmarks and restore drills, set storage.backend to none"
 	// Releases up to 0.7.0 used this folder by default, and left it empty unless Pyroscope wrote there.
 	former := filepath.Join(s.DataDir, "objects")
 	if entries, _ := os.ReadDir(former); len(entries) > 0 {
-		advice += fmt.Sprintf(". %s has objects: if Pyroscope writes there, set storage.filesystem.dir to that folder", former)
+		advice += fmt.Sprintf(". %s has objects: if Pyroscope writes there, set storage.filesystem.dir to that directory", former)
 	}
 	return flags.Usagef("%w: %s", ErrNoStorage, advice)
 }

@@ -30,7 +30,7 @@ func placeSettings(place string) (map[string]string, error) {
 	case !remote && place != "":
 		return nil, flags.CheckHome(place)
 	case bucketSettings[backend] == "" || bucket == "" || strings.ContainsAny(bucket, "@:?"):
-		return nil, errors.New("want a folder, or s3://BUCKET/PREFIX; also gcs://, azure://, swift://, cos://")
+		return nil, errors.New("want a directory, or s3://BUCKET/PREFIX; also gcs://, azure://, swift://, cos://")
 	}
 	return map[string]string{"storage.backend": backend, bucketSettings[backend]: bucket, "storage.prefix": prefix}, optional(prefix, cleanPath)
 }
@@ -39,7 +39,7 @@ func placeSettings(place string) (map[string]string, error) {
 func CheckNodePlace(place string) error {
 	remote, err := placeSettings(place)
 	if err == nil && remote == nil && !filepath.IsAbs(place) {
-		return errors.New("want a folder's absolute path, or s3://BUCKET/PREFIX")
+		return errors.New("want a directory's absolute path, or s3://BUCKET/PREFIX")
 	}
 	return err
 }
@@ -83,7 +83,7 @@ func PlacesOf(set *flag.FlagSet, store func() (objects.Options, error)) func(pla
 		case remote != nil:
 			return store()
 		case bucketSettings[backend] != "" && !filepath.IsAbs(place) && !strings.HasPrefix(place, "."):
-			return objects.Options{}, flags.Usagef("write %[1]s://%[2]s for a bucket, or ./%[2]s for a folder", backend, place)
+			return objects.Options{}, flags.Usagef("write %[1]s://%[2]s for a bucket, or ./%[2]s for a directory", backend, place)
 		}
 		return objects.Options{Folder: place}, nil
 	}

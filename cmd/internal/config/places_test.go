@@ -18,7 +18,7 @@ func TestPlaces(t *testing.T) {
 		"s3://safe/a" + s3:              `bucket safe, prefix "a"`,
 		"s3://safe" + s3:                `bucket safe, prefix ""`,
 		"s3://safe/.." + s3:             "without . and ..",
-		"s3://key:secret@x":             "want a folder, or s3://",
+		"s3://key:secret@x":             "want a directory, or s3://",
 	} {
 		set, words := flags.New(""), strings.Fields(line)
 		open := PlaceFlags(set)

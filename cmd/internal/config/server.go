@@ -108,7 +108,7 @@ func (s Server) Validate() error {
 	}
 	faults = append(faults, s.plaintextTokens()...)
 	if s.HasNode() && s.AuditFile != "" && filepath.Clean(s.AuditFile) == filepath.Clean(s.DataDir) {
-		faults = append(faults, fmt.Errorf("audit.file and data-dir are both %q: audit.file must be a file, and data-dir a folder", s.AuditFile))
+		faults = append(faults, fmt.Errorf("audit.file and data-dir are both %q: audit.file must be a file, and data-dir a directory", s.AuditFile))
 	}
 	listeners := map[string]string{
 		"grpc.address": s.GRPCAddress, "http.address": s.HTTPAddress, "admin.address": s.AdminAddress,

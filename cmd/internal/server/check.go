@@ -187,7 +187,7 @@ func checkAppending(path string) error {
 func checkWriting(folder string) error {
 	file, err := os.CreateTemp(folder, ".skerry-check-*")
 	if err != nil {
-		return fmt.Errorf("cannot create a file in %s: %w: check that the path is a folder, and is writable by this user", folder, errors.Unwrap(err))
+		return fmt.Errorf("cannot create a file in %s: %w: check that the path is a directory, and is writable by this user", folder, errors.Unwrap(err))
 	}
 	return errors.Join(file.Close(), os.Remove(file.Name()))
 }

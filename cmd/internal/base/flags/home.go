@@ -14,7 +14,7 @@ func CheckHome(path string) error {
 	if path != "~" && !strings.HasPrefix(path, "~/") {
 		return nil
 	}
-	return errors.New("~ is not expanded here: write ${HOME} or the full path, or ./~ for a folder that is really called ~")
+	return errors.New("~ is not expanded here: write ${HOME} or the full path, or ./~ for a directory that is really called ~")
 }
 
 // IsPath reports whether a flag's placeholder denotes a file system path.

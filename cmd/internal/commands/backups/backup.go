@@ -17,7 +17,7 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/backup"
 )
 
-const placesHelp = `A PLACE is a folder, or s3://BUCKET/PREFIX (also gcs://, azure://, swift://, cos://) with the
+const placesHelp = `A PLACE is a directory, or s3://BUCKET/PREFIX (also gcs://, azure://, swift://, cos://) with the
 endpoint and credentials of the -storage flags. A BACKUP is PLACE/ID, or just a PLACE, which
 selects the newest backup there.
 `
@@ -27,9 +27,10 @@ func Commands() []cli.Command {
 	return []cli.Command{
 		{Name: "backup", Summary: "save the index of a running cluster, or the data of a stopped node", Setup: setUpBackup,
 			Offline: "-data-dir",
-			Detail: `The data passes through this command, so a folder means one on this machine. The command writes
-only the tables (data files) that PLACE does not have yet, and verifies all tables by reading them
-back. It requires the role operate. To schedule backups: skerry settings set backup-to=PLACE
+			Detail: `The data passes through this command, so a directory means one on this machine. The command
+writes only the tables (data files) that PLACE does not have yet, and verifies all tables by
+reading them back. It requires the role operate. To schedule backups:
+  skerry settings set backup-to=PLACE
 
 With -data-dir the command saves the store of a stopped node, even one that cannot start. It
 does not modify the directory, needs no Raft log, and reports what the backup is missing.

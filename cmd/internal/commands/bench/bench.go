@@ -215,7 +215,7 @@ func (f *benchFlags) check() error {
 	}
 	info, err := os.Stat(f.out)
 	if err == nil && info.IsDir() {
-		return flags.Usagef("-out %s is a folder", f.out)
+		return flags.Usagef("-out %s is a directory", f.out)
 	}
 	return nil
 }

@@ -20,7 +20,7 @@ func tombstonesCommand() cli.Command {
 	return cli.Command{
 		Name: "tombstones list", Summary: "list objects that await deletion by workers",
 		Detail: `Tombstones are attached to compaction jobs after a delay. A block tombstone names objects. A
-shard tombstone covers all objects in a shard's folder up to the end of a partition. For
+shard tombstone covers all objects in a shard's directory up to the end of a partition. For
 tombstones that retention creates, the delay starts only after 24 hours. During those 24 hours the
 removal can be undone. Ages exclude the time in which the cluster was stopped.
 

@@ -23,13 +23,13 @@ func Command() cli.Command {
 	return cli.Command{
 		Name: "config check", Args: "FILE [-- FLAGS]", Summary: "validate a config file, and show each effective setting and its source",
 		Detail: `FILE is a Skerry or Pyroscope config file. It is read as a server would read it, with this
-environment and the server's FLAGS. The files that it names are read too. Folders and addresses
-are checked for this machine and this user. Nothing is started, and secrets are not shown. The
-bucket is not contacted; for that, see: skerry check bucket
+environment and the server's FLAGS. The files that it names are read too. Directories and
+addresses are checked for this machine and this user. Nothing is started, and secrets are not
+shown. The bucket is not contacted; for that, see: skerry check bucket
 FILE may also be a file for skerry settings set, or overrides files with commas between them.
 These are checked by themselves. For their effect on a cluster, see: skerry retention plan -help
 
-Exit codes: 0 valid; 1 a file, a folder or an address cannot be used, peers would refuse the
+Exit codes: 0 valid; 1 a file, a directory or an address cannot be used, peers would refuse the
 certificate, or the overrides have errors; 2 a server would refuse the settings on any machine.
 `,
 		Setup: setUp,

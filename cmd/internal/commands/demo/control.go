@@ -55,7 +55,7 @@ func kill(ctx context.Context, std cli.Streams, args []string) error {
 func call(ctx context.Context, std cli.Streams, args []string, what request) (response, error) {
 	var r response
 	if len(args) != 1 {
-		return r, flags.Usagef("want one argument, the folder that skerry demo has printed; got %d", len(args))
+		return r, flags.Usagef("want one argument, the directory that skerry demo has printed; got %d", len(args))
 	}
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", filepath.Join(args[0], socketName))
 	if err != nil {

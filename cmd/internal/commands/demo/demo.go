@@ -41,7 +41,7 @@ func Commands(table []cli.Command) []cli.Command {
 			Name: "demo", Summary: "run three nodes with generated data and load, until Ctrl-C",
 			Detail: "The nodes run in a temporary directory, on free loopback ports. The demo loads a day of data, and then keeps adding,\n" +
 				"compacting and querying. It prints the address of the status page, and commands to try. Ctrl-C ends the nodes and\n" +
-				"removes the folder.\n",
+				"removes the directory.\n",
 			Setup: func(*flag.FlagSet) cli.Action { return commands(table).run },
 		},
 		{

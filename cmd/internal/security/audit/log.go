@@ -136,7 +136,7 @@ func Open(options Options, log *zap.Logger, registerer prometheus.Registerer) (*
 	}
 	if l.options.Path != "" {
 		if err := l.openFile(); err != nil {
-			return nil, fmt.Errorf("open audit log: %w: check that the log's folder exists and is writable by this user", err)
+			return nil, fmt.Errorf("open audit log: %w: check that the log's directory exists and is writable by this user", err)
 		}
 	}
 	if err := set.Register(registerer); err != nil {

@@ -29,11 +29,11 @@ func newMetrics(r *Recovery, registerer prometheus.Registerer) *metrics {
 		attempts: set.CounterVec("pyroscope_metastore_dlq_recovery_attempts_total",
 			"Attempts to recover dead letters, by outcome. Any increase means that segment-writers could not add blocks.", "status"),
 		sweeps: set.CounterVec("skerry_dlq_sweeps_total",
-			"Dead letter sweeps of groups, by result: complete, stopped (leader change), failed (a folder could not be listed), "+
+			"Dead letter sweeps of groups, by result: complete, stopped (leader change), failed (a directory could not be listed), "+
 				"list_failed (the queue could not be listed), no_room (disk full), left_alone (another metastore owns the queue).", "result"),
 		lists: set.Counter("skerry_dlq_list_calls_total", "List requests to the object store for dead letters, one per 1,000 names."),
 		duration: set.Histogram("skerry_dlq_sweep_duration_seconds",
-			"Duration of one group's dead letter sweep, excluding the search for folders.", prometheus.ExponentialBuckets(0.001, 4, 10)),
+			"Duration of one group's dead letter sweep, excluding the search for directories.", prometheus.ExponentialBuckets(0.001, 4, 10)),
 		inProgress: set.Gauge("skerry_dlq_entries_in_progress", "Dead letters that are being recovered."),
 		footers: set.Counter("skerry_dlq_footers_used_total",
 			"Unreadable dead letters that were recovered using the copy of the metadata in the block's object."),
