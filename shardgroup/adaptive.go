@@ -146,10 +146,10 @@ func (c placedCluster) Samples(ctx context.Context, node string, request *nodev1
 func (c placedCluster) Leads(ctx context.Context) error {
 	answer, err := c.directory.Read(ctx, statemachine.ReadStatus{})
 	if err != nil {
-		return fmt.Errorf("cannot confirm that this node still leads the directory: %w", err)
+		return fmt.Errorf("cannot confirm that this node still leads the directory group: %w", err)
 	}
 	if now := answer.(statemachine.Status).LeaderEpoch; now != c.epoch {
-		return fmt.Errorf("%w: another leader of the directory took over", fault.ErrNotReady)
+		return fmt.Errorf("%w: another leader of the directory group took over", fault.ErrNotReady)
 	}
 	return nil
 }

@@ -250,7 +250,7 @@ func (s service) RangeMap(ctx context.Context, request *nodev1.RangeMapRequest) 
 	}
 	m := answer.(*clusterv1.RangeMap)
 	if m == nil || m.GetCluster().GetMapVersion() < request.GetMinVersion() {
-		return nil, fault.ToStatus(fmt.Errorf("%w: the directory has map version %d, but the request needs at least %d",
+		return nil, fault.ToStatus(fmt.Errorf("%w: the directory group has map version %d, but the request needs at least %d",
 			fault.ErrNotReady, m.GetCluster().GetMapVersion(), request.GetMinVersion()), clusterv1.DirectoryGroup)
 	}
 	return &nodev1.RangeMapResponse{Map: m}, nil

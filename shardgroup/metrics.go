@@ -38,15 +38,16 @@ func newMetrics(registerer prometheus.Registerer) *metrics {
 	m := &metrics{registerer: registerer, raft: raft.NewMetrics(), adaptive: adaptive.NewMetrics(), balance: controller.NewBalanceMetrics()}
 	var set collectors.Set
 	m.mapVersion = set.Gauge("skerry_node_map_version",
-		"Version of the node's range map. If it lags other nodes for minutes, the node cannot reach the directory.")
+		"Version of the node's range map. If it lags other nodes for minutes, the node cannot reach the directory group.")
 	m.misdirected = set.CounterVec("skerry_node_misdirected_calls_total",
 		"Calls that the node refused, by reason: stranger (addressed to another node that had this address before), "+
 			"or nameless (the call named no target node).", "reason")
 	m.heartbeats = set.CounterVec("skerry_node_heartbeats_total",
-		"Heartbeats to the directory's leader, by result (ok, failed). Steady failures mean that the node is cut off or the directory has no leader.",
+		"Heartbeats to the directory group's leader, by result (ok, failed). "+
+			"Steady failures mean that the node is cut off or the directory group has no leader.",
 		"result")
 	m.reporting = set.Gauge("skerry_node_reporting",
-		"1 if the directory's leader accepted the node's last heartbeat. If it is 0 on all nodes, the directory has no leader.")
+		"1 if the directory group's leader accepted the node's last heartbeat. If it is 0 on all nodes, the directory group has no leader.")
 	m.actions = set.CounterVec("skerry_controller_steps_total",
 		"Steps that the controller ran to bring the cluster to its desired state. If steps keep failing, see skerry operations.",
 		"kind", "result")

@@ -71,7 +71,7 @@ func bootstrapDirectory(u *update, _ *raftlogv1.Command, bootstrap *raftlogv1.Bo
 	case existing.GetClusterId() == clusterID:
 		return results.Already(), nil
 	default:
-		return results.Conflict("the directory already belongs to cluster %s", existing.GetClusterId()), nil
+		return results.Conflict("the directory group already belongs to cluster %s", existing.GetClusterId()), nil
 	}
 	if err := u.enter(bootstrap.GetMap().GetCluster().FormatOrFirst()); err != nil {
 		return nil, err

@@ -108,7 +108,7 @@ func TestRemoveGroup(t *testing.T) {
 	r.want(t, "groups remove 3", exitFailure, "moving ranges needs data format 4, but the cluster uses 1")
 	r.cluster.LetMove()
 	r.cluster.State.Map.Cluster.NextGroupId = 9
-	r.want(t, "groups remove 1", exitUsage, "group 1 is the directory, which cannot be removed")
+	r.want(t, "groups remove 1", exitUsage, "group 1 is the directory group, which cannot be removed")
 	r.want(t, "groups remove 9", exitFailure, "there is no group 9: see: skerry groups")
 	if len(r.cluster.Wanted) > 0 {
 		t.Errorf("asked for %v", r.cluster.Wanted)

@@ -227,7 +227,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryhealthunknown
-          summary: Prometheus has no metrics from the directory's leader, so several alerts cannot fire.
+          summary: Prometheus has no metrics from the directory group's leader, so several alerts cannot fire.
       - alert: SkerryProcessRestarting
         expr: resets(skerry_uptime_seconds{job=~".*skerry.*"}[30m]) > 3
         for: 1m

@@ -67,7 +67,7 @@ func (d *diagnosis) noQuorum(g placement.GroupHealth) {
 	consequence := cmp.Or(impact(d.picture.Map, g.ID),
 		"the group accepts no blocks and serves no up-to-date queries, and its members cannot be changed")
 	if g.ID == placement.DirectoryGroup {
-		subject += " (the directory)"
+		subject += " (the directory group)"
 		consequence = "nodes, replicas and ranges stay as they are: nothing is repaired, moved or split"
 	}
 	remedy := "start the missing nodes again, with their data, or repair the network to them"

@@ -79,14 +79,14 @@ func (d *diagnosis) silence(n placement.NodeHealth) {
 		return
 	}
 	if d.signs.running[n.ID] {
-		d.findings = append(d.findings, unreachableFinding(n.ID, "its reports have not reached the directory's leader for "+span(n.Silent)))
+		d.findings = append(d.findings, unreachableFinding(n.ID, "its reports have not reached the directory group's leader for "+span(n.Silent)))
 		return
 	}
 	cause := "the node has not reported for " + span(n.Silent)
 	if joined := d.since(d.row(n.ID).GetJoinedAt()); n.Report == nil && joined > 0 && joined < n.Silent {
 		cause = fmt.Sprintf("the node has not reported since it joined %s ago", span(joined))
 	} else if n.Report == nil {
-		cause = fmt.Sprintf("the node has not reported since the directory's leader took over %s ago", span(n.Silent))
+		cause = fmt.Sprintf("the node has not reported since the directory group's leader took over %s ago", span(n.Silent))
 	}
 	if address := d.row(n.ID).GetApiAddress(); address != "" {
 		cause += "; its address is " + address

@@ -33,7 +33,7 @@ func (d *diagnosis) backups() {
 		}
 		d.find(warning, findingcode.BackupFailed, "cluster", "the last backup failed: "+last.GetError(), consequence, remedy)
 	}
-	const look = "check the log of the directory's leader; to find the leader, run: skerry leaders"
+	const look = "check the log of the directory group's leader; to find the leader, run: skerry leaders"
 	age := d.since(last.GetTakenAt())
 	switch {
 	case age > 2*every+time.Minute:
@@ -52,7 +52,7 @@ func (d *diagnosis) backupFolders() {
 		}
 	}
 	d.findAlike(failing, warning, findingcode.BackupFolder,
-		"backups fail while an affected node leads the directory, and existing backups may be on the local disk of a single node",
+		"backups fail while an affected node leads the directory group, and existing backups may be on the local disk of a single node",
 		"mount one shared volume at that path on all nodes, and if the volume is new, make a first backup there: skerry backup -to DIR; "+
 			"or use a bucket: skerry settings set backup-to=s3://BUCKET/PREFIX")
 }

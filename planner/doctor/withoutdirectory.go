@@ -105,7 +105,7 @@ func directoryFinding(m *clusterv1.Map, alive, full map[string]bool, reason stri
 	remedy += directoryRecovery(m, alive)
 	return &nodev1.Finding{
 		Severity: critical, Code: findingcode.DirectoryUnavailable, Subject: fmt.Sprintf("group %d", clusterv1.DirectoryGroup),
-		Cause: fmt.Sprintf("the directory's leader does not answer (%s); %d of the directory's %d nodes answer", reason, up, len(group.GetReplicas())),
+		Cause: fmt.Sprintf("the directory group's leader does not answer (%s); %d of the group's %d nodes answer", reason, up, len(group.GetReplicas())),
 		Consequence: fmt.Sprintf("groups that have a quorum keep serving with the current cluster map, version %d; "+
 			"nodes, groups and ranges cannot change, and lost replicas are not rebuilt", m.Version()),
 		Command: remedy,

@@ -29,7 +29,7 @@ func ZoneMajority(nodes []*clusterv1.Node, settings *clusterv1.Settings, leaving
 		}
 		if len(zones) > 1 && voters >= 3 && room < voters {
 			return fmt.Sprintf("%s most of its %d voters in one zone: zone %q has %d of the %d nodes, and there are %d zones",
-				[]string{"each data group has", "the directory has"}[i], voters, fullest, zones[fullest], staying, len(zones))
+				[]string{"each data group has", "the directory group has"}[i], voters, fullest, zones[fullest], staying, len(zones))
 		}
 	}
 	return ""

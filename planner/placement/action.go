@@ -127,7 +127,7 @@ func named(groups []uint64) string {
 		}
 		out += fmt.Sprintf(" %d", id)
 		if id == DirectoryGroup {
-			out += " (the directory)"
+			out += " (the directory group)"
 		}
 	}
 	return out

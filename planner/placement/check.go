@@ -220,7 +220,7 @@ func (v *verdict) retire(w, after *world, nodes []*node) {
 		case !v.changeable(g, leaving[0], lost) || then >= now:
 		case !lost && g.id == DirectoryGroup && w.settings.GetDirectoryReplicas() == 0 && then >= max(3, Factor(w.settings, 0)):
 			// Reducing the directory's voters is acceptable here, because its extra voters were added automatically and not by an operator.
-			v.step("the directory has %d voters instead of %d, until there are more nodes again", then, now)
+			v.step("the directory group has %d voters instead of %d, until there are more nodes again", then, now)
 		default:
 			fewer[[2]int{now, then}] = append(fewer[[2]int{now, then}], g.id)
 		}

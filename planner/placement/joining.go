@@ -18,7 +18,7 @@ func ReadyObstacle(p Picture, c Config, id string) string {
 	w := newWorld(p, c)
 	self := slices.IndexFunc(p.Map.GetNodes(), func(n *clusterv1.Node) bool { return n.GetNodeId() == id })
 	if w == nil || self < 0 {
-		return "the directory's leader does not know this node yet"
+		return "the directory group's leader does not know this node yet"
 	}
 	row := p.Map.GetNodes()[self]
 	joined := planner.Time(row.GetJoinedAt())

@@ -105,7 +105,7 @@ func (w stepper) removeUnknownMembers(g *group) bool {
 			w.note("group %d: replica %d is a member, but its id was never issued: ignored", g.id, id)
 			return true
 		}
-		if w.expel(g, r, "the directory no longer lists this replica") {
+		if w.expel(g, r, "the directory group no longer lists this replica") {
 			return true
 		}
 	}

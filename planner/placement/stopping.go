@@ -16,7 +16,7 @@ func StopObstacle(p Picture, c Config, id string) string {
 	}
 	unheard := func(n *node) bool { return n.report == nil && !n.gone() && !n.replaced }
 	if p.Now.Sub(p.Since) <= c.AliveWithin && slices.ContainsFunc(w.nodes, unheard) {
-		return "the directory has a new leader, which has not heard from all nodes yet"
+		return "the directory group has a new leader, which has not heard from all nodes yet"
 	}
 	stays := func(n *node) bool { return n.alive && !n.report.GetStopping() && !n.report.GetWantsToStop() }
 	if !slices.ContainsFunc(w.nodes, stays) {

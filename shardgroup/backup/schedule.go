@@ -208,6 +208,6 @@ func (s *Schedule) progress(what string, blocks, of uint64) {
 // then takes a backup of its own.
 func (s *Schedule) record(ctx context.Context, request *nodev1.OperateRequest) {
 	if _, err := s.node.Service().Operate(ctx, request); err != nil {
-		s.log.Warn("recording the backup in the directory failed", zap.Error(err))
+		s.log.Warn("recording the backup in the directory group failed", zap.Error(err))
 	}
 }

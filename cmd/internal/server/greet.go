@@ -63,7 +63,7 @@ func (s *server) greetReady(w io.Writer) error {
 	next := shell.Complete(`  skerry status
   skerry block add BLOCKS.pb
   skerry query '{}' --tenant TENANT --from -1h --to now`, shell.Given{"addr": dialable(s.ports.public.Addr())}, s.commands)
-	_, err = fmt.Fprintf(w, `Skerry is ready: %d data groups and the directory on node %s.
+	_, err = fmt.Fprintf(w, `Skerry is ready: %d data groups and the directory group on node %s.
 
 %s
 Try next:

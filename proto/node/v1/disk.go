@@ -16,7 +16,7 @@ func (x *DiskReport) FullFinding(node string, halted []uint64) *Finding {
 		consequence = "the node's replicas are stopped, so " + GroupNames(halted) + " cannot accept blocks or serve queries for recent data"
 	}
 	if slices.Contains(halted, clusterv1.DirectoryGroup) {
-		consequence += "; group 1 is the directory, so the cluster cannot repair, move or reconfigure anything"
+		consequence += "; group 1 is the directory group, so the cluster cannot repair, move or reconfigure anything"
 	}
 	return &Finding{
 		Severity: Finding_SEVERITY_CRITICAL, Code: "disk-full", Subject: "node " + node, Cause: x.Space(), Consequence: consequence,

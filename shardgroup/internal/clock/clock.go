@@ -174,7 +174,7 @@ func (c *Clock) Trusted() (time.Time, error) {
 	case nodev1.ClockReport_VERDICT_SPLIT:
 		return time.Time{}, fmt.Errorf("%w: no majority of the nodes has clocks within %s of each other: synchronize them", ErrDoubted, Tolerance)
 	default:
-		return time.Time{}, fmt.Errorf("%w: it was not compared with other nodes' clocks in the last %s: check that the directory has a leader",
+		return time.Time{}, fmt.Errorf("%w: it was not compared with other nodes' clocks in the last %s: check that the directory group has a leader",
 			ErrDoubted, freshness)
 	}
 }

@@ -52,7 +52,7 @@ func CheckFounding(m *clusterv1.RangeMap, nodeID string) error {
 	// A node learns its assignments from the directory, so every initial node needs its own replica of it.
 	directory := m.GetGroups()[0]
 	if directory.GetGroupId() != clusterv1.DirectoryGroup || len(directory.GetReplicas()) != len(m.GetNodes()) {
-		return errors.New("the founding map must give each node a replica of the directory, the first group")
+		return errors.New("the founding map must give each node a replica of the directory group, the first group")
 	}
 	return nil
 }

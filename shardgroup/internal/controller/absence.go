@@ -42,7 +42,7 @@ func (c *Controller) StopObstacle(report *nodev1.NodeReport) string {
 	defer c.stops.Unlock()
 	picture, _, err := c.picture()
 	if err != nil {
-		return "the directory cannot be read: " + err.Error()
+		return "the directory group cannot be read: " + err.Error()
 	}
 	id := report.GetNode().GetNodeId()
 	obstacle := placement.StopObstacle(picture, c.placement(), id)
@@ -65,7 +65,7 @@ func (c *Controller) ReadyObstacle(request *nodev1.HeartbeatRequest) string {
 	}
 	picture, _, err := c.picture()
 	if err != nil {
-		return "the directory cannot be read: " + err.Error()
+		return "the directory group cannot be read: " + err.Error()
 	}
 	return placement.ReadyObstacle(picture, c.placement(), request.GetReport().GetNode().GetNodeId())
 }

@@ -139,7 +139,7 @@ func NewBalanceMetrics() *BalanceMetrics {
 	m := &BalanceMetrics{
 		Set: set,
 		skew: set.GaugeVec("skerry_rebalance_skew_ratio",
-			"Highest load or size of a group, divided by the mean; 1 is even. Always 0 except on the directory's leader.", "of"),
+			"Highest load or size of a group, divided by the mean; 1 is even. Always 0 except on the directory group's leader.", "of"),
 		advised: set.Gauge("skerry_rebalance_advised_moves",
 			"Range moves that would fix a lasting imbalance between groups. If above 0, run skerry rebalance plan."),
 		left: set.Gauge("skerry_rebalance_pending_moves",

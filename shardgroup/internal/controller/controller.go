@@ -303,7 +303,7 @@ func (c *Controller) picture() (placement.Picture, []*clusterv1.Operation, error
 		return placement.Picture{}, nil, err
 	}
 	if directory.Map == nil {
-		return placement.Picture{}, nil, fmt.Errorf("%w: the directory is empty", fault.ErrNotReady)
+		return placement.Picture{}, nil, fmt.Errorf("%w: the directory group is empty", fault.ErrNotReady)
 	}
 	p := placement.Picture{Map: directory.Map, Nodes: map[string]placement.NodeView{}, Now: c.now(), Since: c.since, Rebalance: directory.Rebalance}
 	p.SilentBefore = c.options.SilentBefore

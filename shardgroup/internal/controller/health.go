@@ -23,9 +23,9 @@ const healthBeats = 2
 
 var (
 	findingsDesc = prometheus.NewDesc("skerry_cluster_findings",
-		"Problems that the directory's leader has found. Run skerry doctor for details and advice.", []string{"code", "severity"}, nil)
+		"Problems that the directory group's leader has found. Run skerry doctor for details and advice.", []string{"code", "severity"}, nil)
 	aliveDesc = prometheus.NewDesc("skerry_cluster_node_alive",
-		"1 if the node reports to the directory's leader. If 0, its replicas count as missing.", []string{"node_id", "address"}, nil)
+		"1 if the node reports to the directory group's leader. If 0, its replicas count as missing.", []string{"node_id", "address"}, nil)
 	ledDesc = prometheus.NewDesc("skerry_cluster_group_led",
 		"1 if the group has a leader and a quorum. If 0, the group serves neither AddBlock calls nor queries.", []string{"group"}, nil)
 	spareDesc = prometheus.NewDesc("skerry_cluster_group_spare_voters",

@@ -54,7 +54,7 @@ func (o *operating) mayReceive(target uint64, sources ...uint64) error {
 	case o.findGroup(target) == nil:
 		return fmt.Errorf("%w: there is no group %d: see skerry groups", fault.ErrBadRequest, target)
 	case target == clusterv1.DirectoryGroup:
-		return fmt.Errorf("%w: group %d is the directory and cannot receive ranges: choose another group", fault.ErrUnwise, target)
+		return fmt.Errorf("%w: group %d is the directory group and cannot receive ranges: choose another group", fault.ErrUnwise, target)
 	}
 	for _, group := range append(sources, target) {
 		if g := o.findGroup(group); g.Reserved() {

@@ -28,10 +28,10 @@ func newMetrics() metrics {
 	return metrics{
 		Set: set,
 		rejected: set.Gauge("skerry_dlq_rejected_entries",
-			"Rejected dead letters, counted up to 1,000 by the directory's leader. If above 0, run skerry dlq list -rejected."),
+			"Rejected dead letters, counted up to 1,000 by the directory group's leader. If above 0, run skerry dlq list -rejected."),
 		left: set.Gauge("skerry_dlq_left_entry_age_seconds",
 			"Age of the oldest dead letter left to another metastore, "+
-				"as seen by the directory's leader. If the age reaches minutes, no metastore is recovering dead letters; see skerry dlq take-over."),
+				"as seen by the directory group's leader. If the age reaches minutes, no metastore is recovering dead letters; see skerry dlq take-over."),
 	}
 }
 

@@ -76,7 +76,7 @@ func (r *reconciler) confirmRemoval(ctx context.Context, record *clusterv1.Group
 		return nil // the group was removed, and its id is never used again
 	}
 	if record.Replica(replicaID) != nil {
-		return errors.New("the directory still lists the replica")
+		return errors.New("the directory group still lists the replica")
 	}
 	var faults []error
 	for _, other := range record.GetReplicas() {

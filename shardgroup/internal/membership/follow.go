@@ -188,7 +188,7 @@ func (c *common) LeaderNode(groupID uint64) string {
 // forward tries a call on the nodes with a directory replica, until one of them responds.
 func forward[A any](ctx context.Context, c *common, call func(context.Context, nodev1.NodeServiceClient) (A, error)) (A, error) {
 	var none A
-	faults := []error{fmt.Errorf("%w: this node runs no replica of the directory", fault.ErrNotReady)}
+	faults := []error{fmt.Errorf("%w: this node runs no replica of the directory group", fault.ErrNotReady)}
 	for _, address := range c.directoryAddresses() {
 		attempt, cancel := context.WithTimeout(ctx, c.host.Stretch(meetTimeout))
 		client, err := c.cluster.PeerAt(address)

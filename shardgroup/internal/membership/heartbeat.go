@@ -189,7 +189,7 @@ func (r *reporter) heard(ctx context.Context, leader string, response *nodev1.He
 	}
 	answer, err := client.RangeMap(ctx, &nodev1.RangeMapRequest{MinVersion: version, Forwarded: true})
 	if err != nil {
-		r.log.Debug("cannot read the range map from the directory's leader", zap.Error(err))
+		r.log.Debug("cannot read the range map from the directory group's leader", zap.Error(err))
 		return
 	}
 	r.takeMap(answer.GetMap())

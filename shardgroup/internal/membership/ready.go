@@ -143,7 +143,7 @@ func (m *Member) Joined() error {
 		return nil
 	case obstacle == nil && (self.GetBoots() <= 1 || m.registered.Load()):
 		// A replacement may have restarted during its wait. Only a node that starts without a directory gets no response.
-		return fmt.Errorf("%w: the directory's leader has not responded to this node yet", fault.ErrNotReady)
+		return fmt.Errorf("%w: the directory group's leader has not responded to this node yet", fault.ErrNotReady)
 	case obstacle != nil && *obstacle != "":
 		return fmt.Errorf("%w: the cluster cannot spare another node yet: %s", fault.ErrNotReady, *obstacle)
 	}

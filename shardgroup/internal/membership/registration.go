@@ -29,7 +29,7 @@ func (c *common) Admit(ctx context.Context, request *nodev1.JoinRequest) (*clust
 		return nil, fmt.Errorf("group %d: %w", clusterv1.DirectoryGroup, fault.ErrNotHere)
 	}
 	if _, behind := g.Behind(); behind {
-		return nil, fmt.Errorf("%w: the directory is starting", fault.ErrNotReady)
+		return nil, fmt.Errorf("%w: the directory group is starting", fault.ErrNotReady)
 	}
 	if err := c.checkTwin(ctx, request); err != nil {
 		return nil, err

@@ -22,7 +22,7 @@ func (m *Member) AwaitStop(ctx context.Context) error {
 	}
 	m.wantsToStop.Store(true)
 	loops.Wake(m.beat)
-	obstacle, logged := "the directory's leader has not answered", time.Time{}
+	obstacle, logged := "the directory group's leader has not answered", time.Time{}
 	for {
 		select {
 		case <-ctx.Done():

@@ -213,7 +213,8 @@ func (b *Bucket) CompleteTakeOver(ctx context.Context, request *nodev1.OperateRe
 	}
 	guard := b.guard.Load()
 	if guard == nil {
-		response.Steps = append(response.Steps, "no owner record is written, because node "+b.cluster.ID()+", which leads the directory, has no bucket settings")
+		response.Steps = append(response.Steps,
+			"no owner record is written, because node "+b.cluster.ID()+", which leads the directory group, has no bucket settings")
 		return response, nil
 	}
 	steps, err := guard.TakeOver(ctx, request)

@@ -114,7 +114,7 @@ func (h *Host) identify(ctx context.Context, g *Replica, record *clusterv1.Group
 func (h *Host) bootstrapDirectory(ctx context.Context, directory *Replica) error {
 	founding := h.options.Cluster.FirstMap()
 	if founding == nil {
-		return fmt.Errorf("%w: the directory is empty, and this node does not have the cluster's first range map", fault.ErrNotReady)
+		return fmt.Errorf("%w: the directory group is empty, and this node does not have the cluster's first range map", fault.ErrNotReady)
 	}
 	payload := &raftlogv1.BootstrapDirectory{Map: founding}
 	if err := directory.apply(ctx, raftlogv1.Kind_KIND_BOOTSTRAP_DIRECTORY, payload); err != nil {

@@ -38,7 +38,7 @@ func (c *change) leaveGroup(p *raftlogv1.LeaveGroup) (step, error) {
 	case group.GetState() == want:
 		return step{}, nil
 	case group.GetGroupId() == clusterv1.DirectoryGroup:
-		return refuse("group %d is the directory, which cannot be removed", group.GetGroupId())
+		return refuse("group %d is the directory group, which cannot be removed", group.GetGroupId())
 	case group.GetState() != active && group.GetState() != leavingGroup:
 		return refuse("group %d is %s: wait until it is active", group.GetGroupId(), groupStateName(group))
 	case p.GetStays() && (&clusterv1.RangeMap{Groups: groups}).ReservedFor(group.GetTenant()) != nil:

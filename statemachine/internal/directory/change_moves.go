@@ -34,7 +34,7 @@ func (c *change) startMove(p *raftlogv1.StartMove) (step, error) {
 	case target == nil:
 		return refuse("there is no group %d: run skerry groups to list the groups", p.GetGroupId())
 	case target.GetGroupId() == clusterv1.DirectoryGroup:
-		return refuse("group %d is the directory and cannot own ranges: choose another group", target.GetGroupId())
+		return refuse("group %d is the directory group and cannot own ranges: choose another group", target.GetGroupId())
 	case target.GetGroupId() == row.GetGroupId():
 		return refuse("range %d is in group %d already: choose another group", row.GetRangeId(), row.GetGroupId())
 	case target.GetState() != clusterv1.GroupState_GROUP_STATE_ACTIVE:

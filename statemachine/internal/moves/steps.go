@@ -186,7 +186,8 @@ func (d decision) open() Verdict {
 	case state == raftlogv1.Move_STATE_LEAVING:
 		return d.refuse("range %d has left group %d", d.GetBefore().GetRangeId(), d.ID)
 	case state == raftlogv1.Move_STATE_SEALED && d.breaks(SealedStays, false):
-		return d.refuse("range %d is sealed against reads and writes, and is waiting for the directory to decide the move's outcome", d.GetBefore().GetRangeId())
+		return d.refuse("range %d is sealed against reads and writes, and is waiting for the directory group to decide the move's outcome",
+			d.GetBefore().GetRangeId())
 	case d.move != nil && d.GetCopy() == d.move.GetCopy():
 		return d.already()
 	case d.move != nil && d.breaks(OnlyNewerCopies, d.GetCopy() > d.move.GetCopy()):

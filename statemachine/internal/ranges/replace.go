@@ -30,7 +30,7 @@ func NewReplacement(before, after []*clusterv1.Range) (*Replacement, error) {
 		case epoch == math.MaxUint64 || row.GetEpoch() != epoch+1:
 			return nil, fmt.Errorf("new range %d has epoch %d, but its epoch must be exactly one higher than %d", row.GetRangeId(), row.GetEpoch(), epoch)
 		case row.GetOperationId() != 0:
-			return nil, fmt.Errorf("range %d has an operation id, which only the directory's ranges may have", row.GetRangeId())
+			return nil, fmt.Errorf("range %d has an operation id, which only the directory group's ranges may have", row.GetRangeId())
 		}
 		ids[row.GetRangeId()] = true
 	}

@@ -51,7 +51,7 @@ func setUpRecover(set *flag.FlagSet) cli.Action {
 		for _, arg := range args {
 			id, err := strconv.ParseUint(arg, 10, 64)
 			if err != nil || id == clusterv1.DirectoryGroup {
-				return flags.Usagef("%q is not the number of a data group; to recover the directory, recover the whole cluster with -from", arg)
+				return flags.Usagef("%q is not the number of a data group; to recover the directory group, recover the whole cluster with -from", arg)
 			}
 			groups = append(groups, id)
 		}

@@ -22,9 +22,9 @@ import (
 func placementCommand() cli.Command {
 	return cli.Command{
 		Name: "placement show", Summary: "show over how many shards Pyroscope spreads each dataset, and why",
-		Detail: `The directory's leader computes placement rules from the added segments, and writes them to the
-bucket, where Pyroscope's distributors read them. SHARDS is the dataset's shard limit, IN is the
-number of shards that recently received its data, and USAGE is its bytes per second. A dataset
+		Detail: `The directory group's leader computes placement rules from the added segments, and writes them to
+the bucket, where Pyroscope's distributors read them. SHARDS is the dataset's shard limit, IN is
+the number of shards that recently received its data, and USAGE is its bytes per second. A dataset
 without usage keeps its rule for a while. DEVIATION shows how unevenly its shards are loaded.
 PUBLISHED is the deviation as it was published, and is shown only if it differs from DEVIATION.
 OF TENANT is the shard limit of all the tenant's datasets together; -tenant also shows its reason.

@@ -23,8 +23,8 @@ func groupsCommand() cli.Command {
 	return cli.Command{
 		Name: "groups", Summary: "list the Raft groups, their replicas and leaders",
 		Advises: true,
-		Detail: `Group 1 is the directory. Voters, learners (which do not vote yet) and leaving replicas are
-shown by node id. LAG is the number of log entries that the slowest live voter has not applied
+		Detail: `Group 1 is the directory group. Voters, learners (which do not vote yet) and leaving replicas
+are shown by node id. LAG is the number of log entries that the slowest live voter has not applied
 yet.
 `,
 		Setup: showState(newGroupsView, writeGroups, client.FormatCSV),
@@ -147,7 +147,7 @@ func groupsCreateCommand() cli.Command {
 	return cli.Command{
 		Name: "groups create", Summary: "create groups, and with -fill rebalance ranges onto them",
 		Advises: true,
-		Detail: `The directory chooses the nodes. With -fill a rebalance follows: see skerry rebalance status.
+		Detail: `The directory group chooses the nodes. With -fill a rebalance follows: see skerry rebalance status.
 Without -fill the groups stay empty until you run skerry rebalance start or skerry ranges move.
 
 ` + change.Help,

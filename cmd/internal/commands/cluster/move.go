@@ -39,7 +39,7 @@ func setUpRangesMove(set *flag.FlagSet) cli.Action {
 			return flags.Usagef("-to is %q: want the number of a group; see: skerry groups", *to)
 		}
 		if target == clusterv1.DirectoryGroup {
-			return flags.Usagef("-to is %d: that group is the directory, which takes no ranges; see: skerry groups", target)
+			return flags.Usagef("-to is %d: that group is the directory group, which takes no ranges; see: skerry groups", target)
 		}
 		return ch.RunOnState(ctx, std, func(state clusterstate.State) (*change.Plan, error) {
 			return planMove(state, id, target)

@@ -20,9 +20,9 @@ import (
 func nodesCommand() cli.Command {
 	return cli.Command{
 		Name: "nodes", Summary: "list the nodes, their liveness and their replicas",
-		Detail: `STATE is the state that an administrator has set. ALIVE is the liveness that the directory's
-leader observes. LEADERS is the number of groups that the node leads, and DISK FREE refers to its
-data directory. Removed nodes are listed only with -all, and in the JSON output.
+		Detail: `STATE is the state that an administrator has set. ALIVE is the liveness that the directory
+group's leader observes. LEADERS is the number of groups that the node leads, and DISK FREE refers
+to its data directory. Removed nodes are listed only with -all, and in the JSON output.
 `,
 		Setup: setUpNodes,
 	}

@@ -18,7 +18,7 @@ func operationsCommand() cli.Command {
 		Name: "operations", Summary: "list splits, merges and moves, and what the cluster does next",
 		Advises: true,
 		Detail: `Lists the running and recently ended operations, newest first. Then it shows the progress of
-moves and what they are waiting for. Finally it shows the steps that the directory's leader
+moves and what they are waiting for. Finally it shows the steps that the directory group's leader
 plans, and the steps that are blocked, with the reason.
 `,
 		Setup: showState(newOperationsView, writeOperations, client.FormatCSV),

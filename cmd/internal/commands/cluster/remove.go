@@ -34,7 +34,7 @@ func setUpGroupsRemove(set *flag.FlagSet) cli.Action {
 	keep := set.Bool("keep", false, "cancel the removal, and keep the group")
 	return withID("group", "skerry groups", func(ctx context.Context, std cli.Streams, id uint64) error {
 		if id == clusterv1.DirectoryGroup {
-			return flags.Usagef("group %d is the directory, which cannot be removed; see: skerry groups", id)
+			return flags.Usagef("group %d is the directory group, which cannot be removed; see: skerry groups", id)
 		}
 		return ch.RunOnState(ctx, std, func(state clusterstate.State) (*change.Plan, error) {
 			return planRemoval(state, id, *keep)

@@ -33,8 +33,8 @@ func statusCommand() cli.Command {
 		Detail: `Starts with a summary: how many nodes and replicas work, and the five most urgent
 warnings. It checks less than skerry doctor, and warnings do not change the exit code.
 
-The router queries every node, and asks the directory's leader which nodes are alive. The
-command also works when the directory has no leader. Range bounds in the tenant and stream
+The router queries every node, and asks the directory group's leader which nodes are alive. The
+command also works when the directory group has no leader. Range bounds in the tenant and stream
 keyspaces are shortened to four digits, and ~ marks omitted digits. The JSON output has the full
 values.
 `,
@@ -332,10 +332,10 @@ func (r replicaView) leadership() string {
 	}
 }
 
-// owned describes a group's content for a narrow column: "the directory", or ranges such as "tenant 4000-8000".
+// owned describes a group's content for a narrow column: "directory group", or ranges such as "tenant 4000-8000".
 func owned(group uint64, ranges []rangeView) string {
 	if group == clusterv1.DirectoryGroup {
-		return "the directory"
+		return "directory group"
 	}
 	return spans(ranges)
 }

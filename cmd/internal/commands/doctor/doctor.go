@@ -30,8 +30,8 @@ func Command() cli.Command {
 		Name: "doctor", Summary: "diagnose the cluster's problems, with their consequences and fixes",
 		Advises: true,
 		Detail: `Starts with the cause, who is affected by counted calls or a probe, and one remedy. If the cause is
-not known, it lists what is abnormal. Then it reports the findings of the
-directory's leader, and problems that the client can see: a router that does not respond, nodes
+not known, it lists what is abnormal. Then it reports the findings of the directory group's
+leader, and problems that the client can see: a router that does not respond, nodes
 that the router cannot reach, failing calls, stale copies of the map, and mixed releases. The
 codes of findings are stable. Equal findings of three or more nodes are shown as one; -o json has
 one for each node.

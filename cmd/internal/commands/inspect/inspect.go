@@ -17,8 +17,8 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-const inspectDetail = `Reads a stopped node's store and changes nothing. Group 1 is the directory, and group 0 holds
-the node's local state. Bucket paths and keys are written as text, or as 0x followed by
+const inspectDetail = `Reads a stopped node's store and changes nothing. Group 1 is the directory group, and group 0
+holds the node's local state. Bucket paths and keys are written as text, or as 0x followed by
 hexadecimal digits. Slashes separate the parts of a path.
 `
 

@@ -235,7 +235,7 @@ func (g *groupView) Behind(m *member) uint64 { return g.applied - m.Applied }
 // judgeBalance advises a rebalance only if the cluster's own planner does, so that the page and skerry doctor agree.
 func judgeBalance(f *frame, state *nodev1.ClusterStateResponse, groups []*groupView) verdict {
 	if state.GetLeaderNodeId() == "" || len(groups) == 0 {
-		return verdict{"unknown", "The balance is not known", "The directory has no leader.", f.Command("doctor")}
+		return verdict{"unknown", "The balance is not known", "The directory group has no leader.", f.Command("doctor")}
 	}
 	busiest := slices.MaxFunc(groups, func(a, b *groupView) int { return cmp.Compare(a.Load, b.Load) })
 	reason := fmt.Sprintf("The busiest group, %d, has %.1f times the mean load.", busiest.ID, busiest.Share*float64(len(groups)))

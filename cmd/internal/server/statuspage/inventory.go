@@ -143,12 +143,12 @@ func (p *Pages) count(ctx context.Context) *count {
 }
 
 var storedBytes = prometheus.NewDesc("skerry_tenant_stored_bytes",
-	fmt.Sprintf("Size of a tenant's blocks in the bucket, for the %d largest tenants. Only the directory's leader reports it.", metricTenants),
+	fmt.Sprintf("Size of a tenant's blocks in the bucket, for the %d largest tenants. Only the directory group's leader reports it.", metricTenants),
 	[]string{"tenant"}, nil)
 
 var limitShare = prometheus.NewDesc("skerry_tenant_size_limit_used_ratio",
 	fmt.Sprintf("The part of its size limit that a tenant uses, for the %d fullest tenants. Near 1, the tenant's oldest data is removed. "+
-		"Only the directory's leader reports it.", metricTenants), []string{"tenant"}, nil)
+		"Only the directory group's leader reports it.", metricTenants), []string{"tenant"}, nil)
 
 // Describe implements prometheus.Collector.
 func (p *Pages) Describe(descs chan<- *prometheus.Desc) {

@@ -108,7 +108,7 @@ warning:
 - alert: SkerryHealthUnknown
   expr: max by ($scope) (skerry_node_reporting) == 1 unless on ($scope) (skerry_cluster_node_alive or up == 0)
   for: 30m
-  summary: Prometheus has no metrics from the directory's leader, so several alerts cannot fire.
+  summary: Prometheus has no metrics from the directory group's leader, so several alerts cannot fire.
 
 - alert: SkerryProcessNotReady
   expr: |

@@ -26,7 +26,7 @@
       colors: [green, 1, orange, 2, red]
     - title: Unreachable nodes
       kind: stat
-      about: Nodes from which the directory's leader receives no heartbeats. skerry nodes lists them.
+      about: Nodes from which the directory group's leader receives no heartbeats. skerry nodes lists them.
       show: [['', 'sum(1 - max by (node_id) (skerry_cluster_node_alive))']]
       colors: [green, 1, orange]
     - title: Node failures tolerated
@@ -71,7 +71,7 @@
       about: Each alert has a section in the runbooks.
       empty: none
       show: [[Count, 'count by (alertname, severity) (ALERTS{alertstate="firing"})']]
-    - title: Findings of the directory's leader
+    - title: Findings of the directory group's leader
       kind: table
       about: Run skerry doctor to see what each finding affects, and how to fix it.
       empty: none
@@ -128,7 +128,7 @@
     panels:
     - title: Leader
       kind: stat
-      about: A group without a leader cannot serve requests. Group 1 is the directory, which holds no blocks.
+      about: A group without a leader cannot serve requests. Group 1 is the directory group, which holds no blocks.
       show: [['', 'max(skerry_cluster_group_led{group="$group"}) or max(skerry_group_leader{group="$group"})']]
       words: {0: None, 1: Elected}
       colors: [red, 1, green]
