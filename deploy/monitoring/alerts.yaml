@@ -171,7 +171,7 @@ groups:
           severity: critical
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerrydiskfull
-          summary: The disk of {{ or $labels.pod $labels.instance }} is almost full, so the node rejects new blocks.
+          summary: The disk of {{ or $labels.pod $labels.instance }} is almost full, so the node refuses new blocks.
       - alert: SkerryClientRefused
         expr: max by (cluster, namespace, job, subject) (skerry_tls_client_certificate_problems{job=~".*skerry.*", problem="refused"})
         for: 2m
@@ -278,7 +278,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryrefusingcalls
-          summary: Calls are being rejected repeatedly because of the limit on {{ $labels.limit }}.
+          summary: Calls are being refused repeatedly because of the limit on {{ $labels.limit }}.
       - alert: SkerryDiskFillingUp
         expr: |-
           predict_linear(skerry_disk_free_bytes{job=~".*skerry.*"}[6h], 4 * 86400) < 0

@@ -132,7 +132,7 @@ func (d *review) examineStrangers() {
 	}
 	f := &nodev1.Finding{
 		Severity: info, Code: findingcode.ClientRefused, Subject: "client " + cmp.Or(clients[0], "unknown"),
-		Cause:       "its connections are rejected, because " + reason.Text + ": " + alike[0].GetLastError(),
+		Cause:       "its connections are refused, because " + reason.Text + ": " + alike[0].GetLastError(),
 		Consequence: "if it is a part of Pyroscope, all its requests fail", Command: reason.Remedy,
 	}
 	if hasCode(d.findings, findingcode.AddsByDeadLetters, findingcode.AddsStopped, findingcode.CompactionLate) {

@@ -181,7 +181,7 @@ func lessThanLow(d Disk) error {
 
 func (n *Node) node() settings {
 	return settings{
-		{"disk.low-bytes", "BYTES", "free space below which the node rejects new blocks and transfers leadership; " +
+		{"disk.low-bytes", "BYTES", "free space below which the node refuses new blocks and transfers leadership; " +
 			"0 is automatic: 2% of the disk, from 256MiB to 5GiB",
 			(*byteCount)(&n.Disk.LowBytes), between(n.Disk.LowBytes, 0, 1<<50)},
 		{"disk.full-bytes", "BYTES", "free space below which the node suspends its replicas; less than disk.low-bytes; " +

@@ -104,7 +104,7 @@ func (p *Process) process() settings {
 			(*text)(&p.TLS.KeyFile), nil},
 		{"tls.ca-file", "FILE", "PEM file with the CAs that sign peers' certificates; empty uses the system's CAs; required on nodes that use TLS",
 			(*text)(&p.TLS.CAFile), nil},
-		{"tls.require-client-cert", "BOOL", "reject callers without a certificate signed by -tls.ca-file; does not apply to -http.address",
+		{"tls.require-client-cert", "BOOL", "refuse callers without a certificate signed by -tls.ca-file; does not apply to -http.address",
 			(*toggle)(&p.TLS.RequireClientCert), nil},
 		{"auth.file", "FILE", "access file, which grants roles to tokens and certificates; reloaded on change; empty allows everything",
 			(*text)(&p.AccessFile), nil},

@@ -61,7 +61,7 @@ func (r *Router) router() settings {
 		{"limits.max-inflight-requests", "N", "concurrent public requests, 1 to 1048576; four times as many may queue",
 			(*number)(&r.InflightRequestsMax), between(r.InflightRequestsMax, 1, 1<<20)},
 		{"limits.max-connections", "N", "maximum connections to -grpc.address, at most 1048576 and at most half the open-file limit; " +
-			"beyond that, a new connection replaces an idle one or is rejected; " +
+			"beyond that, a new connection replaces an idle one or is refused; " +
 			"0 means a quarter of the open-file limit, at most 4096",
 			(*number)(&r.ConnectionsMax), between(r.ConnectionsMax, 0, 1<<20)},
 		{"limits.max-answers-bytes", "BYTES", "memory for all responses that clients have not received yet, 100MiB or more; " +

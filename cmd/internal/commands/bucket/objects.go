@@ -33,7 +33,7 @@ It scans the bucket shard by shard, and gives each block object a verdict:
   damaged     it has no footer, or the footer of another block
   unreadable  it exists, but the store does not return it, for example because it is archived
   resized     the index records a different size
-  refused     the index rejects it permanently
+  refused     the index refuses it permanently
   quarantined the index lacks it, because an attempt to add it made a replica fail
   absent      the index has it, the bucket does not (check objects, or after a restore)
   dropped     it was absent, and -drop-absent has removed it from the index

@@ -113,7 +113,7 @@ func upgradeFinalizeCommand() cli.Command {
 	return cli.Command{
 		Name: "upgrade finalize", Summary: "use the newest data format that all nodes support",
 		Advises: true,
-		Detail: "This cannot be undone: nodes whose release does not support the format are rejected from then on.\n" +
+		Detail: "This cannot be undone: nodes whose release does not support the format are refused from then on.\n" +
 			"The command fails while any node, even an unreachable one, lacks a format that others support.\nIn that case, -force activates the newest format " +
 			"that all nodes support, if that is newer than the active one.\n\n" + change.Help,
 		Setup: setUpUpgradeFinalize,

@@ -28,7 +28,7 @@ import (
 const initDetail = `Start the first 1, 3 or 5 nodes with skerry node. They wait until this command creates a cluster
 from them. If the command is interrupted, run it again to resume. It never creates a second
 cluster: a node refuses the command if its -join addresses lead to an existing cluster. Give each
-node's own address in -nodes. A name that resolves to several nodes is rejected, and the error
+node's own address in -nodes. A name that resolves to several nodes is refused, and the error
 lists the addresses to use instead.
 
 If access control is enabled, the command requires the role node.

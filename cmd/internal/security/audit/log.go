@@ -127,7 +127,7 @@ func Open(options Options, log *zap.Logger, registerer prometheus.Registerer) (*
 		options: options.withDefaults(), log: log, registerer: registerer, metrics: set, turn: make(chan struct{}, 1),
 		records: set.CounterVec("skerry_audit_records_total", "Lines of the audit log, by phase of the action.", "phase"),
 		failures: set.CounterVec("skerry_audit_failures_total",
-			"Lines of the audit log that could not be written, by phase of the action. A failure in the attempt phase means that the action was rejected.",
+			"Lines of the audit log that could not be written, by phase of the action. A failure in the attempt phase means that the action was refused.",
 			"phase"),
 	}
 	for _, phase := range []Phase{Attempt, Outcome, Denied} {

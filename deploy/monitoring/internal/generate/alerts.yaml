@@ -67,7 +67,7 @@ critical:
 - alert: SkerryDiskFull
   expr: skerry_disk_level > 0
   for: 2m
-  summary: The disk of {{ $process }} is almost full, so the node rejects new blocks.
+  summary: The disk of {{ $process }} is almost full, so the node refuses new blocks.
 
 - alert: SkerryCertificateExpired
   expr: (skerry_tls_certificate_expiry_seconds > 0) < time() or (skerry_tls_ca_expiry_seconds > 0) < time()
@@ -173,7 +173,7 @@ warning:
     or label_replace(sum by ($scope) (rate(skerry_connections_turned_away_total[5m])) > 0, "limit", "connections", "", "")
     or label_replace(sum by ($scope) (rate(skerry_access_denied_total[5m])) > 0, "limit", "access", "", "")
   for: 15m
-  summary: Calls are being rejected repeatedly because of the limit on {{ $labels.limit }}.
+  summary: Calls are being refused repeatedly because of the limit on {{ $labels.limit }}.
 
 - alert: SkerryDiskFillingUp
   expr: |

@@ -61,7 +61,7 @@
       colors: [green, 1, orange]
     - title: Fullest disk
       kind: stat
-      about: A node rejects new blocks shortly before its disk is full.
+      about: A node refuses new blocks shortly before its disk is full.
       unit: percentunit
       show: [['', 'max(1 - skerry_disk_free_bytes / skerry_disk_total_bytes)']]
       colors: [green, 0.8, orange, 0.95, red]
@@ -162,7 +162,7 @@
   - title: Writes
     panels:
     - title: Commands and entries
-      about: Under load, many commands are batched into one Raft entry. Commands are rejected when the queue is full.
+      about: Under load, many commands are batched into one Raft entry. Commands are refused when the queue is full.
       unit: ops
       show:
       - [commands, 'sum(rate(skerry_group_entry_commands_sum{group="$group"}[$i]))']
@@ -237,7 +237,7 @@
       show: [[saved, 'sum(skerry_compaction_merge_saved_bytes)']]
   - panels:
     - title: Finished jobs
-      about: A job counts as failed if its lease expired or its result was rejected.
+      about: A job counts as failed if its lease expired or its result was refused.
       unit: ops
       show:
       - ['level {{level}}', 'sum by (level) (rate(pyroscope_metastore_compaction_scheduler_queue_completed_jobs_total[$i]))']
@@ -321,8 +321,8 @@
       about: Large queries wait when this approaches half of -limits.max-answers-bytes.
       unit: bytes
       show: [['{{instance}}', 'skerry_answers_bytes']]
-    - title: Rejected queries
-      about: Rejections, by the limit that was reached.
+    - title: Refused queries
+      about: Refusals, by the limit that was reached.
       unit: reqps
       show:
       - [requests, 'sum(rate(skerry_server_refused_requests_total{kind="read"}[$i]))']
@@ -409,7 +409,7 @@
       about: CPU cores used. Compare this with the cores of the machine or the container.
       show: [['{{instance}}', 'rate(process_cpu_seconds_total[$i])']]
     - title: Connections, relative to the limit
-      about: Shows the port that is closest to its limit. At the limit, idle connections are closed first, and then new ones are rejected.
+      about: Shows the port that is closest to its limit. At the limit, idle connections are closed first, and then new ones are refused.
       unit: percentunit
       show: [['{{instance}}', 'max by (instance) (skerry_connections_open / skerry_connections_max)']]
     - title: Clock offset from the majority
