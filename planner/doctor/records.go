@@ -65,7 +65,7 @@ func (d *diagnosis) records() {
 		"if the bucket is full, keep compaction-workers running: they start to delete the objects 15 minutes after the deletion, "+
 			"and the nodes write the record once there is room; otherwise run skerry check bucket with the node's settings")
 	d.findAlike(unreadable, warning, findingcode.RecordsUnreadable, "no restore, recovery or rebuild can complete",
-		"let the nodes list and read the objects skerry-record-*, and exempt them from lifecycle rules; replace a damaged "+
+		"let the nodes list and read the objects skerry-record-*, and exempt them from lifecycle rules; replace a corrupt "+
 			"record with a good copy; run skerry check bucket with the node's settings")
 	for _, id := range slices.Sorted(maps.Keys(unapplied)) {
 		d.unappliedDeletion(id, unapplied[id], begun[id], spanned[id])

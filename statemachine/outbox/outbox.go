@@ -31,7 +31,7 @@ var (
 	// ErrNotIssued means that an acknowledgement names a transfer that was never issued.
 	ErrNotIssued = errors.New("the acknowledged transfer was never issued")
 	// ErrBroken means that the blocks of one transfer cannot be read. Other transfers are not affected.
-	ErrBroken = errors.New("the transfer is damaged: inspect the store")
+	ErrBroken = errors.New("the transfer is corrupt: inspect the store")
 )
 
 const tagStream, tagOwner = 's', 'w'

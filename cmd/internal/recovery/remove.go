@@ -159,7 +159,7 @@ func (r *Removal) examine(ctx context.Context, bucket objects.Bucket) error {
 	case errors.Is(err, objects.ErrUnreadable):
 		r.State, r.Rebuild = "unreadable: "+err.Error(), "only with -leave-out, or if the nodes have no bucket"
 	case errors.Is(err, blockobject.ErrFooter):
-		r.State, r.Rebuild = size+", damaged footer", "no: the footer is corrupt"
+		r.State, r.Rebuild = size+", corrupt footer", "no: the footer is corrupt"
 	default:
 		r.State, r.Rebuild = size+", readable footer", "only with -leave-out, or if the nodes have no bucket"
 		return err

@@ -114,7 +114,7 @@ func TestLostObjectsAreFoundAndRemoved(t *testing.T) {
 		}
 		planned, err = s.remove(c, recovery.RemoveOptions{DryRun: true, DeleteObjects: true, Bucket: s.objects}, gone, cut, healthy)
 		s.must(err)
-		for i, want := range []string{"absent", fmt.Sprintf("3 of %d bytes, damaged footer", planned[1].Bytes),
+		for i, want := range []string{"absent", fmt.Sprintf("3 of %d bytes, corrupt footer", planned[1].Bytes),
 			fmt.Sprintf("%d of %[1]d bytes, readable footer", planned[2].Bytes)} {
 			if planned[i].State != want || !strings.Contains(planned[i].Rebuild, "tombstone") {
 				s.t.Fatalf("block %d in the dry run with -delete-object is %+v, want %q", i, planned[i], want)

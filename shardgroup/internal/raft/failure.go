@@ -55,7 +55,7 @@ func (f *failure) describe(replica *nodev1.GroupReplica) {
 	text := fault.Reportable(f.cause.Error())
 	replica.Failure = &nodev1.ReplicaFailure{Error: text, Entry: f.entry, BlockId: f.block.GetId(), Repeated: f.repeated}
 	if f.running {
-		replica.Error = "damaged: " + text
+		replica.Error = "corrupt: " + text
 		return
 	}
 	replica.State, replica.Error = nodev1.ReplicaState_REPLICA_STATE_FAILED, "stopped: "+text

@@ -57,7 +57,7 @@ func setUpImport(set *flag.FlagSet) cli.Action {
 	set.UintVar(&f.unpackMax, "unpack-max-gib", 256, "`N` maximum size of an unpacked snapshot in GiB, 1 to 65536")
 	set.BoolVar(&f.DryRun, "dry-run", false, "read the source and show what would be imported, without contacting the cluster")
 	set.BoolVar(&f.VerifyOnly, "verify-only", false, "only compare the cluster with the source")
-	set.BoolVar(&f.Strict, "strict", false, "refuse a source with damaged rows, instead of skipping them")
+	set.BoolVar(&f.Strict, "strict", false, "refuse a source with corrupt rows, instead of skipping them")
 	set.BoolVar(&f.Merge, "merge", false, "accept blocks in the cluster that the source does not have")
 	set.IntVar(&f.Concurrency, "concurrency", 4, "`N` number of batches in flight, 1 to 4")
 	set.IntVar(&f.BatchBlocks, "batch", 500, "`N` blocks in each batch, 1 to 1000")

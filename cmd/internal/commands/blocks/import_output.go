@@ -132,7 +132,7 @@ func writeImportSource(w io.Writer, s importer.SourceReport) {
 	fmt.Fprintf(w, "\nholds       %s (objects of %s) in %s of %s, %s\n", output.Plural(s.Blocks, "block"), output.Size(s.ObjectBytes),
 		output.Plural(s.Shards, "shard"), output.Plural(s.Tenants, "tenant"), output.Plural(s.Partitions, "partition"))
 	fmt.Fprintf(w, "to delete   %s of blocks, %d of shards\n", output.Plural(s.BlockTombstones, "tombstone"), s.ShardTombstones)
-	fmt.Fprintf(w, "left out    %s, %s awaiting deletion, %s, %s (%d of them without a block)\n", output.Plural(s.DamagedRows, "damaged row"),
+	fmt.Fprintf(w, "left out    %s, %s awaiting deletion, %s, %s (%d of them without a block)\n", output.Plural(s.DamagedRows, "corrupt row"),
 		output.Plural(s.BuriedBlocks, "block"), output.Plural(s.EmptyShards, "empty shard"), count(s.Queued, "queue entry", "queue entries"), s.QueuedStale)
 }
 

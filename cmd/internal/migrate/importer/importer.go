@@ -161,7 +161,7 @@ func (i *Import) paused(ctx context.Context) error {
 
 func (i *Import) leftOut() error {
 	if n := i.report.Source.DamagedRows + i.report.Blocks.Refused + i.report.Tombstones.Refused; n > 0 {
-		return fmt.Errorf("%w: %d rows were left out: damaged rows may be intact on another replica, "+
+		return fmt.Errorf("%w: %d rows were left out: corrupt rows may be intact on another replica, "+
 			"and a block's metadata can also be recovered from its object: see skerry rebuild -help", ErrLeftOut, n)
 	}
 	return nil

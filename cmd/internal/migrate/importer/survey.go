@@ -78,7 +78,7 @@ func (i *Import) damaged(err error) error {
 	i.report.Source.DamagedRows++
 	if len(i.report.Source.Damage) < listedMax {
 		i.report.Source.Damage = append(i.report.Source.Damage, damage.Error())
-		i.options.Note("damaged: " + damage.Error())
+		i.options.Note("corrupt: " + damage.Error())
 	}
 	if errors.Is(err, pyroscopedb.ErrPlace) {
 		i.survey.unknown = true

@@ -8,7 +8,7 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-var errRow = errors.New("damaged row")
+var errRow = errors.New("corrupt row")
 
 // resolver gives each block of a shard its own string table, in the order in which Pyroscope's producers fill it: tenant,
 // creator, then each dataset's tenant, name and labels. It is not safe for concurrent use.

@@ -7,7 +7,7 @@ import (
 	"unicode/utf8"
 )
 
-var errStrings = errors.New("damaged string table")
+var errStrings = errors.New("corrupt string table")
 
 // stringTable holds the strings that the blocks of a shard share. Entry 0 is "".
 type stringTable struct {

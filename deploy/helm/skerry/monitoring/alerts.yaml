@@ -198,7 +198,7 @@ groups:
           severity: critical
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryreplicastopped
-          summary: A replica of group {{ $labels.group }} has stopped {{ if $labels.entry }}at entry {{ $labels.entry }}{{ else }}on damaged data{{ end }}{{ if $labels.block }}, which adds block {{ $labels.block }}{{ end }}.
+          summary: A replica of group {{ $labels.group }} has stopped {{ if $labels.entry }}at entry {{ $labels.entry }}{{ else }}on corrupt data{{ end }}{{ if $labels.block }}, which adds block {{ $labels.block }}{{ end }}.
       - alert: SkerryProcessDown
         expr: up{job=~".*skerry.*"} == 0 and on (cluster, namespace, job) skerry_node_map_version{job=~".*skerry.*"}
         for: 5m
@@ -382,7 +382,7 @@ groups:
           severity: warning
         annotations:
           runbook_url: https://github.com/skerrydb/skerry/blob/main/docs/runbooks.md#skerryblockbroken
-          summary: The object {{ $labels.object }} seems lost or damaged ({{ $labels.problem }}). Check the storage settings and mounts before you remove its block.
+          summary: The object {{ $labels.object }} seems lost or corrupt ({{ $labels.problem }}). Check the storage settings and mounts before you remove its block.
       - alert: SkerryProfilesMissing
         expr: max by (cluster, namespace, job, code) (skerry_cluster_findings{job=~".*skerry.*", code=~"segments-not-indexed|other-placement-writer"})
         for: 5m

@@ -89,7 +89,7 @@ critical:
   for: 2m
   summary: >-
     A replica of group {{ $labels.group }} has stopped
-    {{ if $labels.entry }}at entry {{ $labels.entry }}{{ else }}on damaged data{{ end }}{{ if $labels.block }}, which adds block {{ $labels.block }}{{ end }}.
+    {{ if $labels.entry }}at entry {{ $labels.entry }}{{ else }}on corrupt data{{ end }}{{ if $labels.block }}, which adds block {{ $labels.block }}{{ end }}.
 
 # These alerts need attention within a working day.
 warning:
@@ -246,7 +246,7 @@ warning:
     max by ($scope, object, problem) (skerry_broken_block)
     unless on ($scope) skerry_cluster_findings{code="bucket-differs"}
   for: 5m
-  summary: 'The object {{ $labels.object }} seems lost or damaged ({{ $labels.problem }}). Check the storage settings and mounts before you remove its block.'
+  summary: 'The object {{ $labels.object }} seems lost or corrupt ({{ $labels.problem }}). Check the storage settings and mounts before you remove its block.'
 
 - alert: SkerryProfilesMissing
   expr: max by ($scope, code) (skerry_cluster_findings{$codes})
