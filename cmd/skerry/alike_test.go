@@ -100,7 +100,7 @@ var examples = []example{
 	{"block remove OBJECT -confirm remove STORAGE", true, "block remove NO-OBJECT -confirm remove STORAGE"},
 	{"rebuild -since 1h STORAGE", false, ""},
 	{"check objects -repair -confirm remove -since 1h STORAGE", false, ""},
-	{"backup remove BACKUP", true, "backup remove PLACE/20200101T000000.000Z"},
+	{"backup remove BACKUP", true, "backup remove LOCATION/20200101T000000.000Z"},
 	{"compaction pause", true, ""},
 	{"compaction resume", true, ""},
 	{"compaction retry -all", false, ""},
@@ -228,7 +228,7 @@ func (c scripted) expand(s *site, line string) string {
 		switch word {
 		case "STORAGE":
 			return strings.Join(s.storage(), " ")
-		case "PLACE":
+		case "LOCATION":
 			return s.path("backups")
 		case "BACKUP":
 			return c.must("backup -to " + s.path("backups"))["name"].(string)

@@ -133,7 +133,7 @@ func wantNoUsageError(t *testing.T, all []advice) {
 	given := shell.Given{"addr": addr, "storage.filesystem.dir": t.TempDir()}
 	filled := strings.NewReplacer("KEY", "dlq/1/anonymous/01JGJ5N9G0Z8Q4V6X2K3M7P1RT/meta.pb",
 		"OBJECT", "blocks/1/acme/01JGJ5N9G0Z8Q4V6X2K3M7P1RT/block.bin", "GROUP", "2", "OPERATION", "2", "=N", "=2",
-		"-config.file FILE", "", "PLACE", t.TempDir(), "-to DIR", "-to "+t.TempDir())
+		"-config.file FILE", "", "LOCATION", t.TempDir(), "-to DIR", "-to "+t.TempDir())
 	for _, a := range all {
 		line := regexp.MustCompile(`-addr \S+`).ReplaceAllString(filled.Replace(a.command), "")
 		line = shell.Complete(strings.Join(strings.Fields(line), " "), given, catalog)

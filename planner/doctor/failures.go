@@ -51,7 +51,7 @@ func stoppedFinding(m *clusterv1.RangeMap, groupID uint64, voters int, failures 
 		finding.Consequence = "reads and writes go on, but nothing is repaired or changed, and no node can join"
 		finding.Command = "skerry recover -from HOST:PORT, with the -node.address of a node"
 		if voters == 1 {
-			finding.Command = "stop the server, save its data as a backup, and then restore that backup; to save it: skerry backup -data-dir DIR -to PLACE"
+			finding.Command = "stop the server, save its data as a backup, and then restore that backup; to save it: skerry backup -data-dir DIR -to LOCATION"
 		}
 	}
 	if failures[0].GetEntry() != 0 {
@@ -70,7 +70,7 @@ func (d *diagnosis) replicaFailure(g placement.GroupHealth, r placement.ReplicaH
 	switch {
 	case g.Voters == 1 && r.Voter:
 		remedy = "this replica is the only copy: restore a backup, or stop the server and back up its other groups: " +
-			"skerry backup -data-dir DIR -to PLACE -force"
+			"skerry backup -data-dir DIR -to LOCATION -force"
 	case whole < g.Quorum:
 		remedy = "the replica is replaced once a majority of the group is healthy: start the nodes that are down; if all are running, " + decommission(r.Node)
 	case failure.GetRepeated():

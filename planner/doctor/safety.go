@@ -29,7 +29,7 @@ func (d *diagnosis) backups() {
 	if last.GetError() != "" {
 		remedy := "fix the cause; the backup is tried again within 5 minutes"
 		if strings.HasPrefix(last.GetError(), nodev1.PlaceFullText) {
-			remedy = "make room in " + place + ", or keep fewer backups: skerry settings set backup-keep=N; or remove some: skerry backup remove PLACE/ID"
+			remedy = "make room in " + place + ", or keep fewer backups: skerry settings set backup-keep=N; or remove some: skerry backup remove LOCATION/ID"
 		}
 		d.find(warning, findingcode.BackupFailed, "cluster", "the last backup failed: "+last.GetError(), consequence, remedy)
 	}

@@ -137,7 +137,7 @@ func (s Store) Find(ctx context.Context, id string) (Entry, error) {
 	case len(newest) == 1:
 		return newest[0], nil
 	case len(newest) == 0 && (id == "" || len(all) == 0):
-		return Entry{}, fmt.Errorf("%w in %s: use the directory or bucket that was passed to skerry backup -to PLACE", ErrNoBackup, s.Place)
+		return Entry{}, fmt.Errorf("%w in %s: use the directory or bucket that was passed to skerry backup -to LOCATION", ErrNoBackup, s.Place)
 	case len(newest) == 0:
 		return Entry{}, fmt.Errorf("%w %s: see: %s", ErrNoBackup, id, shell.Command("backup list", s.Place))
 	}

@@ -31,7 +31,7 @@ func (p Places) open(place string, existing bool) (Store, error) {
 	return Store{bucket, place}, err
 }
 
-// Backup opens the backup named PLACE/ID, or the newest backup in PLACE.
+// Backup opens the backup named LOCATION/ID, or the newest backup in LOCATION.
 func (p Places) Backup(ctx context.Context, name string) (Backup, error) {
 	place, id := SplitName(name)
 	store, err := p.Existing(place)

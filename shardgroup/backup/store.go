@@ -56,7 +56,7 @@ type Backup struct {
 // Cluster returns the id of the cluster that was backed up.
 func (b Backup) Cluster() string { return b.GetMap().GetCluster().GetClusterId() }
 
-// Name returns PLACE/ID, by which users refer to the backup.
+// Name returns LOCATION/ID, by which users refer to the backup.
 func (b Backup) Name() string { return strings.TrimSuffix(b.Store.Place, "/") + "/" + b.GetId() }
 
 // Tables returns all tables of the backup, including those with the sequence numbers of transfers.

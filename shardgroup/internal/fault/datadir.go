@@ -18,7 +18,7 @@ const (
 func WayOut(dir, nodeID string) string {
 	return fmt.Sprintf("%s%s; for a single server, save what can be read: %s; "+
 		"then restore that backup or an earlier one: %s",
-		replaceAdvice, shell.Command("replace", cmp.Or(nodeID, "NODE")), shell.Command("backup -data-dir ? -to PLACE", dir), restoreAdvice)
+		replaceAdvice, shell.Command("replace", cmp.Or(nodeID, "NODE")), shell.Command("backup -data-dir ? -to LOCATION", dir), restoreAdvice)
 }
 
 // Unusable returns an error that wraps ErrDataDir and ends with WayOut.

@@ -19,7 +19,7 @@ func CheckHome(path string) error {
 
 // IsPath reports whether a flag's placeholder denotes a file system path.
 func IsPath(placeholder string) bool {
-	return placeholder == "FILE" || placeholder == "DIR" || placeholder == "PLACE"
+	return placeholder == "FILE" || placeholder == "DIR" || placeholder == "LOCATION"
 }
 
 // checkPath applies CheckHome to the value of a flag that takes a path.

@@ -17,9 +17,9 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/backup"
 )
 
-const placesHelp = `A PLACE is a directory, or s3://BUCKET/PREFIX (also gcs://, azure://, swift://, cos://) with the
-endpoint and credentials of the -storage flags. A BACKUP is PLACE/ID, or just a PLACE, which
-selects the newest backup there.
+const placesHelp = `A LOCATION is a directory, or s3://BUCKET/PREFIX (also gcs://, azure://, swift://, cos://)
+with the endpoint and credentials of the -storage flags. A BACKUP is LOCATION/ID, or just a
+LOCATION, which selects the newest backup there.
 `
 
 // Commands returns the backup, restore and recover commands.
@@ -28,19 +28,19 @@ func Commands() []cli.Command {
 		{Name: "backup", Summary: "save the index of a running cluster, or the data of a stopped node", Setup: setUpBackup,
 			Offline: "-data-dir",
 			Detail: `The data passes through this command, so a directory means one on this machine. The command
-writes only the tables (data files) that PLACE does not have yet, and verifies all tables by
+writes only the tables (data files) that LOCATION does not have yet, and verifies all tables by
 reading them back. It requires the role operate. To schedule backups:
-  skerry settings set backup-to=PLACE
+  skerry settings set backup-to=LOCATION
 
 With -data-dir the command saves the store of a stopped node, even one that cannot start. It
 does not modify the directory, needs no Raft log, and reports what the backup is missing.
 
 ` + placesHelp},
-		{Name: "backup list", Args: "PLACE", Summary: "list backups", Detail: placesHelp, Setup: looking("PLACE", list, client.FormatCSV)},
+		{Name: "backup list", Args: "LOCATION", Summary: "list backups", Detail: placesHelp, Setup: looking("LOCATION", list, client.FormatCSV)},
 		{Name: "backup show", Args: "BACKUP", Summary: "show what a backup holds", Detail: placesHelp, Setup: looking("BACKUP", show)},
 		{Name: "backup verify", Args: "BACKUP", Summary: "read all of a backup, and compare it with its checksums", Detail: placesHelp,
 			Setup: looking("BACKUP", verify)},
-		{Name: "backup remove", Args: "PLACE/ID", Summary: "delete a backup, and those of its files that no other backup uses", Detail: placesHelp,
+		{Name: "backup remove", Args: "LOCATION/ID", Summary: "delete a backup, and those of its files that no other backup uses", Detail: placesHelp,
 			Setup: setUpRemove},
 		{Name: "restore", Summary: "make a data directory for skerry serve from a backup", Detail: restoreHelp + placesHelp, Setup: setUpRestore},
 		{Name: "restore finish", Summary: "complete a restore without running the rebuild command", Detail: finishHelp, Setup: setUpFinish},
@@ -51,12 +51,12 @@ does not modify the directory, needs no Raft log, and reports what the backup is
 
 func setUpBackup(set *flag.FlagSet) cli.Action {
 	c, places := client.Flags(set), backup.Places(config.PlaceFlags(set))
-	to := set.String("to", "", "`PLACE` where to write the backup")
+	to := set.String("to", "", "`LOCATION` where to write the backup")
 	dataDir := set.String("data-dir", "", "`DIR` data directory of a stopped node, to save instead of a running cluster")
 	force := set.Bool("force", false, "with -data-dir: skip groups that cannot be read")
 	return func(ctx context.Context, std cli.Streams, args []string) error {
 		if len(args) > 0 || *to == "" {
-			return flags.Usagef("want -to PLACE, and no argument")
+			return flags.Usagef("want -to LOCATION, and no argument")
 		}
 		if *force && *dataDir == "" {
 			return flags.Usagef("-force can be used only with -data-dir")

@@ -159,13 +159,13 @@ const removedName, removedMax = "removed-backups", 100
 
 func setUpRemove(set *flag.FlagSet) cli.Action {
 	dryRun := set.Bool("dry-run", false, "only show what would be removed")
-	return looking("PLACE/ID", func(ctx context.Context, l look) error { return remove(ctx, l, *dryRun) })(set)
+	return looking("LOCATION/ID", func(ctx context.Context, l look) error { return remove(ctx, l, *dryRun) })(set)
 }
 
 func remove(ctx context.Context, l look, dryRun bool) error {
 	place, id := backup.SplitName(l.name)
 	if id == "" {
-		return flags.Usagef("%q does not end with a backup id: want PLACE/ID", l.name)
+		return flags.Usagef("%q does not end with a backup id: want LOCATION/ID", l.name)
 	}
 	store, err := l.places.Existing(place)
 	if err != nil {

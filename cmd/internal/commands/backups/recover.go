@@ -35,7 +35,7 @@ func setUpRecover(set *flag.FlagSet) cli.Action {
 	takeOver, places := recoverycli.TakeOverFlags(set)
 	from := set.String("from", "", "`HOST:PORT,...` any gRPC address of a surviving node, or of a router; the other nodes are found through it; "+
 		"a HOST alone has port 9097")
-	set.StringVar(&r.To, "to", "./recovered", "`PLACE` where the surviving data is saved first, as with skerry backup")
+	set.StringVar(&r.To, "to", "./recovered", "`LOCATION` where the surviving data is saved first, as with skerry backup")
 	set.StringVar(&r.Confirm, "confirm", "", "`ID` confirm the recovery by giving the id of the cluster")
 	set.StringVar(&r.Reason, "reason", "", "`TEXT` reason for the change, recorded in the audit log")
 	set.BoolVar(&r.DryRun, "dry-run", false, "only show what would happen")

@@ -59,7 +59,7 @@ func Command() cli.Command {
 			set.DurationVar(&i.WaitTimeout, "wait-timeout", recovery.DefaultWaitTimeout,
 				"`DURATION` how long to wait for all nodes to serve, and for each node to create its replicas")
 			set.DurationVar(&i.client.Timeout, "timeout", 10*time.Second, "`DURATION` how long to try to reach each node")
-			set.StringVar(&i.Restore, "restore", "", "`BACKUP` restore this backup into the cluster: PLACE/ID, or a PLACE for the newest backup there")
+			set.StringVar(&i.Restore, "restore", "", "`BACKUP` restore this backup into the cluster: LOCATION/ID, or a LOCATION for the newest backup there")
 			set.BoolVar(&i.Unattended, "unattended", false, "succeed if there is a cluster already, and refuse a bucket that another cluster owns")
 			i.flags, i.client.Format = set, client.FormatFlag(set)
 			i.takeOver, i.places = recoverycli.TakeOverFlags(set)

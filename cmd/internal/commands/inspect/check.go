@@ -32,7 +32,7 @@ func setUpInspectCheck(set *flag.FlagSet) cli.Action {
 				return nil
 			}
 			return fmt.Errorf("%s; in a cluster, start a node with an empty data directory, then run: skerry replace NODE; "+
-				"for a single server, save what can be read: %s", output.Plural(c.faults, "fault"), shell.Command("backup -data-dir ? -to PLACE", s.dataDir))
+				"for a single server, save what can be read: %s", output.Plural(c.faults, "fault"), shell.Command("backup -data-dir ? -to LOCATION", s.dataDir))
 		})
 	})
 }
