@@ -182,7 +182,7 @@ func TestRollbackToAnOlderFormat(t *testing.T) {
 		s.awaitLeaders(c)
 		s.wantFinding(c, "rebuild-needed", true, "in the older format")
 		_, err := s.commands(c).Rebuild(s.life, s.scan(), recovery.RebuildOptions{})
-		s.wantError(err, "cannot catch up yet")
+		s.wantError(err, "cannot be reconciled yet")
 		s.must(s.finalize(s.life))
 		time.Sleep(recoveryTime)
 		s.rebuildAll()

@@ -226,9 +226,9 @@ func TestCopyLeavesNoRecord(t *testing.T) {
 	playHistory(t, func(s *mirrorScene) {
 		block := s.put(s.skerry, s.write(3, s.profiles(s.owner)))
 		copied := s.restored(s.saved(s.skerry), recovery.TakeOver{})
-		s.wantError(s.deleteWhole(copied, s.owner), "until its index has caught up")
+		s.wantError(s.deleteWhole(copied, s.owner), "until its index has been reconciled")
 		_, err := s.remove(copied, recovery.RemoveOptions{}, objectOf(block))
-		s.wantError(err, "until its index has caught up")
+		s.wantError(err, "until its index has been reconciled")
 		_, err = s.commands(copied).FinishRestore(s.life)
 		s.must(err)
 		_, err = s.remove(copied, recovery.RemoveOptions{}, objectOf(block))

@@ -265,7 +265,7 @@ func TestRestoreHistoryDeletionDuringCatchUp(t *testing.T) {
 					defer close(deleted)
 					time.Sleep(5 * time.Second)
 					_, err := ask(s.life, s.skerry.tenants.DeleteTenant, &metastorev1.DeleteTenantRequest{TenantId: other.name})
-					s.wantError(err, "until its index has caught up")
+					s.wantError(err, "until its index has been reconciled")
 				}()
 			})
 			<-deleted

@@ -122,7 +122,7 @@ func (c *change) take(s step) (*raftlogv1.Result, error) {
 func (c *change) decide() (step, error) {
 	if r := c.cluster.GetRestoration(); r.Open() && c.changesRanges() {
 		if r.GetOutdated() {
-			return refuse("the index is behind its bucket: ranges cannot change until it has caught up; see skerry doctor")
+			return refuse("the index is behind its bucket: ranges cannot change until it has been reconciled; see skerry doctor")
 		}
 		return refuse("groups are being restored from backup %s: ranges cannot change until skerry rebuild has finished the restore; see skerry doctor",
 			r.GetBackupId())

@@ -38,16 +38,17 @@ func Client(c *client.Client, places backup.Places, std cli.Streams) *recovery.C
 
 // TakeOverHelp is appended to the help of commands that have -take-over.
 const TakeOverHelp = `With -take-over the cluster takes the place of the lost one: it becomes the owner of the
-bucket, catches up with it as skerry rebuild does, and resumes compaction. That needs the
-nodes' -storage settings or -config.file, and the role operate. The bucket and the role
-are checked before anything is changed.
+bucket, reconciles the index with it as skerry rebuild does, and resumes compaction. That
+needs the nodes' -storage settings or -config.file, and the role operate. The bucket and the
+role are checked before anything is changed.
 `
 
 // TakeOverFlags declares -take-over, its options and the storage flags. The returned function opens the cluster's bucket if -take-over was
 // given. Call it before opening a backup location (see backup.Places), because that overwrites the bucket name in the same storage flags.
 func TakeOverFlags(set *flag.FlagSet) (func() (recovery.TakeOver, error), backup.Places) {
 	settings := config.ObjectFlags(set)
-	wanted := set.Bool("take-over", false, "take over the bucket, catch up with it, and resume compaction; do not use while the original cluster is running")
+	wanted := set.Bool("take-over", false, "take over the bucket, reconcile the index with it, and resume compaction; "+
+		"do not use while the original cluster is running")
 	dropAbsent := set.Bool("drop-absent", false,
 		"with -take-over: remove all blocks whose objects are gone, such as those that expired, and accept a bucket without any of the index's blocks")
 	supersede := set.String("supersede", "", "`ID` with -drop-absent: the cluster that owns the bucket, if that cluster is unrelated to the backup")

@@ -76,9 +76,10 @@ func setUpRestore(set *flag.FlagSet) cli.Action {
 }
 
 const finishHelp = `skerry rebuild completes a restore automatically. Use this command only if the old cluster neither
-added, compacted nor deleted anything after the backup, so that the index need not catch up with
-the bucket. Otherwise compaction will find source blocks whose objects are gone, and newer blocks will
-stay missing. The command refuses if the bucket has the record of a deletion that the index lacks.
+added, compacted nor deleted anything after the backup, so that the index need not be reconciled
+with the bucket. Otherwise compaction will find source blocks whose objects are gone, and newer
+blocks will stay missing. The command refuses if the bucket has the record of a deletion that the
+index lacks.
 
 This command does not make the cluster the owner of the bucket. For that, run:
 skerry dlq take-over

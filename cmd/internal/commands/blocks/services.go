@@ -167,7 +167,7 @@ func awaitDeletion(ctx context.Context, std cli.Streams, c *client.Client, admin
 		case service == "" && !response.KnowsTenant():
 			return fmt.Errorf("%q is deleted, but the progress is %s", name, nodev1.DeletionUnknown)
 		case at < 0:
-			return errors.New("the cluster no longer knows the deletion: if it was restored from a backup, let it catch up; see: skerry doctor")
+			return errors.New("the cluster no longer knows the deletion: if it was restored from a backup, reconcile its index; see: skerry doctor")
 		}
 		d := response.All()[at]
 		if d.GetIncomplete() && time.Since(advanced) < completionTime {
