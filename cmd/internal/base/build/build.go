@@ -10,7 +10,7 @@ import (
 )
 
 // Version is the version of this source. deploy/packages/build reads it from this line, and the Helm chart has the same one.
-const Version = "0.7.0"
+const Version = "0.8.0"
 
 // shortCommit is the number of digits of the commit hash that a version includes.
 const shortCommit = 7
