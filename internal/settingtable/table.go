@@ -106,7 +106,7 @@ var All = []Setting{
 	},
 	{
 		Name: "fewer-objects", Kind: Switch, Feature: clusterv1.FeatureFewerObjects, Default: 1,
-		Meaning: "on: fewer shards and larger jobs save bucket requests; off after an upgrade or import",
+		Meaning: "on: fewer shards and larger jobs save bucket requests; off after an import",
 	},
 	{
 		Name: "shard-services", Kind: Number, Feature: clusterv1.FeatureFewerObjects,
