@@ -89,7 +89,7 @@ func (l *Load) Judge(adds, polls, pages Run) {
 	}
 	switch {
 	case l.FailedAdds > 0:
-		l.Missed = fmt.Sprintf("%d of %d adds failed", l.FailedAdds, adds.Answered+adds.Failed)
+		l.Missed = fmt.Sprintf("%d of %d writes failed", l.FailedAdds, adds.Answered+adds.Failed)
 	case l.AddMax > float64(AddTimeout.Milliseconds()):
 		l.Missed = fmt.Sprintf("an add took %.1f s", l.AddMax/1000)
 	case l.Failed > 0:
@@ -126,7 +126,7 @@ func (l Load) recovery() string {
 	if l.ClearedSeconds > 0 {
 		text = fmt.Sprintf("cleared the backlog in %.0f s", l.ClearedSeconds)
 	}
-	text += fmt.Sprintf("; after the surge %d adds failed, and %d page loads", l.Surge.FailedAdds, l.Surge.FailedPages)
+	text += fmt.Sprintf("; after the surge %d writes failed, and %d page loads", l.Surge.FailedAdds, l.Surge.FailedPages)
 	if l.Surge.FailedPages > 0 {
 		text += fmt.Sprintf(", the last at %.0f s", l.Surge.PagesFailedSeconds)
 	}

@@ -89,7 +89,7 @@ func (e *Error) Hint() string {
 			return cmp.Or(OtherProtocol(e.Status.Message()),
 				fmt.Sprintf("is a router listening on %s? to start one, see: skerry help serve", e.Addr))
 		}
-		if e.Unfounded() {
+		if e.Unfounded() || strings.HasSuffix(e.Status.Message(), "see: skerry doctor") {
 			return "" // the server's message already has advice
 		}
 		return "this may be temporary: try again, and see: skerry doctor"

@@ -35,6 +35,13 @@ func TestHints(t *testing.T) {
 	}
 }
 
+func TestAdviceIsGivenOnce(t *testing.T) {
+	err := &Error{Status: status.New(codes.Unavailable, "group 2 has no quorum; see: skerry doctor")}
+	if strings.Count(err.Error(), "skerry doctor") != 1 {
+		t.Errorf("got %q", err)
+	}
+}
+
 func TestCodeNames(t *testing.T) {
 	for _, c := range []struct{ name, got, want string }{
 		{"code", codeName(codes.InvalidArgument), "INVALID_ARGUMENT"},
