@@ -468,6 +468,35 @@ func TestBusyWorkerOutlivesItsNeighbours(t *testing.T) {
 	}
 }
 
+// A quiet worker holds two long jobs when it is killed. Its successor must take other jobs beside them.
+func TestEvictedJobsLeaveTheOtherSlotsFree(t *testing.T) {
+	slowtest.Skip(t)
+	for name, evictions := range map[string]int{"one eviction": 1, "two, and compaction retry -all": 2} {
+		t.Run(name, func(t *testing.T) {
+			playCrashes(t, func(s *crashScene) {
+				s.queueJobs(1, 2)
+				w := s.startWorker(8)
+				w.poll()
+				for n := range evictions {
+					w = atOnce(w, n)
+					if held := w.fill(7 * pollInterval); held != 2-n { // After the second, a suspect runs alone.
+						t.Fatalf("after %d evictions the worker holds %d jobs", n+1, held)
+					}
+				}
+				if evictions == 2 {
+					request := &adminv1.ControlCompactionRequest{Action: nodev1.ControlCompactionRequest_ACTION_RETRY_ALL}
+					_, err := ask(s.life, s.cluster.admin.ControlCompaction, request)
+					s.must(err)
+				}
+				s.queueJobs(8, 1)
+				if held := w.fill(3 * pollInterval); held != 8 {
+					t.Errorf("the worker holds %d jobs", held)
+				}
+			})
+		})
+	}
+}
+
 // startWorkerAt starts a worker on a new host, where later workers start too.
 func (s *crashScene) startWorkerAt(host string, slots int) *workerProcess {
 	s.host = s.cluster.network.Host(host)

@@ -15,28 +15,29 @@ import (
 
 // This file searches the lost jobs for one that kills any worker.
 
-// A suspect waits at most waitMax for a worker that holds few enough jobs. Busy workers may never do so.
+// A suspect waits at most waitMax for a worker that holds no job. Busy workers may never run dry.
 const waitMax = time.Minute
 
 // suspects are the jobs that would each explain the latest losses.
 type suspects struct {
 	// jobs has the sources of each, by name. The halves of a job are recognised by those.
 	jobs map[string][]string
-	// jobsMax is the number of jobs that a worker may hold while it runs a suspect.
-	jobsMax int
+	// alone is set from the second loss on, when a worker that runs a suspect gets no other job. Until then, a poll that
+	// gets a suspect gets at most perPoll jobs, and later polls are free: the loss may have been an eviction.
+	alone   bool
+	perPoll int
 	since   time.Time
 	// fatalToken is that of the suspect that was lost alone, or 0.
 	fatalToken uint64
 }
 
-// jobsMaxOf returns suspects.jobsMax for a suspect, and otherwise 0.
-func (s *suspects) jobsMaxOf(name string, sources []string) int {
+func (s *suspects) has(name string, sources []string) bool {
 	for suspect, suspected := range s.jobs {
 		if suspect == name || len(sources) > 0 && slices.Contains(suspected, sources[0]) {
-			return s.jobsMax
+			return true
 		}
 	}
-	return 0
+	return false
 }
 
 // blame narrows the suspects to those of a lost batch. If it has none, all its jobs become the suspects (invariant
@@ -45,14 +46,14 @@ func (t *Tracker) blame(b *batch, plans []compaction.Job, now time.Time) {
 	all, again := map[string][]string{}, map[string][]string{}
 	for _, plan := range plans {
 		all[plan.Name] = plan.Sources
-		if t.suspects.jobsMaxOf(plan.Name, plan.Sources) > 0 {
+		if t.suspects.has(plan.Name, plan.Sources) {
 			again[plan.Name] = plan.Sources
 		}
 	}
 	if len(again) > 0 {
-		t.suspects = suspects{jobs: again, jobsMax: 1, since: now}
+		t.suspects = suspects{jobs: again, alone: true, perPoll: 1, since: now}
 	} else {
-		t.suspects = suspects{jobs: all, jobsMax: (b.held + 1) / 2, since: now}
+		t.suspects = suspects{jobs: all, perPoll: (b.held + 1) / 2, since: now}
 	}
 	if b.held > 1 || b.connected {
 		return
@@ -97,15 +98,14 @@ func (t *Tracker) Retry(held int, now planner.Time) func(schedule.Job, compactio
 	}
 	s.jobs = maps.Clone(s.jobs)
 	return func(job schedule.Job, plan compaction.Job) schedule.Retry {
-		most := s.jobsMaxOf(job.Name, plan.Sources)
 		switch {
-		case most == 0:
+		case !s.has(job.Name, plan.Sources):
 			return schedule.Retry{}
 		case job.Status == schedule.InProgress && job.Token == s.fatalToken:
 			return schedule.Retry{GiveUp: true}
 		}
 		waited := now.Sub(max(job.CreatedAt, job.LeaseExpiresAt))
-		return schedule.Retry{JobsMax: max(1, most-held), Wait: held >= most && waited < waitMax}
+		return schedule.Retry{JobsMax: s.perPoll, Wait: s.alone && held > 0 && waited < waitMax}
 	}
 }
 
@@ -114,7 +114,7 @@ func (t *Tracker) Retried(response *metastorev1.PollCompactionJobsResponse) bool
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return slices.ContainsFunc(response.GetCompactionJobs(), func(job *metastorev1.CompactionJob) bool {
-		return t.suspects.jobsMaxOf(job.GetName(), job.GetSourceBlocks()) > 0
+		return t.suspects.has(job.GetName(), job.GetSourceBlocks())
 	})
 }
 

@@ -57,6 +57,7 @@ type progress struct {
 type assignment struct {
 	token   uint64
 	batch   *batch
+	suspect bool
 	jobsMax int
 }
 
@@ -128,11 +129,13 @@ func (t *Tracker) Responded(request *nodev1.PollCompactionRequest, response *nod
 	b.at, b.finished, b.own = now, t.finished, t.finishedBy[b.worker].results
 	b.held = max(b.held, int(origin.GetJobsHeld())-int(response.GetFreed())+len(granted))
 	for _, job := range granted {
-		a := assignment{jobsMax: t.suspects.jobsMaxOf(job.GetName(), job.GetSourceBlocks())}
-		if a.jobsMax > 0 {
-			a.jobsMax = max(a.jobsMax, b.held) // A busy worker need not run dry (invariant survivors-keep-their-jobs).
-			most = b.held                      // No other group adds jobs in this poll.
+		a := assignment{suspect: t.suspects.has(job.GetName(), job.GetSourceBlocks())}
+		if a.suspect {
+			most = b.held // No other group adds jobs in this poll.
 			b.repeated = true
+		}
+		if a.suspect && t.suspects.alone {
+			a.jobsMax = b.held // A busy worker need not run dry (invariant survivors-keep-their-jobs).
 		}
 		t.jobs[job.GetName()] = a
 	}
@@ -144,9 +147,9 @@ func (t *Tracker) Responded(request *nodev1.PollCompactionRequest, response *nod
 		if a.batch != b {
 			b.jobs = append(b.jobs, lease.GetName())
 		}
-		b.repeated = b.repeated || a.jobsMax > 0
+		b.repeated = b.repeated || a.suspect
 		most = lower(most, a.jobsMax)
-		t.jobs[lease.GetName()] = assignment{lease.GetToken(), b, a.jobsMax}
+		t.jobs[lease.GetName()] = assignment{lease.GetToken(), b, a.suspect, a.jobsMax}
 	}
 	return most
 }
@@ -291,6 +294,9 @@ func (t *Tracker) Reset() (changed bool) {
 	defer t.mu.Unlock()
 	changed = len(t.lost)+len(t.inheritedAt(time.Now())) > 0
 	t.lost, t.inherited, t.suspects = nil, nil, suspects{}
+	for name, a := range t.jobs {
+		t.jobs[name] = assignment{token: a.token, batch: a.batch}
+	}
 	clear(t.open)
 	clear(t.halved)
 	return changed
