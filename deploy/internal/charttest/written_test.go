@@ -194,6 +194,8 @@ func TestFirstInstallNeedsNoOtherObjects(t *testing.T) {
 		"serviceAccountName: pyroscope":  "pre-upgrade",
 		"imagePullSecrets: [{name: a}]":  "pre-upgrade",
 		"priorityClassName: high":        "pre-upgrade",
+
+		"{imagePullSecrets: [{name: a}], jobs: {objectsExist: true}}": "pre-install,pre-upgrade",
 	} {
 		r := skerry(t, values, nil)
 		if got := r.job(t, "check").Annotations["helm.sh/hook"]; got != want {

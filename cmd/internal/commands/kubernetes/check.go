@@ -59,7 +59,8 @@ var (
 func (r *release) checkServer(ctx context.Context, dir string, args []string) error {
 	command, line := config.Command(args[0]), strings.Join(args, " ")
 	file, unseen := filepath.Join(dir, args[0]+".yaml"), ""
-	if other := otherConfigFile(command, args[1:]); other != "" {
+	other := otherConfigFile(command, args[1:])
+	if other != "" {
 		if _, err := os.Stat(other); err == nil {
 			file = other
 		} else {
@@ -84,6 +85,9 @@ func (r *release) checkServer(ctx context.Context, dir string, args []string) er
 			return fmt.Errorf("%w while a variable is unset: create or update its secret before the upgrade, "+
 				"or write the storage's backend or directory without a variable", config.ErrNoStorage)
 		}
+	case noStorage && file == other:
+		return fmt.Errorf("%w; this job reads %s as it was before the upgrade: if the upgrade corrects that file, "+
+			"run it once with check.enabled=false", err, other)
 	case err != nil:
 		return fmt.Errorf("config or extraArgs: %w", err)
 	}

@@ -51,8 +51,13 @@ func TestUpgradeWithoutStorageFails(t *testing.T) {
 			if strings.Contains(c.fails, state) {
 				want = config.ErrNoStorage
 			}
-			if err := r.checkServer(t.Context(), dir, args); !errors.Is(err, want) {
+			err := r.checkServer(t.Context(), dir, args)
+			if !errors.Is(err, want) {
 				t.Errorf("%+v, %s: got %v, want %v", c, state, err, want)
+			}
+			// The same upgrade may put the storage into the user's own file.
+			if err != nil && strings.Contains(c.args, "config.file") && !strings.Contains(err.Error(), "check.enabled=false") {
+				t.Errorf("%+v, %s: %q names no way out", c, state, err)
 			}
 		}
 	}

@@ -77,7 +77,8 @@ serviceAccountName: {{ quote .Values.serviceAccountName }}
 {{/* "true" if the hooks' pods name objects that a parent chart, or the same Argo CD application, may create. */}}
 {{- define "skerry.hooksNeedObjects" -}}
 {{- $pod := print (include "skerry.pod" (list . .Values.jobs)) "\n" (include "skerry.hookAccount" .) | fromYaml }}
-{{- if or $pod.serviceAccountName $pod.imagePullSecrets $pod.priorityClassName }}true{{ end }}
+{{- $named := or $pod.serviceAccountName $pod.imagePullSecrets $pod.priorityClassName }}
+{{- if and $named (not .Values.jobs.objectsExist) }}true{{ end }}
 {{- end }}
 
 {{/*
