@@ -137,7 +137,7 @@ func (d *review) examineObjects(nodes []*adminv1.NodeDLQ) {
 	first := unset[0]
 	finding := &nodev1.Finding{
 		Severity: warning, Code: findingcode.ObjectsUnset, Subject: "objects",
-		Cause: fmt.Sprintf("no object store is set on %s, such as node %s: they cannot recover dead letters",
+		Cause: fmt.Sprintf("no object store is set on %s, such as node %s, so dead letters are not recovered there",
 			count(len(unset), "node"), first.GetNodeId()),
 		Consequence: "blocks that writers could not add are never found by queries",
 		Command: "set Pyroscope's bucket on each node: -storage.backend and the bucket's name, or -storage.filesystem.dir; " +

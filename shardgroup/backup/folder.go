@@ -30,12 +30,12 @@ func (p Places) checkFolder(ctx context.Context, cluster *clusterv1.Cluster) err
 	}
 	held, err := os.ReadDir(options.Folder)
 	if err != nil {
-		return fmt.Errorf("%w: mount the volume; if the folder is new, create it yourself, because scheduled backups do not create it", err)
+		return fmt.Errorf("%w: mount the volume; if the directory is new, create it yourself, because scheduled backups do not create it", err)
 	}
 	if last.GetPlace() != place {
 		return nil
 	}
-	lacks := fmt.Errorf("the folder %s lacks the last backup, %s: mount the same volume on all nodes; "+
+	lacks := fmt.Errorf("the directory %s lacks the last backup, %s: mount the same volume on all nodes; "+
 		"if this is the right volume, run this on a node, as the node's user: %[3]s", place, last.GetId(), shell.Command("backup -to ?", place))
 	if len(held) == 0 {
 		return lacks

@@ -109,7 +109,7 @@ func (s *Schedule) watchFolder(ctx context.Context, cluster *clusterv1.Cluster) 
 // interrupted. While a check hangs, no further check of the same folder starts.
 func (s *Schedule) checkFolder(ctx context.Context, cluster *clusterv1.Cluster) error {
 	place := cluster.GetSettings().GetBackupTo()
-	hangs := fmt.Errorf("the folder %s has not responded for %s: check its volume", place, folderTimeout)
+	hangs := fmt.Errorf("the directory %s has not responded for %s: check its volume", place, folderTimeout)
 	if s.overdue != nil && len(s.overdue) == 0 && s.overduePlace == place {
 		return hangs
 	}

@@ -332,7 +332,7 @@ func TestCheckFolder(t *testing.T) {
 		}
 	}
 	const lacks, fine = "lacks the last backup", "<nil>"
-	want("no folder", "if the folder is new, create it")
+	want("no folder", "if the directory is new, create it")
 	cluster.Settings.BackupTo = s.Place
 	want("before the first backup", fine)
 	cluster.Backup = &clusterv1.BackupRecord{Id: time.Unix(2, 0).UTC().Format(idLayout), Place: s.Place, TakenAt: time.Now().UnixNano()}

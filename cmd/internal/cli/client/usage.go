@@ -55,10 +55,14 @@ func (c *Client) WhyNoUsage(ctx context.Context, conn grpc.ClientConnInterface, 
 	case tenantinfo.Unknown:
 		return "", errors.New(t.Summary())
 	case "":
+		missing := c.Missing(ctx, t)
 		if t.Stats == nil {
-			return "", c.Missing(ctx, t)
+			return "", missing
 		}
-		return "", errors.Join(errors.New(t.Summary()), c.Missing(ctx, t))
+		if missing != nil {
+			return "", fmt.Errorf("%s; %w", t.Summary(), missing)
+		}
+		return "", errors.New(t.Summary())
 	}
 	return t.Summary(), nil
 }

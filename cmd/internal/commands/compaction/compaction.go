@@ -248,7 +248,7 @@ type listed[T any] struct {
 }
 
 func writeCompactionJobs(w io.Writer, view compactionView, answer *adminv1.CompactionStatusResponse, limit uint) error {
-	table := output.NewGrid("LEVEL", "STATE", "AGE", "JOB", "SOURCES", "TOMBSTONES", "FAILURES", "LEASE ENDS", "WORKER", "GROUP", "WHY")
+	table := output.NewGrid("LEVEL", "STATE", "AGE", "JOB", "SOURCES", "TOMBSTONES", "FAILURES", "LEASE ENDS", "GROUP", "WHY", "WORKER")
 	rows := []listed[*nodev1.JobInfo]{}
 	var truncated client.TruncatedGroups
 	var total uint64
@@ -267,7 +267,7 @@ func writeCompactionJobs(w io.Writer, view compactionView, answer *adminv1.Compa
 	for _, r := range rows {
 		j := r.row
 		table.Row(j.GetLevel(), jobState(j, r.now), output.Age(r.now, j.GetCreatedAt()), j.GetName(), j.GetSources(), j.GetTombstones(), j.GetFailures(),
-			leaseText(r.now, j.GetLeaseExpiresAt()), j.GetWorker(), r.group, output.OneLine(j.GetReason()))
+			leaseText(r.now, j.GetLeaseExpiresAt()), r.group, output.OneLine(j.GetReason()), j.GetWorker())
 	}
 	summary := fmt.Sprintf("%d of %s\n", len(rows), output.Plural(max(total, uint64(len(rows))), "job"))
 	return output.WriteAll(w, output.Text(summary), output.Titled("jobs, oldest first", table),
