@@ -5,8 +5,8 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
@@ -18,9 +18,9 @@ import (
 
 func foundingOf(t *testing.T, size int) *clusterv1.RangeMap {
 	t.Helper()
-	layout := FoundingLayout{ClusterID: uuid.NewString(), Groups: 2}
+	layout := FoundingLayout{ClusterID: uuid.New().String(), Groups: 2}
 	for range size {
-		layout.Nodes = append(layout.Nodes, &clusterv1.Node{NodeId: uuid.NewString(), RaftAddress: "127.0.0.1:1"})
+		layout.Nodes = append(layout.Nodes, &clusterv1.Node{NodeId: uuid.New().String(), RaftAddress: "127.0.0.1:1"})
 	}
 	m, err := NewFounding(layout)
 	if err != nil {
@@ -65,7 +65,7 @@ func TestFoundingFaults(t *testing.T) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
-	if _, err := NewFounding(FoundingLayout{ClusterID: uuid.NewString()}); err == nil {
+	if _, err := NewFounding(FoundingLayout{ClusterID: uuid.New().String()}); err == nil {
 		t.Error("a cluster without nodes was founded")
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest"
@@ -235,7 +235,7 @@ func (cl *cluster) running() (nodes []*shardgroup.Node) {
 // founding returns the first map of a new cluster.
 func (cl *cluster) founding(groups int, nodes ...*clusterv1.Node) *clusterv1.RangeMap {
 	cl.t.Helper()
-	layout := shardgroup.FoundingLayout{ClusterID: uuid.NewString(), Groups: groups, CreatedAt: time.Now().UnixNano(), Nodes: nodes}
+	layout := shardgroup.FoundingLayout{ClusterID: uuid.New().String(), Groups: groups, CreatedAt: time.Now().UnixNano(), Nodes: nodes}
 	m, err := shardgroup.NewFounding(layout)
 	if err != nil {
 		cl.t.Fatal(err)
@@ -291,7 +291,7 @@ func (cl *cluster) foundByOptions(nodes, groups int, changes ...func(*shardgroup
 			}
 		})
 		records = append(records, &clusterv1.Node{
-			NodeId: uuid.NewString(), RaftAddress: kept[name].RaftAddress, State: clusterv1.NodeState_NODE_STATE_UP, MaxFormat: clusterv1.MaxFormat,
+			NodeId: uuid.New().String(), RaftAddress: kept[name].RaftAddress, State: clusterv1.NodeState_NODE_STATE_UP, MaxFormat: clusterv1.MaxFormat,
 		})
 	}
 	cl.change = func(o *shardgroup.Options) { *o = kept[o.APIAddress] }

@@ -5,8 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -26,7 +26,7 @@ func TestFoundingIsInterrupted(t *testing.T) {
 			return func(o *shardgroup.Options) { o.Join, o.RaftAddress = nil, address }
 		}
 		settings := map[string]func(*shardgroup.Options){}
-		layout := shardgroup.FoundingLayout{ClusterID: uuid.NewString(), Groups: 2}
+		layout := shardgroup.FoundingLayout{ClusterID: uuid.New().String(), Groups: 2}
 		for _, name := range names {
 			settings[name] = alone(name)
 			node, err := cl.open(name, settings[name])
@@ -70,7 +70,7 @@ func TestFoundingIsInterrupted(t *testing.T) {
 		wantBlocks(t, cl.node("c"), rangeMapSoon(t, cl.node("c")), blocks)
 
 		// A second bootstrap is refused, both by members and by a node that lost its data directory.
-		layout.ClusterID = uuid.NewString()
+		layout.ClusterID = uuid.New().String()
 		other, err := shardgroup.NewFounding(layout)
 		if err != nil {
 			t.Fatal(err)
@@ -101,7 +101,7 @@ func TestFoundingIsInterrupted(t *testing.T) {
 // bootstrap still completes.
 func TestFounderJoinsFirst(t *testing.T) {
 	simulated(t, func(t *testing.T, cl *cluster) {
-		layout := shardgroup.FoundingLayout{ClusterID: uuid.NewString(), Groups: 2}
+		layout := shardgroup.FoundingLayout{ClusterID: uuid.New().String(), Groups: 2}
 		for _, name := range []string{"a", "b", "c"} {
 			node, err := cl.open(name, nil)
 			if err != nil {
@@ -162,7 +162,7 @@ func TestBuildsOutOfRangeAreRefused(t *testing.T) {
 		a := cl.start("a", func(o *shardgroup.Options) { o.Found = true })
 		join := func(minimum, maximum uint32) error {
 			_, err := a.Service().Join(t.Context(), &nodev1.JoinRequest{Node: &clusterv1.Node{
-				NodeId: uuid.NewString(), RaftAddress: cl.newAddress(), ApiAddress: "z", Boots: 1, MinFormat: minimum, MaxFormat: maximum,
+				NodeId: uuid.New().String(), RaftAddress: cl.newAddress(), ApiAddress: "z", Boots: 1, MinFormat: minimum, MaxFormat: maximum,
 			}})
 			return err
 		}

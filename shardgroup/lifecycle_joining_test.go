@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -39,7 +39,7 @@ func TestNothingIsFoundedBesideACluster(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		founding, err := shardgroup.NewFounding(shardgroup.FoundingLayout{ClusterID: uuid.NewString(), Nodes: []*clusterv1.Node{cl.hello(d).GetNode()}})
+		founding, err := shardgroup.NewFounding(shardgroup.FoundingLayout{ClusterID: uuid.New().String(), Nodes: []*clusterv1.Node{cl.hello(d).GetNode()}})
 		if err != nil {
 			t.Fatal(err)
 		}

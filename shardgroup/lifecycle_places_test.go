@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -80,7 +80,7 @@ func TestNodesChangePlaces(t *testing.T) {
 			p.disks = append(p.disks, p.disk())
 		}
 		p.up()
-		layout := shardgroup.FoundingLayout{ClusterID: uuid.NewString(), Groups: 2, CreatedAt: time.Now().UnixNano()}
+		layout := shardgroup.FoundingLayout{ClusterID: uuid.New().String(), Groups: 2, CreatedAt: time.Now().UnixNano()}
 		for _, place := range p.places {
 			layout.Nodes = append(layout.Nodes, p.hello(p.node(place)).GetNode())
 		}

@@ -3,8 +3,8 @@ package shardgroup_test
 import (
 	"strings"
 	"testing"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -44,7 +44,7 @@ func TestCallsSayWhomTheyMean(t *testing.T) {
 		if err := ask(nodev1.NamedClient(channel, names, true)); err != nil {
 			t.Errorf("who is meant refuses: %v", err)
 		}
-		for _, other := range []nodev1.Names{{ClusterID: uuid.NewString(), NodeID: node.ID()}, {ClusterID: names.ClusterID, NodeID: uuid.NewString()}} {
+		for _, other := range []nodev1.Names{{ClusterID: uuid.New().String(), NodeID: node.ID()}, {ClusterID: names.ClusterID, NodeID: uuid.New().String()}} {
 			if err := ask(nodev1.NamedClient(channel, other, true)); status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), node.ID()) {
 				t.Errorf("a call for %+v: %v", other, err)
 			}
@@ -90,7 +90,7 @@ func TestNodesAreServedWithoutOptions(t *testing.T) {
 		if err := ask(names); err != nil {
 			t.Errorf("who is meant: %v", err)
 		}
-		names.NodeID = uuid.NewString()
+		names.NodeID = uuid.New().String()
 		if err := ask(names); status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), node.ID()) {
 			t.Errorf("another node: %v", err)
 		}

@@ -8,8 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/skerrydb/skerry/internal/harness/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -38,7 +37,7 @@ func TestSupersededNodesStop(t *testing.T) {
 			t.Fatal(err)
 		}
 		first, err := shardgroup.NewFounding(shardgroup.FoundingLayout{
-			ClusterID: uuid.NewString(), Groups: 1, CreatedAt: time.Now().UnixNano(), Nodes: []*clusterv1.Node{cl.hello(successor).GetNode()},
+			ClusterID: uuid.New().String(), Groups: 1, CreatedAt: time.Now().UnixNano(), Nodes: []*clusterv1.Node{cl.hello(successor).GetNode()},
 		})
 		if err != nil || !first.GetCluster().Supersede(old.GetCluster()) {
 			t.Fatalf("no successor: %v", err)
@@ -125,7 +124,7 @@ func TestOnlyTheOwnerUsesTheBucket(t *testing.T) {
 		return slices.ContainsFunc(jobs, func(job *metastorev1.CompactionJob) bool { return len(job.GetTombstones()) > 0 })
 	}
 
-	other := uuid.NewString()
+	other := uuid.New().String()
 	if err := bucket.Put(t.Context(), owner.RecordName, []byte(`{"cluster_id":"`+other+`"}`)); err != nil {
 		t.Fatal(err)
 	}

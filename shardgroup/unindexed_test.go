@@ -6,8 +6,7 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/skerrydb/skerry/internal/harness/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"

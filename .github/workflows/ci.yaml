@@ -18,8 +18,8 @@ jobs:
       - uses: actions/checkout@v5
         with: {fetch-depth: 0} # The upgrade tests build earlier releases.
       - uses: actions/setup-go@v6
-        with: {go-version: "1.26", check-latest: true, cache: false}
-      - run: docker pull golang:1.26-bookworm # Without its base, the image is not tested.
+        with: {go-version: "1.27", check-latest: true, cache: false}
+      - run: docker pull golang:1.27-bookworm # Without its base, the image is not tested.
       - name: Run all checks, as root for disk faults and network namespaces
         run: sudo env "PATH=$PATH" .ci/run
 
@@ -41,7 +41,7 @@ jobs:
       - uses: actions/checkout@v5
         with: {fetch-depth: 0}
       - uses: actions/setup-go@v6
-        with: {go-version: "1.26", check-latest: true}
+        with: {go-version: "1.27", check-latest: true}
       - run: ${{ matrix.command }}
       - if: failure()
         uses: actions/upload-artifact@v4

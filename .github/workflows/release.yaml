@@ -21,7 +21,7 @@ jobs:
       - uses: actions/checkout@v5
         with: {persist-credentials: false} # The checkout is copied into the image's build.
       - uses: actions/setup-go@v6
-        with: {go-version: "1.26", check-latest: true, cache: false}
+        with: {go-version: "1.27", check-latest: true, cache: false}
       - uses: azure/setup-helm@v4
       - name: Name the image, which must be in lower case
         run: echo "IMAGE=ghcr.io/${GITHUB_REPOSITORY,,}" >>"$GITHUB_ENV"

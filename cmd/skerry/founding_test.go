@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -127,7 +127,7 @@ func TestInitGoesOn(t *testing.T) {
 	nodes[2].Refuse = nil
 	// Simulate a replaced data folder: the node at this address now has another id.
 	own := nodes[2].Says.Node.NodeId
-	nodes[2].Says.Node.NodeId = uuid.NewString()
+	nodes[2].Says.Node.NodeId = uuid.New().String()
 	code, _, errs = runInit(t, "-nodes", addressesOf(nodes))
 	if code != exitFailure || !strings.Contains(errs, "was created with node "+own+" at that address: the node's data directory was lost or replaced") {
 		t.Fatalf("exit %d, %s", code, errs)

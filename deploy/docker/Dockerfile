@@ -6,7 +6,7 @@
 #
 # Build from a git checkout, so that `skerry version` reports the commit. The same commit gives the same binary.
 
-FROM golang:1.26-bookworm AS build
+FROM golang:1.27-bookworm AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download

@@ -8,8 +8,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/skerrydb/skerry/internal/shell"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -96,7 +95,7 @@ func (s Store) List(ctx context.Context) ([]Entry, error) {
 	}
 	var all []Entry
 	for cluster, entry := range clusters {
-		if !entry.Prefix || uuid.Validate(cluster) != nil {
+		if _, err := uuid.Parse(cluster); err != nil || !entry.Prefix {
 			continue
 		}
 		entries, err := s.entries(ctx, cluster)

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -175,7 +175,7 @@ func (i *initialization) layout(nodes []*clusterv1.Node) (*clusterv1.RangeMap, e
 	capacity := clusterv1.CapacityOf(nodes, factor)
 	groups := cmp.Or(i.Groups, max(capacity.Groups, i.StreamGroups))
 	m, err := layoutCluster(clusterv1.InitialLayout{
-		ClusterID: uuid.NewString(), Node: nodes[0], Peers: nodes[1:],
+		ClusterID: uuid.New().String(), Node: nodes[0], Peers: nodes[1:],
 		Groups: groups, StreamGroups: cmp.Or(i.StreamGroups, 1), CreatedAt: created,
 	}, factor)
 	if err == nil && i.backup != nil {

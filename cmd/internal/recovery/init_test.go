@@ -9,8 +9,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
@@ -41,13 +41,13 @@ func TestLayoutSpreads(t *testing.T) {
 		const groups = 20
 		var nodes []*clusterv1.Node
 		for _, zone := range test.zones {
-			nodes = append(nodes, &clusterv1.Node{NodeId: uuid.NewString(), Zone: string(zone)})
+			nodes = append(nodes, &clusterv1.Node{NodeId: uuid.New().String(), Zone: string(zone)})
 		}
 		zoneOf := map[string]string{}
 		for _, node := range nodes {
 			zoneOf[node.GetNodeId()] = node.GetZone()
 		}
-		m, err := layoutCluster(clusterv1.InitialLayout{ClusterID: uuid.NewString(), Node: nodes[0], Peers: nodes[1:], Groups: groups,
+		m, err := layoutCluster(clusterv1.InitialLayout{ClusterID: uuid.New().String(), Node: nodes[0], Peers: nodes[1:], Groups: groups,
 			StreamGroups: 1, CreatedAt: 1}, test.factor)
 		if err != nil {
 			t.Fatal(err)
@@ -99,7 +99,7 @@ func TestInitIsInterrupted(t *testing.T) {
 func TestInitInMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := &routertest.WaitingNode{Slow: time.Minute, Says: &nodev1.HelloResponse{
-			Node: &clusterv1.Node{NodeId: uuid.NewString(), ApiAddress: "a:1", RaftAddress: "a:2"},
+			Node: &clusterv1.Node{NodeId: uuid.New().String(), ApiAddress: "a:1", RaftAddress: "a:2"},
 		}}
 		server, listener := grpc.NewServer(grpc.ForceServerCodecV2(wirecodec.Codec{})), bufconn.Listen(1<<20)
 		nodev1.RegisterNodeServiceServer(server, node)
@@ -130,7 +130,7 @@ func TestNewClusterKeepsChosenStreamGroups(t *testing.T) {
 	} {
 		var nodes []*clusterv1.Node
 		for range 9 {
-			nodes = append(nodes, &clusterv1.Node{NodeId: uuid.NewString(), MaxFormat: test.format})
+			nodes = append(nodes, &clusterv1.Node{NodeId: uuid.New().String(), MaxFormat: test.format})
 		}
 		m, err := new(Client).initialization(InitOptions{StreamGroups: test.given}).layout(nodes)
 		if err != nil {

@@ -8,8 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/skerrydb/skerry/cmd/internal/recovery/rebuild"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
@@ -71,7 +70,7 @@ func (t *TakeOver) displaced(ctx context.Context, b backup.Backup) (*clusterv1.C
 	}
 	all := &clusterv1.Cluster{ClusterId: old.GetClusterId()}
 	for _, id := range slices.Concat(old.GetPredecessors(), record.Predecessors, []string{record.ClusterID}) {
-		if uuid.Validate(id) == nil && id != all.ClusterId && !all.Supersedes(id) {
+		if _, err := uuid.Parse(id); err == nil && id != all.ClusterId && !all.Supersedes(id) {
 			all.Predecessors = append(all.Predecessors, id)
 		}
 	}

@@ -9,8 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials/insecure"
@@ -135,9 +135,9 @@ func (c *cluster) scrap(machines ...*machine) (err error) {
 
 // bootstrap starts the first cluster. It does not use skerry init, which would always choose the newest data format.
 func (c *cluster) bootstrap(p Plan) error {
-	layout := shardgroup.FoundingLayout{ClusterID: uuid.NewString(), Groups: p.Groups, StreamGroups: 1, CreatedAt: time.Now().UnixNano()}
+	layout := shardgroup.FoundingLayout{ClusterID: uuid.New().String(), Groups: p.Groups, StreamGroups: 1, CreatedAt: time.Now().UnixNano()}
 	for _, m := range c.members() {
-		m.founderID = uuid.NewString()
+		m.founderID = uuid.New().String()
 		layout.Nodes = append(layout.Nodes, &clusterv1.Node{
 			NodeId: m.founderID, RaftAddress: m.address + "0", ApiAddress: m.address, Zone: m.zone,
 			MinFormat: clusterv1.MinFormat, MaxFormat: p.Format,

@@ -15,8 +15,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/oklog/ulid/v2"
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
@@ -92,11 +92,11 @@ func startLife(t *testing.T, nodes int, periods retention.Periods) *life {
 	l.bucket = &countedBucket{bucket: newBucket("profiles")}
 	l.periods.Store(&periods)
 	t.Cleanup(func() { time.Sleep(time.Hour) }) // Let all timers fire, because synctest fails if goroutines remain blocked.
-	layout := shardgroup.FoundingLayout{ClusterID: uuid.NewString(), Groups: 2, StreamGroups: 1, CreatedAt: time.Now().UnixNano()}
+	layout := shardgroup.FoundingLayout{ClusterID: uuid.New().String(), Groups: 2, StreamGroups: 1, CreatedAt: time.Now().UnixNano()}
 	for i := range nodes {
 		address := fmt.Sprintf("127.1.0.%d:1", i+1)
 		layout.Nodes = append(layout.Nodes, &clusterv1.Node{
-			NodeId: uuid.NewString(), RaftAddress: address + "0", ApiAddress: address,
+			NodeId: uuid.New().String(), RaftAddress: address + "0", ApiAddress: address,
 			MinFormat: clusterv1.MinFormat, MaxFormat: clusterv1.MaxFormat,
 		})
 	}

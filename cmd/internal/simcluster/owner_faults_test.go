@@ -5,8 +5,7 @@ import (
 	"fmt"
 	"testing"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/skerrydb/skerry/cmd/internal/migrate/mirror"
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
@@ -17,7 +16,7 @@ import (
 )
 
 func foreignRecord() []byte {
-	return fmt.Appendf(nil, `{"cluster_id":%q,"since":"2030-01-01T00:00:00Z"}`, uuid.NewString())
+	return fmt.Appendf(nil, `{"cluster_id":%q,"since":"2030-01-01T00:00:00Z"}`, uuid.New().String())
 }
 
 // The record vanishes while its owner is down. A mirror of a second cluster starts, is interrupted, and says "nothing was changed".

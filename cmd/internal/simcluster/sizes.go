@@ -7,8 +7,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/oklog/ulid/v2"
 
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
@@ -299,7 +299,7 @@ func (s *simulation) limitsHold() (err error) {
 
 // showPlan runs skerry retention plan, and returns the command that approves it for all tenants with size limits.
 func (c *cluster) showPlan(ctx context.Context) (approve func() error, err error) {
-	id := uuid.NewString()
+	id := uuid.New().String()
 	plans, err := ask(ctx, c.admin.PlanRetention, &adminv1.PlanRetentionRequest{ByTenant: true, PlanId: id})
 	return func() error {
 		response, err := ask(ctx, c.admin.ApproveRetention, &adminv1.ApproveRetentionRequest{PlanId: id})

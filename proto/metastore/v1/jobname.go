@@ -18,27 +18,27 @@ func JobName(sources []string, tenant string, shard, level uint32) string {
 // ParseJobName extracts the tenant, shard and level from a job's name. Tenant and shard determine which group owns the job.
 func ParseJobName(name string) (tenant string, shard, level uint32, err error) {
 	bad := func(what string) error { return fmt.Errorf("job name %.128q: %s", name, what) }
-	atLevel := strings.LastIndex(name, "-L")
-	if atLevel < 0 {
+	rest, levelText, found := strings.CutLast(name, "-L")
+	if !found {
 		return "", 0, 0, bad("no level")
 	}
-	atShard := strings.LastIndex(name[:atLevel], "-S")
-	if atShard < 0 {
+	rest, shardText, found := strings.CutLast(rest, "-S")
+	if !found {
 		return "", 0, 0, bad("no shard")
 	}
-	atTenant := strings.Index(name[:atShard], "-T")
-	if atTenant < 0 {
+	_, tenant, found = strings.Cut(rest, "-T")
+	if !found {
 		return "", 0, 0, bad("no tenant")
 	}
-	wideLevel, err := strconv.ParseUint(name[atLevel+2:], 10, 32)
+	wideLevel, err := strconv.ParseUint(levelText, 10, 32)
 	if err != nil {
 		return "", 0, 0, bad("level is not a number")
 	}
-	wideShard, err := strconv.ParseUint(name[atShard+2:atLevel], 10, 32)
+	wideShard, err := strconv.ParseUint(shardText, 10, 32)
 	if err != nil {
 		return "", 0, 0, bad("shard is not a number")
 	}
-	escaped := name[atTenant+2 : atShard]
+	escaped := tenant
 	tenant, err = url.PathUnescape(escaped)
 	if err != nil || escape(tenant) != escaped {
 		return "", 0, 0, bad("tenant is not escaped as expected")

@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/google/uuid"
-
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
@@ -36,12 +34,12 @@ func CheckFounding(m *clusterv1.RangeMap, nodeID string) error {
 	if err := clusterv1.CheckDirectory(m); err != nil {
 		return err
 	}
-	if uuid.Validate(m.GetCluster().GetClusterId()) != nil {
+	if !isUUID(m.GetCluster().GetClusterId()) {
 		return fmt.Errorf("the founding map's cluster id %q is not a UUID", m.GetCluster().GetClusterId())
 	}
 	found := false
 	for _, node := range m.GetNodes() {
-		if uuid.Validate(node.GetNodeId()) != nil || node.GetRaftAddress() == "" {
+		if !isUUID(node.GetNodeId()) || node.GetRaftAddress() == "" {
 			return fmt.Errorf("node %q in the founding map needs a UUID and a Raft address", node.GetNodeId())
 		}
 		found = found || node.GetNodeId() == nodeID

@@ -11,8 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/durable"
@@ -85,7 +84,7 @@ func LoadIdentity(dir string, fresh Identity) (Identity, error) {
 	decoder.DisallowUnknownFields()
 	err = decoder.Decode(&id)
 	waits := id.Origin() == waited && id.ClusterID == ""
-	if err == nil && (id.Format < 1 || !waits && uuid.Validate(id.ClusterID) != nil || uuid.Validate(id.NodeID) != nil) {
+	if err == nil && (id.Format < 1 || !waits && !isUUID(id.ClusterID) || !isUUID(id.NodeID)) {
 		err = errors.New("the file lacks a valid format number, cluster id or node id")
 	}
 	if err != nil {
@@ -147,7 +146,7 @@ func (id Identity) Join(dir, clusterID string, founders int) (Identity, error) {
 
 // FoundedAlone returns the identity of a new node that bootstraps a single-node cluster.
 func FoundedAlone() Identity {
-	return Identity{Format: identityFormat(Alone, clusterv1.MaxFormat), ClusterID: uuid.NewString(), NodeID: uuid.NewString()}
+	return Identity{Format: identityFormat(Alone, clusterv1.MaxFormat), ClusterID: uuid.New().String(), NodeID: uuid.New().String()}
 }
 
 // FoundedWith returns the identity of a new node that bootstraps a cluster with other nodes.
@@ -160,7 +159,7 @@ func FoundedWith(m *clusterv1.RangeMap, nodeID string) Identity {
 
 // Waiting is the identity of a new node without a cluster.
 func Waiting() Identity {
-	return Identity{Format: identityFormat(waited, clusterv1.FirstFormat), NodeID: uuid.NewString()}
+	return Identity{Format: identityFormat(waited, clusterv1.FirstFormat), NodeID: uuid.New().String()}
 }
 
 const bootsFile = "boots"
@@ -190,3 +189,8 @@ func WriteBoots(dir string, boots uint64) error {
 
 // IdentityPath returns the file that holds the identity of a data directory.
 func IdentityPath(dir string) string { return filepath.Join(dir, identityFile) }
+
+func isUUID(text string) bool {
+	_, err := uuid.Parse(text)
+	return err == nil
+}

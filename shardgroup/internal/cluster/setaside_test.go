@@ -4,14 +4,13 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-
-	"github.com/google/uuid"
+	"uuid"
 )
 
 // SetAside moves all of a node's files into a subdirectory, even after a crash midway. The directory then counts as empty.
 func TestSetAside(t *testing.T) {
-	dir, old := t.TempDir(), uuid.NewString()
-	id := Identity{Format: identityFormatFirst, ClusterID: uuid.NewString(), NodeID: old}
+	dir, old := t.TempDir(), uuid.New().String()
+	id := Identity{Format: identityFormatFirst, ClusterID: uuid.New().String(), NodeID: old}
 	if err := id.write(dir); err != nil {
 		t.Fatal(err)
 	}

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"go.uber.org/zap"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -43,7 +43,7 @@ func TestVanishedRecordStillHolds(t *testing.T) {
 	c := serving()
 	for name, other := range map[string]record{"owner": {}, "mirror": {Mirror: true}, "successor": {Predecessors: []string{c.ClusterId}}} {
 		bucket, dir := newBucket(t), t.TempDir()
-		other.ClusterID = uuid.NewString()
+		other.ClusterID = uuid.New().String()
 		put(t, bucket, other)
 		addBlock(t, bucket)
 		running := started(t, bucket, c, dir)
@@ -102,7 +102,7 @@ func TestWhenTheOwnerWritesItsRecordAgain(t *testing.T) {
 
 func TestRestoredCopyLeavesAnUnownedBucketAlone(t *testing.T) {
 	bucket, c := newBucket(t), serving()
-	c.Restoration = &clusterv1.Restoration{ClusterId: uuid.NewString()}
+	c.Restoration = &clusterv1.Restoration{ClusterId: uuid.New().String()}
 	if g := checked(t, bucket, c); g.Allows() || !g.Report().GetMissing() || hasRecord(t, bucket) {
 		t.Errorf("allows %t, report %v", g.Allows(), g.Report())
 	}
@@ -164,7 +164,7 @@ func TestLaterTakeOverComparesOldObjectsAgain(t *testing.T) {
 	if g.memory.MarkCompared(g.Unchecked()); !g.Unchecked().Empty() {
 		t.Fatalf("after the comparison: %v", g.Unchecked())
 	}
-	put(t, bucket, record{ClusterID: uuid.NewString()})
+	put(t, bucket, record{ClusterID: uuid.New().String()})
 	if _, err := g.TakeOver(t.Context(), &nodev1.OperateRequest{}); err != nil || !g.Unchecked().Has(old) {
 		t.Errorf("after the takeover: %v, %v", err, g.Unchecked())
 	}
@@ -183,9 +183,9 @@ func TestWhichTakeOversAreChecked(t *testing.T) {
 		"afresh":             {request: &nodev1.OperateRequest{Afresh: true}},
 	} {
 		bucket, c := newBucket(t), serving()
-		put(t, bucket, record{ClusterID: uuid.NewString(), Mirror: test.mirror})
+		put(t, bucket, record{ClusterID: uuid.New().String(), Mirror: test.mirror})
 		if test.restoring {
-			c.Restoration = &clusterv1.Restoration{ClusterId: uuid.NewString(), State: clusterv1.Restoration_STATE_LOADED}
+			c.Restoration = &clusterv1.Restoration{ClusterId: uuid.New().String(), State: clusterv1.Restoration_STATE_LOADED}
 		}
 		g := checked(t, bucket, c)
 		_, err := g.TakeOver(t.Context(), test.request)
@@ -245,7 +245,7 @@ func TestPreviousOwnerCanTakeTheBucketBack(t *testing.T) {
 
 func TestWrongBucketIsRememberedOnlyOnce(t *testing.T) {
 	c, wrong := serving(), newBucket(t)
-	put(t, wrong, record{ClusterID: uuid.NewString()})
+	put(t, wrong, record{ClusterID: uuid.New().String()})
 	stray, right := checked(t, wrong, c), checked(t, newBucket(t), c)
 	stray.memory.Learn(right.memory.State())
 	if stray.Check(t.Context()); !stray.memory.record().isOf(c) {

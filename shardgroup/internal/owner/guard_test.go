@@ -8,8 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"go.uber.org/zap/zaptest"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -65,7 +65,7 @@ func newBucket(t *testing.T) *flakyBucket {
 
 // serving returns a cluster to which clients have added blocks.
 func serving() *clusterv1.Cluster {
-	return &clusterv1.Cluster{ClusterId: uuid.NewString(), ActiveVersion: clusterv1.MaxFormat, TakenOverAt: 1}
+	return &clusterv1.Cluster{ClusterId: uuid.New().String(), ActiveVersion: clusterv1.MaxFormat, TakenOverAt: 1}
 }
 
 func checked(t *testing.T, bucket objects.Bucket, c *clusterv1.Cluster) *Guard {
@@ -209,7 +209,7 @@ func put(t *testing.T, bucket objects.Bucket, r record) {
 }
 
 func TestReleasedRecordNamesNoOwner(t *testing.T) {
-	bucket, c, mirror := newBucket(t), serving(), record{ClusterID: uuid.NewString(), Mirror: true, Incomplete: true}
+	bucket, c, mirror := newBucket(t), serving(), record{ClusterID: uuid.New().String(), Mirror: true, Incomplete: true}
 	put(t, bucket, mirror)
 	g, node := checked(t, bucket, c), &Bucket{}
 	node.guard.Store(g)

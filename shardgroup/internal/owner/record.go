@@ -19,8 +19,7 @@ import (
 	"fmt"
 	"slices"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	"github.com/skerrydb/skerry/storage/objects"
@@ -92,7 +91,7 @@ func decode(content []byte) (*record, error) {
 	if err := json.Unmarshal(content, r); err != nil {
 		return nil, fmt.Errorf("%w: %w", errDamaged, err)
 	}
-	if uuid.Validate(r.ClusterID) != nil {
+	if _, err := uuid.Parse(r.ClusterID); err != nil {
 		return nil, fmt.Errorf("%w: the record has no valid cluster id", errDamaged)
 	}
 	return r, nil

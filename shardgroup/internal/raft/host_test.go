@@ -5,8 +5,8 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
@@ -37,7 +37,7 @@ func openHostWith(t *testing.T, listener Listener) *Host {
 // openEmptyHost returns a host without replicas, and the first map of its cluster.
 func openEmptyHost(t *testing.T, listener Listener, hasFirstMap, restoring bool) (*Host, *clusterv1.RangeMap) {
 	t.Helper()
-	dir, nodeID := filepath.Join(t.TempDir(), "node"), uuid.NewString()
+	dir, nodeID := filepath.Join(t.TempDir(), "node"), uuid.New().String()
 	engine, err := kv.OpenEngine(filepath.Join(dir, "store"), kv.EngineOptions{Durability: kv.NoWAL, CompactAfter: time.Minute})
 	if err != nil {
 		t.Fatal(err)

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/health"
@@ -74,7 +74,7 @@ func StartWaitingNode(t *testing.T, change func(*clusterv1.Node)) *WaitingNode {
 	}
 	address := listener.Addr().String()
 	n := &WaitingNode{Address: address, Says: &nodev1.HelloResponse{Phase: "waiting", Node: &clusterv1.Node{
-		NodeId: uuid.NewString(), ApiAddress: address, RaftAddress: "127.0.0.1:1" + address[len("127.0.0.1:"):],
+		NodeId: uuid.New().String(), ApiAddress: address, RaftAddress: "127.0.0.1:1" + address[len("127.0.0.1:"):],
 	}}}
 	if change != nil {
 		change(n.Says.Node)

@@ -187,16 +187,16 @@ func parseTenantPoint(text string) (clusterv1.Keyspace, uint64, error) {
 	if text == "" {
 		return 0, 0, nil
 	}
-	colon := strings.LastIndexByte(text, ':')
-	if colon < 0 {
+	tenant, number, found := strings.CutLast(text, ":")
+	if !found {
 		lo, _ := clusterv1.TenantSpan(text)
 		return clusterv1.Keyspace_KEYSPACE_TENANT, lo, nil
 	}
-	shard, err := strconv.ParseUint(text[colon+1:], 10, 32)
+	shard, err := strconv.ParseUint(number, 10, 32)
 	if err != nil {
 		return 0, 0, flags.Usagef("-tenant is %q: want NAME or NAME:SHARD, where SHARD is a 32-bit number", text)
 	}
-	keyspace, point := clusterv1.BlockPoint(text[:colon], uint32(shard))
+	keyspace, point := clusterv1.BlockPoint(tenant, uint32(shard))
 	return keyspace, point, nil
 }
 

@@ -6,8 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/skerrydb/skerry/proto/blockobject"
 	"github.com/skerrydb/skerry/storage/objects"
@@ -87,7 +86,7 @@ func (m *Mirror) begin(ctx context.Context, cluster string, was earlier) (err er
 	if was.remembered, err = m.rememberedOwner(ctx); err != nil {
 		return fmt.Errorf("%w; nothing was changed", err)
 	}
-	record := stateRecord{ID: uuid.NewString(), Started: time.Now(), Cluster: cluster, ToSkerry: m.toSkerry()}
+	record := stateRecord{ID: uuid.New().String(), Started: time.Now(), Cluster: cluster, ToSkerry: m.toSkerry()}
 	owner := newOwnerRecord(record.ID)
 	if !m.toSkerry() {
 		if record.ShardLimits, err = m.readShardLimits(ctx); err != nil {

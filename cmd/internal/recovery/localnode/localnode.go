@@ -7,8 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
@@ -35,10 +35,10 @@ type Founder struct {
 
 func (f Founder) FirstMap(groups, streamGroups int) (*clusterv1.RangeMap, error) {
 	self := &clusterv1.Node{
-		NodeId: uuid.NewString(), RaftAddress: f.RaftAddress, MinFormat: clusterv1.MinFormat, MaxFormat: clusterv1.MaxFormat,
+		NodeId: uuid.New().String(), RaftAddress: f.RaftAddress, MinFormat: clusterv1.MinFormat, MaxFormat: clusterv1.MaxFormat,
 	}
 	return shardgroup.NewFounding(shardgroup.FoundingLayout{
-		ClusterID: uuid.NewString(), Nodes: []*clusterv1.Node{self},
+		ClusterID: uuid.New().String(), Nodes: []*clusterv1.Node{self},
 		Groups: groups, StreamGroups: streamGroups, CreatedAt: time.Now().UnixNano(),
 	})
 }
