@@ -121,6 +121,24 @@ func TestStatusDoesNotAskRemovedNodes(t *testing.T) {
 }
 
 // If groups have no leader because disks are full, the cluster state reports only one problem: the finding disk-full.
+func TestLeaderIsAskedSoonAfterItsProxyReturns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, 2, 1, 5)
+		r := c.start(t, Options{})
+		back := time.Now().Add(150 * time.Millisecond)
+		c.setBefore(func(e entry) error {
+			if e.node == "n2" && time.Now().Before(back) {
+				return status.Error(codes.Unavailable, "connection refused")
+			}
+			return nil
+		})
+		state, err := r.admin.ClusterState(t.Context(), &adminv1.ClusterStateRequest{})
+		if late := time.Since(back); err != nil || state.GetState().GetLeaderNodeId() != "n2" || late > 600*time.Millisecond {
+			t.Errorf("%s after the proxy's return: %v, %v", late, state, err)
+		}
+	})
+}
+
 func TestStateWithoutDirectoryNamesFullDisks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 2, 1, 1)
