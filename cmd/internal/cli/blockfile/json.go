@@ -1,7 +1,7 @@
 package blockfile
 
 import (
-	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"io"
@@ -12,7 +12,7 @@ import (
 // jsonReader reads JSON objects that are either concatenated or the elements of one array.
 type jsonReader struct {
 	source  *limitedReader
-	decoder *json.Decoder
+	decoder *jsontext.Decoder
 	inArray bool
 	opened  bool // whether the array's opening bracket has been consumed
 	count   int
@@ -21,7 +21,7 @@ type jsonReader struct {
 
 func newJSONReader(r io.Reader, limit int64, inArray bool) *jsonReader {
 	source := &limitedReader{r: r, limit: limit}
-	return &jsonReader{source: source, decoder: json.NewDecoder(source), inArray: inArray}
+	return &jsonReader{source: source, decoder: jsontext.NewDecoder(source), inArray: inArray}
 }
 
 func (j *jsonReader) next() (*metastorev1.BlockMeta, error) {
@@ -40,9 +40,11 @@ func (j *jsonReader) next() (*metastorev1.BlockMeta, error) {
 	if err == io.EOF {
 		return nil, io.EOF
 	}
-	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+	if errors.Is(err, io.ErrUnexpectedEOF) {
 		// Replace the error, so that the caller does not mistake truncation for a clean end of file.
 		err = errors.New("the file ends in the middle of a JSON value")
+	} else if syntax, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
+		err = syntax.Err // without the name of Go's package
 	}
 	return nil, fmt.Errorf("JSON object %d: %w", j.count+1, err)
 }
@@ -50,18 +52,15 @@ func (j *jsonReader) next() (*metastorev1.BlockMeta, error) {
 func (j *jsonReader) object() ([]*metastorev1.BlockMeta, error) {
 	if j.inArray && !j.opened {
 		j.opened = true
-		if _, err := j.decoder.Token(); err != nil {
+		if _, err := j.decoder.ReadToken(); err != nil {
 			return nil, err
 		}
 	}
-	if j.inArray && !j.decoder.More() {
+	if j.inArray && j.decoder.PeekKind() == jsontext.KindEndArray {
 		return nil, j.leaveArray()
 	}
-	var object json.RawMessage
-	if err := j.decoder.Decode(&object); err != nil {
-		if j.inArray && err == io.EOF {
-			return nil, io.ErrUnexpectedEOF
-		}
+	object, err := j.decoder.ReadValue()
+	if err != nil {
 		return nil, err
 	}
 	return decodeJSON(object)
@@ -69,13 +68,10 @@ func (j *jsonReader) object() ([]*metastorev1.BlockMeta, error) {
 
 // leaveArray consumes the closing bracket and checks that nothing follows it.
 func (j *jsonReader) leaveArray() error {
-	if _, err := j.decoder.Token(); err != nil {
-		if err == io.EOF {
-			return io.ErrUnexpectedEOF
-		}
+	if _, err := j.decoder.ReadToken(); err != nil {
 		return err
 	}
-	if _, err := j.decoder.Token(); err != io.EOF {
+	if _, err := j.decoder.ReadToken(); err != io.EOF {
 		return errors.New("unexpected data after the array")
 	}
 	return io.EOF
