@@ -30,7 +30,7 @@ func TestParse(t *testing.T) {
 	for text, matchers := range map[string]int{
 		`{}`: 0, `{a="b"}`: 1, `{a="b",c!="d",e=~"f|g",h!~"i.*"}`: 4, `{a="b",}`: 1,
 		"{a='b',c=`d`}": 2, `{a=~"[a-z0-9]{5,64}-.{10}",b!~"(?i)(\\pL|\\d){1,100}"}`: 2, `{a=~"` + strings.Repeat("abcdefg|", 8000) + `x"}`: 1,
-		`{"utf-8.name"="x"}`: 1, `metric`: 1, `{"metric"}`: 1, `metric{a="b"}`: 2,
+		`{"utf-8.name"="x"}`: 1, `{a.b="c"}`: 1, `metric`: 1, `{"metric"}`: 1, `metric{a="b"}`: 2,
 	} {
 		parsed, err := selector.Parse(text)
 		if err != nil || len(parsed) != matchers {
@@ -38,7 +38,7 @@ func TestParse(t *testing.T) {
 		}
 	}
 	for _, text := range []string{
-		``, ` `, `{a=b}`, `{a.b="c"}`, `{a=~"("}`, `{a="b"}[5m]`, `{a="b" or c="d"}`, `{,}`, `{`, `{a="b"} offset 5m`, "{a=\"\xff\"}",
+		``, ` `, `{a=b}`, `{a-b="c"}`, `{a=~"("}`, `{a="b"}[5m]`, `{a="b" or c="d"}`, `{,}`, `{`, `{a="b"} offset 5m`, "{a=\"\xff\"}",
 		`{a="` + strings.Repeat("x", selector.MaxBytes) + `"}`,
 		// These selectors would take too much memory when compiled.
 		`{` + strings.Repeat(`a=~"(`+strings.Repeat("a", 3300)+`){1000}",`, 18) + `}`,
