@@ -218,7 +218,7 @@ func TestCompactionVerdict(t *testing.T) {
 func TestZoneMajority(t *testing.T) {
 	for _, c := range []struct{ zones, leaving, want string }{
 		{"xyz", "", ""}, {"xxx", "", ""}, {"xy", "", ""}, {"xxyz", "", ""}, {"xxyyz", "", ""}, {"xxyyzz", "5", ""},
-		{"xxy", "", "each data group"}, {"xxyz", "3", "each data group"}, {"xxxyz", "", "the directory"},
+		{"xxy", "", "each data group"}, {"xxyz", "3", "each data group"}, {"xxxyz", "", "the directory group"},
 	} {
 		var nodes []*clusterv1.Node
 		for i, zone := range c.zones {
