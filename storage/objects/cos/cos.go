@@ -138,6 +138,8 @@ func (s *service) Page(ctx context.Context, options objects.ListOptions, token s
 	switch {
 	case !list.IsTruncated:
 		return page, "", nil
+	case list.NextMarker == "" && !options.Delimited && len(page) > 0: // As in S3, the last key is then the marker.
+		return page, page[len(page)-1].Name, nil
 	case list.NextMarker == "":
 		return nil, "", errors.New("a truncated listing has no NextMarker")
 	}
