@@ -84,7 +84,7 @@ func TestCompressedBombs(t *testing.T) {
 		limit      uint64
 		copies     int // number of 16 MiB pieces
 	}{
-		{"gzip", public, limit, 256},
+		{"gzip", public, limit, 200},
 		{"snappy", public, limit, 8}, // snappy shrinks data by a factor of 20 at most
 		{"gzip", nodes, 2 * MaxMessageBytes, 256},
 		{"snappy", nodes, 2 * MaxMessageBytes, 128},

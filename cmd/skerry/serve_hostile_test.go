@@ -79,7 +79,7 @@ func hostileQueries() map[string]hostileQuery {
 		"a matcher without a name":           {one, 0, 1, `{""="x"}`, nil, codes.OK, ""},
 	}
 	for name, selector := range map[string]string{
-		"nothing": "", "blank": " ", "unquoted value": "{a=b}", "dots in a name": `{a.b="c"}`, "bad expression": `{a=~"("}`,
+		"nothing": "", "blank": " ", "unquoted value": "{a=b}", "dash in a name": `{a-b="c"}`, "bad expression": `{a=~"("}`,
 		"range": `{a="b"}[5m]`, "or": `{a="b" or c="d"}`, "comma": "{,}", "open": "{", "offset": `{a="b"} offset 5m`, "function": `rate({a="b"}[1m])`,
 		"two selectors": "{}{}", "control": "{\x00}", "deep parentheses": `{a=~"` + strings.Repeat("(", 30_000) + strings.Repeat(")", 30_000) + `"}`,
 		"large repeat": `{a=~"a{100000}"}`, "nested repeats": `{a=~"((a{100}){100}){100}"}`, "deep braces": strings.Repeat("{", 60_000),
