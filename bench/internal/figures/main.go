@@ -28,6 +28,7 @@ Steps:
   compare      load -blocks blocks, unless -dir has them, and compare memory, disk, CPU time, queries and restarts
   throughput   find the highest throughput, on the data that the step compare has left in -dir
   scale        compare nine nodes of Skerry with three; needs root for the CPU quotas
+  chart        draw cost.svg from the transcripts of compare in -results; needs no other flag
 
 Flags:
 `
@@ -97,8 +98,10 @@ func (s *session) parse(args []string) error {
 	}
 	s.step = set.Arg(0)
 	switch {
+	case set.NArg() == 1 && s.step == chartStep:
+		return nil
 	case set.NArg() != 1 || steps[s.step] == nil:
-		return errors.New("want one step after the flags: compare, throughput or scale")
+		return errors.New("want one step after the flags: compare, throughput, scale or chart")
 	case s.skerry == "" || s.dir == "":
 		return errors.New("-skerry and -dir are required")
 	case min(s.blocks, s.queries, s.rounds, s.restarts, s.rates) < 1:
@@ -125,6 +128,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 	s := &session{out: io.MultiWriter(&transcript, stdout), progress: stderr}
 	if err := s.parse(args); err != nil {
 		return err
+	}
+	if s.step == chartStep {
+		return saveChart(s.results)
 	}
 	published := filepath.Clean(s.results) == publishedResults
 	for _, path := range []*string{&s.skerry, &s.earlier, &s.pyroscope, &s.results} {
