@@ -81,6 +81,24 @@ func TestProbeOutlastsAHandover(t *testing.T) {
 	}
 }
 
+// A proxy's restart can lose a follower's request to its leader. Queries then ask another replica, and so must the probe.
+func TestProbeOutlastsALostRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, 1, 1, 3)
+		s, began := c.start(t, Options{}).admin, time.Now()
+		c.setBefore(func(e entry) error {
+			if e.call == fanout.ServingCall.Name && time.Since(began) == 0 {
+				return hanging(e.node)(e)
+			}
+			return nil
+		})
+		response, err := s.Status(t.Context(), &adminv1.StatusRequest{Probe: true})
+		if err != nil || len(response.GetServingGroups()) != 1 || time.Since(began) > time.Second {
+			t.Errorf("got %v, %v after %s", response.GetServingGroups(), err, time.Since(began))
+		}
+	})
+}
+
 func TestOperatorNamesGroups(t *testing.T) {
 	c := newFakeCluster(t, 4, 1, 1)
 	s := c.start(t, Options{MaxAnswerBytes: 1000}).admin

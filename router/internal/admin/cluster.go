@@ -49,7 +49,7 @@ func (s *Service) Status(ctx context.Context, request *adminv1.StatusRequest) (*
 
 // probe returns the groups in which a linearizable read succeeds. As for a query, any replica may serve it.
 func (s *Service) probe(ctx context.Context) (serving []uint64) {
-	answers, _ := askGroups(ctx, s, fanout.CompactionStatusCall, nil, 0, // After an error no group is known to serve.
+	answers, _ := askGroups(ctx, s, fanout.ServingCall, nil, 0, // After an error no group is known to serve.
 		func(ctx context.Context, node nodev1.NodeServiceClient, id uint64) (*nodev1.CompactionStatusResponse, error) {
 			return node.CompactionStatus(ctx, &nodev1.CompactionStatusRequest{GroupId: id, Limit: 1})
 		})

@@ -59,6 +59,7 @@ var (
 	ApproveRetentionCall = Call{Name: "ApproveRetention", target: preferLeader}
 
 	CompactionStatusCall = Call{Name: "CompactionStatus", target: preferLeader}
+	ServingCall          = Call{Name: CompactionStatusCall.Name, target: hedgedReplica} // sent like a query
 	ListTombstonesCall   = Call{Name: "ListTombstones"}
 	TenantSizesCall      = Call{Name: "ListTenantSizes"}
 	UndoRetentionCall    = Call{Name: "UndoRetention"}
