@@ -146,8 +146,8 @@ func (b *barrier) close() {
 // all remaining rounds fail at once.
 func (b *barrier) drain() { b.done.Wait() }
 
-// readIndexTimeout returns the timeout of a ReadIndex round. It is longer than an election. If a round is lost, its reads wait
-// this long and are then retried on another replica.
+// readIndexTimeout returns the timeout of a ReadIndex round. It is longer than an election. Reads that have waited
+// this long are retried on another replica.
 func readIndexTimeout(rtt time.Duration) time.Duration { return max(time.Second, 40*rtt) }
 
 // indexer is the part of dragonboat's node host that runs ReadIndex rounds.
@@ -157,10 +157,15 @@ type indexer interface {
 
 // readIndex runs one ReadIndex round for a number of reads. It uses its own timer, because dragonboat's clock stops while the
 // disk hangs, and because dragonboat may drop requests while the replica stops.
+//
+// Raft does not resend a request that a broken connection has lost, so the round does that once, after a quarter of its
+// time. The first request may merely be slow, so its response still counts.
 func (g *Replica) readIndex(reads int) (*dragonboat.RequestState, error) {
 	g.metrics.round(reads)
-	over := time.NewTimer(g.roundTimeout)
+	over := time.NewTimer(g.roundTimeout / 4)
 	defer over.Stop()
+	var slow *dragonboat.RequestState
+	var slowResult <-chan dragonboat.RequestResult
 	for deadline := time.Now().Add(g.roundTimeout); ; {
 		left := time.Until(deadline)
 		if left < g.roundTimeout/10 { // dragonboat needs a timeout of at least one tick
@@ -174,10 +179,17 @@ func (g *Replica) readIndex(reads int) (*dragonboat.RequestState, error) {
 		select {
 		case outcome := <-request.ResultC():
 			return request, g.roundError(outcome)
+		case outcome := <-slowResult:
+			return slow, g.roundError(outcome)
 		case <-another:
 			// The request to the old leader may be lost, so send a new one.
+			slowResult = nil
 		case <-over.C:
-			return nil, g.unconfirmed()
+			if slow != nil || time.Until(deadline) < g.roundTimeout/10 {
+				return nil, g.unconfirmed()
+			}
+			slow, slowResult = request, request.ResultC()
+			over.Reset(time.Until(deadline))
 		}
 	}
 }

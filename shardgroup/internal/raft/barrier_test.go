@@ -175,3 +175,33 @@ func TestForgottenRoundEnds(t *testing.T) {
 		}
 	})
 }
+
+// delays ends each ReadIndex request after the next of its delays. It loses those with a delay of 0.
+type delays []time.Duration
+
+func (d *delays) ReadIndex(uint64, time.Duration) (*dragonboat.RequestState, error) {
+	request := &dragonboat.RequestState{CompletedC: make(chan dragonboat.RequestResult, 1)}
+	if delay := (*d)[0]; delay > 0 {
+		time.AfterFunc(delay, func() { request.CompletedC <- dragonboat.RequestResult{} })
+	}
+	*d = (*d)[1:]
+	return request, nil
+}
+
+func TestRoundResendsItsRequestOnce(t *testing.T) {
+	const ms = time.Millisecond
+	for want, requests := range map[time.Duration]delays{
+		400 * ms: {400 * ms}, 501 * ms: {0, ms}, 700 * ms: {700 * ms, 0}, 2000 * ms: {0, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			g := &Replica{
+				indexer: &requests, leader: &leadership{}, roundTimeout: 2 * time.Second, metrics: NewMetrics().group(1),
+			}
+			began := time.Now()
+			_, _ = g.readIndex(1) // Only dragonboat can make a result that is a success.
+			if took := time.Since(began); took != want || len(requests) > 0 {
+				t.Errorf("the round took %s, want %s; %d requests were not sent", took, want, len(requests))
+			}
+		})
+	}
+}
