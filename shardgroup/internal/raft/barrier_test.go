@@ -180,9 +180,10 @@ func TestForgottenRoundEnds(t *testing.T) {
 type delays []time.Duration
 
 func (d *delays) ReadIndex(uint64, time.Duration) (*dragonboat.RequestState, error) {
+	//lint:ignore SA1019 There is no other way to give a request the channel that ResultC returns.
 	request := &dragonboat.RequestState{CompletedC: make(chan dragonboat.RequestResult, 1)}
 	if delay := (*d)[0]; delay > 0 {
-		time.AfterFunc(delay, func() { request.CompletedC <- dragonboat.RequestResult{} })
+		time.AfterFunc(delay, func() { request.ResultC() <- dragonboat.RequestResult{} })
 	}
 	*d = (*d)[1:]
 	return request, nil
