@@ -291,7 +291,8 @@ func (cl *cluster) foundByOptions(nodes, groups int, changes ...func(*shardgroup
 			}
 		})
 		records = append(records, &clusterv1.Node{
-			NodeId: uuid.New().String(), RaftAddress: kept[name].RaftAddress, State: clusterv1.NodeState_NODE_STATE_UP, MaxFormat: clusterv1.MaxFormat,
+			NodeId: uuid.New().String(), RaftAddress: kept[name].RaftAddress,
+			State: clusterv1.NodeState_NODE_STATE_UP, MaxFormat: clusterv1.MaxFormat,
 		})
 	}
 	cl.change = func(o *shardgroup.Options) { *o = kept[o.APIAddress] }

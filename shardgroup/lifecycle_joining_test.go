@@ -39,7 +39,8 @@ func TestNothingIsFoundedBesideACluster(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		founding, err := shardgroup.NewFounding(shardgroup.FoundingLayout{ClusterID: uuid.New().String(), Nodes: []*clusterv1.Node{cl.hello(d).GetNode()}})
+		founding, err := shardgroup.NewFounding(shardgroup.FoundingLayout{ClusterID: uuid.New().String(),
+			Nodes: []*clusterv1.Node{cl.hello(d).GetNode()}})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -44,7 +44,8 @@ func TestCallsSayWhomTheyMean(t *testing.T) {
 		if err := ask(nodev1.NamedClient(channel, names, true)); err != nil {
 			t.Errorf("who is meant refuses: %v", err)
 		}
-		for _, other := range []nodev1.Names{{ClusterID: uuid.New().String(), NodeID: node.ID()}, {ClusterID: names.ClusterID, NodeID: uuid.New().String()}} {
+		for _, other := range []nodev1.Names{{ClusterID: uuid.New().String(), NodeID: node.ID()},
+			{ClusterID: names.ClusterID, NodeID: uuid.New().String()}} {
 			if err := ask(nodev1.NamedClient(channel, other, true)); status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), node.ID()) {
 				t.Errorf("a call for %+v: %v", other, err)
 			}

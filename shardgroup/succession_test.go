@@ -37,7 +37,8 @@ func TestSupersededNodesStop(t *testing.T) {
 			t.Fatal(err)
 		}
 		first, err := shardgroup.NewFounding(shardgroup.FoundingLayout{
-			ClusterID: uuid.New().String(), Groups: 1, CreatedAt: time.Now().UnixNano(), Nodes: []*clusterv1.Node{cl.hello(successor).GetNode()},
+			ClusterID: uuid.New().String(), Groups: 1, CreatedAt: time.Now().UnixNano(),
+			Nodes: []*clusterv1.Node{cl.hello(successor).GetNode()},
 		})
 		if err != nil || !first.GetCluster().Supersede(old.GetCluster()) {
 			t.Fatalf("no successor: %v", err)

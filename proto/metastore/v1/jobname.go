@@ -26,7 +26,7 @@ func ParseJobName(name string) (tenant string, shard, level uint32, err error) {
 	if !found {
 		return "", 0, 0, bad("no shard")
 	}
-	_, tenant, found = strings.Cut(rest, "-T")
+	_, escaped, found := strings.Cut(rest, "-T")
 	if !found {
 		return "", 0, 0, bad("no tenant")
 	}
@@ -38,7 +38,6 @@ func ParseJobName(name string) (tenant string, shard, level uint32, err error) {
 	if err != nil {
 		return "", 0, 0, bad("shard is not a number")
 	}
-	escaped := tenant
 	tenant, err = url.PathUnescape(escaped)
 	if err != nil || escape(tenant) != escaped {
 		return "", 0, 0, bad("tenant is not escaped as expected")
