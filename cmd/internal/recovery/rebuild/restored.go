@@ -43,13 +43,20 @@ func (r *run) catchUp(ctx context.Context, shard uint32, s *selection) (*selecti
 	unsettled := func(o *candidate) bool { return slices.Contains(s.decision.Unsettled(), s.judge(o).Verdict) }
 	if !slices.ContainsFunc(s.compared(), unsettled) {
 		replaced := filter(s.compared(), func(o *candidate) bool {
-			return !s.chosen(o) && !o.rejected() && (o.level() == 0 || o.listed) && s.complete(o)
+			return !s.chosen(o) && !o.rejected() && (o.level() == 0 || o.listed) && s.complete(o) && !s.mayBeMadeAgain(o)
 		})
 		if err := errors.Join(r.forget(ctx, shard, replaced, true), r.settleLetters(ctx, shard, s)); err != nil {
 			return nil, err
 		}
 	}
 	return s, r.settleAbsent(ctx, shard, s)
+}
+
+// mayBeMadeAgain reports whether a result has given way to its sources. Their job writes a result with the same id, and
+// if the index ignored that, it would lose the profiles with the sources (invariant results-can-return).
+func (s *selection) mayBeMadeAgain(result *candidate) bool {
+	isSource := func(o *candidate) bool { return s.chosen(o) && o.precedes(result) }
+	return slices.ContainsFunc(result.rivals, isSource) || slices.ContainsFunc(result.unproven, isSource)
 }
 
 // settleAbsent removes the blocks without an object whose absence has an explanation, and reports the others.
