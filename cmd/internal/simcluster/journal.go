@@ -84,7 +84,7 @@ func (j *journal) violate(rule Rule, detail string, t *tenant, objects ...*objec
 	}
 	slices.SortStableFunc(events, func(a, b event) int { return cmp.Compare(a.at, b.at) })
 	j.violation = &Violation{Rule: rule, Detail: detail}
-	for _, e := range append(events, event{at: last.at, text: "the violation is seen"}) {
+	for _, e := range append(events, event{at: last.at, text: "the violation is seen: " + detail}) {
 		j.violation.Account += j.line(e)
 	}
 	j.stop()

@@ -49,7 +49,10 @@ func TestSimulation(t *testing.T) {
 			})
 		}
 	}
-	t.Logf("the runs that passed covered %s\n%s", total, total.Table())
+	if t.Failed() { // The table would push the violation out of a short excerpt of the output.
+		return
+	}
+	t.Logf("the runs covered %s\n%s", total, total.Table())
 	rarest := min(total.Deleted, total.Partitions, total.Merges, total.LongQueues, total.LargeJobs)
 	if *seeds == fixedSeeds && *only == "" && (len(total.Operations) < len(kinds) || rarest == 0) {
 		t.Error("the fixed seeds must run every operation and a large job, merge blocks, page a queue, and have objects and partitions deleted")
