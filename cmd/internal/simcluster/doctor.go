@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -13,8 +14,10 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/survey"
 	"github.com/skerrydb/skerry/internal/harness/history"
 	"github.com/skerrydb/skerry/planner/doctor"
+	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/storage/objects"
 )
 
 // This file checks skerry doctor in both directions: it warns of a stall, and is silent once all is well.
@@ -131,9 +134,30 @@ func (s *simulation) silent() error {
 		switch f.Code {
 		case "adds-stopped": // The writers have stopped.
 		case "segments-not-indexed": // judgeUnindexed checks that the writers have given up on these segments.
+		case "dead-letters-rejected":
+			if s.rejectedOnlyLost() {
+				break
+			}
+			fallthrough
 		default:
 			return &unmet{rule: RuleCommand, detail: fmt.Sprintf("all faults are healed, but doctor finds %v", f)}
 		}
 	}
 	return err
+}
+
+// rejectedOnlyLost reports whether there are rejected dead letters, and the bucket has lost the object of each.
+func (s *simulation) rejectedOnlyLost() (lost bool) {
+	const prefix = "dlq-rejected/"
+	for entry, err := range s.objects.List(s.life, objects.ListOptions{Prefix: prefix}) {
+		at, _ := blockobject.ParseDeadLetter(blockobject.DeadLetterPrefix + strings.TrimPrefix(entry.Name, prefix))
+		s.model.locked(func() {
+			segment := s.model.objects[blockobject.Of("", at.Shard, 0, at.ID).Name()]
+			lost = err == nil && segment != nil && segment.lost
+		})
+		if !lost {
+			return false
+		}
+	}
+	return lost
 }

@@ -125,6 +125,21 @@ func askTwice(added []*object, listed map[*datum]bool) {
 	}
 }
 
+// askTwiceIfSourceIsLost covers an overlap that no report had shown when the operator gave -overlapping add: a job has
+// written a listed block but not reported it, and a source is lost. The block then has the only copy of some profiles.
+func (m *model) askTwiceIfSourceIsLost(o *object) {
+	hasLostSource := func(d *datum) bool {
+		return slices.ContainsFunc(d.objects, func(source *object) bool {
+			return source.lost && source.level+1 == o.level && !slices.Contains(source.results, o)
+		})
+	}
+	if m.overlapAdds.since(o.written) && slices.ContainsFunc(o.data.all(), hasLostSource) {
+		for _, d := range o.data.all() {
+			d.askedTwice = true
+		}
+	}
+}
+
 // mayRetryCountTwice reports whether the dropped attempt of a retried push may be back beside the other one. Footers
 // name no sources, so a restore or a rebuild since the two were last seen as one cannot tell (recovery-cases.md).
 func (m *model) mayRetryCountTwice(d *datum) bool {
@@ -146,12 +161,16 @@ func (m *model) maySkip(d *datum, listed map[*datum]bool) bool {
 // mayNeedDecision reports whether a scan may leave it to the operator to add a block beside a rival (recovery-cases.md). The map
 // holds the pushes that queries find.
 func (m *model) mayNeedDecision(o *object, listed map[*datum]bool) bool {
-	// No job has taken the segment of a retry, so its other profiles cannot be had without doubling the push.
-	onlyOtherAttemptListed := func(d *datum) bool {
-		return d.other != nil && listed[d.push()] && len(d.objects) == 1 && len(d.objects[0].results) == 0
-	}
+	// No job has written all results of the segment of a retry, so some profiles cannot be had without doubling the push.
 	data := o.data.all()
-	return m.mayHideRetry(o) || slices.ContainsFunc(data, onlyOtherAttemptListed) || slices.ContainsFunc(data, m.mustOverlap)
+	onlyCopy := slices.ContainsFunc(data, func(d *datum) bool { return len(d.objects) == 1 })
+	return m.mayHideRetry(o) || onlyCopy && o.hasListedRetry(listed) || slices.ContainsFunc(data, m.mustOverlap)
+}
+
+// hasListedRetry reports whether a segment has a push whose other attempt is listed. If a later backup lacks that
+// segment, even a catch-up cannot tell it from a failed upload (recovery-cases.md).
+func (o *object) hasListedRetry(listed map[*datum]bool) bool {
+	return o.level == 0 && slices.ContainsFunc(o.data.all(), func(d *datum) bool { return d.other != nil && listed[d.push()] })
 }
 
 // mayHideRetry reports whether a block shares a retried push with another one, but the bucket looks the same as after a

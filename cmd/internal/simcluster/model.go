@@ -148,6 +148,10 @@ type model struct {
 	// restores is active from the loss of nodes until the index has caught up with the bucket. readds is active during commands that add blocks from the bucket.
 	restores, readds activity
 	restored         []restoredState
+	// overlapAdds is active while an operator's commands have -overlapping add.
+	overlapAdds activity
+	// partialBackups names the backups that were taken before an index had caught up with the bucket.
+	partialBackups []string
 	// switches is active during a switch of metastores, and rollovers during the part of it in which queries use the mirror's target.
 	// That target has all data that was stored before the time synced.
 	switches, rollovers activity
@@ -300,6 +304,7 @@ func (m *model) judgeBlocks(t *tenant, call time.Time, blocks []*metastorev1.Blo
 			m.violate(RuleObjectKept, o.name+" is listed, but is not in the bucket", t, o)
 		}
 		o.owe()
+		m.askTwiceIfSourceIsLost(o)
 		for _, d := range o.data.read(block) {
 			if d.tenant != t {
 				m.violate(RuleAgree, fmt.Sprintf("a query of %s finds %s", t.name, d), t, o)

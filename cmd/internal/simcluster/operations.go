@@ -113,6 +113,10 @@ type operation struct {
 	// These are the flags that the operator has added after a report; see consider.
 	dropAbsent bool
 	decisions  recovery.Decisions
+	// addedOverlaps is set once the operator has given -overlapping add.
+	addedOverlaps bool
+	// restoresPartial is set if the operation restores one of model.partialBackups.
+	restoresPartial bool
 	// interrupts means that the operator does not repeat a failed deletion.
 	interrupts bool
 	// released is set once the operator has made objects readable that a report had named.
@@ -181,6 +185,9 @@ func (o *operation) carryOut() {
 	o.say("starts")
 	err := o.kind.run(o, o.life)
 	o.ended, o.succeeded = time.Now(), err == nil
+	if o.addedOverlaps {
+		o.model.locked(func() { o.model.overlapAdds = activity{o.model.overlapAdds.running - 1, o.ended} })
+	}
 	switch {
 	case errors.Is(err, errStuck):
 		o.model.violate(RuleCommand, fmt.Sprintf("%s: %v", o.name, err), nil)

@@ -48,10 +48,16 @@ func (p places) Backup(ctx context.Context, name string) (backup.Backup, error) 
 
 func (o *operation) backUp(ctx context.Context) error {
 	return o.repeat(ctx, func(c *cluster) error {
+		call := time.Now()
 		b, err := o.commands(c).BackUp(ctx, "backups")
 		if err == nil {
 			o.say("has saved %s", b.Name())
-			o.model.locked(func() { o.backups = append(o.backups, b) })
+			o.model.locked(func() {
+				o.backups = append(o.backups, b)
+				if o.model.incomplete(call) {
+					o.model.partialBackups = append(o.model.partialBackups, b.Name())
+				}
+			})
 		}
 		return err
 	})
@@ -173,6 +179,7 @@ func (o *operation) restoreInto(b backup.Backup, fill func(recovery.InitOptions)
 	c.start()
 	o.live.Store(c)
 	o.say("restores %s", b.Name())
+	o.model.locked(func() { o.restoresPartial = slices.Contains(o.model.partialBackups, b.Name()) })
 	err = errors.Join(old.conn.Close(), fill(recovery.InitOptions{Nodes: c.addresses(), Restore: b.Name(), Groups: 2 + o.random.IntN(2)}))
 	if err == nil {
 		o.lastRestored = &b

@@ -99,16 +99,16 @@ func (o *operation) considerOverlaps(report *recovery.ScanReport) {
 		}
 		found := m.objects[f.Object]
 		all = append(all, found)
-		if m.mayNeedDecision(found, listed) {
+		if m.mayNeedDecision(found, listed) || o.restoresPartial && found.hasListedRetry(listed) {
 			explained = append(explained, found)
 		} else if slices.ContainsFunc(found.data.all(), wanted) {
 			unexplained = append(unexplained, found)
 		}
 	}
-	// A block that is left out leaves other blocks of the same segments overlapping too.
+	// A block that is left out leaves other blocks of the same segments, and other sources of the same results, overlapping too.
 	for i := 0; i < len(explained); i++ {
 		unexplained = slices.DeleteFunc(unexplained, func(other *object) bool {
-			related := other.sharesSegment(explained[i])
+			related := other.sharesBlock(explained[i])
 			if related {
 				explained = append(explained, other)
 			}
@@ -124,6 +124,10 @@ func (o *operation) considerOverlaps(report *recovery.ScanReport) {
 		askTwice(all, listed)
 	}
 	m.log("#%d adds -overlapping %s", o.number, decision)
+	if decision == rebuild.AddOverlapping && !o.addedOverlaps {
+		o.addedOverlaps = true
+		m.overlapAdds.running++
+	}
 	o.decisions.Overlapping = decision
 	for _, f := range report.Findings {
 		if letter := letterOf(f); letter != "" && decision == rebuild.SkipOverlapping {
@@ -133,10 +137,14 @@ func (o *operation) considerOverlaps(report *recovery.ScanReport) {
 	}
 }
 
-// sharesSegment reports whether two blocks have profiles that came in the same segment.
-func (o *object) sharesSegment(other *object) bool {
+// sharesBlock reports whether two blocks have profiles that came in the same segment, or are segments of the same job.
+func (o *object) sharesBlock(other *object) bool {
+	together := func(a, b *datum) bool {
+		sameJob := func(result *object) bool { return result.level == 1 && slices.Contains(b.objects, result) }
+		return a.objects[0] == b.objects[0] || o.level+other.level == 0 && slices.ContainsFunc(a.objects, sameJob)
+	}
 	return slices.ContainsFunc(o.data.all(), func(d *datum) bool {
-		return slices.ContainsFunc(other.data.all(), func(x *datum) bool { return x.objects[0] == d.objects[0] })
+		return slices.ContainsFunc(other.data.all(), func(x *datum) bool { return together(d, x) })
 	})
 }
 
