@@ -292,6 +292,7 @@ func TestFatalJobDoesNotSlowTheOthers(t *testing.T) {
 		workers := []*workerProcess{s.startWorker(8), s.startWorker(8)}
 		fatal, added, done := "", 0, 0
 		var company, sizes []int
+		crashesOf := map[string]int{} // by job
 		for began := time.Now(); time.Since(began) < 165*time.Second; {
 			for i, w := range workers {
 				s.queueJobs(4, 1)
@@ -307,6 +308,9 @@ func TestFatalJobDoesNotSlowTheOthers(t *testing.T) {
 					}
 				}
 				if dies {
+					for name := range w.jobs {
+						crashesOf[name]++
+					}
 					w.disconnect()
 					workers[i] = s.startWorker(8)
 				} else {
@@ -318,8 +322,13 @@ func TestFatalJobDoesNotSlowTheOthers(t *testing.T) {
 		}
 		t.Logf("%d of %d blocks wait; the fatal block ran among %v jobs, in one of %v blocks", added-done, added, company, sizes)
 		half := slices.Index(sizes, 5)
-		if added-done > 50 || half < 2 || half > 3 || company[1] >= company[0] || slices.Max(company[half-1:]) > 1 {
+		if added-done > 50 || half < 2 || half > 3 || slices.Max(company[half-1:]) > 1 {
 			t.Error("want it alone by the third crash, then halved, and no backlog")
+		}
+		// Other groups may fill the poll that gets the suspects, so the second crash need not take fewer jobs.
+		maps.DeleteFunc(crashesOf, func(_ string, crashes int) bool { return crashes == 1 })
+		if len(crashesOf) > (company[0]+1)/2 {
+			t.Errorf("of the first %d lost jobs, these were lost again: %v", company[0], crashesOf)
 		}
 	})
 }
