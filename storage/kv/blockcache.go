@@ -41,7 +41,8 @@ type blockCache struct {
 	// missed is what queries have loaded since the last step.
 	missed atomic.Int64
 	// grown is set once queries have released all that they may.
-	grown atomic.Bool
+	grown   atomic.Bool
+	evictor evictor
 
 	mu sync.Mutex
 	// limit is the room for blocks, and forQueries the part of it that queries have released.
@@ -56,6 +57,8 @@ func newBlockCache(o EngineOptions) *blockCache {
 		memtables: 2 * o.MemTableBytes, release: func() {},
 	}
 	c.cache = pebble.NewCache(c.maximum + c.memtables)
+	c.evictor.cache = c.cache
+	c.evictor.room.Store(min(c.initial, c.maximum) / roomShare)
 	return c
 }
 
@@ -69,6 +72,7 @@ func (c *blockCache) fit() {
 		c.grown.Store(c.forQueries == c.mostForQueries)
 	}
 	c.limit = min(c.initial+m.Total().TablesSize/tableIndexShare+c.forQueries, c.maximum)
+	c.evictor.room.Store(c.limit / roomShare)
 	// A slow flush or a long scan holds further memtables, which would leave a small cache no room at all.
 	further := max(0, int64(m.MemTable.Size+m.MemTable.ZombieSize)-c.memtables)
 	c.release() // Two reservations at once would empty the cache.

@@ -82,7 +82,7 @@ func OpenEngine(dir string, opts EngineOptions) (*Engine, error) {
 	}
 	blocks := newBlockCache(opts)
 	defer blocks.cache.Unref() // An open store has its own reference.
-	options := pebbleOptions(opts, fs.FS, events)
+	options := pebbleOptions(opts, evictingFS{fs.FS, &blocks.evictor}, events)
 	options.Cache = blocks.cache
 	e := newEngine(opts, d, events)
 	if opts.LongLived != nil {
