@@ -76,6 +76,7 @@ func (m *method) unary(handler grpc.MethodHandler) grpc.MethodHandler {
 		if !ok {
 			return handler(service, ctx, decode, interceptor)
 		}
+		growStack(0)
 		c := m.start(ctx, from)
 		defer c.end()
 		if m.route == metastorev1.IndexService_AddBlock_FullMethodName {
@@ -99,6 +100,15 @@ func (m *method) unary(handler grpc.MethodHandler) grpc.MethodHandler {
 		}
 		return response, err
 	}
+}
+
+// growStack gives a new goroutine the 16 KiB of stack that a call needs. Go would otherwise grow the stack below the
+// interceptors, where it has some forty frames to adjust. That took a twentieth of the CPU time of concurrent writes.
+//
+//go:noinline
+func growStack(i int) byte {
+	var frame [10 << 10]byte
+	return frame[i]
 }
 
 func (m *method) stream(handler grpc.StreamHandler) grpc.StreamHandler {
