@@ -5,16 +5,17 @@ import (
 	"encoding/binary"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// This tests the invariant misses-find-room. Pebble itself evicts only for a block that does not fit, so its cache
-// would shrink by a few blocks at most.
+// This tests the invariant misses-find-room. Pebble itself evicts only for a block that does not fit, so its full
+// cache has far less than the evictor's room free.
 func TestMissesFindRoom(t *testing.T) {
-	const cacheBytes, memtableBytes = 8 << 20, 64 << 10
-	for name, storeKiB := range map[string]int{"larger than the cache": 24 << 10, "smaller": 6 << 10} {
+	const cacheBytes, memtableBytes = 32 << 20, 64 << 10
+	for name, storeKiB := range map[string]int{"larger than the cache": 40 << 10, "smaller": 28 << 10} {
 		t.Run(name, func(t *testing.T) {
 			e, err := OpenEngine("store", EngineOptions{FS: vfs.NewMem(), CacheBytes: cacheBytes, MemTableBytes: memtableBytes})
 			if err != nil {
@@ -41,7 +42,7 @@ func TestMissesFindRoom(t *testing.T) {
 			}
 
 			cache, evictor := store.cache.cache, &store.cache.evictor
-			var peak, freed int64
+			var sizes []int64
 			for i := range storeKiB {
 				err := db.View(func(tx *Tx) error {
 					if tx.Bucket([]byte("rows")).Get(key(i)) == nil {
@@ -53,14 +54,15 @@ func TestMissesFindRoom(t *testing.T) {
 					t.Fatal(err)
 				}
 				evictor.running.Lock() // This waits for an eviction.
-				size := cache.Size()
+				sizes = append(sizes, cache.Size())
 				evictor.running.Unlock()
-				peak = max(peak, size)
-				freed = max(freed, peak-size)
 			}
 			const room = cacheBytes / roomShare
-			if full := storeKiB<<10 > cacheBytes; full && (freed < room/4 || freed > 2*room) || !full && freed > 0 {
-				t.Errorf("the cache held up to %d bytes, and shrank by up to %d", peak, freed)
+			// The size rises between evictions, so take its lowest value during the last 2 MiB of rows.
+			size := slices.Min(sizes[storeKiB-2<<10:])
+			least := min(int64(storeKiB)<<10-2<<20, cacheBytes-2*room)
+			if size < least || size > cacheBytes-room/2 {
+				t.Errorf("the cache holds %d bytes of %d, want at least %d, and about %d free", size, cacheBytes, least, room)
 			}
 		})
 	}
