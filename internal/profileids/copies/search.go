@@ -100,7 +100,7 @@ func (s Search) Run(ctx context.Context, segments []*metastorev1.BlockMeta) ([][
 		}
 		others = slices.DeleteFunc(others, func(d part) bool { return compared[d.at] })
 		crowded, alone := splitLone(parts[service], others)
-		pushes, err := s.pushes(ctx, crowded, others)
+		pushes, err := s.pushes(ctx, crowded, alone, others)
 		found.add(pushes)
 		found.mu.Lock()
 		defer found.mu.Unlock()
@@ -119,7 +119,7 @@ func (s Search) Run(ctx context.Context, segments []*metastorev1.BlockMeta) ([][
 		}
 	}
 	return found.bySegment, each(ctx, s.Services*s.Reads, counted, func(ctx context.Context, d part) error {
-		pushes, err := s.pushes(ctx, []part{d}, nil)
+		pushes, err := s.pushes(ctx, []part{d}, nil, nil)
 		found.add(pushes)
 		return err
 	})
@@ -173,8 +173,9 @@ func splitLone(parts, others []part) (crowded, lone []part) {
 // pushes returns the pushes in the segments' datasets of one service, and one for each dataset that cannot be read.
 //
 // Replicas without a label of their own share a series, and may all send at multiples of ten seconds. Totals of 3, 1 and 3
-// for one time are then three pushes. So once totals differ anywhere in the service, only equal ids prove a retry.
-func (s Search) pushes(ctx context.Context, parts, others []part) ([]push, error) {
+// for one time are then three pushes. Totals of 3 and 3 in one segment are two, because a retry comes after its first
+// attempt's segment has ended. Once the service shows either, if only in a lone dataset, only equal ids prove a retry.
+func (s Search) pushes(ctx context.Context, parts, lone, others []part) ([]push, error) {
 	attempts, unreadable, err := s.read(ctx, parts)
 	if err != nil || len(attempts) == 0 {
 		return unreadable, err
@@ -182,6 +183,11 @@ func (s Search) pushes(ctx context.Context, parts, others []part) ([]push, error
 	pushes, replicas := group(attempts, SameValue)
 	if !replicas {
 		replicas, err = s.compare(ctx, others, pushes, SameValue)
+	}
+	if !replicas && err == nil && slices.ContainsFunc(pushes, func(p push) bool { return p.NewIDs }) {
+		var rest []attempt
+		rest, _, err = s.read(ctx, lone)
+		_, replicas = group(rest, SameValue)
 	}
 	if replicas && err == nil {
 		slices.SortStableFunc(attempts, func(a, b attempt) int { return Compare(a.Profile, b.Profile) })
@@ -218,14 +224,16 @@ func (s Search) read(ctx context.Context, parts []part) (attempts []attempt, unr
 	return attempts, unreadable, err
 }
 
-// group makes one push of the neighbours that are at least as alike as proof. It reports whether any differ only in totals.
-func group(attempts []attempt, proof Likeness) (pushes []push, totalsDiffer bool) {
+// group makes one push of the neighbours that are at least as alike as proof. It reports whether any are of replicas.
+func group(attempts []attempt, proof Likeness) (pushes []push, replicas bool) {
 	for i, a := range attempts {
 		likeness := Different
 		if i > 0 {
 			likeness = a.Likeness(attempts[i-1].Profile)
 		}
-		totalsDiffer = totalsDiffer || likeness == SameTime
+		if likeness == SameTime || likeness == SameValue && a.segment == attempts[i-1].segment {
+			replicas = true
+		}
 		if likeness < proof {
 			pushes = append(pushes, push{a.Profile, Pushes{Segments: []int{a.segment}, Profiles: 1}})
 		} else if p := &pushes[len(pushes)-1]; a.segment != attempts[i-1].segment {
@@ -233,20 +241,21 @@ func group(attempts []attempt, proof Likeness) (pushes []push, totalsDiffer bool
 			p.NewIDs = p.NewIDs || a.id != p.first.id
 		}
 	}
-	return pushes, totalsDiffer
+	return pushes, replicas
 }
 
 // compare looks for the pushes in datasets of the blocks that count. Its proof and result are those of group.
-func (s Search) compare(ctx context.Context, others []part, pushes []push, proof Likeness) (totalsDiffer bool, err error) {
+func (s Search) compare(ctx context.Context, others []part, pushes []push, proof Likeness) (replicas bool, err error) {
 	var mu sync.Mutex
 	err = each(ctx, s.Reads, others, func(ctx context.Context, d part) error {
-		found, differ := map[*push]Likeness{}, false
+		found, shows := map[*push]Likeness{}, false
 		err := profileids.Each(ctx, s.Bucket, d.at.Name(), d.Dataset, func(row profileids.Row) {
 			other := digest(row)
 			at, _ := slices.BinarySearchFunc(pushes, other.slot, func(p push, slot uint64) int { return cmp.Compare(p.first.slot, slot) })
 			for ; at < len(pushes) && pushes[at].first.slot == other.slot; at++ {
 				likeness := other.Likeness(pushes[at].first)
-				differ = differ || likeness == SameTime
+				twin := d.at.Kind == blockobject.Segment && likeness >= SameValue && found[&pushes[at]] >= SameValue
+				shows = shows || likeness == SameTime || twin
 				if likeness < proof {
 					likeness = SameTime
 				}
@@ -258,7 +267,7 @@ func (s Search) compare(ctx context.Context, others []part, pushes []push, proof
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		totalsDiffer = totalsDiffer || differ
+		replicas = replicas || shows
 		for p, likeness := range found {
 			// The ids break a tie, so that the result does not depend on the order of the reads.
 			if cmp.Or(cmp.Compare(likeness, p.Likeness), d.at.ID.Compare(p.In.ID)) > 0 {
@@ -270,7 +279,7 @@ func (s Search) compare(ctx context.Context, others []part, pushes []push, proof
 	for i, p := range pushes {
 		pushes[i].NewIDs = p.NewIDs || p.Likeness == SameValue
 	}
-	return totalsDiffer, err
+	return replicas, err
 }
 
 // overlapping returns the datasets of the blocks that count whose times overlap one of the given datasets, each once.

@@ -3,6 +3,7 @@ package copies
 import (
 	"context"
 	"reflect"
+	"slices"
 	"testing"
 
 	"github.com/oklog/ulid/v2"
@@ -15,6 +16,8 @@ import (
 type countingBucket struct {
 	objects map[string][]byte
 	reads   int
+	// newIDs gives each profile an id of its own.
+	newIDs bool
 }
 
 func (b *countingBucket) GetRange(_ context.Context, name string, offset, length int64) ([]byte, int64, error) {
@@ -31,7 +34,11 @@ func (b *countingBucket) segment(datasets ...[]int64) *metastorev1.BlockMeta {
 		dataset := &metastorev1.Dataset{Tenant: 1, Name: int32(2 + i), MinTime: times[0], MaxTime: times[len(times)-1]}
 		var rows []profileids.Row
 		for _, at := range times {
-			rows = append(rows, profileids.Row{Series: 1, TimeNanos: uint64(at) * 1e6, Total: 1})
+			row := profileids.Row{Series: 1, TimeNanos: uint64(at) * 1e6, Total: 1}
+			if b.newIDs {
+				row.ID = profileids.ID(ulid.Make())
+			}
+			rows = append(rows, row)
 		}
 		object = profileidstest.Append(object, dataset, rows...)
 		block.Datasets = append(block.Datasets, dataset)
@@ -78,5 +85,39 @@ func TestSearchReadsOnlyWhatMayBeShared(t *testing.T) {
 	}
 	if bucket.reads != 7 {
 		t.Errorf("%d of the 10 datasets were read, want 7", bucket.reads)
+	}
+}
+
+// Replicas without a label of their own may send equal totals at the same time. Taking them for retries would lose profiles.
+func TestEqualProfilesOfReplicasAreNoRetries(t *testing.T) {
+	// Each list has the times of a segment's profiles. All have the same series and total, and ids of their own.
+	for name, c := range map[string]struct {
+		segments [][]int64
+		indexed  []int64
+		retry    bool
+	}{
+		"a retry":                          {segments: [][]int64{{10}, {20}, {20}}, retry: true},
+		"a retry in the index":             {segments: [][]int64{{10}, {20}}, indexed: []int64{20}, retry: true},
+		"two of three in one segment":      {segments: [][]int64{{20, 20}, {20}}},
+		"both in one segment, but earlier": {segments: [][]int64{{10, 10}, {20}, {20}}},
+		"two of three in the index":        {segments: [][]int64{{20}}, indexed: []int64{20, 20}},
+	} {
+		bucket := &countingBucket{objects: map[string][]byte{}, newIDs: true}
+		var segments, indexed []*metastorev1.BlockMeta
+		for _, times := range c.segments {
+			segments = append(segments, bucket.segment(times))
+		}
+		if c.indexed != nil {
+			indexed = append(indexed, bucket.segment(c.indexed))
+		}
+		search := Search{Bucket: bucket, Services: 1, Reads: 1, Unavailable: func(error) bool { return false }}
+		search.Blocks = func(context.Context, Service, int64, int64) ([]*metastorev1.BlockMeta, error) { return indexed, nil }
+		pushes, err := search.Run(t.Context(), segments)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := slices.ContainsFunc(slices.Concat(pushes...), (*Pushes).shared); got != c.retry {
+			t.Errorf("%s: found a retry: %t, want %t", name, got, c.retry)
+		}
 	}
 }
