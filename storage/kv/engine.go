@@ -28,6 +28,8 @@ type Engine struct {
 	gate    gate // counts calls in flight, and rejects new ones after Close
 	// opened counts the open handles, for Pebble's callbacks, which must not wait for mu.
 	opened atomic.Int64
+	// written is the size of all commits.
+	written atomic.Uint64
 
 	mu         sync.Mutex
 	handles    map[uint64]*DB        // open handles

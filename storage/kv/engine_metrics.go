@@ -69,6 +69,9 @@ func (e *Engine) DiskUsage() uint64 {
 	return store.pebble.Metrics().DiskSpaceUsage()
 }
 
+// Written returns the bytes of all commits since the store was opened. It returns 0 if the store is not Pebble.
+func (e *Engine) Written() uint64 { return e.written.Load() }
+
 func gauge(name, help string, value float64) prometheus.Metric {
 	return prometheus.MustNewConstMetric(prometheus.NewDesc("skerry_kv_"+name, help, nil, nil), prometheus.GaugeValue, value)
 }

@@ -249,6 +249,9 @@ func TestMetrics(t *testing.T) {
 	e := testEngine(t, vfs.NewMem(), EngineOptions{})
 	fill(t, namespaceDB(t, e, 1), "b", 100, 100)
 	must(t, e.Sync())
+	if written := e.Written(); written < 100*100 || written > 2*100*100 {
+		t.Errorf("100 rows of 100 bytes count as %d written bytes", written)
+	}
 	registry := prometheus.NewPedanticRegistry()
 	must(t, registry.Register(e.Metrics()))
 	families, err := registry.Gather()

@@ -36,7 +36,7 @@ func (s *pebbleStore) View(n rowstore.Namespace) (rowstore.View, error) {
 func (s *pebbleStore) Begin(n rowstore.Namespace) (rowstore.Writer, error) {
 	return &pebbleWriter{
 		pebbleView: pebbleView{rows: s.pebble, of: n},
-		store:      s.pebble,
+		store:      s,
 		batch:      s.pebble.NewBatch(pebble.WithMaxRetainedSizeBytes(retainedBatchBytes)),
 	}, nil
 }
@@ -273,7 +273,7 @@ func (g *getter) close() error {
 // 50% slower.
 type pebbleWriter struct {
 	pebbleView
-	store   *pebble.DB
+	store   *pebbleStore
 	batch   *pebble.Batch
 	indexed bool
 	written writeIndex
@@ -314,7 +314,7 @@ func (w *pebbleWriter) Order() (renewed bool, err error) {
 }
 
 func (w *pebbleWriter) index() error {
-	batch := w.store.NewIndexedBatch()
+	batch := w.store.pebble.NewIndexedBatch()
 	err := batch.Apply(w.batch, nil)
 	if err = errors.Join(err, w.batch.Close()); err != nil {
 		return fmt.Errorf("kv: index writes: %w", err) // no I/O is involved, so this is a bug in this package
@@ -340,6 +340,7 @@ func (w *pebbleWriter) Bytes() int { return w.batch.Len() }
 
 // Commit applies the batch.
 func (w *pebbleWriter) Commit(sync bool) error {
+	w.store.written.Add(uint64(w.batch.Len()))
 	if sync {
 		return w.batch.Commit(pebble.Sync)
 	}

@@ -6,26 +6,56 @@ import (
 	"runtime/debug"
 	"runtime/metrics"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/skerrydb/skerry/internal/retry"
 	"github.com/skerrydb/skerry/storage/malloc"
 )
 
-var headroomOnce sync.Once
+var (
+	headroomOnce sync.Once
+	// forWrites is the headroom that the recent writes ask for.
+	forWrites atomic.Int64
+)
 
-// KeepHeadroom makes the process collect garbage whenever the heap has grown by half, plus a fixed headroom. By default Go collects
+// KeepHeadroom makes the process collect garbage whenever the heap has grown by half, plus a headroom. By default Go collects
 // whenever the heap has doubled. That makes each cached byte cost two, and yet is too often for a small heap: a busy node allocates
 // about 200 MiB per second.
 func (p Plan) KeepHeadroom() {
-	headroomOnce.Do(func() { adjust(size(0, p.Budget/24, mib, 64*mib)) })
+	headroomOnce.Do(func() { adjust(p.Sizes) })
 }
 
 // adjust sets GOGC from the current live heap, and runs again after the next collection. A tiny heap gets less headroom, and stays small.
-func adjust(headroom int64) {
+func adjust(s Sizes) {
 	live, _ := heap()
-	debug.SetGCPercent(50 + int(100*headroom/max(live, headroom/2)))
-	runtime.AddCleanup(new(*int), adjust, headroom)
+	headroom := size(0, s.Budget/24, mib, 64*mib)
+	unused := max(0, s.IndexCache-live) * 3 / 2
+	debug.SetGCPercent(50 + int(100*(headroom+min(forWrites.Load(), unused))/max(live, headroom/2)))
+	runtime.AddCleanup(new(*int), adjust, s)
+}
+
+// garbageRatio is about how many bytes a node allocates for each byte that it writes to its store.
+const garbageRatio = 20
+
+// FollowWrites adds one second of the writes' garbage to the headroom, until ctx ends. Each collection delays writes, and
+// 2,000 segments a second would otherwise cause three a second. The memory is borrowed from the index cache's part of the budget:
+//
+//	live heap  writes   headroom with the default budget
+//	80 MiB     none     32 MiB
+//	80 MiB     1 MiB/s  32 + 20
+//	80 MiB     9 MiB/s  32 + 168, which is 1.5 × (192 − 80)
+//	200 MiB    9 MiB/s  32
+//
+// The function written returns the bytes that the store has been given so far.
+func FollowWrites(ctx context.Context, written func() uint64) {
+	defer forWrites.Store(0)
+	for before := written(); retry.Pause(ctx, time.Second); {
+		now := written()
+		// Workers' results come in bursts, so the headroom shrinks slowly.
+		forWrites.Store(max(int64(now-before)*garbageRatio, forWrites.Load()/2))
+		before = now
+	}
 }
 
 // heap returns the size of the live heap, and the sum of all allocations so far.

@@ -1,8 +1,11 @@
 package memory_test
 
 import (
+	"context"
 	"runtime"
 	"runtime/metrics"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -36,6 +39,27 @@ func TestHeadroom(t *testing.T) {
 	collectUntil(t, 60, 62)
 	runtime.KeepAlive(large)
 	collectUntil(t, 250, 250)
+}
+
+// Writes borrow only what the index cache leaves of its 192 MiB, and give it back when they end.
+func TestWritesBorrowHeadroom(t *testing.T) {
+	memory.Unlimited(0, memory.Sizes{}).KeepHeadroom()
+	var written atomic.Uint64
+	ctx, stop := context.WithCancel(t.Context())
+	var follower sync.WaitGroup
+	follower.Go(func() { memory.FollowWrites(ctx, func() uint64 { return written.Add(16 * mib) }) })
+	defer follower.Wait()
+	defer stop()
+
+	small := make([]byte, 96*mib)
+	collectUntil(t, 220, 233) // 48 + 32 + 144 MiB of garbage
+	large := make([]byte, 160*mib)
+	collectUntil(t, 60, 62)
+	runtime.KeepAlive(large)
+	collectUntil(t, 220, 233)
+	stop()
+	collectUntil(t, 80, 83)
+	runtime.KeepAlive(small)
 }
 
 var garbage []byte
