@@ -48,7 +48,7 @@ rebalance:
 jobs:
   timeout: 6h            # how long to wait for the pods to become ready, and separately for the rebalance
   serviceAccountName: "" # an existing account for setup and test; empty: the chart creates one with the role that README.md describes
-  objectsExist: false    # true: the account, pull secrets and priority class exist before the release, so Argo CD needs no sync waves
+  syncWaves: false       # true: for the first sync of an Argo CD application that also creates the account, pull secret or priority class
   resources:
     requests: {cpu: 10m, memory: 64Mi}
     limits: {memory: 128Mi}

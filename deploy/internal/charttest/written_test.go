@@ -195,7 +195,7 @@ func TestFirstInstallNeedsNoOtherObjects(t *testing.T) {
 		"imagePullSecrets: [{name: a}]":  "pre-upgrade",
 		"priorityClassName: high":        "pre-upgrade",
 
-		"{imagePullSecrets: [{name: a}], jobs: {objectsExist: true}}": "pre-install,pre-upgrade",
+		"{imagePullSecrets: [{name: a}], jobs: {syncWaves: true}}": "pre-upgrade",
 	} {
 		r := skerry(t, values, nil)
 		if got := r.job(t, "check").Annotations["helm.sh/hook"]; got != want {
@@ -207,7 +207,8 @@ func TestFirstInstallNeedsNoOtherObjects(t *testing.T) {
 		}
 		got := fmt.Sprintf("%q", []string{order(r.job(t, "check")), order(r.job(t, "decommission")), order(r.job(t, "setup")),
 			order(all[*appsv1.StatefulSet](r)[0]), order(all[*policyv1.PodDisruptionBudget](r)[0])})
-		if got != map[bool]string{true: `["Sync0" "Sync1" "2" "2" "2"]`, false: `["" "" "0" "0" "0"]`}[want == "pre-upgrade"] {
+		// By default no unhealthy object of the same application holds an upgrade back.
+		if got != map[bool]string{true: `["Sync0" "Sync1" "2" "2" "2"]`, false: `["" "" "0" "0" "0"]`}[strings.Contains(values, "syncWaves")] {
 			t.Errorf("%s: Argo CD's order is %s", values, got)
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -58,26 +57,25 @@ var (
 // updated, so it tolerates their absence, unless that could hide an upgrade without storage (invariant "Storage is chosen").
 func (r *release) checkServer(ctx context.Context, dir string, args []string) error {
 	command, line := config.Command(args[0]), strings.Join(args, " ")
-	file, unseen := filepath.Join(dir, args[0]+".yaml"), ""
-	other := otherConfigFile(command, args[1:])
-	if other != "" {
-		if _, err := os.Stat(other); err == nil {
-			file = other
-		} else {
-			unseen = other
+	own := otherConfigFile(command, args[1:])
+	if own != "" {
+		_, err := config.Explain(command, own, args[1:], r.std.Env)
+		if err == nil || errors.Is(err, config.ErrUnset) && !errors.Is(err, config.ErrNoStorage) {
+			return nil
 		}
+		// Failing would refuse the very upgrade that repairs the file.
+		r.say("%s was not checked, because this release may create or change it; for now: %v", own, err)
 	}
-	_, err := config.Explain(command, file, args[1:], r.std.Env)
+	_, err := config.Explain(command, filepath.Join(dir, args[0]+".yaml"), args[1:], r.std.Env)
 	noStorage := errors.Is(err, config.ErrNoStorage) || unexpandedBackend.MatchString(line)
 	if name := unexpanded.FindString(line); name != "" && err != nil {
 		err = fmt.Errorf("the variable %s %w", name, config.ErrUnset)
 	}
 	switch {
-	case unseen != "" && noStorage:
-		r.say("config and extraArgs were not checked: this job cannot read %s", unseen)
+	case own != "" && noStorage:
 		if slices.ContainsFunc(r.runningNodes(ctx), func(n *adminv1.NodeDLQ) bool { return n.GetStatus().GetObjectsUnset() }) {
-			return fmt.Errorf("%w on the running nodes, and this job cannot read %s: put Pyroscope's storage section "+
-				"in that file and upgrade once with check.enabled=false, or choose the storage in extraArgs", config.ErrNoStorage, unseen)
+			return fmt.Errorf("%w on the running nodes, and this job finds none in %s: put Pyroscope's storage section in that file, "+
+				"and restart the nodes before you upgrade them; or choose the storage in extraArgs", config.ErrNoStorage, own)
 		}
 	case errors.Is(err, config.ErrUnset):
 		r.say("config and extraArgs were not checked: %v", err)
@@ -85,9 +83,6 @@ func (r *release) checkServer(ctx context.Context, dir string, args []string) er
 			return fmt.Errorf("%w while a variable is unset: create or update its secret before the upgrade, "+
 				"or write the storage's backend or directory without a variable", config.ErrNoStorage)
 		}
-	case noStorage && file == other:
-		return fmt.Errorf("%w; this job reads %s as it was before the upgrade: if the upgrade corrects that file, "+
-			"run it once with check.enabled=false", err, other)
 	case err != nil:
 		return fmt.Errorf("config or extraArgs: %w", err)
 	}

@@ -32,7 +32,10 @@ func TestUpgradeWithoutStorageFails(t *testing.T) {
 		{config: `storage.backend: "${UNSET}"`, fails: "bucket nothing"},
 		{args: "-storage.backend $(UNSET)", fails: "bucket nothing"},
 		{config: `{storage.backend: gcs, storage.gcs.bucket-name: "${UNSET}"}`},
-		{other: "log.level: warn", args: "-config.file=DIR/other.yaml", fails: "install bucket nothing"},
+		// The job reads the user's own file as it was before the upgrade, which may repair it.
+		{other: "log.level: warn", args: "-config.file=DIR/other.yaml", fails: "nothing"},
+		{other: "{storage.backend: none, log.levle: warn}", args: "-config.file=DIR/other.yaml", fails: "nothing"},
+		{other: `{storage.backend: none, log.level: "${UNSET}"}`, args: "-config.file=DIR/other.yaml"},
 		{other: "storage.backend: none", args: "--config.file DIR/other.yaml"},
 		{args: "-config.file=DIR/unmounted.yaml", fails: "nothing"},
 		{args: "-config.file=DIR/unmounted.yaml -storage.backend=none"},
@@ -55,8 +58,7 @@ func TestUpgradeWithoutStorageFails(t *testing.T) {
 			if !errors.Is(err, want) {
 				t.Errorf("%+v, %s: got %v, want %v", c, state, err, want)
 			}
-			// The same upgrade may put the storage into the user's own file.
-			if err != nil && strings.Contains(c.args, "config.file") && !strings.Contains(err.Error(), "check.enabled=false") {
+			if err != nil && strings.Contains(c.args, "config.file") && !strings.Contains(err.Error(), "restart the nodes before") {
 				t.Errorf("%+v, %s: %q names no way out", c, state, err)
 			}
 		}

@@ -74,27 +74,26 @@ serviceAccountName: {{ quote .Values.serviceAccountName }}
 {{- end }}
 {{- end }}
 
-{{/* "true" if the hooks' pods name objects that a parent chart, or the same Argo CD application, may create. */}}
+{{/* "true" if the hooks' pods name objects that a parent chart may create. */}}
 {{- define "skerry.hooksNeedObjects" -}}
 {{- $pod := print (include "skerry.pod" (list . .Values.jobs)) "\n" (include "skerry.hookAccount" .) | fromYaml }}
-{{- $named := or $pod.serviceAccountName $pod.imagePullSecrets $pod.priorityClassName }}
-{{- if and $named (not .Values.jobs.objectsExist) }}true{{ end }}
+{{- if or $pod.serviceAccountName $pod.imagePullSecrets $pod.priorityClassName }}true{{ end }}
 {{- end }}
 
 {{/*
-Argo CD runs upgrade hooks in the first sync too, before it creates any other object. Hooks that need such objects therefore
-run among them: the check in wave 0, the decommission in wave 1, and what changes the running pods in wave 2.
+Argo CD runs upgrade hooks in the first sync too, before it creates any other object. With jobs.syncWaves they
+run among those: the check in wave 0, the decommission in wave 1, and what changes the running pods in wave 2.
 Call skerry.argoHook with (list $ WAVE).
 */}}
 {{- define "skerry.argoHook" -}}
-{{- if include "skerry.hooksNeedObjects" (first .) -}}
+{{- if (first .).Values.jobs.syncWaves -}}
 argocd.argoproj.io/hook: Sync
 argocd.argoproj.io/sync-wave: {{ last . | quote }}
 {{- end }}
 {{- end }}
 
 {{- define "skerry.afterHooks" -}}
-argocd.argoproj.io/sync-wave: {{ empty (include "skerry.hooksNeedObjects" .) | ternary 0 2 | quote }}
+argocd.argoproj.io/sync-wave: {{ empty .Values.jobs.syncWaves | ternary 0 2 | quote }}
 {{- end }}
 
 {{- define "skerry.container" -}}
