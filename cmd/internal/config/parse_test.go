@@ -261,7 +261,7 @@ func TestHelpTellsEverySetting(t *testing.T) {
 			t.Errorf("help lacks %q", want)
 		}
 	}
-	for _, want := range []string{"-config.file FILE", "-print-config\n", "automatic: 768MiB", "default 50ms"} {
+	for _, want := range []string{"-config.file FILE", "-print-config\n", "automatic: 1GiB", "default 50ms"} {
 		if !strings.Contains(help.String(), want) {
 			t.Errorf("help lacks %q", want)
 		}

@@ -25,7 +25,7 @@ type Sizes struct {
 const (
 	mib = 1 << 20
 	// defaultBudget applies without a container limit. It does not follow the machine's size, because other processes share the machine.
-	defaultBudget = 768 * mib
+	defaultBudget = 1024 * mib
 	// raftLogBytes covers the Raft log's own store, which has up to four memtables of 16 MiB.
 	raftLogBytes = 64 * mib
 	// 1/reservePart of the limit is reserved for stacks, kernel memory and allocator overhead.
@@ -71,10 +71,10 @@ func Unlimited(machine int64, set Sizes) Plan {
 }
 
 // Divide returns the plan for a process with a memory limit. The operator has set that memory aside, so the automatic budget is
-// three eighths of it, and any budget at most half. The automatic block cache shrinks until half of the limit is left for the Go
+// half of it, and no budget is larger. The automatic block cache shrinks until half of the limit is left for the Go
 // runtime. Explicit sizes of the parts are never changed.
 func Divide(limit int64, set Sizes, stores bool) Plan {
-	p := Plan{Sizes: set.spend(min(cmp.Or(set.Budget, limit/8*3), limit/2) / mib * mib), Go: limit - limit/reservePart}
+	p := Plan{Sizes: set.spend(min(cmp.Or(set.Budget, limit), limit/2) / mib * mib), Go: limit - limit/reservePart}
 	if stores {
 		p.StoreCache = size(set.StoreCache, p.Go-limit/2-raftLogBytes-2*p.Memtable, 8*mib, p.StoreCache)
 		// A third and a fourth memtable take their memory out of the block cache.
@@ -91,20 +91,22 @@ func Divide(limit int64, set Sizes, stores bool) Plan {
 
 // spend derives the automatic sizes from a budget. What is in the Go heap counts one and a half times; see KeepHeadroom.
 //
-//	block cache                1/2        384 MiB of the default
-//	index cache                1.5 × 1/4  1.5 × 192
-//	two memtables              2 × 1/32   2 × 24
-//	row cache, derived by kv              1.5 × 8
-//	headroom of the collector  1/24       32
+//	block cache                3/8         384 MiB of the default
+//	index cache                1.5 × 3/16  1.5 × 192
+//	two memtables              2 × 1/16    2 × 64
+//	headroom of the collector  1/32        32
+//	  and for heavy writes     3/16        192
+//
+// A memtable must outlast a backlog's segments, or their rows reach the disk just before compaction deletes them.
 //
 // Most of the block cache is room for the tables' indexes, which grow with the store. Queries get little of it unless its size
 // is explicit: the kernel caches the files, so even a query that misses all its blocks costs only a tenth more.
 func (s Sizes) spend(budget int64) Sizes {
 	s.Budget = budget
-	s.QueryCache = size(s.StoreCache, budget/24, mib, budget)
-	s.StoreCache = size(s.StoreCache, budget/2, 8*mib, budget)
-	s.IndexCache = size(s.IndexCache, budget/4, 8*mib, mostIndexCache)
-	s.Memtable = size(s.Memtable, budget/32, 4*mib, 64*mib)
+	s.QueryCache = size(s.StoreCache, budget/32, mib, budget)
+	s.StoreCache = size(s.StoreCache, budget/8*3, 8*mib, budget)
+	s.IndexCache = size(s.IndexCache, budget/16*3, 8*mib, mostIndexCache)
+	s.Memtable = size(s.Memtable, budget/16, 4*mib, 64*mib)
 	return s
 }
 

@@ -39,7 +39,7 @@ func TestDivide(t *testing.T) {
 			}
 		})
 	}
-	if p := memory.Divide(400*mib, memory.Sizes{}, true); p.Excess != 0 || p.Go != 213*mib || p.Requests != 128*mib {
+	if p := memory.Divide(400*mib, memory.Sizes{}, true); p.Excess != 0 || p.Go != 200*mib || p.Requests != 128*mib {
 		t.Errorf("400 MiB: %+v", p)
 	}
 	if p := memory.Divide(400*mib, memory.Sizes{StoreCache: 300 * mib}, true); p.Excess == 0 {
@@ -59,7 +59,7 @@ func TestStoresCountOnce(t *testing.T) {
 		stores, cgo bool
 		want        int64
 	}{
-		{stores: true, cgo: true, want: 213 * mib},
+		{stores: true, cgo: true, want: 200 * mib},
 		{stores: true, cgo: false, want: 360 * mib},
 		{stores: false, cgo: true, want: 360 * mib},
 		{stores: false, cgo: false, want: 360 * mib},
@@ -73,7 +73,7 @@ func TestStoresCountOnce(t *testing.T) {
 
 // Only the memory for responses depends on the machine. The caches follow the budget, which a container's limit caps.
 func TestCachesFollowTheBudget(t *testing.T) {
-	byDefault := [4]int64{768, 384, 192, 24}
+	byDefault := [4]int64{1024, 384, 192, 64}
 	for name, test := range map[string]struct {
 		plan    memory.Plan
 		want    [4]int64 // MiB of the budget, the block cache, the index cache and a memtable
@@ -83,10 +83,10 @@ func TestCachesFollowTheBudget(t *testing.T) {
 		"a large machine":     {memory.Unlimited(24<<30, memory.Sizes{}), byDefault, 3 << 10},
 		"a huge machine":      {memory.Unlimited(1<<50, memory.Sizes{}), byDefault, 16 << 10},
 		"the chart's limit":   {memory.Divide(2<<30, memory.Sizes{}, true), byDefault, 512},
-		"a large container":   {memory.Divide(16<<30, memory.Sizes{Answers: 100 * mib}, true), [4]int64{6144, 3072, 1536, 64}, 100},
-		"a budget":            {memory.Unlimited(1<<30, memory.Sizes{Budget: 256 * mib}), [4]int64{256, 128, 64, 8}, 512},
-		"a budget and a part": {memory.Unlimited(1<<30, memory.Sizes{Budget: 256 * mib, Memtable: 64 * mib}), [4]int64{256, 128, 64, 64}, 512},
-		"a budget too large":  {memory.Divide(2<<30, memory.Sizes{Budget: 8 << 30}, true), [4]int64{1024, 512, 240, 32}, 512},
+		"a large container":   {memory.Divide(16<<30, memory.Sizes{Answers: 100 * mib}, true), [4]int64{8192, 3072, 1536, 64}, 100},
+		"a budget":            {memory.Unlimited(1<<30, memory.Sizes{Budget: 256 * mib}), [4]int64{256, 96, 48, 16}, 512},
+		"a budget and a part": {memory.Unlimited(1<<30, memory.Sizes{Budget: 256 * mib, Memtable: 64 * mib}), [4]int64{256, 96, 48, 64}, 512},
+		"a budget too large":  {memory.Divide(2<<30, memory.Sizes{Budget: 8 << 30}, true), byDefault, 512},
 	} {
 		p := test.plan
 		if got := [4]int64{p.Budget / mib, p.StoreCache / mib, p.IndexCache / mib, p.Memtable / mib}; got != test.want || p.Answers != test.answers*mib {
@@ -97,7 +97,7 @@ func TestCachesFollowTheBudget(t *testing.T) {
 
 // Queries fill only a part of an automatic block cache, but all of one that the operator has sized.
 func TestQueriesFillAnExplicitCache(t *testing.T) {
-	for set, want := range map[memory.Sizes]int64{{}: 32, {Budget: 2400 * mib}: 100, {StoreCache: 1024 * mib}: 1024} {
+	for set, want := range map[memory.Sizes]int64{{}: 32, {Budget: 3200 * mib}: 100, {StoreCache: 1024 * mib}: 1024} {
 		if got := memory.Unlimited(24<<30, set).QueryCache; got != want*mib {
 			t.Errorf("%+v: queries get %d MiB, want %d", set, got/mib, want)
 		}

@@ -23,29 +23,27 @@ var (
 // whenever the heap has doubled. That makes each cached byte cost two, and yet is too often for a small heap: a busy node allocates
 // about 200 MiB per second.
 func (p Plan) KeepHeadroom() {
-	headroomOnce.Do(func() { adjust(p.Sizes) })
+	headroomOnce.Do(func() { adjust(p.Budget) })
 }
 
 // adjust sets GOGC from the current live heap, and runs again after the next collection. A tiny heap gets less headroom, and stays small.
-func adjust(s Sizes) {
+func adjust(budget int64) {
 	live, _ := heap()
-	headroom := size(0, s.Budget/24, mib, 64*mib)
-	unused := max(0, s.IndexCache-live) * 3 / 2
-	debug.SetGCPercent(50 + int(100*(headroom+min(forWrites.Load(), unused))/max(live, headroom/2)))
-	runtime.AddCleanup(new(*int), adjust, s)
+	headroom := size(0, budget/32, mib, 64*mib)
+	debug.SetGCPercent(50 + int(100*(headroom+min(forWrites.Load(), budget/16*3))/max(live, headroom/2)))
+	runtime.AddCleanup(new(*int), adjust, budget)
 }
 
 // garbageRatio is about how many bytes a node allocates for each byte that it writes to its store.
 const garbageRatio = 20
 
 // FollowWrites adds one second of the writes' garbage to the headroom, until ctx ends. Each collection delays writes, and
-// 2,000 segments a second would otherwise cause three a second. The memory is borrowed from the index cache's part of the budget:
+// 2,000 segments a second would otherwise cause three a second. The addition is at most 3/16 of the budget:
 //
-//	live heap  writes   headroom with the default budget
-//	80 MiB     none     32 MiB
-//	80 MiB     1 MiB/s  32 + 20
-//	80 MiB     9 MiB/s  32 + 168, which is 1.5 × (192 − 80)
-//	200 MiB    9 MiB/s  32
+//	writes    headroom with the default budget
+//	none      32 MiB
+//	1 MiB/s   32 + 20
+//	20 MiB/s  32 + 192
 //
 // The function written returns the bytes that the store has been given so far.
 func FollowWrites(ctx context.Context, written func() uint64) {

@@ -41,25 +41,24 @@ func TestHeadroom(t *testing.T) {
 	collectUntil(t, 250, 250)
 }
 
-// Writes borrow only what the index cache leaves of its 192 MiB, and give it back when they end.
-func TestWritesBorrowHeadroom(t *testing.T) {
+// The headroom follows the writes, up to 3/16 of the budget.
+func TestWritesAddHeadroom(t *testing.T) {
 	memory.Unlimited(0, memory.Sizes{}).KeepHeadroom()
-	var written atomic.Uint64
+	var rate, written atomic.Uint64
 	ctx, stop := context.WithCancel(t.Context())
 	var follower sync.WaitGroup
-	follower.Go(func() { memory.FollowWrites(ctx, func() uint64 { return written.Add(16 * mib) }) })
+	follower.Go(func() { memory.FollowWrites(ctx, func() uint64 { return written.Add(rate.Load()) }) })
 	defer follower.Wait()
 	defer stop()
 
-	small := make([]byte, 96*mib)
-	collectUntil(t, 220, 233) // 48 + 32 + 144 MiB of garbage
-	large := make([]byte, 160*mib)
-	collectUntil(t, 60, 62)
-	runtime.KeepAlive(large)
-	collectUntil(t, 220, 233)
-	stop()
-	collectUntil(t, 80, 83)
-	runtime.KeepAlive(small)
+	live := make([]byte, 200*mib)
+	rate.Store(4 * mib)
+	collectUntil(t, 103, 106) // 100 + 32 + 80 MiB of garbage
+	rate.Store(12 * mib)
+	collectUntil(t, 158, 162) // 100 + 32 + 192
+	rate.Store(0)
+	collectUntil(t, 65, 75)
+	runtime.KeepAlive(live)
 }
 
 var garbage []byte
