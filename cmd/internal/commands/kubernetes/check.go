@@ -58,11 +58,13 @@ var (
 func (r *release) checkServer(ctx context.Context, dir string, args []string) error {
 	command, line := config.Command(args[0]), strings.Join(args, " ")
 	own := otherConfigFile(command, args[1:])
+	ownStorage := false
 	if own != "" {
 		_, err := config.Explain(command, own, args[1:], r.std.Env)
-		if err == nil || errors.Is(err, config.ErrUnset) && !errors.Is(err, config.ErrNoStorage) {
+		if err == nil {
 			return nil
 		}
+		ownStorage = errors.Is(err, config.ErrUnset) && !errors.Is(err, config.ErrNoStorage)
 		// Failing would refuse the very upgrade that repairs the file.
 		r.say("%s was not checked, because this release may create or change it; for now: %v", own, err)
 	}
@@ -72,6 +74,7 @@ func (r *release) checkServer(ctx context.Context, dir string, args []string) er
 		err = fmt.Errorf("the variable %s %w", name, config.ErrUnset)
 	}
 	switch {
+	case ownStorage && noStorage: // The flags are valid, and the file chooses the storage.
 	case own != "" && noStorage:
 		if slices.ContainsFunc(r.runningNodes(ctx), func(n *adminv1.NodeDLQ) bool { return n.GetStatus().GetObjectsUnset() }) {
 			return fmt.Errorf("%w on the running nodes, and this job finds none in %s: put Pyroscope's storage section in that file, "+

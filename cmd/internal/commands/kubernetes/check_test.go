@@ -64,3 +64,17 @@ func TestUpgradeWithoutStorageFails(t *testing.T) {
 		}
 	}
 }
+
+func TestFlagsAreCheckedBesideAnUncheckedFile(t *testing.T) {
+	dir := t.TempDir()
+	for name, content := range map[string]string{"node.yaml": "", "other.yaml": `{storage.backend: none, log.level: "${UNSET}"}`} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	r := &release{std: cli.Streams{Out: io.Discard, Env: func(string) (string, bool) { return "", false }}}
+	args := []string{"node", "-config.file=/etc/skerry/config/skerry.yaml", "-config.file=" + filepath.Join(dir, "other.yaml"), "-log.format=xml"}
+	if err := r.checkServer(t.Context(), dir, args); err == nil || !strings.Contains(err.Error(), "log.format") {
+		t.Errorf("got %v, want an error about log.format", err)
+	}
+}
