@@ -241,6 +241,29 @@ func TestNetworkPolicy(t *testing.T) {
 	}
 }
 
+// The admin API has a port of its own so that it can be closed, and must not count as a sidecar.
+func TestNetworkPolicyClosesTheAdminPort(t *testing.T) {
+	const operators = "\nnetworkPolicy: {nodeClients: [{podSelector: {matchLabels: {app: operator}}}]}"
+	for values, admin := range map[string]int32{
+		"extraArgs: [-admin.address=:9098]":                                        9098,
+		"config: {admin: {address: '0.0.0.0:800'}}":                                800,
+		"config: '{storage.backend: none, admin.address: \"${POD_IP}:19000\"}'":    19000,
+		"routers: {enabled: true, extraArgs: [--admin.address, '$(POD_IP):9100']}": 9100,
+	} {
+		r, other := skerry(t, values+operators, nil), labels.Set{"app": "other"}
+		if r.admits(t, other, admin) || !r.admits(t, labels.Set{"app": "operator"}, admin) {
+			t.Errorf("%s: port %d is not open to operators alone", values, admin)
+		}
+		if !r.admits(t, other, 4143) || !r.admits(t, other, 9095) || !r.admits(t, other, 19001) {
+			t.Errorf("%s: a public port is closed", values)
+		}
+	}
+	r := skerry(t, "extraArgs: ['-admin.address=:$(PORT)']", nil)
+	if r.admits(t, labels.Set{}, 9098) || !r.admits(t, labels.Set{}, 9095) {
+		t.Error("with an unknown admin port, not only the client port is open")
+	}
+}
+
 func TestClientsCanPreferTheirZone(t *testing.T) {
 	for _, service := range all[*corev1.Service](skerry(t, "service: {trafficDistribution: PreferClose}", nil)) {
 		if set := service.Spec.TrafficDistribution != nil; set != (service.Name == "skerry") {

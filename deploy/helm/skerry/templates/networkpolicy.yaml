@@ -4,6 +4,33 @@
 {{- end }}
 {{- if .Values.networkPolicy.enabled }}
 {{- $release := dict "app.kubernetes.io/name" "skerry" "app.kubernetes.io/instance" .Release.Name }}
+{{- /* Sidecars get the gaps between Skerry's ports. If a variable hides the admin port, no gap is known to be safe. */}}
+{{- $admin := list }}
+{{- $hidden := false }}
+{{- range $values := list .Values .Values.routers }}
+{{- $config := $values.config | default dict }}
+{{- $flat := dict }}
+{{- include "skerry.flatten" (list (kindIs "string" $config | ternary (toString $config | fromYaml) $config) "" $flat) }}
+{{- with include "skerry.flag" (list $values.extraArgs "admin.address") | default (get $flat "admin.address") | trimPrefix "=" }}
+{{- with regexFind ":[0-9]+$" . }}
+{{- $admin = append $admin (trimPrefix ":" . | atoi) }}
+{{- else }}
+{{- $hidden = true }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- $taken := list }}
+{{- range concat $admin (list 9095 9096 9097 9099 65536) }}
+{{- $taken = append $taken (printf "%05d" .) }}
+{{- end }}
+{{- $public := list (dict "port" 9095) }}
+{{- $next := 1 }}
+{{- range sortAlpha $taken }}
+{{- if and (gt (atoi .) $next) (not $hidden) }}
+{{- $public = append $public (dict "port" $next "endPort" (sub (atoi .) 1)) }}
+{{- end }}
+{{- $next = add1 (atoi .) }}
+{{- end }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -16,15 +43,15 @@ spec:
   policyTypes: [Ingress]
   ingress:
   # The ranges are for sidecars, such as a service mesh's. Skerry's ports have entries of their own, because some plugins ignore endPort.
-  - ports: [{port: 9095}, {port: 9097}, {port: 9099}, {port: 1, endPort: 65535}]
+  - ports: [{port: 9095}, {port: 9097}, {port: 9099}{{ range $admin }}, {port: {{ . }}}{{ end }}, {port: 1, endPort: 65535}]
     from:
     - podSelector:
         matchLabels: {{- toYaml $release | nindent 10 }}
   {{- with .Values.networkPolicy.nodeClients }}
-  - ports: [{port: 9097}]
+  - ports: [{port: 9097}{{ range $admin }}, {port: {{ . }}}{{ end }}]
     from: {{- toYaml . | nindent 4 }}
   {{- end }}
-  - ports: [{port: 9095}, {port: 1, endPort: 9094}, {port: 9098}, {port: 9100, endPort: 65535}]
+  - ports: {{ toJson $public }}
     {{- with .Values.networkPolicy.clients }}
     from: {{- toYaml . | nindent 4 }}
     {{- end }}
