@@ -303,7 +303,10 @@ func TestUnreadableResultIsIgnored(t *testing.T) {
 	}
 }
 
-func TestManyUpdates(t *testing.T) {
+// The time is simulated, or a busy machine would exceed the poll's timeout.
+func TestManyUpdates(t *testing.T) { synctest.Test(t, testManyUpdates) }
+
+func testManyUpdates(t *testing.T) {
 	c := newFakeCluster(t, 16, 2, 1)
 	r := c.start(t, Options{MaxUpdates: 10_000})
 	const jobs = 10_000
@@ -314,9 +317,7 @@ func TestManyUpdates(t *testing.T) {
 			Name: metastorev1.JobName([]string{blockID(i)}, tenant, 1, 1), Token: 1, Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS,
 		})
 	}
-	start := time.Now()
 	mustPoll(t, r, 0, updates...)
-	t.Logf("%d reports to %d groups in %v", jobs, len(c.calls(fanout.ReportCall.Name)), time.Since(start))
 	reported := 0
 	for _, e := range c.calls(fanout.ReportCall.Name) {
 		reported += len(e.request.(*nodev1.PollCompactionRequest).Poll.StatusUpdates)
