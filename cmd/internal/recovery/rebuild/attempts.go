@@ -41,6 +41,12 @@ func (s *selection) holdsBack(o *candidate) bool {
 	return s.chosen(o) && s.mayHaveFailed(o) && !slices.ContainsFunc(o.rivals, replaced)
 }
 
+// replacesResult reports whether a chosen segment has profiles of a usable result that was not chosen. Those were compacted, and so
+// acknowledged. This happens if one of a job's results is missing, so that all its sources are needed.
+func (s *selection) replacesResult(o *candidate) bool {
+	return slices.ContainsFunc(o.rivals, func(r *candidate) bool { return o.precedes(r) && !s.chosen(r) && !r.rejected() })
+}
+
 func (s *selection) isNew(o *candidate) bool { return s.chosen(o) && !o.listed && o.state != expired }
 
 func (r *run) noteComing(s *selection) {
@@ -261,7 +267,7 @@ func (a *attempts) choose() (findings []Finding, stakes Counts) {
 // (invariant retries-keep-both). An index that was not lost never had the segment, and neither did a newer backup.
 func (a *attempts) mayHaveHadBoth(o *candidate, shared []*copies.Pushes) bool {
 	restored := a.options.Restored
-	if restored != nil && !o.entry.Modified.Before(restored.At) {
+	if o.standsIn || restored != nil && !o.entry.Modified.Before(restored.At) {
 		return true
 	}
 	return !slices.ContainsFunc(shared, func(p *copies.Pushes) bool {

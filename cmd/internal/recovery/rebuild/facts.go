@@ -49,6 +49,8 @@ type object struct {
 	deleted, rewritable bool
 	// doomed is set if retention has removed the block, and no undo can bring it back.
 	doomed bool
+	// standsIn is set for a held segment that a result of compaction has given way to.
+	standsIn bool
 	// removal is set if an operator has removed the block.
 	removal *backup.Removal
 	// rejection is set if the block cannot be added, whatever profiles it has.

@@ -62,6 +62,7 @@ func (r *run) shard(ctx context.Context, shard uint32) error {
 	r.noteComing(s)
 	for _, o := range reported {
 		if s.holdsBack(o) {
+			o.standsIn = s.replacesResult(o)
 			r.held = append(r.held, o.object)
 			continue
 		}
