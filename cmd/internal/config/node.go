@@ -192,9 +192,11 @@ func (n *Node) node() settings {
 		{"store.memory-bytes", "BYTES", "memory budget of all caches and memtables, 64MiB or more, and capped at half of a container's limit; " +
 			"0 is automatic: 1GiB, or half of a container's limit",
 			(*byteCount)(&n.MemoryBytes), automaticOrBetween(n.MemoryBytes, 64<<20, 1<<50)},
-		{"store.cache-bytes", "BYTES", "memory for cached database blocks, 1MiB or more; 0 is automatic: 3/8 of store.memory-bytes, of which queries fill a twelfth",
+		{"store.cache-bytes", "BYTES", "memory for cached database blocks, 1MiB or more; " +
+			"0 is automatic: 3/8 of store.memory-bytes, of which queries fill a twelfth",
 			(*byteCount)(&n.CacheBytes), automaticOrBetween(n.CacheBytes, 1<<20, 1<<50)},
-		{"store.memtable-bytes", "BYTES", "memory of one database memtable, 1MiB to 1GiB; 0 is automatic: 1/16 of store.memory-bytes, from 4MiB to 64MiB",
+		{"store.memtable-bytes", "BYTES", "memory of one database memtable, 1MiB to 1GiB; " +
+			"0 is automatic: 1/16 of store.memory-bytes, from 4MiB to 64MiB",
 			(*byteCount)(&n.MemtableBytes), automaticOrBetween(n.MemtableBytes, 1<<20, 1<<30)},
 		{"store.index-cache-bytes", "BYTES", "memory for cached strings and label sets of the index, 1MiB or more; " +
 			"0 is automatic: 3/16 of store.memory-bytes, up to 4GiB",

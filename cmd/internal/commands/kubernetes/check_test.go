@@ -73,7 +73,8 @@ func TestFlagsAreCheckedBesideAnUncheckedFile(t *testing.T) {
 		}
 	}
 	r := &release{std: cli.Streams{Out: io.Discard, Env: func(string) (string, bool) { return "", false }}}
-	args := []string{"node", "-config.file=/etc/skerry/config/skerry.yaml", "-config.file=" + filepath.Join(dir, "other.yaml"), "-log.format=xml"}
+	own := "-config.file=" + filepath.Join(dir, "other.yaml")
+	args := []string{"node", "-config.file=/etc/skerry/config/skerry.yaml", own, "-log.format=xml"}
 	if err := r.checkServer(t.Context(), dir, args); err == nil || !strings.Contains(err.Error(), "log.format") {
 		t.Errorf("got %v, want an error about log.format", err)
 	}
