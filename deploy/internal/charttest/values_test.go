@@ -264,6 +264,27 @@ func TestNetworkPolicyClosesTheAdminPort(t *testing.T) {
 	}
 }
 
+// The chart cannot read the user's own config file, so that file must not open an admin port among the sidecars' ports.
+func TestOwnConfigFileOpensNoAdminPort(t *testing.T) {
+	for values, want := range map[string]int{
+		"extraArgs: [-config.file=/a]":                                    1,
+		"routers: {enabled: true, extraArgs: [--config.file, /a]}":        1,
+		"extraArgs: [-config.file=/a, -admin.address=:9098]":              0,
+		"{extraArgs: [-config.file=/a], networkPolicy: {enabled: false}}": 0,
+		"{config: {admin.address: ':9098'}, routers: {enabled: true}}":    0,
+	} {
+		overridden := 0
+		for _, pod := range skerry(t, values, nil).pods() {
+			if args := pod.Spec.Containers[0].Args; args[0] != "kubernetes" && slices.Contains(args, "-admin.address=") {
+				overridden++
+			}
+		}
+		if overridden != want {
+			t.Errorf("%s: %d kinds of server ignore the file's admin port, want %d", values, overridden, want)
+		}
+	}
+}
+
 func TestClientsCanPreferTheirZone(t *testing.T) {
 	for _, service := range all[*corev1.Service](skerry(t, "service: {trafficDistribution: PreferClose}", nil)) {
 		if set := service.Spec.TrafficDistribution != nil; set != (service.Name == "skerry") {

@@ -53,6 +53,9 @@ var (
 	unexpandedBackend = regexp.MustCompile(`-storage\.backend[= ]` + unexpanded.String())
 )
 
+// noHiddenPort is the flag with which the chart overrides an admin port that its network policy would not know.
+const noHiddenPort = "-admin.address="
+
 // checkServer checks a server's config and flags. Hooks run before the secrets and config maps of the same release are created or
 // updated, so it tolerates their absence, unless that could hide an upgrade without storage (invariant "Storage is chosen").
 func (r *release) checkServer(ctx context.Context, dir string, args []string) error {
@@ -60,7 +63,12 @@ func (r *release) checkServer(ctx context.Context, dir string, args []string) er
 	own := otherConfigFile(command, args[1:])
 	ownStorage := false
 	if own != "" {
-		_, err := config.Explain(command, own, args[1:], r.std.Env)
+		rest := slices.DeleteFunc(slices.Clone(args[1:]), func(arg string) bool { return arg == noHiddenPort })
+		server, err := config.Explain(command, own, rest, r.std.Env)
+		if server.AdminAddress != "" && slices.Contains(args, noHiddenPort) {
+			return fmt.Errorf("the network policy cannot close the admin port that %s names: add -admin.address=%s to the %s's extraArgs",
+				own, server.AdminAddress, command)
+		}
 		if err == nil {
 			return nil
 		}

@@ -79,3 +79,27 @@ func TestFlagsAreCheckedBesideAnUncheckedFile(t *testing.T) {
 		t.Errorf("got %v, want an error about log.format", err)
 	}
 }
+
+func TestAdminPortIsNotDroppedSilently(t *testing.T) {
+	const port = "{storage.backend: none, admin.address: ':9098'}"
+	for _, c := range []struct {
+		content, flag string
+		refused       bool
+	}{
+		{port, noHiddenPort, true},
+		{port, "-admin.address=:9098", false},
+		{port, "", false}, // The release has no network policy.
+		{"storage.backend: none", noHiddenPort, false},
+	} {
+		file := filepath.Join(t.TempDir(), "own.yaml")
+		if err := os.WriteFile(file, []byte(c.content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		r := &release{std: cli.Streams{Out: io.Discard, Env: func(string) (string, bool) { return "", false }}}
+		args := append(strings.Fields("node -config.file=/etc/skerry/config/skerry.yaml "+c.flag), "-config.file="+file)
+		err := r.checkServer(t.Context(), t.TempDir(), args)
+		if (err != nil) != c.refused || err != nil && !strings.Contains(err.Error(), "add -admin.address=:9098") {
+			t.Errorf("%+v: got %v", c, err)
+		}
+	}
+}

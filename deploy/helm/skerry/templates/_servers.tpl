@@ -17,6 +17,7 @@
 - -shutdown.wait-for-quorum={{ int .Values.shutdown.quorumWaitSeconds }}s
 - -runtime-config.file=/etc/skerry/overrides/overrides.yaml
 {{- include "skerry.serverArgs" . | nindent 0 }}
+{{- include "skerry.noHiddenPort" (list . .Values.extraArgs) }}
 {{- include "skerry.items" .Values.extraArgs }}
 {{- /* Only the last flag counts, so it must also name the file of the value overrides. */}}
 {{- $own := "/etc/skerry/overrides/overrides.yaml" }}
@@ -35,7 +36,17 @@
 - -zone=$(ZONE)
 - -shutdown.delay={{ int .Values.shutdown.delaySeconds }}s
 {{- include "skerry.serverArgs" . | nindent 0 }}
+{{- include "skerry.noHiddenPort" (list . .Values.routers.extraArgs) }}
 {{- include "skerry.items" .Values.routers.extraArgs }}
+{{- end }}
+
+{{/* The network policy would take an admin port that only the user's own config file names for a sidecar's, and open it.
+So a flag overrides the file, and the check refuses such a file. Call with (list $ ARGS). */}}
+{{- define "skerry.noHiddenPort" -}}
+{{- $file := include "skerry.flag" (list (last .) "config.file") }}
+{{- if and (first .).Values.networkPolicy.enabled $file (not (include "skerry.flag" (list (last .) "admin.address"))) }}
+- -admin.address=
+{{- end }}
 {{- end }}
 
 {{/* The variables that those arguments use. */}}
