@@ -32,7 +32,7 @@ func (s InForce) Source() string { return strings.TrimSuffix(s.From+"; "+s.Why, 
 const FromDefault = "default"
 
 // Explain reads a file and flags as a server command would, and fills Server.InForce. If no command is given, it assumes
-// "serve", or "node" if the file has settings that only skerry node accepts.
+// "serve", or "node" if the file has settings that only skerry node accepts. Invalid settings are returned with the error.
 func Explain(command Command, file string, args []string, env func(string) (string, bool)) (Server, error) {
 	if command == "" {
 		command = likelyCommand(file, env)
@@ -43,7 +43,7 @@ func Explain(command Command, file string, args []string, env func(string) (stri
 		err = errors.Join(err, server.RequireStorage())
 	}
 	if err != nil {
-		return Server{}, err
+		return server, err
 	}
 	server.InForce = inForce(server, from)
 	return server, nil

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"net"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -53,9 +54,6 @@ var (
 	unexpandedBackend = regexp.MustCompile(`-storage\.backend[= ]` + unexpanded.String())
 )
 
-// noHiddenPort is the flag with which the chart overrides an admin port that its network policy would not know.
-const noHiddenPort = "-admin.address="
-
 // checkServer checks a server's config and flags. Hooks run before the secrets and config maps of the same release are created or
 // updated, so it tolerates their absence, unless that could hide an upgrade without storage (invariant "Storage is chosen").
 func (r *release) checkServer(ctx context.Context, dir string, args []string) error {
@@ -63,12 +61,10 @@ func (r *release) checkServer(ctx context.Context, dir string, args []string) er
 	own := otherConfigFile(command, args[1:])
 	ownStorage := false
 	if own != "" {
-		rest := slices.DeleteFunc(slices.Clone(args[1:]), func(arg string) bool { return arg == noHiddenPort })
-		server, err := config.Explain(command, own, rest, r.std.Env)
-		if server.AdminAddress != "" && slices.Contains(args, noHiddenPort) {
-			return fmt.Errorf("the network policy cannot close the admin port that %s names: add -admin.address=%s to the %s's extraArgs",
-				own, server.AdminAddress, command)
+		if err := r.checkAdminPort(command, own, args[1:]); err != nil {
+			return err
 		}
+		_, err := config.Explain(command, own, args[1:], r.std.Env)
 		if err == nil {
 			return nil
 		}
@@ -98,6 +94,27 @@ func (r *release) checkServer(ctx context.Context, dir string, args []string) er
 		return fmt.Errorf("config or extraArgs: %w", err)
 	}
 	return nil
+}
+
+// noHiddenPort is the flag with which the chart overrides an admin port that its network policy would not know.
+const noHiddenPort = "-admin.address="
+
+// checkAdminPort refuses a config file of the user's own whose admin port the chart would override.
+func (r *release) checkAdminPort(command config.Command, file string, args []string) error {
+	at := slices.Index(args, noHiddenPort)
+	if at < 0 {
+		return nil
+	}
+	server, _ := config.Explain(command, file, slices.Concat(args[:at], args[at+1:]), r.std.Env) // checkServer reports the error.
+	host, port, err := net.SplitHostPort(server.AdminAddress)
+	if err != nil {
+		return nil
+	}
+	if ip, _ := r.std.Env("POD_IP"); host != "" && host == ip { // That is the address of this job.
+		host = "$(POD_IP)"
+	}
+	return fmt.Errorf("the network policy cannot close the admin port that %s names: add -admin.address=%s to the %s's extraArgs",
+		file, net.JoinHostPort(host, port), command)
 }
 
 // otherConfigFile returns the file that extraArgs name in place of the chart's, which comes first, or "" if there is none.

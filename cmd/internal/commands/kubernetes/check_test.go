@@ -82,23 +82,23 @@ func TestFlagsAreCheckedBesideAnUncheckedFile(t *testing.T) {
 
 func TestAdminPortIsNotDroppedSilently(t *testing.T) {
 	const port = "{storage.backend: none, admin.address: ':9098'}"
-	for _, c := range []struct {
-		content, flag string
-		refused       bool
-	}{
-		{port, noHiddenPort, true},
-		{port, "-admin.address=:9098", false},
-		{port, "", false}, // The release has no network policy.
-		{"storage.backend: none", noHiddenPort, false},
+	env := func(name string) (string, bool) { return "10.1.2.3", name == "POD_IP" }
+	for _, c := range []struct{ content, flag, advice string }{
+		{port, noHiddenPort, "add -admin.address=:9098 "},
+		{`{storage.backend: none, admin.address: "${POD_IP}:9098"}`, noHiddenPort, "add -admin.address=$(POD_IP):9098 "},
+		{`{log.level: "${UNSET}", admin.address: "[::1]:9098"}`, noHiddenPort, "add -admin.address=[::1]:9098 "},
+		{port, "-admin.address=:9098", ""},
+		{port, "", ""}, // The release has no network policy.
+		{"storage.backend: none", noHiddenPort, ""},
 	} {
 		file := filepath.Join(t.TempDir(), "own.yaml")
 		if err := os.WriteFile(file, []byte(c.content), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		r := &release{std: cli.Streams{Out: io.Discard, Env: func(string) (string, bool) { return "", false }}}
+		r := &release{std: cli.Streams{Out: io.Discard, Env: env}}
 		args := append(strings.Fields("node -config.file=/etc/skerry/config/skerry.yaml "+c.flag), "-config.file="+file)
 		err := r.checkServer(t.Context(), t.TempDir(), args)
-		if (err != nil) != c.refused || err != nil && !strings.Contains(err.Error(), "add -admin.address=:9098") {
+		if (err != nil) != (c.advice != "") || err != nil && !strings.Contains(err.Error(), c.advice) {
 			t.Errorf("%+v: got %v", c, err)
 		}
 	}
