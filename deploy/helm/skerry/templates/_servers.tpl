@@ -44,7 +44,7 @@
 So a flag overrides the file, and the check refuses such a file. Call with (list $ ARGS). */}}
 {{- define "skerry.noHiddenPort" -}}
 {{- $file := include "skerry.flag" (list (last .) "config.file") }}
-{{- if and (first .).Values.networkPolicy.enabled $file (not (include "skerry.flag" (list (last .) "admin.address"))) }}
+{{- if and ((first .).Values.networkPolicy).enabled $file (not (include "skerry.flag" (list (last .) "admin.address"))) }}
 - -admin.address=
 {{- end }}
 {{- end }}
