@@ -3,6 +3,7 @@ package server
 import (
 	"cmp"
 	"context"
+	"os"
 	"path/filepath"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/base/build"
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/cmd/internal/server/memory"
+	"github.com/skerrydb/skerry/internal/cgroup"
 	"github.com/skerrydb/skerry/internal/events"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/router"
@@ -63,7 +65,8 @@ func (s *server) startNode(ctx context.Context) error {
 		return err
 	}
 	s.node = node
-	s.background.Go(func() { memory.FollowWrites(s.streams, node.Written) })
+	cpuLimit := func() float64 { return cgroup.CPUs(os.DirFS("/")) }
+	s.background.Go(func() { memory.FollowWrites(s.streams, node.Written, cpuLimit) })
 	s.history.Keep(node.ID(), filepath.Join(s.settings.DataDir, events.Folder))
 	s.describeNode()
 	if s.security.certs != nil {

@@ -1,6 +1,7 @@
 package memory
 
 import (
+	"cmp"
 	"context"
 	"runtime"
 	"runtime/debug"
@@ -38,20 +39,26 @@ func adjust(budget int64) {
 const garbageRatio = 20
 
 // FollowWrites adds one second of the writes' garbage to the headroom, until ctx ends. Each collection delays writes, and
-// 2,000 segments a second would otherwise cause three a second. The addition is at most 3/16 of the budget:
+// 2,000 segments a second would otherwise cause three a second. A node that is limited to less than two CPUs is full at
+// a lower rate, and collects more slowly, so it counts more seconds. The addition is at most 3/16 of the budget:
 //
-//	writes    headroom with the default budget
-//	none      32 MiB
-//	1 MiB/s   32 + 20
-//	20 MiB/s  32 + 192
+//	writes    CPU limit  headroom with the default budget
+//	none      any        32 MiB
+//	1 MiB/s   none       32 + 20
+//	1 MiB/s   0.5        32 + 80
+//	20 MiB/s  any        32 + 192
 //
-// The function written returns the bytes that the store has been given so far.
-func FollowWrites(ctx context.Context, written func() uint64) {
+// The function written returns the bytes that the store has been given so far, and limit returns the CPU limit, or 0.
+func FollowWrites(ctx context.Context, written func() uint64, limit func() float64) {
 	defer forWrites.Store(0)
 	for before := written(); retry.Pause(ctx, time.Second); {
 		now := written()
+		garbage := float64(now-before) * garbageRatio
+		if garbage > 0 { // An idle node need not read its limit.
+			garbage *= max(1, 2/cmp.Or(limit(), 2))
+		}
 		// Workers' results come in bursts, so the headroom shrinks slowly.
-		forWrites.Store(max(int64(now-before)*garbageRatio, forWrites.Load()/2))
+		forWrites.Store(max(int64(garbage), forWrites.Load()/2))
 		before = now
 	}
 }

@@ -41,13 +41,14 @@ func TestHeadroom(t *testing.T) {
 	collectUntil(t, 250, 250)
 }
 
-// The headroom follows the writes, up to 3/16 of the budget.
+// The headroom follows the writes, up to 3/16 of the budget. Only a limit below two CPUs enlarges it.
 func TestWritesAddHeadroom(t *testing.T) {
 	memory.Unlimited(0, memory.Sizes{}).KeepHeadroom()
-	var rate, written atomic.Uint64
+	var rate, written, milliCPUs atomic.Uint64
+	limit := func() float64 { return float64(milliCPUs.Load()) / 1000 }
 	ctx, stop := context.WithCancel(t.Context())
 	var follower sync.WaitGroup
-	follower.Go(func() { memory.FollowWrites(ctx, func() uint64 { return written.Add(rate.Load()) }) })
+	follower.Go(func() { memory.FollowWrites(ctx, func() uint64 { return written.Add(rate.Load()) }, limit) })
 	defer follower.Wait()
 	defer stop()
 
@@ -56,6 +57,12 @@ func TestWritesAddHeadroom(t *testing.T) {
 	collectUntil(t, 103, 106) // 100 + 32 + 80 MiB of garbage
 	rate.Store(12 * mib)
 	collectUntil(t, 158, 162) // 100 + 32 + 192
+	milliCPUs.Store(8000)
+	rate.Store(4 * mib)
+	collectUntil(t, 103, 106)
+	milliCPUs.Store(500)
+	rate.Store(3 * mib / 2)
+	collectUntil(t, 123, 126) // 100 + 32 + four seconds of 30
 	rate.Store(0)
 	collectUntil(t, 65, 75)
 	runtime.KeepAlive(live)
