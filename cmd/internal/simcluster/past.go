@@ -106,6 +106,8 @@ func (s *simulation) buryPast(ctx context.Context, t *tenant) error {
 	if err != nil {
 		return err
 	}
+	// An object that is newer than a restored state cannot have expired before it, so a catch-up would add it.
+	s.model.bucket.backdate(objectOf(block), data[0].made)
 	s.model.touch(objectOf(block), "has expired", func(*object) {
 		for _, d := range data {
 			d.due = s.model.start.Add(-day)
