@@ -20,6 +20,8 @@ type lot struct {
 	// index needs one keeper of each lot.
 	holders, keepers []*candidate
 	similar          []similar
+	// twins are the blocks of any level that have the same series, times and total values under other ids.
+	twins []*candidate
 	// ambiguous is set if a block that is no holder has other profiles with the same series and times.
 	ambiguous bool
 	// retried is set if clients have sent the profiles again, and blocks that count have those attempts.
@@ -100,6 +102,9 @@ func (l *lot) noteSimilar(in *candidate, likeness copies.Likeness) {
 		return
 	}
 	l.ambiguous = true
+	if likeness == copies.SameValue && !slices.Contains(l.twins, in) {
+		l.twins = append(l.twins, in)
+	}
 	if len(l.sourcesOf(in)) == 0 {
 		return
 	}
@@ -113,7 +118,7 @@ func (l *lot) noteSimilar(in *candidate, likeness copies.Likeness) {
 // note adds profiles of a service to the lot that has the same tenant and blocks.
 func (c *comparison) note(l lot, service datasetKey) {
 	key := make([]byte, 0, 64)
-	for _, blocks := range [][]*candidate{l.holders, l.keepers} {
+	for _, blocks := range [][]*candidate{l.holders, l.keepers, l.twins} {
 		key = binary.AppendUvarint(key, uint64(len(blocks)))
 		for _, o := range blocks {
 			key = binary.AppendUvarint(key, uint64(o.number))
@@ -128,7 +133,10 @@ func (c *comparison) note(l lot, service datasetKey) {
 	defer c.mu.Unlock()
 	known := c.byKey[string(key)]
 	if known == nil {
-		known = &lot{tenant: service.tenant, holders: l.holders, keepers: l.keepers, similar: l.similar, ambiguous: l.ambiguous}
+		known = &lot{
+			tenant: service.tenant, holders: l.holders, keepers: l.keepers,
+			similar: l.similar, twins: l.twins, ambiguous: l.ambiguous,
+		}
 		c.byKey[string(key)] = known
 	}
 	known.profiles += l.profiles

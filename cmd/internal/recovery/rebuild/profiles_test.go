@@ -45,7 +45,8 @@ func TestDuplicatesNeedProof(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		own rows
-		// The field deleted says whether the block may be deleted, and compacted whether the other block can have been made from it.
+		// The field deleted says whether the block may be deleted, and compacted whether the other block can have
+		// been made from it, or from its sources.
 		deleted, compacted bool
 		// retried says whether a segment with these profiles is a failed upload.
 		retried bool
@@ -80,7 +81,7 @@ func TestDuplicatesNeedProof(t *testing.T) {
 				// A block that is mostly a duplicate is not added either, but its verdict makes the command fail.
 				found, _ = run(t, bucket, newFakeIndex(other), nil)
 				verdict := found[nameOf(own)]
-				if leftOut := verdict != added && verdict != overlapping; leftOut != (c.deleted || (c.compacted || c.retried) && level == 0) {
+				if leftOut := verdict != added && verdict != overlapping; leftOut != (c.compacted || c.retried && level == 0) {
 					t.Errorf("level %d: the rebuild gives %s", level, verdict)
 				}
 			}

@@ -34,6 +34,22 @@ func (s *selection) mayShareRetries(a, b *candidate) bool {
 	return s.mayHaveCompleted(a, b) && s.mayHaveCompleted(b, a)
 }
 
+// hasOtherAttempt reports whether a lot is only in superseded results, and a chosen block has the same pushes under other
+// ids (invariant either-attempt-will-do).
+//
+// For example, a client sends p, and then retries it as p2. A job writes {a,b,p} and fails, and its successor gets the
+// segments in another order and writes {a,b,p2}. Once they are deleted, p is only in the first result. Adding that would
+// double a and b, and bring nothing new.
+func (s *selection) hasOtherAttempt(l *lot) bool {
+	unrivalled := func(o *candidate) bool { return !slices.ContainsFunc(o.rivals, s.chosen) }
+	return l.compactedRetry() && slices.ContainsFunc(l.twins, s.chosen) && !slices.ContainsFunc(l.holders, unrivalled)
+}
+
+// compactedRetry reports whether a lot has twins, and no segment holds it.
+func (l *lot) compactedRetry() bool {
+	return len(l.twins) > 0 && !slices.ContainsFunc(l.holders, func(o *candidate) bool { return o.level() == 0 })
+}
+
 // inBackup reports whether the index had a block at the time of the backup. After a recovery it also lists newer ones.
 func (s *selection) inBackup(o *candidate) bool {
 	return o.listed && s.options.Restored != nil && !o.entry.Modified.After(s.options.Restored.At)

@@ -115,16 +115,20 @@ func (s *selection) needs(l *lot) bool {
 }
 
 // lacks reports whether a lot is needed, and has no chosen keeper, or one that may lack it.
-func (s *selection) lacks(l *lot) bool { return s.needs(l) && (!s.kept(l) || s.undecided(l)) }
+func (s *selection) lacks(l *lot) bool {
+	return s.needs(l) && (!s.kept(l) || s.undecided(l)) && !s.hasOtherAttempt(l)
+}
 
 // complete reports whether the selection has all those profiles of a block that are needed.
 func (s *selection) complete(o *candidate) bool { return !slices.ContainsFunc(o.holds, s.lacks) }
 
-// neededLots returns the lots of the newest objects first. If not all lots can be kept, the first ones are.
+// neededLots returns the lots of the newest objects first, and those for which another attempt may do at the end. If not
+// all lots can be kept, the first ones are.
 func (s *selection) neededLots() []*lot {
 	lots := filter(s.lots, s.needs)
 	slices.SortStableFunc(lots, func(a, b *lot) int {
-		return s.newer(slices.MinFunc(a.holders, s.newer), slices.MinFunc(b.holders, s.newer))
+		return cmp.Or(falseFirst(a.compactedRetry(), b.compactedRetry()),
+			s.newer(slices.MinFunc(a.holders, s.newer), slices.MinFunc(b.holders, s.newer)))
 	})
 	return lots
 }
