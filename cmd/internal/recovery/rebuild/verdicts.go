@@ -106,6 +106,8 @@ func (s *selection) judgeLeftOut(o *candidate, rivals []*candidate) Finding {
 		f.Verdict, f.Detail = Excluded, "its profiles are in "+removed.block.Id+"; "+removedText(removed.removal)
 	case o.listed:
 		f.Verdict = Replaced
+	case slices.ContainsFunc(o.holds, func(l *lot) bool { return !s.kept(l) && s.hasOtherAttempt(l) }):
+		f.Verdict, f.Detail = Repeated, "other blocks have its profiles, or other attempts of the same pushes"
 	case slices.ContainsFunc(rivals, func(rival *candidate) bool { return rival.listed && rival.firstSourceOf(o) }):
 		f.Verdict = Unfinished
 	case !slices.ContainsFunc(o.holds, uncompacted):
