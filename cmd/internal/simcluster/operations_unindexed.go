@@ -23,9 +23,17 @@ func (o *operation) strand(ctx context.Context) error {
 	made := time.Now().Add(-pick(o.random, []time.Duration{0, 2 * day, 9 * day, 15 * day})).Truncate(time.Millisecond)
 	var neighbour, steady, other *datum
 	m.locked(func() {
-		neighbour, steady, other = o.tenant.send(0, made), m.tenants[0].send(0, made), o.tenant.send(1, made)
+		// The neighbour's tenant matters only if its data has expired. Otherwise it is one without a size limit, because a
+		// limit passes over segments (TestSizeLimitWaitsForNoSegment), and RuleOldestFirst has no exception for that.
+		owner := o.tenant
+		if owner.approved == 0 || !m.pastPeriod(made, made, owner.approved) {
+			owner = m.tenants[0]
+		}
+		neighbour, steady, other = owner.send(0, made), m.tenants[0].send(0, made), o.tenant.send(1, made)
 	})
-	m.steady.Add(history.Add{Datum: steady.Datum, Call: m.offset(time.Now()), Return: history.Unknown})
+	for _, d := range []*datum{neighbour, steady} {
+		m.steady.Add(history.Add{Datum: d.Datum, Call: m.offset(time.Now()), Return: history.Unknown})
+	}
 	data := []*datum{steady, other}
 	segment, err := o.upload(ctx, ulid.MustNewDefault(made), "", shard, 0, contentOf(data), "its dead letter is lost")
 	if err != nil {

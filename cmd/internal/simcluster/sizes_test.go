@@ -1,6 +1,8 @@
 package simcluster
 
 import (
+	"errors"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -80,6 +82,51 @@ func TestBacklogCostsNoHistory(t *testing.T) {
 		s.backlog(s.life, s.tenant, largeProfile)
 		s.catchUpWorkers()
 		s.must(await(s.life, 6*s.scale.sweep, func() error { return s.withinLimit(s.life, s.tenant, 0) }))
+	})
+}
+
+// Tenants share segments, so a limit cannot remove one. It must not wait for its compaction either, or a single stuck
+// job would suspend the limit. The segment's data goes with the first removal after its compaction.
+func TestSizeLimitWaitsForNoSegment(t *testing.T) {
+	playSizes(t, func(s scene, c *cluster) {
+		// The model does not judge these queries, because it expects the oldest data to go first.
+		levelOf := func(d *datum) (level uint32, listed bool) {
+			response, err := ask(s.life, c.query.QueryMetadata, s.everything(s.tenant))
+			s.must(err)
+			for _, block := range response.GetBlocks() {
+				if slices.Contains(s.model.dataOf(block), d) {
+					return block.CompactionLevel, true
+				}
+			}
+			return 0, false
+		}
+		awaitRemoval := func(d *datum) {
+			s.must(await(s.life, time.Minute, func() error {
+				_, err := c.approveSize(s.life, s.tenant)
+				if _, listed := levelOf(d); listed {
+					return errors.Join(err, fmt.Errorf("%s is still listed", d))
+				}
+				return nil
+			}))
+		}
+		s.workersStopped.Store(true)
+		old := s.model.sentBefore(s.tenant, 15*day)[0]
+		s.must(s.addOldSegment(s.life, 1, old))
+		s.exceed(s.tenant)
+		awaitRemoval(s.tenant.data[services])
+		if level, listed := levelOf(old); !listed || level > 0 {
+			t.Fatalf("the segment's profile is listed: %v, at level %d", listed, level)
+		}
+
+		s.workersStopped.Store(false)
+		s.must(await(s.life, operationTimeout, func() error {
+			if level, listed := levelOf(old); listed && level == 0 {
+				return errors.New("the segment is not compacted")
+			}
+			return nil
+		}))
+		s.must(s.addLarge(s.life, s.tenant, day))
+		awaitRemoval(old)
 	})
 }
 
