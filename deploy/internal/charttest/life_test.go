@@ -3,6 +3,7 @@ package charttest
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -12,7 +13,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -55,12 +55,7 @@ func (m machine) command(ctx context.Context, t *testing.T, r release, pod int, 
 	t.Helper()
 	for _, o := range all[*corev1.ConfigMap](r) {
 		for name, content := range o.Data {
-			if err := os.MkdirAll(filepath.Join(m.dir, o.Name), 0o700); err != nil {
-				t.Fatal(err)
-			}
-			if err := os.WriteFile(filepath.Join(m.dir, o.Name, name), []byte(content), 0o600); err != nil {
-				t.Fatal(err)
-			}
+			mount(t, filepath.Join(m.dir, o.Name, name), content)
 		}
 	}
 	config := configOf(r.pods()["skerry"].Spec)
@@ -89,6 +84,17 @@ func (m machine) command(ctx context.Context, t *testing.T, r release, pod int, 
 		}
 	}
 	return cmd
+}
+
+// mount replaces a file of a config map in one step, as the kubelet does. All pods share the file, and one that is
+// starting must not find it empty.
+func mount(t *testing.T, file, content string) {
+	t.Helper()
+	next := file + ".next"
+	err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(next, []byte(content), 0o600), os.Rename(next, file))
+	if err != nil {
+		t.Fatal(err)
+	}
 }
 
 // configOf returns the name of a pod's config map.
@@ -125,6 +131,13 @@ func TestSettings(t *testing.T) {
 func TestLife(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
+	// A node that fails ends the test at once. Its error is printed last, after the logs of the nodes that waited for it.
+	ctx, abort := context.WithCancelCause(ctx)
+	t.Cleanup(func() {
+		if cause := context.Cause(ctx); cause != context.Canceled {
+			t.Error(cause)
+		}
+	})
 	m := machine{binary: binary(t), dir: t.TempDir(), pods: 5}
 	var hosts []string
 	for pod := range m.pods {
@@ -136,15 +149,9 @@ func TestLife(t *testing.T) {
 	r := skerry(t, values+"replicas: 5\nsettings: {backup-to: "+backups+", backup-every: 2s, fewer-objects: off, job-bytes: 1073741824}", nil)
 	set := all[*appsv1.StatefulSet](r)[0]
 	container := set.Spec.Template.Spec.Containers[0]
-	nodes := make([]*exec.Cmd, m.pods)
-	start := func(pod int) { nodes[pod] = m.start(t, pod, m.command(ctx, t, r, pod, container)) }
-	ended := func(pod int) {
-		t.Helper()
-		err := nodes[pod].Wait()
-		if err != nil {
-			t.Errorf("the removed node of pod %d ends with %v", pod, err)
-		}
-	}
+	nodes := make([]<-chan struct{}, m.pods)
+	start := func(pod int) { nodes[pod] = m.start(t, pod, m.command(ctx, t, r, pod, container), abort) }
+	ended := func(pod int) { <-nodes[pod] }
 
 	// The stateful set has replaced only its last pod with the new revision. That pod cannot become ready without the others.
 	api := m.serveAPI(ctx, t, container.ReadinessProbe, 0, 1, 2, 3)
@@ -223,24 +230,29 @@ func (m machine) upgradeSettings(ctx context.Context, t *testing.T, container co
 	m.awaitOutput(ctx, t, container, printed, `(?s)backup-to: default .*fewer-objects: "off"\n`, "settings", "-o", "yaml")
 }
 
-// start runs a node until the test ends.
-func (m machine) start(t *testing.T, pod int, node *exec.Cmd) *exec.Cmd {
+// start runs a node until its context ends, and returns a channel that is closed when the node has ended. A removed
+// node must end without an error, so any error is passed to abort.
+func (m machine) start(t *testing.T, pod int, node *exec.Cmd, abort context.CancelCauseFunc) <-chan struct{} {
 	t.Helper()
 	var log bytes.Buffer
 	node.Stdout, node.Stderr = &log, &log
 	if err := node.Start(); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() {
-		if node.ProcessState == nil {
-			_ = node.Process.Signal(syscall.SIGTERM)
-			_ = node.Wait()
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		if err := node.Wait(); err != nil {
+			abort(fmt.Errorf("the node of pod %d ends with %w:\n%s", pod, err, log.String()))
 		}
+	}()
+	t.Cleanup(func() {
+		<-ended
 		if t.Failed() {
 			t.Logf("pod %d:\n%s", pod, log.String())
 		}
 	})
-	return node
+	return ended
 }
 
 // startJob starts one of the release's jobs, or its test. The returned function waits for the job, checks that it succeeded or failed
