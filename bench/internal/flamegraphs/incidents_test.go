@@ -147,6 +147,9 @@ func (r *rehearsal) sendLateAndRetried(ctx context.Context) {
 			id, err := metastorev1.ParseID(segment.Id)
 			letter, marshalErr := segment.MarshalVT()
 			name := blockobject.DeadLetterOf("", segment.Shard, 0, id).Name()
+			r.lateMu.Lock()
+			r.lateIDs = append(r.lateIDs, segment.Id)
+			r.lateMu.Unlock()
 			lateErr = errors.Join(lateErr, err, marshalErr, r.bucket.Put(r.b.Context(), name, letter))
 			r.lateSamples = append(r.lateSamples, ruleSample{tenant: a.tenant, date: int64(id.Time()), value: late.total})
 		}
@@ -206,13 +209,17 @@ func (r *rehearsal) superviseWorker(ctx context.Context) {
 	}
 }
 
-// watchBacklog returns when no segment is overdue, or when the context ends.
+// watchBacklog returns when no segment is overdue, or when the context ends. A late segment is overdue when it arrives,
+// and waits for its job also without a backlog, so the other segments are timed separately too.
 func (r *rehearsal) watchBacklog(ctx context.Context) {
 	r.returned = time.Now()
 	r.progress("the worker returns")
 	for round := 0; ctx.Err() == nil; round++ {
-		overdue, err := r.overdueSegments(ctx)
+		overdue, late, err := r.overdueSegments(ctx)
 		if err == nil {
+			if overdue == late && r.punctualTime == 0 {
+				r.punctualTime = time.Since(r.returned)
+			}
 			r.backlog = max(r.backlog, overdue)
 			r.backlogLeft = overdue
 			if overdue == 0 {
@@ -222,7 +229,7 @@ func (r *rehearsal) watchBacklog(ctx context.Context) {
 				return
 			}
 			if round%10 == 0 {
-				r.progress("%d segments are overdue", overdue)
+				r.progress("%d segments are overdue, of which %d came late", overdue, late)
 			}
 		}
 		retry.Pause(ctx, 3*time.Second)
@@ -231,7 +238,7 @@ func (r *rehearsal) watchBacklog(ctx context.Context) {
 }
 
 // overdueSegments uses only the API that both metastores have. Any node may be down, so it tries them all.
-func (r *rehearsal) overdueSegments(ctx context.Context) (overdue int, err error) {
+func (r *rehearsal) overdueSegments(ctx context.Context) (overdue, late int, err error) {
 	request := &metastorev1.QueryMetadataRequest{
 		StartTime: r.start.UnixMilli(), EndTime: time.Now().Add(-overdueAge).UnixMilli(), Query: "{}",
 	}
@@ -246,12 +253,17 @@ func (r *rehearsal) overdueSegments(ctx context.Context) (overdue int, err error
 		if err != nil {
 			continue
 		}
+		r.lateMu.Lock()
+		defer r.lateMu.Unlock()
 		for _, block := range response.Blocks {
 			if block.CompactionLevel == 0 {
 				overdue++
 			}
+			if slices.Contains(r.lateIDs, block.Id) {
+				late++
+			}
 		}
-		return overdue, nil
+		return overdue, late, nil
 	}
-	return 0, fmt.Errorf("no node responds: %w", err)
+	return 0, 0, fmt.Errorf("no node responds: %w", err)
 }

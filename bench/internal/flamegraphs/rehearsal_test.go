@@ -56,6 +56,8 @@ type rehearsal struct {
 	prometheus    *receiver
 	outageStarted atomic.Bool
 	failedQueries atomic.Int64
+	lateMu        sync.Mutex
+	lateIDs       []string
 
 	// Each of the other fields is written by one goroutine, and read after that has ended.
 	queries, kills                int
@@ -63,7 +65,7 @@ type rehearsal struct {
 	steadyPUTs, allPUTs           float64
 	segmentKiB                    float64
 	caughtUp                      bool
-	catchUpTime                   time.Duration
+	catchUpTime, punctualTime     time.Duration
 	backlog, backlogLeft          int
 	exact, bounded, wrong, unread int
 	returned                      time.Time
@@ -298,8 +300,10 @@ func (r *rehearsal) report(t *table) {
 	t.add("overdue segments that it did not catch up with", float64(r.backlogLeft))
 	if r.caughtUp {
 		t.add("seconds to catch up", r.catchUpTime.Seconds())
+		t.add("seconds to catch up, not counting late segments", r.punctualTime.Seconds())
 	} else {
 		t.add("seconds to catch up", math.Inf(1))
+		t.add("seconds to catch up, not counting late segments", math.Inf(1))
 	}
 	t.add("KiB of segments per second, before the incidents", r.segmentKiB)
 	t.add("PUTs per second, before the incidents", r.steadyPUTs)
