@@ -42,7 +42,8 @@ type Load struct {
 	data  *data
 	conns []*grpc.ClientConn
 	// latest is the segment that was added last. Queries select the services in this segment, so busy tenants are queried the most.
-	latest atomic.Pointer[metastorev1.BlockMeta]
+	latest   atomic.Pointer[metastorev1.BlockMeta]
+	draining atomic.Bool
 }
 
 // New prepares clients for the given addresses. The caller must call Close.
@@ -171,6 +172,9 @@ func (l *Load) Compact(ctx context.Context) error {
 		return err
 	}
 	polls := pace.Options{Callers: len(conns), Rate: pollRate * float64(len(conns)), Stop: func() bool { return ctx.Err() != nil }}
-	_, _, err = session.Compact(ctx, scenario.CompactOptions{Slots: workerSlots, Merges: true}, polls)
+	_, _, err = session.Compact(ctx, scenario.CompactOptions{Slots: workerSlots, Merges: true, Draining: &l.draining}, polls)
 	return err
 }
+
+// Drain makes Compact return once its workers have reported their jobs, as Pyroscope's do when they shut down.
+func (l *Load) Drain() { l.draining.Store(true) }

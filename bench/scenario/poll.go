@@ -32,6 +32,8 @@ type Compacted struct {
 
 // CompactOptions configure the simulated compaction workers.
 type CompactOptions struct {
+	// Once Draining is set, a worker takes no more jobs, and ends when it has reported its last one. It may be nil.
+	Draining *atomic.Bool
 	// Slots is the number of jobs that a worker holds at a time.
 	Slots int
 	// Quiet is a timeout: compaction ends when no worker has had a job for this long. If Session.Track was called, compaction also
@@ -96,6 +98,9 @@ func (w *workers) run(ctx context.Context, o pace.Options) (_ *pace.Measurement,
 		if jobs[caller] == nil {
 			jobs[caller] = map[string]*heldJob{}
 		}
+		if w.draining() && len(jobs[caller]) == 0 {
+			return nil, pace.ErrCallerDone
+		}
 		return w.poll(ctx, caller, jobs[caller])
 	})
 	if slices.ContainsFunc(jobs, func(held map[string]*heldJob) bool { return len(held) > 0 }) {
@@ -106,6 +111,8 @@ func (w *workers) run(ctx context.Context, o pace.Options) (_ *pace.Measurement,
 	w.done.Seconds = time.Unix(0, w.lastJob.Load()).Sub(w.began).Seconds()
 	return m, w.done, cmp.Or(err, ctx.Err())
 }
+
+func (w *workers) draining() bool { return w.options.Draining != nil && w.options.Draining.Load() }
 
 // signOff sends the last poll of a worker that shuts down, also after an interrupt. Without it, the workers of repeated
 // benchmarks would look like one that keeps crashing.
@@ -133,6 +140,9 @@ const idlePause = 50 * time.Millisecond
 // poll reports finished jobs and receives new ones. The returned function computes the results, outside the measured time.
 func (w *workers) poll(ctx context.Context, caller int, jobs map[string]*heldJob) (func() error, error) {
 	request := &metastorev1.PollCompactionJobsRequest{JobCapacity: uint32(w.options.Slots)}
+	if w.draining() {
+		request.JobCapacity = 0
+	}
 	for name, job := range jobs {
 		update := &metastorev1.CompactionJobStatusUpdate{Name: name, Token: job.token, Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_IN_PROGRESS}
 		if job.result != nil && !time.Now().Before(job.done) {

@@ -134,14 +134,23 @@ func keepRunning(t *testing.T, run func(context.Context) error) (stop func()) {
 	}
 }
 
-// startWorker starts one of the demo's compaction-workers, with a new connection.
+// startWorker starts one of the demo's compaction-workers, with a new connection. Its stop is a clean one: a worker
+// that abandons its jobs is rightly reported when their leases expire.
 func startWorker(t *testing.T, c *Cluster) (stop func()) {
 	load, err := demoload.New([]string{c.RouterAddress})
 	must(t, err)
-	return keepRunning(t, func(ctx context.Context) error {
+	var running sync.WaitGroup
+	running.Go(func() {
 		defer load.Close()
-		return load.Compact(ctx)
+		if err := load.Compact(t.Context()); err != nil && t.Context().Err() == nil {
+			t.Errorf("a worker has ended: %v", err)
+		}
 	})
+	t.Cleanup(running.Wait)
+	return func() {
+		load.Drain()
+		running.Wait()
+	}
 }
 
 // insist repeats a command, which is refused during an election, until it succeeds.
