@@ -139,16 +139,19 @@ func keepRunning(t *testing.T, run func(context.Context) error) (stop func()) {
 func startWorker(t *testing.T, c *Cluster) (stop func()) {
 	load, err := demoload.New([]string{c.RouterAddress})
 	must(t, err)
+	ctx, giveUp := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	running.Go(func() {
 		defer load.Close()
-		if err := load.Compact(t.Context()); err != nil && t.Context().Err() == nil {
+		defer giveUp()
+		if err := load.Compact(ctx); err != nil && t.Context().Err() == nil {
 			t.Errorf("a worker has ended: %v", err)
 		}
 	})
 	t.Cleanup(running.Wait)
 	return func() {
 		load.Drain()
+		defer time.AfterFunc(3*time.Minute, giveUp).Stop()
 		running.Wait()
 	}
 }
