@@ -302,7 +302,10 @@ type QueryRequest struct {
 	Selector string   `protobuf:"bytes,6,opt,name=selector,proto3" json:"selector,omitempty"`
 	Labels   []string `protobuf:"bytes,7,rep,name=labels,proto3" json:"labels,omitempty"`
 	// The maximum size of the response, in bytes.
-	MaxBytes      uint64 `protobuf:"varint,8,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	MaxBytes uint64 `protobuf:"varint,8,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	// The service that a query of tenant-wide indexes is about, if any. Blocks
+	// that are known to lack it may be left out.
+	Service       string `protobuf:"bytes,9,opt,name=service,proto3" json:"service,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -391,6 +394,13 @@ func (x *QueryRequest) GetMaxBytes() uint64 {
 		return x.MaxBytes
 	}
 	return 0
+}
+
+func (x *QueryRequest) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
 }
 
 // EncodedBlock is a result with its sort key, so that it can be merged
@@ -1301,7 +1311,7 @@ const file_node_v1_blocks_proto_rawDesc = "" +
 	"\x03ids\x18\x05 \x03(\tR\x03ids\x12\x1b\n" +
 	"\tmax_bytes\x18\x06 \x01(\x04R\bmaxBytes\"+\n" +
 	"\x11GetBlocksResponse\x12\x16\n" +
-	"\x06blocks\x18\x01 \x03(\fR\x06blocks\"\x83\x02\n" +
+	"\x06blocks\x18\x01 \x03(\fR\x06blocks\"\x9d\x02\n" +
 	"\fQueryRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x123\n" +
 	"\x06ranges\x18\x02 \x03(\v2\x1b.skerry.cluster.v1.RangeRefR\x06ranges\x12\x18\n" +
@@ -1311,7 +1321,8 @@ const file_node_v1_blocks_proto_rawDesc = "" +
 	"\bend_time\x18\x05 \x01(\x03R\aendTime\x12\x1a\n" +
 	"\bselector\x18\x06 \x01(\tR\bselector\x12\x16\n" +
 	"\x06labels\x18\a \x03(\tR\x06labels\x12\x1b\n" +
-	"\tmax_bytes\x18\b \x01(\x04R\bmaxBytes\"~\n" +
+	"\tmax_bytes\x18\b \x01(\x04R\bmaxBytes\x12\x18\n" +
+	"\aservice\x18\t \x01(\tR\aservice\"~\n" +
 	"\fEncodedBlock\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05shard\x18\x02 \x01(\rR\x05shard\x12\x0e\n" +
