@@ -123,7 +123,7 @@ func (x ServedClient_Role) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ServedClient_Role.Descriptor instead.
 func (ServedClient_Role) EnumDescriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{7, 0}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{8, 0}
 }
 
 // Public.
@@ -696,7 +696,9 @@ type CallFailures struct {
 	// The calls of the window.
 	Outcomes []*CallOutcome `protobuf:"bytes,15,rep,name=outcomes,proto3" json:"outcomes,omitempty"`
 	// Up to 50 clients of each role that the router has served in the last 15 minutes, the latest first.
-	Clients       []*ServedClient `protobuf:"bytes,16,rep,name=clients,proto3" json:"clients,omitempty"`
+	Clients []*ServedClient `protobuf:"bytes,16,rep,name=clients,proto3" json:"clients,omitempty"`
+	// The request fields that the router does not know, and has received in the last day.
+	UnknownFields []*UnknownField `protobuf:"bytes,17,rep,name=unknown_fields,json=unknownFields,proto3" json:"unknown_fields,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -843,6 +845,77 @@ func (x *CallFailures) GetClients() []*ServedClient {
 	return nil
 }
 
+func (x *CallFailures) GetUnknownFields() []*UnknownField {
+	if x != nil {
+		return x.UnknownFields
+	}
+	return nil
+}
+
+// UnknownField is a field in the requests of one method that is newer than the router.
+// Public.
+type UnknownField struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Method string                 `protobuf:"bytes,1,opt,name=method,proto3" json:"method,omitempty"`
+	// The message's name and the field's number, such as "BlockMeta.13". It is "other" for all fields after the first 20.
+	Field string `protobuf:"bytes,2,opt,name=field,proto3" json:"field,omitempty"`
+	// The host of the last client that sent the field, and the name in its certificate.
+	Client        string `protobuf:"bytes,3,opt,name=client,proto3" json:"client,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnknownField) Reset() {
+	*x = UnknownField{}
+	mi := &file_node_v1_activity_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnknownField) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnknownField) ProtoMessage() {}
+
+func (x *UnknownField) ProtoReflect() protoreflect.Message {
+	mi := &file_node_v1_activity_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnknownField.ProtoReflect.Descriptor instead.
+func (*UnknownField) Descriptor() ([]byte, []int) {
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *UnknownField) GetMethod() string {
+	if x != nil {
+		return x.Method
+	}
+	return ""
+}
+
+func (x *UnknownField) GetField() string {
+	if x != nil {
+		return x.Field
+	}
+	return ""
+}
+
+func (x *UnknownField) GetClient() string {
+	if x != nil {
+		return x.Client
+	}
+	return ""
+}
+
 // ServedClient is a client in one role. A process that runs several of Pyroscope's components has several roles.
 // Public.
 type ServedClient struct {
@@ -858,7 +931,7 @@ type ServedClient struct {
 
 func (x *ServedClient) Reset() {
 	*x = ServedClient{}
-	mi := &file_node_v1_activity_proto_msgTypes[7]
+	mi := &file_node_v1_activity_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -870,7 +943,7 @@ func (x *ServedClient) String() string {
 func (*ServedClient) ProtoMessage() {}
 
 func (x *ServedClient) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[7]
+	mi := &file_node_v1_activity_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -883,7 +956,7 @@ func (x *ServedClient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServedClient.ProtoReflect.Descriptor instead.
 func (*ServedClient) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{7}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ServedClient) GetClient() string {
@@ -926,7 +999,7 @@ type CallOutcome struct {
 
 func (x *CallOutcome) Reset() {
 	*x = CallOutcome{}
-	mi := &file_node_v1_activity_proto_msgTypes[8]
+	mi := &file_node_v1_activity_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -938,7 +1011,7 @@ func (x *CallOutcome) String() string {
 func (*CallOutcome) ProtoMessage() {}
 
 func (x *CallOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[8]
+	mi := &file_node_v1_activity_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -951,7 +1024,7 @@ func (x *CallOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallOutcome.ProtoReflect.Descriptor instead.
 func (*CallOutcome) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{8}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *CallOutcome) GetClient() string {
@@ -1004,7 +1077,7 @@ type ClientCertificate struct {
 
 func (x *ClientCertificate) Reset() {
 	*x = ClientCertificate{}
-	mi := &file_node_v1_activity_proto_msgTypes[9]
+	mi := &file_node_v1_activity_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1016,7 +1089,7 @@ func (x *ClientCertificate) String() string {
 func (*ClientCertificate) ProtoMessage() {}
 
 func (x *ClientCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[9]
+	mi := &file_node_v1_activity_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1029,7 +1102,7 @@ func (x *ClientCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientCertificate.ProtoReflect.Descriptor instead.
 func (*ClientCertificate) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{9}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ClientCertificate) GetSubject() string {
@@ -1066,7 +1139,7 @@ type JobFailure struct {
 
 func (x *JobFailure) Reset() {
 	*x = JobFailure{}
-	mi := &file_node_v1_activity_proto_msgTypes[10]
+	mi := &file_node_v1_activity_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1078,7 +1151,7 @@ func (x *JobFailure) String() string {
 func (*JobFailure) ProtoMessage() {}
 
 func (x *JobFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[10]
+	mi := &file_node_v1_activity_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1091,7 +1164,7 @@ func (x *JobFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFailure.ProtoReflect.Descriptor instead.
 func (*JobFailure) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{10}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *JobFailure) GetJob() string {
@@ -1133,7 +1206,7 @@ type Worker struct {
 
 func (x *Worker) Reset() {
 	*x = Worker{}
-	mi := &file_node_v1_activity_proto_msgTypes[11]
+	mi := &file_node_v1_activity_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1145,7 +1218,7 @@ func (x *Worker) String() string {
 func (*Worker) ProtoMessage() {}
 
 func (x *Worker) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[11]
+	mi := &file_node_v1_activity_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1158,7 +1231,7 @@ func (x *Worker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Worker.ProtoReflect.Descriptor instead.
 func (*Worker) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{11}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Worker) GetAddress() string {
@@ -1213,7 +1286,7 @@ type TenantSizesRequest struct {
 
 func (x *TenantSizesRequest) Reset() {
 	*x = TenantSizesRequest{}
-	mi := &file_node_v1_activity_proto_msgTypes[12]
+	mi := &file_node_v1_activity_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1225,7 +1298,7 @@ func (x *TenantSizesRequest) String() string {
 func (*TenantSizesRequest) ProtoMessage() {}
 
 func (x *TenantSizesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[12]
+	mi := &file_node_v1_activity_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1238,7 +1311,7 @@ func (x *TenantSizesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantSizesRequest.ProtoReflect.Descriptor instead.
 func (*TenantSizesRequest) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{12}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TenantSizesRequest) GetGroupId() uint64 {
@@ -1294,7 +1367,7 @@ type TenantSizesResponse struct {
 
 func (x *TenantSizesResponse) Reset() {
 	*x = TenantSizesResponse{}
-	mi := &file_node_v1_activity_proto_msgTypes[13]
+	mi := &file_node_v1_activity_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1306,7 +1379,7 @@ func (x *TenantSizesResponse) String() string {
 func (*TenantSizesResponse) ProtoMessage() {}
 
 func (x *TenantSizesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[13]
+	mi := &file_node_v1_activity_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1319,7 +1392,7 @@ func (x *TenantSizesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantSizesResponse.ProtoReflect.Descriptor instead.
 func (*TenantSizesResponse) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{13}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *TenantSizesResponse) GetTenants() []*TenantSize {
@@ -1384,7 +1457,7 @@ type TenantSize struct {
 
 func (x *TenantSize) Reset() {
 	*x = TenantSize{}
-	mi := &file_node_v1_activity_proto_msgTypes[14]
+	mi := &file_node_v1_activity_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1396,7 +1469,7 @@ func (x *TenantSize) String() string {
 func (*TenantSize) ProtoMessage() {}
 
 func (x *TenantSize) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[14]
+	mi := &file_node_v1_activity_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1409,7 +1482,7 @@ func (x *TenantSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantSize.ProtoReflect.Descriptor instead.
 func (*TenantSize) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{14}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *TenantSize) GetTenant() string {
@@ -1495,7 +1568,7 @@ type TenantLimits struct {
 
 func (x *TenantLimits) Reset() {
 	*x = TenantLimits{}
-	mi := &file_node_v1_activity_proto_msgTypes[15]
+	mi := &file_node_v1_activity_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1507,7 +1580,7 @@ func (x *TenantLimits) String() string {
 func (*TenantLimits) ProtoMessage() {}
 
 func (x *TenantLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[15]
+	mi := &file_node_v1_activity_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1520,7 +1593,7 @@ func (x *TenantLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantLimits.ProtoReflect.Descriptor instead.
 func (*TenantLimits) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{15}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *TenantLimits) GetRetention() int64 {
@@ -1580,7 +1653,7 @@ type TenantLoads struct {
 
 func (x *TenantLoads) Reset() {
 	*x = TenantLoads{}
-	mi := &file_node_v1_activity_proto_msgTypes[16]
+	mi := &file_node_v1_activity_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1592,7 +1665,7 @@ func (x *TenantLoads) String() string {
 func (*TenantLoads) ProtoMessage() {}
 
 func (x *TenantLoads) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[16]
+	mi := &file_node_v1_activity_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1605,7 +1678,7 @@ func (x *TenantLoads) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantLoads.ProtoReflect.Descriptor instead.
 func (*TenantLoads) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{16}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *TenantLoads) GetTenants() []*TenantLoad {
@@ -1653,7 +1726,7 @@ type TenantLoad struct {
 
 func (x *TenantLoad) Reset() {
 	*x = TenantLoad{}
-	mi := &file_node_v1_activity_proto_msgTypes[17]
+	mi := &file_node_v1_activity_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1665,7 +1738,7 @@ func (x *TenantLoad) String() string {
 func (*TenantLoad) ProtoMessage() {}
 
 func (x *TenantLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_node_v1_activity_proto_msgTypes[17]
+	mi := &file_node_v1_activity_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1678,7 +1751,7 @@ func (x *TenantLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantLoad.ProtoReflect.Descriptor instead.
 func (*TenantLoad) Descriptor() ([]byte, []int) {
-	return file_node_v1_activity_proto_rawDescGZIP(), []int{17}
+	return file_node_v1_activity_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *TenantLoad) GetTenant() string {
@@ -1796,7 +1869,7 @@ const file_node_v1_activity_proto_rawDesc = "" +
 	"\x05limit\x18\x03 \x01(\x04R\x05limit\"9\n" +
 	"\tCallCount\x12\x14\n" +
 	"\x05calls\x18\x01 \x01(\x04R\x05calls\x12\x16\n" +
-	"\x06failed\x18\x02 \x01(\x04R\x06failed\"\x8e\x05\n" +
+	"\x06failed\x18\x02 \x01(\x04R\x06failed\"\xd3\x05\n" +
 	"\fCallFailures\x12\x1b\n" +
 	"\trouter_id\x18\x01 \x01(\tR\brouterId\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\x04R\arefused\x12\x16\n" +
@@ -1815,7 +1888,12 @@ const file_node_v1_activity_proto_rawDesc = "" +
 	"\x05polls\x18\r \x01(\v2\x19.skerry.node.v1.CallCountR\x05polls\x12R\n" +
 	"\x13client_certificates\x18\x0e \x03(\v2!.skerry.node.v1.ClientCertificateR\x12clientCertificates\x127\n" +
 	"\boutcomes\x18\x0f \x03(\v2\x1b.skerry.node.v1.CallOutcomeR\boutcomes\x126\n" +
-	"\aclients\x18\x10 \x03(\v2\x1c.skerry.node.v1.ServedClientR\aclients\"\xcf\x01\n" +
+	"\aclients\x18\x10 \x03(\v2\x1c.skerry.node.v1.ServedClientR\aclients\x12C\n" +
+	"\x0eunknown_fields\x18\x11 \x03(\v2\x1c.skerry.node.v1.UnknownFieldR\runknownFields\"T\n" +
+	"\fUnknownField\x12\x16\n" +
+	"\x06method\x18\x01 \x01(\tR\x06method\x12\x14\n" +
+	"\x05field\x18\x02 \x01(\tR\x05field\x12\x16\n" +
+	"\x06client\x18\x03 \x01(\tR\x06client\"\xcf\x01\n" +
 	"\fServedClient\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x125\n" +
 	"\x04role\x18\x02 \x01(\x0e2!.skerry.node.v1.ServedClient.RoleR\x04role\x12\x1d\n" +
@@ -1921,7 +1999,7 @@ func file_node_v1_activity_proto_rawDescGZIP() []byte {
 }
 
 var file_node_v1_activity_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_node_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_node_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_node_v1_activity_proto_goTypes = []any{
 	(Breakdown)(0),              // 0: skerry.node.v1.Breakdown
 	(ServedClient_Role)(0),      // 1: skerry.node.v1.ServedClient.Role
@@ -1932,45 +2010,47 @@ var file_node_v1_activity_proto_goTypes = []any{
 	(*Resource)(nil),            // 6: skerry.node.v1.Resource
 	(*CallCount)(nil),           // 7: skerry.node.v1.CallCount
 	(*CallFailures)(nil),        // 8: skerry.node.v1.CallFailures
-	(*ServedClient)(nil),        // 9: skerry.node.v1.ServedClient
-	(*CallOutcome)(nil),         // 10: skerry.node.v1.CallOutcome
-	(*ClientCertificate)(nil),   // 11: skerry.node.v1.ClientCertificate
-	(*JobFailure)(nil),          // 12: skerry.node.v1.JobFailure
-	(*Worker)(nil),              // 13: skerry.node.v1.Worker
-	(*TenantSizesRequest)(nil),  // 14: skerry.node.v1.TenantSizesRequest
-	(*TenantSizesResponse)(nil), // 15: skerry.node.v1.TenantSizesResponse
-	(*TenantSize)(nil),          // 16: skerry.node.v1.TenantSize
-	(*TenantLimits)(nil),        // 17: skerry.node.v1.TenantLimits
-	(*TenantLoads)(nil),         // 18: skerry.node.v1.TenantLoads
-	(*TenantLoad)(nil),          // 19: skerry.node.v1.TenantLoad
-	(*LoadSample)(nil),          // 20: skerry.node.v1.LoadSample
+	(*UnknownField)(nil),        // 9: skerry.node.v1.UnknownField
+	(*ServedClient)(nil),        // 10: skerry.node.v1.ServedClient
+	(*CallOutcome)(nil),         // 11: skerry.node.v1.CallOutcome
+	(*ClientCertificate)(nil),   // 12: skerry.node.v1.ClientCertificate
+	(*JobFailure)(nil),          // 13: skerry.node.v1.JobFailure
+	(*Worker)(nil),              // 14: skerry.node.v1.Worker
+	(*TenantSizesRequest)(nil),  // 15: skerry.node.v1.TenantSizesRequest
+	(*TenantSizesResponse)(nil), // 16: skerry.node.v1.TenantSizesResponse
+	(*TenantSize)(nil),          // 17: skerry.node.v1.TenantSize
+	(*TenantLimits)(nil),        // 18: skerry.node.v1.TenantLimits
+	(*TenantLoads)(nil),         // 19: skerry.node.v1.TenantLoads
+	(*TenantLoad)(nil),          // 20: skerry.node.v1.TenantLoad
+	(*LoadSample)(nil),          // 21: skerry.node.v1.LoadSample
 }
 var file_node_v1_activity_proto_depIdxs = []int32{
-	20, // 0: skerry.node.v1.ActivityResponse.load:type_name -> skerry.node.v1.LoadSample
-	13, // 1: skerry.node.v1.ActivityResponse.workers:type_name -> skerry.node.v1.Worker
-	12, // 2: skerry.node.v1.ActivityResponse.job_failures:type_name -> skerry.node.v1.JobFailure
+	21, // 0: skerry.node.v1.ActivityResponse.load:type_name -> skerry.node.v1.LoadSample
+	14, // 1: skerry.node.v1.ActivityResponse.workers:type_name -> skerry.node.v1.Worker
+	13, // 2: skerry.node.v1.ActivityResponse.job_failures:type_name -> skerry.node.v1.JobFailure
 	8,  // 3: skerry.node.v1.ActivityResponse.call_failures:type_name -> skerry.node.v1.CallFailures
-	18, // 4: skerry.node.v1.ActivityResponse.tenants:type_name -> skerry.node.v1.TenantLoads
+	19, // 4: skerry.node.v1.ActivityResponse.tenants:type_name -> skerry.node.v1.TenantLoads
 	6,  // 5: skerry.node.v1.ActivityResponse.resources:type_name -> skerry.node.v1.Resource
 	4,  // 6: skerry.node.v1.ActivityResponse.tenant_settings:type_name -> skerry.node.v1.TenantSettings
 	5,  // 7: skerry.node.v1.TenantSettings.settings:type_name -> skerry.node.v1.TenantSetting
 	7,  // 8: skerry.node.v1.CallFailures.adds:type_name -> skerry.node.v1.CallCount
 	7,  // 9: skerry.node.v1.CallFailures.queries:type_name -> skerry.node.v1.CallCount
 	7,  // 10: skerry.node.v1.CallFailures.polls:type_name -> skerry.node.v1.CallCount
-	11, // 11: skerry.node.v1.CallFailures.client_certificates:type_name -> skerry.node.v1.ClientCertificate
-	10, // 12: skerry.node.v1.CallFailures.outcomes:type_name -> skerry.node.v1.CallOutcome
-	9,  // 13: skerry.node.v1.CallFailures.clients:type_name -> skerry.node.v1.ServedClient
-	1,  // 14: skerry.node.v1.ServedClient.role:type_name -> skerry.node.v1.ServedClient.Role
-	0,  // 15: skerry.node.v1.TenantSizesRequest.by:type_name -> skerry.node.v1.Breakdown
-	16, // 16: skerry.node.v1.TenantSizesResponse.tenants:type_name -> skerry.node.v1.TenantSize
-	17, // 17: skerry.node.v1.TenantSizesResponse.limits:type_name -> skerry.node.v1.TenantLimits
-	0,  // 18: skerry.node.v1.TenantSizesResponse.by:type_name -> skerry.node.v1.Breakdown
-	19, // 19: skerry.node.v1.TenantLoads.tenants:type_name -> skerry.node.v1.TenantLoad
-	20, // [20:20] is the sub-list for method output_type
-	20, // [20:20] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	12, // 11: skerry.node.v1.CallFailures.client_certificates:type_name -> skerry.node.v1.ClientCertificate
+	11, // 12: skerry.node.v1.CallFailures.outcomes:type_name -> skerry.node.v1.CallOutcome
+	10, // 13: skerry.node.v1.CallFailures.clients:type_name -> skerry.node.v1.ServedClient
+	9,  // 14: skerry.node.v1.CallFailures.unknown_fields:type_name -> skerry.node.v1.UnknownField
+	1,  // 15: skerry.node.v1.ServedClient.role:type_name -> skerry.node.v1.ServedClient.Role
+	0,  // 16: skerry.node.v1.TenantSizesRequest.by:type_name -> skerry.node.v1.Breakdown
+	17, // 17: skerry.node.v1.TenantSizesResponse.tenants:type_name -> skerry.node.v1.TenantSize
+	18, // 18: skerry.node.v1.TenantSizesResponse.limits:type_name -> skerry.node.v1.TenantLimits
+	0,  // 19: skerry.node.v1.TenantSizesResponse.by:type_name -> skerry.node.v1.Breakdown
+	20, // 20: skerry.node.v1.TenantLoads.tenants:type_name -> skerry.node.v1.TenantLoad
+	21, // [21:21] is the sub-list for method output_type
+	21, // [21:21] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_activity_proto_init() }
@@ -1979,15 +2059,15 @@ func file_node_v1_activity_proto_init() {
 		return
 	}
 	file_node_v1_rebalance_proto_init()
-	file_node_v1_activity_proto_msgTypes[14].OneofWrappers = []any{}
 	file_node_v1_activity_proto_msgTypes[15].OneofWrappers = []any{}
+	file_node_v1_activity_proto_msgTypes[16].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_activity_proto_rawDesc), len(file_node_v1_activity_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   18,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
