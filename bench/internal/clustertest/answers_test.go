@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/internal/harness/merge"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
@@ -216,13 +217,11 @@ func dataOf(t *testing.T, conn *grpc.ClientConn, until int64) map[string]int {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), asking)
 	defer cancel()
-	// A worker does not get the tenant-wide indexes of a block with a deleted service. Only a real one builds them again.
-	withoutIndexes := len(deletionsOf(ctx, t, conn)) > 0
 	found := map[string]int{}
 	for _, tenant := range tenantsOf(ctx, t, conn) {
 		for _, block := range query(ctx, t, conn, tenant, until) {
 			for _, dataset := range block.GetDatasets() {
-				if withoutIndexes && block.StringAt(dataset.GetName()) == "" {
+				if merge.IsIndex(dataset) { // Each job builds a new one.
 					continue
 				}
 				found[fmt.Sprintf("%s/%s from %d to %d:%s",

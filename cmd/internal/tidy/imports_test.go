@@ -94,6 +94,11 @@ var borders = []border{
 		reason: "it stands for Pyroscope, so it must know nothing of the server",
 	},
 	{
+		folder: "internal/harness/testworker/release",
+		ours:   []string{"proto", "internal/harness/testworker", "internal/harness/merge"},
+		reason: "it stands for Pyroscope, so it must know nothing of the server",
+	},
+	{
 		folder: "storage", ours: []string{"storage", "internal"},
 		reason: "a store of bytes that knows nothing of blocks can be tested against another one and replaced",
 	},

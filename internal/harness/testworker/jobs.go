@@ -1,4 +1,5 @@
-// Package testworker is a compaction-worker's side of a poll. The tests that use it decide how jobs are run and checked.
+// Package testworker is a compaction-worker's side of a poll, which is the same in all releases of Pyroscope. Its
+// subpackage release runs the jobs. Tests and benchmarks decide about timing and faults.
 package testworker
 
 import (

@@ -10,6 +10,8 @@ import (
 
 	"github.com/oklog/ulid/v2"
 
+	"github.com/skerrydb/skerry/internal/harness/merge"
+	"github.com/skerrydb/skerry/internal/harness/testworker/release"
 	"github.com/skerrydb/skerry/internal/profileids"
 	"github.com/skerrydb/skerry/internal/profileids/profileidstest"
 	"github.com/skerrydb/skerry/proto/blockobject"
@@ -25,6 +27,10 @@ func (w *Workload) objectPath(tenant string, shard, level uint32, id string) str
 // as one profile, which has the same ID in all blocks that hold the item.
 func layOut(block *metastorev1.BlockMeta) (content []byte) {
 	for _, dataset := range block.GetDatasets() {
+		if merge.IsIndex(dataset) {
+			dataset.TableOfContents = []uint64{uint64(len(content))}
+			continue
+		}
 		id := sha256.Sum256([]byte(block.StringAt(dataset.GetLabels()[2])))
 		row := profileids.Row{ID: profileids.ID(id[:16]), TimeNanos: uint64(time.UnixMilli(dataset.GetMinTime()).UnixNano())}
 		content = profileidstest.Append(content, dataset, row)
@@ -34,9 +40,10 @@ func layOut(block *metastorev1.BlockMeta) (content []byte) {
 }
 
 // store updates a block's metadata to match its object, and writes the object. It writes each object only once, so that a repeated add
-// does not recreate an object that a worker has deleted. Without a bucket it does nothing.
+// does not recreate an object that a worker has deleted. Without a bucket it keeps only the footer.
 func (w *Workload) store(block *metastorev1.BlockMeta) {
 	if w.options.Bucket == "" {
+		w.objectFault(w.footers.Put(block))
 		return
 	}
 	content := layOut(block)
@@ -52,6 +59,18 @@ func (w *Workload) store(block *metastorev1.BlockMeta) {
 		err = errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(unfinished, content, 0o644), os.Rename(unfinished, path))
 	}
 	w.objectFault(err)
+}
+
+// bucketOf returns the bucket with a job's sources. It returns nil if there is none, because an earlier workload has
+// added a source and kept its footer in memory.
+func (w *Workload) bucketOf(job *metastorev1.CompactionJob) blockobject.Bucket {
+	if w.options.Bucket != "" {
+		return release.Folder(w.options.Bucket)
+	}
+	if !w.footers.HasSources(job) {
+		return nil
+	}
+	return &w.footers
 }
 
 // wantObjects checks that the objects of a job's source blocks still exist.

@@ -3,8 +3,10 @@ package workload
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/skerrydb/skerry/internal/harness/history"
+	"github.com/skerrydb/skerry/internal/harness/merge"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
@@ -74,7 +76,10 @@ func (c *client) query(ctx context.Context, lanes []uint32, s scope) error {
 	for _, block := range answer.GetBlocks() {
 		c.results.seen(&c.Jobs, block.GetId(), began, ended)
 		for _, dataset := range block.GetDatasets() {
-			c.note(found, block, dataset)
+			isOwnIndex := merge.IsIndex(dataset) && slices.Contains(request.TenantId, block.StringAt(dataset.GetTenant()))
+			if !isOwnIndex {
+				c.note(found, block, dataset)
+			}
 		}
 	}
 	for _, lane := range lanes {

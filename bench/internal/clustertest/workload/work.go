@@ -2,14 +2,15 @@ package workload
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
 
-	"github.com/skerrydb/skerry/internal/harness/merge"
-
 	"github.com/skerrydb/skerry/internal/harness/history"
 	"github.com/skerrydb/skerry/internal/harness/testworker"
+	"github.com/skerrydb/skerry/internal/harness/testworker/release"
+	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
@@ -58,26 +59,42 @@ func (c *client) work(ctx context.Context) {
 	c.pause(ctx, 3*c.options.Pace)
 }
 
-// compact fetches a job's source blocks and merges them. If no source is found, the job succeeds with an empty result.
+// compact runs a job, and checks that no source in the index lacks its object.
 func (c *client) compact(ctx context.Context, held *heldJob) error {
-	conn := c.conn()
-	var answer *metastorev1.GetBlockMetadataResponse
-	if err := c.call(ctx, "get", func(ctx context.Context) (err error) {
-		answer, err = c.index(conn).GetBlockMetadata(ctx, held.Sources())
+	worker := release.Worker{Version: c.version, Bucket: c.bucketOf(held.CompactionJob), Metastore: c.indexed}
+	result, err := worker.Run(ctx, held.CompactionJob, func(task release.Task) ([]*metastorev1.BlockMeta, error) {
+		blocks := task.Merge(held.Token, false)
+		for _, block := range blocks {
+			c.store(block)
+		}
+		return blocks, nil
+	})
+	if err == nil && len(result.SourceBlocks.Blocks) < len(held.SourceBlocks) {
+		_, err = c.indexed(ctx, held.Sources())
+	}
+	if errors.Is(err, blockobject.ErrFooter) {
+		c.objectFault(err)
+	}
+	if err != nil {
 		return err
-	}); err != nil {
-		return err
 	}
-	if held.Succeed(answer.GetBlocks()); len(answer.GetBlocks()) > 0 {
-		held.Result.NewBlocks = merge.Blocks(held.CompactionJob, held.Token, answer.GetBlocks(), false)
-	}
-	c.wantObjects(answer.GetBlocks())
-	for _, block := range held.Result.GetNewBlocks() {
-		c.store(block)
-	}
+	held.Result = result
 	c.deleteObjects(held.GetTombstones())
 	c.made(held)
 	return nil
+}
+
+// indexed calls GetBlockMetadata, and checks that the returned blocks have objects.
+func (c *client) indexed(
+	ctx context.Context, request *metastorev1.GetBlockMetadataRequest,
+) (response *metastorev1.GetBlockMetadataResponse, err error) {
+	conn := c.conn()
+	err = c.call(ctx, "get", func(ctx context.Context) (err error) {
+		response, err = c.index(conn).GetBlockMetadata(ctx, request)
+		return err
+	})
+	c.wantObjects(response.GetBlocks())
+	return response, err
 }
 
 func (c *client) poll(ctx context.Context) {
