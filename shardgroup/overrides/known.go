@@ -31,22 +31,33 @@ func OfPyroscope(name string) bool { return known[name] && !strings.HasPrefix(na
 // v1Retention is the retention key of Pyroscope's older storage. Neither Pyroscope v2 nor Skerry applies it.
 const v1Retention = "compactor_blocks_retention_period"
 
-var (
-	limitName     = regexp.MustCompile(`^[a-z][a-z0-9_]{0,63}$`)
-	retentionWord = regexp.MustCompile(`(?i)reten|retain|expir|stored|^skerry.*(stor|size|bytes)|(^|_)(ttl|days|keep|age|period|lifetime)(_|$)`)
-	// durationText also matches durations that no parser accepts, such as "3 months". A number without a unit does not match.
-	durationText = regexp.MustCompile(`(?i)(^|\W)(([0-9.]+\W*([nuµm]s|[smhdwy]|(sec|min|hour|day|week|month|year)[a-z]*))+|for ?ever)\W*$`)
+// The name of a retention setting consists of retentionWord and plainWord alone, as in keep_days or max_profile_age.
+// Any other word gives the key a subject of its own, as in keep_stripped_profiles or async_query_ttl.
+const (
+	retentionWord = `(re[nt]+[ea]n?[st]ion|retain(ed)?|expir[a-z]+|keep|hold|stored?|history|ttl|days|age|period|` +
+		`lifetime|delete|purge)`
+	plainWord = `(max|min|default|for|after|in|of|per|older|than|time|duration|hours|weeks|months|years|size|bytes|` +
+		`enabled?|policy|data|profiles?|blocks?|segments?|tenants?|index|storage|bucket|metastore|compactor|limits?|v2)`
 )
 
-// MayBeNewLimit reports whether an unknown key may be a limit of a later Pyroscope release, and can safely be ignored. It keeps the
-// invariant unknown-keys-delete-nothing: a key that may have been meant to set a retention period or a size limit is never ignored.
-func MayBeNewLimit(name string, value *yaml.Node) bool {
-	return limitName.MatchString(name) && !retentionWord.MatchString(name) && !suggestsRetention(value) &&
-		spelling.Nearest(name, []string{"retention", "retention_period", v1Retention, "skerry_max_stored_bytes"}) == ""
-}
+var (
+	pyroscopeKey  = regexp.MustCompile(`^[a-z][a-z0-9_]{0,63}$`)
+	retentionName = regexp.MustCompile(`^skerry.*(stor|size|bytes|reten)|` +
+		`^(` + plainWord + `_?)*` + retentionWord + `(_?` + retentionWord + `|_?` + plainWord + `)*$`)
+	// longPeriod matches hours and more, also in forms that no parser accepts, such as "3 months".
+	longPeriod = regexp.MustCompile(`(?i)^([0-9.]+ *([hdwy]|mon)|for ?ever)`)
+)
 
-// suggestsRetention reports whether a value contains a duration or a word for retention. Aliases count too, because they are not followed.
-func suggestsRetention(node *yaml.Node) bool {
-	return node.Kind == yaml.AliasNode || durationText.MatchString(node.Value) || retentionWord.MatchString(node.Value) ||
-		slices.ContainsFunc(node.Content, suggestsRetention)
+// MayBeNew reports whether an unknown key may come from a later Pyroscope release, and can safely be ignored. It keeps
+// the invariant unknown-keys-delete-nothing: a key that names a retention period or a size limit is never ignored.
+func MayBeNew(name string, value *yaml.Node) bool {
+	value = resolve(value)
+	// A period alone proves nothing, because many of Pyroscope's limits are periods. But none has a name of one word.
+	barePeriod := !strings.Contains(name, "_") && longPeriod.MatchString(value.Value)
+	misspelt := spelling.Nearest(name, []string{"retention", "retention_period", v1Retention, "skerry_max_stored_bytes"}) != ""
+	// The name may go on below the key, as in storage: {retention: 90d}.
+	nested := slices.ContainsFunc(value.Content, func(key *yaml.Node) bool {
+		return retentionName.MatchString(name + "_" + key.Value)
+	})
+	return pyroscopeKey.MatchString(name) && !retentionName.MatchString(name) && !barePeriod && !misspelt && !nested
 }

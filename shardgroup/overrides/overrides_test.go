@@ -88,7 +88,14 @@ func TestParseDoubts(t *testing.T) {
 		"a: {retention-period: 90d}":                             {"a": `line 2: tenant "a" has the unknown limit "retention-period"`},
 		"a: {retention.period: 90d}":                             {"a": `unknown limit "retention.period"`},
 		"a:\n    max_query_length: 1d\n    retention_perod: 90d": {"a": `line 4: tenant "a" has the unknown limit "retention_perod"`},
-		"a: {retention_period: 1d, limit_of_later_releases: 5m}": {"a": `unknown limit "limit_of_later_releases"`},
+		"a: {retention_period: 1d, retention_perod: 1y}":         {"a": `unknown limit "retention_perod"`},
+		"a: {retentionPeriod: 1y}":                               {"a": "unknown limit"},
+		"a: {profile_retention: 1y}":                             {"a": "unknown limit"},
+		"a: {metastore_retension_days: 90}":                      {"a": "unknown limit"},
+		"a: {delete_older_than: 1y}":                             {"a": "unknown limit"},
+		"a: {skerry_retention_period: 1y}":                       {"a": "unknown limit"},
+		"a: {storage: {retention: 1y}}":                          {"a": "unknown limit"},
+		"a: {archive: 1 year}":                                   {"a": "unknown limit"},
 		"a: {retension_period: 90}":                              {"a": `"retension_period" (did you mean retention_period?)`},
 		"a: {skerry_max_stored_bytes: lots}":                     {"a": "skerry_max_stored_bytes of tenant"},
 		"a: {skerry_max_stored_byte: 1TB}":                       {"a": "did you mean skerry_max_stored_bytes?"},
@@ -152,18 +159,34 @@ func TestParseDoubts(t *testing.T) {
 // An unknown limit that cannot stand for a retention period gets one warning, however many tenants have it.
 func TestLimitsOfLaterReleases(t *testing.T) {
 	for limit, want := range map[string]string{
-		"profile_id_deterministic: true": "",
-		"dataset_deletion_enabled: true": `line 1: warning: tenant "a" has the unknown limit "dataset_deletion_enabled", which Skerry ignores`,
-		"throttle_bytes: 16MiB":          "throttle_bytes",
-		"max_later: 0":                   "max_later",
-		"later: {rules: [{drop: k8s}]}":  "later",
-		"skerry_max_read: 8":             "did you mean skerry_max_reads?",
+		"profile_id_deterministic: true":     "",
+		"dataset_deletion_enabled: true":     `line 1: warning: tenant "a" has the unknown limit "dataset_deletion_enabled", which Skerry ignores`,
+		"throttle_bytes: 16MiB":              "throttle_bytes",
+		"max_later: 0":                       "max_later",
+		"later: {rules: [{drop: k8s}]}":      "later",
+		"limit_of_later_releases: 5m":        "limit_of_later_releases",
+		"later_lookback: 90d":                "later_lookback",
+		"async_result_retention_period: 7d":  "async_result_retention_period",
+		"max_blocks_per_tenant: 9":           "max_blocks_per_tenant",
+		"later: {retention: 1d, window: 1h}": "later",
+		"later_selector: '{zone=\"us-1d\"}'": "later_selector",
+		"later_rules: [{regex: keep_.*}]":    "later_rules",
+		"skerry_max_read: 8":                 "did you mean skerry_max_reads?",
 	} {
 		got, err := overrides.Parse(fmt.Appendf(nil, "overrides: {a: {retention_period: 1d, %s}, b: {%[1]s}}", limit))
 		if err != nil || got.FaultCount != 0 || !maps.Equal(got.Periods, map[string]time.Duration{"a": day}) ||
 			len(got.Warnings) != min(len(want), 1) || !strings.Contains(strings.Join(got.Warnings, ""), want) {
 			t.Errorf("%s: got %+v, %v", limit, got, err)
 		}
+	}
+}
+
+// Pyroscope accepts any valid name for a tenant.
+func TestTenantWithTheNameOfALimit(t *testing.T) {
+	got, err := overrides.Parse([]byte("overrides: {sampling: {retention_period: 1d}, symbolizer: {retention_period: 2d}}"))
+	want := map[string]time.Duration{"sampling": day, "symbolizer": 2 * day}
+	if err != nil || got.FaultCount != 0 || !maps.Equal(got.Periods, want) {
+		t.Errorf("got %+v, %v", got, err)
 	}
 }
 

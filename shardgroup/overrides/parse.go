@@ -39,7 +39,7 @@ type Overrides struct {
 	// Faults has the first errors in the file, with line numbers. FaultCount is the total number of errors.
 	Faults     []string
 	FaultCount int
-	// Warnings names the first few unknown limits that were ignored (see MayBeNewLimit). They are not errors.
+	// Warnings names the first few unknown limits that were ignored (see MayBeNew). They are not errors.
 	Warnings []string
 	// V1Retention is the set of tenants that have the retention key of Pyroscope v1, which has no effect.
 	V1Retention map[string]bool
@@ -193,10 +193,12 @@ func (r *reader) tenants(entries []entry) error {
 	// above is the previous tenant's name, and bare is true if that tenant has no limits, which may mean that they were not indented.
 	above, bare := "", false
 	for i, e := range entries {
+		// A tenant may have the name of a limit, such as sampling.
+		isLimit := known[e.name] && !r.hasLimits(e)
 		switch {
-		case known[e.name] && i == 0:
+		case isLimit && i == 0:
 			return fmt.Errorf("line %d: %s belongs to no tenant: write it under a tenant", e.line, e.name)
-		case known[e.name]:
+		case isLimit:
 			// The limit was not indented, and belongs to the previous tenant.
 			r.suspendRetention(e.line, fmt.Sprintf("%s is indented like a tenant, but is a limit: indent it under its tenant", e.name), e.name, above)
 			continue
@@ -272,15 +274,16 @@ func (r *reader) strays(e entry) {
 	if e.value.Kind != yaml.MappingNode || e.value.Anchor != "" {
 		return
 	}
-	below := r.entries(e.value)
-	for _, limit := range below {
-		if known[limit.name] {
-			text := fmt.Sprintf("%.64q looks like a tenant with limits, but is not directly under `overrides`: correct its indentation", e.name)
-			r.suspendRetention(e.line, text, append(probablyMeant(e.name), e.name)...)
-			return
-		}
+	if r.hasLimits(e) {
+		text := fmt.Sprintf("%.64q looks like a tenant with limits, but is not directly under `overrides`: correct its indentation", e.name)
+		r.suspendRetention(e.line, text, append(probablyMeant(e.name), e.name)...)
+		return
 	}
-	for _, deeper := range below {
+	for _, deeper := range r.entries(e.value) {
 		r.strays(deeper)
 	}
+}
+
+func (r *reader) hasLimits(e entry) bool {
+	return slices.ContainsFunc(r.entries(e.value), func(limit entry) bool { return known[limit.name] })
 }

@@ -140,8 +140,10 @@ func (r *reader) unknownLimit(tenant string, e entry) {
 		r.hints[e.name] = hint
 	}
 	text := fmt.Sprintf("tenant %.64q has the unknown limit %.64q%s", tenant, e.name, hint)
+	// A key with a retention period below it cannot be told from a tenant that is indented too far.
+	hasPeriod := slices.ContainsFunc(r.entries(e.value), func(below entry) bool { return below.name == "retention_period" })
 	switch {
-	case !MayBeNewLimit(e.name, e.value):
+	case hasPeriod || !MayBeNew(e.name, e.value):
 		r.suspendRetention(e.line, text+": correct or remove it; retention is set with retention_period", tenant)
 	case !seen && len(r.parsed.Warnings) < faultsMax:
 		r.parsed.Warnings = append(r.parsed.Warnings, fmt.Sprintf("line %d: warning: %s, which Skerry ignores for all tenants", e.line, text))

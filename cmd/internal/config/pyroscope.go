@@ -14,7 +14,7 @@ import (
 
 // This file maps the keys of Pyroscope's configuration file to Skerry's settings. All names here use hyphens in place of underscores.
 
-// pyroscopeSections are checked key by key. An unknown key may be a misspelt retention period, so it is an error, unless unknownLimit accepts it.
+// pyroscopeSections are checked key by key. guesses.go decides about their unknown keys.
 var pyroscopeSections = []string{"storage", "metastore", "limits", "runtime-config", "adaptive-placement"}
 
 // renamed maps Pyroscope's keys to the settings that have a different name in Skerry.
@@ -90,19 +90,6 @@ func whyUnused(name string) string {
 		return forOthers
 	}
 	return ""
-}
-
-// WhyUnknown is the reason in Unused for a limit that Skerry does not know. Such a key deserves a warning, because it may be misspelt.
-const WhyUnknown = "warning: unknown limit; check its spelling, unless a later release of Pyroscope added it"
-
-// unknownLimit handles an unknown key below limits. It only warns, as a later Pyroscope may have added the key, unless it may mean a retention period.
-func (r *yamlReader) unknownLimit(written string, key, value *yaml.Node) {
-	if !overrides.MayBeNewLimit(strings.ReplaceAll(strings.TrimPrefix(written, "limits."), "-", "_"), value) {
-		r.fault(key, "unknown key %q, which may stand for a retention period: correct or remove it; retention is set with limits.retention_period", written)
-		return
-	}
-	r.unused = append(r.unused, Unused{written, WhyUnknown})
-	r.findMisplaced(written, value)
 }
 
 // whyRefused explains why a value is rejected: Skerry does not support it, and ignoring it would do harm. It returns "" for other values.

@@ -88,6 +88,66 @@ func TestLimitsOfLaterReleases(t *testing.T) {
 	}
 }
 
+// A later Pyroscope may add a key anywhere. Each case has the keys that get a warning.
+func TestKeysOfLaterReleases(t *testing.T) {
+	const bucket = "storage: {backend: filesystem, filesystem: {dir: /profiles}}\n"
+	const results = "frontend: {async_queries: {storage: {backend: filesystem, filesystem: {dir: /results}}}}\n"
+	for file, want := range map[string]string{
+		results:                                "",
+		results + "groups: 4":                  "",
+		"profile_dump: {retention_period: 1h}": "profile_dump.retention_period",
+		"profile_dump: {retention_period: 0s}\nlimits: {retention_period: 31d}": "profile_dump.retention_period",
+		"querier: {zone: a, tls: {cert_file: c}}":                               "querier.zone querier.tls",
+		"later_component: {enabled: true, storage: {backend: s3}}":              "later_component",
+		"later_component: {retention_period: 7d}":                               "later_component later_component.retention_period",
+		"later_switch: true": "later_switch",
+		"metastore: {later_timeout: 1h, index: {scan_batch: 9}}": "metastore.later_timeout metastore.index.scan_batch",
+		"storage.s3: {session_token: t, timeout: 5s}":            "storage.s3.session_token storage.s3.timeout",
+		"groups: 4\nlimits: {later_lookback: 90d}":               "limits.later_lookback",
+	} {
+		got, err := Parse(CommandServe, []string{"-config.file", writeFile(t, bucket+file)}, environment(), io.Discard)
+		if err != nil || got.ObjectsDir != "/profiles" || got.Retention.Period != 31*24*time.Hour || warnings(got) != want {
+			t.Errorf("%s: %v, bucket %q, period %s, warnings %q", file, err, got.ObjectsDir, got.Retention.Period, warnings(got))
+		}
+	}
+}
+
+// warnings returns the keys that get a warning.
+func warnings(s Server) string {
+	var keys []string
+	for _, u := range s.Unused {
+		if u.Why == WhyUnknown {
+			keys = append(keys, u.Key)
+		}
+	}
+	return strings.Join(keys, " ")
+}
+
+func TestMistakesAreNoLaterKeys(t *testing.T) {
+	for file, want := range map[string]string{
+		"server: {retention_period: 1y}":           "belongs at the top level",
+		"server: {retention_period: 0}":            "belongs at the top level",
+		"server: {limits: {retention_period: 1d}}": "belongs at the top level",
+		"server: {retention-period: 1d}":           "belongs at the top level",
+		"server: {tls: {cert_file: c}}\ngroups: 4": "belongs at the top level",
+		"tls_config: {cert_file: c}\ngroups: 4":    "unknown key",
+		"storage: {s3: {key_file: k}}\ngroups: 4":  "unknown key",
+		"later-switch: true":                       "unknown key",
+		"storage: {s3: {bucket_nmae: b}}":          "did you mean storage.s3.bucket_name?",
+		"storage: {s3: {prefix: p}}":               "directly below storage",
+		"metastore: {index: {retention_days: 90}}": "retention is set with",
+		"data_retention: {days: 90}":               "retention is set with",
+		"server: {storage: {backend: s3}}":         "no storage is chosen",
+	} {
+		if _, err := Explain(CommandServe, writeFile(t, file), nil, environment()); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: %v\nlacks %q", file, err, want)
+		}
+	}
+	if _, err := Explain(CommandRouter, writeFile(t, "groups: 4"), []string{"-join=a:1"}, environment()); err == nil {
+		t.Error("a router takes a node's setting for one of Pyroscope")
+	}
+}
+
 func TestCommandsTakeTheBucketOfAFile(t *testing.T) {
 	set := flags.New("")
 	store := ObjectFlags(set)
@@ -107,11 +167,11 @@ func TestWhatCannotBeHonoured(t *testing.T) {
 		{"limits: {retention_periode: 1y}", "did you mean limits.retention_period?"},
 		{"limit: {retention_period: 1y}", `unknown key "limit"`},
 		{"limits: {retention_period: }", "want one value"},
-		{"limits: {later_limit: 90d}", `unknown key "limits.later_limit", which may stand for a retention period`},
+		{"limits: {keep_for: 90d}", `"limits.keep_for": correct or remove it; retention is set with limits.retention_period`},
 		{"limits: {keep_days: 90}", `unknown key "limits.keep_days"`},
 		{"limits: {max_inflight_request: 3}", "did you mean limits.max_inflight_requests?"},
 		{"limits: {storage: {backend: s3}}", "check its indentation"},
-		{"limits: {later_limit: {storage: {backend: s3}}}", "belongs at the top level"},
+		{"limits: {later_limit: {runtime_config: {file: o}}}", "belongs at the top level"},
 		{"limits: {skerry_max_reads: 1}", "unknown key"},
 		{"retention-period: 1d\nlimits: {retention_period: 1y}", "given on line 1"},
 		{"storage: {prefix: a, storage_prefix: b}", "given on line 1"},

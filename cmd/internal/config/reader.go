@@ -40,6 +40,10 @@ type yamlReader struct {
 	given  map[string]origin // where the file sets each setting, by the setting's name
 	unused []Unused
 	faults []error
+	// doubts judge the keys that depend on the rest of the file, once it has been read.
+	doubts []func()
+	// skerryOnly means that the file has a setting that Pyroscope would refuse.
+	skerryOnly bool
 }
 
 // origin is the position of a setting in the file.
@@ -53,7 +57,8 @@ type origin struct {
 
 func newYAMLReader(all settings, env func(string) (string, bool)) *yamlReader {
 	node := Default(CommandNode)
-	return &yamlReader{all: all, env: env, ofNodes: node.settings(), skip: func(string) bool { return false }, given: map[string]origin{}}
+	ofNodes := slices.Concat(node.settings(), node.founding())
+	return &yamlReader{all: all, env: env, ofNodes: ofNodes, skip: func(string) bool { return false }, given: map[string]origin{}}
 }
 
 // file reads the named file, unless the name is empty. It returns only read errors, and collects errors in the content in r.faults.
@@ -95,6 +100,9 @@ func (r *yamlReader) document(source []byte) error {
 		return fmt.Errorf("line %d: the file has a second YAML document; want only one", second.Line)
 	}
 	r.section("", document.Content[0], map[string]bool{})
+	for _, judge := range r.doubts {
+		judge()
+	}
 	if r.keys > keysMax {
 		return fmt.Errorf("the file has more than %d keys after its aliases (*NAME) are expanded: use fewer keys or aliases", keysMax)
 	}
@@ -163,23 +171,20 @@ func (r *yamlReader) entry(written string, key, value *yaml.Node) {
 	switch {
 	case r.skip(own):
 	case r.all.find(own) != nil:
+		r.skerryOnly = r.skerryOnly || !shared
 		r.set(r.all.find(own), written, key, value)
 	case r.unknown != nil:
 		r.fault(key, "%w", r.unknown(redact.Value(written)))
 	case r.all.hasSection(name):
 		r.section(written, value, map[string]bool{})
 	case shared && (r.ofNodes.find(own) != nil || r.ofNodes.hasSection(name)):
-		r.unused = append(r.unused, Unused{written, "for nodes, not for routers"})
-		r.findMisplaced(written, value)
+		r.ignore(written, "for nodes, not for routers", value)
 	case whyRefused(name, value) != "":
 		r.fault(key, "%s cannot be honoured: %s", written, whyRefused(name, value))
 	case whyUnused(name) != "":
-		r.unused = append(r.unused, Unused{written, whyUnused(name)})
-		r.findMisplaced(written, value)
-	case strings.HasPrefix(name, "limits.") && !strings.HasPrefix(name, "limits.skerry-") && r.hint(written, key, value) == "":
-		r.unknownLimit(written, key, value)
+		r.ignore(written, whyUnused(name), value)
 	default:
-		r.fault(key, "unknown key %q%s", written, r.hint(written, key, value))
+		r.doubts = append(r.doubts, func() { r.unknownKey(written, key, value) })
 	}
 }
 
