@@ -29,7 +29,8 @@ const (
 var errRewrite = errors.New("a rewrite names a tenant and one block, and has neither tombstones nor attempts")
 
 // deleteService records the deletion of a service in the keyspace of the command's range. It changes no block. Instead, reads hide the
-// service's datasets. Workers therefore do not see these datasets, and leave them out when they compact or rewrite the blocks.
+// service's datasets. Workers that ask for a block's metadata therefore leave them out. Those that read footers, as in
+// Pyroscope 2.5, copy them unless the job has a filter.
 func deleteService(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	request := &raftlogv1.DeletedService{}
 	if err := errors.Join(request.UnmarshalVT(command.GetPayload()), request.Check()); err != nil {
@@ -132,8 +133,8 @@ func rewriteBlock(u *update, command *raftlogv1.Command, job *raftlogv1.Compacti
 	return results.OK(), (&decided{update: u, compaction: tables}).create(job)
 }
 
-// noteRewrite counts consecutive rewrites whose results still hold deleted services, as happens if workers read metadata from the bucket. It
-// ignores a job that was created before the last deletion of one of the tenant's services, because that job could not know of the deletion.
+// noteRewrite counts consecutive rewrites whose results still hold deleted services, as happens if workers read footers and
+// apply no filter. It ignores a job that was created before the last deletion of one of the tenant's services, because that job could not know of the deletion.
 func (u *update) noteRewrite(state *raftlogv1.JobState, blocks []*metastorev1.BlockMeta) error {
 	if !state.GetJob().GetRewrite() || len(blocks) == 0 {
 		return nil

@@ -202,7 +202,8 @@ func needsOperator(tenant string, d *nodev1.ServiceDeletion) error {
 			name, doctor.DeleteUntil(&raftlogv1.DeletedService{Tenant: tenant, Service: d.GetService(), Until: d.GetUntil()}))
 	case d.GetStopped():
 		return fmt.Errorf("%q stays hidden, but no space was freed in %s, because compaction-workers copy the deleted data: "+
-			"run them with -compaction-worker.metadata-source=metastore, and then: %s",
+			"with Pyroscope 2.5 or later, run: skerry upgrade finalize; with 2.3 or 2.4, restart them without "+
+			"-compaction-worker.metadata-source; and then: %s",
 			name, output.Plural(d.GetBlocks(), "block"), shell.Command("tenants delete ? -service ? -retry", tenant, d.GetService()))
 	case d.GetPaused():
 		return fmt.Errorf("%q stays hidden, but no space is freed while compaction is paused: to go on, run: skerry compaction resume", name)
