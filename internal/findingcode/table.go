@@ -103,6 +103,7 @@ var (
 	ClientCertificateEnds = add("client-certificate-ends", Other, via("SkerryClientCertificateExpiring", "client due"))
 	PortsOpen             = add("ports-open", Other, in("SkerryAdvice"))
 	MixedVersions         = add("mixed-versions", Other, in("SkerryAdvice"))
+	UnknownField          = add("unknown-field", Other, none("the requests succeed, and no release may know the field yet"))
 	FormatPending         = add("format-pending", Other, in("SkerryAdvice"))
 	MapBehind             = add("map-behind", Symptom, via("SkerryRouterCutOff", "map behind"))
 	ReadsHeavy            = add("reads-heavy", Other, in("SkerryAdvice"))

@@ -77,3 +77,25 @@ func TestUnreachableIsNotDown(t *testing.T) {
 		}
 	}
 }
+
+// Routers of 0.8.0 report no fields, and several routers may report the same one.
+func TestUnknownFieldIsANote(t *testing.T) {
+	router := func(id string, fields ...*nodev1.UnknownField) *adminv1.NodeActivity {
+		return &adminv1.NodeActivity{Activity: &nodev1.ActivityResponse{
+			CallFailures: &nodev1.CallFailures{RouterId: id, UnknownFields: fields},
+		}}
+	}
+	field := &nodev1.UnknownField{Method: "QueryMetadata", Field: "QueryMetadataRequest.7", Client: "10.0.0.7"}
+	s := surveyOf("")
+	s.Activity = &adminv1.GetActivityResponse{Nodes: []*adminv1.NodeActivity{router("old"), router("a", field), router("b", field)}}
+	var notes []string
+	for _, f := range s.Findings() {
+		if f.GetCode() == "unknown-field" {
+			notes = append(notes, f.GetSubject()+": "+f.GetCause())
+		}
+	}
+	const want = "field QueryMetadataRequest.7 in QueryMetadata: client 10.0.0.7 "
+	if len(notes) != 1 || !strings.HasPrefix(notes[0], want) || fmt.Sprint(s.Verdict().Level) != "good" {
+		t.Errorf("got %q, and %+v", notes, s.Verdict())
+	}
+}

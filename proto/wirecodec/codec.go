@@ -97,7 +97,7 @@ func (Codec) Unmarshal(data mem.BufferSlice, v any) error {
 	buffer := data.MaterializeToBuffer(mem.DefaultBufferPool())
 	defer buffer.Free()
 	if m, ok := v.(proto.Message); ok && buffer.Len() > uncheckedBytes {
-		if _, err := DecodedBytes(buffer.ReadOnlyData(), m); err != nil {
+		if _, _, err := Scan(buffer.ReadOnlyData(), m); err != nil {
 			return fmt.Errorf("decode %T: %w", v, err)
 		}
 	}

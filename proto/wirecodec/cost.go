@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"math/bits"
+	"slices"
 
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
 // MaxDecodedBytes limits the estimated memory of one decoded message. Real block metadata takes 3.5 times its encoded size, so the
@@ -22,24 +24,36 @@ var ErrTooCostly = errors.New("the decoded message would take too much memory")
 const (
 	// uncheckedBytes is the largest encoded message that the codec decodes without first estimating its decoded size. Even in the
 	// worst case, such a message takes less than 100 MiB once decoded. Independently of the codec, servers estimate the size of every
-	// request; see DecodedBytes.
+	// request; see Scan.
 	uncheckedBytes = 1 << 20
 	// maxDepth limits the nesting of messages. Skerry's own messages have only a few levels.
 	maxDepth = 100
+	// unknownMax limits the unknown fields that Scan returns.
+	unknownMax = 8
 )
 
-// DecodedBytes estimates the memory that data would take if it were decoded into the message's type. It returns ErrTooCostly above
-// MaxDecodedBytes. It also detects some, but not all, malformed data.
-func DecodedBytes(data []byte, message proto.Message) (int64, error) {
+// UnknownField is a field that the type of its message does not declare.
+type UnknownField struct {
+	Message protoreflect.Name
+	Number  protowire.Number
+}
+
+// Scan estimates the memory that data would take if it were decoded into the message's type, and lists the first few
+// unknown fields, those of nested messages too. It returns ErrTooCostly above MaxDecodedBytes. It also detects some,
+// but not all, malformed data.
+func Scan(data []byte, message proto.Message) (decodedBytes int64, unknown []UnknownField, err error) {
 	target := layoutOf(message.ProtoReflect().Descriptor())
 	walk := walk{left: MaxDecodedBytes - target.structBytes}
-	err := walk.message(data, target, 1)
-	return MaxDecodedBytes - walk.left, err
+	err = walk.message(data, target, 1)
+	return MaxDecodedBytes - walk.left, walk.unknown, err
 }
 
 // walk scans an encoded message, and subtracts the estimated decoded size from the number of bytes still allowed. The scan stops when
 // none are left.
-type walk struct{ left int64 }
+type walk struct {
+	left    int64
+	unknown []UnknownField
+}
 
 func (w *walk) spend(bytes int64) error {
 	w.left -= bytes
@@ -47,6 +61,12 @@ func (w *walk) spend(bytes int64) error {
 		return errOverLimit
 	}
 	return nil
+}
+
+func (w *walk) note(field UnknownField) {
+	if len(w.unknown) < unknownMax && !slices.Contains(w.unknown, field) {
+		w.unknown = append(w.unknown, field)
+	}
 }
 
 // errOverLimit is made once, so that spend is small enough to be inlined.
@@ -96,6 +116,8 @@ func (w *walk) message(data []byte, target *layout, depth int) error {
 		cost := 2 * int64(tag+n)
 		if field != nil {
 			cost = field.elementBytes
+		} else {
+			w.note(UnknownField{target.name, number})
 		}
 		if err := w.spend(cost); err != nil {
 			return err

@@ -35,7 +35,7 @@ func unmarshal(data []byte, message proto.Message) error {
 
 // estimate does what unmarshal does before it decodes.
 func estimate(data []byte, message proto.Message) error {
-	_, err := DecodedBytes(data, message)
+	_, _, err := Scan(data, message)
 	return err
 }
 
@@ -234,5 +234,30 @@ func BenchmarkUnmarshal(b *testing.B) {
 				}
 			}
 		})
+	}
+}
+
+func TestScanListsUnknownFields(t *testing.T) {
+	// Every request is scanned, so the search must cost a real block no allocation.
+	request := &metastorev1.AddBlockRequest{}
+	for _, file := range []string{"L0.pb", "L1.pb"} {
+		data := record(1, realBlocks(t, file)[0])
+		allocations := testing.AllocsPerRun(10, func() {
+			if _, unknown, err := Scan(data, request); unknown != nil || err != nil {
+				t.Errorf("%s: %v, %v", file, unknown, err)
+			}
+		})
+		if allocations > 0 {
+			t.Errorf("%s: %v allocations", file, allocations)
+		}
+	}
+	block := fill(record(10, record(40, nil)), 1000)
+	for number := range protowire.Number(100) {
+		block = append(block, record(100+number, nil)...)
+	}
+	_, unknown, err := Scan(record(1, block), request)
+	if len(unknown) != unknownMax || unknown[0] != (UnknownField{"Dataset", 40}) ||
+		unknown[1] != (UnknownField{"BlockMeta", 100}) || err != nil {
+		t.Errorf("got %v, %v", unknown, err)
 	}
 }

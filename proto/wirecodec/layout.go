@@ -18,6 +18,7 @@ const (
 
 // layout describes the memory cost of one message type.
 type layout struct {
+	name        protoreflect.Name
 	structBytes int64
 	// The array holds the fields with low numbers, and the map holds the others. Most types have only low numbers, and with the array
 	// the scan is a third faster than with a map alone.
@@ -84,7 +85,7 @@ func (l layouts) of(message protoreflect.MessageDescriptor) *layout {
 	if known := l[message.FullName()]; known != nil {
 		return known
 	}
-	made := &layout{structBytes: headBytes, high: map[protowire.Number]*field{}}
+	made := &layout{name: message.Name(), structBytes: headBytes, high: map[protowire.Number]*field{}}
 	l[message.FullName()] = made
 	for i := range message.Fields().Len() {
 		descriptor := message.Fields().Get(i)

@@ -58,15 +58,16 @@ type Budget struct {
 
 	anonymous, getTenant, anonymousGetTenant, tenantStats atomic.Int64 // the separate shares
 
-	refused     *prometheus.CounterVec
-	undecodable *prometheus.CounterVec
-	failures    failures
+	refused       *prometheus.CounterVec
+	undecodable   *prometheus.CounterVec
+	unknownFields *prometheus.CounterVec
+	failures      failures
 }
 
 // NewBudget returns a budget of the given size. The logger should be rate-limited, because every refusal is logged.
 func NewBudget(bytes int64, log *zap.Logger) *Budget {
 	b := &Budget{
-		bytes: bytes, log: log, failures: failures{started: time.Now()},
+		bytes: bytes, log: log, failures: failures{started: time.Now(), sightings: map[string]sighting{}},
 		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_requests_refused_total",
 			Help: "Requests refused while being received, by reason: size (the request exceeded a limit), memory (other requests had used up the memory limit), " +
@@ -76,6 +77,11 @@ func NewBudget(bytes int64, log *zap.Logger) *Budget {
 			Name: "skerry_router_undecodable_requests_total",
 			Help: "Requests refused because they were malformed, or would take too much memory when decoded.",
 		}, []string{"route"}),
+		unknownFields: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "skerry_router_unknown_fields_total",
+			Help: "Requests with a field that this release does not know, as a newer Pyroscope may send. " +
+				"Fields after the first 20 are counted as other. skerry doctor names the client.",
+		}, []string{"call", "field"}),
 	}
 	for _, reason := range []string{reasonSize, reasonMemory, reasonTimeout} {
 		b.refused.WithLabelValues(reason)
@@ -85,7 +91,7 @@ func NewBudget(bytes int64, log *zap.Logger) *Budget {
 
 // Collectors returns the budget's metrics.
 func (b *Budget) Collectors() []prometheus.Collector {
-	return []prometheus.Collector{b.refused, b.undecodable, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	return []prometheus.Collector{b.refused, b.undecodable, b.unknownFields, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "skerry_requests_bytes",
 		Help: "Memory used by requests that are being received or served. " +
 			"Large requests are refused once this reaches three quarters of -limits.max-requests-bytes.",

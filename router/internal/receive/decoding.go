@@ -33,7 +33,7 @@ func (c *call) decode(data []byte, message any) error {
 	if !ok {
 		return status.Errorf(codes.Internal, "%T is not a protobuf message", message)
 	}
-	decoded, err := wirecodec.DecodedBytes(data, request)
+	decoded, unknown, err := wirecodec.Scan(data, request)
 	if err != nil {
 		return c.undecodable(err)
 	}
@@ -43,6 +43,9 @@ func (c *call) decode(data []byte, message any) error {
 	}
 	if err := c.unmarshal(data, request); err != nil {
 		return c.undecodable(fmt.Errorf("decode %T: %w", request, err))
+	}
+	for _, field := range unknown {
+		c.countUnknown(field)
 	}
 	// Also reserve memory for the compiled selector, because a short regular expression can compile to megabytes.
 	switch query := request.(type) {

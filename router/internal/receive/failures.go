@@ -65,6 +65,9 @@ type failures struct {
 	limited map[string]time.Time
 	known   map[use]standing
 	started time.Time
+	// sightings has an entry for each pair of a method and an unknown field. fieldNames bounds it.
+	sightings  map[string]sighting
+	fieldNames unknownNames
 	// seconds is a ring that covers runGap.
 	seconds [runGap/time.Second + 1]second
 }
@@ -241,6 +244,11 @@ func (b *Budget) Failures() *nodev1.CallFailures {
 	}
 	f.addCounts(report)
 	report.Clients = f.served()
+	for _, s := range f.sightings {
+		if time.Since(s.at) <= knownFor {
+			report.UnknownFields = append(report.UnknownFields, s.field)
+		}
+	}
 	f.forgetLimited()
 	report.LimitedTenants = slices.Sorted(maps.Keys(f.limited))
 	return report

@@ -27,7 +27,7 @@ type guard struct {
 	ended      func(ctx context.Context, route string, err error, seconds float64)
 	panics     func(route string) prometheus.Counter
 	limits     *limits // nil for none
-	unknown    unknownRoutes
+	unknown    unknownNames
 	Collectors []prometheus.Collector
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
@@ -17,31 +18,35 @@ import (
 	"google.golang.org/protobuf/reflect/protorange"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
+
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/proto/wirecodec"
 )
 
 // This file handles the methods and fields of clients that are newer than the router.
 
-// unknownRoutesMax limits the unknown methods that metrics count by name. All further ones count as "other".
-const unknownRoutesMax = 20
+// unknownNamesMax limits the unknown methods, and the unknown fields, that are counted by name. All further ones count
+// as "other".
+const unknownNamesMax = 20
 
-type unknownRoutes struct {
+type unknownNames struct {
 	mu    sync.Mutex
 	names []string
 }
 
-// label returns the name under which an unknown method is counted.
-func (u *unknownRoutes) label(route string) string {
-	route = strings.ToValidUTF8(fmt.Sprintf("%.120s", route), "?")
+// label returns the name under which an unknown method or field is counted.
+func (u *unknownNames) label(name string) string {
+	name = strings.ToValidUTF8(fmt.Sprintf("%.120s", name), "?")
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if slices.Contains(u.names, route) {
-		return route
+	if slices.Contains(u.names, name) {
+		return name
 	}
-	if len(u.names) == unknownRoutesMax {
+	if len(u.names) == unknownNamesMax {
 		return "other"
 	}
-	u.names = append(u.names, route)
-	return route
+	u.names = append(u.names, name)
+	return name
 }
 
 // Unknown handles the calls of methods that no service has.
@@ -60,6 +65,31 @@ func (g *guard) Unknown(_ any, stream grpc.ServerStream) error {
 func defined(name string) bool {
 	_, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(name))
 	return err == nil
+}
+
+// sighting is the last request with an unknown field. Reports share the message, so it never changes.
+type sighting struct {
+	field *nodev1.UnknownField
+	at    time.Time
+}
+
+// countUnknown counts an unknown field of a request of Pyroscope's API. The other APIs are left out, because their
+// clients are nodes and commands, which are built to work with older releases.
+func (c *call) countUnknown(field wirecodec.UnknownField) {
+	if !strings.HasPrefix(c.route, publicRoutes) {
+		return
+	}
+	f := &c.budget.failures
+	method, name := path.Base(c.route), f.fieldNames.label(fmt.Sprintf("%s.%d", field.Message, field.Number))
+	report := &nodev1.UnknownField{Method: method, Field: name, Client: clientOf(c.ctx).String()}
+	c.budget.unknownFields.WithLabelValues(method, name).Inc()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if time.Since(f.sightings[method+name].at) > knownFor {
+		c.budget.log.Warn("a client sends an unknown field: if it is a newer Pyroscope, upgrade Skerry",
+			zap.Any("request", report))
+	}
+	f.sightings[method+name] = sighting{report, time.Now()}
 }
 
 // refuseUnknownFields refuses a request that deletes, if it has a field that might have narrowed it, such as a dry run.
