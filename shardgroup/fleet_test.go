@@ -4,6 +4,7 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -15,6 +16,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/internal/harness/testworker"
+	"github.com/skerrydb/skerry/internal/harness/testworker/release"
 	"github.com/skerrydb/skerry/planner/compaction"
 	"github.com/skerrydb/skerry/planner/schedule"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -36,14 +39,15 @@ var fleetTenants = []string{"anna", "bert", "carl"}
 // their results, on three nodes with changing leaders.
 type fleet struct {
 	*testing.T
-	cl *cluster
-	m  *clusterv1.Map
+	cl      *cluster
+	m       *clusterv1.Map
+	footers release.Footers
 
 	mu     sync.Mutex
 	added  map[string]bool // the source blocks whose AddBlock was acknowledged
 	tokens map[uint64]string
 	real   fleetTimes
-	stats  struct{ jobs, lost, crashed, late, repeated, bad, reads int }
+	stats  struct{ jobs, lost, crashed, stopped, late, repeated, bad, reads int }
 
 	// calm is set once all blocks are added. Workers then stop injecting faults.
 	calm atomic.Bool
@@ -82,8 +86,8 @@ func TestFleet(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 		var others, writers sync.WaitGroup
-		for id := range 4 {
-			others.Go(func() { f.work(ctx, rand.New(rand.NewPCG(seed, uint64(id)))) })
+		for id, version := range []release.Version{release.V25, release.V25, release.V25, release.V22} {
+			others.Go(func() { f.work(ctx, version, rand.New(rand.NewPCG(seed, uint64(id)))) })
 		}
 		others.Go(func() { f.read(ctx, rand.New(rand.NewPCG(seed, 100))) })
 		for id := range 2 {
@@ -120,6 +124,9 @@ func (f *fleet) write(ctx context.Context, id int, random *rand.Rand) {
 		block := testBlock(serial, "", shard, 0, fleetTenants[:1+random.IntN(3)]...)
 		if random.IntN(2) == 0 {
 			block = testBlock(serial, fleetTenants[random.IntN(3)], shard, 1)
+		}
+		if err := f.footers.Put(block); err != nil {
+			f.Error(err)
 		}
 		for ctx.Err() == nil {
 			call, cancel := context.WithTimeout(ctx, 2*time.Second)
@@ -201,17 +208,13 @@ func (f *fleet) transfer(ctx context.Context) (transfers int) {
 	return transfers
 }
 
-// held is a job that is assigned to a worker.
-type held struct {
-	*metastorev1.CompactionJob
-	assignment *metastorev1.CompactionJobAssignment
-	result     *metastorev1.CompactedBlocks // set when the work is done
-	polls      int                          // number of polls until the job is done
-}
+// The state of a held job is the number of polls until it is done.
+type held = testworker.Job[int]
 
-// work runs one worker, and its replacements after simulated crashes.
-func (f *fleet) work(ctx context.Context, random *rand.Rand) {
-	jobs := map[string]*held{}
+// work runs one worker, and its replacements after simulated crashes and shutdowns.
+func (f *fleet) work(ctx context.Context, version release.Version, random *rand.Rand) {
+	const slotsEach = 4
+	jobs, slots := testworker.Jobs[int]{}, slotsEach
 	var old []*metastorev1.CompactionJobStatusUpdate // updates that were already reported
 	for ctx.Err() == nil {
 		pace(ctx, time.Duration(10+random.IntN(40))*time.Millisecond)
@@ -222,7 +225,7 @@ func (f *fleet) work(ctx context.Context, random *rand.Rand) {
 		switch trouble {
 		case 0:
 			f.count(&f.stats.crashed)
-			jobs = map[string]*held{}
+			clear(jobs)
 		case 1:
 			f.count(&f.stats.late)
 			pace(ctx, 600*time.Millisecond) // longer than a lease
@@ -231,19 +234,26 @@ func (f *fleet) work(ctx context.Context, random *rand.Rand) {
 				f.count(&f.stats.repeated)
 				f.poll(ctx, random, 0, old[random.IntN(len(old))])
 			}
+		case 5:
+			f.count(&f.stats.stopped)
+			version.Stop(jobs, func(job *held) bool { return job.State <= 1 })
+			slots = 0
 		}
-		var updates []*metastorev1.CompactionJobStatusUpdate
-		for _, job := range jobs {
-			job.polls--
-			if job.polls > 0 {
-				updates = append(updates, inProgress(job.assignment))
-				continue
-			}
-			if update := f.done(ctx, random, job, trouble); update != nil {
-				updates = append(updates, update)
+		if len(jobs) == 0 {
+			slots = slotsEach
+		}
+		for _, name := range slices.Sorted(maps.Keys(jobs)) {
+			job := jobs[name]
+			job.State--
+			if job.State <= 0 && job.Result == nil {
+				f.compact(ctx, version, random, job)
 			}
 		}
-		answer := f.poll(ctx, random, uint32(max(0, 4-len(jobs))), updates...)
+		request := jobs.Poll(slots)
+		if trouble == 4 {
+			f.spoil(request)
+		}
+		answer := f.poll(ctx, random, request.JobCapacity, request.StatusUpdates...)
 		if answer == nil {
 			continue // the next poll resends all updates
 		}
@@ -251,27 +261,16 @@ func (f *fleet) work(ctx context.Context, random *rand.Rand) {
 			f.count(&f.stats.lost) // pretend that the response was lost
 			continue
 		}
-		next := map[string]*held{}
-		for _, assignment := range answer.GetAssignments() {
-			if job := jobs[assignment.GetName()]; job != nil {
-				job.assignment = assignment
-				next[assignment.GetName()] = job
-			}
+		granted, _ := jobs.Follow(answer)
+		for _, job := range granted {
+			job.State = 1 + random.IntN(3)
 		}
-		for _, job := range answer.GetCompactionJobs() {
-			for _, assignment := range answer.GetAssignments() {
-				if assignment.GetName() == job.GetName() {
-					next[job.GetName()] = &held{CompactionJob: job, assignment: assignment, polls: 1 + random.IntN(3)}
-				}
-			}
-		}
-		for _, update := range updates {
+		for _, update := range request.StatusUpdates {
 			if update.GetStatus() == metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS {
 				f.count(&f.stats.jobs)
 				old = append(old, update)
 			}
 		}
-		jobs = next
 	}
 }
 
@@ -281,23 +280,29 @@ func (f *fleet) count(what *int) {
 	*what++
 }
 
-// done returns the report for a finished job, or nil if the job cannot be finished now.
-func (f *fleet) done(ctx context.Context, random *rand.Rand, job *held, trouble int) *metastorev1.CompactionJobStatusUpdate {
-	if job.result == nil {
+// compact sets a job's result, unless its sources cannot be read now.
+func (f *fleet) compact(ctx context.Context, version release.Version, random *rand.Rand, job *held) {
+	worker := release.Worker{Version: version, Bucket: &f.footers}
+	worker.Metastore = func(
+		context.Context, *metastorev1.GetBlockMetadataRequest,
+	) (*metastorev1.GetBlockMetadataResponse, error) {
 		sources, err := sourcesOf(ctx, f, f.cl.node(trio[random.IntN(3)]), f.m, job.CompactionJob)
-		if err != nil {
-			f.transient("sources", err)
-			return inProgress(job.assignment)
+		return &metastorev1.GetBlockMetadataResponse{Blocks: sources}, err
+	}
+	var err error
+	job.Result, err = runJob(ctx, worker, job.CompactionJob, &f.footers)
+	f.transient("sources", err)
+}
+
+// spoil gives the results in a request a wrong level.
+func (f *fleet) spoil(request *metastorev1.PollCompactionJobsRequest) {
+	for _, update := range request.StatusUpdates {
+		if len(update.GetCompactedBlocks().GetNewBlocks()) > 0 {
+			f.count(&f.stats.bad)
+			update.CompactedBlocks = proto.CloneOf(update.CompactedBlocks)
+			update.CompactedBlocks.NewBlocks[0].CompactionLevel++
 		}
-		job.result = merge(job.CompactionJob, sources)
 	}
-	if trouble == 4 && len(job.result.GetNewBlocks()) > 0 {
-		f.count(&f.stats.bad)
-		bad := proto.CloneOf(job.result)
-		bad.NewBlocks[0].CompactionLevel++
-		return success(job.assignment, bad)
-	}
-	return success(job.assignment, job.result)
 }
 
 // poll tries one node after another, as the router does. It returns nil if no node responds.

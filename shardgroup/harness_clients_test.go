@@ -11,6 +11,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/harness/testworker"
+	"github.com/skerrydb/skerry/internal/harness/testworker/release"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -26,6 +28,7 @@ type clients struct {
 	queries metastorev1.MetadataQueryServiceClient
 	index   metastorev1.IndexServiceClient
 	work    metastorev1.CompactionServiceClient
+	footers release.Footers
 
 	mu    sync.Mutex
 	added map[string]map[string]bool // by tenant
@@ -84,6 +87,9 @@ func (cl *cluster) clients() *clients {
 // add adds a segment with data of all tenants, and retries until it succeeds.
 func (c *clients) add(serial int) {
 	block := testBlock(serial, "", uint32(1+serial%3), 0, clientTenants...)
+	if err := c.footers.Put(block); err != nil {
+		c.Error(err)
+	}
 	wait.For(c, "an add", func() bool {
 		ctx, cancel := context.WithTimeout(c.Context(), 2*time.Second)
 		defer cancel()
@@ -116,10 +122,8 @@ func (c *clients) check(ctx context.Context, tenant string) bool {
 	}
 	counts := map[string]int{}
 	for _, block := range answer.GetBlocks() {
-		for _, dataset := range block.GetDatasets() {
-			for labels := dataset.GetLabels(); len(labels) > 0; labels = labels[1+2*labels[0]:] {
-				counts[block.StringAt(labels[2])]++
-			}
+		for _, source := range sourceLabels(block) {
+			counts[source]++
 		}
 	}
 	for _, source := range expected {
@@ -138,31 +142,30 @@ func (c *clients) check(ctx context.Context, tenant string) bool {
 	return true
 }
 
-// worker runs compaction jobs until the context ends. It reads the metadata of each job's source blocks through the router.
+// worker runs compaction jobs until the context ends. It runs every second job as Pyroscope 2.2 does, which reads the
+// sources' metadata through the router.
 func (c *clients) worker(ctx context.Context) {
-	var updates []*metastorev1.CompactionJobStatusUpdate
+	jobs, versions, started := testworker.Jobs[struct{}]{}, []release.Version{release.V25, release.V22}, 0
 	for ctx.Err() == nil {
 		call, cancel := context.WithTimeout(ctx, 2*time.Second)
-		answer, err := c.work.PollCompactionJobs(call, &metastorev1.PollCompactionJobsRequest{JobCapacity: 4, StatusUpdates: updates})
+		answer, err := c.work.PollCompactionJobs(call, jobs.Poll(4))
 		cancel()
 		if err != nil {
 			pace(ctx, 20*time.Millisecond)
 			continue
 		}
-		updates = nil
-		for _, job := range answer.GetCompactionJobs() {
-			call, cancel := context.WithTimeout(ctx, 2*time.Second)
-			got, err := c.index.GetBlockMetadata(call, &metastorev1.GetBlockMetadataRequest{
-				Blocks: &metastorev1.BlockList{Tenant: job.GetTenant(), Shard: job.GetShard(), Blocks: job.GetSourceBlocks()},
-			})
-			cancel()
-			if err != nil || len(got.GetBlocks()) != len(job.GetSourceBlocks()) {
-				continue // skip the job and let its lease expire
+		granted, _ := jobs.Follow(answer)
+		for _, job := range granted {
+			worker := release.Worker{Version: versions[started%len(versions)], Metastore: release.Ask(c.index)}
+			started++
+			if c.footers.HasSources(job.CompactionJob) { // Blocks that a test adds itself have no objects.
+				worker.Bucket = &c.footers
 			}
-			for _, assignment := range answer.GetAssignments() {
-				if assignment.GetName() == job.GetName() {
-					updates = append(updates, success(assignment, merge(job, got.GetBlocks())))
-				}
+			call, cancel := context.WithTimeout(ctx, 2*time.Second)
+			job.Result, err = runJob(call, worker, job.CompactionJob, &c.footers)
+			cancel()
+			if err != nil {
+				delete(jobs, job.Name) // Its lease will expire.
 			}
 		}
 		pace(ctx, 5*time.Millisecond)

@@ -13,6 +13,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/harness/testworker"
+	"github.com/skerrydb/skerry/internal/harness/testworker/release"
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/schedule"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -54,8 +56,11 @@ type transferSim struct {
 	added  map[string]map[string]bool
 	serial int
 
-	relays  []*simRelay
-	jobs    []simJob
+	relays []*simRelay
+	jobs   []*simJob
+	// version is the release of the workers, and footers is their bucket.
+	version release.Version
+	footers release.Footers
 	readers []*simReader
 	// unpublished holds the range changes that a group has applied but the directory has not published yet.
 	unpublished []func(*clusterv1.RangeMap)
@@ -156,6 +161,9 @@ func newTransferSim(ctx context.Context, store *simStore, seed uint64, ablation 
 		s.upgradeAfter, s.bundleAfter = 5, 15
 	case 2:
 		s.bundleAfter = 10
+	}
+	if seed%5 == 3 {
+		s.version = release.V22
 	}
 	s.clocks = newSimClocks(rand.New(rand.NewPCG(seed, 1)), func() time.Time { return s.now })
 	s.real = simDurations{leases: map[string]time.Time{}, tombstones: map[string]time.Time{}}
@@ -365,6 +373,7 @@ func (s *transferSim) add() {
 	block := testBlock(s.serial, "", pick(s, s.shards), 0, tenants[:1+s.random.IntN(len(tenants))]...)
 	encoded, err := block.MarshalVT()
 	must(err)
+	must(s.footers.Put(block))
 	acknowledged := false
 	for range 10 {
 		piece := s.piece("", block.GetShard())
@@ -395,18 +404,15 @@ func (s *transferSim) piece(tenant string, shard uint32) clusterv1.Piece {
 	return clusterv1.Piece{GroupID: r.GetGroupId(), Ref: &clusterv1.RangeRef{Keyspace: r.GetKeyspace(), Lo: r.GetLo(), Hi: r.GetHi(), Epoch: r.GetEpoch()}}
 }
 
-// simJob is a job that is assigned to a worker.
-type simJob struct {
-	job        *metastorev1.CompactionJob
-	assignment *metastorev1.CompactionJobAssignment
-}
+// simJob is a job that is assigned to some worker. Its lease is never renewed.
+type simJob = testworker.Job[struct{}]
 
 // work simulates a worker's poll of a group, which reports the results of the worker's jobs in that group.
 func (s *transferSim) work() {
 	g := s.groups[pick(s, s.ids)]
 	poll, held := &metastorev1.PollCompactionJobsRequest{JobCapacity: 2}, slices.Clone(s.jobs)
-	s.jobs = slices.DeleteFunc(s.jobs, func(j simJob) bool {
-		if s.piece(j.job.GetTenant(), j.job.GetShard()).GroupID != g.id || s.chance(3) {
+	s.jobs = slices.DeleteFunc(s.jobs, func(j *simJob) bool {
+		if s.piece(j.GetTenant(), j.GetShard()).GroupID != g.id || s.chance(3) {
 			return false
 		}
 		if s.chance(10) { // the worker crashed
@@ -414,7 +420,8 @@ func (s *transferSim) work() {
 		}
 		result, ok := s.compact(j)
 		if ok {
-			poll.StatusUpdates = append(poll.StatusUpdates, success(j.assignment, result))
+			assignment := &metastorev1.CompactionJobAssignment{Name: j.Name, Token: j.Token}
+			poll.StatusUpdates = append(poll.StatusUpdates, success(assignment, result))
 		}
 		return ok
 	})
@@ -442,38 +449,45 @@ func (s *transferSim) work() {
 	if len(decision.GetComplete()) > 0 {
 		s.note("group %d completes %v", g.id, decision.GetComplete())
 	}
-	for _, job := range answer.GetCompactionJobs() {
-		for _, assignment := range answer.GetAssignments() {
-			if assignment.GetName() == job.GetName() {
-				s.jobs = append(s.jobs, simJob{job, assignment})
-			}
-		}
-	}
+	granted, _ := testworker.Jobs[struct{}]{}.Follow(answer)
+	s.jobs = append(s.jobs, granted...)
 }
 
 // compact does a worker's job. It returns false if the sources cannot be read now.
-func (s *transferSim) compact(j simJob) (*metastorev1.CompactedBlocks, bool) {
-	piece := s.piece(j.job.GetTenant(), j.job.GetShard())
-	query := statemachine.GetBlocks{Context: s.ctx, Range: piece.Ref, Tenant: j.job.GetTenant(), Shard: j.job.GetShard()}
-	for _, text := range j.job.GetSourceBlocks() {
-		id, err := metastorev1.ParseID(text)
-		must(err)
-		query.IDs = append(query.IDs, id)
-	}
-	answer, err := s.read(s.groups[piece.GroupID], query)
+func (s *transferSim) compact(j *simJob) (*metastorev1.CompactedBlocks, bool) {
+	worker := release.Worker{Version: s.version, Bucket: &s.footers, Metastore: s.getBlocks}
+	result, err := runJob(s.ctx, worker, j.CompactionJob, &s.footers)
 	var refusal *statemachine.RouteRefusal
 	if errors.As(err, &refusal) {
 		s.publish()
 		return nil, false
 	}
 	must(err)
+	return result, len(result.SourceBlocks.Blocks) == len(j.SourceBlocks)
+}
+
+func (s *transferSim) getBlocks(
+	_ context.Context, request *metastorev1.GetBlockMetadataRequest,
+) (*metastorev1.GetBlockMetadataResponse, error) {
+	list := request.GetBlocks()
+	piece := s.piece(list.GetTenant(), list.GetShard())
+	query := statemachine.GetBlocks{Context: s.ctx, Range: piece.Ref, Tenant: list.GetTenant(), Shard: list.GetShard()}
+	for _, text := range list.GetBlocks() {
+		id, err := metastorev1.ParseID(text)
+		must(err)
+		query.IDs = append(query.IDs, id)
+	}
+	answer, err := s.read(s.groups[piece.GroupID], query)
+	if err != nil {
+		return nil, err
+	}
 	var sources []*metastorev1.BlockMeta
 	for _, encoded := range answer.([][]byte) {
 		block := &metastorev1.BlockMeta{}
 		must(block.UnmarshalVT(encoded))
 		sources = append(sources, block)
 	}
-	return merge(j.job, sources), len(sources) == len(query.IDs)
+	return &metastorev1.GetBlockMetadataResponse{Blocks: sources}, nil
 }
 
 // simRelay delivers the transfers that one replica of a group sees in its outboxes.
@@ -732,10 +746,8 @@ func (s *transferSim) judge(r *simReader) bool {
 			}
 			block := &metastorev1.BlockMeta{}
 			must(block.UnmarshalVT(encoded.GetBlock()))
-			for _, dataset := range block.GetDatasets() {
-				for labels := dataset.GetLabels(); len(labels) > 0; labels = labels[1+2*labels[0]:] {
-					counts[block.StringAt(labels[2])]++
-				}
+			for _, source := range sourceLabels(block) {
+				counts[source]++
 			}
 		}
 	}

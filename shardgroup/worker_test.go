@@ -2,10 +2,8 @@ package shardgroup_test
 
 import (
 	"context"
-	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -13,6 +11,9 @@ import (
 	"time"
 
 	"github.com/oklog/ulid/v2"
+	merging "github.com/skerrydb/skerry/internal/harness/merge"
+	"github.com/skerrydb/skerry/internal/harness/testworker"
+	"github.com/skerrydb/skerry/internal/harness/testworker/release"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -85,30 +86,20 @@ func makeBlock(id ulid.ULID, tenant string, shard, level uint32, parts []part) *
 	return block
 }
 
-// merge compacts a job's sources as a worker would: into one block per tenant, with ids derived from the sources.
+// merge returns the report of a job with the given sources, for tests without a bucket.
 func merge(job *metastorev1.CompactionJob, sources []*metastorev1.BlockMeta) *metastorev1.CompactedBlocks {
-	result := &metastorev1.CompactedBlocks{SourceBlocks: &metastorev1.BlockList{}}
-	if len(sources) == 0 {
-		return result
-	}
-	result.SourceBlocks.Tenant, result.SourceBlocks.Shard = job.GetTenant(), job.GetShard()
-	parts := map[string][]part{}
-	for _, source := range sources {
-		result.SourceBlocks.Blocks = append(result.SourceBlocks.Blocks, source.GetId())
-		for _, dataset := range source.GetDatasets() {
-			tenant := source.StringAt(dataset.GetTenant())
-			parts[tenant] = append(parts[tenant], part{
-				tenant, source.StringAt(dataset.GetName()), source.StringAt(dataset.GetLabels()[4]), dataset.GetMinTime(),
-			})
-		}
-	}
-	for _, tenant := range slices.Sorted(maps.Keys(parts)) {
-		id := ulid.MustParse(sources[0].GetId())
-		digest := sha256.Sum256(fmt.Append(nil, tenant, job.GetCompactionLevel(), result.SourceBlocks.Blocks))
-		copy(id[6:], digest[:])
-		result.NewBlocks = append(result.NewBlocks, makeBlock(id, tenant, job.GetShard(), job.GetCompactionLevel()+1, parts[tenant]))
-	}
-	return result
+	task := release.Task{Job: job, Sources: sources, Level: job.GetCompactionLevel() + 1}
+	return testworker.Report(job, sources, task.Merge(0, false))
+}
+
+// runJob runs a job whose results go to footers. A repeated job has the same results.
+func runJob(
+	ctx context.Context, worker release.Worker, job *metastorev1.CompactionJob, footers *release.Footers,
+) (*metastorev1.CompactedBlocks, error) {
+	return worker.Run(ctx, job, func(task release.Task) ([]*metastorev1.BlockMeta, error) {
+		blocks := task.Merge(0, false)
+		return blocks, footers.Put(blocks...)
+	})
 }
 
 // sourcesOf reads the metadata of a job's sources.
@@ -214,6 +205,19 @@ func (g *gate) install(o *shardgroup.Options) {
 	})
 }
 
+// sourceLabels returns the values of sourceLabel in a block, from a query for only that label.
+func sourceLabels(block *metastorev1.BlockMeta) (sources []string) {
+	for _, dataset := range block.GetDatasets() {
+		if merging.IsIndex(dataset) {
+			continue
+		}
+		for labels := dataset.GetLabels(); len(labels) > 0; labels = labels[1+2*labels[0]:] {
+			sources = append(sources, block.StringAt(labels[2]))
+		}
+	}
+	return sources
+}
+
 // sourcesFound counts how often a query finds each source.
 func sourcesFound(ctx context.Context, node *shardgroup.Node, m *clusterv1.Map, tenants ...string) (map[string]int, error) {
 	query := everything(m)
@@ -233,10 +237,8 @@ func sourcesFound(ctx context.Context, node *shardgroup.Node, m *clusterv1.Map, 
 		if err := block.UnmarshalVT(encoded.GetBlock()); err != nil {
 			return nil, err
 		}
-		for _, dataset := range block.GetDatasets() {
-			for labels := dataset.GetLabels(); len(labels) > 0; labels = labels[1+2*labels[0]:] {
-				counts[block.StringAt(labels[2])]++
-			}
+		for _, source := range sourceLabels(block) {
+			counts[source]++
 		}
 	}
 	return counts, err

@@ -17,6 +17,7 @@ import (
 
 	"github.com/skerrydb/skerry/bench/pace"
 	"github.com/skerrydb/skerry/internal/harness/merge"
+	"github.com/skerrydb/skerry/internal/harness/testworker"
 	"github.com/skerrydb/skerry/internal/retry"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
@@ -49,6 +50,7 @@ type CompactOptions struct {
 }
 
 // workers simulates compaction workers. They merge metadata and access no objects, so only the metastore's cost is measured.
+// Without footers, they ask every metastore for their sources, as Pyroscope's workers did before 2.5.
 type workers struct {
 	*Session
 	// own holds the connections that the workers use.
@@ -65,10 +67,12 @@ type workers struct {
 	done Compacted
 }
 
-type heldJob struct {
-	job    *metastorev1.CompactionJob
-	token  uint64
-	result *metastorev1.CompactedBlocks
+type heldJob = testworker.Job[jobState]
+
+type jobState struct {
+	// counted is set if workers.held includes the job.
+	counted bool
+	result  *metastorev1.CompactedBlocks
 	// done is the time from which the result is reported.
 	done time.Time
 }
@@ -93,17 +97,17 @@ func (w *workers) run(ctx context.Context, o pace.Options) (_ *pace.Measurement,
 	if o.Stop == nil {
 		o.Stop = w.idle
 	}
-	jobs := make([]map[string]*heldJob, o.Callers)
+	jobs := make([]testworker.Jobs[jobState], o.Callers)
 	m, err := pace.Run(ctx, o, func(ctx context.Context, caller int, _ uint64) (func() error, error) {
 		if jobs[caller] == nil {
-			jobs[caller] = map[string]*heldJob{}
+			jobs[caller] = testworker.Jobs[jobState]{}
 		}
 		if w.draining() && len(jobs[caller]) == 0 {
 			return nil, pace.ErrCallerDone
 		}
 		return w.poll(ctx, caller, jobs[caller])
 	})
-	if slices.ContainsFunc(jobs, func(held map[string]*heldJob) bool { return len(held) > 0 }) {
+	if slices.ContainsFunc(jobs, func(held testworker.Jobs[jobState]) bool { return len(held) > 0 }) {
 		w.signOff(ctx)
 	}
 	w.mu.Lock()
@@ -138,20 +142,20 @@ func (w *workers) idle() bool {
 const idlePause = 50 * time.Millisecond
 
 // poll reports finished jobs and receives new ones. The returned function computes the results, outside the measured time.
-func (w *workers) poll(ctx context.Context, caller int, jobs map[string]*heldJob) (func() error, error) {
-	request := &metastorev1.PollCompactionJobsRequest{JobCapacity: uint32(w.options.Slots)}
-	if w.draining() {
-		request.JobCapacity = 0
-	}
-	for name, job := range jobs {
-		update := &metastorev1.CompactionJobStatusUpdate{Name: name, Token: job.token, Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_IN_PROGRESS}
-		if job.result != nil && !time.Now().Before(job.done) {
-			update.Status, update.CompactedBlocks = metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS, job.result
-		} else if !w.ignores(job.job) {
-			request.JobCapacity -= min(1, request.JobCapacity)
+func (w *workers) poll(ctx context.Context, caller int, jobs testworker.Jobs[jobState]) (func() error, error) {
+	slots := w.options.Slots
+	for _, job := range jobs {
+		if !time.Now().Before(job.State.done) {
+			job.Result = job.State.result
 		}
-		request.StatusUpdates = append(request.StatusUpdates, update)
+		if w.ignores(job.CompactionJob) {
+			slots++
+		}
 	}
+	if w.draining() {
+		slots = 0
+	}
+	request := jobs.Poll(slots)
 	limited, cancel := context.WithTimeout(ctx, w.timeout)
 	defer cancel()
 	started := time.Now().UnixNano()
@@ -161,35 +165,24 @@ func (w *workers) poll(ctx context.Context, caller int, jobs map[string]*heldJob
 		return nil, err // the next poll reports the same jobs again
 	}
 	return func() error {
-		w.settleJobs(request, answer, jobs)
+		w.settleJobs(jobs.Follow(answer))
 		w.lastPoll.Store(started)
 		return w.compactAll(ctx, caller, jobs)
 	}, nil
 }
 
-func (w *workers) settleJobs(request *metastorev1.PollCompactionJobsRequest, answer *metastorev1.PollCompactionJobsResponse, jobs map[string]*heldJob) {
-	for _, update := range request.GetStatusUpdates() {
-		if update.GetCompactedBlocks() != nil {
-			w.reported(jobs[update.GetName()].job, update.GetCompactedBlocks())
-			w.drop(jobs, update.GetName())
+func (w *workers) settleJobs(granted, dropped []*heldJob) {
+	for _, job := range dropped {
+		w.reported(job.CompactionJob, job.Result)
+		if job.State.counted {
+			w.held.Add(-1)
 		}
 	}
-	tokens := map[string]uint64{}
-	for _, assignment := range answer.GetAssignments() {
-		tokens[assignment.GetName()] = assignment.GetToken()
-	}
-	for name, job := range jobs {
-		if tokens[name] != job.token {
-			w.drop(jobs, name) // the job is no longer assigned to this worker
-		}
-	}
-	for _, job := range answer.GetCompactionJobs() {
-		if token, assigned := tokens[job.GetName()]; assigned && jobs[job.GetName()] == nil {
-			jobs[job.GetName()] = &heldJob{job: job, token: token}
-			if compacts(job) {
-				w.held.Add(1)
-				w.lastJob.Store(time.Now().UnixNano())
-			}
+	for _, job := range granted {
+		if compacts(job.CompactionJob) && !job.State.counted {
+			job.State.counted = true
+			w.held.Add(1)
+			w.lastJob.Store(time.Now().UnixNano())
 		}
 	}
 }
@@ -211,13 +204,6 @@ func merges(job *metastorev1.CompactionJob) bool {
 	return int(job.GetCompactionLevel()) >= len(jobBlocks) && len(job.GetSourceBlocks()) > 1 && job.GetDeleteFilter() == nil
 }
 
-func (w *workers) drop(jobs map[string]*heldJob, name string) {
-	if compacts(jobs[name].job) {
-		w.held.Add(-1)
-	}
-	delete(jobs, name)
-}
-
 func (w *workers) reported(job *metastorev1.CompactionJob, result *metastorev1.CompactedBlocks) {
 	if len(result.GetSourceBlocks().GetBlocks()) == 0 {
 		return
@@ -236,10 +222,10 @@ func (w *workers) reported(job *metastorev1.CompactionJob, result *metastorev1.C
 
 // compactAll computes the results of the worker's jobs. It returns an error only for a wrong response. A failed call is retried after
 // the next poll.
-func (w *workers) compactAll(ctx context.Context, caller int, jobs map[string]*heldJob) error {
+func (w *workers) compactAll(ctx context.Context, caller int, jobs testworker.Jobs[jobState]) error {
 	running := slices.DeleteFunc(slices.Collect(maps.Values(jobs)), func(j *heldJob) bool {
 		// Holding a real merge would keep it from real workers.
-		return j.result != nil || w.ignores(j.job) && w.foreignPart(j.job, nil) == ""
+		return j.State.result != nil || w.ignores(j.CompactionJob) && w.foreignPart(j.CompactionJob, nil) == ""
 	})
 	if len(running) == 0 {
 		retry.Pause(ctx, idlePause)
@@ -254,31 +240,27 @@ func (w *workers) compactAll(ctx context.Context, caller int, jobs map[string]*h
 }
 
 func (w *workers) compact(ctx context.Context, caller int, job *heldJob) error {
-	list := &metastorev1.BlockList{Tenant: job.job.GetTenant(), Shard: job.job.GetShard(), Blocks: job.job.GetSourceBlocks()}
 	limited, cancel := context.WithTimeout(ctx, w.timeout)
 	defer cancel()
 	index := metastorev1.NewIndexServiceClient(w.own[caller%len(w.own)])
-	answer, err := index.GetBlockMetadata(limited, &metastorev1.GetBlockMetadataRequest{Blocks: list})
+	answer, err := index.GetBlockMetadata(limited, job.Sources())
 	if err != nil {
 		w.failedReads.Add(1)
 		return nil
 	}
-	found := &metastorev1.BlockList{Tenant: list.Tenant, Shard: list.Shard}
-	for _, block := range answer.GetBlocks() {
-		if !slices.Contains(list.Blocks, block.GetId()) {
-			return fmt.Errorf("job %s: the server returned block %s, which was not requested", job.job.GetName(), block.GetId())
+	sources := answer.GetBlocks()
+	for _, block := range sources {
+		if !slices.Contains(job.SourceBlocks, block.GetId()) {
+			return fmt.Errorf("job %s: the server returned block %s, which was not requested", job.Name, block.GetId())
 		}
-		found.Blocks = append(found.Blocks, block.GetId())
 	}
-	if !w.accepts(job.job, answer.GetBlocks()) || w.ignores(job.job) {
+	if !w.accepts(job.CompactionJob, sources) || w.ignores(job.CompactionJob) {
 		return nil
 	}
-	job.result = &metastorev1.CompactedBlocks{SourceBlocks: found}
-	if mean := w.options.JobTime; mean > 0 && job.job.GetCompactionLevel() == 0 {
-		job.done = time.Now().Add(mean*3/4 + rand.N(mean/2+1))
-	}
-	if len(found.Blocks) > 0 {
-		job.result.NewBlocks = merge.Blocks(job.job, job.token, answer.GetBlocks(), true)
+	made := merge.Blocks(job.CompactionJob, job.Token, sources, true)
+	job.State.result = testworker.Report(job.CompactionJob, sources, made)
+	if mean := w.options.JobTime; mean > 0 && job.CompactionLevel == 0 {
+		job.State.done = time.Now().Add(mean*3/4 + rand.N(mean/2+1))
 	}
 	return nil
 }

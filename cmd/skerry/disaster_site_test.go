@@ -137,16 +137,9 @@ func (s *site) push(segments int) {
 func (s *site) poll(done []*metastorev1.CompactionJobStatusUpdate, slots uint32) (next []*metastorev1.CompactionJobStatusUpdate,
 	sources []*metastorev1.BlockMeta) {
 	answer := answered(s, s.s.PollCompactionJobs, &metastorev1.PollCompactionJobsRequest{StatusUpdates: done, JobCapacity: slots})
-	for _, job := range answer.GetCompactionJobs() {
-		token := answer.GetAssignments()[slices.IndexFunc(answer.GetAssignments(),
-			func(a *metastorev1.CompactionJobAssignment) bool { return a.GetName() == job.GetName() })].GetToken()
-		list := &metastorev1.BlockList{Tenant: job.GetTenant(), Shard: job.GetShard(), Blocks: job.GetSourceBlocks()}
-		found := answered(s, s.s.GetBlockMetadata, &metastorev1.GetBlockMetadataRequest{Blocks: list}).GetBlocks()
-		s.token, sources = max(s.token, token), append(sources, found...)
-		next = append(next, &metastorev1.CompactionJobStatusUpdate{
-			Name: job.GetName(), Token: token, Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS,
-			CompactedBlocks: &metastorev1.CompactedBlocks{SourceBlocks: list, NewBlocks: s.compact(found...)},
-		})
+	next, sources = s.runJobs(answer)
+	for _, report := range next {
+		s.token = max(s.token, report.Token)
 	}
 	return next, sources
 }

@@ -12,6 +12,9 @@ import (
 
 	"github.com/oklog/ulid/v2"
 
+	"github.com/skerrydb/skerry/internal/harness/merge"
+	"github.com/skerrydb/skerry/internal/harness/testworker"
+	"github.com/skerrydb/skerry/internal/harness/testworker/release"
 	"github.com/skerrydb/skerry/internal/profileids"
 	"github.com/skerrydb/skerry/internal/profileids/profileidstest"
 	"github.com/skerrydb/skerry/proto/blockobject"
@@ -64,21 +67,33 @@ func (w *objectWorker) write(tenant string, level uint32, id string, data map[st
 		return int32(len(block.StringTable) - 1)
 	}
 	block.Tenant = ref(tenant)
-	var content []byte
 	for _, service := range slices.Sorted(maps.Keys(data)) {
 		of := data[service]
 		owner, name, _ := strings.Cut(service, "/")
-		var rows []profileids.Row
-		for _, id := range of.ids {
-			rows = append(rows, profileids.Row{ID: id, Series: binary.BigEndian.Uint64(id[8:])})
-		}
 		dataset := &metastorev1.Dataset{Tenant: ref(owner), Name: ref(name), MinTime: of.from, MaxTime: of.to, Labels: []int32{1, ref("service_name"), ref(name)}}
-		content = profileidstest.Append(content, dataset, rows...)
 		block.Datasets = append(block.Datasets, dataset)
 		if block.MinTime == 0 || of.from < block.MinTime {
 			block.MinTime = of.from
 		}
 		block.MaxTime = max(block.MaxTime, of.to)
+	}
+	return w.store(block, data)
+}
+
+// store writes a block's object with the given profiles, and records its layout in the metadata.
+func (w *objectWorker) store(block *metastorev1.BlockMeta, data map[string]*pushed) *metastorev1.BlockMeta {
+	w.t.Helper()
+	var content []byte
+	for _, dataset := range block.Datasets {
+		if merge.IsIndex(dataset) {
+			dataset.TableOfContents = []uint64{uint64(len(content))}
+			continue
+		}
+		var rows []profileids.Row
+		for _, id := range data[serviceOf(block, dataset)].ids {
+			rows = append(rows, profileids.Row{ID: id, Series: binary.BigEndian.Uint64(id[8:])})
+		}
+		content = profileidstest.Append(content, dataset, rows...)
 	}
 	block.MetadataOffset = uint64(len(content))
 	footer, err := blockobject.Encode(block)
@@ -97,16 +112,24 @@ func (w *objectWorker) name(block *metastorev1.BlockMeta) string {
 	return blockobject.Of(blockobject.Tenant(block), block.Shard, block.CompactionLevel, parseID(w.t, block)).Name()
 }
 
+// serviceOf returns a dataset's key in a map of pushed profiles.
+func serviceOf(block *metastorev1.BlockMeta, dataset *metastorev1.Dataset) string {
+	return block.StringAt(dataset.Tenant) + "/" + block.StringAt(dataset.Name)
+}
+
 // read adds the profiles in a block's object to data, by tenant and service.
 func (w *objectWorker) read(block *metastorev1.BlockMeta, data map[string]*pushed) {
 	w.t.Helper()
 	for _, dataset := range block.GetDatasets() {
+		if merge.IsIndex(dataset) {
+			continue
+		}
 		var ids []profileids.ID
 		err := profileids.Each(w.t.Context(), w.bucket, w.name(block), dataset, func(row profileids.Row) { ids = append(ids, row.ID) })
 		if err != nil {
 			w.t.Fatal(err)
 		}
-		service := block.StringTable[dataset.Tenant] + "/" + block.StringTable[dataset.Name]
+		service := serviceOf(block, dataset)
 		if data[service] == nil {
 			data[service] = &pushed{from: dataset.MinTime}
 		}
@@ -115,26 +138,55 @@ func (w *objectWorker) read(block *metastorev1.BlockMeta, data map[string]*pushe
 	}
 }
 
-// compact writes a block for each tenant, with an id that is derived from the sources.
-func (w *objectWorker) compact(sources ...*metastorev1.BlockMeta) (made []*metastorev1.BlockMeta) {
+// compact writes the results of a job that no metastore has planned.
+func (w *objectWorker) compact(sources ...*metastorev1.BlockMeta) []*metastorev1.BlockMeta {
 	w.t.Helper()
-	data, seed := map[string]*pushed{}, ""
-	for _, source := range sources {
+	job := &metastorev1.CompactionJob{Shard: objectShard}
+	return w.writeResults(release.Task{Job: job, Sources: sources, Level: sources[0].CompactionLevel + 1})
+}
+
+// writeResults writes a block for each tenant, with an id that is derived from the sources.
+func (w *objectWorker) writeResults(task release.Task) []*metastorev1.BlockMeta {
+	w.t.Helper()
+	bySource := map[string][][]profileids.ID{}
+	for _, source := range task.Sources {
+		data := map[string]*pushed{}
 		w.read(source, data)
-		seed += source.GetId()
-	}
-	tenants := map[string]map[string]*pushed{}
-	for service, of := range data {
-		tenant, _, _ := strings.Cut(service, "/")
-		if tenants[tenant] == nil {
-			tenants[tenant] = map[string]*pushed{}
+		for service, of := range data {
+			bySource[service] = append(bySource[service], of.ids)
 		}
-		tenants[tenant][service] = of
 	}
-	for _, tenant := range slices.Sorted(maps.Keys(tenants)) {
-		made = append(made, w.write(tenant, sources[0].GetCompactionLevel()+1, fleetID(sources[0].GetId(), seed+tenant), tenants[tenant]))
+	merged := map[string]*pushed{}
+	for service, sources := range bySource {
+		kept, _ := release.V25.Profiles(sources, func(id profileids.ID) profileids.ID { return id })
+		merged[service] = &pushed{ids: kept}
+	}
+	made := task.Merge(0, true)
+	for _, block := range made {
+		w.store(block, merged)
 	}
 	return made
+}
+
+// runJobs runs the jobs that a response grants, and requires all their sources to have objects. It returns the reports.
+func (w *objectWorker) runJobs(
+	response *metastorev1.PollCompactionJobsResponse,
+) (reports []*metastorev1.CompactionJobStatusUpdate, sources []*metastorev1.BlockMeta) {
+	w.t.Helper()
+	jobs, worker := testworker.Jobs[struct{}]{}, release.Worker{Bucket: w.bucket, NotFound: objects.ErrNotFound}
+	granted, _ := jobs.Follow(response)
+	for _, job := range granted {
+		var err error
+		job.Result, err = worker.Run(w.t.Context(), job.CompactionJob,
+			func(task release.Task) ([]*metastorev1.BlockMeta, error) {
+				sources = append(sources, task.Sources...)
+				return w.writeResults(task), nil
+			})
+		if found := len(job.Result.GetSourceBlocks().GetBlocks()); err != nil || found != len(job.SourceBlocks) {
+			w.t.Fatalf("job %s: %d of %d sources have objects, %v", job.Name, found, len(job.SourceBlocks), err)
+		}
+	}
+	return jobs.Poll(0).StatusUpdates, sources
 }
 
 // work runs jobs until no segment of the shard is left in the index.
@@ -150,22 +202,14 @@ func (w *objectWorker) work(segments []*metastorev1.BlockMeta) {
 		if err != nil {
 			w.t.Fatal(err)
 		}
-		done = nil
 		for _, job := range answer.GetCompactionJobs() {
 			sources := &metastorev1.BlockList{Tenant: job.GetTenant(), Shard: job.GetShard(), Blocks: job.GetSourceBlocks()}
 			found, err := w.s.GetBlockMetadata(w.t.Context(), &metastorev1.GetBlockMetadataRequest{Blocks: sources})
 			if err != nil || len(found.GetBlocks()) != len(sources.Blocks) {
 				w.t.Fatalf("job %s: %d of %d sources, %v", job.GetName(), len(found.GetBlocks()), len(sources.Blocks), err)
 			}
-			for _, assignment := range answer.GetAssignments() {
-				if assignment.GetName() == job.GetName() {
-					done = append(done, &metastorev1.CompactionJobStatusUpdate{
-						Name: job.GetName(), Token: assignment.GetToken(), Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS,
-						CompactedBlocks: &metastorev1.CompactedBlocks{SourceBlocks: sources, NewBlocks: w.compact(found.GetBlocks()...)},
-					})
-				}
-			}
 		}
+		done, _ = w.runJobs(answer)
 		left, err := w.s.GetBlockMetadata(w.t.Context(), &metastorev1.GetBlockMetadataRequest{Blocks: list})
 		if err != nil {
 			w.t.Fatal(err)

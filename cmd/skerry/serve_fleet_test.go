@@ -18,6 +18,8 @@ import (
 	"github.com/oklog/ulid/v2"
 
 	"github.com/skerrydb/skerry/cmd/internal/cli/routertest"
+	"github.com/skerrydb/skerry/internal/harness/merge"
+	"github.com/skerrydb/skerry/internal/harness/testworker/release"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
@@ -111,7 +113,7 @@ func (f *fleet) startServer() {
 
 func (f *fleet) startWorker(i int) {
 	f.t.Helper()
-	f.workers[i] = exec.Command("fleet-worker", f.dir)
+	f.workers[i] = exec.Command("fleet-worker", f.dir, fmt.Sprint(i))
 	f.workers[i].Env = append(os.Environ(), "GORACE=atexit_sleep_ms=10")
 	if err := f.workers[i].Start(); err != nil {
 		f.t.Fatal(err)
@@ -170,6 +172,9 @@ func fleetSegment(n int) *metastorev1.BlockMeta {
 // add retries adding a segment until it is acknowledged.
 func (f *fleet) add(n int) {
 	segment := fleetSegment(n)
+	if err := release.Folder(filepath.Join(f.dir, fleetBucket)).Put(segment); err != nil {
+		f.t.Fatal(err)
+	}
 	f.addAgain(segment)
 	f.known.Lock()
 	defer f.known.Unlock()
@@ -214,6 +219,9 @@ func (f *fleet) check(tenant string) map[uint32]int {
 	for _, block := range answer.GetBlocks() {
 		levels[block.GetCompactionLevel()]++
 		for _, dataset := range block.GetDatasets() {
+			if merge.IsIndex(dataset) {
+				continue
+			}
 			if labels := dataset.GetLabels(); len(labels) != 3 {
 				f.t.Errorf("block %s: labels %v, want one pair", block.GetId(), labels)
 			} else {
@@ -311,7 +319,9 @@ func TestFleetWorker(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(f.dir, fleetAddress), []byte(addr), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	workers := []*fleetWorker{{dir: f.dir, jobs: map[string]*fleetJob{}}, {dir: f.dir, jobs: map[string]*fleetJob{}}}
+	workers := []*fleetWorker{
+		{dir: f.dir, jobs: map[string]*fleetJob{}}, {dir: f.dir, version: release.V22, jobs: map[string]*fleetJob{}},
+	}
 	turns := 0
 	for ; turns < 100; turns++ {
 		if err := workers[turns%2].turn(); err != nil {
@@ -331,39 +341,4 @@ func TestFleetWorker(t *testing.T) {
 	for _, w := range workers {
 		w.conn.Close()
 	}
-}
-
-// The simulated merge loses no data, and gives the same result on every worker.
-func TestFleetMerge(t *testing.T) {
-	source := &metastorev1.BlockMeta{
-		Id: "01JGJFGR480000000000000000", MinTime: 5, MaxTime: 9, StringTable: []string{"", "b", "a", "svc", "k", "v", "w"},
-		Datasets: []*metastorev1.Dataset{
-			{Tenant: 1, Name: 3, Size: 1, Labels: []int32{1, 4, 5, 0, 2, 4, 6, 3, 3}}, {Tenant: 2, Name: 3, Size: 2, Labels: []int32{1, 4, 6}},
-			{Tenant: 1, Name: 3, Size: 4},
-		},
-	}
-	job := &metastorev1.CompactionJob{Shard: 7}
-	first, again := fleetMerge(job, []*metastorev1.BlockMeta{source}), fleetMerge(job, []*metastorev1.BlockMeta{source})
-	if len(first) != 2 {
-		t.Fatalf("got %d blocks", len(first))
-	}
-	for i, block := range first {
-		if err := metastorev1.ValidateBlock(block); err != nil {
-			t.Error(err)
-		}
-		if block.GetId() != again[i].GetId() || ulid.MustParse(block.GetId()).Time() != ulid.MustParse(source.GetId()).Time() {
-			t.Errorf("ids are %s and %s", block.GetId(), again[i].GetId())
-		}
-		tenant := block.TenantName()
-		want := describeDatasets(source, tenant)
-		if got := describeDatasets(block, tenant); got != want || block.GetShard() != 7 || block.GetCompactionLevel() != 1 {
-			t.Errorf("tenant %s: got %s, want %s", tenant, got, want)
-		}
-	}
-}
-
-func describeDatasets(block *metastorev1.BlockMeta, tenant string) string {
-	text := describe(block, func(other string) bool { return other == tenant }, []string{"k", "svc"})
-	_, datasets, _ := strings.Cut(text, "\n")
-	return datasets
 }

@@ -2,10 +2,12 @@ package sim
 
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/harness/testworker"
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/schedule"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -83,7 +85,7 @@ func newFleet(o Options) *fleet {
 	f.witness = newWitness(f)
 	f.configure()
 	for range 2 + f.random.IntN(3) {
-		f.workers = append(f.workers, &worker{capacity: 1 + f.random.IntN(4)})
+		f.workers = append(f.workers, &worker{capacity: 1 + f.random.IntN(4), jobs: testworker.Jobs[planner.Time]{}})
 	}
 	return f
 }
@@ -121,7 +123,7 @@ func (f *fleet) event() error {
 	case n < 91:
 		f.clock = f.clock.Add(f.between(0, 8*time.Hour))
 	case n < 93:
-		f.workers[f.random.IntN(len(f.workers))].held = nil // the worker crashes and loses its jobs
+		clear(f.workers[f.random.IntN(len(f.workers))].jobs) // the worker crashes and loses its jobs
 	case n < 95:
 		shard := uint32(1 + f.random.IntN(3))
 		f.tables.Full[shard] = !f.tables.Full[shard]
@@ -188,7 +190,7 @@ func (f *fleet) fate() fate {
 }
 
 // decide lets the leader decide a request.
-func (f *fleet) decide(request schedule.Request, fate fate, answered func(schedule.Decision)) error {
+func (f *fleet) decide(request schedule.Request, fate fate, answered func(schedule.Decision) error) error {
 	now := max(f.tables.Now, f.clock)
 	d, err := f.Poll(f.tables, f.Config, now, request)
 	if err != nil {
@@ -210,7 +212,7 @@ func (f *fleet) decide(request schedule.Request, fate fate, answered func(schedu
 		}
 	}
 	if fate == fine {
-		answered(d)
+		return answered(d)
 	}
 	return nil
 }
@@ -231,82 +233,72 @@ func (f *fleet) apply(d schedule.Decision, mayBeStale bool) error {
 // worker is a simulated compaction worker, with the jobs that it assumes it holds.
 type worker struct {
 	capacity int
-	held     []held
-}
-
-type held struct {
-	name   string
-	token  uint64
-	plan   *metastorev1.CompactionJob
-	doneAt planner.Time
+	// The state of a job is the time at which it is done.
+	jobs testworker.Jobs[planner.Time]
 }
 
 // poll sends a worker's poll and handles the response.
 func (f *fleet) poll(w *worker, fate fate) error {
-	if f.release == silent {
-		w.held = slices.DeleteFunc(w.held, func(h held) bool { return h.doneAt <= f.clock })
+	for _, name := range slices.Sorted(maps.Keys(w.jobs)) {
+		switch job := w.jobs[name]; {
+		case job.State > f.clock:
+			job.Result = nil
+		case f.release == silent:
+			delete(w.jobs, name)
+		default:
+			job.Result = f.report(job.CompactionJob)
+		}
 	}
-	request := schedule.Request{}
-	for _, h := range w.held {
-		request.Updates = append(request.Updates, f.report(h))
+	request := schedule.FromPoll(w.jobs.Poll(w.capacity))
+	if f.release == empty {
+		for i := range request.Updates {
+			request.Updates[i].Result = nil
+		}
 	}
-	request.Capacity = uint32(max(0, w.capacity-len(w.held)))
 	if len(request.Updates) > 0 && len(f.old) < 20 {
 		f.old = append(f.old, request)
 	}
-	return f.decide(request, fate, func(d schedule.Decision) { f.hear(w, d) })
+	return f.decide(request, fate, func(d schedule.Decision) error { return f.hear(w, d) })
 }
 
 // hear applies a poll's response to the worker, which keeps only the jobs that were granted to it.
-func (f *fleet) hear(w *worker, d schedule.Decision) {
-	var kept []held
-	for _, grant := range d.Renew {
-		for _, h := range w.held {
-			if h.name == grant.Was.Name {
-				h.token = grant.Token
-				kept = append(kept, h)
-			}
-		}
-	}
-	for _, grant := range d.Assign {
-		row := f.tables.jobs[grant.Was.Name]
-		if row == nil {
-			continue
-		}
+func (f *fleet) hear(w *worker, d schedule.Decision) error {
+	isGone := func(g schedule.Grant) bool { return f.tables.jobs[g.Was.Name] == nil }
+	d.Assign = slices.DeleteFunc(slices.Clone(d.Assign), isGone)
+	response, err := d.Answer(func(name string) (*metastorev1.CompactionJob, error) {
+		plan := f.tables.jobs[name].plan
+		return &metastorev1.CompactionJob{
+			Name: plan.Name, Tenant: plan.Tenant, Shard: plan.Shard,
+			CompactionLevel: plan.Level, SourceBlocks: plan.Sources,
+		}, nil
+	})
+	granted, _ := w.jobs.Follow(response)
+	for _, job := range granted {
 		took := f.between(time.Second, time.Minute)
 		if f.chance(8) {
 			took *= 20
 		}
-		plan := &metastorev1.CompactionJob{
-			Name: row.plan.Name, Tenant: row.plan.Tenant, Shard: row.plan.Shard,
-			CompactionLevel: row.plan.Level, SourceBlocks: row.plan.Sources,
-		}
-		kept = append(kept, held{grant.Was.Name, grant.Token, plan, f.clock.Add(took)})
+		job.State = f.clock.Add(took)
 	}
-	w.held = kept
+	return err
 }
 
-// report returns the worker's status update for a job.
-func (f *fleet) report(h held) schedule.Update {
-	update := schedule.Update{Name: h.name, Token: h.token, Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_IN_PROGRESS}
-	if h.doneAt > f.clock {
-		return update
+// report returns what the worker reports for a finished job.
+func (f *fleet) report(job *metastorev1.CompactionJob) *metastorev1.CompactedBlocks {
+	if len(job.SourceBlocks) == 0 {
+		return testworker.Report(job, nil, nil)
 	}
-	update.Status = metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS
-	if len(h.plan.SourceBlocks) == 0 || f.release == empty {
-		return update
-	}
-	update.Result = f.result(h.plan)
+	result := f.result(job)
 	if f.release == nonsense {
-		update.Result.NewBlocks[0].CompactionLevel += 3
+		result.NewBlocks[0].CompactionLevel += 3
 	}
-	return update
+	return result
 }
 
 func (f *fleet) result(job *metastorev1.CompactionJob) *metastorev1.CompactedBlocks {
 	sources := job.SourceBlocks
 	if len(sources) > 1 && f.release != healthy && f.chance(4) {
-		sources = sources[1:] // as if the first source had no metadata
+		sources = sources[1:] // as if the first source had no object, or no metadata
 	}
 	result := &metastorev1.CompactedBlocks{
 		SourceBlocks: &metastorev1.BlockList{Tenant: job.Tenant, Shard: job.Shard, Blocks: slices.Clone(sources)},
@@ -349,13 +341,13 @@ func (f *fleet) drain() error {
 	for busy := true; busy; {
 		busy = false
 		for _, w := range f.workers {
-			for i := range w.held {
-				w.held[i].doneAt = min(w.held[i].doneAt, f.clock.Add(10*time.Second))
+			for _, job := range w.jobs {
+				job.State = min(job.State, f.clock.Add(10*time.Second))
 			}
 			if err := f.poll(w, fine); err != nil {
 				return err
 			}
-			busy = busy || len(w.held) > 0
+			busy = busy || len(w.jobs) > 0
 		}
 		f.clock = f.clock.Add(5 * time.Second)
 	}

@@ -13,7 +13,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/skerrydb/skerry/bench/internal/clustertest/workload"
-	"github.com/skerrydb/skerry/internal/harness/merge"
+	"github.com/skerrydb/skerry/internal/harness/testworker"
+	workerrelease "github.com/skerrydb/skerry/internal/harness/testworker/release"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
@@ -137,23 +138,24 @@ func leaveJobs(t *testing.T, conn *grpc.ClientConn) {
 	compactor := metastorev1.NewCompactionServiceClient(conn)
 	given, err := compactor.PollCompactionJobs(t.Context(), &metastorev1.PollCompactionJobsRequest{JobCapacity: 16})
 	must(t, err)
-	tokens := map[string]uint64{}
-	for _, assignment := range given.GetAssignments() {
-		tokens[assignment.GetName()] = assignment.GetToken()
+	jobs := testworker.Jobs[struct{}]{}
+	granted, _ := jobs.Follow(given)
+	if len(granted) < 2 {
+		t.Fatalf("%d jobs, want more", len(granted))
 	}
-	if len(given.GetCompactionJobs()) < 2 {
-		t.Fatalf("%d jobs, want more", len(given.GetCompactionJobs()))
+	for _, job := range granted[len(granted)/2:] {
+		delete(jobs, job.Name)
 	}
-	report := &metastorev1.PollCompactionJobsRequest{}
-	for _, job := range given.GetCompactionJobs()[:len(given.GetCompactionJobs())/2] {
-		list := &metastorev1.BlockList{Tenant: job.GetTenant(), Shard: job.GetShard(), Blocks: job.GetSourceBlocks()}
-		sources, err := metastorev1.NewIndexServiceClient(conn).GetBlockMetadata(t.Context(), &metastorev1.GetBlockMetadataRequest{Blocks: list})
+	// The recordings have no bucket, and most are older than Pyroscope 2.5.
+	index := metastorev1.NewIndexServiceClient(conn)
+	worker := workerrelease.Worker{Version: workerrelease.V22, Metastore: workerrelease.Ask(index)}
+	for _, job := range jobs {
+		job.Result, err = worker.Run(t.Context(), job.CompactionJob,
+			func(task workerrelease.Task) ([]*metastorev1.BlockMeta, error) {
+				return task.Merge(job.Token, false), nil
+			})
 		must(t, err)
-		report.StatusUpdates = append(report.StatusUpdates, &metastorev1.CompactionJobStatusUpdate{
-			Name: job.GetName(), Token: tokens[job.GetName()], Status: metastorev1.CompactionJobStatus_COMPACTION_STATUS_SUCCESS,
-			CompactedBlocks: &metastorev1.CompactedBlocks{SourceBlocks: list, NewBlocks: merge.Blocks(job, tokens[job.GetName()], sources.GetBlocks(), false)},
-		})
 	}
-	_, err = compactor.PollCompactionJobs(t.Context(), report)
+	_, err = compactor.PollCompactionJobs(t.Context(), jobs.Poll(0))
 	must(t, err)
 }

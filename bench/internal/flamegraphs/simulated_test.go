@@ -16,8 +16,8 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"github.com/oklog/ulid/v2"
 
-	"github.com/skerrydb/skerry/internal/harness/merge"
 	"github.com/skerrydb/skerry/internal/harness/testworker"
+	"github.com/skerrydb/skerry/internal/harness/testworker/release"
 	"github.com/skerrydb/skerry/internal/retry"
 	"github.com/skerrydb/skerry/proto/adaptiveplacement"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -75,6 +75,8 @@ type fleet struct {
 	pushes  [fleetShards]atomic.Int64
 	// sent has the bytes of each tenant.
 	sent map[string]uint64
+	// footers stands in for the bucket.
+	footers release.Footers
 }
 
 func newFleet(s *side) *fleet {
@@ -124,6 +126,9 @@ func (f *fleet) send(ctx context.Context) {
 			adds.Go(func() {
 				f.writes.puts.Add(1)
 				request := &metastorev1.AddBlockRequest{Block: segmentOf(shard, senders)}
+				if err := f.footers.Put(request.Block); err != nil {
+					f.b.Errorf("%s: %v", f.name, err)
+				}
 				if _, err := metastorev1.NewIndexServiceClient(f.conn).AddBlock(f.b.Context(), request); err != nil {
 					f.b.Errorf("%s: %v", f.name, err)
 				}
@@ -164,17 +169,25 @@ func (f *fleet) work(ctx context.Context) {
 		granted, _ := jobs.Follow(response)
 		var running sync.WaitGroup
 		for _, job := range granted {
-			running.Go(func() {
-				sources, err := metastorev1.NewIndexServiceClient(f.conn).GetBlockMetadata(f.b.Context(), job.Sources())
-				if err != nil {
-					f.b.Errorf("%s: %v", f.name, err)
-				}
-				job.Succeed(sources.GetBlocks())
-				job.Result.NewBlocks = merge.Blocks(job.CompactionJob, job.Token, sources.GetBlocks(), true)
-				f.writes.puts.Add(int64(len(job.Result.NewBlocks)))
-			})
+			running.Go(func() { f.compact(job) })
 		}
 		running.Wait()
+	}
+}
+
+func (f *fleet) compact(job *testworker.Job[struct{}]) {
+	var err error
+	job.Result, err = release.Worker{Bucket: &f.footers}.Run(f.b.Context(), job.CompactionJob,
+		func(task release.Task) ([]*metastorev1.BlockMeta, error) {
+			blocks := task.Merge(job.Token, true)
+			f.writes.puts.Add(int64(len(blocks)))
+			return blocks, f.footers.Put(blocks...)
+		})
+	if err != nil {
+		f.b.Errorf("%s: %v", f.name, err)
+	}
+	for _, tombstone := range job.Tombstones {
+		f.footers.Clean(tombstone)
 	}
 }
 

@@ -114,6 +114,7 @@ var borders = []border{
 		ours: []string{
 			"planner", "proto", "internal/shell", "internal/patterns", "internal/bill", "internal/reasons", "internal/words",
 			"internal/findingcode", "internal/mirrorstate",
+			"internal/harness/testworker", // for the simulation
 		},
 		// No external packages are allowed except the standard library.
 		deny: []string{

@@ -20,22 +20,29 @@ import (
 // order, and ends with one tenant-wide index. The index gets the size of the sources' indexes, so totals are preserved.
 //
 // If join is set, the datasets of a service are merged and their sizes added, as a real worker does. Otherwise all
-// datasets are kept, so that a test can count them. For the token, see ResultID.
+// datasets are kept, so that a test can count them.
+//
+// The results' IDs are derived from the sources and the token. With the token 0, a repeated job therefore has the same
+// results, as in Pyroscope. With a job's token, an ID identifies the assignment that produced it.
 func Blocks(
 	job *metastorev1.CompactionJob, token uint64, sources []*metastorev1.BlockMeta, join bool,
 ) (made []*metastorev1.BlockMeta) {
 	byTenant, indexBytes := map[string]*merging{}, map[string]uint64{}
 	for _, source := range sources {
-		for _, d := range source.GetDatasets() {
-			tenant := source.StringAt(d.GetTenant())
+		for _, d := range source.Datasets {
+			tenant := source.StringAt(d.Tenant)
 			if IsIndex(d) {
-				indexBytes[tenant] += d.GetSize()
+				indexBytes[tenant] += d.Size
 				continue
 			}
 			m := byTenant[tenant]
 			if m == nil {
-				m = newMerging(job, ResultID(sources, tenant, token), tenant)
-				m.block.MinTime, m.block.MaxTime = d.GetMinTime(), d.GetMaxTime()
+				m = &merging{refs: map[string]int32{}, named: map[int32]*joined{}, BlockMeta: &metastorev1.BlockMeta{
+					FormatVersion: 1, Id: resultID(sources, tenant, token), Shard: job.Shard,
+					CompactionLevel: job.CompactionLevel + 1, MinTime: d.MinTime, MaxTime: d.MaxTime,
+				}}
+				m.ref("")
+				m.Tenant = m.ref(tenant)
 				byTenant[tenant] = m
 			}
 			m.put(source, d, join)
@@ -48,14 +55,25 @@ func Blocks(
 }
 
 // IsIndex reports whether a dataset is a tenant-wide index, which has no profiles.
-func IsIndex(d *metastorev1.Dataset) bool { return d.GetFormat() == indexFormat }
+func IsIndex(d *metastorev1.Dataset) bool { return d.Format == indexFormat }
 
 const indexFormat = 1
 
+// resultID returns a ULID with the timestamp of the first source.
+func resultID(sources []*metastorev1.BlockMeta, tenant string, token uint64) string {
+	id, _ := ulid.ParseStrict(sources[0].Id) // Validation is left to the server.
+	seed := fmt.Append(nil, token, " ", tenant)
+	for _, source := range sources {
+		seed = append(seed, source.Id...)
+	}
+	binary.BigEndian.PutUint64(id[6:], xxhash.Sum64(seed))
+	return synthetic.Mark(id).String()
+}
+
 // merging is a result block under construction.
 type merging struct {
-	block *metastorev1.BlockMeta
-	refs  map[string]int32
+	*metastorev1.BlockMeta
+	refs map[string]int32
 	// named holds the block's datasets by the string reference of their name.
 	named map[int32]*joined
 }
@@ -66,74 +84,30 @@ type joined struct {
 	sets [][]int32
 }
 
-func newMerging(job *metastorev1.CompactionJob, id, tenant string) *merging {
-	m := &merging{refs: map[string]int32{}, named: map[int32]*joined{}}
-	m.block = &metastorev1.BlockMeta{
-		FormatVersion: 1, Id: id, Shard: job.GetShard(), CompactionLevel: job.GetCompactionLevel() + 1,
-	}
-	m.ref("")
-	m.block.Tenant = m.ref(tenant)
-	return m
-}
-
-// ResultID returns the ID of a tenant's result. It has the timestamp of the first source, and is derived from all
-// sources. With the token 0, a repeated job therefore has the same results, as in Pyroscope. With a job's token, the ID
-// identifies the assignment that produced it. sources must not be empty.
-func ResultID(sources []*metastorev1.BlockMeta, tenant string, token uint64) string {
-	id, err := ulid.ParseStrict(sources[0].GetId())
-	if err != nil {
-		id = ulid.ULID{} // use timestamp 0, and leave validation to the server
-	}
-	seed := fmt.Append(nil, token, " ", tenant)
-	for _, source := range sources {
-		seed = append(seed, source.GetId()...)
-	}
-	binary.BigEndian.PutUint64(id[6:], xxhash.Sum64(seed))
-	return synthetic.Mark(id).String()
-}
-
-// finish sorts the datasets, appends the index, and lays them out.
-func (m *merging) finish(indexBytes uint64) *metastorev1.BlockMeta {
-	b := m.block
-	slices.SortStableFunc(b.Datasets, func(x, y *metastorev1.Dataset) int {
-		return cmp.Compare(b.StringAt(x.Name), b.StringAt(y.Name))
-	})
-	b.Datasets = append(b.Datasets, &metastorev1.Dataset{
-		Format: indexFormat, Tenant: b.Tenant, MinTime: b.MinTime, MaxTime: b.MaxTime, Size: indexBytes,
-		Labels: []int32{1, m.ref("__tenant_dataset__"), m.ref("dataset_tsdb_index")},
-	})
-	for _, d := range b.Datasets {
-		d.TableOfContents = []uint64{b.Size}
-		b.Size += d.Size
-	}
-	return b
-}
-
 func (m *merging) ref(text string) int32 {
 	ref, known := m.refs[text]
 	if !known {
-		ref = int32(len(m.block.StringTable))
+		ref = int32(len(m.StringTable))
 		m.refs[text] = ref
-		m.block.StringTable = append(m.block.StringTable, text)
+		m.StringTable = append(m.StringTable, text)
 	}
 	return ref
 }
 
 func (m *merging) put(source *metastorev1.BlockMeta, from *metastorev1.Dataset, join bool) {
-	b := m.block
-	b.MinTime, b.MaxTime = min(b.MinTime, from.GetMinTime()), max(b.MaxTime, from.GetMaxTime())
-	name := m.ref(source.StringAt(from.GetName()))
+	m.MinTime, m.MaxTime = min(m.MinTime, from.MinTime), max(m.MaxTime, from.MaxTime)
+	name := m.ref(source.StringAt(from.Name))
 	to := m.named[name]
 	if to == nil || !join {
 		to = &joined{Dataset: &metastorev1.Dataset{
-			Tenant: b.Tenant, Name: name, MinTime: from.GetMinTime(), MaxTime: from.GetMaxTime(),
+			Tenant: m.Tenant, Name: name, MinTime: from.MinTime, MaxTime: from.MaxTime,
 		}}
 		m.named[name] = to
-		b.Datasets = append(b.Datasets, to.Dataset)
+		m.Datasets = append(m.Datasets, to.Dataset)
 	}
-	to.MinTime, to.MaxTime = min(to.MinTime, from.GetMinTime()), max(to.MaxTime, from.GetMaxTime())
-	to.Size += from.GetSize()
-	for rest := from.GetLabels(); len(rest) > 0; {
+	to.MinTime, to.MaxTime = min(to.MinTime, from.MinTime), max(to.MaxTime, from.MaxTime)
+	to.Size += from.Size
+	for rest := from.Labels; len(rest) > 0; {
 		size := 1 + 2*int(rest[0])
 		set := []int32{rest[0]}
 		for _, old := range rest[1:size] {
@@ -145,4 +119,20 @@ func (m *merging) put(source *metastorev1.BlockMeta, from *metastorev1.Dataset, 
 			to.Labels = append(to.Labels, set...)
 		}
 	}
+}
+
+// finish sorts the datasets, appends the index, and lays them out.
+func (m *merging) finish(indexBytes uint64) *metastorev1.BlockMeta {
+	slices.SortStableFunc(m.Datasets, func(a, b *metastorev1.Dataset) int {
+		return cmp.Compare(m.StringAt(a.Name), m.StringAt(b.Name))
+	})
+	m.Datasets = append(m.Datasets, &metastorev1.Dataset{
+		Format: indexFormat, Tenant: m.Tenant, MinTime: m.MinTime, MaxTime: m.MaxTime, Size: indexBytes,
+		Labels: []int32{1, m.ref("__tenant_dataset__"), m.ref("dataset_tsdb_index")},
+	})
+	for _, d := range m.Datasets {
+		d.TableOfContents = []uint64{m.Size}
+		m.Size += d.Size
+	}
+	return m.BlockMeta
 }

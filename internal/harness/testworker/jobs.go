@@ -27,10 +27,17 @@ func (j *Job[S]) Sources() *metastorev1.GetBlockMetadataRequest {
 
 // Succeed sets a result that replaces the given sources. The caller adds the new blocks.
 func (j *Job[S]) Succeed(sources []*metastorev1.BlockMeta) {
-	j.Result = &metastorev1.CompactedBlocks{SourceBlocks: &metastorev1.BlockList{Tenant: j.Tenant, Shard: j.Shard}}
+	j.Result = Report(j.CompactionJob, sources, nil)
+}
+
+// Report returns the result of a job that has merged the sources that it found into the given blocks.
+func Report(job *metastorev1.CompactionJob, sources, made []*metastorev1.BlockMeta) *metastorev1.CompactedBlocks {
+	replaced := &metastorev1.BlockList{}
 	for _, block := range sources {
-		j.Result.SourceBlocks.Blocks = append(j.Result.SourceBlocks.Blocks, block.GetId())
+		replaced.Tenant, replaced.Shard = job.Tenant, job.Shard // Without sources, Pyroscope leaves these empty too.
+		replaced.Blocks = append(replaced.Blocks, block.GetId())
 	}
+	return &metastorev1.CompactedBlocks{SourceBlocks: replaced, NewBlocks: made}
 }
 
 // Jobs holds a worker's jobs by their names.

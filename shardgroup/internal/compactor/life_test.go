@@ -176,10 +176,8 @@ func (r *lifeRun) poll() bool {
 	granted, _ := r.jobs.Follow(response)
 	for _, job := range granted {
 		sources := r.sources(job.CompactionJob)
-		job.Succeed(sources)
-		if len(sources) > 0 {
-			job.Result.NewBlocks = merge.Blocks(job.CompactionJob, job.Token, sources, true)
-		}
+		made := merge.Blocks(job.CompactionJob, job.Token, sources, true)
+		job.Result = testworker.Report(job.CompactionJob, sources, made)
 		r.results += len(job.Result.NewBlocks)
 	}
 	return true

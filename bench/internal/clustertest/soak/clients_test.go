@@ -3,12 +3,9 @@ package soak
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"maps"
 	"math"
-	"os"
-	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,6 +16,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/harness/testworker/release"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -50,7 +48,7 @@ func tenantOf(kind string, n int) string { return fmt.Sprintf("%s-%d", kind, n) 
 // clients use the public API as Pyroscope's components do, until their context ends.
 type clients struct {
 	conns   []*grpc.ClientConn
-	objects string // the directory of the object store
+	objects release.Folder
 	next    atomic.Uint64
 
 	mu     sync.Mutex
@@ -59,7 +57,7 @@ type clients struct {
 }
 
 func newClients(addresses []string, objects string) (*clients, error) {
-	c := &clients{objects: objects, counts: map[string]int{}}
+	c := &clients{objects: release.Folder(objects), counts: map[string]int{}}
 	for _, address := range addresses {
 		conn, err := grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(100<<20)))
 		if err != nil {
@@ -190,7 +188,7 @@ func (c *clients) faults() []string {
 // write adds a segment with data of all tenants of one kind, or leaves it as a dead letter.
 func (c *clients) write(ctx context.Context, n int, kind string, firstShard int, age time.Duration) error {
 	block := segment(n, kind, uint32(firstShard+n%shards), time.Now().Add(-age))
-	if err := c.put(block); err != nil {
+	if err := c.objects.Put(block); err != nil {
 		return err
 	}
 	if n%deadLetterEach == deadLetterEach-1 {
@@ -199,7 +197,8 @@ func (c *clients) write(ctx context.Context, n int, kind string, firstShard int,
 			return err
 		}
 		c.count("dead letters")
-		return c.store(blockobject.DeadLetterOf("", block.GetShard(), 0, ulid.MustParse(block.GetId())), content)
+		letter := blockobject.DeadLetterOf("", block.GetShard(), 0, ulid.MustParse(block.GetId()))
+		return c.objects.Write(letter.Name(), content)
 	}
 	return c.call(ctx, "add", func(ctx context.Context, conn *grpc.ClientConn) error {
 		_, err := metastorev1.NewIndexServiceClient(conn).AddBlock(ctx, &metastorev1.AddBlockRequest{Block: block})
@@ -226,21 +225,6 @@ func segment(n int, kind string, shard uint32, at time.Time) *metastorev1.BlockM
 		}
 	}
 	return block
-}
-
-// put writes a block's object. Only the footer matters, because nothing reads the profile data.
-func (c *clients) put(block *metastorev1.BlockMeta) error {
-	footer, err := blockobject.Encode(block)
-	if err != nil {
-		return err
-	}
-	return c.store(blockobject.Of(blockobject.Tenant(block), block.GetShard(), block.GetCompactionLevel(), ulid.MustParse(block.GetId())), footer)
-}
-
-func (c *clients) store(location blockobject.Location, content []byte) error {
-	name := filepath.Join(c.objects, filepath.FromSlash(location.Name()))
-	// Write and rename, so that readers never see a partial object.
-	return errors.Join(os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name+".new", content, 0o644), os.Rename(name+".new", name))
 }
 
 // read sends the queries of a user who looks at the last half hour.

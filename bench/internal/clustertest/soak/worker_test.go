@@ -2,20 +2,12 @@ package soak
 
 import (
 	"context"
-	"errors"
-	"io/fs"
 	"maps"
-	"os"
-	"path/filepath"
-	"time"
 
-	"github.com/skerrydb/skerry/internal/harness/merge"
-	"github.com/skerrydb/skerry/internal/harness/testworker"
-
-	"github.com/oklog/ulid/v2"
 	"google.golang.org/grpc"
 
-	"github.com/skerrydb/skerry/proto/blockobject"
+	"github.com/skerrydb/skerry/internal/harness/testworker"
+	"github.com/skerrydb/skerry/internal/harness/testworker/release"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
@@ -43,7 +35,6 @@ func (w *worker) turn(ctx context.Context) error {
 	granted, _ := w.jobs.Follow(answer)
 	for _, job := range granted {
 		if err := w.compact(ctx, job); err != nil {
-			job.Result = nil
 			return err // the lease will expire, and the job will be reassigned
 		}
 		for _, tombstone := range job.GetTombstones() {
@@ -55,61 +46,26 @@ func (w *worker) turn(ctx context.Context) error {
 	return nil
 }
 
-// compact computes the result of a job. It skips sources that retention has removed.
-func (w *worker) compact(ctx context.Context, job *heldJob) error {
-	var answer *metastorev1.GetBlockMetadataResponse
-	if err := w.call(ctx, "get", func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-		answer, err = metastorev1.NewIndexServiceClient(conn).GetBlockMetadata(ctx, job.Sources())
-		return err
-	}); err != nil {
-		return err
-	}
-	if job.Succeed(answer.GetBlocks()); len(answer.GetBlocks()) == 0 {
-		w.count("jobs without sources")
-		return nil
-	}
-	w.count("jobs")
-	job.Result.NewBlocks = merge.Blocks(job.CompactionJob, job.Token, answer.GetBlocks(), true)
-	for _, block := range job.Result.NewBlocks {
-		if err := w.put(block); err != nil {
-			return err
-		}
-	}
-	return nil
+// compact computes the result of a job.
+func (w *worker) compact(ctx context.Context, job *heldJob) (err error) {
+	kind := "jobs without sources"
+	job.Result, err = release.Worker{Bucket: w.objects}.Run(ctx, job.CompactionJob,
+		func(task release.Task) ([]*metastorev1.BlockMeta, error) {
+			kind = "jobs"
+			blocks := task.Merge(job.Token, true)
+			return blocks, w.objects.Put(blocks...)
+		})
+	w.count(kind)
+	return err
 }
 
-// deleteObjects deletes the objects that a tombstone names.
+// deleteObjects deletes the objects that a tombstone covers.
 func (w *worker) deleteObjects(tombstone *metastorev1.Tombstones) error {
-	var faults []error
-	if blocks := tombstone.GetBlocks(); blocks != nil {
-		for _, id := range blocks.GetBlocks() {
-			faults = append(faults, w.remove(blockobject.Of(blocks.GetTenant(), blocks.GetShard(), blocks.GetCompactionLevel(), ulid.MustParse(id))))
-		}
+	if tombstone.GetBlocks() != nil {
 		w.count("tombstones of blocks")
 	}
-	if shard := tombstone.GetShard(); shard != nil {
-		level := uint32(1)
-		if shard.GetTenant() == "" {
-			level = 0
-		}
-		folder := filepath.Dir(filepath.Dir(blockobject.Of(shard.GetTenant(), shard.GetShard(), level, ulid.ULID{}).Name()))
-		entries, err := os.ReadDir(filepath.Join(w.objects, folder))
-		if errors.Is(err, fs.ErrNotExist) {
-			err = nil
-		}
-		faults = append(faults, err)
-		from := time.Unix(0, shard.GetTimestamp())
-		for _, entry := range entries {
-			id, err := ulid.Parse(entry.Name())
-			if at := ulid.Time(id.Time()); err == nil && !at.Before(from) && at.Before(from.Add(time.Duration(shard.GetDuration()))) {
-				faults = append(faults, w.remove(blockobject.Of(shard.GetTenant(), shard.GetShard(), level, id)))
-			}
-		}
+	if tombstone.GetShard() != nil {
 		w.count("tombstones of partitions")
 	}
-	return errors.Join(faults...)
-}
-
-func (w *worker) remove(location blockobject.Location) error {
-	return os.RemoveAll(filepath.Dir(filepath.Join(w.objects, filepath.FromSlash(location.Name()))))
+	return w.objects.Clean(tombstone)
 }

@@ -3,7 +3,6 @@ package workload
 import (
 	"crypto/sha256"
 	"errors"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"time"
@@ -84,19 +83,13 @@ func (w *Workload) wantObjects(blocks []*metastorev1.BlockMeta) {
 	}
 }
 
-// deleteObjects deletes the objects that a job's tombstones name.
+// deleteObjects deletes the objects that a job's tombstones cover.
 func (w *Workload) deleteObjects(tombstones []*metastorev1.Tombstones) {
 	if w.options.Bucket == "" {
 		return
 	}
 	for _, tombstone := range tombstones {
-		blocks := tombstone.GetBlocks()
-		for _, id := range blocks.GetBlocks() {
-			path := w.objectPath(blocks.GetTenant(), blocks.GetShard(), blocks.GetCompactionLevel(), id)
-			if err := errors.Join(os.Remove(path), os.Remove(filepath.Dir(path))); !errors.Is(err, fs.ErrNotExist) {
-				w.objectFault(err)
-			}
-		}
+		w.objectFault(release.Folder(w.options.Bucket).Clean(tombstone))
 	}
 }
 

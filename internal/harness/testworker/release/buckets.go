@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/skerrydb/skerry/proto/blockobject"
@@ -38,8 +39,20 @@ func (f *Footers) HasSources(job *metastorev1.CompactionJob) bool {
 	})
 }
 
-// Delete removes an object.
-func (f *Footers) Delete(name string) { f.objects.Delete(name) }
+// Clean deletes the objects that a tombstone covers.
+func (f *Footers) Clean(tombstone *metastorev1.Tombstones) {
+	list := func(folder string) (names []string) {
+		for name := range f.objects.Range {
+			if strings.HasPrefix(name.(string), folder) {
+				names = append(names, name.(string))
+			}
+		}
+		return names
+	}
+	for _, name := range Covered(tombstone, list) {
+		f.objects.Delete(name)
+	}
+}
 
 // GetRange implements blockobject.Bucket.
 func (f *Footers) GetRange(_ context.Context, name string, offset, length int64) ([]byte, int64, error) {

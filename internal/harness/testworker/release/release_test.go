@@ -17,6 +17,7 @@ import (
 	"github.com/skerrydb/skerry/internal/harness/synthetic"
 	"github.com/skerrydb/skerry/internal/harness/testworker"
 	"github.com/skerrydb/skerry/internal/harness/testworker/release"
+	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
@@ -97,6 +98,27 @@ func TestResultsHaveTheShapeOfRealBlocks(t *testing.T) {
 	}
 	if len(ids) != 6 {
 		t.Errorf("%d ids, want 6: only the repeated job has the same", len(ids))
+	}
+}
+
+func TestLabelSetsAreTranslated(t *testing.T) {
+	source := block(1, "", 0)
+	source.StringTable = []string{"", "w", "v", "k", "cart", "a"}
+	source.Datasets = []*metastorev1.Dataset{
+		{Tenant: 5, Name: 4, Labels: []int32{1, 3, 2, 0, 2, 3, 1, 4, 4}},
+		{Tenant: 5, Name: 4, Labels: []int32{1, 3, 2, 1, 3, 1}},
+	}
+	made := merge.Blocks(&metastorev1.CompactionJob{}, 0, []*metastorev1.BlockMeta{source}, true)[0]
+	var sets []string
+	for rest := made.Datasets[0].Labels; len(rest) > 0; rest = rest[1+2*rest[0]:] {
+		var set []string
+		for _, ref := range rest[1 : 1+2*rest[0]] {
+			set = append(set, made.StringAt(ref))
+		}
+		sets = append(sets, fmt.Sprint(set))
+	}
+	if got, want := strings.Join(sets, ""), "[k v][][k w cart cart][k w]"; got != want {
+		t.Errorf("label sets %s, want %s", got, want)
 	}
 }
 
@@ -216,17 +238,19 @@ func TestTombstones(t *testing.T) {
 	for want, tombstone := range map[string]*metastorev1.Tombstones{
 		"[0 1]": partition("a"), "[4]": partition(""), "[]": partition("none"), "[2]": {Blocks: named},
 	} {
-		bucket := release.Folder(t.TempDir())
-		must(t, bucket.Put(blocks...))
-		must(t, bucket.Clean(tombstone))
-		var deleted []int
-		for i, b := range blocks {
-			if _, _, err := bucket.GetRange(t.Context(), release.ObjectName(b), 0, 1); err != nil {
-				deleted = append(deleted, i)
+		folder, footers := release.Folder(t.TempDir()), &release.Footers{}
+		must(t, errors.Join(folder.Put(blocks...), footers.Put(blocks...), folder.Clean(tombstone)))
+		footers.Clean(tombstone)
+		for _, bucket := range []blockobject.Bucket{folder, footers} {
+			var deleted []int
+			for i, b := range blocks {
+				if _, _, err := bucket.GetRange(t.Context(), release.ObjectName(b), 0, 1); err != nil {
+					deleted = append(deleted, i)
+				}
 			}
-		}
-		if got := fmt.Sprint(deleted); got != want {
-			t.Errorf("%v deleted %s, want %s", tombstone, got, want)
+			if got := fmt.Sprint(deleted); got != want {
+				t.Errorf("%v deleted %s in a %T, want %s", tombstone, got, bucket, want)
+			}
 		}
 	}
 }

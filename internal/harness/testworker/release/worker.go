@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skerrydb/skerry/internal/harness/merge"
+	"github.com/skerrydb/skerry/internal/harness/testworker"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
@@ -25,8 +26,20 @@ type Worker struct {
 	Bucket blockobject.Bucket
 	// NotFound is the bucket's error for a missing object. The default is fs.ErrNotExist.
 	NotFound error
-	// Metastore calls GetBlockMetadata. A worker that reads footers does not need it.
-	Metastore func(context.Context, *metastorev1.GetBlockMetadataRequest) (*metastorev1.GetBlockMetadataResponse, error)
+	// Metastore may be nil for a worker that reads footers.
+	Metastore Lookup
+}
+
+// Lookup is a call of GetBlockMetadata.
+type Lookup func(context.Context, *metastorev1.GetBlockMetadataRequest) (*metastorev1.GetBlockMetadataResponse, error)
+
+// Ask returns the Lookup of a client.
+func Ask(index metastorev1.IndexServiceClient) Lookup {
+	return func(
+		ctx context.Context, r *metastorev1.GetBlockMetadataRequest,
+	) (*metastorev1.GetBlockMetadataResponse, error) {
+		return index.GetBlockMetadata(ctx, r)
+	}
 }
 
 // Task is what a job has to write.
@@ -52,7 +65,7 @@ func (t Task) Merge(token uint64, join bool) []*metastorev1.BlockMeta {
 func (w Worker) Run(
 	ctx context.Context, job *metastorev1.CompactionJob, write func(Task) ([]*metastorev1.BlockMeta, error),
 ) (*metastorev1.CompactedBlocks, error) {
-	empty := &metastorev1.CompactedBlocks{SourceBlocks: &metastorev1.BlockList{}}
+	empty := testworker.Report(job, nil, nil)
 	sources, err := w.sources(ctx, job)
 	if err != nil {
 		return nil, err
@@ -71,11 +84,7 @@ func (w Worker) Run(
 	if err != nil {
 		return nil, err
 	}
-	replaced := &metastorev1.BlockList{Tenant: job.Tenant, Shard: job.Shard}
-	for _, source := range sources {
-		replaced.Blocks = append(replaced.Blocks, source.Id)
-	}
-	return &metastorev1.CompactedBlocks{SourceBlocks: replaced, NewBlocks: blocks}, nil
+	return testworker.Report(job, sources, blocks), nil
 }
 
 func (w Worker) missing(err error) bool { return errors.Is(err, cmp.Or(w.NotFound, fs.ErrNotExist)) }
