@@ -13,12 +13,12 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/encoding/gzip"
+	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/proto/raftnode"
@@ -110,12 +110,11 @@ func withUnknown[M proto.Message](message M, numbers ...protowire.Number) M {
 	return message
 }
 
-// unknownFields returns the router's report, sorted.
+// unknownFields returns the router's report.
 func unknownFields(r *Router) (all []string) {
 	for _, f := range r.CallFailures().GetUnknownFields() {
 		all = append(all, f.GetMethod()+" "+f.GetField()+" "+f.GetClient())
 	}
-	slices.Sort(all)
 	return all
 }
 
@@ -142,8 +141,8 @@ func TestUnknownFieldsAreReported(t *testing.T) {
 	send(ask, query())
 	send(add, &metastorev1.AddBlockRequest{Block: newBlock("", 1, 1)})
 	send(poll, &metastorev1.PollCompactionJobsRequest{JobCapacity: 1})
-	// A newer command or node may always send more.
-	send(adminv1.AdminService_Status_FullMethodName, withUnknown(&adminv1.StatusRequest{}, 99))
+	// The other APIs are not Pyroscope's. A newer command, node or probe may always send more.
+	send(healthv1.Health_Check_FullMethodName, withUnknown(&healthv1.HealthCheckRequest{}, 99))
 	if got := unknownFields(r); got != nil {
 		t.Fatalf("ordinary requests are reported: %q", got)
 	}

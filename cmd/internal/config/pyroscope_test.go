@@ -132,6 +132,7 @@ func TestMistakesAreNoLaterKeys(t *testing.T) {
 		"server: {tls: {cert_file: c}}\ngroups: 4": "belongs at the top level",
 		"tls_config: {cert_file: c}\ngroups: 4":    "unknown key",
 		"storage: {s3: {key_file: k}}\ngroups: 4":  "unknown key",
+		"tls: {pem_bundle: b}":                     "unknown key",
 		"later-switch: true":                       "unknown key",
 		"storage: {s3: {bucket_nmae: b}}":          "did you mean storage.s3.bucket_name?",
 		"storage: {s3: {prefix: p}}":               "directly below storage",

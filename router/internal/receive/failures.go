@@ -244,8 +244,8 @@ func (b *Budget) Failures() *nodev1.CallFailures {
 	}
 	f.addCounts(report)
 	report.Clients = f.served()
-	for _, s := range f.sightings {
-		if time.Since(s.at) <= knownFor {
+	for _, key := range slices.Sorted(maps.Keys(f.sightings)) {
+		if s := f.sightings[key]; time.Since(s.at) <= knownFor {
 			report.UnknownFields = append(report.UnknownFields, s.field)
 		}
 	}
