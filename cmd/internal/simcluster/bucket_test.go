@@ -12,6 +12,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
 	"github.com/skerrydb/skerry/cmd/internal/recovery/rebuild"
+	"github.com/skerrydb/skerry/internal/harness/testworker/release"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -37,7 +38,7 @@ func freeFullBucket(t *testing.T, vague bool) {
 		s.model.bucket.full.Store(true)
 		s.wantError(s.deleteWhole(s.skerry, s.owner), "do not repeat the deletion")
 		s.wantFinding(s.skerry, "deletion-not-recorded", true, "in the full bucket")
-		if s.work(false, 4*time.Minute); s.model.bucket.has(objectOf(first)) {
+		if s.work(4 * time.Minute); s.model.bucket.has(objectOf(first)) {
 			s.t.Fatal("the deletion makes no room")
 		}
 		s.model.bucket.full.Store(false)
@@ -159,7 +160,7 @@ func TestDeletionUntilKeepsLaterData(t *testing.T) {
 			s.must(c.controlCompaction(s.life, nodev1.ControlCompactionRequest_ACTION_PAUSE), deleteUntil(cutoff))
 			s.wantPause("after a deletion during an operator's pause", true)
 			s.must(c.controlCompaction(s.life, nodev1.ControlCompactionRequest_ACTION_RESUME))
-			s.work(true, 2*time.Minute)
+			s.workAs(release.V24Footers, 2*time.Minute)
 			s.wantCopies("after the deletion", 0, first[0], second[0], third[0])
 			s.wantCopies("after the deletion", 1, later...)
 			s.wantRecords("after the deletion", "deletion", 1)

@@ -88,14 +88,14 @@ func TestRollbackIsNoticedAndMended(t *testing.T) {
 		s.wantFinding(c, "rebuild-needed", true, "after the rollback")
 		s.awaitLeaders(c)
 		s.put(c, s.write(3, s.profiles(s.owner)))
-		if s.work(false, 4*time.Minute); !s.model.bucket.has(letter) || !s.model.bucket.has(objectOf(source)) {
+		if s.work(4 * time.Minute); !s.model.bucket.has(letter) || !s.model.bucket.has(objectOf(source)) {
 			s.t.Error("the outdated cluster has taken a dead letter, or had an object deleted")
 		}
 		_, err := s.commands(c).FinishRestore(s.life)
 		s.wantError(err, "another copy of this cluster has used the bucket last")
 
 		s.rebuildAll()
-		s.work(false, 4*time.Minute)
+		s.work(4 * time.Minute)
 		s.wantFinding(c, "rebuild-needed", false, "after the catch-up")
 		s.wantCopies("after the catch-up", 1, before[0], after[0], lettered[0])
 		s.wantCopies("after the catch-up", 0, deleted...)
@@ -373,7 +373,7 @@ func TestMoveToAnotherBucket(t *testing.T) {
 		s.put(c, s.write(3, deleted))
 		b := s.saved(c)
 		s.must(s.deleteWhole(c, gone))
-		s.work(false, 40*time.Second)
+		s.work(40 * time.Second)
 
 		s.must(c.controlCompaction(s.life, nodev1.ControlCompactionRequest_ACTION_PAUSE))
 		sync()
@@ -390,7 +390,7 @@ func TestMoveToAnotherBucket(t *testing.T) {
 		_, err := s.commands(c).CheckObjects(s.life, s.scan(), recovery.CheckOptions{})
 		s.must(err, c.controlCompaction(s.life, nodev1.ControlCompactionRequest_ACTION_RESUME))
 
-		if s.work(false, 4*time.Minute); to.has(objectOf(source)) {
+		if s.work(4 * time.Minute); to.has(objectOf(source)) {
 			s.t.Error("no object is deleted in the new bucket")
 		}
 		s.must(s.silent(), s.loseAndRestore(b))

@@ -7,6 +7,8 @@ import (
 
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+
+	"github.com/skerrydb/skerry/internal/harness/testworker/release"
 )
 
 // wantWarning checks doctor's first warning, or that it has none.
@@ -25,12 +27,12 @@ func TestDoctorJudgesByResults(t *testing.T) {
 		for kind, limit := range map[trouble]time.Duration{{}: time.Minute, {hangs: true}: 5 * time.Minute} {
 			s.ofServices(0, "kept")
 			s.trouble.Store(&kind)
-			s.work(false, limit)
+			s.work(limit)
 			s.wantWarning("", "")
-			s.work(false, 75*time.Second)
+			s.work(75 * time.Second)
 			s.wantWarning("compaction-stalled", "the oldest is ")
 			s.trouble.Store(nil)
-			s.work(false, 4*time.Minute)
+			s.work(4 * time.Minute)
 			s.wantWarning("", "")
 		}
 	})
@@ -41,7 +43,7 @@ func TestDoctorSeesEmptyResults(t *testing.T) {
 	playServices(t, func(s *mirrorScene) {
 		s.ofServices(0, "kept")
 		s.trouble.Store(&trouble{blind: true})
-		s.work(false, 5*time.Minute)
+		s.work(5 * time.Minute)
 		s.wantWarning("compaction-stalled", "the oldest is block")
 	})
 }
@@ -57,7 +59,7 @@ func TestDoctorMissesWorkers(t *testing.T) {
 		if found, _ := s.skerry.warnings(s.life); len(found) != 2 || found[1].Subject != "deletion of objects" {
 			s.t.Errorf("doctor finds %v", found)
 		}
-		s.work(true, 8*time.Minute) // This worker copies the service.
+		s.workAs(release.V24Footers, 8*time.Minute) // This worker copies the service.
 		s.wantWarning("deletion-stalled", "blocks have not been rewritten")
 	})
 }
@@ -70,21 +72,21 @@ func TestDoctorJudgesEachQueue(t *testing.T) {
 		failing := s.put(s.skerry, s.write(1, s.profiles(s.owner)))
 		for range 10 {
 			s.put(s.skerry, s.write(1, s.profiles(other)))
-			s.work(false, 30*time.Second)
+			s.work(30 * time.Second)
 		}
 		found, err := s.skerry.warnings(s.life)
 		if s.must(err); len(found) != 1 || found[0].Code != "compaction-stalled" || !strings.Contains(found[0].Consequence, s.owner.name) {
 			s.t.Fatalf("doctor finds %v", found)
 		}
 		s.trouble.Store(nil)
-		s.work(false, time.Minute)
+		s.work(time.Minute)
 		if s.lookUp(s.skerry, failing) == nil {
 			s.t.Fatal("the block did not wait out its backoff")
 		}
 		_, err = ask(s.life, s.skerry.admin.ControlCompaction,
 			&adminv1.ControlCompactionRequest{Action: nodev1.ControlCompactionRequest_ACTION_RETRY_ALL})
 		s.must(err)
-		s.work(false, time.Minute)
+		s.work(time.Minute)
 		if s.lookUp(s.skerry, failing) != nil {
 			s.t.Error("the block was not retried")
 		}
@@ -97,10 +99,10 @@ func TestDoctorNamesTheBlockOfAFailingRewrite(t *testing.T) {
 		block := s.ofServices(3, "deleted", "kept")
 		s.trouble.Store(&trouble{})
 		s.drop("deleted")
-		s.work(false, 4*time.Minute)
+		s.work(4 * time.Minute)
 		s.wantWarning("deletion-stalled", objectOf(block))
 		s.trouble.Store(nil)
-		s.work(false, 4*time.Minute)
+		s.work(4 * time.Minute)
 		s.wantWarning("", "")
 	})
 }
@@ -111,10 +113,10 @@ func TestDoctorSeesAddsByDeadLetters(t *testing.T) {
 		s.ofServices(3, "kept")
 		for range 10 {
 			s.letter(s.profiles(s.owner))
-			s.work(false, 10*time.Second)
+			s.work(10 * time.Second)
 		}
 		s.wantWarning("adds-by-dead-letters", "new blocks arrived as dead letters")
-		s.work(false, 2*time.Minute)
+		s.work(2 * time.Minute)
 		s.wantWarning("", "")
 	})
 }

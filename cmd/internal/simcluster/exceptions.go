@@ -100,8 +100,10 @@ func (m *model) mayPrecedeOlderBlocks(d *datum) bool {
 // mayCountTwice reports whether two listed blocks may share a profile. They may if an operator has added a second copy on
 // purpose, or if one of them cannot be read anyway (repairs.md).
 func (d *datum) mayCountTwice(a, b *object) bool {
-	return d.askedTwice || a.twin || b.twin || a.lost || b.lost
+	return d.addedTwice(a, b) || a.lost || b.lost
 }
+
+func (d *datum) addedTwice(a, b *object) bool { return d.askedTwice || a.twin || b.twin }
 
 // askTwice records that an operator adds some overlapping blocks. Only a push that two of them have, or that one has
 // and the index lists, may then count twice. A block also has the pushes of the attempts that its jobs have dropped.

@@ -56,7 +56,7 @@ func (s *mirrorScene) filterUntil(slots int, reached func([]*nodev1.ServiceDelet
 	ctx, cancel := context.WithTimeout(s.life, 3*time.Hour)
 	defer cancel()
 	running.Go(func() {
-		(&worker{simulation: s.simulation, readsFooters: true, filters: true, slots: slots, jobs: map[string]*job{}}).run(ctx)
+		(&worker{simulation: s.simulation, slots: slots, jobs: map[string]*job{}}).run(ctx)
 	})
 	for start := time.Now(); sleep(ctx, pollInterval); {
 		response, err := ask(s.life, s.skerry.admin.ListServiceDeletions, &adminv1.ListServiceDeletionsRequest{Tenant: s.owner.name})

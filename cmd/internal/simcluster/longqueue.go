@@ -25,7 +25,7 @@ func (o *operation) pileUp(ctx context.Context, t *tenant) (end func()) {
 		o.model.locked(func() { data = append(data, t.send(0, made)) })
 		return data
 	})
-	w := &worker{simulation: o.simulation, jobs: map[string]*job{}}
+	w := &worker{simulation: o.simulation, version: o.plan.Workers[0], jobs: map[string]*job{}}
 	working, cancel := context.WithTimeout(ctx, 90*time.Second)
 	defer cancel()
 	// The other workers have dropped their jobs. Those come first and with little company, so they need rounds of their own.

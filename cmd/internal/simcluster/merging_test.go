@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/internal/harness/slowtest"
+	"github.com/skerrydb/skerry/internal/harness/testworker/release"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -59,7 +60,7 @@ func TestMergingFollowsItsSetting(t *testing.T) {
 			s.t.Errorf("%d jobs while merging is off", jobs)
 		}
 		s.must(s.skerry.setMerging(s.life, true))
-		s.work(true, 3*time.Minute)
+		s.workAs(release.V24Footers, 3*time.Minute)
 		if m := s.merging(); m.BlocksWaiting > 0 || m.BlocksSaved != 4 || m.BytesSaved != int64(before-size()) {
 			s.t.Errorf("after the merges: %v", m)
 		} else if all := m.Tenants; len(all) != 1 || all[0].BlocksSaved != 4 || all[0].BytesSaved != m.BytesSaved {
@@ -67,7 +68,7 @@ func TestMergingFollowsItsSetting(t *testing.T) {
 		}
 		// Late blocks are merged with each other, and not with the earlier result.
 		s.must(s.addMergeable(s.life, s.owner, 1, partition+time.Hour))
-		s.work(false, 3*time.Minute)
+		s.work(3 * time.Minute)
 		if blocks := s.listed(); len(blocks) != 3 || blocks[0].CompactionLevel != 4 {
 			s.t.Errorf("after late blocks: %v", blocks)
 		}
@@ -137,7 +138,7 @@ func TestFailingMergeEnds(t *testing.T) {
 	playMerges(t, 2, func(s *mirrorScene) {
 		s.model.bucket.spoil(objectOf(s.listed()[0]), nil)
 		s.must(s.skerry.setMerging(s.life, true))
-		s.work(false, 6*time.Minute)
+		s.work(6 * time.Minute)
 		if m := s.merging(); m.BlocksWaiting > 0 || m.BlocksFailed != 3 || len(s.listed()) != 4 || s.poll(s.skerry) > 0 {
 			s.t.Errorf("%d blocks, and %v", len(s.listed()), m)
 		}

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/skerrydb/skerry/internal/harness/history"
+	"github.com/skerrydb/skerry/internal/harness/testworker/release"
 	"github.com/skerrydb/skerry/internal/partial"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -128,7 +129,7 @@ type object struct {
 	results []*object
 	// lost is set if the bucket has lost or damaged the object, and kept if the block is removed without a tombstone.
 	lost, kept bool
-	// twin is set if an operator has added the block as a second copy of another one.
+	// twin is set if an operator has added the block as a second copy of another one, or a job has compacted such a block into it.
 	twin bool
 	// written is when a client last started to write the object, and removing is when an operator set out to remove the block.
 	// removed is when the operator's command succeeded.
@@ -399,6 +400,36 @@ func (m *model) judgeJob(job *metastorev1.CompactionJob, call time.Time) {
 			segment.assigned = call
 			m.abandonCancelled(segment, ulid.MustParse(id).Timestamp())
 		}
+	}
+}
+
+// judgeSources checks that a job's sources have each datum once. Queries may miss that: the job can finish between two
+// of them, and workers before Pyroscope 2.5 then drop the copy. The attempts of a repeated push are separate data.
+func (m *model) judgeSources(task release.Task, sources []content) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, source := range task.Sources {
+		m.askTwiceIfSourceIsLost(m.objects[objectOf(source)])
+	}
+	in, asked := map[*datum]*object{}, 0
+	for i, data := range sources {
+		o := m.objects[objectOf(task.Sources[i])]
+		for _, d := range data.all() {
+			first := in[d]
+			in[d] = o
+			if first == nil {
+				continue
+			}
+			if !d.addedTwice(first, o) {
+				detail := fmt.Sprintf("job %s gets %s from %s and from %s", task.Job.Name, d, first.name, o.name)
+				m.violate(RuleOnce, detail, d.tenant, d.objects...)
+				return
+			}
+			asked++
+		}
+	}
+	if asked > 0 {
+		m.log("job %s gets %d second copies that an operator has added", task.Job.Name, asked)
 	}
 }
 

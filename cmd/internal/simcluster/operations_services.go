@@ -11,6 +11,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
 func (o *operation) deleteService(ctx context.Context) error {
@@ -33,7 +36,8 @@ func (o *operation) sendServiceDeletion(ctx context.Context, c *cluster, of targ
 }
 
 // rewritten returns an error until all deletions are done. If the cluster has stopped rewriting a service's blocks, it
-// follows the manual: it makes all workers take metadata from the metastore instead of the bucket, and retries the deletion.
+// follows the manual: it activates the data format with delete filters, makes workers that ignore these take metadata
+// from the metastore instead of the bucket, and retries the deletion.
 func (s *simulation) rewritten(ctx context.Context) error {
 	c := s.live.Load()
 	for _, t := range s.model.tenants[steadyTenants:] {
@@ -44,8 +48,7 @@ func (s *simulation) rewritten(ctx context.Context) error {
 		}
 		for _, d := range response.All() {
 			if mayNeedRetry(d) {
-				s.footersOff.Store(true)
-				_, err = ask(ctx, c.admin.DeleteService, &adminv1.DeleteServiceRequest{Tenant: t.name, Service: d.GetService(), Retry: true})
+				err = s.retryRewrites(ctx, c, target{t, d.GetService()})
 			}
 			d.Expired = false // These objects stay for a day, which is longer than a run.
 			if d.State() != "done" {
@@ -57,6 +60,26 @@ func (s *simulation) rewritten(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+func (s *simulation) retryRewrites(ctx context.Context, c *cluster, of target) error {
+	s.model.log("the rewrites of %s %s have stopped", of.name, of.service)
+	s.footersOff.Store(true)
+	state, err := c.state(ctx)
+	if err != nil {
+		return err
+	}
+	if !state.GetMap().GetCluster().Supports(clusterv1.FeatureDeleteFilter) {
+		_, err = c.operate(ctx, activation())
+		return err
+	}
+	_, err = ask(ctx, c.admin.DeleteService, &adminv1.DeleteServiceRequest{Tenant: of.name, Service: of.service, Retry: true})
+	return err
+}
+
+func activation() *nodev1.OperateRequest {
+	newest := &raftlogv1.ActivateFormat{Format: clusterv1.MaxFormat}
+	return &nodev1.OperateRequest{Action: &nodev1.OperateRequest_ActivateFormat{ActivateFormat: newest}}
 }
 
 // judgeReceipt checks a receipt that shows nothing left (invariant receipts-are-true). It does not cover orphans, which are

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/harness/testworker/release"
 	"github.com/skerrydb/skerry/planner/retention"
 	"github.com/skerrydb/skerry/planner/schedule"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -27,6 +28,8 @@ type Options struct {
 	RealDelays bool
 	// Only names the operations to use. If it is empty, the seed chooses them.
 	Only []string
+	// Newest makes all workers those of Pyroscope's newest release. Otherwise the seed chooses the releases.
+	Newest bool
 }
 
 // Plan holds the choices that a seed determines. The timing of clients and nodes still differs between runs with the same plan.
@@ -36,6 +39,8 @@ type Plan struct {
 	Start  time.Time
 	Format uint32
 	Groups int
+	// Workers holds the release of each worker.
+	Workers [2]release.Version
 	// Steps lists more operations than the run has time for, so that it never runs out.
 	Steps  []Step
 	Faults []Fault
@@ -128,6 +133,13 @@ func NewPlan(o Options) (Plan, error) {
 	}
 	if o.Seed%3 == 2 {
 		p.Outages = 1
+	}
+	switch {
+	case o.Newest:
+	case o.Seed%7 == 0:
+		p.Workers = [2]release.Version{release.V22, release.V24Footers}
+	case o.Seed%7 == 6:
+		p.Workers = [2]release.Version{release.V22, release.V25}
 	}
 	var focus Focus
 	for i, name := range o.operations(random, int(4*o.Length/s.operation)) {

@@ -118,7 +118,7 @@ func TestDeletionsOutliveTheCluster(t *testing.T) {
 			s.t.Errorf("the rebuild reports the deletions %v", report.Deletions)
 		}
 		check("after a rebuild")
-		if s.work(false, 4*time.Minute); s.model.bucket.has(objectOf(unknown)) {
+		if s.work(4 * time.Minute); s.model.bucket.has(objectOf(unknown)) {
 			s.t.Error("an object of the deleted tenant stays in the bucket")
 		}
 		s.wantRecords("in the end", "deletion", 2)
@@ -146,7 +146,7 @@ func TestLateObjectOfDeletedTenantIsReported(t *testing.T) {
 		}))
 		s.must(await(s.life, operationTimeout, func() error {
 			s.must(s.rebuildIfAdvised())
-			if s.work(false, time.Minute); s.model.bucket.has(late) {
+			if s.work(time.Minute); s.model.bucket.has(late) {
 				return errors.New("the object stays in the bucket")
 			}
 			return nil
@@ -206,12 +206,12 @@ func TestObjectsWaitForTheRecord(t *testing.T) {
 		s.wantError(s.deleteWhole(s.skerry, s.owner), "do not repeat the deletion")
 		_, err := s.remove(s.skerry, recovery.RemoveOptions{}, objectOf(other))
 		s.wantError(err, "cannot be recorded")
-		if s.work(false, 4*time.Minute); !s.model.bucket.has(objectOf(block)) || s.lookUp(s.skerry, other) == nil {
+		if s.work(4 * time.Minute); !s.model.bucket.has(objectOf(block)) || s.lookUp(s.skerry, other) == nil {
 			s.t.Error("an object was deleted, or a block removed, without a record")
 		}
 		s.wantFinding(s.skerry, "deletion-not-recorded", true, "while writes are denied")
 		allow()
-		if s.work(false, time.Minute); s.model.bucket.has(objectOf(block)) {
+		if s.work(time.Minute); s.model.bucket.has(objectOf(block)) {
 			s.t.Error("the object stays although the record can be written")
 		}
 		s.wantFinding(s.skerry, "deletion-not-recorded", false, "afterwards")

@@ -9,8 +9,8 @@ import (
 	"github.com/skerrydb/skerry/proto/blockobject"
 )
 
-// This file has clients that repeat a push. Each attempt is a datum, because it has its own segment. Queries find both
-// attempts until compaction drops one, and the push is present if they find either.
+// This file has clients that repeat a push. Each attempt is a datum, because it has its own segment. Workers before
+// Pyroscope 2.5 may drop one attempt, and a rebuild may leave one out. So the push is present if a query finds either.
 
 // repeatEvery is the mean number of pushes for each one that is repeated.
 const repeatEvery = 10
@@ -86,24 +86,6 @@ func (m *model) showsRetry(o, other *object) bool {
 		}
 	}
 	return own > 0 && shared <= live
-}
-
-// dropRepeats returns the data that a worker writes, and the attempts that it drops. All workers drop equal rows.
-func dropRepeats(data content, keepsNewIDs bool) (kept content, dropped []*datum) {
-	kept = content{}
-	for _, dataset := range data {
-		for i, d := range dataset {
-			repeats := slices.ContainsFunc(dataset[:i], func(earlier *datum) bool {
-				return earlier.push() == d.push() && (!keepsNewIDs || earlier.newID == d.newID)
-			})
-			if repeats {
-				dropped = append(dropped, d)
-			} else {
-				kept.add(d)
-			}
-		}
-	}
-	return kept, dropped
 }
 
 // judgeDropped checks that an attempt does not come back beside the block in whose favour compaction has dropped it. The

@@ -123,7 +123,7 @@ func TestRestoreHistoryOldBlockIsRewritten(t *testing.T) {
 					// The block has no rewrite job yet.
 					b = s.saved(s.skerry)
 				}
-				if s.work(false, 4*time.Minute); s.model.bucket.has(objectOf(block)) || s.copies(data[1]) != 1 {
+				if s.work(4 * time.Minute); s.model.bucket.has(objectOf(block)) || s.copies(data[1]) != 1 {
 					s.t.Fatal("no scene: the block was not rewritten")
 				}
 				s.must(s.loseAndRestore(b))
@@ -205,13 +205,13 @@ func TestRestoreHistorySkippedBackup(t *testing.T) {
 		older := s.saved(s.skerry)
 		_, err := ask(s.life, s.skerry.tenants.DeleteTenant, &metastorev1.DeleteTenantRequest{TenantId: other.name})
 		s.must(err)
-		s.work(false, time.Minute)
+		s.work(time.Minute)
 		skipped := s.saved(s.skerry)
 		s.must(s.loseAndRestore(older))
 		for range 3 {
 			segments = append(segments, s.put(s.skerry, s.write(0, s.profiles(s.owner))))
 		}
-		s.work(false, time.Minute)
+		s.work(time.Minute)
 		for _, segment := range segments { // Their tombstones become due before level 1 is compacted, as with a backlog.
 			s.must(s.objects.Delete(s.life, objectOf(segment)))
 		}
@@ -256,7 +256,7 @@ func TestRestoreHistoryDeletionDuringCatchUp(t *testing.T) {
 		data := s.profiles(s.owner, other)
 		s.put(s.skerry, s.write(0, data))
 		b := s.saved(s.skerry)
-		s.work(false, time.Minute)
+		s.work(time.Minute)
 		var first sync.Once
 		deleted := make(chan struct{})
 		err := s.loseAndRestoreWith(b, hookedBucket{s.objects, func() {
@@ -286,7 +286,7 @@ func TestRestoreHistoryRebuildAfterBlockRemove(t *testing.T) {
 		list := &metastorev1.BlockList{Tenant: s.owner.name, Shard: removed.Shard, Blocks: []string{removed.Id}}
 		_, err := s.commands(s.skerry).RemoveBlocks(s.life, []*metastorev1.BlockList{list}, recovery.RemoveOptions{DeleteObjects: true})
 		s.must(err)
-		s.work(false, 4*time.Minute)
+		s.work(4 * time.Minute)
 		s.wantCopies("no scene: before the rebuild", 1, kept...)
 		report, err := s.commands(s.skerry).Rebuild(s.life, s.scan(), recovery.RebuildOptions{})
 		s.wantError(err, "1 overlapping")

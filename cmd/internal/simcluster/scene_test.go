@@ -27,9 +27,16 @@ func play(t *testing.T, format uint32, script func(scene, *cluster)) {
 }
 
 func playPlan(t *testing.T, plan Plan, script func(scene, *cluster)) {
+	if err := tryPlan(t, plan, script); err != nil {
+		t.Error(err)
+	}
+}
+
+// tryPlan returns the run's violation, if it has one.
+func tryPlan(t *testing.T, plan Plan, script func(scene, *cluster)) (err error) {
 	plan.Start = time.Date(2030, 1, 1, 11, 55, 0, 0, time.UTC)
 	simnet.Test(t, func(t *testing.T) {
-		_, err := runWith(t.Context(), plan, t.TempDir(), func(s *simulation) {
+		_, err = runWith(t.Context(), plan, t.TempDir(), func(s *simulation) {
 			done := make(chan struct{})
 			go func() { // A fatal error ends only this goroutine, so the cluster is still shut down.
 				defer close(done)
@@ -40,10 +47,8 @@ func playPlan(t *testing.T, plan Plan, script func(scene, *cluster)) {
 			}()
 			<-done
 		})
-		if err != nil {
-			t.Error(err)
-		}
 	})
+	return err
 }
 
 func (s scene) must(errs ...error) {

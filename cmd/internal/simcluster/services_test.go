@@ -14,6 +14,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
 	"github.com/skerrydb/skerry/cmd/internal/server/statuspage"
 	"github.com/skerrydb/skerry/internal/harness/slowtest"
+	"github.com/skerrydb/skerry/internal/harness/testworker/release"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -42,11 +43,13 @@ func (s *mirrorScene) deletionIn(c *cluster) *nodev1.ServiceDeletion {
 	return response.GetDeletions()[0]
 }
 
-// work runs one worker for a while.
-func (s *mirrorScene) work(readsFooters bool, d time.Duration) {
+// work runs one worker of the newest release for a while.
+func (s *mirrorScene) work(d time.Duration) { s.workAs(release.V25, d) }
+
+func (s *mirrorScene) workAs(version release.Version, d time.Duration) {
 	ctx, cancel := context.WithTimeout(s.life, d)
 	defer cancel()
-	(&worker{simulation: s.simulation, readsFooters: readsFooters, jobs: map[string]*job{}}).run(ctx)
+	(&worker{simulation: s.simulation, version: version, jobs: map[string]*job{}}).run(ctx)
 }
 
 // wantServices checks the services of the owner's profiles that queries find.
@@ -81,10 +84,10 @@ func TestServiceLeavesTheBucket(t *testing.T) {
 		want := []string{"service-0", "service-0", "service-1", "service-1", "service-1"}
 		s.wantServices(s.skerry, want...)
 
-		s.work(true, 8*time.Minute)
+		s.workAs(release.V24Footers, 8*time.Minute)
 		s.wantServices(s.skerry, want...)
 		jobs := s.compacted.Load()
-		if s.work(true, 5*time.Minute); !s.deletionIn(s.skerry).GetStopped() || s.compacted.Load() != jobs || s.lookUp(s.skerry, s.first) != nil {
+		if s.workAs(release.V24Footers, 5*time.Minute); !s.deletionIn(s.skerry).GetStopped() || s.compacted.Load() != jobs || s.lookUp(s.skerry, s.first) != nil {
 			s.t.Errorf("want no more jobs, and no block with only deleted data: %d jobs, %v", s.compacted.Load()-jobs, s.deletionIn(s.skerry))
 		}
 		s.wantError(s.until((*mirror.Mirror).Follow, s.ends), "still hold the deleted service")
@@ -94,7 +97,7 @@ func TestServiceLeavesTheBucket(t *testing.T) {
 
 		_, err = s.deleteService(&adminv1.DeleteServiceRequest{Retry: true})
 		s.must(err)
-		s.work(false, 8*time.Minute)
+		s.workAs(release.V22, 8*time.Minute)
 		if now := s.deletionIn(s.skerry); now.State() != "done" || now.GetUntil() != d.GetUntil() {
 			s.t.Errorf("after the retry: %v", now)
 		}
@@ -206,10 +209,6 @@ func TestForcedServiceDeletion(t *testing.T) {
 			s.t.Errorf("during a pause: %v", s.deletionIn(s.skerry))
 		}
 	})
-}
-
-func activation() *nodev1.OperateRequest {
-	return &nodev1.OperateRequest{Action: &nodev1.OperateRequest_ActivateFormat{ActivateFormat: &raftlogv1.ActivateFormat{Format: clusterv1.MaxFormat}}}
 }
 
 // The target of the move is created after the deletion, so it can learn of it only through the move.

@@ -49,7 +49,7 @@ type simulation struct {
 	workersStopped atomic.Bool
 	// piling keeps the regular workers away during operation.pileUp.
 	piling atomic.Bool
-	// footersOff makes all workers take the metadata of source blocks from the metastore, and never from the objects' footers.
+	// footersOff makes the workers that have the choice take the metadata of source blocks from the metastore.
 	footersOff atomic.Bool
 	trouble    atomic.Pointer[trouble]
 	// While lettersOnly is above 0, writers leave dead letters instead of adding their segments.
@@ -143,10 +143,8 @@ func (s *simulation) run() {
 	for _, t := range s.model.tenants {
 		s.processes.Go(func() { s.read(s.life, t) })
 	}
-	for _, readsFooters := range []bool{false, true} {
-		// In one run of four, the worker that reads footers is of an older release, and so copies deleted services.
-		w := &worker{simulation: s, readsFooters: readsFooters, filters: readsFooters && s.plan.Seed%4 != 3, jobs: map[string]*job{}}
-		w.keepsRepeats = s.plan.Seed%5 == 0 || (s.plan.Seed%5 == 1 && readsFooters)
+	for _, version := range s.plan.Workers {
+		w := &worker{simulation: s, version: version, jobs: map[string]*job{}}
 		s.processes.Go(func() { w.run(s.life) })
 	}
 	eventful, cancel := context.WithTimeout(s.life, s.plan.Length)

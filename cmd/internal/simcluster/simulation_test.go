@@ -23,6 +23,7 @@ var (
 	seeds      = flag.String("sim.seeds", fixedSeeds, "seeds and ranges of seeds, such as 7,20-29")
 	realDelays = flag.Bool("sim.real", false, "keep the product's delays of compaction and deletion")
 	only       = flag.String("sim.only", "", "operations to use, such as move,pause; by default the seed chooses")
+	newest     = flag.Bool("sim.newest", false, "use only workers of Pyroscope's newest release; by default the seed chooses")
 	keep       = flag.Bool("sim.keep", false, "also keep the files of runs that pass")
 )
 
@@ -45,7 +46,8 @@ func TestSimulation(t *testing.T) {
 		}
 		for seed := first; seed <= last; seed++ {
 			t.Run(fmt.Sprint(seed), func(t *testing.T) {
-				total.Add(simulate(t, Options{Seed: seed, Length: *length, RealDelays: *realDelays, Only: split(*only)}))
+				options := Options{Seed: seed, Length: *length, RealDelays: *realDelays, Only: split(*only), Newest: *newest}
+				total.Add(simulate(t, options))
 			})
 		}
 	}

@@ -17,7 +17,7 @@ func (s *mirrorScene) compactFor(d time.Duration) (segments []string) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		s.work(false, d)
+		s.work(d)
 	}()
 	for sleep(ctx, 30*time.Second) {
 		segments = append(segments, objectOf(s.ofServices(0, "kept")))
@@ -38,7 +38,7 @@ func TestUndeletedObjectsAreReportedAndReclaimed(t *testing.T) {
 		s.wantFinding(s.skerry, code, true, "under new leaders")
 
 		s.model.bucket.keeps.Store(false)
-		s.work(false, 8*time.Minute)
+		s.work(8 * time.Minute)
 		report, err := s.commands(s.skerry).CheckObjects(s.life, recovery.Scan{Bucket: s.objects}, recovery.CheckOptions{DeleteLeftovers: true})
 		if err != nil || report.Verdicts[rebuild.Superfluous] == 0 {
 			s.t.Fatalf("-delete-leftovers: %v, %+v", err, report)
@@ -84,7 +84,7 @@ func TestWaitingLetterKeepsItsSegment(t *testing.T) {
 			s.t.Fatal("a tombstone covers the segment of the waiting letter")
 		}
 		s.model.bucket.withhold(letter, nil)
-		s.work(false, 8*time.Minute)
+		s.work(8 * time.Minute)
 		s.wantCopies("after the recovery", 1, data...)
 		if !s.segmentsBuried() {
 			s.t.Error("the shard's garbage is not collected after the recovery")

@@ -82,7 +82,7 @@ func TestStalledBucketDoublesNothing(t *testing.T) {
 			segment, err := s.upload(s.life, ulid.MustNewDefault(time.Now()), "", 2, 0, datasets, "a retry")
 			s.must(err)
 			if s.put(s.skerry, segment); i == len(failed)/2 {
-				s.work(false, time.Minute)
+				s.work(time.Minute)
 			}
 		}
 		time.Sleep(checkTime)
@@ -154,7 +154,7 @@ func TestKnownSegmentsAreNotReported(t *testing.T) {
 		gone := s.model.tenants[steadyTenants+1]
 		add(gone)
 		s.must(s.deleteWhole(s.skerry, gone))
-		s.work(false, 5*time.Minute)
+		s.work(5 * time.Minute)
 		s.orphan(4)
 		for range 12 {
 			s.model.bucket.withhold(s.letter(s.profiles(s.owner)), errBucket)
@@ -194,7 +194,7 @@ func TestRestoreReportsNoSegments(t *testing.T) {
 		for range 12 {
 			s.put(s.skerry, s.write(0, s.profiles(s.owner)))
 		}
-		s.work(false, 5*time.Minute)
+		s.work(5 * time.Minute)
 		s.must(s.loseAndRestore(b))
 		time.Sleep(checkTime)
 		s.wantFinding(s.skerry, notIndexed, false, "after the restore")
@@ -208,7 +208,7 @@ func TestCompactionLagShowsFailedJobs(t *testing.T) {
 	playOwner(t, func(s *mirrorScene) {
 		s.put(s.skerry, s.write(0, s.profiles(s.owner)))
 		s.trouble.Store(&trouble{blind: true})
-		s.work(false, 3*time.Minute)
+		s.work(3 * time.Minute)
 		response, err := ask(s.life, s.skerry.admin.GetActivity, &nodev1.ActivityRequest{})
 		s.must(err)
 		var lag time.Duration

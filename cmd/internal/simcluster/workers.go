@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"path"
-	"regexp"
 	"slices"
 	"sync"
 	"time"
@@ -16,7 +14,7 @@ import (
 	"github.com/oklog/ulid/v2"
 
 	"github.com/skerrydb/skerry/internal/harness/testworker"
-	"github.com/skerrydb/skerry/proto/blockobject"
+	"github.com/skerrydb/skerry/internal/harness/testworker/release"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/storage/objects"
 )
@@ -32,12 +30,8 @@ var errCrash = errors.New("the job has crashed")
 // worker behaves like a compaction-worker of Pyroscope.
 type worker struct {
 	*simulation
-	// readsFooters makes the worker take the metadata of source blocks from the objects' footers, which still list deleted datasets.
-	readsFooters bool
-	// filters makes the worker apply a job's delete filter and then keep the level, as in the sources of Pyroscope 2.5.
-	filters bool
-	// keepsRepeats makes the worker keep profiles with the same series and time, if their ids differ.
-	keepsRepeats bool
+	// version is the worker's release. The zero value is the newest.
+	version release.Version
 	// slots replaces workerSlots if it is not 0.
 	slots   int
 	jobs    testworker.Jobs[jobState]
@@ -148,25 +142,32 @@ func (w *worker) start(ctx context.Context, assigned *metastorev1.CompactionJob,
 		defer cancel()
 		var err error
 		j.result, err = w.compact(own, assigned)
-		if errors.Is(err, objects.ErrNotFound) {
-			j.result = &metastorev1.CompactedBlocks{SourceBlocks: &metastorev1.BlockList{}}
-		}
 		if err != nil && len(assigned.SourceBlocks) > 0 {
 			w.model.log("job %s fails: %v", assigned.Name, err)
 		}
 	})
 }
 
-// compact merges a job's sources into one block for each tenant. It returns ErrNotFound if it has no sources, or an object is missing.
+// compact runs a job, and returns its report. That is empty if the worker misses the job's sources.
 func (w *worker) compact(ctx context.Context, j *metastorev1.CompactionJob) (*metastorev1.CompactedBlocks, error) {
-	sources, err := w.sources(ctx, j)
-	if err != nil {
-		return nil, err
+	runner := release.Worker{Version: w.version, Bucket: w.objects, NotFound: objects.ErrNotFound, Metastore: w.lookUp}
+	if w.version == release.V24Footers && w.footersOff.Load() {
+		runner.Version = release.V22
 	}
-	if len(sources) == 0 {
-		return nil, objects.ErrNotFound
-	}
-	for t := w.trouble.Load(); t != nil && (t.only == "" || t.only == j.Tenant); t = w.trouble.Load() {
+	return runner.Run(ctx, j, func(task release.Task) ([]*metastorev1.BlockMeta, error) { return w.write(ctx, task) })
+}
+
+func (w *worker) lookUp(
+	ctx context.Context, request *metastorev1.GetBlockMetadataRequest,
+) (*metastorev1.GetBlockMetadataResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, workerTimeout)
+	defer cancel()
+	return w.metastoreOf(workers).index.GetBlockMetadata(ctx, request)
+}
+
+// read returns the data of each source. It returns ErrNotFound if an object is missing.
+func (w *worker) read(ctx context.Context, task release.Task) (sources []content, err error) {
+	for t := w.trouble.Load(); t != nil && (t.only == "" || t.only == task.Job.Tenant); t = w.trouble.Load() {
 		if t.blind {
 			return nil, objects.ErrNotFound
 		}
@@ -174,14 +175,7 @@ func (w *worker) compact(ctx context.Context, j *metastorev1.CompactionJob) (*me
 			return nil, errCrash
 		}
 	}
-	result := &metastorev1.CompactedBlocks{SourceBlocks: &metastorev1.BlockList{Tenant: j.Tenant, Shard: j.Shard}}
-	byTenant, seen := map[string]content{}, map[*datum]bool{}
-	level, drops := j.CompactionLevel+1, func(string) bool { return false }
-	if w.filters && j.DeleteFilter != nil {
-		level = j.CompactionLevel
-		drops = regexp.MustCompile("^(?:" + j.DeleteFilter.ServiceNameRegex + ")$").MatchString
-	}
-	for _, source := range sources {
+	for _, source := range task.Sources {
 		start, _, err := w.objects.GetRange(ctx, objectOf(source), 0, 1)
 		if err != nil {
 			return nil, err
@@ -189,38 +183,65 @@ func (w *worker) compact(ctx context.Context, j *metastorev1.CompactionJob) (*me
 		if start[0] == 0 { // All kinds of damage clear the first byte.
 			return nil, fmt.Errorf("%s is damaged", objectOf(source))
 		}
-		result.SourceBlocks.Blocks = append(result.SourceBlocks.Blocks, source.Id)
-		for _, d := range w.model.dataOf(source) {
-			if drops(d.service) {
-				continue
-			}
-			if byTenant[d.tenant.name] == nil {
-				byTenant[d.tenant.name] = content{}
-			}
-			if !seen[d] { // Compaction drops identical profiles.
-				byTenant[d.tenant.name].add(d)
-			}
-			seen[d] = true
+		sources = append(sources, contentOf(w.model.dataOf(source)))
+	}
+	w.model.judgeSources(task, sources)
+	return sources, nil
+}
+
+// merge returns the data that the worker writes for each tenant, and the attempts of repeated pushes that it drops.
+func (w *worker) merge(sources []content) (kept map[string]content, dropped map[string][]*datum) {
+	datasets := map[string][][]*datum{}
+	for _, source := range sources {
+		for name, data := range source {
+			datasets[name] = append(datasets[name], data)
 		}
 	}
+	kept, dropped = map[string]content{}, map[string][]*datum{}
+	for name, parts := range datasets {
+		tenant := parts[0][0].tenant.name
+		if kept[tenant] == nil {
+			kept[tenant] = content{}
+		}
+		data, repeats := w.version.Profiles(parts, (*datum).push)
+		kept[tenant][name] = data
+		dropped[tenant] = append(dropped[tenant], repeats...)
+	}
+	return kept, dropped
+}
+
+// write merges a job's sources into one block for each tenant.
+func (w *worker) write(ctx context.Context, task release.Task) (blocks []*metastorev1.BlockMeta, err error) {
+	data, err := w.read(ctx, task)
+	if err != nil {
+		return nil, err
+	}
+	j, sources := task.Job, task.Sources
+	kept, dropped := w.merge(data)
+	var ids []string
+	for _, source := range sources {
+		ids = append(ids, source.Id)
+	}
 	longest := []time.Duration{time.Second, 4 * time.Second, 4 * time.Second, 25 * time.Second}[rand.N(4)]
-	for nth, tenant := range slices.Sorted(maps.Keys(byTenant)) {
-		if !sleep(ctx, rand.N(longest)/time.Duration(len(byTenant))) || rand.N(100) == 0 {
+	for nth, tenant := range slices.Sorted(maps.Keys(kept)) {
+		if !sleep(ctx, rand.N(longest)/time.Duration(len(kept))) || rand.N(100) == 0 {
 			return nil, errCrash
 		}
-		id := resultID(result.SourceBlocks.Blocks, nth)
-		kept, dropped := dropRepeats(byTenant[tenant], w.keepsRepeats)
-		block, err := w.upload(ctx, id, tenant, j.Shard, level, kept, "job "+j.Name)
+		id := resultID(ids, nth)
+		block, err := w.upload(ctx, id, tenant, j.Shard, task.Level, kept[tenant], "job "+j.Name)
 		w.model.locked(func() {
+			result := w.model.objects[objectName(tenant, j.Shard, task.Level, id.String())]
+			result.dropped = dropped[tenant]
 			for _, source := range sources {
-				dropped = append(dropped, w.model.objects[objectOf(source)].dropped...)
+				o := w.model.objects[objectOf(source)]
+				result.dropped = append(result.dropped, o.dropped...)
+				result.twin = result.twin || o.twin
 			}
-			w.model.objects[objectName(tenant, j.Shard, level, id.String())].dropped = dropped
 		})
 		if err != nil {
 			return nil, err
 		}
-		result.NewBlocks = append(result.NewBlocks, block)
+		blocks = append(blocks, block)
 	}
 	w.compacted.Add(1)
 	if j.CompactionLevel == 0 && len(sources) > w.scale.compaction.Compaction.Levels[0].BlocksMax {
@@ -229,7 +250,7 @@ func (w *worker) compact(ctx context.Context, j *metastorev1.CompactionJob) (*me
 	if j.CompactionLevel == 3 && len(sources) > 1 {
 		w.merged.Add(1)
 	}
-	return result, nil
+	return blocks, nil
 }
 
 // dataOf returns the data of the datasets that a block's metadata lists.
@@ -240,24 +261,6 @@ func (m *model) dataOf(block *metastorev1.BlockMeta) (data []*datum) {
 		data = append(data, m.objects[objectOf(block)].data.of(block, dataset)...)
 	}
 	return data
-}
-
-func (w *worker) sources(ctx context.Context, j *metastorev1.CompactionJob) (sources []*metastorev1.BlockMeta, err error) {
-	ctx, cancel := context.WithTimeout(ctx, workerTimeout)
-	defer cancel()
-	if !w.readsFooters || w.footersOff.Load() {
-		list := &metastorev1.BlockList{Tenant: j.Tenant, Shard: j.Shard, Blocks: j.SourceBlocks}
-		response, err := w.metastoreOf(workers).index.GetBlockMetadata(ctx, &metastorev1.GetBlockMetadataRequest{Blocks: list})
-		return response.GetBlocks(), err
-	}
-	for _, id := range j.SourceBlocks {
-		source, err := blockobject.Read(ctx, w.objects, objectName(j.Tenant, j.Shard, j.CompactionLevel, id))
-		if err != nil {
-			return nil, err
-		}
-		sources = append(sources, source)
-	}
-	return sources, nil
 }
 
 // clean deletes the objects of a tombstone.
@@ -286,26 +289,14 @@ func (w *worker) clean(ctx context.Context, tombstone *metastorev1.Tombstones) {
 	}
 }
 
-// covered returns the names of the objects that a tombstone deletes. A partition's tombstone also deletes all older objects in its folder.
-func (b *bucket) covered(tombstone *metastorev1.Tombstones) (names []string) {
-	blocks, shard := tombstone.GetBlocks(), tombstone.GetShard()
-	for _, id := range blocks.GetBlocks() {
-		names = append(names, objectName(blocks.Tenant, blocks.Shard, blocks.CompactionLevel, id))
-	}
-	if shard == nil {
-		return names
-	}
-	level := uint32(1)
-	if shard.Tenant == "" {
-		level = 0
-	}
-	folder := path.Dir(path.Dir(blockobject.Of(shard.Tenant, shard.Shard, level, ulid.Zero).Name())) + "/"
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for _, entry := range b.list(objects.ListOptions{Prefix: folder}) {
-		if at, ok := blockobject.Parse(entry.Name); ok && at.ID.Timestamp().UnixNano() < shard.Timestamp+shard.Duration {
+// covered returns the names of the objects that a tombstone deletes.
+func (b *bucket) covered(tombstone *metastorev1.Tombstones) []string {
+	return release.Covered(tombstone, func(folder string) (names []string) {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		for _, entry := range b.list(objects.ListOptions{Prefix: folder}) {
 			names = append(names, entry.Name)
 		}
-	}
-	return names
+		return names
+	})
 }
