@@ -24,6 +24,8 @@ type sample struct {
 	profiles profiles
 	// unreadable gives the object an unknown format, and gone leaves the object out.
 	unreadable, gone bool
+	// newIDs gives the profiles other ids, as a client's retry does.
+	newIDs bool
 }
 
 // profiles holds the numbers of a block's profiles by "tenant/service".
@@ -76,7 +78,11 @@ func (s sample) store(m *Mirror) *metastorev1.BlockMeta {
 		}
 		var rows []profileids.Row
 		for _, n := range s.profiles[name] {
-			rows = append(rows, profileids.Row{Series: n})
+			row := profileids.Row{Series: n}
+			if s.newIDs {
+				row.ID[0] = 1
+			}
+			rows = append(rows, row)
 		}
 		content = profileidstest.Append(content, dataset, rows...)
 	}

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skerrydb/skerry/internal/profileids"
 	"github.com/skerrydb/skerry/internal/profileids/copies"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -37,33 +36,48 @@ func (m *Mirror) addLastSegments(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	repeated, err := judgeAll(ctx, missing, m.repeated)
+	lacking, err := m.withoutRetried(ctx, missing)
 	if err != nil {
 		return err
-	}
-	var lacking []*metastorev1.BlockMeta
-	for i, segment := range missing {
-		if !repeated[i] {
-			lacking = append(lacking, segment)
-		}
 	}
 	return m.addSegments(ctx, lacking)
 }
 
-// repeated reports whether all of a segment's profiles are also in other segments that Skerry lists. That happens if an upload timed
-// out but was stored anyway, because the distributor then sends the profiles again.
-func (m *Mirror) repeated(ctx context.Context, segment *metastorev1.BlockMeta) (bool, error) {
-	likenesses, err := m.compareAll(ctx, segment, func(d *metastorev1.Dataset) ([]*metastorev1.BlockMeta, error) {
-		listed, err := m.target.query(ctx, &metastorev1.QueryMetadataRequest{
-			TenantId: []string{segment.StringAt(d.GetTenant())}, StartTime: d.GetMinTime(), EndTime: d.GetMaxTime(), Query: "{}",
-		})
-		compacted := func(other *metastorev1.BlockMeta) bool { return other.GetCompactionLevel() > 0 }
-		return slices.DeleteFunc(slices.Collect(maps.Values(listed)), compacted), err
-	})
-	if errors.Is(err, profileids.ErrUnreadable) || errors.Is(err, objects.ErrUnreadable) {
-		return false, nil
+// withoutRetried leaves out the segments whose pushes are all in Skerry's segments, or in the returned ones. An
+// upload that has timed out may be stored anyway, and its pushes are then sent again, perhaps with new ids.
+func (m *Mirror) withoutRetried(ctx context.Context, segments []*metastorev1.BlockMeta) ([]*metastorev1.BlockMeta, error) {
+	search := copies.Search{
+		Bucket: m.options.Bucket, Services: parallelReads, Reads: 1,
+		Unavailable: func(err error) bool {
+			return errors.Is(err, objects.ErrNotFound) || errors.Is(err, objects.ErrUnreadable)
+		},
+		Blocks: func(ctx context.Context, service copies.Service, from, to int64) ([]*metastorev1.BlockMeta, error) {
+			listed, err := m.target.query(ctx, &metastorev1.QueryMetadataRequest{
+				TenantId: []string{service.Tenant}, StartTime: from, EndTime: to, Query: "{}",
+			})
+			compacted := func(other *metastorev1.BlockMeta) bool { return other.GetCompactionLevel() > 0 }
+			return slices.DeleteFunc(slices.Collect(maps.Values(listed)), compacted), err
+		},
 	}
-	return allFound(likenesses, copies.Evidence{}), err
+	var visible, needed []*metastorev1.BlockMeta
+	for _, segment := range segments {
+		visible = append(visible, m.deleted.visible(segment))
+	}
+	pushes, err := search.Run(ctx, visible)
+	if err != nil {
+		return nil, err
+	}
+	leftOut := make([]bool, len(segments))
+	for i, segment := range segments {
+		onlyHere := func(p *copies.Pushes) bool {
+			return !p.Counted() && !slices.ContainsFunc(p.Segments, func(other int) bool { return other != i && !leftOut[other] })
+		}
+		leftOut[i] = len(pushes[i]) > 0 && !slices.ContainsFunc(pushes[i], onlyHere)
+		if !leftOut[i] {
+			needed = append(needed, segment)
+		}
+	}
+	return needed, nil
 }
 
 // unindexed lists the objects below a prefix, maps their names to segments with accept, and returns the footers of those that Skerry lacks.

@@ -51,6 +51,8 @@ func TestSegmentIsRepeatedOnlyWithProof(t *testing.T) {
 		"one of two copies":         {profiles{"a/x": {1, 1}}, []sample{{profiles: one}}, false},
 		"one of two services":       {profiles{"a/x": {1}, "a/y": {2}}, []sample{{profiles: one}}, false},
 		"the rest has been deleted": {profiles{"a/x": {1}, "deleted/x": {2}}, []sample{{profiles: one}}, true},
+		"a retry with a new id":     {one, []sample{{profiles: one, newIDs: true}}, true},
+		"equal replicas":            {one, []sample{{profiles: profiles{"a/x": {1, 1}}, newIDs: true}}, false},
 		"an earlier and a later segment": {
 			profiles{"a/x": {1, 2}}, []sample{{to: 110, profiles: one}, {from: 190, profiles: profiles{"a/x": {2, 3}}}}, true,
 		},
@@ -63,8 +65,41 @@ func TestSegmentIsRepeatedOnlyWithProof(t *testing.T) {
 				index.blocks = append(index.blocks, s.store(m))
 			}
 			m.target.queries = index
-			if got, err := m.repeated(t.Context(), sample{made: 5, profiles: c.own}.store(m)); got != c.want || err != nil {
+			needed, err := m.withoutRetried(t.Context(), []*metastorev1.BlockMeta{sample{made: 5, profiles: c.own}.store(m)})
+			if got := len(needed) == 0; got != c.want || err != nil {
 				t.Errorf("got %t and %v, want %t", got, err, c.want)
+			}
+		})
+	}
+}
+
+// Skerry may have neither attempt of a push, if both uploads timed out, or the old metastore recovered the retry.
+func TestUnindexedAttemptsAreAddedOnce(t *testing.T) {
+	one, two := sample{profiles: profiles{"a/x": {1}}}, sample{profiles: profiles{"a/x": {1, 2}}}
+	for name, c := range map[string]struct {
+		missing []sample
+		want    []int
+	}{
+		"three attempts":     {[]sample{one, one, {profiles: one.profiles, newIDs: true}}, []int{2}},
+		"the first has more": {[]sample{two, one}, []int{0}},
+		"the retry has more": {[]sample{one, two}, []int{1}},
+		"each has more":      {[]sample{two, {profiles: profiles{"a/x": {2, 3}}}}, []int{0, 1}},
+		"nothing in common":  {[]sample{one, {profiles: profiles{"a/x": {2}}}}, []int{0, 1}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := newTestMirror(t)
+			m.target.queries = &listing{}
+			var missing []*metastorev1.BlockMeta
+			for _, s := range c.missing {
+				missing = append(missing, s.store(m))
+			}
+			needed, err := m.withoutRetried(t.Context(), missing)
+			var got []int
+			for _, segment := range needed {
+				got = append(got, slices.Index(missing, segment))
+			}
+			if !slices.Equal(got, c.want) || err != nil {
+				t.Errorf("got %v and %v, want %v", got, err, c.want)
 			}
 		})
 	}

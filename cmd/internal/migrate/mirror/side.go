@@ -92,7 +92,7 @@ func (f failover) Invoke(ctx context.Context, method string, request, response a
 			f.preferred.CompareAndSwap(preferred, (preferred+1)%int64(len(f.replicas)))
 		}
 		// Calls that change an index are left to a later pass, which first checks that the metastore is still the same one. Also,
-		// Pyroscope queues a block for compaction twice if the block is added twice.
+		// Pyroscope before 2.5 queues a block for compaction twice if the block is added twice.
 		code := status.Code(err)
 		again := (code == codes.Unavailable || code == codes.Aborted) && !slices.Contains(indexChanges, method)
 		if !again || time.Since(started) > f.timeout {
