@@ -27,7 +27,8 @@ var remedies = map[rebuild.Verdict]string{
 		"put a good copy back, or remove the block: skerry block remove -delete-object -dry-run OBJECT",
 	rebuild.Absent: "check that the -storage settings, with the prefix, are Pyroscope's, and that the bucket is mounted and " +
 		"completely copied; if the objects are really lost, put copies back, or remove the blocks: skerry check objects -drop-absent -dry-run",
-	rebuild.Doubled: "remove the blocks: skerry check objects -repair -dry-run",
+	rebuild.Doubled: "pause compaction, which would keep both copies for good, and remove the blocks: " +
+		"skerry check objects -repair -dry-run",
 	rebuild.Overlapping: "see WHY for the numbers; to lose no profile, let the shared ones count twice: if the index lacks the block, " +
 		"run skerry rebuild -overlapping add; to double none, give up the others: delete the object, or if the index has the block, " +
 		"run skerry block remove -dry-run OBJECT",

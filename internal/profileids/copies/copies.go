@@ -6,7 +6,8 @@
 //   - If the total value is the same too, the client has probably repeated its push, and got a new id. That also counts
 //     if the workers are known to drop such repeats. Otherwise nobody can tell, and an operator must decide.
 //
-// So the rule loses no profile, whether workers keep or drop those with the same series and time.
+// So the rule loses no profile, whether workers keep those with the same series and time, as Pyroscope 2.5 does, or
+// drop them, as earlier releases do.
 //
 // A segment that the index was never told of is no job's source. For such segments, Search finds the retried pushes.
 package copies

@@ -140,22 +140,25 @@ func (c *comparison) findRivals() {
 }
 
 // opposeHolders makes the holders of a lot rivals. If two segments hold the lot, a client has sent it twice. Each result
-// then has its copy from one of them: the oldest that is not older than the result's first source. Only the holders of
-// the same copy are rivals.
+// then has its copy from the oldest one that is not older than the result's first source, and any further copies from
+// the next ones. Only the holders of the same copy are rivals.
 func (l *lot) opposeHolders() {
 	results := filter(l.holders, func(o *candidate) bool { return o.level() > 0 })
 	segments := filter(l.holders, func(o *candidate) bool { return o.level() == 0 })
-	source := func(result *candidate) int {
-		return max(0, slices.IndexFunc(segments, func(o *candidate) bool { return o.location.ID.Time() >= result.location.ID.Time() }))
+	sources := func(result *candidate) (from, to int) {
+		notOlder := func(o *candidate) bool { return o.location.ID.Time() >= result.location.ID.Time() }
+		from = max(0, slices.IndexFunc(segments, notOlder))
+		return from, from + 1 + len(filter(l.repeats, func(o *candidate) bool { return o == result }))
 	}
 	for i, result := range results {
+		from, to := sources(result)
 		for _, other := range results[:i] {
-			if source(other) == source(result) {
+			if otherFrom, otherTo := sources(other); otherFrom < to && from < otherTo {
 				oppose(result, other)
 			}
 		}
-		if len(segments) > 0 {
-			oppose(result, segments[source(result)])
+		for _, segment := range segments[from:min(to, len(segments))] {
+			oppose(result, segment)
 		}
 	}
 }

@@ -56,7 +56,7 @@ func (r *run) findDoubled(ctx context.Context, all []*object, findings []Finding
 // judgeSuspect sets a block's verdict by the profiles that it shares with the blocks that are not dropped.
 func (r *run) judgeSuspect(ctx context.Context, o *candidate, dropped map[*candidate]bool, f *Finding) error {
 	s := o.share(func(other *candidate) bool { return !dropped[other] })
-	if !o.madeOfOthers() && 2*s.elsewhere <= s.profiles {
+	if s.elsewhere == 0 || !o.madeOfOthers() && 2*s.elsewhere <= s.profiles {
 		return nil
 	}
 	repeat := repeatOf(o, s.in)
@@ -71,7 +71,7 @@ func (r *run) judgeSuspect(ctx context.Context, o *candidate, dropped map[*candi
 		f.Verdict = Overlapping
 		f.Detail = fmt.Sprintf("%d of its %d profiles are in %s, and the rest are in no other block", s.elsewhere, s.profiles, names(s.in))
 	case o.madeOfOthers() || slices.MinFunc(s.in, byLevel).level() < o.level():
-		f.Detail += "; this block can be removed once those blocks are compacted"
+		f.Detail += "; -repair cannot remove it: pause compaction, check again once no job runs, and use skerry block remove"
 	case r.options.Doubled != nil:
 		r.options.Doubled(repeat)
 	}
@@ -128,8 +128,8 @@ func (o *candidate) copiesOf(l *lot) []*candidate {
 }
 
 // madeOfOthers reports whether a block appears to be compacted from other indexed blocks. Their next job may produce a
-// block with the same id, so this one must not be removed. Nor may it count as a copy that allows removing them. Fully
-// compacted blocks do not count as sources, because they may never be merged.
+// block with the same id, so this one must not be removed. Fully compacted blocks do not count as sources, because they
+// may never be merged.
 func (o *candidate) madeOfOthers() bool {
 	s := o.share(anyBlock)
 	return s.whole() && slices.MinFunc(s.in, byLevel).level() < min(o.level(), finalLevel)
@@ -152,11 +152,19 @@ func dropDuplicates(suspects []*candidate) map[*candidate]bool {
 			}
 		}
 	}
-	for _, o := range suspects {
-		dropped[o] = o.madeOfOthers()
+	// A job's results take the place of its sources, unless one of these is needed. Then all of them stay.
+	results, incomplete := filter(suspects, (*candidate).madeOfOthers), map[job]bool{}
+	for _, o := range results {
+		needed := func(source *candidate) bool {
+			return source.precedes(o) && (!source.inDoubt || !source.share(source.precedes).whole())
+		}
+		incomplete[jobOf(o)] = incomplete[jobOf(o)] || slices.ContainsFunc(o.share(anyBlock).in, needed)
+	}
+	for _, o := range results {
+		dropped[o] = incomplete[jobOf(o)]
 	}
 	for _, o := range filter(suspects, remains) {
-		spare[o] = o.share(remains).whole()
+		spare[o] = !o.madeOfOthers() && o.share(remains).whole()
 	}
 	rate(suspects)
 	for {

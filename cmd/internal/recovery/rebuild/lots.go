@@ -22,6 +22,8 @@ type lot struct {
 	similar          []similar
 	// twins are the blocks of any level that have the same series, times and total values under other ids.
 	twins []*candidate
+	// repeats lists a holder once for each further attempt that it has. Compaction keeps them all since Pyroscope 2.5.
+	repeats []*candidate
 	// ambiguous is set if a block that is no holder has other profiles with the same series and times.
 	ambiguous bool
 	// retried is set if clients have sent the profiles again, and blocks that count have those attempts.
@@ -99,6 +101,9 @@ func (c *comparison) divide(d *loaded, open []*loaded) {
 // noteSimilar notes a block that has a profile with the series and time of the lot's. It is similar if a holder may be its source.
 func (l *lot) noteSimilar(in *candidate, likeness copies.Likeness) {
 	if slices.Contains(l.holders, in) {
+		if likeness == copies.SameValue {
+			l.repeats = append(l.repeats, in)
+		}
 		return
 	}
 	l.ambiguous = true
@@ -118,7 +123,7 @@ func (l *lot) noteSimilar(in *candidate, likeness copies.Likeness) {
 // note adds profiles of a service to the lot that has the same tenant and blocks.
 func (c *comparison) note(l lot, service datasetKey) {
 	key := make([]byte, 0, 64)
-	for _, blocks := range [][]*candidate{l.holders, l.keepers, l.twins} {
+	for _, blocks := range [][]*candidate{l.holders, l.keepers, l.twins, l.repeats} {
 		key = binary.AppendUvarint(key, uint64(len(blocks)))
 		for _, o := range blocks {
 			key = binary.AppendUvarint(key, uint64(o.number))
@@ -135,7 +140,7 @@ func (c *comparison) note(l lot, service datasetKey) {
 	if known == nil {
 		known = &lot{
 			tenant: service.tenant, holders: l.holders, keepers: l.keepers,
-			similar: l.similar, twins: l.twins, ambiguous: l.ambiguous,
+			similar: l.similar, twins: l.twins, repeats: l.repeats, ambiguous: l.ambiguous,
 		}
 		c.byKey[string(key)] = known
 	}

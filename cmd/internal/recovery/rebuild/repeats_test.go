@@ -277,8 +277,9 @@ func TestDoubledBlocksAreRemoved(t *testing.T) {
 			{3, 1, seconds(1, 10), true, doubled}, {3, 2, seconds(11, 20), true, doubled}, {4, 3, seconds(1, 20), true, indexed}}, nil},
 		{"merged twice", []made{
 			{3, 1, seconds(1, 20), true, doubled}, {4, 2, seconds(1, 20), true, indexed}, {4, 3, seconds(1, 20), true, doubled}}, nil},
-		// A future job over the two segments will produce this same block again, under the same name.
-		{"what it was made of", []made{{0, 1, []int{1}, true, indexed}, {0, 2, []int{2}, true, indexed}, {1, 3, seconds(1, 2), true, doubled}}, seconds(1, 2)},
+		// A job over the two segments may produce this same block again, under the same name. So the segments go.
+		{"what it was made of", []made{
+			{0, 1, []int{1}, true, doubled}, {0, 2, []int{2}, true, doubled}, {1, 3, seconds(1, 2), true, indexed}}, nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			bucket, index, want := folder(t), newFakeIndex(), findings{}
