@@ -140,7 +140,7 @@ func TestRun(t *testing.T) {
 		{name: "all objects are lost", lost: 2, v25: empty, v24: empty, v22: empty},
 		{name: "an object vanishes", writeErr: fs.ErrNotExist, v25: empty, v24: empty, v22: empty},
 		{name: "an upload fails", writeErr: errors.New("full"), v25: "full", v24: "full", v22: "full"},
-		{name: "filter", filter: "mail|car", v25: "2 sources; a L1 cart:1-2:20 index:1-2:2", v24: both, v22: hidden},
+		{name: "filter", filter: "mail|car|art", v25: "2 sources; a L1 cart:1-2:20 index:1-2:2", v24: both, v22: hidden},
 		{name: "nothing is left", filter: ".*", v25: "2 sources", v24: both, v22: hidden},
 	} {
 		for version, want := range map[release.Version]string{{}: c.v25, release.V24Footers: c.v24, release.V22: c.v22} {
@@ -154,10 +154,7 @@ func TestRun(t *testing.T) {
 				job.DeleteFilter = &metastorev1.DeleteFilter{ServiceNameRegex: c.filter}
 			}
 			w := release.Worker{Version: version, Bucket: bucket}
-			w.Metastore = func(context.Context, *metastorev1.GetBlockMetadataRequest) (*metastorev1.GetBlockMetadataResponse, error) {
-				indexed := []*metastorev1.BlockMeta{block(1, "a", 1, "a/cart"), sources[1]}
-				return &metastorev1.GetBlockMetadataResponse{Blocks: indexed}, nil
-			}
+			w.Metastore = returning(block(1, "a", 1, "a/cart"), sources[1])
 			report, err := w.Run(t.Context(), job, func(task release.Task) ([]*metastorev1.BlockMeta, error) {
 				return task.Merge(0, true), c.writeErr
 			})
@@ -169,6 +166,31 @@ func TestRun(t *testing.T) {
 				t.Errorf("%s, %+v: got %s, want %s", c.name, version, got, want)
 			}
 		}
+	}
+}
+
+func TestWorkerWithoutBucketAsksTheMetastore(t *testing.T) {
+	sources, footers := []*metastorev1.BlockMeta{block(1, "", 0, "a/cart"), block(2, "", 0, "a/cart")}, &release.Footers{}
+	job := &metastorev1.CompactionJob{Shard: 3, SourceBlocks: []string{sources[0].Id, sources[1].Id}}
+	for i, source := range sources {
+		must(t, footers.Put(source))
+		if got, want := footers.HasSources(job), i == 1; got != want {
+			t.Errorf("with %d objects, HasSources is %v", i+1, got)
+		}
+	}
+	report, err := release.Worker{Metastore: returning(sources[1])}.Run(t.Context(), job,
+		func(task release.Task) ([]*metastorev1.BlockMeta, error) { return task.Merge(0, true), nil })
+	must(t, err)
+	replaced := report.SourceBlocks
+	if !slices.Equal(replaced.Blocks, job.SourceBlocks[1:]) || replaced.Shard != 3 || len(report.NewBlocks) != 1 {
+		t.Errorf("got %v, want the second source replaced", report)
+	}
+}
+
+// returning is a metastore that has the given blocks.
+func returning(blocks ...*metastorev1.BlockMeta) release.Lookup {
+	return func(context.Context, *metastorev1.GetBlockMetadataRequest) (*metastorev1.GetBlockMetadataResponse, error) {
+		return &metastorev1.GetBlockMetadataResponse{Blocks: blocks}, nil
 	}
 }
 
