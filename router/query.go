@@ -30,6 +30,7 @@ func (s *queryService) QueryMetadata(ctx context.Context, request *metastorev1.Q
 	if err != nil {
 		return nil, err
 	}
+	selection.service = selector.Service(request.GetShardSelector())
 	result, err := s.router.query(ctx, selection, false)
 	if err != nil {
 		return nil, err
@@ -72,6 +73,7 @@ type selection struct {
 	request queryRequest
 	tenants []string      // sorted, distinct; "" stands for blocks without a tenant
 	spans   []fanout.Span // the last one is that of all streams
+	service string        // the hinted service, if any
 }
 
 // selectBlocks validates a query and returns its selection. Every query reads all streams, because any stream may hold recent data of
@@ -138,6 +140,7 @@ func (s *selection) ask(p fanout.Part, maxBytes uint64) *nodev1.QueryRequest {
 func (s *selection) of(tenants []string) *nodev1.QueryRequest {
 	return &nodev1.QueryRequest{
 		Tenants: tenants, StartTime: s.request.GetStartTime(), EndTime: s.request.GetEndTime(), Selector: s.request.GetQuery(), Labels: s.request.GetLabels(),
+		Service: s.service,
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/proto/selector"
 	typesv1 "github.com/skerrydb/skerry/proto/types/v1"
 )
 
@@ -72,6 +73,30 @@ func TestQueryAsksTenantsAndAllStreams(t *testing.T) {
 	for _, tenant := range tenants[1:] {
 		if covered[tenant] != 1 {
 			t.Errorf("tenant %s was asked for %d times", tenant, covered[tenant])
+		}
+	}
+}
+
+// Nodes get the service of a hint. Any other hint is ignored, and never fails the query.
+func TestHintReachesTheNodes(t *testing.T) {
+	for hint, want := range map[string]string{
+		``: "", `{service_name="cart"}`: "cart", `{pod="1",service_name="größe \"2\""}`: `größe "2"`,
+		`{service_name=~"cart"}`: "", `{service_name!="cart"}`: "", `{pod="cart"}`: "", `{service_name=""}`: "",
+		`{service_name="cart"`: "", `{service_name="\xff"}`: "", "{service_name=\"\xff\"}": "",
+	} {
+		c := newFakeCluster(t, 2, 1, 1)
+		request := &metastorev1.QueryMetadataRequest{TenantId: []string{"a"}, Query: selector.Indexes, ShardSelector: hint}
+		if _, err := (&queryService{router: c.start(t, Options{})}).QueryMetadata(t.Context(), request); err != nil {
+			t.Fatalf("%q: %v", hint, err)
+		}
+		calls := c.calls("QueryBlocks")
+		if len(calls) == 0 {
+			t.Fatal("no node was asked")
+		}
+		for _, e := range calls {
+			if got := e.request.(*nodev1.QueryRequest).GetService(); got != want {
+				t.Errorf("%q: group %d got the service %q, want %q", hint, e.group, got, want)
+			}
 		}
 	}
 }

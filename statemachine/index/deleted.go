@@ -1,19 +1,12 @@
 package index
 
-import "github.com/prometheus/prometheus/model/labels"
-
 // This file hides deleted services from queries.
 //
-// For a query without a service name, Pyroscope asks for each block's tenant-wide index, which is a dataset without a name. It then
-// reads the metadata in the object, and would find the deleted service there. So the tenant-wide indexes of a block with a deleted
-// service are never returned, and a query for them gets the block's remaining datasets instead. Pyroscope cannot read a mix of indexes
-// and ordinary datasets in one block, so in a segment this applies to all tenants of the query.
-
-// asksForIndex reports whether the query has the selector with which Pyroscope asks for tenant-wide indexes.
-func (q *Query) asksForIndex() bool {
-	m := q.Matchers
-	return len(m) == 1 && m[0].Type == labels.MatchEqual && m[0].Name == "__tenant_dataset__" && m[0].Value == "dataset_tsdb_index"
-}
+// Pyroscope asks for each block's tenant-wide index, which is a dataset without a name. It then reads the metadata in
+// the object, and would find the deleted service there. So the tenant-wide indexes of a block with a deleted service
+// are never returned. A query for them gets the block's remaining datasets instead, or with a hint those of the hinted
+// service. Pyroscope cannot read a mix of indexes and ordinary datasets in one block, so in a segment this applies to
+// all tenants of the query.
 
 // deleted reports whether a dataset belongs to a deleted service. The dataset's references point into strings.
 func (q *Query) deleted(strings []string, h *head, d *dataset) bool {

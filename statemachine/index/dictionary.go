@@ -30,6 +30,8 @@ type dictionary struct {
 	frontier atomic.Pointer[frontier]
 	// removed caches how many of this generation's first blocks have been removed. It is nil until a search meets a removed block.
 	removed atomic.Pointer[removedBlocks]
+	// listed caches how many of this generation's first blocks list their services. It is nil until a query has a hint.
+	listed atomic.Pointer[listedBlocks]
 	// unsettled caches what the last query of a tenant's bounds has read in a segment shard.
 	unsettled atomic.Pointer[unsettledBounds]
 }

@@ -44,8 +44,8 @@ type direct struct {
 	// The field set is a buffer for one label set. The field projected is a buffer for those of its labels that go into the
 	// response.
 	set, projected []int32
-	// all selects every label set of the current block, because the query asks for tenant-wide indexes that the block must hide; see deleted.go.
-	all bool
+	// hidesIndexes is true if the query asks for tenant-wide indexes that the current block must hide; see deleted.go.
+	hidesIndexes bool
 }
 
 // labelRule holds all matchers for one label name.
@@ -103,7 +103,11 @@ func (r *labelRule) accepts(value string) bool {
 
 // selects reports whether a label set of the current block passes all matchers.
 func (d *direct) selects(set []int32) bool {
-	if len(d.labels) == 0 || d.all {
+	if d.hidesIndexes {
+		service, _ := d.block.serviceIn(set)
+		return d.query.Service == "" || d.query.Service == service
+	}
+	if len(d.labels) == 0 {
 		return true
 	}
 	d.sets++
@@ -180,25 +184,18 @@ func (d *direct) eachSelected(of *dataset, fn func(set []int32) bool) error {
 	return nil
 }
 
-// find returns the index of a label's first occurrence in a set, or -1.
-func (d *direct) find(set []int32, name string) int {
-	for i := 0; i < len(set); i += 2 {
-		if d.block.strings[set[i]] == name {
-			return i
-		}
-	}
-	return -1
-}
-
 // selected encodes the current block with its selected datasets, or returns nil if it has none. The result is valid
 // until the next block is opened.
 func (d *direct) selected() ([]byte, error) {
+	if d.query.Service != "" && !d.block.mayHold(d.query.Service, d.query.Tenants) {
+		return nil, nil
+	}
 	defer d.export.reset()
 	room, begun := d.query.room(d.cost.BytesReturned), false
 	affected := d.query.Services != nil && slices.ContainsFunc(d.block.datasets, func(of dataset) bool {
 		return d.query.deleted(d.block.strings, &d.block.head, &of)
 	})
-	d.all = affected && d.query.asksForIndex()
+	d.hidesIndexes = affected && selector.AsksForIndexes(d.query.Matchers)
 	for i := range d.block.datasets {
 		if affected && d.query.omits(d.block.strings, &d.block.head, &d.block.datasets[i]) {
 			continue
@@ -217,7 +214,7 @@ func (d *direct) selected() ([]byte, error) {
 			}
 			d.projected = d.projected[:0]
 			for _, name := range d.query.Labels {
-				at := d.find(set, name)
+				at := d.block.find(set, name)
 				if at >= 0 {
 					d.projected = append(d.projected, set[at], set[at+1])
 				}
@@ -296,7 +293,7 @@ func (s *LabelSearch) Add(ctx context.Context, e Encoded) error {
 func (s *LabelSearch) project(set []int32) error {
 	for i, name := range s.query.Labels {
 		s.values[i] = ""
-		if at := s.direct.find(set, name); at >= 0 {
+		if at := s.direct.block.find(set, name); at >= 0 {
 			s.values[i] = s.direct.block.strings[set[at+1]]
 		}
 	}

@@ -115,6 +115,16 @@ func (b *encodedBlock) nextSet(r *reader, set []int32) []int32 {
 	return set
 }
 
+// find returns the index of a label's first occurrence in a set, or -1.
+func (b *encodedBlock) find(set []int32, name string) int {
+	for i := 0; i < len(set); i += 2 {
+		if b.strings[set[i]] == name {
+			return i
+		}
+	}
+	return -1
+}
+
 // fewStrings is the number of strings up to which a linear search is faster than a map.
 const fewStrings = 48
 

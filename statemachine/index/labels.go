@@ -132,15 +132,14 @@ func selectSeries(t terms, tenants *tenantNumbers, matchers []*labels.Matcher) *
 
 // keeper collects the datasets of a block that a query selects, with the labels that the query requests.
 type keeper struct {
-	terms    terms
+	terms terms
+	// selected holds the label sets to keep. Nil stands for all.
 	selected *seriesSet
 	names    []int32 // string numbers of the label names to keep; -1 if the shard lacks the name
 	room     uint64
 	kept     []keptDataset
 	// labels is the backing buffer for the kept labels of the current block.
 	labels []int32
-	// all selects every label set of the current block, because the query asks for tenant-wide indexes that the block must hide; see deleted.go.
-	all bool
 }
 
 func newKeeper(t terms, selected *seriesSet, names []string) *keeper {
@@ -168,7 +167,7 @@ func (k *keeper) dataset(d dataset) error {
 		if !known {
 			return false
 		}
-		if !k.selected.has(uint64(number)) && !k.all {
+		if k.selected != nil && !k.selected.has(uint64(number)) {
 			return true
 		}
 		matched = true

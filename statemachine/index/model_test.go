@@ -98,16 +98,15 @@ func (m *model) query(q index.Query, sets func(*metastorev1.BlockMeta, *metastor
 		if tenant != "" && !slices.Contains(q.Tenants, tenant) || block.MinTime > q.Time.Max || block.MaxTime < q.Time.Min {
 			continue
 		}
+		if q.Service != "" && !mayHold(block, q.Tenants, q.Service) {
+			continue
+		}
 		block.Datasets = slices.DeleteFunc(block.Datasets, func(d *metastorev1.Dataset) bool {
 			if !slices.Contains(q.Tenants, block.StringAt(d.GetTenant())) || d.MinTime > q.Time.Max || d.MaxTime < q.Time.Min {
 				return true
 			}
 			var selected []map[string]string
-			for flat := d.Labels; len(flat) > 0; flat = flat[1+2*flat[0]:] {
-				set := map[string]string{}
-				for i := 2 * int(flat[0]); i > 0; i -= 2 { // iterate backwards, so that the first occurrence of a name wins
-					set[block.StringAt(flat[i-1])] = block.StringAt(flat[i])
-				}
+			for _, set := range labelSets(block, d) {
 				passes := true
 				for _, matcher := range q.Matchers {
 					value, present := set[matcher.Name]
@@ -133,6 +132,36 @@ func (m *model) query(q index.Query, sets func(*metastorev1.BlockMeta, *metastor
 		return cmp.Or(cmp.Compare(a.TenantName(), b.TenantName()), cmp.Compare(a.Shard, b.Shard), cmp.Compare(a.Id, b.Id))
 	})
 	return texts(found)
+}
+
+func labelSets(block *metastorev1.BlockMeta, d *metastorev1.Dataset) (sets []map[string]string) {
+	for flat := d.Labels; len(flat) > 0; flat = flat[1+2*flat[0]:] {
+		set := map[string]string{}
+		for i := 2 * int(flat[0]); i > 0; i -= 2 { // iterate backwards, so that the first occurrence of a name wins
+			set[block.StringAt(flat[i-1])] = block.StringAt(flat[i])
+		}
+		sets = append(sets, set)
+	}
+	return sets
+}
+
+// mayHold reports whether one of the tenants has the service in a block, or has label sets there that name no service.
+func mayHold(block *metastorev1.BlockMeta, tenants []string, service string) bool {
+	return slices.ContainsFunc(tenants, func(tenant string) bool {
+		present, named := false, []string{}
+		for _, d := range block.Datasets {
+			for _, set := range labelSets(block, d) {
+				if block.StringAt(d.Tenant) != tenant {
+					continue
+				}
+				present = true
+				if name, found := set["service_name"]; found {
+					named = append(named, name)
+				}
+			}
+		}
+		return slices.Contains(named, service) || present && len(named) == 0
+	})
 }
 
 func texts(blocks []*metastorev1.BlockMeta) []string {
@@ -167,6 +196,8 @@ type workload struct {
 	random *rand.Rand
 	clock  int64
 	serial uint64
+	// unlistedEach, if not 0, lets one block in this many have tenants that name no service.
+	unlistedEach int
 }
 
 const partition = 6 * 60 * 60 * 1000
@@ -204,7 +235,38 @@ func (w *workload) block() *metastorev1.BlockMeta {
 		}
 		b.Datasets = append(b.Datasets, d)
 	}
+	if w.unlistedEach > 0 {
+		w.addIndexes(b)
+	}
 	return b
+}
+
+// addIndexes gives most tenants of a block a tenant-wide index.
+func (w *workload) addIndexes(b *metastorev1.BlockMeta) {
+	b.StringTable = append(b.StringTable, selector.IndexLabel, selector.IndexValue, fmt.Sprint("svc-", w.random.IntN(5)))
+	mayBeUnlisted := w.random.IntN(w.unlistedEach) == 0
+	for _, d := range b.Datasets {
+		if !mayBeUnlisted && !slices.Contains(d.Labels, 4) {
+			d.Labels = append(d.Labels, 1, 3, 10)
+		}
+		if w.random.IntN(8) > 0 {
+			from := b.MinTime + w.random.Int64N(100)
+			b.Datasets = append(b.Datasets, &metastorev1.Dataset{
+				Format: 1, Tenant: d.Tenant, MinTime: from, MaxTime: b.MaxTime, Labels: []int32{1, 8, 9},
+			})
+		}
+	}
+}
+
+// hinted turns a query into one for tenant-wide indexes with a hint. Some hints are other strings of the blocks.
+func (w *workload) hinted(t *testing.T, q index.Query) index.Query {
+	var err error
+	if q.Matchers, err = selector.Parse(selector.Indexes); err != nil {
+		t.Fatal(err)
+	}
+	q.Service = []string{"svc-0", "svc-1", "svc-2", "nowhere", "acme", fmt.Sprint("v", w.serial/300)}[w.random.IntN(6)]
+	q.Time.Max = w.clock
+	return q
 }
 
 func (w *workload) query(t *testing.T) index.Query {
@@ -266,6 +328,7 @@ func TestAgainstModel(t *testing.T) {
 	for seed := range uint64(3) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			w := &workload{random: rand.New(rand.NewPCG(seed, 4)), clock: 1_700_000_000_000 / partition * partition}
+			w.unlistedEach = []int{2, 1 << 30, 100}[seed]
 			m, leader, follower := newModel(), newStore(t, []int{10_000, 100_000, 1 << 20}[seed]), newStore(t, 1<<20)
 			forgetful := newStore(t, 0)
 			entry := uint64(0)
@@ -287,9 +350,13 @@ func TestAgainstModel(t *testing.T) {
 				for range 5 {
 					compare(t, m, w.query(t), leader, &store{leader.DB, index.NewCache(1 << 20).Group()})
 				}
+				for range 10 {
+					compareHinted(t, m, w.hinted(t, w.query(t)), leader, forgetful)
+				}
 				if round%7 == 3 {
 					check(t, follower)
 					compare(t, m, w.query(t), follower)
+					compareHinted(t, m, w.hinted(t, w.query(t)), follower)
 				}
 			}
 		})
@@ -439,6 +506,19 @@ func compare(t *testing.T, m *model, q index.Query, stores ...*store) {
 			compareLabels(t, m, q, index.NewReader(tx, s.cache))
 			compareTenants(t, m, index.NewReader(tx, s.cache))
 			compareEntries(t, m, index.NewReader(tx, s.cache))
+			return nil
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func compareHinted(t *testing.T, m *model, q index.Query, stores ...*store) {
+	t.Helper()
+	for _, s := range stores {
+		err := s.View(func(tx *kv.Tx) error {
+			compareBlocks(t, m, q, index.NewReader(tx, s.cache))
 			return nil
 		})
 		if err != nil {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
@@ -17,9 +18,11 @@ type Share struct {
 	// Found is false if queries of the tenant do not visit the shard.
 	Found bool
 	Bounds
-	// Two shares of a shard with equal Born and Series have the same label values.
+	// Two shares of a shard with equal Born and Series have the same label values, unless the later one has Unlisted.
 	Born   uint64
 	Series uint32
+	// Unlisted is true if the writer has just added a segment with an unlisted tenant; see hint.go.
+	Unlisted bool
 }
 
 // EachOwned calls fn for each index shard that has data of a tenant, with bounds that include that data.
@@ -38,7 +41,7 @@ func (r Reader) ShareOf(key ShardKey, tenant string) (Share, error) {
 	if shard == nil || err != nil || shard.record.Blocks == 0 {
 		return Share{}, err
 	}
-	share := Share{true, shard.record.Bounds, shard.record.Born, shard.record.Series}
+	share := Share{Found: true, Bounds: shard.record.Bounds, Born: shard.record.Born, Series: shard.record.Series}
 	if !key.Segments() {
 		return share, nil
 	}
@@ -59,7 +62,7 @@ func (w *Writer) ShareOf(key ShardKey, tenant string) Share {
 	if shard == nil || shard.record.Blocks == 0 || shard.writing.tenants[tenant] == nil {
 		return Share{}
 	}
-	return Share{true, shard.writing.tenants[tenant].Bounds, shard.record.Born, shard.record.Series}
+	return Share{true, shard.writing.tenants[tenant].Bounds, shard.record.Born, shard.record.Series, shard.unlisted}
 }
 
 // EachValue calls fn for each label value of a tenant's series in an index shard.
@@ -70,6 +73,13 @@ func (r Reader) EachValue(key ShardKey, tenant string, fn func(value string)) er
 	}
 	if _, err := r.loadTerms(shard); err != nil {
 		return err
+	}
+	listed, err := shard.allListed(&nodev1.QueryCost{})
+	if err != nil {
+		return err
+	}
+	if !listed {
+		fn(AnyService)
 	}
 	t := shard.terms
 	seen := make([]bool, len(t.strings))
@@ -86,14 +96,15 @@ func (r Reader) EachValue(key ShardKey, tenant string, fn func(value string)) er
 
 // EachString calls fn for each string of an encoded metastore.v1.BlockMeta.
 func EachString(block []byte, fn func(string)) error {
-	r := fieldReader{reader: reader{rest: block}}
-	for r.next() {
-		if r.tag == blockStringTable<<3|wireBytes {
-			fn(string(r.content))
-		}
+	var b encodedBlock
+	if err := b.parse(block); err != nil {
+		return err
 	}
-	if r.failed {
-		return errEncoded
+	for _, text := range b.strings {
+		fn(text)
+	}
+	if b.mayHold(AnyService, nil) {
+		fn(AnyService)
 	}
 	return nil
 }

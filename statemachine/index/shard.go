@@ -20,6 +20,8 @@ type openShard struct {
 	dictionary *dictionary
 	writing    *writing
 	dirty      bool
+	// unlisted is true if this transaction has added a segment with an unlisted tenant; see hint.go.
+	unlisted bool
 
 	// s.place is the position that the shard's own timeline row had before this transaction, or nil if there was no row. s.moved
 	// lists the tenants whose time bounds have changed since then.
@@ -174,6 +176,9 @@ func (s *openShard) add(id ulid.ULID, block *metastorev1.BlockMeta, entry uint64
 	stored, distinct, err := newEntry(id, block, sets)
 	if err != nil {
 		return err
+	}
+	if s.key.Segments() && !s.unlisted {
+		s.unlisted = s.dictionary.terms(s.record).hasUnlisted(distinct, nil)
 	}
 	number := s.record.Next
 	if err := s.bucket.Put(numberedKey(tagBlock, number), stored); err != nil {

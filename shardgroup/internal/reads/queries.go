@@ -41,6 +41,9 @@ func (r *Reads) QueryBlocks(ctx context.Context, request *nodev1.QueryRequest) (
 	if err != nil {
 		return nil, fault.ToStatus(err, request.GetGroupId())
 	}
+	if selector.AsksForIndexes(query.Matchers) {
+		query.Service = request.GetService()
+	}
 	what := readingOf(request, queryBlocks)
 	answer, err := read[*nodev1.QueryBlocksResponse](ctx, r, what, func(ctx context.Context, grown growth) statemachine.Query {
 		query.Context, query.Grown, query.Worked = ctx, grown, what.effort.Add

@@ -278,7 +278,7 @@ func (u *Update) mark(o *outline, c change, w *index.Writer) {
 	if old := at.summary; old != nil && c.kind == segmentShard {
 		if share := w.ShareOf(shardKey(c.layerKey, o.tenant, c.shard), o.tenant); share.Found {
 			next = &summary{Share: share, point: old.point}
-			if share.Born == old.Born && share.Series == old.Series {
+			if share.Born == old.Born && share.Series == old.Series && !share.Unlisted {
 				next.values = old.values
 			}
 		}

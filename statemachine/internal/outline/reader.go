@@ -181,14 +181,16 @@ func addMark(marks *nodev1.Watermarks, s *summary) {
 	}
 }
 
-// Select returns the parts that overlap a time range and have the values of all = matchers.
-func (r *Reader) Select(time index.Bounds, matchers []*labels.Matcher) (Parts, error) {
+// Select returns the parts that overlap a time range and have the values of all = matchers. If a service is given,
+// it leaves out the parts that lack it.
+func (r *Reader) Select(time index.Bounds, matchers []*labels.Matcher, service string) (Parts, error) {
 	var values []uint32
 	for _, m := range matchers {
 		if m.Type == labels.MatchEqual && m.Value != "" {
 			values = append(values, checksum(m.Value))
 		}
 	}
+	hinted, anyService := checksum(service), checksum(index.AnyService)
 	needsValues := func(s *summary) bool { return len(values) > 0 && s.overlaps(time) }
 	parts := Parts{Marks: &nodev1.Watermarks{}, Shards: []index.ShardKey{}}
 	var unindexed []uint32
@@ -200,6 +202,7 @@ func (r *Reader) Select(time index.Bounds, matchers []*labels.Matcher) (Parts, e
 			addMark(parts.Marks, s)
 			switch {
 			case !s.overlaps(time) || !s.hasAll(values):
+			case service != "" && !s.has(hinted) && !s.has(anyService):
 			case view.kind != pair:
 				parts.Shards = append(parts.Shards, shardKey(view.layerKey, r.outline.tenant, shard))
 			case s.issued != nil:
