@@ -52,6 +52,9 @@ func (s *simulation) read(ctx context.Context, t *tenant) {
 		if _, err := s.queryAsFrontend(ctx, t); err != nil {
 			continue
 		}
+		_ = s.call(ctx, readers, "hinted queries", queryTimeout, func(ctx context.Context, c *cluster) error {
+			return s.queryService(ctx, c, t)
+		})
 		if i := rand.N(3 * len(summaries)); i < len(summaries) {
 			_ = s.call(ctx, readers, fmt.Sprint("summaries of kind ", i), queryTimeout, func(ctx context.Context, c *cluster) error { return summaries[i](ctx, c, t) })
 		}

@@ -20,6 +20,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/blockview"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/proto/selector"
 	typesv1 "github.com/skerrydb/skerry/proto/types/v1"
 	"github.com/skerrydb/skerry/router"
 )
@@ -27,10 +28,14 @@ import (
 func queryCommand() cli.Command {
 	return cli.Command{
 		Name: "query", Args: "SELECTOR", Summary: "find blocks by tenant, time and labels",
-		Detail: "SELECTOR is a Prometheus selector such as '{service_name=\"cart\"}'; '{}' selects all.\n" + timesHelp + strictHelp + explainHelp,
+		Detail: "SELECTOR is a Prometheus selector such as '{service_name=\"cart\"}'; '{}' selects all.\n" + timesHelp + strictHelp + explainHelp + frontendHelp,
 		Setup:  setUpQuery,
 	}
 }
+
+const frontendHelp = `The cost is that of the request that Pyroscope sends for the selector: it asks for tenant-wide
+indexes, and passes on only the matcher service_name="...", as a hint.
+`
 
 func setUpQuery(set *flag.FlagSet) cli.Action {
 	c := client.Flags(set, client.FormatCSV, client.FormatProto)
@@ -42,9 +47,15 @@ func setUpQuery(set *flag.FlagSet) cli.Action {
 			return flags.Usagef("give one selector ('{}' selects all)")
 		}
 		return s.run(ctx, std, func(ctx context.Context, q prepared) error {
+			if s.explain { // This call comes first, so that the other one does not warm its caches.
+				request := selector.FrontendRequest(s.tenants, q.from, q.to, selector.Service(args[0]))
+				if _, err := client.Call(ctx, c, q.service.QueryMetadata, request, q.options...); err != nil {
+					return err
+				}
+			}
 			answer, err := client.Call(ctx, c, q.service.QueryMetadata, &metastorev1.QueryMetadataRequest{
 				TenantId: s.tenants, StartTime: q.from, EndTime: q.to, Query: args[0], Labels: labels,
-			}, q.options...)
+			})
 			if err == nil {
 				err = writeBlocks(c.Out(std), c.Format.Value, answer.GetBlocks(), len(labels) > 0)
 				s.explainResult(ctx, std.Err, q, "blocks", args[0], len(answer.GetBlocks()) > 0)

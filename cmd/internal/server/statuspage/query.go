@@ -23,6 +23,7 @@ import (
 	diagnosis "github.com/skerrydb/skerry/planner/doctor"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/proto/selector"
 	"github.com/skerrydb/skerry/router"
 )
 
@@ -97,15 +98,16 @@ func (p *Pages) query(ctx context.Context, f *frame) queryView {
 	request := &metastorev1.QueryMetadataRequest{
 		TenantId: []string{v.Tenant}, StartTime: v.Start.UnixMilli(), EndTime: v.End.UnixMilli(), Query: strings.ToValidUTF8(v.Selector, "\uFFFD"),
 	}
-	response, err := p.queries.QueryMetadata(metadata.AppendToOutgoingContext(ctx, router.ExplainHeader, "1"), request,
-		grpc.Trailer(&trailer), grpc.MaxCallRecvMsgSize(maxResponseBytes))
-	for _, encoded := range trailer.Get(router.ExplainTrailer) {
-		v.Explanation = &adminv1.QueryExplanation{}
-		f.failed("The cost of the query is not known", v.Explanation.UnmarshalVT([]byte(encoded)))
+	// The cost comes first, so that the other call does not warm its caches.
+	explanation, costErr := p.frontendCost(ctx, request)
+	response, err := p.queries.QueryMetadata(ctx, request, grpc.Trailer(&trailer), grpc.MaxCallRecvMsgSize(maxResponseBytes))
+	if status.Code(err) != codes.InvalidArgument {
+		v.Explanation = explanation
 	}
 	switch status.Code(err) {
 	case codes.OK:
 		v.Ran = true
+		f.failed("The cost of the query is not known", costErr)
 		if warning := partial.Warning(trailer); warning != "" {
 			f.Errors = append(f.Errors, diagnosis.Sentence(warning))
 		}
@@ -119,6 +121,20 @@ func (p *Pages) query(ctx context.Context, f *frame) queryView {
 		f.failed("The query failed", err)
 	}
 	return v
+}
+
+// frontendCost returns the cost of the request that Pyroscope sends for a query, even if that request fails.
+func (p *Pages) frontendCost(ctx context.Context, q *metastorev1.QueryMetadataRequest) (*adminv1.QueryExplanation, error) {
+	var trailer metadata.MD
+	request := selector.FrontendRequest(q.TenantId, q.StartTime, q.EndTime, selector.Service(q.Query))
+	ctx = metadata.AppendToOutgoingContext(ctx, router.ExplainHeader, "1")
+	_, err := p.queries.QueryMetadata(ctx, request, grpc.Trailer(&trailer), grpc.MaxCallRecvMsgSize(maxResponseBytes))
+	encoded := trailer.Get(router.ExplainTrailer)
+	if len(encoded) == 0 {
+		return nil, err
+	}
+	explanation := &adminv1.QueryExplanation{}
+	return explanation, explanation.UnmarshalVT([]byte(encoded[0]))
 }
 
 func (v *queryView) draw(blocks []*metastorev1.BlockMeta) {
