@@ -16,12 +16,12 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/skerrydb/skerry/bench/generate"
 	"github.com/skerrydb/skerry/bench/pace"
 	"github.com/skerrydb/skerry/bench/scenario"
 	"github.com/skerrydb/skerry/internal/retry"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/proto/selector"
 )
 
 const (
@@ -152,12 +152,10 @@ func (l *Load) query(ctx context.Context) error {
 	defer cancel()
 	segment, now := l.latest.Load(), time.Now()
 	dataset := segment.GetDatasets()[0]
-	_, err := metastorev1.NewMetadataQueryServiceClient(l.anyConn()).QueryMetadata(ctx, &metastorev1.QueryMetadataRequest{
-		TenantId:  []string{segment.StringAt(dataset.GetTenant())},
-		Query:     fmt.Sprintf("{%s=%q}", generate.LabelService, segment.StringAt(dataset.GetName())),
-		StartTime: now.Add(-queryWindows[rand.IntN(len(queryWindows))]).UnixMilli(),
-		EndTime:   now.UnixMilli(),
-	})
+	tenant, service := segment.StringAt(dataset.GetTenant()), segment.StringAt(dataset.GetName())
+	start := now.Add(-queryWindows[rand.IntN(len(queryWindows))])
+	request := selector.FrontendRequest([]string{tenant}, start.UnixMilli(), now.UnixMilli(), service)
+	_, err := metastorev1.NewMetadataQueryServiceClient(l.anyConn()).QueryMetadata(ctx, request)
 	return err
 }
 

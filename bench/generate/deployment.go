@@ -35,6 +35,12 @@ var youngRounds = [...]struct {
 // Deployment reports whether the shape models a running deployment, whose blocks are mostly compacted.
 func (s Shape) Deployment() bool { return s == Dense || s == Sparse || s == Large }
 
+// Indexed reports whether the shape's blocks have tenant-wide indexes, without which Pyroscope 2.5 finds nothing.
+func (s Shape) Indexed() bool {
+	f, _ := s.form()
+	return f.index
+}
+
 func deploymentForm(tenants int, days, blocksPerDay float64) form {
 	return form{
 		tenants: tenants, shards: 16, tenantShards: 12, services: 20, serviceFormat: "%s-%02d", days: days, blocksPerDay: blocksPerDay,

@@ -25,7 +25,7 @@ func (g *Generator) Matching(q *check.Query, first, last uint64) iter.Seq2[uint6
 func (g *Generator) candidates(q *check.Query, first, last uint64) iter.Seq2[uint64, *metastorev1.BlockMeta] {
 	return func(yield func(uint64, *metastorev1.BlockMeta) bool) {
 		tenants := g.indexes(g.names, q.Tenants)
-		service, unsymbolized := -1, false
+		service, unsymbolized := slices.Index(g.services, q.Service), false
 		for _, m := range q.Matchers {
 			switch m.Name {
 			case LabelService:

@@ -64,6 +64,7 @@ type pool struct {
 type question struct {
 	query check.Query
 	base  check.Digest
+	spare *spareBlocks
 
 	mu sync.Mutex
 	// These fields track the matching blocks that were not yet stored at the start of the run. The list is complete for all block
@@ -97,7 +98,7 @@ func (s *Session) pool(ctx context.Context, kind Kind) (*pool, error) {
 		} else if kind.Labels {
 			q.base = s.g.Labels(query, sure).Digest()
 		} else {
-			q.base = s.g.Blocks(&query, sure)
+			q.base, q.spare = s.g.Blocks(&query, sure), newSpareBlocks(s.g, query, sure)
 		}
 		p.expected.Count += q.base.Count
 		p.expected.Sum += q.base.Sum
@@ -147,9 +148,7 @@ func (a *asking) ask(ctx context.Context, caller int, n uint64) (func() error, e
 		}, nil
 	}
 	sure, _ := a.ledger.bounds()
-	request := &metastorev1.QueryMetadataRequest{
-		TenantId: q.query.Tenants, StartTime: q.query.From, EndTime: q.query.To, Query: q.query.Selector(), Labels: q.query.Labels,
-	}
+	request := q.query.Request()
 	if a.wire {
 		answer, err := queryWire(limited, a.conns[caller%len(a.conns)], request)
 		if err != nil {
@@ -180,6 +179,7 @@ func (a *asking) ask(ctx context.Context, caller int, n uint64) (func() error, e
 // check verifies a response. The last two parameters are block indexes, as returned by ledger.bounds. A matching block must be in the
 // response if its index is below the first of them. It is optional if its index lies between the two. Any other block is an error.
 func (q *question) check(g *generate.Generator, answer []hashedBlock, sure, begun uint64) error {
+	answer = q.spare.without(answer, begun)
 	later := q.between(g, begun)
 	var got check.Digest
 	seen := make([]int, len(later))

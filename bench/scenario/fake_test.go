@@ -20,6 +20,7 @@ import (
 	"github.com/skerrydb/skerry/bench/internal/check"
 	"github.com/skerrydb/skerry/bench/scenario"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/proto/selector"
 )
 
 // bug is a kind of misbehaviour of the fake.
@@ -42,6 +43,7 @@ const (
 	merging   bug = "merging"  // always has merges, which is not a bug either
 	stalled   bug = "stalled"  // hands out no jobs
 	frozen    bug = "frozen"   // responses omit the blocks that were added after the initial ones
+	unpruned  bug = "unpruned" // ignores hints, which is not a bug
 	oldest    bug = "oldest"   // GetTenant overlooks the oldest blocks
 )
 
@@ -51,6 +53,7 @@ type fake struct {
 	metastorev1.UnimplementedTenantServiceServer
 
 	bug    bug
+	prunes bool  // leaves out the blocks that lack a hinted service
 	end    int64 // the end of the initial blocks
 	mu     sync.Mutex
 	calls  int
@@ -108,6 +111,9 @@ func (f *fake) QueryMetadata(_ context.Context, r *metastorev1.QueryMetadataRequ
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	q := asked(r.GetTenantId(), r.GetStartTime(), r.GetEndTime(), r.GetQuery(), r.GetLabels())
+	if f.prunes {
+		q.Service = selector.Service(r.GetShardSelector())
+	}
 	blocks := f.blocks
 	if f.bug == restless {
 		blocks = blocks[:max(0, len(blocks)-20)]
@@ -232,7 +238,7 @@ func newFake(t *testing.T, b bug, s generate.Settings) (*scenario.Session, *gene
 		t.Fatal(err)
 	}
 	listener, server := bufconn.Listen(1<<20), grpc.NewServer()
-	f := &fake{bug: b, end: g.Settings().End, known: map[string]bool{}}
+	f := &fake{bug: b, prunes: b != unpruned, end: g.Settings().End, known: map[string]bool{}}
 	metastorev1.RegisterIndexServiceServer(server, f)
 	metastorev1.RegisterMetadataQueryServiceServer(server, f)
 	metastorev1.RegisterTenantServiceServer(server, f)

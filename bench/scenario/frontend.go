@@ -33,6 +33,8 @@ const (
 	FrontendFirst = "first-100"
 	// pastPrefix turns a kind whose queries end now into one whose queries lie at random times of the last week.
 	pastPrefix = "past-"
+	// oldPrefix turns a query of one service into the request that Pyroscope 2.2 to 2.4 send for it.
+	oldPrefix = "old-"
 )
 
 // FrontendKinds returns the kinds that are measured by default. FrontendFirst is not among them, because it needs a server that has
@@ -41,6 +43,7 @@ func FrontendKinds() []string {
 	return []string{
 		FrontendService, FrontendLabels, FrontendIndex, FrontendTenant, FrontendPage,
 		pastPrefix + FrontendService, pastPrefix + FrontendLabels, pastPrefix + FrontendIndex, FrontendWeek,
+		oldPrefix + FrontendService, oldPrefix + FrontendWeek,
 	}
 }
 
@@ -162,7 +165,7 @@ func (f *frontend) draw(ctx context.Context, kind string, o *FrontendOptions) ([
 		return nil, fmt.Errorf("cannot draw %d queries of the kind %q", count, kind)
 	case kind == FrontendFirst:
 		count = firstQueries
-	case kind == FrontendPage, kind == FrontendWeek, past:
+	case kind == FrontendPage, strings.HasSuffix(kind, FrontendWeek), past:
 		count = max(1, count/queriesPerPage)
 	}
 	// Each kind and repetition has its own queries, with and without adds, so that no measurement finds the caches warmed by an earlier one.
@@ -183,6 +186,10 @@ func (f *frontend) draw(ctx context.Context, kind string, o *FrontendOptions) ([
 			visits[n] = visit{{f.serviceQuery(tenant, service, timeRangeOf(hour))}}
 		case FrontendWeek:
 			visits[n] = visit{{f.serviceQuery(tenant, service, timeRangeOf(7*24*hour))}}
+		case oldPrefix + FrontendService:
+			visits[n] = visit{{f.oldServiceQuery(tenant, service, timeRangeOf(hour))}}
+		case oldPrefix + FrontendWeek:
+			visits[n] = visit{{f.oldServiceQuery(tenant, service, timeRangeOf(7*24*hour))}}
 		case FrontendLabels:
 			visits[n] = visit{{f.labelsQuery(tenant, timeRangeOf(24*hour))}}
 		case FrontendIndex:

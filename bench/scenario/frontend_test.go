@@ -22,7 +22,7 @@ func TestFrontendFindsWrongResponses(t *testing.T) {
 	slowtest.Skip(t)
 	blockKinds := []string{scenario.FrontendWeek, scenario.FrontendService, scenario.FrontendIndex, scenario.FrontendPage}
 	for b, want := range map[bug][]string{
-		none: nil, twice: blockKinds, stray: blockKinds, other: blockKinds, lastTwice: blockKinds, forget: blockKinds, keep: blockKinds,
+		none: nil, unpruned: nil, twice: blockKinds, stray: blockKinds, other: blockKinds, lastTwice: blockKinds, forget: blockKinds, keep: blockKinds,
 		noLabels: {scenario.FrontendLabels, scenario.FrontendPage}, oldest: {scenario.FrontendTenant, scenario.FrontendPage},
 	} {
 		session, _ := loaded(t, b, deployment)
@@ -39,8 +39,13 @@ func TestFrontendFindsWrongResponses(t *testing.T) {
 		}
 		for _, r := range runs {
 			kind, past := strings.CutPrefix(r.Scenario, "past-")
+			kind, old := strings.CutPrefix(kind, "old-")
 			ofCompaction := b == forget || b == keep // These bugs leave the past alone.
-			if affected := slices.Contains(want, kind) && !(past && ofCompaction); r.Failed > 0 || r.Wrong > 0 != affected {
+			affected := slices.Contains(want, kind) && !(past && ofCompaction)
+			// Compaction changes which indexes share a block with a service, so with a hint their sum is only bounded.
+			hinted := !old && (kind == scenario.FrontendService || kind == scenario.FrontendWeek)
+			mayPass := hinted && ofCompaction
+			if r.Failed > 0 || r.Wrong > 0 && !affected || r.Wrong == 0 && affected && !mayPass {
 				t.Errorf("%q, %s: %d calls failed, and %d of %d responses are called wrong: %v", b, r.Scenario, r.Failed, r.Wrong, r.Answered, r.WrongExamples)
 			}
 			if r.CPUSecondsPerAnswer != 80/float64(r.Answered) {

@@ -33,24 +33,30 @@ func (f *frontend) query(tenant int, r timeRange, labels ...string) check.Query 
 }
 
 func (f *frontend) serviceQuery(tenant, service int, r timeRange) frontendCall {
+	return f.blocksQuery(check.ServiceQuery(f.g.Tenants()[tenant:][:1], r.from, r.to, f.g.Services()[service]), r, "")
+}
+
+// oldServiceQuery returns what Pyroscope 2.2 to 2.4 send instead of serviceQuery.
+func (f *frontend) oldServiceQuery(tenant, service int, r timeRange) frontendCall {
 	q, name := f.query(tenant, r, generate.LabelUnsymbolized), f.g.Services()[service]
 	q.Matchers = []check.Matcher{{Name: generate.LabelService, Value: name}}
 	return f.blocksQuery(q, r, name)
 }
 
 func (f *frontend) indexQuery(tenant int, r timeRange) frontendCall {
-	q := f.query(tenant, r, generate.LabelUnsymbolized, generate.LabelIndex)
-	q.Matchers = []check.Matcher{{Name: generate.LabelIndex, Value: generate.ValueIndex}}
-	return f.blocksQuery(q, r, "")
+	return f.blocksQuery(check.ServiceQuery(f.g.Tenants()[tenant:][:1], r.from, r.to, ""), r, "")
 }
 
 // blocksQuery returns a query for the datasets with the given name. The blocks of the history must match exactly. Later blocks may have
-// been compacted, so their datasets must add up to all acknowledged data, and to no more than all data that was sent.
+// been compacted, so their datasets must add up to all acknowledged data, and to no more than all data that was sent. With a
+// hint, the lower bound counts only the blocks that had the service when they were sent.
 func (f *frontend) blocksQuery(q check.Query, r timeRange, dataset string) frontendCall {
 	history, historyEnd := f.g.History()
-	want, key, selector := f.g.Blocks(&q, history), serviceKey{q.Tenants[0], dataset}, q.Selector()
+	want, key := f.g.Blocks(&q, history), serviceKey{q.Tenants[0], dataset}
+	spare, required := newSpareBlocks(f.g, q, history), sizeKey{key, q.Service}
 	return func(ctx context.Context, conn grpc.ClientConnInterface, sure uint64) (responseCheck, error) {
-		request := &metastorev1.QueryMetadataRequest{TenantId: q.Tenants, StartTime: q.From, EndTime: f.end(r, sure), Query: selector, Labels: q.Labels}
+		request := q.Request()
+		request.EndTime = f.end(r, sure)
 		encoded, err := queryWire(ctx, conn, request)
 		return func(begun uint64) (int, error) {
 			response := &metastorev1.QueryMetadataResponse{}
@@ -59,14 +65,19 @@ func (f *frontend) blocksQuery(q check.Query, r timeRange, dataset string) front
 			}
 			wrong := func(format string, args ...any) (int, error) {
 				return len(response.GetBlocks()), fmt.Errorf("query for blocks %s of %s from %d to %d: %s",
-					selector, key.tenant, q.From, request.GetEndTime(), fmt.Sprintf(format, args...))
+					request.Query+request.ShardSelector, key.tenant, q.From, request.GetEndTime(), fmt.Sprintf(format, args...))
 			}
-			got, size, h := check.Digest{}, uint64(0), check.NewHasher()
+			var old []hashedBlock
+			size, h, seen := uint64(0), check.NewHasher(), map[string]bool{}
 			for _, block := range response.GetBlocks() {
 				if !r.recent || block.GetMinTime() < historyEnd {
-					got.Add(h.Block(block))
+					old = append(old, hashedBlock{block.GetId(), h.Block(block)})
 					continue
 				}
+				if seen[block.GetId()] {
+					return wrong("block %s is returned twice", block.GetId())
+				}
+				seen[block.GetId()] = true
 				if len(block.GetDatasets()) == 0 || slices.ContainsFunc(block.GetDatasets(), func(d *metastorev1.Dataset) bool {
 					return key != serviceKey{block.StringAt(d.GetTenant()), block.StringAt(d.GetName())}
 				}) {
@@ -76,10 +87,15 @@ func (f *frontend) blocksQuery(q check.Query, r timeRange, dataset string) front
 					size += d.GetSize()
 				}
 			}
+			var got check.Digest
+			for _, block := range spare.without(old, history) {
+				got.Add(block.hash)
+			}
 			if got != want {
 				return wrong("the blocks of the history have the digest %v, want %v", got, want)
 			}
-			if least, most := f.young.below(key, sure), f.young.below(key, begun); r.recent && (size < least || size > most) {
+			least, most := f.young.below(required, sure), f.young.below(sizeKey{serviceKey: key}, begun)
+			if r.recent && (size < least || size > most) {
 				return wrong("the recent datasets total %d bytes, want %d to %d%s", size, least, most, staleHint(size > most))
 			}
 			return len(response.GetBlocks()), nil
@@ -136,14 +152,14 @@ type youngSizes struct {
 	mu sync.Mutex
 	// known is the number of blocks that sums covers so far.
 	known uint64
-	sums  map[serviceKey][]runningSum
+	sums  map[sizeKey][]runningSum
 }
 
 // runningSum is the total size of a dataset in all blocks up to and including the block with this index.
 type runningSum struct{ index, size uint64 }
 
 func newYoungSizes(g *generate.Generator, added uint64) *youngSizes {
-	y := &youngSizes{g: g, sums: map[serviceKey][]runningSum{}}
+	y := &youngSizes{g: g, sums: map[sizeKey][]runningSum{}}
 	y.known, _ = g.History()
 	y.extend(added)
 	return y
@@ -152,8 +168,8 @@ func newYoungSizes(g *generate.Generator, added uint64) *youngSizes {
 func (y *youngSizes) extend(last uint64) {
 	for ; y.known < last; y.known++ {
 		block := y.g.Block(y.known)
-		for _, d := range block.GetDatasets() {
-			key, size := serviceKey{block.StringAt(d.GetTenant()), block.StringAt(d.GetName())}, d.GetSize()
+		for key, d := range sizeKeys(block) {
+			size := d.GetSize()
 			if sums := y.sums[key]; len(sums) > 0 {
 				size += sums[len(sums)-1].size
 			}
@@ -163,7 +179,7 @@ func (y *youngSizes) extend(last uint64) {
 }
 
 // below returns the total size of a dataset in the blocks below the given index.
-func (y *youngSizes) below(key serviceKey, last uint64) uint64 {
+func (y *youngSizes) below(key sizeKey, last uint64) uint64 {
 	y.mu.Lock()
 	defer y.mu.Unlock()
 	y.extend(last)

@@ -46,6 +46,9 @@ func Kinds(g *generate.Generator) []Kind {
 				q = window(g, draw, n, 1*hour)
 				service := g.Services()[draw.IntN(min(5, len(g.Services())))]
 				q.Tenants, q.Matchers, q.Labels = one, []check.Matcher{{Name: generate.LabelService, Value: service}}, []string{generate.LabelUnsymbolized}
+				if g.Settings().Shape.Indexed() {
+					q = check.ServiceQuery(one, q.From, q.To, service)
+				}
 			case "tenant-24h":
 				q = window(g, draw, n, 24*hour)
 				q.Tenants = one

@@ -71,6 +71,29 @@ func TestRightAnswers(t *testing.T) {
 	}
 }
 
+// A response to a hinted query may have blocks without the service, but no wrong or repeated ones.
+func TestHintedAnswers(t *testing.T) {
+	slowtest.Skip(t)
+	settings := small
+	settings.Shape, settings.Days = generate.Real, 0.1
+	for b, wrong := range map[bug]bool{unpruned: false, twice: true, lastTwice: true, stray: true, other: true} {
+		for _, prunes := range []bool{false, true} {
+			session, g, f := newFake(t, b, settings)
+			f.prunes = prunes
+			m, err := session.Load(t.Context(), settings.Blocks, calls(4, 0))
+			summary(t, m, err)
+			kind := scenario.Kinds(g)[0]
+			m, asked, err := session.Ask(t.Context(), kind, calls(1, 8))
+			if s := summary(t, m, err); s.Wrong > 0 != wrong || kind.Queries[0].Service == "" {
+				t.Errorf("%q, prunes %v: %+v", b, prunes, s)
+			}
+			if spare := asked.Items > asked.Expected.Count; !wrong && spare == prunes {
+				t.Errorf("prunes %v: %d blocks were returned, and %d expected", prunes, asked.Items, asked.Expected.Count)
+			}
+		}
+	}
+}
+
 func TestWrongAnswers(t *testing.T) {
 	slowtest.Skip(t)
 	for b, want := range map[bug]string{

@@ -12,7 +12,6 @@ import (
 	"github.com/skerrydb/skerry/bench/internal/check"
 	"github.com/skerrydb/skerry/bench/pace"
 	"github.com/skerrydb/skerry/internal/retry"
-	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
 // AddsPerQuery is the number of adds for each query in a steady load.
@@ -33,16 +32,20 @@ func (s *Session) SmallQueries(ctx context.Context, o pace.Options) (*pace.Measu
 func (s *Session) smallQuery(ctx context.Context, caller int, n uint64) (func() error, error) {
 	tenants := s.g.Tenants()
 	services := s.g.ServicesOf(int(n % uint64(len(tenants))))
-	key := serviceKey{tenants[n%uint64(len(tenants))], services[n/uint64(len(tenants))%uint64(len(services))]}
-	query := check.Query{Matchers: []check.Matcher{{Name: generate.LabelService, Value: key.service}}}
+	tenant, service := tenants[n%uint64(len(tenants))], services[n/uint64(len(tenants))%uint64(len(services))]
+	query := check.ServiceQuery([]string{tenant}, s.tally.from, s.tally.to, service)
+	key := sizeKey{serviceKey{tenant: tenant}, service}
+	if !s.g.Settings().Shape.Indexed() {
+		query.Service, query.Labels = "", []string{generate.LabelUnsymbolized}
+		query.Matchers = []check.Matcher{{Name: generate.LabelService, Value: service}}
+		key = sizeKey{serviceKey: serviceKey{tenant, service}}
+	}
 	least := s.tally.bounds(key).least
 	_, begun := s.ledger.bounds()
+	query.To = min(query.To, s.newest(begun))
 	limited, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	response, err := s.queries(caller).QueryMetadata(limited, &metastorev1.QueryMetadataRequest{
-		TenantId: []string{key.tenant}, StartTime: s.tally.from, EndTime: min(s.tally.to, s.newest(begun)),
-		Query: query.Selector(), Labels: []string{generate.LabelUnsymbolized},
-	})
+	response, err := s.queries(caller).QueryMetadata(limited, query.Request())
 	if err != nil {
 		return nil, err
 	}
@@ -53,8 +56,8 @@ func (s *Session) smallQuery(ctx context.Context, caller int, n uint64) (func() 
 				sum += d.GetSize()
 			}
 		}
-		if most := s.tally.bounds(key).most; sum < least || sum > most {
-			return fmt.Errorf("service %s of %s: the datasets total %d bytes, want %d to %d", key.service, key.tenant, sum, least, most)
+		if most := s.tally.bounds(sizeKey{serviceKey: key.serviceKey}).most; sum < least || sum > most {
+			return fmt.Errorf("service %s of %s: the datasets total %d bytes, want %d to %d", service, tenant, sum, least, most)
 		}
 		return nil
 	}, nil

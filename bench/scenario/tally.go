@@ -2,7 +2,9 @@ package scenario
 
 import (
 	"context"
+	"iter"
 	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -42,7 +44,7 @@ type tally struct {
 	// progress is closed and replaced whenever a job completes.
 	progress chan struct{}
 	done     Work
-	sizes    map[serviceKey]sizeBounds
+	sizes    map[sizeKey]sizeBounds
 }
 
 // Work counts completed compaction.
@@ -62,6 +64,37 @@ type queueKey struct {
 
 type serviceKey struct{ tenant, service string }
 
+// sizeKey names the datasets whose sizes are summed. With a hint, these are a tenant's indexes in the blocks that have
+// the hinted service.
+type sizeKey struct {
+	serviceKey
+	hint string
+}
+
+// sizeKeys yields each dataset of a block with each key under which it counts.
+func sizeKeys(block *metastorev1.BlockMeta) iter.Seq2[sizeKey, *metastorev1.Dataset] {
+	return func(yield func(sizeKey, *metastorev1.Dataset) bool) {
+		var hints []string // The services of a tenant precede its index.
+		for _, d := range block.GetDatasets() {
+			key := serviceKey{block.StringAt(d.GetTenant()), block.StringAt(d.GetName())}
+			if !yield(sizeKey{serviceKey: key}, d) {
+				return
+			}
+			if key.service != "" {
+				hints = append(hints, key.service)
+				continue
+			}
+			slices.Sort(hints)
+			for _, hint := range slices.Compact(hints) {
+				if !yield(sizeKey{key, hint}, d) {
+					return
+				}
+			}
+			hints = hints[:0]
+		}
+	}
+}
+
 // sizeBounds holds the lower and upper bound on the total size of the datasets that a query of Session.SmallQueries returns. The
 // response must include the acknowledged datasets in the query's time range. It may also include any other dataset that was sent to
 // the server, because compaction merges datasets from different times.
@@ -73,7 +106,7 @@ func (s *Session) Track() {
 	to := s.g.Settings().End + hour/60
 	s.tally = &tally{
 		from: to - hour, to: to, queued: map[queueKey]int{}, balance: map[string]int{},
-		progress: make(chan struct{}), sizes: map[serviceKey]sizeBounds{}, jobs: map[queueKey]int{}, lastJob: map[uint32]int{},
+		progress: make(chan struct{}), sizes: map[sizeKey]sizeBounds{}, jobs: map[queueKey]int{}, lastJob: map[uint32]int{},
 	}
 	if s.g.Settings().Shape.Deployment() {
 		s.dates.on.Store(true)
@@ -94,8 +127,7 @@ func (t *tally) sending(block *metastorev1.BlockMeta) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, d := range block.GetDatasets() {
-		key := serviceKey{block.StringAt(d.GetTenant()), block.StringAt(d.GetName())}
+	for key, d := range sizeKeys(block) {
 		t.sizes[key] = sizeBounds{t.sizes[key].least, t.sizes[key].most + d.GetSize()}
 	}
 }
@@ -107,9 +139,8 @@ func (t *tally) added(block *metastorev1.BlockMeta) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.queue(queueKey{block.TenantName(), block.GetShard(), block.GetCompactionLevel()}, block.GetId(), 1)
-	for _, d := range block.GetDatasets() {
+	for key, d := range sizeKeys(block) {
 		if d.GetMaxTime() > t.from && d.GetMinTime() < t.to {
-			key := serviceKey{block.StringAt(d.GetTenant()), block.StringAt(d.GetName())}
 			t.sizes[key] = sizeBounds{t.sizes[key].least + d.GetSize(), t.sizes[key].most}
 		}
 	}
@@ -208,7 +239,7 @@ func (t *tally) awaitRoom(ctx context.Context, jobs int) error {
 	}
 }
 
-func (t *tally) bounds(key serviceKey) sizeBounds {
+func (t *tally) bounds(key sizeKey) sizeBounds {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.sizes[key]

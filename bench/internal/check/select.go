@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/proto/selector"
 	typesv1 "github.com/skerrydb/skerry/proto/types/v1"
 )
 
@@ -20,6 +21,24 @@ type Query struct {
 	Matchers []Matcher
 	// Labels names the labels to keep in the response.
 	Labels []string
+	// Service, if not empty, is the hint of a query for tenant-wide indexes. The response must have the blocks in which
+	// a tenant of the query has that service. It may have those that match without the hint.
+	Service string
+}
+
+// ServiceQuery returns the query that Pyroscope 2.5 sends for a service, or for all services if that is empty.
+func ServiceQuery(tenants []string, from, to int64, service string) Query {
+	return Query{
+		Tenants: tenants, From: from, To: to, Service: service,
+		Matchers: []Matcher{{selector.IndexLabel, selector.IndexValue}}, Labels: []string{selector.IndexLabel},
+	}
+}
+
+// Request returns the query as a request for blocks.
+func (q *Query) Request() *metastorev1.QueryMetadataRequest {
+	request := selector.FrontendRequest(q.Tenants, q.From, q.To, q.Service)
+	request.Query, request.Labels = q.Selector(), q.Labels
+	return request
 }
 
 // Selector returns the query's matchers as a Prometheus selector.
@@ -36,6 +55,9 @@ func (q *Query) Selector() string {
 // result shares the block's string table.
 func (q *Query) Select(b *metastorev1.BlockMeta) *metastorev1.BlockMeta {
 	if b.GetMinTime() > q.To || b.GetMaxTime() < q.From {
+		return nil
+	}
+	if q.Service != "" && !q.HasService(b) {
 		return nil
 	}
 	var kept []*metastorev1.Dataset
@@ -68,6 +90,13 @@ func (q *Query) Select(b *metastorev1.BlockMeta) *metastorev1.BlockMeta {
 		MinTime: b.GetMinTime(), MaxTime: b.GetMaxTime(), CreatedBy: b.GetCreatedBy(), Size: b.GetSize(),
 		Datasets: kept, StringTable: b.GetStringTable(), MetadataOffset: b.GetMetadataOffset(),
 	}
+}
+
+// HasService reports whether a tenant of the query has the hinted service in a block.
+func (q *Query) HasService(b *metastorev1.BlockMeta) bool {
+	return slices.ContainsFunc(b.GetDatasets(), func(d *metastorev1.Dataset) bool {
+		return b.StringAt(d.GetName()) == q.Service && slices.Contains(q.Tenants, b.StringAt(d.GetTenant()))
+	})
 }
 
 func (q *Query) asksFor(b *metastorev1.BlockMeta, d *metastorev1.Dataset) bool {
