@@ -133,16 +133,20 @@ func TestSingleSlotIsSharedInTime(t *testing.T) {
 	})
 }
 
+// One of three sources has lost its object. An old worker then fails, and a new one merges the other two.
 func TestFailingMergeEnds(t *testing.T) {
 	slowtest.Skip(t)
-	playMerges(t, 2, func(s *mirrorScene) {
-		s.model.bucket.spoil(objectOf(s.listed()[0]), nil)
-		s.must(s.skerry.setMerging(s.life, true))
-		s.work(6 * time.Minute)
-		if m := s.merging(); m.BlocksWaiting > 0 || m.BlocksFailed != 3 || len(s.listed()) != 4 || s.poll(s.skerry) > 0 {
-			s.t.Errorf("%d blocks, and %v", len(s.listed()), m)
-		}
-	})
+	for version, want := range map[release.Version]struct{ failed, listed int }{release.V22: {3, 4}, release.V25: {0, 3}} {
+		playMerges(t, 2, func(s *mirrorScene) {
+			s.model.bucket.spoil(objectOf(s.listed()[0]), nil)
+			s.must(s.skerry.setMerging(s.life, true))
+			s.workAs(version, 6*time.Minute)
+			m := s.merging()
+			if m.BlocksWaiting > 0 || int(m.BlocksFailed) != want.failed || len(s.listed()) != want.listed || s.poll(s.skerry) > 0 {
+				s.t.Errorf("%+v: %d blocks, and %v", version, len(s.listed()), m)
+			}
+		})
+	}
 }
 
 func TestMergingIsOffAfterAnUpgrade(t *testing.T) {
