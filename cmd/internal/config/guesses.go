@@ -80,7 +80,7 @@ func (r *yamlReader) isMistake(key string, value *yaml.Node) bool {
 		shorter := err == nil && period > 0 && period <= defaultRetention().Period
 		return !shorter && r.given["retention-period"].line == 0
 	}
-	// Pyroscope writes keys with underscores, and has each of the sections that Skerry reads only once.
+	// Pyroscope writes nearly all keys with underscores, and has each of the sections that Skerry reads only once.
 	return strings.ContainsAny(key, "-.") || within(hyphens(key), pyroscopeSections...) ||
 		r.setsSomething("metastore."+hyphens(key), value)
 }
