@@ -47,7 +47,7 @@ services:
 
   # All components of Pyroscope v2 except the metastore. A bucket with profiles of v1 needs dual mode: see docs/pyroscope.md.
   pyroscope:
-    image: grafana/pyroscope:2.2.1
+    image: grafana/pyroscope:2.5.1
     command:
       - -architecture.storage=v2
       - -target=distributor,segment-writer,compaction-worker,query-frontend,query-backend
