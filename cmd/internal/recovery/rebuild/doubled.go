@@ -71,7 +71,7 @@ func (r *run) judgeSuspect(ctx context.Context, o *candidate, dropped map[*candi
 		f.Verdict = Overlapping
 		f.Detail = fmt.Sprintf("%d of its %d profiles are in %s, and the rest are in no other block", s.elsewhere, s.profiles, names(s.in))
 	case o.madeOfOthers() || slices.MinFunc(s.in, byLevel).level() < o.level():
-		f.Detail += "; -repair cannot remove it: pause compaction, check again once no job runs, and use skerry block remove"
+		f.Detail += "; -repair cannot remove it now: keep compaction paused, and see docs/repairs.md"
 	case r.options.Doubled != nil:
 		r.options.Doubled(repeat)
 	}
