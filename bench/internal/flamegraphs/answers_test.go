@@ -2,6 +2,7 @@ package flamegraphs
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -55,6 +56,8 @@ func (r *rehearsal) collectAnswers(tenant string) (answers, error) {
 	return found, nil
 }
 
+var errEmpty = errors.New("the response is empty")
+
 // itemsOf returns the parts of a response whose order does not matter. An empty response is an error, because it would
 // equal that of a side that is broken in the same way.
 func itemsOf(response []byte) ([]string, error) {
@@ -62,6 +65,7 @@ func itemsOf(response []byte) ([]string, error) {
 		Flamegraph        struct{ Total string }
 		Names             []string
 		Series, LabelsSet []any
+		Sample            []struct{ Value []string }
 	}
 	if err := json.Unmarshal(response, &parsed); err != nil {
 		return nil, err
@@ -69,6 +73,9 @@ func itemsOf(response []byte) ([]string, error) {
 	items := parsed.Names
 	if total := parsed.Flamegraph.Total; total != "" && total != "0" {
 		items = append(items, total)
+	}
+	for _, sample := range parsed.Sample { // The numbers of its locations depend on the order of the blocks.
+		items = append(items, fmt.Sprint(sample.Value))
 	}
 	for _, item := range slices.Concat(parsed.Series, parsed.LabelsSet) {
 		text, err := json.Marshal(item) // Pyroscope's own white space varies.
@@ -78,7 +85,7 @@ func itemsOf(response []byte) ([]string, error) {
 		items = append(items, string(text))
 	}
 	if len(items) == 0 {
-		return nil, fmt.Errorf("the response is empty: %.200s", response)
+		return nil, fmt.Errorf("%w: %.200s", errEmpty, response)
 	}
 	slices.Sort(items)
 	return items, nil
