@@ -67,7 +67,7 @@ var meaningless = []struct {
 	{"caches are set in bytes, by -store.*", keys("metastore.index", "shard-cache-size block-write-cache-size block-read-cache-size")},
 	{"Skerry chooses the batch sizes for deletion itself",
 		keys("metastore", "index.cleanup-max-partitions cleanupbatchsize cleanupjobminlevel cleanupjobmaxlevel")},
-	{"Skerry always compacts with these values", keys("metastore", "levels cleanupdelay max-compaction-level")},
+	{"Skerry always compacts with Pyroscope's defaults", keys("metastore", "levels cleanupdelay max-compaction-level")},
 	{"new data formats are turned on by skerry upgrade finalize", []string{"metastore.fsm-version"}},
 	{"for Pyroscope's older storage; Skerry uses retention_period instead", []string{"limits.compactor-blocks-retention-period"}},
 	{"overrides are read from files only", keys("runtime-config", "http-client-timeout http-client-cluster-validation http-client-disable-keep-alives")},
@@ -97,7 +97,6 @@ func whyRefused(name string, value *yaml.Node) string {
 	if null(value) {
 		return ""
 	}
-	plan := defaultCompaction().Schedule().Compaction
 	switch name {
 	case "metastore.raft":
 		var raft struct {
@@ -108,21 +107,10 @@ func whyRefused(name string, value *yaml.Node) string {
 				"remove this key, and run: skerry import -snapshot DIR"
 		}
 	case "metastore.cleanupdelay":
-		if delay, err := timearg.ParseDuration(value.Value); err != nil || delay != plan.TombstoneDelay {
-			return fmt.Sprintf("objects of compacted blocks are always deleted after %s: remove the key", plan.TombstoneDelay)
-		}
-	case "metastore.max-compaction-level":
-		if value.Value != fmt.Sprint(len(plan.Levels)) {
-			return "compaction always ends at level 3, and the cluster setting merging makes larger blocks: remove the key"
-		}
-	case "metastore.levels":
-		var levels []struct{ MaxBlocks, MaxAge int64 }
-		same := value.Decode(&levels) == nil && len(levels) == len(plan.Levels)
-		for i, level := range levels {
-			same = same && level.MaxBlocks == int64(plan.Levels[i].BlocksMax) && level.MaxAge == int64(plan.Levels[i].AgeMax)
-		}
-		if !same {
-			return "the levels of compaction are always Pyroscope's default ones: remove the key"
+		// A longer delay may be what keeps the objects of a slow query.
+		fixed := defaultCompaction().Schedule().Compaction.TombstoneDelay
+		if delay, err := timearg.ParseDuration(value.Value); err != nil || delay > fixed {
+			return fmt.Sprintf("objects of compacted blocks are always deleted after %s: remove the key", fixed)
 		}
 	}
 	return ""

@@ -62,3 +62,12 @@ func TestEveryLimitOfPyroscopeKeepsRetention(t *testing.T) {
 		}
 	}
 }
+
+// Skerry compacts in its own way, which changes no result, so a file that tunes Pyroscope's compaction loads.
+func TestTunedCompactionLoads(t *testing.T) {
+	const tuned = "metastore: {max_compaction_level: 4, levels: [{maxblocks: 5}], cleanupdelay: 1m}"
+	got, err := Parse(CommandServe, []string{"-config.file", writeFile(t, tuned)}, environment(), io.Discard)
+	if err != nil || len(got.Unused) != 3 {
+		t.Errorf("%v; the unused keys are %v", err, got.Unused)
+	}
+}
