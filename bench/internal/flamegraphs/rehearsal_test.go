@@ -20,7 +20,7 @@ import (
 // incidents_test.go.
 
 var (
-	earlierSkerry   = flag.String("earlier", "", "path of the binary of an earlier Skerry, for the rehearsal and -sides")
+	earlierSkerry   = flag.String("earlier", "", "path of the binary of an earlier Skerry, which some benchmarks add as a side")
 	rehearsalLength = flag.Duration("rehearsal", 15*time.Minute, "length of a rehearsal's load; its phases scale with it")
 	workerMiB       = flag.Float64("worker-mib", 2048, "memory above which the rehearsal kills a worker, in MiB")
 )
@@ -76,9 +76,6 @@ type rehearsal struct {
 
 // BenchmarkRehearsal takes a whole Pyroscope through the incidents of an ordinary week, with each metastore.
 func BenchmarkRehearsal(b *testing.B) {
-	if *earlierSkerry == "" {
-		b.Skip("give -earlier, -pyroscope and -profiles")
-	}
 	if *rehearsalLength < 4*time.Minute {
 		b.Fatalf("-rehearsal is %s: want at least 4m", *rehearsalLength)
 	}
@@ -93,8 +90,10 @@ func BenchmarkRehearsal(b *testing.B) {
 func (d deployment) rehearse(b *testing.B) {
 	original := d.startRehearsal(b, "pyroscope", "")
 	current := d.startRehearsal(b, "skerry", *skerry)
-	earlier := d.startRehearsal(b, "earlier", *earlierSkerry)
-	all := []*rehearsal{original, current, earlier}
+	all, names := []*rehearsal{original, current}, "pyroscope, skerry"
+	if *earlierSkerry != "" {
+		all, names = append(all, d.startRehearsal(b, "earlier", *earlierSkerry)), names+", earlier"
+	}
 
 	start := time.Now()
 	ctx, stop := context.WithDeadline(b.Context(), start.Add(*rehearsalLength))
@@ -118,7 +117,7 @@ func (d deployment) rehearse(b *testing.B) {
 		r.report(&figures)
 		r.reportAnswers(&figures, original)
 	}
-	figures.print("pyroscope, skerry, earlier")
+	figures.print(names)
 	current.judge(original)
 }
 
