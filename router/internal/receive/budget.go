@@ -80,7 +80,7 @@ func NewBudget(bytes int64, log *zap.Logger) *Budget {
 		unknownFields: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "skerry_router_unknown_fields_total",
 			Help: "Requests with a field that this release does not know, as a newer Pyroscope may send. " +
-				"Fields after the first 20 are counted as other. skerry doctor names the client.",
+				"Fields after the first 20 are counted as other. To see the client, run: skerry doctor",
 		}, []string{"call", "field"}),
 	}
 	for _, reason := range []string{reasonSize, reasonMemory, reasonTimeout} {
