@@ -3,7 +3,6 @@ package overrides
 import (
 	_ "embed"
 	"regexp"
-	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -32,7 +31,7 @@ func OfPyroscope(name string) bool { return known[name] && !strings.HasPrefix(na
 const v1Retention = "compactor_blocks_retention_period"
 
 // The name of a retention setting consists of retentionWord and plainWord alone, as in keep_days or max_profile_age.
-// Any other word gives the key a subject of its own, as in keep_stripped_profiles or async_query_ttl.
+// Any other word gives the key a subject of its own, as in keep_stripped_profiles.
 const (
 	retentionWord = `(re[nt]+[ea]n?[st]ion|retain(ed)?|expir[a-z]+|keep|hold|stored?|history|ttl|days|age|period|` +
 		`lifetime|delete|purge)`
@@ -44,6 +43,8 @@ var (
 	pyroscopeKey  = regexp.MustCompile(`^[a-z][a-z0-9_]{0,63}$`)
 	retentionName = regexp.MustCompile(`^skerry.*(stor|size|bytes|reten)|` +
 		`^(` + plainWord + `_?)*` + retentionWord + `(_?` + retentionWord + `|_?` + plainWord + `)*$`)
+	// lifetimeWord makes any name suspect if its value is a long period, as in custom_retention: 1y.
+	lifetimeWord = regexp.MustCompile(`reten|retain|expir|lifetime|(^|_)(ttl|keep)(_|$)`)
 	// longPeriod matches hours and more, also in forms that no parser accepts, such as "3 months".
 	longPeriod = regexp.MustCompile(`(?i)^([0-9.]+ *([hdwy]|mon)|for ?ever)`)
 )
@@ -56,8 +57,15 @@ func MayBeNew(name string, value *yaml.Node) bool {
 	barePeriod := !strings.Contains(name, "_") && longPeriod.MatchString(value.Value)
 	misspelt := spelling.Nearest(name, []string{"retention", "retention_period", v1Retention, "skerry_max_stored_bytes"}) != ""
 	// The name may go on below the key, as in storage: {retention: 90d}.
-	nested := slices.ContainsFunc(value.Content, func(key *yaml.Node) bool {
-		return retentionName.MatchString(name + "_" + key.Value)
-	})
-	return pyroscopeKey.MatchString(name) && !retentionName.MatchString(name) && !barePeriod && !misspelt && !nested
+	for i := 0; value.Kind == yaml.MappingNode && i+1 < len(value.Content); i += 2 {
+		if setsRetention(name+"_"+value.Content[i].Value, resolve(value.Content[i+1])) {
+			return false
+		}
+	}
+	return pyroscopeKey.MatchString(name) && !setsRetention(name, value) && !barePeriod && !misspelt
+}
+
+func setsRetention(name string, value *yaml.Node) bool {
+	longLifetime := lifetimeWord.MatchString(name) && longPeriod.MatchString(value.Value)
+	return longLifetime || retentionName.MatchString(name)
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/overrides"
 )
 
-// This file tells mistakes from the keys of a later Pyroscope release. Such a key must not stop the start, so a guess
-// is an error only if the key cannot be Pyroscope's, or if ignoring it could delete data.
+// This file finds misspelt and misplaced keys. Skerry does not know all limits, nor the keys of the sections that it
+// ignores. There a guess is an error only if the key cannot be Pyroscope's, or if ignoring it could delete data.
 
 // WhyUnknown is the reason in Unused for a key that may be a mistake, and so deserves a warning.
 const WhyUnknown = "warning: unknown key; check its spelling and indentation, unless a later release of Pyroscope added it"
@@ -19,20 +19,16 @@ const WhyUnknown = "warning: unknown key; check its spelling and indentation, un
 // misplacedDepthMax limits how deep the search for misplaced keys goes. Pyroscope nests no key this deep.
 const misplacedDepthMax = 8
 
-// unknownKey judges a key that is no setting, and none of Pyroscope's known keys.
+// unknownKey judges a key that is no setting, and none of Pyroscope's known keys. Only a limit may be new: nearly every
+// release adds some, and operators copy that section into Skerry's own file. Elsewhere a misspelt key, such as
+// runtime_confg, would leave a setting at a default that deletes data.
 func (r *yamlReader) unknownKey(written string, key, value *yaml.Node) {
-	name, hint := key.Value, r.hint(written, key, value)
-	mayBeNew := !r.skerryOnly && (name == written || within(hyphens(written), pyroscopeSections...))
-	if limit, ok := strings.CutPrefix(written, "limits."); ok {
-		// Operators copy this section into Skerry's own file.
-		name = strings.ReplaceAll(limit, "-", "_")
-		mayBeNew = !strings.HasPrefix(name, "skerry_")
-	}
-	ofNodes := r.ofNodes.find(hyphens(written)) != nil || r.ofNodes.hasSection(hyphens(written))
+	limit, isLimit := strings.CutPrefix(hyphens(written), "limits.")
+	hint := r.hint(written, key, value)
 	switch {
-	case !mayBeNew || hint != "" || ofNodes:
+	case !isLimit || strings.HasPrefix(limit, "skerry-") || hint != "":
 		r.fault(key, "unknown key %q%s", written, hint)
-	case !overrides.MayBeNew(name, value):
+	case !overrides.MayBeNew(strings.ReplaceAll(limit, "-", "_"), value):
 		r.fault(key, "unknown key %q: correct or remove it; retention is set with limits.retention_period", written)
 	default:
 		r.unused = append(r.unused, Unused{written, WhyUnknown})

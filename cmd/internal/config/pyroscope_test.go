@@ -88,7 +88,7 @@ func TestLimitsOfLaterReleases(t *testing.T) {
 	}
 }
 
-// A later Pyroscope may add a key anywhere. Each case has the keys that get a warning.
+// A later Pyroscope may add a limit, or a key to a section that Skerry ignores. Each case has the keys that get a warning.
 func TestKeysOfLaterReleases(t *testing.T) {
 	const bucket = "storage: {backend: filesystem, filesystem: {dir: /profiles}}\n"
 	const results = "frontend: {async_queries: {storage: {backend: filesystem, filesystem: {dir: /results}}}}\n"
@@ -98,12 +98,7 @@ func TestKeysOfLaterReleases(t *testing.T) {
 		"profile_dump: {retention_period: 1h}": "profile_dump.retention_period",
 		"profile_dump: {retention_period: 0s}\nlimits: {retention_period: 31d}": "profile_dump.retention_period",
 		"querier: {zone: a, tls: {cert_file: c}}":                               "querier.zone querier.tls",
-		"later_component: {enabled: true, storage: {backend: s3}}":              "later_component",
-		"later_component: {retention_period: 7d}":                               "later_component later_component.retention_period",
-		"later_switch: true": "later_switch",
-		"metastore: {later_timeout: 1h, index: {scan_batch: 9}}": "metastore.later_timeout metastore.index.scan_batch",
-		"storage.s3: {session_token: t, timeout: 5s}":            "storage.s3.session_token storage.s3.timeout",
-		"groups: 4\nlimits: {later_lookback: 90d}":               "limits.later_lookback",
+		"groups: 4\nlimits: {later_lookback: 90d}":                              "limits.later_lookback",
 	} {
 		got, err := Parse(CommandServe, []string{"-config.file", writeFile(t, bucket+file)}, environment(), io.Discard)
 		if err != nil || got.ObjectsDir != "/profiles" || got.Retention.Period != 31*24*time.Hour || warnings(got) != want {
@@ -136,8 +131,14 @@ func TestMistakesAreNoLaterKeys(t *testing.T) {
 		"later-switch: true":                       "unknown key",
 		"storage: {s3: {bucket_nmae: b}}":          "did you mean storage.s3.bucket_name?",
 		"storage: {s3: {prefix: p}}":               "directly below storage",
-		"metastore: {index: {retention_days: 90}}": "retention is set with",
-		"data_retention: {days: 90}":               "retention is set with",
+		"metastore: {index: {retention_days: 90}}": "unknown key",
+		"data_retention: {days: 90}":               "unknown key",
+		"runtime_confg: {file: o.yaml}":            "unknown key",
+		"runtime_config: {path: o.yaml}":           "unknown key",
+		"limts: {retention_period: 1y}":            "unknown key",
+		"metastore: {indx: {cleanup_interval: 0}}": "unknown key",
+		"storage: {bucket_prefix: p}":              "unknown key",
+		"limits: {retention_window: 1y}":           "retention is set with",
 		"server: {storage: {backend: s3}}":         "no storage is chosen",
 	} {
 		if _, err := Explain(CommandServe, writeFile(t, file), nil, environment()); !strings.Contains(fmt.Sprint(err), want) {

@@ -57,8 +57,7 @@ type origin struct {
 
 func newYAMLReader(all settings, env func(string) (string, bool)) *yamlReader {
 	node := Default(CommandNode)
-	ofNodes := slices.Concat(node.settings(), node.founding())
-	return &yamlReader{all: all, env: env, ofNodes: ofNodes, skip: func(string) bool { return false }, given: map[string]origin{}}
+	return &yamlReader{all: all, env: env, ofNodes: node.settings(), skip: func(string) bool { return false }, given: map[string]origin{}}
 }
 
 // file reads the named file, unless the name is empty. It returns only read errors, and collects errors in the content in r.faults.
