@@ -62,4 +62,8 @@ func TestServePrunesByHint(t *testing.T) {
 			t.Errorf("%s: want %+v: %v: %s", text, want, err, output)
 		}
 	}
+	output, err := exec.Command("skerry", "query", "{", "-tenant", "shop", "-explain", "-addr", s.conn.Target()).CombinedOutput()
+	if err == nil || strings.Contains(string(output), "returned") {
+		t.Errorf("an invalid selector was explained: %v: %s", err, output)
+	}
 }

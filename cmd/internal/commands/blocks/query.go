@@ -47,11 +47,11 @@ func setUpQuery(set *flag.FlagSet) cli.Action {
 			return flags.Usagef("give one selector ('{}' selects all)")
 		}
 		return s.run(ctx, std, func(ctx context.Context, q prepared) error {
-			if s.explain { // This call comes first, so that the other one does not warm its caches.
+			// The explained call comes first, so that the other one does not warm its caches.
+			var frontendErr error
+			if _, invalid := selector.Parse(args[0]); s.explain && invalid == nil {
 				request := selector.FrontendRequest(s.tenants, q.from, q.to, selector.Service(args[0]))
-				if _, err := client.Call(ctx, c, q.service.QueryMetadata, request, q.options...); err != nil {
-					return err
-				}
+				_, frontendErr = client.Call(ctx, c, q.service.QueryMetadata, request, q.options...)
 			}
 			answer, err := client.Call(ctx, c, q.service.QueryMetadata, &metastorev1.QueryMetadataRequest{
 				TenantId: s.tenants, StartTime: q.from, EndTime: q.to, Query: args[0], Labels: labels,
@@ -59,6 +59,9 @@ func setUpQuery(set *flag.FlagSet) cli.Action {
 			if err == nil {
 				err = writeBlocks(c.Out(std), c.Format.Value, answer.GetBlocks(), len(labels) > 0)
 				s.explainResult(ctx, std.Err, q, "blocks", args[0], len(answer.GetBlocks()) > 0)
+			}
+			if err == nil && frontendErr != nil {
+				return fmt.Errorf("the request that Pyroscope sends for this selector fails: %w", frontendErr)
 			}
 			return err
 		})
