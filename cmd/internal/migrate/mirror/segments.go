@@ -73,9 +73,11 @@ func (m *Mirror) withoutRetried(ctx context.Context, segments []*metastorev1.Blo
 			return !p.Counted() && !slices.ContainsFunc(p.Segments, func(other int) bool { return other != i && !leftOut[other] })
 		}
 		leftOut[i] = len(pushes[i]) > 0 && !slices.ContainsFunc(pushes[i], onlyHere)
-		if !leftOut[i] {
-			needed = append(needed, segment)
+		if leftOut[i] {
+			m.notef("segment %s of shard %d is left out: other segments have retries of all its pushes", segment.Id, segment.Shard)
+			continue
 		}
+		needed = append(needed, segment)
 	}
 	return needed, nil
 }
