@@ -31,7 +31,7 @@ type migration struct {
 // BenchmarkMigration moves a running Pyroscope from its own metastore to Skerry, and back. It fails if a push fails, if
 // a total is wrong at any stage, or if the distributor does not follow Skerry's placement rules.
 func BenchmarkMigration(b *testing.B) {
-	d := deployment{tenants: 1, services: 12, shards: 4}
+	d := deployment{tenants: 1, services: 8, shards: 16}
 	m := &migration{installation: d.newInstallation(startSide(b, "pyroscope"))}
 	balancer := httptest.NewServer(&httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {
 		r.SetURL(&url.URL{Scheme: "http", Host: m.distributor.Load().address})
@@ -59,10 +59,13 @@ func BenchmarkMigration(b *testing.B) {
 	m.compact()
 
 	m.command("settings", "set", "fewer-objects=on")
-	await(b, "the distributor to write to one shard", func() bool { return m.shardsWritten() == 1 })
-	limit := m.rules()[tenantName(0)+"/"+serviceName(0)].GetTenantShardLimit()
-	m.progress("the tenant wrote to %d shards, and now to one; Skerry's rule allows %d", spread, limit)
-	if spread == 1 || limit != 1 {
+	var limit int
+	await(b, "the distributor to keep to the tenant's limit of shards", func() bool {
+		limit = int(m.rules()[tenantName(0)+"/"+serviceName(0)].GetTenantShardLimit())
+		return m.shardsWritten() <= limit
+	})
+	m.progress("the tenant wrote to %d shards, and now keeps to Skerry's limit of %d", spread, limit)
+	if limit == 0 || spread <= limit {
 		b.Error("that does not show that the distributor follows Skerry's rules")
 	}
 	m.command("settings", "set", "fewer-objects=off")
