@@ -13,7 +13,7 @@ import (
 
 // releases names the complete configurations in testdata. The keys that Skerry checks one by one are the same in
 // 2.2 to 2.5, and each limit of those releases is in one of the files.
-var releases = []string{"pyroscope-2.5.1.yaml"}
+var releases = []string{"pyroscope-2.2.1.yaml", "pyroscope-2.5.1.yaml"}
 
 func TestPrintedConfigurationsLoad(t *testing.T) {
 	for _, name := range releases {
