@@ -133,8 +133,9 @@ func rewriteBlock(u *update, command *raftlogv1.Command, job *raftlogv1.Compacti
 	return results.OK(), (&decided{update: u, compaction: tables}).create(job)
 }
 
-// noteRewrite counts consecutive rewrites whose results still hold deleted services, as happens if workers read footers and
-// apply no filter. It ignores a job that was created before the last deletion of one of the tenant's services, because that job could not know of the deletion.
+// noteRewrite counts consecutive rewrites whose results still hold deleted services, as happens if workers read footers
+// and apply no filter. It ignores a job that was created before the last deletion of one of the tenant's services,
+// because that job could not know of the deletion.
 func (u *update) noteRewrite(state *raftlogv1.JobState, blocks []*metastorev1.BlockMeta) error {
 	if !state.GetJob().GetRewrite() || len(blocks) == 0 {
 		return nil

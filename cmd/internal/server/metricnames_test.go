@@ -112,7 +112,7 @@ func TestMetricConventions(t *testing.T) {
 		operation outcome phase port problem reason result route severity side state status status_code step what ws`)
 	// These metrics limit their own number of series, as docs/metrics.md states.
 	bounded := regexp.MustCompile(`^(skerry_(node_busiest_reads_processors|group_replica_stopped|tls_client_certificate_problems|tenant_(stored_bytes|size_limit_used_ratio))|` +
-		`pyroscope_adaptive_placement_dataset_shard_.*)$`)
+		`pyroscope_adaptive_placement_dataset_shard_.*|skerry_router_unknown_fields_total)$`)
 	for name, metric := range metrics {
 		for _, label := range metric.labels {
 			if !slices.Contains(few, label) && !bounded.MatchString(name) {

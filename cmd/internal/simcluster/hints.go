@@ -47,7 +47,8 @@ func (m *model) judgeService(
 		}
 		for _, d := range slices.DeleteFunc(o.data.read(block), isOther) {
 			if first := in[d.Serial]; first != nil && !d.mayCountTwice(first, o) {
-				m.violate(RuleOnce, fmt.Sprintf("with a hint, %s is in %s and in %s", d, first.name, o.name), t, d.objects...)
+				detail := fmt.Sprintf("with a hint, %s is in %s and in %s", d, first.name, o.name)
+				m.violate(RuleOnce, detail, t, d.objects...)
 			}
 			in[d.Serial] = o
 		}
@@ -57,7 +58,8 @@ func (m *model) judgeService(
 		case isOther(d):
 		case in[d.Serial] != nil:
 			if m.expect(d, call) == absent {
-				m.violate(RuleRemoved, fmt.Sprintf("with a hint, %s is back, in %s", d, in[d.Serial].name), t, d.objects...)
+				detail := fmt.Sprintf("with a hint, %s is back, in %s", d, in[d.Serial].name)
+				m.violate(RuleRemoved, detail, t, d.objects...)
 			}
 		case d.other != nil && (in[d.other.Serial] != nil || m.mayBeLeftOut(d.other, call, trailer)):
 		case m.expect(d, call) == present && !m.mayBeLeftOut(d, call, trailer):

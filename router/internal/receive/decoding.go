@@ -50,7 +50,8 @@ func (c *call) decode(data []byte, message any) error {
 	// Also reserve memory for the compiled selector, because a short regular expression can compile to megabytes.
 	switch query := request.(type) {
 	case *metastorev1.QueryMetadataRequest:
-		return c.hold(size + selector.CompiledBytes(query.GetQuery()) + selector.CompiledBytes(query.GetShardSelector()))
+		hint := selector.CompiledBytes(query.GetShardSelector())
+		return c.hold(size + selector.CompiledBytes(query.GetQuery()) + hint)
 	case interface{ GetQuery() string }:
 		return c.hold(size + selector.CompiledBytes(query.GetQuery()))
 	case interface{ GetSelector() string }:

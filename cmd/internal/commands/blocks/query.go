@@ -28,8 +28,9 @@ import (
 func queryCommand() cli.Command {
 	return cli.Command{
 		Name: "query", Args: "SELECTOR", Summary: "find blocks by tenant, time and labels",
-		Detail: "SELECTOR is a Prometheus selector such as '{service_name=\"cart\"}'; '{}' selects all.\n" + timesHelp + strictHelp + explainHelp + frontendHelp,
-		Setup:  setUpQuery,
+		Detail: "SELECTOR is a Prometheus selector such as '{service_name=\"cart\"}'; '{}' selects all.\n" +
+			timesHelp + strictHelp + explainHelp + frontendHelp,
+		Setup: setUpQuery,
 	}
 }
 

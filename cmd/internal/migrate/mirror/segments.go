@@ -45,7 +45,9 @@ func (m *Mirror) addLastSegments(ctx context.Context) error {
 
 // withoutRetried leaves out the segments whose pushes are all in Skerry's segments, or in the returned ones. An
 // upload that has timed out may be stored anyway, and its pushes are then sent again, perhaps with new ids.
-func (m *Mirror) withoutRetried(ctx context.Context, segments []*metastorev1.BlockMeta) ([]*metastorev1.BlockMeta, error) {
+func (m *Mirror) withoutRetried(
+	ctx context.Context, segments []*metastorev1.BlockMeta,
+) ([]*metastorev1.BlockMeta, error) {
 	search := copies.Search{
 		Bucket: m.options.Bucket, Services: parallelReads, Reads: 1,
 		Unavailable: func(err error) bool {
@@ -69,12 +71,12 @@ func (m *Mirror) withoutRetried(ctx context.Context, segments []*metastorev1.Blo
 	}
 	leftOut := make([]bool, len(segments))
 	for i, segment := range segments {
-		onlyHere := func(p *copies.Pushes) bool {
-			return !p.Counted() && !slices.ContainsFunc(p.Segments, func(other int) bool { return other != i && !leftOut[other] })
-		}
+		mayBeAdded := func(other int) bool { return other != i && !leftOut[other] }
+		onlyHere := func(p *copies.Pushes) bool { return !p.Counted() && !slices.ContainsFunc(p.Segments, mayBeAdded) }
 		leftOut[i] = len(pushes[i]) > 0 && !slices.ContainsFunc(pushes[i], onlyHere)
 		if leftOut[i] {
-			m.notef("segment %s of shard %d is left out: other segments have retries of all its pushes", segment.Id, segment.Shard)
+			m.notef("segment %s of shard %d is left out: other segments have retries of all its pushes",
+				segment.Id, segment.Shard)
 			continue
 		}
 		needed = append(needed, segment)

@@ -100,7 +100,8 @@ func (p *Pages) query(ctx context.Context, f *frame) queryView {
 	}
 	// The cost comes first, so that the other call does not warm its caches.
 	explanation, costErr := p.frontendCost(ctx, request)
-	response, err := p.queries.QueryMetadata(ctx, request, grpc.Trailer(&trailer), grpc.MaxCallRecvMsgSize(maxResponseBytes))
+	response, err := p.queries.QueryMetadata(ctx, request,
+		grpc.Trailer(&trailer), grpc.MaxCallRecvMsgSize(maxResponseBytes))
 	if status.Code(err) != codes.InvalidArgument {
 		v.Explanation = explanation
 	}
@@ -124,7 +125,9 @@ func (p *Pages) query(ctx context.Context, f *frame) queryView {
 }
 
 // frontendCost returns the cost of the request that Pyroscope sends for a query, even if that request fails.
-func (p *Pages) frontendCost(ctx context.Context, q *metastorev1.QueryMetadataRequest) (*adminv1.QueryExplanation, error) {
+func (p *Pages) frontendCost(
+	ctx context.Context, q *metastorev1.QueryMetadataRequest,
+) (*adminv1.QueryExplanation, error) {
 	var trailer metadata.MD
 	request := selector.FrontendRequest(q.TenantId, q.StartTime, q.EndTime, selector.Service(q.Query))
 	ctx = metadata.AppendToOutgoingContext(ctx, router.ExplainHeader, "1")

@@ -1,6 +1,7 @@
 package pagetest
 
 import (
+	"net/url"
 	"testing"
 	"time"
 
@@ -8,6 +9,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/proto/selector"
 )
 
 // A worker takes a job, and is not heard of again.
@@ -43,4 +45,24 @@ func TestTimesAreUnambiguous(t *testing.T) {
 	oldest := must(chromedp.Run(b.ctx, chromedp.Evaluate[string](`document.querySelector("tr:last-child td").innerText`)))
 	b.follow(chromedp.SetValue(chromedp.CSS(`[name=since]`), oldest), chromedp.Click(chromedp.CSS("button")))
 	b.inspect(oldest, "starting: version")
+}
+
+// The Query tab lists what the selector matches, and shows the cost of the request that Pyroscope sends for it.
+func TestQueryCostIsThatOfPyroscope(t *testing.T) {
+	t.Parallel()
+	b := startBrowser(t)
+	p := start(t, config.CommandServe, "-storage.filesystem.dir", t.TempDir())
+	indexed := block("shop", 3, time.Minute)
+	indexed.StringTable = append(indexed.StringTable, selector.IndexLabel, selector.IndexValue)
+	indexed.Datasets = append(indexed.Datasets, &metastorev1.Dataset{
+		Format: 1, Tenant: 1, MinTime: indexed.MinTime, MaxTime: indexed.MaxTime, Labels: []int32{1, 4, 5},
+	})
+	p.add(indexed)
+	const sumOfReturned = `[...document.querySelectorAll("td:nth-child(7)")].reduce((sum, td) => sum + +td.textContent, 0)`
+	for text, want := range map[string]int{`{service_name="other"}`: 0, `{service_name=~"other"}`: 1} {
+		b.open(p, "/query?tenant=shop&selector="+url.QueryEscape(text), "0 blocks", "the request that Pyroscope sends")
+		if got := must(chromedp.Run(b.ctx, chromedp.Evaluate[int](sumOfReturned))); got != want {
+			t.Errorf("%s: the groups returned %d blocks, want %d", text, got, want)
+		}
+	}
 }
