@@ -31,8 +31,7 @@ func (r *yamlReader) unknownKey(written string, key, value *yaml.Node) {
 	case !overrides.MayBeNew(strings.ReplaceAll(limit, "-", "_"), value):
 		r.fault(key, "unknown key %q: correct or remove it; retention is set with limits.retention_period", written)
 	default:
-		r.unused = append(r.unused, Unused{written, WhyUnknown})
-		r.findMisplaced(written, value)
+		r.ignore(written, WhyUnknown, value)
 	}
 }
 

@@ -183,7 +183,7 @@ func (r *yamlReader) entry(written string, key, value *yaml.Node) {
 	case whyUnused(name) != "":
 		r.ignore(written, whyUnused(name), value)
 	default:
-		r.doubts = append(r.doubts, func() { r.unknownKey(written, key, value) })
+		r.unknownKey(written, key, value)
 	}
 }
 
