@@ -73,6 +73,7 @@ func TestHintInEveryPlace(t *testing.T) {
 				}
 				put(r, 1, "acme/cart", "acme/login", "acme/gone", "acme/")
 				put(r, 2, "acme/login", "acme/")
+				put(r, 4, "acme/unindexed", "acme/gone") // A hint never finds more than the query without it.
 				finds("cart", "[acme/]")
 				finds("login", "[acme/ acme/]")
 				if cost := finds("nowhere", "[]"); outlined && cost.Shards+cost.BlocksTested > 0 {
@@ -84,6 +85,7 @@ func TestHintInEveryPlace(t *testing.T) {
 				finds("cart", "[acme/cart]")
 				finds("login", "[acme/ acme/login]")
 				finds("gone", "[]")
+				finds("unindexed", "[]")
 				finds("nowhere", "[]")
 
 				// This block names no service, and adds no series to its shard.
