@@ -45,11 +45,11 @@ func (n *Node) checkDeletionsApplied(ctx context.Context) error {
 		}
 		var services raftlogv1.ServiceCutoffs
 		for _, s := range known.GetDeletedServices() {
-			services.Add(s.GetTenant(), s.GetService(), s.GetUntil())
+			services.Add(s.GetTenant(), s)
 		}
 		for _, id := range slices.Sorted(maps.Keys(all)) {
 			d := all[id].Deletion
-			if known.GetDeletedTenants()[d.Tenant] < d.Until && (d.Service == "" || !services.Hides(d.Tenant, d.Service, d.Until)) {
+			if known.GetDeletedTenants()[d.Tenant] < d.Until && (d.Service == "" || !services.Knows(d.Message())) {
 				return fmt.Errorf("%w: the index has not applied the deletion of %s, so its data would be back; a test copy "+
 					"needs nothing more; to replace the old cluster, run skerry rebuild with the nodes' storage settings",
 					fault.ErrUnwise, d)

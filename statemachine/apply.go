@@ -108,6 +108,9 @@ var dataHandlers = map[raftlogv1.Kind]versionedHandler{
 	raftlogv1.Kind_KIND_SWEEP_ORPHANS:          {clusterv1.FeatureOrphanCollection.Format(), decoding(sweepRetention)},
 	raftlogv1.Kind_KIND_UNDO_TENANT_RETENTION:  {clusterv1.FeatureTenantUndo.Format(), decoding(undoRetention)},
 	raftlogv1.Kind_KIND_ACCEPT_PAGED_TRANSFERS: {clusterv1.FeatureLongQueues.Format(), acceptTransfers},
+
+	raftlogv1.Kind_KIND_DELETE_SERVICE_WINDOW:     {clusterv1.FeatureDeletionWindows.Format(), deleteService},
+	raftlogv1.Kind_KIND_IMPORT_EXPIRED_TOMBSTONES: {clusterv1.FeatureExpiredTombstones.Format(), decoding(importTombstones)},
 }
 
 var directoryHandlers = map[raftlogv1.Kind]versionedHandler{

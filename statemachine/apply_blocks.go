@@ -96,6 +96,24 @@ func (u *update) headOf(key index.ShardKey) (*heads.Open, error) {
 	return u.startedHead(key.Tenant, key.Shard)
 }
 
+// storedBlock returns an indexed or unindexed block with all its datasets, or nil if the group lacks it.
+func (u *update) storedBlock(key index.ShardKey, id ulid.ULID) (*metastorev1.BlockMeta, error) {
+	head, err := u.headOf(key)
+	if err != nil {
+		return nil, err
+	}
+	var encoded []byte
+	if head != nil && head.Has(id) {
+		encoded, err = head.Read(id)
+	} else {
+		encoded, err = u.index.Entry(key, id, u.header.applied)
+	}
+	if encoded == nil || err != nil {
+		return nil, err
+	}
+	return metastorev1.DecodeBlock(encoded)
+}
+
 // removeBlock removes a block from the index, or from the list of unindexed blocks that holds it, and updates the group's totals.
 func (u *update) removeBlock(key index.ShardKey, id ulid.ULID) (bool, error) {
 	if err := u.noteLeaving(key, id); err != nil {

@@ -20,7 +20,7 @@ import (
 
 // complete atomically replaces a job's sources with its results. If a source was removed while the job ran, for example by
 // retention, the results contain data that must stay deleted. The results then get a tombstone, and the remaining sources are
-// queued again.
+// queued again. The same happens if the results cross the window of a deletion.
 func (d *decided) complete(completion *raftlogv1.JobCompletion) error {
 	state := d.seen[completion.GetJob().GetName()]
 	job := state.GetJob()
@@ -54,13 +54,20 @@ func (d *decided) complete(completion *raftlogv1.JobCompletion) error {
 	if err := d.noteRewrite(state, completion.GetBlocks()); err != nil { // must come first: indexing modifies the blocks
 		return err
 	}
-	if len(left) == len(sources) {
+	crosses, err := d.crossesWindow(job, left, completion.GetBlocks())
+	if err != nil {
+		return err
+	}
+	switch {
+	case len(left) == len(sources) && !crosses:
 		before := d.header
 		err = d.replace(completion, state, sources)
 		if job.GetMerge() && len(sources) > 1 && err == nil {
 			err = d.addSavings(job.GetTenant(), before)
 		}
-	} else {
+	case crosses && len(sources) == 1: // The next job writes the same object, which a tombstone would forbid.
+		err = d.discard(job, left, nil)
+	default:
 		err = d.discard(job, left, completion.GetBlocks())
 	}
 	if err != nil {

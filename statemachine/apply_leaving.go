@@ -1,6 +1,7 @@
 package statemachine
 
 import (
+	"fmt"
 	"hash/crc32"
 	"slices"
 
@@ -8,6 +9,7 @@ import (
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/statemachine/index"
 )
 
@@ -19,6 +21,22 @@ const listedBlocksMax = 1000
 
 func serviceChecksum(tenant, service string) uint32 {
 	return crc32.ChecksumIEEE([]byte(tenant + "\x00" + service))
+}
+
+// windowChecksum says that an object has the service of a deletion, inside or outside its window.
+func windowChecksum(s *raftlogv1.DeletedService, inside bool) uint32 {
+	return serviceChecksum(s.Tenant, fmt.Sprint(s.Service, "\x00", s.From, s.To, s.Until, inside))
+}
+
+// mayHold reports whether a tombstone's list of services allows for a deletion's data. A list from before the deletion
+// says nothing about its window.
+func mayHold(t *raftlogv1.Tombstone, s *raftlogv1.DeletedService) bool {
+	lists := func(sum uint32) bool {
+		_, found := slices.BinarySearch(t.GetServices(), sum)
+		return found
+	}
+	outside := !s.Window().Whole() && lists(windowChecksum(s, false)) && !lists(windowChecksum(s, true))
+	return s.Service == "" || len(t.GetServices()) == 0 || lists(serviceChecksum(s.Tenant, s.Service)) && !outside
 }
 
 // listsServices reports whether a block may be older than the deletion of a service. Other blocks are not read.
@@ -36,21 +54,8 @@ func (u *update) noteLeaving(key index.ShardKey, id ulid.ULID) error {
 	if !u.listsServices(key.Tenant, created) {
 		return nil
 	}
-	head, err := u.headOf(key)
-	if err != nil {
-		return err
-	}
-	var encoded []byte
-	if head != nil && head.Has(id) {
-		encoded, err = head.Read(id)
-	} else {
-		encoded, err = u.index.Entry(key, id, u.header.applied)
-	}
-	if encoded == nil || err != nil {
-		return err
-	}
-	block, err := metastorev1.DecodeBlock(encoded)
-	if err == nil {
+	block, err := u.storedBlock(key, id)
+	if block != nil {
 		u.noteServices(block)
 	}
 	return err
@@ -61,8 +66,14 @@ func (u *update) noteServices(block *metastorev1.BlockMeta) {
 		u.leaving = map[string][]uint32{}
 	}
 	for _, d := range block.GetDatasets() {
-		sum := serviceChecksum(block.StringAt(d.GetTenant()), block.StringAt(d.GetName()))
-		u.leaving[block.GetId()] = append(u.leaving[block.GetId()], sum)
+		tenant, service := block.StringAt(d.GetTenant()), block.StringAt(d.GetName())
+		sums := append(u.leaving[block.GetId()], serviceChecksum(tenant, service))
+		for _, s := range u.services[tenant][service] {
+			if !s.Window().Whole() {
+				sums = append(sums, windowChecksum(s, s.Hides(block, d)))
+			}
+		}
+		u.leaving[block.GetId()] = sums
 	}
 }
 

@@ -160,7 +160,7 @@ func (u *update) restoreItem(item *raftlogv1.Saved) error {
 	case *raftlogv1.Saved_DeletedUntil:
 		return deletions.Put(u.tx, item.GetKeyspace(), tenant, &raftlogv1.Deletion{Until: is.DeletedUntil, At: u.header.logTime})
 	case *raftlogv1.Saved_DeletedService:
-		if err := u.enter(clusterv1.FeatureServiceDeletion.Format()); err != nil {
+		if err := u.enter(is.DeletedService.Feature().Format()); err != nil {
 			return err
 		}
 		return deletions.PutServices(u.tx, item.GetKeyspace(), tenant, u.header.logTime, is.DeletedService)

@@ -10,6 +10,7 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+	"github.com/skerrydb/skerry/statemachine/index"
 	"github.com/skerrydb/skerry/statemachine/internal/deletions"
 	"github.com/skerrydb/skerry/statemachine/internal/results"
 	"github.com/skerrydb/skerry/statemachine/queue"
@@ -33,7 +34,11 @@ var errRewrite = errors.New("a rewrite names a tenant and one block, and has nei
 // Pyroscope 2.5, copy them unless the job has a filter.
 func deleteService(u *update, command *raftlogv1.Command) (*raftlogv1.Result, error) {
 	request := &raftlogv1.DeletedService{}
-	if err := errors.Join(request.UnmarshalVT(command.GetPayload()), request.Check()); err != nil {
+	err := request.UnmarshalVT(command.GetPayload())
+	if !u.windows { // Replicas of 0.8.0 apply these kinds too, and know no windows.
+		request.From, request.To = 0, 0
+	}
+	if err := errors.Join(err, request.Check()); err != nil {
 		return results.Invalid(err), nil
 	}
 	if refused := u.owns(command.GetRange()); refused != nil {
@@ -43,8 +48,8 @@ func deleteService(u *update, command *raftlogv1.Command) (*raftlogv1.Result, er
 	if err != nil {
 		return nil, err
 	}
-	if known := u.services[request.GetTenant()]; known[request.GetService()] == 0 {
-		if err := checkRoom(command.GetKind(), len(known), row); err != nil {
+	if u.services.Cutoff(request) == 0 {
+		if err := checkRoom(command.GetKind(), len(u.services[request.GetTenant()]), row); err != nil {
 			return results.Invalid(err), nil
 		}
 	}
@@ -81,11 +86,13 @@ func (u *update) refuseLaterData(block *metastorev1.BlockMeta, id ulid.ULID) (*r
 	whole, err := u.blocks.Whole(block)
 	for _, d := range whole.GetDatasets() {
 		service := whole.StringAt(d.GetName())
-		until := time.UnixMilli(int64(u.services[tenant][service])).UTC()
-		if u.services.Hides(tenant, service, id.Time()) && d.GetMaxTime() > until.Add(cutoffMargin).UnixMilli() {
+		deletion := u.services.Hiding(tenant, service, id.Time(), func() raftlogv1.Window { return raftlogv1.RangeOf(whole, tenant) })
+		until := time.UnixMilli(int64(deletion.GetUntil())).UTC()
+		if deletion != nil && d.GetMaxTime() > until.Add(cutoffMargin).UnixMilli() {
+			later := time.UnixMilli(d.GetMaxTime()+1000).UTC().Format(time.RFC3339) + deletion.Window().Describe(" -from %s -to %s")
 			return results.Invalid(fmt.Errorf("the block has data of the service %q from after its deletion at %s, but its id is older, so that data "+
 				"would be deleted too: to accept that, delete the service again with -until %s, which deletes all its data until then, "+
-				"and then repeat this command", service, until.Format(time.RFC3339), time.UnixMilli(d.GetMaxTime()+1000).UTC().Format(time.RFC3339))), err
+				"and then repeat this command", service, until.Format(time.RFC3339), later)), err
 		}
 	}
 	return nil, err
@@ -104,8 +111,13 @@ func rewriteBlock(u *update, command *raftlogv1.Command, job *raftlogv1.Compacti
 	if refused := u.owns(command.GetRange()); refused != nil {
 		return refused, nil
 	}
+	block, err := u.storedBlock(index.KeyOf(ids[0], job.GetTenant(), job.GetShard()), ids[0])
+	if err != nil {
+		return nil, err
+	}
+	rangeOf := func() raftlogv1.Window { return raftlogv1.RangeOf(block, job.GetTenant()) }
 	for _, service := range job.GetFiltered() {
-		if !u.services.Hides(job.GetTenant(), service, ids[0].Time()) { // A filter knows no cutoff.
+		if u.services.Hiding(job.GetTenant(), service, ids[0].Time(), rangeOf) == nil { // A filter knows no cutoff or window.
 			return results.Invalid(fmt.Errorf("the service %q is not deleted in block %s", service, ids[0])), nil
 		}
 	}

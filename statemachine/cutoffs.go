@@ -94,6 +94,15 @@ func (m *memory) cutoffsAt(tx *kv.Tx, applied uint64) (*cutoffs, error) {
 	return new(cutoffs).read(tx, applied)
 }
 
+// hiddenInSegments returns the deletions of a reader's state that affect the segments from a creation time on.
+func (m *memory) hiddenInSegments(tx *kv.Tx, applied, created uint64) (f deletions.Filter, err error) {
+	all, err := m.cutoffsAt(tx, applied)
+	if tenants := all.affecting(created); len(tenants) > 0 && err == nil {
+		err = f.Read(tx, ofStreams, tenants...)
+	}
+	return f, err
+}
+
 // loadDeletions reads the deletions of the given tenants into memory, or all deletions if no tenant is given.
 func (s *groupState) loadDeletions(tx *kv.Tx, tenants ...string) (err error) {
 	if len(tenants) == 0 {
@@ -121,7 +130,7 @@ func (s *groupState) loadDeletionsIn(tx *kv.Tx, keyspace clusterv1.Keyspace, ten
 		s.lastCutoff = max(s.lastCutoff, until)
 	}
 	for _, service := range found.Services.List() {
-		s.services.Add(service.GetTenant(), service.GetService(), service.GetUntil())
+		s.services.Add(service.GetTenant(), service)
 		s.lastCutoff = max(s.lastCutoff, service.GetUntil())
 	}
 	return err

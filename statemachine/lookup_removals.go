@@ -2,7 +2,6 @@ package statemachine
 
 import (
 	"context"
-	"errors"
 	"math"
 	"slices"
 
@@ -162,28 +161,12 @@ func (v View) MayProduce(tenant string, shard, level uint32, id ulid.ULID) (bool
 	return level > heads.Level && slices.ContainsFunc(head.Blocks, func(b heads.Block) bool { return b.ID.Time() == id.Time() }), nil
 }
 
-// EachDeletion calls fn for each deletion that the group knows, once for each keyspace. The service is empty for a whole tenant.
-func (v View) EachDeletion(fn func(tenant, service string, until uint64)) (err error) {
-	for _, keyspace := range deletions.Keyspaces {
-		err = errors.Join(err, deletions.Each(v.tx, keyspace, nil, func(tenant string, row *raftlogv1.Deletion) {
-			if row.GetUntil() > 0 {
-				fn(tenant, "", row.GetUntil())
-			}
-			for _, s := range row.GetServices() {
-				fn(tenant, s.GetService(), s.GetUntil())
-			}
-		}))
-	}
-	return err
-}
-
 // WouldDelete returns a bool: whether queries find data in the group that a deletion would remove. The service is empty
 // for a whole tenant.
 type WouldDelete struct {
-	Context         context.Context
-	Ranges          []*clusterv1.RangeRef
-	Tenant, Service string
-	Until           uint64
+	Context context.Context
+	Ranges  []*clusterv1.RangeRef
+	*raftlogv1.DeletedService
 }
 
 func (q WouldDelete) read(v *view) (any, error) {
@@ -194,11 +177,8 @@ func (q WouldDelete) read(v *view) (any, error) {
 	found := false
 	visit := func(encoded []byte) error {
 		block := &metastorev1.BlockMeta{}
-		if err := block.UnmarshalVT(encoded); err != nil {
-			return err
-		}
-		id, err := metastorev1.ParseID(block.GetId())
-		found = found || id.Time() <= q.Until
+		err := block.UnmarshalVT(encoded)
+		found = found || q.HidesAny(block)
 		return err
 	}
 	_, err := search(v.blocks(q.Context, q.Ranges...), all, func(ctx context.Context, of index.Query) (*index.BlockSearch, error) {

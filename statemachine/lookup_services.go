@@ -70,18 +70,19 @@ type ServiceDeletions struct {
 	// All ranges must be of one keyspace.
 	Ranges []*clusterv1.RangeRef
 	Tenant string
-	// Preview, if set, selects all blocks of this one service instead, whether it was deleted or not.
+	// Preview, if set, selects all blocks of this one service in the Window instead, whether it was deleted or not.
 	Preview string
+	Window  raftlogv1.Window
 	// PreviewTenant is like Preview, but for the whole tenant.
 	PreviewTenant bool
 	// Format is the cluster's data format, which decides whether the previewed deletion is possible.
 	Format uint32
-	// Found, if not nil, is called for each block. The block has only the datasets of the deleted services.
+	// Found, if not nil, is called for each block. The block may lack the datasets of other services.
 	Found func(*metastorev1.BlockMeta)
 }
 
 func (q ServiceDeletions) read(v *view) (any, error) {
-	response, wanted := &nodev1.ListServiceDeletionsResponse{}, raftlogv1.ServiceCutoffs{}
+	response := &nodev1.ListServiceDeletionsResponse{}
 	if err := v.owns(q.Ranges...); err != nil || len(q.Ranges) == 0 {
 		return response, err
 	}
@@ -96,27 +97,23 @@ func (q ServiceDeletions) read(v *view) (any, error) {
 		}
 	}
 	for _, s := range record.GetServices() {
-		if q.Preview == "" || q.Preview == s.GetService() {
+		if q.Preview == "" || q.Preview == s.GetService() && q.Window == s.Window() {
 			stopped := record.GetFutileRewrites() >= FutileRewritesMax
 			response.Deletions = append(response.Deletions, &nodev1.ServiceDeletion{
-				Service: s.GetService(), Until: s.GetUntil(), Stopped: stopped, Paused: v.header.paused,
+				Service: s.Service, Until: s.Until, From: s.From, To: s.To, Stopped: stopped, Paused: v.header.paused,
 			})
-			wanted.Add(q.Tenant, s.GetService(), s.GetUntil())
 		}
 	}
-	if q.Preview != "" {
-		wanted.Add(q.Tenant, q.Preview, math.MaxUint64)
-		if len(response.Deletions) == 0 {
-			response.Deletions = append(response.Deletions, &nodev1.ServiceDeletion{Service: q.Preview})
-			if err := checkRoom(KindIn(q.Format, raftlogv1.Kind_KIND_DELETE_SERVICE), len(record.GetServices()), record); err != nil {
-				response.Deletions[0].Refusal = err.Error()
-			}
+	if q.Preview != "" && len(response.Deletions) == 0 {
+		response.Deletions = append(response.Deletions, &nodev1.ServiceDeletion{Service: q.Preview, From: q.Window.From, To: q.Window.To})
+		if err := checkRoom(KindIn(q.Format, raftlogv1.Kind_KIND_DELETE_SERVICE), len(record.GetServices()), record); err != nil {
+			response.Deletions[0].Refusal = err.Error()
 		}
 	}
-	if len(wanted) == 0 {
+	if len(response.Deletions) == 0 {
 		return response, nil
 	}
-	if err := q.countBlocks(v, wanted, response.Deletions); err != nil || q.Found != nil {
+	if err := q.countBlocks(v, response.Deletions); err != nil || q.Found != nil {
 		return response, err
 	}
 	return response, q.countObjects(v, record.GetServicesAt(), response.Deletions)
@@ -206,8 +203,7 @@ func countBlock(total *nodev1.ServiceDeletion, block *metastorev1.BlockMeta) {
 
 // objectsWith counts the objects of a tombstone that may hold deleted data. A whole partition counts as one.
 func objectsWith(t *raftlogv1.Tombstone, tenant string, d *nodev1.ServiceDeletion) (objects uint64) {
-	_, listed := slices.BinarySearch(t.GetServices(), serviceChecksum(tenant, d.GetService()))
-	if d.GetService() != "" && len(t.GetServices()) > 0 && !listed {
+	if !mayHold(t, d.Of(tenant)) {
 		return 0
 	}
 	if t.CoversPartition() && t.GetPartition()*1000 <= d.GetUntil() {
@@ -221,30 +217,41 @@ func objectsWith(t *raftlogv1.Tombstone, tenant string, d *nodev1.ServiceDeletio
 	return objects
 }
 
-// countBlocks adds the blocks of the wanted services to their totals. It searches by label, so it reads no other blocks.
-func (q ServiceDeletions) countBlocks(v *view, wanted raftlogv1.ServiceCutoffs, totals []*nodev1.ServiceDeletion) error {
-	byName, until := map[string]*nodev1.ServiceDeletion{}, uint64(0)
+// countBlocks adds the blocks of some deletions to their totals. It searches by label, so it reads no other blocks.
+// But a window judges a segment by all of the tenant's datasets.
+func (q ServiceDeletions) countBlocks(v *view, totals []*nodev1.ServiceDeletion) error {
+	byName, wanted := map[string][]*nodev1.ServiceDeletion{}, map[*nodev1.ServiceDeletion]*raftlogv1.DeletedService{}
 	var names []string
+	var until uint64
 	for _, d := range totals {
-		byName[d.GetService()], until = d, max(until, wanted[q.Tenant][d.GetService()])
-		names = append(names, regexp.QuoteMeta(d.GetService()))
+		byName[d.Service], wanted[d] = append(byName[d.Service], d), d.Of(q.Tenant)
+		if q.Preview != "" {
+			wanted[d].Until = math.MaxUint64
+		}
+		until = max(until, wanted[d].Until)
+		names = append(names, regexp.QuoteMeta(d.Service))
+		if !d.Window().Whole() && q.Ranges[0].GetKeyspace() == ofStreams {
+			names = append(names, ".+")
+		}
 	}
 	matcher, err := labels.NewMatcher(labels.MatchRegexp, "service_name", strings.Join(names, "|"))
 	if err != nil {
 		return err
 	}
 	return q.eachBlock(v, until, nil, []*labels.Matcher{matcher}, func(block *metastorev1.BlockMeta) {
-		block.Datasets = slices.DeleteFunc(block.Datasets, func(d *metastorev1.Dataset) bool {
-			return !wanted.Hides(q.Tenant, block.StringAt(d.GetName()), createdAt(block.GetId()))
-		})
-		for i, d := range block.Datasets {
-			total := byName[block.StringAt(d.GetName())]
-			total.ServiceBytes += d.GetSize()
-			if !slices.ContainsFunc(block.Datasets[:i], func(other *metastorev1.Dataset) bool { return other.GetName() == d.GetName() }) {
-				countBlock(total, block)
+		counted := map[*nodev1.ServiceDeletion]bool{}
+		for _, d := range block.Datasets {
+			for _, total := range byName[block.StringAt(d.GetName())] {
+				if wanted[total].Hides(block, d) {
+					total.ServiceBytes += d.GetSize()
+					counted[total] = true
+				}
 			}
 		}
-		if q.Found != nil && len(block.Datasets) > 0 {
+		for total := range counted {
+			countBlock(total, block)
+		}
+		if q.Found != nil && len(counted) > 0 {
 			q.Found(block)
 		}
 	})

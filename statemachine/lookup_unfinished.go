@@ -21,6 +21,12 @@ type TenantDeletion struct {
 	Until uint64
 	// Service is empty for the whole tenant.
 	Service string
+	raftlogv1.Window
+}
+
+// Message returns the deletion in the form of commands and calls.
+func (d TenantDeletion) Message() *raftlogv1.DeletedService {
+	return &raftlogv1.DeletedService{Tenant: d.Tenant, Service: d.Service, Until: d.Until, From: d.From, To: d.To}
 }
 
 // TenantDeletions lists the deletions that the group knows.
@@ -28,10 +34,10 @@ func (v View) TenantDeletions() (all []TenantDeletion, err error) {
 	for _, keyspace := range deletions.Keyspaces {
 		err := deletions.Each(v.tx, keyspace, nil, func(tenant string, row *raftlogv1.Deletion) {
 			if row.GetUntil() > 0 {
-				all = append(all, TenantDeletion{keyspace, tenant, row.GetUntil(), ""})
+				all = append(all, TenantDeletion{Keyspace: keyspace, Tenant: tenant, Until: row.GetUntil()})
 			}
 			for _, s := range row.GetServices() {
-				all = append(all, TenantDeletion{keyspace, tenant, s.GetUntil(), s.GetService()})
+				all = append(all, TenantDeletion{keyspace, tenant, s.GetUntil(), s.GetService(), s.Window()})
 			}
 		})
 		if err != nil {
@@ -62,7 +68,7 @@ func (v View) Undeleted(ctx context.Context, d TenantDeletion) (left Undeleted, 
 	}
 	left.Known = d.Service == "" && row.GetUntil() >= until
 	for _, s := range row.GetServices() {
-		left.Known = left.Known || s.GetService() == d.Service && s.GetUntil() >= until
+		left.Known = left.Known || s.GetService() == d.Service && s.Window() == d.Window && s.GetUntil() >= until
 	}
 	if d.Service != "" || d.Keyspace == ofStreams { // These deletions only hide data, and do so at once.
 		if left.Known {
@@ -136,16 +142,18 @@ func (v View) unhidden(ctx context.Context, d TenantDeletion) (left Undeleted, e
 		for _, dataset := range block.GetDatasets() { // The search has left only those that match.
 			end = max(end, dataset.GetMaxTime())
 		}
-		ends[block.GetShard()] = max(ends[block.GetShard()], end)
-		id, err := metastorev1.ParseID(block.GetId())
-		if id.Time() <= d.Until {
+		covered := d.Message().HidesAny(block)
+		if covered || d.Whole() { // A window never hides the result of a job that has other blocks.
+			ends[block.GetShard()] = max(ends[block.GetShard()], end)
+		}
+		if covered {
 			left.Blocks++
 			hasOld[block.GetShard()] = true
 			if block.GetCompactionLevel() > 0 {
 				left.CompactedEnd = max(left.CompactedEnd, end)
 			}
 		}
-		return err
+		return nil
 	}
 	reader, err := newView(v.tx, v.memory)
 	if err != nil {

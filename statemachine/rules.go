@@ -15,6 +15,7 @@ type rules struct {
 	expiresBlocks bool // a sweep may remove single blocks
 	takesOrphans  bool // a partition whose blocks a sweep removes by name gets a tombstone too
 	filters       bool // the result of a filtered job may have the level of its source
+	windows       bool // the deletion of a service may have a window
 }
 
 // variants lists the rules of the command kinds that share a handler. Old logs must give the same results, so released rules never change.
@@ -28,10 +29,13 @@ var variants = map[raftlogv1.Kind]struct {
 	raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION:    {rules{packs: true, remembers: true}, raftlogv1.Kind_KIND_DECIDE_FILTERED_COMPACTION},
 	raftlogv1.Kind_KIND_DECIDE_FILTERED_COMPACTION:    {rules: rules{packs: true, remembers: true, filters: true}},
 	raftlogv1.Kind_KIND_DELETE_SERVICE:                {next: raftlogv1.Kind_KIND_DELETE_FURTHER_SERVICE},
+	raftlogv1.Kind_KIND_DELETE_FURTHER_SERVICE:        {next: raftlogv1.Kind_KIND_DELETE_SERVICE_WINDOW},
+	raftlogv1.Kind_KIND_DELETE_SERVICE_WINDOW:         {rules: rules{windows: true}},
 	raftlogv1.Kind_KIND_ACCEPT_TRANSFERS:              {next: raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS},
 	raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS:    {next: raftlogv1.Kind_KIND_ACCEPT_PAGED_TRANSFERS},
 	raftlogv1.Kind_KIND_IMPORT_TOMBSTONES:             {next: raftlogv1.Kind_KIND_IMPORT_YIELDING_TOMBSTONES},
 	raftlogv1.Kind_KIND_IMPORT_YIELDING_TOMBSTONES:    {rules: rules{yields: true}},
+	raftlogv1.Kind_KIND_IMPORT_EXPIRED_TOMBSTONES:     {rules: rules{yields: true}},
 	raftlogv1.Kind_KIND_ADD_TENANT_BLOCK:              {rules: rules{remembers: true}},
 	raftlogv1.Kind_KIND_FORGET_BLOCKS:                 {rules: rules{keepsObjects: true}},
 	raftlogv1.Kind_KIND_FORGET_REPLACED_BLOCKS:        {rules: rules{keepsObjects: true, remembers: true}},

@@ -42,10 +42,12 @@ func (q segmentQueue) BlockBytes(string, uint32, string) (uint64, error) { retur
 func (q segmentQueue) BlockDatasets(string, uint32, string, func(Dataset)) (uint64, error) {
 	return q.bytes, nil
 }
-func (segmentQueue) KeysFrom(Key, bool) iter.Seq2[Key, error] { panic("these tests take no turns") }
-func (segmentQueue) Decides(string, uint32) bool              { return true }
-func (segmentQueue) CutoffsOf(string) ([]uint64, error)       { return nil, nil }
-func (segmentQueue) Returned(uint32) iter.Seq2[Batch, error]  { return func(func(Batch, error) bool) {} }
+func (segmentQueue) KeysFrom(Key, bool) iter.Seq2[Key, error]                    { panic("these tests take no turns") }
+func (segmentQueue) Decides(string, uint32) bool                                 { return true }
+func (segmentQueue) Classes(string, uint32, []string) (map[string]string, error) { return nil, nil }
+
+func (segmentQueue) CutoffsOf(string) ([]uint64, error)      { return nil, nil }
+func (segmentQueue) Returned(uint32) iter.Seq2[Batch, error] { return func(func(Batch, error) bool) {} }
 func (segmentQueue) Tombstones() iter.Seq2[Tombstone, error] {
 	return func(func(Tombstone, error) bool) {}
 }

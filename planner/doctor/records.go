@@ -22,7 +22,8 @@ func DeleteUntil(d *raftlogv1.DeletedService) string {
 		return shell.Command("tenants delete ? -confirm ? -until ?", d.GetTenant(), d.GetTenant(), until)
 	}
 	both := d.GetTenant() + "/" + d.GetService()
-	return shell.Command("tenants delete ? -service ? -confirm ? -until ?", d.GetTenant(), d.GetService(), both, until)
+	return shell.Command("tenants delete ? -service ? -confirm ? -until ?", d.GetTenant(), d.GetService(), both, until) +
+		d.Window().Describe(" -from %s -to %s")
 }
 
 // PartlyDeleted says what to do after a deletion has failed halfway.
@@ -77,7 +78,7 @@ func (d *diagnosis) records() {
 func (d *diagnosis) unappliedDeletion(id string, deletion *raftlogv1.DeletedService, begun, spanned bool) {
 	subject := fmt.Sprintf("tenant %q", deletion.GetTenant())
 	if service := deletion.GetService(); service != "" {
-		subject = fmt.Sprintf("service %q of %s", service, subject)
+		subject = fmt.Sprintf("service %q of %s", service, subject) + deletion.Window().Describe(", from %s to %s")
 	}
 	deleteIt := "to delete the data, run " + DeleteUntil(deletion) + "; its -addr must be a router with -tenants.allow-delete"
 	if spanned {

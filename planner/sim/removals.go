@@ -84,6 +84,9 @@ func (t *Tables) CutoffsOf(tenant string) ([]uint64, error) {
 	return t.cutoffs[tenant], nil
 }
 
+// Classes implements compaction.View. The tables have no windows, because their blocks have no time ranges.
+func (t *Tables) Classes(string, uint32, []string) (map[string]string, error) { return nil, nil }
+
 // Outdated implements schedule.View. The results of a deleted tenant are not outdated, because Add drops them.
 func (t *Tables) Outdated(job string, sources []string, results []*metastorev1.BlockMeta) (bool, error) {
 	t.Reads.Seeks += len(sources)

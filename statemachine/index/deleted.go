@@ -1,5 +1,11 @@
 package index
 
+import (
+	"math"
+
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
+)
+
 // This file hides deleted services from queries.
 //
 // Pyroscope asks for each block's tenant-wide index, which is a dataset without a name. It then reads the metadata in
@@ -10,7 +16,24 @@ package index
 
 // deleted reports whether a dataset belongs to a deleted service. The dataset's references point into strings.
 func (q *Query) deleted(strings []string, h *head, d *dataset) bool {
-	return int(max(d.tenant, d.name)) < len(strings) && q.Services.Hides(strings[d.tenant], strings[d.name], h.id.Time())
+	rangeOf := func() raftlogv1.Window { return h.rangeOf(strings, d.tenant) }
+	known := int(max(d.tenant, d.name)) < len(strings)
+	return known && q.Services.Hiding(strings[d.tenant], strings[d.name], h.id.Time(), rangeOf) != nil
+}
+
+// rangeOf is raftlogv1.RangeOf for an entry. A block outside the index has no body here, and is never a segment.
+func (h *head) rangeOf(strings []string, tenant int32) raftlogv1.Window {
+	empty := func(number int32) bool { return int(number) < len(strings) && strings[number] == "" }
+	all := h.Bounds
+	if b, err := readBody(*h); err == nil && empty(b.tenant) {
+		all = Bounds{math.MaxInt64, math.MinInt64}
+		for d, more, _ := b.next(*h); more; d, more, _ = b.next(*h) {
+			if d.tenant == tenant && !empty(d.name) {
+				all.widen(d.Bounds)
+			}
+		}
+	}
+	return raftlogv1.Window{From: all.Min, To: all.Max}
 }
 
 // affects reports whether a block has a dataset of a deleted service. It ignores corruption, which the caller detects when it reads the datasets.

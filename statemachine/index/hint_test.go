@@ -141,7 +141,7 @@ func TestDirectMatchesIndexWithHints(t *testing.T) {
 		for n := range 60 {
 			q := w.hinted(t, index.Query{Spans: whole(), Tenants: []string{"acme", "umbrella"}[:1+n%2]})
 			if n%3 == 0 {
-				q.Services = raftlogv1.ServiceCutoffs{"acme": {"svc-1": 1 << 47}}
+				q.Services.Add("acme", &raftlogv1.DeletedService{Service: "svc-1", Until: 1 << 47})
 			}
 			want := ask(indexed, q)
 			if got := ask(empty, q, encoded...); !slices.Equal(got, want) {

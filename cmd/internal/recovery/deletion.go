@@ -64,8 +64,8 @@ func (i *clusterIndex) checkSeparate(ctx context.Context, d *raftlogv1.DeletedSe
 			switch {
 			case d.Service != "" && d.Service != block.StringAt(dataset.GetName()):
 			case id.Time() > d.Until:
-				later = true
-			case block.GetCompactionLevel() > 0 && dataset.GetMaxTime() > closed:
+				later = d.Window().Whole() // Groups discard the results of jobs that cross a window.
+			case block.GetCompactionLevel() > 0 && dataset.GetMaxTime() > closed && d.Hides(block, dataset):
 				err = fmt.Errorf("%s has data from before and after the cutoff, and can only be deleted whole: "+
 					"to delete the later data too, give an -until after %s, or none",
 					newRemoval(block).Object, time.UnixMilli(dataset.GetMaxTime()).UTC().Format(time.RFC3339))

@@ -257,7 +257,7 @@ func (i *clusterIndex) tombstones(ctx context.Context) (rebuild.Tombstones, []st
 			all.NoteDeletion(backup.Deletion{Tenant: tenant, Until: until})
 		}
 		for _, s := range group.GetList().GetDeletedServices() {
-			all.Services.Add(s.GetTenant(), s.GetService(), s.GetUntil())
+			all.Services.Add(s.GetTenant(), s)
 		}
 	}
 	return all, warnings, nil

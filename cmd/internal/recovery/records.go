@@ -16,7 +16,6 @@ import (
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
-	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/backup"
 	"github.com/skerrydb/skerry/storage/objects"
 )
@@ -212,7 +211,7 @@ func (i *clusterIndex) applyDeletion(ctx context.Context, c *clusterv1.Cluster, 
 		foreign := !known && record.Cluster != c.GetClusterId() && (options.Restored == nil || !record.IsOf(c))
 		// A new cluster may have got a segment from before the cutoff, through a dead letter. That is no contradiction.
 		block, err := i.contradiction(ctx, d, foreign, foreign && options.Restored != nil)
-		deleteIt := doctor.DeleteUntil(&raftlogv1.DeletedService{Tenant: d.Tenant, Service: d.Service, Until: d.Until})
+		deleteIt := doctor.DeleteUntil(d.Message())
 		switch {
 		case err != nil:
 			return err
@@ -278,12 +277,8 @@ type AppliedDeletion struct {
 func (i *clusterIndex) contradiction(ctx context.Context, d backup.Deletion, foreign, inSegments bool) (found string, err error) {
 	look := func(block *metastorev1.BlockMeta, failure error) bool {
 		err = failure
-		id, _ := metastorev1.ParseID(block.GetId()) // The index has no block with an invalid id.
-		for _, dataset := range block.GetDatasets() {
-			ofService := d.Service == "" || d.Service == block.StringAt(dataset.GetName())
-			if ofService && id.Time() <= d.Until && (inSegments || block.GetCompactionLevel() > 0) {
-				found = newRemoval(block).Object
-			}
+		if d.Message().HidesAny(block) && (inSegments || block.GetCompactionLevel() > 0) {
+			found = newRemoval(block).Object
 		}
 		return found == ""
 	}

@@ -551,7 +551,9 @@ func (x *RefusedBlock) GetError() string {
 type ImportTombstonesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// At most 1,000. Exactly one of blocks and shard is set in each.
-	Tombstones    []*v12.Tombstones `protobuf:"bytes,1,rep,name=tombstones,proto3" json:"tombstones,omitempty"`
+	Tombstones []*v12.Tombstones `protobuf:"bytes,1,rep,name=tombstones,proto3" json:"tombstones,omitempty"`
+	// Retention has removed these blocks, so an undo can still withdraw the tombstones. Format 15.
+	Expired       bool `protobuf:"varint,2,opt,name=expired,proto3" json:"expired,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -591,6 +593,13 @@ func (x *ImportTombstonesRequest) GetTombstones() []*v12.Tombstones {
 		return x.Tombstones
 	}
 	return nil
+}
+
+func (x *ImportTombstonesRequest) GetExpired() bool {
+	if x != nil {
+		return x.Expired
+	}
+	return false
 }
 
 type ImportTombstonesResponse struct {
@@ -3069,11 +3078,12 @@ const file_admin_v1_admin_proto_rawDesc = "" +
 	"\arefused\x18\x03 \x03(\v2\x1d.skerry.admin.v1.RefusedBlockR\arefused\":\n" +
 	"\fRefusedBlock\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\rR\x05index\x12\x14\n" +
-	"\x05error\x18\x02 \x01(\tR\x05error\"S\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\"m\n" +
 	"\x17ImportTombstonesRequest\x128\n" +
 	"\n" +
 	"tombstones\x18\x01 \x03(\v2\x18.metastore.v1.TombstonesR\n" +
-	"tombstones\"X\n" +
+	"tombstones\x12\x18\n" +
+	"\aexpired\x18\x02 \x01(\bR\aexpired\"X\n" +
 	"\x18ImportTombstonesResponse\x12<\n" +
 	"\boutcomes\x18\x01 \x03(\x0e2 .skerry.raftlog.v1.ImportOutcomeR\boutcomes\"\x82\x01\n" +
 	"\x13RemoveBlocksRequest\x127\n" +

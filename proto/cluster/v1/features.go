@@ -106,6 +106,11 @@ const (
 
 	// FeatureFewerObjects: a cluster setting limits the shards of tenants, and enlarges the jobs of segments.
 	FeatureFewerObjects Feature = FourteenthFormat
+
+	// FeatureDeletionWindows: the deletion of a service can be limited to a time window.
+	FeatureDeletionWindows Feature = FifteenthFormat
+	// FeatureExpiredTombstones: an imported tombstone can be one of retention, which an undo can withdraw.
+	FeatureExpiredTombstones Feature = FifteenthFormat
 )
 
 // Format returns the first data format that has the feature.

@@ -41,15 +41,18 @@ const TwelfthFormat = 12
 // a backlog of compaction out of the index.
 const ThirteenthFormat = 13
 
-// FourteenthFormat adds the settings fewer-objects and shard-services. New clusters start with it.
+// FourteenthFormat adds the settings fewer-objects and shard-services.
 const FourteenthFormat = 14
+
+// FifteenthFormat limits the deletion of a service to a time window. New clusters start with it.
+const FifteenthFormat = 15
 
 // MinFormat and MaxFormat are the oldest and newest data format (Cluster.active_version) that this build supports. A release that
 // stores or proposes something new raises MaxFormat, and uses the new behaviour only once that format is active. A release that drops
 // support for an old format raises MinFormat.
 const (
 	MinFormat = FirstFormat
-	MaxFormat = FourteenthFormat
+	MaxFormat = FifteenthFormat
 )
 
 // FormatOrFirst returns the format in use.

@@ -5,6 +5,8 @@ import (
 	"math"
 	"slices"
 	"time"
+
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
 // DeletionUnknown is the state of a tenant's deletion while release 0.7.0 runs.
@@ -23,11 +25,21 @@ func (r *ListServiceDeletionsResponse) KnowsTenant() bool {
 	return r.GetTenant() != nil && !r.Tenant.Unknown
 }
 
-// Hidden reports whether a service was deleted, but still counts in sizes.
+// Hidden reports whether all of a service was deleted, but still counts in sizes.
 func (r *ListServiceDeletionsResponse) Hidden(service string) bool {
 	return slices.ContainsFunc(r.GetDeletions(), func(d *ServiceDeletion) bool {
-		return d.Service == service && d.Blocks > d.Segments
+		return d.Service == service && d.Window().Whole() && d.Blocks > d.Segments
 	})
+}
+
+// Window returns the deletion's window.
+func (d *ServiceDeletion) Window() raftlogv1.Window {
+	return raftlogv1.Window{From: d.GetFrom(), To: d.GetTo()}
+}
+
+// Of returns the deletion whose progress this is, given its tenant.
+func (d *ServiceDeletion) Of(tenant string) *raftlogv1.DeletedService {
+	return &raftlogv1.DeletedService{Tenant: tenant, Service: d.GetService(), Until: d.GetUntil(), From: d.GetFrom(), To: d.GetTo()}
 }
 
 // State describes the progress of the deletion in a few words.

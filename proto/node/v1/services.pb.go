@@ -30,6 +30,8 @@ type DeleteServiceRequest struct {
 	Deletion *v11.DeletedService    `protobuf:"bytes,3,opt,name=deletion,proto3" json:"deletion,omitempty"`
 	// The deletion comes from its record in the bucket, so it is accepted during a restore.
 	Recorded bool `protobuf:"varint,4,opt,name=recorded,proto3" json:"recorded,omitempty"`
+	// Who ordered the deletion, for its record.
+	By string `protobuf:"bytes,6,opt,name=by,proto3" json:"by,omitempty"`
 	// Release 0.7.0 needs this. Only legacy_calls.go uses it.
 	ReadsRecording bool `protobuf:"varint,5,opt,name=reads_recording,json=readsRecording,proto3" json:"reads_recording,omitempty"`
 	unknownFields  protoimpl.UnknownFields
@@ -92,6 +94,13 @@ func (x *DeleteServiceRequest) GetRecorded() bool {
 		return x.Recorded
 	}
 	return false
+}
+
+func (x *DeleteServiceRequest) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
 }
 
 func (x *DeleteServiceRequest) GetReadsRecording() bool {
@@ -212,6 +221,9 @@ type ListServiceDeletionsRequest struct {
 	WithBucket bool `protobuf:"varint,5,opt,name=with_bucket,json=withBucket,proto3" json:"with_bucket,omitempty"`
 	// Like preview, but for the whole tenant.
 	PreviewTenant bool `protobuf:"varint,6,opt,name=preview_tenant,json=previewTenant,proto3" json:"preview_tenant,omitempty"`
+	// The window of preview, as in raftlog.v1.DeletedService.
+	From          int64 `protobuf:"varint,7,opt,name=from,proto3" json:"from,omitempty"`
+	To            int64 `protobuf:"varint,8,opt,name=to,proto3" json:"to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -288,10 +300,24 @@ func (x *ListServiceDeletionsRequest) GetPreviewTenant() bool {
 	return false
 }
 
+func (x *ListServiceDeletionsRequest) GetFrom() int64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *ListServiceDeletionsRequest) GetTo() int64 {
+	if x != nil {
+		return x.To
+	}
+	return 0
+}
+
 // Public.
 type ListServiceDeletionsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Sorted by service.
+	// Sorted by service and window.
 	Deletions []*ServiceDeletion `protobuf:"bytes,1,rep,name=deletions,proto3" json:"deletions,omitempty"`
 	// For display: how the bucket keeps deleted objects, or why that is unknown.
 	BucketKeeps []string `protobuf:"bytes,2,rep,name=bucket_keeps,json=bucketKeeps,proto3" json:"bucket_keeps,omitempty"`
@@ -388,7 +414,11 @@ type ServiceDeletion struct {
 	// A node of release 0.7.0 has responded, so the counts may be too low. Only routers set it.
 	Unknown bool `protobuf:"varint,16,opt,name=unknown,proto3" json:"unknown,omitempty"`
 	// No compaction-worker polls, so the deletion cannot advance. Only routers set it.
-	NoWorkers     bool `protobuf:"varint,17,opt,name=no_workers,json=noWorkers,proto3" json:"no_workers,omitempty"`
+	NoWorkers bool `protobuf:"varint,17,opt,name=no_workers,json=noWorkers,proto3" json:"no_workers,omitempty"`
+	// The deletion's window in Unix milliseconds, inclusive. Both are 0 if it covers the service's whole history.
+	From          int64    `protobuf:"varint,18,opt,name=from,proto3" json:"from,omitempty"`
+	To            int64    `protobuf:"varint,19,opt,name=to,proto3" json:"to,omitempty"`
+	Receipt       *Receipt `protobuf:"bytes,20,opt,name=receipt,proto3" json:"receipt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -542,22 +572,126 @@ func (x *ServiceDeletion) GetNoWorkers() bool {
 	return false
 }
 
+func (x *ServiceDeletion) GetFrom() int64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *ServiceDeletion) GetTo() int64 {
+	if x != nil {
+		return x.To
+	}
+	return 0
+}
+
+func (x *ServiceDeletion) GetReceipt() *Receipt {
+	if x != nil {
+		return x.Receipt
+	}
+	return nil
+}
+
+// Receipt says who has ordered a deletion, and what the nodes have found in the bucket.
+// Public.
+type Receipt struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	// Who ordered the deletion.
+	By string `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
+	// The time at which the bucket was found free of the data, in Unix milliseconds, or 0.
+	Checked uint64 `protobuf:"varint,3,opt,name=checked,proto3" json:"checked,omitempty"`
+	// What Skerry must not or cannot delete, each with its remedy.
+	Remains []string `protobuf:"bytes,4,rep,name=remains,proto3" json:"remains,omitempty"`
+	// Why the bucket cannot be checked.
+	Unchecked     string `protobuf:"bytes,5,opt,name=unchecked,proto3" json:"unchecked,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Receipt) Reset() {
+	*x = Receipt{}
+	mi := &file_node_v1_services_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Receipt) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Receipt) ProtoMessage() {}
+
+func (x *Receipt) ProtoReflect() protoreflect.Message {
+	mi := &file_node_v1_services_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Receipt.ProtoReflect.Descriptor instead.
+func (*Receipt) Descriptor() ([]byte, []int) {
+	return file_node_v1_services_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *Receipt) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *Receipt) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
+func (x *Receipt) GetChecked() uint64 {
+	if x != nil {
+		return x.Checked
+	}
+	return 0
+}
+
+func (x *Receipt) GetRemains() []string {
+	if x != nil {
+		return x.Remains
+	}
+	return nil
+}
+
+func (x *Receipt) GetUnchecked() string {
+	if x != nil {
+		return x.Unchecked
+	}
+	return ""
+}
+
 var File_node_v1_services_proto protoreflect.FileDescriptor
 
 const file_node_v1_services_proto_rawDesc = "" +
 	"\n" +
-	"\x16node/v1/services.proto\x12\x0eskerry.node.v1\x1a\x18cluster/v1/cluster.proto\x1a\x19raftlog/v1/services.proto\"\xea\x01\n" +
+	"\x16node/v1/services.proto\x12\x0eskerry.node.v1\x1a\x18cluster/v1/cluster.proto\x1a\x19raftlog/v1/services.proto\"\xfa\x01\n" +
 	"\x14DeleteServiceRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x123\n" +
 	"\x06ranges\x18\x02 \x03(\v2\x1b.skerry.cluster.v1.RangeRefR\x06ranges\x12=\n" +
 	"\bdeletion\x18\x03 \x01(\v2!.skerry.raftlog.v1.DeletedServiceR\bdeletion\x12\x1a\n" +
-	"\brecorded\x18\x04 \x01(\bR\brecorded\x12'\n" +
+	"\brecorded\x18\x04 \x01(\bR\brecorded\x12\x0e\n" +
+	"\x02by\x18\x06 \x01(\tR\x02by\x12'\n" +
 	"\x0freads_recording\x18\x05 \x01(\bR\x0ereadsRecording\";\n" +
 	"\tRecording\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12\x18\n" +
 	"\askipped\x18\x02 \x01(\tR\askipped\"P\n" +
 	"\x15DeleteServiceResponse\x127\n" +
-	"\trecording\x18\x01 \x01(\v2\x19.skerry.node.v1.RecordingR\trecording\"\xe7\x01\n" +
+	"\trecording\x18\x01 \x01(\v2\x19.skerry.node.v1.RecordingR\trecording\"\x8b\x02\n" +
 	"\x1bListServiceDeletionsRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x123\n" +
 	"\x06ranges\x18\x02 \x03(\v2\x1b.skerry.cluster.v1.RangeRefR\x06ranges\x12\x16\n" +
@@ -565,11 +699,13 @@ const file_node_v1_services_proto_rawDesc = "" +
 	"\apreview\x18\x04 \x01(\tR\apreview\x12\x1f\n" +
 	"\vwith_bucket\x18\x05 \x01(\bR\n" +
 	"withBucket\x12%\n" +
-	"\x0epreview_tenant\x18\x06 \x01(\bR\rpreviewTenant\"\xb9\x01\n" +
+	"\x0epreview_tenant\x18\x06 \x01(\bR\rpreviewTenant\x12\x12\n" +
+	"\x04from\x18\a \x01(\x03R\x04from\x12\x0e\n" +
+	"\x02to\x18\b \x01(\x03R\x02to\"\xb9\x01\n" +
 	"\x1cListServiceDeletionsResponse\x12=\n" +
 	"\tdeletions\x18\x01 \x03(\v2\x1f.skerry.node.v1.ServiceDeletionR\tdeletions\x12!\n" +
 	"\fbucket_keeps\x18\x02 \x03(\tR\vbucketKeeps\x127\n" +
-	"\x06tenant\x18\x03 \x01(\v2\x1f.skerry.node.v1.ServiceDeletionR\x06tenant\"\xf3\x03\n" +
+	"\x06tenant\x18\x03 \x01(\v2\x1f.skerry.node.v1.ServiceDeletionR\x06tenant\"\xca\x04\n" +
 	"\x0fServiceDeletion\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x14\n" +
 	"\x05until\x18\x02 \x01(\x04R\x05until\x12\x16\n" +
@@ -595,7 +731,17 @@ const file_node_v1_services_proto_rawDesc = "" +
 	"\agone_by\x18\x0f \x01(\x04R\x06goneBy\x12\x18\n" +
 	"\aunknown\x18\x10 \x01(\bR\aunknown\x12\x1d\n" +
 	"\n" +
-	"no_workers\x18\x11 \x01(\bR\tnoWorkersB1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
+	"no_workers\x18\x11 \x01(\bR\tnoWorkers\x12\x12\n" +
+	"\x04from\x18\x12 \x01(\x03R\x04from\x12\x0e\n" +
+	"\x02to\x18\x13 \x01(\x03R\x02to\x121\n" +
+	"\areceipt\x18\x14 \x01(\v2\x17.skerry.node.v1.ReceiptR\areceipt\"\x8a\x01\n" +
+	"\aReceipt\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x0e\n" +
+	"\x02by\x18\x02 \x01(\tR\x02by\x12\x18\n" +
+	"\achecked\x18\x03 \x01(\x04R\achecked\x12\x18\n" +
+	"\aremains\x18\x04 \x03(\tR\aremains\x12\x1c\n" +
+	"\tunchecked\x18\x05 \x01(\tR\tuncheckedB1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
 
 var (
 	file_node_v1_services_proto_rawDescOnce sync.Once
@@ -609,7 +755,7 @@ func file_node_v1_services_proto_rawDescGZIP() []byte {
 	return file_node_v1_services_proto_rawDescData
 }
 
-var file_node_v1_services_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_node_v1_services_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_node_v1_services_proto_goTypes = []any{
 	(*DeleteServiceRequest)(nil),         // 0: skerry.node.v1.DeleteServiceRequest
 	(*Recording)(nil),                    // 1: skerry.node.v1.Recording
@@ -617,21 +763,23 @@ var file_node_v1_services_proto_goTypes = []any{
 	(*ListServiceDeletionsRequest)(nil),  // 3: skerry.node.v1.ListServiceDeletionsRequest
 	(*ListServiceDeletionsResponse)(nil), // 4: skerry.node.v1.ListServiceDeletionsResponse
 	(*ServiceDeletion)(nil),              // 5: skerry.node.v1.ServiceDeletion
-	(*v1.RangeRef)(nil),                  // 6: skerry.cluster.v1.RangeRef
-	(*v11.DeletedService)(nil),           // 7: skerry.raftlog.v1.DeletedService
+	(*Receipt)(nil),                      // 6: skerry.node.v1.Receipt
+	(*v1.RangeRef)(nil),                  // 7: skerry.cluster.v1.RangeRef
+	(*v11.DeletedService)(nil),           // 8: skerry.raftlog.v1.DeletedService
 }
 var file_node_v1_services_proto_depIdxs = []int32{
-	6, // 0: skerry.node.v1.DeleteServiceRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
-	7, // 1: skerry.node.v1.DeleteServiceRequest.deletion:type_name -> skerry.raftlog.v1.DeletedService
+	7, // 0: skerry.node.v1.DeleteServiceRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	8, // 1: skerry.node.v1.DeleteServiceRequest.deletion:type_name -> skerry.raftlog.v1.DeletedService
 	1, // 2: skerry.node.v1.DeleteServiceResponse.recording:type_name -> skerry.node.v1.Recording
-	6, // 3: skerry.node.v1.ListServiceDeletionsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
+	7, // 3: skerry.node.v1.ListServiceDeletionsRequest.ranges:type_name -> skerry.cluster.v1.RangeRef
 	5, // 4: skerry.node.v1.ListServiceDeletionsResponse.deletions:type_name -> skerry.node.v1.ServiceDeletion
 	5, // 5: skerry.node.v1.ListServiceDeletionsResponse.tenant:type_name -> skerry.node.v1.ServiceDeletion
-	6, // [6:6] is the sub-list for method output_type
-	6, // [6:6] is the sub-list for method input_type
-	6, // [6:6] is the sub-list for extension type_name
-	6, // [6:6] is the sub-list for extension extendee
-	0, // [0:6] is the sub-list for field type_name
+	6, // 6: skerry.node.v1.ServiceDeletion.receipt:type_name -> skerry.node.v1.Receipt
+	7, // [7:7] is the sub-list for method output_type
+	7, // [7:7] is the sub-list for method input_type
+	7, // [7:7] is the sub-list for extension type_name
+	7, // [7:7] is the sub-list for extension extendee
+	0, // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_services_proto_init() }
@@ -645,7 +793,7 @@ func file_node_v1_services_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_services_proto_rawDesc), len(file_node_v1_services_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   6,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -125,6 +125,10 @@ const (
 	Kind_KIND_UNDO_TENANT_RETENTION Kind = 44
 	// AcceptTransfers: like ACCEPT_UNINDEXED_TRANSFERS. From the first one on, long queues are not indexed either. Format 13.
 	Kind_KIND_ACCEPT_PAGED_TRANSFERS Kind = 45
+	// DeletedService: like DELETE_FURTHER_SERVICE, and obeys its window. Format 15.
+	Kind_KIND_DELETE_SERVICE_WINDOW Kind = 46
+	// ImportTombstones: like IMPORT_YIELDING_TOMBSTONES, for blocks that retention has removed. Format 15.
+	Kind_KIND_IMPORT_EXPIRED_TOMBSTONES Kind = 47
 )
 
 // Enum value maps for Kind.
@@ -176,6 +180,8 @@ var (
 		43: "KIND_SWEEP_ORPHANS",
 		44: "KIND_UNDO_TENANT_RETENTION",
 		45: "KIND_ACCEPT_PAGED_TRANSFERS",
+		46: "KIND_DELETE_SERVICE_WINDOW",
+		47: "KIND_IMPORT_EXPIRED_TOMBSTONES",
 	}
 	Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":                   0,
@@ -224,6 +230,8 @@ var (
 		"KIND_SWEEP_ORPHANS":                 43,
 		"KIND_UNDO_TENANT_RETENTION":         44,
 		"KIND_ACCEPT_PAGED_TRANSFERS":        45,
+		"KIND_DELETE_SERVICE_WINDOW":         46,
+		"KIND_IMPORT_EXPIRED_TOMBSTONES":     47,
 	}
 )
 
@@ -5982,7 +5990,7 @@ type Deletion struct {
 	Until uint64 `protobuf:"varint,1,opt,name=until,proto3" json:"until,omitempty"`
 	// The log time of the deletion, in Unix nanoseconds. Results of jobs created earlier may contain deleted data.
 	At int64 `protobuf:"varint,2,opt,name=at,proto3" json:"at,omitempty"`
-	// Sorted by name. If only services were deleted, until and at are 0. Format 10.
+	// Sorted by name and window. If only services were deleted, until and at are 0. Format 10.
 	Services []*DeletedService `protobuf:"bytes,3,rep,name=services,proto3" json:"services,omitempty"`
 	// The log time at which services last changed, or at which an operator restarted the rewriting.
 	ServicesAt int64 `protobuf:"varint,4,opt,name=services_at,json=servicesAt,proto3" json:"services_at,omitempty"`
@@ -6914,7 +6922,8 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x05pairs\x18\x01 \x03(\v2\x1e.skerry.raftlog.v1.TenantShardR\x05pairs\";\n" +
 	"\vTenantShard\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
-	"\x05shard\x18\x02 \x01(\rR\x05shard*\xde\t\n" +
+	"\x05shard\x18\x02 \x01(\rR\x05shard*\xa2\n" +
+	"\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fKIND_INIT_GROUP\x10\x01\x12\x19\n" +
@@ -6962,7 +6971,9 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x0eKIND_KEEP_SCAN\x10*\x12\x16\n" +
 	"\x12KIND_SWEEP_ORPHANS\x10+\x12\x1e\n" +
 	"\x1aKIND_UNDO_TENANT_RETENTION\x10,\x12\x1f\n" +
-	"\x1bKIND_ACCEPT_PAGED_TRANSFERS\x10-*{\n" +
+	"\x1bKIND_ACCEPT_PAGED_TRANSFERS\x10-\x12\x1e\n" +
+	"\x1aKIND_DELETE_SERVICE_WINDOW\x10.\x12\"\n" +
+	"\x1eKIND_IMPORT_EXPIRED_TOMBSTONES\x10/*{\n" +
 	"\rImportOutcome\x12\x1e\n" +
 	"\x1aIMPORT_OUTCOME_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14IMPORT_OUTCOME_ADDED\x10\x01\x12\x17\n" +

@@ -28,7 +28,10 @@ type DeletedService struct {
 	Tenant  string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	Service string `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
 	// Unix milliseconds. A command with 0 deletes nothing, and only restarts the rewriting of the tenant's blocks.
-	Until         uint64 `protobuf:"varint,3,opt,name=until,proto3" json:"until,omitempty"`
+	Until uint64 `protobuf:"varint,3,opt,name=until,proto3" json:"until,omitempty"`
+	// Unless both are 0, only blocks that overlap this window are affected. Unix milliseconds, inclusive. Format 15.
+	From          int64 `protobuf:"varint,4,opt,name=from,proto3" json:"from,omitempty"`
+	To            int64 `protobuf:"varint,5,opt,name=to,proto3" json:"to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -84,15 +87,31 @@ func (x *DeletedService) GetUntil() uint64 {
 	return 0
 }
 
+func (x *DeletedService) GetFrom() int64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *DeletedService) GetTo() int64 {
+	if x != nil {
+		return x.To
+	}
+	return 0
+}
+
 var File_raftlog_v1_services_proto protoreflect.FileDescriptor
 
 const file_raftlog_v1_services_proto_rawDesc = "" +
 	"\n" +
-	"\x19raftlog/v1/services.proto\x12\x11skerry.raftlog.v1\"X\n" +
+	"\x19raftlog/v1/services.proto\x12\x11skerry.raftlog.v1\"|\n" +
 	"\x0eDeletedService\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x14\n" +
-	"\x05until\x18\x03 \x01(\x04R\x05untilB7Z5github.com/skerrydb/skerry/proto/raftlog/v1;raftlogv1b\x06proto3"
+	"\x05until\x18\x03 \x01(\x04R\x05until\x12\x12\n" +
+	"\x04from\x18\x04 \x01(\x03R\x04from\x12\x0e\n" +
+	"\x02to\x18\x05 \x01(\x03R\x02toB7Z5github.com/skerrydb/skerry/proto/raftlog/v1;raftlogv1b\x06proto3"
 
 var (
 	file_raftlog_v1_services_proto_rawDescOnce sync.Once

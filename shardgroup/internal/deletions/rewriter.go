@@ -157,9 +157,7 @@ func (r *rewriter) pass(ctx context.Context) error {
 func (r *rewriter) work(ctx context.Context, tenant string, b *backlog, record *raftlogv1.Deletion) error {
 	stopped := record.GetFutileRewrites() >= statemachine.FutileRewritesMax
 	var deleted raftlogv1.ServiceCutoffs
-	for _, s := range record.GetServices() {
-		deleted.Add(tenant, s.GetService(), s.GetUntil())
-	}
+	deleted.Add(tenant, record.GetServices()...)
 	if len(b.blocks) == 0 {
 		found := func(block *metastorev1.BlockMeta) {
 			b.blocks = append(b.blocks, candidate{ulid.MustParse(block.GetId()), block.GetShard(), block.GetCompactionLevel()})
@@ -216,9 +214,8 @@ func (r *rewriter) handle(ctx context.Context, tenant string, c candidate, delet
 		r.jobs[tenant]++
 		job := &raftlogv1.CompactionJob{Tenant: tenant, Shard: c.shard, Level: c.level, Sources: ids}
 		for _, d := range block.GetDatasets() {
-			service := block.StringAt(d.GetName())
-			if deleted.Hides(tenant, service, c.id.Time()) && r.options.Cluster.Supports(clusterv1.FeatureDeleteFilter) {
-				job.Filtered = append(job.Filtered, service)
+			if deleted.Hides(block, d) && r.options.Cluster.Supports(clusterv1.FeatureDeleteFilter) {
+				job.Filtered = append(job.Filtered, block.StringAt(d.GetName()))
 			}
 		}
 		_, err = r.options.Groups.Propose(ctx, r.group, groups.Command{Kind: raftlogv1.Kind_KIND_REWRITE_BLOCK, Range: ref, Payload: job})

@@ -83,7 +83,7 @@ type openDeletion struct {
 }
 
 func (o openDeletion) record() records.Deletion {
-	return records.Deletion{Tenant: o.Tenant, Service: o.Service, Until: o.Until}
+	return records.DeletionOf(o.Message())
 }
 
 func (f *finisher) list(v statemachine.View) error {
@@ -203,7 +203,7 @@ type method[In, Out any] func(peers.Node, context.Context, In) (Out, error)
 // askRanges sends a deletion to each range in a span. A range that fails does not keep it from the others.
 func (d *Deletions) askRanges(ctx context.Context, rpc method[*nodev1.BegunDeletion, *nodev1.DeletionRest],
 	span *clusterv1.RangeRef, deletion records.Deletion, sum *responses) (failed error) {
-	what := &raftlogv1.DeletedService{Tenant: deletion.Tenant, Service: deletion.Service, Until: deletion.Until}
+	what := deletion.Message()
 	for _, piece := range d.options.Cluster.Map().Cover(span.Keyspace, span.Lo, span.Hi) {
 		response, err := call(ctx, d, rpc, &nodev1.BegunDeletion{GroupId: piece.GroupID, Range: piece.Ref, Deletion: what})
 		failed = cmp.Or(failed, err)
@@ -260,7 +260,9 @@ func (d *Deletions) InspectDeletion(ctx context.Context, request *nodev1.BegunDe
 		return nil, fault.ToStatus(err, request.GetGroupId())
 	}
 	ref, what := request.GetRange(), request.GetDeletion()
-	deletion := statemachine.TenantDeletion{Keyspace: ref.GetKeyspace(), Tenant: what.Tenant, Service: what.Service, Until: what.Until}
+	deletion := statemachine.TenantDeletion{
+		Keyspace: ref.GetKeyspace(), Tenant: what.Tenant, Service: what.Service, Until: what.Until, Window: what.Window(),
+	}
 	var left statemachine.Undeleted
 	_, err = group.Read(ctx, statemachine.Inspect{Fn: func(v statemachine.View) (err error) {
 		owned := slices.ContainsFunc(v.Ranges, func(r *clusterv1.Range) bool { return r.Covers(ref) })

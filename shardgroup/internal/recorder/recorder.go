@@ -166,12 +166,14 @@ func (r *Recorder) WriteAll(ctx context.Context, g *raft.Replica) error {
 
 // addUnrecorded adds the group's deletions of which the node knows no valid record to a set.
 func (r *Recorder) addUnrecorded(v statemachine.View, set map[records.Deletion]bool) error {
-	return v.EachDeletion(func(tenant, service string, until uint64) {
-		deletion := records.Deletion{Tenant: tenant, Service: service, Until: until}
+	all, err := v.TenantDeletions()
+	for _, d := range all {
+		deletion := records.DeletionOf(d.Message())
 		if record, _ := r.lookUp(records.Record{Deletion: &deletion}.ID()); record.Deletion == nil || record.LeftOut != "" {
 			set[deletion] = true
 		}
-	})
+	}
+	return err
 }
 
 // Removing records that a listed block is about to be removed.
@@ -279,7 +281,7 @@ func (r *Recorder) Deletion(ctx context.Context, id string) (*raftlogv1.DeletedS
 	if d == nil || record.LeftOut != "" {
 		return nil, fmt.Errorf("%w: %s is corrupt, was left out, or is not the record of a deletion", fault.ErrBadRequest, records.Name(id))
 	}
-	return &raftlogv1.DeletedService{Tenant: d.Tenant, Service: d.Service, Until: d.Until}, nil
+	return d.Message(), nil
 }
 
 // LeaveOut marks a record, so that it does not apply any more.

@@ -136,9 +136,7 @@ type Filter struct {
 // Read adds the deletions of a keyspace. If tenants are given, it looks only at those.
 func (f *Filter) Read(tx *kv.Tx, keyspace clusterv1.Keyspace, tenants ...string) error {
 	return Each(tx, keyspace, tenants, func(tenant string, row *raftlogv1.Deletion) {
-		for _, s := range row.GetServices() {
-			f.Services.Add(tenant, s.GetService(), s.GetUntil())
-		}
+		f.Services.Add(tenant, row.GetServices()...)
 		if !ofTenant(row) {
 			return
 		}
@@ -156,16 +154,14 @@ func Services(tx *kv.Tx) (raftlogv1.ServiceCutoffs, error) {
 	return f.Services, err
 }
 
-// PutServices records deletions of a tenant's services at the given log time. A service keeps its latest cutoff time.
+// PutServices records deletions of a tenant's services at the given log time. Each window keeps its latest cutoff.
 func PutServices(tx *kv.Tx, keyspace clusterv1.Keyspace, tenant string, at int64, services ...*raftlogv1.DeletedService) error {
 	row, err := Row(tx, keyspace, tenant)
 	if err != nil {
 		return err
 	}
 	var cutoffs raftlogv1.ServiceCutoffs
-	for _, s := range slices.Concat(row.GetServices(), services) {
-		cutoffs.Add("", s.GetService(), s.GetUntil())
-	}
+	cutoffs.Add("", slices.Concat(row.GetServices(), services)...)
 	if len(cutoffs) == 0 {
 		return nil
 	}

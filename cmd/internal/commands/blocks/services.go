@@ -114,12 +114,12 @@ func (v *usageView) markDeleted(ctx context.Context, c *client.Client, conn grpc
 	known, err := client.Call(ctx, c, admin.ListTombstones, &adminv1.ListTombstonesRequest{Limit: 1})
 	for _, group := range known.GetGroups() {
 		for _, s := range group.GetList().GetDeletedServices() {
-			deleted.Add(s.GetTenant(), s.GetService(), s.GetUntil())
+			deleted.Add(s.GetTenant(), s)
 		}
 	}
 	asked := map[string]*nodev1.ListServiceDeletionsResponse{}
 	for i, row := range v.Rows {
-		if err == nil && asked[row.Tenant] == nil && deleted.Hides(row.Tenant, *row.Service, 0) {
+		if err == nil && asked[row.Tenant] == nil && deleted[row.Tenant][*row.Service] != nil {
 			asked[row.Tenant], err = client.Call(ctx, c, admin.ListServiceDeletions, &adminv1.ListServiceDeletionsRequest{Tenant: row.Tenant})
 		}
 		v.Rows[i].Deleted = asked[row.Tenant].Hidden(*row.Service)
@@ -199,7 +199,7 @@ func needsOperator(tenant string, d *nodev1.ServiceDeletion) error {
 	case d.GetIncomplete():
 		return fmt.Errorf("the deletion of %q has not reached all groups, so queries may still find the data: the nodes normally "+
 			"complete it within seconds; if this lasts, follow the advice of skerry doctor; if that has none, run: %s",
-			name, doctor.DeleteUntil(&raftlogv1.DeletedService{Tenant: tenant, Service: d.GetService(), Until: d.GetUntil()}))
+			name, doctor.DeleteUntil(d.Of(tenant)))
 	case d.GetStopped():
 		return fmt.Errorf("%q stays hidden, but no space was freed in %s, because compaction-workers copy the deleted data: "+
 			"with Pyroscope 2.5 or later, run: skerry upgrade finalize; with 2.3 or 2.4, restart them without "+

@@ -47,7 +47,7 @@ func (m *Mirror) refreshDeletions(ctx context.Context) error {
 			m.deleted.until[tenant] = max(until, m.deleted.until[tenant])
 		}
 		for _, s := range group.GetList().GetDeletedServices() {
-			m.deleted.services.Add(s.GetTenant(), s.GetService(), s.GetUntil())
+			m.deleted.services.Add(s.GetTenant(), s)
 		}
 	}
 	return nil

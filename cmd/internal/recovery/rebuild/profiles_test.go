@@ -11,6 +11,7 @@ import (
 	"github.com/skerrydb/skerry/internal/profileids"
 	"github.com/skerrydb/skerry/internal/profileids/profileidstest"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/backup"
 	"github.com/skerrydb/skerry/storage/objects"
 )
@@ -220,7 +221,9 @@ func TestResultWithoutADeletedService(t *testing.T) {
 func TestRebuildAddsTheWholeFooter(t *testing.T) {
 	bucket, index := folder(t), newFakeIndex()
 	lost := storeRows(t, bucket, 3, 1, rows{"a/gone": {profile(1, 1)}, "a/kept": {profile(2, 2)}})
-	run(t, bucket, index, func(o *rebuild.Options) { o.Tombstones.Services.Add("a", "gone", math.MaxUint64) })
+	run(t, bucket, index, func(o *rebuild.Options) {
+		o.Tombstones.Services.Add("a", &raftlogv1.DeletedService{Service: "gone", Until: math.MaxUint64})
+	})
 	if got := index.blocks[nameOf(lost)]; len(got.GetDatasets()) != 2 {
 		t.Errorf("the index got %v", got)
 	}

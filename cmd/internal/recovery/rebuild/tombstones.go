@@ -100,7 +100,7 @@ func (t *Tombstones) cover(location blockobject.Location) bool {
 // NoteDeletion records the deletion of a tenant or a service.
 func (t *Tombstones) NoteDeletion(d backup.Deletion) {
 	if d.Service != "" {
-		t.Services.Add(d.Tenant, d.Service, d.Until)
+		t.Services.Add(d.Tenant, d.Message())
 		return
 	}
 	if t.Tenants == nil {
@@ -112,7 +112,7 @@ func (t *Tombstones) NoteDeletion(d backup.Deletion) {
 // Knows reports whether the same tenant or service was deleted with the same cutoff, or a later one.
 func (t *Tombstones) Knows(d backup.Deletion) bool {
 	if d.Service != "" {
-		return t.Services.Hides(d.Tenant, d.Service, d.Until)
+		return t.Services.Knows(d.Message())
 	}
 	return t.Tenants[d.Tenant] >= d.Until
 }

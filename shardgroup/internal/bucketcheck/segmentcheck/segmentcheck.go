@@ -218,19 +218,18 @@ func (g group) unknown(ctx context.Context, shard uint32, ids []ulid.ULID) (unkn
 }
 
 func (g group) wanted(segment *metastorev1.BlockMeta, id ulid.ULID) ([]*metastorev1.Dataset, error) {
-	deleted := map[copies.Service]bool{}
-	err := g.replica.Inspect(func(v statemachine.View) error {
-		return v.EachDeletion(func(tenant, service string, until uint64) {
-			if id.Time() <= until {
-				deleted[copies.Service{Tenant: tenant, Name: service}] = true
-			}
-		})
+	var all []statemachine.TenantDeletion
+	err := g.replica.Inspect(func(v statemachine.View) (err error) {
+		all, err = v.TenantDeletions()
+		return err
 	})
-	return slices.DeleteFunc(segment.GetDatasets(), func(d *metastorev1.Dataset) bool {
+	all = slices.DeleteFunc(all, func(of statemachine.TenantDeletion) bool { return of.Until < id.Time() })
+	return slices.DeleteFunc(slices.Clone(segment.GetDatasets()), func(d *metastorev1.Dataset) bool {
 		service := copies.ServiceOf(segment, d)
 		period := time.Duration(g.Limits(service.Tenant).GetRetention())
 		expired := period > 0 && time.Since(time.UnixMilli(d.GetMinTime())) > period
-		return service.Name == "" || expired || deleted[service] || deleted[copies.Service{Tenant: service.Tenant}]
+		deleted := slices.ContainsFunc(all, func(of statemachine.TenantDeletion) bool { return of.Message().Hides(segment, d) })
+		return service.Name == "" || expired || deleted
 	}), err
 }
 

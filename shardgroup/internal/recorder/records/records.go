@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -54,6 +55,18 @@ type Deletion struct {
 	Service string `json:"service,omitempty"`
 	// Until is the cutoff in Unix milliseconds. The deletion covers the blocks whose ids are not newer.
 	Until uint64 `json:"until"`
+	// Window limits the deletion of a service to the blocks that overlap it.
+	raftlogv1.Window
+}
+
+// DeletionOf returns the record's form of a deletion. It is the inverse of Deletion.Message.
+func DeletionOf(s *raftlogv1.DeletedService) Deletion {
+	return Deletion{s.GetTenant(), s.GetService(), s.GetUntil(), s.Window()}
+}
+
+// Message returns the deletion in the form of commands and calls.
+func (d Deletion) Message() *raftlogv1.DeletedService {
+	return &raftlogv1.DeletedService{Tenant: d.Tenant, Service: d.Service, Until: d.Until, From: d.From, To: d.To}
 }
 
 // Cutoff returns Until as a time.
@@ -64,7 +77,7 @@ func (d Deletion) String() string {
 	if d.Service == "" {
 		return tenant
 	}
-	return fmt.Sprintf("service %q of %s", d.Service, tenant)
+	return fmt.Sprintf("service %q of %s", d.Service, tenant) + d.Describe(", in the window from %s to %s")
 }
 
 // Removal is an operator's removal of a block from the index.
@@ -99,13 +112,15 @@ type Restore struct {
 }
 
 // ID identifies a record. It is a checksum of what the record is about, so a repeat writes the same object, and damage to
-// a name or a cutoff is found.
+// a name or a cutoff is found. Release 0.8.0 knows no windows, so it finds the record of one damaged, and does not take
+// it for the deletion of the whole service.
 func (r Record) ID() string {
 	var kind, subject string
 	switch {
 	case r.Deletion != nil:
 		kind = "deletion"
 		subject = fmt.Sprintf("%x %x %d", r.Deletion.Tenant, r.Deletion.Service, r.Deletion.Until)
+		subject += r.Deletion.Describe(" %s %s")
 	case r.Removal != nil:
 		kind = "removal"
 		subject = fmt.Sprintf("%x %d %s", r.Removal.Tenant, r.Removal.Shard, r.Removal.Block)
