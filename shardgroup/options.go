@@ -139,7 +139,7 @@ type Options struct {
 	// OverridesInterval is how often the overrides file is checked for changes. Default overrides.Interval, 10 s.
 	OverridesInterval time.Duration
 	// Periods, if set, provides the retention periods instead of the overrides file. It is called before each sweep. If it returns
-	// an error, nothing expires in that sweep.
+	// an error, nothing expires in that sweep. The node does not compare these periods with those of other nodes.
 	Periods func() (retention.Periods, error)
 	// Now is the node's clock. It must measure elapsed time accurately. Default time.Now.
 	Now func() time.Time

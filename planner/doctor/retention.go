@@ -80,7 +80,8 @@ func (d *diagnosis) retention() {
 			parts = append(parts, same.subject()+": "+text)
 		}
 		d.find(warning, findingcode.RetentionDiffers, "cluster", "nodes have different retention periods or size limits: "+strings.Join(parts, "; "),
-			"how long a tenant's data is kept depends on which node leads its group", "give all nodes the same -retention-period and the same -runtime-config.file")
+			"each tenant's longest period and highest size limit apply, so data may stay longer than intended",
+			"give all nodes the same -retention-period and the same -runtime-config.file")
 	}
 }
 

@@ -30,7 +30,7 @@ var File_node_v1_node_proto protoreflect.FileDescriptor
 
 const file_node_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x12node/v1/node.proto\x12\x0eskerry.node.v1\x1a\x18cluster/v1/cluster.proto\x1a\x16node/v1/activity.proto\x1a\x14node/v1/backup.proto\x1a\x14node/v1/blocks.proto\x1a\x18node/v1/compaction.proto\x1a\x19node/v1/deadletters.proto\x1a\x17node/v1/deletions.proto\x1a\x14node/v1/events.proto\x1a\x15node/v1/members.proto\x1a\x18node/v1/operations.proto\x1a\x17node/v1/placement.proto\x1a\x17node/v1/rebalance.proto\x1a\x17node/v1/retention.proto\x1a\x16node/v1/services.proto\x1a\x17node/v1/transfers.proto2\x81,\n" +
+	"\x12node/v1/node.proto\x12\x0eskerry.node.v1\x1a\x18cluster/v1/cluster.proto\x1a\x16node/v1/activity.proto\x1a\x14node/v1/backup.proto\x1a\x14node/v1/blocks.proto\x1a\x18node/v1/compaction.proto\x1a\x19node/v1/deadletters.proto\x1a\x17node/v1/deletions.proto\x1a\x14node/v1/events.proto\x1a\x15node/v1/members.proto\x1a\x18node/v1/operations.proto\x1a\x17node/v1/placement.proto\x1a\x17node/v1/rebalance.proto\x1a\x17node/v1/retention.proto\x1a\x16node/v1/services.proto\x1a\x17node/v1/transfers.proto2\xed,\n" +
 	"\vNodeService\x12O\n" +
 	"\bAddBlock\x12\x1f.skerry.node.v1.AddBlockRequest\x1a .skerry.node.v1.AddBlockResponse\"\x00\x12R\n" +
 	"\tGetBlocks\x12 .skerry.node.v1.GetBlocksRequest\x1a!.skerry.node.v1.GetBlocksResponse\"\x00\x12R\n" +
@@ -45,7 +45,8 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x10CompactionStatus\x12'.skerry.node.v1.CompactionStatusRequest\x1a(.skerry.node.v1.CompactionStatusResponse\"\x00\x12a\n" +
 	"\x0eListTombstones\x12%.skerry.node.v1.ListTombstonesRequest\x1a&.skerry.node.v1.ListTombstonesResponse\"\x00\x12^\n" +
 	"\rPlanRetention\x12$.skerry.node.v1.PlanRetentionRequest\x1a%.skerry.node.v1.PlanRetentionResponse\"\x00\x12g\n" +
-	"\x10ApproveRetention\x12'.skerry.node.v1.ApproveRetentionRequest\x1a(.skerry.node.v1.ApproveRetentionResponse\"\x00\x12a\n" +
+	"\x10ApproveRetention\x12'.skerry.node.v1.ApproveRetentionRequest\x1a(.skerry.node.v1.ApproveRetentionResponse\"\x00\x12j\n" +
+	"\x11RetentionSettings\x12(.skerry.node.v1.RetentionSettingsRequest\x1a).skerry.node.v1.RetentionSettingsResponse\"\x00\x12a\n" +
 	"\x0eAdoptBaselines\x12%.skerry.node.v1.AdoptBaselinesRequest\x1a&.skerry.node.v1.AdoptBaselinesResponse\"\x00\x12^\n" +
 	"\rUndoRetention\x12$.skerry.node.v1.UndoRetentionRequest\x1a%.skerry.node.v1.UndoRetentionResponse\"\x00\x12^\n" +
 	"\rPurgeRetained\x12$.skerry.node.v1.PurgeRetainedRequest\x1a%.skerry.node.v1.UndoRetentionResponse\"\x00\x12[\n" +
@@ -111,111 +112,113 @@ var file_node_v1_node_proto_goTypes = []any{
 	(*ListTombstonesRequest)(nil),        // 10: skerry.node.v1.ListTombstonesRequest
 	(*PlanRetentionRequest)(nil),         // 11: skerry.node.v1.PlanRetentionRequest
 	(*ApproveRetentionRequest)(nil),      // 12: skerry.node.v1.ApproveRetentionRequest
-	(*AdoptBaselinesRequest)(nil),        // 13: skerry.node.v1.AdoptBaselinesRequest
-	(*UndoRetentionRequest)(nil),         // 14: skerry.node.v1.UndoRetentionRequest
-	(*PurgeRetainedRequest)(nil),         // 15: skerry.node.v1.PurgeRetainedRequest
-	(*DeleteTenantRequest)(nil),          // 16: skerry.node.v1.DeleteTenantRequest
-	(*DeleteServiceRequest)(nil),         // 17: skerry.node.v1.DeleteServiceRequest
-	(*BegunDeletion)(nil),                // 18: skerry.node.v1.BegunDeletion
-	(*WriteDeletionRecordsRequest)(nil),  // 19: skerry.node.v1.WriteDeletionRecordsRequest
-	(*ListServiceDeletionsRequest)(nil),  // 20: skerry.node.v1.ListServiceDeletionsRequest
-	(*ControlCompactionRequest)(nil),     // 21: skerry.node.v1.ControlCompactionRequest
-	(*AcceptTransfersRequest)(nil),       // 22: skerry.node.v1.AcceptTransfersRequest
-	(*ImportTombstonesRequest)(nil),      // 23: skerry.node.v1.ImportTombstonesRequest
-	(*RemoveBlocksRequest)(nil),          // 24: skerry.node.v1.RemoveBlocksRequest
-	(*TransferStatusRequest)(nil),        // 25: skerry.node.v1.TransferStatusRequest
-	(*GetDLQStatusRequest)(nil),          // 26: skerry.node.v1.GetDLQStatusRequest
-	(*ListDLQRequest)(nil),               // 27: skerry.node.v1.ListDLQRequest
-	(*GetDLQEntryRequest)(nil),           // 28: skerry.node.v1.GetDLQEntryRequest
-	(*RetryDLQRequest)(nil),              // 29: skerry.node.v1.RetryDLQRequest
-	(*PurgeDLQRequest)(nil),              // 30: skerry.node.v1.PurgeDLQRequest
-	(*SweepDLQRequest)(nil),              // 31: skerry.node.v1.SweepDLQRequest
-	(*HelloRequest)(nil),                 // 32: skerry.node.v1.HelloRequest
-	(*FoundRequest)(nil),                 // 33: skerry.node.v1.FoundRequest
-	(*JoinRequest)(nil),                  // 34: skerry.node.v1.JoinRequest
-	(*WatchMapRequest)(nil),              // 35: skerry.node.v1.WatchMapRequest
-	(*HeartbeatRequest)(nil),             // 36: skerry.node.v1.HeartbeatRequest
-	(*ClusterStateRequest)(nil),          // 37: skerry.node.v1.ClusterStateRequest
-	(*OperateRequest)(nil),               // 38: skerry.node.v1.OperateRequest
-	(*ChangeMembershipRequest)(nil),      // 39: skerry.node.v1.ChangeMembershipRequest
-	(*GroupMembershipRequest)(nil),       // 40: skerry.node.v1.GroupMembershipRequest
-	(*TransferLeaderRequest)(nil),        // 41: skerry.node.v1.TransferLeaderRequest
-	(*ReplaceRangesRequest)(nil),         // 42: skerry.node.v1.ReplaceRangesRequest
-	(*StepMoveRequest)(nil),              // 43: skerry.node.v1.StepMoveRequest
-	(*CopyRangeRequest)(nil),             // 44: skerry.node.v1.CopyRangeRequest
-	(*DigestMoveRequest)(nil),            // 45: skerry.node.v1.DigestMoveRequest
-	(*MeasureLoadRequest)(nil),           // 46: skerry.node.v1.MeasureLoadRequest
-	(*ActivityRequest)(nil),              // 47: skerry.node.v1.ActivityRequest
-	(*ListEventsRequest)(nil),            // 48: skerry.node.v1.ListEventsRequest
-	(*Event)(nil),                        // 49: skerry.node.v1.Event
-	(*TenantSizesRequest)(nil),           // 50: skerry.node.v1.TenantSizesRequest
-	(*PlanRebalanceRequest)(nil),         // 51: skerry.node.v1.PlanRebalanceRequest
-	(*PinRequest)(nil),                   // 52: skerry.node.v1.PinRequest
-	(*ReadTableRequest)(nil),             // 53: skerry.node.v1.ReadTableRequest
-	(*RestoreGroupRequest)(nil),          // 54: skerry.node.v1.RestoreGroupRequest
-	(*RetireRequest)(nil),                // 55: skerry.node.v1.RetireRequest
-	(*DigestReplicaRequest)(nil),         // 56: skerry.node.v1.DigestReplicaRequest
-	(*PlacementSamplesRequest)(nil),      // 57: skerry.node.v1.PlacementSamplesRequest
-	(*DescribePlacementRequest)(nil),     // 58: skerry.node.v1.DescribePlacementRequest
-	(*AddBlockResponse)(nil),             // 59: skerry.node.v1.AddBlockResponse
-	(*GetBlocksResponse)(nil),            // 60: skerry.node.v1.GetBlocksResponse
-	(*QueryBlocksResponse)(nil),          // 61: skerry.node.v1.QueryBlocksResponse
-	(*QueryLabelsResponse)(nil),          // 62: skerry.node.v1.QueryLabelsResponse
-	(*ListTenantsResponse)(nil),          // 63: skerry.node.v1.ListTenantsResponse
-	(*TenantStatsResponse)(nil),          // 64: skerry.node.v1.TenantStatsResponse
-	(*ListTenantStatsResponse)(nil),      // 65: skerry.node.v1.ListTenantStatsResponse
-	(*RangeMapResponse)(nil),             // 66: skerry.node.v1.RangeMapResponse
-	(*GroupStatusResponse)(nil),          // 67: skerry.node.v1.GroupStatusResponse
-	(*PollCompactionResponse)(nil),       // 68: skerry.node.v1.PollCompactionResponse
-	(*CompactionStatusResponse)(nil),     // 69: skerry.node.v1.CompactionStatusResponse
-	(*ListTombstonesResponse)(nil),       // 70: skerry.node.v1.ListTombstonesResponse
-	(*PlanRetentionResponse)(nil),        // 71: skerry.node.v1.PlanRetentionResponse
-	(*ApproveRetentionResponse)(nil),     // 72: skerry.node.v1.ApproveRetentionResponse
-	(*AdoptBaselinesResponse)(nil),       // 73: skerry.node.v1.AdoptBaselinesResponse
-	(*UndoRetentionResponse)(nil),        // 74: skerry.node.v1.UndoRetentionResponse
-	(*DeleteTenantResponse)(nil),         // 75: skerry.node.v1.DeleteTenantResponse
-	(*DeleteServiceResponse)(nil),        // 76: skerry.node.v1.DeleteServiceResponse
-	(*DeletionRest)(nil),                 // 77: skerry.node.v1.DeletionRest
-	(*WriteDeletionRecordsResponse)(nil), // 78: skerry.node.v1.WriteDeletionRecordsResponse
-	(*ListServiceDeletionsResponse)(nil), // 79: skerry.node.v1.ListServiceDeletionsResponse
-	(*ControlCompactionResponse)(nil),    // 80: skerry.node.v1.ControlCompactionResponse
-	(*AcceptTransfersResponse)(nil),      // 81: skerry.node.v1.AcceptTransfersResponse
-	(*ImportTombstonesResponse)(nil),     // 82: skerry.node.v1.ImportTombstonesResponse
-	(*RemoveBlocksResponse)(nil),         // 83: skerry.node.v1.RemoveBlocksResponse
-	(*TransferStatusResponse)(nil),       // 84: skerry.node.v1.TransferStatusResponse
-	(*GetDLQStatusResponse)(nil),         // 85: skerry.node.v1.GetDLQStatusResponse
-	(*ListDLQResponse)(nil),              // 86: skerry.node.v1.ListDLQResponse
-	(*GetDLQEntryResponse)(nil),          // 87: skerry.node.v1.GetDLQEntryResponse
-	(*RetryDLQResponse)(nil),             // 88: skerry.node.v1.RetryDLQResponse
-	(*PurgeDLQResponse)(nil),             // 89: skerry.node.v1.PurgeDLQResponse
-	(*SweepDLQResponse)(nil),             // 90: skerry.node.v1.SweepDLQResponse
-	(*HelloResponse)(nil),                // 91: skerry.node.v1.HelloResponse
-	(*FoundResponse)(nil),                // 92: skerry.node.v1.FoundResponse
-	(*JoinResponse)(nil),                 // 93: skerry.node.v1.JoinResponse
-	(*v1.MapUpdate)(nil),                 // 94: skerry.cluster.v1.MapUpdate
-	(*HeartbeatResponse)(nil),            // 95: skerry.node.v1.HeartbeatResponse
-	(*ClusterStateResponse)(nil),         // 96: skerry.node.v1.ClusterStateResponse
-	(*OperateResponse)(nil),              // 97: skerry.node.v1.OperateResponse
-	(*ChangeMembershipResponse)(nil),     // 98: skerry.node.v1.ChangeMembershipResponse
-	(*GroupMembershipResponse)(nil),      // 99: skerry.node.v1.GroupMembershipResponse
-	(*TransferLeaderResponse)(nil),       // 100: skerry.node.v1.TransferLeaderResponse
-	(*ReplaceRangesResponse)(nil),        // 101: skerry.node.v1.ReplaceRangesResponse
-	(*StepMoveResponse)(nil),             // 102: skerry.node.v1.StepMoveResponse
-	(*CopyRangeResponse)(nil),            // 103: skerry.node.v1.CopyRangeResponse
-	(*DigestMoveResponse)(nil),           // 104: skerry.node.v1.DigestMoveResponse
-	(*MeasureLoadResponse)(nil),          // 105: skerry.node.v1.MeasureLoadResponse
-	(*ActivityResponse)(nil),             // 106: skerry.node.v1.ActivityResponse
-	(*ListEventsResponse)(nil),           // 107: skerry.node.v1.ListEventsResponse
-	(*RecordEventResponse)(nil),          // 108: skerry.node.v1.RecordEventResponse
-	(*TenantSizesResponse)(nil),          // 109: skerry.node.v1.TenantSizesResponse
-	(*PlanRebalanceResponse)(nil),        // 110: skerry.node.v1.PlanRebalanceResponse
-	(*PinResponse)(nil),                  // 111: skerry.node.v1.PinResponse
-	(*ReadTableResponse)(nil),            // 112: skerry.node.v1.ReadTableResponse
-	(*RestoreGroupResponse)(nil),         // 113: skerry.node.v1.RestoreGroupResponse
-	(*RetireResponse)(nil),               // 114: skerry.node.v1.RetireResponse
-	(*DigestReplicaResponse)(nil),        // 115: skerry.node.v1.DigestReplicaResponse
-	(*PlacementSamplesResponse)(nil),     // 116: skerry.node.v1.PlacementSamplesResponse
-	(*DescribePlacementResponse)(nil),    // 117: skerry.node.v1.DescribePlacementResponse
+	(*RetentionSettingsRequest)(nil),     // 13: skerry.node.v1.RetentionSettingsRequest
+	(*AdoptBaselinesRequest)(nil),        // 14: skerry.node.v1.AdoptBaselinesRequest
+	(*UndoRetentionRequest)(nil),         // 15: skerry.node.v1.UndoRetentionRequest
+	(*PurgeRetainedRequest)(nil),         // 16: skerry.node.v1.PurgeRetainedRequest
+	(*DeleteTenantRequest)(nil),          // 17: skerry.node.v1.DeleteTenantRequest
+	(*DeleteServiceRequest)(nil),         // 18: skerry.node.v1.DeleteServiceRequest
+	(*BegunDeletion)(nil),                // 19: skerry.node.v1.BegunDeletion
+	(*WriteDeletionRecordsRequest)(nil),  // 20: skerry.node.v1.WriteDeletionRecordsRequest
+	(*ListServiceDeletionsRequest)(nil),  // 21: skerry.node.v1.ListServiceDeletionsRequest
+	(*ControlCompactionRequest)(nil),     // 22: skerry.node.v1.ControlCompactionRequest
+	(*AcceptTransfersRequest)(nil),       // 23: skerry.node.v1.AcceptTransfersRequest
+	(*ImportTombstonesRequest)(nil),      // 24: skerry.node.v1.ImportTombstonesRequest
+	(*RemoveBlocksRequest)(nil),          // 25: skerry.node.v1.RemoveBlocksRequest
+	(*TransferStatusRequest)(nil),        // 26: skerry.node.v1.TransferStatusRequest
+	(*GetDLQStatusRequest)(nil),          // 27: skerry.node.v1.GetDLQStatusRequest
+	(*ListDLQRequest)(nil),               // 28: skerry.node.v1.ListDLQRequest
+	(*GetDLQEntryRequest)(nil),           // 29: skerry.node.v1.GetDLQEntryRequest
+	(*RetryDLQRequest)(nil),              // 30: skerry.node.v1.RetryDLQRequest
+	(*PurgeDLQRequest)(nil),              // 31: skerry.node.v1.PurgeDLQRequest
+	(*SweepDLQRequest)(nil),              // 32: skerry.node.v1.SweepDLQRequest
+	(*HelloRequest)(nil),                 // 33: skerry.node.v1.HelloRequest
+	(*FoundRequest)(nil),                 // 34: skerry.node.v1.FoundRequest
+	(*JoinRequest)(nil),                  // 35: skerry.node.v1.JoinRequest
+	(*WatchMapRequest)(nil),              // 36: skerry.node.v1.WatchMapRequest
+	(*HeartbeatRequest)(nil),             // 37: skerry.node.v1.HeartbeatRequest
+	(*ClusterStateRequest)(nil),          // 38: skerry.node.v1.ClusterStateRequest
+	(*OperateRequest)(nil),               // 39: skerry.node.v1.OperateRequest
+	(*ChangeMembershipRequest)(nil),      // 40: skerry.node.v1.ChangeMembershipRequest
+	(*GroupMembershipRequest)(nil),       // 41: skerry.node.v1.GroupMembershipRequest
+	(*TransferLeaderRequest)(nil),        // 42: skerry.node.v1.TransferLeaderRequest
+	(*ReplaceRangesRequest)(nil),         // 43: skerry.node.v1.ReplaceRangesRequest
+	(*StepMoveRequest)(nil),              // 44: skerry.node.v1.StepMoveRequest
+	(*CopyRangeRequest)(nil),             // 45: skerry.node.v1.CopyRangeRequest
+	(*DigestMoveRequest)(nil),            // 46: skerry.node.v1.DigestMoveRequest
+	(*MeasureLoadRequest)(nil),           // 47: skerry.node.v1.MeasureLoadRequest
+	(*ActivityRequest)(nil),              // 48: skerry.node.v1.ActivityRequest
+	(*ListEventsRequest)(nil),            // 49: skerry.node.v1.ListEventsRequest
+	(*Event)(nil),                        // 50: skerry.node.v1.Event
+	(*TenantSizesRequest)(nil),           // 51: skerry.node.v1.TenantSizesRequest
+	(*PlanRebalanceRequest)(nil),         // 52: skerry.node.v1.PlanRebalanceRequest
+	(*PinRequest)(nil),                   // 53: skerry.node.v1.PinRequest
+	(*ReadTableRequest)(nil),             // 54: skerry.node.v1.ReadTableRequest
+	(*RestoreGroupRequest)(nil),          // 55: skerry.node.v1.RestoreGroupRequest
+	(*RetireRequest)(nil),                // 56: skerry.node.v1.RetireRequest
+	(*DigestReplicaRequest)(nil),         // 57: skerry.node.v1.DigestReplicaRequest
+	(*PlacementSamplesRequest)(nil),      // 58: skerry.node.v1.PlacementSamplesRequest
+	(*DescribePlacementRequest)(nil),     // 59: skerry.node.v1.DescribePlacementRequest
+	(*AddBlockResponse)(nil),             // 60: skerry.node.v1.AddBlockResponse
+	(*GetBlocksResponse)(nil),            // 61: skerry.node.v1.GetBlocksResponse
+	(*QueryBlocksResponse)(nil),          // 62: skerry.node.v1.QueryBlocksResponse
+	(*QueryLabelsResponse)(nil),          // 63: skerry.node.v1.QueryLabelsResponse
+	(*ListTenantsResponse)(nil),          // 64: skerry.node.v1.ListTenantsResponse
+	(*TenantStatsResponse)(nil),          // 65: skerry.node.v1.TenantStatsResponse
+	(*ListTenantStatsResponse)(nil),      // 66: skerry.node.v1.ListTenantStatsResponse
+	(*RangeMapResponse)(nil),             // 67: skerry.node.v1.RangeMapResponse
+	(*GroupStatusResponse)(nil),          // 68: skerry.node.v1.GroupStatusResponse
+	(*PollCompactionResponse)(nil),       // 69: skerry.node.v1.PollCompactionResponse
+	(*CompactionStatusResponse)(nil),     // 70: skerry.node.v1.CompactionStatusResponse
+	(*ListTombstonesResponse)(nil),       // 71: skerry.node.v1.ListTombstonesResponse
+	(*PlanRetentionResponse)(nil),        // 72: skerry.node.v1.PlanRetentionResponse
+	(*ApproveRetentionResponse)(nil),     // 73: skerry.node.v1.ApproveRetentionResponse
+	(*RetentionSettingsResponse)(nil),    // 74: skerry.node.v1.RetentionSettingsResponse
+	(*AdoptBaselinesResponse)(nil),       // 75: skerry.node.v1.AdoptBaselinesResponse
+	(*UndoRetentionResponse)(nil),        // 76: skerry.node.v1.UndoRetentionResponse
+	(*DeleteTenantResponse)(nil),         // 77: skerry.node.v1.DeleteTenantResponse
+	(*DeleteServiceResponse)(nil),        // 78: skerry.node.v1.DeleteServiceResponse
+	(*DeletionRest)(nil),                 // 79: skerry.node.v1.DeletionRest
+	(*WriteDeletionRecordsResponse)(nil), // 80: skerry.node.v1.WriteDeletionRecordsResponse
+	(*ListServiceDeletionsResponse)(nil), // 81: skerry.node.v1.ListServiceDeletionsResponse
+	(*ControlCompactionResponse)(nil),    // 82: skerry.node.v1.ControlCompactionResponse
+	(*AcceptTransfersResponse)(nil),      // 83: skerry.node.v1.AcceptTransfersResponse
+	(*ImportTombstonesResponse)(nil),     // 84: skerry.node.v1.ImportTombstonesResponse
+	(*RemoveBlocksResponse)(nil),         // 85: skerry.node.v1.RemoveBlocksResponse
+	(*TransferStatusResponse)(nil),       // 86: skerry.node.v1.TransferStatusResponse
+	(*GetDLQStatusResponse)(nil),         // 87: skerry.node.v1.GetDLQStatusResponse
+	(*ListDLQResponse)(nil),              // 88: skerry.node.v1.ListDLQResponse
+	(*GetDLQEntryResponse)(nil),          // 89: skerry.node.v1.GetDLQEntryResponse
+	(*RetryDLQResponse)(nil),             // 90: skerry.node.v1.RetryDLQResponse
+	(*PurgeDLQResponse)(nil),             // 91: skerry.node.v1.PurgeDLQResponse
+	(*SweepDLQResponse)(nil),             // 92: skerry.node.v1.SweepDLQResponse
+	(*HelloResponse)(nil),                // 93: skerry.node.v1.HelloResponse
+	(*FoundResponse)(nil),                // 94: skerry.node.v1.FoundResponse
+	(*JoinResponse)(nil),                 // 95: skerry.node.v1.JoinResponse
+	(*v1.MapUpdate)(nil),                 // 96: skerry.cluster.v1.MapUpdate
+	(*HeartbeatResponse)(nil),            // 97: skerry.node.v1.HeartbeatResponse
+	(*ClusterStateResponse)(nil),         // 98: skerry.node.v1.ClusterStateResponse
+	(*OperateResponse)(nil),              // 99: skerry.node.v1.OperateResponse
+	(*ChangeMembershipResponse)(nil),     // 100: skerry.node.v1.ChangeMembershipResponse
+	(*GroupMembershipResponse)(nil),      // 101: skerry.node.v1.GroupMembershipResponse
+	(*TransferLeaderResponse)(nil),       // 102: skerry.node.v1.TransferLeaderResponse
+	(*ReplaceRangesResponse)(nil),        // 103: skerry.node.v1.ReplaceRangesResponse
+	(*StepMoveResponse)(nil),             // 104: skerry.node.v1.StepMoveResponse
+	(*CopyRangeResponse)(nil),            // 105: skerry.node.v1.CopyRangeResponse
+	(*DigestMoveResponse)(nil),           // 106: skerry.node.v1.DigestMoveResponse
+	(*MeasureLoadResponse)(nil),          // 107: skerry.node.v1.MeasureLoadResponse
+	(*ActivityResponse)(nil),             // 108: skerry.node.v1.ActivityResponse
+	(*ListEventsResponse)(nil),           // 109: skerry.node.v1.ListEventsResponse
+	(*RecordEventResponse)(nil),          // 110: skerry.node.v1.RecordEventResponse
+	(*TenantSizesResponse)(nil),          // 111: skerry.node.v1.TenantSizesResponse
+	(*PlanRebalanceResponse)(nil),        // 112: skerry.node.v1.PlanRebalanceResponse
+	(*PinResponse)(nil),                  // 113: skerry.node.v1.PinResponse
+	(*ReadTableResponse)(nil),            // 114: skerry.node.v1.ReadTableResponse
+	(*RestoreGroupResponse)(nil),         // 115: skerry.node.v1.RestoreGroupResponse
+	(*RetireResponse)(nil),               // 116: skerry.node.v1.RetireResponse
+	(*DigestReplicaResponse)(nil),        // 117: skerry.node.v1.DigestReplicaResponse
+	(*PlacementSamplesResponse)(nil),     // 118: skerry.node.v1.PlacementSamplesResponse
+	(*DescribePlacementResponse)(nil),    // 119: skerry.node.v1.DescribePlacementResponse
 }
 var file_node_v1_node_proto_depIdxs = []int32{
 	0,   // 0: skerry.node.v1.NodeService.AddBlock:input_type -> skerry.node.v1.AddBlockRequest
@@ -232,118 +235,120 @@ var file_node_v1_node_proto_depIdxs = []int32{
 	10,  // 11: skerry.node.v1.NodeService.ListTombstones:input_type -> skerry.node.v1.ListTombstonesRequest
 	11,  // 12: skerry.node.v1.NodeService.PlanRetention:input_type -> skerry.node.v1.PlanRetentionRequest
 	12,  // 13: skerry.node.v1.NodeService.ApproveRetention:input_type -> skerry.node.v1.ApproveRetentionRequest
-	13,  // 14: skerry.node.v1.NodeService.AdoptBaselines:input_type -> skerry.node.v1.AdoptBaselinesRequest
-	14,  // 15: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
-	15,  // 16: skerry.node.v1.NodeService.PurgeRetained:input_type -> skerry.node.v1.PurgeRetainedRequest
-	16,  // 17: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
-	17,  // 18: skerry.node.v1.NodeService.DeleteService:input_type -> skerry.node.v1.DeleteServiceRequest
-	18,  // 19: skerry.node.v1.NodeService.InspectDeletion:input_type -> skerry.node.v1.BegunDeletion
-	18,  // 20: skerry.node.v1.NodeService.FinishDeletion:input_type -> skerry.node.v1.BegunDeletion
-	19,  // 21: skerry.node.v1.NodeService.WriteDeletionRecords:input_type -> skerry.node.v1.WriteDeletionRecordsRequest
-	20,  // 22: skerry.node.v1.NodeService.ListServiceDeletions:input_type -> skerry.node.v1.ListServiceDeletionsRequest
-	21,  // 23: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
-	22,  // 24: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
-	23,  // 25: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
-	24,  // 26: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	25,  // 27: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
-	26,  // 28: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
-	27,  // 29: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
-	28,  // 30: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
-	29,  // 31: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
-	30,  // 32: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
-	31,  // 33: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
-	32,  // 34: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
-	33,  // 35: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
-	34,  // 36: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
-	35,  // 37: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
-	36,  // 38: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
-	37,  // 39: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
-	38,  // 40: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
-	39,  // 41: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
-	40,  // 42: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
-	41,  // 43: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
-	42,  // 44: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
-	43,  // 45: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
-	44,  // 46: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
-	45,  // 47: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
-	46,  // 48: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
-	47,  // 49: skerry.node.v1.NodeService.Activity:input_type -> skerry.node.v1.ActivityRequest
-	48,  // 50: skerry.node.v1.NodeService.ListEvents:input_type -> skerry.node.v1.ListEventsRequest
-	49,  // 51: skerry.node.v1.NodeService.RecordEvent:input_type -> skerry.node.v1.Event
-	50,  // 52: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
-	51,  // 53: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
-	52,  // 54: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
-	53,  // 55: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
-	54,  // 56: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
-	24,  // 57: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
-	55,  // 58: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
-	56,  // 59: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
-	57,  // 60: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
-	58,  // 61: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
-	59,  // 62: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
-	60,  // 63: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
-	61,  // 64: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
-	62,  // 65: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
-	63,  // 66: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
-	64,  // 67: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
-	65,  // 68: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
-	66,  // 69: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
-	67,  // 70: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
-	68,  // 71: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
-	69,  // 72: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
-	70,  // 73: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
-	71,  // 74: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
-	72,  // 75: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
-	73,  // 76: skerry.node.v1.NodeService.AdoptBaselines:output_type -> skerry.node.v1.AdoptBaselinesResponse
-	74,  // 77: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
-	74,  // 78: skerry.node.v1.NodeService.PurgeRetained:output_type -> skerry.node.v1.UndoRetentionResponse
-	75,  // 79: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
-	76,  // 80: skerry.node.v1.NodeService.DeleteService:output_type -> skerry.node.v1.DeleteServiceResponse
-	77,  // 81: skerry.node.v1.NodeService.InspectDeletion:output_type -> skerry.node.v1.DeletionRest
-	77,  // 82: skerry.node.v1.NodeService.FinishDeletion:output_type -> skerry.node.v1.DeletionRest
-	78,  // 83: skerry.node.v1.NodeService.WriteDeletionRecords:output_type -> skerry.node.v1.WriteDeletionRecordsResponse
-	79,  // 84: skerry.node.v1.NodeService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
-	80,  // 85: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
-	81,  // 86: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
-	82,  // 87: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
-	83,  // 88: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	84,  // 89: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
-	85,  // 90: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
-	86,  // 91: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
-	87,  // 92: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
-	88,  // 93: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
-	89,  // 94: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
-	90,  // 95: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
-	91,  // 96: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
-	92,  // 97: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
-	93,  // 98: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
-	94,  // 99: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
-	95,  // 100: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
-	96,  // 101: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
-	97,  // 102: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
-	98,  // 103: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
-	99,  // 104: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
-	100, // 105: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
-	101, // 106: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
-	102, // 107: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
-	103, // 108: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
-	104, // 109: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
-	105, // 110: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
-	106, // 111: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
-	107, // 112: skerry.node.v1.NodeService.ListEvents:output_type -> skerry.node.v1.ListEventsResponse
-	108, // 113: skerry.node.v1.NodeService.RecordEvent:output_type -> skerry.node.v1.RecordEventResponse
-	109, // 114: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
-	110, // 115: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
-	111, // 116: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
-	112, // 117: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
-	113, // 118: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
-	83,  // 119: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
-	114, // 120: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
-	115, // 121: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
-	116, // 122: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
-	117, // 123: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
-	62,  // [62:124] is the sub-list for method output_type
-	0,   // [0:62] is the sub-list for method input_type
+	13,  // 14: skerry.node.v1.NodeService.RetentionSettings:input_type -> skerry.node.v1.RetentionSettingsRequest
+	14,  // 15: skerry.node.v1.NodeService.AdoptBaselines:input_type -> skerry.node.v1.AdoptBaselinesRequest
+	15,  // 16: skerry.node.v1.NodeService.UndoRetention:input_type -> skerry.node.v1.UndoRetentionRequest
+	16,  // 17: skerry.node.v1.NodeService.PurgeRetained:input_type -> skerry.node.v1.PurgeRetainedRequest
+	17,  // 18: skerry.node.v1.NodeService.DeleteTenant:input_type -> skerry.node.v1.DeleteTenantRequest
+	18,  // 19: skerry.node.v1.NodeService.DeleteService:input_type -> skerry.node.v1.DeleteServiceRequest
+	19,  // 20: skerry.node.v1.NodeService.InspectDeletion:input_type -> skerry.node.v1.BegunDeletion
+	19,  // 21: skerry.node.v1.NodeService.FinishDeletion:input_type -> skerry.node.v1.BegunDeletion
+	20,  // 22: skerry.node.v1.NodeService.WriteDeletionRecords:input_type -> skerry.node.v1.WriteDeletionRecordsRequest
+	21,  // 23: skerry.node.v1.NodeService.ListServiceDeletions:input_type -> skerry.node.v1.ListServiceDeletionsRequest
+	22,  // 24: skerry.node.v1.NodeService.ControlCompaction:input_type -> skerry.node.v1.ControlCompactionRequest
+	23,  // 25: skerry.node.v1.NodeService.AcceptTransfers:input_type -> skerry.node.v1.AcceptTransfersRequest
+	24,  // 26: skerry.node.v1.NodeService.ImportTombstones:input_type -> skerry.node.v1.ImportTombstonesRequest
+	25,  // 27: skerry.node.v1.NodeService.RemoveBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	26,  // 28: skerry.node.v1.NodeService.TransferStatus:input_type -> skerry.node.v1.TransferStatusRequest
+	27,  // 29: skerry.node.v1.NodeService.GetDLQStatus:input_type -> skerry.node.v1.GetDLQStatusRequest
+	28,  // 30: skerry.node.v1.NodeService.ListDLQ:input_type -> skerry.node.v1.ListDLQRequest
+	29,  // 31: skerry.node.v1.NodeService.GetDLQEntry:input_type -> skerry.node.v1.GetDLQEntryRequest
+	30,  // 32: skerry.node.v1.NodeService.RetryDLQ:input_type -> skerry.node.v1.RetryDLQRequest
+	31,  // 33: skerry.node.v1.NodeService.PurgeDLQ:input_type -> skerry.node.v1.PurgeDLQRequest
+	32,  // 34: skerry.node.v1.NodeService.SweepDLQ:input_type -> skerry.node.v1.SweepDLQRequest
+	33,  // 35: skerry.node.v1.NodeService.Hello:input_type -> skerry.node.v1.HelloRequest
+	34,  // 36: skerry.node.v1.NodeService.Found:input_type -> skerry.node.v1.FoundRequest
+	35,  // 37: skerry.node.v1.NodeService.Join:input_type -> skerry.node.v1.JoinRequest
+	36,  // 38: skerry.node.v1.NodeService.WatchMap:input_type -> skerry.node.v1.WatchMapRequest
+	37,  // 39: skerry.node.v1.NodeService.Heartbeat:input_type -> skerry.node.v1.HeartbeatRequest
+	38,  // 40: skerry.node.v1.NodeService.ClusterState:input_type -> skerry.node.v1.ClusterStateRequest
+	39,  // 41: skerry.node.v1.NodeService.Operate:input_type -> skerry.node.v1.OperateRequest
+	40,  // 42: skerry.node.v1.NodeService.ChangeMembership:input_type -> skerry.node.v1.ChangeMembershipRequest
+	41,  // 43: skerry.node.v1.NodeService.GroupMembership:input_type -> skerry.node.v1.GroupMembershipRequest
+	42,  // 44: skerry.node.v1.NodeService.TransferLeader:input_type -> skerry.node.v1.TransferLeaderRequest
+	43,  // 45: skerry.node.v1.NodeService.ReplaceRanges:input_type -> skerry.node.v1.ReplaceRangesRequest
+	44,  // 46: skerry.node.v1.NodeService.StepMove:input_type -> skerry.node.v1.StepMoveRequest
+	45,  // 47: skerry.node.v1.NodeService.CopyRange:input_type -> skerry.node.v1.CopyRangeRequest
+	46,  // 48: skerry.node.v1.NodeService.DigestMove:input_type -> skerry.node.v1.DigestMoveRequest
+	47,  // 49: skerry.node.v1.NodeService.MeasureLoad:input_type -> skerry.node.v1.MeasureLoadRequest
+	48,  // 50: skerry.node.v1.NodeService.Activity:input_type -> skerry.node.v1.ActivityRequest
+	49,  // 51: skerry.node.v1.NodeService.ListEvents:input_type -> skerry.node.v1.ListEventsRequest
+	50,  // 52: skerry.node.v1.NodeService.RecordEvent:input_type -> skerry.node.v1.Event
+	51,  // 53: skerry.node.v1.NodeService.TenantSizes:input_type -> skerry.node.v1.TenantSizesRequest
+	52,  // 54: skerry.node.v1.NodeService.PlanRebalance:input_type -> skerry.node.v1.PlanRebalanceRequest
+	53,  // 55: skerry.node.v1.NodeService.Pin:input_type -> skerry.node.v1.PinRequest
+	54,  // 56: skerry.node.v1.NodeService.ReadTable:input_type -> skerry.node.v1.ReadTableRequest
+	55,  // 57: skerry.node.v1.NodeService.RestoreGroup:input_type -> skerry.node.v1.RestoreGroupRequest
+	25,  // 58: skerry.node.v1.NodeService.ForgetBlocks:input_type -> skerry.node.v1.RemoveBlocksRequest
+	56,  // 59: skerry.node.v1.NodeService.Retire:input_type -> skerry.node.v1.RetireRequest
+	57,  // 60: skerry.node.v1.NodeService.DigestReplica:input_type -> skerry.node.v1.DigestReplicaRequest
+	58,  // 61: skerry.node.v1.NodeService.PlacementSamples:input_type -> skerry.node.v1.PlacementSamplesRequest
+	59,  // 62: skerry.node.v1.NodeService.DescribePlacement:input_type -> skerry.node.v1.DescribePlacementRequest
+	60,  // 63: skerry.node.v1.NodeService.AddBlock:output_type -> skerry.node.v1.AddBlockResponse
+	61,  // 64: skerry.node.v1.NodeService.GetBlocks:output_type -> skerry.node.v1.GetBlocksResponse
+	62,  // 65: skerry.node.v1.NodeService.QueryBlocks:output_type -> skerry.node.v1.QueryBlocksResponse
+	63,  // 66: skerry.node.v1.NodeService.QueryLabels:output_type -> skerry.node.v1.QueryLabelsResponse
+	64,  // 67: skerry.node.v1.NodeService.ListTenants:output_type -> skerry.node.v1.ListTenantsResponse
+	65,  // 68: skerry.node.v1.NodeService.TenantStats:output_type -> skerry.node.v1.TenantStatsResponse
+	66,  // 69: skerry.node.v1.NodeService.ListTenantStats:output_type -> skerry.node.v1.ListTenantStatsResponse
+	67,  // 70: skerry.node.v1.NodeService.RangeMap:output_type -> skerry.node.v1.RangeMapResponse
+	68,  // 71: skerry.node.v1.NodeService.GroupStatus:output_type -> skerry.node.v1.GroupStatusResponse
+	69,  // 72: skerry.node.v1.NodeService.PollCompaction:output_type -> skerry.node.v1.PollCompactionResponse
+	70,  // 73: skerry.node.v1.NodeService.CompactionStatus:output_type -> skerry.node.v1.CompactionStatusResponse
+	71,  // 74: skerry.node.v1.NodeService.ListTombstones:output_type -> skerry.node.v1.ListTombstonesResponse
+	72,  // 75: skerry.node.v1.NodeService.PlanRetention:output_type -> skerry.node.v1.PlanRetentionResponse
+	73,  // 76: skerry.node.v1.NodeService.ApproveRetention:output_type -> skerry.node.v1.ApproveRetentionResponse
+	74,  // 77: skerry.node.v1.NodeService.RetentionSettings:output_type -> skerry.node.v1.RetentionSettingsResponse
+	75,  // 78: skerry.node.v1.NodeService.AdoptBaselines:output_type -> skerry.node.v1.AdoptBaselinesResponse
+	76,  // 79: skerry.node.v1.NodeService.UndoRetention:output_type -> skerry.node.v1.UndoRetentionResponse
+	76,  // 80: skerry.node.v1.NodeService.PurgeRetained:output_type -> skerry.node.v1.UndoRetentionResponse
+	77,  // 81: skerry.node.v1.NodeService.DeleteTenant:output_type -> skerry.node.v1.DeleteTenantResponse
+	78,  // 82: skerry.node.v1.NodeService.DeleteService:output_type -> skerry.node.v1.DeleteServiceResponse
+	79,  // 83: skerry.node.v1.NodeService.InspectDeletion:output_type -> skerry.node.v1.DeletionRest
+	79,  // 84: skerry.node.v1.NodeService.FinishDeletion:output_type -> skerry.node.v1.DeletionRest
+	80,  // 85: skerry.node.v1.NodeService.WriteDeletionRecords:output_type -> skerry.node.v1.WriteDeletionRecordsResponse
+	81,  // 86: skerry.node.v1.NodeService.ListServiceDeletions:output_type -> skerry.node.v1.ListServiceDeletionsResponse
+	82,  // 87: skerry.node.v1.NodeService.ControlCompaction:output_type -> skerry.node.v1.ControlCompactionResponse
+	83,  // 88: skerry.node.v1.NodeService.AcceptTransfers:output_type -> skerry.node.v1.AcceptTransfersResponse
+	84,  // 89: skerry.node.v1.NodeService.ImportTombstones:output_type -> skerry.node.v1.ImportTombstonesResponse
+	85,  // 90: skerry.node.v1.NodeService.RemoveBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	86,  // 91: skerry.node.v1.NodeService.TransferStatus:output_type -> skerry.node.v1.TransferStatusResponse
+	87,  // 92: skerry.node.v1.NodeService.GetDLQStatus:output_type -> skerry.node.v1.GetDLQStatusResponse
+	88,  // 93: skerry.node.v1.NodeService.ListDLQ:output_type -> skerry.node.v1.ListDLQResponse
+	89,  // 94: skerry.node.v1.NodeService.GetDLQEntry:output_type -> skerry.node.v1.GetDLQEntryResponse
+	90,  // 95: skerry.node.v1.NodeService.RetryDLQ:output_type -> skerry.node.v1.RetryDLQResponse
+	91,  // 96: skerry.node.v1.NodeService.PurgeDLQ:output_type -> skerry.node.v1.PurgeDLQResponse
+	92,  // 97: skerry.node.v1.NodeService.SweepDLQ:output_type -> skerry.node.v1.SweepDLQResponse
+	93,  // 98: skerry.node.v1.NodeService.Hello:output_type -> skerry.node.v1.HelloResponse
+	94,  // 99: skerry.node.v1.NodeService.Found:output_type -> skerry.node.v1.FoundResponse
+	95,  // 100: skerry.node.v1.NodeService.Join:output_type -> skerry.node.v1.JoinResponse
+	96,  // 101: skerry.node.v1.NodeService.WatchMap:output_type -> skerry.cluster.v1.MapUpdate
+	97,  // 102: skerry.node.v1.NodeService.Heartbeat:output_type -> skerry.node.v1.HeartbeatResponse
+	98,  // 103: skerry.node.v1.NodeService.ClusterState:output_type -> skerry.node.v1.ClusterStateResponse
+	99,  // 104: skerry.node.v1.NodeService.Operate:output_type -> skerry.node.v1.OperateResponse
+	100, // 105: skerry.node.v1.NodeService.ChangeMembership:output_type -> skerry.node.v1.ChangeMembershipResponse
+	101, // 106: skerry.node.v1.NodeService.GroupMembership:output_type -> skerry.node.v1.GroupMembershipResponse
+	102, // 107: skerry.node.v1.NodeService.TransferLeader:output_type -> skerry.node.v1.TransferLeaderResponse
+	103, // 108: skerry.node.v1.NodeService.ReplaceRanges:output_type -> skerry.node.v1.ReplaceRangesResponse
+	104, // 109: skerry.node.v1.NodeService.StepMove:output_type -> skerry.node.v1.StepMoveResponse
+	105, // 110: skerry.node.v1.NodeService.CopyRange:output_type -> skerry.node.v1.CopyRangeResponse
+	106, // 111: skerry.node.v1.NodeService.DigestMove:output_type -> skerry.node.v1.DigestMoveResponse
+	107, // 112: skerry.node.v1.NodeService.MeasureLoad:output_type -> skerry.node.v1.MeasureLoadResponse
+	108, // 113: skerry.node.v1.NodeService.Activity:output_type -> skerry.node.v1.ActivityResponse
+	109, // 114: skerry.node.v1.NodeService.ListEvents:output_type -> skerry.node.v1.ListEventsResponse
+	110, // 115: skerry.node.v1.NodeService.RecordEvent:output_type -> skerry.node.v1.RecordEventResponse
+	111, // 116: skerry.node.v1.NodeService.TenantSizes:output_type -> skerry.node.v1.TenantSizesResponse
+	112, // 117: skerry.node.v1.NodeService.PlanRebalance:output_type -> skerry.node.v1.PlanRebalanceResponse
+	113, // 118: skerry.node.v1.NodeService.Pin:output_type -> skerry.node.v1.PinResponse
+	114, // 119: skerry.node.v1.NodeService.ReadTable:output_type -> skerry.node.v1.ReadTableResponse
+	115, // 120: skerry.node.v1.NodeService.RestoreGroup:output_type -> skerry.node.v1.RestoreGroupResponse
+	85,  // 121: skerry.node.v1.NodeService.ForgetBlocks:output_type -> skerry.node.v1.RemoveBlocksResponse
+	116, // 122: skerry.node.v1.NodeService.Retire:output_type -> skerry.node.v1.RetireResponse
+	117, // 123: skerry.node.v1.NodeService.DigestReplica:output_type -> skerry.node.v1.DigestReplicaResponse
+	118, // 124: skerry.node.v1.NodeService.PlacementSamples:output_type -> skerry.node.v1.PlacementSamplesResponse
+	119, // 125: skerry.node.v1.NodeService.DescribePlacement:output_type -> skerry.node.v1.DescribePlacementResponse
+	63,  // [63:126] is the sub-list for method output_type
+	0,   // [0:63] is the sub-list for method input_type
 	0,   // [0:0] is the sub-list for extension type_name
 	0,   // [0:0] is the sub-list for extension extendee
 	0,   // [0:0] is the sub-list for field type_name

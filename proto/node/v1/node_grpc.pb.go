@@ -39,6 +39,7 @@ const (
 	NodeService_ListTombstones_FullMethodName       = "/skerry.node.v1.NodeService/ListTombstones"
 	NodeService_PlanRetention_FullMethodName        = "/skerry.node.v1.NodeService/PlanRetention"
 	NodeService_ApproveRetention_FullMethodName     = "/skerry.node.v1.NodeService/ApproveRetention"
+	NodeService_RetentionSettings_FullMethodName    = "/skerry.node.v1.NodeService/RetentionSettings"
 	NodeService_AdoptBaselines_FullMethodName       = "/skerry.node.v1.NodeService/AdoptBaselines"
 	NodeService_UndoRetention_FullMethodName        = "/skerry.node.v1.NodeService/UndoRetention"
 	NodeService_PurgeRetained_FullMethodName        = "/skerry.node.v1.NodeService/PurgeRetained"
@@ -122,6 +123,8 @@ type NodeServiceClient interface {
 	// ApproveRetention approves a removal that retention has put on hold. It returns UNAVAILABLE while the node's map has a data format
 	// without approvals.
 	ApproveRetention(ctx context.Context, in *ApproveRetentionRequest, opts ...grpc.CallOption) (*ApproveRetentionResponse, error)
+	// RetentionSettings returns the node's own retention periods and size limits. It fails while its overrides are unusable.
+	RetentionSettings(ctx context.Context, in *RetentionSettingsRequest, opts ...grpc.CallOption) (*RetentionSettingsResponse, error)
 	// AdoptBaselines gives a group's leader the size baselines of tenants that have moved into the group.
 	AdoptBaselines(ctx context.Context, in *AdoptBaselinesRequest, opts ...grpc.CallOption) (*AdoptBaselinesResponse, error)
 	// UndoRetention cancels the deletion of objects whose blocks retention has recently removed. It returns UNAVAILABLE while the node's
@@ -368,6 +371,16 @@ func (c *nodeServiceClient) ApproveRetention(ctx context.Context, in *ApproveRet
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ApproveRetentionResponse)
 	err := c.cc.Invoke(ctx, NodeService_ApproveRetention_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeServiceClient) RetentionSettings(ctx context.Context, in *RetentionSettingsRequest, opts ...grpc.CallOption) (*RetentionSettingsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RetentionSettingsResponse)
+	err := c.cc.Invoke(ctx, NodeService_RetentionSettings_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -896,6 +909,8 @@ type NodeServiceServer interface {
 	// ApproveRetention approves a removal that retention has put on hold. It returns UNAVAILABLE while the node's map has a data format
 	// without approvals.
 	ApproveRetention(context.Context, *ApproveRetentionRequest) (*ApproveRetentionResponse, error)
+	// RetentionSettings returns the node's own retention periods and size limits. It fails while its overrides are unusable.
+	RetentionSettings(context.Context, *RetentionSettingsRequest) (*RetentionSettingsResponse, error)
 	// AdoptBaselines gives a group's leader the size baselines of tenants that have moved into the group.
 	AdoptBaselines(context.Context, *AdoptBaselinesRequest) (*AdoptBaselinesResponse, error)
 	// UndoRetention cancels the deletion of objects whose blocks retention has recently removed. It returns UNAVAILABLE while the node's
@@ -1048,6 +1063,9 @@ func (UnimplementedNodeServiceServer) PlanRetention(context.Context, *PlanRetent
 }
 func (UnimplementedNodeServiceServer) ApproveRetention(context.Context, *ApproveRetentionRequest) (*ApproveRetentionResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ApproveRetention not implemented")
+}
+func (UnimplementedNodeServiceServer) RetentionSettings(context.Context, *RetentionSettingsRequest) (*RetentionSettingsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RetentionSettings not implemented")
 }
 func (UnimplementedNodeServiceServer) AdoptBaselines(context.Context, *AdoptBaselinesRequest) (*AdoptBaselinesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method AdoptBaselines not implemented")
@@ -1461,6 +1479,24 @@ func _NodeService_ApproveRetention_Handler(srv interface{}, ctx context.Context,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(NodeServiceServer).ApproveRetention(ctx, req.(*ApproveRetentionRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _NodeService_RetentionSettings_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RetentionSettingsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServiceServer).RetentionSettings(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NodeService_RetentionSettings_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServiceServer).RetentionSettings(ctx, req.(*RetentionSettingsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -2384,6 +2420,10 @@ var NodeService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ApproveRetention",
 			Handler:    _NodeService_ApproveRetention_Handler,
+		},
+		{
+			MethodName: "RetentionSettings",
+			Handler:    _NodeService_RetentionSettings_Handler,
 		},
 		{
 			MethodName: "AdoptBaselines",

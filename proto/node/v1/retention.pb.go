@@ -1828,6 +1828,129 @@ func (x *RetentionVerdict) GetReason() string {
 	return ""
 }
 
+type RetentionSettingsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RetentionSettingsRequest) Reset() {
+	*x = RetentionSettingsRequest{}
+	mi := &file_node_v1_retention_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RetentionSettingsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RetentionSettingsRequest) ProtoMessage() {}
+
+func (x *RetentionSettingsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_node_v1_retention_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RetentionSettingsRequest.ProtoReflect.Descriptor instead.
+func (*RetentionSettingsRequest) Descriptor() ([]byte, []int) {
+	return file_node_v1_retention_proto_rawDescGZIP(), []int{23}
+}
+
+// RetentionSettingsResponse has periods in nanoseconds, and size limits in bytes. 0 means none. The maps are by tenant.
+type RetentionSettingsResponse struct {
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	DefaultPeriod    int64                  `protobuf:"varint,1,opt,name=default_period,json=defaultPeriod,proto3" json:"default_period,omitempty"`
+	Periods          map[string]int64       `protobuf:"bytes,2,rep,name=periods,proto3" json:"periods,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	DefaultSizeLimit uint64                 `protobuf:"varint,3,opt,name=default_size_limit,json=defaultSizeLimit,proto3" json:"default_size_limit,omitempty"`
+	SizeLimits       map[string]uint64      `protobuf:"bytes,4,rep,name=size_limits,json=sizeLimits,proto3" json:"size_limits,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// Why a tenant's settings are unknown.
+	Doubts map[string]string `protobuf:"bytes,5,rep,name=doubts,proto3" json:"doubts,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Keys of the overrides that look like patterns.
+	Patterns      []string `protobuf:"bytes,6,rep,name=patterns,proto3" json:"patterns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RetentionSettingsResponse) Reset() {
+	*x = RetentionSettingsResponse{}
+	mi := &file_node_v1_retention_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RetentionSettingsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RetentionSettingsResponse) ProtoMessage() {}
+
+func (x *RetentionSettingsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_node_v1_retention_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RetentionSettingsResponse.ProtoReflect.Descriptor instead.
+func (*RetentionSettingsResponse) Descriptor() ([]byte, []int) {
+	return file_node_v1_retention_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *RetentionSettingsResponse) GetDefaultPeriod() int64 {
+	if x != nil {
+		return x.DefaultPeriod
+	}
+	return 0
+}
+
+func (x *RetentionSettingsResponse) GetPeriods() map[string]int64 {
+	if x != nil {
+		return x.Periods
+	}
+	return nil
+}
+
+func (x *RetentionSettingsResponse) GetDefaultSizeLimit() uint64 {
+	if x != nil {
+		return x.DefaultSizeLimit
+	}
+	return 0
+}
+
+func (x *RetentionSettingsResponse) GetSizeLimits() map[string]uint64 {
+	if x != nil {
+		return x.SizeLimits
+	}
+	return nil
+}
+
+func (x *RetentionSettingsResponse) GetDoubts() map[string]string {
+	if x != nil {
+		return x.Doubts
+	}
+	return nil
+}
+
+func (x *RetentionSettingsResponse) GetPatterns() []string {
+	if x != nil {
+		return x.Patterns
+	}
+	return nil
+}
+
 var File_node_v1_retention_proto protoreflect.FileDescriptor
 
 const file_node_v1_retention_proto_rawDesc = "" +
@@ -1977,7 +2100,25 @@ const file_node_v1_retention_proto_rawDesc = "" +
 	"\x05shard\x18\x03 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06blocks\x18\x04 \x01(\x04R\x06blocks\x12!\n" +
 	"\fobject_bytes\x18\x05 \x01(\x04R\vobjectBytes\x12\x16\n" +
-	"\x06reason\x18\x06 \x01(\tR\x06reasonB1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
+	"\x06reason\x18\x06 \x01(\tR\x06reason\"\x1a\n" +
+	"\x18RetentionSettingsRequest\"\xbf\x04\n" +
+	"\x19RetentionSettingsResponse\x12%\n" +
+	"\x0edefault_period\x18\x01 \x01(\x03R\rdefaultPeriod\x12P\n" +
+	"\aperiods\x18\x02 \x03(\v26.skerry.node.v1.RetentionSettingsResponse.PeriodsEntryR\aperiods\x12,\n" +
+	"\x12default_size_limit\x18\x03 \x01(\x04R\x10defaultSizeLimit\x12Z\n" +
+	"\vsize_limits\x18\x04 \x03(\v29.skerry.node.v1.RetentionSettingsResponse.SizeLimitsEntryR\n" +
+	"sizeLimits\x12M\n" +
+	"\x06doubts\x18\x05 \x03(\v25.skerry.node.v1.RetentionSettingsResponse.DoubtsEntryR\x06doubts\x12\x1a\n" +
+	"\bpatterns\x18\x06 \x03(\tR\bpatterns\x1a:\n" +
+	"\fPeriodsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\x1a=\n" +
+	"\x0fSizeLimitsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1a9\n" +
+	"\vDoubtsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
 
 var (
 	file_node_v1_retention_proto_rawDescOnce sync.Once
@@ -1992,41 +2133,46 @@ func file_node_v1_retention_proto_rawDescGZIP() []byte {
 }
 
 var file_node_v1_retention_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_node_v1_retention_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_node_v1_retention_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_node_v1_retention_proto_goTypes = []any{
-	(OverdueData_Cause)(0),           // 0: skerry.node.v1.OverdueData.Cause
-	(*RetentionReport)(nil),          // 1: skerry.node.v1.RetentionReport
-	(*LimitsConcern)(nil),            // 2: skerry.node.v1.LimitsConcern
-	(*OverdueData)(nil),              // 3: skerry.node.v1.OverdueData
-	(*UndeletedObjects)(nil),         // 4: skerry.node.v1.UndeletedObjects
-	(*RetentionQuestion)(nil),        // 5: skerry.node.v1.RetentionQuestion
-	(*PlanRetentionRequest)(nil),     // 6: skerry.node.v1.PlanRetentionRequest
-	(*OverridesPreview)(nil),         // 7: skerry.node.v1.OverridesPreview
-	(*LimitChange)(nil),              // 8: skerry.node.v1.LimitChange
-	(*TenantRetention)(nil),          // 9: skerry.node.v1.TenantRetention
-	(*PlanRetentionResponse)(nil),    // 10: skerry.node.v1.PlanRetentionResponse
-	(*RetentionPeriods)(nil),         // 11: skerry.node.v1.RetentionPeriods
-	(*TenantPeriod)(nil),             // 12: skerry.node.v1.TenantPeriod
-	(*ApproveRetentionRequest)(nil),  // 13: skerry.node.v1.ApproveRetentionRequest
-	(*AdoptBaselinesRequest)(nil),    // 14: skerry.node.v1.AdoptBaselinesRequest
-	(*AdoptBaselinesResponse)(nil),   // 15: skerry.node.v1.AdoptBaselinesResponse
-	(*SizeBaselines)(nil),            // 16: skerry.node.v1.SizeBaselines
-	(*SizeBaseline)(nil),             // 17: skerry.node.v1.SizeBaseline
-	(*MergeSettings)(nil),            // 18: skerry.node.v1.MergeSettings
-	(*UndoRetentionRequest)(nil),     // 19: skerry.node.v1.UndoRetentionRequest
-	(*PurgeRetainedRequest)(nil),     // 20: skerry.node.v1.PurgeRetainedRequest
-	(*UndoRetentionResponse)(nil),    // 21: skerry.node.v1.UndoRetentionResponse
-	(*ApproveRetentionResponse)(nil), // 22: skerry.node.v1.ApproveRetentionResponse
-	(*RetentionVerdict)(nil),         // 23: skerry.node.v1.RetentionVerdict
-	nil,                              // 24: skerry.node.v1.RetentionReport.OverLimitEntry
-	(*v1.RetentionApproval)(nil),     // 25: skerry.raftlog.v1.RetentionApproval
-	(*v1.RetentionUndone)(nil),       // 26: skerry.raftlog.v1.RetentionUndone
+	(OverdueData_Cause)(0),            // 0: skerry.node.v1.OverdueData.Cause
+	(*RetentionReport)(nil),           // 1: skerry.node.v1.RetentionReport
+	(*LimitsConcern)(nil),             // 2: skerry.node.v1.LimitsConcern
+	(*OverdueData)(nil),               // 3: skerry.node.v1.OverdueData
+	(*UndeletedObjects)(nil),          // 4: skerry.node.v1.UndeletedObjects
+	(*RetentionQuestion)(nil),         // 5: skerry.node.v1.RetentionQuestion
+	(*PlanRetentionRequest)(nil),      // 6: skerry.node.v1.PlanRetentionRequest
+	(*OverridesPreview)(nil),          // 7: skerry.node.v1.OverridesPreview
+	(*LimitChange)(nil),               // 8: skerry.node.v1.LimitChange
+	(*TenantRetention)(nil),           // 9: skerry.node.v1.TenantRetention
+	(*PlanRetentionResponse)(nil),     // 10: skerry.node.v1.PlanRetentionResponse
+	(*RetentionPeriods)(nil),          // 11: skerry.node.v1.RetentionPeriods
+	(*TenantPeriod)(nil),              // 12: skerry.node.v1.TenantPeriod
+	(*ApproveRetentionRequest)(nil),   // 13: skerry.node.v1.ApproveRetentionRequest
+	(*AdoptBaselinesRequest)(nil),     // 14: skerry.node.v1.AdoptBaselinesRequest
+	(*AdoptBaselinesResponse)(nil),    // 15: skerry.node.v1.AdoptBaselinesResponse
+	(*SizeBaselines)(nil),             // 16: skerry.node.v1.SizeBaselines
+	(*SizeBaseline)(nil),              // 17: skerry.node.v1.SizeBaseline
+	(*MergeSettings)(nil),             // 18: skerry.node.v1.MergeSettings
+	(*UndoRetentionRequest)(nil),      // 19: skerry.node.v1.UndoRetentionRequest
+	(*PurgeRetainedRequest)(nil),      // 20: skerry.node.v1.PurgeRetainedRequest
+	(*UndoRetentionResponse)(nil),     // 21: skerry.node.v1.UndoRetentionResponse
+	(*ApproveRetentionResponse)(nil),  // 22: skerry.node.v1.ApproveRetentionResponse
+	(*RetentionVerdict)(nil),          // 23: skerry.node.v1.RetentionVerdict
+	(*RetentionSettingsRequest)(nil),  // 24: skerry.node.v1.RetentionSettingsRequest
+	(*RetentionSettingsResponse)(nil), // 25: skerry.node.v1.RetentionSettingsResponse
+	nil,                               // 26: skerry.node.v1.RetentionReport.OverLimitEntry
+	nil,                               // 27: skerry.node.v1.RetentionSettingsResponse.PeriodsEntry
+	nil,                               // 28: skerry.node.v1.RetentionSettingsResponse.SizeLimitsEntry
+	nil,                               // 29: skerry.node.v1.RetentionSettingsResponse.DoubtsEntry
+	(*v1.RetentionApproval)(nil),      // 30: skerry.raftlog.v1.RetentionApproval
+	(*v1.RetentionUndone)(nil),        // 31: skerry.raftlog.v1.RetentionUndone
 }
 var file_node_v1_retention_proto_depIdxs = []int32{
 	5,  // 0: skerry.node.v1.RetentionReport.questions:type_name -> skerry.node.v1.RetentionQuestion
 	4,  // 1: skerry.node.v1.RetentionReport.undeleted:type_name -> skerry.node.v1.UndeletedObjects
 	3,  // 2: skerry.node.v1.RetentionReport.overdue:type_name -> skerry.node.v1.OverdueData
-	24, // 3: skerry.node.v1.RetentionReport.over_limit:type_name -> skerry.node.v1.RetentionReport.OverLimitEntry
+	26, // 3: skerry.node.v1.RetentionReport.over_limit:type_name -> skerry.node.v1.RetentionReport.OverLimitEntry
 	2,  // 4: skerry.node.v1.RetentionReport.concerns:type_name -> skerry.node.v1.LimitsConcern
 	0,  // 5: skerry.node.v1.OverdueData.cause:type_name -> skerry.node.v1.OverdueData.Cause
 	8,  // 6: skerry.node.v1.OverridesPreview.changes:type_name -> skerry.node.v1.LimitChange
@@ -2037,18 +2183,21 @@ var file_node_v1_retention_proto_depIdxs = []int32{
 	9,  // 11: skerry.node.v1.PlanRetentionResponse.tenants:type_name -> skerry.node.v1.TenantRetention
 	7,  // 12: skerry.node.v1.PlanRetentionResponse.preview:type_name -> skerry.node.v1.OverridesPreview
 	12, // 13: skerry.node.v1.RetentionPeriods.tenants:type_name -> skerry.node.v1.TenantPeriod
-	25, // 14: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
+	30, // 14: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
 	16, // 15: skerry.node.v1.ApproveRetentionRequest.baselines:type_name -> skerry.node.v1.SizeBaselines
 	16, // 16: skerry.node.v1.AdoptBaselinesRequest.baselines:type_name -> skerry.node.v1.SizeBaselines
 	17, // 17: skerry.node.v1.SizeBaselines.tenants:type_name -> skerry.node.v1.SizeBaseline
 	18, // 18: skerry.node.v1.SizeBaseline.counted:type_name -> skerry.node.v1.MergeSettings
-	26, // 19: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
+	31, // 19: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
 	5,  // 20: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
-	21, // [21:21] is the sub-list for method output_type
-	21, // [21:21] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	27, // 21: skerry.node.v1.RetentionSettingsResponse.periods:type_name -> skerry.node.v1.RetentionSettingsResponse.PeriodsEntry
+	28, // 22: skerry.node.v1.RetentionSettingsResponse.size_limits:type_name -> skerry.node.v1.RetentionSettingsResponse.SizeLimitsEntry
+	29, // 23: skerry.node.v1.RetentionSettingsResponse.doubts:type_name -> skerry.node.v1.RetentionSettingsResponse.DoubtsEntry
+	24, // [24:24] is the sub-list for method output_type
+	24, // [24:24] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_retention_proto_init() }
@@ -2062,7 +2211,7 @@ func file_node_v1_retention_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_v1_retention_proto_rawDesc), len(file_node_v1_retention_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   24,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -16,7 +16,7 @@ import (
 func (s *groupSweeper) planSizes(ctx context.Context, now time.Time) (plans sizePlans, err error) {
 	err = s.group.Inspect(func(v statemachine.View) (err error) {
 		config := s.node.retentionConfig(v)
-		if config.Periods, err = validPeriods(s.node.Periods); err == nil {
+		if config.Periods, err = s.node.InForce(); err == nil {
 			plans, err = s.sizes.plan(ctx, v, config, s.node.merging(), now)
 		}
 		plans.on.format = s.node.options.Cluster.DataFormat()

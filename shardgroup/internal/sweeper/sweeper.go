@@ -47,13 +47,17 @@ type Sweeper struct {
 	leaders sync.Map
 	// parsing bounds the memory of previews: one parses its overrides at a time.
 	parsing sync.Mutex
+	started time.Time
+
+	mu       sync.Mutex
+	opinions map[string]opinion // by node id
 }
 
 // New returns the sweeper of a node.
 func New(options Options, log *zap.Logger) *Sweeper {
 	m := newMetrics()
 	return &Sweeper{
-		options: options, metrics: m, log: log,
+		options: options, metrics: m, log: log, started: time.Now(), opinions: map[string]opinion{},
 		questions: questions{shards: m.asked, groups: map[uint64][]*nodev1.RetentionQuestion{}},
 		overdue:   overdue{groups: map[uint64]overdueTenants{}, overLimit: map[uint64]map[string]string{}},
 	}

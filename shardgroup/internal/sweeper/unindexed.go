@@ -22,7 +22,7 @@ const blocksPerCommand = groups.PieceCost / groups.IndexingCost
 // indexOld adds to the index those unindexed blocks that retention may remove, because it looks only at index shards.
 // Unindexed blocks are that old only if data arrived late or compaction has been stopped for hours.
 func (s *groupSweeper) indexOld(ctx context.Context, now time.Time) error {
-	periods, err := validPeriods(s.node.Periods)
+	periods, err := s.node.InForce()
 	if err != nil {
 		return err
 	}
