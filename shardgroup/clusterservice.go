@@ -56,6 +56,13 @@ func (s service) Found(ctx context.Context, request *nodev1.FoundRequest) (*node
 			return nil, err
 		}
 	}
+	// A cluster stops the nodes of its predecessors on contact, so it must not even be created beside a running one.
+	if request.GetNeedsStoppedOwner() {
+		trial := &nodev1.OperateRequest{RequestId: []byte(request.GetMap().GetCluster().GetClusterId()), DryRun: true}
+		if _, err := n.bucket.CompleteTakeOver(ctx, trial, &nodev1.OperateResponse{}); err != nil {
+			return nil, err
+		}
+	}
 	if err := n.member.Found(ctx, request.GetMap()); err != nil {
 		return nil, fault.ToStatus(err, clusterv1.DirectoryGroup)
 	}
@@ -144,7 +151,7 @@ func (s service) Operate(ctx context.Context, request *nodev1.OperateRequest) (*
 		return nil, groups.NotLeader(s.node.groups, clusterv1.DirectoryGroup)
 	}
 	if request.GetTakeOver() != nil { // If the bucket's owner still runs, the directory must not record a takeover either.
-		trial := &nodev1.OperateRequest{RequestId: request.GetRequestId(), DryRun: true}
+		trial := &nodev1.OperateRequest{RequestId: request.GetRequestId(), Supersede: request.GetSupersede(), DryRun: true}
 		if _, err := s.node.bucket.CompleteTakeOver(ctx, trial, &nodev1.OperateResponse{}); err != nil {
 			return nil, err
 		}

@@ -52,6 +52,11 @@ func onDisagreement(t *testing.T, change func(*shardgroup.Options), test func(*t
 
 func sameOptions(*shardgroup.Options) {}
 
+// slowTicks makes an hour of simulated time cheap.
+func slowTicks(o *shardgroup.Options) {
+	o.RTT, o.HeartbeatInterval, o.RetentionInterval = time.Second, 10*time.Second, 20*time.Second
+}
+
 func (d *disagreement) path(name string) string { return filepath.Join(d.dir, name+".yaml") }
 
 func (d *disagreement) give(overrides string, names ...string) {
@@ -197,16 +202,16 @@ func TestSilentNodeHoldsItsPeriodForAnHour(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			onDisagreement(t, sameOptions, func(t *testing.T, d *disagreement) {
+			onDisagreement(t, slowTicks, func(t *testing.T, d *disagreement) {
 				d.store(9, "anna", "bert")
 				d.give("{bert: {retention_period: 9d}}", d.third)
 				d.sweeps()
 				silence(d)
 				d.give("{anna: {retention_period: 9d}, bert: {retention_period: 9d}}", d.leader, d.follower)
 				d.wantLeft("anna")
-				time.Sleep(58 * time.Minute)
+				time.Sleep(55 * time.Minute)
 				d.wantLeft("anna")
-				time.Sleep(2 * time.Minute)
+				time.Sleep(5 * time.Minute)
 				d.wantLeft("")
 			})
 		})
@@ -251,12 +256,16 @@ func muted(code codes.Code, names ...string) func(*shardgroup.Options) {
 }
 
 func TestLeaderThatHasHeardNobodyWaits(t *testing.T) {
-	onDisagreement(t, muted(codes.Unavailable, trio...), func(t *testing.T, d *disagreement) {
-		time.Sleep(58 * time.Minute)
+	change := func(o *shardgroup.Options) {
+		slowTicks(o)
+		muted(codes.Unavailable, trio...)(o)
+	}
+	onDisagreement(t, change, func(t *testing.T, d *disagreement) {
+		time.Sleep(55 * time.Minute)
 		if _, err := d.plan(); status.Code(err) != codes.Unavailable || d.node(d.leader).Sweeps() > 0 {
 			t.Errorf("the leader has made %v sweeps, and its plan returns %v", d.node(d.leader).Sweeps(), err)
 		}
-		time.Sleep(2 * time.Minute)
+		time.Sleep(5 * time.Minute)
 		d.sweeps()
 	})
 }

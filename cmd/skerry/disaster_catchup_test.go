@@ -101,7 +101,7 @@ func (s *site) wantOneServerToTakeOver(old string) {
 	must(0, os.CopyFS(other.path("bucket"), os.DirFS(s.path("bucket"))))
 	other.bucket = must(objects.OpenFolder(other.path("bucket")))
 	wantExit(s.t, 0, "(?s)compaction is running.*is ready; start the server with: skerry serve -data-dir .+",
-		other.takingOver("restore", "-from", s.path("backups"), "-data-dir", other.path("data"))...)
+		other.takingOver("restore", "-from", s.path("backups"), "-data-dir", other.path("data"), "-supersede", old)...)
 	server := newNode(s.t, other.path("data"), 30, append(other.storage(), "-metastore.index.cleanup-interval", "0")...)
 	server.args[0] = "serve"
 	server.start()

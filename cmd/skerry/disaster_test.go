@@ -94,7 +94,8 @@ func disasterOfAllDisks(t *testing.T) {
 	router.kill()
 	s.lose(0, 1, 2)
 	s.nodes[0].start()
-	wantExit(t, 0, "(?s)replaced.*compaction is running", s.takingOver("init", "-nodes", s.nodes[0].grpc, "-restore", s.path("backups"), "-timeout", "1m")...)
+	wantExit(t, 0, "(?s)replaced.*compaction is running",
+		s.takingOver("init", "-nodes", s.nodes[0].grpc, "-restore", s.path("backups"), "-timeout", "1m", superseding(s.path("bucket")))...)
 	s.ask(s.nodes[0].grpc)
 	s.wantAll()
 	s.wantSuccessorOf(old)

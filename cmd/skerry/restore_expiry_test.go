@@ -23,7 +23,7 @@ func TestRestoreUsesTheServersPeriod(t *testing.T) {
 		mustSkerry(t, "backup", "-to", saved, "-addr", lost.conn.Target())
 		lost.stop()
 
-		mustSkerry(t, "restore", "-from", saved, "-data-dir", restored, "-take-over", storage, setting)
+		mustSkerry(t, "restore", "-from", saved, "-data-dir", restored, "-take-over", superseding(dir), storage, setting)
 		if got := startServe(t, restored, storage, setting).blocksHeld(); int(got) != want {
 			t.Errorf("with %s, the restored index has %v blocks, want %d", setting, got, want)
 		}

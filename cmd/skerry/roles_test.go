@@ -79,7 +79,7 @@ func TestDocumentedRolesSuffice(t *testing.T) {
 	s.lose(0)
 	n.start()
 	as("node", 1, "the role operate.*nothing was changed", "init", s.takingOver(restore...)...)
-	as("node,operate", 0, `(?s)added +2.*compaction is running`, "init", s.takingOver(restore...)...)
+	as("node,operate", 0, `(?s)added +2.*compaction is running`, "init", s.takingOver(append(restore, superseding(s.path("bucket")))...)...)
 	as("read", 0, "see: skerry check objects -leftovers", "check objects", scan...)
 	as("read", 1, "2 leftovers .* can be deleted", "check objects -leftovers", scan...)
 	as("operate", 0, "2 of 2 leftovers .* got tombstones", "check objects -repair -delete-leftovers -confirm remove", scan...)

@@ -10,9 +10,11 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/operation"
+	"github.com/skerrydb/skerry/internal/retry"
 	"github.com/skerrydb/skerry/internal/shell"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -118,18 +120,31 @@ func (r *soleRestore) run(ctx context.Context, dir string) error {
 }
 
 func (r *soleRestore) fill(ctx context.Context, node SoleNode, first *clusterv1.RangeMap) error {
+	// The node needs the bucket to watch its owner during the load, and to write the owner record. Recovery of dead letters
+	// stays off (interval 0), because this directory may still be discarded.
+	if r.TakeOver.wanted() {
+		if err := node.RecoverDeadLetters(r.TakeOver.Bucket, 0); err != nil {
+			return err
+		}
+	}
 	founders := map[string]nodev1.NodeServiceClient{node.ID(): router.Direct(node.Service())}
 	err := r.Progress.Copying(func(progress backup.Progress) error { return r.backup.Fill(ctx, founders, first, progress) })
 	if err != nil || !r.TakeOver.wanted() {
 		return err
 	}
 	_ = r.Progress.Step(loadedText(r.backup))
-	r.tookOver = true
-	// The node needs the bucket to write the owner record. Recovery of dead letters stays off (interval 0), because this directory may
-	// still be discarded.
-	if err := node.RecoverDeadLetters(r.TakeOver.Bucket, 0); err != nil {
+	// The wait is a dry run, so that a refusal or an interruption is known to leave the bucket unchanged.
+	trial := takingOver("", r.TakeOver.Supersede)
+	trial.DryRun = true
+	r.say("checking that the bucket's owner has stopped, which takes up to 30 s")
+	err = retry.Transient(ctx, operation.TakeOverWait, func() error {
+		_, err := node.Service().Operate(ctx, trial)
 		return err
+	})
+	if err != nil {
+		return errors.New(status.Convert(err).Message())
 	}
+	r.tookOver = true
 	complete, err := r.takeOverInProcess(ctx, node)
 	if !complete {
 		return fmt.Errorf("%w; repeat this command", err)

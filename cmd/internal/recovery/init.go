@@ -204,10 +204,17 @@ func (i *initialization) found(ctx context.Context, peers peers, plan founding) 
 		return err
 	}
 	for at, node := range plan.rest {
-		peer := peers.at(node.address)
+		peer, caller := peers.at(node.address), *i.Client
+		creates := at == 0 && !plan.again
+		request := &nodev1.FoundRequest{Map: m, NodeId: node.id(), NeedsFreeBucket: i.Unattended && creates}
+		if creates && i.supersedes && !m.GetCluster().Supersedes(i.TakeOver.Supersede) {
+			i.say("checking that the bucket's owner has stopped, which takes up to 30 s")
+			request.NeedsStoppedOwner = true
+			caller.Timeout += operation.TakeOverWait
+		}
 		// Found returns only after the node has created its replicas. That can take long with many groups or a busy disk.
-		err := i.retryCall(ctx, peer, "Found", i.WaitTimeout, func(ctx context.Context) error {
-			_, err := peer.node.Found(ctx, &nodev1.FoundRequest{Map: m, NodeId: node.id(), NeedsFreeBucket: i.Unattended && at == 0 && !plan.again})
+		err := caller.retryCall(ctx, peer, "Found", i.WaitTimeout, func(ctx context.Context) error {
+			_, err := peer.node.Found(ctx, request)
 			if status.Code(err) != codes.FailedPrecondition {
 				return err
 			}
@@ -219,7 +226,7 @@ func (i *initialization) found(ctx context.Context, peers peers, plan founding) 
 		})
 		var failed *peerError
 		switch refused := errors.As(err, &failed) && failed.status.Code() == codes.FailedPrecondition; {
-		case refused && at == 0 && !plan.again:
+		case refused && creates:
 			return i.refusal(err)
 		case refused:
 			return fmt.Errorf("%w; the cluster is only partly created: fix the cause, and repeat this command", err)

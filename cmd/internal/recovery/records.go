@@ -30,6 +30,9 @@ type Decisions struct {
 	// LeaveOut lists the ids of records that are not to apply, now and later.
 	LeaveOut    []string
 	Overlapping rebuild.Decision
+	// Supersede is the id of the bucket's present owner. It confirms a take-over while that cluster runs, and with
+	// TakeOver.DropAbsent also if neither the bucket nor its owner matches the backup.
+	Supersede string
 }
 
 // readRecords returns the records that apply, and those that are or will be left out. It fails if a record is damaged.

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"uuid"
 
 	"github.com/skerrydb/skerry/cmd/internal/recovery/rebuild"
@@ -98,7 +99,7 @@ func (i *clusterIndex) takeOver(ctx context.Context, bucket objects.Bucket, reas
 		return fmt.Errorf("cluster %.64q has superseded this cluster, %s: send the command to that cluster; "+
 			"if it is stopped permanently, first run: skerry dlq take-over", record.ClusterID, id)
 	}
-	if err := i.operator.TakeOver(ctx, reason); err != nil {
+	if err := i.operator.TakeOver(ctx, reason, i.decisions.Supersede); err != nil {
 		return err
 	}
 	if record.ClusterID == "" || record.ClusterID == id || cluster.Supersedes(record.ClusterID) {
@@ -133,8 +134,8 @@ func (t *TakeOver) checkOwner(ctx context.Context, c *clusterv1.Cluster) error {
 
 // nothingChanged adds to an error that the command has changed nothing. Only the caller of a check knows whether that is true.
 func nothingChanged(err error) error {
-	if err == nil {
-		return nil
+	if err == nil || strings.Contains(err.Error(), "nothing was changed") {
+		return err
 	}
 	return fmt.Errorf("%w; nothing was changed", err)
 }

@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -85,6 +86,7 @@ func (r *recovery) greetAny(ctx context.Context, address string) (*survivor, err
 // given addresses. The new cluster has the layout of the old one, supersedes it, and becomes the owner of the bucket.
 func (c *Client) RecoverCluster(ctx context.Context, from []string, options RecoverOptions) error {
 	r := &recovery{c, options}
+	r.TakeOver.Supersede = cmp.Or(r.TakeOver.Supersede, r.Confirm) // The operator has named the old cluster.
 	if err := r.TakeOver.checkHasBlocks(ctx); err != nil {
 		return nothingChanged(err)
 	}

@@ -32,8 +32,6 @@ type TakeOver struct {
 	Bucket objects.Bucket
 	// DropAbsent removes all blocks whose objects are gone, and accepts a bucket without any of the index's blocks.
 	DropAbsent bool
-	// Supersede is the id of the bucket's present owner. With DropAbsent, it confirms a take-over if neither the bucket nor its owner matches the backup.
-	Supersede string
 	Decisions
 	// recognised is set once a check has confirmed that the bucket is the right one.
 	recognised bool

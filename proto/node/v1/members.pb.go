@@ -503,8 +503,10 @@ type FoundRequest struct {
 	NodeId string `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	// If set, the node refuses unless it can read its bucket and no other cluster owns the bucket.
 	NeedsFreeBucket bool `protobuf:"varint,3,opt,name=needs_free_bucket,json=needsFreeBucket,proto3" json:"needs_free_bucket,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// If set, the node refuses while another cluster owns its bucket and still runs. It returns UNAVAILABLE until it knows.
+	NeedsStoppedOwner bool `protobuf:"varint,4,opt,name=needs_stopped_owner,json=needsStoppedOwner,proto3" json:"needs_stopped_owner,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *FoundRequest) Reset() {
@@ -554,6 +556,13 @@ func (x *FoundRequest) GetNodeId() string {
 func (x *FoundRequest) GetNeedsFreeBucket() bool {
 	if x != nil {
 		return x.NeedsFreeBucket
+	}
+	return false
+}
+
+func (x *FoundRequest) GetNeedsStoppedOwner() bool {
+	if x != nil {
+		return x.NeedsStoppedOwner
 	}
 	return false
 }
@@ -1341,11 +1350,12 @@ const file_node_v1_members_proto_rawDesc = "" +
 	"\fpredecessors\x18\t \x03(\tR\fpredecessors\"3\n" +
 	"\tWallClock\x12\x10\n" +
 	"\x03now\x18\x01 \x01(\x03R\x03now\x12\x14\n" +
-	"\x05fault\x18\x02 \x01(\tR\x05fault\"\x82\x01\n" +
+	"\x05fault\x18\x02 \x01(\tR\x05fault\"\xb2\x01\n" +
 	"\fFoundRequest\x12-\n" +
 	"\x03map\x18\x01 \x01(\v2\x1b.skerry.cluster.v1.RangeMapR\x03map\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12*\n" +
-	"\x11needs_free_bucket\x18\x03 \x01(\bR\x0fneedsFreeBucket\"\x0f\n" +
+	"\x11needs_free_bucket\x18\x03 \x01(\bR\x0fneedsFreeBucket\x12.\n" +
+	"\x13needs_stopped_owner\x18\x04 \x01(\bR\x11needsStoppedOwner\"\x0f\n" +
 	"\rFoundResponse\"\x96\x01\n" +
 	"\vJoinRequest\x12+\n" +
 	"\x04node\x18\x01 \x01(\v2\x17.skerry.cluster.v1.NodeR\x04node\x12\x1d\n" +

@@ -145,6 +145,8 @@ type OperateRequest struct {
 	Force bool `protobuf:"varint,5,opt,name=force,proto3" json:"force,omitempty"`
 	// With take_over: the cluster starts afresh, so its index need not have the blocks that are in the bucket now.
 	Afresh bool `protobuf:"varint,6,opt,name=afresh,proto3" json:"afresh,omitempty"`
+	// With take_over: the id of a cluster from which the operator wants to take the bucket even if that cluster still runs.
+	Supersede string `protobuf:"bytes,7,opt,name=supersede,proto3" json:"supersede,omitempty"`
 	// Types that are valid to be assigned to Action:
 	//
 	//	*OperateRequest_SetNodeState
@@ -245,6 +247,13 @@ func (x *OperateRequest) GetAfresh() bool {
 		return x.Afresh
 	}
 	return false
+}
+
+func (x *OperateRequest) GetSupersede() string {
+	if x != nil {
+		return x.Supersede
+	}
+	return ""
 }
 
 func (x *OperateRequest) GetAction() isOperateRequest_Action {
@@ -1960,7 +1969,7 @@ var File_node_v1_operations_proto protoreflect.FileDescriptor
 
 const file_node_v1_operations_proto_rawDesc = "" +
 	"\n" +
-	"\x18node/v1/operations.proto\x12\x0eskerry.node.v1\x1a\x18cluster/v1/cluster.proto\x1a\x1acluster/v1/rebalance.proto\x1a\x17cluster/v1/safety.proto\x1a\x17node/v1/rebalance.proto\x1a\x15node/v1/reports.proto\x1a\x18raftlog/v1/command.proto\x1a\x19raftlog/v1/services.proto\"\xf0\f\n" +
+	"\x18node/v1/operations.proto\x12\x0eskerry.node.v1\x1a\x18cluster/v1/cluster.proto\x1a\x1acluster/v1/rebalance.proto\x1a\x17cluster/v1/safety.proto\x1a\x17node/v1/rebalance.proto\x1a\x15node/v1/reports.proto\x1a\x18raftlog/v1/command.proto\x1a\x19raftlog/v1/services.proto\"\x8e\r\n" +
 	"\x0eOperateRequest\x12\x17\n" +
 	"\adry_run\x18\x01 \x01(\bR\x06dryRun\x12\x14\n" +
 	"\x05actor\x18\x02 \x01(\tR\x05actor\x12\x16\n" +
@@ -1968,7 +1977,8 @@ const file_node_v1_operations_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x04 \x01(\fR\trequestId\x12\x14\n" +
 	"\x05force\x18\x05 \x01(\bR\x05force\x12\x16\n" +
-	"\x06afresh\x18\x06 \x01(\bR\x06afresh\x12G\n" +
+	"\x06afresh\x18\x06 \x01(\bR\x06afresh\x12\x1c\n" +
+	"\tsupersede\x18\a \x01(\tR\tsupersede\x12G\n" +
 	"\x0eset_node_state\x18\n" +
 	" \x01(\v2\x1f.skerry.raftlog.v1.SetNodeStateH\x00R\fsetNodeState\x12I\n" +
 	"\rcreate_groups\x18\v \x01(\v2\".skerry.node.v1.CreateGroupsActionH\x00R\fcreateGroups\x123\n" +

@@ -37,7 +37,7 @@ func (a *activity) note(content string, started time.Time) {
 //	 0 s  the node starts, and reads marker A
 //	12 s  a takeover finds A: ErrNotReady
 //	18 s  its retry finds B: ErrUnwise. If it had still found A at 30 s, it would have passed.
-func (g *Guard) checkStopped(owner string, request *nodev1.OperateRequest) error {
+func (g *Guard) checkStopped(owner, advice string, request *nodev1.OperateRequest) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	a, id := &g.activity, string(request.GetRequestId())
@@ -51,7 +51,7 @@ func (g *Guard) checkStopped(owner string, request *nodev1.OperateRequest) error
 	case a.content != a.requestSaw:
 		a.requestSaw = ""
 		return fmt.Errorf("%w: %s is still running, and owns %s; nothing was changed: "+
-			"if this cluster is to replace it, stop it for good, and repeat the command", fault.ErrUnwise, owner, g.bucket)
+			"if this cluster is to replace it, stop it for good, and repeat the command%s", fault.ErrUnwise, owner, g.bucket, advice)
 	}
 	return fmt.Errorf("%w: it takes up to %s to see whether %s still runs", fault.ErrNotReady, silence, owner)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -55,11 +56,11 @@ func (s *site) wantTakeOver(want error, earliest, latest time.Duration, second f
 }
 
 func TestRunningOwnerKeepsTheBucket(t *testing.T) {
-	for _, copied := range []string{"restored", "cloned"} {
+	for _, copied := range []string{"restored", "superseding", "cloned"} {
 		for _, busy := range []bool{true, false} {
 			t.Run(fmt.Sprint(copied, " busy=", busy), func(t *testing.T) {
 				withSite(t, clusterv1.MaxFormat, func(t *testing.T, live *site) {
-					s := live.restored(false)
+					s := live.restored(copied == "superseding")
 					if copied == "cloned" {
 						s = live.clone()
 					}
@@ -107,8 +108,7 @@ func TestWhichTakeOversNeedNoWait(t *testing.T) {
 			pass(silence, s)
 			return s
 		},
-		"the restore supersedes the owner": func(owner *site) *site { return owner.restored(true) },
-		"the cluster is the owner":         func(owner *site) *site { return owner },
+		"the cluster is the owner": func(owner *site) *site { return owner },
 		"the owner has no marker": func(owner *site) *site {
 			s := owner.restored(false)
 			check(t, owner.store.Delete(t.Context(), owner.markerName()))
@@ -125,10 +125,31 @@ func TestWhichTakeOversNeedNoWait(t *testing.T) {
 	}
 }
 
+func TestOnlyTheNamedOwnerLosesTheBucketWhileItRuns(t *testing.T) {
+	withSite(t, clusterv1.MaxFormat, func(t *testing.T, live *site) {
+		s := live.restored(true)
+		takeOver := func(named string) error {
+			_, err := s.guard.TakeOver(t.Context(), &nodev1.OperateRequest{Supersede: named, Force: true})
+			return err
+		}
+		owner, other := live.bucket.cluster.Map().Proto().GetCluster().GetClusterId(), serving().ClusterId
+		if err := takeOver(other); !errors.Is(err, fault.ErrNotReady) {
+			t.Errorf("with the id of another cluster: %v", err)
+		}
+		pass(MaxInterval+time.Second, live, s)
+		if err := takeOver(other); !errors.Is(err, fault.ErrUnwise) || !strings.HasSuffix(err.Error(), "-supersede "+owner) {
+			t.Errorf("after the owner's next marker: %v", err)
+		}
+		if err := takeOver(owner); err != nil || !s.bucket.Allows() {
+			t.Errorf("with the owner's id: %v", err)
+		}
+	})
+}
+
 func TestRevertingATakeOver(t *testing.T) {
 	withSite(t, clusterv1.MaxFormat, func(t *testing.T, old *site) {
 		s := old.restored(true)
-		s.wantTakeOver(nil, 0, 0, nil)
+		s.wantTakeOver(nil, silence, silence, func() { pass(time.Second, s) })
 		s.change(func(c *clusterv1.Cluster) { c.Restoration.State = clusterv1.Restoration_STATE_DONE })
 		both := func() { pass(time.Second, old, s) }
 		old.wantTakeOver(fault.ErrUnwise, 0, MaxInterval+time.Second, both)

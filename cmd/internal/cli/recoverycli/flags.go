@@ -48,18 +48,16 @@ role are checked before anything is changed.
 func TakeOverFlags(set *flag.FlagSet) (func() (recovery.TakeOver, error), backup.Places) {
 	settings := config.ObjectFlags(set)
 	wanted := set.Bool("take-over", false, "take over the bucket, reconcile the index with it, and resume compaction; "+
-		"do not use while the original cluster is running")
+		"refused while the bucket's owner is running")
 	dropAbsent := set.Bool("drop-absent", false,
 		"with -take-over: remove all blocks whose objects are gone, such as those that expired, and accept a bucket without any of the index's blocks")
-	supersede := set.String("supersede", "", "`ID` with -drop-absent: the cluster that owns the bucket, if that cluster is unrelated to the backup")
 	decisions := DecisionFlags(set)
+	set.StringVar(&decisions.Supersede, "supersede", "",
+		"`ID` with -take-over: stop this cluster, which owns the bucket, even if it is running; if it is unrelated to the backup, add -drop-absent")
 	return func() (t recovery.TakeOver, err error) {
-		if *supersede != "" && !*dropAbsent {
-			return t, flags.Usagef("-supersede needs -take-over and -drop-absent")
-		}
 		if !*wanted {
-			if *dropAbsent {
-				err = flags.Usagef("-drop-absent needs -take-over")
+			if *dropAbsent || decisions.Supersede != "" {
+				err = flags.Usagef("-supersede or -drop-absent needs -take-over")
 			}
 			if len(decisions.LeaveOut) > 0 || decisions.Overlapping != rebuild.Undecided {
 				err = flags.Usagef("-leave-out and -overlapping need -take-over")
@@ -74,7 +72,7 @@ func TakeOverFlags(set *flag.FlagSet) (func() (recovery.TakeOver, error), backup
 		if err != nil {
 			return t, fmt.Errorf("-take-over needs the bucket: %w; nothing was changed", err)
 		}
-		return recovery.TakeOver{Bucket: bucket, DropAbsent: *dropAbsent, Supersede: *supersede, Decisions: *decisions}, nil
+		return recovery.TakeOver{Bucket: bucket, DropAbsent: *dropAbsent, Decisions: *decisions}, nil
 	}, config.PlacesOf(set, settings)
 }
 
