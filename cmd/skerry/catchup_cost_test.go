@@ -77,7 +77,7 @@ func (v *virtualBucket) build(b virtualBlock) (*metastorev1.BlockMeta, []byte) {
 		d.Labels = []int32{1, 1, d.Name}
 		var rows []profileids.Row
 		for segment := first; segment < end; segment += sendsEvery {
-			rows = append(rows, profileids.Row{TimeNanos: uint64(at(segment)) * 1e6})
+			rows = append(rows, profileids.Row{ID: profileidstest.RandomID(1), TimeNanos: uint64(at(segment)) * 1e6})
 			d.MaxTime = at(segment)
 		}
 		content = profileidstest.Append(content, d, rows...)

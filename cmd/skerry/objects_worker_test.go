@@ -125,7 +125,7 @@ func (w *objectWorker) read(block *metastorev1.BlockMeta, data map[string]*pushe
 			continue
 		}
 		var ids []profileids.ID
-		err := profileids.Each(w.t.Context(), w.bucket, w.name(block), dataset, func(row profileids.Row) { ids = append(ids, row.ID) })
+		err := profileids.Each(w.t.Context(), w.bucket, w.name(block), dataset, false, func(row profileids.Row) { ids = append(ids, row.ID) })
 		if err != nil {
 			w.t.Fatal(err)
 		}

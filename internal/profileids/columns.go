@@ -3,144 +3,106 @@ package profileids
 import (
 	"encoding/binary"
 	"fmt"
+	"hash/crc32"
 )
 
-// columns lists the columns that make up a Row, in the order of Pyroscope's files, with the size of a value in bytes.
-var columns = [...]struct {
-	name     string
-	width    int64
-	optional bool
-}{{"ID", 16, false}, {"SeriesIndex", 4, true}, {"TotalValue", 8, true}, {"TimeNanos", 8, false}}
+// columns lists the columns that make up a Row. The last sampleColumns are needed only for its Content.
+var columns = [...]string{"ID", "SeriesIndex", "TotalValue", "TimeNanos", "StacktraceID", "Value"}
 
-// readGroup calls found for each row of a row group. The parameter series holds the fingerprints by series index.
-func (s *section) readGroup(group fields, series []uint64, found func(Row)) error {
-	rows, chunks := group.number(groupRows), group.list(groupColumns)
-	var values [len(columns)][]byte
-	read := 0
-	for i, c := range columns {
-		column := columnNamed(chunks, c.name)
-		if column == nil && c.optional {
-			continue
-		}
-		var err error
-		if values[i], err = s.column(column, rows, c.width); err != nil {
-			return fmt.Errorf("column %s: %w", c.name, err)
-		}
-		read++
-	}
-	// A missing column is harmless only if the file has nothing else in which two rows could differ.
-	if read < len(columns) && read < len(chunks) {
-		return fmt.Errorf("%w: the column SeriesIndex or TotalValue is missing", ErrUnreadable)
-	}
-	ids, indexes, totals, times := values[0], values[1], values[2], values[3]
-	for n := range rows {
-		row := Row{ID: ID(ids[16*n:]), TimeNanos: binary.LittleEndian.Uint64(times[8*n:])}
-		if totals != nil {
-			row.Total = binary.LittleEndian.Uint64(totals[8*n:])
-		}
-		if indexes != nil {
-			index := binary.LittleEndian.Uint32(indexes[4*n:])
-			if uint64(index) >= uint64(len(series)) {
-				return fmt.Errorf("%w: a row names series %d, but the index has %d", ErrUnreadable, index, len(series))
+const sampleColumns = 2
+
+// readGroup calls found for each row of a row group.
+//
+// The samples of all rows follow each other in two columns. Pyroscope stores only positive values, so a row's samples
+// end where they add up to its total. With the totals 5 and 2, the values 3, 2, 2 are those of two rows: 3, 2 and 2.
+func (s *section) readGroup(group fields, withContents bool, found func(Row)) (err error) {
+	var all [len(columns)]column
+	for i, name := range columns {
+		if withContents || i < len(columns)-sampleColumns {
+			if all[i].left, err = s.pages(group.list(groupColumns), name); err != nil {
+				return fmt.Errorf("column %s: %w", name, err)
 			}
-			row.Series = series[index]
+		}
+	}
+	ids, indexes, totals, times, stacks, values := &all[0], &all[1], &all[2], &all[3], &all[4], &all[5]
+	for range group.number(groupRows) {
+		row := Row{Series: indexes.at(s.series, indexes.next()), Total: totals.next(), TimeNanos: times.next()}
+		binary.LittleEndian.PutUint64(row.ID[:], ids.next())
+		binary.LittleEndian.PutUint64(row.ID[8:], ids.next())
+		if withContents {
+			row.Content = 1 // Zero means unknown.
+			for rest := row.Total; rest != 0 && values.err == nil; {
+				value := values.next()
+				row.Content += mix(stacks.at(s.stacks, stacks.next()), value)
+				rest -= value
+			}
 		}
 		found(row)
 	}
+	for i, c := range all {
+		if len(c.values)+len(c.left) > 0 {
+			c.fail("there are more values than the rows need")
+		}
+		if c.err != nil {
+			return fmt.Errorf("column %s: %w", columns[i], c.err)
+		}
+	}
 	return nil
 }
 
-func columnNamed(chunks []any, name string) fields {
+// pages returns the encoded pages of the first column whose path ends with a name.
+func (s *section) pages(chunks []any, name string) ([]byte, error) {
 	for _, chunk := range chunks {
 		chunk, _ := chunk.(fields)
 		column := chunk.group(chunkMetadata)
-		if path := column.list(columnPath); len(path) == 1 {
-			if text, _ := path[0].([]byte); string(text) == name {
-				return column
-			}
+		var last []byte
+		for _, part := range column.list(columnPath) {
+			last, _ = part.([]byte)
+		}
+		supported := column.number(columnCodec) == 0 && column.number(columnDict) == 0
+		if string(last) == name && supported && column.number(columnBytes) <= columnBytesMax {
+			return s.read(column.number(columnData), column.number(columnBytes))
 		}
 	}
-	return nil
+	return nil, fmt.Errorf("%w: the column is missing, compressed, dictionary-encoded or too large", ErrUnreadable)
 }
 
-// column returns the values of one column of a row group, in plain encoding.
-func (s *section) column(column fields, rows, width int64) (values []byte, err error) {
-	if column == nil || column.number(columnCodec) != 0 || column.number(columnDict) != 0 {
-		return nil, fmt.Errorf("%w: the column is missing, compressed or dictionary-encoded", ErrUnreadable)
-	}
-	if column.number(columnBytes) > columnBytesMax || rows > columnBytesMax/width {
-		return nil, fmt.Errorf("%w: the column is too large", ErrUnreadable)
-	}
-	pages, err := s.read(column.number(columnData), column.number(columnBytes))
-	if err != nil {
-		return nil, err
-	}
-	for rows > 0 {
-		header, rest, err := decodeStruct(pages)
-		if err != nil {
-			return nil, fmt.Errorf("%w: a page: %w", ErrUnreadable, err)
-		}
-		kind, about, encoding := header.number(pageType), header.group(pageHeader), int16(pageEncoding)
-		if kind == dataPageV2 {
-			about, encoding = header.group(pageHeaderV2), pageEncodingV2
-		}
-		length, count := header.number(pageBytes), about.number(pageValues)
-		valid := (kind == dataPage || kind == dataPageV2) && count > 0 && count <= rows && length >= 0 && length <= int64(len(rest))
-		switch {
-		case valid && about.number(encoding) == plain && length == count*width:
-			values = append(values, rest[:length]...)
-		case valid && about.number(encoding) == deltas && width <= 8:
-			values, valid = appendDeltas(values, rest[:length], uint64(count), width)
-		default:
-			valid = false
-		}
-		if !valid {
-			return nil, fmt.Errorf("%w: unsupported or invalid page (type %d, %d values in %d bytes)", ErrUnreadable, kind, count, length)
-		}
-		pages, rows = rest[length:], rows-count
-	}
-	return values, nil
+// column decodes the pages of a column one at a time, because the samples of a row group can take gigabytes.
+type column struct {
+	decoder
+	// values is the rest of the current page. An id takes two elements.
+	values []uint64
 }
 
-// deltaBlockMax limits the values in a block of deltas, so that sizes cannot overflow. Writers use 128.
-const deltaBlockMax = 1 << 16
-
-// appendDeltas decodes a page in Parquet's encoding DELTA_BINARY_PACKED, and appends its values in plain encoding. The page has the first
-// value, and then blocks. A block has its smallest delta, the bit width of each of its miniblocks, and the miniblocks.
-func appendDeltas(values, page []byte, count uint64, width int64) (_ []byte, valid bool) {
-	d := decoder{left: page}
-	perBlock, miniblocks, declared, value := d.unsigned(), d.unsigned(), d.unsigned(), uint64(d.signed())
-	if declared != count || miniblocks == 0 || miniblocks > perBlock || perBlock > deltaBlockMax || perBlock%(8*miniblocks) != 0 {
-		return nil, false
+func (c *column) next() uint64 {
+	if len(c.values) == 0 {
+		c.values = c.nextPage()
 	}
-	emit := func() {
-		values = binary.LittleEndian.AppendUint64(values, value)[:int64(len(values))+width]
-		count--
+	if len(c.values) == 0 {
+		c.fail("a page is missing, unsupported or corrupt")
+		return 0
 	}
-	emit()
-	for perMiniblock := perBlock / miniblocks; count > 0 && d.err == nil; {
-		smallest := uint64(d.signed())
-		for _, bits := range d.take(miniblocks) {
-			if count == 0 {
-				break
-			}
-			packed := d.take(perMiniblock * uint64(bits) / 8)
-			if d.err != nil || bits > 64 {
-				return nil, false
-			}
-			for n := range min(count, perMiniblock) {
-				value += smallest + unpack(packed, n*uint64(bits), uint64(bits))
-				emit()
-			}
-		}
-	}
-	return values, d.err == nil
+	value := c.values[0]
+	c.values = c.values[1:]
+	return value
 }
 
-// unpack returns the number that starts at a bit offset. The least significant bit comes first.
-func unpack(packed []byte, offset, bits uint64) (n uint64) {
-	for done := uint64(0); done < bits; done += 8 - (offset+done)%8 {
-		n |= uint64(packed[(offset+done)/8]>>((offset+done)%8)) << done
+// nextPage returns the values of the next page, or none unless it is an intact data page of version 2.
+func (c *column) nextPage() (values []uint64) {
+	header := c.structure(0)
+	about, page := header.group(pageHeaderV2), decoder{left: c.take(uint64(header.number(pageBytes)))}
+	checksum := uint32(header.number(pageChecksum)) // It is optional.
+	if about == nil || checksum != 0 && checksum != crc32.ChecksumIEEE(page.left) {
+		return nil
 	}
-	return n & (1<<bits - 1)
+	switch about.number(pageEncoding) {
+	case plain:
+		for len(page.left) > 0 {
+			values = append(values, page.little(8))
+		}
+	case deltas:
+		page.take(uint64(about.number(pageDefinitionBytes) + about.number(pageRepetitionBytes)))
+		values = page.deltas(uint32(len(page.left)))
+	}
+	return values
 }

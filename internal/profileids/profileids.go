@@ -1,12 +1,13 @@
-// Package profileids reads what identifies the profiles in a block's object. An id alone does not, because clients may choose ids, and
-// repeat them. So a profile is known by its id, series, time and total value. Compaction changes none of these.
+// Package profileids reads what identifies the profiles in a block's object: their id, series, time and total value,
+// and on request a digest of their contents. Compaction changes none of these.
 //
 //	dataset: │ profiles, a Parquet file │ index │ symbols │
+//	               │                        │       └ the frames of each stack trace, only for the contents
 //	               │                        └ the fingerprint of each series
-//	               └ columns ID, SeriesIndex, TotalValue and TimeNanos
+//	               └ columns ID, SeriesIndex, TotalValue and TimeNanos; for the contents, StacktraceID and Value
 //
-// The package reads these only in the form that Pyroscope writes: without compression and dictionaries. Anything else returns
-// ErrUnreadable.
+// The package reads these only in the form that Pyroscope 2.2 to 2.5 write: without compression and dictionaries.
+// Anything else returns ErrUnreadable.
 package profileids
 
 import (
@@ -25,6 +26,10 @@ var ErrUnreadable = errors.New("the dataset's profiles cannot be read")
 // ID is the id of a pushed profile. A push has one row for each of its series.
 type ID [16]byte
 
+// Random reports whether the id is a UUID of version 4, as Pyroscope makes for each push by default. Different pushes
+// may share any other id: with profile_id_deterministic it is a hash of the labels and the time, of version 8.
+func (id ID) Random() bool { return id[6]>>4 == 4 }
+
 // Row describes one profile of one series.
 type Row struct {
 	ID ID
@@ -32,6 +37,9 @@ type Row struct {
 	Series uint64
 	// TimeNanos is the time that the client gave, and Total is the sum of the samples' values.
 	TimeNanos, Total uint64
+	// Content is a digest of the samples: their values, and the frames of their stack traces. It does not depend on
+	// their order or numbering, and is valid only in this process. It is zero if the contents were not read.
+	Content uint64
 }
 
 // Ranger reads a part of an object, as objects.Bucket does.
@@ -42,10 +50,12 @@ type Ranger interface {
 const (
 	// A profiles section of up to wholeBytes is read in one request. For a larger section, the first request reads its last wholeBytes.
 	wholeBytes = 256 << 10
-	// These limit the memory used for one dataset: the Parquet footer, one column of one row group, and the index.
-	footerBytesMax = 64 << 20
-	columnBytesMax = 256 << 20
-	indexBytesMax  = 256 << 20
+	// These limit the memory used for one dataset: the Parquet footer, one column of one row group, the index and
+	// the symbols.
+	footerBytesMax  = 64 << 20
+	columnBytesMax  = 256 << 20
+	indexBytesMax   = 256 << 20
+	symbolsBytesMax = 256 << 20
 )
 
 // Has reports whether a dataset contains profiles. Other datasets are only indexes.
@@ -53,8 +63,11 @@ func Has(dataset *metastorev1.Dataset) bool {
 	return dataset.GetFormat() == 0 && len(dataset.GetTableOfContents()) == 3
 }
 
-// Each calls found for each row of a dataset in an object. After an error the rows so far are meaningless.
-func Each(ctx context.Context, bucket Ranger, name string, dataset *metastorev1.Dataset, found func(Row)) error {
+// Each calls found for each row of a dataset in an object. After an error the rows so far are meaningless. The
+// contents take most of a dataset's bytes, and at least one more request.
+func Each(
+	ctx context.Context, bucket Ranger, name string, dataset *metastorev1.Dataset, withContents bool, found func(Row),
+) error {
 	toc := dataset.GetTableOfContents()
 	if !Has(dataset) || !slices.IsSorted(toc) || int64(toc[2]) < 0 || toc[2]-toc[1] > indexBytesMax {
 		return fmt.Errorf("%w: unsupported or invalid dataset (format %d, %d sections)", ErrUnreadable, dataset.GetFormat(), len(toc))
@@ -67,9 +80,13 @@ func Each(ctx context.Context, bucket Ranger, name string, dataset *metastorev1.
 		return err
 	}
 	s.tail = tail[:tailBytes]
-	series, err := fingerprints(tail[tailBytes:])
-	if err != nil {
+	if s.series, err = fingerprints(tail[tailBytes:]); err != nil {
 		return err
+	}
+	if withContents {
+		if s.stacks, err = s.readStacks(toc[2]-toc[0], dataset.GetSize()); err != nil {
+			return err
+		}
 	}
 	footer, err := s.footer()
 	if err != nil {
@@ -83,12 +100,12 @@ func Each(ctx context.Context, bucket Ranger, name string, dataset *metastorev1.
 			return fmt.Errorf("%w: the Parquet row groups declare more rows than the file can hold", ErrUnreadable)
 		}
 		rows += n
-		if err := s.readGroup(group, series, found); err != nil {
+		if err := s.readGroup(group, withContents, found); err != nil {
 			return err
 		}
 	}
-	if declared := footer.number(footerRows); rows != declared {
-		return fmt.Errorf("%w: found %d rows, but the footer declares %d", ErrUnreadable, rows, declared)
+	if declared := footer[footerRows]; declared != rows {
+		return fmt.Errorf("%w: found %d rows, but the footer declares %v", ErrUnreadable, rows, declared)
 	}
 	return nil
 }
@@ -102,11 +119,13 @@ type section struct {
 	// tail caches the end of the section. ahead caches the bytes that were read ahead, which start at the offset aheadAt.
 	tail, ahead []byte
 	aheadAt     int64
+	// series and stacks have the fingerprints and digests that the rows refer to by position.
+	series, stacks []uint64
 }
 
 // read returns bytes of the section, counted from its start. It reads ahead, because the small columns follow the ID column.
 func (s *section) read(offset, length int64) (content []byte, err error) {
-	if offset < 0 || length <= 0 || offset > s.size || length > s.size-offset {
+	if offset < 0 || length < 0 || offset > s.size || length > s.size-offset {
 		return nil, fmt.Errorf("%w: %d bytes at offset %d are not within the section of %d bytes", ErrUnreadable, length, offset, s.size)
 	}
 	if tailAt := s.size - int64(len(s.tail)); offset >= tailAt {
@@ -134,29 +153,26 @@ func (s *section) get(offset, length int64) ([]byte, error) {
 
 // These are the Thrift field numbers of the Parquet metadata that this package uses.
 const (
-	footerRows      = 3
-	footerRowGroups = 4
-	groupColumns    = 1
-	groupRows       = 3
-	chunkMetadata   = 3
-	columnPath      = 3
-	columnCodec     = 4
-	columnBytes     = 7
-	columnData      = 9
-	columnDict      = 11
-	pageType        = 1
-	pageBytes       = 3
-	pageHeader      = 5
-	pageHeaderV2    = 8
-	pageValues      = 1
-	pageEncoding    = 2
-	pageEncodingV2  = 4
+	footerRows          = 3
+	footerRowGroups     = 4
+	groupColumns        = 1
+	groupRows           = 3
+	chunkMetadata       = 3
+	columnPath          = 3
+	columnCodec         = 4
+	columnBytes         = 7
+	columnData          = 9
+	columnDict          = 11
+	pageBytes           = 3
+	pageChecksum        = 4
+	pageHeaderV2        = 8
+	pageEncoding        = 4
+	pageDefinitionBytes = 5
+	pageRepetitionBytes = 6
 )
 
 const (
 	magic = "PAR1"
-	// These are the page types of version 1 and version 2 data pages.
-	dataPage, dataPageV2 = 0, 3
 	// These are the encodings PLAIN and DELTA_BINARY_PACKED.
 	plain, deltas = 0, 5
 )
@@ -174,9 +190,7 @@ func (s *section) footer() (fields, error) {
 	if err != nil {
 		return nil, err
 	}
-	footer, _, err := decodeStruct(encoded)
-	if err != nil {
-		return nil, fmt.Errorf("%w: its footer: %w", ErrUnreadable, err)
-	}
-	return footer, nil
+	d := decoder{left: encoded}
+	footer := d.structure(0)
+	return footer, d.err
 }

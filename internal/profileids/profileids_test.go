@@ -22,6 +22,9 @@ type memory struct {
 func (m *memory) GetRange(_ context.Context, _ string, offset, length int64) ([]byte, int64, error) {
 	m.reads++
 	size := int64(len(m.content))
+	if offset < 0 {
+		offset = max(0, size+offset)
+	}
 	offset = min(offset, size)
 	return m.content[offset:min(size, offset+length)], size, nil
 }
@@ -52,7 +55,8 @@ func counted(n int) []profileids.Row {
 func written(rows ...profileids.Row) (file, index []byte) {
 	dataset := &metastorev1.Dataset{}
 	content := profileidstest.Append(nil, dataset, rows...)
-	return content[:dataset.TableOfContents[1]:dataset.TableOfContents[1]], content[dataset.TableOfContents[1]:]
+	toc := dataset.TableOfContents
+	return content[:toc[1]:toc[1]], content[toc[1]:toc[2]]
 }
 
 // library returns a file of counted(600) from the Parquet library that Pyroscope uses. Like real files, it has delta-encoded columns,
@@ -73,16 +77,21 @@ func TestRead(t *testing.T) {
 			t.Errorf("%s: %d rows after %d reads, %v; want %d after at most %d", name, len(got), bucket.reads, err, len(want), reads)
 		}
 	}
+	check("zeros", fileOf(column("SeriesIndex", 8), column("TimeNanos", 8)), profileidstest.Index(0), []profileids.Row{{}}, 1)
 	check("a library's", library(t), profileidstest.Index(series...), counted(600), 1)
 	for n, reads := range map[int]int{0: 1, 3: 1, 50_000: 4} {
 		file, index := written(counted(n)...)
 		check(fmt.Sprint(n, " rows"), file, index, counted(n), reads)
 	}
-	check("only ids and times", profileidstest.Parquet(1, column("ID", 16), column("TimeNanos", 8)), nil, []profileids.Row{{}}, 1)
 }
 
 func column(name string, width int) profileidstest.Column {
 	return profileidstest.Column{Name: name, Values: make([]byte, width)}
+}
+
+// fileOf returns a file of one row, with an id, a total and some more columns.
+func fileOf(more ...profileidstest.Column) []byte {
+	return profileidstest.Parquet(1, append(more, column("ID", 16), column("TotalValue", 8))...)
 }
 
 // Every kind of unsupported or corrupt dataset returns ErrUnreadable.
@@ -96,9 +105,11 @@ func TestUnreadable(t *testing.T) {
 	for name, file := range map[string][]byte{
 		"empty": nil, "short": []byte("PAR1"), "no magic": append(slices.Clone(good), 0), "text": []byte("a text that is no Parquet file at all"),
 		"a long footer": []byte("PAR1\xff\xff\xff\xffPAR1"), "no footer": []byte("PAR1\x00\x00\x00\x00PAR1"),
-		"no times":                    profileidstest.Parquet(1, column("ID", 16)),
-		"series under another name":   profileidstest.Parquet(1, column("ID", 16), column("Series", 4), column("TotalValue", 8), column("TimeNanos", 8)),
-		"times of an unexpected size": profileidstest.Parquet(1, column("ID", 16), column("TimeNanos", 12)),
+		"no times":                    fileOf(column("SeriesIndex", 8)),
+		"series under another name":   fileOf(column("Series", 8), column("TimeNanos", 8)),
+		"times of an unexpected size": fileOf(column("SeriesIndex", 8), column("TimeNanos", 12)),
+		"too few times":               fileOf(column("SeriesIndex", 8), column("TimeNanos", 0)),
+		"too many times":              fileOf(column("SeriesIndex", 8), column("TimeNanos", 16)),
 	} {
 		bucket, dataset := object(file, index)
 		want(name, bucket, dataset)
@@ -140,7 +151,7 @@ func FuzzRead(f *testing.F) {
 
 // read returns the rows of a dataset in an object.
 func read(ctx context.Context, bucket profileids.Ranger, name string, dataset *metastorev1.Dataset) (rows []profileids.Row, err error) {
-	if err := profileids.Each(ctx, bucket, name, dataset, func(row profileids.Row) { rows = append(rows, row) }); err != nil {
+	if err := profileids.Each(ctx, bucket, name, dataset, false, func(row profileids.Row) { rows = append(rows, row) }); err != nil {
 		return nil, err
 	}
 	return rows, nil

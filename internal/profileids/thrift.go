@@ -1,10 +1,6 @@
 package profileids
 
-import (
-	"encoding/binary"
-	"errors"
-	"fmt"
-)
+import "fmt"
 
 // fields is a decoded struct of Thrift's compact protocol, keyed by field number. Values are bool, int64, []byte, fields, or
 // []any of these. Other types are skipped.
@@ -13,8 +9,6 @@ type fields map[int16]any
 func (f fields) number(id int16) int64 { n, _ := f[id].(int64); return n }
 func (f fields) list(id int16) []any   { l, _ := f[id].([]any); return l }
 func (f fields) group(id int16) fields { g, _ := f[id].(fields); return g }
-
-var errThrift = errors.New("malformed Thrift")
 
 // nestingMax limits the nesting depth. Parquet metadata needs less.
 const nestingMax = 16
@@ -34,62 +28,11 @@ const (
 	typeStruct = 12
 )
 
-// decodeStruct decodes the struct at the start of b, and returns the remaining bytes.
-func decodeStruct(b []byte) (fields, []byte, error) {
-	d := decoder{left: b}
-	f := d.structure(0)
-	return f, d.left, d.err
-}
-
-// decoder keeps its first error. Values decoded after an error are meaningless.
-type decoder struct {
-	left []byte
-	err  error
-}
-
-func (d *decoder) fail(what string) {
-	if d.err == nil {
-		d.err = fmt.Errorf("%w: %s", errThrift, what)
-	}
-	d.left = nil
-}
-
-func (d *decoder) take(n uint64) []byte {
-	if n > uint64(len(d.left)) {
-		d.fail("unexpected end of data")
-		return nil
-	}
-	taken := d.left[:n]
-	d.left = d.left[n:]
-	return taken
-}
-
-func (d *decoder) byte() byte {
-	if b := d.take(1); len(b) == 1 {
-		return b[0]
-	}
-	return 0
-}
-
-func (d *decoder) unsigned() uint64 {
-	n, size := binary.Uvarint(d.left)
-	if size <= 0 {
-		d.fail("a number")
-		return 0
-	}
-	d.left = d.left[size:]
-	return n
-}
-
-func (d *decoder) signed() int64 {
-	n := d.unsigned()
-	return int64(n>>1) ^ -int64(n&1)
-}
-
+// structure decodes the next struct.
 func (d *decoder) structure(depth int) fields {
 	f, id := fields{}, int16(0)
 	if depth > nestingMax {
-		d.fail("too deep")
+		d.fail("the Parquet metadata is nested too deeply")
 	}
 	for d.err == nil {
 		head := d.byte()
@@ -129,7 +72,7 @@ func (d *decoder) value(kind byte, depth int) any {
 	case typeStruct:
 		return d.structure(depth + 1)
 	default:
-		d.fail(fmt.Sprintf("type %d", kind))
+		d.fail(fmt.Sprintf("the Parquet metadata has the unknown type %d", kind))
 		return nil
 	}
 }
@@ -141,7 +84,7 @@ func (d *decoder) list(depth int) []any {
 		n = d.unsigned()
 	}
 	if n > uint64(len(d.left)) || depth > nestingMax { // each element takes a byte at least
-		d.fail("a list")
+		d.fail("the Parquet metadata has an invalid list")
 		return nil
 	}
 	var all []any // not preallocated, because the declared length is untrusted

@@ -2,7 +2,6 @@ package simcluster
 
 import (
 	"crypto/sha256"
-	"encoding/binary"
 	"fmt"
 	"maps"
 	"math"
@@ -76,11 +75,11 @@ func (d *datum) row() profileids.Row {
 		}
 		return row
 	}
-	if d.Lane%2 == 0 {
-		return profileids.Row{Series: uint64(d.Serial), TimeNanos: uint64(d.made.Truncate(profileLength).UnixNano())}
+	rounded := d.made.Truncate(profileLength)
+	row := profileids.Row{Series: uint64(d.Serial), TimeNanos: uint64(rounded.UnixNano()), Total: 1}
+	if d.Lane%2 != 0 {
+		row.ID, row.TimeNanos = profileidstest.RandomID(d.Serial), uint64(d.made.UnixNano())
 	}
-	row := profileids.Row{Series: uint64(d.Serial), TimeNanos: uint64(d.made.UnixNano())}
-	binary.BigEndian.PutUint32(row.ID[:], d.Serial)
 	return row
 }
 

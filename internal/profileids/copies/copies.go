@@ -1,13 +1,17 @@
 // Package copies decides whether a block's profiles are in other blocks. The rebuild and the mirror both use its rule:
 //
-//   - A profile is in another block if that has the same id, series, time and total value.
+//   - A profile is in another block if that has one with the same id, series, time and total value. Unless the id is
+//     random, the contents must be equal too.
 //   - If the other block has only the same series and time, workers may have dropped the profile in its favour. That
 //     counts only if the other block is known to be compacted from this one.
-//   - If the total value is the same too, the client has probably repeated its push, and got a new id. That also counts
-//     if the workers are known to drop such repeats. Otherwise nobody can tell, and an operator must decide.
+//   - If the contents are equal too, the client has probably repeated its push, and got a new id. That also counts if
+//     the workers are known to drop such repeats. Otherwise an operator must decide, and so if the totals are equal but
+//     the contents cannot be read.
 //
 // So the rule loses no profile, whether workers keep those with the same series and time, as Pyroscope 2.5 does, or
 // drop them, as earlier releases do.
+//
+// Contents are costly. So callers first read without them, and read again only the datasets that are Unsettled.
 //
 // A segment that the index was never told of is no job's source. For such segments, Search finds the retried pushes.
 package copies
@@ -15,8 +19,11 @@ package copies
 import (
 	"cmp"
 	"context"
+	"errors"
 	"hash/maphash"
 	"slices"
+
+	"golang.org/x/sync/semaphore"
 
 	"github.com/skerrydb/skerry/internal/profileids"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -27,11 +34,14 @@ type Likeness int
 
 const (
 	Different Likeness = iota
-	// SameTime means the same series and time.
+	// SameTime means the same series and time, but another total value or other contents.
 	SameTime
-	// SameValue means the same series, time and total value.
-	SameValue
-	// Same means the same id too.
+	// SameTotal means the same series, time and total value, and unknown contents. It proves nothing: instances without
+	// a label of their own share a series, may all send at multiples of ten seconds, and have equal totals when busy.
+	SameTotal
+	// SameContent means equal contents under different ids.
+	SameContent
+	// Same means the same random id, or the same id and equal contents.
 	Same
 )
 
@@ -55,9 +65,9 @@ const (
 // Judge applies the package's rule to a profile, given the most similar one of another block.
 func Judge(likeness Likeness, e Evidence) Answer {
 	switch {
-	case likeness == Same, likeness != Different && e.Source, likeness == SameValue && e.WorkersDrop:
+	case likeness == Same, likeness != Different && e.Source, likeness == SameContent && e.WorkersDrop:
 		return Yes
-	case likeness == SameValue:
+	case likeness >= SameTotal:
 		return Unknown
 	}
 	return No
@@ -67,25 +77,33 @@ func Judge(likeness Likeness, e Evidence) Answer {
 type Profile struct {
 	// slot is the hash of the series and the time.
 	slot uint64
-	// value and id are the hashes of the total value and of the id. Equal rows of one dataset get consecutive values of
-	// id, so that one row cannot count as the copy of several.
-	value, id uint32
+	// total and id are hashes. That of an id which is not random covers the contents. Equal rows of one dataset get
+	// consecutive values of id, so that one row cannot count as the copy of several.
+	total, id uint32
+	// content is zero if the contents are unknown.
+	content  uint32
+	randomID bool
 }
 
 // seed is random, so that no client can choose profiles whose digests collide.
 var seed = maphash.MakeSeed()
 
 func digest(row profileids.Row) Profile {
-	return Profile{
-		slot:  maphash.Comparable(seed, [2]uint64{row.Series, row.TimeNanos}),
-		value: uint32(maphash.Comparable(seed, row.Total)),
-		id:    uint32(maphash.Comparable(seed, row)) >> 1, // The shift leaves room to count equal rows.
+	p := Profile{
+		slot:    maphash.Comparable(seed, [2]uint64{row.Series, row.TimeNanos}),
+		total:   uint32(maphash.Comparable(seed, row.Total)),
+		content: uint32(row.Content), randomID: row.ID.Random(),
 	}
+	if p.randomID {
+		row.Content = 0
+	}
+	p.id = uint32(maphash.Comparable(seed, row)) >> 1 // The shift leaves room to count equal rows.
+	return p
 }
 
-// Compare orders profiles, so that similar ones are neighbours.
+// Compare orders profiles, so that those which are the Same are neighbours.
 func Compare(a, b Profile) int {
-	return cmp.Or(cmp.Compare(a.slot, b.slot), cmp.Compare(a.value, b.value), cmp.Compare(a.id, b.id))
+	return cmp.Or(cmp.Compare(a.slot, b.slot), cmp.Compare(a.total, b.total), cmp.Compare(a.id, b.id))
 }
 
 // Likeness compares two profiles.
@@ -93,28 +111,71 @@ func (p Profile) Likeness(other Profile) Likeness {
 	switch {
 	case p.slot != other.slot:
 		return Different
-	case p.value != other.value:
+	case p.total != other.total:
 		return SameTime
-	case p.id != other.id:
-		return SameValue
+	case p.id == other.id && (p.randomID || p.content != 0):
+		return Same
+	case p.content == 0 || other.content == 0:
+		return SameTotal
+	case p.content == other.content:
+		return SameContent
 	}
-	return Same
+	return SameTime
+}
+
+// Held is a profile, with the dataset that has it.
+type Held[D comparable] struct {
+	Profile
+	In D
+}
+
+// Unsettled returns the datasets with a profile that only its contents can tell from one of another dataset.
+func Unsettled[D comparable](profiles []Held[D]) (datasets []D) {
+	for _, p := range profiles {
+		inDoubt := func(other Held[D]) bool { return other.In != p.In && p.Likeness(other.Profile) == SameTotal }
+		if !slices.Contains(datasets, p.In) && slices.ContainsFunc(profiles, inDoubt) {
+			datasets = append(datasets, p.In)
+		}
+	}
+	return datasets
 }
 
 // Profiles holds the profiles of a dataset in the order of Compare.
 type Profiles []Profile
 
-// Read returns the profiles of a dataset in an object.
-func Read(ctx context.Context, bucket profileids.Ranger, name string, dataset *metastorev1.Dataset) (Profiles, error) {
-	var all Profiles
-	err := profileids.Each(ctx, bucket, name, dataset, func(row profileids.Row) { all = append(all, digest(row)) })
+// contentBytesMax limits the total size of the datasets whose contents are read at a time. A larger one is read alone.
+const contentBytesMax = 128 << 20
+
+var contentBytes = semaphore.NewWeighted(contentBytesMax)
+
+// Read returns the profiles of a dataset in an object. If only their contents are unreadable, these remain unknown.
+// The function keep selects the profiles, unless it is nil.
+func Read(
+	ctx context.Context, bucket profileids.Ranger, name string, dataset *metastorev1.Dataset, withContents bool,
+	keep func(Profile) bool,
+) (all Profiles, err error) {
+	if withContents {
+		bytes := int64(min(dataset.GetSize(), contentBytesMax))
+		if err := contentBytes.Acquire(ctx, bytes); err != nil {
+			return nil, err
+		}
+		defer contentBytes.Release(bytes)
+	}
+	err = profileids.Each(ctx, bucket, name, dataset, withContents, func(row profileids.Row) {
+		if p := digest(row); keep == nil || keep(p) {
+			all = append(all, p)
+		}
+	})
+	if withContents && errors.Is(err, profileids.ErrUnreadable) {
+		return Read(ctx, bucket, name, dataset, false, keep)
+	}
 	if err != nil {
 		return nil, err
 	}
 	slices.SortFunc(all, Compare)
 	for i := 1; i < len(all); i++ {
-		if all[i].Likeness(all[i-1]) >= SameValue {
-			all[i].id = max(all[i].id, all[i-1].id+1)
+		if Compare(all[i], all[i-1]) <= 0 {
+			all[i].id = all[i-1].id + 1
 		}
 	}
 	return all, nil
@@ -130,9 +191,9 @@ func (all Profiles) Around(p Profile) (from, to int) {
 
 // Find returns the likeness of the profile that is most similar to p.
 func (all Profiles) Find(p Profile) (best Likeness) {
-	at, _ := slices.BinarySearchFunc(all, p, Compare)
-	for _, neighbour := range all[max(0, at-1):min(len(all), at+1)] {
-		best = max(best, p.Likeness(neighbour))
+	from, to := all.Around(p)
+	for _, other := range all[from:to] {
+		best = max(best, p.Likeness(other))
 	}
 	return best
 }

@@ -33,7 +33,7 @@ func ServiceOf(block *metastorev1.BlockMeta, dataset *metastorev1.Dataset) Servi
 func (s Service) Selector() string { return fmt.Sprintf("{service_name=%q}", s.Name) }
 
 // Search finds other attempts of the pushes in unindexed segments. An upload that seems to fail may still be stored.
-// Its clients then retry, perhaps with a new id and in another shard, but with the same series, time and total value.
+// Its clients then retry, perhaps with a new id and in another shard, but with the same series, time and contents.
 type Search struct {
 	Bucket profileids.Ranger
 	// Blocks returns at least those blocks that count, and have a service's data in a range of Unix milliseconds.
@@ -43,6 +43,8 @@ type Search struct {
 	Unavailable func(error) bool
 	// Services limits the services that are compared concurrently, and Reads the concurrent reads of each.
 	Services, Reads int
+	// Estimate reads no contents, and trusts every id. That is cheaper, but only good enough for a warning.
+	Estimate bool
 }
 
 // Pushes describes profiles that have their attempts in the same places.
@@ -54,12 +56,15 @@ type Pushes struct {
 	// Likeness is that of the most similar profile of the blocks that count. Unless it is Different, In has that profile.
 	Likeness Likeness
 	In       blockobject.Location
-	// NewIDs is set if the ids of the attempts differ. Clients retry with a new id, and distributors with the same.
-	NewIDs bool
+	// Weakest is the least likeness between the attempts. Clients retry with a new id, and distributors with the same.
+	Weakest Likeness
 }
 
-// Counted reports whether a block that counts has an attempt.
-func (p Pushes) Counted() bool { return p.Likeness >= SameValue }
+// Counted reports whether a block that counts seems to have an attempt.
+func (p Pushes) Counted() bool { return p.Likeness >= SameTotal }
+
+// Proven reports whether the attempts are known to be equal. Only then may one be left out for another.
+func (p Pushes) Proven() bool { return p.Weakest >= SameContent }
 
 // part is a dataset of a block.
 type part struct {
@@ -67,6 +72,20 @@ type part struct {
 	at blockobject.Location
 	// segment is the position of the block among the segments, or noSegment.
 	segment int
+	// profiles is set while the dataset's service is compared.
+	profiles     Profiles
+	withContents bool
+}
+
+// slotsOf returns the profiles of some datasets, by the hash of their series and time.
+func slotsOf(parts []*part) map[uint64][]Held[*part] {
+	all := map[uint64][]Held[*part]{}
+	for _, d := range parts {
+		for _, p := range d.profiles {
+			all[p.slot] = append(all[p.slot], Held[*part]{p, d})
+		}
+	}
+	return all
 }
 
 const noSegment = -1
@@ -77,30 +96,31 @@ type push struct {
 	Pushes
 }
 
-// Run returns the pushes of each segment. It keeps only the segments' profiles in memory.
+// Run returns the pushes of each segment. It keeps only the segments' profiles in memory, and those with the same
+// series and times.
 //
 // Attempts have the same time, so a dataset that overlaps no other has none elsewhere. It is read only if its segment
 // shares other pushes, to count what the segment has of its own.
 func (s Search) Run(ctx context.Context, segments []*metastorev1.BlockMeta) ([][]*Pushes, error) {
-	parts, compared := map[Service][]part{}, map[blockobject.Location]bool{}
+	parts, compared := map[Service][]*part{}, map[blockobject.Location]bool{}
 	for i, segment := range segments {
 		compared[locationOf(segment)] = true
 		for _, dataset := range segment.GetDatasets() {
 			if service := ServiceOf(segment, dataset); service.Name != "" {
-				parts[service] = append(parts[service], part{dataset, locationOf(segment), i})
+				parts[service] = append(parts[service], &part{Dataset: dataset, at: locationOf(segment), segment: i})
 			}
 		}
 	}
 	found := &tally{alike: map[string]*Pushes{}, bySegment: make([][]*Pushes, len(segments))}
-	var lone []part
+	var lone []*part
 	err := each(ctx, s.Services, slices.Collect(maps.Keys(parts)), func(ctx context.Context, service Service) error {
 		others, err := s.overlapping(ctx, service, parts[service])
 		if err != nil {
 			return err
 		}
-		others = slices.DeleteFunc(others, func(d part) bool { return compared[d.at] })
+		others = slices.DeleteFunc(others, func(d *part) bool { return compared[d.at] })
 		crowded, alone := splitLone(parts[service], others)
-		pushes, err := s.pushes(ctx, crowded, alone, others)
+		pushes, err := s.pushes(ctx, crowded, others)
 		found.add(pushes)
 		found.mu.Lock()
 		defer found.mu.Unlock()
@@ -110,7 +130,7 @@ func (s Search) Run(ctx context.Context, segments []*metastorev1.BlockMeta) ([][
 	if err != nil {
 		return nil, err
 	}
-	var counted []part
+	var counted []*part
 	for _, d := range lone {
 		if slices.ContainsFunc(found.bySegment[d.segment], (*Pushes).shared) {
 			counted = append(counted, d)
@@ -118,8 +138,8 @@ func (s Search) Run(ctx context.Context, segments []*metastorev1.BlockMeta) ([][
 			found.add([]push{unread(d)})
 		}
 	}
-	return found.bySegment, each(ctx, s.Services*s.Reads, counted, func(ctx context.Context, d part) error {
-		pushes, err := s.pushes(ctx, []part{d}, nil, nil)
+	return found.bySegment, each(ctx, s.Services*s.Reads, counted, func(ctx context.Context, d *part) error {
+		pushes, err := s.pushes(ctx, []*part{d}, nil)
 		found.add(pushes)
 		return err
 	})
@@ -127,7 +147,7 @@ func (s Search) Run(ctx context.Context, segments []*metastorev1.BlockMeta) ([][
 
 func (p *Pushes) shared() bool { return p.Counted() || len(p.Segments) > 1 }
 
-func unread(d part) push { return push{Pushes: Pushes{Segments: []int{d.segment}}} }
+func unread(d *part) push { return push{Pushes: Pushes{Segments: []int{d.segment}}} }
 
 // tally groups the pushes that have their attempts in the same places.
 type tally struct {
@@ -140,7 +160,7 @@ func (t *tally) add(pushes []push) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, p := range pushes {
-		key := fmt.Sprint(p.Segments, p.Likeness, p.In, p.NewIDs)
+		key := fmt.Sprint(p.Segments, p.Likeness, p.In, p.Weakest)
 		if t.alike[key] != nil {
 			t.alike[key].Profiles += p.Profiles
 			continue
@@ -153,9 +173,9 @@ func (t *tally) add(pushes []push) {
 }
 
 // splitLone divides the segments' datasets of a service by whether they overlap another dataset in time.
-func splitLone(parts, others []part) (crowded, lone []part) {
+func splitLone(parts, others []*part) (crowded, lone []*part) {
 	all := slices.Concat(parts, others)
-	slices.SortFunc(all, func(a, b part) int { return cmp.Compare(a.MinTime, b.MinTime) })
+	slices.SortFunc(all, func(a, b *part) int { return cmp.Compare(a.MinTime, b.MinTime) })
 	reach := int64(math.MinInt64)
 	for i, d := range all {
 		switch {
@@ -171,120 +191,105 @@ func splitLone(parts, others []part) (crowded, lone []part) {
 }
 
 // pushes returns the pushes in the segments' datasets of one service, and one for each dataset that cannot be read.
+func (s Search) pushes(ctx context.Context, parts, others []*part) (pushes []push, err error) {
+	if err := s.read(ctx, parts, nil); err != nil {
+		return nil, err
+	}
+	slots := slotsOf(parts)
+	wanted := func(p Profile) bool { return slots[p.slot] != nil }
+	if err := s.read(ctx, others, wanted); err != nil {
+		return nil, err
+	}
+	all := slices.Concat(parts, others)
+	// The ids break a tie, so that the result does not depend on the order of a response.
+	slices.SortFunc(all, func(a, b *part) int { return cmp.Or(a.segment-b.segment, b.at.ID.Compare(a.at.ID)) })
+	var unsettled []*part
+	for _, slot := range slotsOf(all) {
+		for _, d := range Unsettled(slot) {
+			if !d.withContents && !s.Estimate {
+				d.withContents = true
+				unsettled = append(unsettled, d)
+			}
+		}
+	}
+	err = s.read(ctx, unsettled, wanted)
+	for _, slot := range slotsOf(all) {
+		pushes = append(pushes, s.match(slot)...)
+	}
+	for _, d := range parts {
+		if d.profiles == nil {
+			pushes = append(pushes, unread(d))
+		}
+		d.profiles = nil
+	}
+	return pushes, err
+}
+
+func (s Search) read(ctx context.Context, parts []*part, keep func(Profile) bool) error {
+	return each(ctx, s.Reads, parts, func(ctx context.Context, d *part) (err error) {
+		d.profiles, err = Read(ctx, s.Bucket, d.at.Name(), d.Dataset, d.withContents, keep)
+		if errors.Is(err, profileids.ErrUnreadable) || s.Unavailable(err) {
+			return nil
+		}
+		return err
+	})
+}
+
+// match divides the profiles of one series and time into pushes. Those of the blocks that count come first.
 //
-// Replicas without a label of their own share a series, and may all send at multiples of ten seconds. Totals of 3, 1 and 3
-// for one time are then three pushes. Totals of 3 and 3 in one segment are two, because a retry comes after its first
-// attempt's segment has ended. Once the service shows either, if only in a lone dataset, only equal ids prove a retry.
-func (s Search) pushes(ctx context.Context, parts, lone, others []part) ([]push, error) {
-	attempts, unreadable, err := s.read(ctx, parts)
-	if err != nil || len(attempts) == 0 {
-		return unreadable, err
-	}
-	pushes, replicas := group(attempts, SameValue)
-	if !replicas {
-		replicas, err = s.compare(ctx, others, pushes, SameValue)
-	}
-	if !replicas && err == nil && slices.ContainsFunc(pushes, func(p push) bool { return p.NewIDs }) {
-		var rest []attempt
-		rest, _, err = s.read(ctx, lone)
-		_, replicas = group(rest, SameValue)
-	}
-	if replicas && err == nil {
-		slices.SortStableFunc(attempts, func(a, b attempt) int { return Compare(a.Profile, b.Profile) })
-		pushes, _ = group(attempts, Same)
-		_, err = s.compare(ctx, others, pushes, Same)
-	}
-	return append(pushes, unreadable...), err
-}
-
-// attempt is a profile of a segment.
-type attempt struct {
-	Profile
-	segment int
-}
-
-// read returns the profiles of some datasets, sorted so that similar ones are neighbours.
-func (s Search) read(ctx context.Context, parts []part) (attempts []attempt, unreadable []push, err error) {
-	var mu sync.Mutex
-	err = each(ctx, s.Reads, parts, func(ctx context.Context, d part) error {
-		profiles, err := Read(ctx, s.Bucket, d.at.Name(), d.Dataset)
-		mu.Lock()
-		defer mu.Unlock()
-		for _, p := range profiles {
-			attempts = append(attempts, attempt{p, d.segment})
-		}
-		if err != nil {
-			unreadable = append(unreadable, unread(d))
-		}
-		return s.fatal(err)
+// A retry comes after the segment of its first attempt has ended. So equal contents in one segment are different
+// pushes, such as those of idle instances. An equal profile elsewhere may then be a third instance's, and contents
+// prove nothing.
+func (s Search) match(slot []Held[*part]) (pushes []push) {
+	idle := slices.ContainsFunc(slot, func(p Held[*part]) bool {
+		twin := func(other Held[*part]) bool { return other.In == p.In && p.Likeness(other.Profile) == SameContent }
+		return p.In.at.Kind == blockobject.Segment && slices.ContainsFunc(slot, twin)
 	})
-	slices.SortFunc(attempts, func(a, b attempt) int {
-		return cmp.Or(cmp.Compare(a.slot, b.slot), cmp.Compare(a.value, b.value), a.segment-b.segment, cmp.Compare(a.id, b.id))
-	})
-	return attempts, unreadable, err
-}
-
-// group makes one push of the neighbours that are at least as alike as proof. It reports whether any are of replicas.
-func group(attempts []attempt, proof Likeness) (pushes []push, replicas bool) {
-	for i, a := range attempts {
-		likeness := Different
-		if i > 0 {
-			likeness = a.Likeness(attempts[i-1].Profile)
+	var counting []Held[*part]
+	for _, attempt := range slot {
+		if idle {
+			attempt.content = 0
 		}
-		if likeness == SameTime || likeness == SameValue && a.segment == attempts[i-1].segment {
-			replicas = true
+		attempt.randomID = attempt.randomID || s.Estimate
+		segment := attempt.In.segment
+		if segment == noSegment {
+			counting = append(counting, attempt)
+			continue
 		}
-		if likeness < proof {
-			pushes = append(pushes, push{a.Profile, Pushes{Segments: []int{a.segment}, Profiles: 1}})
-		} else if p := &pushes[len(pushes)-1]; a.segment != attempts[i-1].segment {
-			p.Segments = append(p.Segments, a.segment)
-			p.NewIDs = p.NewIDs || a.id != p.first.id
-		}
-	}
-	return pushes, replicas
-}
-
-// compare looks for the pushes in datasets of the blocks that count. Its proof and result are those of group.
-func (s Search) compare(ctx context.Context, others []part, pushes []push, proof Likeness) (replicas bool, err error) {
-	var mu sync.Mutex
-	err = each(ctx, s.Reads, others, func(ctx context.Context, d part) error {
-		found, shows := map[*push]Likeness{}, false
-		err := profileids.Each(ctx, s.Bucket, d.at.Name(), d.Dataset, func(row profileids.Row) {
-			other := digest(row)
-			at, _ := slices.BinarySearchFunc(pushes, other.slot, func(p push, slot uint64) int { return cmp.Compare(p.first.slot, slot) })
-			for ; at < len(pushes) && pushes[at].first.slot == other.slot; at++ {
-				likeness := other.Likeness(pushes[at].first)
-				twin := d.at.Kind == blockobject.Segment && likeness >= SameValue && found[&pushes[at]] >= SameValue
-				shows = shows || likeness == SameTime || twin
-				if likeness < proof {
-					likeness = SameTime
-				}
-				found[&pushes[at]] = max(found[&pushes[at]], likeness)
-			}
-		})
-		if err != nil {
-			return s.fatal(err)
-		}
-		mu.Lock()
-		defer mu.Unlock()
-		replicas = replicas || shows
-		for p, likeness := range found {
-			// The ids break a tie, so that the result does not depend on the order of the reads.
-			if cmp.Or(cmp.Compare(likeness, p.Likeness), d.at.ID.Compare(p.In.ID)) > 0 {
-				p.Likeness, p.In = likeness, d.at
+		var closest *push
+		likeness := SameTime
+		for i, p := range pushes {
+			if l := attempt.Likeness(p.first); l > likeness && !slices.Contains(p.Segments, segment) {
+				closest, likeness = &pushes[i], l
 			}
 		}
-		return nil
-	})
-	for i, p := range pushes {
-		pushes[i].NewIDs = p.NewIDs || p.Likeness == SameValue
+		if closest == nil {
+			pushes = append(pushes, firstPush(attempt, counting))
+			continue
+		}
+		closest.Segments = append(closest.Segments, segment)
+		closest.Weakest = min(closest.Weakest, likeness)
 	}
-	return replicas, err
+	return pushes
+}
+
+// firstPush returns the push of a first attempt, with the most similar profile of the blocks that count.
+func firstPush(attempt Held[*part], counting []Held[*part]) push {
+	p := push{attempt.Profile, Pushes{Segments: []int{attempt.In.segment}, Profiles: 1, Weakest: Same}}
+	for _, other := range counting {
+		if likeness := attempt.Likeness(other.Profile); likeness > p.Likeness {
+			p.Likeness, p.In = likeness, other.In.at
+		}
+	}
+	if p.Counted() {
+		p.Weakest = p.Likeness
+	}
+	return p
 }
 
 // overlapping returns the datasets of the blocks that count whose times overlap one of the given datasets, each once.
-func (s Search) overlapping(ctx context.Context, service Service, parts []part) (others []part, err error) {
-	slices.SortFunc(parts, func(a, b part) int { return cmp.Compare(a.MinTime, b.MinTime) })
+func (s Search) overlapping(ctx context.Context, service Service, parts []*part) (others []*part, err error) {
+	slices.SortFunc(parts, func(a, b *part) int { return cmp.Compare(a.MinTime, b.MinTime) })
 	type place struct {
 		at     blockobject.Location
 		offset uint64
@@ -301,26 +306,19 @@ func (s Search) overlapping(ctx context.Context, service Service, parts []part) 
 		}
 		for _, block := range blocks {
 			for _, dataset := range block.GetDatasets() {
-				overlaps := func(d part) bool { return d.MinTime <= dataset.MaxTime && dataset.MinTime <= d.MaxTime }
+				overlaps := func(d *part) bool { return d.MinTime <= dataset.MaxTime && dataset.MinTime <= d.MaxTime }
 				if !profileids.Has(dataset) || ServiceOf(block, dataset) != service || !slices.ContainsFunc(parts[:n], overlaps) {
 					continue
 				}
 				if p := (place{locationOf(block), dataset.TableOfContents[0]}); !seen[p] {
 					seen[p] = true
-					others = append(others, part{dataset, p.at, noSegment})
+					others = append(others, &part{Dataset: dataset, at: p.at, segment: noSegment})
 				}
 			}
 		}
 		parts = parts[n:]
 	}
 	return others, nil
-}
-
-func (s Search) fatal(err error) error {
-	if errors.Is(err, profileids.ErrUnreadable) || s.Unavailable(err) {
-		return nil
-	}
-	return err
 }
 
 func locationOf(block *metastorev1.BlockMeta) blockobject.Location {

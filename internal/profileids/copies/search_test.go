@@ -2,8 +2,10 @@ package copies
 
 import (
 	"context"
+	"fmt"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/oklog/ulid/v2"
@@ -16,8 +18,6 @@ import (
 type countingBucket struct {
 	objects map[string][]byte
 	reads   int
-	// newIDs gives each profile an id of its own.
-	newIDs bool
 }
 
 func (b *countingBucket) GetRange(_ context.Context, name string, offset, length int64) ([]byte, int64, error) {
@@ -34,10 +34,7 @@ func (b *countingBucket) segment(datasets ...[]int64) *metastorev1.BlockMeta {
 		dataset := &metastorev1.Dataset{Tenant: 1, Name: int32(2 + i), MinTime: times[0], MaxTime: times[len(times)-1]}
 		var rows []profileids.Row
 		for _, at := range times {
-			row := profileids.Row{Series: 1, TimeNanos: uint64(at) * 1e6, Total: 1}
-			if b.newIDs {
-				row.ID = profileids.ID(ulid.Make())
-			}
+			row := profileids.Row{ID: profileidstest.RandomID(1), Series: 1, TimeNanos: uint64(at) * 1e6, Total: 1}
 			rows = append(rows, row)
 		}
 		object = profileidstest.Append(object, dataset, rows...)
@@ -88,36 +85,127 @@ func TestSearchReadsOnlyWhatMayBeShared(t *testing.T) {
 	}
 }
 
-// Replicas without a label of their own may send equal totals at the same time. Taking them for retries would lose profiles.
-func TestEqualProfilesOfReplicasAreNoRetries(t *testing.T) {
-	// Each list has the times of a segment's profiles. All have the same series and total, and ids of their own.
+// sent stores a block whose profiles all have the same series, time and total. In a word such as a1, the letter is the
+// content, and the digit the id. That is derived if it is 0. An exclamation mark makes the contents unreadable.
+func (b *countingBucket) sent(level uint32, words string) *metastorev1.BlockMeta {
+	dataset := &metastorev1.Dataset{Tenant: 1, Name: 2}
+	block := &metastorev1.BlockMeta{
+		Id: ulid.Make().String(), StringTable: []string{"", "shop", "cart"}, Datasets: []*metastorev1.Dataset{dataset},
+		CompactionLevel: level, Tenant: int32(level),
+	}
+	var rows []profileids.Row
+	for word := range strings.FieldsSeq(words) {
+		row := profileids.Row{ID: profileidstest.RandomID(uint32(word[1])), Total: 1, Content: uint64(word[0])}
+		if word[1] == '0' {
+			row.ID = profileidstest.DerivedID(0)
+		}
+		rows = append(rows, row)
+	}
+	object := profileidstest.Append(nil, dataset, rows...)
+	if strings.Contains(words, "!") {
+		profileidstest.Spoil(object, dataset)
+	}
+	b.objects[locationOf(block).Name()] = object
+	return block
+}
+
+// Instances without a label of their own may send equal totals at the same time. Taking them for retries would lose
+// profiles.
+func TestOnlyIDsAndContentsProveARetry(t *testing.T) {
+	likeness := map[Likeness]string{SameTotal: " unproven", SameContent: " equal", Same: " same"}
 	for name, c := range map[string]struct {
-		segments [][]int64
-		indexed  []int64
-		retry    bool
+		segments, indexed []string
+		// level is that of the indexed blocks.
+		level    uint32
+		estimate bool
+		// want describes the pushes of the first segment.
+		want  string
+		reads int
 	}{
-		"a retry":                          {segments: [][]int64{{10}, {20}, {20}}, retry: true},
-		"a retry in the index":             {segments: [][]int64{{10}, {20}}, indexed: []int64{20}, retry: true},
-		"two of three in one segment":      {segments: [][]int64{{20, 20}, {20}}},
-		"both in one segment, but earlier": {segments: [][]int64{{10, 10}, {20}, {20}}},
-		"two of three in the index":        {segments: [][]int64{{20}}, indexed: []int64{20, 20}},
+		"a distributor's retry": {segments: []string{"a1", "a1"}, want: "1 in [0 1] same", reads: 2},
+		"a client's retry":      {segments: []string{"a1", "a2"}, want: "1 in [0 1] equal", reads: 6},
+		"a retry in the index": {
+			segments: []string{"a1"}, indexed: []string{"a2"}, want: "1 in [0] indexed equal", reads: 6,
+		},
+		"instances": {
+			segments: []string{"a1", "b2"}, indexed: []string{"c3"}, want: "1 in [0]", reads: 9,
+		},
+		"instances, derived ids": {
+			segments: []string{"a0", "b0"}, indexed: []string{"c0"}, want: "1 in [0]", reads: 9,
+		},
+		"a retry, derived ids": {segments: []string{"a0", "b0", "a0"}, want: "1 in [0 2] same", reads: 9},
+		"instances in one":     {segments: []string{"a1 b2"}, indexed: []string{""}, want: "2 in [0]", reads: 2},
+		"retries of instances": {
+			segments: []string{"a1 b2"}, indexed: []string{"b3", "a4"},
+			want: "1 in [0] indexed equal; 1 in [0] indexed equal", reads: 9,
+		},
+		"idle instances": {
+			segments: []string{"a1 a2", "a3"}, want: "1 in [0 1] unproven; 1 in [0]", reads: 6,
+		},
+		"idle in the index": {
+			segments: []string{"a1"}, indexed: []string{"a2 a3"}, want: "1 in [0] indexed unproven", reads: 6,
+		},
+		"idle, one is indexed": {
+			segments: []string{"a1 a2"}, indexed: []string{"a2"},
+			want: "1 in [0] indexed same; 1 in [0] indexed unproven", reads: 6,
+		},
+		"idle, derived ids": {
+			segments: []string{"a0 a0"}, indexed: []string{"a0"}, want: "2 in [0] indexed unproven", reads: 6,
+		},
+		"idle, with the same ids": {
+			segments: []string{"a1 a2", "a2", "a1"}, want: "1 in [0 1] same; 1 in [0 2] same", reads: 9,
+		},
+		"a result has two": {
+			segments: []string{"a1"}, indexed: []string{"a2 a3"}, level: 1, want: "1 in [0] indexed equal", reads: 6,
+		},
+		"unreadable": {segments: []string{"a1!", "a2"}, want: "1 in [0 1] unproven", reads: 7},
+		"unreadable in the index": {
+			segments: []string{"a1"}, indexed: []string{"a2!"}, want: "1 in [0] indexed unproven", reads: 7,
+		},
+		"unreadable, derived ids": {segments: []string{"a0!", "a0!"}, want: "1 in [0 1] unproven", reads: 8},
+		"unreadable, the same id": {
+			segments: []string{"a1"}, indexed: []string{"a1!", "b2"}, want: "1 in [0] indexed same", reads: 10,
+		},
+		"one of three unreadable": {
+			segments: []string{"a1", "a2!"}, indexed: []string{"a1"}, want: "1 in [0 1] indexed unproven", reads: 10,
+		},
+		"an estimate": {
+			segments: []string{"a1", "b2"}, estimate: true, want: "1 in [0 1] unproven", reads: 2,
+		},
+		"an estimate trusts ids": {
+			segments: []string{"a0", "b0"}, estimate: true, want: "1 in [0 1] same", reads: 2,
+		},
 	} {
-		bucket := &countingBucket{objects: map[string][]byte{}, newIDs: true}
+		bucket := &countingBucket{objects: map[string][]byte{}}
 		var segments, indexed []*metastorev1.BlockMeta
-		for _, times := range c.segments {
-			segments = append(segments, bucket.segment(times))
+		for _, words := range c.segments {
+			segments = append(segments, bucket.sent(0, words))
 		}
-		if c.indexed != nil {
-			indexed = append(indexed, bucket.segment(c.indexed))
+		for _, words := range c.indexed {
+			indexed = append(indexed, bucket.sent(c.level, words))
 		}
-		search := Search{Bucket: bucket, Services: 1, Reads: 1, Unavailable: func(error) bool { return false }}
-		search.Blocks = func(context.Context, Service, int64, int64) ([]*metastorev1.BlockMeta, error) { return indexed, nil }
+		search := Search{
+			Bucket: bucket, Services: 1, Reads: 1, Estimate: c.estimate, Unavailable: func(error) bool { return false },
+			Blocks: func(context.Context, Service, int64, int64) ([]*metastorev1.BlockMeta, error) { return indexed, nil },
+		}
 		pushes, err := search.Run(t.Context(), segments)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := slices.ContainsFunc(slices.Concat(pushes...), (*Pushes).shared); got != c.retry {
-			t.Errorf("%s: found a retry: %t, want %t", name, got, c.retry)
+		var got []string
+		for _, p := range pushes[0] {
+			text := fmt.Sprint(p.Profiles, " in ", p.Segments)
+			if p.Counted() {
+				text += " indexed"
+			}
+			if p.shared() {
+				text += likeness[p.Weakest]
+			}
+			got = append(got, text)
+		}
+		slices.Sort(got)
+		if got := strings.Join(got, "; "); got != c.want || bucket.reads != c.reads {
+			t.Errorf("%s: %q after %d requests, want %q after %d", name, got, bucket.reads, c.want, c.reads)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package profileidstest
 
 import (
 	"encoding/binary"
+	"fmt"
 	"hash/crc32"
 	"slices"
 
@@ -10,10 +11,26 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
-// pageRows is small, so that larger sections have several pages.
-const pageRows = 100
+// pageBytes is small, so that larger sections have several pages.
+const pageBytes = 1600
 
-// Append appends a dataset with the given rows to an object, and sets the dataset's offsets and size.
+// RandomID returns the nth id of the kind that Pyroscope makes by default.
+func RandomID(n uint32) (id profileids.ID) {
+	binary.BigEndian.PutUint32(id[:], n)
+	id[6] = 0x40
+	return id
+}
+
+// DerivedID returns the nth id of the kind that Pyroscope derives from a push's labels and time.
+func DerivedID(n uint32) profileids.ID {
+	id := RandomID(n)
+	id[6] = 0x80
+	return id
+}
+
+// Append appends a dataset with the given rows to an object, and sets the dataset's offsets and size. A row has one
+// sample with its total, unless that is zero, in a function that is named after its Content. As in Pyroscope, the
+// symbols are numbered by their first use, so different contents of different datasets get the same numbers.
 func Append(object []byte, dataset *metastorev1.Dataset, rows ...profileids.Row) []byte {
 	var series []uint64
 	for _, row := range rows {
@@ -21,18 +38,31 @@ func Append(object []byte, dataset *metastorev1.Dataset, rows ...profileids.Row)
 	}
 	slices.Sort(series)
 	series = slices.Compact(series)
-	var ids, indexes, totals, times []byte
+	var ids, indexes, totals, stacks, values, times []byte
+	var functions []string
 	for _, row := range rows {
+		if row.Total != 0 {
+			name := fmt.Sprint("f", row.Content)
+			if !slices.Contains(functions, name) {
+				functions = append(functions, name)
+			}
+			stacks = binary.LittleEndian.AppendUint64(stacks, uint64(1+slices.Index(functions, name)))
+			values = binary.LittleEndian.AppendUint64(values, row.Total)
+		}
 		index, _ := slices.BinarySearch(series, row.Series)
-		ids, indexes = append(ids, row.ID[:]...), binary.LittleEndian.AppendUint32(indexes, uint32(index))
+		ids, indexes = append(ids, row.ID[:]...), binary.LittleEndian.AppendUint64(indexes, uint64(index))
 		totals, times = binary.LittleEndian.AppendUint64(totals, row.Total), binary.LittleEndian.AppendUint64(times, row.TimeNanos)
 	}
-	file := Parquet(len(rows), Column{"ID", ids}, Column{"SeriesIndex", indexes}, Column{"TotalValue", totals}, Column{"TimeNanos", times})
-	start := uint64(len(object))
-	object = append(append(object, file...), Index(series...)...)
-	dataset.TableOfContents, dataset.Size = []uint64{start, start + uint64(len(file)), uint64(len(object))}, uint64(len(object))-start
-	return object
+	file := Parquet(len(rows), Column{"ID", ids}, Column{"SeriesIndex", indexes}, Column{"TotalValue", totals},
+		Column{"StacktraceID", stacks}, Column{"Value", values}, Column{"TimeNanos", times})
+	index, symbols, start := Index(series...), Symbols(functions...), uint64(len(object))
+	dataset.TableOfContents = []uint64{start, start + uint64(len(file)), start + uint64(len(file)+len(index))}
+	dataset.Size = uint64(len(file) + len(index) + len(symbols))
+	return append(append(append(object, file...), index...), symbols...)
 }
+
+// Spoil corrupts the symbols of a dataset in an object, so that its rows can be read, but not their contents.
+func Spoil(object []byte, dataset *metastorev1.Dataset) { object[dataset.TableOfContents[2]]++ }
 
 // Index returns a TSDB index that has only the fingerprints of its series.
 func Index(series ...uint64) []byte {
@@ -41,7 +71,7 @@ func Index(series ...uint64) []byte {
 	for _, fingerprint := range series {
 		entry := binary.BigEndian.AppendUint64(nil, fingerprint)
 		index = append(append(append(index, make([]byte, -len(index)&15)...), byte(len(entry))), entry...)
-		index = binary.BigEndian.AppendUint32(index, crc32.Checksum(entry, crc32.MakeTable(crc32.Castagnoli)))
+		index = binary.BigEndian.AppendUint32(index, crc32.Checksum(entry, castagnoli))
 	}
 	table := make([]byte, 9*8+crc32.Size)
 	binary.BigEndian.PutUint64(table[8:], uint64(start))
@@ -49,7 +79,7 @@ func Index(series ...uint64) []byte {
 	return append(index, table...)
 }
 
-// Column holds the values of a column in plain encoding.
+// Column holds the values of a column in plain encoding, with 8 bytes for each number.
 type Column struct {
 	Name   string
 	Values []byte
@@ -62,11 +92,12 @@ func Parquet(rows int, columns ...Column) []byte {
 	if rows > 0 {
 		var chunks [][]byte
 		for _, c := range columns {
-			start, width := int64(len(file)), len(c.Values)/rows
-			for page := range slices.Chunk(c.Values, pageRows*width) {
-				// The page header holds the page type, two sizes, and the data page header (value count and encodings).
-				bytes, about := int64(len(page)), group(5, number(1, int64(len(page)/width)), number(2, 0), number(3, 3), number(4, 3))
-				file = append(append(file, structure(number(1, 0), number(2, bytes), number(3, bytes), about)...), page...)
+			start := int64(len(file))
+			for page := range slices.Chunk(c.Values, pageBytes) {
+				// The page header holds the page type, two sizes, and a header of version 2 with the encoding.
+				bytes := int64(len(page))
+				header := structure(number(1, 3), number(2, bytes), number(3, bytes), group(8, number(4, 0)))
+				file = append(append(file, header...), page...)
 			}
 			chunks = append(chunks, structure(group(3, texts(3, c.Name), number(4, 0), number(7, int64(len(file))-start), number(9, start))))
 		}

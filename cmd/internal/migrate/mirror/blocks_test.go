@@ -26,6 +26,9 @@ type sample struct {
 	unreadable, gone bool
 	// newIDs gives the profiles other ids, as a client's retry does.
 	newIDs bool
+	// content tells apart profiles that have equal totals, and spoiled makes it unreadable.
+	content uint64
+	spoiled bool
 }
 
 // profiles holds the numbers of a block's profiles by "tenant/service".
@@ -78,13 +81,16 @@ func (s sample) store(m *Mirror) *metastorev1.BlockMeta {
 		}
 		var rows []profileids.Row
 		for _, n := range s.profiles[name] {
-			row := profileids.Row{Series: n}
+			row := profileids.Row{ID: profileidstest.DerivedID(0), Series: n, Total: 1, Content: s.content}
 			if s.newIDs {
 				row.ID[0] = 1
 			}
 			rows = append(rows, row)
 		}
 		content = profileidstest.Append(content, dataset, rows...)
+		if s.spoiled {
+			profileidstest.Spoil(content, dataset)
+		}
 	}
 	if s.unreadable {
 		clear(content)

@@ -136,7 +136,10 @@ func (m *Mirror) compareAll(
 		if err != nil {
 			return nil, err
 		}
-		likenesses, err := m.compare(ctx, block, dataset, candidates)
+		likenesses, err := m.compare(ctx, block, dataset, candidates, false)
+		if slices.Contains(likenesses, copies.SameTotal) {
+			likenesses, err = m.compare(ctx, block, dataset, candidates, true)
+		}
 		rewritten := slices.ContainsFunc(candidates, func(other *metastorev1.BlockMeta) bool {
 			return block.GetCompactionLevel() > 0 && other.GetCompactionLevel() == block.GetCompactionLevel()
 		})
@@ -156,17 +159,20 @@ func (m *Mirror) compareAll(
 // if none of these has the dataset's service.
 func (m *Mirror) compare(
 	ctx context.Context, block *metastorev1.BlockMeta, dataset *metastorev1.Dataset, others []*metastorev1.BlockMeta,
+	withContents bool,
 ) (likenesses []copies.Likeness, err error) {
 	var own copies.Profiles
 	for _, other := range others {
 		for _, theirs := range sameService(other, block, dataset) {
 			if own == nil {
-				if own, err = copies.Read(ctx, m.options.Bucket, objectName(placeOf(block), block.GetId()), dataset); err != nil {
+				name := objectName(placeOf(block), block.GetId())
+				if own, err = copies.Read(ctx, m.options.Bucket, name, dataset, withContents, nil); err != nil {
 					return nil, err
 				}
 				likenesses = make([]copies.Likeness, len(own))
 			}
-			profiles, err := copies.Read(ctx, m.options.Bucket, objectName(placeOf(other), other.GetId()), theirs)
+			name := objectName(placeOf(other), other.GetId())
+			profiles, err := copies.Read(ctx, m.options.Bucket, name, theirs, withContents, nil)
 			if err != nil && !errors.Is(err, objects.ErrNotFound) {
 				return nil, err
 			}

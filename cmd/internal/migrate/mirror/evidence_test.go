@@ -22,6 +22,12 @@ func TestSuccessorsNeedEvidence(t *testing.T) {
 		"lacks the profile":              {sample{level: 2, made: 5, profiles: other}, [3]bool{byTimes: true}},
 		"lacks the service":              {sample{level: 2, made: 5, profiles: profiles{"a/y": {1}}}, [3]bool{byTimes: true}},
 		"has no object":                  {sample{level: 2, made: 5, profiles: shared, gone: true}, [3]bool{byTimes: true}},
+		"has another instance's profile": {
+			sample{level: 2, made: 5, profiles: shared, content: 1}, [3]bool{byTimes: true, byProfilesIfReadable: true},
+		},
+		"has unreadable contents": {
+			sample{level: 2, made: 5, profiles: shared, spoiled: true}, [3]bool{byTimes: true, byProfilesIfReadable: true},
+		},
 		"is unreadable": {
 			sample{level: 2, made: 5, profiles: shared, unreadable: true}, [3]bool{byTimes: true, byProfilesIfReadable: true},
 		},

@@ -44,7 +44,8 @@ func (m *Mirror) addLastSegments(ctx context.Context) error {
 }
 
 // withoutRetried leaves out the segments whose pushes are all in Skerry's segments, or in the returned ones. An
-// upload that has timed out may be stored anyway, and its pushes are then sent again, perhaps with new ids.
+// upload that has timed out may be stored anyway, and its pushes are then sent again, perhaps with new ids. The
+// mirror cannot ask an operator, so it keeps a segment that is in doubt.
 func (m *Mirror) withoutRetried(
 	ctx context.Context, segments []*metastorev1.BlockMeta,
 ) ([]*metastorev1.BlockMeta, error) {
@@ -72,7 +73,9 @@ func (m *Mirror) withoutRetried(
 	leftOut := make([]bool, len(segments))
 	for i, segment := range segments {
 		mayBeAdded := func(other int) bool { return other != i && !leftOut[other] }
-		onlyHere := func(p *copies.Pushes) bool { return !p.Counted() && !slices.ContainsFunc(p.Segments, mayBeAdded) }
+		onlyHere := func(p *copies.Pushes) bool {
+			return !p.Proven() || !p.Counted() && !slices.ContainsFunc(p.Segments, mayBeAdded)
+		}
 		leftOut[i] = len(pushes[i]) > 0 && !slices.ContainsFunc(pushes[i], onlyHere)
 		if leftOut[i] {
 			m.notef("segment %s of shard %d is left out: other segments have retries of all its pushes",

@@ -52,6 +52,9 @@ func TestSegmentIsRepeatedOnlyWithProof(t *testing.T) {
 		"one of two services":       {profiles{"a/x": {1}, "a/y": {2}}, []sample{{profiles: one}}, false},
 		"the rest has been deleted": {profiles{"a/x": {1}, "deleted/x": {2}}, []sample{{profiles: one}}, true},
 		"a retry with a new id":     {one, []sample{{profiles: one, newIDs: true}}, true},
+		"another instance":          {one, []sample{{profiles: one, newIDs: true, content: 1}}, false},
+		"its id is the same":        {one, []sample{{profiles: one, content: 1}}, false},
+		"unreadable contents":       {one, []sample{{profiles: one, spoiled: true}}, false},
 		"equal replicas":            {one, []sample{{profiles: profiles{"a/x": {1, 1}}, newIDs: true}}, false},
 		"an earlier and a later segment": {
 			profiles{"a/x": {1, 2}}, []sample{{to: 110, profiles: one}, {from: 190, profiles: profiles{"a/x": {2, 3}}}}, true,
@@ -84,6 +87,8 @@ func TestUnindexedAttemptsAreAddedOnce(t *testing.T) {
 		"the first has more": {[]sample{two, one}, []int{0}},
 		"the retry has more": {[]sample{one, two}, []int{1}},
 		"each has more":      {[]sample{two, {profiles: profiles{"a/x": {2, 3}}}}, []int{0, 1}},
+		"two instances":      {[]sample{one, {profiles: one.profiles, content: 1}}, []int{0, 1}},
+		"one is unreadable":  {[]sample{one, {profiles: one.profiles, spoiled: true}}, []int{0, 1}},
 		"nothing in common":  {[]sample{one, {profiles: profiles{"a/x": {2}}}}, []int{0, 1}},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -68,7 +68,7 @@ func (r *run) excuseRetries(ctx context.Context, s *selection) error {
 		return err
 	}
 	for i, o := range segments {
-		if !slices.ContainsFunc(pushes[i], func(p *copies.Pushes) bool { return !p.Counted() }) {
+		if !slices.ContainsFunc(pushes[i], func(p *copies.Pushes) bool { return !p.Counted() || !p.Proven() }) {
 			for _, l := range filter(o.holds, s.lacks) {
 				l.retried = true
 			}
@@ -206,12 +206,14 @@ func (a *attempts) counted(p *copies.Pushes, without int) bool {
 	return p.Counted() || slices.ContainsFunc(p.Segments, func(i int) bool { return i != without && a.taken[i] })
 }
 
-// split divides a segment's pushes into those that count without it, and its own.
+// split divides a segment's pushes into those that count without it, and its own. Unproven ones are among both.
 func (a *attempts) split(o *candidate) (shared, own []*copies.Pushes) {
 	for _, p := range a.pushes[o.number] {
-		if a.counted(p, o.number) {
+		counted := a.counted(p, o.number)
+		if counted {
 			shared = append(shared, p)
-		} else {
+		}
+		if !counted || !p.Proven() {
 			own = append(own, p)
 		}
 	}
@@ -242,16 +244,20 @@ func (a *attempts) choose() (findings []Finding, stakes Counts) {
 	for _, o := range order {
 		shared, own := a.split(o)
 		f := Finding{Verdict: Missing, Object: o.entry.Name}
+		f.Unproven = len(shared)+len(own) > len(a.pushes[o.number])
 		switch {
 		case len(shared) == 0:
 		case len(own) == 0:
 			f.Verdict, f.Detail = Repeated, retriedText
-		case a.options.Overlapping == AddOverlapping || a.mayHaveHadBoth(o, shared):
+		case a.options.Overlapping == AddOverlapping || !f.Unproven && a.mayHaveHadBoth(o, shared):
 			f.Detail = fmt.Sprintf("%d of its profiles are also in %s, and count twice", countPushes(shared), a.holders(o, shared))
 		default:
 			f.Verdict = Overlapping
 			f.Detail = fmt.Sprintf("some of its pushes were retried: adding it doubles %d of the profiles in %s; skipping it loses %d",
 				countPushes(shared), a.holders(o, shared), countPushes(own))
+			if f.Unproven {
+				f.Detail += "; the retries are not proven, and may be the pushes of other instances"
+			}
 			if a.options.Overlapping == Undecided && !a.checks {
 				stakes.OverlapDoubles += countPushes(shared)
 				stakes.OverlapLoses += countPushes(own)
@@ -272,7 +278,7 @@ func (a *attempts) mayHaveHadBoth(o *candidate, shared []*copies.Pushes) bool {
 	}
 	return !slices.ContainsFunc(shared, func(p *copies.Pushes) bool {
 		_, isNew := a.coming[p.In]
-		return p.NewIDs || restored == nil && p.Counted() && !isNew
+		return p.Weakest < copies.Same || restored == nil && p.Counted() && !isNew
 	})
 }
 

@@ -24,7 +24,8 @@ type candidate struct {
 	holds, keeps []*lot
 	// rivals are the blocks that must not be indexed together with this one, because they share profiles with it.
 	rivals []*candidate
-	// unproven are the blocks that may share profiles with this one: their times overlap, and one of the two is unreadable.
+	// unproven are the blocks that may share profiles with this one: their times overlap, and one of the two is
+	// unreadable. Or they have equal totals, and the contents of one are unreadable.
 	unproven []*candidate
 }
 
@@ -204,7 +205,7 @@ func noteDrops(lots []*lot) {
 		for i, s := range l.similar {
 			for _, o := range l.sourcesOf(s.in) {
 				j, made := jobOf(s.in), o.location.ID.Time()
-				between := s.likeness == copies.SameValue && j.time <= made && made <= newest[j]
+				between := s.likeness == copies.SameContent && j.time <= made && made <= newest[j]
 				if inputs[input{j, o}] || between {
 					l.similar[i].evidence.Source = true
 					workersDrop = true

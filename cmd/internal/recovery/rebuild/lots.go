@@ -20,8 +20,10 @@ type lot struct {
 	// index needs one keeper of each lot.
 	holders, keepers []*candidate
 	similar          []similar
-	// twins are the blocks of any level that have the same series, times and total values under other ids.
+	// twins are the blocks of any level that have equal contents under other ids.
 	twins []*candidate
+	// unproven are the blocks that have equal totals, where the contents of theirs or of the lot's cannot be read.
+	unproven []*candidate
 	// repeats lists a holder once for each further attempt that it has. Compaction keeps them all since Pyroscope 2.5.
 	repeats []*candidate
 	// ambiguous is set if a block that is no holder has other profiles with the same series and times.
@@ -57,58 +59,59 @@ func (l *lot) givenUp() *candidate {
 // loaded is a dataset with its profiles. done marks the profiles that are in a lot.
 type loaded struct {
 	span
-	profiles copies.Profiles
-	done     []bool
+	profiles     copies.Profiles
+	done         []bool
+	withContents bool
 }
 
-// divide puts the profiles of a dataset into lots, and with them all profiles of the same series and time in the open datasets.
-func (c *comparison) divide(d *loaded, open []*loaded) {
-	type found struct {
-		copies.Profile
-		in *candidate
+// slot holds profiles of one service that have the same series and time.
+type slot []copies.Held[*loaded]
+
+// gather returns the slot of a profile in the open datasets, and marks its profiles as done.
+func gather(p copies.Profile, open []*loaded) (all slot) {
+	for _, d := range open {
+		from, to := d.profiles.Around(p)
+		for at := from; at < to; at++ {
+			d.done[at] = true
+			all = append(all, copies.Held[*loaded]{Profile: d.profiles[at], In: d})
+		}
 	}
-	var all []found
-	for i, p := range d.profiles {
-		if d.done[i] {
+	return all
+}
+
+// divide puts the profiles of a slot into lots.
+func (c *comparison) divide(all slot, service datasetKey) {
+	slices.SortStableFunc(all, func(a, b copies.Held[*loaded]) int { return copies.Compare(a.Profile, b.Profile) })
+	l := lot{profiles: 1}
+	for at, p := range all {
+		l.holders = append(l.holders, p.In.of)
+		if at+1 < len(all) && p.Likeness(all[at+1].Profile) == copies.Same {
 			continue
 		}
-		all = all[:0]
-		for _, other := range open {
-			from, to := other.profiles.Around(p)
-			for at := from; at < to; at++ {
-				other.done[at] = true
-				all = append(all, found{other.profiles[at], other.of})
-			}
+		l.holders = slices.Compact(l.holders)
+		l.keepers = slices.Clone(l.holders)
+		for _, other := range all {
+			l.noteSimilar(other.In.of, p.Likeness(other.Profile))
 		}
-		slices.SortStableFunc(all, func(a, b found) int { return copies.Compare(a.Profile, b.Profile) })
-		l := lot{profiles: 1}
-		for at, f := range all {
-			l.holders = append(l.holders, f.in)
-			if at+1 < len(all) && all[at+1].Profile == f.Profile {
-				continue
-			}
-			l.holders = slices.Compact(l.holders)
-			l.keepers = slices.Clone(l.holders)
-			for _, other := range all {
-				l.noteSimilar(other.in, f.Likeness(other.Profile))
-			}
-			c.note(l, datasetOf(d.of.block, d.dataset))
-			l = lot{profiles: 1}
-		}
+		c.note(l, service)
+		l = lot{profiles: 1}
 	}
 }
 
 // noteSimilar notes a block that has a profile with the series and time of the lot's. It is similar if a holder may be its source.
 func (l *lot) noteSimilar(in *candidate, likeness copies.Likeness) {
 	if slices.Contains(l.holders, in) {
-		if likeness == copies.SameValue {
+		if likeness == copies.SameContent {
 			l.repeats = append(l.repeats, in)
 		}
 		return
 	}
 	l.ambiguous = true
-	if likeness == copies.SameValue && !slices.Contains(l.twins, in) {
+	if likeness == copies.SameContent && !slices.Contains(l.twins, in) {
 		l.twins = append(l.twins, in)
+	}
+	if likeness == copies.SameTotal {
+		l.unproven = append(l.unproven, in)
 	}
 	if len(l.sourcesOf(in)) == 0 {
 		return
@@ -123,7 +126,7 @@ func (l *lot) noteSimilar(in *candidate, likeness copies.Likeness) {
 // note adds profiles of a service to the lot that has the same tenant and blocks.
 func (c *comparison) note(l lot, service datasetKey) {
 	key := make([]byte, 0, 64)
-	for _, blocks := range [][]*candidate{l.holders, l.keepers, l.twins, l.repeats} {
+	for _, blocks := range [][]*candidate{l.holders, l.keepers, l.twins, l.unproven, l.repeats} {
 		key = binary.AppendUvarint(key, uint64(len(blocks)))
 		for _, o := range blocks {
 			key = binary.AppendUvarint(key, uint64(o.number))
@@ -138,10 +141,8 @@ func (c *comparison) note(l lot, service datasetKey) {
 	defer c.mu.Unlock()
 	known := c.byKey[string(key)]
 	if known == nil {
-		known = &lot{
-			tenant: service.tenant, holders: l.holders, keepers: l.keepers,
-			similar: l.similar, twins: l.twins, repeats: l.repeats, ambiguous: l.ambiguous,
-		}
+		known = new(l)
+		known.tenant, known.profiles = service.tenant, 0
 		c.byKey[string(key)] = known
 	}
 	known.profiles += l.profiles
@@ -157,6 +158,7 @@ func (c *comparison) listLots() {
 		c.lots = append(c.lots, l)
 		for _, o := range l.holders {
 			o.holds = append(o.holds, l)
+			o.unproven = append(o.unproven, l.unproven...)
 		}
 	}
 }

@@ -19,7 +19,7 @@ const (
 	readAhead = 4
 )
 
-// readProfiles reads each dataset that a comparison wants once, and has it divided into lots.
+// readProfiles reads the datasets that a comparison wants, and has them divided into lots.
 func (r *run) readProfiles(ctx context.Context, c *comparison) error {
 	services := slices.Collect(maps.Values(c.cover))
 	return each(ctx, min(r.options.Concurrency, comparedMax), services, func(ctx context.Context, spans []span) error {
@@ -43,9 +43,35 @@ func (r *run) sweep(ctx context.Context, c *comparison, spans []span) error {
 		slices.SortFunc(open, func(a, b *loaded) int { return a.of.number - b.of.number })
 		ended := func(d *loaded) bool { return len(spans) == 0 || d.dataset.MaxTime < spans[0].dataset.MinTime }
 		for _, d := range filter(open, ended) {
-			c.divide(d, open)
+			if err := r.divide(ctx, c, d, open); err != nil {
+				return err
+			}
 		}
 		open = slices.DeleteFunc(open, ended)
+	}
+	return nil
+}
+
+// divide puts the profiles of a dataset into lots, and with them all those of the same series and time in the open
+// datasets. Where ids and totals do not tell profiles apart, it first reads their datasets again, with the contents.
+func (r *run) divide(ctx context.Context, c *comparison, d *loaded, open []*loaded) error {
+	for i := 0; i < len(d.profiles); i++ {
+		if d.done[i] {
+			continue
+		}
+		p := d.profiles[i]
+		all := gather(p, open)
+		for _, unsettled := range copies.Unsettled(all) {
+			if unsettled.withContents {
+				continue
+			}
+			unsettled.withContents = true
+			if err := r.load(ctx, unsettled); err != nil {
+				return err
+			}
+			all = gather(p, open)
+		}
+		c.divide(all, datasetOf(d.of.block, d.dataset))
 	}
 	return nil
 }
@@ -57,9 +83,12 @@ func (r *run) load(ctx context.Context, d *loaded) error {
 		if err := r.pace(ctx); err != nil {
 			return err
 		}
-		d.profiles, err = copies.Read(ctx, r.bucket, o.entry.Name, d.dataset)
-		d.done = make([]bool, len(d.profiles))
-		r.update(func(c *Counts) { c.Compared++ })
+		d.profiles, err = copies.Read(ctx, r.bucket, o.entry.Name, d.dataset, d.withContents, nil)
+		// Contents change the order only within a slot, so the marks remain valid.
+		if len(d.done) != len(d.profiles) {
+			d.done = make([]bool, len(d.profiles))
+			r.update(func(c *Counts) { c.Compared++ })
+		}
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()

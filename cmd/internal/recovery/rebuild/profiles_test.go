@@ -38,7 +38,7 @@ func storeRows(t *testing.T, bucket objects.Bucket, level uint32, second int, al
 // Invariant duplicates-need-proof: the repair, the search for leftovers, the rebuild and the catch-up give up a block only if another one
 // has its profiles.
 func TestDuplicatesNeedProof(t *testing.T) {
-	p, more := profileids.Row{ID: profileids.ID{1}, Series: 1, TimeNanos: 1, Total: 1}, profile(7, 7)
+	p, more := profileids.Row{ID: profileidstest.DerivedID(1), Series: 1, TimeNanos: 1, Total: 1}, profile(7, 7)
 	changed := func(change func(*profileids.Row)) []profileids.Row {
 		other := p
 		change(&other)
@@ -57,6 +57,8 @@ func TestDuplicatesNeedProof(t *testing.T) {
 		"another time":                   {own: rows{"a/x": changed(func(r *profileids.Row) { r.TimeNanos++ })}},
 		"another series":                 {own: rows{"a/x": changed(func(r *profileids.Row) { r.Series++ })}},
 		"other values":                   {own: rows{"a/x": changed(func(r *profileids.Row) { r.Total++ })}},
+		"other contents":                 {own: rows{"a/x": changed(func(r *profileids.Row) { r.Content++ })}},
+		"another instance":               {own: rows{"a/x": changed(func(r *profileids.Row) { r.ID[0]++; r.Content++ })}},
 		"another service":                {own: rows{"a/y": {p}}},
 		"a retry beside another service": {own: rows{"a/x": {p, more}, "a/y": {p}}},
 		"retries beside a new profile":   {own: rows{"a/x": {p, more, profile(8, 8)}}},

@@ -26,7 +26,7 @@ const measured = 10
 
 // profile returns the nth profile that a segment has of a service. All profiles have the same id, as some clients send them.
 func profile(second, n int) profileids.Row {
-	return profileids.Row{ID: profileids.ID{1}, Series: uint64(n), TimeNanos: uint64(second)}
+	return profileids.Row{ID: profileidstest.RandomID(1), Series: uint64(n), TimeNanos: uint64(second)}
 }
 
 // made describes a block that a worker compacted from the segments of the given seconds.

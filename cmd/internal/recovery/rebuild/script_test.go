@@ -37,9 +37,12 @@ var rewrite = flag.Bool("rewrite", false, "write what the scripts print into the
 //	deleted TENANT[/SERVICE] SECOND       a known deletion
 //	lose NAME                             deletes an object
 //	grid N                                N×N blocks, which are not printed; see script.grid
+//	derived                               the ids of later blocks are not random, as with profile_id_deterministic
 //
-// A profile's number is its time in seconds. 5n is profile 5 with a new id, and 5v has another value. The flags are
-// explained in script.block.
+// A profile's number is its time in seconds. 5n is profile 5 with a new id, 5v has another total value, and 5c has the
+// same total in another function. The flags are explained in script.block.
+//
+// A case with readable contents must print the same if its ids are derived.
 func TestScripts(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
@@ -53,7 +56,14 @@ func TestScripts(t *testing.T) {
 		var cases []string
 		for paragraph := range strings.SplitSeq(strings.TrimSpace(string(content)), "\n\n") {
 			input, _, _ := strings.Cut(paragraph, "\n----")
-			cases = append(cases, input+"\n----\n"+runScript(t, input))
+			output := runScript(t, input)
+			cases = append(cases, input+"\n----\n"+output)
+			if strings.Contains(input, "spoiled") {
+				continue
+			}
+			if diff := cmp.Diff(output, runScript(t, "derived\n"+input)); diff != "" {
+				t.Errorf("%s: derived ids change the output of\n%s\n%s", file, input, diff)
+			}
 		}
 		got := strings.Join(cases, "\n")
 		if *rewrite {
@@ -77,6 +87,7 @@ type script struct {
 	tombstones rebuild.Tombstones
 	removals   map[string]*backup.Removal
 	out        strings.Builder
+	derived    bool
 }
 
 // words holds the flags or options of a line. Those without "=" have an empty value.
@@ -124,6 +135,8 @@ func runScript(t *testing.T, input string) string {
 			tenant, service, _ := strings.Cut(fields[1], "/")
 			until := ulid.Timestamp(atSecond(s.integer(fields[2])))
 			s.tombstones.NoteDeletion(backup.Deletion{Tenant: tenant, Service: service, Until: until})
+		case "derived":
+			s.derived = true
 		case "lose":
 			s.must(s.Delete(t.Context(), nameOf(s.metas[fields[1]])))
 		case "grid":
@@ -159,13 +172,17 @@ func (s *script) grid(n int) {
 
 func (s *script) rows(list string) (all []profileids.Row) {
 	for item := range strings.SplitSeq(list, ",") {
-		first, last, isRange := strings.Cut(strings.TrimRight(item, "nv"), "-")
+		first, last, isRange := strings.Cut(strings.TrimRight(item, "nvc"), "-")
 		if !isRange {
 			last = first
 		}
 		for _, n := range seconds(s.integer(first), s.integer(last)) {
-			row := profileids.Row{ID: profileids.ID{1}, Series: 1, TimeNanos: uint64(n), Total: 5}
+			row := profileids.Row{ID: profileidstest.RandomID(1), Series: 1, TimeNanos: uint64(n), Total: 5}
+			if s.derived {
+				row.ID = profileidstest.DerivedID(1)
+			}
 			row.ID[0] += byte(strings.Count(item, "n"))
+			row.Content = uint64(strings.Count(item, "c"))
 			row.Total += uint64(strings.Count(item, "v"))
 			all = append(all, row)
 		}
@@ -191,6 +208,9 @@ func (s *script) block(name string, level, second int, flags words) {
 		b.MinTime, b.MaxTime = min(b.MinTime, d.MinTime), max(b.MaxTime, d.MaxTime)
 		if !flags.has("opaque") { // The footer can be read, but the profiles cannot.
 			content = profileidstest.Append(content, d, rows...)
+		}
+		if flags.has("spoiled") { // The profiles can be read, but their contents cannot.
+			profileidstest.Spoil(content, d)
 		}
 	}
 	storeContent(s.t, s.Folder, b, content)
@@ -231,7 +251,7 @@ func (s *script) block(name string, level, second int, flags words) {
 			s.must(s.Put(ctx, blockobject.QuarantinePrefix+b.Id+"/note", nil))
 		case "letter": // The block has a dead letter.
 			s.must(s.Put(ctx, blockobject.DeadLetterOf(tenant, b.Shard, b.CompactionLevel, ulid.MustParse(b.Id)).Name(), nil))
-		case "resized", "archived", "vanishing", "unlisted", "busy", "opaque", "damaged", "shard", "written":
+		case "resized", "archived", "vanishing", "unlisted", "busy", "opaque", "spoiled", "damaged", "shard", "written":
 		default:
 			if !slices.Contains(datasets, key) {
 				s.t.Fatalf("%s has the unknown flag %s", name, key)

@@ -126,7 +126,7 @@ func (s *selection) overlapText(o *candidate, rivals []*candidate, unproven bool
 		countProfiles(lacking), first.services[0], first.tenant)
 	switch {
 	case len(filter(lacking, s.undecided)) == len(lacking):
-		return fmt.Sprintf("%s has profiles with the same series, time and total value, but other ids; if a client has retried its "+
+		return fmt.Sprintf("%s has profiles with the same series, time and total value; if a client has retried its "+
 			"pushes, adding the block doubles %d; otherwise %s", first.similar[0].in.block.Id, countProfiles(lacking), lost)
 	case unproven:
 		return fmt.Sprintf("it may share profiles with %s; %s", names(rivals), byTimes)

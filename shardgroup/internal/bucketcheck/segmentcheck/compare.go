@@ -154,9 +154,12 @@ func (c *check) compare(ctx context.Context, batch []blockobject.Location) error
 			segments, places = append(segments, segment), append(places, at)
 		}
 	}
-	search := copies.Search{Bucket: c.bucket, Blocks: c.index.blocks, Services: 1, Reads: 1, Unavailable: func(err error) bool {
-		return errors.Is(err, objects.ErrNotFound) || errors.Is(err, objects.ErrUnreadable)
-	}}
+	search := copies.Search{
+		Bucket: c.bucket, Blocks: c.index.blocks, Services: 1, Reads: 1, Estimate: true,
+		Unavailable: func(err error) bool {
+			return errors.Is(err, objects.ErrNotFound) || errors.Is(err, objects.ErrUnreadable)
+		},
+	}
 	pushes, err := search.Run(ctx, segments)
 	if err != nil {
 		return err
