@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,13 +9,17 @@ import (
 	"math"
 	"regexp"
 	"slices"
+	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/retry"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/router/internal/admin"
 	"github.com/skerrydb/skerry/router/internal/fanout"
 	"github.com/skerrydb/skerry/router/internal/polls"
@@ -22,16 +27,18 @@ import (
 
 const (
 	// deletedServicesMax limits the services of one DeleteDatasets call, because each is a deletion of its own.
-	deletedServicesMax = 100
-	// futureMargin is how far a deletion's window must reach ahead, so that it covers what arrives during the call.
+	// deletionsAtOnce of them are sent at a time.
+	deletedServicesMax, deletionsAtOnce = 1000, 16
+	// A window from 1970 until futureMargin from now stands for a service's whole history.
 	futureMargin = time.Hour
 	// blocksPerLookup limits the whole blocks that DeleteDatasets reads at a time.
 	blocksPerLookup = 100
+	// openSegmentTime is how long a segment from before a cutoff may still take profiles; see recovery.OpenSegmentTime.
+	openSegmentTime = 2 * time.Second
+	// profilecli ends with a dry run, and fails if that finds anything. So for verifyTime after a deletion, plus
+	// verifyTimeEach for each of the tenant's deletions, a dry run of the same window ignores what has arrived since.
+	verifyTime, verifyTimeEach = 10 * time.Second, 100 * time.Millisecond
 )
-
-var errWindow = status.Error(codes.InvalidArgument, "Skerry deletes all that a service has sent so far, and cannot delete less: "+
-	"to do that, set min_time and min_compaction_level to 0, and max_time to 9223372036854775807, "+
-	"or give profilecli --from=1970-01-01T00:00:00Z --to=9223372036854775807; nothing was deleted")
 
 // compactionService adds the calls of operators to the service that workers poll.
 type compactionService struct {
@@ -45,31 +52,32 @@ func (s *compactionService) ListCompactionJobs(
 	return s.router.admin.Jobs(ctx, request)
 }
 
-// DeleteDatasets deletes the services that match the filter, if the request covers all their data.
+// DeleteDatasets deletes the matching services' datasets in the blocks that overlap a window. It returns once they are
+// hidden, and no later push can join them.
 func (s *compactionService) DeleteDatasets(
 	ctx context.Context, request *metastorev1.DeleteDatasetsRequest,
 ) (*metastorev1.DeleteDatasetsResponse, error) {
 	filter, err := request.GetFilter().Compile()
+	from, to := time.Unix(0, request.GetMinTime()), time.Unix(0, request.GetMaxTime())
 	switch {
-	case !s.router.options.AllowTenantDeletion:
+	case !s.router.options.AllowTenantDeletion && !request.GetDryRun():
 		return nil, admin.ErrDeletionDisabled
 	case request.GetTenant() == "" || request.GetFilter() == nil:
 		return nil, status.Error(codes.InvalidArgument, "tenant and filter are required")
 	case err != nil:
 		return nil, status.Errorf(codes.InvalidArgument, "service_name_regex: %.300v", err)
-	case request.GetMinTime() > 0, request.GetMaxTime() < time.Now().Add(futureMargin).UnixNano(), request.GetMinCompactionLevel() > 0:
-		return nil, errWindow
+	case to.Before(from) || to.UnixMilli() <= 0:
+		return nil, status.Error(codes.InvalidArgument, "max_time must be in Unix nanoseconds, and not before min_time")
 	}
 	d := &datasetDeletion{
-		router: s.router, request: request, filter: filter, services: map[string]bool{},
+		router: s.router, request: request, filter: filter, window: raftlogv1.WindowOf(from, to), newest: math.MaxUint64,
+		whole:    request.GetMinTime() <= 0 && time.Until(to) >= futureMargin && request.GetMinCompactionLevel() == 0,
+		services: map[string]uint64{}, spared: map[string]uint64{},
 		response: &metastorev1.DeleteDatasetsResponse{DryRun: request.GetDryRun()},
 	}
 	err = d.find(ctx)
 	if err == nil {
-		err = d.send(ctx, true)
-	}
-	if err == nil && !request.GetDryRun() {
-		err = d.send(ctx, false)
+		err = d.send(ctx)
 	}
 	if status.Code(err) == codes.FailedPrecondition { // Pyroscope's client retries all other codes.
 		err = status.Error(codes.InvalidArgument, status.Convert(err).Message())
@@ -80,25 +88,39 @@ func (s *compactionService) DeleteDatasets(
 	return d.response, nil
 }
 
-// datasetDeletion is one call of DeleteDatasets.
+// datasetDeletion is one call of DeleteDatasets. Its times are in Unix milliseconds.
 type datasetDeletion struct {
-	router   *Router
-	request  *metastorev1.DeleteDatasetsRequest
-	filter   *regexp.Regexp
-	services map[string]bool
-	response *metastorev1.DeleteDatasetsResponse
+	router  *Router
+	request *metastorev1.DeleteDatasetsRequest
+	filter  *regexp.Regexp
+	window  raftlogv1.Window
+	// whole is set while the request covers all data of its services. It then needs no window, nor data format 15.
+	whole bool
+	// Blocks that were created after newest are ignored.
+	newest uint64
+	// services has the cutoff that each matching service needs. spared has the last one that leaves out all of a
+	// service's blocks below the request's level.
+	services, spared map[string]uint64
+	response         *metastorev1.DeleteDatasetsResponse
 }
 
-// find collects the matching services, and describes their blocks.
+// find collects the matching services, and describes their blocks. It reads their whole history, because a dataset
+// outside the window goes too if its block overlaps the window.
 func (d *datasetDeletion) find(ctx context.Context) error {
 	tenant := d.request.GetTenant()
 	earlier, err := d.router.admin.ListServiceDeletions(ctx, &adminv1.ListServiceDeletionsRequest{Tenant: tenant})
 	if err != nil {
 		return err
 	}
-	for _, deletion := range earlier.GetDeletions() { // A failed call may have hidden all data of a service already.
-		if deletion.GetIncomplete() && d.filter.MatchString(deletion.GetService()) {
-			d.services[deletion.GetService()] = true
+	recent := time.Now().Add(-verifyTime - time.Duration(len(earlier.GetDeletions()))*verifyTimeEach)
+	for _, deletion := range earlier.GetDeletions() {
+		same := deletion.Window() == d.window || deletion.Window().Whole() && d.whole
+		switch {
+		case !same || !d.filter.MatchString(deletion.GetService()):
+		case deletion.GetIncomplete(): // A failed call may have hidden all data of the service already.
+			d.services[deletion.GetService()] = deletion.GetUntil()
+		case d.request.GetDryRun() && int64(deletion.GetUntil()) > recent.UnixMilli():
+			d.newest = min(d.newest, deletion.GetUntil())
 		}
 	}
 	selection, err := d.router.options.selectBlocks(&metastorev1.QueryMetadataRequest{
@@ -116,9 +138,7 @@ func (d *datasetDeletion) find(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := d.describe(block); err != nil {
-			return err
-		}
+		d.describe(block)
 	}
 	if len(d.services) > deletedServicesMax {
 		return status.Errorf(codes.InvalidArgument, "the filter matches %d services: delete at most %d in one call; nothing was deleted",
@@ -128,14 +148,22 @@ func (d *datasetDeletion) find(ctx context.Context) error {
 }
 
 // describe adds a block's matching datasets to the response.
-func (d *datasetDeletion) describe(block *metastorev1.BlockMeta) error {
+func (d *datasetDeletion) describe(block *metastorev1.BlockMeta) {
 	b := &metastorev1.BlockDeletionSummary{
 		BlockId: block.GetId(), Tenant: block.TenantName(), Shard: block.GetShard(), CompactionLevel: block.GetCompactionLevel(),
 		BlockMinTime: nanos(block.GetMinTime()), BlockMaxTime: nanos(block.GetMaxTime()), MatchedMinTime: math.MaxInt64,
 	}
+	created := createdAt(b.BlockId)
 	for _, dataset := range block.GetDatasets() {
-		if service := block.StringAt(dataset.GetName()); service != "" && d.filter.MatchString(service) {
-			d.services[service] = true
+		service := block.StringAt(dataset.GetName())
+		switch {
+		case service == "" || !d.filter.MatchString(service) || created > d.newest:
+		case !d.deletionOf(service, created).Hides(block, dataset):
+			d.whole = false
+		case b.CompactionLevel < d.request.GetMinCompactionLevel():
+			d.spared[service] = min(created-1, cmp.Or(d.spared[service], created))
+		default:
+			d.services[service] = max(d.services[service], created, uint64(max(0, dataset.GetMaxTime())))
 			b.MatchedServices = append(b.MatchedServices, service)
 			b.MatchedDatasetsCount++
 			b.MatchedBytes += dataset.GetSize()
@@ -144,10 +172,7 @@ func (d *datasetDeletion) describe(block *metastorev1.BlockMeta) error {
 		}
 	}
 	if b.MatchedDatasetsCount == 0 {
-		return nil
-	}
-	if b.BlockMinTime > d.request.GetMaxTime() {
-		return errWindow
+		return
 	}
 	r := d.response
 	if len(r.Blocks) == 0 || b.MatchedMinTime < r.EffectiveMatchedMinTime {
@@ -159,7 +184,16 @@ func (d *datasetDeletion) describe(block *metastorev1.BlockMeta) error {
 	r.PlannedBlockRewritesCount++
 	r.MatchedDatasetsCount += b.MatchedDatasetsCount
 	r.MatchedBytes += b.MatchedBytes
-	return nil
+}
+
+func (d *datasetDeletion) deletionOf(service string, until uint64) *raftlogv1.DeletedService {
+	return &raftlogv1.DeletedService{Tenant: d.request.GetTenant(), Service: service, Until: until, From: d.window.From, To: d.window.To}
+}
+
+// createdAt returns the time of an indexed block's id, which is always valid.
+func createdAt(block string) uint64 {
+	id, _ := metastorev1.ParseID(block)
+	return id.Time()
 }
 
 func nanos(millis int64) int64 {
@@ -192,7 +226,7 @@ func (d *datasetDeletion) countRemaining(ctx context.Context) error {
 			b := rest[slices.Index(list.Blocks, block.GetId())]
 			b.RemainingDatasetsCount = uint32(len(slices.DeleteFunc(block.Datasets, func(set *metastorev1.Dataset) bool {
 				service := block.StringAt(set.GetName())
-				matches := d.services[service] && block.StringAt(set.GetTenant()) == d.request.GetTenant()
+				matches := d.filter.MatchString(service) && block.StringAt(set.GetTenant()) == d.request.GetTenant()
 				return matches || service == ""
 			})))
 			if b.FullBlockPlanned = b.RemainingDatasetsCount == 0; b.FullBlockPlanned {
@@ -205,16 +239,55 @@ func (d *datasetDeletion) countRemaining(ctx context.Context) error {
 	return nil
 }
 
-// send deletes all services, also if the record of one cannot be written. The nodes write it later.
-func (d *datasetDeletion) send(ctx context.Context, dryRun bool) (unrecorded error) {
-	for _, service := range slices.Sorted(maps.Keys(d.services)) {
-		request := &adminv1.DeleteServiceRequest{Tenant: d.request.GetTenant(), Service: service, DryRun: dryRun, Force: true}
-		switch _, err := d.router.admin.DeleteService(ctx, request); {
-		case errors.As(err, new(admin.Unrecorded)):
-			unrecorded = err
-		case err != nil:
+// send checks that the cluster takes the deletions, and applies them unless the call is a dry run.
+//
+// A level changes with compaction, so it cannot be a condition of a deletion. Instead a minimum level lowers the
+// cutoff, because blocks of higher levels are older. A block for which that does not hold stays, and gets no job.
+func (d *datasetDeletion) send(ctx context.Context) error {
+	if d.whole {
+		d.window = raftlogv1.Window{}
+	}
+	services := slices.Sorted(maps.Keys(d.services))
+	trial := adminv1.RequestFor(d.deletionOf(cmp.Or(append(services, "any")...), 0))
+	trial.DryRun, trial.Force = true, true
+	if _, err := d.router.admin.DeleteService(ctx, trial); err != nil || d.request.GetDryRun() || len(services) == 0 {
+		return err
+	}
+	now, err := d.router.fanout.Now(ctx, d.router.options.QueryBudget/2)
+	if err != nil {
+		return err
+	}
+	allLevels := d.request.GetMinCompactionLevel() == 0
+	var calls errgroup.Group
+	var unrecorded atomic.Value // The nodes write such a record later, so any other error matters more.
+	calls.SetLimit(deletionsAtOnce)
+	for _, service := range services {
+		until := uint64(now.UnixMilli())
+		if !allLevels {
+			until = min(d.services[service], cmp.Or(d.spared[service], until), until)
+		}
+		d.services[service] = until
+		calls.Go(func() error {
+			_, err := d.router.admin.Delete(ctx, d.deletionOf(service, until), false)
+			if errors.As(err, new(admin.Unrecorded)) {
+				unrecorded.Store(err)
+				return nil
+			}
 			return err
+		})
+	}
+	for _, b := range d.response.Blocks {
+		// profilecli wants a job for each block, and waits until none is listed. The real rewrites may take hours.
+		if !slices.ContainsFunc(b.MatchedServices, func(service string) bool { return d.services[service] < createdAt(b.BlockId) }) {
+			d.response.ScheduledJobNames = append(d.response.ScheduledJobNames, "hide-"+b.BlockId)
 		}
 	}
-	return unrecorded
+	if err := calls.Wait(); err != nil {
+		return err
+	}
+	if allLevels {
+		retry.Pause(ctx, openSegmentTime)
+	}
+	err, _ = unrecorded.Load().(error)
+	return err
 }

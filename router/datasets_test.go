@@ -1,7 +1,6 @@
 package router
 
 import (
-	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -11,10 +10,13 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
 // withDatasets has a segment and two blocks with the service shop of the tenant acme. Only the first block has nothing else.
@@ -77,7 +79,7 @@ func TestDeleteDatasetsDescribesWhatItDeletes(t *testing.T) {
 	})
 }
 
-func TestDeleteDatasetsRefusesToDeleteMoreThanAsked(t *testing.T) {
+func TestDeleteDatasetsRefusesBadRequests(t *testing.T) {
 	type request = metastorev1.DeleteDatasetsRequest
 	withDatasets(t, func(t *testing.T, c *fakeCluster, s *compactionService) {
 		for _, test := range []struct {
@@ -87,9 +89,8 @@ func TestDeleteDatasetsRefusesToDeleteMoreThanAsked(t *testing.T) {
 			{func(r *request) { r.Tenant = "" }, "are required"},
 			{func(r *request) { r.Filter = nil }, "are required"},
 			{func(r *request) { r.Filter.ServiceNameRegex = "(" }, "service_name_regex"},
-			{func(r *request) { r.MinTime = 1 }, "cannot delete less"},
-			{func(r *request) { r.MaxTime = time.Now().UnixNano() }, "cannot delete less"},
-			{func(r *request) { r.MinCompactionLevel = 1 }, "cannot delete less"},
+			{func(r *request) { r.MinTime, r.MaxTime = 2e9, 1e9 }, "not before min_time"},
+			{func(r *request) { r.MaxTime = 0 }, "Unix nanoseconds"}, // A window of zeros would be all time.
 		} {
 			r := shopDeletion()
 			test.change(r)
@@ -101,13 +102,67 @@ func TestDeleteDatasetsRefusesToDeleteMoreThanAsked(t *testing.T) {
 	})
 }
 
-func TestDeleteDatasetsSparesBlocksAfterItsWindow(t *testing.T) {
+// Only a request for all of a service's data may do without a window, which needs data format 15.
+func TestDeleteDatasetsNeedsAWindowToDeleteLess(t *testing.T) {
+	type request = metastorev1.DeleteDatasetsRequest
+	for name, test := range map[string]struct {
+		change func(*fakeCluster, *request)
+		whole  bool
+	}{
+		"all time":  {func(*fakeCluster, *request) {}, true},
+		"far ahead": {func(_ *fakeCluster, r *request) { r.MaxTime = time.Now().Add(futureMargin).UnixNano() }, true},
+		"a start":   {func(_ *fakeCluster, r *request) { r.MinTime = 1 }, false},
+		"an end":    {func(_ *fakeCluster, r *request) { r.MaxTime = time.Now().UnixNano() }, false},
+		"a level":   {func(_ *fakeCluster, r *request) { r.MinCompactionLevel = 1 }, false},
+		"a block after the end": {func(c *fakeCluster, r *request) {
+			r.MaxTime = time.Now().Add(2 * futureMargin).UnixNano()
+			block := c.blocks[blockKey(newBlock("acme", 2, 3))]
+			block.MinTime, block.MaxTime = r.MaxTime/1e6+1, r.MaxTime/1e6+1
+		}, false},
+	} {
+		withDatasets(t, func(t *testing.T, c *fakeCluster, _ *compactionService) {
+			c.activate(t, clusterv1.FeatureDeletionWindows.Format()-1)
+			s, r := &compactionService{router: c.start(t, Options{AllowTenantDeletion: true})}, shopDeletion()
+			test.change(c, r)
+			_, err := s.DeleteDatasets(t.Context(), r)
+			refused := status.Code(err) == codes.InvalidArgument && strings.Contains(err.Error(), "skerry upgrade finalize")
+			if refused == test.whole || (len(c.deleted()) > 0) != test.whole {
+				t.Errorf("%s: got %v and the deletions %q", name, err, c.deleted())
+			}
+		})
+	}
+}
+
+func TestDryRunOfDeleteDatasetsWorksOnEveryRouter(t *testing.T) {
+	withDatasets(t, func(t *testing.T, c *fakeCluster, _ *compactionService) {
+		s, request := &compactionService{router: c.start(t, Options{})}, shopDeletion()
+		_, err := s.DeleteDatasets(t.Context(), request)
+		wantCode(t, err, codes.InvalidArgument)
+		request.DryRun = true
+		r, err := s.DeleteDatasets(t.Context(), request)
+		if r.GetMatchedBlocksCount() != 3 || len(r.GetScheduledJobNames())+len(c.deleted()) > 0 {
+			t.Errorf("got %v, %v and the deletions %q", r, err, c.deleted())
+		}
+	})
+}
+
+// A window must never end up as the deletion of a whole service or tenant.
+func TestMalformedWindowsAreRefused(t *testing.T) {
 	withDatasets(t, func(t *testing.T, c *fakeCluster, s *compactionService) {
-		c.blocks[blockKey(newBlock("acme", 2, 3))].MinTime = time.Now().Add(3 * futureMargin).UnixMilli()
-		request := shopDeletion()
-		request.MaxTime = time.Now().Add(2 * futureMargin).UnixNano()
-		if _, err := s.DeleteDatasets(t.Context(), request); !errors.Is(err, errWindow) || len(c.deleted()) > 0 {
-			t.Errorf("got %v and the deletions %q", err, c.deleted())
+		for _, request := range []*adminv1.DeleteServiceRequest{
+			{Window: &adminv1.ServiceWindow{Service: "shop"}},
+			{Window: &adminv1.ServiceWindow{From: 1, To: 2}},
+			{Window: &adminv1.ServiceWindow{Service: "shop", From: 9, To: 2}},
+			{Window: &adminv1.ServiceWindow{Service: "shop", From: 1, To: 2}, Service: "cart"},
+		} {
+			request.Tenant, request.Force = "acme", true
+			_, err := s.router.admin.DeleteService(t.Context(), request)
+			wantCode(t, err, codes.InvalidArgument)
+		}
+		until := &nodev1.OperateRequest_DeleteUntil{DeleteUntil: &raftlogv1.DeletedService{Tenant: "acme", Until: 5, From: 1, To: 2}}
+		_, err := s.router.admin.Operate(t.Context(), &adminv1.OperateRequest{Operation: &nodev1.OperateRequest{Action: until}})
+		if wantCode(t, err, codes.InvalidArgument); len(c.deleted()) > 0 {
+			t.Errorf("the groups got %q", c.deleted())
 		}
 	})
 }
@@ -141,7 +196,7 @@ func TestDeleteDatasetsIsRefusedForGood(t *testing.T) {
 		c.add(block)
 		request.Filter.ServiceNameRegex = "many-.*"
 		_, err := s.DeleteDatasets(t.Context(), request)
-		if got := wantCode(t, err, codes.InvalidArgument).Message(); !strings.Contains(got, "matches 101 services") {
+		if got := wantCode(t, err, codes.InvalidArgument).Message(); !strings.Contains(got, "matches 1001 services") {
 			t.Errorf("got %q", got)
 		}
 		// Pyroscope's client would retry the code that the admin API has for an old data format.

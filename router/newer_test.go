@@ -94,7 +94,7 @@ func TestIgnoredAddHasATrailer(t *testing.T) {
 
 func TestDeleteDatasetsNeedsTheFlag(t *testing.T) {
 	client := metastorev1.CompactionOperatorClient{Conn: public(t, newFakeCluster(t, 1, 1, 1).start(t, Options{}), Options{}, nil)}
-	_, err := client.DeleteDatasets(t.Context(), &metastorev1.DeleteDatasetsRequest{DryRun: true})
+	_, err := client.DeleteDatasets(t.Context(), &metastorev1.DeleteDatasetsRequest{})
 	if got := wantCode(t, err, codes.InvalidArgument).Message(); !strings.Contains(got, "-tenants.allow-delete") {
 		t.Error(got)
 	}

@@ -62,7 +62,7 @@ func TestDirectoriesFollowTheFormat(t *testing.T) {
 		})
 		for format := uint32(clusterv1.SecondFormat); format <= clusterv1.MaxFormat; format++ {
 			cl.do(&nodev1.OperateRequest{Action: &nodev1.OperateRequest_ActivateFormat{ActivateFormat: &raftlogv1.ActivateFormat{Format: format}}})
-			if got, want := directoryFormat(t, dir), []int{2: 16, 3: 19, 4: 22, 5: 25, 6: 28, 31, 34, 37, 40, 43, 46, 49, 52}[format]; got != want {
+			if got, want := directoryFormat(t, dir), []int{2: 16, 3: 19, 4: 22, 5: 25, 6: 28, 31, 34, 37, 40, 43, 46, 49, 52, 55}[format]; got != want {
 				t.Errorf("in a cluster of format %d the directory has format %d, want %d", format, got, want)
 			}
 			if format < clusterv1.ThirdFormat {

@@ -32,6 +32,7 @@ func toured(t *testing.T, formats []uint32) *replica {
 		{clusterv1.FeatureKeptScans, r.tourScans},
 		{clusterv1.FeatureMerging, r.tourMerges},
 		{clusterv1.FeatureServiceDeletion, r.tourServices},
+		{clusterv1.FeatureDeletionWindows, r.tourWindows},
 		{clusterv1.FeatureRetentionApprovals, r.tourRetention},
 		{clusterv1.FeatureConfirmedDeletions, r.tourConfirmations},
 		{clusterv1.FeatureUnindexedBlocks, r.tourQueue},
@@ -115,6 +116,23 @@ func (r *replica) tourServices() {
 	across.MaxTime = serviceCutoff + 60_001
 	across.Datasets[0].MaxTime = across.MaxTime
 	wantStatus(r.t, r.apply(addCommand(across)), raftlogv1.Result_STATUS_INVALID)
+}
+
+// tourWindows deletes a window while jobs run. Only the results that stay on their sources' side of it are kept.
+func (r *replica) tourWindows() {
+	r.deleteWindow("acme", "older", 100, 200, clusterv1.FourteenthFormat)
+	across := []*metastorev1.BlockMeta{timed(70, "", 0, "acme/leak 0 999"), timed(71, "", 0, "acme/leak 2001 3000")}
+	r.addAll(across...)
+	job := r.startJob(across)
+	inside := r.addAll(timed(72, "acme", 3, "acme/leak 0 10", "acme/kept 1500 1500"))
+	r.deleteWindow("acme", "leak", 1000, 2000)
+	r.completeJob(job, []*metastorev1.BlockMeta{timed(70, "acme", 1, "acme/leak 0 3000")})
+	r.must(raftlogv1.Kind_KIND_REWRITE_BLOCK, rewriteOf(inside[0]))
+	r.runCreated(inside, timed(73, "acme", 4, "acme/leak 0 10"))
+	filtered := rewriteOf(inside[0])
+	filtered.Filtered = []string{"leak"}
+	r.must(raftlogv1.Kind_KIND_REWRITE_BLOCK, filtered)
+	r.runCreated(inside, timed(73, "acme", 3, "acme/kept 1500 1500"))
 }
 
 // expireAll sweeps all index shards of the tenant acme. If before is not 0, it removes their blocks by name.

@@ -13,8 +13,8 @@ import (
 	"github.com/skerrydb/skerry/statemachine/internal/deletions"
 )
 
-// This file keeps compaction from moving data into or out of a deletion's window (invariant windows-hold). "Deleting a
-// window" in DESIGN.md has a worked example.
+// This file keeps compaction from moving data into or out of a deletion's window (invariant windows-hold). "Removing
+// data" in DESIGN.md has a worked example.
 
 // WindowsOf returns the windows that apply to a tenant's blocks from a creation time on. The empty tenant stands for
 // segments.

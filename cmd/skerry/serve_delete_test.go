@@ -126,6 +126,47 @@ func TestDeletionHasAPreviewAndAReceipt(t *testing.T) {
 	run(1, "compaction is paused", "tenants delete shop -confirm shop -wait")
 }
 
+func TestDeletionOfAWindow(t *testing.T) {
+	slowtest.Skip(t)
+	t.Parallel()
+	s := startServe(t, t.TempDir(), "-groups", "1", "-retention-period", "0", "-tenants.allow-delete")
+	w := &objectWorker{t, s, must(objects.OpenFolder(t.TempDir()))}
+	for second := range int64(4) {
+		data := map[string]*pushed{"shop/cart": {from: (second + 1) * 1000, to: (second + 1) * 1000, ids: []profileids.ID{{1}}}}
+		must(0, s.add(w.write("shop", 3, ulid.MustNewDefault(time.Now().Add(-time.Minute)).String(), data)))
+	}
+	run := func(code int, pattern, line string) {
+		t.Helper()
+		got, said := skerry(t, append(strings.Fields(line), "-addr", s.conn.Target())...)
+		if got != code || !regexp.MustCompile("(?ms)"+pattern).MatchString(said) {
+			t.Errorf("%s exits with %d, want %d and %s: %s", line, got, code, pattern, said)
+		}
+	}
+	const cart, window = "tenants delete shop -service cart ", "from 1970-01-01T00:00:02.000Z to 1970-01-01T00:00:02.000Z"
+	for _, flags := range []string{"-from 2", "-to 2", "-from= -to=", "-from 3 -to 2", "-from 0 -to 0"} {
+		run(2, "a window needs .* nothing was deleted", cart+"-confirm shop/cart "+flags)
+	}
+	run(2, "a window needs -service", "tenants delete shop -confirm shop -from 2 -to 2")
+	run(1, `no data of a service "cart" from`, cart+"-confirm shop/cart -from 8 -to 9")
+	run(0, "would delete shop/cart "+window+": .* in 1 block of", cart+"-dry-run -from 2 -to 2")
+	run(0, "deleted shop/cart "+window, cart+"-confirm shop/cart -from 2 -to 2")
+	run(0, "deleted shop/cart from", cart+"-confirm shop/cart -from 4 -to 5 -until 1s")
+	run(0, "workers try again", cart+"-retry -from 2 -to 2")
+	run(0, "^cart "+window+" .*^cart from 1970-01-01T00:00:04", "tenants deletions shop")
+	run(0, `"from": "1970-01-01T00:00:04.000Z",\s+"to": "1970-01-01T00:00:05.000Z"`, "tenants deletions shop -o json")
+	if _, page := s.get("/tenant?name=shop"); !strings.Contains(page, window) {
+		t.Errorf("the page lacks the window: %s", page)
+	}
+	var left []int64
+	all := &metastorev1.QueryMetadataRequest{TenantId: []string{"shop"}, EndTime: math.MaxInt64, Query: "{}"}
+	for _, block := range must(s.QueryMetadata(t.Context(), all)).GetBlocks() {
+		left = append(left, block.MinTime)
+	}
+	if slices.Sort(left); !slices.Equal(left, []int64{1000, 3000}) {
+		t.Errorf("the blocks of %v are left", left)
+	}
+}
+
 // A customer who has left may have only expired objects, which an undo could still bring back.
 func TestTenantWithOnlyExpiredDataCanBeDeleted(t *testing.T) {
 	slowtest.Skip(t)

@@ -158,9 +158,7 @@ func TestDeleteDatasets(t *testing.T) {
 		all := &request{Tenant: s.owner.name, MaxTime: math.MaxInt64, Filter: &metastorev1.DeleteFilter{ServiceNameRegex: `a\d`}}
 		future := []byte{15 << 3, 1}
 		for i, change := range []func(*request){
-			func(r *request) { r.MinTime = 1 },
-			func(r *request) { r.MaxTime = time.Now().UnixNano() },
-			func(r *request) { r.MinCompactionLevel = 1 },
+			func(r *request) { r.MinTime, r.MaxTime = 2e9, 1e9 },
 			func(r *request) { r.Tenant = "" },
 			func(r *request) { r.Filter = nil },
 			func(r *request) { r.Filter.ServiceNameRegex = "a)|(1" },

@@ -9,7 +9,6 @@ import (
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
-	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/router"
 	"github.com/skerrydb/skerry/shardgroup"
 	"github.com/skerrydb/skerry/shardgroup/backup"
@@ -69,7 +68,7 @@ func (c *cluster) beginDeletion(ctx context.Context, x *deletion, call *nodev1.D
 	if err == nil {
 		_, err = ask(ctx, router.Direct(leader.Service()).DeleteService, &nodev1.DeleteServiceRequest{
 			GroupId: call.GetGroupId(), Ranges: call.GetRanges(), Recorded: true,
-			Deletion: &raftlogv1.DeletedService{Tenant: x.name, Service: x.service, Until: call.GetUntil()},
+			Deletion: x.until(call.GetUntil()),
 		})
 	}
 	return err
@@ -89,7 +88,7 @@ func (o *operation) checkFinished(ctx context.Context, c *cluster, x *deletion) 
 		}
 		left, err := ask(ctx, router.Direct(leader.Service()).InspectDeletion, &nodev1.BegunDeletion{
 			GroupId: call.GetGroupId(), Range: call.GetRanges()[0],
-			Deletion: &raftlogv1.DeletedService{Tenant: x.name, Service: x.service, Until: call.GetUntil()},
+			Deletion: x.until(call.GetUntil()),
 		})
 		if err != nil {
 			return err

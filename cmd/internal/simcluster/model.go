@@ -14,6 +14,7 @@ import (
 	"github.com/skerrydb/skerry/internal/partial"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
 // Rule names an invariant that the model checks.
@@ -96,6 +97,13 @@ type tenant struct {
 type target struct {
 	*tenant
 	service string
+	// window limits the deletion of a service, unless it is zero.
+	window raftlogv1.Window
+}
+
+// until returns the deletion of the target with a cutoff.
+func (t target) until(cutoff uint64) *raftlogv1.DeletedService {
+	return &raftlogv1.DeletedService{Tenant: t.name, Service: t.service, Until: cutoff, From: t.window.From, To: t.window.To}
 }
 
 // deletion is one deletion of a target, from the first attempt to the one that succeeded.
@@ -103,14 +111,18 @@ type deletion struct {
 	target
 	started, done time.Time
 	forgotten     bool
+	// fates is set for a window. It lacks the profiles that the deletion must keep.
+	fates map[*datum]fate
 }
 
-// concerns reports whether the deletion covers a datum's service. The datum must be of the deletion's tenant.
-func (x *deletion) concerns(d *datum) bool { return x.service == "" || x.service == d.service }
+// concerns reports whether the deletion may cover a datum. The datum must be of the deletion's tenant.
+func (x *deletion) concerns(d *datum) bool {
+	return (x.service == "" || x.service == d.service) && (x.window.Whole() || x.fates[d] == undecided || x.fates[d] == hidden)
+}
 
 // removes reports whether the deletion has certainly removed a datum of its tenant.
 func (x *deletion) removes(d *datum) bool {
-	return x.concerns(d) && d.made.Before(x.started) && !x.done.IsZero() && !x.forgotten
+	return x.concerns(d) && x.fates[d] != undecided && d.made.Before(x.started) && !x.done.IsZero() && !x.forgotten
 }
 
 // object is what the model knows of a block's object.
@@ -215,6 +227,7 @@ func (m *model) writing(name string, level uint32, idTime time.Time, data conten
 	}
 	o.data = data
 	o.written = time.Now()
+	m.noteInWindows(o)
 	o.events = append(o.events, m.log("%s is written: %s", name, why))
 	for _, dataset := range data {
 		for _, d := range dataset {
@@ -337,6 +350,7 @@ func (m *model) judgeBlocks(t *tenant, call time.Time, blocks []*metastorev1.Blo
 
 // judgeDatum reports a violation if a query wrongly returned or missed a datum. The object is the one that had the datum, or nil if none did.
 func (m *model) judgeDatum(d *datum, call time.Time, in *object) {
+	m.decideFate(d, call, in != nil)
 	switch want := m.expect(d, call); {
 	case in != nil && want == absent:
 		m.violate(RuleRemoved, fmt.Sprintf("%s is back, in %s", d, in.name), d.tenant, d.objects...)

@@ -59,6 +59,7 @@ var kinds = []kind{
 	{name: "undo", run: (*operation).undo, changes: periods},
 	{name: "delete-tenant", run: (*operation).deleteTenant, besideMirror: true},
 	{name: "delete-service", run: (*operation).deleteService},
+	{name: "delete-window", run: (*operation).deleteWindow},
 	{name: "dead-letters", run: (*operation).deadLetters, besideMirror: true},
 	{name: "strand", run: (*operation).strand},
 	{name: "stall", run: (*operation).stall},

@@ -66,7 +66,8 @@ func (o *operation) fillBucket(ctx context.Context) error {
 func (x *deletion) recordedIn(records backup.Records) bool {
 	for _, r := range records {
 		d := r.Deletion
-		if d != nil && d.Tenant == x.name && (d.Service == "" || d.Service == x.service) && !d.Cutoff().Before(x.started) {
+		covers := d != nil && d.Tenant == x.name && (d.Service == "" || d.Service == x.service) && (d.Whole() || d.Window == x.window)
+		if covers && !d.Cutoff().Before(x.started) {
 			return true
 		}
 	}

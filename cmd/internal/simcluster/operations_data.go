@@ -174,7 +174,7 @@ func (o *operation) deleteTenant(ctx context.Context) error {
 
 func (o *operation) delete(ctx context.Context, t target) error {
 	x := &deletion{target: t, started: time.Now().Truncate(time.Millisecond)}
-	o.model.locked(func() { t.deletions = append(t.deletions, x) })
+	o.model.startDeletion(x)
 	if o.interrupts {
 		if finished, err := o.interruptDeletion(ctx, x); finished || err != nil {
 			o.model.locked(func() { x.done = time.Now() })

@@ -17,15 +17,19 @@ import (
 )
 
 func (o *operation) deleteService(ctx context.Context) error {
+	return o.deleteIn(ctx, raftlogv1.Window{})
+}
+
+func (o *operation) deleteIn(ctx context.Context, window raftlogv1.Window) error {
 	o.footersOff.Store(false)
 	o.touched = 1 << o.tenant.lane
 	o.interrupts = o.random.IntN(3) == 0
-	return o.delete(ctx, target{o.tenant, fmt.Sprint("service-", o.random.IntN(services))})
+	return o.delete(ctx, target{o.tenant, fmt.Sprint("service-", o.random.IntN(services)), window})
 }
 
 // sendServiceDeletion makes one attempt to delete a service. It reports whether the cluster has found no data of the service.
 func (o *operation) sendServiceDeletion(ctx context.Context, c *cluster, of target) (unknown bool, err error) {
-	_, err = ask(ctx, c.admin.DeleteService, &adminv1.DeleteServiceRequest{Tenant: of.name, Service: of.service})
+	_, err = ask(ctx, c.admin.DeleteService, adminv1.RequestFor(of.until(0)))
 	switch status.Code(err) {
 	case codes.NotFound:
 		return true, nil
@@ -48,7 +52,7 @@ func (s *simulation) rewritten(ctx context.Context) error {
 		}
 		for _, d := range response.All() {
 			if mayNeedRetry(d) {
-				err = s.retryRewrites(ctx, c, target{t, d.GetService()})
+				err = s.retryRewrites(ctx, c, target{t, d.GetService(), d.Window()})
 			}
 			d.Expired = false // These objects stay for a day, which is longer than a run.
 			if d.State() != "done" {
@@ -73,7 +77,9 @@ func (s *simulation) retryRewrites(ctx context.Context, c *cluster, of target) e
 		_, err = c.operate(ctx, activation())
 		return err
 	}
-	_, err = ask(ctx, c.admin.DeleteService, &adminv1.DeleteServiceRequest{Tenant: of.name, Service: of.service, Retry: true})
+	request := adminv1.RequestFor(of.until(0))
+	request.Retry = true
+	_, err = ask(ctx, c.admin.DeleteService, request)
 	return err
 }
 

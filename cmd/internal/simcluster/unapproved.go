@@ -36,7 +36,7 @@ func (o *operation) neverApprove(ctx context.Context, t *tenant) error {
 	if err != nil || service == "" {
 		return err
 	}
-	return o.delete(ctx, target{t, service})
+	return o.delete(ctx, target{tenant: t, service: service})
 }
 
 // endRefusal lets operators approve a tenant's removals again.

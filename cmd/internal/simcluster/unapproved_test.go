@@ -35,7 +35,7 @@ func TestServiceDeletionCostsNoHistory(t *testing.T) {
 			playSizes(t, func(s scene, c *cluster) {
 				s.must(s.exceedUnapproved(s.life, s.tenant))
 				s.wantRequest(c, "with a new limit", true)
-				s.must(s.delete(s.life, target{s.tenant, service}))
+				s.must(s.delete(s.life, target{tenant: s.tenant, service: service}))
 				s.must(await(s.life, operationTimeout, func() error { return s.rewritten(s.life) }))
 				s.wantRequest(c, "after the rewrites", stands)
 				s.must(s.isolate(s.life))

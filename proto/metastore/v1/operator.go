@@ -59,7 +59,7 @@ func (c CompactionOperatorClient) ListCompactionJobs(
 	return response, c.Conn.Invoke(ctx, listJobsRoute, request, response, options...)
 }
 
-// DeleteDatasets deletes all that some services of a tenant have sent so far. Skerry refuses a request for less.
+// DeleteDatasets deletes some services of a tenant from the blocks that overlap a window.
 func (c CompactionOperatorClient) DeleteDatasets(
 	ctx context.Context, request *DeleteDatasetsRequest, options ...grpc.CallOption,
 ) (*DeleteDatasetsResponse, error) {

@@ -72,6 +72,20 @@ func TestNoMergeSpansADeletionOfItsTenant(t *testing.T) {
 	}
 }
 
+// A result that reaches across a window would be hidden whole (invariant windows-hold).
+func TestNoMergeSpansAWindow(t *testing.T) {
+	for after, want := range map[int]string{2: twoMerges, 5: oneMerge} {
+		g := newTestGroup(t)
+		g.addSix(nil)
+		gap := int64(minute(after)) + 1
+		deletion := &raftlogv1.DeletedService{Tenant: "acme", Service: "cart", Until: minute(9), From: gap, To: gap}
+		g.apply(groups.Command{Kind: raftlogv1.Kind_KIND_DELETE_SERVICE_WINDOW, Range: whole, Payload: deletion})
+		if got := g.merges(conditions{now: now, enabled: true}); got != want {
+			t.Errorf("with a window after minute %d the merges are %s, want %s", after, got, want)
+		}
+	}
+}
+
 func TestMergesFollowTheSizesAndTimesOfBlocks(t *testing.T) {
 	for name, change := range map[string]func(int, *metastorev1.BlockMeta){
 		"large objects": func(_ int, b *metastorev1.BlockMeta) { b.Size = 40 << 20 },

@@ -1,6 +1,7 @@
 package blocks
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -42,7 +43,8 @@ func tenantsDeleteCommand() cli.Command {
 			"must run with -tenants.allow-delete. The command waits up to five minutes, or for -timeout.\n" +
 			"The nodes complete a deletion that has begun.\n\n" +
 			"A name without data is refused, unless it was deleted before. To see what is left, run:\nskerry tenants deletions TENANT\n\n" +
-			"With -service only that service's data disappears, and workers rewrite the blocks that hold it.\n\n" +
+			"With -service only that service's data disappears, and workers rewrite the blocks that hold it.\n" +
+			"-from and -to limit that to the blocks that overlap this window, so some data before and after it goes too.\n\n" +
 			"-until deletes nothing that was sent after that time, and pauses compaction for a moment to be sure of it.\n",
 		Setup: setUpTenantsDelete,
 	}
@@ -55,10 +57,35 @@ type order struct {
 	conn    *grpc.ClientConn
 	admin   adminv1.AdminServiceClient
 	request *adminv1.DeleteServiceRequest
-	wait    bool
+	// target has the tenant, the service and the window.
+	target *raftlogv1.DeletedService
+	wait   bool
 }
 
-func (o order) name() string { return nameOf(o.request.Tenant, o.request.Service) }
+func (o order) name() string { return nameOf(o.target.Tenant, o.target.Service) }
+
+// scope returns the name with the window, for a line of output.
+func (o order) scope() string {
+	return output.OneLine(o.name()) + o.target.Window().Describe(" from %s to %s")
+}
+
+// parseWindow reads -from and -to. An empty one, such as an unset shell variable, must never mean all time.
+func parseWindow(set *flag.FlagSet, d *raftlogv1.DeletedService, from, to string) error {
+	if !flags.Given(set, "from") && !flags.Given(set, "to") {
+		return nil
+	}
+	now := time.Now()
+	start, startErr := timearg.Parse(from, now)
+	end, endErr := timearg.Parse(to, now)
+	if err := cmp.Or(startErr, endErr); err != nil {
+		return flags.Usagef("a window needs -from and -to: %v; nothing was deleted", err)
+	}
+	if d.Service == "" || end.Before(start) || end.UnixMilli() <= 0 {
+		return flags.Usagef("a window needs -service, and a -to that is not before -from; nothing was deleted")
+	}
+	d.From, d.To = start.UnixMilli(), end.UnixMilli()
+	return nil
+}
 
 func setUpTenantsDelete(set *flag.FlagSet) cli.Action {
 	c, r := client.ChangeFlags(set), &adminv1.DeleteServiceRequest{}
@@ -68,13 +95,20 @@ func setUpTenantsDelete(set *flag.FlagSet) cli.Action {
 	set.BoolVar(&r.Retry, "retry", false, "with -service: delete no more data, but start again a rewriting that has stopped")
 	set.BoolVar(&r.Force, "force", false, "record the deletion even if no indexed block holds the tenant or service")
 	until := set.String("until", "", "`TIME` delete only what was stored until this time, which an error or a finding names")
+	from := set.String("from", "", "`TIME` with -service and -to: delete only from the blocks that end at this time or later")
+	to := set.String("to", "", "`TIME` with -service and -from: delete only from the blocks that start at this time or earlier")
 	wait := set.Bool("wait", false, "show the progress until the data has left the bucket; fail after an hour without progress")
 	return func(ctx context.Context, std cli.Streams, args []string) (err error) {
 		if len(args) != 1 || args[0] == "" {
 			return flags.Usagef("give one tenant")
 		}
 		r.Tenant = args[0]
-		o, bounded := order{c: c, std: std, request: r, wait: *wait}, flags.Given(set, "until")
+		o, bounded := order{c: c, std: std, target: r.Deletion(), wait: *wait}, flags.Given(set, "until")
+		if err := parseWindow(set, o.target, *from, *to); err != nil {
+			return err
+		}
+		o.request = adminv1.RequestFor(o.target)
+		o.request.DryRun, o.request.Retry, o.request.Force = r.DryRun, r.Retry, r.Force
 		cutoff, err := timearg.Parse(*until, time.Now())
 		// An empty -service, such as that of an unset shell variable, must never mean the whole tenant.
 		// Neither must an empty -until mean now.
@@ -90,8 +124,8 @@ func setUpTenantsDelete(set *flag.FlagSet) cli.Action {
 		case r.Service == "" && strings.HasPrefix(*sure, r.Tenant+"/"):
 			return flags.Usagef("-confirm names a service, but -service is missing; nothing was deleted")
 		case *sure != o.name() && !r.DryRun && !r.Retry:
-			return flags.Usagef("this cannot be undone: to delete all data of %q add -confirm %s; -dry-run shows what that is",
-				o.name(), shell.Quote(o.name()))
+			return flags.Usagef("this cannot be undone: to delete all data of %q%s add -confirm %s; -dry-run shows what that is",
+				o.name(), o.target.Window().Describe(" from %s to %s"), shell.Quote(o.name()))
 		}
 		if o.conn, err = c.Dial(); err != nil {
 			return err
@@ -115,7 +149,7 @@ func setUpTenantsDelete(set *flag.FlagSet) cli.Action {
 // preview returns what the deletion would remove. The router refuses a name that has neither data nor a deletion.
 func (o order) preview(ctx context.Context) (*nodev1.ServiceDeletion, error) {
 	request := proto.CloneOf(o.request)
-	request.DryRun, request.PreviewTenant = true, request.Service == ""
+	request.DryRun, request.PreviewTenant = true, o.target.Service == ""
 	affected, err := client.Call(ctx, o.c, o.admin.DeleteService, request)
 	if codeOf(err) == codes.NotFound {
 		// A caller who may not list the tenants only gets no suggestion.
@@ -137,10 +171,14 @@ func codeOf(err error) codes.Code {
 // checkName fails for a mistyped name. It reports false if the server does not tell, as an older router, Pyroscope's
 // metastore, or a gateway that passes only Pyroscope's API. A refusal of the deletion itself is left to that call.
 func (o order) checkName(ctx context.Context) (checked bool, err error) {
-	if o.request.Force {
+	windowed := o.request.Window != nil // Only the preview shows that the cluster would not ignore a window.
+	if o.request.Force && !windowed {
 		return true, nil
 	}
 	affected, err := o.preview(ctx)
+	if windowed {
+		return true, err
+	}
 	switch codeOf(err) {
 	case codes.InvalidArgument, codes.Unimplemented, codes.PermissionDenied:
 		return false, nil
@@ -161,7 +199,7 @@ func (o order) showPreview(ctx context.Context) error {
 	}
 	d := deletionOf(affected)
 	d.Until, d.State, d.Preview = "", "dry run", operation.PreviewOf(true, d.Blocks > 0 || affected.GetExpired() || o.request.Force)
-	return o.finish(ctx, d, fmt.Sprintf("would delete %s: %s; nothing was changed", output.OneLine(o.name()), d.size()))
+	return o.finish(ctx, d, fmt.Sprintf("would delete %s: %s; nothing was changed", o.scope(), d.size()))
 }
 
 // finish prints the result, and waits for the objects if the caller wants that.
@@ -171,7 +209,7 @@ func (o order) finish(ctx context.Context, document any, text string) error {
 	}
 	err := client.Show(o.std, o.c, document, output.Text(text+"\n"), nil)
 	if err == nil && o.wait {
-		err = awaitDeletion(ctx, o.std, o.c, o.admin, o.request.Tenant, o.request.Service)
+		err = awaitDeletion(ctx, o.std, o.c, o.admin, o.target)
 	}
 	sayWhatStays(ctx, o.std, o.c, o.admin, o.request.Tenant)
 	return err
@@ -182,14 +220,14 @@ func (o order) deleted(until string) string {
 	if until == "" { // Pyroscope's metastore sends no cutoff.
 		return "deleted " + output.OneLine(o.name())
 	}
-	return fmt.Sprintf("deleted %s: all data stored until %s", output.OneLine(o.name()), until)
+	return fmt.Sprintf("deleted %s: all data stored until %s", o.scope(), until)
 }
 
 func (o order) deleteService(ctx context.Context) error {
 	began := time.Now()
 	affected, err := client.Call(ctx, o.c, o.admin.DeleteService, o.request)
 	if err != nil && !o.request.Retry {
-		return deletionFailed(o.request.Tenant, o.request.Service, began, err)
+		return deletionFailed(o.target, began, err)
 	}
 	if err != nil {
 		return err
@@ -225,7 +263,7 @@ func (o order) deleteTenant(ctx context.Context, timeout time.Duration) error {
 		&metastorev1.DeleteTenantRequest{TenantId: tenant}, grpc.Trailer(&trailer))
 	stopProgress()
 	if err != nil {
-		return deletionFailed(tenant, "", began, err)
+		return deletionFailed(o.target, began, err)
 	}
 	sayUnrecorded(o.std, strings.Join(trailer.Get(router.UnrecordedTrailer), ""))
 	if unlisted {
@@ -240,7 +278,8 @@ func (o order) deleteUntil(ctx context.Context, cutoff uint64) error {
 	if _, err := o.checkName(ctx); err != nil {
 		return err
 	}
-	d := &raftlogv1.DeletedService{Tenant: o.request.Tenant, Service: o.request.Service, Until: cutoff}
+	d := o.target
+	d.Until = cutoff
 	unrecorded, err := recoverycli.Client(o.c, nil, o.std).DeleteUntil(ctx, d)
 	if err != nil {
 		return err

@@ -48,6 +48,8 @@ const stallAdvice = "see that compaction-workers run with the right storage sett
 type serviceDeletion struct {
 	Service      string `json:"service"`
 	Until        string `json:"until,omitempty"`
+	From         string `json:"from,omitempty"`
+	To           string `json:"to,omitempty"`
 	Blocks       uint64 `json:"blocks"`
 	ObjectBytes  uint64 `json:"object_bytes"`
 	ServiceBytes uint64 `json:"service_bytes"`
@@ -68,6 +70,7 @@ func deletionOf(d *nodev1.ServiceDeletion) serviceDeletion {
 		Service: d.GetService(), Until: formatMillis(d.GetUntil()), Blocks: d.GetBlocks(), Segments: d.GetSegments(),
 		ObjectBytes: d.GetObjectBytes(), ServiceBytes: d.GetServiceBytes(), Tombstoned: d.GetTombstoned(), State: d.State(),
 		Seconds: int64(math.Ceil(time.Duration(d.GetRemaining()).Seconds())), GoneBy: formatMillis(d.GetGoneBy()),
+		From: d.Window().Describe("%[1]s"), To: d.Window().Describe("%[2]s"),
 	}
 }
 
@@ -128,7 +131,7 @@ func (v *usageView) markDeleted(ctx context.Context, c *client.Client, conn grpc
 }
 
 // deletionFailed says how to complete a deletion, unless it was refused or never sent, or the router's error says that already.
-func deletionFailed(tenant, service string, began time.Time, err error) error {
+func deletionFailed(d *raftlogv1.DeletedService, began time.Time, err error) error {
 	refusals := []codes.Code{codes.InvalidArgument, codes.NotFound, codes.FailedPrecondition, codes.Unimplemented}
 	failed, ok := errors.AsType[*client.Error](err)
 	unapplied := ok && (slices.Contains(refusals, failed.Status.Code()) || failed.Unsent())
@@ -141,7 +144,7 @@ func deletionFailed(tenant, service string, began time.Time, err error) error {
 	if strings.Contains(err.Error(), " -until ") {
 		return err
 	}
-	d := &raftlogv1.DeletedService{Tenant: tenant, Service: service, Until: uint64(began.UnixMilli())}
+	d.Until = uint64(began.UnixMilli())
 	return fmt.Errorf("%w; %s; that time is this command's start, by this machine's clock", err, doctor.PartlyDeleted(d))
 }
 
@@ -154,13 +157,16 @@ func sayUnrecorded(std cli.Streams, why string) {
 }
 
 // awaitDeletion shows the progress of a deletion until its objects are gone, or until it needs an operator.
-func awaitDeletion(ctx context.Context, std cli.Streams, c *client.Client, admin adminv1.AdminServiceClient, tenant, service string) error {
+func awaitDeletion(ctx context.Context, std cli.Streams, c *client.Client, admin adminv1.AdminServiceClient, of *raftlogv1.DeletedService) error {
+	tenant, service := of.Tenant, of.Service
 	line := cli.ProgressLine{Std: std, Lines: time.Minute}
 	defer line.Clear()
 	name := nameOf(tenant, service)
 	for left, advanced := uint64(0), time.Now(); ; {
 		response, err := client.Call(ctx, c, admin.ListServiceDeletions, &adminv1.ListServiceDeletionsRequest{Tenant: tenant})
-		at := slices.IndexFunc(response.All(), func(d *nodev1.ServiceDeletion) bool { return d.GetService() == service })
+		at := slices.IndexFunc(response.All(), func(d *nodev1.ServiceDeletion) bool {
+			return d.GetService() == service && d.Window() == of.Window()
+		})
 		switch {
 		case err != nil:
 			return fmt.Errorf("%q is deleted, but the progress is not known: %w; see: %s", name, err, shell.Command("tenants deletions", tenant))
@@ -204,7 +210,8 @@ func needsOperator(tenant string, d *nodev1.ServiceDeletion) error {
 		return fmt.Errorf("%q stays hidden, but no space was freed in %s, because compaction-workers copy the deleted data: "+
 			"with Pyroscope 2.5 or later, run: skerry upgrade finalize; with 2.3 or 2.4, restart them without "+
 			"-compaction-worker.metadata-source; and then: %s",
-			name, output.Plural(d.GetBlocks(), "block"), shell.Command("tenants delete ? -service ? -retry", tenant, d.GetService()))
+			name, output.Plural(d.GetBlocks(), "block"), shell.Command("tenants delete ? -service ? -retry", tenant, d.GetService())+
+				d.Window().Describe(" -from %s -to %s"))
 	case d.GetPaused():
 		return fmt.Errorf("%q stays hidden, but no space is freed while compaction is paused: to go on, run: skerry compaction resume", name)
 	}
@@ -245,7 +252,8 @@ func setUpTenantsDeletions(set *flag.FlagSet) cli.Action {
 			if d.Blocks > 0 && time.Since(time.UnixMilli(int64(found.GetUntil()))) > stallTime {
 				fmt.Fprintf(std.Err, "%q was deleted over an hour ago; if its blocks do not become fewer, %s\n", nameOf(args[0], d.Service), stallAdvice)
 			}
-			if name := cmp.Or(d.Service, "(whole tenant)"); found.GetUnknown() {
+			name := cmp.Or(d.Service, "(whole tenant)") + found.Window().Describe(" from %s to %s")
+			if found.GetUnknown() {
 				table.Row(name, d.Until, "", "", "", d.State, "")
 			} else {
 				table.Row(name, d.Until, d.Blocks, output.Bytes(d.ServiceBytes), d.Tombstoned, d.State+found.Estimate(), d.Segments)

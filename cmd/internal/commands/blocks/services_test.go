@@ -16,7 +16,10 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
+
+var serviceS = &raftlogv1.DeletedService{Tenant: "a", Service: "s"}
 
 // stuckAdmin is a fake server whose one deletion never advances.
 type stuckAdmin struct {
@@ -40,7 +43,7 @@ func TestWaitEndsIfAnOperatorIsNeeded(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*stallTime)
 			defer cancel()
-			err := awaitDeletion(ctx, cli.Streams{Err: io.Discard}, &client.Client{Timeout: time.Minute}, stuckAdmin{deletion: d}, "a", "s")
+			err := awaitDeletion(ctx, cli.Streams{Err: io.Discard}, &client.Client{Timeout: time.Minute}, stuckAdmin{deletion: d}, serviceS)
 			if err == nil || !strings.Contains(err.Error(), advice) {
 				t.Errorf("got %v, want %q", err, advice)
 			}
@@ -64,7 +67,7 @@ func (c *completingAdmin) ListServiceDeletions(
 func TestWaitLetsTheNodesComplete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		admin := &completingAdmin{}
-		err := awaitDeletion(t.Context(), cli.Streams{Err: io.Discard}, &client.Client{Timeout: time.Minute}, admin, "a", "s")
+		err := awaitDeletion(t.Context(), cli.Streams{Err: io.Discard}, &client.Client{Timeout: time.Minute}, admin, serviceS)
 		if err != nil || admin.reads != 3 {
 			t.Errorf("after %d reads: %v", admin.reads, err)
 		}
@@ -73,7 +76,8 @@ func TestWaitLetsTheNodesComplete(t *testing.T) {
 
 // An older router returns nothing about a whole tenant, which must not count as done.
 func TestWaitFailsIfTheProgressIsUnknown(t *testing.T) {
-	err := awaitDeletion(t.Context(), cli.Streams{Err: io.Discard}, &client.Client{Timeout: time.Minute}, &completingAdmin{}, "a", "")
+	err := awaitDeletion(t.Context(), cli.Streams{Err: io.Discard}, &client.Client{Timeout: time.Minute}, &completingAdmin{},
+		&raftlogv1.DeletedService{Tenant: "a"})
 	if err == nil || !strings.Contains(err.Error(), "the progress is unknown") {
 		t.Errorf("got %v", err)
 	}
@@ -81,10 +85,25 @@ func TestWaitFailsIfTheProgressIsUnknown(t *testing.T) {
 
 func TestFailedDeletionMayBePartial(t *testing.T) {
 	for code, partial := range map[codes.Code]bool{codes.Unavailable: true, codes.DeadlineExceeded: true, codes.NotFound: false} {
-		err := deletionFailed("a", "", time.UnixMilli(1500), &client.Error{Status: status.New(code, "failed")})
+		err := deletionFailed(&raftlogv1.DeletedService{Tenant: "a"}, time.UnixMilli(1500), &client.Error{Status: status.New(code, "failed")})
 		if strings.Contains(err.Error(), "delete a -confirm a -until 1970-01-01T00:00:01.500Z") != partial ||
 			strings.Contains(err.Error(), "try again") {
 			t.Errorf("%v: %v", code, err)
+		}
+	}
+}
+
+// Without its window, the advice would delete the service's whole history.
+func TestAdviceKeepsTheWindow(t *testing.T) {
+	const window = " -from 1970-01-01T00:00:01.000Z -to 1970-01-01T00:00:02.000Z"
+	incomplete := &nodev1.ServiceDeletion{Service: "s", From: 1000, To: 2000, Incomplete: true}
+	for _, err := range []error{
+		deletionFailed(incomplete.Of("a"), time.Now(), &client.Error{Status: status.New(codes.Unavailable, "failed")}),
+		needsOperator("a", incomplete),
+		needsOperator("a", &nodev1.ServiceDeletion{Service: "s", From: 1000, To: 2000, Stopped: true}),
+	} {
+		if err == nil || !strings.Contains(err.Error(), window) {
+			t.Errorf("got %v", err)
 		}
 	}
 }

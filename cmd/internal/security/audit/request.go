@@ -35,7 +35,9 @@ func summarize(request any) string {
 		if request.GetPreviewTenant() {
 			return fmt.Sprintf("preview the deletion of tenant %q", shorten(request.GetTenant(), tenantBytesMax))
 		}
-		return fmt.Sprintf("delete service %q of tenant %q", shorten(request.GetService(), tenantBytesMax), shorten(request.GetTenant(), tenantBytesMax))
+		d := request.Deletion()
+		return fmt.Sprintf("delete service %q of tenant %q", shorten(d.Service, tenantBytesMax), shorten(d.Tenant, tenantBytesMax)) +
+			d.Window().Describe(" from %s to %s")
 	case *metastorev1.DeleteDatasetsRequest:
 		return fmt.Sprintf("delete the services that match %q of tenant %q",
 			shorten(request.GetFilter().GetServiceNameRegex(), tenantBytesMax), shorten(request.GetTenant(), tenantBytesMax))
