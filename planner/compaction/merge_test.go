@@ -57,7 +57,7 @@ func TestMerges(t *testing.T) {
 		p := Partition{Tenant: "acme", Shard: 1, End: planner.Time(start.Add(6 * time.Hour).UnixNano())}
 		for i := range time.Duration(21) {
 			at := start.Add(i * 1000 * time.Second)
-			p.Blocks = append(p.Blocks, Finished{ulid.MustNewDefault(at).String(), 3, at.UnixMilli(), at.UnixMilli() + 1e6, 2000, 500, 500})
+			p.Blocks = append(p.Blocks, Finished{ulid.MustNewDefault(at).String(), 3, at.UnixMilli(), at.UnixMilli() + 1e6, 2000, 500, 500, ""})
 		}
 		test.change(&p)
 		merges, err := Merges(p, p.End.Add(test.age))
@@ -96,7 +96,7 @@ func TestOlderDataIsMergedFurther(t *testing.T) {
 		for i := range test.blocks {
 			at := start.Add(time.Duration(i) * 1000 * time.Second)
 			p.Blocks = append(p.Blocks, Finished{
-				ulid.MustNewDefault(at).String(), 3, at.UnixMilli(), at.UnixMilli() + 1e6, 2 * test.dataset, test.dataset, 100,
+				ulid.MustNewDefault(at).String(), 3, at.UnixMilli(), at.UnixMilli() + 1e6, 2 * test.dataset, test.dataset, 100, "",
 			})
 		}
 		plan, err := PlanMerges(p, end.Add(test.age))

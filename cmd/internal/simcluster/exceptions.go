@@ -255,6 +255,13 @@ func (d *datum) mayBeDeleted() bool {
 	return slices.ContainsFunc(d.tenant.deletions, func(x *deletion) bool { return x.concerns(d) && (x.done.IsZero() || !d.made.After(x.done)) })
 }
 
+// mayReturnFromSource reports whether a profile outside a deleted window may be back, although it had gone with its block.
+// A scan cannot tell that block from the result of a failed job, so it takes a source that the bucket still has, and that
+// may not overlap the window (deletion.md).
+func (m *model) mayReturnFromSource(x *deletion, d *datum) bool {
+	return m.restores.since(x.done) || m.readds.since(x.done) && slices.ContainsFunc(d.objects, m.mayBeLeftOver)
+}
+
 // mayLookAlive reports whether queries may still list a tenant and its time range although all its data is deleted. They count a
 // deleted service until its blocks are gone (deletion.md).
 func (t *tenant) mayLookAlive() bool {

@@ -117,12 +117,13 @@ type deletion struct {
 
 // concerns reports whether the deletion may cover a datum. The datum must be of the deletion's tenant.
 func (x *deletion) concerns(d *datum) bool {
-	return (x.service == "" || x.service == d.service) && (x.window.Whole() || x.fates[d] == undecided || x.fates[d] == hidden)
+	return (x.service == "" || x.service == d.service) && (x.window.Whole() || x.fates[d] != shown)
 }
 
 // removes reports whether the deletion has certainly removed a datum of its tenant.
 func (x *deletion) removes(d *datum) bool {
-	return x.concerns(d) && x.fates[d] != undecided && d.made.Before(x.started) && !x.done.IsZero() && !x.forgotten
+	covered := x.concerns(d) && (x.window.Whole() || x.fates[d] == inside)
+	return covered && d.made.Before(x.started) && !x.done.IsZero() && !x.forgotten
 }
 
 // object is what the model knows of a block's object.
@@ -270,7 +271,7 @@ func (m *model) expect(d *datum, call time.Time) expectation {
 	if d.other != nil {
 		m.noteDue(d.other)
 	}
-	deleted := func(x *deletion) bool { return x.removes(d) && x.done.Before(call) }
+	deleted := func(x *deletion) bool { return (x.removes(d) || m.wentWithBlock(x, d)) && x.done.Before(call) }
 	switch {
 	case slices.ContainsFunc(d.tenant.deletions, deleted):
 		return absent

@@ -35,7 +35,9 @@ const (
 	// undecided is that of a profile outside the window, which was in a block that overlaps it. The model does not know
 	// whether the index had that block at the deletion, so the first query afterwards decides.
 	undecided
-	hidden
+	// withBlock is that of such a profile which has gone, and inside that of a profile in the window.
+	withBlock
+	inside
 )
 
 // startDeletion records that an operator sets out to delete something.
@@ -74,7 +76,7 @@ func (x *deletion) note(o *object) {
 	}
 	for _, d := range o.data[x.name+"/"+x.service] {
 		if endsInTime(d) && startsInTime(d) {
-			x.fates[d] = hidden
+			x.fates[d] = inside
 		} else if ends && starts && x.fates[d] == shown {
 			x.fates[d] = undecided
 		}
@@ -91,9 +93,14 @@ func (m *model) decideFate(d *datum, call time.Time, found bool) {
 		switch {
 		case found:
 		case m.expect(d, call) == present: // Nothing but this deletion explains the absence.
-			x.fates[d] = hidden
+			x.fates[d] = withBlock
 		default:
 			x.fates[d] = undecided
 		}
 	}
+}
+
+// wentWithBlock reports whether a profile outside a window must stay away, because it has gone with its block.
+func (m *model) wentWithBlock(x *deletion, d *datum) bool {
+	return x.fates[d] == withBlock && d.made.Before(x.started) && !x.forgotten && !m.mayReturnFromSource(x, d)
 }

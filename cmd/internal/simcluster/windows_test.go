@@ -216,3 +216,41 @@ func TestWindowHoldsThroughCompaction(t *testing.T) {
 		})
 	}
 }
+
+// A block that overlaps the window has replaced its sources, which are still in the bucket. Whichever of them a scan
+// takes, the window's data stays away, and all other services count once.
+func TestWindowOutlivesTheCluster(t *testing.T) {
+	for _, rewritten := range []bool{false, true} {
+		playHistory(t, func(s *mirrorScene) {
+			before, in, after := s.aged(3*time.Minute), s.aged(2*time.Minute), s.aged(time.Minute)
+			s.put(s.skerry, s.write(0, before))
+			s.put(s.skerry, s.write(0, in))
+			s.put(s.skerry, s.write(3, after))
+			b := s.saved(s.skerry)
+			s.work(40 * time.Second)
+			at := in[0].made.UnixMilli()
+			window := &adminv1.ServiceWindow{Service: "service-0", From: at, To: at}
+			_, err := ask(s.life, s.skerry.admin.DeleteService, &adminv1.DeleteServiceRequest{Tenant: s.owner.name, Window: window})
+			if s.must(err); rewritten {
+				s.work(30 * time.Second)
+			}
+			s.wantCopies("after the deletion", 0, before[0], in[0])
+			check := func(when string) {
+				s.wantCopies(when, 0, in[0])
+				s.wantCopies(when, 1, before[1], in[1], after[0], after[1])
+				if copies := s.copies(before[0]); copies > 1 { // It may be back; see mayReturnFromSource.
+					s.t.Errorf("%s: the profile before the window counts %d times", when, copies)
+				}
+			}
+			s.rebuildAll()
+			s.wantCopies("after a rebuild of the running cluster", 0, before[0])
+			s.must(s.loseAndRestore(b))
+			check("after a restore")
+			s.startAnew()
+			s.rebuildAll()
+			check("after a rebuild from nothing")
+			s.work(10 * time.Minute)
+			check("after compaction")
+		})
+	}
+}
