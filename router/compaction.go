@@ -26,18 +26,18 @@ import (
 )
 
 const (
-	// deletedServicesMax limits the services of one DeleteDatasets call, because each is a deletion of its own.
-	// deletionsAtOnce of them are sent at a time.
-	deletedServicesMax, deletionsAtOnce = 1000, 16
+	// deletedServicesMax limits the services of one DeleteDatasets call, and deletionsAtOnce those that are sent at a
+	// time. Each is a deletion of its own, and Pyroscope's client waits 20 s. 300 take one CPU second, and 1,000 ten.
+	deletedServicesMax, deletionsAtOnce = 300, 16
 	// A window from 1970 until futureMargin from now stands for a service's whole history.
 	futureMargin = time.Hour
 	// blocksPerLookup limits the whole blocks that DeleteDatasets reads at a time.
 	blocksPerLookup = 100
 	// openSegmentTime is how long a segment from before a cutoff may still take profiles; see recovery.OpenSegmentTime.
 	openSegmentTime = 2 * time.Second
-	// profilecli ends with a dry run, and fails if that finds anything. So for verifyTime after a deletion, plus
-	// verifyTimeEach for each of the tenant's deletions, a dry run of the same window ignores what has arrived since.
-	verifyTime, verifyTimeEach = 10 * time.Second, 100 * time.Millisecond
+	// profilecli ends with a dry run, and fails if that finds anything. So for verifyTime after a deletion's cutoff, a
+	// dry run of the same window ignores what has arrived since.
+	verifyTime = 20 * time.Second
 )
 
 // compactionService adds the calls of operators to the service that workers poll.
@@ -112,14 +112,13 @@ func (d *datasetDeletion) find(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	recent := time.Now().Add(-verifyTime - time.Duration(len(earlier.GetDeletions()))*verifyTimeEach)
 	for _, deletion := range earlier.GetDeletions() {
 		same := deletion.Window() == d.window || deletion.Window().Whole() && d.whole
 		switch {
 		case !same || !d.filter.MatchString(deletion.GetService()):
 		case deletion.GetIncomplete(): // A failed call may have hidden all data of the service already.
 			d.services[deletion.GetService()] = deletion.GetUntil()
-		case d.request.GetDryRun() && int64(deletion.GetUntil()) > recent.UnixMilli():
+		case d.request.GetDryRun() && time.Since(time.UnixMilli(int64(deletion.GetUntil()))) < verifyTime:
 			d.newest = min(d.newest, deletion.GetUntil())
 		}
 	}
@@ -141,7 +140,7 @@ func (d *datasetDeletion) find(ctx context.Context) error {
 		d.describe(block)
 	}
 	if len(d.services) > deletedServicesMax {
-		return status.Errorf(codes.InvalidArgument, "the filter matches %d services: delete at most %d in one call; nothing was deleted",
+		return status.Errorf(codes.InvalidArgument, "the filter matches %d services: delete at most %d in one call, with a narrower filter; nothing was deleted",
 			len(d.services), deletedServicesMax)
 	}
 	return d.countRemaining(ctx)

@@ -196,7 +196,7 @@ func TestDeleteDatasetsIsRefusedForGood(t *testing.T) {
 		c.add(block)
 		request.Filter.ServiceNameRegex = "many-.*"
 		_, err := s.DeleteDatasets(t.Context(), request)
-		if got := wantCode(t, err, codes.InvalidArgument).Message(); !strings.Contains(got, "matches 1001 services") {
+		if got := wantCode(t, err, codes.InvalidArgument).Message(); !strings.Contains(got, "matches 301 services") {
 			t.Errorf("got %q", got)
 		}
 		// Pyroscope's client would retry the code that the admin API has for an old data format.

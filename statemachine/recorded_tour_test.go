@@ -34,6 +34,7 @@ func toured(t *testing.T, formats []uint32) *replica {
 		{clusterv1.FeatureServiceDeletion, r.tourServices},
 		{clusterv1.FeatureDeletionWindows, r.tourWindows},
 		{clusterv1.FeatureRetentionApprovals, r.tourRetention},
+		{clusterv1.FeatureExpiredTombstones, r.tourExpiredTombstones},
 		{clusterv1.FeatureConfirmedDeletions, r.tourConfirmations},
 		{clusterv1.FeatureUnindexedBlocks, r.tourQueue},
 	} {
@@ -174,6 +175,12 @@ func (r *replica) tourRetention() {
 			Mark: &raftlogv1.RetentionMark{At: int64(now), Seen: r.applied},
 		})
 	}
+}
+
+func (r *replica) tourExpiredTombstones() {
+	expired := &raftlogv1.Tombstone{Name: "expired", Tenant: "acme", Shard: 1, Level: 3, Blocks: []string{inPartition(8, 1, "acme", 3).Id}}
+	r.must(raftlogv1.Kind_KIND_IMPORT_EXPIRED_TOMBSTONES, &raftlogv1.ImportTombstones{Tombstones: []*raftlogv1.Tombstone{expired}})
+	r.must(raftlogv1.Kind_KIND_UNDO_RETENTION, &raftlogv1.RetentionUndo{})
 }
 
 func (r *replica) tourConfirmations() {

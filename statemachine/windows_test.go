@@ -118,6 +118,25 @@ func TestWindowsOfAServiceAreIndependent(t *testing.T) {
 	want(t, fmt.Sprint(r.leftOf("")), "3 30")
 }
 
+// A window that was interrupted is completed unless its own blocks have later data. Another window does not stand in for it.
+func TestUndeletedWindow(t *testing.T) {
+	r := filled(t, timed(1, "acme", 3, "acme/leak 1000 2500"), timed(2, "acme", 3, "acme/leak 3000 4000"))
+	undeleted := func() (left statemachine.Undeleted) {
+		r.lookup(statemachine.Inspect{Fn: func(v statemachine.View) (err error) {
+			left, err = v.Undeleted(t.Context(), statemachine.TenantDeletion{
+				Keyspace: clusterv1.Keyspace_KEYSPACE_TENANT, Tenant: "acme", Service: "leak", Until: serviceCutoff,
+				Window: raftlogv1.Window{From: 1000, To: 2000},
+			})
+			return err
+		}})
+		return left
+	}
+	r.deleteWindow("acme", "leak", 1, 2)
+	want(t, undeleted(), statemachine.Undeleted{Blocks: 1, DataEnd: 2500, CompactedEnd: 2500})
+	r.deleteWindow("acme", "leak", 1000, 2000)
+	want(t, undeleted(), statemachine.Undeleted{Known: true})
+}
+
 // Replicas of 0.8.0 would delete the whole service, and all replicas must agree.
 func TestOlderCommandsKnowNoWindow(t *testing.T) {
 	r := filled(t, timed(1, "acme", 3, "acme/leak 1 1"))

@@ -151,7 +151,7 @@ func TestDeleteDatasetsBesideASendingService(t *testing.T) {
 			s.likeProfilecli(request)
 			s.wantServices(s.skerry, "cart", "cart-2")
 			<-sent
-			time.Sleep(10 * time.Second)
+			time.Sleep(20 * time.Second)
 			if later := s.deleteDatasets(request); later.MatchedDatasetsCount != 2 {
 				s.t.Errorf("a later dry run returns %v", later)
 			}
