@@ -247,8 +247,10 @@ func (d *datasetDeletion) send(ctx context.Context) error {
 		d.window = raftlogv1.Window{}
 	}
 	services := slices.Sorted(maps.Keys(d.services))
-	trial := adminv1.RequestFor(d.deletionOf(cmp.Or(append(services, "any")...), 0))
-	trial.DryRun, trial.Force = true, true
+	trial := &adminv1.DeleteServiceRequest{
+		Tenant: d.request.GetTenant(), Service: cmp.Or(append(services, "any")...), From: d.window.From, To: d.window.To,
+		DryRun: true, Force: true,
+	}
 	if _, err := d.router.admin.DeleteService(ctx, trial); err != nil || d.request.GetDryRun() || len(services) == 0 {
 		return err
 	}

@@ -150,10 +150,10 @@ func TestDryRunOfDeleteDatasetsWorksOnEveryRouter(t *testing.T) {
 func TestMalformedWindowsAreRefused(t *testing.T) {
 	withDatasets(t, func(t *testing.T, c *fakeCluster, s *compactionService) {
 		for _, request := range []*adminv1.DeleteServiceRequest{
-			{Window: &adminv1.ServiceWindow{Service: "shop"}},
-			{Window: &adminv1.ServiceWindow{From: 1, To: 2}},
-			{Window: &adminv1.ServiceWindow{Service: "shop", From: 9, To: 2}},
-			{Window: &adminv1.ServiceWindow{Service: "shop", From: 1, To: 2}, Service: "cart"},
+			{From: 1, To: 2},
+			{From: 1, To: 2, DryRun: true, PreviewTenant: true},
+			{Service: "shop", From: 9, To: 2},
+			{Service: "shop", From: -1},
 		} {
 			request.Tenant, request.Force = "acme", true
 			_, err := s.router.admin.DeleteService(t.Context(), request)

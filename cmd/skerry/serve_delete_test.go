@@ -21,7 +21,9 @@ import (
 
 	"github.com/skerrydb/skerry/internal/harness/slowtest"
 	"github.com/skerrydb/skerry/internal/profileids"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -197,6 +199,28 @@ func TestDeletingNeedsNoRightToList(t *testing.T) {
 	defer server.Stop()
 	code, said := skerry(t, "tenants", "delete", "shop", "-confirm", "shop", "-addr", listener.Addr().String())
 	if code != 0 || !strings.Contains(said, "deleted shop") || strings.Contains(said, "was not among") {
+		t.Errorf("the deletion exits with %d: %s", code, said)
+	}
+}
+
+// routerOf080 refuses the fields of a window in DeleteService. Operate would ignore them.
+type routerOf080 struct {
+	adminv1.UnimplementedAdminServiceServer
+}
+
+func (routerOf080) DeleteService(context.Context, *adminv1.DeleteServiceRequest) (*nodev1.ServiceDeletion, error) {
+	return nil, status.Error(codes.InvalidArgument, "this release does not know field 7")
+}
+
+func TestWindowIsNotSentToAnOlderRelease(t *testing.T) {
+	slowtest.Skip(t)
+	t.Parallel()
+	listener, server := must(net.Listen("tcp", "127.0.0.1:0")), grpc.NewServer()
+	adminv1.RegisterAdminServiceServer(server, routerOf080{})
+	go func() { _ = server.Serve(listener) }()
+	defer server.Stop()
+	line := "tenants delete shop -service cart -confirm shop/cart -from 2 -to 3 -until 1s -force -addr " + listener.Addr().String()
+	if code, said := skerry(t, strings.Fields(line)...); code != 1 || !strings.Contains(said, "does not know field 7") {
 		t.Errorf("the deletion exits with %d: %s", code, said)
 	}
 }

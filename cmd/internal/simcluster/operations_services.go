@@ -27,9 +27,13 @@ func (o *operation) deleteIn(ctx context.Context, window raftlogv1.Window) error
 	return o.delete(ctx, target{o.tenant, fmt.Sprint("service-", o.random.IntN(services)), window})
 }
 
+func (t target) request() *adminv1.DeleteServiceRequest {
+	return &adminv1.DeleteServiceRequest{Tenant: t.name, Service: t.service, From: t.window.From, To: t.window.To}
+}
+
 // sendServiceDeletion makes one attempt to delete a service. It reports whether the cluster has found no data of the service.
 func (o *operation) sendServiceDeletion(ctx context.Context, c *cluster, of target) (unknown bool, err error) {
-	_, err = ask(ctx, c.admin.DeleteService, adminv1.RequestFor(of.until(0)))
+	_, err = ask(ctx, c.admin.DeleteService, of.request())
 	switch status.Code(err) {
 	case codes.NotFound:
 		return true, nil
@@ -77,7 +81,7 @@ func (s *simulation) retryRewrites(ctx context.Context, c *cluster, of target) e
 		_, err = c.operate(ctx, activation())
 		return err
 	}
-	request := adminv1.RequestFor(of.until(0))
+	request := of.request()
 	request.Retry = true
 	_, err = ask(ctx, c.admin.DeleteService, request)
 	return err

@@ -184,7 +184,7 @@ func TestWindowHoldsThroughCompaction(t *testing.T) {
 			}
 			slices.Sort(want)
 			request := &adminv1.DeleteServiceRequest{
-				Tenant: s.owner.name, Window: &adminv1.ServiceWindow{Service: "cart", From: window[0].UnixMilli(), To: window[1].UnixMilli()},
+				Tenant: s.owner.name, Service: "cart", From: window[0].UnixMilli(), To: window[1].UnixMilli(),
 			}
 			affected, err := ask(s.life, s.skerry.admin.DeleteService, request)
 			if s.must(err); affected.Blocks != 4 || affected.Segments != 2 {
@@ -204,7 +204,7 @@ func TestWindowHoldsThroughCompaction(t *testing.T) {
 					s.t.Fatalf("the compaction of other blocks has opened the deletion again: %v", d)
 				}
 			}
-			if done == nil || done.From != request.Window.From || done.To != request.Window.To {
+			if done == nil || done.From != request.From || done.To != request.To {
 				s.t.Errorf("the deletion is %v", s.deletionIn(s.skerry))
 			}
 			inWindow := func(d *datum) bool { return d.made.After(window[0]) && d.made.Before(window[1]) }
@@ -229,8 +229,7 @@ func TestWindowOutlivesTheCluster(t *testing.T) {
 			b := s.saved(s.skerry)
 			s.work(40 * time.Second)
 			at := in[0].made.UnixMilli()
-			window := &adminv1.ServiceWindow{Service: "service-0", From: at, To: at}
-			_, err := ask(s.life, s.skerry.admin.DeleteService, &adminv1.DeleteServiceRequest{Tenant: s.owner.name, Window: window})
+			_, err := s.deleteService(&adminv1.DeleteServiceRequest{From: at, To: at})
 			if s.must(err); rewritten {
 				s.work(30 * time.Second)
 			}

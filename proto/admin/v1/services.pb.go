@@ -33,9 +33,9 @@ type DeleteServiceRequest struct {
 	Force bool `protobuf:"varint,5,opt,name=force,proto3" json:"force,omitempty"`
 	// Makes this a dry run of TenantService.DeleteTenant. The service must be empty.
 	PreviewTenant bool `protobuf:"varint,6,opt,name=preview_tenant,json=previewTenant,proto3" json:"preview_tenant,omitempty"`
-	// Limits the deletion to a window. The service must be empty, so that a router of 0.8.0 refuses the request, and does
-	// not delete the whole history. Format 15.
-	Window        *ServiceWindow `protobuf:"bytes,7,opt,name=window,proto3" json:"window,omitempty"`
+	// Unless both are 0, the service goes only from the blocks that overlap this window. Unix milliseconds, inclusive. Format 15.
+	From          int64 `protobuf:"varint,7,opt,name=from,proto3" json:"from,omitempty"`
+	To            int64 `protobuf:"varint,8,opt,name=to,proto3" json:"to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -112,69 +112,14 @@ func (x *DeleteServiceRequest) GetPreviewTenant() bool {
 	return false
 }
 
-func (x *DeleteServiceRequest) GetWindow() *ServiceWindow {
-	if x != nil {
-		return x.Window
-	}
-	return nil
-}
-
-// ServiceWindow selects a service's datasets in the blocks that overlap a time range.
-type ServiceWindow struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Service string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
-	// Unix milliseconds, inclusive.
-	From          int64 `protobuf:"varint,2,opt,name=from,proto3" json:"from,omitempty"`
-	To            int64 `protobuf:"varint,3,opt,name=to,proto3" json:"to,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ServiceWindow) Reset() {
-	*x = ServiceWindow{}
-	mi := &file_admin_v1_services_proto_msgTypes[1]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ServiceWindow) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ServiceWindow) ProtoMessage() {}
-
-func (x *ServiceWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_services_proto_msgTypes[1]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ServiceWindow.ProtoReflect.Descriptor instead.
-func (*ServiceWindow) Descriptor() ([]byte, []int) {
-	return file_admin_v1_services_proto_rawDescGZIP(), []int{1}
-}
-
-func (x *ServiceWindow) GetService() string {
-	if x != nil {
-		return x.Service
-	}
-	return ""
-}
-
-func (x *ServiceWindow) GetFrom() int64 {
+func (x *DeleteServiceRequest) GetFrom() int64 {
 	if x != nil {
 		return x.From
 	}
 	return 0
 }
 
-func (x *ServiceWindow) GetTo() int64 {
+func (x *DeleteServiceRequest) GetTo() int64 {
 	if x != nil {
 		return x.To
 	}
@@ -192,7 +137,7 @@ type ListServiceDeletionsRequest struct {
 
 func (x *ListServiceDeletionsRequest) Reset() {
 	*x = ListServiceDeletionsRequest{}
-	mi := &file_admin_v1_services_proto_msgTypes[2]
+	mi := &file_admin_v1_services_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -204,7 +149,7 @@ func (x *ListServiceDeletionsRequest) String() string {
 func (*ListServiceDeletionsRequest) ProtoMessage() {}
 
 func (x *ListServiceDeletionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_services_proto_msgTypes[2]
+	mi := &file_admin_v1_services_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -217,7 +162,7 @@ func (x *ListServiceDeletionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServiceDeletionsRequest.ProtoReflect.Descriptor instead.
 func (*ListServiceDeletionsRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_services_proto_rawDescGZIP(), []int{2}
+	return file_admin_v1_services_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *ListServiceDeletionsRequest) GetTenant() string {
@@ -238,19 +183,16 @@ var File_admin_v1_services_proto protoreflect.FileDescriptor
 
 const file_admin_v1_services_proto_rawDesc = "" +
 	"\n" +
-	"\x17admin/v1/services.proto\x12\x0fskerry.admin.v1\"\xec\x01\n" +
+	"\x17admin/v1/services.proto\x12\x0fskerry.admin.v1\"\xd8\x01\n" +
 	"\x14DeleteServiceRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x17\n" +
 	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12\x14\n" +
 	"\x05retry\x18\x04 \x01(\bR\x05retry\x12\x14\n" +
 	"\x05force\x18\x05 \x01(\bR\x05force\x12%\n" +
-	"\x0epreview_tenant\x18\x06 \x01(\bR\rpreviewTenant\x126\n" +
-	"\x06window\x18\a \x01(\v2\x1e.skerry.admin.v1.ServiceWindowR\x06window\"M\n" +
-	"\rServiceWindow\x12\x18\n" +
-	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
-	"\x04from\x18\x02 \x01(\x03R\x04from\x12\x0e\n" +
-	"\x02to\x18\x03 \x01(\x03R\x02to\"V\n" +
+	"\x0epreview_tenant\x18\x06 \x01(\bR\rpreviewTenant\x12\x12\n" +
+	"\x04from\x18\a \x01(\x03R\x04from\x12\x0e\n" +
+	"\x02to\x18\b \x01(\x03R\x02to\"V\n" +
 	"\x1bListServiceDeletionsRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1f\n" +
 	"\vwith_bucket\x18\x02 \x01(\bR\n" +
@@ -268,19 +210,17 @@ func file_admin_v1_services_proto_rawDescGZIP() []byte {
 	return file_admin_v1_services_proto_rawDescData
 }
 
-var file_admin_v1_services_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_admin_v1_services_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
 var file_admin_v1_services_proto_goTypes = []any{
 	(*DeleteServiceRequest)(nil),        // 0: skerry.admin.v1.DeleteServiceRequest
-	(*ServiceWindow)(nil),               // 1: skerry.admin.v1.ServiceWindow
-	(*ListServiceDeletionsRequest)(nil), // 2: skerry.admin.v1.ListServiceDeletionsRequest
+	(*ListServiceDeletionsRequest)(nil), // 1: skerry.admin.v1.ListServiceDeletionsRequest
 }
 var file_admin_v1_services_proto_depIdxs = []int32{
-	1, // 0: skerry.admin.v1.DeleteServiceRequest.window:type_name -> skerry.admin.v1.ServiceWindow
-	1, // [1:1] is the sub-list for method output_type
-	1, // [1:1] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	0, // [0:0] is the sub-list for method output_type
+	0, // [0:0] is the sub-list for method input_type
+	0, // [0:0] is the sub-list for extension type_name
+	0, // [0:0] is the sub-list for extension extendee
+	0, // [0:0] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_services_proto_init() }
@@ -294,7 +234,7 @@ func file_admin_v1_services_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_v1_services_proto_rawDesc), len(file_admin_v1_services_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   3,
+			NumMessages:   2,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

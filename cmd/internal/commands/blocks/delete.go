@@ -30,7 +30,6 @@ import (
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
-	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/router"
 )
 
@@ -57,20 +56,18 @@ type order struct {
 	conn    *grpc.ClientConn
 	admin   adminv1.AdminServiceClient
 	request *adminv1.DeleteServiceRequest
-	// target has the tenant, the service and the window.
-	target *raftlogv1.DeletedService
-	wait   bool
+	wait    bool
 }
 
-func (o order) name() string { return nameOf(o.target.Tenant, o.target.Service) }
+func (o order) name() string { return nameOf(o.request.Tenant, o.request.Service) }
 
 // scope returns the name with the window, for a line of output.
 func (o order) scope() string {
-	return output.OneLine(o.name()) + o.target.Window().Describe(" from %s to %s")
+	return output.OneLine(o.name()) + o.request.Deletion().Window().Describe(" from %s to %s")
 }
 
 // parseWindow reads -from and -to. An empty one, such as an unset shell variable, must never mean all time.
-func parseWindow(set *flag.FlagSet, d *raftlogv1.DeletedService, from, to string) error {
+func parseWindow(set *flag.FlagSet, r *adminv1.DeleteServiceRequest, from, to string) error {
 	if !flags.Given(set, "from") && !flags.Given(set, "to") {
 		return nil
 	}
@@ -80,10 +77,10 @@ func parseWindow(set *flag.FlagSet, d *raftlogv1.DeletedService, from, to string
 	if err := cmp.Or(startErr, endErr); err != nil {
 		return flags.Usagef("a window needs -from and -to: %v; nothing was deleted", err)
 	}
-	if d.Service == "" || end.Before(start) || end.UnixMilli() <= 0 {
+	if r.Service == "" || end.Before(start) || end.UnixMilli() <= 0 {
 		return flags.Usagef("a window needs -service, and a -to that is not before -from; nothing was deleted")
 	}
-	d.From, d.To = start.UnixMilli(), end.UnixMilli()
+	r.From, r.To = start.UnixMilli(), end.UnixMilli()
 	return nil
 }
 
@@ -103,12 +100,10 @@ func setUpTenantsDelete(set *flag.FlagSet) cli.Action {
 			return flags.Usagef("give one tenant")
 		}
 		r.Tenant = args[0]
-		o, bounded := order{c: c, std: std, target: r.Deletion(), wait: *wait}, flags.Given(set, "until")
-		if err := parseWindow(set, o.target, *from, *to); err != nil {
+		o, bounded := order{c: c, std: std, request: r, wait: *wait}, flags.Given(set, "until")
+		if err := parseWindow(set, r, *from, *to); err != nil {
 			return err
 		}
-		o.request = adminv1.RequestFor(o.target)
-		o.request.DryRun, o.request.Retry, o.request.Force = r.DryRun, r.Retry, r.Force
 		cutoff, err := timearg.Parse(*until, time.Now())
 		// An empty -service, such as that of an unset shell variable, must never mean the whole tenant.
 		// Neither must an empty -until mean now.
@@ -125,7 +120,7 @@ func setUpTenantsDelete(set *flag.FlagSet) cli.Action {
 			return flags.Usagef("-confirm names a service, but -service is missing; nothing was deleted")
 		case *sure != o.name() && !r.DryRun && !r.Retry:
 			return flags.Usagef("this cannot be undone: to delete all data of %q%s add -confirm %s; -dry-run shows what that is",
-				o.name(), o.target.Window().Describe(" from %s to %s"), shell.Quote(o.name()))
+				o.name(), o.request.Deletion().Window().Describe(" from %s to %s"), shell.Quote(o.name()))
 		}
 		if o.conn, err = c.Dial(); err != nil {
 			return err
@@ -149,7 +144,7 @@ func setUpTenantsDelete(set *flag.FlagSet) cli.Action {
 // preview returns what the deletion would remove. The router refuses a name that has neither data nor a deletion.
 func (o order) preview(ctx context.Context) (*nodev1.ServiceDeletion, error) {
 	request := proto.CloneOf(o.request)
-	request.DryRun, request.PreviewTenant = true, o.target.Service == ""
+	request.DryRun, request.PreviewTenant = true, request.Service == ""
 	affected, err := client.Call(ctx, o.c, o.admin.DeleteService, request)
 	if codeOf(err) == codes.NotFound {
 		// A caller who may not list the tenants only gets no suggestion.
@@ -171,14 +166,10 @@ func codeOf(err error) codes.Code {
 // checkName fails for a mistyped name. It reports false if the server does not tell, as an older router, Pyroscope's
 // metastore, or a gateway that passes only Pyroscope's API. A refusal of the deletion itself is left to that call.
 func (o order) checkName(ctx context.Context) (checked bool, err error) {
-	windowed := o.request.Window != nil // Only the preview shows that the cluster would not ignore a window.
-	if o.request.Force && !windowed {
+	if o.request.Force {
 		return true, nil
 	}
 	affected, err := o.preview(ctx)
-	if windowed {
-		return true, err
-	}
 	switch codeOf(err) {
 	case codes.InvalidArgument, codes.Unimplemented, codes.PermissionDenied:
 		return false, nil
@@ -209,7 +200,7 @@ func (o order) finish(ctx context.Context, document any, text string) error {
 	}
 	err := client.Show(o.std, o.c, document, output.Text(text+"\n"), nil)
 	if err == nil && o.wait {
-		err = awaitDeletion(ctx, o.std, o.c, o.admin, o.target)
+		err = awaitDeletion(ctx, o.std, o.c, o.admin, o.request.Deletion())
 	}
 	sayWhatStays(ctx, o.std, o.c, o.admin, o.request.Tenant)
 	return err
@@ -227,7 +218,7 @@ func (o order) deleteService(ctx context.Context) error {
 	began := time.Now()
 	affected, err := client.Call(ctx, o.c, o.admin.DeleteService, o.request)
 	if err != nil && !o.request.Retry {
-		return deletionFailed(o.target, began, err)
+		return deletionFailed(o.request.Deletion(), began, err)
 	}
 	if err != nil {
 		return err
@@ -263,7 +254,7 @@ func (o order) deleteTenant(ctx context.Context, timeout time.Duration) error {
 		&metastorev1.DeleteTenantRequest{TenantId: tenant}, grpc.Trailer(&trailer))
 	stopProgress()
 	if err != nil {
-		return deletionFailed(o.target, began, err)
+		return deletionFailed(o.request.Deletion(), began, err)
 	}
 	sayUnrecorded(o.std, strings.Join(trailer.Get(router.UnrecordedTrailer), ""))
 	if unlisted {
@@ -275,10 +266,14 @@ func (o order) deleteTenant(ctx context.Context, timeout time.Duration) error {
 }
 
 func (o order) deleteUntil(ctx context.Context, cutoff uint64) error {
-	if _, err := o.checkName(ctx); err != nil {
+	d := o.request.Deletion()
+	_, err := o.checkName(ctx)
+	if !d.Window().Whole() { // Release 0.8.0 refuses a preview with a window, but would ignore the window of this deletion.
+		_, err = o.preview(ctx)
+	}
+	if err != nil {
 		return err
 	}
-	d := o.target
 	d.Until = cutoff
 	unrecorded, err := recoverycli.Client(o.c, nil, o.std).DeleteUntil(ctx, d)
 	if err != nil {
