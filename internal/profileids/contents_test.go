@@ -68,6 +68,19 @@ func TestContentsOfRealProfiles(t *testing.T) {
 	}
 }
 
+// The first two datasets differ only in their symbols, and the third has no samples.
+func TestOutermostFramesCount(t *testing.T) {
+	seen := map[uint64]bool{0: true}
+	for _, row := range []profileids.Row{{Total: 1, Content: 1}, {Total: 1, Content: 2}, {}} {
+		dataset := &metastorev1.Dataset{}
+		rows, err := contents(t, &memory{content: profileidstest.Append(nil, dataset, row)}, dataset)
+		if err != nil || seen[rows[0].Content] {
+			t.Errorf("%v has the contents %d, which are unknown or another's: %v", row, rows[0].Content, err)
+		}
+		seen[rows[0].Content] = true
+	}
+}
+
 // A corrupt profile that passed for a different one would be added beside its copy.
 func TestCorruptionChangesNoContents(t *testing.T) {
 	bucket, dataset := recorded(t, "segment2")

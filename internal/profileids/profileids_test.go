@@ -1,6 +1,7 @@
 package profileids_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -108,6 +109,7 @@ func TestUnreadable(t *testing.T) {
 		"no times":                    fileOf(column("SeriesIndex", 8)),
 		"series under another name":   fileOf(column("Series", 8), column("TimeNanos", 8)),
 		"times of an unexpected size": fileOf(column("SeriesIndex", 8), column("TimeNanos", 12)),
+		"compressed":                  bytes.Replace(good, []byte("TimeNanos\x16\x00"), []byte("TimeNanos\x16\x02"), 1),
 		"too few times":               fileOf(column("SeriesIndex", 8), column("TimeNanos", 0)),
 		"too many times":              fileOf(column("SeriesIndex", 8), column("TimeNanos", 16)),
 	} {

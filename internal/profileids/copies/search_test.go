@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/oklog/ulid/v2"
 
@@ -47,7 +48,8 @@ func (b *countingBucket) segment(datasets ...[]int64) *metastorev1.BlockMeta {
 // A backlog has thousands of segments with hundreds of datasets each, of which few can hold a retry.
 func TestSearchReadsOnlyWhatMayBeShared(t *testing.T) {
 	bucket := &countingBucket{objects: map[string][]byte{}}
-	indexed := bucket.segment([]int64{30, 40})
+	// Only the first of these overlaps a segment.
+	indexed := []*metastorev1.BlockMeta{bucket.segment([]int64{30, 40}), bucket.segment([]int64{5}), bucket.segment([]int64{50})}
 	segments := []*metastorev1.BlockMeta{
 		bucket.segment([]int64{1}, []int64{1}),         // overlaps nothing
 		bucket.segment([]int64{10, 20}, []int64{2, 3}), // shares 20 with a segment
@@ -57,7 +59,7 @@ func TestSearchReadsOnlyWhatMayBeShared(t *testing.T) {
 	}
 	search := Search{Bucket: bucket, Services: 1, Reads: 1, Unavailable: func(error) bool { return false }}
 	search.Blocks = func(context.Context, Service, int64, int64) ([]*metastorev1.BlockMeta, error) {
-		return []*metastorev1.BlockMeta{indexed}, nil
+		return indexed, nil
 	}
 	pushes, err := search.Run(t.Context(), segments)
 	if err != nil {
@@ -81,7 +83,7 @@ func TestSearchReadsOnlyWhatMayBeShared(t *testing.T) {
 		t.Errorf("the segments' own and shared profiles are %v, want %v", got, want)
 	}
 	if bucket.reads != 7 {
-		t.Errorf("%d of the 10 datasets were read, want 7", bucket.reads)
+		t.Errorf("%d datasets were read, want 7", bucket.reads)
 	}
 }
 
@@ -207,5 +209,31 @@ func TestOnlyIDsAndContentsProveARetry(t *testing.T) {
 		if got := strings.Join(got, "; "); got != c.want || bucket.reads != c.reads {
 			t.Errorf("%s: %q after %d requests, want %q after %d", name, got, bucket.reads, c.want, c.reads)
 		}
+	}
+}
+
+// One query over all the time between two stalls could exceed the limits of a response.
+func TestSearchQueriesShortRanges(t *testing.T) {
+	bucket, hour := &countingBucket{objects: map[string][]byte{}}, time.Hour.Milliseconds()
+	var ranges [][2]int64
+	search := Search{Bucket: bucket, Services: 1, Reads: 1}
+	search.Blocks = func(_ context.Context, _ Service, from, to int64) ([]*metastorev1.BlockMeta, error) {
+		ranges = append(ranges, [2]int64{from, to})
+		return nil, nil
+	}
+	segments := []*metastorev1.BlockMeta{bucket.segment([]int64{1}), bucket.segment([]int64{2}), bucket.segment([]int64{hour})}
+	if _, err := search.Run(t.Context(), segments); err != nil || !slices.Equal(ranges, [][2]int64{{1, 2}, {hour, hour}}) {
+		t.Errorf("the search has queried %v: %v", ranges, err)
+	}
+}
+
+// A dataset's contents are read once, however many of its profiles need them.
+func TestSearchReadsContentsOnce(t *testing.T) {
+	bucket := &countingBucket{objects: map[string][]byte{}}
+	search := Search{Bucket: bucket, Services: 1, Reads: 1, Unavailable: func(error) bool { return false }}
+	search.Blocks = func(context.Context, Service, int64, int64) ([]*metastorev1.BlockMeta, error) { return nil, nil }
+	segments := []*metastorev1.BlockMeta{bucket.segment([]int64{1, 1, 2, 2}), bucket.segment([]int64{1, 2})}
+	if _, err := search.Run(t.Context(), segments); err != nil || bucket.reads != 6 {
+		t.Errorf("the search has made %d requests, want 6: %v", bucket.reads, err)
 	}
 }

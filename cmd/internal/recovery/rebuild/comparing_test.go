@@ -1,12 +1,17 @@
 package rebuild_test
 
 import (
+	"bytes"
 	"context"
 	"slices"
+	"sync/atomic"
 	"testing"
 
 	"github.com/skerrydb/skerry/cmd/internal/recovery/rebuild"
+	"github.com/skerrydb/skerry/internal/profileids"
+	"github.com/skerrydb/skerry/internal/profileids/profileidstest"
 	"github.com/skerrydb/skerry/shardgroup/backup"
+	"github.com/skerrydb/skerry/storage/objects"
 )
 
 // A segment may have several profiles with the same series and time. Its result keeps one of them, and must be its rival
@@ -81,5 +86,46 @@ func TestCatchUpRemembersOnlyReplacedBlocks(t *testing.T) {
 	slices.Sort(index.remembered)
 	if want := []string{replaced.Id, listed.Id}; !slices.Equal(index.remembered, want) {
 		t.Errorf("the index ignores %v, want %v", index.remembered, want)
+	}
+}
+
+// rangeCounter counts the requests for profiles. Those for footers have a negative offset.
+type rangeCounter struct {
+	objects.Bucket
+	requests atomic.Int64
+	// spoils makes all symbols unreadable.
+	spoils bool
+}
+
+func (b *rangeCounter) GetRange(ctx context.Context, name string, offset, length int64) ([]byte, int64, error) {
+	if offset >= 0 {
+		b.requests.Add(1)
+	}
+	content, size, err := b.Bucket.GetRange(ctx, name, offset, length)
+	if b.spoils && offset >= 0 {
+		content = bytes.ReplaceAll(content, []byte("sym1"), []byte("none"))
+	}
+	return content, size, err
+}
+
+// Contents are most of a bucket, so a rebuild may read them only where ids do not settle the matter, and only once.
+func TestContentsAreReadOnlyIfNeeded(t *testing.T) {
+	for name, c := range map[string]struct {
+		id       profileids.ID
+		spoiled  bool
+		verdict  rebuild.Verdict
+		requests int64
+	}{
+		"random ids":          {profileidstest.RandomID(1), false, rebuild.Compacted, 2},
+		"derived ids":         {profileidstest.DerivedID(1), false, rebuild.Compacted, 6},
+		"unreadable contents": {profileidstest.DerivedID(1), true, rebuild.Overlapping, 8},
+	} {
+		both := rows{"a/x": {{ID: c.id, TimeNanos: 1, Total: 1}, {ID: c.id, TimeNanos: 2, Total: 1}}}
+		bucket := &rangeCounter{Bucket: folder(t), spoils: c.spoiled}
+		source := storeRows(t, bucket, 1, 1, both)
+		found, counts := run(t, bucket, newFakeIndex(storeRows(t, bucket, 2, 1, both)), nil)
+		if got := bucket.requests.Load(); found[nameOf(source)] != c.verdict || got != c.requests || counts.Compared != 2 {
+			t.Errorf("%s: %v after %d requests for %d datasets, want %d", name, found, got, counts.Compared, c.requests)
+		}
 	}
 }

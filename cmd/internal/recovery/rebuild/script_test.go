@@ -206,8 +206,11 @@ func (s *script) block(name string, level, second int, flags words) {
 		d.MinTime = atSecond(int(rows[0].TimeNanos)).UnixMilli()
 		d.MaxTime = atSecond(int(rows[len(rows)-1].TimeNanos)).UnixMilli()
 		b.MinTime, b.MaxTime = min(b.MinTime, d.MinTime), max(b.MaxTime, d.MaxTime)
-		if !flags.has("opaque") { // The footer can be read, but the profiles cannot.
+		if !flags.has("opaque") || flags["opaque"] != "" { // The footer can be read, but the profiles cannot.
 			content = profileidstest.Append(content, d, rows...)
+		}
+		if flags["opaque"] == datasets[i] { // The same for one dataset.
+			clear(content[d.TableOfContents[0]:])
 		}
 		if flags.has("spoiled") { // The profiles can be read, but their contents cannot.
 			profileidstest.Spoil(content, d)
@@ -263,10 +266,10 @@ func (s *script) block(name string, level, second int, flags words) {
 	}
 }
 
-// GetRange fails for an archived object, and for the profiles of a vanishing one.
+// GetRange fails for an archived object, and for the profiles of one that is vanishing, or archived=later.
 func (s *script) GetRange(ctx context.Context, name string, offset, length int64) ([]byte, int64, error) {
 	switch {
-	case s.flags[name].has("archived"):
+	case s.flags[name].has("archived") && (s.flags[name]["archived"] != "later" || offset >= 0):
 		return nil, 0, objects.ErrUnreadable
 	case s.flags[name].has("vanishing") && offset >= 0:
 		return nil, 0, objects.ErrNotFound
