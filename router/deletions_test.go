@@ -220,6 +220,7 @@ func TestServiceDeletionsAddUp(t *testing.T) {
 // A nil state stands for a node of release 0.7.0.
 func TestReceiptsAddUp(t *testing.T) {
 	type state = nodev1.ServiceDeletion
+	checked := &nodev1.Receipt{Checked: 7001}
 	for _, test := range []struct {
 		inStreams, inTenant *state
 		want                string
@@ -235,7 +236,12 @@ func TestReceiptsAddUp(t *testing.T) {
 		{&state{Until: 5, Blocks: 1, Segments: 1}, &state{Until: 5, GoneBy: 1}, "hidden, compacting segments", codes.OK},
 		{&state{Until: 5, Tombstoned: 1}, &state{Until: 5, GoneBy: 1}, "removed, deleting objects", codes.OK},
 		{&state{Until: 5}, &state{Until: 5, Expired: true, GoneBy: 1}, "removed, expired objects stay for a day", codes.OK},
-		{&state{Until: 5, GoneBy: 7001}, &state{Until: 5, GoneBy: 1}, "done (last known object gone by 1970-01-01T00:00:08Z)", codes.OK},
+		{&state{Until: 5, GoneBy: 7001}, &state{Until: 5, GoneBy: 1}, "removed, checking the bucket", codes.OK}, // These are of 0.8.0.
+		{&state{Until: 5}, &state{Until: 5, Receipt: &nodev1.Receipt{Remains: []string{"v1"}}}, "removed, but objects remain", codes.OK},
+		{&state{Until: 5}, &state{Until: 5, Receipt: &nodev1.Receipt{Unchecked: "none"}}, "removed, without a bucket to check", codes.OK},
+		{&state{Until: 5, Tombstoned: 1}, &state{Until: 5, Receipt: checked}, "removed, deleting objects", codes.OK},
+		{&state{Until: 6}, &state{Until: 5, Receipt: checked}, "incomplete", codes.OK},
+		{&state{Until: 5}, &state{Until: 5, Receipt: checked}, "done (bucket checked at 1970-01-01T00:00:07Z)", codes.OK},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := deletingCluster(t, nil, nil)

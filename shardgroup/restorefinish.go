@@ -7,9 +7,9 @@ import (
 	"math/rand/v2"
 	"slices"
 
+	"github.com/skerrydb/skerry/internal/removed"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
-	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/recorder/records"
 )
@@ -43,13 +43,11 @@ func (n *Node) checkDeletionsApplied(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("%w: group %d did not list its deletions: %v", fault.ErrNotReady, r.GetGroupId(), err)
 		}
-		var services raftlogv1.ServiceCutoffs
-		for _, s := range known.GetDeletedServices() {
-			services.Add(s.GetTenant(), s)
-		}
+		var applied removed.Facts
+		applied.NoteListed(known)
 		for _, id := range slices.Sorted(maps.Keys(all)) {
 			d := all[id].Deletion
-			if known.GetDeletedTenants()[d.Tenant] < d.Until && (d.Service == "" || !services.Knows(d.Message())) {
+			if applied.Tenants[d.Tenant] < d.Until && !applied.Knows(d.Message()) {
 				return fmt.Errorf("%w: the index has not applied the deletion of %s, so its data would be back; a test copy "+
 					"needs nothing more; to replace the old cluster, run skerry rebuild with the nodes' storage settings",
 					fault.ErrUnwise, d)

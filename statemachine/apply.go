@@ -111,6 +111,7 @@ var dataHandlers = map[raftlogv1.Kind]versionedHandler{
 
 	raftlogv1.Kind_KIND_DELETE_SERVICE_WINDOW:     {clusterv1.FeatureDeletionWindows.Format(), deleteService},
 	raftlogv1.Kind_KIND_IMPORT_EXPIRED_TOMBSTONES: {clusterv1.FeatureExpiredTombstones.Format(), decoding(importTombstones)},
+	raftlogv1.Kind_KIND_DECIDE_LISTED_COMPACTION:  {clusterv1.FeatureExpiredTombstones.Format(), decideCompaction},
 }
 
 var directoryHandlers = map[raftlogv1.Kind]versionedHandler{
@@ -133,7 +134,6 @@ type update struct {
 	heads   *heads.Writer
 	cache   *index.GroupCache
 	changes *changes
-	gone    *goneTimes
 	// The field blocks decodes the blocks in commands. The decoder can reuse its memory for the next block, because the index keeps
 	// nothing of a decoded block except its strings.
 	blocks *metastorev1.BlockDecoder
@@ -157,7 +157,7 @@ func (m *Machine) newUpdate(tx *kv.Tx, known *groupState) *update {
 	u := &update{
 		tx: tx, handlers: m.handlers, beforeFormat: m.beforeFormat, mark: m.awaited.mark,
 		groupState: known, index: index.NewWriter(tx, m.memory.index), cache: m.memory.index, blocks: m.memory.blocks,
-		heads: heads.NewWriter(tx), changes: &m.memory.changes, gone: &m.memory.gone,
+		heads: heads.NewWriter(tx), changes: &m.memory.changes,
 	}
 	u.index.Hide(u.deleted.Hidden())
 	return u

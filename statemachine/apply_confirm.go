@@ -85,7 +85,6 @@ func confirmDeletions(u *update, _ *raftlogv1.Command, request *raftlogv1.Confir
 		if held.CoversPartition() && held.Assigned() && clusterv1.FeatureOrphanCollection.In(u.header.format) {
 			continue
 		}
-		u.noteGone(held)
 		confirmed := slices.Sorted(slices.Values(gone.GetBlocks()))
 		rest := proto.CloneOf(held)
 		rest.Blocks = slices.DeleteFunc(rest.Blocks, func(id string) bool {

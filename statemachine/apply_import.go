@@ -83,9 +83,13 @@ func importTombstone(u *update, t *raftlogv1.Tombstone, yield bool) (raftlogv1.I
 	if live, err := coversLiveBlock(u, t); live || err != nil {
 		return raftlogv1.ImportOutcome_IMPORT_OUTCOME_LIVE, err
 	}
+	since := u.header.logTime
+	if u.awaitsUndo {
+		since += int64(RetentionKept)
+	}
 	return raftlogv1.ImportOutcome_IMPORT_OUTCOME_ADDED, u.addTombstone(&raftlogv1.Tombstone{
 		Name: t.GetName(), Tenant: t.GetTenant(), Shard: t.GetShard(), Level: t.GetLevel(),
-		Blocks: t.GetBlocks(), Partition: t.GetPartition(), Since: u.header.logTime, Yields: yield,
+		Blocks: t.GetBlocks(), Partition: t.GetPartition(), Since: since, Yields: yield,
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/oklog/ulid/v2"
 
@@ -127,10 +128,14 @@ func (d *decided) retire(completion *raftlogv1.JobCompletion, job *raftlogv1.Com
 //
 // A tenant block made from segments is discarded in two cases: the tenant was deleted after the job was created, or all source
 // segments are older than the deletion. The second case is needed because a worker may read the metadata inside the segment
-// objects, which still lists the deleted tenant's datasets.
+// objects, which still lists the deleted tenant's datasets. For the same reason it is discarded if no source lists the tenant.
 func (d *decided) addResults(state *raftlogv1.JobState, blocks []*metastorev1.BlockMeta) error {
 	job := state.GetJob()
 	transfers := make(map[string]*raftlogv1.Transfer, len(blocks))
+	listed, err := d.tenantsOfOldSegments(job)
+	if err != nil {
+		return err
+	}
 	for _, block := range blocks {
 		id, err := metastorev1.ParseID(block.GetId())
 		if err != nil {
@@ -141,7 +146,9 @@ func (d *decided) addResults(state *raftlogv1.JobState, blocks []*metastorev1.Bl
 		if err != nil {
 			return err
 		}
-		if tenant != job.GetTenant() && deletion != nil && (state.GetCreatedAt() <= deletion.GetAt() || newest(job) <= deletion.GetUntil()) {
+		deleted := deletion != nil && (state.GetCreatedAt() <= deletion.GetAt() || newest(job) <= deletion.GetUntil())
+		expired := listed != nil && !listed[tenant]
+		if tenant != job.GetTenant() && (deleted || expired) {
 			if err := d.discard(job, nil, []*metastorev1.BlockMeta{block}); err != nil {
 				return err
 			}
@@ -173,6 +180,30 @@ func (d *decided) addResults(state *raftlogv1.JobState, blocks []*metastorev1.Bl
 		}
 	}
 	return d.issue(job.GetShard(), transfers)
+}
+
+// tenantsOfOldSegments returns the tenants that the index lists in a job's segments. A rebuild adds a shared segment
+// without the tenants whose data has expired (invariant removed-stays-removed). That takes at least a
+// partition's length, so for the usual job of new segments it reads nothing, and returns nil.
+func (d *decided) tenantsOfOldSegments(job *raftlogv1.CompactionJob) (map[string]bool, error) {
+	if job.GetTenant() != "" || len(job.GetSources()) == 0 || !d.onlyListed {
+		return nil, nil
+	}
+	sources, err := parseIDs(job.GetSources())
+	if err != nil || time.Duration(d.header.logTime-sources[0].Timestamp().UnixNano()) < index.PartitionSeconds*time.Second {
+		return nil, err
+	}
+	listed := map[string]bool{}
+	for _, id := range sources {
+		source, err := d.storedBlock(index.KeyOf(id, "", job.GetShard()), id)
+		if err != nil {
+			return nil, err
+		}
+		for _, dataset := range source.GetDatasets() {
+			listed[source.StringAt(dataset.GetTenant())] = true
+		}
+	}
+	return listed, nil
 }
 
 // keep adds a block to a transfer, and reports whether it did.
@@ -262,7 +293,6 @@ func (d *decided) dropTombstones(job *raftlogv1.CompactionJob) error {
 		if held.GetJob() != job.GetName() {
 			continue
 		}
-		d.noteGone(held)
 		last, err := d.isLastChance(held)
 		if err != nil {
 			return err

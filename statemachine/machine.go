@@ -69,7 +69,6 @@ func NewCache(bytes int) *Cache { return index.NewCache(bytes) }
 // Open returns the index of the last entry whose changes the store holds.
 func (m *Machine) Open(<-chan struct{}) (uint64, error) {
 	h, err := m.storedHeader()
-	m.memory.gone.loaded.Store(h.logTime)
 	return h.applied, err
 }
 
@@ -187,7 +186,6 @@ func (m *Machine) RecoverFromSnapshot(r io.Reader, stop <-chan struct{}) error {
 	return m.memory.replace(func() error {
 		return m.db.RestoreAfter(stoppableReader{r, stop}, headerBucket, stateKey, func(state []byte) error {
 			h, err := decodeHeader(state)
-			m.memory.gone.loaded.Store(h.logTime)
 			if err != nil || h.format == 0 || m.beforeFormat == nil {
 				return err
 			}

@@ -45,7 +45,6 @@ type memory struct {
 	cutoffs  atomic.Pointer[cutoffs]     // nil until the first update
 	outlines atomic.Pointer[outline.Set] // nil if caching is turned off, and while a snapshot is installed
 	changes  changes
-	gone     goneTimes // no cache: it cannot be read from the store again
 }
 
 // leftRanges holds the ranges as of the last update. Readers can share the table of ranges, because an update replaces the table

@@ -2,9 +2,6 @@ package statemachine
 
 import (
 	"math"
-	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -15,7 +12,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/internal/points"
 )
 
-// This file finds what is left of a deleted tenant (invariant receipts-are-true).
+// This file finds what is left of a deleted tenant (invariant done-means-gone).
 
 // ofTenant describes the deletion of the whole tenant, or in a preview all that a deletion would remove now.
 func (q ServiceDeletions) ofTenant(v *view, record *raftlogv1.Deletion) (*nodev1.ServiceDeletion, error) {
@@ -43,7 +40,6 @@ func (q ServiceDeletions) ofTenant(v *view, record *raftlogv1.Deletion) (*nodev1
 	}
 	err = q.countObjects(v, record.GetAt(), []*nodev1.ServiceDeletion{d})
 	d.Remaining = 0 // The rate of rewrites says nothing about segments.
-	d.GoneBy = uint64(max(record.GetAt(), v.memory.gone.of(q.Tenant)) / int64(time.Millisecond))
 	return d, err
 }
 
@@ -86,39 +82,4 @@ func (q ServiceDeletions) countInStreams(v *view, until uint64, d *nodev1.Servic
 			d.ServiceBytes += dataset.GetSize()
 		}
 	})
-}
-
-// goneTimes remembers when objects of each deleted tenant last left the bucket, in log time. No row holds these times,
-// so of earlier objects it knows only that they had left when the replica last loaded its state, or a moved range.
-type goneTimes struct {
-	loaded   atomic.Int64
-	byTenant sync.Map
-}
-
-func (g *goneTimes) of(tenant string) int64 {
-	stored, _ := g.byTenant.Load(tenant)
-	noted, _ := stored.(int64)
-	return max(noted, g.loaded.Load())
-}
-
-// noteGone is called when a worker or the bucket says that a tombstone's objects are gone. It changes no row.
-func (u *update) noteGone(t *raftlogv1.Tombstone) {
-	if len(u.deleted) == 0 {
-		return
-	}
-	created, tenants := t.GetPartition()*1000, []string{t.GetTenant()}
-	if !t.CoversPartition() {
-		created = createdAt(slices.Min(t.GetBlocks()))
-	}
-	if t.GetTenant() == "" {
-		tenants = u.cutoffs.affecting(created)
-	}
-	for _, tenant := range tenants {
-		until := max(u.deleted[ofStreams][tenant], u.deleted[ofTenants][tenant])
-		// Retention goes on sweeping the emptied partitions. Only a second attempt shows that one of them had objects.
-		empty := t.CoversPartition() && t.GetReports() < 2 && sweptAfter(t, time.UnixMilli(int64(until)).UnixNano())
-		if created <= until && !empty {
-			u.gone.byTenant.Store(tenant, u.header.logTime)
-		}
-	}
 }

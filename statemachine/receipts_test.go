@@ -25,7 +25,7 @@ func (r *replica) receipt(preview bool) *nodev1.ServiceDeletion {
 		}
 		d := response.(*nodev1.ListServiceDeletionsResponse).GetTenant()
 		sum.Blocks, sum.Segments, sum.ServiceBytes = sum.Blocks+d.Blocks, sum.Segments+d.Segments, sum.ServiceBytes+d.ServiceBytes
-		sum.Tombstoned, sum.Expired, sum.GoneBy = sum.Tombstoned+d.Tombstoned, sum.Expired || d.Expired, max(sum.GoneBy, d.GoneBy)
+		sum.Tombstoned, sum.Expired = sum.Tombstoned+d.Tombstoned, sum.Expired || d.Expired
 	}
 	return sum
 }
@@ -46,7 +46,7 @@ func (r *replica) confirmGone(t *raftlogv1.Tombstone) {
 	wantStatus(r.t, r.apply(command(raftlogv1.Kind_KIND_CONFIRM_DELETIONS, confirm)), raftlogv1.Result_STATUS_OK)
 }
 
-// This tests the invariant receipts-are-true.
+// This tests the invariant done-means-gone.
 func TestReceiptFollowsEachObject(t *testing.T) {
 	r := claimed(t).swept()
 	segment := withServices(100, "", 0, "acme/cart", "acme/", "other/cart")
@@ -70,20 +70,19 @@ func TestReceiptFollowsEachObject(t *testing.T) {
 		r.advance(time.Duration(2*i+1) * time.Minute)
 		reported := r.reportDone(name)
 		want(t, amounts(r.receipt(false)), fmt.Sprintf("0 blocks, 0 segments, 0 bytes, %d objects", 3-i))
-		now := r.advance(time.Duration(2*i+2) * time.Minute)
+		r.advance(time.Duration(2*i+2) * time.Minute)
 		r.confirmGone(reported)
-		want(t, r.receipt(false).GoneBy, now)
 	}
 	done := r.receipt(false)
-	want(t, done.State(), "done")
+	want(t, done.Emptied(), true)
 
-	restarted := r.advance(time.Hour)
+	r.advance(time.Hour)
 	r.finishJob([]*metastorev1.BlockMeta{withServices(200, "acme", 1, "acme/cart")}, []*metastorev1.BlockMeta{withServices(201, "acme", 2, "acme/cart")})
 	r.reportDone(r.heldNames()[0])
 	want(t, r.receipt(false), done)
 	want(t, r.machine.Sync(), nil)
 	r.crash()
-	want(t, r.receipt(false).GoneBy, restarted)
+	want(t, r.receipt(false), done)
 }
 
 // A router may ask one group about each of its ranges, and adds up the responses.
@@ -105,7 +104,7 @@ func TestServiceWaitsOnlyForItsOwnObjects(t *testing.T) {
 	r.finishJob([]*metastorev1.BlockMeta{source}, []*metastorev1.BlockMeta{withServices(2, "acme", 2, "acme/kept")})
 	q := statemachine.ServiceDeletions{Context: t.Context(), Ranges: wholeSpans()[:1], Tenant: "acme"}
 	want(t, len(r.heldNames()), 1)
-	want(t, r.lookup(q).(*nodev1.ListServiceDeletionsResponse).GetDeletions()[0].State(), "done")
+	want(t, r.lookup(q).(*nodev1.ListServiceDeletionsResponse).GetDeletions()[0].Emptied(), true)
 }
 
 func TestPreviewFindsATenantAnywhere(t *testing.T) {
@@ -148,11 +147,10 @@ func TestReceiptWaitsOnlyForEarlierSweeps(t *testing.T) {
 			sweep()
 		}
 		want(t, strings.Contains(r.receipt(false).State(), "expired objects"), sweptFirst)
-		before, now := r.receipt(false).GoneBy, r.advance(2*statemachine.RetentionKept)
+		r.advance(2 * statemachine.RetentionKept)
 		reported := r.reportDone(r.heldNames()[0])
 		want(t, r.receipt(false).Expired, true) // The bucket has not confirmed the worker's report.
 		r.confirmGone(reported)
-		want(t, r.receipt(false).State(), "done")
-		want(t, r.receipt(false).GoneBy, map[bool]uint64{true: now, false: before}[sweptFirst])
+		want(t, r.receipt(false).Emptied(), true)
 	}
 }

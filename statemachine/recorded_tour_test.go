@@ -181,6 +181,9 @@ func (r *replica) tourExpiredTombstones() {
 	expired := &raftlogv1.Tombstone{Name: "expired", Tenant: "acme", Shard: 1, Level: 3, Blocks: []string{inPartition(8, 1, "acme", 3).Id}}
 	r.must(raftlogv1.Kind_KIND_IMPORT_EXPIRED_TOMBSTONES, &raftlogv1.ImportTombstones{Tombstones: []*raftlogv1.Tombstone{expired}})
 	r.must(raftlogv1.Kind_KIND_UNDO_RETENTION, &raftlogv1.RetentionUndo{})
+	r.advance(7 * 24 * time.Hour)
+	r.finishJob([]*metastorev1.BlockMeta{withServices(300, "", 0, "kept/cart")},
+		[]*metastorev1.BlockMeta{withServices(301, "kept", 1, "kept/cart"), withServices(302, "expired", 1, "expired/cart")})
 }
 
 func (r *replica) tourConfirmations() {

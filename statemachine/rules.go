@@ -11,10 +11,12 @@ type rules struct {
 	bundles       bool // the outbox stores the transfers of one job together, in at most 16 rows
 	remembers     bool // the command records the ids of compacted blocks, so that they stay known after their tombstones are gone
 	yields        bool // an imported tombstone spares the object of a block that arrives later
+	awaitsUndo    bool // an imported tombstone waits for a day, like one of a sweep
 	keepsObjects  bool // removed blocks get no tombstones
 	expiresBlocks bool // a sweep may remove single blocks
 	takesOrphans  bool // a partition whose blocks a sweep removes by name gets a tombstone too
 	filters       bool // the result of a filtered job may have the level of its source
+	onlyListed    bool // a job of old segments has results only for the tenants that the index lists in them
 	windows       bool // the deletion of a service may have a window
 }
 
@@ -27,7 +29,8 @@ var variants = map[raftlogv1.Kind]struct {
 	raftlogv1.Kind_KIND_DECIDE_PACKED_COMPACTION:      {rules{packs: true}, raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION},
 	raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION: {rules{packs: true, remembers: true}, raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION},
 	raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION:    {rules{packs: true, remembers: true}, raftlogv1.Kind_KIND_DECIDE_FILTERED_COMPACTION},
-	raftlogv1.Kind_KIND_DECIDE_FILTERED_COMPACTION:    {rules: rules{packs: true, remembers: true, filters: true}},
+	raftlogv1.Kind_KIND_DECIDE_FILTERED_COMPACTION:    {rules{packs: true, remembers: true, filters: true}, raftlogv1.Kind_KIND_DECIDE_LISTED_COMPACTION},
+	raftlogv1.Kind_KIND_DECIDE_LISTED_COMPACTION:      {rules: rules{packs: true, remembers: true, filters: true, onlyListed: true}},
 	raftlogv1.Kind_KIND_DELETE_SERVICE:                {next: raftlogv1.Kind_KIND_DELETE_FURTHER_SERVICE},
 	raftlogv1.Kind_KIND_DELETE_FURTHER_SERVICE:        {next: raftlogv1.Kind_KIND_DELETE_SERVICE_WINDOW},
 	raftlogv1.Kind_KIND_DELETE_SERVICE_WINDOW:         {rules: rules{windows: true}},
@@ -35,7 +38,7 @@ var variants = map[raftlogv1.Kind]struct {
 	raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS:    {next: raftlogv1.Kind_KIND_ACCEPT_PAGED_TRANSFERS},
 	raftlogv1.Kind_KIND_IMPORT_TOMBSTONES:             {next: raftlogv1.Kind_KIND_IMPORT_YIELDING_TOMBSTONES},
 	raftlogv1.Kind_KIND_IMPORT_YIELDING_TOMBSTONES:    {rules: rules{yields: true}},
-	raftlogv1.Kind_KIND_IMPORT_EXPIRED_TOMBSTONES:     {rules: rules{yields: true}},
+	raftlogv1.Kind_KIND_IMPORT_EXPIRED_TOMBSTONES:     {rules: rules{yields: true, awaitsUndo: true}},
 	raftlogv1.Kind_KIND_ADD_TENANT_BLOCK:              {rules: rules{remembers: true}},
 	raftlogv1.Kind_KIND_FORGET_BLOCKS:                 {rules: rules{keepsObjects: true}},
 	raftlogv1.Kind_KIND_FORGET_REPLACED_BLOCKS:        {rules: rules{keepsObjects: true, remembers: true}},

@@ -3,6 +3,7 @@ package backup
 import (
 	"context"
 
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/recorder/records"
 	"github.com/skerrydb/skerry/storage/objects"
 )
@@ -18,6 +19,8 @@ type (
 	Deletion = records.Deletion
 	// Removal is an operator's removal of a block from the index.
 	Removal = records.Removal
+	// DeletionCheck searches the bucket for the data of deletions.
+	DeletionCheck = records.Check
 )
 
 // RecordPrefix starts the name of each record's object.
@@ -30,3 +33,6 @@ func RecordName(id string) string { return records.Name(id) }
 func ReadRecords(ctx context.Context, bucket objects.Bucket) (Records, error) {
 	return records.Read(ctx, bucket, nil)
 }
+
+// DeletionOf returns the record's form of a deletion.
+func DeletionOf(d *raftlogv1.DeletedService) Deletion { return records.DeletionOf(d) }

@@ -32,6 +32,8 @@ var remedies = map[rebuild.Verdict]string{
 	rebuild.Overlapping: "see WHY for the numbers; to lose no profile, let the shared ones count twice: if the index lacks the block, " +
 		"run skerry rebuild -overlapping add; to double none, give up the others: delete the object, or if the index has the block, " +
 		"run skerry block remove -dry-run OBJECT",
+	rebuild.Abandoned: "the previous metastore has deleted this data, or never served it: delete the objects from the bucket, " +
+		"or leave them to retention; if that metastore had lost the blocks, see docs/switching.md",
 	rebuild.Quarantined: "fix what made the replica stop, then: skerry dlq retry KEY",
 	rebuild.Superfluous: "delete the objects: skerry check objects -delete-leftovers -dry-run",
 }
@@ -99,7 +101,7 @@ func (c *Client) CheckObjects(ctx context.Context, s Scan, o CheckOptions) (*Sca
 		}
 		problems := []rebuild.Verdict{
 			rebuild.Missing, rebuild.Damaged, rebuild.Unreadable, rebuild.Resized, rebuild.Absent, rebuild.Doubled,
-			rebuild.Overlapping, rebuild.Quarantined,
+			rebuild.Overlapping, rebuild.Quarantined, rebuild.Abandoned,
 		}
 		if o.Leftovers && report.Leftovers.Tombstoned < report.Leftovers.Objects {
 			problems = append(problems, rebuild.Superfluous)
@@ -161,10 +163,11 @@ func (r *LeftoverReport) addTombstones(ctx context.Context, index *clusterIndex)
 	type owner struct {
 		tenant       string
 		shard, level uint32
+		undoable     bool
 	}
 	byOwner := map[owner][]string{}
 	for _, l := range r.found {
-		of := owner{l.Tenant, l.Shard, l.Level}
+		of := owner{l.Tenant, l.Shard, l.Level, l.Undoable}
 		byOwner[of] = append(byOwner[of], l.ID)
 	}
 	for of, all := range byOwner {
@@ -172,7 +175,7 @@ func (r *LeftoverReport) addTombstones(ctx context.Context, index *clusterIndex)
 			tombstone := &metastorev1.Tombstones{Blocks: &metastorev1.BlockTombstones{
 				Name: "leftovers " + metastorev1.JobName(ids, of.tenant, of.shard, of.level), Tenant: of.tenant, Shard: of.shard, CompactionLevel: of.level, Blocks: ids,
 			}}
-			request := &adminv1.ImportTombstonesRequest{Tombstones: []*metastorev1.Tombstones{tombstone}}
+			request := &adminv1.ImportTombstonesRequest{Tombstones: []*metastorev1.Tombstones{tombstone}, Expired: of.undoable}
 			answer, err := ask(ctx, index.operator.Client, index.operator.Admin.ImportTombstones, request)
 			if err != nil {
 				return fmt.Errorf("not all leftover objects were marked for deletion; repeat the command: %w", err)
@@ -182,9 +185,9 @@ func (r *LeftoverReport) addTombstones(ctx context.Context, index *clusterIndex)
 			}
 		}
 	}
-	if r.Tombstoned < r.Objects {
+	if left := uint64(len(r.found)) - r.Tombstoned; left > 0 {
 		return fmt.Errorf("%d leftover objects were not marked for deletion, because some of them were added to the index meanwhile: "+
-			"repeat the command", r.Objects-r.Tombstoned)
+			"repeat the command", left)
 	}
 	return nil
 }

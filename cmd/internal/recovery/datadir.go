@@ -5,20 +5,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"time"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
-	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	"github.com/skerrydb/skerry/internal/retry"
 	"github.com/skerrydb/skerry/internal/shell"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
-	"github.com/skerrydb/skerry/proto/wirecodec"
 	"github.com/skerrydb/skerry/router"
 	"github.com/skerrydb/skerry/shardgroup/backup"
 	"github.com/skerrydb/skerry/storage/objects"
@@ -153,8 +148,7 @@ func (r *soleRestore) fill(ctx context.Context, node SoleNode, first *clusterv1.
 	return nil
 }
 
-// takeOverInProcess runs the take-over against a node in this process. It connects to the router in memory, because a TCP port
-// would expose the admin API to all users of the machine.
+// takeOverInProcess runs the take-over against a node in this process.
 func (r *soleRestore) takeOverInProcess(ctx context.Context, node SoleNode) (complete bool, err error) {
 	pool, err := router.NewPool(router.PoolOptions{})
 	if err != nil {
@@ -167,23 +161,12 @@ func (r *soleRestore) takeOverInProcess(ctx context.Context, node SoleNode) (com
 		return false, err
 	}
 	defer routing.Close()
-	options, err := router.NodeServerOptions(nil, nil, nil)
+	conn, stop, err := routing.Connect(router.MaxMessageBytes)
 	if err != nil {
 		return false, err
 	}
-	server, listener := grpc.NewServer(append(options, grpc.WaitForHandlers(true))...), bufconn.Listen(1<<20)
-	routing.RegisterIndex(server)
-	routing.RegisterAdmin(server)
-	go func() { _ = server.Serve(listener) }() // Serve returns only after Stop
-	defer server.Stop()
+	defer stop()
 	c := r.at("restore")
 	c.Timeout = time.Minute
-	conn, err := grpc.NewClient("passthrough:///"+c.Addr, grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }),
-		grpc.WithDefaultCallOptions(grpc.ForceCodecV2(wirecodec.Codec{}), grpc.MaxCallRecvMsgSize(router.MaxMessageBytes)))
-	if err != nil {
-		return false, err
-	}
-	defer conn.Close()
 	return r.TakeOver.run(ctx, c, conn)
 }

@@ -24,7 +24,6 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
-	"github.com/skerrydb/skerry/shardgroup/backup"
 )
 
 // clusterIndex accesses a cluster's index through Pyroscope's metastore API.
@@ -253,12 +252,7 @@ func (i *clusterIndex) tombstones(ctx context.Context) (rebuild.Tombstones, []st
 				all.Note(info.GetTombstone())
 			}
 		}
-		for tenant, until := range group.GetList().GetDeletedTenants() {
-			all.NoteDeletion(backup.Deletion{Tenant: tenant, Until: until})
-		}
-		for _, s := range group.GetList().GetDeletedServices() {
-			all.Services.Add(s.GetTenant(), s)
-		}
+		all.Removed.NoteListed(group.GetList())
 	}
 	return all, warnings, nil
 }

@@ -176,7 +176,7 @@ func withoutAdmin(deletions, leave backup.Records, report *ScanReport, noAccess 
 func (i *clusterIndex) leaveOut(ctx context.Context, bucket objects.Bucket, c *clusterv1.Cluster, leave backup.Records,
 	options *rebuild.Options) error {
 	for id, record := range leave {
-		if record.Deletion != nil && options.Tombstones.Knows(*record.Deletion) {
+		if record.Deletion != nil && options.Tombstones.Removed.Knows(record.Deletion.Message()) {
 			return fmt.Errorf("-leave-out %s: this cluster has already deleted %s; restore a backup from before that time into "+
 				"empty data directories, or rebuild a new cluster", id, record.Deletion)
 		}
@@ -203,7 +203,7 @@ func (i *clusterIndex) leaveOut(ctx context.Context, bucket objects.Bucket, c *c
 func (i *clusterIndex) applyDeletion(ctx context.Context, c *clusterv1.Cluster, record backup.Record, options *rebuild.Options,
 	report *ScanReport) error {
 	d := *record.Deletion
-	known := options.Tombstones.Knows(d)
+	known := options.Tombstones.Removed.Knows(d.Message())
 	if known && options.Restored == nil && record.Cluster == c.GetClusterId() {
 		return nil
 	}
@@ -235,7 +235,7 @@ func (i *clusterIndex) applyDeletion(ctx context.Context, c *clusterv1.Cluster, 
 		report.Deletions = append(report.Deletions, AppliedDeletion{record.ID(), d})
 		i.client.Progress.Warn(fmt.Sprintf("applies: the deletion of %s; if that was a mistake, start over with -leave-out %s", d, record.ID()))
 	}
-	options.Tombstones.NoteDeletion(d)
+	options.Tombstones.Removed.NoteDeletion(d.Message())
 	if options.DryRun {
 		return nil
 	}

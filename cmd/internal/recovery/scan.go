@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -37,6 +39,12 @@ func (s Scan) run(progress Progress, now time.Time, do func(rebuild.Options, *Sc
 			Rate: s.Rate, Now: now, Found: report.found, Progress: counted}, report)
 	})
 	report.Seconds = time.Since(now).Seconds()
+	report.Actions = map[rebuild.Action][]rebuild.Verdict{}
+	for _, verdict := range slices.Sorted(maps.Keys(report.Verdicts)) {
+		if report.Verdicts[verdict] > 0 {
+			report.Actions[verdict.Action()] = append(report.Actions[verdict.Action()], verdict)
+		}
+	}
 	return report, err
 }
 
@@ -61,13 +69,8 @@ func (c *Client) scan(ctx context.Context, s Scan, do func(*clusterIndex, rebuil
 	if err != nil {
 		return nil, err
 	}
-	expiry, err := index.expiryAfterRestore(ctx)
-	if err != nil {
-		return nil, err
-	}
 	report, err := s.run(c.Progress, now, func(options rebuild.Options, report *ScanReport) error {
 		options.Tombstones, report.Warnings = tombstones, warnings
-		options.Expiry = expiry
 		return do(index, options, report)
 	})
 	if err != nil && ctx.Err() != nil {
@@ -83,6 +86,8 @@ type ScanReport struct {
 	// Resumed is the number of shards that an earlier run had finished.
 	Resumed int `json:"shards_done_before,omitempty"`
 	rebuild.Counts
+	// Actions groups the verdicts by what the operator should do.
+	Actions map[rebuild.Action][]rebuild.Verdict `json:"actions"`
 	// Removable is the number of blocks that -repair would remove or has removed, because all their profiles are also in other blocks.
 	Removable int `json:"removable"`
 	// Leftovers is set only with -leftovers or -delete-leftovers.

@@ -47,6 +47,7 @@ type clusterNode interface {
 	ID() string
 	// LeaderEpoch returns 0 unless the node leads the group.
 	LeaderEpoch(group uint64) uint64
+	CheckDeletionsWith(backup.DeletionCheck)
 	Close() error
 }
 

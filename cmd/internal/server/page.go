@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"fmt"
-	"net"
 	"net/http"
 	"os"
 	"slices"
@@ -11,10 +10,8 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/experimental"
 	"google.golang.org/grpc/status"
-	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/build"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
@@ -24,41 +21,24 @@ import (
 	"github.com/skerrydb/skerry/internal/cgroup"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
-	"github.com/skerrydb/skerry/router"
 )
 
-const (
-	// pageBufferBytes is the buffer of the connection between the status page and the router.
-	pageBufferBytes = 64 << 10
-	// pageResponseBytes bounds the responses that the status page accepts.
-	pageResponseBytes = 32 << 20
-)
+// pageResponseBytes bounds the responses that the status page accepts.
+const pageResponseBytes = 32 << 20
 
-// startPage connects the status page to the router, by a gRPC server that only this process can reach.
+// startPage connects the status page to the router.
 func (s *server) startPage() error {
-	options, err := router.NodeServerOptions(nil, s.log.Named("page"), nil)
-	if err != nil {
-		return err
-	}
-	options = append(options, grpc.ChainUnaryInterceptor(onlyReads, s.needsMap, s.answers.Unary, s.redactEvents),
-		experimental.BufferPool(s.answers.Pool()))
-	server, listener := grpc.NewServer(options...), bufconn.Listen(pageBufferBytes)
-	s.router.RegisterIndex(server)
-	s.router.RegisterAdmin(server)
-	conn, err := grpc.NewClient("passthrough:///router", grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(pageResponseBytes)))
+	conn, stop, err := s.router.Connect(pageResponseBytes,
+		grpc.ChainUnaryInterceptor(onlyReads, s.needsMap, s.answers.Unary, s.redactEvents), experimental.BufferPool(s.answers.Pool()))
 	if err != nil {
 		return err
 	}
 	page := statuspage.New(s.pageOptions(conn))
 	s.page.Store(page)
 	s.metrics.MustRegister(page)
-	s.background.Go(func() { _ = server.Serve(listener) }) // Serve returns when the server is stopped.
 	s.background.Go(func() {
 		page.Run(s.streams)
-		_ = conn.Close() // The connection has no buffered data to lose.
-		server.Stop()
+		stop()
 	})
 	return nil
 }

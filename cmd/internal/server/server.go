@@ -30,6 +30,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/base/build"
 	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/cmd/internal/recovery"
 	"github.com/skerrydb/skerry/cmd/internal/security/access"
 	"github.com/skerrydb/skerry/cmd/internal/server/connections"
 	"github.com/skerrydb/skerry/cmd/internal/server/statuspage"
@@ -312,6 +313,9 @@ func (s *server) startRouter() error {
 	var err error
 	if s.router, err = router.New(s.routerOptions(), s.nodes(), s.seeds(), s.log.Named("router"), s.metrics); err != nil {
 		return err
+	}
+	if s.node != nil {
+		s.node.CheckDeletionsWith(recovery.DeletionCheck(s.router))
 	}
 	s.router.SetAnonymous(access.Guest)
 	if s.security.certs != nil {

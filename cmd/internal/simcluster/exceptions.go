@@ -71,14 +71,17 @@ func (m *model) forgetPause(saved, lost time.Time) {
 
 // # Expired data
 
-// mayReturn reports whether a profile that retention has removed may be visible again. An undo brings it back (retention.md). So do
-// a rebuild that finds its object without a tombstone, and the restore of a state that still listed it. A later state brings it back
-// only if it fits the tenant's present limits (recovery.md).
+// mayReturn reports whether a profile that retention has removed may be visible again. An undo brings it back (retention.md).
+// If the bucket has no record of the removal, so do a rebuild that finds its object without a tombstone, and the restore of a
+// state that still listed it. A later state then brings it back only if it fits the tenant's present limits (recovery-cases.md).
 func (m *model) mayReturn(d *datum) bool {
+	if m.undos.since(d.expired) || m.restores.running > 0 {
+		return true
+	}
 	listedIt := func(r restoredState) bool { return !r.complete.Before(d.expired) && !r.saved.After(d.expired) }
 	mayFit := d.bySize || d.tenant.period == 0
-	return m.readds.since(d.expired) || m.restores.running > 0 || slices.ContainsFunc(m.restored, listedIt) ||
-		mayFit && m.restores.since(d.expired)
+	refilled := m.readds.since(d.expired) || slices.ContainsFunc(m.restored, listedIt) || mayFit && m.restores.since(d.expired)
+	return d.recorded != recorded && refilled
 }
 
 // mayLoseTombstones reports whether another operation overlapped a rebuild that started at the given time, and may have cancelled or
@@ -390,21 +393,6 @@ func (m *model) mayBeStale(call time.Time) bool { return m.rollovers.since(call)
 // mayLag reports whether a query may have gone to a mirror's target before the profile was copied there (switching.md).
 func (m *model) mayLag(d *datum, call time.Time) bool {
 	return m.mayBeStale(call) && !d.stored.Before(m.synced)
-}
-
-// forgetDeletions marks the completed deletions of tenants, or with ofServices those of services, as forgotten, because a switch of
-// metastores does not copy them. It returns the tenants or services that must be deleted again (switching.md).
-func (m *model) forgetDeletions(ofServices bool) (again []target) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, t := range m.tenants {
-		for _, x := range t.deletions {
-			if !x.done.IsZero() && (x.service != "") == ofServices {
-				x.forgotten, again = true, append(again, x.target)
-			}
-		}
-	}
-	return slices.Compact(again)
 }
 
 // undoable reports whether an undo of retention since the given time must bring a profile back. It need not after a

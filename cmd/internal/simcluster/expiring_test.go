@@ -86,7 +86,7 @@ func TestLargeTenantLeavesInPieces(t *testing.T) {
 	})
 }
 
-// This tests the invariant expired-blocks-stay-out. The objects of the removed blocks are still in the bucket.
+// This tests the invariant removed-stays-removed. The objects of the removed blocks are still in the bucket.
 func TestRestoreBringsOnlyUndoneRemovalsBack(t *testing.T) {
 	for _, c := range []struct{ bySize, undone bool }{{}, {undone: true}, {bySize: true}, {bySize: true, undone: true}} {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {

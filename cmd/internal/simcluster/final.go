@@ -41,7 +41,7 @@ func (s *simulation) finalCheck() {
 			detail := fmt.Sprintf("%s and %d more are neither listed nor deleted", owed[0].name, len(owed)-1)
 			return errors.Join(&unmet{RuleObjectGone, detail, owed[:1]}, s.approveLateBlocks())
 		}
-		return errors.Join(err, s.model.lettersAdded(), s.rebuildIfAdvised(), s.silent())
+		return errors.Join(err, s.model.lettersAdded(), s.rebuildIfAdvised(), s.silent(), s.expiryRecorded())
 	})
 	if errors.Is(err, errStuck) {
 		left := &unmet{rule: RuleServes, detail: err.Error()}

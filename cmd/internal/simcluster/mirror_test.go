@@ -426,37 +426,26 @@ func TestWayBackFailsIfTheTargetIsWrong(t *testing.T) {
 }
 
 func TestDeletionDoesNotBlockTheSwitch(t *testing.T) {
-	for name, direction := range map[string]bool{"to Skerry": toSkerry, "back": toPyroscope} {
-		t.Run(name, func(t *testing.T) {
-			playMirror(t, direction, func(s *mirrorScene) {
-				other := s.model.tenants[steadyTenants+1]
-				shared, alone := s.put(s.sw.from, s.write(0, s.profiles(s.owner, other))), s.put(s.sw.from, s.write(0, s.profiles(s.owner)))
-				s.copyAll()
-				before := s.profiles(s.owner)
-				uncopied, uncopiedSegment := s.put(s.sw.from, s.write(1, before)), s.put(s.sw.from, s.write(0, s.profiles(s.owner, other)))
-				time.Sleep(time.Second)
-				_, err := ask(s.life, s.skerry.tenants.DeleteTenant, &metastorev1.DeleteTenantRequest{TenantId: s.owner.name})
-				s.must(err)
-				after := s.put(s.sw.from, s.write(1, s.profiles(s.owner)))
-				if direction == toPyroscope {
-					s.must(s.finish())
-					s.wantListed(true, uncopiedSegment, after)
-					s.wantListed(false, uncopied)
-					return
-				}
-				mixed := s.put(s.stock, s.write(2, before, s.profiles(s.owner)))
-				s.lose(alone)
-				s.must(s.objects.Delete(s.life, objectOf(alone)), s.finish())
-				s.wantListed(true, shared, uncopiedSegment, after)
-				s.wantListed(false, s.first, uncopied, mixed, alone)
-				tombstones, err := ask(s.life, s.skerry.admin.ListTombstones, &adminv1.ListTombstonesRequest{})
-				s.must(err)
-				if all := tombstones.String(); !strings.Contains(all, uncopied.Id) || strings.Contains(all, mixed.Id) || s.sw.printed(mixed.Id) == 0 {
-					t.Errorf("want a tombstone for %s, and only a message about %s: %s", uncopied.Id, mixed.Id, all)
-				}
-			})
-		})
-	}
+	playMirror(t, toSkerry, func(s *mirrorScene) {
+		other := s.model.tenants[steadyTenants+1]
+		shared, alone := s.put(s.stock, s.write(0, s.profiles(s.owner, other))), s.put(s.stock, s.write(0, s.profiles(s.owner)))
+		s.copyAll()
+		before := s.profiles(s.owner)
+		uncopied, uncopiedSegment := s.put(s.stock, s.write(1, before)), s.put(s.stock, s.write(0, s.profiles(s.owner, other)))
+		s.must(s.deleteWhole(s.skerry, s.owner))
+		after := s.put(s.stock, s.write(1, s.profiles(s.owner)))
+		mixed := s.put(s.stock, s.write(2, before, s.profiles(s.owner)))
+		s.lose(alone)
+		s.must(s.objects.Delete(s.life, objectOf(alone)), s.finish())
+		s.wantListed(true, shared, uncopiedSegment, after)
+		s.wantListed(false, s.first, uncopied, mixed, alone)
+		s.diverted[workers].Store(s.skerry)
+		if remains := s.workUntil("but objects remain").Receipt.Remains; len(remains) != 1 || !strings.Contains(remains[0], mixed.Id) {
+			t.Errorf("the receipt names %q, want only %s", remains, mixed.Id)
+		}
+		s.wantInBucket(false, uncopied)
+		s.wantInBucket(true, mixed)
+	})
 }
 
 func TestMirrorRefusesAnEarlierDeletion(t *testing.T) {

@@ -27,7 +27,8 @@ const (
 	RuleNearLimit    Rule = "a tenant ends near its size limit"
 	RuleWhole        Rule = "a rebalance keeps a tenant with a size limit whole"
 	RuleOnce         Rule = "data is visible once"
-	RuleRemoved      Rule = "removed data stays away"
+	RuleRemoved      Rule = "removed-stays-removed"
+	RuleDone         Rule = "done-means-gone"
 	RuleObjectKept   Rule = "a listed block has its object"
 	RuleObjectGone   Rule = "no object is left that should be gone"
 	RuleAgree        Rule = "label and tenant queries agree"
@@ -58,6 +59,8 @@ type datum struct {
 	lettered bool
 	// due is when retention was first allowed to remove the datum, and expired is when a query showed that it had done so.
 	due, expired time.Time
+	// recorded says whether the bucket knew of the expiry at the start of each restore and rebuild since.
+	recorded record
 	// bySize is set if the datum became due because of a size limit.
 	bySize bool
 	// padding is the final size of a large profile.
@@ -162,6 +165,8 @@ type model struct {
 	// restores is active from the loss of nodes until the index has caught up with the bucket. readds is active during commands that add blocks from the bucket.
 	restores, readds activity
 	restored         []restoredState
+	// undos is the part of readds that undoes retention.
+	undos activity
 	// overlapAdds is active while an operator's commands have -overlapping add.
 	overlapAdds activity
 	// partialBackups names the backups that were taken before an index had caught up with the bucket.
@@ -213,7 +218,12 @@ func (m *model) locked(change func()) {
 
 // begin records that work starts, and returns the function that records its end.
 func (m *model) begin(a *activity) (end func()) {
-	m.locked(func() { a.running++ })
+	m.locked(func() {
+		if a == &m.restores || a == &m.readds {
+			m.noteRecords()
+		}
+		a.running++
+	})
 	return func() { m.locked(func() { a.running, a.ended = a.running-1, time.Now() }) }
 }
 
@@ -360,7 +370,7 @@ func (m *model) judgeDatum(d *datum, call time.Time, in *object) {
 	case in != nil && (d.stored.IsZero() || !d.expired.IsZero()):
 		d.stored, d.expired = time.Now(), time.Time{}
 	case in == nil && !d.due.IsZero() && d.expired.IsZero() && !d.stored.IsZero() && d.stored.Before(call):
-		d.expired = time.Now()
+		d.expired, d.recorded = time.Now(), notAsked
 	}
 }
 

@@ -66,6 +66,7 @@ var kinds = []kind{
 	{name: "rebuild", run: (*operation).rebuild},
 	{name: "repair", run: (*operation).repair},
 	{name: "leftovers", run: (*operation).deleteLeftovers},
+	{name: "follow-advice", run: (*operation).followAdvice},
 	{name: "remove-block", run: (*operation).removeBlock},
 	{name: "backup", run: (*operation).backUp},
 	{name: "restore-copy", run: (*operation).restoreCopy},
@@ -197,6 +198,7 @@ func (o *operation) carryOut() {
 	default:
 		o.say("has succeeded")
 	}
+	o.judgeRemovals(o.life)
 }
 
 func (o *operation) say(format string, args ...any) {

@@ -137,6 +137,7 @@ func (o *operation) undoFor(ctx context.Context, only *tenant) error {
 	})
 	sleep(ctx, commandTimeout) // A sweep with the old periods may still be under way.
 	defer m.begin(&m.readds)()
+	defer m.begin(&m.undos)()
 	since := time.Now().Add(-30 * time.Minute)
 	err := o.repeat(ctx, func(c *cluster) error {
 		report, err := o.commands(c).UndoRetention(ctx, recovery.UndoOptions{

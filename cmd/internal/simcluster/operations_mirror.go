@@ -257,7 +257,6 @@ func (s *switchover) carryOver(ctx context.Context, stopMirror func()) error {
 func (o *operation) switchTwice(ctx context.Context) error {
 	defer o.model.begin(&o.model.readds)()
 	end := o.model.begin(&o.model.switches)
-	again := o.model.forgetDeletions(false)
 	o.model.locked(func() { o.backups = nil })
 	if err := errors.Join(o.keep(nil), o.switchBack(ctx)); err != nil {
 		return errors.Join(errStuck, err)
@@ -265,19 +264,12 @@ func (o *operation) switchTwice(ctx context.Context) error {
 	if err := o.switchToSkerry(ctx); err != nil {
 		return errors.Join(errStuck, err)
 	}
-	// Delete the services again. Their data stayed hidden during both switches, but the new cluster does not know of the deletions, so a
-	// rebuild could add their leftover objects.
-	again = append(again, o.model.forgetDeletions(true)...)
 	end()
-	var err error
-	for _, t := range again {
-		err = errors.Join(err, o.delete(ctx, t))
-	}
-	return err
+	return nil
 }
 
 func (o *operation) switchBack(ctx context.Context) error {
-	err := o.repeat(ctx, func(*cluster) error { // A dead letter may bring a deleted service's data while the workers stop.
+	err := o.repeat(ctx, func(*cluster) error { // A dead letter may bring deleted data while the workers stop.
 		o.workersStopped.Store(false)
 		if err := o.rewritten(ctx); err != nil {
 			return err

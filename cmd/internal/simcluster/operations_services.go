@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -49,16 +48,17 @@ func (o *operation) sendServiceDeletion(ctx context.Context, c *cluster, of targ
 func (s *simulation) rewritten(ctx context.Context) error {
 	c := s.live.Load()
 	for _, t := range s.model.tenants[steadyTenants:] {
-		asked := time.Now()
-		response, err := ask(ctx, c.admin.ListServiceDeletions, &adminv1.ListServiceDeletionsRequest{Tenant: t.name})
-		if err == nil && response.GetTenant().State() == "done" {
-			s.judgeReceipt(ctx, t, asked)
-		}
+		response, err := s.receipts(ctx, t)
 		for _, d := range response.All() {
 			if mayNeedRetry(d) {
 				err = s.retryRewrites(ctx, c, target{t, d.GetService(), d.Window()})
 			}
-			d.Expired = false // These objects stay for a day, which is longer than a run.
+			if d.GetExpired() { // These objects stay for a day, which is longer than a run.
+				d.Expired, d.Receipt = false, &nodev1.Receipt{Checked: 1}
+			}
+			if d.Emptied() && len(d.GetReceipt().GetRemains()) > 0 {
+				err = errors.Join(err, s.followReceipt(ctx, d.Receipt))
+			}
 			if d.State() != "done" {
 				return errors.Join(err, &unmet{rule: RuleObjectGone, detail: fmt.Sprintf("the deletion in %s does not end: %v", t.name, d)})
 			}
@@ -90,33 +90,6 @@ func (s *simulation) retryRewrites(ctx context.Context, c *cluster, of target) e
 func activation() *nodev1.OperateRequest {
 	newest := &raftlogv1.ActivateFormat{Format: clusterv1.MaxFormat}
 	return &nodev1.OperateRequest{Action: &nodev1.OperateRequest_ActivateFormat{ActivateFormat: newest}}
-}
-
-// judgeReceipt checks a receipt that shows nothing left (invariant receipts-are-true). It does not cover orphans, which are
-// the objects that the cluster did not know, and those that had expired.
-func (s *simulation) judgeReceipt(ctx context.Context, t *tenant, asked time.Time) {
-	deleted := func(d *datum) bool {
-		whole := func(x *deletion) bool { return x.service == "" && x.removes(d) && x.done.Before(asked) }
-		return d.tenant == t && d.due.IsZero() && slices.ContainsFunc(t.deletions, whole)
-	}
-	var left []*object
-	find := func() {
-		left = nil
-		for _, o := range s.model.objects {
-			known := !o.owed.IsZero() && o.owed.Before(asked)
-			if known && slices.ContainsFunc(o.data.all(), deleted) && s.model.bucket.has(o.name) && !s.model.mayBeLeftOver(o) {
-				left = append(left, o)
-			}
-		}
-	}
-	// Before data format 8 the nodes trust a worker's report, which may come before it has deleted.
-	if s.model.locked(find); len(left) > 0 && sleep(ctx, cleanupTimeout) {
-		s.model.locked(func() {
-			if find(); len(left) > 0 {
-				s.model.violate(RuleObjectGone, "the receipt of "+t.name+" shows nothing left", nil, left...)
-			}
-		})
-	}
 }
 
 // holdsDeletedService reports whether an object has data of a service that the cluster knows as deleted. The caller holds the model's lock.

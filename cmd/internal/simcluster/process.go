@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/health"
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 
+	"github.com/skerrydb/skerry/cmd/internal/recovery"
 	"github.com/skerrydb/skerry/cmd/internal/server/connections"
 	"github.com/skerrydb/skerry/internal/harness/simnet"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -137,6 +138,7 @@ func (m *machine) serve(ctx context.Context) (err error) {
 	}
 	defer routing.Close()
 	defer m.watchLayout(routing)()
+	node.CheckDeletionsWith(recovery.DeletionCheck(routing))
 	options, err := router.NodeServerOptions(nil, log, nil)
 	if err != nil {
 		return err

@@ -109,7 +109,8 @@ const (
 
 	// FeatureDeletionWindows: the deletion of a service can be limited to a time window.
 	FeatureDeletionWindows Feature = FifteenthFormat
-	// FeatureExpiredTombstones: an imported tombstone can be one of retention, which an undo can withdraw.
+	// FeatureExpiredTombstones: an imported tombstone can be one of retention, which an undo can withdraw, and compaction
+	// does not bring back the expired datasets of a segment.
 	FeatureExpiredTombstones Feature = FifteenthFormat
 )
 

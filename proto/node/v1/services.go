@@ -65,15 +65,26 @@ func (d *ServiceDeletion) State() string {
 		return removed + ", deleting objects"
 	case d.GetExpired():
 		return removed + ", expired objects stay for a day"
+	case len(d.GetReceipt().GetRemains()) > 0:
+		return removed + ", but objects remain"
+	case d.GetReceipt().GetUnchecked() != "":
+		return removed + ", without a bucket to check"
+	case d.GetReceipt().GetChecked() == 0:
+		return removed + ", checking the bucket"
 	}
 	return "done"
+}
+
+// Emptied reports whether all groups have applied the deletion, and know no object that may hold its data.
+func (d *ServiceDeletion) Emptied() bool {
+	return !d.GetUnknown() && !d.GetIncomplete() && !d.GetExpired() && d.GetBlocks()+d.GetTombstoned() == 0
 }
 
 // Estimate returns the remaining time of the rewrites, or the end of the deletion, as a suffix for State. It is "" if
 // that is unknown.
 func (d *ServiceDeletion) Estimate() string {
 	if d.GetGoneBy() > 0 {
-		return " (last known object gone by " + time.UnixMilli(int64(d.GetGoneBy())+999).UTC().Format(time.RFC3339) + ")"
+		return " (bucket checked at " + time.UnixMilli(int64(d.GetGoneBy())).UTC().Format(time.RFC3339) + ")"
 	}
 	if d.GetRemaining() == 0 || d.GetStopped() || d.GetPaused() || d.GetNoWorkers() {
 		return ""

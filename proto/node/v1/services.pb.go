@@ -408,8 +408,7 @@ type ServiceDeletion struct {
 	Unrecorded string `protobuf:"bytes,13,opt,name=unrecorded,proto3" json:"unrecorded,omitempty"`
 	// The part of blocks that are segments, which all tenants share.
 	Segments uint64 `protobuf:"varint,14,opt,name=segments,proto3" json:"segments,omitempty"`
-	// Only for a whole tenant of which nothing is left: the time by which the last object had gone, in Unix milliseconds.
-	// Nodes keep it in memory, so after a restart it is that of the restart.
+	// Once the deletion is done, this repeats receipt.checked. Only routers set it.
 	GoneBy uint64 `protobuf:"varint,15,opt,name=gone_by,json=goneBy,proto3" json:"gone_by,omitempty"`
 	// A node of release 0.7.0 has responded, so the counts may be too low. Only routers set it.
 	Unknown bool `protobuf:"varint,16,opt,name=unknown,proto3" json:"unknown,omitempty"`
@@ -605,7 +604,9 @@ type Receipt struct {
 	// What Skerry must not or cannot delete, each with its remedy.
 	Remains []string `protobuf:"bytes,4,rep,name=remains,proto3" json:"remains,omitempty"`
 	// Why the bucket cannot be checked.
-	Unchecked     string `protobuf:"bytes,5,opt,name=unchecked,proto3" json:"unchecked,omitempty"`
+	Unchecked string `protobuf:"bytes,5,opt,name=unchecked,proto3" json:"unchecked,omitempty"`
+	// When the deletion was recorded, in Unix milliseconds. That is its cutoff, unless the operator gave an earlier one.
+	Ordered       uint64 `protobuf:"varint,6,opt,name=ordered,proto3" json:"ordered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -675,6 +676,13 @@ func (x *Receipt) GetUnchecked() string {
 	return ""
 }
 
+func (x *Receipt) GetOrdered() uint64 {
+	if x != nil {
+		return x.Ordered
+	}
+	return 0
+}
+
 var File_node_v1_services_proto protoreflect.FileDescriptor
 
 const file_node_v1_services_proto_rawDesc = "" +
@@ -734,14 +742,15 @@ const file_node_v1_services_proto_rawDesc = "" +
 	"no_workers\x18\x11 \x01(\bR\tnoWorkers\x12\x12\n" +
 	"\x04from\x18\x12 \x01(\x03R\x04from\x12\x0e\n" +
 	"\x02to\x18\x13 \x01(\x03R\x02to\x121\n" +
-	"\areceipt\x18\x14 \x01(\v2\x17.skerry.node.v1.ReceiptR\areceipt\"\x8a\x01\n" +
+	"\areceipt\x18\x14 \x01(\v2\x17.skerry.node.v1.ReceiptR\areceipt\"\xa4\x01\n" +
 	"\aReceipt\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x18\n" +
 	"\achecked\x18\x03 \x01(\x04R\achecked\x12\x18\n" +
 	"\aremains\x18\x04 \x03(\tR\aremains\x12\x1c\n" +
-	"\tunchecked\x18\x05 \x01(\tR\tuncheckedB1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
+	"\tunchecked\x18\x05 \x01(\tR\tunchecked\x12\x18\n" +
+	"\aordered\x18\x06 \x01(\x04R\aorderedB1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
 
 var (
 	file_node_v1_services_proto_rawDescOnce sync.Once

@@ -569,6 +569,11 @@ func (m *Receipt) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Ordered != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Ordered))
+		i--
+		dAtA[i] = 0x30
+	}
 	if len(m.Unchecked) > 0 {
 		i -= len(m.Unchecked)
 		copy(dAtA[i:], m.Unchecked)
@@ -837,6 +842,9 @@ func (m *Receipt) SizeVT() (n int) {
 	l = len(m.Unchecked)
 	if l > 0 {
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
+	if m.Ordered != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.Ordered))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -2380,6 +2388,25 @@ func (m *Receipt) unmarshalVTDepth(dAtA []byte, dEpTh int) error {
 			}
 			m.Unchecked = string(dAtA[iNdEx:postIndex])
 			iNdEx = postIndex
+		case 6:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Ordered", wireType)
+			}
+			m.Ordered = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.Ordered |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -129,6 +129,8 @@ const (
 	Kind_KIND_DELETE_SERVICE_WINDOW Kind = 46
 	// ImportTombstones: like IMPORT_YIELDING_TOMBSTONES, for blocks that retention has removed. Format 15.
 	Kind_KIND_IMPORT_EXPIRED_TOMBSTONES Kind = 47
+	// CompactionDecision: like DECIDE_FILTERED_COMPACTION, and discards the result of a tenant that no source lists. Format 15.
+	Kind_KIND_DECIDE_LISTED_COMPACTION Kind = 48
 )
 
 // Enum value maps for Kind.
@@ -182,6 +184,7 @@ var (
 		45: "KIND_ACCEPT_PAGED_TRANSFERS",
 		46: "KIND_DELETE_SERVICE_WINDOW",
 		47: "KIND_IMPORT_EXPIRED_TOMBSTONES",
+		48: "KIND_DECIDE_LISTED_COMPACTION",
 	}
 	Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":                   0,
@@ -232,6 +235,7 @@ var (
 		"KIND_ACCEPT_PAGED_TRANSFERS":        45,
 		"KIND_DELETE_SERVICE_WINDOW":         46,
 		"KIND_IMPORT_EXPIRED_TOMBSTONES":     47,
+		"KIND_DECIDE_LISTED_COMPACTION":      48,
 	}
 )
 
@@ -6922,7 +6926,7 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x05pairs\x18\x01 \x03(\v2\x1e.skerry.raftlog.v1.TenantShardR\x05pairs\";\n" +
 	"\vTenantShard\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
-	"\x05shard\x18\x02 \x01(\rR\x05shard*\xa2\n" +
+	"\x05shard\x18\x02 \x01(\rR\x05shard*\xc5\n" +
 	"\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x13\n" +
@@ -6973,7 +6977,8 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x1aKIND_UNDO_TENANT_RETENTION\x10,\x12\x1f\n" +
 	"\x1bKIND_ACCEPT_PAGED_TRANSFERS\x10-\x12\x1e\n" +
 	"\x1aKIND_DELETE_SERVICE_WINDOW\x10.\x12\"\n" +
-	"\x1eKIND_IMPORT_EXPIRED_TOMBSTONES\x10/*{\n" +
+	"\x1eKIND_IMPORT_EXPIRED_TOMBSTONES\x10/\x12!\n" +
+	"\x1dKIND_DECIDE_LISTED_COMPACTION\x100*{\n" +
 	"\rImportOutcome\x12\x1e\n" +
 	"\x1aIMPORT_OUTCOME_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14IMPORT_OUTCOME_ADDED\x10\x01\x12\x17\n" +

@@ -119,7 +119,9 @@ func (s *Service) ImportTombstones(ctx context.Context, request *adminv1.ImportT
 		}
 		err := s.fanout.Run(ctx, fanout.ImportCall, s.options.LongBudget, []fanout.Span{fanout.PointSpan(of.tenant, of.shard)},
 			func(ctx context.Context, node nodev1.NodeServiceClient, p fanout.Part) (fanout.Take, error) {
-				answer, err := node.ImportTombstones(ctx, &nodev1.ImportTombstonesRequest{GroupId: p.Group, Range: p.Refs[0], Tombstones: those})
+				answer, err := node.ImportTombstones(ctx, &nodev1.ImportTombstonesRequest{
+					GroupId: p.Group, Range: p.Refs[0], Tombstones: those, Expired: request.GetExpired(),
+				})
 				return func() error {
 					if len(answer.GetOutcomes()) != len(those) {
 						return status.Errorf(codes.Internal, "the group returned %d outcomes for %d tombstones", len(answer.GetOutcomes()), len(those))

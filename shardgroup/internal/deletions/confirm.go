@@ -3,7 +3,6 @@ package deletions
 import (
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"math"
 	"slices"
@@ -14,6 +13,7 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/skerrydb/skerry/internal/removed"
 	"github.com/skerrydb/skerry/planner/retention"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -245,11 +245,7 @@ func findObjects(ctx context.Context, bucket objects.Bucket, t *raftlogv1.Tombst
 // name. Object names sort by creation time, so only the first block in the listing must be checked.
 func findInPartition(ctx context.Context, bucket objects.Bucket, t *raftlogv1.Tombstone) (left string, err error) {
 	end := time.Unix(int64(t.GetPartition()), 0).Add(retention.PartitionDuration)
-	prefix := fmt.Sprintf("%s%d/%s/", blockobject.BlockPrefix, t.GetShard(), t.GetTenant())
-	if t.GetTenant() == "" {
-		prefix = fmt.Sprintf("%s%d/", blockobject.SegmentPrefix, t.GetShard())
-	}
-	for entry, err := range bucket.List(ctx, objects.ListOptions{Prefix: prefix}) {
+	for entry, err := range bucket.List(ctx, objects.ListOptions{Prefix: removed.Folder(t.GetTenant(), t.GetShard())}) {
 		if errors.Is(err, objects.ErrName) {
 			break
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/retention"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -43,6 +44,12 @@ func (d *Deletions) importTombstones(ctx context.Context, request *nodev1.Import
 		if err != nil {
 			return nil, err
 		}
+		if request.GetExpired() && !tombstone.CoversPartition() { // Its name marks it as one of retention.
+			first, _ := metastorev1.ParseID(tombstone.Blocks[0]) // The group refuses an invalid id.
+			partition := first.Timestamp().Truncate(retention.PartitionDuration).UnixNano()
+			place := retention.Place{Partition: planner.Time(partition), Tenant: tombstone.Tenant, Shard: tombstone.Shard}
+			tombstone.Name = retention.TombstoneName(place) + " " + tombstone.Name
+		}
 		at, known := position[tombstone.GetName()]
 		if !known {
 			at = len(command.Tombstones)
@@ -56,6 +63,12 @@ func (d *Deletions) importTombstones(ctx context.Context, request *nodev1.Import
 		return nil, err
 	}
 	kind := statemachine.KindIn(d.options.Cluster.DataFormat(), raftlogv1.Kind_KIND_IMPORT_TOMBSTONES)
+	if request.GetExpired() {
+		if !d.options.Cluster.Supports(clusterv1.FeatureExpiredTombstones) {
+			return nil, fmt.Errorf("%w: tombstones for expired blocks need data format 15", fault.ErrNotReady)
+		}
+		kind = raftlogv1.Kind_KIND_IMPORT_EXPIRED_TOMBSTONES
+	}
 	answer := &raftlogv1.ImportOutcomes{}
 	if _, err := d.options.Groups.Propose(ctx, group, groups.Command{Kind: kind, Range: request.GetRange(), Payload: command, Outcome: answer}); err != nil {
 		return nil, err

@@ -95,6 +95,11 @@ func (b *Bucket) Changes() uint64 { return b.changes.Load() }
 // Mirrored calls Guard.Mirrored on the current guard.
 func (b *Bucket) Mirrored() bool { return b.guard.Load().Mirrored() }
 
+// MirroredBack reports whether a mirror owns the bucket, unless it is known to copy to this cluster.
+func (b *Bucket) MirroredBack() bool {
+	return b.Mirrored() && !b.guard.Load().mirror.Load().report().GetToSkerry()
+}
+
 // CheckAdds calls Guard.CheckAdds on the current guard.
 func (b *Bucket) CheckAdds() error { return b.guard.Load().CheckAdds() }
 
@@ -117,6 +122,12 @@ func (b *Bucket) Collectors() []prometheus.Collector { return Collectors(b.guard
 func (b *Bucket) TakenOver() bool {
 	cluster, _ := b.cluster.Watch()
 	return cluster != nil && cluster.TakenOver() && b.guard.Load().Allows()
+}
+
+// Reconciled reports whether the cluster owns the bucket, and its index is known to have all blocks from before the takeover.
+func (b *Bucket) Reconciled() bool {
+	_, owned := b.ExpectsSegmentsFrom()
+	return owned && b.Allows() && b.Unchecked().Empty()
 }
 
 // LeftAlone reports whether the bucket's dead letters belong to another metastore or cluster.

@@ -19,6 +19,7 @@ func commandLabel(entries []dbsm.Entry) string {
 			label = max(label, "1")
 		case raftlogv1.Kind_KIND_DECIDE_COMPACTION, raftlogv1.Kind_KIND_DECIDE_PACKED_COMPACTION, raftlogv1.Kind_KIND_DECIDE_REMEMBERING_COMPACTION,
 			raftlogv1.Kind_KIND_DECIDE_BUNDLING_COMPACTION, raftlogv1.Kind_KIND_DECIDE_FILTERED_COMPACTION,
+			raftlogv1.Kind_KIND_DECIDE_LISTED_COMPACTION,
 			raftlogv1.Kind_KIND_ACCEPT_TRANSFERS, raftlogv1.Kind_KIND_ACCEPT_UNINDEXED_TRANSFERS, raftlogv1.Kind_KIND_ACK_TRANSFERS,
 			raftlogv1.Kind_KIND_ACCEPT_PAGED_TRANSFERS:
 			label = max(label, "3")

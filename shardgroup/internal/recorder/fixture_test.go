@@ -65,13 +65,27 @@ type failingBucket struct {
 var errDown = errors.New("the bucket is down")
 
 func (b *failingBucket) Put(ctx context.Context, name string, content []byte) error {
+	if err := b.refusal(name); err != nil {
+		return err
+	}
+	return b.Bucket.Put(ctx, name, content)
+}
+
+func (b *failingBucket) PutIfAbsent(ctx context.Context, name string, content []byte) error {
+	if err := b.refusal(name); err != nil {
+		return err
+	}
+	return b.Bucket.PutIfAbsent(ctx, name, content)
+}
+
+func (b *failingBucket) refusal(name string) error {
 	if prefix := b.refused.Load(); b.down.Load() || (prefix != nil && strings.HasPrefix(name, *prefix)) {
 		return errDown
 	}
 	if b.full.Load() {
 		return syscall.ENOSPC
 	}
-	return b.Bucket.Put(ctx, name, content)
+	return nil
 }
 
 func (b *failingBucket) Attributes(ctx context.Context, name string) (objects.Attributes, error) {

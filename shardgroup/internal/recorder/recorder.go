@@ -56,6 +56,7 @@ type Recorder struct {
 	listings uint32
 	// eager is the number of listings that still follow the last change at the shortest interval, if it is positive.
 	eager atomic.Int64
+	check atomic.Pointer[records.Check]
 
 	mu sync.Mutex
 	// known holds the records of the last listing, and those that this node has written since.
@@ -129,10 +130,37 @@ func (r *Recorder) remember(id string, record records.Record) {
 	r.known[id] = record
 }
 
-// Deleted records a deletion that a group has applied.
-func (r *Recorder) Deleted(ctx context.Context, deletion records.Deletion) error {
+// Deleted records a deletion that a group has applied, and who has ordered it. A repeated order changes no receipt.
+func (r *Recorder) Deleted(ctx context.Context, deletion records.Deletion, by string) error {
+	record := records.Record{Deletion: &deletion, By: by}
 	return r.asOwner(ctx, func(ctx context.Context, store objects.Bucket) error {
-		return r.create(ctx, store, records.Record{Deletion: &deletion})
+		if known, _ := r.lookUp(record.ID()); known.By != "" && known.LeftOut == "" {
+			return r.put(ctx, store, record.ID(), known)
+		}
+		return r.create(ctx, store, record)
+	})
+}
+
+// ensure writes the record of a deletion unless the bucket has a valid one, which may name who has ordered it.
+func (r *Recorder) ensure(ctx context.Context, deletion records.Deletion) error {
+	record := records.Record{Cluster: r.cluster().GetClusterId(), Written: time.Now().UTC(), Deletion: &deletion}
+	limited, cancel := context.WithTimeout(ctx, writeTimeout)
+	defer cancel()
+	found, err := records.Get(limited, r.options.Bucket.Store(), record.ID())
+	if err == nil && found.Deletion != nil && found.LeftOut == "" {
+		r.remember(record.ID(), found)
+		return nil
+	}
+	write := records.Create
+	if err == nil {
+		write = records.Put
+	}
+	return r.asOwner(ctx, func(ctx context.Context, store objects.Bucket) error {
+		err := write(ctx, store, record.ID(), record)
+		if err == nil {
+			r.remember(record.ID(), record)
+		}
+		return err
 	})
 }
 
@@ -140,21 +168,14 @@ func (r *Recorder) Deleted(ctx context.Context, deletion records.Deletion) error
 func (r *Recorder) WriteAll(ctx context.Context, g *raft.Replica) error {
 	unknown := map[records.Deletion]bool{}
 	_, err := g.Read(ctx, statemachine.Inspect{Fn: func(v statemachine.View) error { return r.addUnrecorded(v, unknown) }})
-	store := r.options.Bucket.Store()
-	if err != nil || store == nil {
+	if err != nil || r.options.Bucket.Store() == nil {
 		return err
 	}
 	var writes errgroup.Group
 	writes.SetLimit(writesAtOnce)
 	for deletion := range unknown {
 		writes.Go(func() error {
-			// Only the bucket's owner lists the records, so a rebuilt cluster knows none of those that it has applied.
-			id := records.Record{Deletion: &deletion}.ID()
-			if found, err := records.Get(ctx, store, id); err == nil && found.Deletion != nil && found.LeftOut == "" {
-				r.remember(id, found)
-				return nil
-			}
-			err := r.Deleted(ctx, deletion)
+			err := r.ensure(ctx, deletion)
 			if _, skipped := errors.AsType[owner.NotOwned](err); skipped {
 				return nil
 			}

@@ -56,7 +56,7 @@ func TestFailuresOfTheBucketAreReturned(t *testing.T) {
 		if err := f.Removing(t.Context(), blockOf("acme", 3, 1), givenUp, true); !errors.Is(err, errDown) {
 			t.Errorf("a removal: %v", err)
 		}
-		if err := f.Deleted(t.Context(), records.Deletion{Tenant: "acme", Until: 1}); !errors.Is(err, errDown) {
+		if err := f.Deleted(t.Context(), records.Deletion{Tenant: "acme", Until: 1}, "an operator"); !errors.Is(err, errDown) {
 			t.Errorf("a deletion: %v", err)
 		}
 	})
@@ -88,7 +88,7 @@ func TestOnlyTheOwnerChangesRecords(t *testing.T) {
 		// The node has not read the new owner record yet.
 		check(t, f.store.Put(t.Context(), owner.RecordName, []byte(`{"cluster_id": "`+otherID+`"}`)))
 		for _, err := range []error{
-			f.Deleted(t.Context(), records.Deletion{Tenant: "acme", Until: 1}),
+			f.Deleted(t.Context(), records.Deletion{Tenant: "acme", Until: 1}, "an operator"),
 			f.Removing(t.Context(), blockOf("acme", 3, 2), givenUp, false),
 		} {
 			if err != owner.NotOwned("cluster "+otherID+" owns the bucket") {

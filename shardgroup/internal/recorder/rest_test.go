@@ -72,6 +72,10 @@ func (b *slowBucket) Put(ctx context.Context, name string, content []byte) error
 	return b.request(ctx, &b.puts)
 }
 
+func (b *slowBucket) PutIfAbsent(context.Context, string, []byte) error {
+	return objects.ErrUnsupported
+}
+
 func (b *slowBucket) List(ctx context.Context, options objects.ListOptions) iter.Seq2[objects.Entry, error] {
 	if options.Prefix != records.Prefix {
 		return b.Bucket.List(ctx, options)
@@ -159,7 +163,7 @@ func TestIdleWorkDoesNotGrowWithDeletions(t *testing.T) {
 				t.Errorf("%d records: too much idle work, or none; %v linearizable reads", n, reads)
 			}
 			began = time.Now()
-			check(t, f.Deleted(t.Context(), *oldDeletion(n).Deletion))
+			check(t, f.Deleted(t.Context(), *oldDeletion(n).Deletion, "an operator"))
 			if time.Since(began) > 100*time.Millisecond {
 				t.Errorf("%d records: a new one is slow", n)
 			}
@@ -240,7 +244,7 @@ func TestFailedListingKeepsWhatItHasRead(t *testing.T) {
 		b := f.withOldDeletions(3000, time.Second/2)
 		last := slices.Max(slices.Collect(maps.Keys(b.contents)))
 		b.withheld[last] = errDown
-		check(t, f.Deleted(t.Context(), *oldDeletion(3000).Deletion))
+		check(t, f.Deleted(t.Context(), *oldDeletion(3000).Deletion, "an operator"))
 		if err := f.list(t.Context()); err == nil {
 			t.Fatal("the listing has not failed")
 		}

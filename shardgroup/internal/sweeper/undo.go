@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/skerrydb/skerry/internal/removed"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
@@ -46,7 +47,15 @@ func (s *Sweeper) undoRetention(ctx context.Context, request *nodev1.UndoRetenti
 		})
 		return outcome, err
 	}
-	return s.proposeAll(ctx, group, groups.Command{Kind: kind, Payload: undo})
+	outcome, err := s.proposeAll(ctx, group, groups.Command{Kind: kind, Payload: undo})
+	if err != nil || !s.records() {
+		return outcome, err
+	}
+	if err := s.record(ctx, group, removed.Record{}, nil); err != nil {
+		return nil, fmt.Errorf("%w: the objects are saved, but the bucket's record still lists them as removed: %v; repeat the undo",
+			fault.ErrNotReady, err)
+	}
+	return outcome, nil
 }
 
 // PurgeRetained ends the delay of the tombstones that retention has created for a tenant.

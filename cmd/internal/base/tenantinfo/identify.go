@@ -42,7 +42,8 @@ func (s State) Meaning() string {
 }
 
 // NotCovered says what the state of a deletion cannot know.
-const NotCovered = "this covers the objects that the index knows, but not dead letters, backups, old versions that the bucket keeps, or orphaned objects"
+const NotCovered = "a receipt does not cover old versions that the bucket keeps, ad hoc uploads, or names and labels in backups " +
+	"and dead letters"
 
 // Identity is a tenant's state, and the facts that need no count of its blocks.
 type Identity struct {

@@ -110,15 +110,14 @@ func writeReport(w io.Writer, r *recovery.ScanReport) error {
 		fmt.Fprintf(w, "warning: the profiles do not prove the verdict of %s; such objects are not deleted, and WHY has the reasons\n",
 			output.Plural(r.Unproven, "object"))
 	}
-	counts := output.NewGrid("VERDICT", "OBJECTS")
-	for _, verdict := range []rebuild.Verdict{
-		rebuild.Indexed, rebuild.Added, rebuild.Missing, rebuild.Compacted, rebuild.Unfinished, rebuild.Repeated, rebuild.Overlapping,
-		rebuild.Young, rebuild.Gone, rebuild.Tombstoned, rebuild.Excluded, rebuild.Damaged, rebuild.Resized, rebuild.Refused, rebuild.Absent,
-		rebuild.Doubled, rebuild.Removed, rebuild.Replaced, rebuild.Dropped, rebuild.Busy, rebuild.Superfluous, rebuild.Quarantined,
-		rebuild.Unreadable, rebuild.Expired,
-	} {
-		if n := r.Verdicts[verdict]; n > 0 {
-			counts.Row(string(verdict), n)
+	var parts []func(io.Writer) error
+	for _, action := range []rebuild.Action{rebuild.Nothing, rebuild.Delete, rebuild.Add, rebuild.Decide} {
+		counts := output.NewGrid("VERDICT", "OBJECTS")
+		for _, verdict := range r.Actions[action] {
+			counts.Row(string(verdict), r.Verdicts[verdict])
+		}
+		if len(counts.Rows) > 0 {
+			parts = append(parts, output.Titled(strings.Replace("to "+string(action), "to nothing", "nothing to do", 1), counts))
 		}
 	}
 	named := output.NewGrid("VERDICT", "OBJECT", "WHY")
@@ -130,7 +129,7 @@ func writeReport(w io.Writer, r *recovery.ScanReport) error {
 			named.Row(string(finding.Verdict), finding.Object, finding.Detail)
 		}
 	}
-	parts := []func(io.Writer) error{output.Titled("verdicts", counts), output.Titled("the first objects of each verdict", named)}
+	parts = append(parts, output.Titled("the first objects of each verdict", named))
 	if len(r.Remedies) > 0 {
 		remedies := output.NewGrid("VERDICT", "REMEDY")
 		for _, verdict := range slices.Sorted(maps.Keys(r.Remedies)) {
@@ -156,7 +155,7 @@ func leftoversText(r *recovery.ScanReport) string {
 	skipped := r.Verdicts[rebuild.Compacted] + r.Verdicts[rebuild.Unfinished] + r.Verdicts[rebuild.Repeated]
 	text := "\nthere are no leftovers that can be deleted\n"
 	switch l := r.Leftovers; {
-	case l == nil && skipped+r.Verdicts[rebuild.Replaced] > 0:
+	case l == nil && skipped+r.Verdicts[rebuild.Replaced]+r.Verdicts[rebuild.Expired] > 0:
 		return "\nthe bucket has objects that may no longer be needed; see: skerry check objects -leftovers\n"
 	case l == nil:
 		return ""

@@ -11,7 +11,6 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/recoverycli"
-	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
 	"github.com/skerrydb/skerry/cmd/internal/recovery/localnode"
 	"github.com/skerrydb/skerry/internal/events"
@@ -21,14 +20,14 @@ const restoreHelp = `The data directory must be new or empty. It will hold a sin
 server refuses to start on it until the restore is complete. To restore to several nodes:
 skerry init -nodes HOST:PORT,... -restore BACKUP
 
-With -take-over, give the server's -config.file or retention flags: they decide which blocks have expired.
-
 ` + recoverycli.TakeOverHelp + `
 `
 
 func setUpRestore(set *flag.FlagSet) cli.Action {
 	takeOver, places := recoverycli.TakeOverFlags(set)
-	retention := config.RetentionFlags(set)
+	for _, name := range []string{"retention-period", "retention-max-stored-bytes", "runtime-config.file", "metastore.index.cleanup-interval"} {
+		set.String(name, "", "`VALUE` has no effect: the bucket records what retention has removed")
+	}
 	format := client.FormatFlag(set)
 	from := set.String("from", "", "`BACKUP` the backup to restore")
 	dir := set.String("data-dir", "./data", "`DIR` the data directory to create")
@@ -44,12 +43,6 @@ func setUpRestore(set *flag.FlagSet) cli.Action {
 		if err != nil {
 			return err
 		}
-		var limits config.Retention
-		if t.Bucket != nil { // Only a catch-up needs them.
-			if limits, err = retention(); err != nil {
-				return err
-			}
-		}
 		listener, err := net.Listen("tcp", "127.0.0.1:0") // Raft needs an address, even for a single node
 		if err == nil {
 			err = listener.Close()
@@ -60,9 +53,7 @@ func setUpRestore(set *flag.FlagSet) cli.Action {
 		return client.Narrate(std, format, func(std cli.Streams) (any, error) {
 			b, err := recoverycli.Client(&client.Client{}, places, std).RestoreDir(ctx, recovery.DirOptions{
 				From: *from, Dir: *dir, Groups: *groups, TakeOver: t,
-				Founder: localnode.Founder{
-					RaftAddress: listener.Addr().String(), Retention: limits.Plan(), OverridesPath: limits.OverridesFile,
-				},
+				Founder: localnode.Founder{RaftAddress: listener.Addr().String()},
 			})
 			if err != nil {
 				return nil, err

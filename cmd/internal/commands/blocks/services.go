@@ -59,9 +59,14 @@ type serviceDeletion struct {
 	Seconds int64 `json:"seconds_left,omitempty"`
 	// Segments is the part of Blocks that other tenants share.
 	Segments uint64 `json:"segments"`
-	// GoneBy and NotCovered are set only for a whole tenant, whose Service is empty.
-	GoneBy     string `json:"gone_by,omitempty"`
-	NotCovered string `json:"not_covered,omitempty"`
+	// The remaining fields are the receipt. GoneBy is when the bucket was found free of the data.
+	ClusterID  string   `json:"cluster_id,omitempty"`
+	Tenant     string   `json:"tenant,omitempty"`
+	OrderedBy  string   `json:"ordered_by,omitempty"`
+	OrderedAt  string   `json:"ordered_at,omitempty"`
+	GoneBy     string   `json:"gone_by,omitempty"`
+	Remains    []string `json:"remains,omitempty"`
+	NotCovered string   `json:"not_covered,omitempty"`
 	operation.Preview
 }
 
@@ -71,6 +76,8 @@ func deletionOf(d *nodev1.ServiceDeletion) serviceDeletion {
 		ObjectBytes: d.GetObjectBytes(), ServiceBytes: d.GetServiceBytes(), Tombstoned: d.GetTombstoned(), State: d.State(),
 		Seconds: int64(math.Ceil(time.Duration(d.GetRemaining()).Seconds())), GoneBy: formatMillis(d.GetGoneBy()),
 		From: d.Window().Describe("%[1]s"), To: d.Window().Describe("%[2]s"),
+		ClusterID: d.GetReceipt().GetClusterId(), Remains: d.GetReceipt().GetRemains(),
+		OrderedBy: d.GetReceipt().GetBy(), OrderedAt: formatMillis(d.GetReceipt().GetOrdered()),
 	}
 }
 
@@ -87,11 +94,6 @@ func nameOf(tenant, service string) string {
 		return tenant
 	}
 	return tenant + "/" + service
-}
-
-// notCovered says what the index cannot know about a deleted tenant.
-func notCovered(tenant string) string {
-	return tenantinfo.NotCovered + "; to look for orphans: " + shell.Command("check objects -tenant ?", tenant)
 }
 
 func (d serviceDeletion) size() string {
@@ -170,20 +172,22 @@ func awaitDeletion(ctx context.Context, std cli.Streams, c *client.Client, admin
 		switch {
 		case err != nil:
 			return fmt.Errorf("%q is deleted, but the progress is not known: %w; see: %s", name, err, shell.Command("tenants deletions", tenant))
-		case service == "" && !response.KnowsTenant():
+		case service == "" && !response.KnowsTenant(), at >= 0 && response.All()[at].Emptied() && response.All()[at].Receipt == nil:
 			return fmt.Errorf("%q is deleted, but the progress is %s", name, nodev1.DeletionUnknown)
 		case at < 0:
 			return errors.New("the cluster no longer knows the deletion: if it was restored from a backup, reconcile its index; see: skerry doctor")
 		}
 		d := response.All()[at]
-		if d.GetIncomplete() && time.Since(advanced) < completionTime {
+		// What remains may be a segment whose dead letter is about to be added.
+		mayPass := d.GetIncomplete() || d.Emptied() && len(d.GetReceipt().GetRemains()) > 0
+		if mayPass && time.Since(advanced) < completionTime {
 			line.Write("waiting for the nodes to complete the deletion")
 			retry.Pause(ctx, deletionPollInterval)
 			continue
 		}
-		if err := needsOperator(tenant, d); err != nil || d.GetBlocks()+d.GetTombstoned() == 0 {
+		if err := needsOperator(tenant, d); err != nil || ended(d) {
 			if line.Clear(); err == nil {
-				fmt.Fprintf(std.Err, "%s: %s%s\n%s\n", output.OneLine(name), d.State(), d.Estimate(), output.OneLine(notCovered(tenant)))
+				fmt.Fprintf(std.Err, "%s: %s%s\n%s\n", output.OneLine(name), d.State(), d.Estimate(), tenantinfo.NotCovered)
 			}
 			return err
 		}
@@ -197,6 +201,12 @@ func awaitDeletion(ctx context.Context, std cli.Streams, c *client.Client, admin
 			output.Plural(d.GetTombstoned(), "object")))
 		retry.Pause(ctx, deletionPollInterval) // If the context ends, the next call fails.
 	}
+}
+
+// ended reports whether -wait has nothing more to wait for. It does not wait a day for expired objects.
+func ended(d *nodev1.ServiceDeletion) bool {
+	concluded := d.GetExpired() || d.GetGoneBy() > 0 || d.GetReceipt().GetUnchecked() != ""
+	return concluded && d.GetBlocks()+d.GetTombstoned() == 0
 }
 
 // needsOperator returns an error if a deletion cannot end by itself.
@@ -214,6 +224,8 @@ func needsOperator(tenant string, d *nodev1.ServiceDeletion) error {
 				d.Window().Describe(" -from %s -to %s"))
 	case d.GetPaused():
 		return fmt.Errorf("%q stays hidden, but no space is freed while compaction is paused: to go on, run: skerry compaction resume", name)
+	case d.Emptied() && len(d.GetReceipt().GetRemains()) > 0:
+		return fmt.Errorf("the deletion of %q is not done: %s", name, d.Receipt.Remains[0])
 	}
 	return nil
 }
@@ -222,8 +234,8 @@ func tenantsDeletionsCommand() cli.Command {
 	return cli.Command{
 		Name: "tenants deletions", Args: "TENANT", Summary: "show how far the deletions of a tenant and its services have come",
 		Detail: "The table shows when each was ordered, the blocks that still hold the data, how many of them are shared\n" +
-			"segments, and the objects that await deletion and may hold it. A tenant's state says by when the last one went.\n" +
-			"The exit code is 1 if a deletion is incomplete, has stopped, or waits for paused compaction.\n" +
+			"segments, and the objects that await deletion and may hold it. A deletion is done once the nodes have\n" +
+			"found none in the bucket. The exit code is 1 if a deletion cannot end without an operator.\n" +
 			"A lost or corrupt block also keeps a deletion from ending: skerry doctor finds those.\n",
 		Setup: setUpTenantsDeletions,
 	}
@@ -241,22 +253,22 @@ func setUpTenantsDeletions(set *flag.FlagSet) cli.Action {
 			return err
 		}
 		all, notes := []serviceDeletion{}, response.GetBucketKeeps()
-		table := output.NewGrid("SERVICE", "DELETED UNTIL", "BLOCKS LEFT", "SIZE LEFT", "OBJECTS TO DELETE", "STATE", "SEGMENTS LEFT")
+		table := output.NewGrid("SERVICE", "DELETED UNTIL", "BLOCKS LEFT", "SIZE LEFT", "OBJECTS TO DELETE", "STATE", "SEGMENTS LEFT",
+			"ORDERED BY")
 		for _, found := range response.All() {
 			d := deletionOf(found)
-			if d.Service == "" && !found.GetUnknown() {
-				d.NotCovered = notCovered(args[0])
-				notes = append(notes, d.NotCovered)
-			}
+			d.Tenant, d.NotCovered = args[0], tenantinfo.NotCovered
+			notes = append(notes, d.Remains...)
 			all, err = append(all, d), cmp.Or(err, needsOperator(args[0], found))
 			if d.Blocks > 0 && time.Since(time.UnixMilli(int64(found.GetUntil()))) > stallTime {
 				fmt.Fprintf(std.Err, "%q was deleted over an hour ago; if its blocks do not become fewer, %s\n", nameOf(args[0], d.Service), stallAdvice)
 			}
 			name := cmp.Or(d.Service, "(whole tenant)") + found.Window().Describe(" from %s to %s")
 			if found.GetUnknown() {
-				table.Row(name, d.Until, "", "", "", d.State, "")
+				table.Row(name, d.Until, "", "", "", d.State, "", "")
 			} else {
-				table.Row(name, d.Until, d.Blocks, output.Bytes(d.ServiceBytes), d.Tombstoned, d.State+found.Estimate(), d.Segments)
+				table.Row(name, d.Until, d.Blocks, output.Bytes(d.ServiceBytes), d.Tombstoned, d.State+found.Estimate(), d.Segments,
+					d.OrderedBy)
 			}
 		}
 		if !response.KnowsTenant() {
@@ -265,7 +277,10 @@ func setUpTenantsDeletions(set *flag.FlagSet) cli.Action {
 			fmt.Fprintf(std.Err, "neither %s nor a service of it was deleted\n", output.OneLine(args[0]))
 			return nil
 		}
-		for _, note := range notes {
+		if len(all) > 0 {
+			notes = append(notes, fmt.Sprintf("tenant %q of cluster %s: %s", args[0], all[0].ClusterID, tenantinfo.NotCovered))
+		}
+		for _, note := range slices.Compact(notes) {
 			fmt.Fprintln(std.Err, output.OneLine(note))
 		}
 		return client.Show(std, c, all, table.Write, err)

@@ -30,7 +30,9 @@ type stuckAdmin struct {
 func (s stuckAdmin) ListServiceDeletions(
 	ctx context.Context, _ *adminv1.ListServiceDeletionsRequest, _ ...grpc.CallOption,
 ) (*nodev1.ListServiceDeletionsResponse, error) {
-	s.deletion.Tombstoned++
+	if s.deletion.Blocks > 0 || s.deletion.Incomplete {
+		s.deletion.Tombstoned++
+	}
 	return &nodev1.ListServiceDeletionsResponse{Deletions: []*nodev1.ServiceDeletion{s.deletion}}, ctx.Err()
 }
 
@@ -39,6 +41,9 @@ func TestWaitEndsIfAnOperatorIsNeeded(t *testing.T) {
 		"skerry block remove":      {Service: "s", Blocks: 1},
 		"skerry compaction resume": {Service: "s", Blocks: 1, Paused: true},
 		"-confirm a/s -until ":     {Service: "s", Incomplete: true},
+		"delete that folder":       {Service: "s", Receipt: &nodev1.Receipt{Remains: []string{"a/phlaredb/: delete that folder"}}},
+		"has not advanced":         {Service: "s", Receipt: &nodev1.Receipt{}},
+		"are upgraded":             {Service: "s"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*stallTime)
@@ -61,14 +66,18 @@ func (c *completingAdmin) ListServiceDeletions(
 	context.Context, *adminv1.ListServiceDeletionsRequest, ...grpc.CallOption,
 ) (*nodev1.ListServiceDeletionsResponse, error) {
 	c.reads++
-	return &nodev1.ListServiceDeletionsResponse{Deletions: []*nodev1.ServiceDeletion{{Service: "s", Incomplete: c.reads < 3}}}, nil
+	d := &nodev1.ServiceDeletion{Service: "s", Incomplete: c.reads < 3, Receipt: &nodev1.Receipt{}}
+	if c.reads == 5 { // Only now have the nodes checked the bucket.
+		d.GoneBy, d.Receipt.Checked = 1, 1
+	}
+	return &nodev1.ListServiceDeletionsResponse{Deletions: []*nodev1.ServiceDeletion{d}}, nil
 }
 
 func TestWaitLetsTheNodesComplete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		admin := &completingAdmin{}
 		err := awaitDeletion(t.Context(), cli.Streams{Err: io.Discard}, &client.Client{Timeout: time.Minute}, admin, serviceS)
-		if err != nil || admin.reads != 3 {
+		if err != nil || admin.reads != 5 {
 			t.Errorf("after %d reads: %v", admin.reads, err)
 		}
 	})

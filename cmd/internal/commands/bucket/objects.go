@@ -17,30 +17,35 @@ import (
 const verdictsHelp = `The command reads the bucket directly, so it needs the storage settings of the nodes. It
 accesses the index through Pyroscope's API, and lists tombstones through the admin API.
 
-It scans the bucket shard by shard, and gives each block object a verdict:
+It gives each block object a verdict, and groups these by what you should do.
 
+nothing:
   indexed     the index has it, and nothing is wrong
-  missing     the index lacks it
   added       it was missing, and has been added
+  young       the index lacks it, but its writer may be about to add it (-min-age)
+  tombstoned  it awaits deletion
+  excluded    an operator has removed the block, or deleted all its data
+  gone        it was deleted meanwhile
+  dropped     it was absent, and has been removed from the index
+delete, with check objects -delete-leftovers:
   compacted   the index lacks it, but blocks of higher levels were made from it
   unfinished  the index lacks it, but has the blocks that it was made of
   repeated    the index lacks it, but all of its profiles are in other blocks
+  expired     retention has removed it, or it is past its period
+  leftover    it is proven to be needless (with -leftovers or -delete-leftovers only)
+add, with rebuild:
+  missing     the index lacks it
+decide:
   overlapping some of its profiles are also in indexed blocks, but not all
-  young       the index lacks it, but its writer may be about to add it (-min-age)
-  tombstoned  it awaits deletion
-  excluded    an operator has removed the block, or deleted its tenant
-  gone        it was deleted meanwhile
+  abandoned   the previous metastore did not list it, and may have deleted its data
   damaged     it has no footer, or the footer of another block
   unreadable  it exists, but the store does not return it, for example because it is archived
   resized     the index records a different size
   refused     the index refuses it permanently
   quarantined the index lacks it, because an attempt to add it made a replica fail
   absent      the index has it, the bucket does not (check objects, or after a restore)
-  dropped     it was absent, and -drop-absent has removed it from the index
   doubled     the index has it, but all of its profiles are also in other blocks, so they
               count twice (check objects only)
-  leftover    the index lacks it, and each of its profiles is in an indexed block
-              (check objects with -leftovers or -delete-leftovers only)
 
 Blocks do not record their sources, so blocks that overlap in time are compared by their profiles.
 Two profiles are the same only if their id, series, time and total value are equal. If that does
@@ -62,14 +67,13 @@ After a loss of metadata, create an empty cluster and run this command. It adds 
 as Pyroscope would. It skips compacted, unfinished, repeated and overlapping blocks, unless
 -doubtful is given. After an interruption, run it again: it does not read indexed objects again.
 
-The command first applies the bucket's records of deleted tenants and services, and leaves out
-the blocks that operators have removed. It prints the id of each record for -leave-out.
+The command first applies the bucket's records of deletions, and prints their ids for -leave-out.
+It leaves out what operators and retention have removed.
 
 Blocks that share only retried pushes are all added. Any other overlapping block makes the command
 fail, until you decide with -overlapping. The report says what each choice would double or lose.
 
-If no metadata was lost, check with -dry-run first. Blocks that are past their retention
-period stay until their removal is approved; see: skerry retention plan
+If no metadata was lost, check with -dry-run first.
 
 After skerry restore, init -restore or recover, the index also has blocks that were compacted
 after the backup. The command replaces them with the results of that compaction. A block that
@@ -86,8 +90,8 @@ own metastore, give its leader in -addr, and -plaintext if the environment turns
 			Name: "check objects", Summary: "compare the index with the objects in the bucket",
 			Advises: true, Required: cli.NeedsBucket, Repeats: []string{"admin-addr", "tenant", "since", "min-age", "rate"},
 			Detail: verdictsHelp + `
-The exit code is 1 if any object is missing, damaged, resized, absent, doubled, overlapping or
-quarantined, and the report names the remedy for each. The command needs about 100 bytes of memory
+The exit code is 1 if any object must be added or needs a decision,
+and the report names the remedy for each. The command needs about 100 bytes of memory
 for each object, and holds the metadata of one shard at a time. Blocks that have no data of any
 tenant are found only through their objects.
 
@@ -105,7 +109,7 @@ skerry block remove. -drop-absent deletes no object, and requires the role opera
 -leftovers also looks for objects that are no longer needed, such as those that a lost cluster
 had compacted but not yet deleted. It changes nothing, and the exit code is 1 if there are any.
 It reads a part of all compacted, unfinished and repeated objects. An object is a leftover only
-if each of its profiles is in an indexed block, and no job can create it again. The report
+if each of its profiles was removed or is in an indexed block, and no job can create it again. The report
 explains why other objects stay. -delete-leftovers gives the leftovers tombstones, and
 compaction-workers delete them after the deletion delay. It requires the role operate.
 `,
@@ -138,7 +142,7 @@ func setUpCheckObjects(set *flag.FlagSet) cli.Action {
 	repair := set.Bool("repair", false, "remove doubled blocks from the index: those whose profiles are all in other blocks too")
 	dropAbsent := set.Bool("drop-absent", false, "remove absent blocks from the index: those whose objects are not in the bucket")
 	find := set.Bool("leftovers", false, "also list the objects that -delete-leftovers would delete, and exit with 1 if there are any")
-	leftovers := set.Bool("delete-leftovers", false, "delete objects that are not in the index, if all their profiles are in indexed blocks")
+	leftovers := set.Bool("delete-leftovers", false, "delete objects that are not in the index, if all their profiles were removed or are in indexed blocks")
 	dryRun := set.Bool("dry-run", false, "with -repair, -drop-absent or -delete-leftovers: only show what would be removed")
 	sure := set.String("confirm", "", "`WORD` confirm -repair, -drop-absent or -delete-leftovers by passing -confirm remove")
 	return func(ctx context.Context, std cli.Streams, args []string) error {

@@ -11,24 +11,18 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/internal/removed"
 	"github.com/skerrydb/skerry/internal/shell"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
-	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
-	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
-	"github.com/skerrydb/skerry/storage/objects"
 )
 
 // deletions tracks the tenants and services that were deleted in Skerry. Pyroscope's metastore cannot delete them, so it still lists
 // their data. That difference must not stop the switch.
 type deletions struct {
-	mu sync.Mutex
-	// until maps a tenant to the time, in Unix milliseconds, up to which it was deleted.
-	until map[string]uint64
-	// services holds the deleted services. Skerry refuses to delete one while a mirror runs.
-	services raftlogv1.ServiceCutoffs
+	mu    sync.Mutex
+	facts removed.Facts
 }
 
 // refreshDeletions reads the deleted tenants from Skerry.
@@ -41,14 +35,11 @@ func (m *Mirror) refreshDeletions(ctx context.Context) error {
 	defer m.deleted.mu.Unlock()
 	for _, group := range response.GetGroups() {
 		for tenant, until := range group.GetList().GetDeletedTenants() {
-			if until > m.deleted.until[tenant] && time.UnixMilli(int64(until)).After(m.state.get().Started) {
+			if until > m.deleted.facts.Tenants[tenant] && time.UnixMilli(int64(until)).After(m.state.get().Started) {
 				m.notef("tenant %q was deleted in Skerry, so its older blocks are not copied: see \"Deleted tenants and services\" in docs/switching.md", tenant)
 			}
-			m.deleted.until[tenant] = max(until, m.deleted.until[tenant])
 		}
-		for _, s := range group.GetList().GetDeletedServices() {
-			m.deleted.services.Add(s.GetTenant(), s)
-		}
+		m.deleted.facts.NoteListed(group.GetList())
 	}
 	return nil
 }
@@ -75,21 +66,21 @@ func (m *Mirror) checkEarlierDeletions(ctx context.Context) error {
 	return err
 }
 
-// checkRewritten refuses to mirror back to Pyroscope's metastore while a deletion of a service is unfinished. That metastore would
-// serve the blocks that still hold the service, and would never delete their objects.
+// checkRewritten refuses to mirror back to Pyroscope's metastore while a deletion is unfinished. That metastore would
+// serve the blocks and segments that still hold the data, and would never delete their objects.
 func (m *Mirror) checkRewritten(ctx context.Context) error {
 	if err := m.refreshDeletions(ctx); err != nil || m.toSkerry() {
 		return err
 	}
-	for _, tenant := range m.deleted.withServices() {
+	for _, tenant := range slices.Concat(m.deleted.tenants(), m.deleted.withServices()) {
 		response, err := m.skerry.admin.ListServiceDeletions(ctx, &adminv1.ListServiceDeletionsRequest{Tenant: tenant})
 		if err != nil {
 			return err
 		}
-		for _, d := range response.GetDeletions() {
+		for _, d := range response.All() {
 			if d.GetIncomplete() || d.GetBlocks()+d.GetTombstoned() > 0 {
-				return fmt.Errorf("objects may still hold the deleted service %q of tenant %q (%s), and Pyroscope's metastore can neither hide nor delete it: "+
-					"let the compaction-workers run until %s shows done", d.GetService(), tenant, d.State(),
+				return fmt.Errorf("objects may still hold deleted data of tenant %q (%s), and Pyroscope's metastore can neither hide "+
+					"nor delete it: let the compaction-workers run until no block or object is left; see: %s", tenant, d.State(),
 					shell.Command("tenants deletions", tenant))
 			}
 		}
@@ -119,7 +110,7 @@ func (m *Mirror) noteUnfinishedDeletions(ctx context.Context) {
 func (d *deletions) withServices() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return slices.Sorted(maps.Keys(d.services))
+	return slices.Sorted(maps.Keys(d.facts.Services))
 }
 
 func (m *Mirror) deletedSinceStart(tenant string) bool {
@@ -130,14 +121,14 @@ func (m *Mirror) deletedSinceStart(tenant string) bool {
 func (d *deletions) of(tenant string) (until uint64, deleted bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	until, deleted = d.until[tenant]
+	until, deleted = d.facts.Tenants[tenant]
 	return until, deleted
 }
 
 func (d *deletions) tenants() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return slices.Sorted(maps.Keys(d.until))
+	return slices.Sorted(maps.Keys(d.facts.Tenants))
 }
 
 // cover reports whether a deletion applies to a tenant's data in a block. As in Skerry, the time in the block's id decides.
@@ -147,67 +138,14 @@ func (d *deletions) cover(tenant, block string) bool {
 	return deleted && err == nil && id.Time() <= until
 }
 
-// visible returns a block without the datasets that Skerry hides. Only segments have datasets of deleted tenants.
+// visible returns a block without the datasets that Skerry hides.
 func (d *deletions) visible(block *metastorev1.BlockMeta) *metastorev1.BlockMeta {
 	d.mu.Lock()
-	block = d.services.Visible(block)
-	d.mu.Unlock()
-	hidden := func(dataset *metastorev1.Dataset) bool {
-		return d.cover(block.StringAt(dataset.GetTenant()), block.GetId())
-	}
-	if block.GetCompactionLevel() > 0 || !slices.ContainsFunc(block.GetDatasets(), hidden) {
-		return block
-	}
-	block = proto.CloneOf(block)
-	block.Datasets = slices.DeleteFunc(block.Datasets, hidden)
-	return block
+	defer d.mu.Unlock()
+	return d.facts.Listed(block)
 }
 
 // agree reports whether two copies of a block have the same metadata, apart from deleted data.
 func (d *deletions) agree(a, b *metastorev1.BlockMeta) bool {
 	return sameBlock(a, b) || sameBlock(d.visible(a), d.visible(b))
-}
-
-// buryDeleted imports tombstones for the objects of deleted tenants, which take effect once Skerry owns the bucket. Skerry has its own tombstones only
-// for the blocks that it had at the time of the deletion. An object that was written after the deletion is kept, because it may hold newer data too.
-func (m *Mirror) buryDeleted(ctx context.Context) error {
-	if err := m.refreshDeletions(ctx); err != nil || len(m.deleted.tenants()) == 0 {
-		return err
-	}
-	now := time.Now()
-	inBucket, err := m.state.bucketTime(ctx, now)
-	if err != nil {
-		return err
-	}
-	covered, kept := suspects{}, 0
-	for entry, err := range m.options.Bucket.List(ctx, objects.ListOptions{Prefix: blockobject.BlockPrefix}) {
-		if err != nil {
-			return err
-		}
-		location, isBlock := blockobject.Parse(entry.Name)
-		at, id := placeOfObject(location), location.ID.String()
-		if !isBlock || !m.deleted.cover(at.tenant, id) || !m.deletedSinceStart(at.tenant) {
-			continue
-		}
-		if until, _ := m.deleted.of(at.tenant); entry.Modified.Add(now.Sub(inBucket)).UnixMilli() > int64(until) {
-			if kept++; kept <= rejectionsNoted {
-				m.notef("%s may have data from before and after its tenant's deletion: the object is kept, but Skerry does not list it", entry.Name)
-			}
-			continue
-		}
-		covered[at] = append(covered[at], id)
-	}
-	for at, all := range covered {
-		for ids := range slices.Chunk(all, lookupBlocks) {
-			tombstone := &metastorev1.Tombstones{Blocks: &metastorev1.BlockTombstones{
-				Name: "mirror " + metastorev1.JobName(ids, at.tenant, at.shard, 1), Tenant: at.tenant, Shard: at.shard, CompactionLevel: 1, Blocks: ids,
-			}}
-			if _, err := m.skerry.admin.ImportTombstones(ctx, &adminv1.ImportTombstonesRequest{Tombstones: []*metastorev1.Tombstones{tombstone}}); err != nil {
-				return fmt.Errorf("mark the objects of the deleted tenant %q for deletion: %w", at.tenant, err)
-			}
-		}
-	}
-	m.notef("deleted in Skerry: %.200q; %d of their objects are kept; the old metastore has compacted across the deletion, "+
-		"so delete again whatever must be gone for certain", m.deleted.tenants(), kept)
-	return nil
 }

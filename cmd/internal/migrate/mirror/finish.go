@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -32,8 +33,8 @@ func (m *Mirror) Finish(ctx context.Context) (next string, err error) {
 			if _, err := m.verify(ctx); err != nil {
 				return err
 			}
-			if deleted := m.deleted.tenants(); len(deleted) > 0 {
-				m.notef("deleted in Skerry: %.200q; Pyroscope's metastore cannot remove blocks, so it lists whatever it got before the deletion", deleted)
+			if err := m.checkRewritten(ctx); err != nil { // Nodes of 0.8.0 accept the deletion of a tenant meanwhile.
+				return err
 			}
 			return m.state.update(ctx, func(r *stateRecord) { r.Finished = true })
 		})
@@ -49,8 +50,11 @@ func (m *Mirror) Finish(ctx context.Context) (next string, err error) {
 	if err := m.addLastSegments(ctx); err != nil {
 		return "", err
 	}
-	if err := m.buryDeleted(ctx); err != nil {
+	if err := m.recordLeftBehind(ctx); err != nil {
 		return "", err
+	}
+	if deleted := slices.DeleteFunc(m.deleted.tenants(), func(t string) bool { return !m.deletedSinceStart(t) }); len(deleted) > 0 {
+		m.notef("deleted in Skerry: %.200q; the old metastore may have compacted across the deletion: see skerry tenants deletions", deleted)
 	}
 	if err := m.takeOver(ctx); err != nil {
 		return "", err

@@ -87,7 +87,6 @@ type Totals struct {
 func New(source, target *Side, options Options) *Mirror {
 	m := &Mirror{source: source, target: target, options: options, current: time.Now(), copying: semaphore.NewWeighted(1)}
 	m.began = m.current
-	m.deleted.until = map[string]uint64{}
 	m.metrics = newMetrics(options.Registerer, m)
 	m.comparison = &comparison{mirror: m, outcomes: map[Outcome]uint64{}}
 	return m

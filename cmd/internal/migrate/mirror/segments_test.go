@@ -62,7 +62,7 @@ func TestSegmentIsRepeatedOnlyWithProof(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newTestMirror(t)
-			m.deleted.until["deleted"] = 10
+			m.deleted.facts.Tenants = map[string]uint64{"deleted": 10}
 			index := &listing{}
 			for _, s := range c.listed {
 				index.blocks = append(index.blocks, s.store(m))

@@ -105,7 +105,7 @@ func (m *Mirror) begin(ctx context.Context, cluster string, was earlier) (err er
 		err = m.awaitHold(ctx, record.ID)
 	}
 	if err == nil {
-		err = m.checkRewritten(ctx) // check again: only now do the nodes refuse new deletions of services
+		err = m.checkRewritten(ctx) // check again: only now do the nodes refuse new deletions
 	}
 	if err == nil || isFatal(err) {
 		return err // undo nothing after a fatal error: the state object and the owner record belong to another mirror

@@ -14,7 +14,6 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
-	"github.com/skerrydb/skerry/planner/retention"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup"
@@ -22,16 +21,8 @@ import (
 	"github.com/skerrydb/skerry/storage/kv"
 )
 
-// unreachedInterval keeps the node from sweeping. If sweeps were turned off, the catch-up would take no block for expired.
-const unreachedInterval = 100 * 365 * 24 * time.Hour
-
 // Founder is the recovery.Founder whose node listens at RaftAddress.
-type Founder struct {
-	RaftAddress string
-	// Retention and OverridesPath are the server's. The node removes nothing, but reports them to the catch-up.
-	Retention     retention.Config
-	OverridesPath string
-}
+type Founder struct{ RaftAddress string }
 
 func (f Founder) FirstMap(groups, streamGroups int) (*clusterv1.RangeMap, error) {
 	self := &clusterv1.Node{
@@ -46,8 +37,7 @@ func (f Founder) FirstMap(groups, streamGroups int) (*clusterv1.RangeMap, error)
 func (f Founder) Start(ctx context.Context, dir string, first *clusterv1.RangeMap) (recovery.SoleNode, error) {
 	return shardgroup.Open(ctx, shardgroup.Options{
 		DataDir: dir, RaftAddress: f.RaftAddress, Founding: first, NodeID: first.GetNodes()[0].GetNodeId(),
-		Retention: f.Retention, OverridesPath: f.OverridesPath,
-		RetentionInterval: unreachedInterval, Disk: disk.Options{Interval: 200 * time.Millisecond, StallAfter: time.Minute},
+		RetentionInterval: -1, Disk: disk.Options{Interval: 200 * time.Millisecond, StallAfter: time.Minute},
 	}, zap.NewNop(), prometheus.NewRegistry())
 }
 

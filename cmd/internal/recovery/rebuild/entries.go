@@ -61,12 +61,9 @@ func (r *run) listEntries(ctx context.Context) error {
 		if at.Kind == blockobject.Segment && tenant != "" {
 			r.owners[at] = tenant
 		}
-		if !r.entries.has(at) {
-			r.options.Expiry.noteListed(block, at)
-			r.entries.add(at)
-		}
+		r.entries.add(at)
 	}
-	return r.findDisplaced(ctx)
+	return nil
 }
 
 // unlisted checks, object by object, the shard's indexed blocks that the bucket's listing has not shown. Listings may lag, and they miss

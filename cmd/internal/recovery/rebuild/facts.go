@@ -2,11 +2,11 @@ package rebuild
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/removed"
 	"github.com/skerrydb/skerry/internal/shell"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -33,7 +33,7 @@ type object struct {
 	location blockobject.Location
 	entry    objects.Entry
 	// block is the metadata from the index or, for an unindexed object, from its footer, or nil. It omits deleted
-	// datasets. footer is the footer's metadata, including those datasets.
+	// datasets. footer is the footer's metadata, including those datasets. Both omit the expired ones of a segment.
 	block, footer *metastorev1.BlockMeta
 	// absent is set if the object does not exist. storeErr is the reason why the store does not return one that exists.
 	absent   bool
@@ -44,9 +44,10 @@ type object struct {
 	listed bool
 	// letter is the name of the segment's dead letter, if it has one.
 	letter string
-	// deleted is set if the block has only data of a deleted tenant. rewritable is set if it is older than the deletion
-	// of one of its tenant's services.
-	deleted, rewritable bool
+	// cause says why none of the block's data may be served, if that is so.
+	cause removed.Cause
+	// rewritable is set if the block is older than the deletion of one of its tenant's services.
+	rewritable bool
 	// doomed is set if retention has removed the block, and no undo can bring it back.
 	doomed bool
 	// standsIn is set for a held segment that a result of compaction has given way to.
@@ -95,7 +96,7 @@ func (f *facts) classify(o *object) {
 		o.state = indexed
 	}
 	o.listed = o.indexed()
-	o.rewritable = o.level() > 0 && tombstones.Services.Covers(o.block.TenantName(), o.location.ID.Time())
+	o.rewritable = o.level() > 0 && tombstones.Removed.Services.Covers(o.block.TenantName(), o.location.ID.Time())
 	if !o.listed || restored {
 		o.removal = f.removalOf(o)
 	}
@@ -108,17 +109,19 @@ func (f *facts) classify(o *object) {
 	if o.removal != nil && !o.removal.Duplicate {
 		o.reject(Excluded, removedText(o.removal))
 	}
+	swept := tombstones.cover(o.location)
+	if restored { // A catch-up does not trust a partition's tombstone, because an undo may have withdrawn it after the backup.
+		swept = tombstones.undoable(o.location)
+	}
+	switch {
+	case o.listed && !restored:
+	case !o.listed && swept && !o.rejected():
+		o.state = expired
+	case o.rejection.verdict != Tombstoned:
+		f.applyRule(o)
+	}
 	if o.listed {
 		return
-	}
-	removed := tombstones.cover(o.location)
-	if restored { // A catch-up does not trust a partition's tombstone, because an undo may have withdrawn it after the backup.
-		removed = tombstones.undoable(o.location)
-	}
-	if removed && !o.rejected() {
-		o.state = expired
-	} else if until, deleted := tombstones.Tenants[o.block.TenantName()]; deleted && o.location.ID.Time() <= until {
-		o.noteTenantDeleted(time.UnixMilli(int64(until)))
 	}
 	if slices.Contains(f.quarantined, o.location.ID.String()) {
 		letter := blockobject.DeadLetterOf(o.block.TenantName(), o.location.Shard, o.level(), o.location.ID)
@@ -145,14 +148,38 @@ func (f *facts) noteRefusal(o *object, reason string) {
 	o.doomed = true
 }
 
-func (o *object) noteTenantDeleted(cutoff time.Time) {
-	// An object from well before the cutoff has no later data, whatever dates its clients gave.
-	if o.level() > 0 && o.block.MaxTime > cutoff.UnixMilli() && o.entry.Modified.After(cutoff.Add(-time.Minute)) {
-		o.reject(Refused, fmt.Sprintf("the block has data from after its tenant's deletion at %s, but its id is older than the "+
-			"deletion: move the object out of the bucket, or see docs/recovery.md", cutoff.UTC().Format(time.RFC3339Nano)))
+// applyRule keeps an object out of the index if all its data was removed (invariant removed-stays-removed). Of a
+// segment that other tenants still need, it leaves out the expired datasets.
+func (f *facts) applyRule(o *object) {
+	block := cmp.Or(o.footer, o.block)
+	causes := f.options.Tombstones.Removed.Judge(block, o.entry.Modified)
+	if o.cause = causes.Whole(block); o.listed { // Only dropSwept and settleAbsent take a block out of a restored index.
+		return
 	}
-	o.reject(Excluded, "its tenant was deleted")
-	o.deleted = o.rejection.verdict == Excluded
+	switch o.cause {
+	case removed.Deleted:
+		o.reject(Excluded, o.cause.String())
+	case removed.Spanned:
+		o.reject(Refused, o.cause.String()+": move the object out of the bucket, or see docs/recovery.md")
+	case removed.LeftBehind:
+		o.reject(Abandoned, o.cause.String())
+	case removed.Expired:
+		o.reject(Expired, o.cause.String())
+	case removed.Swept:
+		if !o.rejected() {
+			o.state = expired
+		}
+	case removed.Kept:
+		if slices.Contains(causes, removed.Expired) {
+			o.footer = causes.Without(block, removed.Expired)
+			o.block = f.options.Tombstones.Removed.Visible(o.footer)
+		}
+	}
+}
+
+// removable reports whether an unindexed object can be deleted without comparing its profiles.
+func (o *object) removable() bool {
+	return !o.indexed() && o.cause >= removed.Expired && o.letter == "" && o.removal == nil
 }
 
 // wasIndexed reports whether a block has left the index during the run. It counts as still indexed, because the listing

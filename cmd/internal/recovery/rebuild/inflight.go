@@ -14,7 +14,7 @@ import (
 const CleanupTime = 20 * time.Second
 
 // outlastDeletions waits for the deletions that may be in flight, and rejects those of the given blocks that have lost
-// their objects. It returns the others. It does nothing if the shard was listed after such deletions had ended.
+// their objects or have expired meanwhile. It returns the others. It does nothing if the shard was listed after such deletions had ended.
 func (r *run) outlastDeletions(ctx context.Context, blocks []*candidate) ([]*candidate, error) {
 	if len(blocks) == 0 || !r.listedAt.Before(r.options.DeletionsEnd) {
 		return blocks, nil
@@ -22,7 +22,11 @@ func (r *run) outlastDeletions(ctx context.Context, blocks []*candidate) ([]*can
 	if !retry.Pause(ctx, time.Until(r.options.DeletionsEnd)) {
 		return nil, ctx.Err()
 	}
+	if err := r.readRemoved(ctx); err != nil {
+		return nil, err
+	}
 	err := each(ctx, r.options.Concurrency, blocks, func(ctx context.Context, o *candidate) error {
+		r.applyRule(o.object)
 		if err := r.pace(ctx); err != nil {
 			return err
 		}
@@ -35,5 +39,5 @@ func (r *run) outlastDeletions(ctx context.Context, blocks []*candidate) ([]*can
 		}
 		return nil
 	})
-	return filter(blocks, func(o *candidate) bool { return o.rejection.verdict != Gone }), err
+	return filter(blocks, func(o *candidate) bool { return o.state == unindexed && !o.rejected() }), err
 }

@@ -16,6 +16,8 @@ type Leftover struct {
 	Shard, Level uint32
 	ID           string
 	Bytes        uint64
+	// Undoable is set if an undo of retention must still be able to save the object.
+	Undoable bool
 }
 
 func (o *object) leftover() Leftover {
@@ -28,12 +30,12 @@ func (o *object) leftover() Leftover {
 func (r *run) findLeftovers(ctx context.Context, all []*object, findings []Finding) (err error) {
 	unneeded := func(o *candidate) bool {
 		verdict := findings[o.number].Verdict
-		return o.deleted && verdict != "" || verdict == Compacted || verdict == Unfinished || verdict == Repeated
+		return o.removable() && verdict != "" || verdict == Compacted || verdict == Unfinished || verdict == Repeated
 	}
 	c := newComparison(&r.facts, all, func(o *candidate) bool { return o.served() || unneeded(o) })
 	candidates := filter(c.all, unneeded)
 	for _, o := range candidates {
-		if !r.options.young(o.object) {
+		if !r.options.young(o.object) && !o.removable() {
 			c.wantAll(o)
 		}
 	}
@@ -66,6 +68,9 @@ func (c *comparison) reasonToKeep(o *candidate) string {
 	if c.options.young(o.object) {
 		return "the object is younger than -min-age"
 	}
+	if o.removable() {
+		return ""
+	}
 	if o.unreadable || slices.ContainsFunc(c.cover.neighbours(o), func(n *candidate) bool { return n.served() && n.unreadable }) {
 		return "the object's profiles, or those of a block with an overlapping time range, cannot be read"
 	}
@@ -81,7 +86,7 @@ func (c *comparison) reasonToKeep(o *candidate) string {
 		}
 	}
 	empty := func(d *metastorev1.Dataset) bool { return !read[datasetOf(o.block, d)] }
-	if slices.ContainsFunc(profileDatasets(o.block), empty) || len(read) == 0 && !o.deleted {
+	if slices.ContainsFunc(profileDatasets(o.block), empty) || len(read) == 0 {
 		return "the object has no profiles to compare"
 	}
 	if lacking := filter(o.holds, func(l *lot) bool { return len(o.copiesOf(l)) == 0 }); len(lacking) > 0 {

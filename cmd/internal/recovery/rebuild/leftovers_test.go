@@ -133,7 +133,7 @@ func TestLeftoversOfDeletedTenantsRespectSince(t *testing.T) {
 	var ids []string
 	o := options(findings{})
 	o.Since = atSecond(5)
-	o.Tombstones.Tenants = map[string]uint64{"a": uint64(atSecond(100).UnixMilli())}
+	o.Tombstones.Removed.Tenants = map[string]uint64{"a": uint64(atSecond(100).UnixMilli())}
 	o.Leftover = func(l rebuild.Leftover) { ids = append(ids, l.ID) }
 	if _, err := rebuild.Check(t.Context(), bucket, newFakeIndex(), o); err != nil || len(ids) != 1 || ids[0] != selected.Id {
 		t.Errorf("the leftovers are %v, %v; want only %s", ids, err, selected.Id)

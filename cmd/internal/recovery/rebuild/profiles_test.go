@@ -177,7 +177,7 @@ func wantUnproven(t *testing.T, bucket objects.Bucket, index *fakeIndex, b *meta
 // deleting returns the option that all data of a service, or of a tenant, was deleted.
 func deleting(tenant, service string) func(*rebuild.Options) {
 	return func(o *rebuild.Options) {
-		o.Tombstones.NoteDeletion(backup.Deletion{Tenant: tenant, Service: service, Until: math.MaxInt64})
+		o.Tombstones.Removed.NoteDeletion(backup.Deletion{Tenant: tenant, Service: service, Until: math.MaxInt64}.Message())
 	}
 }
 
@@ -224,7 +224,7 @@ func TestRebuildAddsTheWholeFooter(t *testing.T) {
 	bucket, index := folder(t), newFakeIndex()
 	lost := storeRows(t, bucket, 3, 1, rows{"a/gone": {profile(1, 1)}, "a/kept": {profile(2, 2)}})
 	run(t, bucket, index, func(o *rebuild.Options) {
-		o.Tombstones.Services.Add("a", &raftlogv1.DeletedService{Service: "gone", Until: math.MaxUint64})
+		o.Tombstones.Removed.Services.Add("a", &raftlogv1.DeletedService{Service: "gone", Until: math.MaxUint64})
 	})
 	if got := index.blocks[nameOf(lost)]; len(got.GetDatasets()) != 2 {
 		t.Errorf("the index got %v", got)

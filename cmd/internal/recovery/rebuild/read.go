@@ -52,7 +52,9 @@ func (r *run) read(ctx context.Context, shard uint32) (all []*object, err error)
 	for _, o := range all {
 		r.classify(o)
 	}
-	r.rejectExpired(all)
+	if err := r.dropSwept(ctx, shard, all); err != nil {
+		return nil, err
+	}
 	slices.SortFunc(all, func(a, b *object) int {
 		return cmp.Or(a.location.ID.Compare(b.location.ID), cmp.Compare(a.entry.Name, b.entry.Name))
 	})
@@ -143,7 +145,7 @@ func (r *run) lookUp(ctx context.Context, tenant string, shard uint32, all []*ob
 		}
 		for _, block := range known {
 			if o := byID[block.Id]; o != nil {
-				o.block = r.options.Tombstones.visible(block, true)
+				o.block = r.options.Tombstones.Removed.Listed(block)
 				o.state = indexed
 				if r.checks { // A check adds no block, so it needs no labels.
 					o.block = withoutLabels(o.block)
@@ -229,7 +231,7 @@ func (r *run) readFooter(ctx context.Context, o *object) error {
 		return report(Damaged, err.Error())
 	}
 	o.footer = block
-	o.block = r.options.Tombstones.visible(block, false)
+	o.block = r.options.Tombstones.Removed.Visible(block)
 	// A segment may belong to a tenant, which only its footer shows. Look it up again under that tenant.
 	if tenant := blockobject.Tenant(block); o.location.Kind == blockobject.Segment && tenant != "" {
 		return r.lookUp(ctx, tenant, block.Shard, []*object{o})

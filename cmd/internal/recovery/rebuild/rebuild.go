@@ -54,9 +54,9 @@ type Options struct {
 	Overlapping Decision
 	// Removals, if set, returns the operators' removals of blocks, by object name.
 	Removals func(context.Context) (map[string]*backup.Removal, error)
-	// Deleted is called for each unindexed object that has only data of a deleted tenant, so that the caller gives it a
-	// tombstone. It may be nil, and is never called concurrently.
-	Deleted func(Leftover)
+	// Unwanted is called for each object that a deletion or retention has removed, but that has no tombstone, so that the
+	// caller gives it one. It may be nil, and is never called concurrently.
+	Unwanted func(Leftover)
 	// IgnoreSegment, if set, makes the index ignore later adds of a compacted segment.
 	IgnoreSegment func(ctx context.Context, shard uint32, id string) error
 	// Tombstones holds the cluster's known tombstones.
@@ -66,8 +66,8 @@ type Options struct {
 	DeletionsEnd time.Time
 	// Restored is set if the index was restored from a backup. Since and MinAge are then ignored.
 	Restored *Restored
-	// Expiry is set if the index was ever restored, because it then lacks the tombstones of retention's last removals.
-	Expiry *Expiry
+	// Undo also adds what the bucket's records say that retention has removed.
+	Undo bool
 	// DryRun adds nothing.
 	DryRun bool
 	// Concurrency limits the concurrent footer reads and adds.
@@ -118,73 +118,6 @@ func (d Decision) Unsettled() []Verdict {
 	return []Verdict{Absent, Busy, Refused}
 }
 
-// Verdict classifies an object in relation to the index.
-type Verdict string
-
-// These are the verdicts. Objects with a verdict from the first group are not added.
-const (
-	// Indexed objects are in the index, as they should be.
-	Indexed Verdict = "indexed"
-	// Compacted objects are covered by blocks of higher levels. A worker is about to delete them, or has failed to.
-	Compacted Verdict = "compacted"
-	// Unfinished objects are compaction results whose sources are still indexed. Their job has not completed, or another worker
-	// completed it.
-	Unfinished Verdict = "unfinished"
-	// Repeated objects hold only profiles that are also in other indexed or missing blocks, because another job compacted the
-	// same data, or clients retried their pushes.
-	Repeated Verdict = "repeated"
-	// Overlapping objects share some of their profiles with indexed blocks, but not all. The operator must decide about them.
-	Overlapping Verdict = "overlapping"
-	// Young objects are skipped, because their writers may still add them.
-	Young Verdict = "young"
-	// Gone objects were deleted during the run.
-	Gone Verdict = "gone"
-	// Tombstoned objects are due for deletion: the cluster has a tombstone for them, or has ignored the request to add them.
-	Tombstoned Verdict = "tombstoned"
-	// Excluded objects hold a block that an operator has removed, or only data of a deleted tenant.
-	Excluded Verdict = "excluded"
-	// Quarantined objects are skipped, because an earlier attempt to add them made a replica stop.
-	Quarantined Verdict = "quarantined"
-
-	// Missing objects should be indexed but are not. This verdict is final only in a dry run.
-	Missing Verdict = "missing"
-	// Added objects were missing, and are now indexed.
-	Added Verdict = "added"
-
-	// Damaged objects have no footer, or the footer of another block.
-	Damaged Verdict = "damaged"
-	// Unreadable objects exist, but the store does not return them, for example because they are archived.
-	Unreadable Verdict = "unreadable"
-	// Resized objects have a different size than the index records.
-	Resized Verdict = "resized"
-	// Refused objects were rejected by the index.
-	Refused Verdict = "refused"
-	// Absent blocks are indexed, but have no object in the bucket.
-	Absent Verdict = "absent"
-	// Doubled blocks are indexed, but all their profiles are also in other indexed blocks, so queries count them twice.
-	Doubled Verdict = "doubled"
-	// Superfluous objects were Compacted, Unfinished or Repeated, and are proven safe to delete.
-	Superfluous Verdict = "leftover"
-	// Removed blocks were Doubled, and have been removed from the index.
-	Removed Verdict = "removed"
-
-	// Replaced blocks were in a restored index, and have been replaced by their compaction results.
-	Replaced Verdict = "replaced"
-	// Dropped blocks were Absent, and have been removed from the index.
-	Dropped Verdict = "dropped"
-	// Busy blocks should be removed from the index, but could not be at this time.
-	Busy Verdict = "busy"
-)
-
-// Finding is an object's name and verdict.
-type Finding struct {
-	Verdict Verdict `json:"verdict"`
-	Object  string  `json:"object"`
-	Detail  string  `json:"detail,omitempty"`
-	// Unproven is set if the verdict was not confirmed by comparing profiles. Such an object is never deleted.
-	Unproven bool `json:"unproven,omitempty"`
-}
-
 // Counts summarizes the findings of a run.
 type Counts struct {
 	// Objects counts the block objects examined. Strays counts the objects whose names are not valid block names.
@@ -232,6 +165,9 @@ func (r *run) all(ctx context.Context) error {
 			return err
 		}
 	}
+	if err := r.readRemoved(ctx); err != nil {
+		return err
+	}
 	for name, removal := range r.removals {
 		if location, ok := blockobject.Parse(name); ok && !removal.Duplicate {
 			r.losses = append(r.losses, location)
@@ -259,6 +195,11 @@ func (r *run) all(ctx context.Context) error {
 		return err
 	}
 	return r.finish(waiting...)
+}
+
+// readRemoved reads what the bucket says about retention and migrations.
+func (r *run) readRemoved(ctx context.Context) error {
+	return r.options.Tombstones.Removed.ReadRecords(ctx, r.bucket, !r.options.Undo)
 }
 
 // finish reports shards as complete, unless the run has left something unsettled.

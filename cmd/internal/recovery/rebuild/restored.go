@@ -5,6 +5,8 @@ import (
 	"errors"
 	"slices"
 	"time"
+
+	"github.com/skerrydb/skerry/internal/removed"
 )
 
 // Restored describes an index that was restored from a backup, and whose compaction is paused. Such an index still lists blocks
@@ -52,6 +54,25 @@ func (r *run) catchUp(ctx context.Context, shard uint32, s *selection) (*selecti
 	return s, r.settleAbsent(ctx, shard, s)
 }
 
+// dropSwept takes the blocks out of a restored index that retention has removed since the backup.
+func (r *run) dropSwept(ctx context.Context, shard uint32, all []*object) error {
+	var swept []*candidate
+	for _, o := range filter(all, func(o *object) bool { return o.listed && !o.absent && o.cause == removed.Swept }) {
+		swept = append(swept, &candidate{object: o})
+	}
+	if len(swept) == 0 {
+		return nil
+	}
+	if err := r.mayChange(ctx); err != nil {
+		return err
+	}
+	err := r.forget(ctx, shard, swept, false)
+	for _, o := range filter(swept, func(o *candidate) bool { return o.state != busy }) {
+		o.state, o.listed = expired, false
+	}
+	return err
+}
+
 // mayBeMadeAgain reports whether a result has given way to its sources. Their job writes a result with the same id, and
 // if the index ignored that, it would lose the profiles with the sources (invariant results-can-return).
 func (s *selection) mayBeMadeAgain(result *candidate) bool {
@@ -68,10 +89,11 @@ func (r *run) settleAbsent(ctx context.Context, shard uint32, s *selection) erro
 	results := newCover(filter(s.all, func(o *candidate) bool { return !o.absent && s.complete(o) }))
 	going := map[Verdict][]*candidate{}
 	for _, o := range absent {
-		until, deleted := r.options.Tombstones.Tenants[o.block.TenantName()]
 		switch {
-		case o.removal != nil, r.options.DryRun && deleted && o.location.ID.Time() <= until:
+		case o.removal != nil, r.options.DryRun && o.cause == removed.Deleted:
 			going[Excluded] = append(going[Excluded], o)
+		case o.cause == removed.Expired, o.cause == removed.Swept:
+			going[Dropped] = append(going[Dropped], o)
 		case r.compactedInto(results, o):
 			going[Replaced] = append(going[Replaced], o)
 		case r.options.Restored.DropAbsent:
@@ -127,11 +149,11 @@ func (r *run) forget(ctx context.Context, shard uint32, blocks []*candidate, rep
 			for _, o := range some {
 				ids = append(ids, o.block.Id)
 			}
-			removed, err := r.options.Restored.Index.Forget(ctx, tenant, shard, ids, replaced)
+			gone, err := r.options.Restored.Index.Forget(ctx, tenant, shard, ids, replaced)
 			if err != nil {
 				return err
 			}
-			unsure := filter(some, func(o *object) bool { return o.indexed() && !slices.Contains(removed, o.block.Id) })
+			unsure := filter(some, func(o *object) bool { return o.indexed() && !slices.Contains(gone, o.block.Id) })
 			for _, o := range some {
 				o.state = unindexed
 			}

@@ -2,6 +2,7 @@ package rebuild_test
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"iter"
@@ -22,8 +23,11 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/recovery/rebuild"
 	"github.com/skerrydb/skerry/internal/profileids"
 	"github.com/skerrydb/skerry/internal/profileids/profileidstest"
+	"github.com/skerrydb/skerry/internal/removed"
 	"github.com/skerrydb/skerry/proto/blockobject"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/backup"
 	"github.com/skerrydb/skerry/storage/objects"
 )
@@ -134,7 +138,7 @@ func runScript(t *testing.T, input string) string {
 		case "deleted":
 			tenant, service, _ := strings.Cut(fields[1], "/")
 			until := ulid.Timestamp(atSecond(s.integer(fields[2])))
-			s.tombstones.NoteDeletion(backup.Deletion{Tenant: tenant, Service: service, Until: until})
+			s.tombstones.Removed.NoteDeletion(&raftlogv1.DeletedService{Tenant: tenant, Service: service, Until: until})
 		case "derived":
 			s.derived = true
 		case "lose":
@@ -254,7 +258,8 @@ func (s *script) block(name string, level, second int, flags words) {
 			s.must(s.Put(ctx, blockobject.QuarantinePrefix+b.Id+"/note", nil))
 		case "letter": // The block has a dead letter.
 			s.must(s.Put(ctx, blockobject.DeadLetterOf(tenant, b.Shard, b.CompactionLevel, ulid.MustParse(b.Id)).Name(), nil))
-		case "resized", "archived", "vanishing", "unlisted", "busy", "opaque", "spoiled", "damaged", "shard", "written":
+		case "resized", "archived", "vanishing", "unlisted", "busy", "opaque", "spoiled", "damaged", "shard", "written",
+			"swept", "swept-folder", "left-behind":
 		default:
 			if !slices.Contains(datasets, key) {
 				s.t.Fatalf("%s has the unknown flag %s", name, key)
@@ -299,7 +304,7 @@ func (s *script) Forget(ctx context.Context, tenant string, shard uint32, ids []
 }
 
 // scan runs a command, and prints its findings and the index afterwards. The options are named like the command's flags.
-// That of restore, backup=SECOND, is the time of the backup. period-TENANT is in seconds, and limit-TENANT in sizes of the first block.
+// That of restore, backup=SECOND, is the time of the backup.
 func (s *script) scan(command string, w words) {
 	found := map[string]rebuild.Finding{}
 	var repeats []rebuild.Repeat
@@ -324,13 +329,12 @@ func (s *script) scan(command string, w words) {
 	if command == "restore" {
 		o.Restored = &rebuild.Restored{Index: s, At: atSecond(w.number("backup", 0)), DropAbsent: w.has("drop-absent")}
 	}
-	if w.has("backup") {
-		o.Expiry = &rebuild.Expiry{At: atSecond(w.number("backup", 0))}
-		o.Expiry.Limits = func(tenant string) rebuild.Limits {
-			period, blocks := time.Duration(w.number("period-"+tenant, 0)), uint64(w.number("limit-"+tenant, 0))
-			return rebuild.Limits{Period: period * time.Second, Bytes: blocks * s.metas[s.names[0]].Size}
-		}
+	o.Undo = w.has("undo")
+	var unwanted []string
+	o.Unwanted = func(l rebuild.Leftover) {
+		unwanted = append(unwanted, s.nameOfID(l.ID)+map[bool]string{true: "(undoable)"}[l.Undoable])
 	}
+	s.record(w)
 	scan := func() (rebuild.Counts, error) { return rebuild.Run(s.t.Context(), s, s, o) }
 	if command == "check" {
 		scan = func() (rebuild.Counts, error) { return rebuild.Check(s.t.Context(), s, s, o) }
@@ -339,16 +343,51 @@ func (s *script) scan(command string, w words) {
 	s.must(err)
 	for _, repeat := range repeats {
 		if w.has("repair") {
-			removed, err := rebuild.Remove(s.t.Context(), s, repeat)
-			if s.must(err); removed {
+			done, err := rebuild.Remove(s.t.Context(), s, repeat)
+			if s.must(err); done {
 				found[repeat.Object] = rebuild.Finding{Verdict: rebuild.Removed, Detail: found[repeat.Object].Detail}
 			}
 		}
 	}
 	s.print(found)
+	if len(unwanted) > 0 && command != "check" && !o.DryRun {
+		fmt.Fprintf(&s.out, "tombstones: %s\n", unwanted)
+	}
 	if counts.OverlapDoubles+counts.OverlapLoses > 0 {
 		fmt.Fprintf(&s.out, "add doubles %d, skip loses %d\n", counts.OverlapDoubles, counts.OverlapLoses)
 	}
+}
+
+// record writes the bucket's records. With passed=SECOND, retention has got that far with each period-TENANT=SECONDS.
+// The blocks with the flags swept, swept-folder and left-behind are named in them.
+func (s *script) record(w words) {
+	ofGroup := removed.Record{
+		Ranges:  []*clusterv1.RangeRef{{Keyspace: clusterv1.Keyspace_KEYSPACE_TENANT}, {Keyspace: clusterv1.Keyspace_KEYSPACE_STREAM}},
+		Folders: map[string]time.Time{}, Periods: map[string]time.Duration{},
+	}
+	var ofMigration removed.Record
+	for _, b := range s.metas {
+		tenant, flags := b.TenantName(), s.flags[nameOf(b)]
+		for _, d := range b.Datasets {
+			ofGroup.Periods[b.StringAt(d.Tenant)] = time.Duration(w.number("period-"+b.StringAt(d.Tenant), 0)) * time.Second
+		}
+		switch {
+		case flags.has("swept"):
+			ofGroup.Objects = append(ofGroup.Objects, nameOf(b))
+		case flags.has("swept-folder"):
+			partition := ulid.MustParse(b.Id).Timestamp().Truncate(6 * time.Hour)
+			ofGroup.Folders[removed.Folder(tenant, b.Shard)] = partition.Add(6 * time.Hour)
+		case flags.has("left-behind"):
+			ofMigration.Objects = append(ofMigration.Objects, nameOf(b))
+		}
+	}
+	ofGroup.Passed = atSecond(w.number("passed", 0))
+	written := atSecond(w.number("passed", scriptNow))
+	s.must(errors.Join(ofGroup.Put(s.t.Context(), s, "group-2", written), ofMigration.Put(s.t.Context(), s, "migration", written)))
+}
+
+func (s *script) nameOfID(id string) string {
+	return s.names[slices.IndexFunc(s.names, func(name string) bool { return s.metas[name].Id == id })]
 }
 
 var recordID = regexp.MustCompile(`removal-\S+`)
@@ -393,10 +432,10 @@ func TestScriptsHaveEveryVerdict(t *testing.T) {
 		content, _ := os.ReadFile(file)
 		all = append(all, content...)
 	}
-	source, err := os.ReadFile("rebuild.go")
+	source, err := os.ReadFile("findings.go")
 	verdicts := regexp.MustCompile(` Verdict = "(\w+)"`).FindAllSubmatch(source, -1)
 	if len(verdicts) == 0 {
-		t.Fatal("rebuild.go declares no verdicts", err)
+		t.Fatal("findings.go declares no verdicts", err)
 	}
 	for _, verdict := range verdicts {
 		if !regexp.MustCompile(`(?m)^\w+ ` + string(verdict[1]) + `($|[:,])`).Match(all) {

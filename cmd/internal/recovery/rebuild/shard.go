@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/internal/profileids/copies"
+	"github.com/skerrydb/skerry/internal/removed"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/storage/objects"
@@ -67,11 +68,19 @@ func (r *run) shard(ctx context.Context, shard uint32) error {
 			continue
 		}
 		r.report(findings[o.number])
-		if o.deleted && r.options.Deleted != nil {
-			r.options.Deleted(o.leftover())
+		if r.needsTombstone(o.object) && r.options.Unwanted != nil {
+			leftover := o.leftover()
+			leftover.Undoable = o.cause == removed.Swept
+			r.options.Unwanted(leftover)
 		}
 	}
 	return ctx.Err()
+}
+
+// needsTombstone reports whether the lost cluster would have deleted an object, and this one does not know that. Data
+// that is merely past its period is left to retention, because the operator may just have raised the period.
+func (f *facts) needsTombstone(o *object) bool {
+	return o.removable() && o.cause >= removed.Swept && !f.options.Tombstones.cover(o.location)
 }
 
 // apply makes the index have the chosen blocks, and reports whether it does. It removes before it adds, so that an

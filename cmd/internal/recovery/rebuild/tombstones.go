@@ -6,12 +6,10 @@ import (
 	"time"
 
 	"github.com/oklog/ulid/v2"
-	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/internal/removed"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
-	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
-	"github.com/skerrydb/skerry/shardgroup/backup"
 )
 
 // Tombstones records which objects a cluster has scheduled for deletion. The zero value is empty and ready to use.
@@ -22,10 +20,8 @@ type Tombstones struct {
 	ofRetention map[blockobject.Location]time.Time
 	// before maps a directory to a time in Unix milliseconds. All older objects in the directory are to be deleted.
 	before map[directory]uint64
-	// Services holds the cluster's deleted services. Footers still list them, but compaction results do not have their profiles.
-	Services raftlogv1.ServiceCutoffs
-	// Tenants maps the deleted tenants to their cutoffs, in Unix milliseconds.
-	Tenants map[string]uint64
+	// Removed starts with the deletions that the cluster knows. A scan adds the bucket's other records.
+	Removed removed.Facts
 }
 
 type directory struct {
@@ -95,41 +91,4 @@ func (t *Tombstones) undoable(location blockobject.Location) bool {
 func (t *Tombstones) cover(location blockobject.Location) bool {
 	end := t.before[directory{location.Kind, location.Shard, location.Directory}]
 	return t.name(location) || location.ID.Time() < end
-}
-
-// NoteDeletion records the deletion of a tenant or a service.
-func (t *Tombstones) NoteDeletion(d backup.Deletion) {
-	if d.Service != "" {
-		t.Services.Add(d.Tenant, d.Message())
-		return
-	}
-	if t.Tenants == nil {
-		t.Tenants = map[string]uint64{}
-	}
-	t.Tenants[d.Tenant] = max(t.Tenants[d.Tenant], d.Until)
-}
-
-// Knows reports whether the same tenant or service was deleted with the same cutoff, or a later one.
-func (t *Tombstones) Knows(d backup.Deletion) bool {
-	if d.Service != "" {
-		return t.Services.Knows(d.Message())
-	}
-	return t.Tenants[d.Tenant] >= d.Until
-}
-
-// visible returns a block without its deleted datasets. A tenant's deletion does not apply to a result that the index
-// lists all the same, because older releases have compacted later data into blocks with older ids.
-func (t *Tombstones) visible(block *metastorev1.BlockMeta, indexed bool) *metastorev1.BlockMeta {
-	block = t.Services.Visible(block)
-	id, err := metastorev1.ParseID(block.Id)
-	deleted := func(d *metastorev1.Dataset) bool {
-		until, found := t.Tenants[block.StringAt(d.Tenant)]
-		return found && id.Time() <= until
-	}
-	if err != nil || indexed && block.CompactionLevel > 0 || !slices.ContainsFunc(block.Datasets, deleted) {
-		return block
-	}
-	block = proto.CloneOf(block)
-	block.Datasets = slices.DeleteFunc(block.Datasets, deleted)
-	return block
 }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/skerrydb/skerry/internal/removed"
 )
 
 // This file explains a selection. The verdicts decide nothing about which blocks the index gets.
@@ -21,8 +23,10 @@ func (s *selection) judge(o *candidate) Finding {
 		f.Verdict, f.Detail = Busy, busyText
 	case o.listed && s.chosen(o):
 		f.Verdict, f.Detail = s.judgeStaying(o, s.conflicts(o))
-	case o.deleted && !s.options.DryRun: // See Options.Deleted.
+	case o.cause == removed.Deleted && s.needsTombstone(o.object) && !s.options.DryRun: // See Options.Unwanted.
 		f.Verdict, f.Detail = Tombstoned, o.rejection.reason
+	case o.state == expired && o.cause == removed.Swept:
+		f.Verdict, f.Detail = Expired, o.cause.String()
 	case o.state == expired, o.doomed && !s.complete(o):
 		f.Verdict = Tombstoned
 	case o.rejection.verdict == Tombstoned && s.options.Restored != nil && !s.complete(o): // No other block has its profiles.

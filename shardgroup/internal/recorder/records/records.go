@@ -1,6 +1,6 @@
 // Package records defines the small objects in Pyroscope's bucket that outlive a cluster: one for each deletion of a
 // tenant or service, each removal of a block, and each restore. Only the nodes of the bucket's owner write them. Restores,
-// recoveries and rebuilds read them. See DESIGN.md.
+// recoveries and rebuilds read them. See the DESIGN.md of package removed.
 package records
 
 import (
@@ -43,6 +43,11 @@ type Record struct {
 	// LeftOut is the reason why the record does not apply any more. It is empty while the record applies.
 	LeftOut string `json:"left_out,omitempty"`
 
+	// By names who has ordered a deletion. It is empty if the record could not be written at that time.
+	By string `json:"by,omitempty"`
+	// Checked is when the bucket was found free of a deletion's data. Until then, Remains names what only an operator can delete.
+	Checked time.Time `json:"checked,omitzero"`
+	Remains []string  `json:"remains,omitempty"`
 	// Damage says why the object is no valid record. All other fields are then empty.
 	Damage error `json:"-"`
 	// listed is the entry under which Read found the record.
@@ -79,6 +84,10 @@ func (d Deletion) String() string {
 	}
 	return fmt.Sprintf("service %q of %s", d.Service, tenant) + d.Describe(", in the window from %s to %s")
 }
+
+// Check searches a bucket for the data of deletions. It leaves out those that still wait for compaction-workers. For each
+// other one it returns the objects that must stay, each with its remedy.
+type Check func(context.Context, objects.Bucket, []Deletion) (map[Deletion][]string, error)
 
 // Removal is an operator's removal of a block from the index.
 type Removal struct {
@@ -146,6 +155,21 @@ func Put(ctx context.Context, bucket objects.Bucket, id string, r Record) error 
 		return err
 	}
 	return bucket.Put(ctx, Name(id), append(content, '\n'))
+}
+
+// Create is like Put, but keeps a record that has appeared meanwhile, if the store can do that.
+func Create(ctx context.Context, bucket objects.Bucket, id string, r Record) error {
+	content, err := json.MarshalIndent(r, "", "  ")
+	if err == nil {
+		err = bucket.PutIfAbsent(ctx, Name(id), append(content, '\n'))
+	}
+	switch {
+	case errors.Is(err, objects.ErrUnsupported):
+		return Put(ctx, bucket, id, r)
+	case errors.Is(err, objects.ErrExists):
+		return nil
+	}
+	return err
 }
 
 // Get reads one record. A damaged record is no error: see Record.Damage.
