@@ -84,12 +84,14 @@ func (u *update) refuseLaterData(block *metastorev1.BlockMeta, id ulid.ULID) (*r
 		return nil, err
 	}
 	whole, err := u.blocks.Whole(block)
+	rangeOf := func() raftlogv1.Window { return raftlogv1.RangeOf(whole, tenant) }
 	for _, d := range whole.GetDatasets() {
 		service := whole.StringAt(d.GetName())
-		deletion := u.services.Hiding(tenant, service, id.Time(), func() raftlogv1.Window { return raftlogv1.RangeOf(whole, tenant) })
+		deletion := u.services.Hiding(tenant, service, id.Time(), rangeOf)
 		until := time.UnixMilli(int64(deletion.GetUntil())).UTC()
 		if deletion != nil && d.GetMaxTime() > until.Add(cutoffMargin).UnixMilli() {
-			later := time.UnixMilli(d.GetMaxTime()+1000).UTC().Format(time.RFC3339) + deletion.Window().Describe(" -from %s -to %s")
+			later := time.UnixMilli(d.GetMaxTime()+1000).UTC().Format(time.RFC3339) +
+				deletion.Window().Describe(" -from %s -to %s")
 			return results.Invalid(fmt.Errorf("the block has data of the service %q from after its deletion at %s, but its id is older, so that data "+
 				"would be deleted too: to accept that, delete the service again with -until %s, which deletes all its data until then, "+
 				"and then repeat this command", service, until.Format(time.RFC3339), later)), err
@@ -116,8 +118,8 @@ func rewriteBlock(u *update, command *raftlogv1.Command, job *raftlogv1.Compacti
 		return nil, err
 	}
 	rangeOf := func() raftlogv1.Window { return raftlogv1.RangeOf(block, job.GetTenant()) }
-	for _, service := range job.GetFiltered() {
-		if u.services.Hiding(job.GetTenant(), service, ids[0].Time(), rangeOf) == nil { // A filter knows no cutoff or window.
+	for _, service := range job.GetFiltered() { // A filter knows no cutoff or window.
+		if u.services.Hiding(job.GetTenant(), service, ids[0].Time(), rangeOf) == nil {
 			return results.Invalid(fmt.Errorf("the service %q is not deleted in block %s", service, ids[0])), nil
 		}
 	}

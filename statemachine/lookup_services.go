@@ -105,7 +105,9 @@ func (q ServiceDeletions) read(v *view) (any, error) {
 		}
 	}
 	if q.Preview != "" && len(response.Deletions) == 0 {
-		response.Deletions = append(response.Deletions, &nodev1.ServiceDeletion{Service: q.Preview, From: q.Window.From, To: q.Window.To})
+		response.Deletions = append(response.Deletions, &nodev1.ServiceDeletion{
+			Service: q.Preview, From: q.Window.From, To: q.Window.To,
+		})
 		if err := checkRoom(KindIn(q.Format, raftlogv1.Kind_KIND_DELETE_SERVICE), len(record.GetServices()), record); err != nil {
 			response.Deletions[0].Refusal = err.Error()
 		}

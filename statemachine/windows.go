@@ -56,7 +56,9 @@ func (v View) Classes(tenant string, shard uint32, blocks []string) (map[string]
 
 // crossesWindow reports whether a job's results would hide a dataset that its source shows, or show one that it hides.
 // That can happen only to a job that was already running when a window was deleted.
-func (u *update) crossesWindow(job *raftlogv1.CompactionJob, sources []ulid.ULID, results []*metastorev1.BlockMeta) (bool, error) {
+func (u *update) crossesWindow(
+	job *raftlogv1.CompactionJob, sources []ulid.ULID, results []*metastorev1.BlockMeta,
+) (bool, error) {
 	if !clusterv1.FeatureDeletionWindows.In(u.header.format) || len(sources) == 0 {
 		return false, nil
 	}

@@ -212,15 +212,15 @@ func TestWindowWaitsOnlyForItsOwnObjects(t *testing.T) {
 		return r.lookup(q).(*nodev1.ListServiceDeletionsResponse).Deletions[0].Tombstoned
 	}
 	ids := r.addAll(timed(1, "acme", 3, "acme/leak 1500 1500"), timed(2, "acme", 3, "acme/leak 0 10"),
-		timed(3, "acme", 3, "acme/leak 1500 1500"))
+		timed(3, "acme", 3, "acme/leak 1500 1500"), timed(4, "acme", 3, "acme/leak 0 10"))
 	r.deleteService("acme", "other", serviceCutoff)
 	r.remove("acme", 1, ids[0]) // Its tombstone lists the service, but knows nothing of the window.
 	r.deleteWindow("acme", "leak", 1000, 2000)
 	want(t, objects(), 1)
 	r.remove("acme", 1, ids[1])
 	want(t, objects(), 1)
-	r.remove("acme", 1, ids[2])
-	want(t, objects(), 2)
+	r.remove("acme", 1, ids[2], ids[3]) // A tombstone counts whole if one of its blocks is in the window.
+	want(t, objects(), 3)
 }
 
 // A tenant's window must not divide the segments of other tenants from their neighbours.

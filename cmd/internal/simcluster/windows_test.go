@@ -1,12 +1,14 @@
 package simcluster
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"math"
 	"math/rand/v2"
 	"regexp"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -215,6 +217,42 @@ func TestWindowHoldsThroughCompaction(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A worker has a job with a segment from before the window and one in it, when the window is deleted.
+func TestWindowMeetsARunningJob(t *testing.T) {
+	playServices(t, func(s *mirrorScene) {
+		before, in := s.aged(2*time.Minute), s.aged(time.Minute)
+		s.put(s.skerry, s.write(0, before))
+		segment := s.model.objects[objectOf(s.put(s.skerry, s.write(0, in)))]
+		s.trouble.Store(&trouble{hangs: true})
+		var working sync.WaitGroup
+		working.Go(func() { s.work(7 * time.Minute) })
+		defer working.Wait()
+		s.must(await(s.life, time.Minute, func() (err error) {
+			s.model.locked(func() {
+				if segment.assigned.IsZero() {
+					err = errors.New("the segments have no job")
+				}
+			})
+			return err
+		}))
+		at := in[0].made.UnixMilli()
+		_, err := s.deleteService(&adminv1.DeleteServiceRequest{From: at, To: at})
+		s.must(err)
+		s.trouble.Store(nil)
+		working.Wait()
+		s.wantCopies("in the end", 0, in[0])
+		s.wantCopies("in the end", 1, before[0], before[1], in[1])
+		if !slices.ContainsFunc(in[0].objects, func(o *object) bool { return slices.Contains(before[0].objects, o) }) {
+			s.t.Error("no result has crossed the window")
+		}
+		for _, o := range in[0].objects {
+			if s.model.bucket.has(o.name) {
+				s.t.Errorf("%s still has the window's data: %v", o.name, s.deletionIn(s.skerry))
+			}
+		}
+	})
 }
 
 // A block that overlaps the window has replaced its sources, which are still in the bucket. Whichever of them a scan

@@ -74,8 +74,8 @@ func (c *ServiceCutoffs) Add(tenant string, all ...*DeletedService) {
 		if (*c)[tenant] == nil {
 			(*c)[tenant] = map[string][]*DeletedService{}
 		}
-		known := slices.DeleteFunc((*c)[tenant][s.Service], func(old *DeletedService) bool { return old.Window() == s.Window() })
-		known = append(known, s)
+		replaced := func(old *DeletedService) bool { return old.Window() == s.Window() }
+		known := append(slices.DeleteFunc((*c)[tenant][s.Service], replaced), s)
 		slices.SortFunc(known, func(a, b *DeletedService) int { return a.Window().Compare(b.Window()) })
 		(*c)[tenant][s.Service] = known
 	}

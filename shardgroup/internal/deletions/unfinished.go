@@ -261,7 +261,8 @@ func (d *Deletions) InspectDeletion(ctx context.Context, request *nodev1.BegunDe
 	}
 	ref, what := request.GetRange(), request.GetDeletion()
 	deletion := statemachine.TenantDeletion{
-		Keyspace: ref.GetKeyspace(), Tenant: what.Tenant, Service: what.Service, Until: what.Until, Window: what.Window(),
+		Keyspace: ref.GetKeyspace(), Tenant: what.Tenant, Service: what.Service,
+		Until: what.Until, Window: what.Window(),
 	}
 	var left statemachine.Undeleted
 	_, err = group.Read(ctx, statemachine.Inspect{Fn: func(v statemachine.View) (err error) {

@@ -20,7 +20,8 @@ func TestOnlyAWindowChangesTheIDOfADeletion(t *testing.T) {
 		return read.ID()
 	}
 	const released = "deletion-ec7470f0923a9cbf2614"
-	if ids := map[string]bool{idOf(0, 0): true, idOf(0, 2): true, idOf(1, 2): true, idOf(1, 3): true}; len(ids) != 4 || idOf(0, 0) != released {
+	ids := map[string]bool{idOf(0, 0): true, idOf(0, 2): true, idOf(1, 2): true, idOf(1, 3): true}
+	if len(ids) != 4 || idOf(0, 0) != released {
 		t.Errorf("the ids are %v, want four, and %s without a window", ids, released)
 	}
 }

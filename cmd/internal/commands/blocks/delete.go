@@ -43,7 +43,7 @@ func tenantsDeleteCommand() cli.Command {
 			"The nodes complete a deletion that has begun.\n\n" +
 			"A name without data is refused, unless it was deleted before. To see what is left, run:\nskerry tenants deletions TENANT\n\n" +
 			"With -service only that service's data disappears, and workers rewrite the blocks that hold it.\n" +
-			"-from and -to limit that to the blocks that overlap this window, so some data before and after it goes too.\n\n" +
+			"-from and -to limit that to the blocks that overlap this window, so some data around it goes too.\n\n" +
 			"-until deletes nothing that was sent after that time, and pauses compaction for a moment to be sure of it.\n",
 		Setup: setUpTenantsDelete,
 	}
@@ -92,8 +92,8 @@ func setUpTenantsDelete(set *flag.FlagSet) cli.Action {
 	set.BoolVar(&r.Retry, "retry", false, "with -service: delete no more data, but start again a rewriting that has stopped")
 	set.BoolVar(&r.Force, "force", false, "record the deletion even if no indexed block holds the tenant or service")
 	until := set.String("until", "", "`TIME` delete only what was stored until this time, which an error or a finding names")
-	from := set.String("from", "", "`TIME` with -service and -to: delete only from the blocks that end at this time or later")
-	to := set.String("to", "", "`TIME` with -service and -from: delete only from the blocks that start at this time or earlier")
+	from := set.String("from", "", "`TIME` with -service and -to: spare the blocks that end before this time")
+	to := set.String("to", "", "`TIME` with -service and -from: spare the blocks that start after this time")
 	wait := set.Bool("wait", false, "show the progress until the data has left the bucket; fail after an hour without progress")
 	return func(ctx context.Context, std cli.Streams, args []string) (err error) {
 		if len(args) != 1 || args[0] == "" {
@@ -268,7 +268,8 @@ func (o order) deleteTenant(ctx context.Context, timeout time.Duration) error {
 func (o order) deleteUntil(ctx context.Context, cutoff uint64) error {
 	d := o.request.Deletion()
 	_, err := o.checkName(ctx)
-	if !d.Window().Whole() { // Release 0.8.0 refuses a preview with a window, but would ignore the window of this deletion.
+	// Release 0.8.0 refuses a preview with a window, but would ignore the window of this deletion.
+	if !d.Window().Whole() {
 		_, err = o.preview(ctx)
 	}
 	if err != nil {

@@ -228,7 +228,9 @@ func (g group) wanted(segment *metastorev1.BlockMeta, id ulid.ULID) ([]*metastor
 		service := copies.ServiceOf(segment, d)
 		period := time.Duration(g.Limits(service.Tenant).GetRetention())
 		expired := period > 0 && time.Since(time.UnixMilli(d.GetMinTime())) > period
-		deleted := slices.ContainsFunc(all, func(of statemachine.TenantDeletion) bool { return of.Message().Hides(segment, d) })
+		deleted := slices.ContainsFunc(all, func(of statemachine.TenantDeletion) bool {
+			return of.Message().Hides(segment, d)
+		})
 		return service.Name == "" || expired || deleted
 	}), err
 }
