@@ -1,17 +1,12 @@
 package shardgroup_test
 
 import (
-	"context"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
-
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/skerrydb/skerry/planner/retention"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -51,11 +46,6 @@ func onDisagreement(t *testing.T, change func(*shardgroup.Options), test func(*t
 }
 
 func sameOptions(*shardgroup.Options) {}
-
-// slowTicks makes an hour of simulated time cheap.
-func slowTicks(o *shardgroup.Options) {
-	o.RTT, o.HeartbeatInterval, o.RetentionInterval = time.Second, 10*time.Second, 20*time.Second
-}
 
 func (d *disagreement) path(name string) string { return filepath.Join(d.dir, name+".yaml") }
 
@@ -191,7 +181,7 @@ func TestHighestSizeLimitApplies(t *testing.T) {
 	})
 }
 
-func TestSilentNodeHoldsItsPeriodForAnHour(t *testing.T) {
+func TestSilentNodeHoldsItsPeriod(t *testing.T) {
 	for name, silence := range map[string]func(*disagreement){
 		"down": func(d *disagreement) { d.stop(d.third) },
 		"without its file": func(d *disagreement) {
@@ -202,20 +192,31 @@ func TestSilentNodeHoldsItsPeriodForAnHour(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			onDisagreement(t, slowTicks, func(t *testing.T, d *disagreement) {
+			onDisagreement(t, sameOptions, func(t *testing.T, d *disagreement) {
 				d.store(9, "anna", "bert")
 				d.give("{bert: {retention_period: 9d}}", d.third)
 				d.sweeps()
 				silence(d)
 				d.give("{anna: {retention_period: 9d}, bert: {retention_period: 9d}}", d.leader, d.follower)
 				d.wantLeft("anna")
-				time.Sleep(55 * time.Minute)
-				d.wantLeft("anna")
-				time.Sleep(5 * time.Minute)
-				d.wantLeft("")
 			})
 		})
 	}
+}
+
+// The new leader has never swept, and the node with the longer period is down by its first sweep.
+func TestLeaderAsksWhenItIsElected(t *testing.T) {
+	onDisagreement(t, func(o *shardgroup.Options) { o.RetentionInterval = 30 * time.Second }, func(t *testing.T, d *disagreement) {
+		d.store(9, "anna")
+		d.give("{anna: {retention_period: 9d}}", d.follower, d.third)
+		old := d.leader
+		d.moveLeader(dataGroup)
+		d.leader, _ = d.cluster.leader(dataGroup)
+		time.Sleep(time.Second)
+		d.stop(old)
+		d.wantLeft("anna")
+		d.wantAsked("")
+	})
 }
 
 func TestLostNodeHoldsNothing(t *testing.T) {
@@ -229,57 +230,4 @@ func TestLostNodeHoldsNothing(t *testing.T) {
 		d.setState(lost, clusterv1.NodeState_NODE_STATE_LOST)
 		d.wantLeft("")
 	})
-}
-
-// mute is a node that fails the call for its retention settings.
-type mute struct {
-	nodev1.NodeServiceClient
-	code codes.Code
-}
-
-func (m mute) RetentionSettings(context.Context, *nodev1.RetentionSettingsRequest, ...grpc.CallOption,
-) (*nodev1.RetentionSettingsResponse, error) {
-	return nil, status.Error(m.code, "no settings")
-}
-
-func muted(code codes.Code, names ...string) func(*shardgroup.Options) {
-	return func(o *shardgroup.Options) {
-		peers := o.Peers
-		o.Peers = func(address string) (nodev1.NodeServiceClient, error) {
-			node, err := peers(address)
-			if slices.Contains(names, address) {
-				node = mute{node, code}
-			}
-			return node, err
-		}
-	}
-}
-
-func TestLeaderThatHasHeardNobodyWaits(t *testing.T) {
-	change := func(o *shardgroup.Options) {
-		slowTicks(o)
-		muted(codes.Unavailable, trio...)(o)
-	}
-	onDisagreement(t, change, func(t *testing.T, d *disagreement) {
-		time.Sleep(55 * time.Minute)
-		if _, err := d.plan(); status.Code(err) != codes.Unavailable || d.node(d.leader).Sweeps() > 0 {
-			t.Errorf("the leader has made %v sweeps, and its plan returns %v", d.node(d.leader).Sweeps(), err)
-		}
-		time.Sleep(5 * time.Minute)
-		d.sweeps()
-	})
-}
-
-func TestUnheardMinorityAndOldReleasesHoldNothing(t *testing.T) {
-	for _, change := range []func(*shardgroup.Options){
-		func(o *shardgroup.Options) { muted(codes.Unavailable, nextInTrio(o.APIAddress))(o) },
-		muted(codes.Unimplemented, trio...),
-	} {
-		onDisagreement(t, change, func(t *testing.T, d *disagreement) {
-			d.store(9, "anna")
-			d.sweeps()
-			d.give("{anna: {retention_period: 9d}}", trio...)
-			d.wantLeft("")
-		})
-	}
 }

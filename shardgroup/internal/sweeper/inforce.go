@@ -12,7 +12,6 @@ import (
 
 	"github.com/skerrydb/skerry/internal/patterns"
 	"github.com/skerrydb/skerry/planner/retention"
-	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 )
@@ -77,8 +76,7 @@ func (s *Sweeper) others() (ids []string) {
 		return nil
 	}
 	for _, node := range cluster.Map().Proto().GetNodes() {
-		gone := node.State == clusterv1.NodeState_NODE_STATE_LOST || node.State == clusterv1.NodeState_NODE_STATE_REMOVED
-		if !gone && node.NodeId != cluster.ID() {
+		if !node.Gone() && node.NodeId != cluster.ID() {
 			ids = append(ids, node.NodeId)
 		}
 	}
