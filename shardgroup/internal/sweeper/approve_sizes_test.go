@@ -6,8 +6,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/retention"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
 func TestPlanApprovesOnlyWhatItShowed(t *testing.T) {
@@ -61,6 +63,45 @@ func TestPlanNeedsAShortID(t *testing.T) {
 	for _, id := range []string{"", strings.Repeat("x", planIDBytesMax+1)} {
 		if leader.remember(id, "", sizePlans{}) || len(leader.shown) > 0 {
 			t.Errorf("the id %q was accepted", id)
+		}
+	}
+}
+
+func TestLongestIDIsAccepted(t *testing.T) {
+	if !new(groupSweeper).remember(strings.Repeat("x", planIDBytesMax), "", sizePlans{}) {
+		t.Error("the id was refused")
+	}
+}
+
+// The plan has not shown this removal as a request, so its id must not approve what an import adds to it.
+func TestPlanRemembersOnlyRequests(t *testing.T) {
+	g, _ := limitedGroup(t, 20, 1900)
+	leader, all := &groupSweeper{}, g.planSizes()
+	if leader.remember("plan", "", all); len(all.plans["a"].Remove) != 1 || len(leader.shown[0].approvals) > 0 {
+		t.Errorf("of the plans %v, the leader remembers %v", all.plans, leader.shown)
+	}
+}
+
+func TestApprovalEndsAtItsCutoff(t *testing.T) {
+	g, _ := limitedGroup(t, 20, 1000)
+	const partition = planner.Time(retention.PartitionDuration)
+	end := g.planSizes().plans["a"].Until
+	for _, c := range []struct {
+		until, shown planner.Time
+		removed      int
+	}{{end + partition, end, 10}, {end - partition, end - partition, 9}, {end - 10*partition, end, 0}} {
+		all := g.planSizes()
+		request := &nodev1.ApproveRetentionRequest{SizeLimit: 1000, Approval: &raftlogv1.RetentionApproval{Tenant: "a", Until: int64(c.until)}}
+		approvals, err := new(groupSweeper).approvals(request, all)
+		if err != nil {
+			t.Fatal(err)
+		}
+		tenants, err := all.restrict(approvals)
+		if len(tenants) != min(c.removed, 1) || err != nil {
+			t.Errorf("%+v: approved for %v: %v", c, tenants, err)
+		}
+		if plan := all.plans["a"]; c.removed > 0 && (len(plan.Remove) != c.removed || plan.Until != c.shown) {
+			t.Errorf("%+v: the plan is %v", c, plan)
 		}
 	}
 }

@@ -130,3 +130,10 @@ func TestNegativePeriodIsNotInForce(t *testing.T) {
 		t.Error("a negative period is in force")
 	}
 }
+
+func TestNodeWithoutAClusterAsksNobody(t *testing.T) {
+	s := among(t)
+	options := cluster.Options{Record: s.options.Cluster.Record, SetAddress: func(_, _ string) {}}
+	s.options.Cluster = cluster.New(options, cluster.Identity{}, zap.NewNop())
+	wantInForce(t, s, "without a cluster", day)
+}
