@@ -26,7 +26,7 @@ func superseding(bucket string) string {
 func TestRestoreLeavesTheBucketToARunningServer(t *testing.T) {
 	slowtest.Skip(t)
 	t.Parallel()
-	dir, saved, restored := t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "restored")
+	dir, saved, restored := t.TempDir(), t.TempDir(), t.TempDir()
 	bucket, storage, blocks := must(objects.OpenFolder(dir)), "-storage.filesystem.dir="+dir, history("shop", 1, 2)
 	live := startServe(t, t.TempDir(), "-groups", "1", storage)
 	storeAndAdd(t, bucket, live, blocks[:1])
@@ -37,7 +37,7 @@ func TestRestoreLeavesTheBucketToARunningServer(t *testing.T) {
 
 	restore := []string{"restore", "-from", saved, "-data-dir", restored, "-take-over", storage}
 	code, said := skerry(t, restore...)
-	if _, err := os.Stat(restored); code != 1 || err == nil || !bytes.Equal(owner(), before) || !strings.Contains(said, "is still running") {
+	if code != 1 || len(must(os.ReadDir(restored))) > 0 || !bytes.Equal(owner(), before) || !strings.Contains(said, "is still running") {
 		t.Fatalf("exit %d, and the owner record is %s:\n%s", code, owner(), said)
 	}
 	storeAndAdd(t, bucket, live, blocks[1:])
