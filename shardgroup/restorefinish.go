@@ -7,11 +7,11 @@ import (
 	"math/rand/v2"
 	"slices"
 
-	"github.com/skerrydb/skerry/internal/removed"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/internal/fault"
 	"github.com/skerrydb/skerry/shardgroup/internal/recorder/records"
+	"github.com/skerrydb/skerry/shardgroup/removed"
 )
 
 // checkDeletionsApplied fails if the bucket has the record of a deletion that the restored index lacks, because only a

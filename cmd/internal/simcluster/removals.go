@@ -12,11 +12,11 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
 	"github.com/skerrydb/skerry/cmd/internal/recovery/rebuild"
-	"github.com/skerrydb/skerry/internal/removed"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
+	"github.com/skerrydb/skerry/shardgroup/removed"
 )
 
 // This file checks the two invariants of package removed, and has the operators who paste what Skerry prints.

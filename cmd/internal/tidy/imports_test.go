@@ -62,7 +62,7 @@ var borders = []border{
 		reason: "every part of a server writes events, so it must know none of them",
 	},
 	{
-		folder: "internal/removed", ours: []string{"internal/patterns", "planner/retention", "storage/objects", "proto"},
+		folder: "shardgroup/removed", ours: []string{"internal/patterns", "planner/retention", "storage/objects", "proto"},
 		reason: "its facts outlive the cluster, so it must know no node",
 	},
 	{
@@ -170,7 +170,7 @@ var borders = []border{
 	{
 		folder: "cmd/internal/migrate/mirror",
 		ours: []string{
-			"cmd/internal/migrate/fewerobjects", "internal/partial", "internal/profileids", "internal/removed",
+			"cmd/internal/migrate/fewerobjects", "internal/partial", "internal/profileids", "shardgroup/removed",
 			"internal/mirrorstate", "internal/patterns", "internal/retry", "internal/shell", "storage/objects", "proto",
 		},
 		reason: "it knows both metastores only by their APIs, and the bucket that they share",
@@ -179,7 +179,7 @@ var borders = []border{
 		folder: "cmd/internal/recovery/rebuild",
 		ours: []string{
 			"cmd/internal/recovery/rebuild", "shardgroup/backup", "internal/profileids", "internal/shell", "storage/objects", "proto",
-			"internal/retry", "internal/removed",
+			"internal/retry", "shardgroup/removed",
 		},
 		reason: "what the bucket holds is judged without the index that may have lost it",
 	},

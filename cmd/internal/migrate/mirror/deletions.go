@@ -12,10 +12,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/skerrydb/skerry/internal/removed"
 	"github.com/skerrydb/skerry/internal/shell"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/shardgroup/removed"
 )
 
 // deletions tracks the tenants and services that were deleted in Skerry. Pyroscope's metastore cannot delete them, so it still lists

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skerrydb/skerry/internal/removed"
 	"github.com/skerrydb/skerry/proto/blockobject"
+	"github.com/skerrydb/skerry/shardgroup/removed"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 

@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/internal/profileids/copies"
-	"github.com/skerrydb/skerry/internal/removed"
 	"github.com/skerrydb/skerry/internal/shell"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	"github.com/skerrydb/skerry/shardgroup/backup"
+	"github.com/skerrydb/skerry/shardgroup/removed"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 

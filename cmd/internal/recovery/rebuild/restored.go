@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skerrydb/skerry/internal/removed"
+	"github.com/skerrydb/skerry/shardgroup/removed"
 )
 
 // Restored describes an index that was restored from a backup, and whose compaction is paused. Such an index still lists blocks

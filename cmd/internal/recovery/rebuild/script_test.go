@@ -23,12 +23,12 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/recovery/rebuild"
 	"github.com/skerrydb/skerry/internal/profileids"
 	"github.com/skerrydb/skerry/internal/profileids/profileidstest"
-	"github.com/skerrydb/skerry/internal/removed"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 	"github.com/skerrydb/skerry/shardgroup/backup"
+	"github.com/skerrydb/skerry/shardgroup/removed"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 

@@ -7,9 +7,9 @@ import (
 
 	"github.com/oklog/ulid/v2"
 
-	"github.com/skerrydb/skerry/internal/removed"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/shardgroup/removed"
 )
 
 // Tombstones records which objects a cluster has scheduled for deletion. The zero value is empty and ready to use.

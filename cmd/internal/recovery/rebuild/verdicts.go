@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skerrydb/skerry/internal/removed"
+	"github.com/skerrydb/skerry/shardgroup/removed"
 )
 
 // This file explains a selection. The verdicts decide nothing about which blocks the index gets.
