@@ -38,7 +38,7 @@ func TestRestoreLeavesTheBucketToARunningServer(t *testing.T) {
 	restore := []string{"restore", "-from", saved, "-data-dir", restored, "-take-over", storage}
 	code, said := skerry(t, restore...)
 	if code != 1 || len(must(os.ReadDir(restored))) > 0 || !bytes.Equal(owner(), before) || !strings.Contains(said, "is still running") {
-		t.Fatalf("exit %d, and the owner record is %s:\n%s", code, owner(), said)
+		t.Fatalf("exit %d; the directory has %v; the owner record was %s, and is %s:\n%s", code, must(os.ReadDir(restored)), before, owner(), said)
 	}
 	storeAndAdd(t, bucket, live, blocks[1:])
 

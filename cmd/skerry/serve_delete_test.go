@@ -115,12 +115,12 @@ func TestDeletionHasAPreviewAndAReceipt(t *testing.T) {
 	run(0, `^shop +cart +2 `, "usage -by service")
 	for range 2 {
 		run(0, "deleted shop: .*skerry tenants deletions shop", "tenants delete shop -confirm shop")
-		run(0, `^\(whole tenant\) +20\S+Z +1 +\S+ \S+ +2 +hidden, [a-z ]+ 1$`, "tenants deletions shop")
+		run(0, `^\(whole tenant\) +20\S+Z +1 +\S+ \S+ +2 +hidden, [a-z ]+ 1 +-?$`, "tenants deletions shop")
 	}
-	run(0, "not dead letters, backups, old versions .* orphaned objects", "tenants deletions shop")
+	run(0, `tenant "shop" of cluster \S{36}: a receipt does not cover old versions`, "tenants deletions shop")
 	run(0, "deleted "+markup, "tenants delete "+markup+" -confirm "+markup)
-	run(0, `"segments": 1,\s+"not_covered"`, "tenants deletions "+markup+" -o json")
-	if _, page := s.get("/tenant?name=" + url.QueryEscape(markup)); !regexp.MustCompile(`(?s)whole tenant.*not dead letters`).MatchString(page) ||
+	run(0, `"segments": 1,\s+"cluster_id": "\S{36}",\s+"tenant": "[^\n]+",\s+"ordered_at": "20\S+",\s+"not_covered"`, "tenants deletions "+markup+" -o json")
+	if _, page := s.get("/tenant?name=" + url.QueryEscape(markup)); !regexp.MustCompile(`(?s)whole tenant.*does not cover`).MatchString(page) ||
 		strings.Contains(page, markup) {
 		t.Errorf("the page lacks the deletion, or has the name as markup: %s", page)
 	}

@@ -103,7 +103,7 @@ func BenchmarkLifeOfATenant(b *testing.B) {
 	}
 
 	check(b, r.worker.Start())
-	says("tenants delete leaving -confirm leaving -wait", "leaving: done (last known object gone by ")
+	says("tenants delete leaving -confirm leaving -wait", "leaving: done (bucket checked at ")
 	if left := r.objectsWith(leaving); len(left) > 0 {
 		b.Errorf("the receipt says done, but these objects hold the tenant's data: %q", left)
 	}

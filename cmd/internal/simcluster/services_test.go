@@ -90,7 +90,7 @@ func TestServiceLeavesTheBucket(t *testing.T) {
 		if s.workAs(release.V24Footers, 5*time.Minute); !s.deletionIn(s.skerry).GetStopped() || s.compacted.Load() != jobs || s.lookUp(s.skerry, s.first) != nil {
 			s.t.Errorf("want no more jobs, and no block with only deleted data: %d jobs, %v", s.compacted.Load()-jobs, s.deletionIn(s.skerry))
 		}
-		s.wantError(s.until((*mirror.Mirror).Follow, s.ends), "still hold the deleted service")
+		s.wantError(s.until((*mirror.Mirror).Follow, s.ends), "still hold deleted data of tenant")
 		copied := s.restored(s.saved(s.skerry), recovery.TakeOver{})
 		s.wantServices(copied, want...)
 		s.must(copied.uninstall())
@@ -148,13 +148,13 @@ func TestPageFollowsDeletions(t *testing.T) {
 		s.put(s.skerry, s.mixed(3))
 		_, err := s.deleteService(&adminv1.DeleteServiceRequest{})
 		s.must(err)
-		follow(true, "rewritten, deleting objects<", "done<")
+		follow(true, "rewritten, deleting objects<", "done (bucket checked at ")
 
 		s.put(s.skerry, s.write(0, s.profiles(s.owner, s.model.tenants[0])))
 		time.Sleep(time.Second)
 		_, err = ask(s.life, s.skerry.tenants.DeleteTenant, &metastorev1.DeleteTenantRequest{TenantId: s.owner.name})
 		s.must(err)
-		follow(false, "removed, deleting objects<", "done (last known object gone by ")
+		follow(false, "removed, deleting objects<", "done (bucket checked at ")
 		for name, o := range s.model.objects {
 			if s.model.bucket.has(name) && slices.ContainsFunc(o.data.all(), func(d *datum) bool { return d.tenant == s.owner }) {
 				s.t.Errorf("%s still has the tenant", name)

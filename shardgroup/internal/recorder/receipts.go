@@ -115,7 +115,7 @@ func (r *Recorder) AddReceipts(ctx context.Context, tenant string, all []*nodev1
 	var reads errgroup.Group
 	reads.SetLimit(writesAtOnce)
 	for _, d := range all {
-		d.Receipt = &nodev1.Receipt{ClusterId: r.cluster().GetClusterId()}
+		d.Receipt = &nodev1.Receipt{ClusterId: r.cluster().GetClusterId(), Ordered: d.Until}
 		if store == nil || r.check.Load() == nil {
 			d.Receipt.Unchecked = fmt.Sprintf("node %s has no bucket that it could check", r.options.Cluster.ID())
 			continue
