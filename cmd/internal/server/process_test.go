@@ -30,6 +30,7 @@ import (
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/proto/wirecodec"
 	"github.com/skerrydb/skerry/shardgroup"
+	"github.com/skerrydb/skerry/shardgroup/backup"
 )
 
 func testSettings(t *testing.T, command config.Command) config.Server {
@@ -271,19 +272,20 @@ type brokenNode struct {
 	mayStop, waits chan struct{}
 }
 
-func (n *brokenNode) Service() nodev1.NodeServiceServer  { return n }
-func (n *brokenNode) Ready() error                       { return n.ready }
-func (n *brokenNode) Joined() error                      { return nil }
-func (n *brokenNode) ClockFault() error                  { return nil }
-func (n *brokenNode) Sick() bool                         { return n.sick }
-func (n *brokenNode) Starved() bool                      { return false }
-func (n *brokenNode) Drain(context.Context) error        { n.drains++; return nil }
-func (n *brokenNode) Failed() <-chan error               { return n.failed }
-func (n *brokenNode) ClusterID() string                  { return "" }
-func (n *brokenNode) ID() string                         { return "broken" }
-func (*brokenNode) LeaderEpoch(uint64) uint64            { return 0 }
-func (n *brokenNode) ServerOptions() []grpc.ServerOption { return nil }
-func (n *brokenNode) Close() error                       { n.closed = true; return nil }
+func (n *brokenNode) Service() nodev1.NodeServiceServer     { return n }
+func (n *brokenNode) Ready() error                          { return n.ready }
+func (n *brokenNode) Joined() error                         { return nil }
+func (n *brokenNode) ClockFault() error                     { return nil }
+func (n *brokenNode) Sick() bool                            { return n.sick }
+func (n *brokenNode) Starved() bool                         { return false }
+func (n *brokenNode) Drain(context.Context) error           { n.drains++; return nil }
+func (n *brokenNode) Failed() <-chan error                  { return n.failed }
+func (n *brokenNode) ClusterID() string                     { return "" }
+func (n *brokenNode) ID() string                            { return "broken" }
+func (*brokenNode) LeaderEpoch(uint64) uint64               { return 0 }
+func (*brokenNode) CheckDeletionsWith(backup.DeletionCheck) {}
+func (n *brokenNode) ServerOptions() []grpc.ServerOption    { return nil }
+func (n *brokenNode) Close() error                          { n.closed = true; return nil }
 
 func (n *brokenNode) AwaitStop(ctx context.Context) error {
 	close(n.waits)

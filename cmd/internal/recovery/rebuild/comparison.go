@@ -48,8 +48,9 @@ func (o *candidate) precedes(result *candidate) bool {
 type comparison struct {
 	*facts
 	// all has a candidate for each object. The cover has only those that take part.
-	all    []*candidate
-	cover  cover
+	all   []*candidate
+	cover cover
+	// wanted is true for the datasets to read next, and false for those that were read before.
 	wanted map[*metastorev1.Dataset]bool
 	// byKey collects the lots, concurrently, and listLots puts them in order.
 	mu    sync.Mutex

@@ -34,8 +34,9 @@ const busyText = "the block could not be removed, because it was just compacted 
 func (r *run) catchUp(ctx context.Context, shard uint32, s *selection) (*selection, error) {
 	applied, err := r.apply(ctx, shard, s)
 	for !applied && err == nil { // Each round that fails marks a block as rejected or busy, so the rounds end.
-		s = selectBlocks(s.comparison, s.decision)
-		applied, err = r.apply(ctx, shard, s)
+		if s, err = r.selectCounted(ctx, s.comparison); err == nil {
+			applied, err = r.apply(ctx, shard, s)
+		}
 	}
 	if err != nil {
 		return nil, err

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/skerrydb/skerry/internal/profileids/copies"
-	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
 // This file is step 3 of the decision. It selects the blocks that the index is to have: a keeper for each lot, and no
@@ -252,18 +251,19 @@ func (c *comparison) stakes() (doubled, lost uint64) {
 
 // wantUncounted asks for the datasets that overlap nothing, if their blocks are overlapping, or the rivals of such blocks.
 // Their profiles must be counted, but belong to known lots. It reports whether there are any.
-func (s *selection) wantUncounted() bool {
-	read := s.wanted
-	s.wanted = map[*metastorev1.Dataset]bool{}
+func (s *selection) wantUncounted() (found bool) {
+	for read := range s.wanted {
+		s.wanted[read] = false
+	}
 	overlaps := func(o *candidate) bool { return !s.complete(o) || o.listed && s.chosen(o) && len(s.conflicts(o)) > 0 }
 	for _, o := range filter(s.all, func(o *candidate) bool { return !o.rejected() && !o.unreadable && overlaps(o) }) {
 		for _, block := range append(s.conflicts(o), o) {
 			for _, dataset := range profileDatasets(block.block) {
-				if !read[dataset] {
-					s.wanted[dataset] = true
+				if _, known := s.wanted[dataset]; !known {
+					s.wanted[dataset], found = true, true
 				}
 			}
 		}
 	}
-	return len(s.wanted) > 0
+	return found
 }

@@ -25,12 +25,9 @@ func (r *run) shard(ctx context.Context, shard uint32) error {
 		return err
 	}
 	c.findRivals()
-	s := selectBlocks(c, r.options.Overlapping) // step 3: selection
-	if s.wantUncounted() {
-		if err := r.readProfiles(ctx, c); err != nil {
-			return err
-		}
-		s = selectBlocks(c, r.options.Overlapping)
+	s, err := r.selectCounted(ctx, c) // step 3: selection
+	if err != nil {
+		return err
 	}
 	if err := r.excuseRetries(ctx, s); err != nil {
 		return err
@@ -75,6 +72,16 @@ func (r *run) shard(ctx context.Context, shard uint32) error {
 		}
 	}
 	return ctx.Err()
+}
+
+// selectCounted makes the selection, and counts the profiles that an operator's decision would double or lose.
+func (r *run) selectCounted(ctx context.Context, c *comparison) (*selection, error) {
+	s := selectBlocks(c, r.options.Overlapping)
+	if !s.wantUncounted() {
+		return s, nil
+	}
+	err := r.readProfiles(ctx, c)
+	return selectBlocks(c, r.options.Overlapping), err
 }
 
 // needsTombstone reports whether the lost cluster would have deleted an object, and this one does not know that. Data
