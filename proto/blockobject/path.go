@@ -70,6 +70,14 @@ func DeadLetterOf(tenant string, shard, level uint32, id ulid.ULID) Location {
 // Tenant returns the tenant of a block's metadata, "" for none.
 func Tenant(block *metastorev1.BlockMeta) string { return block.TenantName() }
 
+// Tenant returns the tenant in whose folder a compacted block is, and "" for a segment.
+func (l Location) Tenant() string {
+	if l.Kind == Block {
+		return l.Directory
+	}
+	return ""
+}
+
 // Name returns the object's name. If the tenant is not a valid path element, buckets will reject the name.
 func (l Location) Name() string {
 	prefix, file := BlockPrefix, dataFile

@@ -90,20 +90,7 @@ type Causes []Cause
 // uploaded. It does no I/O, and reads no clock and no setting. DESIGN.md has a worked example.
 func (f *Facts) Judge(block *metastorev1.BlockMeta, uploaded time.Time) Causes {
 	id, _ := metastorev1.ParseID(block.Id) // A block with an invalid id is never added.
-	created, name := id.Timestamp(), blockobject.Of(block.TenantName(), block.Shard, block.CompactionLevel, id).Name()
-
-	ofObject := Kept
-	for _, r := range f.records {
-		if r.ofMigration() && r.knew(uploaded) && r.names(name) {
-			ofObject = LeftBehind
-		}
-	}
-	if r := f.retentionAt(block.TenantName(), block.Shard); r.knew(uploaded) {
-		if r.names(name) || created.Before(r.Folders[Folder(block.TenantName(), block.Shard)]) {
-			ofObject = Swept
-		}
-	}
-
+	ofObject := f.JudgeName(blockobject.Of(block.TenantName(), block.Shard, block.CompactionLevel, id), uploaded)
 	causes, ofTenant := make(Causes, len(block.Datasets)), map[string]Cause{}
 	for i, d := range block.Datasets {
 		tenant := block.StringAt(d.Tenant)
@@ -111,7 +98,7 @@ func (f *Facts) Judge(block *metastorev1.BlockMeta, uploaded time.Time) Causes {
 		if _, judged := ofTenant[tenant]; !judged {
 			ofTenant[tenant] = ofObject
 			r := f.retentionAt(tenant, block.Shard)
-			if r.knew(uploaded) && r.expired(tenant, block.Shard, created, time.UnixMilli(rangeOf().To)) {
+			if r.knew(uploaded) && r.expired(tenant, block.Shard, id.Timestamp(), time.UnixMilli(rangeOf().To)) {
 				ofTenant[tenant] = max(ofObject, Expired)
 			}
 		}
@@ -136,6 +123,18 @@ func (f *Facts) Judge(block *metastorev1.BlockMeta, uploaded time.Time) Causes {
 		}
 	}
 	return causes
+}
+
+// JudgeName is the part of the rule that needs only an object's name, so it also works for one that cannot be read.
+func (f *Facts) JudgeName(at blockobject.Location, uploaded time.Time) Cause {
+	name, r := at.Name(), f.retentionAt(at.Tenant(), at.Shard)
+	if r.knew(uploaded) && (r.names(name) || at.ID.Timestamp().Before(r.Folders[Folder(at.Tenant(), at.Shard)])) {
+		return Swept
+	}
+	if slices.ContainsFunc(f.records, func(r *Record) bool { return r.ofMigration() && r.knew(uploaded) && r.names(name) }) {
+		return LeftBehind
+	}
+	return Kept
 }
 
 // knew reports whether an object was in the bucket when the record was true.

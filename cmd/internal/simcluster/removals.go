@@ -14,7 +14,6 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/recovery/rebuild"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	"github.com/skerrydb/skerry/proto/blockobject"
-	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/shardgroup/removed"
 )
@@ -157,11 +156,7 @@ func (s *simulation) expiryRecorded() error {
 
 func swept(facts *removed.Facts, name string) bool {
 	at, _ := blockobject.Parse(name)
-	block := &metastorev1.BlockMeta{Id: at.ID.String(), Shard: at.Shard, StringTable: []string{"", at.Directory}, Datasets: []*metastorev1.Dataset{{}}}
-	if at.Kind == blockobject.Block {
-		block.Tenant, block.CompactionLevel = 1, 1
-	}
-	return facts.Judge(block, time.Time{})[0] == removed.Swept
+	return facts.JudgeName(at, time.Time{}) == removed.Swept
 }
 
 // facts returns what the bucket's records say, whatever faults it has.

@@ -227,12 +227,7 @@ func (p *fullPass) tenant(ctx context.Context, tenant string, progress func()) e
 }
 
 // placeOfObject returns the tenant and shard under which an object's block is indexed.
-func placeOfObject(l blockobject.Location) place {
-	if l.Kind == blockobject.Block {
-		return place{tenant: l.Directory, shard: l.Shard}
-	}
-	return place{shard: l.Shard}
-}
+func placeOfObject(l blockobject.Location) place { return place{l.Tenant(), l.Shard} }
 
 // folder lists the objects below a prefix, and reconciles those of their blocks that no query has returned.
 func (p *fullPass) folder(ctx context.Context, prefix string) error {

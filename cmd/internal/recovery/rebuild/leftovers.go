@@ -21,7 +21,14 @@ type Leftover struct {
 }
 
 func (o *object) leftover() Leftover {
-	return Leftover{Tenant: blockobject.Tenant(o.block), Shard: o.block.Shard, Level: o.level(), ID: o.block.Id, Bytes: uint64(o.entry.Size)}
+	leftover := Leftover{Tenant: o.location.Tenant(), Shard: o.location.Shard, ID: o.location.ID.String(), Bytes: uint64(o.entry.Size)}
+	switch {
+	case o.block != nil:
+		leftover.Tenant, leftover.Level = o.block.TenantName(), o.level()
+	case o.location.Kind == blockobject.Block:
+		leftover.Level = 1 // Objects of all higher levels have the same kind of name.
+	}
+	return leftover
 }
 
 // findLeftovers gives the verdict Superfluous to the objects that are proven leftovers, and reports them. The verdicts that the

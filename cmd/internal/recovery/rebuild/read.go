@@ -14,6 +14,7 @@ import (
 
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
+	"github.com/skerrydb/skerry/shardgroup/removed"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -223,6 +224,11 @@ func (r *run) readFooter(ctx context.Context, o *object) error {
 		return err
 	case r.options.Tombstones.name(o.location):
 		return report(Tombstoned, err.Error())
+	case r.options.Tombstones.Removed.JudgeName(o.location, o.entry.Modified) == removed.Swept:
+		if o.cause = removed.Swept; asked {
+			r.noteUnwanted(o)
+		}
+		return report(Expired, o.cause.String())
 	case r.removalOf(o) != nil:
 		return report(Excluded, "an operator has removed the block, and its object cannot be read")
 	case errors.Is(err, objects.ErrUnreadable):

@@ -65,11 +65,7 @@ func (r *run) shard(ctx context.Context, shard uint32) error {
 			continue
 		}
 		r.report(findings[o.number])
-		if r.needsTombstone(o.object) && r.options.Unwanted != nil {
-			leftover := o.leftover()
-			leftover.Undoable = o.cause == removed.Swept
-			r.options.Unwanted(leftover)
-		}
+		r.noteUnwanted(o.object)
 	}
 	return ctx.Err()
 }
@@ -82,6 +78,16 @@ func (r *run) selectCounted(ctx context.Context, c *comparison) (*selection, err
 	}
 	err := r.readProfiles(ctx, c)
 	return selectBlocks(c, r.options.Overlapping), err
+}
+
+func (r *run) noteUnwanted(o *object) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.needsTombstone(o) && r.options.Unwanted != nil {
+		leftover := o.leftover()
+		leftover.Undoable = o.cause == removed.Swept
+		r.options.Unwanted(leftover)
+	}
 }
 
 // needsTombstone reports whether the lost cluster would have deleted an object, and this one does not know that. Data
