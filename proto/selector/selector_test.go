@@ -51,6 +51,22 @@ func TestParse(t *testing.T) {
 	}
 }
 
+func TestErrorsShowTheMistake(t *testing.T) {
+	for text, want := range map[string]string{
+		`{a=b}`:         "the selector has a mistake at `b}`: want {",
+		`{a="é" c="d"}`: "the selector has a mistake at `c=\"d\"}`: want {",
+		`{a=“b”}`:       "the selector has a mistake at `“b”}`: want {",
+		"{a=\x1b}":      `the selector has a mistake at "\x1b}": want {`,
+		`{a="b"`:        "the selector is incomplete: want {",
+		``:              "the selector is incomplete: want {",
+		`{a=~"("}`:      "a regular expression is invalid: missing closing )",
+	} {
+		if _, err := selector.Parse(text); !strings.HasPrefix(fmt.Sprint(err), selector.ErrInvalid.Error()+": "+want) {
+			t.Errorf("%q: got %v, want %s", text, err, want)
+		}
+	}
+}
+
 func FuzzParse(f *testing.F) {
 	for _, seed := range []string{`{}`, `{a="b"}`, `{a=~"(a|b)*",}`, "{\x00", `x{y!~"z"}`} {
 		f.Add(seed)
