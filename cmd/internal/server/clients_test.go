@@ -43,7 +43,8 @@ func TestWhatClientsAreGranted(t *testing.T) {
 	if err := list(1); err != nil {
 		t.Error(err)
 	}
-	if err := list(1 + 1<<20/block.SizeVT()); status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "the response is too large") {
+	if err := list(1 + 1<<20/block.SizeVT()); status.Code(err) != codes.InvalidArgument ||
+		!strings.Contains(err.Error(), "the response is too large for the limit of 1MiB (-grpc.max-answer-bytes)") {
 		t.Errorf("a response of more than 1 MiB: %v", err)
 	}
 	block.StringTable = append(block.StringTable, strings.Repeat("x", 8<<20))

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skerrydb/skerry/internal/bytesize"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -31,12 +32,24 @@ func (s *Service) GetActivity(ctx context.Context, request *nodev1.ActivityReque
 	answers := everyNode(ctx, s, presentNodes(m), "GetActivity", sending(nodev1.NodeServiceClient.Activity, request))
 	response := &adminv1.GetActivityResponse{Workers: s.options.Workers(), CallFailures: s.options.CallFailures(), Groups: uint32(len(m.Proto().GetGroups()))}
 	for _, a := range answers {
+		s.applyAnswerLimit(a.answer.GetTenantSettings())
 		response.Nodes = append(response.Nodes, &adminv1.NodeActivity{NodeId: a.node, Activity: a.answer, Error: a.fault})
 	}
 	if listed > 0 {
 		response.Tenants = heaviestTenants(response.Nodes, m.Proto(), listed)
 	}
 	return response, nil
+}
+
+// applyAnswerLimit lowers a tenant's limit on responses to that of this router, which the nodes do not know.
+func (s *Service) applyAnswerLimit(tenant *nodev1.TenantSettings) {
+	limit := int64(s.options.MaxAnswerBytes)
+	for _, setting := range tenant.GetSettings() {
+		if setting.Name == "skerry_max_answer_bytes" && setting.Number >= float64(limit) {
+			setting.Value, setting.Number = bytesize.Format(limit), float64(limit)
+			setting.Source = "-grpc.max-answer-bytes (of this router or node; each has its own)"
+		}
+	}
 }
 
 // heaviestTenants takes the tenants out of the nodes' responses, and returns their sums.

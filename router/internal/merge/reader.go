@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -14,8 +15,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/skerrydb/skerry/internal/bytesize"
 	"github.com/skerrydb/skerry/internal/collectors"
 	"github.com/skerrydb/skerry/internal/reasons"
+	"github.com/skerrydb/skerry/internal/refusal"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	"github.com/skerrydb/skerry/proto/wirecodec"
 	"github.com/skerrydb/skerry/router/internal/fanout"
@@ -212,14 +215,22 @@ func NewSize(limit int) *Size { return &Size{limit: int64(limit)} }
 // Left returns how many more bytes fit into the response, as a limit to send to a node. It never returns 0, because nodes treat 0 as no limit.
 func (a *Size) Left() uint64 { return uint64(max(1, a.limit-a.used.Load())) }
 
-// Add counts bytes, and returns an error if the total exceeds the limit. The error has the code INVALID_ARGUMENT, because a retry
-// cannot help and clients retry all other codes.
+// Add counts bytes, and returns an error if the total exceeds the limit.
 func (a *Size) Add(bytes int) error {
 	if a.used.Add(int64(bytes)) > a.limit {
-		return reasons.Mark(reasons.TooLarge, status.Errorf(codes.InvalidArgument,
-			"the answer is larger than %d bytes: narrow the time range or the selector", a.limit))
+		return a.exceeded()
 	}
 	return nil
+}
+
+// narrow ends the errors about a response's size, also those of nodes.
+const narrow = ": narrow the time range or the selector"
+
+// exceeded returns an error with the code INVALID_ARGUMENT, because a retry cannot help and clients retry all other
+// codes.
+func (a *Size) exceeded() error {
+	return reasons.Mark(reasons.TooLarge, status.Errorf(codes.InvalidArgument,
+		"%v for the limit of %s (-grpc.max-answer-bytes)"+narrow, refusal.ErrTooLarge, bytesize.Format(a.limit)))
 }
 
 // Used returns the bytes that the response has so far.
@@ -234,6 +245,7 @@ const unreservedBytes = 4 << 20
 // Limit is the size limit of one call to a node.
 type Limit struct {
 	Bytes uint64
+	whole *Size
 	// loweredFor is the query's memory reservation if Bytes was lowered to unreservedBytes for lack of reserved memory. Otherwise it is nil.
 	loweredFor *wirecodec.Share
 }
@@ -242,16 +254,21 @@ type Limit struct {
 func (a *Size) Limit(ctx context.Context, node nodev1.NodeServiceClient) Limit {
 	left := a.Left()
 	if left <= unreservedBytes || nodeclient.IsDirect(node) || wirecodec.ShareOf(ctx).MayReceive() {
-		return Limit{Bytes: left}
+		return Limit{Bytes: left, whole: a}
 	}
 	return Limit{Bytes: unreservedBytes, loweredFor: wirecodec.ShareOf(ctx)}
 }
 
 // Explain converts INVALID_ARGUMENT into an out-of-memory error if the limit was lowered, so that the query waits for memory and runs again. If the request
 // was invalid for another reason, the second run fails with the node's error. Timeouts are returned unchanged.
+// If the response exceeds the full limit, Explain names that limit, of which the node knows only the unused part.
 func (l Limit) Explain(err error) error {
-	if l.loweredFor != nil && status.Code(err) == codes.InvalidArgument && !isFinal(status.Convert(err)) {
+	switch s := status.Convert(err); {
+	case s.Code() != codes.InvalidArgument || isFinal(s):
+	case l.loweredFor != nil:
 		return fanout.Overloaded(l.loweredFor.Lack())
+	case strings.HasSuffix(s.Message(), refusal.ErrTooLarge.Error()+narrow):
+		return l.whole.exceeded()
 	}
 	return err
 }
