@@ -34,6 +34,9 @@ func BucketFaults(nodes []*adminv1.NodeDLQ) map[string]diagnosis.BucketFault {
 
 // SelectEvents sets the times of a request, and checks its kind. An error starts with the name of the wrong parameter.
 func SelectEvents(request *nodev1.ListEventsRequest, since, until string, now time.Time) error {
+	for _, filter := range []*string{&request.Node, &request.Tenant, &request.Kind, &since, &until} {
+		*filter = strings.TrimSpace(*filter) // A pasted value often has spaces around it.
+	}
 	from, err := timearg.ParseSince(since, now)
 	if err != nil {
 		return fmt.Errorf("since: %w", err)
