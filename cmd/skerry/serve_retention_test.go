@@ -171,7 +171,7 @@ func TestServeLimitsSize(t *testing.T) {
 	run := s.says
 	run("block add "+metadata, "added 20 blocks")
 	eventuallySaid(t, `tenant "big": retention-asks`, "doctor", "-addr", s.conn.Target())
-	run("usage", `^big +10 .* 4.0 MiB +250 % +\d\.\d days +4.0 MiB$`)
+	run("usage", `^big +10 .* 4MiB +250 % +\d\.\d days +4.0 MiB$`)
 	approve := run("retention plan", `^skerry (retention approve -plan \w+) -addr`)[1]
 	until := time.Now().UTC().Format(time.RFC3339)
 	run("retention approve -dry-run -tenant big -size-limit 4194304 -until "+until, ` 6\.0 MiB +big$`)

@@ -9,16 +9,18 @@ import (
 	"strings"
 )
 
-// byteUnits lists binary units before decimal ones, each from large to small. The order matters, because Format uses the first
-// unit that divides the size without a remainder.
+// formatUnits is the number of units that Format uses.
+const formatUnits = 7
+
+// byteUnits starts with the units of Format, from large to small. B must follow the units that end with it, because
+// Parse takes the first suffix that matches.
 var byteUnits = []struct {
 	suffix string
 	size   int64
 }{
-	{"TiB", 1 << 40}, {"GiB", 1 << 30}, {"MiB", 1 << 20}, {"KiB", 1 << 10},
+	{"TiB", 1 << 40}, {"T", 1e12}, {"GiB", 1 << 30}, {"G", 1e9}, {"MiB", 1 << 20}, {"M", 1e6}, {"KiB", 1 << 10},
 	{"Ti", 1 << 40}, {"Gi", 1 << 30}, {"Mi", 1 << 20}, {"Ki", 1 << 10},
-	{"TB", 1e12}, {"GB", 1e9}, {"MB", 1e6}, {"KB", 1e3}, {"B", 1},
-	{"T", 1e12}, {"G", 1e9}, {"M", 1e6}, {"K", 1e3},
+	{"TB", 1e12}, {"GB", 1e9}, {"MB", 1e6}, {"KB", 1e3}, {"K", 1e3}, {"B", 1},
 }
 
 var decimal = regexp.MustCompile(`^\+?([0-9]+|[0-9]*\.[0-9]+)$`)
@@ -50,9 +52,10 @@ func Parse(text string) (int64, error) {
 	return whole.Int64(), nil
 }
 
-// Format formats a size in a form that Parse accepts.
+// Format formats a configured size exactly, in a form that Parse accepts. It uses the largest unit that leaves no
+// remainder, so that 10G is not shown as 9765625KiB.
 func Format(n int64) string {
-	for _, unit := range byteUnits[:4] {
+	for _, unit := range byteUnits[:formatUnits] {
 		if n != 0 && n%unit.size == 0 {
 			return strconv.FormatInt(n/unit.size, 10) + unit.suffix
 		}

@@ -125,7 +125,8 @@ func saysUnlimited(o adaptive.Override) bool {
 
 func (c choice) String() string {
 	_, why := c.limit()
-	return fmt.Sprintf("%s; it sends %.0f KiB/s, and a shard takes %.0f", why, c.load/1024, perShard(c.limits)/1024)
+	return fmt.Sprintf("%s; it sends %.0f KiB/s, and a shard takes %.0f KiB/s",
+		why, c.load/1024, perShard(c.limits)/1024)
 }
 
 // tenants holds the tenants by name. It is not safe for concurrent use.

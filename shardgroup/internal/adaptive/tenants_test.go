@@ -53,7 +53,8 @@ func TestTenantShardsFollowLoad(t *testing.T) {
 		expect("a new tenant", 30, 45*time.Second, "[0]", "being measured")
 		expect("many services", 30, 2*time.Minute, "[4]", "it has 32 services, and shard-services is 10")
 		c.change(func() { c.shardServices = 32 })
-		expect("a light tenant", 30, 5*time.Minute, "[1]", "its load needs that many; it sends 30 KiB/s, and a shard takes 512")
+		expect("a light tenant", 30, 5*time.Minute, "[1]",
+			"its load needs that many; it sends 30 KiB/s, and a shard takes 512 KiB/s")
 		expect("a hundredfold load", 3000, time.Minute, "[4 8]", "")
 		expect("an outage", 0, 2*time.Hour, "[8]", "")
 		expect("a slow return", 30, 10*time.Minute, "[8]", "falls slowly")

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/skerrydb/skerry/cmd/internal/base/output"
+	"github.com/skerrydb/skerry/internal/bytesize"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -26,5 +26,5 @@ func Limit(size *nodev1.TenantSize) (limit, share, leaves string) {
 	if days := size.LimitDays(); days > 0 {
 		leaves = fmt.Sprintf("%.1f days", days)
 	}
-	return output.Size(size.SizeLimit), fmt.Sprintf("%.0f %%", 100*size.LimitShare()), leaves
+	return bytesize.Format(int64(size.SizeLimit)), fmt.Sprintf("%.0f %%", 100*size.LimitShare()), leaves
 }

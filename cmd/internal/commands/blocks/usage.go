@@ -231,10 +231,10 @@ func (v usageView) write(w io.Writer) error {
 		if row.Cost != nil {
 			cells = append(cells, money(row.Cost))
 		}
-		if _, share, leaves := usage.Limit(row.size); row.Limit > 0 {
+		if limit, share, leaves := usage.Limit(row.size); row.Limit > 0 && output.WantsCSV(w) {
 			cells = append(cells, row.Limit, share, leaves)
 		} else if limited {
-			cells = append(cells, "", "", "")
+			cells = append(cells, limit, share, leaves)
 		}
 		if row.Settled != nil {
 			cells = append(cells, *row.Settled)

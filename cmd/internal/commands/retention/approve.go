@@ -17,6 +17,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/internal/bytesize"
 	"github.com/skerrydb/skerry/internal/shell"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -170,7 +171,7 @@ func questionTable(questions []*nodev1.RetentionQuestion) *output.Grid {
 	for _, q := range questions {
 		rule := periodText(q.GetPeriod())
 		if q.GetSizeLimit() > 0 {
-			rule = "size " + output.Size(q.GetSizeLimit())
+			rule = "size " + bytesize.Format(int64(q.GetSizeLimit()))
 		}
 		table.Row(rule, untilText(q), output.Thousands(q.GetIndexShards()), output.Thousands(q.GetBlocks()),
 			output.Size(q.GetObjectBytes()), tenantsText(q.GetTenants(), q.GetTenantCount()), q.GetGroupId(), output.OneLine(q.GetReason()))
