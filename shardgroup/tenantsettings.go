@@ -17,12 +17,19 @@ import (
 	"github.com/skerrydb/skerry/shardgroup/internal/reads"
 )
 
+// foundMax limits the names that a search finds in the overrides file.
+const foundMax = 1000
+
 // tenantSettings returns the limits that this node has for a tenant, each with its source.
 func (s service) tenantSettings(tenant string) *nodev1.TenantSettings {
 	n, file := s.node, s.node.overrides.Last()
 	all := &nodev1.TenantSettings{Configured: file.Named[tenant]}
-	if !all.Configured {
-		for _, name := range spelling.Similar(tenant, slices.Collect(maps.Keys(file.Named))) {
+	named := slices.Sorted(maps.Keys(file.Named))
+	nearest := spelling.Similar(tenant, named)
+	for _, name := range named {
+		// The status page searches with a text in lower case.
+		found := len(all.Similar) < foundMax && strings.Contains(strings.ToLower(name), tenant)
+		if found || slices.Contains(nearest, name) {
 			all.Similar = append(all.Similar, strings.ToValidUTF8(name, "?"))
 		}
 	}
@@ -31,19 +38,30 @@ func (s service) tenantSettings(tenant string) *nodev1.TenantSettings {
 	if m := n.cluster.Map(); m != nil {
 		groups, _ = m.Proto().GroupsOf(tenant)
 	}
+	// keptFor is the error because of which the limits that are added next have their previous values.
+	var keptFor string
 	add := func(name string, value any, zero string, own bool, source string) *nodev1.TenantSetting {
 		setting := newTenantSetting(name, value, zero)
 		setting.Applied = slices.ContainsFunc(groups, func(group uint64) bool { return n.LeaderEpoch(group) != 0 })
-		setting.Source = source
-		if own {
-			setting.Source = "overrides file"
+		switch mistake := file.Mistakes[tenant]; {
+		case own && keptFor != "":
+			source = "previous value, kept because of an error in the overrides file: " + keptFor
+		case own:
+			source = "overrides file"
+		case strings.Contains(mistake, name):
+			source += ", because of an error in the overrides file: " + mistake
 		}
+		setting.Source = source
 		all.Settings = append(all.Settings, setting)
 		return setting
 	}
 
-	periods, _ := s.Periods() // RetentionOf reports the error.
+	periods, err := s.Periods()
 	retention := s.RetentionOf(tenant)
+	var unusable string
+	if err != nil {
+		unusable = retention.RetentionError
+	}
 	ownBytes, ownSize := file.StoredBytes[tenant]
 	period := add("retention_period", periods.Of(tenant), "forever", retention.OwnRetention, "-retention-period")
 	size := add("skerry_max_stored_bytes", periods.BytesOf(tenant), "no limit", ownSize, "-retention-max-stored-bytes")
@@ -60,12 +78,14 @@ func (s service) tenantSettings(tenant string) *nodev1.TenantSettings {
 		}
 	}
 
+	keptFor = cmp.Or(unusable, file.KeptReads[tenant])
 	own := file.Reads[tenant]
 	if own.AtATime != nil {
 		add("skerry_max_reads", *own.AtATime, "", true, "").Value += " in each group"
 	} else {
 		add("skerry_max_reads", uint64(s.Reads.Places(tenant)), "", false, "-limits.max-reads").Value += " on each node"
 	}
+	// The router that relays this response replaces a limit that is not below its own.
 	answer := min(*cmp.Or(own.AnswerBytes, new(uint64(reads.MaxAnswerBytes))), reads.MaxAnswerBytes)
 	add("skerry_max_answer_bytes", answer, "", answer < reads.MaxAnswerBytes, "built in")
 	add("skerry_query_timeout", *cmp.Or(own.Time, &n.options.QueryTimeout), "", own.Time != nil, "-limits.query-timeout")
@@ -73,7 +93,7 @@ func (s service) tenantSettings(tenant string) *nodev1.TenantSettings {
 	if n.adaptive.counters.Load() == nil {
 		return all // Adaptive placement is off, so its limits are not in force.
 	}
-	groups = []uint64{clusterv1.DirectoryGroup}
+	groups, keptFor = []uint64{clusterv1.DirectoryGroup}, cmp.Or(unusable, file.KeptPlacement[tenant])
 	placed := file.Placement[tenant]
 	limits := n.adaptive.options.WithDefaults().Limits.With(placed)
 	place := func(name string, value any, zero string, own bool) *nodev1.TenantSetting {
@@ -108,9 +128,6 @@ func newTenantSetting(name string, value any, zero string) *nodev1.TenantSetting
 		setting.Number = float64(value)
 		if strings.HasSuffix(name, "_bytes") {
 			setting.Value = bytesize.Format(int64(value))
-			if decimal := fmt.Sprintf("%dG", value/1e9); value%1e9 == 0 && len(decimal) < len(setting.Value) {
-				setting.Value = decimal // 100G, and not 97656250KiB
-			}
 		}
 	}
 	if setting.Number == 0 {

@@ -62,10 +62,11 @@ func TestServeDescribesTenants(t *testing.T) {
 	f := strings.Fields
 	s.prints(f("query {} -tenant shop"), 0, "^01")
 	s.prints(f("tenants describe shop"), 0,
-		`^state: +has data$`, `^size: +1.0 MiB in 1 block`, `^growth: +1.0 MiB`, `^size limit: 25 % of 4.0 MiB`, `^groups: +\d$`,
+		`^state: +has data$`, `^size: +1.0 MiB in 1 block`, `^growth: +1.0 MiB`, `^size limit: 25 % of 4MiB`, `^groups: +\d$`,
 		`^load: .* queries 1, .* added blocks 1,`, `^cart +1 +512.0 KiB`, `^deletions: none`,
 		`^retention_period +7d +overrides file$`, `^skerry_max_stored_bytes +4MiB +overrides file$`, `^skerry_max_reads +7 in each group +overrides file$`,
-		`^skerry_max_answer_bytes +100MiB +built in$`, `^skerry_query_timeout +15s +-limits.query-timeout \(default\)$`,
+		`^skerry_max_answer_bytes +100MiB +-grpc.max-answer-bytes `,
+		`^skerry_query_timeout +15s +-limits.query-timeout \(default\)$`,
 		`^adaptive_placement_tenant_shards +3 +raised to ingestion_tenant_shard_size$`)
 
 	const configured = "has an entry in the overrides file, but no data"
@@ -93,7 +94,7 @@ func TestServeDescribesTenants(t *testing.T) {
 		t.Errorf("a tenant with only Pyroscope's limits is %+v", d)
 	}
 	for _, setting := range d.Settings { // Each source that names a setting must name one that exists.
-		if setting.Value == "" || setting.Source != "built in" && !strings.HasSuffix(setting.Source, ")") {
+		if setting.Value == "" || !strings.HasSuffix(setting.Source, ")") {
 			t.Errorf("%+v lacks its value or origin", setting)
 		}
 	}
@@ -108,6 +109,9 @@ func TestServeDescribesTenants(t *testing.T) {
 	s.prints(f("query {} -tenant shop,nwe"), 0, "^01", `^tenant "nwe" is unknown.*nearest: "new"$`)
 	s.prints(f(`query {service_name="crat"} -tenant shop`), 0, `^no data in this time range has service_name="crat"; nearest: "cart"$`)
 	s.prints([]string{"labels", "service_name", "-tenant", "shop", "-query", `{service_name="cart "}`}, 0, `"cart "; nearest: "cart"$`)
+	s.prints(f("query {} -tenant shop -from -5000w -to -4999w"), 0, `^there is no data in this time range$`,
+		`^tenant "shop" has data from 20\S+Z to 20\S+Z$`)
+	s.prints(f(`query {service_name="cart",service_name!="cart"} -tenant shop`), 0, `satisfies all matchers at once$`)
 	s.prints([]string{"tenants", "describe", "shop "}, 1, `tenant "shop " is unknown.*nearest: "shop"$`)
 	s.prints(f("tenants describe shop,gone"), 1, `nearest: "gone", "shop"$`)
 	if heavy := f(s.prints(f("tenants -load"), 0)); !slices.Contains(heavy, "shop") || slices.Contains(heavy, "shpo") {
@@ -121,6 +125,9 @@ func TestServeDescribesTenants(t *testing.T) {
 		s.addInOrder([]*metastorev1.BlockMeta{segment})
 		return strings.Contains(s.prints(f("tenants describe shop"), 0), "shards:     1 in use, 3 allowed")
 	})
+
+	s.prints(f("tenants delete shop -service cart -confirm shop/cart"), 0)
+	s.prints(f(`query {service_name="cart"} -tenant shop`), 0, `^service "cart" of tenant "shop" was deleted at 20\S+Z$`)
 
 	s.prints(f("tenants delete gone -confirm gone"), 0)
 	s.prints(f("tenants describe gone"), 0, `^state: +was deleted`, `^\(whole tenant\) +20`)

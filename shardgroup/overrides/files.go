@@ -108,7 +108,7 @@ func (o *Overrides) overlay(later *Overrides) {
 	maps.Copy(o.StoredBytes, later.StoredBytes)
 	maps.Copy(o.Doubts, later.Doubts)
 	maps.Copy(o.V1Retention, later.V1Retention)
-	maps.Copy(o.mistaken, later.mistaken)
+	maps.Copy(o.Mistakes, later.Mistakes)
 	for tenant, b := range later.Placement {
 		a := o.Placement[tenant]
 		o.Placement[tenant] = adaptive.Override{

@@ -217,12 +217,12 @@ func (f *File) take(parsed *Overrides, err error) {
 
 // keepLimits copies placement and read limits from the previous content of the file, for each tenant that has an error in its new limits.
 func (o *Overrides) keepLimits(before *Overrides) {
-	for tenant := range o.mistaken {
+	for tenant, mistake := range o.Mistakes {
 		if own, had := before.Placement[tenant]; had {
-			o.Placement[tenant] = own
+			o.Placement[tenant], o.KeptPlacement[tenant] = own, mistake
 		}
 		if own, had := before.Reads[tenant]; had {
-			o.Reads[tenant] = own
+			o.Reads[tenant], o.KeptReads[tenant] = own, mistake
 		}
 	}
 }

@@ -45,9 +45,11 @@ type Overrides struct {
 	V1Retention map[string]bool
 	// Digest is a checksum of Periods and StoredBytes. It is 0 if both are empty.
 	Digest uint64
+	// Mistakes has, for each tenant, an error in its placement or read limits.
+	Mistakes map[string]string
+	// KeptPlacement and KeptReads have the Mistakes of the tenants whose limits are those of the previous content.
+	KeptPlacement, KeptReads map[string]string
 
-	// mistaken is the set of tenants that have an error in some limit other than the retention period.
-	mistaken map[string]bool
 	// shared describes each file that has Skerry's own limits, although it seems to be read by Pyroscope too.
 	shared []string
 }
@@ -94,8 +96,9 @@ func parse(content []byte) (*Overrides, error) {
 	}
 	r := &reader{left: entriesMax, hints: map[string]string{}, parsed: &Overrides{
 		Periods: map[string]time.Duration{}, Doubts: map[string]string{}, Placement: map[string]adaptive.Override{},
-		StoredBytes: map[string]uint64{}, Reads: map[string]ReadLimits{}, V1Retention: map[string]bool{}, mistaken: map[string]bool{},
-		Named: map[string]bool{},
+		StoredBytes: map[string]uint64{}, Reads: map[string]ReadLimits{}, V1Retention: map[string]bool{},
+		Named: map[string]bool{}, Mistakes: map[string]string{},
+		KeptPlacement: map[string]string{}, KeptReads: map[string]string{},
 	}}
 	if err := r.document(document); err != nil {
 		return nil, err
@@ -262,8 +265,7 @@ func (r *reader) tenant(tenant string, entries []entry) {
 		r.parsed.Reads[tenant] = own
 	}
 	for _, f := range v.faults {
-		r.fault(f.line, f.text)
-		r.parsed.mistaken[tenant] = true
+		r.parsed.Mistakes[tenant] = r.fault(f.line, f.text)
 	}
 }
 

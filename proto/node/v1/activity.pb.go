@@ -409,7 +409,7 @@ type TenantSettings struct {
 	Settings []*TenantSetting       `protobuf:"bytes,1,rep,name=settings,proto3" json:"settings,omitempty"`
 	// The overrides file has an entry for the tenant.
 	Configured bool `protobuf:"varint,2,opt,name=configured,proto3" json:"configured,omitempty"`
-	// Otherwise, a few of the file's tenants that have a similar name.
+	// A few of the file's tenants with a similar name, and up to 1,000 whose name in lower case contains the given one.
 	Similar       []string `protobuf:"bytes,3,rep,name=similar,proto3" json:"similar,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -16,6 +16,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/base/usage"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -111,9 +112,8 @@ func (d *Description) Facts() (facts []Fact) {
 			facts = append(facts, Fact{name, fmt.Sprintf(format, args...)})
 		}
 	}
-	at := func(millis int64) string { return time.UnixMilli(millis).UTC().Format(time.RFC3339) }
 	add(d.State != "", "state", "%s%s", d.State.Meaning(), nearest(d.Similar))
-	add(d.State == Active, "data", "from %s to %s", at(d.Stats.GetOldestProfileTime()), at(d.Stats.GetNewestProfileTime()))
+	add(d.State == Active, "data", "%s", timeRange(d.Stats))
 	add(d.Size != nil, "size", "%s in %s, excluding segments", output.Size(d.Size.GetObjectBytes()), output.Plural(d.Size.GetBlocks(), "block"))
 	add(d.Size != nil, "growth", "%s in the last day", output.Size(d.Size.GetRecentBytes()))
 	add(d.Size.GetSizeLimit() > 0, "size limit", "%s", usage.LimitText(d.Size))
@@ -132,6 +132,12 @@ func (d *Description) Facts() (facts []Fact) {
 	}
 	return facts
 }
+
+func timeRange(stats *metastorev1.TenantStats) string {
+	return "from " + moment(stats.GetOldestProfileTime()) + " to " + moment(stats.GetNewestProfileTime())
+}
+
+func moment(millis int64) string { return time.UnixMilli(millis).UTC().Format(time.RFC3339) }
 
 // GroupsText names the groups that own a tenant's blocks.
 func GroupsText(groups []uint64, isolated bool) string {

@@ -46,7 +46,7 @@ type queryView struct {
 	Ran          bool
 	Start, End   time.Time
 	Found, Drawn int
-	// Unmatched says which names of the query match nothing.
+	// Unmatched says why the query has found nothing.
 	Unmatched     []string
 	Levels        []timelineLevel
 	Listed        []blockRow
@@ -76,8 +76,11 @@ func (b blockRow) Link() string {
 
 func (p *Pages) query(ctx context.Context, f *frame) queryView {
 	param := func(name, otherwise string) string { return cmp.Or(strings.TrimSpace(f.Param(name)), otherwise) }
-	v := queryView{Tenant: f.Param("tenant"), Selector: param("selector", "{}"), From: param("from", "-1h"), To: param("to", "now")}
-	if !f.params.Has("tenant") || f.tenantParam("tenant") == "" {
+	v := queryView{
+		Tenant: param("tenant", ""), Selector: param("selector", "{}"),
+		From: param("from", "-1h"), To: param("to", "now"),
+	}
+	if !f.params.Has("tenant") || !f.checkTenant(v.Tenant) {
 		return v
 	}
 	var err error

@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/tenantinfo"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -28,6 +29,8 @@ type tenantListView struct {
 	Page, Pages           int
 	Previous, Next        string
 	SizeLink, GrowingLink string
+	// WithoutData has the deleted and the configured tenants that a search has found. They follow the last page's rows.
+	WithoutData map[string]tenantinfo.State
 	// Load is set if the page lists the heaviest tenants instead of the sizes.
 	Load *nodev1.TenantLoads
 
@@ -69,7 +72,11 @@ func (p *Pages) tenantList(ctx context.Context, f *frame) tenantListView {
 		matches = c.byGrowth
 	}
 	if search := strings.ToLower(strings.TrimSpace(f.Param("search"))); search != "" {
+		if len(c.errors) == 0 { // Otherwise a tenant that was not counted may have data.
+			v.WithoutData = p.recordedTenants(ctx, f, search)
+		}
 		matches = slices.DeleteFunc(slices.Clone(matches), func(size *nodev1.TenantSize) bool {
+			delete(v.WithoutData, size.GetTenant())
 			return !strings.Contains(strings.ToLower(size.GetTenant()), search)
 		})
 	}
@@ -86,6 +93,33 @@ func (p *Pages) tenantList(ctx context.Context, f *frame) tenantListView {
 	return v
 }
 
+// recordedTenants searches the overrides files and the deletions for a text in lower case. It returns the state that
+// each tenant has unless it has data.
+func (p *Pages) recordedTenants(ctx context.Context, f *frame, search string) map[string]tenantinfo.State {
+	states := map[string]tenantinfo.State{}
+	note := func(tenant string, state tenantinfo.State) {
+		if strings.Contains(strings.ToLower(tenant), search) {
+			states[tenant] = state
+		}
+	}
+	tombstones := call(ctx, p.admin.ListTombstones, &adminv1.ListTombstonesRequest{Limit: 1})
+	activity, err := p.admin.GetActivity(ctx, &nodev1.ActivityRequest{Tenant: search})
+	f.failed("The overrides files cannot be searched", err)
+	for _, node := range activity.GetNodes() {
+		for _, tenant := range node.GetActivity().GetTenantSettings().GetSimilar() {
+			note(tenant, tenantinfo.Configured)
+		}
+	}
+	deletions, err := tombstones()
+	f.failed("The deleted tenants cannot be searched", err)
+	for _, group := range deletions.GetGroups() {
+		for tenant := range group.GetList().GetDeletedTenants() {
+			note(tenant, tenantinfo.Deleted)
+		}
+	}
+	return states
+}
+
 type tenantView struct {
 	*tenantinfo.Description
 	GroupRows []tenantGroup
@@ -99,19 +133,18 @@ type tenantGroup struct {
 	Size *nodev1.TenantSize
 }
 
-// tenantParam returns a parameter that names a tenant. If it is invalid, tenantParam records an error and returns "".
-func (f *frame) tenantParam(name string) string {
-	tenant := f.Param(name)
-	if tenant == "" || !utf8.ValidString(tenant) {
+// checkTenant reports whether a parameter can name a tenant, and records an error if it cannot.
+func (f *frame) checkTenant(name string) bool {
+	valid := name != "" && utf8.ValidString(name)
+	if !valid {
 		f.badRequest("Specify a tenant name in valid UTF-8. The Tenants page lists all tenants.")
-		return ""
 	}
-	return tenant
+	return valid
 }
 
 func (p *Pages) tenant(ctx context.Context, f *frame) *tenantView {
-	name := f.tenantParam("name")
-	if name == "" {
+	name := f.params.Get("name")
+	if !f.checkTenant(name) {
 		return nil
 	}
 	v := &tenantView{Description: tenantinfo.Describe(ctx, p.options.Conn, name, servicesPerPage)}

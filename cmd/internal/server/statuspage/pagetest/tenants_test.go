@@ -35,7 +35,8 @@ func TestNamesThatMatchNothing(t *testing.T) {
 		p.add(block(name, 3, time.Minute))
 	}
 	b.open(p, "/query?tenant=shpo", "0 blocks", `Tenant "shpo" is unknown`, `nearest: "shop"`)
-	b.open(p, "/query?tenant=shop+", `Tenant "shop " is unknown`, `nearest: "shop"`)
+	b.open(p, "/query?tenant=+shop+", "1 block")
+	b.open(p, "/tenant?name=shop+", "is unknown", `nearest: "shop"`)
 	b.open(p, "/query?tenant=shop,gone", `Tenant "shop,gone" is unknown`, `nearest: "gone", "shop"`)
 	b.open(p, "/query?tenant=new", `Tenant "new" has an entry in the overrides file, but no data`)
 	b.open(p, "/query?tenant=shop&selector="+url.QueryEscape(`{service_name="sevrice of shop"}`),
@@ -56,6 +57,12 @@ func TestNamesThatMatchNothing(t *testing.T) {
 		"skerry_query_timeout 15s -limits.query-timeout (default)")
 	must(metastorev1.NewTenantServiceClient(p.conn).DeleteTenant(t.Context(), &metastorev1.DeleteTenantRequest{TenantId: "gone"}))
 	b.open(p, "/tenant?name=gone", "was deleted, and has stored nothing since", "whole tenant")
+
+	p.await("/tenants?search=one", "was deleted")
+	b.open(p, "/tenants?search=+NE+", "gone was deleted, and has stored nothing since",
+		"new has an entry in the overrides file, but no data")
+	b.follow(chromedp.Click(chromedp.CSS(`a[href="tenant?name=new"]`)))
+	b.inspect("retention_period 14d overrides file")
 
 	// After Back, the form must have the selector of the result below it.
 	b.open(p, "/query?tenant=shop", "1 block")
@@ -106,16 +113,16 @@ func TestPageAfterRemovalBySize(t *testing.T) {
 	for day := range time.Duration(10) {
 		p.add(block("big", 3, day*24*time.Hour), block("other", 3, day*24*time.Hour))
 	}
-	p.await(path, "250 % of 4.0 MiB")
+	p.await(path, "250 % of 4MiB")
 	p.until("an approval", func() (string, bool) {
 		plan, err := p.admin.PlanRetention(t.Context(), &adminv1.PlanRetentionRequest{ByTenant: true, PlanId: "plan"})
 		if err == nil {
 			_, err = p.admin.ApproveRetention(t.Context(), &adminv1.ApproveRetentionRequest{PlanId: "plan"})
 		}
 		_, body := p.get(path)
-		return fmt.Sprint(plan, err), strings.Contains(body, "100 % of 4.0 MiB")
+		return fmt.Sprint(plan, err), strings.Contains(body, "100 % of 4MiB")
 	})
 	p.await(path, "4.0 MiB in 4 blocks")
-	p.await("/tenants", "100 % of 4.0 MiB")
+	p.await("/tenants", "100 % of 4MiB")
 	p.await("/tenant?name=other", "10.0 MiB in 10 blocks")
 }
