@@ -151,7 +151,7 @@ routers:
 
 # For the Prometheus operator.
 serviceMonitor:
-  enabled: false
+  enabled: false         # needs networkPolicy.httpClients
   labels: {}
   endpoint: {}           # extra endpoint fields, such as interval or authorization
 
@@ -168,8 +168,10 @@ dashboards:
   labels: {grafana_dashboard: "1"}
   annotations: {}
 
-# Whoever reaches the nodes' port can delete tenants, so only the release's own pods may. The HTTP port is open to all.
+# Each list has the NetworkPolicyPeers that may reach a port, besides the release's own pods.
 networkPolicy:
   enabled: true
-  clients: []            # the NetworkPolicyPeers that may reach the client port and sidecars' ports; empty: no restriction
-  nodeClients: []        # further NetworkPolicyPeers that may reach the nodes' port: routers, mirrors and operators' pods
+  clients: []            # 9095 and sidecars' ports: Pyroscope; empty: the release's namespace
+  httpClients: []        # 9096: Prometheus, and an ingress to the status page; empty: the release's namespace
+  nodeClients: []        # 9097 and the admin port, which can delete tenants: routers, mirrors and operators' pods
+  raftClients: []        # 9099: nodes outside the release

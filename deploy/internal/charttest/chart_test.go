@@ -28,7 +28,9 @@ auth: {secretName: roles}
 serviceMonitor: {enabled: true, labels: {team: sre}, endpoint: {interval: 15s}}
 prometheusRule: {enabled: true}
 dashboards: {enabled: true}
-networkPolicy: {clients: [{podSelector: {matchLabels: {app.kubernetes.io/name: pyroscope}}}]}
+networkPolicy:
+  clients: [{podSelector: {matchLabels: {app.kubernetes.io/name: pyroscope}}}]
+  httpClients: [{namespaceSelector: {}}]
 `
 
 var cases = map[string]string{
@@ -286,6 +288,7 @@ func TestWrongValues(t *testing.T) {
 		"config: 'storage: {s3: {bucket_name: a}}'":                      "no storage is chosen",
 		"config: {storage.backend: s3}\nextraArgs: [-storage.backend=]":  "no storage is chosen",
 		"routers: {enabled: true, config: {storage: {backend: s3}}}":     "no storage is chosen",
+		"serviceMonitor: {enabled: true}":                                "needs networkPolicy.httpClients",
 		"openShift: null\nnetworkPolicy: {enabled: false} # as of 0.7.0": "--reset-then-reuse-values",
 	} {
 		if _, err := render(chartDir, "skerry", values, nil); err == nil || !strings.Contains(err.Error(), want) {

@@ -14,6 +14,7 @@ import (
 func TestAlerts(t *testing.T) {
 	r := skerry(t, `
 nameOverride: index
+networkPolicy: {httpClients: [{podSelector: {}}]}
 serviceMonitor: {enabled: true, endpoint: {relabelings: [{targetLabel: cluster, replacement: eu}]}}
 prometheusRule: {enabled: true, labels: {release: stack}, alertLabels: {team: sre}, disabled: [SkerryAdvice]}
 `, nil)

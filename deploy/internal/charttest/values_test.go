@@ -193,8 +193,18 @@ func TestEveryJobHasADeadline(t *testing.T) {
 
 // admits reports whether the release's network policy lets a pod of its namespace reach a port of the nodes.
 func (r release) admits(t *testing.T, from labels.Set, port int32) bool {
+	return r.admitsFrom(t, namespace, from, port)
+}
+
+func (r release) admitsFrom(t *testing.T, fromNamespace string, from labels.Set, port int32) bool {
 	matches := func(peer networkingv1.NetworkPolicyPeer) bool {
-		return labels.SelectorFromSet(peer.PodSelector.MatchLabels).Matches(from)
+		inNamespace := fromNamespace == namespace
+		if peer.NamespaceSelector != nil {
+			name := labels.Set{corev1.LabelMetadataName: fromNamespace}
+			inNamespace = labels.SelectorFromSet(peer.NamespaceSelector.MatchLabels).Matches(name)
+		}
+		isPod := peer.PodSelector == nil || labels.SelectorFromSet(peer.PodSelector.MatchLabels).Matches(from)
+		return inNamespace && isPod
 	}
 	covers := func(p networkingv1.NetworkPolicyPort) bool {
 		return p.Port.IntVal <= port && port <= *cmp.Or(p.EndPort, &p.Port.IntVal)
@@ -221,6 +231,8 @@ func TestNetworkPolicy(t *testing.T) {
 		{"networkPolicy: {nodeClients: " + listed + "}", "listed", []int32{4143, 9095, 9096, 9097}},
 		{"networkPolicy: {clients: " + listed + "}", "other", []int32{9096}},
 		{"networkPolicy: {clients: " + listed + "}", "listed", []int32{4143, 9095, 9096}},
+		{"networkPolicy: {httpClients: " + listed + "}", "other", []int32{4143, 9095}},
+		{"networkPolicy: {httpClients: " + listed + "}", "listed", []int32{4143, 9095, 9096}},
 		{"networkPolicy: {enabled: false}", "other", ports},
 		// This is --reuse-values with a release of 0.7.0.
 		{"openShift: null\nnetworkPolicy: {enabled: true, nodeClients: null}", "other", []int32{4143, 9095, 9096}},
@@ -239,6 +251,32 @@ func TestNetworkPolicy(t *testing.T) {
 			}
 		}
 	}
+}
+
+// Policies add up, so a rule that admits every source would open a namespace that denies all traffic.
+func TestNetworkPolicyAdmitsOnlyListedNamespaces(t *testing.T) {
+	const listed = "[{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: listed}}}]"
+	for values, open := range map[string][]int32{
+		"routers: {enabled: true}":                          nil,
+		"networkPolicy: {clients: null, httpClients: null}": nil,
+		"networkPolicy: {clients: " + listed + "}":          {4143, 9095},
+		"networkPolicy: {httpClients: " + listed + "}":      {9096},
+		"networkPolicy: {nodeClients: " + listed + "}":      {9097},
+		"networkPolicy: {raftClients: " + listed + "}":      {9099},
+	} {
+		r := skerry(t, values, nil)
+		for _, pod := range r.pods() { // Another namespace may have a release of the same name.
+			for _, port := range []int32{4143, 9095, 9096, 9097, 9099} {
+				if r.admitsFrom(t, "other", pod.Labels, port) {
+					t.Errorf("%s: any namespace reaches port %d", values, port)
+				}
+				if got := r.admitsFrom(t, "listed", pod.Labels, port); got != slices.Contains(open, port) {
+					t.Errorf("%s: the listed namespace reaches port %d: %t", values, port, got)
+				}
+			}
+		}
+	}
+	skerry(t, "{serviceMonitor: {enabled: true}, networkPolicy: {enabled: false}}", nil) // No policy needs no list.
 }
 
 // The admin API has a port of its own so that it can be closed, and must not count as a sidecar.

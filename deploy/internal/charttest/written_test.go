@@ -22,6 +22,7 @@ import (
 
 // allParts turns on the parts of the chart that are off by default.
 const allParts = `{routers: {enabled: true, autoscaling: {enabled: true}}, tls: {secretName: a}, serviceMonitor: {enabled: true},
+  networkPolicy: {httpClients: [{podSelector: {}}]},
 prometheusRule: {enabled: true}, bucketCA: {secretName: a}, serviceAccount: {create: true}}`
 
 // eachKey visits the chart's own keys with their defaults. It does not enter the values that Kubernetes defines.

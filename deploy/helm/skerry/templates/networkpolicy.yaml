@@ -3,6 +3,11 @@
 {{- fail "--reuse-values keeps networkPolicy.enabled=false from the earlier chart's defaults, so any pod could delete tenants: use --reset-then-reuse-values, or add --set networkPolicy.enabled=true" }}
 {{- end }}
 {{- if .Values.networkPolicy.enabled }}
+{{- if and .Values.serviceMonitor.enabled (not .Values.networkPolicy.httpClients) }}
+{{- fail "serviceMonitor.enabled needs networkPolicy.httpClients, or the policy may block scraping: add [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: NAMESPACE_OF_PROMETHEUS}}}]" }}
+{{- end }}
+{{- /* A rule without peers admits every source, even where another policy denies all traffic. */}}
+{{- $namespace := list (dict "podSelector" dict) }}
 {{- $release := dict "app.kubernetes.io/name" "skerry" "app.kubernetes.io/instance" .Release.Name }}
 {{- /* Sidecars get the gaps between Skerry's ports. If a variable hides the admin port, no gap is known to be safe. */}}
 {{- $admin := list }}
@@ -43,7 +48,7 @@ spec:
   policyTypes: [Ingress]
   ingress:
   # The ranges are for sidecars, such as a service mesh's. Skerry's ports have entries of their own, because some plugins ignore endPort.
-  - ports: [{port: 9095}, {port: 9097}, {port: 9099}{{ range $admin }}, {port: {{ . }}}{{ end }}, {port: 1, endPort: 65535}]
+  - ports: [{port: 9095}, {port: 9096}, {port: 9097}, {port: 9099}{{ range $admin }}, {port: {{ . }}}{{ end }}, {port: 1, endPort: 65535}]
     from:
     - podSelector:
         matchLabels: {{- toYaml $release | nindent 10 }}
@@ -51,9 +56,12 @@ spec:
   - ports: [{port: 9097}{{ range $admin }}, {port: {{ . }}}{{ end }}]
     from: {{- toYaml . | nindent 4 }}
   {{- end }}
-  - ports: {{ toJson $public }}
-    {{- with .Values.networkPolicy.clients }}
+  {{- with .Values.networkPolicy.raftClients }}
+  - ports: [{port: 9099}]
     from: {{- toYaml . | nindent 4 }}
-    {{- end }}
+  {{- end }}
+  - ports: {{ toJson $public }}
+    from: {{- .Values.networkPolicy.clients | default $namespace | toYaml | nindent 4 }}
   - ports: [{port: 9096}]
+    from: {{- .Values.networkPolicy.httpClients | default $namespace | toYaml | nindent 4 }}
 {{- end }}
