@@ -13,6 +13,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/base/operation"
+	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/internal/shell"
 	"github.com/skerrydb/skerry/internal/spelling"
 )
@@ -121,7 +122,7 @@ func (c *Command) execute(ctx context.Context, std Streams, args []string) error
 	if errors.Is(err, flag.ErrHelp) {
 		return c.writeHelp(std, set)
 	}
-	if err != nil {
+	if err := cmp.Or(err, flags.RefuseUnread(set, std.Env, hasReader)); err != nil {
 		return err
 	}
 	// The recovery of a whole cluster calls the nodes directly, and reports its own steps.
@@ -200,6 +201,13 @@ type PendingError = operation.PendingError
 // environmentFlags are the client flags that can also be set in the environment. For example, SKERRY_ADDR sets -addr.
 var environmentFlags = []string{"addr", "tls-ca", "tls-cert", "tls-key", "tls-server-name", "token-file"}
 
+// hasReader reports whether something may read the variable that spells a flag. Commands often run in the environment
+// of a server, whose config file may refer to the variable of any of its settings.
+func hasReader(name string) bool {
+	isSetting := func(server config.Command) bool { return config.Flags(server).Lookup(name) != nil }
+	return slices.Contains(environmentFlags, name) || isSetting(config.CommandNode) || isSetting(config.CommandServe)
+}
+
 // FromEnvironment sets the flags of a client command from the environment. It must run before the command line is parsed, so that
 // the command line takes precedence.
 func FromEnvironment(set *flag.FlagSet, env func(string) (string, bool)) error {
@@ -207,7 +215,7 @@ func FromEnvironment(set *flag.FlagSet, env func(string) (string, bool)) error {
 		return nil
 	}
 	for _, name := range environmentFlags {
-		variable := "SKERRY_" + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
+		variable := flags.Variable(name)
 		if value, ok := env(variable); ok && value != "" && set.Lookup(name) != nil {
 			if err := set.Set(name, value); err != nil {
 				return flags.Usagef("%s is %q: %w", variable, value, err)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
@@ -81,6 +82,10 @@ func load(command Command, file string, args []string, env func(string) (string,
 	line := newServerFlags(&server)
 	if err := line.parse(args); err != nil {
 		return Server{}, nil, err
+	}
+	isReferred := func(name string) bool { return slices.Contains(reader.referred, flags.Variable(name)) }
+	if err := flags.RefuseUnread(line.set, env, isReferred); err != nil {
+		reader.faults = append(reader.faults, fmt.Errorf("%w, or write ${VARIABLE} in the config file", err))
 	}
 	if err := server.Validate(); err != nil {
 		reader.faults = append(reader.faults, err)

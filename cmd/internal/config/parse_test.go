@@ -274,3 +274,29 @@ func Parse(command Command, args []string, env func(string) (string, bool), stdo
 	server.InForce = nil
 	return server, err
 }
+
+func TestUnreadVariables(t *testing.T) {
+	const variable = "SKERRY_RETENTION_PERIOD"
+	file := func(content string) []string { return []string{"-config.file", writeFile(t, content)} }
+	for name, c := range map[string]struct {
+		command Command
+		args    []string
+		value   string
+		refused bool
+	}{
+		"serve":                     {CommandServe, nil, "90d", true},
+		"node":                      {CommandNode, nil, "90d", true},
+		"the file has a value":      {CommandServe, file("retention-period: 31d"), "90d", true},
+		"the file refers to it":     {CommandServe, file("retention-period: ${" + variable + "}"), "90d", false},
+		"a default refers to it":    {CommandServe, file("retention-period: ${A:-${" + variable + "}}"), "90d", false},
+		"the flag is given":         {CommandServe, []string{"-retention-period=90d"}, "90d", false},
+		"empty":                     {CommandServe, nil, "", false},
+		"a router has no retention": {CommandRouter, []string{"-join=127.0.0.1:1"}, "90d", false},
+	} {
+		_, err := ParseWithOrigins(c.command, c.args, environment(variable, c.value), io.Discard)
+		named := err != nil && strings.Contains(err.Error(), variable+" is not read: unset it, or use -retention-period")
+		if (err != nil) != c.refused || named != c.refused {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

@@ -40,6 +40,8 @@ type yamlReader struct {
 	given  map[string]origin // where the file sets each setting, by the setting's name
 	unused []Unused
 	faults []error
+	// referred lists the environment variables that the file's settings refer to.
+	referred []string
 	// doubts judge the keys that depend on the rest of the file, once it has been read.
 	doubts []func()
 	// skerryOnly means that the file has a setting that Pyroscope would refuse.
@@ -201,6 +203,7 @@ func (r *yamlReader) set(s *setting, written string, key, node *yaml.Node) {
 	}
 	from := origin{line: key.Line, key: written}
 	expanded, err := expand(text, func(name string) (string, bool) {
+		r.referred = append(r.referred, name)
 		value, set := r.env(name)
 		if value == "" {
 			name += " has no value"

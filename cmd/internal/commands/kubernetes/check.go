@@ -59,7 +59,7 @@ var (
 func (r *release) checkServer(ctx context.Context, dir string, args []string) error {
 	command, line := config.Command(args[0]), strings.Join(args, " ")
 	own := otherConfigFile(command, args[1:])
-	ownStorage := false
+	ownStorage, env := false, r.std.Env
 	if own != "" {
 		if err := r.checkAdminPort(command, own, args[1:]); err != nil {
 			return err
@@ -71,8 +71,10 @@ func (r *release) checkServer(ctx context.Context, dir string, args []string) er
 		ownStorage = errors.Is(err, config.ErrUnset) && !errors.Is(err, config.ErrNoStorage)
 		// Failing would refuse the very upgrade that repairs the file.
 		r.say("%s was not checked, because this release may create or change it; for now: %v", own, err)
+		// The chart's file is empty, so the variables of the user's file would count as unread.
+		env = func(string) (string, bool) { return "", false }
 	}
-	_, err := config.Explain(command, filepath.Join(dir, args[0]+".yaml"), args[1:], r.std.Env)
+	_, err := config.Explain(command, filepath.Join(dir, args[0]+".yaml"), args[1:], env)
 	noStorage := errors.Is(err, config.ErrNoStorage) || unexpandedBackend.MatchString(line)
 	if name := unexpanded.FindString(line); name != "" && err != nil {
 		err = fmt.Errorf("the variable %s %w", name, config.ErrUnset)

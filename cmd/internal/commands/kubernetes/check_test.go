@@ -80,6 +80,23 @@ func TestFlagsAreCheckedBesideAnUncheckedFile(t *testing.T) {
 	}
 }
 
+func TestVariablesOfAnUncheckedFileAreNotRefused(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "node.yaml"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("SKERRY_LOG_LEVEL", "debug")
+	r := &release{std: cli.Streams{Out: io.Discard, Env: os.LookupEnv}}
+	args := []string{"node", "-config.file=/etc/skerry/config/skerry.yaml", "-storage.backend=none"}
+	if err := r.checkServer(t.Context(), dir, args); err == nil || !strings.Contains(err.Error(), "is not read") {
+		t.Errorf("with the chart's file: %v", err)
+	}
+	args = append(args, "-config.file="+filepath.Join(dir, "unmounted"))
+	if err := r.checkServer(t.Context(), dir, args); err != nil {
+		t.Errorf("with a file that only the nodes can read: %v", err)
+	}
+}
+
 func TestAdminPortIsNotDroppedSilently(t *testing.T) {
 	const port = "{storage.backend: none, admin.address: ':9098'}"
 	env := func(name string) (string, bool) { return "10.1.2.3", name == "POD_IP" }
