@@ -65,12 +65,14 @@ type credentialsFile struct {
 	content []byte
 }
 
+const credentialsFileBytesMax = 1 << 20
+
 func (f *credentialsFile) Retrieve() (credentials.Value, error) {
 	return f.RetrieveWithCredContext(nil)
 }
 
 func (f *credentialsFile) RetrieveWithCredContext(cc *credentials.CredContext) (credentials.Value, error) {
-	content, _ := textfile.Read(f.Filename, 1<<20) // The next line reports a file that cannot be read.
+	content, _ := textfile.Read(f.Filename, credentialsFileBytesMax) // The next line reports a file that cannot be read.
 	key, err := f.read(cc)
 	length := func(v credentials.Value) int { return len(v.AccessKeyID + v.SecretAccessKey + v.SessionToken) }
 	cut := textfile.LostLineBreak(f.content, content) && length(key) < length(f.good)
@@ -89,9 +91,14 @@ func (f *credentialsFile) read(cc *credentials.CredContext) (credentials.Value, 
 	if err != nil {
 		return credentials.Value{}, CauseCredentials.Mark(err)
 	}
+	// The library reads without a limit.
+	if !info.Mode().IsRegular() || info.Size() > credentialsFileBytesMax {
+		err := fmt.Errorf("credentials file %s: want a regular file of at most 1 MiB", f.Filename)
+		return credentials.Value{}, CauseCredentials.Mark(err)
+	}
 	value, err := f.FileAWSCredentials.RetrieveWithCredContext(cc)
 	if err != nil {
-		return value, CauseCredentials.Mark(f.explain(info, err))
+		return value, CauseCredentials.Mark(f.explain(err))
 	}
 	f.modified = info.ModTime()
 	return value, nil
@@ -101,12 +108,10 @@ func (f *credentialsFile) read(cc *credentials.CredContext) (credentials.Value, 
 var quotesLine = regexp.MustCompile(`^(key-value delimiter not found|empty key name|missing closing key quote|unclosed section)`)
 
 // explain improves the library's parse errors: it detects UTF-16 files, and removes quoted lines that may contain the secret.
-func (f *credentialsFile) explain(info os.FileInfo, err error) error {
-	if info.Mode().IsRegular() && info.Size() <= 1<<20 {
-		content, readErr := os.ReadFile(f.Filename)
-		if readErr == nil && bytes.IndexByte(content, 0) >= 0 {
-			return fmt.Errorf("credentials file %s is in UTF-16 or is not text: save it as UTF-8", f.Filename)
-		}
+func (f *credentialsFile) explain(err error) error {
+	content, readErr := os.ReadFile(f.Filename)
+	if readErr == nil && bytes.IndexByte(content, 0) >= 0 {
+		return fmt.Errorf("credentials file %s is in UTF-16 or is not text: save it as UTF-8", f.Filename)
 	}
 	if problem := quotesLine.FindString(err.Error()); problem != "" {
 		return fmt.Errorf("credentials file %s: %s: want the line [default], and lines of the form NAME = VALUE", f.Filename, problem)

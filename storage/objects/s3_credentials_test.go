@@ -69,6 +69,15 @@ func TestCredentialsComeFromAFileThatChanges(t *testing.T) {
 	if err := openS3(t, fromFile).Check(t.Context()); err == nil || !strings.Contains(err.Error(), "save it as UTF-8") {
 		t.Errorf("in UTF-16: %v", err)
 	}
+	if err := os.Truncate(file, 2<<20); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{file, os.DevNull} {
+		fromFile.CredentialsFile = name
+		if err := openS3(t, fromFile).Check(t.Context()); err == nil || !strings.Contains(err.Error(), "at most 1 MiB") {
+			t.Errorf("with %s: %v", name, err)
+		}
+	}
 }
 
 func TestCredentialsComeFromTheEnvironment(t *testing.T) {

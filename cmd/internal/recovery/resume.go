@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/recovery/rebuild"
+	"github.com/skerrydb/skerry/internal/textfile"
 )
 
 // ResumeNotes is the content of the -resume file. It lists the finished shards, and is valid only for a rebuild with the same
@@ -25,11 +26,14 @@ type ResumeNotes struct {
 	path string
 }
 
+// notesBytesMax is far above the size of any -resume file.
+const notesBytesMax = 64 << 20
+
 // openNotes reads the -resume file, or creates it. A resumed run scans from the same point in time as the first run, so a relative
 // -since does not drift.
 func openNotes(path, store, address string, options rebuild.Options) (*ResumeNotes, error) {
 	mine := &ResumeNotes{Store: store, Address: address, Since: options.Since, Tenant: options.Tenant, Doubtful: options.Doubtful, path: path}
-	content, err := os.ReadFile(path)
+	content, err := textfile.Read(path, notesBytesMax)
 	if errors.Is(err, fs.ErrNotExist) {
 		return mine, mine.write()
 	}
@@ -61,7 +65,7 @@ func (n *ResumeNotes) write() error {
 		return err
 	}
 	unfinished := n.path + ".new"
-	if err := os.WriteFile(unfinished, append(content, '\n'), 0o644); err != nil {
+	if err := os.WriteFile(unfinished, append(content, '\n'), 0o640); err != nil {
 		return fmt.Errorf("-resume: %w", err)
 	}
 	return os.Rename(unfinished, n.path)

@@ -34,13 +34,22 @@ const (
 	lengthSize = 4
 )
 
-// Blocks yields the blocks of a file in any of the formats. An error ends the sequence, and the blocks before it are valid. A file
-// that is empty or has only white space yields no blocks.
+// Blocks yields the blocks of a file in any of the formats. An error ends the sequence, and so does the first invalid
+// block: an endless run of zeros decodes as empty blocks. A file that is empty or only white space yields no blocks.
 func Blocks(r io.Reader) iter.Seq2[*metastorev1.BlockMeta, error] {
-	return blocks(r, BlockBytesMax)
+	return func(yield func(*metastorev1.BlockMeta, error) bool) {
+		for block, err := range blocks(r, BlockBytesMax) {
+			if err == nil {
+				err = metastorev1.ValidateBlock(block)
+			}
+			if !yield(block, err) || err != nil {
+				return
+			}
+		}
+	}
 }
 
-// blocks works like Blocks, but takes the size limit of one block as a parameter. The limit must not exceed BlockBytesMax.
+// blocks decodes a file without validating its blocks. The size limit of one block must not exceed BlockBytesMax.
 func blocks(r io.Reader, limit int64) iter.Seq2[*metastorev1.BlockMeta, error] {
 	return func(yield func(*metastorev1.BlockMeta, error) bool) {
 		// Stripping a byte-order mark is safe, because no encoded block starts with one.

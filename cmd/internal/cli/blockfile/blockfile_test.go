@@ -73,7 +73,7 @@ func objects(t testing.TB, separator string, all ...*metastorev1.BlockMeta) stri
 
 func readAll(r io.Reader) ([]*metastorev1.BlockMeta, error) {
 	var all []*metastorev1.BlockMeta
-	for block, err := range Blocks(r) {
+	for block, err := range blocks(r, BlockBytesMax) {
 		if err != nil {
 			return all, err
 		}
@@ -232,6 +232,21 @@ func TestReadErrorsAreNotTheEnd(t *testing.T) {
 		_, err := readAll(io.MultiReader(strings.NewReader(content), iotest.ErrReader(failure)))
 		if !errors.Is(err, failure) {
 			t.Errorf("%s: got %v, want the read error", name, err)
+		}
+	}
+}
+
+func TestFirstInvalidBlockIsTheLast(t *testing.T) {
+	for name, content := range map[string]string{
+		"zeros": frames(t, block(1)) + length(0) + length(0) + frames(t, block(2)),
+		"JSON":  objects(t, "", block(1)) + "{}{}" + objects(t, "", block(2)),
+	} {
+		var errs []error
+		for _, err := range Blocks(strings.NewReader(content)) {
+			errs = append(errs, err)
+		}
+		if len(errs) != 2 || errs[0] != nil || !errors.Is(errs[1], metastorev1.ErrInvalidBlock) {
+			t.Errorf("%s: got the errors %v, want a valid and an invalid block", name, errs)
 		}
 	}
 }

@@ -43,6 +43,7 @@ big-endian length; a single protobuf message; JSON objects, concatenated or in a
 output of block get. For an example, run block get with -o json. Give - as FILE to read the
 standard input. Adding a block twice has no effect, so the command can be repeated after a failure.
 A block that was compacted or removed since counts as ignored, and one of a deleted tenant as failed.
+The first invalid block of a file is not sent, nor is the rest of that file.
 
 -end shifts the times of the blocks and gives them matching IDs, which is useful for sample
 data. Their objects are not moved. Each run with -end adds new blocks.

@@ -19,6 +19,11 @@ import (
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
+const (
+	validID    = "01JGJFGR480W3GE1R70W3GE1R1"
+	validBlock = `{"id":"` + validID + `"} `
+)
+
 func fromText(text string) func(string) (io.ReadCloser, error) {
 	return func(string) (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(text)), nil }
 }
@@ -30,7 +35,7 @@ func TestConcurrency(t *testing.T) {
 	var running, most, all atomic.Int64
 	full := make(chan struct{})
 	var once sync.Once
-	s := &sender{concurrency: allowed, open: fromText(strings.Repeat(`{"id":"x"}`, 20)), send: func(context.Context, *metastorev1.BlockMeta) error {
+	s := &sender{concurrency: allowed, open: fromText(strings.Repeat(validBlock, 20)), send: func(context.Context, *metastorev1.BlockMeta) error {
 		now := running.Add(1)
 		defer running.Add(-1)
 		for {
@@ -59,7 +64,7 @@ func TestConcurrency(t *testing.T) {
 // endless is a reader that never reaches EOF.
 type endless struct{}
 
-func (endless) Read(p []byte) (int, error) { return copy(p, `{"id":"x"} `), nil }
+func (endless) Read(p []byte) (int, error) { return copy(p, validBlock), nil }
 
 func TestInterruptEndsAdding(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
@@ -109,7 +114,7 @@ func TestInterruptWhileReading(t *testing.T) {
 // After the first successful add, a broken connection is reported like any other failure.
 func TestLostRouterIsReported(t *testing.T) {
 	var calls atomic.Int64
-	s := &sender{concurrency: 1, open: fromText(strings.Repeat(`{"id":"x"}`, 3)), send: func(context.Context, *metastorev1.BlockMeta) error {
+	s := &sender{concurrency: 1, open: fromText(strings.Repeat(validBlock, 3)), send: func(context.Context, *metastorev1.BlockMeta) error {
 		if calls.Add(1) == 1 {
 			return nil
 		}
@@ -120,7 +125,8 @@ func TestLostRouterIsReported(t *testing.T) {
 	if err == nil || !strings.HasPrefix(err.Error(), "2 failures;") {
 		t.Errorf("got %v", err)
 	}
-	if !strings.Contains(out.String(), "added 1 block in") || strings.Count(problems.String(), "f: block x: UNAVAILABLE: connection refused\n") != 2 {
+	const line = "f: block " + validID + ": UNAVAILABLE: connection refused\n"
+	if !strings.Contains(out.String(), "added 1 block in") || strings.Count(problems.String(), line) != 2 {
 		t.Errorf("summary %q, problems %q", out.String(), problems.String())
 	}
 }

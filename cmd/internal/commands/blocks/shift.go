@@ -42,10 +42,8 @@ func ShiftTo(end time.Time, files []string) (time.Duration, error) {
 				_ = input.Close()
 				return 0, fmt.Errorf("read %s: %w", file, err)
 			}
-			newest = max(newest, block.GetMaxTime())
-			if id, err := metastorev1.ParseID(block.GetId()); err == nil {
-				newest = max(newest, int64(id.Time()))
-			}
+			id, _ := metastorev1.ParseID(block.GetId()) // Blocks has validated the id.
+			newest = max(newest, block.GetMaxTime(), int64(id.Time()))
 		}
 		if err := input.Close(); err != nil {
 			return 0, err
