@@ -33,7 +33,7 @@ const (
 	workerSlots  = 8
 	importBlocks = 1000
 	callTimeout  = 10 * time.Second
-	// The demo ends with an error if all adds or all queries fail for this long.
+	// Run returns an error if all adds or all queries fail for this long.
 	outageLimit = time.Minute
 )
 

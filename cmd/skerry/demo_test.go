@@ -59,6 +59,10 @@ func (d *demoProcess) await(what string, is func() bool) {
 	}
 }
 
+func (d *demoProcess) started() bool {
+	return strings.Contains(d.output.String(), "Press Ctrl-C") || !d.Running()
+}
+
 // nodes counts the processes whose arguments name the demo's folder.
 func (d *demoProcess) nodes() int {
 	count := 0
@@ -108,9 +112,11 @@ func (d *demoProcess) end(signal syscall.Signal, code int) {
 	}
 }
 
+var blockID = regexp.MustCompile(`\b[0-9A-Z]{26}\b`)
+
 func TestDemo(t *testing.T) {
 	d := startDemo(t)
-	d.await("the demo is ready", func() bool { return strings.Contains(d.output.String(), "Press Ctrl-C") || !d.Running() })
+	d.await("the demo is ready", d.started)
 	page, address := d.printed(`^  (http://\S+)$`), d.printed(`-addr (\S+)$`)
 	query, grow, kill := d.printed(`^  ([^#].* query .*)$`), d.printed(`^  (.* demo add-nodes .*)$`), d.printed(`^  (.* demo kill .*)$`)
 
@@ -159,8 +165,6 @@ func TestDemo(t *testing.T) {
 	if d.nodes() != 5 {
 		t.Errorf("after kill: %d nodes, want 5", d.nodes())
 	}
-	d.paste(kill, exitFailure, "down already")
-	blockID := regexp.MustCompile(`\b[0-9A-Z]{26}\b`)
 	d.await("a block is added after the kill", func() bool {
 		code, out := skerry(t, "query", "{}", "-tenant", "storefront", "-from", killed, "-addr", address)
 		return code == exitOK && blockID.MatchString(out)
@@ -184,6 +188,31 @@ func TestDemo(t *testing.T) {
 	if after := mustSkerry(t, "query", "{}", "-tenant", "tenant-0", "-addr", address); after != segments {
 		t.Errorf("the real segments were:\n%s\nand are now:\n%s", segments, after)
 	}
+	d.end(syscall.SIGINT, exitOK)
+}
+
+func TestDemoOutage(t *testing.T) {
+	d := startDemo(t)
+	d.await("the demo is ready", d.started)
+	address, kill := d.printed(`-addr (\S+)$`), d.printed(`^  (.* demo kill .*)$`)
+	query := func(from string) (int, string) {
+		return skerry(t, "query", "{}", "-tenant", "storefront", "-from", from, "-addr", address)
+	}
+
+	d.paste(kill, exitOK, " in zone-3 with SIGKILL")
+	d.paste(kill, exitOK, "no quorum")
+	d.paste(kill, exitFailure, "down already")
+	if code, out := query("-1h"); code == exitOK || d.nodes() != 1 {
+		t.Errorf("with %d nodes, a query exits with %d: %s", d.nodes(), code, out)
+	}
+
+	d.await("both nodes are back", func() bool { return strings.Count(d.output.String(), "is running again") == 2 })
+	back := time.Now().UTC().Format(time.RFC3339Nano)
+	d.await("the load adds blocks again", func() bool {
+		code, out := query(back)
+		return code == exitOK && blockID.MatchString(out)
+	})
+	d.paste(kill, exitOK, " in zone-3 with SIGKILL")
 	d.end(syscall.SIGINT, exitOK)
 }
 

@@ -124,9 +124,9 @@ func (d *demo) addNodes(ctx context.Context) (string, error) {
 		return "", fmt.Errorf("the demo has %d nodes already, and does not grow further; to rebalance again, run: %s rebalance start -wait -addr %s",
 			d.cluster.Size(), shellWord(filepath.Join(d.dir, "skerry")), d.address)
 	}
-	// Restart the killed node early, because a rebalance moves nothing to a group while one of its voters is down.
+	// Restart the killed nodes early, because a rebalance moves nothing to a group while one of its voters is down.
 	if d.restart != nil {
-		if err := d.restartNode(ctx); err != nil {
+		if err := d.restartNodes(ctx); err != nil {
 			return "", err
 		}
 	}
@@ -137,26 +137,33 @@ func (d *demo) addNodes(ctx context.Context) (string, error) {
 }
 
 func (d *demo) killNode(ctx context.Context) (string, error) {
-	if d.restart != nil {
-		return "", fmt.Errorf("node %s is down already, and starts again within %s; killing a second node could cost groups their quorum",
-			d.killed, downtime)
+	at := victim - len(d.killed)
+	if at == 0 {
+		return "", fmt.Errorf("two nodes are down already, and start again within %s", downtime)
 	}
-	id, err := d.cluster.NodeID(ctx, victim)
+	id, err := d.cluster.NodeID(ctx, at)
 	if err != nil {
 		return "", err
 	}
-	if err := d.cluster.KillNode(victim); err != nil {
+	if err := d.cluster.KillNode(at); err != nil {
 		return "", err
 	}
-	d.restart, d.killed = time.After(downtime), output.Short(id)
-	return fmt.Sprintf("Killed node %s in zone-%d with SIGKILL. It starts again in %s.", d.killed, victim+1, downtime), nil
+	d.restart, d.killed = time.After(downtime), append(d.killed, output.Short(id))
+	next := "It starts"
+	if at < victim {
+		next = "Groups that have both killed nodes have no quorum until they start"
+	}
+	return fmt.Sprintf("Killed node %s in zone-%d with SIGKILL. %s again in %s.",
+		output.Short(id), at+1, next, downtime), nil
 }
 
-func (d *demo) restartNode(ctx context.Context) error {
+func (d *demo) restartNodes(ctx context.Context) error {
 	if err := d.cluster.Start(ctx); err != nil {
-		return fmt.Errorf("restart of the killed node: %w", err)
+		return fmt.Errorf("restart of the killed nodes: %w", err)
 	}
-	d.restart = nil
-	fmt.Fprintf(d.std.Out, "Node %s is running again, and has caught up.\n", d.killed)
+	for _, name := range d.killed {
+		fmt.Fprintf(d.std.Out, "Node %s is running again, and has caught up.\n", name)
+	}
+	d.restart, d.killed = nil, nil
 	return nil
 }

@@ -28,9 +28,11 @@ import (
 const (
 	// The demo starts with one node in each zone, and skerry demo add-nodes adds a second node to each zone.
 	zones = 3
-	// victim is the index of the node that skerry demo kill stops. The status page and the load use only the nodes with lower indexes.
-	victim   = 2
-	downtime = 30 * time.Second
+	// victim is the index of the first node that skerry demo kill stops, and the load uses only those before it.
+	// The second kill stops the next lower index. Index 0 serves the status page, and is never killed.
+	victim     = 2
+	downtime   = 30 * time.Second
+	retryDelay = 5 * time.Second
 )
 
 // Commands returns the demo, and the commands that change a running demo. The given table must have skerry settings set and skerry
@@ -50,7 +52,8 @@ func Commands(table []cli.Command) []cli.Command {
 		},
 		{
 			Name: "demo kill", Args: "DIR", Summary: "kill a node of a running demo; it starts again after " + downtime.String(),
-			Detail: dirHelp, Setup: func(*flag.FlagSet) cli.Action { return kill },
+			Detail: "Run the command twice to try an outage: groups that have both nodes lose their quorum.\n" + dirHelp,
+			Setup:  func(*flag.FlagSet) cli.Action { return kill },
 		},
 	}
 }
@@ -65,10 +68,10 @@ type demo struct {
 	cluster *local.Cluster
 	// address is the public gRPC address of the first node.
 	address string
-	// restart fires when the killed node is due to start again. It is nil while all nodes run.
+	// restart fires when the killed nodes are due to start again. It is nil while all nodes run.
 	restart <-chan time.Time
-	// killed is the name of the killed node, as the status page and the commands show it.
-	killed string
+	// killed has the names of the killed nodes, as the status page and the commands show them.
+	killed []string
 }
 
 // commands holds the other commands that the demo runs.
@@ -130,7 +133,7 @@ func (d *demo) run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	failed, callers := make(chan error, 1), make(chan net.Conn)
-	background.Go(func() { failed <- traffic.Run(ctx) })
+	load := time.After(0)
 	go accept(ctx, listener, callers)
 	_, err = fmt.Fprintf(d.std.Out, instructions,
 		d.cluster.HTTPAddress(0), shellWord(filepath.Join(d.dir, "skerry")), d.address, shellWord(d.dir), demoload.Tenants()[0], downtime)
@@ -142,10 +145,16 @@ func (d *demo) run(ctx context.Context) error {
 		case conn := <-callers:
 			d.serve(ctx, conn)
 		case <-d.restart:
-			err = d.restartNode(ctx)
-		case err = <-failed:
-			if errors.Is(err, scenario.ErrForeignData) {
+			if cause := d.restartNodes(ctx); cause != nil {
+				d.restart = d.retryLater(ctx, cause)
+			}
+		case <-load:
+			background.Go(func() { failed <- traffic.Run(ctx) })
+		case cause := <-failed:
+			if errors.Is(cause, scenario.ErrForeignData) {
 				_, err = fmt.Fprint(d.std.Out, realDataNotice)
+			} else {
+				load = d.retryLater(ctx, cause)
 			}
 		case <-ctx.Done():
 		}
@@ -154,6 +163,15 @@ func (d *demo) run(ctx context.Context) error {
 		return nil
 	}
 	return err
+}
+
+// retryLater reports a failure, and returns a channel that fires when the next attempt is due. No outage ends the demo,
+// because that would delete the cluster that the user is looking at.
+func (d *demo) retryLater(ctx context.Context, cause error) <-chan time.Time {
+	if ctx.Err() == nil {
+		fmt.Fprintf(d.std.Out, "Trying again in %s: %v\n", retryDelay, cause)
+	}
+	return time.After(retryDelay)
 }
 
 // start creates the cluster, loads its history and schedules backups.
@@ -211,7 +229,7 @@ Try these commands in another shell:
   # Add three nodes, and rebalance.
   %[2]s demo add-nodes %[4]s
 
-  # Kill a node. The load goes on, and the node starts again after %[6]s.
+  # Kill a node. The load goes on, and the node starts again after %[6]s. Run it twice for an outage.
   %[2]s demo kill %[4]s
 
 Press Ctrl-C to stop the demo and remove its data.
