@@ -28,6 +28,8 @@ func TestErrorsDoNotRepeatSecrets(t *testing.T) {
 		"spaces without quotes":           serve("-storage.swift.password", "two", secret),
 		"before the command":              {flag + "=" + secret, "serve"},
 		"in an endpoint":                  serve("-storage.backend", "s3", "-storage.s3.endpoint", "key:"+secret+"/x@127.0.0.1:1"),
+		"in a backup location":            {"settings", "set", "backup-to=azure://b/c?spr=https,http&sig=" + secret},
+		"in a settings file":              file("backup-to: azure://b/c?spr=https,http&sig=" + secret + "\n"),
 		"in an address":                   {"status", "-addr", "user:" + secret + "@127.0.0.1:1"},
 		"a token in place of its file":    {"status", "-addr", "127.0.0.1:1", "-token-file", strings.Repeat(secret, 4)},
 		"no space after the colon":        file("storage: {s3: {secret_access_key:" + secret + "}}\n"),

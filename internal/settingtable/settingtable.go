@@ -4,6 +4,7 @@ package settingtable
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -137,6 +138,16 @@ func Changes(before, after *clusterv1.Settings) (changes []string) {
 		return []string{"the effective settings do not change"}
 	}
 	return changes
+}
+
+// CheckNewPlace refuses a backup location with a query string, which is usually a signature. It would give no access,
+// and everything that shows the location would reveal it. Locations that are in use stay valid, so that their backups
+// continue and can be restored: there the query string is part of the prefix.
+func CheckNewPlace(place string) error {
+	if strings.Contains(place, "://") && strings.Contains(place, "?") {
+		return errors.New("want a URL without ? and a signature (credentials come from the -storage settings)")
+	}
+	return nil
 }
 
 func sizeLimit(n uint64) string {

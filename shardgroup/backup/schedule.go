@@ -152,7 +152,7 @@ func (s *Schedule) backUp(ctx context.Context, cluster *clusterv1.Cluster) error
 		return err
 	}
 	place, keep := cluster.GetSettings().GetBackupTo(), int(cluster.GetSettings().BackupKeepOrDefault())
-	store, err := s.places.Create(place)
+	store, err := s.places.open(place, false) // Create would refuse some places that earlier releases have stored.
 	if err != nil {
 		return s.trimIfFull(ctx, cluster, err)
 	}

@@ -73,3 +73,27 @@ func TestHungFolder(t *testing.T) {
 		}
 	})
 }
+
+// Release 0.8.0 stored any query string, and used it as a part of the prefix.
+func TestStoredPlaceMayHaveAQueryString(t *testing.T) {
+	const place = "azure://backups/index?sig=x"
+	errOpened := errors.New("the place was opened")
+	checked := false
+	places := Places(func(string) (objects.Options, error) {
+		if !checked { // The schedule first checks whether the place is a folder.
+			checked = true
+			return objects.Options{}, nil
+		}
+		return objects.Options{}, errOpened
+	})
+	cluster := &clusterv1.Cluster{Settings: &clusterv1.Settings{BackupTo: place}}
+	if err := (&Schedule{places: places}).backUp(t.Context(), cluster); !errors.Is(err, errOpened) {
+		t.Errorf("the schedule: %v", err)
+	}
+	if _, err := places.Backup(t.Context(), place); !errors.Is(err, errOpened) {
+		t.Errorf("a restore: %v", err)
+	}
+	if _, err := places.Create(place); errors.Is(err, errOpened) {
+		t.Error("a command may make a backup there")
+	}
+}

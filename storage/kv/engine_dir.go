@@ -51,7 +51,7 @@ func openDir(vfsys vfs.FS, path string, readOnly bool) (*engineDir, error) {
 		if readOnly {
 			return nil, fmt.Errorf("kv: open %s read-only: no store found: %w", path, fs.ErrNotExist)
 		}
-		if err := vfsys.MkdirAll(path, 0o755); err != nil {
+		if err := vfsys.MkdirAll(path, 0o750); err != nil {
 			return nil, fmt.Errorf("kv: create %s: %w", path, err)
 		}
 	}

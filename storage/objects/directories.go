@@ -41,7 +41,12 @@ func (f *Folder) makeDirectories(existing, last string) error {
 	parent := existing
 	for _, name := range strings.Split(below, string(filepath.Separator)) {
 		child := filepath.Join(parent, name)
-		if err := os.Mkdir(child, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
+		mode := fs.FileMode(0o755)
+		// Only the top level is closed, so that the owner can still read what root writes below it.
+		if f.private && parent == f.root {
+			mode = 0o750
+		}
+		if err := os.Mkdir(child, mode); err != nil && !errors.Is(err, fs.ErrExist) {
 			return err
 		}
 		if err := f.sync(parent); err != nil {

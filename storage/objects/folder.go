@@ -16,6 +16,8 @@ import (
 // possibly a temporary file that listings do not show.
 type Folder struct {
 	root string
+	// private is Options.Private.
+	private bool
 	// The field known holds the identity (device and inode) that the root directory had at the last successful call of Folder.present.
 	known atomic.Pointer[fs.FileInfo]
 	// sync fsyncs a directory. Tests replace it to observe calls and inject failures.

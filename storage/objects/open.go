@@ -12,7 +12,10 @@ type Options struct {
 	Folder string
 	// Existing requires the folder to exist, and skips the write test. It is meant for read-only callers.
 	Existing bool
-	S3       *S3Options
+	// Private hides the objects of a folder from users outside of the owner's group. It applies to the directories
+	// that are created directly below the folder.
+	Private bool
+	S3      *S3Options
 	// Prefix is prepended to all object names. It may be empty.
 	Prefix string
 	// Retry is ignored for folders, because disk errors are not transient.
@@ -43,7 +46,12 @@ func (o Options) backend(metrics prometheus.Registerer) (bucket Bucket, err erro
 	case o.S3 == nil && o.Existing:
 		return existingFolder(o.Folder)
 	case o.S3 == nil:
-		return OpenFolder(o.Folder)
+		folder, err := OpenFolder(o.Folder)
+		if err != nil {
+			return nil, err
+		}
+		folder.private = o.Private
+		return folder, nil
 	default:
 		bucket, err = OpenS3(*o.S3, metrics)
 	}

@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -16,6 +17,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/cmd/internal/security/access"
 	"github.com/skerrydb/skerry/cmd/internal/security/certs"
+	"github.com/skerrydb/skerry/internal/shell"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -190,4 +192,15 @@ func checkWriting(folder string) error {
 		return fmt.Errorf("cannot create a file in %s: %w: check that the path is a directory, and is writable by this user", folder, errors.Unwrap(err))
 	}
 	return errors.Join(file.Close(), os.Remove(file.Name()))
+}
+
+// withOwnerHint adds the usual remedy to an error that denies access to a file in the data directory.
+func withOwnerHint(err error, dataDir string) error {
+	denied, isPath := errors.AsType[*fs.PathError](err)
+	inData := isPath && strings.HasPrefix(denied.Path, filepath.Clean(dataDir)+"/")
+	if !inData || !errors.Is(denied, fs.ErrPermission) {
+		return err
+	}
+	return fmt.Errorf("%w; if another user has restored or copied the data, run as root: chown -R %d:%d %s",
+		err, os.Geteuid(), os.Getegid(), shell.Quote(dataDir))
 }

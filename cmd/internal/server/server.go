@@ -153,7 +153,7 @@ func run(ctx context.Context, settings config.Server, commands shell.Catalog, st
 			s.history.Add(&nodev1.Event{Kind: string(events.Process), Name: string(events.General), Text: "the start has failed", Fields: cause})
 		}
 		s.flushHistory()
-		return errors.Join(err, s.stop())
+		return errors.Join(withOwnerHint(err, settings.DataDir), s.stop())
 	}
 	if !s.crashed.IsZero() {
 		log.Warn("before this start, "+crashText, zap.Time("at", s.crashed)) // This logger adds no second event.

@@ -16,7 +16,7 @@ const TemporaryPrefix = ".new-"
 // Write replaces a file atomically and durably. After a crash, the file has either its old or its new content.
 func Write(dir, name string, content []byte) error {
 	temporary := filepath.Join(dir, TemporaryPrefix+name)
-	file, err := os.Create(temporary)
+	file, err := os.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o640)
 	if err != nil {
 		return err
 	}

@@ -17,7 +17,8 @@ import (
 )
 
 const restoreHelp = `The data directory must be new or empty. It will hold a single-node cluster with a new id. A
-server refuses to start on it until the restore is complete. To restore to several nodes:
+server refuses to start on it until the restore is complete. Run the command as the server's
+user, who must own the files. To restore to several nodes:
 skerry init -nodes HOST:PORT,... -restore BACKUP
 
 ` + recoverycli.TakeOverHelp + `

@@ -30,7 +30,7 @@ func set(s settingtable.Setting, settings *clusterv1.Settings, text string) erro
 		s.Store(settings, s.WordValue)
 	case s.Kind == settingtable.Place:
 		settings.BackupTo = text
-		return config.CheckNodePlace(text)
+		return cmp.Or(settingtable.CheckNewPlace(text), config.CheckNodePlace(text))
 	default:
 		n, err := parse(s, text)
 		if err != nil {

@@ -127,6 +127,10 @@ func redact(message protoreflect.Message, nesting int) {
 			if field.Kind() == protoreflect.StringKind && !field.IsList() && !field.IsMap() {
 				message.Set(field, protoreflect.ValueOfString("redacted"))
 			}
+		case field.Name() == "backup_to": // A refused URL is logged too, and may have a signature.
+			if place, _, signed := strings.Cut(value.String(), "?"); signed {
+				message.Set(field, protoreflect.ValueOfString(place+"?redacted"))
+			}
 		case field.IsMap():
 			if field.MapValue().Message() != nil {
 				value.Map().Range(func(_ protoreflect.MapKey, entry protoreflect.Value) bool {

@@ -31,6 +31,8 @@ var patterns = []*regexp.Regexp{
 	regexp.MustCompile(`://([^,/@:]*:[^/@\s]*,[^/@\s]*)@`),
 	regexp.MustCompile(`(?:^|=)([\w.-]+:/?[^/\s,][^\s,]*)@`),
 	regexp.MustCompile(`://[^,?]*\?([^,]+)`),
+	// A signature may follow a comma in the query string, or be in an address without a scheme.
+	regexp.MustCompile(`(?i)[?&][\w-]*sig(?:nature)?=([^&,\s]+)`),
 }
 
 // secretFlag matches a flag that takes a secret, where the secret follows as the next argument.

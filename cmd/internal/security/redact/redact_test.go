@@ -13,6 +13,8 @@ func TestValue(t *testing.T) {
 		"AccountName=a;AccountKey=hush==":            "AccountName=a;AccountKey=*",
 		`{"type": "a", "private_key": "hush"}`:       `{"type": "a", "private_key": *`,
 		"-----BEGIN EC PRIVATE KEY-----\nhush\n":     "-----BEGIN EC PRIVATE KEY-----*",
+		"azure://b?spr=https,http&sig=hush":          "azure://b?*,http&sig=*",
+		"host:1?X-Amz-Signature=hush&a=1":            "host:1?X-Amz-Signature=*&a=1",
 		"https://u:hu/sh@a,https://b/?sig=hush,c":    "https://*@a,https://b/?*,c",
 		"-storage.s3.endpoint=key:hush@store:9000":   "-storage.s3.endpoint=*@store:9000",
 		"https://u:hu,sh@a":                          "https://*@a",
