@@ -25,7 +25,6 @@ const resumeCompaction = "once the reason for the pause has gone: skerry compact
 func (d *review) examineCompaction() {
 	var paused, late []uint64
 	var worst backlogged
-	advice := "check that enough compaction-workers are running, reach the metastore, and get quick answers from the bucket: "
 	for _, group := range d.Compaction.GetGroups() {
 		if group.GetStatus().GetPaused() {
 			paused = append(paused, group.GetGroupId())
@@ -33,23 +32,18 @@ func (d *review) examineCompaction() {
 		}
 		if found := longestDue(group.GetStatus(), d.hasFullOutbox(group.GetGroupId())); found.waits >= compactionLate {
 			late = append(late, group.GetGroupId())
-			if group.GetStatus().GetPaced() {
-				advice = "the nodes limit compaction to protect writes, so add CPUs or nodes, and no workers: "
-			}
 			if found.waits > worst.waits {
 				worst = found
 			}
 		}
 	}
 	if len(late) > 0 {
-		cause := worst.String()
-		if none := NoWorkers(d.Compaction); none != "" {
-			cause, advice = none+"; "+cause, startWorkers+"; see: "
-		}
+		why, advice := explainLateness(d.Compaction)
 		d.find(&nodev1.Finding{
-			Severity: warning, Code: findingcode.CompactionLate, Subject: nodev1.GroupNames(late), Cause: cause,
+			Severity: warning, Code: findingcode.CompactionLate, Subject: nodev1.GroupNames(late),
+			Cause:       why + "; " + worst.String(),
 			Consequence: "blocks pile up, and queries become slower",
-			Command:     advice + "skerry compaction status; skerry compaction jobs",
+			Command:     advice + "; see: skerry compaction status; skerry compaction jobs",
 		})
 	}
 	if len(paused) == 0 || d.State.GetMap().GetCluster().GetRestoration().Open() || d.mirrored() { // restores and mirrors have their own findings
@@ -61,6 +55,34 @@ func (d *review) examineCompaction() {
 		Consequence: "blocks pile up, and queries become slower",
 		Command:     "see who paused it: skerry events -kind operator -since 30d; " + resumeCompaction,
 	})
+}
+
+// explainLateness says what the workers do while work is late, and what helps. One status cannot tell the backlog of a
+// pause from that of too few workers, so the advice for busy workers depends on the trend.
+func explainLateness(response *adminv1.CompactionStatusResponse) (why, advice string) {
+	var running uint64
+	stalled := false
+	advice = "check that enough compaction-workers run, reach the metastore, and get quick answers from the bucket"
+	for _, group := range response.GetGroups() {
+		status := group.GetStatus()
+		for _, level := range status.GetLevels() {
+			running += level.GetJobsInProgress()
+		}
+		stalled = stalled || len(status.GetStalls()) > 0
+		if status.GetPaced() {
+			advice = "the nodes limit compaction to protect writes, so add CPUs or nodes, and no workers"
+		}
+	}
+	switch {
+	case WorkersAbsent(response) > 0:
+		return NoWorkers(response), startWorkers
+	case running == 0:
+		return "no job is running", "after a resume, wait some seconds for the workers' next poll; otherwise " + advice
+	case stalled:
+		return "some jobs do not get done", advice
+	}
+	return "the workers are catching up, with " + count(running, "job") + " running",
+		"nothing if the oldest work gets younger, as after a pause; otherwise " + advice
 }
 
 // backlogged describes a group's worst compaction backlog: the level whose blocks have been due the longest.
@@ -83,7 +105,7 @@ func longestDue(status *nodev1.CompactionStatusResponse, outboxFull bool) (worst
 }
 
 func (b backlogged) String() string {
-	return fmt.Sprintf("blocks of level %d have been due for compaction for %s, and no worker takes them: %s queued, %s without a worker",
+	return fmt.Sprintf("blocks of level %d have been due for compaction for %s: %s queued, %s without a worker",
 		b.level.GetLevel(), waited(b.waits), count(b.level.GetBlocksQueued(), "block"), count(b.level.GetJobsWaiting(), "job"))
 }
 

@@ -68,9 +68,9 @@ func Joining(p placement.Picture, c placement.Config, node *clusterv1.Node) bool
 	return !heard && p.Now.Sub(planner.Time(node.GetJoinedAt())).Abs() <= c.AliveWithin
 }
 
-// joining reports whether the directory's leader still awaits the first report of a node that has no replicas. The
+// Joining reports whether the directory's leader still awaits the first report of a node that has no replicas. The
 // node may be missing from the state, because the calls of a survey see different versions of the map.
-func (s Survey) joining(id string) bool {
+func (s Survey) Joining(id string) bool {
 	live := s.liveness(id)
 	holds := func(g *clusterv1.Group) bool {
 		return slices.ContainsFunc(g.GetReplicas(), func(r *clusterv1.Replica) bool { return r.GetNodeId() == id })

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skerrydb/skerry/internal/reasons"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -79,5 +80,89 @@ func TestNoAdviceToStartRunningNodes(t *testing.T) {
 		if all := fmt.Sprint(s.Findings()); c.down == "" && (strings.Contains(all, "start the") || strings.Contains(all, "recover")) {
 			t.Errorf("%+v: the findings are %s", c, all)
 		}
+	}
+}
+
+// All groups have their voters on the nodes a, b and c. The router cannot call b and c, and a still names the leaders.
+func TestLeaderWithoutQuorumIsNoEvidence(t *testing.T) {
+	const outage = "critical: 2 of 4 nodes are down; all queries and writes fail, for all tenants; " + startNodes
+	const hidden = "warning: 2 of 4 nodes are running, but unreachable from this router; queries and writes still work"
+	for _, c := range []struct {
+		leaders string // of the groups 1 to 4
+		serving []uint64
+		want    string
+	}{
+		{"aaaa", nil, outage},
+		{"abcb", nil, outage},
+		{"baab", nil, outage},
+		{"abcb", []uint64{2, 3, 4}, hidden},
+	} {
+		s := surveyOf("bc")
+		s.Status.Map.Cluster = &clusterv1.Cluster{ActiveVersion: clusterv1.MaxFormat}
+		s.Status.ServingGroups, s.Status.Nodes[0].Replicas, s.Status.Nodes[3].Replicas = c.serving, nil, nil
+		s.State = &nodev1.ClusterStateResponse{LeaderNodeId: "a"}
+		s.State.Findings = []*nodev1.Finding{unreachableFinding("b", "")}
+		for i, group := range s.Status.Map.Groups {
+			first := 10 * group.GroupId
+			for j, id := range []string{"a", "b", "c"} {
+				group.Replicas = append(group.Replicas, &clusterv1.Replica{
+					ReplicaId: first + uint64(j), NodeId: id, Role: clusterv1.ReplicaRole_REPLICA_ROLE_VOTER,
+				})
+			}
+			s.Status.Nodes[0].Replicas = append(s.Status.Nodes[0].Replicas, &nodev1.GroupReplica{
+				GroupId: group.GroupId, ReplicaId: first, LeaderReplicaId: first + uint64(c.leaders[i]-'a'),
+				RespondingVoters: []uint64{first + 1, first + 2},
+			})
+		}
+		v := s.Verdict()
+		got := fmt.Sprintf("%s: %s; %s; %s", v.Level, v.Cause, v.Effect, v.Remedy)
+		if !strings.HasPrefix(got, c.want) || strings.Contains(got, "partial-queries") {
+			t.Errorf("leaders %s, serving %v: got %s", c.leaders, c.serving, got)
+		}
+		if all := fmt.Sprint(s.Findings()); strings.Contains(all, "takes part in Raft") != (c.want == hidden) {
+			t.Errorf("leaders %s, serving %v: the findings are %s", c.leaders, c.serving, all)
+		}
+	}
+}
+
+func TestClusterAndCompactionHaveOneVerdict(t *testing.T) {
+	const now, absent = int64(3 * time.Hour), int64(40 * time.Second)
+	const missed = `^warning: no compaction-worker has polled for 40s; start the compaction-workers`
+	backlog := func(running uint64) []*nodev1.LevelBacklog {
+		return []*nodev1.LevelBacklog{{DueSince: 1, JobsInProgress: running}}
+	}
+	for name, c := range map[string]struct {
+		status *nodev1.CompactionStatusResponse
+		want   string
+	}{
+		"a new cluster":   {&nodev1.CompactionStatusResponse{UnpolledFor: absent}, `^good`},
+		"workers stopped": {&nodev1.CompactionStatusResponse{UnpolledFor: absent, Polled: true}, missed},
+		"blocks wait":     {&nodev1.CompactionStatusResponse{UnpolledFor: absent, Levels: []*nodev1.LevelBacklog{{}}}, missed},
+		"tombstones wait": {&nodev1.CompactionStatusResponse{UnpolledFor: absent, Tombstones: 1}, missed},
+		"nobody takes any": {
+			&nodev1.CompactionStatusResponse{Levels: backlog(0)}, `^warning: .*late: no job is running; .* check`,
+		},
+		"resumed": {
+			&nodev1.CompactionStatusResponse{Levels: backlog(6)},
+			`^warning: .*late: the workers are catching up, with 6 jobs running; nothing if .* otherwise check`,
+		},
+		"resumed, and paced": {
+			&nodev1.CompactionStatusResponse{Levels: backlog(6), Paced: true}, `catching up.* otherwise the nodes limit`,
+		},
+	} {
+		s := surveyOf("")
+		c.status.Now = now
+		s.Compaction.Groups = []*adminv1.GroupCompaction{{GroupId: 2, Status: c.status}}
+		for _, v := range []Verdict{s.Verdict(), CompactionVerdict(s.Compaction)} {
+			got := fmt.Sprintf("%s: %s; %s", v.Level, v.Cause, v.Remedy)
+			if !regexp.MustCompile(c.want).MatchString(got) {
+				t.Errorf("%s: got %s", name, got)
+			}
+		}
+	}
+	stuck := &nodev1.CompactionStatusResponse{Levels: backlog(6), Stalls: []*nodev1.Stall{{}}}
+	why, _ := explainLateness(&adminv1.CompactionStatusResponse{Groups: []*adminv1.GroupCompaction{{Status: stuck}}})
+	if why != "some jobs do not get done" {
+		t.Errorf("with a stall: got %s", why)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/internal/findingcode"
+	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -55,8 +56,34 @@ func (r results) describe() (counts, failing string) {
 	return strings.Join(parts, ", ") + " failed in the last " + span(r.window+time.Second-1), strings.Join(kinds, " and ")
 }
 
-// unavailable returns the groups that no responding node leads, and that did not respond to the router either.
+// Silent reports whether a node has failed to respond to the router.
+func (s Survey) Silent(id string) bool {
+	return slices.ContainsFunc(s.Status.GetNodes(), func(n *adminv1.NodeStatus) bool {
+		return n.GetNodeId() == id && n.GetError() != ""
+	})
+}
+
+// withoutQuorum returns the groups that have not passed the probe, and of whose voters no majority responds. Their
+// replicas still name a leader until an election timeout has passed, so what they report is no evidence.
+func (s Survey) withoutQuorum() (groups []uint64) {
+	for _, group := range s.Status.GetMap().GetGroups() {
+		missing := countFunc(group.Voters(), func(r *clusterv1.Replica) bool { return s.Silent(r.GetNodeId()) })
+		lacksMajority := missing > 0 && 2*missing >= len(group.Voters())
+		if lacksMajority && !slices.Contains(s.Status.GetServingGroups(), group.GetGroupId()) {
+			groups = append(groups, group.GetGroupId())
+		}
+	}
+	// The directory is not probed, and its voters may only be hidden from the router. So a data group must have failed.
+	if !s.Status.GetProbed() || impact(s.Status.GetMap(), groups...) == "" {
+		return nil
+	}
+	return groups
+}
+
+// unavailable returns the groups without a quorum, and those that no responding node leads and that did not respond
+// to the router either.
 func (s Survey) unavailable() (lost []uint64) {
+	withoutQuorum := s.withoutQuorum()
 	led := map[uint64]bool{}
 	for _, node := range s.Status.GetNodes() {
 		for _, r := range node.GetReplicas() {
@@ -64,7 +91,7 @@ func (s Survey) unavailable() (lost []uint64) {
 		}
 	}
 	for _, group := range s.Status.GetMap().GetGroups() {
-		if id := group.GetGroupId(); !led[id] && !s.responds(id) {
+		if id := group.GetGroupId(); !led[id] && !s.responds(id) || slices.Contains(withoutQuorum, id) {
 			lost = append(lost, id)
 		}
 	}

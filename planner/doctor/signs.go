@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/skerrydb/skerry/internal/findingcode"
@@ -22,7 +23,8 @@ type signs struct {
 	led     map[uint64]bool
 }
 
-func signsOf(m *clusterv1.RangeMap, nodes []*adminv1.NodeStatus) signs {
+// signsOf ignores the replicas of the given groups.
+func signsOf(m *clusterv1.RangeMap, nodes []*adminv1.NodeStatus, ignored ...uint64) signs {
 	found, voters := signs{map[string]bool{}, map[uint64]bool{}}, map[uint64]string{}
 	for _, group := range m.GetGroups() {
 		for _, voter := range group.Voters() {
@@ -32,7 +34,8 @@ func signsOf(m *clusterv1.RangeMap, nodes []*adminv1.NodeStatus) signs {
 	for _, node := range nodes {
 		for _, r := range node.GetReplicas() {
 			// A voter forgets a silent leader within an election timeout, but a learner never does.
-			if voters[r.GetReplicaId()] == "" || r.GetLeaderReplicaId() == 0 {
+			namesLeader := voters[r.GetReplicaId()] != "" && r.GetLeaderReplicaId() != 0
+			if !namesLeader || slices.Contains(ignored, r.GetGroupId()) {
 				continue
 			}
 			found.led[r.GetGroupId()] = true
@@ -45,7 +48,7 @@ func signsOf(m *clusterv1.RangeMap, nodes []*adminv1.NodeStatus) signs {
 }
 
 func (s Survey) signs() signs {
-	found := signsOf(s.Status.GetMap(), s.Status.GetNodes())
+	found := signsOf(s.Status.GetMap(), s.Status.GetNodes(), s.withoutQuorum()...)
 	for _, live := range s.State.GetNodes() {
 		if live.GetAlive() && live.GetReport().GetStopping() { // Its followers still name it for a moment after it has ended.
 			delete(found.running, live.GetNodeId())
@@ -134,13 +137,19 @@ func (d *review) checkStarts() {
 	}
 }
 
-// checkOutages corrects the findings that infer an outage from missing reports, if the router has seen the groups work.
+// checkOutages corrects the findings that infer an outage from missing reports, if the router has seen the groups work,
+// and those that infer a quorum from outdated ones.
 func (d *review) checkOutages() {
 	failed := func(f *nodev1.Finding) bool {
 		return slices.ContainsFunc(groupsIn(f.GetSubject()), func(id uint64) bool { return !d.responds(id) })
 	}
 	// Only a group with a leader passes the probe, so the reports are from an election that is over.
 	d.findings = slices.DeleteFunc(d.findings, func(f *nodev1.Finding) bool { return f.GetCode() == findingcode.NoLeader && !failed(f) })
+	// A router without the directory believes any replica that names a leader, because it makes no probe.
+	if lost := d.withoutQuorum(); lost != nil && len(lost) == len(d.Status.GetMap().GetGroups()) {
+		assumesQuorum := func(f *nodev1.Finding) bool { return strings.HasSuffix(f.GetCommand(), openNodePort) }
+		d.findings = slices.DeleteFunc(d.findings, assumesQuorum)
+	}
 	for i, f := range d.findings {
 		// This is a copy, because the survey must stay as it is.
 		f = &nodev1.Finding{Severity: f.Severity, Code: f.Code, Subject: f.Subject, Cause: f.Cause, Consequence: f.Consequence, Command: f.Command}

@@ -203,12 +203,12 @@ func TestVerdictOffersPartialQueries(t *testing.T) {
 func TestCompactionVerdict(t *testing.T) {
 	for want, status := range map[string]*nodev1.CompactionStatusResponse{
 		"good: compaction keeps up; ":                                  {},
-		"warning: compaction is paused; see why":                       {Paused: true, UnpolledFor: int64(time.Hour)},
-		"warning: no compaction-worker has polled for 1h0m; start the": {UnpolledFor: int64(time.Hour)},
+		"warning: compaction is paused in group 3; see why":            {Paused: true, UnpolledFor: int64(time.Hour)},
+		"warning: no compaction-worker has polled for 1h0m; start the": {UnpolledFor: int64(time.Hour), Polled: true},
 		"warning: compaction is stalled":                               {Stalls: []*nodev1.Stall{{Duty: nodev1.Stall_DUTY_COMPACTION}}},
 		"good: compaction is running, but some jobs":                   {Jobs: []*nodev1.JobInfo{{Failures: 1}}},
 	} {
-		v := CompactionVerdict(&adminv1.CompactionStatusResponse{Groups: []*adminv1.GroupCompaction{{Status: status}}})
+		v := CompactionVerdict(&adminv1.CompactionStatusResponse{Groups: []*adminv1.GroupCompaction{{GroupId: 3, Status: status}}})
 		if got := fmt.Sprintf("%s: %s; %s", v.Level, v.Cause, v.Remedy); !strings.HasPrefix(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}

@@ -187,6 +187,8 @@ func (v doctorView) summary() string {
 	found := "nothing found"
 	if len(v.Findings) > 0 {
 		found = fmt.Sprintf("%d critical, %s, %d for information", v.Critical, output.Plural(uint64(v.Warnings), "warning"), v.Infos)
+	} else if v.headline.Level == diagnosis.Warning {
+		found = "no finding yet"
 	}
 	if !v.Whole {
 		return found + "; the directory group did not report its findings"

@@ -32,6 +32,7 @@ func TestWorkerVanishes(t *testing.T) {
 	if len(b.missing([]string{"running on"})) == 0 {
 		t.Error("the job is still shown as running")
 	}
+	b.open(p, "/", "No compaction-worker has polled", "Nothing is compacted or deleted", "start the compaction-workers")
 }
 
 func TestTimesAreUnambiguous(t *testing.T) {
