@@ -45,8 +45,8 @@ func awaitText(t *testing.T, read func() string, want, never string) {
 	}
 }
 
-// The page and doctor agree on what can be done while three nodes lose their quorum, and get it back.
-func TestQuorumIsLostAndReturns(t *testing.T) {
+func startThree(t *testing.T) []*process {
+	t.Helper()
 	var nodes []*process
 	var addresses []string
 	for i := range 3 {
@@ -55,6 +55,12 @@ func TestQuorumIsLostAndReturns(t *testing.T) {
 		addresses = append(addresses, nodes[i].node)
 	}
 	mustSkerry(t, "init", "-nodes", strings.Join(addresses, ","), "-groups", "2")
+	return nodes
+}
+
+// The page and doctor agree on what can be done while three nodes lose their quorum, and get it back.
+func TestQuorumIsLostAndReturns(t *testing.T) {
+	nodes := startThree(t)
 	first := nodes[0]
 	page := func(path string) func() string {
 		return func() string { return pageText(t, "http://"+first.http+path+"?refresh=off") }
@@ -118,11 +124,33 @@ func TestStoppedRebalance(t *testing.T) {
 	awaitText(t, says("rebalance status"), `rebalance \d+ is stopped.*: requested by ada.*: requested by bo: enough\n`+made, "failed")
 	awaitText(t, says("operations"), "move +stopped", "failed")
 	awaitText(t, func() string { return pageText(t, s.http+"/cluster") },
-		"Last rebalance: stopped "+made+" requested by bo: enough.* stopped rebalance [0-9]+ was stopped", "failed")
+		"Last rebalance: stopped "+made+" requested by bo: enough.* stopped with rebalance [0-9]+", "failed")
 	awaitText(t, says("events"), `Rebalance \d+ was stopped by bo \(`+made+`\), with the reason "enough"`, `failed|reason "(ada|requested)`)
 	s.says("operations -o json", `"state": "failed"`)
 	if pending := s.metric("skerry_rebalance_pending_moves"); pending != 0 {
 		t.Errorf("%v moves are pending", pending)
 	}
+
+	// The directory keeps only the latest rebalance, so these replace each other.
+	for _, who := range []string{"cy", "di"} {
+		s.says("rebalance start -rate 64KiB -moves 1", "")
+		s.says("rebalance stop -actor "+who, "")
+	}
+	s.says("rebalance start -rate 1GiB -wait", "")
+	awaitText(t, says("events"),
+		`was stopped by cy \(\d+ of \d+ moves made\).* was stopped by di \(\d+ of .* has finished, with`,
+		`(?s)stopped by bo.*stopped by bo`)
 	s.stop()
+}
+
+// The last node still names leaders for a moment, and may lead groups itself.
+func TestTwoNodesAreKilledAtOnce(t *testing.T) {
+	nodes := startThree(t)
+	page := func() string { return pageText(t, "http://"+nodes[0].http+"/?refresh=off") }
+	awaitText(t, page, "The cluster is healthy", "catching up")
+	nodes[1].kill()
+	nodes[2].kill()
+	awaitText(t, page, "", `partial-queries|still work|% of the|takes part in Raft|are running, but`)
+	awaitText(t, page, `2 of 3 nodes are (down|unreachable from this router)\. All queries and writes fail`,
+		"partial-queries")
 }

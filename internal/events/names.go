@@ -29,6 +29,7 @@ const (
 	OperationDone      Name = "operation-done"
 	RebalanceStarted   Name = "rebalance-started"
 	RebalanceEnded     Name = "rebalance-ended"
+	RebalanceStopped   Name = "rebalance-stopped"
 	FindingGone        Name = "finding-gone"
 	FindingCritical    Name = "finding-critical"
 	FindingWarning     Name = "finding-warning"
@@ -68,6 +69,7 @@ var rules = map[Name]rule{
 	OperationDone:      {"", time.Minute, "the cluster completed $items"},
 	RebalanceStarted:   {"", time.Minute, "rebalance $id was started$by"},
 	RebalanceEnded:     {"", 0, "$text"},
+	RebalanceStopped:   {"", 0, "rebalance $id was stopped$by$progress"},
 	FindingGone:        {"resolved", 0, "doctor no longer finds $code for $subject"},
 	FindingCritical:    {"critical", 0, "doctor found $code for $subject: $cause"},
 	FindingWarning:     {"warning", 0, "doctor found $code for $subject: $cause"},

@@ -100,6 +100,11 @@ func TestTell(t *testing.T) {
 			warning Node alpha reported: operation 2, a split in group 5, has ended: error full, rebalance 4, state failed.
 			Rebalance 4 was stopped, with the reason "it failed".
 			The cluster completed a move in group 5 to group 2.`},
+		"stopped rebalances, one without its operator's name": {`
+			1 | id-a | layout rebalance-stopped | rebalance 4 was stopped | who=al | why=enough | $id=4
+			2 | id-a | layout rebalance-stopped | rebalance 5 was stopped | $id=5`, `
+			Rebalance 4 was stopped by al, with the reason "enough".
+			Rebalance 5 was stopped.`},
 		"changes": {`
 			1 | id-a | operator change-made | change settings | who=al | request={"keep":3} | response={"steps":["a becomes \"1\"","b is off"],"v":"2"}
 			2 | id-a | operator change-made | change settings | response={"steps":["a becomes 1","b is cut o…

@@ -119,3 +119,17 @@ func (g *group) closed(most int) string {
 	}
 	return ""
 }
+
+// MovesMade returns a rebalance's progress, as a number and in words. The text is empty if the leader reports none:
+// before there is a plan, and once the rebalance is done, when its outcome has the count.
+func MovesMade(status *nodev1.RebalanceStatus) (made int, text string) {
+	for _, stage := range status.GetStages() {
+		if stage == nodev1.RebalanceStatus_STAGE_DONE {
+			made++
+		}
+	}
+	if len(status.GetStages()) == 0 {
+		return 0, ""
+	}
+	return made, fmt.Sprintf("%d of %d moves made", made, len(status.GetStages()))
+}

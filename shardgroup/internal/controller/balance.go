@@ -93,6 +93,7 @@ func (b *balancer) balance(ctx context.Context) bool {
 	defer cancel()
 	_, changed, err := Change(ctx, b.group, step.RequestID, step.DirectoryChange)
 	if changed {
+		b.noteRebalance(step.DirectoryChange, "", status)
 		loops.Wake(b.wake)
 	}
 	message := step.ProtoReflect()

@@ -85,7 +85,7 @@ func writeOperations(w io.Writer, view operationsView, state clusterstate.State)
 		}
 		stage := findings.OperationState(record)
 		table.Row(o.ID, o.Kind, stage, group, spans(o.Before), spans(o.After), started, took, output.OneLine(o.Actor), output.OneLine(o.Reason),
-			output.OneLine(o.Error))
+			output.OneLine(findings.OperationError(record)))
 	}
 	list := table.Write
 	if len(table.Rows) == 0 && !output.WantsCSV(w) {

@@ -1,10 +1,10 @@
 package cluster
 
 import (
-	"cmp"
 	"fmt"
 	"time"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/findings"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -28,20 +28,10 @@ func newMoveProgressView(p *clusterv1.MoveProgress) *moveProgressView {
 		return nil
 	}
 	return &moveProgressView{
-		Phase: p.GetPhase(), Rows: p.GetRows(), Bytes: p.GetBytes(), TotalBytes: knownTotal(p), BytesPerSecond: p.GetBytesPerSecond(),
-		Waits: p.GetWaits(), WritePauseSeconds: time.Duration(p.GetWritePause()).Seconds(), Rest: p.GetRest(),
+		Phase: p.GetPhase(), Rows: p.GetRows(), Bytes: p.GetBytes(), TotalBytes: findings.KnownTotal(p),
+		BytesPerSecond: p.GetBytesPerSecond(),
+		Waits:          p.GetWaits(), WritePauseSeconds: time.Duration(p.GetWritePause()).Seconds(), Rest: p.GetRest(),
 	}
-}
-
-// maxMoveBytes bounds a plausible estimate of a move's size. It is far more than any group holds.
-const maxMoveBytes = 16 << 40
-
-// knownTotal returns the estimated size of a move in bytes, or 0 if the node's estimate cannot be right.
-func knownTotal(p *clusterv1.MoveProgress) uint64 {
-	if total := p.GetTotalBytes(); total >= p.GetBytes() && total <= maxMoveBytes {
-		return total
-	}
-	return 0
 }
 
 // targetOf returns the target group of a move, or 0 for other operations.
@@ -94,38 +84,13 @@ func moveText(o *clusterv1.Operation) string {
 	case p == nil:
 		text = "no progress reported yet"
 	default:
-		text = copied(p, o.GetPaused() || p.GetWaits() != "")
+		text = findings.Copied(o)
 	}
 	if o.GetPaused() && o.GetState() == clusterv1.Operation_STATE_RUNNING {
 		return "paused; " + text // omit the reason for waiting, which can only be the pause
 	}
 	if p.GetWaits() != "" {
 		text += "; waiting: " + p.GetWaits()
-	}
-	return text
-}
-
-// copied formats the progress of a copy, such as "copying, 42% of 1.2 GiB, 8.0 MiB/s, 1m29s left".
-func copied(p *clusterv1.MoveProgress, stands bool) string {
-	text := cmp.Or(p.GetPhase(), "beginning")
-	done, total := p.GetBytes(), knownTotal(p)
-	if total > 0 {
-		text += fmt.Sprintf(", %d%% of %s", 100*done/total, output.Size(total))
-	} else if done > 0 {
-		text += ", " + output.Size(done) + " so far"
-	}
-	speed := p.GetBytesPerSecond()
-	if stands || speed == 0 {
-		return text
-	}
-	text += ", " + output.Size(speed) + "/s"
-	// Omit an estimate of more than a year, because it is meaningless.
-	const longest = 365 * 24 * time.Hour
-	if left := float64(total-min(done, total)) / float64(speed); left > 0 && left < longest.Seconds() {
-		text += ", " + output.Span(time.Duration(left*float64(time.Second))) + " left"
-	}
-	if rest := p.GetRest(); rest > 0 {
-		text += fmt.Sprintf("; throttled to copy only %.0f%% of the time, in favour of client requests", 100/(1+rest))
 	}
 	return text
 }

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skerrydb/skerry/cmd/internal/base/findings"
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
@@ -17,6 +16,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
 	"github.com/skerrydb/skerry/cmd/internal/config/clustersettings"
+	"github.com/skerrydb/skerry/planner/placement"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -266,7 +266,7 @@ func rebalanceLeft(state clusterstate.State, answer *nodev1.OperateResponse) (st
 	case r.GetState() == clusterv1.Rebalance_STATE_PAUSED:
 		return fmt.Sprintf("rebalance %d is paused", id), nil
 	}
-	_, made := findings.MovesMade(status)
+	_, made := placement.MovesMade(status)
 	parts := []string{cmp.Or(made, "no moves are planned")}
 	if open := state.OperationsOf(id); len(open) > 0 && targetOf(open[len(open)-1]) != 0 {
 		parts = append(parts, moveText(open[len(open)-1]))

@@ -7,11 +7,11 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/skerrydb/skerry/cmd/internal/base/findings"
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
+	"github.com/skerrydb/skerry/planner/placement"
 )
 
 func rebalanceStatusCommand() cli.Command {
@@ -93,7 +93,7 @@ func (v balanceView) write(w io.Writer, state clusterstate.State) error {
 		text += fmt.Sprintf("\nrebalance %d is %s\nbegun %s: %s\nended %s: %s", r.ID, r.State, r.StartedAt, output.OneLine(r.Reason), r.EndedAt,
 			output.OneLine(r.Outcome))
 	}
-	if _, made := findings.MovesMade(state.GetRebalance()); made != "" {
+	if _, made := placement.MovesMade(state.GetRebalance()); made != "" {
 		text += "\n" + made
 	}
 	if v.Waits != "" {

@@ -10,6 +10,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/base/findings"
 	"github.com/skerrydb/skerry/internal/findingcode"
 	diagnosis "github.com/skerrydb/skerry/planner/doctor"
+	"github.com/skerrydb/skerry/planner/placement"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -28,6 +29,7 @@ const (
 )
 
 type clusterView struct {
+	Survey            diagnosis.Survey
 	Verdict           diagnosis.Verdict
 	Balance, Capacity verdict
 	// MovesKnown is set if the directory's leader has responded. Only the leader knows the running moves and the state of a rebalance.
@@ -70,8 +72,10 @@ type groupView struct {
 	Heat        heat
 	// Streams is set if the group owns streams, which hold the blocks that are not compacted yet. Every query needs such a group.
 	Streams bool
-	Members []*member
-	applied uint64
+	// Creating is set until a new group has had its first leader.
+	Creating bool
+	Members  []*member
+	applied  uint64
 }
 
 // member is a replica of a group.
@@ -79,6 +83,8 @@ type member struct {
 	Node string
 	// Applied is the replica's applied index, or 0 if the replica does not respond.
 	Applied uint64
+	// isNew is set for a learner, and for the replicas of a group that is being created.
+	isNew bool
 }
 
 type rebalanceView struct {
@@ -88,8 +94,9 @@ type rebalanceView struct {
 
 type operationView struct {
 	*clusterv1.Operation
-	What, Phase string
-	Running     bool
+	// Detail says why the operation has failed or waits.
+	What, State, Detail, Copied string
+	Running                     bool
 }
 
 func (p *Pages) cluster(ctx context.Context, f *frame) (v clusterView) {
@@ -105,11 +112,13 @@ func (p *Pages) cluster(ctx context.Context, f *frame) (v clusterView) {
 	state := response.GetState()
 	v.MovesKnown = leaderless(response, err) == nil
 	// The compaction status is left empty, because other pages report problems with compaction.
-	found := diagnosis.Survey{Status: status, State: state, Activity: activity, Compaction: &adminv1.CompactionStatusResponse{}}
-	if err != nil {
-		found.StateFailure = &diagnosis.Failure{Cause: errorText(err)}
+	v.Survey = diagnosis.Survey{
+		Status: status, State: state, Activity: activity, Compaction: &adminv1.CompactionStatusResponse{},
 	}
-	v.Verdict = f.headline(found.Verdict(), status.GetMap())
+	if err != nil {
+		v.Survey.StateFailure = &diagnosis.Failure{Cause: errorText(err)}
+	}
+	v.Verdict = f.headline(v.Survey.Verdict(), status.GetMap())
 
 	_, cpu := p.history.read()
 	nodes := nodesOf(status, cpu, activity)
@@ -195,9 +204,10 @@ func nodesOf(status *adminv1.StatusResponse, cpu map[string]float64, activity *a
 func groupsOf(status *adminv1.StatusResponse) (groups []*groupView) {
 	byID := map[uint64]*groupView{}
 	for _, group := range status.GetMap().GetGroups() {
-		v := &groupView{ID: group.GetGroupId()}
+		v := &groupView{ID: group.GetGroupId(), Creating: group.GetState() == clusterv1.GroupState_GROUP_STATE_CREATING}
 		for _, replica := range group.GetReplicas() {
-			v.Members = append(v.Members, &member{Node: replica.GetNodeId()})
+			isNew := v.Creating || replica.GetRole() == clusterv1.ReplicaRole_REPLICA_ROLE_LEARNER
+			v.Members = append(v.Members, &member{Node: replica.GetNodeId(), isNew: isNew})
 		}
 		byID[v.ID], groups = v, append(groups, v)
 	}
@@ -227,6 +237,13 @@ func groupsOf(status *adminv1.StatusResponse) (groups []*groupView) {
 		}
 	}
 	return groups
+}
+
+// Starting reports whether a replica may still have applied nothing. The verdict ends that excuse, because doctor
+// reports a voter that has not started within seconds.
+func (v clusterView) Starting(m *member) bool {
+	excused := v.Verdict.Level == diagnosis.Good || m.isNew && v.Verdict.Level != diagnosis.Critical
+	return excused && !v.Survey.Silent(m.Node)
 }
 
 // Behind returns how many log entries a replica lacks, compared with the group's most advanced replica.
@@ -294,7 +311,7 @@ func rebalanceOf(status *nodev1.RebalanceStatus) *rebalanceView {
 	v := &rebalanceView{
 		State: enumWord(r.GetState(), "STATE_"), Waits: cmp.Or(status.GetWaits(), status.GetSpreading()), Outcome: r.GetOutcome(), Moves: len(r.GetMoves()),
 	}
-	v.Done, v.Progress = findings.MovesMade(status)
+	v.Done, v.Progress = placement.MovesMade(status)
 	return v
 }
 
@@ -302,18 +319,20 @@ func rebalanceOf(status *nodev1.RebalanceStatus) *rebalanceView {
 func operationsOf(all []*clusterv1.Operation) []operationView {
 	var running, ended []operationView
 	for _, o := range all {
-		v := operationView{Operation: o, What: fmt.Sprintf("%s in group %d", enumWord(o.GetKind(), "KIND_"), o.GetGroupId()), Phase: findings.OperationState(o)}
+		v := operationView{Operation: o, Running: !o.Ended()}
+		v.What = fmt.Sprintf("%s in group %d", enumWord(o.GetKind(), "KIND_"), o.GetGroupId())
 		if o.GetKind() == clusterv1.Operation_KIND_MOVE && len(o.GetAfter()) > 0 {
 			v.What = fmt.Sprintf("move from group %d to %d", o.GetGroupId(), o.GetAfter()[0].GetGroupId())
 		}
-		v.Running = !o.Ended()
-		switch {
-		case !v.Running:
+		v.State, v.Detail = findings.OperationState(o), findings.OperationError(o)
+		if !v.Running {
 			ended = append(ended, v)
 			continue
-		case v.Phase == "running" && o.GetProgress().GetPhase() != "":
-			v.Phase = o.GetProgress().GetPhase()
 		}
+		if !o.GetPaused() { // The pause is all that a paused move waits for.
+			v.Detail = cmp.Or(v.Detail, o.GetProgress().GetWaits())
+		}
+		v.Copied = findings.Copied(o)
 		running = append(running, v)
 	}
 	return append(running, ended[:min(len(ended), endedOperations)]...)

@@ -47,7 +47,7 @@ func (p *Pages) eventList(ctx context.Context, f *frame) *events.Listing {
 // watchInterval is the time between two surveys for the history.
 const watchInterval = 10 * time.Second
 
-// watchCluster records findings, operations and rebalances in the history, while this process leads the directory.
+// watchCluster records findings and operations in the history, while this process leads the directory.
 func (p *Pages) watchCluster(ctx context.Context) {
 	var open map[string]string // the state of each finding that has appeared, and has not gone
 	var looked time.Time
@@ -65,7 +65,7 @@ func (p *Pages) watchCluster(ctx context.Context) {
 		cancel()
 		if found.State.GetLeaderNodeId() != "" {
 			open = p.recordFindings(open, found.Findings())
-			p.recordOperations(found.State.GetOperations(), found.State.GetRebalance(), looked.Add(-watchInterval))
+			p.recordOperations(found.State.GetOperations(), looked.Add(-watchInterval))
 			looked = began
 		}
 	}
@@ -126,9 +126,8 @@ func (p *Pages) recordFinding(finding, state, cause string) {
 	p.options.Record(e)
 }
 
-// recordOperations records the starts and ends of splits, merges, moves and the latest rebalance. The ids make it harmless to
-// do that twice.
-func (p *Pages) recordOperations(operations []*clusterv1.Operation, status *nodev1.RebalanceStatus, since time.Time) {
+// recordOperations records the starts and ends of splits, merges and moves. The ids make it harmless to do that twice.
+func (p *Pages) recordOperations(operations []*clusterv1.Operation, since time.Time) {
 	record := func(at int64, e *nodev1.Event, fields map[string]string) {
 		if at >= since.UnixNano() {
 			e.At = at
@@ -161,28 +160,4 @@ func (p *Pages) recordOperations(operations []*clusterv1.Operation, status *node
 		}
 		record(o.GetEndedAt(), events.Layout.New(name, title+", has ended", events.Values{"items": what}), end)
 	}
-	r := status.GetRebalance()
-	id := fmt.Sprint(r.GetId())
-	started := events.Layout.New(events.RebalanceStarted, "rebalance "+id+" has started", events.Values{"id": id})
-	record(r.GetStartedAt(), started, whoAndWhy(r.GetReason()))
-	end, fields := "was stopped", whoAndWhy(r.GetOutcome())
-	details := strings.TrimSuffix(" by "+fields["who"], " by ")
-	if _, made := findings.MovesMade(status); made != "" {
-		details += " (" + made + ")"
-	}
-	if r.GetState() == clusterv1.Rebalance_STATE_DONE {
-		end, fields = "has finished, with "+plural(uint64(len(r.GetMoves())), "range move")+" in its plan", nil
-	}
-	end = "rebalance " + id + " " + end // The event's id depends on this text, so the progress is no part of it.
-	record(r.GetEndedAt(), events.Layout.New(events.RebalanceEnded, end, events.Values{"text": end + details}), fields)
-}
-
-// whoAndWhy splits the text in which the directory has joined an operator's name and reason.
-func whoAndWhy(text string) map[string]string {
-	text, byOperator := strings.CutPrefix(text, "requested by ")
-	if !byOperator {
-		return map[string]string{"why": text}
-	}
-	who, why, _ := strings.Cut(text, ": ")
-	return map[string]string{"who": who, "why": why}
 }

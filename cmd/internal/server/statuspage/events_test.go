@@ -33,15 +33,12 @@ func TestFindingsAndOperationsBecomeEvents(t *testing.T) {
 			OperationId: 3, Kind: clusterv1.Operation_KIND_SPLIT, GroupId: 2, EndedAt: 40, State: clusterv1.Operation_STATE_DONE,
 			RequestId: clusterv1.RebalanceRequestID(7, 1),
 		},
-	}, &nodev1.RebalanceStatus{
-		Rebalance: &clusterv1.Rebalance{Id: 7, StartedAt: 30, EndedAt: 40, State: clusterv1.Rebalance_STATE_DONE},
 	}, time.Unix(0, 10))
 	want := []string{
 		"disk-slow: node a warning", "disk-slow: node a gone", "disk-slow: node a warning",
 		"disk-slow: node a critical", `stalled: compaction for tenant "a" warning`,
 		"operation 1, a split in group 2, has ended done", "operation 2, a move in group 2 to group 3, has started ",
 		"operation 3, a split in group 2, has ended done7",
-		"rebalance 7 has started ", "rebalance 7 has finished, with 0 range moves in its plan ",
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q", got)
