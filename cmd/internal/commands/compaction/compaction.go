@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 
@@ -27,7 +28,8 @@ func Commands() []cli.Command {
 			Name: "compaction status", Summary: "show the compaction backlog, its age, and why it is waiting",
 			Advises: true,
 			Detail: `The first lines name the groups that need attention, each under its worst problem. The rows "all"
-of the first table sum up the backlog.
+of the first table sum up the backlog. While all groups keep up, only these and the first ten rows
+of the other tables are shown, unless -limit is above 100.
 
 Jobs wait for a worker, and queued blocks wait to be put into a job. Returned blocks come from
 jobs that failed. The age is that of the block that has waited longest.
@@ -171,6 +173,9 @@ func jobState(job *nodev1.JobInfo, now int64) string {
 	return "waiting"
 }
 
+// While all groups keep up, each table of compaction status has at most briefRows, unless -limit is above briefLimit.
+const briefRows, briefLimit = 10, 100
+
 func writeCompactionStatus(w io.Writer, view compactionView, answer *adminv1.CompactionStatusResponse, limit uint) error {
 	levels := output.NewGrid("GROUP", "LEVEL", "JOBS WAITING", "JOBS IN PROGRESS", "BLOCKS QUEUED", "BLOCKS RETURNED", "OLDEST")
 	addLevels := func(name string, now int64, backlog []*nodev1.LevelBacklog) {
@@ -202,13 +207,19 @@ func writeCompactionStatus(w io.Writer, view compactionView, answer *adminv1.Com
 		}
 	}
 	addLevels("all", now, answer.GetLevels())
-	for _, group := range answer.GetGroups() {
-		addLevels(fmt.Sprint(group.GetGroupId()), group.GetStatus().GetNow(), group.GetStatus().GetLevels())
+	rowsMax, advice := math.MaxInt, truncated.Advice(limit)
+	if allWell := len(troubled[""]) == len(answer.GetGroups()); allWell && limit <= briefLimit {
+		rowsMax = briefRows
+		advice = output.Text("\nAll groups keep up, so this is a summary; see more with: -limit 1000\n")
+	} else {
+		for _, group := range answer.GetGroups() {
+			addLevels(fmt.Sprint(group.GetGroupId()), group.GetStatus().GetNow(), group.GetStatus().GetLevels())
+		}
 	}
 	slices.SortStableFunc(rows, func(a, b listed[*nodev1.QueueKey]) int {
 		return cmp.Or(cmp.Compare(a.row.GetLevel(), b.row.GetLevel()), cmp.Compare(a.row.GetOldest(), b.row.GetOldest()))
 	})
-	for _, r := range rows {
+	for _, r := range rows[:min(len(rows), rowsMax)] {
 		queue.Row(r.row.GetLevel(), output.Age(r.now, r.row.GetOldest()), r.row.GetTenant(), r.row.GetShard(), output.Thousands(r.row.GetBlocks()),
 			r.group, output.OneLine(r.row.GetReason()))
 	}
@@ -236,8 +247,8 @@ func writeCompactionStatus(w io.Writer, view compactionView, answer *adminv1.Com
 		summary += "merging     " + output.Merging(answer.GetMerging()) + "\n"
 	}
 	return output.WriteAll(w, output.Text(summary), output.Titled("backlog", levels),
-		output.Titled("waiting blocks, oldest first", queue), view.Merging.writeTenants,
-		truncated.Advice(limit), view.silent.Write)
+		output.Titled("waiting blocks, oldest first", queue), view.Merging.tenantsTable(rowsMax),
+		advice, view.silent.Write)
 }
 
 // listed is a table row, together with the id and the current time of the group that reported the row.

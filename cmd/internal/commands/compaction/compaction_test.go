@@ -26,7 +26,8 @@ func TestStatusOfFortyGroupsStartsWithASummary(t *testing.T) {
 		if err := writeCompactionStatus(&text, newCompactionView(response), response, 100); err != nil {
 			t.Fatal(err)
 		}
-		screen := strings.Join(strings.SplitAfter(text.String(), "\n")[:24], "")
+		lines := strings.SplitAfter(text.String(), "\n")
+		screen := strings.Join(lines[:min(len(lines), 24)], "")
 		if !strings.HasPrefix(screen, want) || strings.Count(screen, "\nall ") != 3 {
 			t.Errorf("got:\n%s\nwant the totals of three levels after:\n%s", screen, want)
 		}
@@ -48,4 +49,32 @@ groups      21 of 40 keep up
             paused: group 2
             stalled: group 5
 tombstones `)
+}
+
+func TestStatusIsShortWhileAllIsWell(t *testing.T) {
+	response := &adminv1.CompactionStatusResponse{Levels: []*nodev1.LevelBacklog{{Level: 1}}, Merging: &nodev1.MergeStatus{}}
+	for id := range uint64(4) {
+		status := &nodev1.CompactionStatusResponse{Levels: response.Levels, Truncated: true}
+		for range 100 {
+			status.Keys = append(status.Keys, &nodev1.QueueKey{Level: 1, Tenant: "queued"})
+			response.Merging.Tenants = append(response.Merging.Tenants, &nodev1.TenantMerging{Tenant: "merged"})
+		}
+		response.Groups = append(response.Groups, &adminv1.GroupCompaction{GroupId: id + 2, Status: status})
+	}
+	check := func(limit uint, rows int) {
+		t.Helper()
+		var out strings.Builder
+		if err := writeCompactionStatus(&out, newCompactionView(response), response, limit); err != nil {
+			t.Fatal(err)
+		}
+		text := out.String()
+		queued, merged := strings.Count(text, "queued "), strings.Count(text, "\nmerged ")
+		if queued != rows || merged != rows || !strings.Contains(text, "see more with") {
+			t.Errorf("with limit %d, want %d rows in each table, and how to see more:\n%s", limit, rows, text)
+		}
+	}
+	check(100, 10)
+	check(101, 400)
+	response.Groups[0].Status.Stalls = []*nodev1.Stall{{}}
+	check(100, 400)
 }

@@ -53,12 +53,12 @@ func newMergingView(m *nodev1.MergeStatus) *mergingView {
 	return view
 }
 
-func (v *mergingView) writeTenants(w io.Writer) error {
+func (v *mergingView) tenantsTable(rowsMax int) func(io.Writer) error {
 	if v == nil || len(v.Tenants) == 0 {
-		return nil
+		return output.Text("")
 	}
 	table := output.NewGrid("TENANT", "WAITING", "TOO LARGE", "TOO FEW", "EXPIRING", "FAILED", "BLOCKS SAVED", "BYTES SAVED")
-	for _, t := range v.Tenants {
+	for _, t := range v.Tenants[:min(len(v.Tenants), rowsMax)] {
 		table.Row(t.Tenant, output.Count(t.BlocksWaiting), output.Count(t.BlocksTooLarge), output.Count(t.BlocksTooFew),
 			output.Count(t.BlocksExpiring), output.Count(t.BlocksFailed),
 			output.Count(max(0, t.BlocksSaved)), output.Bytes(max(0, t.BytesSaved)))
@@ -67,5 +67,5 @@ func (v *mergingView) writeTenants(w io.Writer) error {
 	if v.TenantsTruncated {
 		title += "; smaller tenants are left out, and counts may be too low"
 	}
-	return output.Titled(title, table)(w)
+	return output.Titled(title, table)
 }
