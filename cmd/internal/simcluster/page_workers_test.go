@@ -67,16 +67,25 @@ func TestPageFollowsWorkers(t *testing.T) {
 		shows("/", `Bucket requests 1\d USD a month at S3's prices, for (0\.9|1\.\d) PUTs/s`, "unknown")
 
 		changeLeader(2)
-		shows("/", `Bucket requests unknown the leader of group 2 has counted for less than two minutes`, "compaction (is|has)")
+		shows("/", `Bucket requests 1\d USD .* as of \d+s ago: the leader of group 2 has counted for less than two`,
+			"compaction (is|has)")
 
 		control(nodev1.ControlCompactionRequest_ACTION_PAUSE)
 		shows("/", `compaction is paused.* skerry compaction resume.* which is paused in group 2`, `import\b`)
 		shows("/compaction", `Compaction is paused.* skerry compaction resume`, `import\b`)
+		// The backlog becomes late. With small jobs, it then lasts for several polls.
+		s.must(c.changeSettings(s.life, func(s *clusterv1.Settings) { s.JobSegments = clusterv1.MinJobSegments }))
+		sleep(s.life, 6*time.Minute)
 		control(nodev1.ControlCompactionRequest_ACTION_RESUME)
+		for _, path := range []string{"/", "/compaction"} {
+			shows(path, `Compaction is late: the workers are catching up.* nothing if`, "too slow|no worker takes")
+		}
+		shows("/compaction", "Compaction keeps up", "catching up")
 
 		shows("/compaction", running, "paused")
 		stopWorker()
 		shows("/compaction", `No compaction-worker has polled for 3\ds\. Nothing is compacted.* ago 0 0 [1-9]`, `keeps up|\ds running`)
+		shows("/", `No compaction-worker has polled for 3\ds\. Nothing is compacted`, "Nothing needs")
 		changeLeader(2)
 		shows("/compaction", `has polled for 1m\d+s.* Jobs done None\. Failures`, `keeps up|\ds running`)
 		shows("/", `Compaction is late: no compaction-worker has polled for 5m\d+s.* start the compaction-workers`, "too slow")

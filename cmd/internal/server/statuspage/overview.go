@@ -13,6 +13,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/base/usage"
 	"github.com/skerrydb/skerry/internal/events"
 	"github.com/skerrydb/skerry/internal/findingcode"
+	"github.com/skerrydb/skerry/internal/retry"
 	diagnosis "github.com/skerrydb/skerry/planner/doctor"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -36,9 +37,10 @@ type overviewView struct {
 	Versions      []string
 	Charts        []chart
 	Marks         []eventMark
-	// Migration is nil unless a mirror is active. Bill is nil while the requests are not known, and BillUnknown says why.
-	Migration   *diagnosis.Migration
-	Bill        *usage.Requests
+	// Migration is nil unless a mirror is active.
+	Migration *diagnosis.Migration
+	// BillUnknown says why the requests are not known now. Bill is then the last that was known, or nil.
+	Bill        *bill
 	BillUnknown string
 	Roles       []roleView
 }
@@ -46,6 +48,31 @@ type overviewView struct {
 type totals struct {
 	Blocks, ObjectBytes uint64
 	Counted             time.Time
+}
+
+// bill is the cost of the bucket requests at one time.
+type bill struct {
+	*usage.Requests
+	Counted time.Time
+}
+
+// updateBill keeps the cost that a status of compaction gives, or returns why it gives none.
+func (p *Pages) updateBill(compaction *adminv1.CompactionStatusResponse) error {
+	objects, err := usage.ObjectsPerSecond(compaction.GetGroups())
+	if err == nil {
+		p.bill.Store(&bill{usage.S3Prices.Of(objects), time.Now()})
+	}
+	return err
+}
+
+// watchBill keeps the cost fresh while nobody loads the page, because a new leader needs minutes to count again.
+func (p *Pages) watchBill(ctx context.Context) {
+	for retry.Pause(ctx, time.Minute) {
+		limited, cancel := context.WithTimeout(ctx, callTimeout)
+		compaction, _ := p.admin.CompactionStatus(limited, &adminv1.CompactionStatusRequest{Limit: 1})
+		cancel()
+		_ = p.updateBill(compaction) // The page shows the age of the last figure.
+	}
 }
 
 // card holds the findings with one severity and code. Adjacent findings that share a consequence and a remedy show them once, on the last finding.
@@ -70,12 +97,13 @@ func (p *Pages) overview(ctx context.Context, f *frame) overviewView {
 	if v.Migration = found.Migration(); v.Migration != nil {
 		v.Migration.Next = readable(v.Migration.Next)
 	}
-	if objects, err := usage.ObjectsPerSecond(found.Compaction.GetGroups()); v.Migration != nil {
+	if v.Migration != nil {
 		v.BillUnknown = "during the migration"
-	} else if err != nil {
-		v.BillUnknown = err.Error()
 	} else {
-		v.Bill = usage.S3Prices.Of(objects)
+		if err := p.updateBill(found.Compaction); err != nil {
+			v.BillUnknown = err.Error()
+		}
+		v.Bill = p.bill.Load()
 	}
 	v.Charts = p.charts(f)
 	v.Marks = marksOf(events.Tell(listed, nil), f, v.Charts[0].Span)
@@ -90,7 +118,7 @@ func (p *Pages) overview(ctx context.Context, f *frame) overviewView {
 	v.Versions = slices.Sorted(maps.Keys(versions))
 	for _, group := range groupsOf(found.Status) {
 		v.Blocks, v.ObjectBytes = v.Blocks+group.Blocks, v.ObjectBytes+group.ObjectBytes
-		v.GroupsMissing = v.GroupsMissing || group.Responding == 0
+		v.GroupsMissing = v.GroupsMissing || group.Responding == 0 && group.Ranges > 0
 	}
 	if v.Moving = sharesRange(found.Status); v.Moving {
 		v.totals = *cmp.Or(p.totals.Load(), &totals{})

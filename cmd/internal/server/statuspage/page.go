@@ -32,7 +32,9 @@ const (
 	// maxURLBytes bounds the parameters of a request.
 	maxURLBytes = 16 << 10
 
-	securityPolicy = "default-src 'none'; style-src 'self'; img-src 'self'; form-action 'self'; base-uri 'self'; frame-ancestors 'none'"
+	// securityPolicy allows only one script: that of the layout, by its hash.
+	securityPolicy = "default-src 'none'; style-src 'self'; img-src 'self'; form-action 'self'; base-uri 'self'; " +
+		"frame-ancestors 'none'; script-src 'sha256-dXLkmWr9msmw3v5ML5nB/qTDVllIZt9c1eAf1UHZw8Y='"
 )
 
 //go:embed templates static
@@ -74,6 +76,7 @@ type Pages struct {
 	history   history
 	inventory inventory
 	totals    atomic.Pointer[totals]
+	bill      atomic.Pointer[bill]
 }
 
 // New returns the pages. It makes no gRPC calls.
@@ -103,12 +106,13 @@ func Paths() []string {
 	return []string{"/cluster", "/tenants", "/tenant", "/query", "/block", "/compaction", "/events", "/settings", "/static/page.css", "/static/icon.svg"}
 }
 
-// Run collects the samples for the charts, records findings as events, and counts tenants when a page asks for them. It
-// returns when the context ends.
+// Run collects the samples for the charts and the cost, records findings as events, and counts tenants when a page asks
+// for them. It returns when the context ends.
 func (p *Pages) Run(ctx context.Context) {
 	var loops sync.WaitGroup
 	loops.Go(func() { p.countTenants(ctx) })
 	loops.Go(func() { p.watchCluster(ctx) })
+	loops.Go(func() { p.watchBill(ctx) })
 	p.collectHistory(ctx)
 	loops.Wait()
 }

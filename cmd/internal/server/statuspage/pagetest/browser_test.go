@@ -94,7 +94,8 @@ func (b *browser) missing(texts []string) (missing []string) {
 
 // flaws is a script that lists the defects of a page, such as injected elements or horizontal overflow.
 const flaws = `[
-	document.querySelector("script, iframe, main img, [onerror], [style]") && "an element or attribute that a name has injected",
+	document.querySelector("script:not(body > #keep-focus), iframe, main img, [onerror], [style]") &&
+		"an element or attribute that a name has injected",
 	document.documentElement.scrollWidth > innerWidth && "content that is wider than the window",
 	[...document.querySelectorAll("th")].some(th => th.innerText == "State" && th.getBoundingClientRect().right > innerWidth) &&
 		"a State column that is out of sight",
@@ -193,6 +194,8 @@ func TestNormalAndBrokenCluster(t *testing.T) {
 	})
 	p.until("three voters in all groups", func() (string, bool) {
 		_, body := p.get("/cluster")
+		// A healthy cluster has a worker.
+		_, _ = workers.PollCompactionJobs(t.Context(), &metastorev1.PollCompactionJobsRequest{})
 		_, overview := p.get("/")
 		return body + overview, strings.Count(body, "<small>lag ") == 2*5 &&
 			strings.Contains(overview, "The cluster is healthy") && !strings.Contains(overview, "finding")
