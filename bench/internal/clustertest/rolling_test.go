@@ -107,8 +107,11 @@ func TestRollingUpgrade(t *testing.T) {
 	today, old := binary(t), released(t, LastRelease())
 	format := releases[len(releases)-1].format
 	c := startCluster(t, ClusterOptions{Binary: old})
-	router, address := startRouter(t, c, today)
+	router, address := startRouter(t, c, today, "-tenants.allow-delete")
 	skerry := operator(t, today, address)
+	// Old nodes refuse a deletion that has a field which they do not know.
+	skerry("tenants delete gone -force -confirm gone", 0, "deleted gone")
+	skerry("tenants delete shop -service gone -force -confirm shop/gone", 0, "deleted shop/gone")
 	clients := startClients(t, append(c.Public(), address))
 	jobs := func(more int) {
 		t.Helper()
@@ -175,11 +178,11 @@ func formatOf(t *testing.T, c *Cluster) uint32 {
 }
 
 // startRouter starts an extra router with the given binary.
-func startRouter(t *testing.T, c *Cluster, binary string) (*Process, string) {
+func startRouter(t *testing.T, c *Cluster, binary string, flags ...string) (*Process, string) {
 	t.Helper()
 	prefix, host := addresses()
 	router, address := c.NewRouter("other-router", netip.AddrFrom4([4]byte{prefix[0], prefix[1], prefix[2], byte(host)}))
-	router.Path = binary
+	router.Path, router.Args = binary, append(router.Args, flags...)
 	t.Cleanup(func() { must(t, router.Kill()) })
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

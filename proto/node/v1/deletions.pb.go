@@ -330,8 +330,6 @@ type DeleteTenantRequest struct {
 	Until uint64 `protobuf:"varint,4,opt,name=until,proto3" json:"until,omitempty"`
 	// The deletion comes from its record in the bucket, so it is accepted during a restore.
 	Recorded bool `protobuf:"varint,5,opt,name=recorded,proto3" json:"recorded,omitempty"`
-	// Who ordered the deletion, for its record.
-	By string `protobuf:"bytes,11,opt,name=by,proto3" json:"by,omitempty"`
 	// Release 0.7.0 needs the first of these, and calls other operations with the rest. Only legacy_calls.go uses them.
 	ReadsRecording   bool   `protobuf:"varint,6,opt,name=reads_recording,json=readsRecording,proto3" json:"reads_recording,omitempty"`
 	UnfinishedTenant string `protobuf:"bytes,7,opt,name=unfinished_tenant,json=unfinishedTenant,proto3" json:"unfinished_tenant,omitempty"`
@@ -404,13 +402,6 @@ func (x *DeleteTenantRequest) GetRecorded() bool {
 		return x.Recorded
 	}
 	return false
-}
-
-func (x *DeleteTenantRequest) GetBy() string {
-	if x != nil {
-		return x.By
-	}
-	return ""
 }
 
 func (x *DeleteTenantRequest) GetReadsRecording() bool {
@@ -812,14 +803,13 @@ const file_node_v1_deletions_proto_rawDesc = "" +
 	"\aoutcome\x18\x01 \x01(\v2!.skerry.raftlog.v1.RemovalOutcomeR\aoutcome\x12\x1e\n" +
 	"\n" +
 	"unrecorded\x18\x02 \x01(\tR\n" +
-	"unrecorded\"\xd9\x02\n" +
+	"unrecorded\"\xc9\x02\n" +
 	"\x13DeleteTenantRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x123\n" +
 	"\x06ranges\x18\x02 \x03(\v2\x1b.skerry.cluster.v1.RangeRefR\x06ranges\x12\x16\n" +
 	"\x06tenant\x18\x03 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05until\x18\x04 \x01(\x04R\x05until\x12\x1a\n" +
-	"\brecorded\x18\x05 \x01(\bR\brecorded\x12\x0e\n" +
-	"\x02by\x18\v \x01(\tR\x02by\x12'\n" +
+	"\brecorded\x18\x05 \x01(\bR\brecorded\x12'\n" +
 	"\x0freads_recording\x18\x06 \x01(\bR\x0ereadsRecording\x12+\n" +
 	"\x11unfinished_tenant\x18\a \x01(\tR\x10unfinishedTenant\x12\x17\n" +
 	"\adry_run\x18\b \x01(\bR\x06dryRun\x12#\n" +

@@ -30,8 +30,6 @@ type DeleteServiceRequest struct {
 	Deletion *v11.DeletedService    `protobuf:"bytes,3,opt,name=deletion,proto3" json:"deletion,omitempty"`
 	// The deletion comes from its record in the bucket, so it is accepted during a restore.
 	Recorded bool `protobuf:"varint,4,opt,name=recorded,proto3" json:"recorded,omitempty"`
-	// Who ordered the deletion, for its record.
-	By string `protobuf:"bytes,6,opt,name=by,proto3" json:"by,omitempty"`
 	// Release 0.7.0 needs this. Only legacy_calls.go uses it.
 	ReadsRecording bool `protobuf:"varint,5,opt,name=reads_recording,json=readsRecording,proto3" json:"reads_recording,omitempty"`
 	unknownFields  protoimpl.UnknownFields
@@ -94,13 +92,6 @@ func (x *DeleteServiceRequest) GetRecorded() bool {
 		return x.Recorded
 	}
 	return false
-}
-
-func (x *DeleteServiceRequest) GetBy() string {
-	if x != nil {
-		return x.By
-	}
-	return ""
 }
 
 func (x *DeleteServiceRequest) GetReadsRecording() bool {
@@ -687,13 +678,12 @@ var File_node_v1_services_proto protoreflect.FileDescriptor
 
 const file_node_v1_services_proto_rawDesc = "" +
 	"\n" +
-	"\x16node/v1/services.proto\x12\x0eskerry.node.v1\x1a\x18cluster/v1/cluster.proto\x1a\x19raftlog/v1/services.proto\"\xfa\x01\n" +
+	"\x16node/v1/services.proto\x12\x0eskerry.node.v1\x1a\x18cluster/v1/cluster.proto\x1a\x19raftlog/v1/services.proto\"\xea\x01\n" +
 	"\x14DeleteServiceRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x123\n" +
 	"\x06ranges\x18\x02 \x03(\v2\x1b.skerry.cluster.v1.RangeRefR\x06ranges\x12=\n" +
 	"\bdeletion\x18\x03 \x01(\v2!.skerry.raftlog.v1.DeletedServiceR\bdeletion\x12\x1a\n" +
-	"\brecorded\x18\x04 \x01(\bR\brecorded\x12\x0e\n" +
-	"\x02by\x18\x06 \x01(\tR\x02by\x12'\n" +
+	"\brecorded\x18\x04 \x01(\bR\brecorded\x12'\n" +
 	"\x0freads_recording\x18\x05 \x01(\bR\x0ereadsRecording\";\n" +
 	"\tRecording\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12\x18\n" +
