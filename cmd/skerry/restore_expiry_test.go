@@ -33,8 +33,8 @@ func TestRestoreUsesTheServersPeriod(t *testing.T) {
 			storeAndAdd(t, bucket, lost, blocks[:1])
 			if c.interval != "0" {
 				soon(t, "the server records a pass", func() bool {
-					content, _ := os.ReadFile(dir + "/skerry-removed-group-2.json") // At first there is none.
-					return strings.Contains(string(content), `"passed"`)
+					names := must(filepath.Glob(dir + "/skerry-removed-group-2-*.json"))
+					return len(names) == 1 && strings.Contains(string(must(os.ReadFile(names[0]))), `"passed"`)
 				})
 			}
 			old := proto.CloneOf(blocks[len(blocks)-1])

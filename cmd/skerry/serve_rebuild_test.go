@@ -173,7 +173,7 @@ func TestRebuildReportsDataFromAfterADeletion(t *testing.T) {
 	block.Shard++
 	block.MaxTime = time.Now().Add(time.Minute).UnixMilli()
 	storeObject(t, folder, block)
-	if got := scanObjects(t, 1, args...); got.Verdicts[rebuild.Refused] != 1 || !strings.Contains(got.Findings[0].Detail, "after its tenant's deletion") {
+	if got := scanObjects(t, 1, args...); got.Verdicts[rebuild.Refused] != 1 || !strings.Contains(got.Findings[0].Detail, "data from after a deletion") {
 		t.Errorf("with newer data: %+v", got.Findings)
 	}
 }

@@ -40,6 +40,8 @@ type Record struct {
 	Period   time.Duration            `json:"period,omitempty"`
 	Periods  map[string]time.Duration `json:"periods,omitempty"`
 	Patterns []string                 `json:"patterns,omitempty"`
+	// Inherited is when the cluster took the bucket from another one, if it did.
+	Inherited time.Time `json:"inherited,omitzero"`
 
 	periods retention.Periods
 }
@@ -87,17 +89,17 @@ func (f *Facts) Add(r *Record) {
 	slices.SortFunc(f.records, func(a, b *Record) int { return b.Written.Compare(a.Written) })
 }
 
-// retentionAt returns the newest record of a group that has owned a tenant's blocks of a shard, or an empty one.
-func (f *Facts) retentionAt(tenant string, shard uint32) *Record {
+// retentionAt returns the records of the groups that have owned a tenant's blocks of a shard, the newest first. An
+// empty record, which knows no object, follows them.
+func (f *Facts) retentionAt(tenant string, shard uint32) (all []*Record) {
 	keyspace, point := clusterv1.BlockPoint(tenant, shard)
+	owns := func(r *clusterv1.RangeRef) bool { return r.GetKeyspace() == keyspace && r.Contains(point) }
 	for _, r := range f.records {
-		for _, owned := range r.Ranges {
-			if owned.GetKeyspace() == keyspace && owned.Contains(point) {
-				return r
-			}
+		if slices.ContainsFunc(r.Ranges, owns) {
+			all = append(all, r)
 		}
 	}
-	return &Record{}
+	return append(all, &Record{})
 }
 
 func (r *Record) ofMigration() bool { return len(r.Ranges) == 0 }

@@ -97,8 +97,7 @@ func (f *Facts) Judge(block *metastorev1.BlockMeta, uploaded time.Time) Causes {
 		rangeOf := func() raftlogv1.Window { return raftlogv1.RangeOf(block, tenant) }
 		if _, judged := ofTenant[tenant]; !judged {
 			ofTenant[tenant] = ofObject
-			r := f.retentionAt(tenant, block.Shard)
-			if r.knew(uploaded) && r.expired(tenant, block.Shard, id.Timestamp(), time.UnixMilli(rangeOf().To)) {
+			if f.expired(tenant, block.Shard, id.Timestamp(), time.UnixMilli(rangeOf().To), uploaded) {
 				ofTenant[tenant] = max(ofObject, Expired)
 			}
 		}
@@ -106,9 +105,9 @@ func (f *Facts) Judge(block *metastorev1.BlockMeta, uploaded time.Time) Causes {
 
 		// A block's id has the time of its oldest source, so another metastore may have put later data into it. That
 		// cannot be so if it was uploaded well before the cutoff, whatever dates its clients gave.
-		byDeletion := func(until uint64, margin time.Duration) {
+		byDeletion := func(until uint64, end int64, margin time.Duration) {
 			cutoff := time.UnixMilli(int64(until))
-			later := time.UnixMilli(d.MaxTime).After(cutoff.Add(margin)) && uploaded.After(cutoff.Add(-clockMargin))
+			later := time.UnixMilli(end).After(cutoff.Add(margin)) && uploaded.After(cutoff.Add(-clockMargin))
 			if later && block.CompactionLevel > 0 {
 				causes[i] = max(causes[i], Spanned)
 			} else {
@@ -116,10 +115,10 @@ func (f *Facts) Judge(block *metastorev1.BlockMeta, uploaded time.Time) Causes {
 			}
 		}
 		if until, deleted := f.Tenants[tenant]; deleted && id.Time() <= until {
-			byDeletion(until, 0)
+			byDeletion(until, max(block.MaxTime, d.MaxTime), 0)
 		}
 		if s := f.Services.Hiding(tenant, block.StringAt(d.Name), id.Time(), rangeOf); s != nil {
-			byDeletion(s.Until, clockMargin)
+			byDeletion(s.Until, d.MaxTime, clockMargin)
 		}
 	}
 	return causes
@@ -127,7 +126,7 @@ func (f *Facts) Judge(block *metastorev1.BlockMeta, uploaded time.Time) Causes {
 
 // JudgeName is the part of the rule that needs only an object's name, so it also works for one that cannot be read.
 func (f *Facts) JudgeName(at blockobject.Location, uploaded time.Time) Cause {
-	name, r := at.Name(), f.retentionAt(at.Tenant(), at.Shard)
+	name, r := at.Name(), f.retentionAt(at.Tenant(), at.Shard)[0]
 	if r.knew(uploaded) && (r.names(name) || at.ID.Timestamp().Before(r.Folders[Folder(at.Tenant(), at.Shard)])) {
 		return Swept
 	}
@@ -141,13 +140,22 @@ func (f *Facts) JudgeName(at blockobject.Location, uploaded time.Time) Cause {
 func (r *Record) knew(uploaded time.Time) bool { return !uploaded.After(r.Written) }
 
 // expired reports whether retention has got past a tenant's data in a block, given the time of its id and the data's end.
-func (r *Record) expired(tenant string, shard uint32, created, end time.Time) bool {
-	limit := r.Folders[Folder(tenant, shard)]
-	if period := r.periods.Of(tenant); period > 0 && r.Passed.Add(-period).After(limit) {
-		limit = r.Passed.Add(-period)
-	}
+//
+// Example: a cluster that kept 90 days is lost, and its successor starts with 31 by mistake. The successor has never
+// looked for a block of 40 days, so its record does not decide. The earlier record does, and keeps the block.
+func (f *Facts) expired(tenant string, shard uint32, created, end, uploaded time.Time) bool {
 	partitionEnd := created.Truncate(retention.PartitionDuration).Add(retention.PartitionDuration)
-	return !partitionEnd.After(limit) && end.Before(limit)
+	before := func(limit time.Time) bool { return !partitionEnd.After(limit) && end.Before(limit) }
+	for _, r := range f.retentionAt(tenant, shard) {
+		period := r.periods.Of(tenant)
+		swept := before(r.Folders[Folder(tenant, shard)])
+		passed := period > 0 && before(r.Passed.Add(-period))
+		neverSeen := uploaded.Before(r.Inherited) && before(r.Inherited.Add(-period))
+		if swept || !passed || !neverSeen {
+			return r.knew(uploaded) && (swept || passed)
+		}
+	}
+	return false
 }
 
 // Folder returns the prefix of a tenant's blocks in a shard. The empty tenant stands for segments.

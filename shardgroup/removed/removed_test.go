@@ -146,6 +146,29 @@ func TestExpiryNeedsAPassThatGotPastTheData(t *testing.T) {
 	want(t, &f, "beside a newer record", block(0, last, last, "shop/cart", "lab/api"), last, removed.Kept, removed.Expired)
 }
 
+// This is the example of Facts.expired.
+func TestSuccessorDoesNotExpireWhatItNeverSaw(t *testing.T) {
+	takenOver := noon.Add(-2 * day)
+	var f removed.Facts
+	f.Add(&removed.Record{Written: noon, Ranges: everywhere(), Passed: noon, Period: 31 * day, Inherited: takenOver})
+	judge := func(what string, days time.Duration, uploaded time.Time, cause removed.Cause) {
+		t.Helper()
+		at := noon.Add(-days * day)
+		want(t, &f, what, block(3, at, at, "shop/cart"), uploaded, cause)
+	}
+	earlier := takenOver.Add(-time.Hour)
+	judge("within the period at the takeover", 32, earlier, removed.Expired)
+	judge("uploaded since the takeover", 40, takenOver, removed.Expired)
+	judge("without an earlier record", 100, earlier, removed.Kept)
+	f.Add(&removed.Record{Written: takenOver, Ranges: everywhere(), Passed: takenOver, Period: 90 * day})
+	judge("within the earlier period", 40, earlier, removed.Kept)
+	judge("past both periods", 100, earlier, removed.Expired)
+
+	later := noon.Add(time.Hour)
+	f.Add(&removed.Record{Written: later, Ranges: everywhere(), Passed: noon, Period: 365 * day, Inherited: noon})
+	judge("within a longer period of today", 100, earlier, removed.Kept)
+}
+
 func TestRecordedTombstones(t *testing.T) {
 	old := noon.Add(-day)
 	named, neighbour := block(3, old, old, "big/a"), block(3, old.Add(time.Minute), old, "big/a")

@@ -159,16 +159,23 @@ func swept(facts *removed.Facts, name string) bool {
 	return facts.JudgeName(at, time.Time{}) == removed.Swept
 }
 
-// facts returns what the bucket's records say, whatever faults it has.
-func (b *bucket) facts() *removed.Facts {
+// records returns the bucket's records of retention and migrations, whatever faults it has.
+func (b *bucket) records() (all []*removed.Record) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	facts := &removed.Facts{}
 	for _, f := range b.files {
 		r := &removed.Record{}
 		if strings.HasPrefix(f.name, removed.Prefix) && f.deleted.IsZero() && json.Unmarshal(f.content, r) == nil {
-			facts.Add(r)
+			all = append(all, r)
 		}
+	}
+	return all
+}
+
+func (b *bucket) facts() *removed.Facts {
+	facts := &removed.Facts{}
+	for _, r := range b.records() {
+		facts.Add(r)
 	}
 	return facts
 }

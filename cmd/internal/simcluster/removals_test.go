@@ -164,6 +164,29 @@ func TestRebuildFromNothingIgnoresTheNewPeriod(t *testing.T) {
 	})
 }
 
+// The successor finds nothing missing within its own period, and so takes its index for whole.
+func TestPartialRebuildExpiresNothing(t *testing.T) {
+	playOwner(t, func(s *mirrorScene) {
+		old := s.aged(10 * day)
+		s.put(s.skerry, s.oldOrphan(3, old...))
+		time.Sleep(4 * s.scale.sweep)
+		s.must(s.skerry.uninstall())
+		s.model.locked(func() { s.owner.period = 7 * day })
+		s.createAnew()
+		recent := s.scan()
+		recent.Since = time.Now().Add(-day)
+		_, err := s.commands(s.skerry).Rebuild(s.life, recent, recovery.RebuildOptions{})
+		s.must(err)
+		s.takeOver(s.skerry, &nodev1.OperateRequest{})
+		time.Sleep(10 * s.scale.sweep)
+		if !slices.ContainsFunc(s.model.bucket.records(), func(r *removed.Record) bool { return !r.Inherited.IsZero() }) {
+			t.Fatal("the successor has recorded no pass")
+		}
+		s.rebuildAll()
+		s.wantCopies("after the rebuild", 1, old...)
+	})
+}
+
 // This tests the invariant done-means-gone.
 func TestDeletionTakesItsOrphans(t *testing.T) {
 	playOwner(t, func(s *mirrorScene) {

@@ -130,6 +130,17 @@ func (b *Bucket) Reconciled() bool {
 	return owned && b.Allows() && b.Unchecked().Empty()
 }
 
+// InheritedAt returns when the cluster has taken the bucket from another owner. It is zero for the first owner.
+func (b *Bucket) InheritedAt() time.Time {
+	g := b.guard.Load()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.owner == nil || g.owner.Replaces == "" {
+		return time.Time{}
+	}
+	return g.owner.Since
+}
+
 // LeftAlone reports whether the bucket's dead letters belong to another metastore or cluster.
 func (b *Bucket) LeftAlone() bool {
 	cluster, _ := b.cluster.Watch()

@@ -63,6 +63,7 @@ func (s *groupSweeper) keepRecord(ctx context.Context) {
 			var record removed.Record
 			if passed := s.passed.Load(); passed != nil && s.node.options.Bucket.Reconciled() {
 				record = *passed
+				record.Inherited = s.node.options.Bucket.InheritedAt()
 			}
 			err = s.node.record(ctx, s.group, record, &last)
 			due = err != nil
@@ -104,7 +105,7 @@ func (s *Sweeper) record(ctx context.Context, g *raft.Replica, record removed.Re
 	}
 	store, err := s.options.Bucket.Owned(ctx)
 	if err == nil {
-		err = record.Put(ctx, store, fmt.Sprint("group-", g.GroupID), now)
+		err = record.Put(ctx, store, fmt.Sprintf("group-%d-%s", g.GroupID, s.options.Cluster.ClusterID()), now)
 	}
 	if err == nil && last != nil {
 		*last = record

@@ -152,7 +152,8 @@ func (f *facts) noteRefusal(o *object, reason string) {
 // segment that other tenants still need, it leaves out the expired datasets.
 func (f *facts) applyRule(o *object) {
 	block := cmp.Or(o.footer, o.block)
-	causes := f.options.Tombstones.Removed.Judge(block, o.entry.Modified)
+	// A record that is older than the backup says nothing about a block that the backup lists.
+	causes := f.options.Tombstones.Removed.Judge(block, f.options.lastUsed(o))
 	if o.cause = causes.Whole(block); o.listed { // Only dropSwept and settleAbsent take a block out of a restored index.
 		return
 	}

@@ -159,8 +159,8 @@ func (s *orphanSearch) compare(ctx context.Context, level uint32, all []*object)
 		reason := ""
 		if len(pushes[i]) == 0 || slices.ContainsFunc(pushes[i], func(p *copies.Pushes) bool { return !p.Counted() }) {
 			since := all[i].location.ID.Timestamp().UTC().Format(time.RFC3339)
-			reason = "may also have the only copy of other profiles: to give those up, delete the object; to keep them, run: " +
-				shell.Command("rebuild -since ?", since)
+			reason = "may also have the only copy of other profiles: to give those up, delete the object; to keep them, " +
+				"follow the report of: " + shell.Command("rebuild -since ?", since)
 		}
 		s.report(all[i], reason)
 	}
