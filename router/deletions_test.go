@@ -238,7 +238,7 @@ func TestReceiptsAddUp(t *testing.T) {
 		{&state{Until: 5}, &state{Until: 5, Expired: true, GoneBy: 1}, "removed, expired objects stay for a day", codes.OK},
 		{&state{Until: 5, GoneBy: 7001}, &state{Until: 5, GoneBy: 1}, "removed, checking the bucket", codes.OK}, // These are of 0.8.0.
 		{&state{Until: 5}, &state{Until: 5, Receipt: &nodev1.Receipt{Remains: []string{"v1"}}}, "removed, but objects remain", codes.OK},
-		{&state{Until: 5}, &state{Until: 5, Receipt: &nodev1.Receipt{Unchecked: "none"}}, "removed, without a bucket to check", codes.OK},
+		{&state{Until: 5}, &state{Until: 5, Receipt: &nodev1.Receipt{Unchecked: "none"}}, "removed, bucket not checked", codes.OK},
 		{&state{Until: 5, Tombstoned: 1}, &state{Until: 5, Receipt: checked}, "removed, deleting objects", codes.OK},
 		{&state{Until: 6}, &state{Until: 5, Receipt: checked}, "incomplete", codes.OK},
 		{&state{Until: 5}, &state{Until: 5, Receipt: checked}, "done (bucket checked at 1970-01-01T00:00:07Z)", codes.OK},

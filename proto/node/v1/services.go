@@ -65,10 +65,10 @@ func (d *ServiceDeletion) State() string {
 		return removed + ", deleting objects"
 	case d.GetExpired():
 		return removed + ", expired objects stay for a day"
+	case d.GetReceipt().GetUnchecked() != "":
+		return removed + ", bucket not checked"
 	case len(d.GetReceipt().GetRemains()) > 0:
 		return removed + ", but objects remain"
-	case d.GetReceipt().GetUnchecked() != "":
-		return removed + ", without a bucket to check"
 	case d.GetReceipt().GetChecked() == 0:
 		return removed + ", checking the bucket"
 	}
@@ -83,7 +83,7 @@ func (d *ServiceDeletion) Emptied() bool {
 // Estimate returns the remaining time of the rewrites, or the end of the deletion, as a suffix for State. It is "" if
 // that is unknown.
 func (d *ServiceDeletion) Estimate() string {
-	if d.GetGoneBy() > 0 {
+	if d.GetGoneBy() > 0 && d.GetReceipt() != nil {
 		return " (bucket checked at " + time.UnixMilli(int64(d.GetGoneBy())).UTC().Format(time.RFC3339) + ")"
 	}
 	if d.GetRemaining() == 0 || d.GetStopped() || d.GetPaused() || d.GetNoWorkers() {

@@ -140,8 +140,9 @@ func (r *Recorder) AddReceipts(ctx context.Context, tenant string, all []*nodev1
 	for _, d := range open {
 		d.Receipt.Remains = append(d.Receipt.Remains, v1...)
 		if settled(d.Until) && !r.options.Bucket.Reconciled() {
-			d.Receipt.Remains = append(d.Receipt.Remains, "the bucket is checked only once the cluster owns it, and the index "+
-				"has all its blocks: see skerry doctor; if no client has written yet, run skerry dlq take-over")
+			d.Receipt.Unchecked = "the bucket is checked only once the cluster owns it, and the index has all its blocks: " +
+				"see skerry doctor"
+			d.Receipt.Remains = append(d.Receipt.Remains, d.Receipt.Unchecked)
 		}
 	}
 }

@@ -41,7 +41,7 @@ func TestReceiptIsDoneOnlyAfterACleanSearch(t *testing.T) {
 	simulated(t, func(t *testing.T, f *fixture) {
 		ordered := time.Now()
 		d := records.Deletion{Tenant: "acme", Until: uint64(ordered.UnixMilli())}
-		if got := f.receiptAfter(0, d).State(); got != "removed, without a bucket to check" {
+		if got := f.receiptAfter(0, d).State(); got != "removed, bucket not checked" {
 			t.Errorf("without a check the state is %q", got)
 		}
 		check(t, f.ensure(t.Context(), d)) // A leader has been quicker than the operator's call.
@@ -106,7 +106,10 @@ func TestNoSearchInTheBucketOfAnotherIndex(t *testing.T) {
 			f.setOwner(owner)
 			remains, searches := f.searching()
 			remains.Store(&[]string{})
-			if got := f.receiptAfter(3*interval, d); searches.Load() > 0 || got.State() != "removed, but objects remain" {
+			got := f.receiptAfter(3*interval, d)
+			// In a trial, a takeover would take production's dead letters.
+			advice := strings.Join(got.Receipt.Remains, "")
+			if searches.Load() > 0 || got.State() != "removed, bucket not checked" || !strings.HasSuffix(advice, "skerry doctor") {
 				t.Errorf("%s: after %d searches the receipt is %v", name, searches.Load(), got)
 			}
 		})

@@ -278,7 +278,8 @@ func setUpTenantsDeletions(set *flag.FlagSet) cli.Action {
 			return nil
 		}
 		if len(all) > 0 {
-			notes = append(notes, fmt.Sprintf("tenant %q of cluster %s: %s", args[0], all[0].ClusterID, tenantinfo.NotCovered))
+			cluster := cmp.Or(all[0].ClusterID, "(unknown)")
+			notes = append(notes, fmt.Sprintf("tenant %q of cluster %s: %s", args[0], cluster, tenantinfo.NotCovered))
 		}
 		for _, note := range slices.Compact(notes) {
 			fmt.Fprintln(std.Err, output.OneLine(note))

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/skerrydb/skerry/internal/shell"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -54,7 +55,8 @@ func (m *Mirror) Finish(ctx context.Context) (next string, err error) {
 		return "", err
 	}
 	if deleted := slices.DeleteFunc(m.deleted.tenants(), func(t string) bool { return !m.deletedSinceStart(t) }); len(deleted) > 0 {
-		m.notef("deleted in Skerry: %.200q; the old metastore may have compacted across the deletion: see skerry tenants deletions", deleted)
+		m.notef("deleted in Skerry: %.200q; the old metastore may have compacted across the deletion; check each, as in: %s",
+			deleted, shell.Command("tenants deletions ?", deleted[0]))
 	}
 	if err := m.takeOver(ctx); err != nil {
 		return "", err
