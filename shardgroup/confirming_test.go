@@ -65,6 +65,7 @@ func TestDeletedTenantsObjectsAreChecked(t *testing.T) {
 	names := []string{store(first), store(second), store(testBlock(-24*hour, "anna", 2, 3))}
 	store(testBlock(hour, "anna", 2, 3)) // written after the deletion
 	store(testBlock(-24*hour, "bert", 2, 3))
+	add(t, node, m, testBlock(0, "bert", 2, 3))       // The last tombstone of a folder would be retried too.
 	for _, tenant := range []string{"anna", "bert"} { // tombstones like those that retention creates
 		owner := m.Lookup(clusterv1.BlockPoint(tenant, 2))
 		_, err := node.Service().ImportTombstones(t.Context(), &nodev1.ImportTombstonesRequest{

@@ -170,6 +170,7 @@ func TestShorterPeriodAsksOnceAllNodesHaveIt(t *testing.T) {
 func TestHighestSizeLimitApplies(t *testing.T) {
 	onDisagreement(t, func(o *shardgroup.Options) { o.Retention.Periods.DefaultBytes = 900 }, func(t *testing.T, d *disagreement) {
 		d.store(9, "anna", "bert", "carl", "dora")
+		d.sweeps() // A plan needs a clock that was compared with the others.
 		d.wantAsked("anna bert carl dora")
 		d.give("{anna: {skerry_max_stored_bytes: 2MiB}, bert: {skerry_max_stored_bytes: 0}, carl: {retention_period: soon}}", d.third)
 		request := &nodev1.ApproveRetentionRequest{GroupId: dataGroup, PlanId: "plan"}

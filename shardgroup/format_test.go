@@ -89,8 +89,14 @@ func TestDirectoriesFollowTheFormat(t *testing.T) {
 					t.Error("format 10 is active, and a command of format 11 was proposed")
 				}
 			}
+			if format == clusterv1.FourteenthFormat {
+				decides("decide_filtered_compaction")
+				if node.Proposed("decide_listed_compaction") > 0 {
+					t.Error("format 14 is active, and a command of format 15 was proposed")
+				}
+			}
 		}
-		decides("decide_filtered_compaction")
+		decides("decide_listed_compaction")
 		cl.stop("a")
 		node = cl.start("a", nil)
 		wantBlocks(t, node, rangeMapSoon(t, node), blocks)

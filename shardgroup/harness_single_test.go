@@ -56,6 +56,13 @@ func (b *unwritableRecords) Put(ctx context.Context, name string, content []byte
 	return b.Bucket.Put(ctx, name, content)
 }
 
+func (b *unwritableRecords) PutIfAbsent(ctx context.Context, name string, content []byte) error {
+	if b.failing.Load() && strings.HasPrefix(name, records.Prefix) {
+		return errors.New("the bucket is down")
+	}
+	return b.Bucket.PutIfAbsent(ctx, name, content)
+}
+
 // onSingle runs a test in simulated time, a day after blockTime. Jobs and tombstones are due after a second.
 func onSingle(t *testing.T, test func(*testing.T, *single), changes ...func(*shardgroup.Options)) {
 	t.Helper()

@@ -41,7 +41,7 @@ func TestPartialResponseExcusesLittle(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		m := newModel(nil, nil, 0)
+		m := newModel(nil, &bucket{}, 0)
 		d := m.tenants[0].send(0, time.Now())
 		d.objects = []*object{{name: objectName("", 1, 0, ulid.Make().String())}}
 		owner := layout.Lookup(clusterv1.BlockPoint("", 1)).GetGroupId()

@@ -16,7 +16,7 @@ import (
 )
 
 // Together these seeds run every operation.
-const fixedSeeds = "10,116,174,248,266,270"
+const fixedSeeds = "10,56,98,258,330,356"
 
 var (
 	length     = flag.Duration("sim", 15*time.Minute, "cluster time in which each run starts operations and faults")

@@ -28,7 +28,7 @@ func (g *tableGroup) poll(asked schedule.Request) (d schedule.Decision, filled b
 	}}); err != nil {
 		g.t.Fatal(err)
 	}
-	g.apply(g.command(statemachine.KindIn(clusterv1.MaxFormat, raftlogv1.Kind_KIND_DECIDE_COMPACTION), CompactionDecision(epoch, d)))
+	g.apply(g.command(statemachine.KindIn(g.format, raftlogv1.Kind_KIND_DECIDE_COMPACTION), CompactionDecision(epoch, d)))
 	return d, filled
 }
 

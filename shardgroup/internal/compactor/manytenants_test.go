@@ -28,6 +28,8 @@ type tableGroup struct {
 	applied uint64
 	// now is the log time of the next entry.
 	now planner.Time
+	// format is the data format of its polls.
+	format uint32
 }
 
 // newTableGroup returns a group that owns all tenants and streams, and has a leader.
@@ -51,6 +53,7 @@ func tableGroupOn(t *testing.T, engine *kv.Engine) *tableGroup {
 		t.Fatal(err)
 	}
 	g := &tableGroup{t: t, machine: statemachine.NewData(db, statemachine.NewCache(8<<20)), now: planner.Time(time.Hour)}
+	g.format = clusterv1.MaxFormat
 	whole := clusterv1.Keyspace_KEYSPACE_TENANT
 	g.apply(g.command(raftlogv1.Kind_KIND_INIT_GROUP, &raftlogv1.InitGroup{ClusterId: "c", GroupId: 2, Ranges: []*clusterv1.Range{
 		{RangeId: 1, Keyspace: whole, GroupId: 2, Epoch: 1},

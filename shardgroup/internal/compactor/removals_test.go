@@ -252,6 +252,7 @@ func TestWorkersGetNoNeededObject(t *testing.T) {
 
 	for added, want := range map[uint64][]string{2: nil, secondPartition: {"expired"}} {
 		g := newTableGroup(t)
+		g.format = clusterv1.EleventhFormat // Later formats refuse a block in a partition that is being deleted.
 		g.add(3, 1)
 		g.expire()
 		g.poll(schedule.Request{Capacity: 1}) // The tombstone gets a job, and no longer yields.
