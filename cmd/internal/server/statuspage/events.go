@@ -21,7 +21,7 @@ const linesMax = 500
 
 // eventList builds the tab Events, newest first.
 func (p *Pages) eventList(ctx context.Context, f *frame) *events.Listing {
-	group, groupErr := strconv.ParseUint("0"+f.Param("group"), 10, 64)
+	group, groupErr := strconv.ParseUint("0"+strings.TrimSpace(f.Param("group")), 10, 64)
 	request := &nodev1.ListEventsRequest{
 		Node: f.Param("node"), GroupId: group, Tenant: f.Param("tenant"), Kind: f.Param("kind"), Limit: linesMax,
 	}
