@@ -101,8 +101,8 @@ const (
 	GivenUp
 	// Evicted is like GivenUp, but the job was removed early because the job queue is full.
 	Evicted
-	// Regrouped means that the job was removed because it conflicts with a removal of data, with a lowered limit on its
-	// sources, or with a hold on deletions. Its remaining sources get new jobs.
+	// Regrouped means that the job was removed because it conflicts with a removal of data, or with a hold on
+	// deletions. Its remaining sources get new jobs.
 	Regrouped
 )
 

@@ -28,11 +28,9 @@ func SizeScan(partition uint64) ScanKey { return ScanKey(partition | 1) }
 // RangeScan names the estimate of a tenant range's size. No block removes it, so its reader must judge its age.
 func RangeScan(r *clusterv1.Range) ScanKey { return ScanKey(r.GetLo() | 3) }
 
-// BaselineScan names the baselines of the tenants' size limits. No block removes it.
+// BaselineScan names the baselines of the tenants' size limits. No block removes it. The next such key is 10, because
+// groups may still have a row 6 of release 0.8.0.
 const BaselineScan ScanKey = 2
-
-// LossScan names the recent losses of jobs, which limit crashing workers. No block removes it.
-const LossScan ScanKey = 4 | 2
 
 // Outdates reports whether an entry after the given one has outdated a scan.
 func (v View) Outdates(key ScanKey, entry uint64) bool {

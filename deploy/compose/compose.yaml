@@ -53,6 +53,7 @@ services:
       - -target=distributor,segment-writer,compaction-worker,query-frontend,query-backend
       - -metastore.address=node-1:9095,node-2:9095,node-3:9095
       - -compaction-worker.job-concurrency=8
+      - -compaction-worker.job-byte-capacity=67108864 # Pyroscope 2.5 or later
       - -storage.backend=filesystem
       - -storage.filesystem.dir=/bucket
     user: "65534:65534" # the same user as Skerry, because both write to the bucket

@@ -98,11 +98,11 @@ func TestLargeJobs(t *testing.T) {
 	busy := Dataset{Tenant: "0", Service: "busy", ProfileBytes: 5000, SymbolBytes: 15_000}
 	sampled := Dataset{Tenant: "9", Service: "many samples", ProfileBytes: 14_000}
 	for name, test := range map[string]struct {
-		queue               mixedQueue
-		awaited, sourcesMax int
-		now                 planner.Time
-		jobBytes            uint64
-		want                string
+		queue    mixedQueue
+		awaited  int
+		now      planner.Time
+		jobBytes uint64
+		want     string
 	}{
 		"one tenant":               {queue: queue(70, 1, 1), want: "[20 20 20] 20"},
 		"one tenant's backlog":     {queue: queue(70, 1, 1), now: overdue, want: "[70] 20"},
@@ -122,11 +122,9 @@ func TestLargeJobs(t *testing.T) {
 		"a limit that awaits less": {queue: queue(20, 5, 1<<10), jobBytes: 30 << 10, want: "[20] 30"},
 		"a tiny limit":             {queue: queue(2, 5, 2<<20), now: overdue, jobBytes: 1 << 20, want: "[1 1] 20"},
 		"a generous limit":         {queue: queue(40, 5, 1<<20), now: overdue, jobBytes: 1 << 30, want: "[35 5] 35"},
-		"after a crash":            {queue: queue(30, 5, 1), awaited: 120, sourcesMax: 10, want: "[10 10] 120"},
 	} {
 		config := Defaults()
 		config.Awaited = func(uint32) int { return test.awaited }
-		config.SourcesMax = func(string, uint32, uint32) int { return test.sourcesMax }
 		config.SegmentBytesMax = test.jobBytes
 		sizes, fitting := planSizes(t, test.queue, config, test.now)
 		if got := fmt.Sprint(sizes, fitting); got != test.want {

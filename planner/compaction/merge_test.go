@@ -46,7 +46,6 @@ func TestMerges(t *testing.T) {
 		"much memory":        {each(func(b *Finished) { b.Bytes = 4 << 20 }), time.Hour, "[11 10]"},
 		"heavy symbols":      {heavySymbols(32 << 20), 5 * time.Hour, "[7 7 7]"},
 		"a higher setting":   {heavySymbols(128 << 20), 5 * time.Hour, "[21]"},
-		"after a crash":      {func(p *Partition) { p.SourcesMax = 8 }, time.Hour, "[7 7 7]"},
 		"job-bytes":          {func(p *Partition) { p.JobBytes = 14_000 }, time.Hour, "[7 7 7]"},
 		"unknown sizes":      {each(func(b *Finished) { b.Bytes = 0 }), time.Hour, "[]"},
 		"an impossible size": {func(p *Partition) { p.Blocks[7].Bytes = math.MaxUint64 }, time.Hour, "[7 13]"},

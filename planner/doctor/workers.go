@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/internal/findingcode"
-	"github.com/skerrydb/skerry/planner/offers"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -53,33 +52,35 @@ func JobRuns(job *nodev1.JobInfo, now int64) bool {
 	return job.GetInProgress() && job.GetLeaseExpiresAt() >= now
 }
 
-// crashingWorkers reports that the compaction-workers get less work because they keep losing their jobs.
+const (
+	// Groups find the jobs of one crash within lossesApart. An eviction or two are no reason for a finding.
+	lossesApart, lossesMin = 15 * time.Second, 3
+	// Kubernetes restarts a crashing worker after at most five minutes.
+	lossesEnd = 6 * time.Minute
+)
+
+// crashingWorkers reports that compaction-workers keep losing jobs. Nodes report the losses of 20 minutes.
 func (d *diagnosis) crashingWorkers() {
-	now := time.Unix(0, 0) // Losses have only ages, so any time will do.
-	var losses []offers.Losses
-	halvedFor := ""
+	jobs, times := 0, map[time.Duration]bool{}
+	last, lastWorker := lossesEnd, ""
 	for _, n := range d.live() {
-		losses = append(losses, offers.Losses{Reported: now.Add(-n.Silent), List: n.Report.GetLosses()})
-		halvedFor = cmp.Or(halvedFor, n.Report.GetHalvedForWorker())
-	}
-	const retry = "; then end the limit with: skerry compaction retry -all"
-	limit := offers.LimitAfter(losses)
-	if halvedFor != "" {
-		d.find(warning, findingcode.WorkersCrashing, "compaction",
-			"compaction-workers keep vanishing with a single job, last at "+halvedFor+", probably for lack of memory",
-			"jobs like these are halved, which leaves more blocks and slows down queries",
-			"give the workers more memory, because one job is too much for them; "+
-				"if you have raised the setting job-segments, lower it, or else set job-bytes"+retry)
-	} else if jobs := limit.At(now); jobs > 0 && !limit.Doubtful {
-		limited := "new or idle workers"
-		if limit.Host != "" {
-			limited += " at " + limit.Host
+		for _, loss := range n.Report.GetLosses() {
+			age := n.Silent + time.Duration(loss.GetAgeNanos())
+			jobs += int(loss.GetJobs())
+			times[age.Round(lossesApart)] = true
+			if age < last {
+				last, lastWorker = age, loss.GetAddress()
+			}
 		}
-		d.find(warning, findingcode.WorkersCrashing, "compaction",
-			fmt.Sprintf("compaction-workers keep vanishing with up to %d jobs, last at %s, probably for lack of memory",
-				limit.Fatal, limit.Worker),
-			fmt.Sprintf("compaction is slower, because %s get %s at a time, until they have finished jobs for some minutes",
-				limited, count(jobs, "job")),
-			fmt.Sprintf("give the workers more memory, or lower their -compaction-worker.job-concurrency to %d%s", limit.Value, retry))
 	}
+	if len(times) < lossesMin || last == lossesEnd {
+		return
+	}
+	d.find(warning, findingcode.WorkersCrashing, "compaction",
+		fmt.Sprintf("compaction-workers have lost jobs %s in 20 minutes, last at %s",
+			count(jobs, "time"), cmp.Or(lastWorker, "an unknown address")),
+		"compaction is slower, because these jobs run again, and after two losses with fewer other jobs",
+		"read the workers' logs; if they run out of memory, give them more, or lower -compaction-worker.job-byte-capacity "+
+			"(Pyroscope 2.5, off by default) or -compaction-worker.job-concurrency; to find a job that always fails, run: "+
+			"skerry compaction jobs")
 }

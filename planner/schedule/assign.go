@@ -50,7 +50,8 @@ func (p *poll) withinLimits(level uint32) int {
 func (p *poll) ranks() int { return max(len(p.config.Compaction.Levels), mergeLevel) + 1 }
 
 func (p *poll) assigned() bool {
-	return len(p.Assign)+p.regrouped >= p.room() || p.jobsMax > 0 && len(p.Assign) >= p.jobsMax
+	crowded := p.JobsMax > 0 && p.fullest.Held+len(p.Assign) >= p.JobsMax
+	return len(p.Assign)+p.regrouped >= p.room() || crowded
 }
 
 func (p *poll) assignWaiting(level uint32) error {
@@ -95,6 +96,9 @@ func (p *poll) assignClass(level, failures uint32) (next uint32, err error) {
 		if job.Failures != class || job.LeaseExpiresAt >= p.Now || p.config.exhausted(class) {
 			return class + 1, nil
 		}
+		if p.waits(job, failed(job)) { // So do the later jobs of its class.
+			return class + 1, nil
+		}
 		reason := planner.Reason{Code: planner.AssignedAgain, Have: int64(failed(job)), At: job.LeaseExpiresAt}
 		err = p.grant(job, failed(job), reason)
 		if err != nil || p.assigned() {
@@ -112,46 +116,37 @@ func (p *poll) assignClass(level, failures uint32) (next uint32, err error) {
 //
 // No worker gets tombstones while deletion is disabled. A job that has some waits for a lease, because most such times
 // are brief. Then its sources get a new job without them (invariant held-deletions-hold-no-blocks).
-func (p *poll) grant(job Job, failures uint32, reason planner.Reason) (err error) {
+func (p *poll) grant(job Job, failures uint32, reason planner.Reason) error {
 	if p.touched[job.Name] {
 		return nil
 	}
-	var plan compaction.Job
-	if p.config.Compaction.TombstonesMax == 0 || p.config.Retry != nil {
-		if plan, err = p.view.JobPlan(job.Name); err != nil {
-			return err
-		}
+	plan, err := p.view.JobPlan(job.Name)
+	if err != nil {
+		return err
 	}
 	held := p.config.Compaction.TombstonesMax == 0 && len(plan.Tombstones) > 0
 	if held && (len(plan.Sources) == 0 || p.Now.Sub(job.CreatedAt) < p.config.Lease) {
 		return nil
 	}
-	var retry Retry
-	if p.config.Retry != nil {
-		retry = p.config.Retry(job, plan)
+	if plan.Attempts >= suspectSplits && p.fullest.Slots > 0 {
+		failures = max(failures, p.config.FailuresMax)
 	}
-	if retry.Wait || retry.JobsMax > 0 && len(p.Assign) >= retry.JobsMax {
+	if p.waits(job, failures) {
 		return nil
 	}
 	if p.granted != nil {
 		p.granted(job)
 	}
 	p.touched[job.Name] = true
-	if removed, err := p.regroupWaiting(job); removed || err != nil {
+	if removed, err := p.regroupWaiting(job, plan); removed || err != nil {
 		return err
 	}
-	switch {
-	case retry.GiveUp:
-		p.regrouped++
-		job.Failures = failures
-		return p.removeAndRetry(job, planner.GivenUp)
-	case held:
+	if held {
 		p.regrouped++
 		p.regroup(job, plan, plan.Sources)
 		return nil
-	case retry.JobsMax > 0:
-		p.jobsMax = min(cmp.Or(p.jobsMax, retry.JobsMax), retry.JobsMax)
 	}
+	p.JobsMax = Lower(p.JobsMax, p.config.companyOf(failures, p.fullest))
 	p.Assign = append(p.Assign, Grant{
 		Was: job.ref(), Token: p.LastToken + uint64(len(p.Assign)) + 1,
 		ExpiresAt: p.Now.Add(p.config.Lease), Failures: failures, Reason: reason,

@@ -6,7 +6,7 @@
 //   - It is created from queued blocks, and is unassigned at first.
 //   - An assignment gives it a new token and a lease, which its worker then renews.
 //   - If the worker reports success, the job is removed.
-//   - If the lease expires, that counts as a failure, and the job is assigned again as Config.Retry allows.
+//   - If the lease expires, that counts as a failure, and the job is assigned again, from the second time on with less company.
 //   - If the result is invalid, that counts as a failure, and the job becomes unassigned.
 //   - After FailuresMax failures it is given up. Its blocks are split into two halves, which get new jobs after a back-off.
 //
@@ -50,18 +50,8 @@ type Config struct {
 	Spare bool
 	// Turns, if set, lets tenants take turns above level 0, and is updated by each poll.
 	Turns *Turns
-	// Retry, if set, restricts the assignment of jobs that may have killed a worker.
-	Retry func(Job, compaction.Job) Retry
-}
-
-// Retry says how a job may be assigned. The zero value sets no restriction.
-type Retry struct {
-	// JobsMax, if not 0, limits the jobs of a decision that assigns this one.
-	JobsMax int
-	// Wait leaves the job to a later poll.
-	Wait bool
-	// GiveUp splits the job now, as if it had failed too often.
-	GiveUp bool
+	// Cleared lets jobs that were lost before have more company.
+	Cleared Cleared
 }
 
 // Defaults returns the default settings. They equal Pyroscope's, where Pyroscope has such a setting.

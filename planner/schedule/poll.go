@@ -19,6 +19,7 @@ type Request struct {
 	// ReportsOnly means that only the worker's reports are handled: no job is assigned, created or given up. The caller sets it
 	// in order to offer the free slots (Decision.Slots) to other groups first.
 	ReportsOnly bool
+	Worker      Worker
 }
 
 // Update is a worker's report about one job.
@@ -72,11 +73,14 @@ func Poll(view View, config Config, now planner.Time, requests ...Request) (Deci
 	}
 	next := 0
 	for _, grant := range p.Assign {
-		for requests[next].ReportsOnly || len(shares[next].Assign) >= shares[next].Slots {
+		for len(shares[next].Assign) >= p.rooms[next] {
 			next = (next + 1) % len(shares)
 		}
 		shares[next].Assign = append(shares[next].Assign, grant)
 		next = (next + 1) % len(shares)
+	}
+	for i, share := range shares {
+		shares[i].JobsMax = Lower(share.JobsMax, config.lowestCompany(share.Assign, requests[i].Worker))
 	}
 	p.Shares = shares
 	return p.Decision, nil
@@ -93,8 +97,16 @@ func (p *poll) reportsOfAll(requests []Request, shares []Decision) error {
 		}
 		shares[i].Renew, shares[i].Slots = slices.Clip(p.Renew[renewed:]), p.Slots
 		total += p.Slots
-		if !request.ReportsOnly {
-			p.offered += p.Slots
+		shares[i].JobsMax = p.config.lowestCompany(shares[i].Renew, request.Worker)
+		room := p.Slots
+		if request.ReportsOnly {
+			room = 0
+		} else if most := shares[i].JobsMax; most > 0 {
+			room = min(room, max(0, most-request.Worker.Held))
+		}
+		p.rooms, p.offered = append(p.rooms, room), p.offered+room
+		if room > 0 {
+			p.fullest = Worker{Slots: Lower(p.fullest.Slots, request.Worker.Slots), Held: max(p.fullest.Held, request.Worker.Held)}
 		}
 	}
 	p.Slots = total
@@ -107,16 +119,17 @@ type poll struct {
 	view   View
 	config Config
 	Decision
-	// offered is the number of slots that the decision may fill.
+	// offered is the number of slots that the decision may fill, and rooms has each request's part of it.
 	offered int
+	rooms   []int
+	// fullest stands for the worker of each assignment, because any of the polls may get any job.
+	fullest Worker
 	// touched holds the names of the jobs that the decision already changes.
 	touched map[string]bool
 	// granted, if not nil, is called for each job that is assigned, or that is removed instead because data was deleted (see regroupWaiting).
 	granted func(Job)
 	// regrouped counts the jobs that were removed instead of being assigned.
 	regrouped int
-	// jobsMax is the lowest Retry.JobsMax of the assigned jobs, or 0.
-	jobsMax int
 	// passedOver counts the created jobs above level 0 that still wait because other jobs took their slots.
 	passedOver int
 }

@@ -23,7 +23,7 @@ import (
 //   - A tombstone is never handed out early, lost, or attached to two jobs.
 //   - Work progresses while a healthy worker polls.
 //   - A stale decision is never applied.
-//   - No worker gets a job that spans a deletion, lacks a source or exceeds a lowered limit. No other job is regrouped.
+//   - No worker gets a job that spans a deletion or lacks a source. No other job is regrouped.
 //   - A result is refused exactly if a source has expired, or if it has a tombstone.
 //   - Jobs stay within the bounds on their size and memory.
 //   - Tenants take turns.
@@ -77,7 +77,6 @@ func TestInvariantsCanFail(t *testing.T) {
 			d.GiveUp = slices.DeleteFunc(d.GiveUp, func(up schedule.GiveUp) bool { return up.Reason.Code != planner.Evicted })
 		})},
 		{name: "deletions unknown", want: "unfit job", poll: through(func(t schedule.View) schedule.View { return noCutoffs{t} })},
-		{name: "lowered limits ignored", want: "unfit job", poll: with(func(c *schedule.Config) { c.Compaction.SourcesMax = nil })},
 		{name: "removed sources assigned", want: "unfit job", poll: through(func(t schedule.View) schedule.View { return outdated{t, false, false} })},
 		{name: "fit jobs regrouped", want: "needless: job", poll: through(func(t schedule.View) schedule.View { return outdated{t, false, true} })},
 		{name: "expired sources replaced", want: "unsafe result", poll: through(func(t schedule.View) schedule.View { return outdated{t, true, false} })},

@@ -12,9 +12,8 @@ import (
 
 // leader is what a leader keeps in memory, beside Config.Turns.
 type leader struct {
-	// awaited holds the last Fitting of each shard, and sourcesMax the limit of each level after a crash, or 0.
-	awaited    map[uint32]int
-	sourcesMax [3]int
+	// awaited holds the last Fitting of each shard.
+	awaited map[uint32]int
 }
 
 // configure turns on the optional settings. The divisors have no common factor, so any 60 seeds in a row have every
@@ -22,7 +21,6 @@ type leader struct {
 func (f *fleet) configure() {
 	f.awaited = map[uint32]int{}
 	c := &f.Config.Compaction
-	c.SourcesMax = func(_ string, _, level uint32) int { return f.sourcesMax[level] }
 	if f.Seed%4 != 0 {
 		f.Config.Turns = &schedule.Turns{}
 	}
@@ -64,7 +62,7 @@ func (f *fleet) learn(d schedule.Decision) {
 	}
 }
 
-// disturb simulates a removal of data, a crash that lowers a limit, a change of leader, or a tenant's backlog.
+// disturb simulates a removal of data, a change of leader, or a tenant's backlog.
 func (f *fleet) disturb() {
 	f.tables.Now, f.changed = max(f.tables.Now, f.clock), true
 	tenant, cutoff := f.tenant(), uint64(f.clock)/uint64(time.Millisecond)
@@ -78,7 +76,7 @@ func (f *fleet) disturb() {
 	if len(job.Sources) > 0 && f.chance(3) { // Few random cutoffs fall within a job.
 		tenant, cutoff = cmp.Or(job.Tenant, tenant), createdAt(job.Sources[0])
 	}
-	switch f.random.IntN(9) {
+	switch f.random.IntN(8) {
 	case 0:
 		f.tables.DeleteTenant(tenant, cutoff)
 		f.witness.tenantDeleted(tenant, cutoff)
@@ -96,9 +94,6 @@ func (f *fleet) disturb() {
 			f.tables.tombstoned[resultID(job.Sources, cmp.Or(job.Tenant, tenant))] = true
 		}
 	case 5:
-		f.sourcesMax = [3]int{}
-		f.sourcesMax[f.random.IntN(3)] = f.random.IntN(4)
-	case 6:
 		f.leader = leader{awaited: map[uint32]int{}}
 		f.witness.assigning, f.witness.creating = line{}, line{}
 		if f.Config.Turns != nil {

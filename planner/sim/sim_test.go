@@ -117,7 +117,6 @@ func TestFleetMeetsEverything(t *testing.T) {
 		"divided at a service's deletion, in blocks",
 		"regrouped: it spans a tenant's deletion, in segments", "regrouped: it spans a service's deletion, in segments",
 		"regrouped: it spans a service's deletion, in blocks", "regrouped: a source is gone",
-		"regrouped: it exceeds a lowered limit",
 		"result refused: a source has expired", "result refused: it has a tombstone", "result accepted: its tenant is deleted",
 		"a larger job of segments", "a larger job of blocks",
 		"a job ends at the bound on bytes", "a job ends at the bound on memory",

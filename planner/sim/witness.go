@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 
 	"github.com/skerrydb/skerry/planner"
@@ -286,7 +285,7 @@ func (w *witness) due(d schedule.Decision) (all []work) {
 	for id, queue := range w.tables.queues {
 		rules := w.Config.Compaction.Levels[id.level]
 		if id.level == 0 && w.Config.Compaction.Awaited != nil {
-			rules.BlocksMax = max(rules.BlocksMax, min(w.awaited[id.shard], cmp.Or(w.sourcesMax[0], math.MaxInt)))
+			rules.BlocksMax = max(rules.BlocksMax, w.awaited[id.shard])
 		}
 		left := queue.places.rows
 		if len(taken) > 0 {

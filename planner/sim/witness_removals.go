@@ -74,9 +74,6 @@ func (w *witness) unfit(job compaction.Job) string {
 	if w.anyGone(job.Sources) {
 		return "a source is gone"
 	}
-	if most := w.sourcesMax[job.Level]; most > 0 && len(job.Sources) > most {
-		return "it exceeds a lowered limit"
-	}
 	return ""
 }
 

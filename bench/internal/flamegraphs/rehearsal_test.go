@@ -23,6 +23,7 @@ var (
 	earlierSkerry   = flag.String("earlier", "", "path of the binary of an earlier Skerry, which some benchmarks add as a side")
 	rehearsalLength = flag.Duration("rehearsal", 15*time.Minute, "length of a rehearsal's load; its phases scale with it")
 	workerMiB       = flag.Float64("worker-mib", 2048, "memory above which the rehearsal kills a worker, in MiB")
+	budgetMiB       = flag.Int("budget-mib", 0, "job-byte-capacity of the workers on Skerry's side, in MiB; it needs Pyroscope 2.5")
 )
 
 const (
@@ -147,7 +148,11 @@ func (d deployment) startRehearsal(b *testing.B, name, executable string) *rehea
 	// In production, jobs and queries have machines of their own, so here they must not take the CPU from pushes.
 	var exporter []string
 	r.prometheus, exporter = startReceiver(b)
-	r.worker = r.newPyroscope("compaction-worker", append(exporter, fmt.Sprint("-compaction-worker.job-concurrency=", workerSlots))...)
+	flags := append(exporter, fmt.Sprint("-compaction-worker.job-concurrency=", workerSlots))
+	if *budgetMiB > 0 && executable != "" {
+		flags = append(flags, fmt.Sprint("-compaction-worker.job-byte-capacity=", *budgetMiB<<20))
+	}
+	r.worker = r.newPyroscope("compaction-worker", flags...)
 	r.worker.lowerPriority()
 	reader := r.newReader()
 	reader.lowerPriority()

@@ -17,7 +17,6 @@ import (
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
-	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
 // crashScene has two routers, and workers whose processes the test starts and kills.
@@ -212,128 +211,95 @@ func (s *crashScene) wantAdvice(text string) {
 	}
 }
 
-// This tests the invariant crashing-workers-get-less. The worker has 16 slots, and memory for four jobs.
-func TestCrashingWorkerGetsFewerJobs(t *testing.T) {
-	for name, test := range map[string]struct {
-		again      comeback
-		crashesMax int
-	}{
-		"at once": {atOnce, 2}, "with a back-off": {withBackoff, 2}, "at new addresses": {elsewhere, 2},
-		"behind a pool of connections": {behindPool, 5},
+// This tests the invariant lost-jobs-get-less-company. The worker has 16 slots, and memory for four jobs. Each job is
+// lost twice, and then finishes whole.
+func TestSmallWorkerCompactsItsBacklog(t *testing.T) {
+	for name, again := range map[string]comeback{
+		"at once": atOnce, "with a back-off": withBackoff, "at new addresses": elsewhere, "behind a pool of connections": behindPool,
 	} {
 		t.Run(name, func(t *testing.T) {
 			if name != "at once" {
 				slowtest.Skip(t)
 			}
 			playCrashes(t, func(s *crashScene) {
-				s.queueJobs(16, 4)
-				_, crashes, sizes := s.runPod(16, 40, 640, test.again)
-				if len(crashes) > test.crashesMax || slices.Min(sizes) != 10 {
+				s.queueJobs(16, 2)
+				_, crashes, sizes := s.runPod(16, 40, 320, again)
+				if len(crashes) > 5 || slices.Min(sizes) != 10 {
 					t.Errorf("the worker crashed with %v jobs, and finished jobs of %v blocks", crashes, sizes)
 				}
-				s.wantAdvice("-compaction-worker.job-concurrency to ")
 			})
 		})
 	}
 }
 
-// After a slow response the next poll is due at once, and offers the slots that the new jobs have not taken yet.
-func TestSlowPollsDoNotHideCrashes(t *testing.T) {
+// The jobs take three polls, and new ones wait meanwhile. Some are in other groups.
+func TestSuspectKeepsItsWorkerUntilItEnds(t *testing.T) {
 	slowtest.Skip(t)
 	playCrashes(t, func(s *crashScene) {
-		s.queueJobs(16, 4)
+		s.queueJobs(1, 4)
 		w := s.startWorker(8)
-		for n := range 4 {
-			held := w.poll()
-			w.send(w.jobs.Poll(w.slots + held))
-			w = atOnce(w, n)
+		for n, want := range []int{4, 4, 2} {
+			if w = atOnce(w, n); w.fill(6*pollInterval) != want {
+				t.Fatalf("in attempt %d the worker holds %d jobs, want %d", n+1, len(w.jobs), want)
+			}
 		}
-		w.fill(2 * pollInterval)
-		s.wantAdvice("job-concurrency")
+		s.queueJobs(16, 1)
+		if held := w.fill(3 * pollInterval); held != 2 {
+			t.Errorf("beside its suspects the worker holds %d jobs", held)
+		}
+		if w.finishJobs(); w.work(3*pollInterval) != 8 {
+			t.Error("after its suspects the worker does not fill its slots")
+		}
 	})
 }
 
-func TestLimitStaysAndThenEnds(t *testing.T) {
+// Two workers are half busy, and some blocks kill any worker. Only their own jobs may be left, and no other is halved.
+func TestFatalJobsDoNotSlowTheOthers(t *testing.T) {
 	slowtest.Skip(t)
-	for _, byOperator := range []bool{false, true} {
+	for count := 1; count <= 3; count++ {
 		playCrashes(t, func(s *crashScene) {
-			s.queueJobs(16, 3)
-			w, _, _ := s.runPod(16, 40, 480, atOnce)
-			w.poll()
-			s.queueJobs(16, 1)
-			holds := func(when string, length time.Duration, want int) {
-				t.Helper()
-				if held := w.fill(length); held != want {
-					t.Fatalf("%s the worker holds %d jobs, want %d", when, held, want)
+			workers := []*workerProcess{s.startWorker(8), s.startWorker(8)}
+			var fatal []string
+			company, added, done := map[string][]int{}, 0, 0
+			for began := time.Now(); time.Since(began) < 165*time.Second; {
+				for i, w := range workers {
+					s.queueJobs(4, 1)
+					added += 40
+					time.Sleep(pollInterval / 2)
+					held, dies := w.send(w.jobs.Poll(w.slots)), false
+					for _, j := range w.jobs {
+						if len(fatal) < count && !dies {
+							fatal = append(fatal, j.SourceBlocks[7])
+						}
+						for _, id := range fatal {
+							if slices.Contains(j.SourceBlocks, id) {
+								dies, company[id] = true, append(company[id], held)
+							}
+						}
+					}
+					if dies {
+						w.disconnect()
+						workers[i] = s.startWorker(8)
+					} else {
+						done += w.sourcesHeld()
+						w.finishJobs()
+					}
 				}
 			}
-			holds("at first", time.Minute, 4)
-			w.connect()
-			holds("at another router", time.Minute, 4)
-			s.wantAdvice("job-concurrency to 4")
-			if byOperator {
-				request := &adminv1.ControlCompactionRequest{Action: nodev1.ControlCompactionRequest_ACTION_RETRY_ALL}
-				_, err := ask(s.life, s.cluster.admin.ControlCompaction, request)
-				s.must(err)
-				holds("after compaction retry -all", 3*pollInterval, 16)
-			} else {
-				holds("after four minutes", 90*time.Second, 8)
-				holds("after five minutes", time.Minute, 16)
+			t.Logf("%d of %d blocks wait; the fatal blocks ran among %v jobs", added-done, added, company)
+			for _, held := range company {
+				if len(held) != 4 || held[2] > 2 || held[3] > 1 {
+					t.Errorf("a fatal block ran among %v jobs, want at most two in its third attempt, and then alone", held)
+				}
 			}
-			s.wantAdvice("")
+			if added-done > 10*count {
+				t.Errorf("with %d fatal blocks, %d wait", count, added-done)
+			}
+			s.wantAdvice("job-byte-capacity")
 		})
 	}
 }
 
-// This tests the invariant fatal-jobs-end-up-alone. Two workers are half busy, and one block kills any worker.
-func TestFatalJobDoesNotSlowTheOthers(t *testing.T) {
-	slowtest.Skip(t)
-	playCrashes(t, func(s *crashScene) {
-		workers := []*workerProcess{s.startWorker(8), s.startWorker(8)}
-		fatal, added, done := "", 0, 0
-		var company, sizes []int
-		crashesOf := map[string]int{} // by job
-		for began := time.Now(); time.Since(began) < 165*time.Second; {
-			for i, w := range workers {
-				s.queueJobs(4, 1)
-				added += 40
-				time.Sleep(pollInterval / 2)
-				held, dies := w.send(w.jobs.Poll(w.slots)), false
-				for _, j := range w.jobs {
-					if fatal == "" {
-						fatal = j.SourceBlocks[7]
-					}
-					if slices.Contains(j.SourceBlocks, fatal) {
-						dies, company, sizes = true, append(company, held), append(sizes, len(j.SourceBlocks))
-					}
-				}
-				if dies {
-					for name := range w.jobs {
-						crashesOf[name]++
-					}
-					w.disconnect()
-					workers[i] = s.startWorker(8)
-				} else {
-					done += w.sourcesHeld()
-					w.finishJobs()
-				}
-			}
-			s.wantAdvice("")
-		}
-		t.Logf("%d of %d blocks wait; the fatal block ran among %v jobs, in one of %v blocks", added-done, added, company, sizes)
-		half := slices.Index(sizes, 5)
-		if added-done > 50 || half < 2 || half > 3 || slices.Max(company[half-1:]) > 1 {
-			t.Error("want it alone by the third crash, then halved, and no backlog")
-		}
-		// Other groups may fill the poll that gets the suspects, so the second crash need not take fewer jobs.
-		maps.DeleteFunc(crashesOf, func(_ string, crashes int) bool { return crashes == 1 })
-		if len(crashesOf) > (company[0]+1)/2 {
-			t.Errorf("of the first %d lost jobs, these were lost again: %v", company[0], crashesOf)
-		}
-	})
-}
-
-// Nothing finishes between the crashes of a lone worker, so it has a limit until the fatal job is known.
 func TestFatalJobLeavesALoneWorkerItsSlots(t *testing.T) {
 	slowtest.Skip(t)
 	playCrashes(t, func(s *crashScene) {
@@ -341,7 +307,7 @@ func TestFatalJobLeavesALoneWorkerItsSlots(t *testing.T) {
 		w := s.startWorker(8)
 		w.poll()
 		fatal := slices.Min(slices.Collect(maps.Keys(w.jobs)))
-		for n, began := 0, time.Now(); time.Since(began) < 3*time.Minute; w.poll() {
+		for n, began := 0, time.Now(); time.Since(began) < 4*time.Minute; w.poll() {
 			if w.jobs[fatal] != nil {
 				w = withBackoff(w, n)
 				n++
@@ -352,36 +318,41 @@ func TestFatalJobLeavesALoneWorkerItsSlots(t *testing.T) {
 		if most := w.work(3 * pollInterval); most != 8 {
 			t.Errorf("the worker gets up to %d jobs", most)
 		}
+		s.wantAdvice("job-concurrency")
+		w.work(6 * time.Minute)
 		s.wantAdvice("")
 	})
 }
 
-// This tests the invariant oversized-jobs-are-halved.
+// The worker has memory for two blocks. The job and its halves get four attempts each, and the quarters only one.
 func TestJobThatDoesNotFitIsHalved(t *testing.T) {
 	slowtest.Skip(t)
 	playCrashes(t, func(s *crashScene) {
-		s.queueJobs(1, 6)
-		_, crashes, sizes := s.runPod(1, 4, 50, withBackoff)
-		if len(crashes) > 4 || slices.Max(sizes) != 3 {
+		s.queueJobs(1, 1)
+		_, crashes, sizes := s.runPod(1, 2, 10, atOnce)
+		if len(crashes) != 4+2*4+2 || slices.Max(sizes) != 2 {
 			t.Errorf("the worker crashed %d times, and then finished jobs of %v blocks", len(crashes), sizes)
 		}
-		s.wantAdvice("one job is too much")
 	})
 }
 
-func TestMergeThatDoesNotFitIsHalved(t *testing.T) {
+// The worker lives, but cannot read the bucket. One job in each poll would take over three minutes afterwards.
+func TestSuspectsOfAnOutageCatchUp(t *testing.T) {
 	slowtest.Skip(t)
 	playCrashes(t, func(s *crashScene) {
-		s.must(s.cluster.setMerging(s.life, true))
-		created := time.Now().Add(-24 * time.Hour).Truncate(partition)
-		for n := range time.Duration(12) {
-			block := plainBlock("merged", 3)
-			block.Id = ulid.MustNewDefault(created.Add(n * time.Minute)).String()
-			_, err := ask(s.life, s.cluster.index.AddBlock, &metastorev1.AddBlockRequest{Block: block})
-			s.must(err)
+		const jobs = 48
+		s.queueJobs(1, jobs)
+		w, attempts := s.startWorker(4), 0
+		for ; attempts < 2*jobs; clear(w.jobs) {
+			attempts += w.poll()
 		}
-		if _, crashes, sizes := s.runPod(2, 6, 12, withBackoff); len(crashes) != 2 || !slices.Equal(sizes, []int{6, 6}) {
-			t.Errorf("the worker crashed %d times, and then finished merges of %v blocks", len(crashes), sizes)
+		polls := 0
+		for left := jobs; left > 0 && polls < jobs; polls++ {
+			w.poll()
+			left -= len(w.finishJobs())
+		}
+		if polls > jobs*2/3 {
+			t.Errorf("%d jobs took %d polls", jobs, polls)
 		}
 	})
 }
@@ -395,33 +366,35 @@ func TestHealthyWorkersKeepTheirSlots(t *testing.T) {
 		times  int
 		within time.Duration
 		happen comeback
+		// losesOften means that doctor may report the lost jobs.
+		losesOften bool
 	}{
-		"an eviction": {1, pollInterval, atOnce},
+		"an eviction": {1, pollInterval, atOnce, false},
 		"rolling restarts whose grace period ends too soon": {4, pollInterval, func(w *workerProcess, n int) *workerProcess {
 			request := w.jobs.Poll(0)
 			request.StatusUpdates = request.StatusUpdates[1:]
 			w.send(request)
 			return atOnce(w, n)
-		}},
+		}, true},
 		"a sidecar that restarts, so that jobs fail": {3, 3 * pollInterval, func(w *workerProcess, n int) *workerProcess {
 			w.finishJobs()
 			w.work(4 * pollInterval)
 			w.poll()
 			return atOnce(w, n)
-		}},
+		}, true},
 		"changes of router": {4, pollInterval, func(w *workerProcess, _ int) *workerProcess {
 			w.disconnect()
 			w.connect()
 			return w
-		}},
+		}, false},
 		"corrupt blocks": {6, pollInterval, func(w *workerProcess, _ int) *workerProcess {
 			delete(w.jobs, slices.Min(slices.Collect(maps.Keys(w.jobs)))) // A worker does not report a failed job.
 			return w
-		}},
+		}, true},
 		"an outage of the bucket": {12, 3 * pollInterval, func(w *workerProcess, _ int) *workerProcess {
 			clear(w.jobs)
 			return w
-		}},
+		}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			playCrashes(t, func(s *crashScene) {
@@ -430,27 +403,27 @@ func TestHealthyWorkersKeepTheirSlots(t *testing.T) {
 				for n := range test.times {
 					w.poll()
 					w = test.happen(w, n)
-					s.wantAdvice("")
 				}
 				if most := w.work(test.within); most != slots {
 					t.Errorf("the worker gets up to %d jobs", most)
 				}
-				s.wantAdvice("")
 				w.work(20 * time.Second) // By then the last leases have expired.
 				if most := w.work(4 * pollInterval); most != slots {
 					t.Errorf("later the worker gets up to %d jobs", most)
 				}
-				s.wantAdvice("")
+				if !test.losesOften {
+					s.wantAdvice("")
+				}
 			})
 		})
 	}
 }
 
-// This tests the invariant survivors-keep-their-jobs. A busy worker finishes one job in every third poll, while its
+// A busy worker finishes one job in every third poll, while its
 // neighbours are lost. It must refill that slot each time, even with a job that was lost.
 func TestBusyWorkerOutlivesItsNeighbours(t *testing.T) {
 	const slots = 8
-	for name, losses := range map[string]int{"one eviction": 1, "two, which set a limit": 2} {
+	for name, losses := range map[string]int{"one eviction": 1, "two": 2} {
 		t.Run(name, func(t *testing.T) {
 			playCrashes(t, func(s *crashScene) {
 				s.queueJobs(1, slots*(1+losses))
@@ -464,7 +437,7 @@ func TestBusyWorkerOutlivesItsNeighbours(t *testing.T) {
 					evicted.disconnect()
 					busy.poll()
 				}
-				busy.fill(90 * time.Second) // No idle worker has come for the lost jobs.
+				busy.fill(90 * time.Second)
 				for n := range slots {
 					first := slices.Min(slices.Collect(maps.Keys(busy.jobs)))
 					finishJob(busy.jobs[first])
@@ -480,30 +453,18 @@ func TestBusyWorkerOutlivesItsNeighbours(t *testing.T) {
 // A quiet worker holds two long jobs when it is killed. Its successor must take other jobs beside them.
 func TestEvictedJobsLeaveTheOtherSlotsFree(t *testing.T) {
 	slowtest.Skip(t)
-	for name, evictions := range map[string]int{"one eviction": 1, "two, and compaction retry -all": 2} {
-		t.Run(name, func(t *testing.T) {
-			playCrashes(t, func(s *crashScene) {
-				s.queueJobs(1, 2)
-				w := s.startWorker(8)
-				w.poll()
-				for n := range evictions {
-					w = atOnce(w, n)
-					if held := w.fill(7 * pollInterval); held != 2-n { // After the second, a suspect runs alone.
-						t.Fatalf("after %d evictions the worker holds %d jobs", n+1, held)
-					}
-				}
-				if evictions == 2 {
-					request := &adminv1.ControlCompactionRequest{Action: nodev1.ControlCompactionRequest_ACTION_RETRY_ALL}
-					_, err := ask(s.life, s.cluster.admin.ControlCompaction, request)
-					s.must(err)
-				}
-				s.queueJobs(8, 1)
-				if held := w.fill(3 * pollInterval); held != 8 {
-					t.Errorf("the worker holds %d jobs", held)
-				}
-			})
-		})
-	}
+	playCrashes(t, func(s *crashScene) {
+		s.queueJobs(1, 2)
+		w := s.startWorker(8)
+		w.poll()
+		if w = atOnce(w, 0); w.fill(7*pollInterval) != 2 {
+			t.Fatalf("after the eviction the worker holds %d jobs", len(w.jobs))
+		}
+		s.queueJobs(8, 1)
+		if held := w.fill(3 * pollInterval); held != 8 {
+			t.Errorf("the worker holds %d jobs", held)
+		}
+	})
 }
 
 // startWorkerAt starts a worker on a new host, where later workers start too.
@@ -513,7 +474,7 @@ func (s *crashScene) startWorkerAt(host string, slots int) *workerProcess {
 	return s.startWorker(slots)
 }
 
-// The results of healthy workers must not hide a neighbour's crashes, and its limit must not slow them.
+// A neighbour's crashes must not slow healthy workers, or a new one.
 func TestSmallWorkerAmongHealthyOnes(t *testing.T) {
 	slowtest.Skip(t)
 	playCrashes(t, func(s *crashScene) {
@@ -534,14 +495,14 @@ func TestSmallWorkerAmongHealthyOnes(t *testing.T) {
 		for _, w := range append(healthy, small) {
 			w.send(w.jobs.Poll(0))
 		}
-		if held := s.startWorkerAt("new", 16).work(time.Minute); crashes != 2 || held != 16 {
+		if held := s.startWorkerAt("new", 16).work(time.Minute); crashes < 2 || held != 16 {
 			t.Errorf("the small worker crashed %d times, and a new one holds %d jobs", crashes, held)
 		}
 	})
 }
 
 // Workers that have done well are not short of memory, even if their present jobs take minutes.
-func TestEvictionsOfProvenWorkersSetNoLimit(t *testing.T) {
+func TestEvictionsOfProvenWorkersAreNoFinding(t *testing.T) {
 	slowtest.Skip(t)
 	playCrashes(t, func(s *crashScene) {
 		s.queueJobs(1, 60)
@@ -558,13 +519,15 @@ func TestEvictionsOfProvenWorkersSetNoLimit(t *testing.T) {
 		workers[0].disconnect()
 		workers[1].fill(2 * pollInterval)
 		workers[1].disconnect()
-		time.Sleep(2 * pollInterval)
+		if held := s.startWorkerAt("third", 8).fill(6 * pollInterval); held != 8 {
+			t.Errorf("the successor holds %d jobs", held)
+		}
 		s.wantAdvice("")
 	})
 }
 
 // Two workers that held jobs at the same time are not one worker that crashes twice, although neither has a result yet.
-func TestEvictionsOfNewNeighboursSetNoLimit(t *testing.T) {
+func TestEvictionsOfNewNeighboursAreNoFinding(t *testing.T) {
 	slowtest.Skip(t)
 	playCrashes(t, func(s *crashScene) {
 		s.queueJobs(1, 8)

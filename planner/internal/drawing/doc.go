@@ -30,7 +30,7 @@
 //   - before=1m is how long the node was silent under the previous controller.
 //   - replaces= names the node whose address this node took. back means that a replaced node has restarted.
 //   - absent=, resized= and fails_compaction= name the object of a broken block.
-//   - lost= is the age of a loss of jobs in seconds, and halved= names a worker for which jobs were halved.
+//   - lost= is the age of a loss of jobs in seconds.
 //   - unmounted means that the backup folder is not mounted.
 //
 // Keys of a group:

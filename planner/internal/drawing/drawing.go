@@ -203,9 +203,7 @@ func (d *Drawing) node(id string, words []string) error {
 			view.Report.SegmentCheckError = value
 		case "lost": // A worker vanished with 16 jobs this many seconds before the report.
 			seconds, _ := strconv.ParseInt(value, 10, 32)
-			view.Report.Losses = append(view.Report.Losses, &nodev1.Loss{Poll: uint64(seconds), Address: "worker:1", AgeNanos: seconds * 1e9, Jobs: 16})
-		case "halved":
-			view.Report.HalvedForWorker = value
+			view.Report.Losses = append(view.Report.Losses, &nodev1.Loss{Address: "worker:1", AgeNanos: seconds * 1e9, Jobs: 16})
 		case "marker":
 			view.Report.MarkerError = value
 		case "outdated":

@@ -311,8 +311,8 @@ type PollCompactionRequest struct {
 	Mode PollMode                      `protobuf:"varint,11,opt,name=mode,proto3,enum=skerry.node.v1.PollMode" json:"mode,omitempty"`
 	// No group needs the slots for ordinary compaction, so rewrites and merges may take them.
 	Spare bool `protobuf:"varint,7,opt,name=spare,proto3" json:"spare,omitempty"`
-	// Release 0.7.0 neither sends nor reads this.
-	Origin *WorkerPoll `protobuf:"bytes,10,opt,name=origin,proto3" json:"origin,omitempty"`
+	// Release 0.8.0 neither sends nor reads this.
+	Worker *WorkerLoad `protobuf:"bytes,12,opt,name=worker,proto3" json:"worker,omitempty"`
 	// Release 0.7.0 states the mode with these. Only legacy_calls.go uses them.
 	ReportsOnly   bool `protobuf:"varint,3,opt,name=reports_only,json=reportsOnly,proto3" json:"reports_only,omitempty"`
 	AlsoFill      bool `protobuf:"varint,4,opt,name=also_fill,json=alsoFill,proto3" json:"also_fill,omitempty"`
@@ -380,9 +380,9 @@ func (x *PollCompactionRequest) GetSpare() bool {
 	return false
 }
 
-func (x *PollCompactionRequest) GetOrigin() *WorkerPoll {
+func (x *PollCompactionRequest) GetWorker() *WorkerLoad {
 	if x != nil {
-		return x.Origin
+		return x.Worker
 	}
 	return nil
 }
@@ -505,9 +505,7 @@ type DueWork struct {
 	More bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
 	// 3 if rewrites wait for spare slots, 4 if only merges do, and otherwise 0.
 	SpareLevel uint32 `protobuf:"varint,3,opt,name=spare_level,json=spareLevel,proto3" json:"spare_level,omitempty"`
-	// Up to 64 recent losses, from which routers derive a limit for the workers.
-	Losses []*Loss `protobuf:"bytes,4,rep,name=losses,proto3" json:"losses,omitempty"`
-	// Lost jobs wait for a retry with less company, so no other group should fill the same poll concurrently.
+	// Jobs were lost lately, and may get less company. So no other group should fill the same poll concurrently.
 	Retries       bool `protobuf:"varint,5,opt,name=retries,proto3" json:"retries,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -562,13 +560,6 @@ func (x *DueWork) GetSpareLevel() uint32 {
 		return x.SpareLevel
 	}
 	return 0
-}
-
-func (x *DueWork) GetLosses() []*Loss {
-	if x != nil {
-		return x.Losses
-	}
-	return nil
 }
 
 func (x *DueWork) GetRetries() bool {
@@ -1914,32 +1905,29 @@ const file_node_v1_compaction_proto_rawDesc = "" +
 	"\x10DUTY_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fDUTY_COMPACTION\x10\x01\x12\x11\n" +
 	"\rDUTY_REWRITES\x10\x02\x12\x10\n" +
-	"\fDUTY_CLEANUP\x10\x03\"\xf7\x02\n" +
+	"\fDUTY_CLEANUP\x10\x03\"\xf1\x02\n" +
 	"\x15PollCompactionRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12;\n" +
 	"\x04poll\x18\x02 \x01(\v2'.metastore.v1.PollCompactionJobsRequestR\x04poll\x12,\n" +
 	"\x04mode\x18\v \x01(\x0e2\x18.skerry.node.v1.PollModeR\x04mode\x12\x14\n" +
 	"\x05spare\x18\a \x01(\bR\x05spare\x122\n" +
-	"\x06origin\x18\n" +
-	" \x01(\v2\x1a.skerry.node.v1.WorkerPollR\x06origin\x12!\n" +
+	"\x06worker\x18\f \x01(\v2\x1a.skerry.node.v1.WorkerLoadR\x06worker\x12!\n" +
 	"\freports_only\x18\x03 \x01(\bR\vreportsOnly\x12\x1b\n" +
 	"\talso_fill\x18\x04 \x01(\bR\balsoFill\x12\x1b\n" +
 	"\tcount_due\x18\x05 \x01(\bR\bcountDue\x12%\n" +
-	"\x0eassign_created\x18\x06 \x01(\bR\rassignCreatedJ\x04\b\b\x10\tJ\x04\b\t\x10\n" +
-	"\"\xd6\x01\n" +
+	"\x0eassign_created\x18\x06 \x01(\bR\rassignCreatedJ\x04\b\b\x10\v\"\xd6\x01\n" +
 	"\x16PollCompactionResponse\x12<\n" +
 	"\x04poll\x18\x01 \x01(\v2(.metastore.v1.PollCompactionJobsResponseR\x04poll\x12\x14\n" +
 	"\x05freed\x18\x02 \x01(\rR\x05freed\x12\x16\n" +
 	"\x06filled\x18\x04 \x01(\bR\x06filled\x12)\n" +
 	"\x03due\x18\x05 \x01(\v2\x17.skerry.node.v1.DueWorkR\x03due\x12\x19\n" +
-	"\bjobs_max\x18\a \x01(\rR\ajobsMaxJ\x04\b\x03\x10\x04J\x04\b\x06\x10\a\"\xb8\x01\n" +
+	"\bjobs_max\x18\a \x01(\rR\ajobsMaxJ\x04\b\x03\x10\x04J\x04\b\x06\x10\a\"\x90\x01\n" +
 	"\aDueWork\x120\n" +
 	"\x06levels\x18\x01 \x03(\v2\x18.skerry.node.v1.DueLevelR\x06levels\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\bR\x04more\x12\x1f\n" +
 	"\vspare_level\x18\x03 \x01(\rR\n" +
-	"spareLevel\x12,\n" +
-	"\x06losses\x18\x04 \x03(\v2\x14.skerry.node.v1.LossR\x06losses\x12\x18\n" +
-	"\aretries\x18\x05 \x01(\bR\aretries\"Q\n" +
+	"spareLevel\x12\x18\n" +
+	"\aretries\x18\x05 \x01(\bR\aretriesJ\x04\b\x04\x10\x05\"Q\n" +
 	"\bDueLevel\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x12\n" +
 	"\x04jobs\x18\x02 \x01(\rR\x04jobs\x12\x1b\n" +
@@ -2122,43 +2110,41 @@ var file_node_v1_compaction_proto_goTypes = []any{
 	nil,                                   // 21: skerry.node.v1.CompactionStatusResponse.ObjectsByTenantEntry
 	nil,                                   // 22: skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
 	(*v1.PollCompactionJobsRequest)(nil),  // 23: metastore.v1.PollCompactionJobsRequest
-	(*WorkerPoll)(nil),                    // 24: skerry.node.v1.WorkerPoll
+	(*WorkerLoad)(nil),                    // 24: skerry.node.v1.WorkerLoad
 	(*v1.PollCompactionJobsResponse)(nil), // 25: metastore.v1.PollCompactionJobsResponse
-	(*Loss)(nil),                          // 26: skerry.node.v1.Loss
-	(*v1.ListCompactionJobsRequest)(nil),  // 27: metastore.v1.ListCompactionJobsRequest
-	(*v1.CompactionJob)(nil),              // 28: metastore.v1.CompactionJob
-	(*v11.DeletedService)(nil),            // 29: skerry.raftlog.v1.DeletedService
-	(*v1.Tombstones)(nil),                 // 30: metastore.v1.Tombstones
+	(*v1.ListCompactionJobsRequest)(nil),  // 26: metastore.v1.ListCompactionJobsRequest
+	(*v1.CompactionJob)(nil),              // 27: metastore.v1.CompactionJob
+	(*v11.DeletedService)(nil),            // 28: skerry.raftlog.v1.DeletedService
+	(*v1.Tombstones)(nil),                 // 29: metastore.v1.Tombstones
 }
 var file_node_v1_compaction_proto_depIdxs = []int32{
 	1,  // 0: skerry.node.v1.Stall.duty:type_name -> skerry.node.v1.Stall.Duty
 	23, // 1: skerry.node.v1.PollCompactionRequest.poll:type_name -> metastore.v1.PollCompactionJobsRequest
 	0,  // 2: skerry.node.v1.PollCompactionRequest.mode:type_name -> skerry.node.v1.PollMode
-	24, // 3: skerry.node.v1.PollCompactionRequest.origin:type_name -> skerry.node.v1.WorkerPoll
+	24, // 3: skerry.node.v1.PollCompactionRequest.worker:type_name -> skerry.node.v1.WorkerLoad
 	25, // 4: skerry.node.v1.PollCompactionResponse.poll:type_name -> metastore.v1.PollCompactionJobsResponse
 	6,  // 5: skerry.node.v1.PollCompactionResponse.due:type_name -> skerry.node.v1.DueWork
 	7,  // 6: skerry.node.v1.DueWork.levels:type_name -> skerry.node.v1.DueLevel
-	26, // 7: skerry.node.v1.DueWork.losses:type_name -> skerry.node.v1.Loss
-	27, // 8: skerry.node.v1.CompactionStatusRequest.only_jobs:type_name -> metastore.v1.ListCompactionJobsRequest
-	8,  // 9: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
-	13, // 10: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
-	14, // 11: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
-	11, // 12: skerry.node.v1.CompactionStatusResponse.merging:type_name -> skerry.node.v1.MergeStatus
-	3,  // 13: skerry.node.v1.CompactionStatusResponse.stalls:type_name -> skerry.node.v1.Stall
-	21, // 14: skerry.node.v1.CompactionStatusResponse.objects_by_tenant:type_name -> skerry.node.v1.CompactionStatusResponse.ObjectsByTenantEntry
-	12, // 15: skerry.node.v1.MergeStatus.tenants:type_name -> skerry.node.v1.TenantMerging
-	28, // 16: skerry.node.v1.JobInfo.job:type_name -> metastore.v1.CompactionJob
-	17, // 17: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
-	22, // 18: skerry.node.v1.ListTombstonesResponse.deleted_tenants:type_name -> skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
-	29, // 19: skerry.node.v1.ListTombstonesResponse.deleted_services:type_name -> skerry.raftlog.v1.DeletedService
-	30, // 20: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
-	2,  // 21: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
-	11, // 22: skerry.node.v1.MergeScan.counts:type_name -> skerry.node.v1.MergeStatus
-	23, // [23:23] is the sub-list for method output_type
-	23, // [23:23] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	26, // 7: skerry.node.v1.CompactionStatusRequest.only_jobs:type_name -> metastore.v1.ListCompactionJobsRequest
+	8,  // 8: skerry.node.v1.CompactionStatusResponse.levels:type_name -> skerry.node.v1.LevelBacklog
+	13, // 9: skerry.node.v1.CompactionStatusResponse.keys:type_name -> skerry.node.v1.QueueKey
+	14, // 10: skerry.node.v1.CompactionStatusResponse.jobs:type_name -> skerry.node.v1.JobInfo
+	11, // 11: skerry.node.v1.CompactionStatusResponse.merging:type_name -> skerry.node.v1.MergeStatus
+	3,  // 12: skerry.node.v1.CompactionStatusResponse.stalls:type_name -> skerry.node.v1.Stall
+	21, // 13: skerry.node.v1.CompactionStatusResponse.objects_by_tenant:type_name -> skerry.node.v1.CompactionStatusResponse.ObjectsByTenantEntry
+	12, // 14: skerry.node.v1.MergeStatus.tenants:type_name -> skerry.node.v1.TenantMerging
+	27, // 15: skerry.node.v1.JobInfo.job:type_name -> metastore.v1.CompactionJob
+	17, // 16: skerry.node.v1.ListTombstonesResponse.tombstones:type_name -> skerry.node.v1.TombstoneInfo
+	22, // 17: skerry.node.v1.ListTombstonesResponse.deleted_tenants:type_name -> skerry.node.v1.ListTombstonesResponse.DeletedTenantsEntry
+	28, // 18: skerry.node.v1.ListTombstonesResponse.deleted_services:type_name -> skerry.raftlog.v1.DeletedService
+	29, // 19: skerry.node.v1.TombstoneInfo.tombstone:type_name -> metastore.v1.Tombstones
+	2,  // 20: skerry.node.v1.ControlCompactionRequest.action:type_name -> skerry.node.v1.ControlCompactionRequest.Action
+	11, // 21: skerry.node.v1.MergeScan.counts:type_name -> skerry.node.v1.MergeStatus
+	22, // [22:22] is the sub-list for method output_type
+	22, // [22:22] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_compaction_proto_init() }

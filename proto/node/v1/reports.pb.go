@@ -804,12 +804,11 @@ type NodeReport struct {
 	Cpu *CPUReport `protobuf:"bytes,40,opt,name=cpu,proto3" json:"cpu,omitempty"`
 	// The percentage of recent Raft packets that the kernel had to retransmit, by the peer's Raft address.
 	Retransmitted map[string]uint32 `protobuf:"bytes,41,rep,name=retransmitted,proto3" json:"retransmitted,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	// Only release 0.7.0 sets this.
-	CrashingWorkers []*CrashingWorker `protobuf:"bytes,42,rep,name=crashing_workers,json=crashingWorkers,proto3" json:"crashing_workers,omitempty"`
-	// The recent losses of jobs in the groups that the node leads, up to 64 for each.
+	// The losses of jobs that the node has seen as a leader in the last 20 minutes, up to 80 for each group.
 	Losses []*Loss `protobuf:"bytes,60,rep,name=losses,proto3" json:"losses,omitempty"`
-	// The address of a worker that was lost with a single job, while jobs like that one get fewer sources.
-	HalvedForWorker string `protobuf:"bytes,61,opt,name=halved_for_worker,json=halvedForWorker,proto3" json:"halved_for_worker,omitempty"`
+	// This release sets neither of these.
+	CrashingWorkers []*CrashingWorker `protobuf:"bytes,42,rep,name=crashing_workers,json=crashingWorkers,proto3" json:"crashing_workers,omitempty"`
+	HalvedForWorker string            `protobuf:"bytes,61,opt,name=halved_for_worker,json=halvedForWorker,proto3" json:"halved_for_worker,omitempty"`
 	// One entry for each group that the node leads, and that lacks segments.
 	UnindexedSegments []*UnindexedSegments `protobuf:"bytes,43,rep,name=unindexed_segments,json=unindexedSegments,proto3" json:"unindexed_segments,omitempty"`
 	// The error of the search for such segments, if it has long been failing.
@@ -1079,16 +1078,16 @@ func (x *NodeReport) GetRetransmitted() map[string]uint32 {
 	return nil
 }
 
-func (x *NodeReport) GetCrashingWorkers() []*CrashingWorker {
+func (x *NodeReport) GetLosses() []*Loss {
 	if x != nil {
-		return x.CrashingWorkers
+		return x.Losses
 	}
 	return nil
 }
 
-func (x *NodeReport) GetLosses() []*Loss {
+func (x *NodeReport) GetCrashingWorkers() []*CrashingWorker {
 	if x != nil {
-		return x.Losses
+		return x.CrashingWorkers
 	}
 	return nil
 }
@@ -2105,9 +2104,9 @@ const file_node_v1_reports_proto_rawDesc = "" +
 	"\x13unapplied_deletions\x18' \x03(\v22.skerry.node.v1.NodeReport.UnappliedDeletionsEntryR\x12unappliedDeletions\x12Z\n" +
 	"\x10unapplied_states\x18, \x03(\v2/.skerry.node.v1.NodeReport.UnappliedStatesEntryR\x0funappliedStates\x12+\n" +
 	"\x03cpu\x18( \x01(\v2\x19.skerry.node.v1.CPUReportR\x03cpu\x12S\n" +
-	"\rretransmitted\x18) \x03(\v2-.skerry.node.v1.NodeReport.RetransmittedEntryR\rretransmitted\x12I\n" +
-	"\x10crashing_workers\x18* \x03(\v2\x1e.skerry.node.v1.CrashingWorkerR\x0fcrashingWorkers\x12,\n" +
-	"\x06losses\x18< \x03(\v2\x14.skerry.node.v1.LossR\x06losses\x12*\n" +
+	"\rretransmitted\x18) \x03(\v2-.skerry.node.v1.NodeReport.RetransmittedEntryR\rretransmitted\x12,\n" +
+	"\x06losses\x18< \x03(\v2\x14.skerry.node.v1.LossR\x06losses\x12I\n" +
+	"\x10crashing_workers\x18* \x03(\v2\x1e.skerry.node.v1.CrashingWorkerR\x0fcrashingWorkers\x12*\n" +
 	"\x11halved_for_worker\x18= \x01(\tR\x0fhalvedForWorker\x12P\n" +
 	"\x12unindexed_segments\x18+ \x03(\v2!.skerry.node.v1.UnindexedSegmentsR\x11unindexedSegments\x12.\n" +
 	"\x13segment_check_error\x18- \x01(\tR\x11segmentCheckError\x1ah\n" +
@@ -2269,8 +2268,8 @@ var file_node_v1_reports_proto_goTypes = []any{
 	(*v1.Node)(nil),            // 28: skerry.cluster.v1.Node
 	(*RetentionReport)(nil),    // 29: skerry.node.v1.RetentionReport
 	(*Stall)(nil),              // 30: skerry.node.v1.Stall
-	(*CrashingWorker)(nil),     // 31: skerry.node.v1.CrashingWorker
-	(*Loss)(nil),               // 32: skerry.node.v1.Loss
+	(*Loss)(nil),               // 31: skerry.node.v1.Loss
+	(*CrashingWorker)(nil),     // 32: skerry.node.v1.CrashingWorker
 	(*v1.Markers)(nil),         // 33: skerry.cluster.v1.Markers
 	(*v11.DeletedService)(nil), // 34: skerry.raftlog.v1.DeletedService
 	(*UnappliedState)(nil),     // 35: skerry.node.v1.UnappliedState
@@ -2300,8 +2299,8 @@ var file_node_v1_reports_proto_depIdxs = []int32{
 	24, // 21: skerry.node.v1.NodeReport.unapplied_states:type_name -> skerry.node.v1.NodeReport.UnappliedStatesEntry
 	11, // 22: skerry.node.v1.NodeReport.cpu:type_name -> skerry.node.v1.CPUReport
 	25, // 23: skerry.node.v1.NodeReport.retransmitted:type_name -> skerry.node.v1.NodeReport.RetransmittedEntry
-	31, // 24: skerry.node.v1.NodeReport.crashing_workers:type_name -> skerry.node.v1.CrashingWorker
-	32, // 25: skerry.node.v1.NodeReport.losses:type_name -> skerry.node.v1.Loss
+	31, // 24: skerry.node.v1.NodeReport.losses:type_name -> skerry.node.v1.Loss
+	32, // 25: skerry.node.v1.NodeReport.crashing_workers:type_name -> skerry.node.v1.CrashingWorker
 	10, // 26: skerry.node.v1.NodeReport.unindexed_segments:type_name -> skerry.node.v1.UnindexedSegments
 	2,  // 27: skerry.node.v1.BrokenBlock.problem:type_name -> skerry.node.v1.BrokenBlock.Problem
 	14, // 28: skerry.node.v1.OwnerMemory.standing:type_name -> skerry.node.v1.Standing

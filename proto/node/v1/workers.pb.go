@@ -4,7 +4,7 @@
 // 	protoc        (unknown)
 // source: node/v1/workers.proto
 
-// What routers and leaders share about compaction-workers that crash. None of it is stored.
+// What routers and leaders share about compaction-workers. None of it is stored.
 
 package nodev1
 
@@ -23,35 +23,33 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// WorkerPoll describes the poll of a worker for which a router calls a group.
-type WorkerPoll struct {
+// WorkerLoad describes the worker for whose poll a router calls a group.
+type WorkerLoad struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// A random number that all calls for one poll share.
-	Id uint64 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
 	// The address from which the poll came, with the port.
-	Address string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	Address string `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
 	// The worker's running jobs in all groups, including those that this poll has already taken.
-	JobsHeld uint32 `protobuf:"varint,3,opt,name=jobs_held,json=jobsHeld,proto3" json:"jobs_held,omitempty"`
-	// The worker has offered no slot.
-	Full          bool `protobuf:"varint,4,opt,name=full,proto3" json:"full,omitempty"`
+	JobsHeld uint32 `protobuf:"varint,2,opt,name=jobs_held,json=jobsHeld,proto3" json:"jobs_held,omitempty"`
+	// The worker's free slots, and those of its running jobs.
+	Slots         uint32 `protobuf:"varint,3,opt,name=slots,proto3" json:"slots,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *WorkerPoll) Reset() {
-	*x = WorkerPoll{}
+func (x *WorkerLoad) Reset() {
+	*x = WorkerLoad{}
 	mi := &file_node_v1_workers_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *WorkerPoll) String() string {
+func (x *WorkerLoad) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*WorkerPoll) ProtoMessage() {}
+func (*WorkerLoad) ProtoMessage() {}
 
-func (x *WorkerPoll) ProtoReflect() protoreflect.Message {
+func (x *WorkerLoad) ProtoReflect() protoreflect.Message {
 	mi := &file_node_v1_workers_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -63,64 +61,51 @@ func (x *WorkerPoll) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use WorkerPoll.ProtoReflect.Descriptor instead.
-func (*WorkerPoll) Descriptor() ([]byte, []int) {
+// Deprecated: Use WorkerLoad.ProtoReflect.Descriptor instead.
+func (*WorkerLoad) Descriptor() ([]byte, []int) {
 	return file_node_v1_workers_proto_rawDescGZIP(), []int{0}
 }
 
-func (x *WorkerPoll) GetId() uint64 {
-	if x != nil {
-		return x.Id
-	}
-	return 0
-}
-
-func (x *WorkerPoll) GetAddress() string {
+func (x *WorkerLoad) GetAddress() string {
 	if x != nil {
 		return x.Address
 	}
 	return ""
 }
 
-func (x *WorkerPoll) GetJobsHeld() uint32 {
+func (x *WorkerLoad) GetJobsHeld() uint32 {
 	if x != nil {
 		return x.JobsHeld
 	}
 	return 0
 }
 
-func (x *WorkerPoll) GetFull() bool {
+func (x *WorkerLoad) GetSlots() uint32 {
 	if x != nil {
-		return x.Full
+		return x.Slots
 	}
-	return false
+	return 0
 }
 
-// Loss describes a group's jobs that a worker held after one poll, and of which none was reported again.
+// Loss describes a group's jobs that were found at about the same time with an expired lease.
 // Public.
 type Loss struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The WorkerPoll's id and address, and how long ago it was.
-	Poll     uint64 `protobuf:"fixed64,1,opt,name=poll,proto3" json:"poll,omitempty"`
+	// The worker of the first job, if it is known, and how long ago that was found.
 	Address  string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
 	AgeNanos int64  `protobuf:"varint,3,opt,name=age_nanos,json=ageNanos,proto3" json:"age_nanos,omitempty"`
 	Jobs     uint32 `protobuf:"varint,4,opt,name=jobs,proto3" json:"jobs,omitempty"`
-	// The worker held at least this many jobs in all groups.
-	JobsHeld uint32 `protobuf:"varint,5,opt,name=jobs_held,json=jobsHeld,proto3" json:"jobs_held,omitempty"`
-	// The group's jobs that were finished at that address before the poll, and since its previous loss.
+	// Only release 0.8.0 sets these.
+	Poll           uint64 `protobuf:"fixed64,1,opt,name=poll,proto3" json:"poll,omitempty"`
+	JobsHeld       uint32 `protobuf:"varint,5,opt,name=jobs_held,json=jobsHeld,proto3" json:"jobs_held,omitempty"`
 	FinishedBefore uint32 `protobuf:"varint,6,opt,name=finished_before,json=finishedBefore,proto3" json:"finished_before,omitempty"`
-	// How long ago the group first finished a job after the loss; unset if it has not.
 	RecoveredNanos *int64 `protobuf:"varint,7,opt,name=recovered_nanos,json=recoveredNanos,proto3,oneof" json:"recovered_nanos,omitempty"`
-	// The report is overdue, but the leases have not expired yet.
-	Pending bool `protobuf:"varint,8,opt,name=pending,proto3" json:"pending,omitempty"`
-	// One of the jobs was also in the previous loss, and may have caused both: others have finished since.
-	Repeated bool `protobuf:"varint,9,opt,name=repeated,proto3" json:"repeated,omitempty"`
-	// Later polls came from the same address and port.
-	Connected bool `protobuf:"varint,10,opt,name=connected,proto3" json:"connected,omitempty"`
-	// How long the worker had been holding jobs of the group at that poll, without a break.
-	BusyNanos     int64 `protobuf:"varint,11,opt,name=busy_nanos,json=busyNanos,proto3" json:"busy_nanos,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Pending        bool   `protobuf:"varint,8,opt,name=pending,proto3" json:"pending,omitempty"`
+	Repeated       bool   `protobuf:"varint,9,opt,name=repeated,proto3" json:"repeated,omitempty"`
+	Connected      bool   `protobuf:"varint,10,opt,name=connected,proto3" json:"connected,omitempty"`
+	BusyNanos      int64  `protobuf:"varint,11,opt,name=busy_nanos,json=busyNanos,proto3" json:"busy_nanos,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Loss) Reset() {
@@ -153,13 +138,6 @@ func (*Loss) Descriptor() ([]byte, []int) {
 	return file_node_v1_workers_proto_rawDescGZIP(), []int{1}
 }
 
-func (x *Loss) GetPoll() uint64 {
-	if x != nil {
-		return x.Poll
-	}
-	return 0
-}
-
 func (x *Loss) GetAddress() string {
 	if x != nil {
 		return x.Address
@@ -177,6 +155,13 @@ func (x *Loss) GetAgeNanos() int64 {
 func (x *Loss) GetJobs() uint32 {
 	if x != nil {
 		return x.Jobs
+	}
+	return 0
+}
+
+func (x *Loss) GetPoll() uint64 {
+	if x != nil {
+		return x.Poll
 	}
 	return 0
 }
@@ -230,17 +215,14 @@ func (x *Loss) GetBusyNanos() int64 {
 	return 0
 }
 
-// CrashHistory describes a worker's recent crashes. It is empty for a healthy worker.
+// CrashHistory is part of CrashingWorker.
 // Public.
 type CrashHistory struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Crashes uint32                 `protobuf:"varint,1,opt,name=crashes,proto3" json:"crashes,omitempty"`
-	// The crashes before which the worker had finished fewer jobs than it held.
-	EarlyCrashes uint32 `protobuf:"varint,2,opt,name=early_crashes,json=earlyCrashes,proto3" json:"early_crashes,omitempty"`
-	// The jobs that the worker held at its last crash.
-	JobsHeld uint32 `protobuf:"varint,3,opt,name=jobs_held,json=jobsHeld,proto3" json:"jobs_held,omitempty"`
-	// The jobs that the worker may hold, or 0 for no limit.
-	Limit         uint32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Crashes       uint32                 `protobuf:"varint,1,opt,name=crashes,proto3" json:"crashes,omitempty"`
+	EarlyCrashes  uint32                 `protobuf:"varint,2,opt,name=early_crashes,json=earlyCrashes,proto3" json:"early_crashes,omitempty"`
+	JobsHeld      uint32                 `protobuf:"varint,3,opt,name=jobs_held,json=jobsHeld,proto3" json:"jobs_held,omitempty"`
+	Limit         uint32                 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -303,7 +285,7 @@ func (x *CrashHistory) GetLimit() uint32 {
 	return 0
 }
 
-// CrashingWorker is a worker that gets fewer or smaller jobs because of its crashes.
+// CrashingWorker is part of NodeReport.
 // Public.
 type CrashingWorker struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -369,18 +351,17 @@ var File_node_v1_workers_proto protoreflect.FileDescriptor
 
 const file_node_v1_workers_proto_rawDesc = "" +
 	"\n" +
-	"\x15node/v1/workers.proto\x12\x0eskerry.node.v1\"g\n" +
+	"\x15node/v1/workers.proto\x12\x0eskerry.node.v1\"Y\n" +
 	"\n" +
-	"WorkerPoll\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x18\n" +
-	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x1b\n" +
-	"\tjobs_held\x18\x03 \x01(\rR\bjobsHeld\x12\x12\n" +
-	"\x04full\x18\x04 \x01(\bR\x04full\"\xe0\x02\n" +
-	"\x04Loss\x12\x12\n" +
-	"\x04poll\x18\x01 \x01(\x06R\x04poll\x12\x18\n" +
+	"WorkerLoad\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x1b\n" +
+	"\tjobs_held\x18\x02 \x01(\rR\bjobsHeld\x12\x14\n" +
+	"\x05slots\x18\x03 \x01(\rR\x05slots\"\xe0\x02\n" +
+	"\x04Loss\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x1b\n" +
 	"\tage_nanos\x18\x03 \x01(\x03R\bageNanos\x12\x12\n" +
-	"\x04jobs\x18\x04 \x01(\rR\x04jobs\x12\x1b\n" +
+	"\x04jobs\x18\x04 \x01(\rR\x04jobs\x12\x12\n" +
+	"\x04poll\x18\x01 \x01(\x06R\x04poll\x12\x1b\n" +
 	"\tjobs_held\x18\x05 \x01(\rR\bjobsHeld\x12'\n" +
 	"\x0ffinished_before\x18\x06 \x01(\rR\x0efinishedBefore\x12,\n" +
 	"\x0frecovered_nanos\x18\a \x01(\x03H\x00R\x0erecoveredNanos\x88\x01\x01\x12\x18\n" +
@@ -415,7 +396,7 @@ func file_node_v1_workers_proto_rawDescGZIP() []byte {
 
 var file_node_v1_workers_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_node_v1_workers_proto_goTypes = []any{
-	(*WorkerPoll)(nil),     // 0: skerry.node.v1.WorkerPoll
+	(*WorkerLoad)(nil),     // 0: skerry.node.v1.WorkerLoad
 	(*Loss)(nil),           // 1: skerry.node.v1.Loss
 	(*CrashHistory)(nil),   // 2: skerry.node.v1.CrashHistory
 	(*CrashingWorker)(nil), // 3: skerry.node.v1.CrashingWorker

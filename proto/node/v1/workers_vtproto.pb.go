@@ -19,7 +19,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-func (m *WorkerPoll) MarshalVT() (dAtA []byte, err error) {
+func (m *WorkerLoad) MarshalVT() (dAtA []byte, err error) {
 	if m == nil {
 		return nil, nil
 	}
@@ -32,12 +32,12 @@ func (m *WorkerPoll) MarshalVT() (dAtA []byte, err error) {
 	return dAtA[:n], nil
 }
 
-func (m *WorkerPoll) MarshalToVT(dAtA []byte) (int, error) {
+func (m *WorkerLoad) MarshalToVT(dAtA []byte) (int, error) {
 	size := m.SizeVT()
 	return m.MarshalToSizedBufferVT(dAtA[:size])
 }
 
-func (m *WorkerPoll) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
+func (m *WorkerLoad) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m == nil {
 		return 0, nil
 	}
@@ -49,33 +49,22 @@ func (m *WorkerPoll) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if m.Full {
+	if m.Slots != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Slots))
 		i--
-		if m.Full {
-			dAtA[i] = 1
-		} else {
-			dAtA[i] = 0
-		}
-		i--
-		dAtA[i] = 0x20
+		dAtA[i] = 0x18
 	}
 	if m.JobsHeld != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.JobsHeld))
 		i--
-		dAtA[i] = 0x18
+		dAtA[i] = 0x10
 	}
 	if len(m.Address) > 0 {
 		i -= len(m.Address)
 		copy(dAtA[i:], m.Address)
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Address)))
 		i--
-		dAtA[i] = 0x12
-	}
-	if m.Id != 0 {
-		i -= 8
-		binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.Id))
-		i--
-		dAtA[i] = 0x9
+		dAtA[i] = 0xa
 	}
 	return len(dAtA) - i, nil
 }
@@ -294,15 +283,12 @@ func (m *CrashingWorker) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	return len(dAtA) - i, nil
 }
 
-func (m *WorkerPoll) SizeVT() (n int) {
+func (m *WorkerLoad) SizeVT() (n int) {
 	if m == nil {
 		return 0
 	}
 	var l int
 	_ = l
-	if m.Id != 0 {
-		n += 9
-	}
 	l = len(m.Address)
 	if l > 0 {
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
@@ -310,8 +296,8 @@ func (m *WorkerPoll) SizeVT() (n int) {
 	if m.JobsHeld != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.JobsHeld))
 	}
-	if m.Full {
-		n += 2
+	if m.Slots != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.Slots))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -404,11 +390,11 @@ func (m *CrashingWorker) SizeVT() (n int) {
 	return n
 }
 
-func (m *WorkerPoll) UnmarshalVT(dAtA []byte) error {
+func (m *WorkerLoad) UnmarshalVT(dAtA []byte) error {
 	return m.unmarshalVTDepth(dAtA, protohelpers.DefaultRecursionLimit)
 }
 
-func (m *WorkerPoll) unmarshalVTDepth(dAtA []byte, dEpTh int) error {
+func (m *WorkerLoad) unmarshalVTDepth(dAtA []byte, dEpTh int) error {
 	dEpTh--
 	if dEpTh < 0 {
 		return protohelpers.ErrRecursionDepth
@@ -435,23 +421,13 @@ func (m *WorkerPoll) unmarshalVTDepth(dAtA []byte, dEpTh int) error {
 		fieldNum := int32(wire >> 3)
 		wireType := int(wire & 0x7)
 		if wireType == 4 {
-			return fmt.Errorf("proto: WorkerPoll: wiretype end group for non-group")
+			return fmt.Errorf("proto: WorkerLoad: wiretype end group for non-group")
 		}
 		if fieldNum <= 0 {
-			return fmt.Errorf("proto: WorkerPoll: illegal tag %d (wire type %d)", fieldNum, wire)
+			return fmt.Errorf("proto: WorkerLoad: illegal tag %d (wire type %d)", fieldNum, wire)
 		}
 		switch fieldNum {
 		case 1:
-			if wireType != 1 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Id", wireType)
-			}
-			m.Id = 0
-			if (iNdEx + 8) > l {
-				return io.ErrUnexpectedEOF
-			}
-			m.Id = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
-			iNdEx += 8
-		case 2:
 			if wireType != 2 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Address", wireType)
 			}
@@ -483,7 +459,7 @@ func (m *WorkerPoll) unmarshalVTDepth(dAtA []byte, dEpTh int) error {
 			}
 			m.Address = string(dAtA[iNdEx:postIndex])
 			iNdEx = postIndex
-		case 3:
+		case 2:
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field JobsHeld", wireType)
 			}
@@ -502,11 +478,11 @@ func (m *WorkerPoll) unmarshalVTDepth(dAtA []byte, dEpTh int) error {
 					break
 				}
 			}
-		case 4:
+		case 3:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Full", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field Slots", wireType)
 			}
-			var v int
+			m.Slots = 0
 			for shift := uint(0); ; shift += 7 {
 				if shift >= 64 {
 					return protohelpers.ErrIntOverflow
@@ -516,12 +492,11 @@ func (m *WorkerPoll) unmarshalVTDepth(dAtA []byte, dEpTh int) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				v |= int(b&0x7F) << shift
+				m.Slots |= uint32(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
 			}
-			m.Full = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -1,22 +1,21 @@
 package polls
 
 import (
-	"cmp"
 	"slices"
-	"time"
 
 	"github.com/skerrydb/skerry/planner/offers"
+	"github.com/skerrydb/skerry/planner/schedule"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// This file limits a worker's jobs after losses. A router keeps nothing about a worker for that: see
-// shardgroup/internal/crashes.
+// This file keeps other groups from filling a worker's slots while it runs a job that was lost before. See
+// planner/schedule/company.go.
 
-// origin describes the poll to a group.
-func (p *poll) origin() *nodev1.WorkerPoll {
+// worker describes the poll's worker to a group.
+func (p *poll) worker() *nodev1.WorkerLoad {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return &nodev1.WorkerPoll{Id: p.id, Address: p.address, JobsHeld: uint32(p.held()), Full: p.full}
+	return &nodev1.WorkerLoad{Address: p.address, JobsHeld: uint32(p.held()), Slots: uint32(p.slots)}
 }
 
 // held returns the number of the worker's jobs. The caller holds the lock.
@@ -26,17 +25,7 @@ func (p *poll) held() int { return max(0, p.running-p.freed) + len(p.jobs) }
 func (p *poll) limit(jobsMax int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if jobsMax > 0 {
-		p.jobsMax = min(cmp.Or(p.jobsMax, jobsMax), jobsMax)
-	}
-}
-
-// limitAfterLosses applies the limit that the losses set. A worker that reports more jobs has survived their number, so
-// it may replace those that end (invariant survivors-keep-their-jobs). One that has crashed reports none.
-func (p *poll) limitAfterLosses() {
-	if most := p.hints.jobsMax(p.address); most > 0 {
-		p.limit(max(most, len(p.updates)))
-	}
+	p.jobsMax = schedule.Lower(p.jobsMax, jobsMax)
 }
 
 // allowed returns how many of the given free slots may be filled.
@@ -47,19 +36,6 @@ func (p *poll) allowed(slots int) int {
 		return slots
 	}
 	return min(slots, max(0, p.jobsMax-p.held()))
-}
-
-// jobsMax returns the limit that the losses of all groups put on the worker at an address, or 0.
-func (h *hints) jobsMax(address string) int {
-	h.mu.Lock()
-	var losses []offers.Losses
-	for _, g := range h.groups {
-		if len(g.losses.List) > 0 {
-			losses = append(losses, g.losses)
-		}
-	}
-	h.mu.Unlock()
-	return offers.LimitAfter(losses).For(address, time.Now())
 }
 
 // retries reports whether one of the offers may get jobs that were lost before, and that allow little company.

@@ -30,7 +30,6 @@ func (c *Compactor) explain(v statemachine.View, request *nodev1.CompactionStatu
 		p = running.(*polls)
 	}
 	config := c.options.config(p.objects.awaited)
-	config.Compaction.SourcesMax = p.lost.SourcesMax
 	config.Paused = config.Paused || v.Paused
 	describer := describer{
 		view: planview.Of(v), config: config, now: g.LogTime(v), limit: reads.ListLimit(request.GetLimit()), onlyJobs: request.GetOnlyJobs(),
@@ -53,7 +52,7 @@ func (c *Compactor) explain(v statemachine.View, request *nodev1.CompactionStatu
 	}
 	err = describer.describe()
 	for _, job := range describer.out.Jobs {
-		job.Worker = p.lost.WorkerOf(job.Name, job.Token)
+		job.Worker = p.lost.workerOf(job.Name, job.Token)
 	}
 	return describer.out, err
 }

@@ -1,72 +1,126 @@
 package compactor
 
 import (
-	"cmp"
-	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
 
-	"github.com/skerrydb/skerry/planner/compaction"
+	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/schedule"
-	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
-	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
-	"github.com/skerrydb/skerry/shardgroup/internal/groups"
-	"github.com/skerrydb/skerry/shardgroup/internal/kept"
-	"github.com/skerrydb/skerry/shardgroup/internal/loops"
-	"github.com/skerrydb/skerry/shardgroup/internal/planview"
-	"github.com/skerrydb/skerry/statemachine"
 )
 
-// This file connects a group's polls to package crashes.
+const (
+	// Jobs that are found lost within lossLength count as one loss, which is reported for lossesKept.
+	lossLength, lossesKept = 15 * time.Second, 20 * time.Minute
+	// holdersMax is twice the default limit on a group's jobs. Only cancelled and moved jobs can pile up to it.
+	holdersMax = 20_000
+)
 
-// findLosses notes the workers whose leases have expired. It must precede each decision, which may reassign their jobs.
-func (p *polls) findLosses(v statemachine.View) error {
-	owned := func(job string) bool { return OwnsJobs(v, []schedule.Update{{Name: job}}) == nil }
-	return p.lost.Sweep(planview.Of(v), owned, p.group.LogTime(v), time.Now(), func(worker string, jobs []string) {
-		p.log.Warn("a compaction-worker has stopped reporting its jobs, which will be retried; see its log",
-			zap.String("worker", worker), zap.Int("jobs", len(jobs)), zap.String("first", slices.Min(jobs)))
-		loops.Wake(p.lossesChanged)
-	})
+// lostJobs is a leader's memory of who has got each job, and of the leases that have expired.
+type lostJobs struct {
+	mu      sync.Mutex
+	holders map[string]holder
+	losses  []loss
+	cleared schedule.Cleared
+	// round counts the resets of cleared. The loss of a job that was assigned in an earlier round is no news.
+	round int
 }
 
-// inheritLosses reads the losses that earlier leaders have kept.
-func (p *polls) inheritLosses(v statemachine.View) error {
-	stored, err := v.KeptScan(statemachine.LossScan)
-	list := &nodev1.NodeReport{}
-	if err = cmp.Or(err, list.UnmarshalVT(stored)); err == nil {
-		p.lost.Inherit(list.Losses)
+// holder describes a job's last assignment.
+type holder struct {
+	address  string
+	token    uint64
+	failures uint32
+	round    int
+}
+
+type loss struct {
+	at      time.Time
+	address string
+	jobs    uint32
+}
+
+// note takes an applied decision into account. It logs the first job of each loss.
+func (l *lostJobs) note(d decision, log *zap.Logger) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.holders == nil || len(l.holders) > holdersMax {
+		l.holders = map[string]holder{}
 	}
-	return err
-}
-
-// keepLosses stores the losses for the next leader. It proposes nothing unless they have changed.
-func (p *polls) keepLosses(ctx context.Context) error {
-	encoded, err := (&nodev1.NodeReport{Losses: p.lost.Bequest(time.Now())}).MarshalVT()
-	if err != nil || !p.options.Cluster.Supports(clusterv1.FeatureKeptScans) {
-		return err
+	lose := func(job string) {
+		h, known := l.holders[job]
+		if known && h.round == l.round {
+			l.cleared = schedule.Cleared{}
+			l.round++
+		}
+		if len(l.losses) == 0 || time.Since(l.losses[len(l.losses)-1].at) >= lossLength {
+			l.losses = append(l.recent(), loss{at: time.Now(), address: h.address})
+			log.Warn("a compaction-worker has stopped reporting a job, which is retried; see its log",
+				zap.String("worker", h.address), zap.String("job", job))
+		}
+		l.losses[len(l.losses)-1].jobs++
 	}
-	propose := func(c groups.Command) (*raftlogv1.Result, error) { return p.options.Groups.Propose(ctx, p.group, c) }
-	return kept.Group{Inspect: p.group.Inspect, Propose: propose}.Store(statemachine.LossScan, 0, encoded)
+	for _, c := range d.Complete {
+		if len(c.NewBlocks) > 0 {
+			l.cleared[l.holders[c.Was.Name].failures]++
+		}
+		delete(l.holders, c.Was.Name)
+	}
+	for _, givenUp := range d.GiveUp {
+		if givenUp.Reason.Code == planner.GivenUp {
+			lose(givenUp.Was.Name)
+		}
+		delete(l.holders, givenUp.Was.Name)
+	}
+	for i, share := range d.Shares {
+		for _, grant := range share.Assign {
+			if grant.Reason.Code == planner.AssignedAgain {
+				lose(grant.Was.Name)
+			}
+			address := d.polls[i].request.GetWorker().GetAddress()
+			l.holders[grant.Was.Name] = holder{address, grant.Token, grant.Failures, l.round}
+		}
+	}
 }
 
-// ReportLosses adds the losses of the groups that the node leads to its report.
+// recent returns the losses that are still reported. The caller holds the lock.
+func (l *lostJobs) recent() []loss {
+	l.losses = slices.DeleteFunc(l.losses, func(one loss) bool { return time.Since(one.at) > lossesKept })
+	return l.losses
+}
+
+// list returns the recent losses, oldest first.
+func (l *lostJobs) list() (all []*nodev1.Loss) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, one := range l.recent() {
+		all = append(all, &nodev1.Loss{Address: one.address, AgeNanos: int64(time.Since(one.at)), Jobs: one.jobs})
+	}
+	return all
+}
+
+func (l *lostJobs) clearedJobs() schedule.Cleared {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.cleared
+}
+
+// workerOf returns the address of the worker that got a job with the given token, or "".
+func (l *lostJobs) workerOf(job string, token uint64) string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if h := l.holders[job]; h.token == token {
+		return h.address
+	}
+	return ""
+}
+
+// ReportLosses adds the losses that the node has seen as a leader to its report.
 func (c *Compactor) ReportLosses(report *nodev1.NodeReport) {
 	for _, found := range c.polls.Range {
-		lost := &found.(*polls).lost
-		losses, _ := lost.Losses(time.Now())
-		report.Losses = append(report.Losses, slices.DeleteFunc(losses, (*nodev1.Loss).GetPending)...)
-		report.HalvedForWorker = cmp.Or(report.HalvedForWorker, lost.HalvedFor(time.Now()))
+		report.Losses = append(report.Losses, found.(*polls).lost.list()...)
 	}
-}
-
-// MergeSourcesMax returns the limit on the sources of a group's merges, or 0 for none.
-func (c *Compactor) MergeSourcesMax(group uint64) int {
-	found, runs := c.polls.Load(group)
-	if !runs {
-		return 0
-	}
-	return found.(*polls).lost.SourcesMax("", 0, compaction.MergeLevel)
 }

@@ -143,12 +143,9 @@ func (c *Compactor) Lead(ctx context.Context, g *raft.Replica) {
 	p.objects.restart(p.options.Clock.Time())
 	p.leadsSince.Store(&since)
 	defer p.leadsSince.CompareAndSwap(&since, nil)
-	defer p.lost.Reset()
 	p.progress.reset()
 	defer p.progress.reset()
-	_ = g.Inspect(p.inheritLosses) // Without them, a worker only crashes a few times more.
-	for loops.PauseUnless(ctx, lookInterval, p.lossesChanged) {
-		_ = p.keepLosses(ctx) // The next round tries again.
+	for loops.Pause(ctx, lookInterval) {
 		// A group that cannot be read has a finding of its own, and so has work that is held back.
 		_ = g.Inspect(func(v statemachine.View) error {
 			if config := p.rules(); config.Paused || v.Paused {

@@ -27,9 +27,6 @@ import (
 
 // Options holds the settings and dependencies of a Merger.
 type Options struct {
-	// SourcesMax returns the limit that crashed workers have put on the sources of a group's merges, or 0.
-	SourcesMax func(group uint64) int
-
 	Groups   groups.Groups
 	Cluster  *cluster.Cluster
 	Clock    *clock.Clock
@@ -71,7 +68,7 @@ func (m *Merger) Lead(ctx context.Context, g *raft.Replica) {
 		}
 		held := m.options.Cluster.Restoring() || m.options.Bucket.Mirrored() || !m.options.Bucket.Allows()
 		settings := m.options.Cluster.Map().Proto().GetCluster().GetSettings()
-		most := bounds{job: settings.GetJobBytes(), dataset: settings.GetMergeDatasetBytes(), sources: m.options.SourcesMax(g.GroupID)}
+		most := bounds{job: settings.GetJobBytes(), dataset: settings.GetMergeDatasetBytes()}
 		c := conditions{
 			now: now, periods: periods, bounds: most,
 			format: m.options.Cluster.DataFormat(), enabled: settings.GetMerging(), held: held, retries: m.retries.Load(),

@@ -107,7 +107,7 @@ func (g *testGroup) settle(what string, rowsMax int) {
 	}
 	full := &search{group: g, partitions: map[uint64]*partition{}}
 	next := &search{group: g, partitions: map[uint64]*partition{}, propose: g.search.propose}
-	g.check(full.pass(conditions{now: now, held: true, bounds: bounds{sources: 1000}})) // It can neither adopt nor store scans.
+	g.check(full.pass(conditions{now: now, held: true, bounds: bounds{job: 1 << 40}})) // It can neither adopt nor store scans.
 	g.check(next.pass(g.search.conditions))
 	want := g.figures(full)
 	if got, adopted := g.figures(&g.search), g.figures(next); got != want || adopted != want {

@@ -48,10 +48,9 @@ type conditions struct {
 	retries uint64
 }
 
-// bounds holds the settings job-bytes and merge-dataset-bytes, and Options.SourcesMax. Each may be 0.
+// bounds holds the settings job-bytes and merge-dataset-bytes. Each may be 0.
 type bounds struct {
 	job, dataset uint64
-	sources      int
 }
 
 // search is a leader's memory of one group. It scans a partition only if that has changed, or has blocks that wait for
@@ -449,7 +448,6 @@ func (s *search) plan(v statemachine.View, shard index.ShardInfo, current *scan)
 	}
 	p.Retention = s.periods.Of(shard.Tenant)
 	p.JobBytes = s.bounds.job
-	p.SourcesMax = s.bounds.sources
 	p.DatasetBytes = s.bounds.dataset
 	plan, err = compaction.PlanMerges(p, planner.Time(s.now.UnixNano()))
 	return plan, 1 + len(p.Blocks), err
