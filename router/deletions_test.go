@@ -203,7 +203,7 @@ func TestServiceDeletionsAddUp(t *testing.T) {
 				test.want.Service = "shop"
 				for i, c := range []*fakeCluster{deletingCluster(t, test.one, test.other), deletingCluster(t, test.other, test.one)} {
 					request := &adminv1.ListServiceDeletionsRequest{Tenant: "acme", WithBucket: i == 1}
-					want := &nodev1.ListServiceDeletionsResponse{Deletions: []*state{test.want}, Tenant: &state{Unknown: true}}
+					want := &nodev1.ListServiceDeletionsResponse{Deletions: []*state{test.want}, Tenant: &state{}}
 					if request.WithBucket {
 						want.BucketKeeps = []string{"versions"}
 					}
@@ -217,7 +217,6 @@ func TestServiceDeletionsAddUp(t *testing.T) {
 	}
 }
 
-// A nil state stands for a node of release 0.7.0.
 func TestReceiptsAddUp(t *testing.T) {
 	type state = nodev1.ServiceDeletion
 	checked := &nodev1.Receipt{Checked: 7001}
@@ -229,8 +228,6 @@ func TestReceiptsAddUp(t *testing.T) {
 		{&state{}, &state{}, "", codes.NotFound},
 		{&state{Blocks: 1, Segments: 1}, &state{}, "", codes.OK},
 		{&state{}, &state{Expired: true}, "", codes.OK},
-		{&state{}, nil, "", codes.OK},
-		{nil, &state{Until: 5, GoneBy: 1}, "unknown until all nodes and routers are upgraded", codes.OK},
 		{&state{Until: 5, GoneBy: 1}, &state{}, "incomplete", codes.OK},
 		{&state{Until: 5}, &state{Until: 5, Blocks: 1}, "incomplete", codes.OK},
 		{&state{Until: 5, Blocks: 1, Segments: 1}, &state{Until: 5, GoneBy: 1}, "hidden, compacting segments", codes.OK},
@@ -251,8 +248,7 @@ func TestReceiptsAddUp(t *testing.T) {
 			for _, d := range response.All() {
 				got += d.State() + d.Estimate()
 			}
-			known := test.inStreams != nil && test.inTenant != nil
-			if got != test.want || err != nil || response.KnowsTenant() != known || len(response.GetDeletions()) > 0 {
+			if got != test.want || err != nil || response.GetTenant() == nil || len(response.GetDeletions()) > 0 {
 				t.Errorf("%v and %v: got %q, %v, %v, want %q", test.inStreams, test.inTenant, got, response, err, test.want)
 			}
 			for force, want := range map[bool]codes.Code{false: test.preview, true: codes.OK} {

@@ -11,8 +11,6 @@ type service struct {
 	// Unlike UnimplementedNodeServiceServer, this type has no default methods, so the build fails if a method of the API is missing.
 	nodev1.UnsafeNodeServiceServer
 	*features
-	// Its methods hide those of the features, which are embedded one level deeper.
-	nodev1.LegacyServer
 	node *Node
 }
 
@@ -20,9 +18,7 @@ type service struct {
 // gives up waiting, the pending Raft proposal may still reference the request's block.
 func (n *Node) Service() nodev1.NodeServiceServer { return n.service() }
 
-func (n *Node) service() service {
-	return service{features: &n.features, LegacyServer: nodev1.LegacyServer{Current: &n.features}, node: n}
-}
+func (n *Node) service() service { return service{features: &n.features, node: n} }
 
 // ownService is the node API for calls of the node to itself.
 type ownService struct{ service }

@@ -119,8 +119,9 @@ func TestChecksOfDeletionsChangeNothing(t *testing.T) {
 		s.unfinished(tenants, records.Deletion{Tenant: "anna", Service: "cart", Until: until}, true)
 		s.unfinished(tenants, records.Deletion{Tenant: "anna", Until: until}, true)
 		request := &nodev1.DeleteTenantRequest{GroupId: dataGroup, Ranges: s.whole(tenants), Tenant: "anna", Until: until, DryRun: true}
-		_, err := s.Service().DeleteTenant(s.t.Context(), request)
-		s.check(err)
+		if _, err := s.Service().DeleteTenant(s.t.Context(), request); err == nil {
+			t.Error("the dry run of an outdated release is not refused")
+		}
 		s.deleteService("anna", "shop", time.UnixMilli(int64(until)))
 		s.deleteService("anna", "cart", time.UnixMilli(0)) // This is what -retry sends.
 		s.passes(3)

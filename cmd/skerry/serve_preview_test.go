@@ -101,7 +101,7 @@ func TestOverridesArePreviewed(t *testing.T) {
 	s.stop()
 }
 
-// A node or router of 0.7.0 ignores the overrides, as the fake router does, and responds with a plan for its own.
+// The fake router ignores the overrides, and responds with a plan for its own.
 func TestIgnoredOverridesGiveNoPlan(t *testing.T) {
 	r, file := newFakeRun(t), filepath.Join(t.TempDir(), "overrides.yaml")
 	if err := os.WriteFile(file, []byte("overrides: {}\n"), 0o600); err != nil {

@@ -20,7 +20,7 @@ func TestWorkersAbsent(t *testing.T) {
 		"29s":            0,
 		"5m,4m":          4 * time.Minute,
 		"5m,3s":          0, // The workers are full, and report to one group.
-		"5m,0s":          0, // A leader does not respond, or runs release 0.7.0.
+		"5m,0s":          0, // A leader does not respond.
 		"5m,new 3s":      5 * time.Minute,
 		"3s,new 5m":      0,
 		"5m,busy 3s":     0,

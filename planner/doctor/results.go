@@ -114,13 +114,9 @@ func (s Survey) addOutage(v *Verdict, lost []uint64) {
 	counts, failing := counted.describe()
 	owners := nodev1.GroupNames(slices.DeleteFunc(slices.Clone(lost), func(id uint64) bool { return impact(m, id) == "" }))
 	v.Level, v.Outage, v.Effect = Critical, true, impact(m, lost...)
-	probed := s.Status.GetProbed()
 	v.Measured = counts + "; the probe of " + owners + " failed"
-	if !probed {
-		v.Measured = counts + "; no group was probed"
-	}
-	v.AddsFail = counted.adds.failed > 0 || probed && needAdds && counted.adds.calls == 0
-	v.QueriesFail = counted.queries.failed > 0 || probed && needQueries && counted.queries.calls == 0
+	v.AddsFail = counted.adds.failed > 0 || needAdds && counted.adds.calls == 0
+	v.QueriesFail = counted.queries.failed > 0 || needQueries && counted.queries.calls == 0
 	if !strings.Contains(v.Remedy, "partial-queries") {
 		v.Remedy += offerPartial(m, lost...)
 	}
@@ -154,7 +150,7 @@ func (s Survey) addFailures(v *Verdict) {
 	counts, failing := counted.describe()
 	var silent []uint64
 	for _, group := range s.Status.GetMap().GetGroups() {
-		if id := group.GetGroupId(); s.Status.GetProbed() && !s.responds(id) && impact(s.Status.GetMap(), id) != "" {
+		if id := group.GetGroupId(); !s.responds(id) && impact(s.Status.GetMap(), id) != "" {
 			silent = append(silent, id)
 		}
 	}

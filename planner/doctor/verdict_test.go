@@ -134,14 +134,6 @@ func TestVerdictRestsOnResults(t *testing.T) {
 	}
 }
 
-func TestOldRouterClaimsNoProbe(t *testing.T) {
-	s := surveyOf("b")
-	s.Status.Probed = false
-	if v := s.Verdict(); v.AddsFail || v.QueriesFail || !strings.HasSuffix(v.Measured, "no group was probed") {
-		t.Errorf("got %+v", v)
-	}
-}
-
 func TestProbeCorrectsTheDirectory(t *testing.T) {
 	s := surveyOf("")
 	s.State = &nodev1.ClusterStateResponse{Findings: []*nodev1.Finding{

@@ -129,7 +129,7 @@ func (r recording) testInUse(t *testing.T) {
 	wantSameData(t, data, dataOf(t, s.restart(t, today), until))
 	if *allReleases && r.format < clusterv1.MaxFormat {
 		n := s.cluster.Nodes[0]
-		wantRefused(t, n, released(t, r.commit))
+		wantRefused(t, n, released(t, r.commit), tooOldForTheData)
 		n.Process.Path = today
 		must(t, n.Start(), n.Process.AwaitReady(t.Context()))
 	}

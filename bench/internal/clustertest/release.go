@@ -31,6 +31,7 @@ var releases = []release{
 	{"464b912b7cbd79556b46a4b9b93fbed792c9c063", 13}, // 0.5.0
 	{"6d8693063d96f64012712081ed77f604dc9354f8", 14}, // 0.6.0
 	{"5f48a55764d4e9e5a1ee07a5724b8e3d8846ff45", 14}, // 0.7.0
+	{"597b4e032c8d418259c7251d25d8a4320a048f67", 14}, // 0.8.0
 }
 
 // unreleased lists commits for data formats that no release has as its newest.
@@ -55,9 +56,11 @@ func isRelease(path string) bool {
 	})
 }
 
-// orNoStorage adds -storage.backend=none to a node's arguments that name no bucket. Old releases neither know nor need that value.
+// orNoStorage adds -storage.backend=none to a node's arguments that name no bucket. Releases before 0.8.0 neither know
+// nor need that value.
 func orNoStorage(path string, args []string) []string {
-	if isRelease(path) || slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "-storage.") }) {
+	outdated := isRelease(path) && !strings.Contains(path, LastRelease())
+	if outdated || slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "-storage.") }) {
 		return args
 	}
 	return append(slices.Clip(args), "-storage.backend=none")

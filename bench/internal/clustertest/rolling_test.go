@@ -153,7 +153,7 @@ func TestRollingUpgrade(t *testing.T) {
 	if format == clusterv1.MaxFormat {
 		must(t, c.Nodes[0].Stop())
 	} else {
-		wantRefused(t, c.Nodes[0], old)
+		wantRefused(t, c.Nodes[0], old, tooOldForTheData)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
@@ -190,8 +190,10 @@ func startRouter(t *testing.T, c *Cluster, binary string, flags ...string) (*Pro
 	return router, address
 }
 
-// wantRefused checks that a node exits when its binary is too old for the stored data, and that the error names the fix.
-func wantRefused(t *testing.T, n *Node, binary string) {
+const tooOldForTheData = "run the release that wrote it, or a newer one"
+
+// wantRefused checks that a node exits when it is restarted with a binary, and that the error names the fix.
+func wantRefused(t *testing.T, n *Node, binary, fix string) {
 	t.Helper()
 	must(t, n.Stop())
 	n.Process.Path = binary
@@ -199,9 +201,9 @@ func wantRefused(t *testing.T, n *Node, binary string) {
 	select {
 	case <-n.Process.Exited():
 	case <-time.After(time.Minute):
-		t.Fatal("a node that does not know the format runs")
+		t.Fatal("the node runs")
 	}
-	if log := n.Process.Tail(10); n.Process.End() == nil || !strings.Contains(log, "run the release that wrote it, or a newer one") {
+	if log := n.Process.Tail(10); n.Process.End() == nil || !strings.Contains(log, fix) {
 		t.Errorf("it ended with %v:\n%s", n.Process.End(), log)
 	}
 }

@@ -206,14 +206,11 @@ func (i *clusterIndex) blocksOf(ctx context.Context, tenant string, yield func(*
 // tombstonesMax is the largest number of tombstones that a group lists at once.
 const tombstonesMax = 10_000
 
-// tombstones fetches the cluster's tombstones. Every group must respond, because a rebuild would otherwise add expired blocks. If the list is truncated
-// or the admin API is unavailable, it only warns: a group refuses a block that a tombstone names, and retention asks to remove an expired block again.
+// tombstones fetches the cluster's tombstones. Every group must respond, because a rebuild would otherwise add expired
+// blocks. If the admin API is unavailable, it only warns: a group refuses a block that a tombstone names, and retention
+// asks to remove an expired block again.
 func (i *clusterIndex) tombstones(ctx context.Context) (rebuild.Tombstones, []string, error) {
 	var all rebuild.Tombstones
-	warnings := []string{}
-	warn := func(format string, args ...any) {
-		warnings = append(warnings, "objects that await deletion may be reported as missing: "+fmt.Sprintf(format, args...))
-	}
 	list := func(from []byte, groups ...uint64) ([]*adminv1.GroupTombstones, error) {
 		request := &adminv1.ListTombstonesRequest{GroupIds: groups, Limit: tombstonesMax, From: from}
 		response, err := ask(ctx, i.operator.Client, i.operator.Admin.ListTombstones, request)
@@ -221,8 +218,8 @@ func (i *clusterIndex) tombstones(ctx context.Context) (rebuild.Tombstones, []st
 	}
 	pages, err := list([]byte{0})
 	if noOperatorAccess(err) {
-		warn("%s does not list tombstones (%v)", i.operator.Client.Addr, err)
-		return all, warnings, nil
+		const warning = "objects that await deletion may be reported as missing: %s does not list tombstones (%v)"
+		return all, []string{fmt.Sprintf(warning, i.operator.Client.Addr, err)}, nil
 	}
 	if err != nil {
 		return all, nil, err
@@ -239,8 +236,6 @@ func (i *clusterIndex) tombstones(ctx context.Context) (rebuild.Tombstones, []st
 				return all, nil, err
 			}
 			pages = append(more, pages...)
-		} else if group.GetList().GetTruncated() {
-			warn("group %d has more than %d tombstones: upgrade the nodes and routers", group.GetGroupId(), tombstonesMax)
 		}
 		for _, info := range group.GetList().GetTombstones() {
 			// Retention dates its tombstones a day ahead. The margin is for clocks that differ.
@@ -254,5 +249,5 @@ func (i *clusterIndex) tombstones(ctx context.Context) (rebuild.Tombstones, []st
 		}
 		all.Removed.NoteListed(group.GetList())
 	}
-	return all, warnings, nil
+	return all, []string{}, nil
 }

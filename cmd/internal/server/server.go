@@ -380,6 +380,11 @@ func (s *server) ready() error {
 	if !s.router.Ready() {
 		return fmt.Errorf("the router has no map of the cluster yet: %s", s.whoIsAsked())
 	}
+	// The map keeps the release of a node that is down, so only a cluster without any current node counts as outdated.
+	nodes := s.routerMap().GetNodes()
+	if len(nodes) > 0 && !slices.ContainsFunc(nodes, func(n *clusterv1.Node) bool { return n.CheckRelease() == nil }) {
+		return nodes[0].CheckRelease()
+	}
 	if silence := s.router.Silence(); silence > routerCutOff {
 		return fmt.Errorf("no node has responded for %s: the router is cut off, or all nodes are down", silence.Round(time.Second))
 	}

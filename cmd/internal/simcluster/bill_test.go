@@ -17,8 +17,7 @@ func TestRequestsAreCountedByTenant(t *testing.T) {
 		s.startWorker(8).work(2 * time.Minute)
 		status, err := ask(s.life, s.cluster.admin.CompactionStatus, &adminv1.CompactionStatusRequest{ObjectsByTenant: true})
 		s.must(err)
-		parts, err := usage.ObjectsByTenant(status.GetGroups())
-		s.must(err)
+		parts := usage.ObjectsByTenant(status.GetGroups())
 		if ratio := parts["queued-0"] / parts["queued-1"]; len(parts) != 4 || !(ratio > 2 && ratio < 4) {
 			t.Errorf("the parts are %v, although the first tenant had three times the jobs", parts)
 		}

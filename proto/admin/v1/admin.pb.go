@@ -79,7 +79,7 @@ type StatusResponse struct {
 	Nodes   []*NodeStatus          `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	// The groups whose probe has succeeded.
 	ServingGroups []uint64 `protobuf:"varint,4,rep,packed,name=serving_groups,json=servingGroups,proto3" json:"serving_groups,omitempty"`
-	// Set if the groups were probed. Routers up to 0.3.0 cannot do that.
+	// Set if the groups were probed.
 	Probed        bool `protobuf:"varint,5,opt,name=probed,proto3" json:"probed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2987,7 +2987,7 @@ type NodeActivity struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	NodeId   string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	Activity *v11.ActivityResponse  `protobuf:"bytes,2,opt,name=activity,proto3" json:"activity,omitempty"`
-	// Set if the call to the node failed, or the node runs an older release.
+	// Set if the call to the node failed.
 	Error         string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -1307,8 +1307,7 @@ const (
 //
 // TenantStatsService is served on the same ports as metastore.v1.TenantService.
 type TenantStatsServiceClient interface {
-	// ListTenantStats is like TenantService.GetTenant for up to 1,000 tenants at once. It returns UNIMPLEMENTED if it reaches a node of
-	// an older release.
+	// ListTenantStats is like TenantService.GetTenant for up to 1,000 tenants at once.
 	ListTenantStats(ctx context.Context, in *ListTenantStatsRequest, opts ...grpc.CallOption) (*ListTenantStatsResponse, error)
 }
 
@@ -1336,8 +1335,7 @@ func (c *tenantStatsServiceClient) ListTenantStats(ctx context.Context, in *List
 //
 // TenantStatsService is served on the same ports as metastore.v1.TenantService.
 type TenantStatsServiceServer interface {
-	// ListTenantStats is like TenantService.GetTenant for up to 1,000 tenants at once. It returns UNIMPLEMENTED if it reaches a node of
-	// an older release.
+	// ListTenantStats is like TenantService.GetTenant for up to 1,000 tenants at once.
 	ListTenantStats(context.Context, *ListTenantStatsRequest) (*ListTenantStatsResponse, error)
 }
 

@@ -1,5 +1,10 @@
 package clusterv1
 
+import (
+	"fmt"
+	"regexp"
+)
+
 // FirstFormat is the first data format. A stored format number of 0 also means this format.
 const FirstFormat = 1
 
@@ -61,4 +66,17 @@ func (c *Cluster) FormatOrFirst() uint32 { return max(c.GetActiveVersion(), Firs
 // WorksWith reports whether the node's build supports a data format.
 func (n *Node) WorksWith(format uint32) bool {
 	return n.GetMinFormat() <= format && format <= max(n.GetMaxFormat(), FirstFormat)
+}
+
+var outdatedVersion = regexp.MustCompile(`^0\.[1-7]\.`)
+
+// CheckRelease fails if the node's release is older than the previous one, so that it would misread this build's calls.
+// It also looks at the data format, because a program that embeds a node has version numbers of its own.
+func (n *Node) CheckRelease() error {
+	if n.GetMaxFormat() > FourteenthFormat || !outdatedVersion.MatchString(n.GetVersion()) {
+		return nil
+	}
+	return fmt.Errorf("node %s runs release %s, but this release works only beside 0.8.0: first upgrade all nodes "+
+		"and routers to 0.8.0, or stop them all and start them with this release; see docs/upgrades.md",
+		n.GetNodeId(), n.GetVersion())
 }

@@ -1449,7 +1449,7 @@ type TenantSize struct {
 	// The seconds from the start of the oldest partition in recent_bytes until now.
 	RecentSeconds uint64 `protobuf:"varint,8,opt,name=recent_seconds,json=recentSeconds,proto3" json:"recent_seconds,omitempty"`
 	// With BREAKDOWN_TENANT, the tenant's retention period on the responding node, in nanoseconds; 0 keeps data forever.
-	// It is unset if the node removes nothing at present, or runs release 0.7.0.
+	// It is unset if the node removes nothing at present.
 	Retention     *int64 `protobuf:"varint,9,opt,name=retention,proto3,oneof" json:"retention,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -29,7 +29,6 @@ const (
 type PollMode int32
 
 const (
-	// Routers of 0.7.0 send flags instead.
 	PollMode_POLL_MODE_UNSPECIFIED PollMode = 0
 	// Only asks which work is due. It changes nothing, so it waits for no other poll.
 	PollMode_POLL_MODE_PROBE PollMode = 1
@@ -312,12 +311,7 @@ type PollCompactionRequest struct {
 	// No group needs the slots for ordinary compaction, so rewrites and merges may take them.
 	Spare bool `protobuf:"varint,7,opt,name=spare,proto3" json:"spare,omitempty"`
 	// Release 0.8.0 neither sends nor reads this.
-	Worker *WorkerLoad `protobuf:"bytes,12,opt,name=worker,proto3" json:"worker,omitempty"`
-	// Release 0.7.0 states the mode with these. Only legacy_calls.go uses them.
-	ReportsOnly   bool `protobuf:"varint,3,opt,name=reports_only,json=reportsOnly,proto3" json:"reports_only,omitempty"`
-	AlsoFill      bool `protobuf:"varint,4,opt,name=also_fill,json=alsoFill,proto3" json:"also_fill,omitempty"`
-	CountDue      bool `protobuf:"varint,5,opt,name=count_due,json=countDue,proto3" json:"count_due,omitempty"`
-	AssignCreated bool `protobuf:"varint,6,opt,name=assign_created,json=assignCreated,proto3" json:"assign_created,omitempty"`
+	Worker        *WorkerLoad `protobuf:"bytes,12,opt,name=worker,proto3" json:"worker,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -385,34 +379,6 @@ func (x *PollCompactionRequest) GetWorker() *WorkerLoad {
 		return x.Worker
 	}
 	return nil
-}
-
-func (x *PollCompactionRequest) GetReportsOnly() bool {
-	if x != nil {
-		return x.ReportsOnly
-	}
-	return false
-}
-
-func (x *PollCompactionRequest) GetAlsoFill() bool {
-	if x != nil {
-		return x.AlsoFill
-	}
-	return false
-}
-
-func (x *PollCompactionRequest) GetCountDue() bool {
-	if x != nil {
-		return x.CountDue
-	}
-	return false
-}
-
-func (x *PollCompactionRequest) GetAssignCreated() bool {
-	if x != nil {
-		return x.AssignCreated
-	}
-	return false
 }
 
 type PollCompactionResponse struct {
@@ -844,11 +810,10 @@ type CompactionStatusResponse struct {
 	// The segments and result blocks of the group's jobs, averaged over about ten minutes. A new leader leaves it unset.
 	ObjectsPerSecond *float64 `protobuf:"fixed64,12,opt,name=objects_per_second,json=objectsPerSecond,proto3,oneof" json:"objects_per_second,omitempty"`
 	// Nanoseconds since a worker's poll last reached the leader, through any router. Unless polled is set, none has
-	// since it began to lead, and this is its time in office. Followers and release 0.7.0 leave it 0.
+	// since it began to lead, and this is its time in office. Followers leave it 0.
 	UnpolledFor int64 `protobuf:"varint,13,opt,name=unpolled_for,json=unpolledFor,proto3" json:"unpolled_for,omitempty"`
 	Polled      bool  `protobuf:"varint,14,opt,name=polled,proto3" json:"polled,omitempty"`
 	// Each tenant's part of objects_per_second: its own blocks, and an equal share of the segments of each of its jobs.
-	// Release 0.7.0 leaves it empty.
 	ObjectsByTenant map[string]float64 `protobuf:"bytes,15,rep,name=objects_by_tenant,json=objectsByTenant,proto3" json:"objects_by_tenant,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -1905,17 +1870,13 @@ const file_node_v1_compaction_proto_rawDesc = "" +
 	"\x10DUTY_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fDUTY_COMPACTION\x10\x01\x12\x11\n" +
 	"\rDUTY_REWRITES\x10\x02\x12\x10\n" +
-	"\fDUTY_CLEANUP\x10\x03\"\xf1\x02\n" +
+	"\fDUTY_CLEANUP\x10\x03\"\xf3\x01\n" +
 	"\x15PollCompactionRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12;\n" +
 	"\x04poll\x18\x02 \x01(\v2'.metastore.v1.PollCompactionJobsRequestR\x04poll\x12,\n" +
 	"\x04mode\x18\v \x01(\x0e2\x18.skerry.node.v1.PollModeR\x04mode\x12\x14\n" +
 	"\x05spare\x18\a \x01(\bR\x05spare\x122\n" +
-	"\x06worker\x18\f \x01(\v2\x1a.skerry.node.v1.WorkerLoadR\x06worker\x12!\n" +
-	"\freports_only\x18\x03 \x01(\bR\vreportsOnly\x12\x1b\n" +
-	"\talso_fill\x18\x04 \x01(\bR\balsoFill\x12\x1b\n" +
-	"\tcount_due\x18\x05 \x01(\bR\bcountDue\x12%\n" +
-	"\x0eassign_created\x18\x06 \x01(\bR\rassignCreatedJ\x04\b\b\x10\v\"\xd6\x01\n" +
+	"\x06worker\x18\f \x01(\v2\x1a.skerry.node.v1.WorkerLoadR\x06workerJ\x04\b\x03\x10\aJ\x04\b\b\x10\v\"\xd6\x01\n" +
 	"\x16PollCompactionResponse\x12<\n" +
 	"\x04poll\x18\x01 \x01(\v2(.metastore.v1.PollCompactionJobsResponseR\x04poll\x12\x14\n" +
 	"\x05freed\x18\x02 \x01(\rR\x05freed\x12\x16\n" +

@@ -330,13 +330,10 @@ type DeleteTenantRequest struct {
 	Until uint64 `protobuf:"varint,4,opt,name=until,proto3" json:"until,omitempty"`
 	// The deletion comes from its record in the bucket, so it is accepted during a restore.
 	Recorded bool `protobuf:"varint,5,opt,name=recorded,proto3" json:"recorded,omitempty"`
-	// Release 0.7.0 needs the first of these, and calls other operations with the rest. Only legacy_calls.go uses them.
-	ReadsRecording   bool   `protobuf:"varint,6,opt,name=reads_recording,json=readsRecording,proto3" json:"reads_recording,omitempty"`
-	UnfinishedTenant string `protobuf:"bytes,7,opt,name=unfinished_tenant,json=unfinishedTenant,proto3" json:"unfinished_tenant,omitempty"`
-	DryRun           bool   `protobuf:"varint,8,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
-	WriteRecords     bool   `protobuf:"varint,9,opt,name=write_records,json=writeRecords,proto3" json:"write_records,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Releases before 0.8.0 inspect a deletion with this. It is refused, because ignoring it would delete the data.
+	DryRun        bool `protobuf:"varint,8,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DeleteTenantRequest) Reset() {
@@ -404,20 +401,6 @@ func (x *DeleteTenantRequest) GetRecorded() bool {
 	return false
 }
 
-func (x *DeleteTenantRequest) GetReadsRecording() bool {
-	if x != nil {
-		return x.ReadsRecording
-	}
-	return false
-}
-
-func (x *DeleteTenantRequest) GetUnfinishedTenant() string {
-	if x != nil {
-		return x.UnfinishedTenant
-	}
-	return ""
-}
-
 func (x *DeleteTenantRequest) GetDryRun() bool {
 	if x != nil {
 		return x.DryRun
@@ -425,24 +408,14 @@ func (x *DeleteTenantRequest) GetDryRun() bool {
 	return false
 }
 
-func (x *DeleteTenantRequest) GetWriteRecords() bool {
-	if x != nil {
-		return x.WriteRecords
-	}
-	return false
-}
-
 type DeleteTenantResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The blocks that were removed from the index. Datasets in segments are only hidden, and are not counted.
-	Blocks      uint64     `protobuf:"varint,1,opt,name=blocks,proto3" json:"blocks,omitempty"`
-	ObjectBytes uint64     `protobuf:"varint,2,opt,name=object_bytes,json=objectBytes,proto3" json:"object_bytes,omitempty"`
-	Recording   *Recording `protobuf:"bytes,3,opt,name=recording,proto3" json:"recording,omitempty"`
-	// Release 0.7.0 gets a DeletionRest in these and in blocks. Only legacy_calls.go uses them.
-	Known           bool `protobuf:"varint,4,opt,name=known,proto3" json:"known,omitempty"`
-	BesideLaterData bool `protobuf:"varint,5,opt,name=beside_later_data,json=besideLaterData,proto3" json:"beside_later_data,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	Blocks        uint64     `protobuf:"varint,1,opt,name=blocks,proto3" json:"blocks,omitempty"`
+	ObjectBytes   uint64     `protobuf:"varint,2,opt,name=object_bytes,json=objectBytes,proto3" json:"object_bytes,omitempty"`
+	Recording     *Recording `protobuf:"bytes,3,opt,name=recording,proto3" json:"recording,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DeleteTenantResponse) Reset() {
@@ -494,20 +467,6 @@ func (x *DeleteTenantResponse) GetRecording() *Recording {
 		return x.Recording
 	}
 	return nil
-}
-
-func (x *DeleteTenantResponse) GetKnown() bool {
-	if x != nil {
-		return x.Known
-	}
-	return false
-}
-
-func (x *DeleteTenantResponse) GetBesideLaterData() bool {
-	if x != nil {
-		return x.BesideLaterData
-	}
-	return false
 }
 
 // BegunDeletion names a deletion that some group knows, and one range that it must reach.
@@ -803,24 +762,20 @@ const file_node_v1_deletions_proto_rawDesc = "" +
 	"\aoutcome\x18\x01 \x01(\v2!.skerry.raftlog.v1.RemovalOutcomeR\aoutcome\x12\x1e\n" +
 	"\n" +
 	"unrecorded\x18\x02 \x01(\tR\n" +
-	"unrecorded\"\xc9\x02\n" +
+	"unrecorded\"\xe0\x01\n" +
 	"\x13DeleteTenantRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x123\n" +
 	"\x06ranges\x18\x02 \x03(\v2\x1b.skerry.cluster.v1.RangeRefR\x06ranges\x12\x16\n" +
 	"\x06tenant\x18\x03 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05until\x18\x04 \x01(\x04R\x05until\x12\x1a\n" +
-	"\brecorded\x18\x05 \x01(\bR\brecorded\x12'\n" +
-	"\x0freads_recording\x18\x06 \x01(\bR\x0ereadsRecording\x12+\n" +
-	"\x11unfinished_tenant\x18\a \x01(\tR\x10unfinishedTenant\x12\x17\n" +
-	"\adry_run\x18\b \x01(\bR\x06dryRun\x12#\n" +
-	"\rwrite_records\x18\t \x01(\bR\fwriteRecordsJ\x04\b\n" +
-	"\x10\v\"\xd2\x01\n" +
+	"\brecorded\x18\x05 \x01(\bR\brecorded\x12\x17\n" +
+	"\adry_run\x18\b \x01(\bR\x06dryRunJ\x04\b\x06\x10\aJ\x04\b\a\x10\bJ\x04\b\t\x10\n" +
+	"J\x04\b\n" +
+	"\x10\v\"\x90\x01\n" +
 	"\x14DeleteTenantResponse\x12\x16\n" +
 	"\x06blocks\x18\x01 \x01(\x04R\x06blocks\x12!\n" +
 	"\fobject_bytes\x18\x02 \x01(\x04R\vobjectBytes\x127\n" +
-	"\trecording\x18\x03 \x01(\v2\x19.skerry.node.v1.RecordingR\trecording\x12\x14\n" +
-	"\x05known\x18\x04 \x01(\bR\x05known\x12*\n" +
-	"\x11beside_later_data\x18\x05 \x01(\bR\x0fbesideLaterDataJ\x04\b\x06\x10\a\"\x9c\x01\n" +
+	"\trecording\x18\x03 \x01(\v2\x19.skerry.node.v1.RecordingR\trecordingJ\x04\b\x04\x10\a\"\x9c\x01\n" +
 	"\rBegunDeletion\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x121\n" +
 	"\x05range\x18\x02 \x01(\v2\x1b.skerry.cluster.v1.RangeRefR\x05range\x12=\n" +

@@ -758,7 +758,7 @@ type NodeReport struct {
 	// Clients have added blocks through the process.
 	ServesClients bool             `protobuf:"varint,7,opt,name=serves_clients,json=servesClients,proto3" json:"serves_clients,omitempty"`
 	Retention     *RetentionReport `protobuf:"bytes,8,opt,name=retention,proto3" json:"retention,omitempty"`
-	// Only release 0.7.0 sets this.
+	// Never set. It stays for the programs that read it.
 	NamelessCallers []string     `protobuf:"bytes,9,rep,name=nameless_callers,json=namelessCallers,proto3" json:"nameless_callers,omitempty"`
 	Clock           *ClockReport `protobuf:"bytes,10,opt,name=clock,proto3" json:"clock,omitempty"`
 	// The certificates that the node's TLS configuration uses; empty without TLS.

@@ -884,7 +884,7 @@ type PlanRetentionResponse struct {
 	Tenants         []*TenantRetention `protobuf:"bytes,11,rep,name=tenants,proto3" json:"tenants,omitempty"`
 	// The id of the request, if the node has remembered the plan.
 	PlanId string `protobuf:"bytes,12,opt,name=plan_id,json=planId,proto3" json:"plan_id,omitempty"`
-	// Set if the plan is for the overrides of the request. Release 0.7.0 ignores those.
+	// Set if the plan is for the overrides of the request.
 	Preview       *OverridesPreview `protobuf:"bytes,13,opt,name=preview,proto3" json:"preview,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1164,9 +1164,7 @@ type ApproveRetentionRequest struct {
 	// If not 0, the approval is for this size limit of its tenant, and has no period. The leader removes the data at once.
 	SizeLimit uint64 `protobuf:"varint,4,opt,name=size_limit,json=sizeLimit,proto3" json:"size_limit,omitempty"`
 	// If set instead of an approval, the removals for size limits that the plan with this id has shown are approved.
-	PlanId string `protobuf:"bytes,5,opt,name=plan_id,json=planId,proto3" json:"plan_id,omitempty"`
-	// Release 0.7.0 calls AdoptBaselines with this. Only legacy_calls.go uses it.
-	Baselines     *SizeBaselines `protobuf:"bytes,6,opt,name=baselines,proto3" json:"baselines,omitempty"`
+	PlanId        string `protobuf:"bytes,5,opt,name=plan_id,json=planId,proto3" json:"plan_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1234,13 +1232,6 @@ func (x *ApproveRetentionRequest) GetPlanId() string {
 		return x.PlanId
 	}
 	return ""
-}
-
-func (x *ApproveRetentionRequest) GetBaselines() *SizeBaselines {
-	if x != nil {
-		return x.Baselines
-	}
-	return nil
 }
 
 type AdoptBaselinesRequest struct {
@@ -2056,15 +2047,14 @@ const file_node_v1_retention_proto_rawDesc = "" +
 	"\x03off\x18\x06 \x01(\bR\x03off\">\n" +
 	"\fTenantPeriod\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x16\n" +
-	"\x06period\x18\x02 \x01(\x03R\x06period\"\x84\x02\n" +
+	"\x06period\x18\x02 \x01(\x03R\x06period\"\xcd\x01\n" +
 	"\x17ApproveRetentionRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12@\n" +
 	"\bapproval\x18\x02 \x01(\v2$.skerry.raftlog.v1.RetentionApprovalR\bapproval\x12\x17\n" +
 	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12\x1d\n" +
 	"\n" +
 	"size_limit\x18\x04 \x01(\x04R\tsizeLimit\x12\x17\n" +
-	"\aplan_id\x18\x05 \x01(\tR\x06planId\x12;\n" +
-	"\tbaselines\x18\x06 \x01(\v2\x1d.skerry.node.v1.SizeBaselinesR\tbaselines\"o\n" +
+	"\aplan_id\x18\x05 \x01(\tR\x06planIdJ\x04\b\x06\x10\a\"o\n" +
 	"\x15AdoptBaselinesRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x12;\n" +
 	"\tbaselines\x18\x02 \x01(\v2\x1d.skerry.node.v1.SizeBaselinesR\tbaselines\"\x18\n" +
@@ -2184,20 +2174,19 @@ var file_node_v1_retention_proto_depIdxs = []int32{
 	7,  // 12: skerry.node.v1.PlanRetentionResponse.preview:type_name -> skerry.node.v1.OverridesPreview
 	12, // 13: skerry.node.v1.RetentionPeriods.tenants:type_name -> skerry.node.v1.TenantPeriod
 	30, // 14: skerry.node.v1.ApproveRetentionRequest.approval:type_name -> skerry.raftlog.v1.RetentionApproval
-	16, // 15: skerry.node.v1.ApproveRetentionRequest.baselines:type_name -> skerry.node.v1.SizeBaselines
-	16, // 16: skerry.node.v1.AdoptBaselinesRequest.baselines:type_name -> skerry.node.v1.SizeBaselines
-	17, // 17: skerry.node.v1.SizeBaselines.tenants:type_name -> skerry.node.v1.SizeBaseline
-	18, // 18: skerry.node.v1.SizeBaseline.counted:type_name -> skerry.node.v1.MergeSettings
-	31, // 19: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
-	5,  // 20: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
-	27, // 21: skerry.node.v1.RetentionSettingsResponse.periods:type_name -> skerry.node.v1.RetentionSettingsResponse.PeriodsEntry
-	28, // 22: skerry.node.v1.RetentionSettingsResponse.size_limits:type_name -> skerry.node.v1.RetentionSettingsResponse.SizeLimitsEntry
-	29, // 23: skerry.node.v1.RetentionSettingsResponse.doubts:type_name -> skerry.node.v1.RetentionSettingsResponse.DoubtsEntry
-	24, // [24:24] is the sub-list for method output_type
-	24, // [24:24] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	16, // 15: skerry.node.v1.AdoptBaselinesRequest.baselines:type_name -> skerry.node.v1.SizeBaselines
+	17, // 16: skerry.node.v1.SizeBaselines.tenants:type_name -> skerry.node.v1.SizeBaseline
+	18, // 17: skerry.node.v1.SizeBaseline.counted:type_name -> skerry.node.v1.MergeSettings
+	31, // 18: skerry.node.v1.UndoRetentionResponse.outcome:type_name -> skerry.raftlog.v1.RetentionUndone
+	5,  // 19: skerry.node.v1.ApproveRetentionResponse.approved:type_name -> skerry.node.v1.RetentionQuestion
+	27, // 20: skerry.node.v1.RetentionSettingsResponse.periods:type_name -> skerry.node.v1.RetentionSettingsResponse.PeriodsEntry
+	28, // 21: skerry.node.v1.RetentionSettingsResponse.size_limits:type_name -> skerry.node.v1.RetentionSettingsResponse.SizeLimitsEntry
+	29, // 22: skerry.node.v1.RetentionSettingsResponse.doubts:type_name -> skerry.node.v1.RetentionSettingsResponse.DoubtsEntry
+	23, // [23:23] is the sub-list for method output_type
+	23, // [23:23] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_node_v1_retention_proto_init() }

@@ -9,20 +9,12 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// DeletionUnknown is the state of a tenant's deletion while release 0.7.0 runs.
-const DeletionUnknown = "unknown until all nodes and routers are upgraded"
-
 // All returns the deletion of the whole tenant, if one is known, followed by those of its services.
 func (r *ListServiceDeletionsResponse) All() []*ServiceDeletion {
 	if r.GetTenant().GetUntil() == 0 {
 		return r.GetDeletions()
 	}
 	return append([]*ServiceDeletion{r.Tenant}, r.Deletions...)
-}
-
-// KnowsTenant reports whether all routers and nodes could tell about the deletion of the whole tenant.
-func (r *ListServiceDeletionsResponse) KnowsTenant() bool {
-	return r.GetTenant() != nil && !r.Tenant.Unknown
 }
 
 // Hidden reports whether all of a service was deleted, but still counts in sizes.
@@ -49,8 +41,6 @@ func (d *ServiceDeletion) State() string {
 		hidden, removed = "hidden, compacting segments", "removed"
 	}
 	switch {
-	case d.GetUnknown():
-		return DeletionUnknown
 	case d.GetIncomplete():
 		return "incomplete"
 	case d.GetStopped():
@@ -77,7 +67,7 @@ func (d *ServiceDeletion) State() string {
 
 // Emptied reports whether all groups have applied the deletion, and know no object that may hold its data.
 func (d *ServiceDeletion) Emptied() bool {
-	return !d.GetUnknown() && !d.GetIncomplete() && !d.GetExpired() && d.GetBlocks()+d.GetTombstoned() == 0
+	return !d.GetIncomplete() && !d.GetExpired() && d.GetBlocks()+d.GetTombstoned() == 0
 }
 
 // Estimate returns the remaining time of the rewrites, or the end of the deletion, as a suffix for State. It is "" if

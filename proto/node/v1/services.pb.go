@@ -29,11 +29,9 @@ type DeleteServiceRequest struct {
 	Ranges   []*v1.RangeRef         `protobuf:"bytes,2,rep,name=ranges,proto3" json:"ranges,omitempty"`
 	Deletion *v11.DeletedService    `protobuf:"bytes,3,opt,name=deletion,proto3" json:"deletion,omitempty"`
 	// The deletion comes from its record in the bucket, so it is accepted during a restore.
-	Recorded bool `protobuf:"varint,4,opt,name=recorded,proto3" json:"recorded,omitempty"`
-	// Release 0.7.0 needs this. Only legacy_calls.go uses it.
-	ReadsRecording bool `protobuf:"varint,5,opt,name=reads_recording,json=readsRecording,proto3" json:"reads_recording,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	Recorded      bool `protobuf:"varint,4,opt,name=recorded,proto3" json:"recorded,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DeleteServiceRequest) Reset() {
@@ -90,13 +88,6 @@ func (x *DeleteServiceRequest) GetDeletion() *v11.DeletedService {
 func (x *DeleteServiceRequest) GetRecorded() bool {
 	if x != nil {
 		return x.Recorded
-	}
-	return false
-}
-
-func (x *DeleteServiceRequest) GetReadsRecording() bool {
-	if x != nil {
-		return x.ReadsRecording
 	}
 	return false
 }
@@ -312,7 +303,7 @@ type ListServiceDeletionsResponse struct {
 	Deletions []*ServiceDeletion `protobuf:"bytes,1,rep,name=deletions,proto3" json:"deletions,omitempty"`
 	// For display: how the bucket keeps deleted objects, or why that is unknown.
 	BucketKeeps []string `protobuf:"bytes,2,rep,name=bucket_keeps,json=bucketKeeps,proto3" json:"bucket_keeps,omitempty"`
-	// The deletion of the whole tenant, with an empty service. It is set even if there was none, except by release 0.7.0.
+	// The deletion of the whole tenant, with an empty service. It is set even if there was none.
 	Tenant        *ServiceDeletion `protobuf:"bytes,3,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -401,7 +392,7 @@ type ServiceDeletion struct {
 	Segments uint64 `protobuf:"varint,14,opt,name=segments,proto3" json:"segments,omitempty"`
 	// Once the deletion is done, this repeats receipt.checked. Only routers set it.
 	GoneBy uint64 `protobuf:"varint,15,opt,name=gone_by,json=goneBy,proto3" json:"gone_by,omitempty"`
-	// A node of release 0.7.0 has responded, so the counts may be too low. Only routers set it.
+	// Never set. It stays for the programs that read it.
 	Unknown bool `protobuf:"varint,16,opt,name=unknown,proto3" json:"unknown,omitempty"`
 	// No compaction-worker polls, so the deletion cannot advance. Only routers set it.
 	NoWorkers bool `protobuf:"varint,17,opt,name=no_workers,json=noWorkers,proto3" json:"no_workers,omitempty"`
@@ -678,13 +669,12 @@ var File_node_v1_services_proto protoreflect.FileDescriptor
 
 const file_node_v1_services_proto_rawDesc = "" +
 	"\n" +
-	"\x16node/v1/services.proto\x12\x0eskerry.node.v1\x1a\x18cluster/v1/cluster.proto\x1a\x19raftlog/v1/services.proto\"\xea\x01\n" +
+	"\x16node/v1/services.proto\x12\x0eskerry.node.v1\x1a\x18cluster/v1/cluster.proto\x1a\x19raftlog/v1/services.proto\"\xc7\x01\n" +
 	"\x14DeleteServiceRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x123\n" +
 	"\x06ranges\x18\x02 \x03(\v2\x1b.skerry.cluster.v1.RangeRefR\x06ranges\x12=\n" +
 	"\bdeletion\x18\x03 \x01(\v2!.skerry.raftlog.v1.DeletedServiceR\bdeletion\x12\x1a\n" +
-	"\brecorded\x18\x04 \x01(\bR\brecorded\x12'\n" +
-	"\x0freads_recording\x18\x05 \x01(\bR\x0ereadsRecording\";\n" +
+	"\brecorded\x18\x04 \x01(\bR\brecordedJ\x04\b\x05\x10\x06\";\n" +
 	"\tRecording\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12\x18\n" +
 	"\askipped\x18\x02 \x01(\tR\askipped\"P\n" +

@@ -50,16 +50,6 @@ func (m *DeleteServiceRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) 
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if m.ReadsRecording {
-		i--
-		if m.ReadsRecording {
-			dAtA[i] = 1
-		} else {
-			dAtA[i] = 0
-		}
-		i--
-		dAtA[i] = 0x28
-	}
 	if m.Recorded {
 		i--
 		if m.Recorded {
@@ -627,9 +617,6 @@ func (m *DeleteServiceRequest) SizeVT() (n int) {
 	if m.Recorded {
 		n += 2
 	}
-	if m.ReadsRecording {
-		n += 2
-	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -985,26 +972,6 @@ func (m *DeleteServiceRequest) unmarshalVTDepth(dAtA []byte, dEpTh int) error {
 				}
 			}
 			m.Recorded = bool(v != 0)
-		case 5:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field ReadsRecording", wireType)
-			}
-			var v int
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				v |= int(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-			m.ReadsRecording = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

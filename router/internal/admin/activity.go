@@ -56,12 +56,10 @@ func (s *Service) applyAnswerLimit(tenant *nodev1.TenantSettings) {
 func heaviestTenants(nodes []*adminv1.NodeActivity, m *clusterv1.RangeMap, listed int) *nodev1.TenantLoads {
 	var parts []*nodev1.TenantLoads
 	for _, node := range nodes {
-		if node.GetActivity().GetTenants() == nil {
-			node.Error = cmp.Or(node.Error, "the node does not count the load of tenants: upgrade it")
-			continue
+		if loads := node.GetActivity().GetTenants(); loads != nil {
+			parts = append(parts, loads)
+			node.Activity.Tenants = nil
 		}
-		parts = append(parts, node.Activity.Tenants)
-		node.Activity.Tenants = nil
 	}
 	sums := nodev1.SumTenantLoads(nodev1.TenantLoadsMax, parts...)
 	// A name that was only mistyped in a query is no tenant. A flood of such queries is load all the same.

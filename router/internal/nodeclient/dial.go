@@ -138,7 +138,7 @@ func DialOptions(tracing trace.TracerProvider) []grpc.DialOption {
 			grpc.MaxCallRecvMsgSize(MaxNodeMessage),
 			grpc.MaxCallSendMsgSize(MaxNodeMessage),
 		),
-		grpc.WithChainUnaryInterceptor(nodev1.LegacyCalls, compressBlocks),
+		grpc.WithChainUnaryInterceptor(compressBlocks),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: NodePing, Timeout: NodePingTimeout, PermitWithoutStream: true}),
 		grpc.WithStaticStreamWindowSize(CallWindow), grpc.WithStaticConnWindowSize(ConnectionWindow),
 	}

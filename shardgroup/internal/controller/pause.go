@@ -130,9 +130,9 @@ func (c *Controller) callGroups(ctx context.Context, p placement.Picture, chosen
 	return calls.Wait()
 }
 
-// advanceRestoration changes the state of a restore in the directory. A request for LOADING, the state in which every restore starts, pauses compaction. A
-// request for DONE first pauses or resumes all groups as the operator last asked, so that nothing is left to do afterwards. Both responses list a step, because
-// commands of release 0.7.0 would otherwise pause or resume the groups themselves.
+// advanceRestoration changes the state of a restore in the directory. A request for LOADING, the state in which every
+// restore starts, pauses compaction. A request for DONE first pauses or resumes all groups as the operator last asked,
+// so that nothing is left to do afterwards.
 func (o *operating) advanceRestoration(ctx context.Context, want *clusterv1.Restoration) (response *nodev1.OperateResponse, err error) {
 	err = o.inTurn(ctx, func(p placement.Picture) (err error) {
 		r := p.Map.GetCluster().GetRestoration()
@@ -140,21 +140,18 @@ func (o *operating) advanceRestoration(ctx context.Context, want *clusterv1.Rest
 			return !creating(g) && !(r.Loading() && slices.Contains(r.GetGroupIds(), g.GetGroupId()))
 		}
 		change := &raftlogv1.DirectoryChange{Change: &raftlogv1.DirectoryChange_AdvanceRestoration{AdvanceRestoration: want}}
-		var steps []string
 		switch {
 		case r.GetBackupId() != want.GetBackupId() || o.request.GetDryRun():
 		case want.Loading() && !r.Open():
 			return fmt.Errorf("%w: another command has completed the restore in the meantime: repeat this command", fault.ErrUnwise)
 		case want.Loading():
-			steps, err = []string{"compaction is paused"}, o.setPaused(ctx, p, true, serves)
-		case want.GetState() == clusterv1.Restoration_STATE_DONE && !r.Loading():
-			steps = []string{"compaction runs, unless an operator has paused it"}
-			if r.Open() {
-				change.ExpectedMapVersion, err = p.Map.GetCluster().GetMapVersion(), o.setPaused(ctx, p, r.GetPaused(), serves)
-			}
+			err = o.setPaused(ctx, p, true, serves)
+		case want.GetState() == clusterv1.Restoration_STATE_DONE && !r.Loading() && r.Open():
+			change.ExpectedMapVersion = p.Map.GetCluster().GetMapVersion()
+			err = o.setPaused(ctx, p, r.GetPaused(), serves)
 		}
 		if err == nil {
-			response, err = o.change(ctx, steps, change)
+			response, err = o.change(ctx, nil, change)
 		}
 		return err
 	})

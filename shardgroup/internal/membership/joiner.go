@@ -146,6 +146,11 @@ func (j *joiner) hello(ctx context.Context, self *clusterv1.Node, addresses []st
 				// calls while it waits for them.
 				cancel()
 			}
+			// Only a node that is starting gives way to an outdated one, so that a forgotten node stops no other.
+			outdated := answer.GetNode().CheckRelease()
+			if outdated != nil && answer.GetClusterId() == own && !j.registered.Load() {
+				err = fmt.Errorf("%w: %w", fault.ErrUnwanted, outdated)
+			}
 			if isRefusal(err) {
 				mu.Lock()
 				defer mu.Unlock()

@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -72,4 +73,22 @@ func TestWaitingNodeGreetsFewNodesAgain(t *testing.T) {
 			t.Error("the next round has not greeted a node that came up")
 		}
 	})
+}
+
+// outdatedPeer runs a release whose calls this one would misread.
+type outdatedPeer struct{ nodev1.NodeServiceClient }
+
+func (outdatedPeer) Hello(context.Context, *nodev1.HelloRequest, ...grpc.CallOption) (*nodev1.HelloResponse, error) {
+	node := &clusterv1.Node{NodeId: "old", Version: "0.7.0", MaxFormat: 14}
+	return &nodev1.HelloResponse{ClusterId: "c", Node: node}, nil
+}
+
+func TestOnlyAStartingNodeGivesWayToAnOutdatedOne(t *testing.T) {
+	n := nodeWith(t, t.Context(), func(string) (nodev1.NodeServiceClient, error) { return outdatedPeer{}, nil })
+	for _, registered := range []bool{false, true} {
+		n.joiner.registered.Store(registered)
+		if err := n.joiner.hello(t.Context(), nil, []string{"old"}); isRefusal(err) == registered {
+			t.Errorf("registered %t: %v", registered, err)
+		}
+	}
 }

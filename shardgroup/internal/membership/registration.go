@@ -28,6 +28,9 @@ func (c *common) Admit(ctx context.Context, request *nodev1.JoinRequest) (*clust
 	if g == nil {
 		return nil, fmt.Errorf("group %d: %w", clusterv1.DirectoryGroup, fault.ErrNotHere)
 	}
+	if err := request.GetNode().CheckRelease(); err != nil {
+		return nil, fmt.Errorf("%w: %w", fault.ErrUnwanted, err)
+	}
 	if _, behind := g.Behind(); behind {
 		return nil, fmt.Errorf("%w: the directory group is starting", fault.ErrNotReady)
 	}

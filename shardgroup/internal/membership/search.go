@@ -61,7 +61,7 @@ func (j *joiner) helloAll(ctx context.Context) []helloResult {
 			if err == nil {
 				found[i].hello, err = client.Hello(ctx, &nodev1.HelloRequest{})
 			}
-			found[i].address, found[i].err = address, err
+			found[i].address, found[i].err = address, cmp.Or(err, found[i].hello.GetNode().CheckRelease())
 		})
 	}
 	all.Wait()

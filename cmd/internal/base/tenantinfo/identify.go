@@ -112,7 +112,7 @@ func Identify(ctx context.Context, conn grpc.ClientConnInterface, name string) *
 		t.State = Configured
 	case len(t.Deletions.GetDeletions()) > 0:
 		t.State = Empty
-	case len(t.Settings) > 0 && t.Deletions.KnowsTenant():
+	case len(t.Settings) > 0:
 		known, err := tenants.GetTenants(ctx, &metastorev1.GetTenantsRequest{}, grpc.MaxCallRecvMsgSize(usage.MaxBytes))
 		t.failed("the tenants with a similar name are not known", err)
 		t.State, t.Similar = Unknown, spelling.Similar(name, append(names, known.GetTenantIds()...))
@@ -133,8 +133,7 @@ func (t *Identity) addNodes(nodes []*adminv1.NodeActivity) (configured bool, sim
 	for _, node := range nodes {
 		id, has := output.Short(node.GetNodeId()), node.GetActivity().GetTenantSettings()
 		if has == nil {
-			why := cmp.Or(node.GetError(), "it runs an older release: upgrade it")
-			t.failed("the settings and the load on node "+id+" are not known", errors.New(why))
+			t.failed("the settings and the load on node "+id+" are not known", errors.New(node.GetError()))
 			continue
 		}
 		configured, similar = configured || has.Configured, append(similar, has.Similar...)

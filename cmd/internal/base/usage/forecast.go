@@ -9,15 +9,12 @@ import (
 )
 
 // ObjectsByTenant shares out the objects per second of ObjectsPerSecond, so that the parts add up to it.
-func ObjectsByTenant(groups []*adminv1.GroupCompaction) (map[string]float64, error) {
+func ObjectsByTenant(groups []*adminv1.GroupCompaction) map[string]float64 {
 	parts := map[string]float64{}
 	for _, group := range groups {
 		status, sum := group.GetStatus(), 0.0
 		for _, rate := range status.GetObjectsByTenant() {
 			sum += rate
-		}
-		if sum == 0 && status.GetObjectsPerSecond() > 0 {
-			return nil, fmt.Errorf("group %d does not count them by tenant, which needs version 0.8.0", group.GetGroupId())
 		}
 		for tenant, rate := range status.GetObjectsByTenant() {
 			if rate > 0 {
@@ -25,7 +22,7 @@ func ObjectsByTenant(groups []*adminv1.GroupCompaction) (map[string]float64, err
 			}
 		}
 	}
-	return parts, nil
+	return parts
 }
 
 const (

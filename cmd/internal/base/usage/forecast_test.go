@@ -18,11 +18,8 @@ func TestTenantsRequestsAddUp(t *testing.T) {
 	groups := []*adminv1.GroupCompaction{
 		group(3, map[string]float64{"a": 1, "b": 2}), group(8, map[string]float64{"a": 3, "c": 1}), group(0, map[string]float64{"d": 0}),
 	}
-	if got, err := usage.ObjectsByTenant(groups); err != nil || !maps.Equal(got, map[string]float64{"a": 7, "b": 2, "c": 2}) {
-		t.Errorf("the parts are %v: %v", got, err)
-	}
-	if got, err := usage.ObjectsByTenant(append(groups, group(5, nil))); err == nil {
-		t.Errorf("without one group's parts, they are %v", got)
+	if got := usage.ObjectsByTenant(groups); !maps.Equal(got, map[string]float64{"a": 7, "b": 2, "c": 2}) {
+		t.Errorf("the parts are %v", got)
 	}
 }
 

@@ -163,27 +163,24 @@ func codeOf(err error) codes.Code {
 	return status.Code(err)
 }
 
-// checkName fails for a mistyped name. It reports false if the server does not tell, as an older router, Pyroscope's
-// metastore, or a gateway that passes only Pyroscope's API. A refusal of the deletion itself is left to that call.
+// checkName fails for a mistyped name. It reports false if the server does not tell, as Pyroscope's metastore,
+// or a gateway that passes only Pyroscope's API. A refusal of the deletion itself is left to that call.
 func (o order) checkName(ctx context.Context) (checked bool, err error) {
 	if o.request.Force {
 		return true, nil
 	}
-	affected, err := o.preview(ctx)
+	_, err = o.preview(ctx)
 	switch codeOf(err) {
 	case codes.InvalidArgument, codes.Unimplemented, codes.PermissionDenied:
 		return false, nil
 	}
-	return !affected.GetUnknown(), err
+	return true, err
 }
 
 func (o order) showPreview(ctx context.Context) error {
 	affected, err := o.preview(ctx)
 	if err != nil {
 		return err
-	}
-	if affected.GetUnknown() {
-		return fmt.Errorf("the size of %q is %s", o.name(), affected.State())
 	}
 	if refusal := affected.GetRefusal(); refusal != "" {
 		fmt.Fprintln(o.std.Err, "without -dry-run this would be refused:", output.OneLine(refusal))

@@ -141,7 +141,7 @@ func writeDescription(w io.Writer, d *tenantinfo.Description) error {
 	for i, deletion := range d.Deletions.All() {
 		deletions.Row(cmp.Or(deletion.Service, "(whole tenant)"), view.Deletions[i].Until, deletion.State()+deletion.Estimate())
 	}
-	if d.Deletions.KnowsTenant() || len(deletions.Rows) > 0 {
+	if d.Deletions != nil {
 		parts = append(parts, output.Titled("deletions", deletions))
 	}
 	return output.WriteAll(w, parts...)

@@ -50,9 +50,6 @@ func showLoad(ctx context.Context, std cli.Streams, c *client.Client, conn *grpc
 		return err
 	}
 	loads := response.GetTenants()
-	if loads == nil {
-		return fmt.Errorf("%s does not report the load of tenants: upgrade it", c.Addr)
-	}
 	for _, node := range response.GetNodes() {
 		if node.GetError() != "" {
 			err = errors.Join(err, fmt.Errorf("the load on node %s is missing: %s", node.GetNodeId(), node.GetError()))

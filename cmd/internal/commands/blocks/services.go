@@ -172,12 +172,14 @@ func awaitDeletion(ctx context.Context, std cli.Streams, c *client.Client, admin
 		switch {
 		case err != nil:
 			return fmt.Errorf("%q is deleted, but the progress is not known: %w; see: %s", name, err, shell.Command("tenants deletions", tenant))
-		case service == "" && !response.KnowsTenant(), at >= 0 && response.All()[at].Emptied() && response.All()[at].Receipt == nil:
-			return fmt.Errorf("%q is deleted, but the progress is %s", name, nodev1.DeletionUnknown)
 		case at < 0:
 			return errors.New("the cluster no longer knows the deletion: if it was restored from a backup, reconcile its index; see: skerry doctor")
 		}
 		d := response.All()[at]
+		if d.Emptied() && d.Receipt == nil { // Release 0.8.0 does not check the bucket.
+			return fmt.Errorf("%q is deleted, but the progress is unknown until all nodes and routers are upgraded",
+				name)
+		}
 		// What remains may be a segment whose dead letter is about to be added.
 		mayPass := d.GetIncomplete() || d.Emptied() && len(d.GetReceipt().GetRemains()) > 0
 		if mayPass && time.Since(advanced) < completionTime {
@@ -264,16 +266,10 @@ func setUpTenantsDeletions(set *flag.FlagSet) cli.Action {
 				fmt.Fprintf(std.Err, "%q was deleted over an hour ago; if its blocks do not become fewer, %s\n", nameOf(args[0], d.Service), stallAdvice)
 			}
 			name := cmp.Or(d.Service, "(whole tenant)") + found.Window().Describe(" from %s to %s")
-			if found.GetUnknown() {
-				table.Row(name, d.Until, "", "", "", d.State, "", "")
-			} else {
-				table.Row(name, d.Until, d.Blocks, output.Bytes(d.ServiceBytes), d.Tombstoned, d.State+found.Estimate(), d.Segments,
-					d.OrderedBy)
-			}
+			table.Row(name, d.Until, d.Blocks, output.Bytes(d.ServiceBytes), d.Tombstoned, d.State+found.Estimate(),
+				d.Segments, d.OrderedBy)
 		}
-		if !response.KnowsTenant() {
-			notes = append(notes, "a deletion of the whole tenant is "+nodev1.DeletionUnknown)
-		} else if len(all) == 0 && c.Format.Value == client.FormatTable {
+		if len(all) == 0 && c.Format.Value == client.FormatTable {
 			fmt.Fprintf(std.Err, "neither %s nor a service of it was deleted\n", output.OneLine(args[0]))
 			return nil
 		}

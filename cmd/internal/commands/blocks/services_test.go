@@ -83,15 +83,6 @@ func TestWaitLetsTheNodesComplete(t *testing.T) {
 	})
 }
 
-// An older router returns nothing about a whole tenant, which must not count as done.
-func TestWaitFailsIfTheProgressIsUnknown(t *testing.T) {
-	err := awaitDeletion(t.Context(), cli.Streams{Err: io.Discard}, &client.Client{Timeout: time.Minute}, &completingAdmin{},
-		&raftlogv1.DeletedService{Tenant: "a"})
-	if err == nil || !strings.Contains(err.Error(), "the progress is unknown") {
-		t.Errorf("got %v", err)
-	}
-}
-
 func TestFailedDeletionMayBePartial(t *testing.T) {
 	for code, partial := range map[codes.Code]bool{codes.Unavailable: true, codes.DeadlineExceeded: true, codes.NotFound: false} {
 		err := deletionFailed(&raftlogv1.DeletedService{Tenant: "a"}, time.UnixMilli(1500), &client.Error{Status: status.New(code, "failed")})

@@ -29,22 +29,21 @@ func (v *usageView) addRequests(ctx context.Context, c *client.Client, conn grpc
 ) {
 	request := &adminv1.CompactionStatusRequest{Limit: 1, ObjectsByTenant: v.By == "tenant"}
 	response, err := client.Call(ctx, c, adminv1.NewAdminServiceClient(conn).CompactionStatus, request)
-	objects, parts := 0.0, map[string]float64{}
+	objects := 0.0
 	if err == nil {
 		objects, err = usage.ObjectsPerSecond(response.GetGroups())
 	}
-	if err == nil && tenant == "" {
-		v.Requests, v.Currency = prices.Of(objects), usage.Currency
-	}
-	if err == nil && request.ObjectsByTenant {
-		parts, err = usage.ObjectsByTenant(response.GetGroups())
-	}
 	if err != nil {
 		v.RequestsUnknown = err.Error()
-	}
-	if err != nil || !request.ObjectsByTenant {
 		return
 	}
+	if tenant == "" {
+		v.Requests, v.Currency = prices.Of(objects), usage.Currency
+	}
+	if !request.ObjectsByTenant {
+		return
+	}
+	parts := usage.ObjectsByTenant(response.GetGroups())
 	if tenant != "" {
 		parts = map[string]float64{tenant: parts[tenant]}
 		v.Requests, v.Currency = prices.Of(parts[tenant]), usage.Currency

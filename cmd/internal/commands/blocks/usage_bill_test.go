@@ -51,7 +51,6 @@ func TestRowsOfTheBillAddUp(t *testing.T) {
 		{"=1+1", []*nodev1.TenantSize{limited}, parts, []string{
 			"2.5920\n\ntotal", "settles at: 8.0 GiB, costing 4.0000 USD", "requests: 2,592,000 PUTs",
 		}},
-		{"", []*nodev1.TenantSize{limited}, nil, []string{"SETTLED COST\n", "10,368,000 PUTs", "group 2 does not count them by tenant"}},
 	} {
 		c, conn := &client.Client{Timeout: time.Minute}, billConn{parts: test.parts}
 		view := newUsageView(test.sizes, &nodev1.TenantSize{}, "tenant", new(0.5))

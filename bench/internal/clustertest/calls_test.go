@@ -2,16 +2,12 @@ package clustertest
 
 import (
 	"cmp"
-	"context"
-	"path"
 	"path/filepath"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -20,39 +16,20 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// onlyOldForms lets through only what release 0.7.0 knows. Behind nodev1.LegacyCalls, it makes a caller of that release.
-func onlyOldForms(ctx context.Context, method string, request, response any, conn *grpc.ClientConn,
-	invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
-	switch path.Base(method) {
-	case "AdoptBaselines", "InspectDeletion", "FinishDeletion", "WriteDeletionRecords":
-		return status.Error(codes.Unimplemented, "unknown method")
-	case "PollCompaction":
-		request.(*nodev1.PollCompactionRequest).Mode = nodev1.PollMode_POLL_MODE_UNSPECIFIED
-	}
-	return invoke(ctx, method, request, response, conn, options...)
-}
-
-// The operations that share an RPC in 0.7.0 mean the same, whichever side runs that release.
+// Polls and the steps of deletions mean the same to a node of the last release.
 func TestCallsAcrossReleases(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds and runs processes")
 	}
-	for name, test := range map[string]struct{ oldNode, oldCaller bool }{
-		"old node": {oldNode: true}, "old caller": {oldCaller: true}, "both new": {},
-	} {
+	for name, oldNode := range map[string]bool{"old node": true, "new node": false} {
 		t.Run(name, func(t *testing.T) {
 			bucket := t.TempDir()
 			options := ClusterOptions{Founders: 1, Groups: 1, Args: []string{"-storage.filesystem.dir", bucket}}
-			if test.oldNode {
+			if oldNode {
 				options.Binary = released(t, LastRelease())
 			}
-			interceptors := []grpc.UnaryClientInterceptor{nodev1.LegacyCalls}
-			if test.oldCaller {
-				interceptors = append(interceptors, onlyOldForms)
-			}
 			c := startCluster(t, options)
-			conn, err := grpc.NewClient(c.Nodes[0].API(), grpc.WithTransportCredentials(insecure.NewCredentials()),
-				grpc.WithChainUnaryInterceptor(interceptors...))
+			conn, err := grpc.NewClient(c.Nodes[0].API(), grpc.WithTransportCredentials(insecure.NewCredentials()))
 			must(t, err)
 			defer conn.Close()
 			state, err := c.State(t.Context())
@@ -65,18 +42,43 @@ func TestCallsAcrossReleases(t *testing.T) {
 
 			n.checkPolls()
 			awaitTakenOver(t, c)
-			n.checkDeletions(!test.oldNode && !test.oldCaller)
+			n.checkDeletions()
 			_, err = n.WriteDeletionRecords(t.Context(), &nodev1.WriteDeletionRecordsRequest{GroupId: n.group})
 			records, _ := filepath.Glob(filepath.Join(bucket, "skerry-record-deletion-*.json")) // The pattern is valid.
 			if err != nil || len(records) == 0 {
 				t.Errorf("records: %v, %v", records, err)
 			}
-			// As an approval, this would be refused for its lack of a period.
 			baselines := &nodev1.SizeBaselines{Tenants: []*nodev1.SizeBaseline{{Tenant: []byte("anna"), Limit: 1}}}
 			_, err = n.AdoptBaselines(t.Context(), &nodev1.AdoptBaselinesRequest{GroupId: n.group, Baselines: baselines})
 			must(t, err)
 		})
 	}
+}
+
+// No rolling upgrade can skip the last release. The process that starts gives way, so the cluster keeps serving.
+func TestOutdatedReleaseIsRefused(t *testing.T) {
+	if !*allReleases {
+		t.Skip("takes -releases.all")
+	}
+	const advice = "first upgrade all nodes and routers to"
+	today, outdated := binary(t), released(t, releases[len(releases)-2].commit)
+	c := startCluster(t, ClusterOptions{Binary: outdated})
+	first := c.Nodes[0]
+	wantRefused(t, first, today, advice)
+	again(t, c, first, outdated)
+
+	for _, n := range c.Nodes {
+		must(t, n.Stop())
+		n.Process.Path = today
+	}
+	for _, n := range c.Nodes {
+		must(t, n.Start())
+	}
+	for _, n := range c.Nodes {
+		must(t, n.Process.AwaitReady(t.Context()))
+	}
+	wantRefused(t, first, outdated, advice)
+	again(t, c, first, today)
 }
 
 // calledNode is the only node of a cluster with one data group.
@@ -134,8 +136,8 @@ func (n calledNode) checkPolls() {
 	}
 }
 
-// checkDeletions gives each case a tenant with one block. Release 0.7.0 cannot finish the deletion of a service.
-func (n calledNode) checkDeletions(finishesServices bool) {
+// checkDeletions gives each case a tenant with one block.
+func (n calledNode) checkDeletions() {
 	untouched := &nodev1.DeletionRest{Blocks: 1}
 	cutoff := time.Now().Add(-time.Hour)
 	for i, test := range []struct {
@@ -146,7 +148,7 @@ func (n calledNode) checkDeletions(finishesServices bool) {
 	}{
 		{tenant: "anna", before: untouched, after: &nodev1.DeletionRest{Known: true}},
 		{tenant: "bert", service: "shop", before: untouched},
-		{tenant: "cleo", later: time.Hour, before: &nodev1.DeletionRest{Blocks: 1, BesideLaterData: true}},
+		{tenant: "cleo", later: time.Hour, before: &nodev1.DeletionRest{Blocks: 1, BesideLaterData: true, Spanned: true}},
 	} {
 		block := letter(i, cutoff.Add(-time.Minute))
 		block.Tenant, block.StringTable[2], block.CompactionLevel = 2, test.tenant, 3
@@ -162,19 +164,15 @@ func (n calledNode) checkDeletions(finishesServices bool) {
 		wantLeft := func(want *nodev1.DeletionRest) {
 			got, err := n.InspectDeletion(n.Context(), request(""))
 			must(n.T, err)
-			if got.Spanned = false; !proto.Equal(got, want) { // Release 0.7.0 does not report that field.
+			if !proto.Equal(got, want) {
 				n.Errorf("left of %s: %v, want %v", test.tenant, got, want)
 			}
 		}
 		wantLeft(test.before)
 		wantLeft(test.before) // The first call has changed nothing.
-		want := codes.OK
-		if test.service != "" && !finishesServices {
-			want = codes.Unimplemented
-		}
 		got, err := n.FinishDeletion(n.Context(), request(test.service))
-		if status.Code(err) != want || got.GetBesideLaterData() != test.before.BesideLaterData {
-			n.Errorf("finishing %s: %v, %v, want %v", test.tenant, got, err, want)
+		if err != nil || got.GetBesideLaterData() != test.before.BesideLaterData {
+			n.Errorf("finishing %s: %v, %v", test.tenant, got, err)
 		}
 		wantLeft(cmp.Or(test.after, test.before))
 	}
