@@ -21,7 +21,7 @@ const importBlocksMax, importBytesMax = 1000, 4 << 20
 
 // Add implements rebuild.Index. It imports the blocks through the admin API, which needs the role operate. It falls back on
 // AddBlock, because Pyroscope's own metastore has no admin API, and a caller may have only the role write.
-func (i *clusterIndex) Add(ctx context.Context, blocks []*metastorev1.BlockMeta) (rebuild.Refusals, error) {
+func (i *Index) Add(ctx context.Context, blocks []*metastorev1.BlockMeta) (rebuild.Refusals, error) {
 	refusals := rebuild.Refusals{}
 	for len(blocks) > 0 && i.importRefused == nil {
 		sent, err := i.importFirst(ctx, blocks, refusals)
@@ -42,7 +42,7 @@ func (i *clusterIndex) Add(ctx context.Context, blocks []*metastorev1.BlockMeta)
 }
 
 // importFirst imports as many of the blocks as fit into one request, and returns their number.
-func (i *clusterIndex) importFirst(ctx context.Context, blocks []*metastorev1.BlockMeta, refusals rebuild.Refusals) (int, error) {
+func (i *Index) importFirst(ctx context.Context, blocks []*metastorev1.BlockMeta, refusals rebuild.Refusals) (int, error) {
 	request, size := &adminv1.ImportBlocksRequest{}, 0
 	for n, block := range blocks {
 		size += block.SizeVT()
@@ -74,7 +74,7 @@ func (i *clusterIndex) importFirst(ctx context.Context, blocks []*metastorev1.Bl
 }
 
 // addAsWriter calls AddBlock for all blocks concurrently. It sets a header, so that the cluster does not count the calls as live writer traffic.
-func (i *clusterIndex) addAsWriter(ctx context.Context, blocks []*metastorev1.BlockMeta, refusals rebuild.Refusals) error {
+func (i *Index) addAsWriter(ctx context.Context, blocks []*metastorev1.BlockMeta, refusals rebuild.Refusals) error {
 	calls, ctx := errgroup.WithContext(metadata.AppendToOutgoingContext(ctx, router.RestoreHeader, "1"))
 	reasons := make([]string, len(blocks))
 	for n, block := range blocks {

@@ -92,7 +92,7 @@ func TestAddNeedsOneOfTwoRoles(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			target, client := &addTarget{imports: c.imports, adds: c.adds}, &Client{Timeout: time.Minute}
-			index := &clusterIndex{client: client, index: target, operator: operator{client, target}}
+			index := &Index{client: client, index: target, operator: operator{client, target}}
 			refusals, err := index.Add(t.Context(), blocks)
 			if c.wantErr != "" {
 				if err == nil || !strings.Contains(err.Error(), c.wantErr) || len(target.added) > 0 {

@@ -47,7 +47,7 @@ func TestCatchUpCancelsJobsAndIgnoresStrayOnes(t *testing.T) {
 		t.Fatal(err)
 	}
 	cluster := segmentJobs{layout: layout, jobs: map[uint64]string{2: "running", 3: "stray"}}
-	index := &clusterIndex{operator: operator{&Client{Timeout: time.Minute}, cluster}}
+	index := &Index{operator: operator{&Client{Timeout: time.Minute}, cluster}}
 	if err := index.cancelJobs(t.Context()); err != nil || cluster.jobs[2] != "" {
 		t.Errorf("the jobs are %v, and the error is %v", cluster.jobs, err)
 	}

@@ -40,14 +40,14 @@ var remedies = map[rebuild.Verdict]string{
 
 // CheckObjects compares the index with the bucket, and fails if problems remain.
 func (c *Client) CheckObjects(ctx context.Context, s Scan, o CheckOptions) (*ScanReport, error) {
-	return c.scan(ctx, s, func(index *clusterIndex, options rebuild.Options, report *ScanReport) error {
-		options.Removals = removalsIn(s.Bucket, nil)
+	return c.scan(ctx, s, func(index *Index, options rebuild.Options, report *ScanReport) error {
+		options.Removals = RemovalsIn(s.Bucket, nil)
 		var repeats []rebuild.Repeat
 		options.Doubled = func(repeat rebuild.Repeat) { repeats = append(repeats, repeat) }
 		absent, folders := []*Removal{}, census{}
 		if o.DropAbsent {
 			options.Found = func(f rebuild.Finding) { report.found(f); folders.note(f) }
-			options.Absent = func(block *metastorev1.BlockMeta) { absent = append(absent, newRemoval(block)) }
+			options.Absent = func(block *metastorev1.BlockMeta) { absent = append(absent, NewRemoval(block)) }
 		}
 		changes, findsLeftovers := (o.Repair || o.DropAbsent || o.DeleteLeftovers) && !o.DryRun, o.Leftovers || o.DeleteLeftovers
 		lacksAdmin := false
@@ -159,7 +159,7 @@ func (r *LeftoverReport) note(leftover rebuild.Leftover) {
 }
 
 // addTombstones creates tombstones for the leftovers. The cluster rejects a tombstone that names a block of its index.
-func (r *LeftoverReport) addTombstones(ctx context.Context, index *clusterIndex) error {
+func (r *LeftoverReport) addTombstones(ctx context.Context, index *Index) error {
 	type owner struct {
 		tenant       string
 		shard, level uint32

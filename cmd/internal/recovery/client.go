@@ -1,4 +1,4 @@
-// Package recovery creates, backs up, restores and recovers clusters, and brings their index in line with the bucket. Each operation is
+// Package recovery backs up, restores and recovers clusters, and brings their index in line with the bucket. Each operation is
 // one method of Client, whose error is nil exactly when the command of that name exits with 0. See DESIGN.md.
 package recovery
 
@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/operation"
+	"github.com/skerrydb/skerry/cmd/internal/bootstrap"
 	"github.com/skerrydb/skerry/cmd/internal/recovery/rebuild"
 	"github.com/skerrydb/skerry/internal/netfault"
 	"github.com/skerrydb/skerry/shardgroup/backup"
@@ -38,15 +39,18 @@ type Places interface {
 
 // Progress receives an operation's messages and progress. An error from one of its methods may end the operation.
 type Progress interface {
-	// Step receives whole lines for the operator, and Warn one line without its newline.
-	Step(text string) error
-	Warn(line string)
+	bootstrap.Progress
 	// Copying and Scanning run a long task, and pass it a callback through which it reports its counts.
 	Copying(work func(backup.Progress) error) error
 	Scanning(work func(func(rebuild.Counts)) error) error
 	// Survived receives the data that a recovery would keep, and CaughtUp the report of a take-over.
 	Survived(*backup.Cut) error
 	CaughtUp(*ScanReport) error
+}
+
+// Bootstrap returns a client that creates clusters with the same connections and progress.
+func (c *Client) Bootstrap() *bootstrap.Client {
+	return &bootstrap.Client{Dial: c.Dial, Timeout: c.Timeout, Progress: c.Progress}
 }
 
 // at returns a copy of the client that calls another address.

@@ -48,14 +48,14 @@ type SoleNode interface {
 func (c *Client) RestoreDir(ctx context.Context, options DirOptions) (backup.Backup, error) {
 	r := &soleRestore{Client: c, DirOptions: options}
 	if err := r.TakeOver.checkHasBlocks(ctx); err != nil {
-		return r.backup, nothingChanged(err)
+		return r.backup, operation.NothingChanged(err)
 	}
 	b, err := c.Places.Backup(ctx, r.From)
 	if err = cmp.Or(err, b.Whole()); err != nil {
 		return r.backup, err
 	}
 	if err := r.TakeOver.checkBackup(ctx, b); err != nil {
-		return r.backup, nothingChanged(err)
+		return r.backup, operation.NothingChanged(err)
 	}
 	r.backup = b
 	if err := staged(r.Dir, func(stage string) error { return r.run(ctx, stage) }); err != nil {

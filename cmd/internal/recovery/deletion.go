@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -26,7 +27,7 @@ func (c *Client) DeleteUntil(ctx context.Context, d *raftlogv1.DeletedService) (
 		return "", err
 	}
 	defer conn.Close()
-	index := newClusterIndex(c, conn, d.Tenant)
+	index := NewIndex(c, conn, d.Tenant)
 	request := &nodev1.OperateRequest{DryRun: true, Action: &nodev1.OperateRequest_DeleteUntil{DeleteUntil: d}}
 	if _, err := index.operator.Operate(ctx, request); err != nil {
 		return "", err
@@ -43,7 +44,7 @@ func (c *Client) DeleteUntil(ctx context.Context, d *raftlogv1.DeletedService) (
 		}
 	}
 	if err != nil {
-		return "", nothingChanged(err)
+		return "", operation.NothingChanged(err)
 	}
 	request.DryRun = false
 	response, err := index.operator.Operate(ctx, request)
@@ -55,7 +56,7 @@ func (c *Client) DeleteUntil(ctx context.Context, d *raftlogv1.DeletedService) (
 
 // checkSeparate fails if a block has data from both sides of a deletion's cutoff. It also reports whether later data exists,
 // which a job could still mix with older blocks.
-func (i *clusterIndex) checkSeparate(ctx context.Context, d *raftlogv1.DeletedService) (later bool, err error) {
+func (i *Index) checkSeparate(ctx context.Context, d *raftlogv1.DeletedService) (later bool, err error) {
 	closed := int64(d.Until) + OpenSegmentTime.Milliseconds()
 	i.blocksOf(ctx, d.Tenant, func(block *metastorev1.BlockMeta, failure error) bool {
 		err = failure
@@ -68,7 +69,7 @@ func (i *clusterIndex) checkSeparate(ctx context.Context, d *raftlogv1.DeletedSe
 			case block.GetCompactionLevel() > 0 && dataset.GetMaxTime() > closed && d.Hides(block, dataset):
 				err = fmt.Errorf("%s has data from before and after the cutoff, and can only be deleted whole: "+
 					"to delete the later data too, give an -until after %s, or none",
-					newRemoval(block).Object, time.UnixMilli(dataset.GetMaxTime()).UTC().Format(time.RFC3339))
+					NewRemoval(block).Object, time.UnixMilli(dataset.GetMaxTime()).UTC().Format(time.RFC3339))
 			}
 		}
 		return err == nil
@@ -77,7 +78,7 @@ func (i *clusterIndex) checkSeparate(ctx context.Context, d *raftlogv1.DeletedSe
 }
 
 // stopJobs pauses compaction and cancels all jobs. It reports whether the caller must resume compaction, also after an error.
-func (i *clusterIndex) stopJobs(ctx context.Context) (resume bool, err error) {
+func (i *Index) stopJobs(ctx context.Context) (resume bool, err error) {
 	status, err := ask(ctx, i.client, i.operator.Admin.CompactionStatus, &adminv1.CompactionStatusRequest{Limit: 1})
 	if err != nil {
 		return false, err
@@ -106,7 +107,7 @@ func (i *clusterIndex) stopJobs(ctx context.Context) (resume bool, err error) {
 }
 
 // resumeJobs ends the pause of stopJobs, even if the command was interrupted.
-func (i *clusterIndex) resumeJobs(ctx context.Context) error {
+func (i *Index) resumeJobs(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), resumeTimeout)
 	defer cancel()
 	if err := i.operator.controlGroups(ctx, nodev1.ControlCompactionRequest_ACTION_RESUME); err != nil {

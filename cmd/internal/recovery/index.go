@@ -26,8 +26,8 @@ import (
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
 )
 
-// clusterIndex accesses a cluster's index through Pyroscope's metastore API.
-type clusterIndex struct {
+// Index accesses a cluster's index through Pyroscope's metastore API.
+type Index struct {
 	client  *Client
 	index   metastorev1.IndexServiceClient
 	queries metastorev1.MetadataQueryServiceClient
@@ -48,9 +48,10 @@ type clusterIndex struct {
 	importRefused error
 }
 
-func newClusterIndex(c *Client, conn *grpc.ClientConn, tenant string) *clusterIndex {
+// NewIndex returns the index behind a connection. A tenant, if it is given, restricts Blocks.
+func NewIndex(c *Client, conn *grpc.ClientConn, tenant string) *Index {
 	watched := &watchedConn{ClientConn: conn}
-	return &clusterIndex{
+	return &Index{
 		client: c, conn: watched, index: metastorev1.NewIndexServiceClient(watched), queries: metastorev1.NewMetadataQueryServiceClient(watched),
 		tenants: metastorev1.NewTenantServiceClient(watched), tenant: tenant, operator: operator{c, adminv1.NewAdminServiceClient(watched)},
 		segments: map[string][]*metastorev1.BlockMeta{},
@@ -79,7 +80,7 @@ const (
 	indexFirstWait = 100 * time.Millisecond
 )
 
-// ask makes a call and retries it after transient errors. All calls of clusterIndex are safe to retry.
+// ask makes a call and retries it after transient errors. All calls of Index are safe to retry.
 func ask[Request, Response any](ctx context.Context, c *Client, method func(context.Context, *Request, ...grpc.CallOption) (*Response, error),
 	request *Request) (*Response, error) {
 	for attempt := 1; ; attempt++ {
@@ -95,7 +96,7 @@ func ask[Request, Response any](ctx context.Context, c *Client, method func(cont
 }
 
 // Lookup implements rebuild.Index.
-func (i *clusterIndex) Lookup(ctx context.Context, tenant string, shard uint32, ids []string) ([]*metastorev1.BlockMeta, error) {
+func (i *Index) Lookup(ctx context.Context, tenant string, shard uint32, ids []string) ([]*metastorev1.BlockMeta, error) {
 	answer, err := ask(ctx, i.client, i.index.GetBlockMetadata, &metastorev1.GetBlockMetadataRequest{
 		Blocks: &metastorev1.BlockList{Tenant: tenant, Shard: shard, Blocks: ids},
 	})
@@ -103,7 +104,7 @@ func (i *clusterIndex) Lookup(ctx context.Context, tenant string, shard uint32, 
 }
 
 // Query implements rebuild.Index.
-func (i *clusterIndex) Query(ctx context.Context, service copies.Service, from, to int64) ([]*metastorev1.BlockMeta, error) {
+func (i *Index) Query(ctx context.Context, service copies.Service, from, to int64) ([]*metastorev1.BlockMeta, error) {
 	response, err := ask(ctx, i.client, i.queries.QueryMetadata, &metastorev1.QueryMetadataRequest{
 		TenantId: []string{service.Tenant}, StartTime: from, EndTime: to, Query: service.Selector(),
 	})
@@ -114,7 +115,7 @@ func (i *clusterIndex) Query(ctx context.Context, service copies.Service, from, 
 }
 
 // Remove implements rebuild.Remover.
-func (i *clusterIndex) Remove(ctx context.Context, shard uint32, block rebuild.Ref) (bool, error) {
+func (i *Index) Remove(ctx context.Context, shard uint32, block rebuild.Ref) (bool, error) {
 	answer, err := ask(ctx, i.operator.Client, i.operator.Admin.RemoveBlocks, &adminv1.RemoveBlocksRequest{
 		Blocks: &raftlogv1.RemoveBlocks{Tenant: block.Tenant, Shard: shard, Blocks: []string{block.ID}},
 		Cause:  nodev1.RemovalCause_REMOVAL_CAUSE_DUPLICATE,
@@ -124,7 +125,7 @@ func (i *clusterIndex) Remove(ctx context.Context, shard uint32, block rebuild.R
 }
 
 // Blocks implements rebuild.Catalog. It queries each tenant in consecutive time windows.
-func (i *clusterIndex) Blocks(ctx context.Context) iter.Seq2[*metastorev1.BlockMeta, error] {
+func (i *Index) Blocks(ctx context.Context) iter.Seq2[*metastorev1.BlockMeta, error] {
 	return func(yield func(*metastorev1.BlockMeta, error) bool) {
 		for _, segment := range slices.Concat(slices.Collect(maps.Values(i.segments))...) {
 			if !yield(segment, nil) {
@@ -156,7 +157,7 @@ const (
 	fewBlocks    = 2000
 )
 
-func (i *clusterIndex) blocksOf(ctx context.Context, tenant string, yield func(*metastorev1.BlockMeta, error) bool) bool {
+func (i *Index) blocksOf(ctx context.Context, tenant string, yield func(*metastorev1.BlockMeta, error) bool) bool {
 	answer, err := ask(ctx, i.client, i.tenants.GetTenant, &metastorev1.GetTenantRequest{TenantId: tenant})
 	if err != nil {
 		yield(nil, err)
@@ -209,7 +210,7 @@ const tombstonesMax = 10_000
 // tombstones fetches the cluster's tombstones. Every group must respond, because a rebuild would otherwise add expired
 // blocks. If the admin API is unavailable, it only warns: a group refuses a block that a tombstone names, and retention
 // asks to remove an expired block again.
-func (i *clusterIndex) tombstones(ctx context.Context) (rebuild.Tombstones, []string, error) {
+func (i *Index) tombstones(ctx context.Context) (rebuild.Tombstones, []string, error) {
 	var all rebuild.Tombstones
 	list := func(from []byte, groups ...uint64) ([]*adminv1.GroupTombstones, error) {
 		request := &adminv1.ListTombstonesRequest{GroupIds: groups, Limit: tombstonesMax, From: from}

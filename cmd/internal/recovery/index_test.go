@@ -40,7 +40,7 @@ func TestBlocksOfAllTimes(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	cluster := &extremeTimes{found: map[int64]int{math.MinInt64: 0, -1: 0, 0: 0, time.Now().UnixMilli(): 0, math.MaxInt64: 0}}
-	index := &clusterIndex{client: &Client{Timeout: time.Minute}, queries: cluster, tenants: cluster, tenant: "acme"}
+	index := &Index{client: &Client{Timeout: time.Minute}, queries: cluster, tenants: cluster, tenant: "acme"}
 	for _, err := range index.Blocks(ctx) {
 		if err != nil {
 			t.Fatal(err)

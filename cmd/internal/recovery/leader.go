@@ -12,7 +12,7 @@ import (
 
 // directory sends requests to the leader of a new cluster's directory. It uses the node API, so the caller needs only the role "node".
 type directory struct {
-	*initialization
+	*restoration
 	clusterID string
 	founders  map[string]nodev1.NodeServiceClient
 }
@@ -20,7 +20,7 @@ type directory struct {
 // operate sends a request to the directory's leader, and retries it during leader changes.
 func (d directory) operate(ctx context.Context, request *nodev1.OperateRequest) error {
 	request.Actor = d.Actor
-	return retry.Transient(ctx, d.WaitTimeout, func() (err error) {
+	return retry.Transient(ctx, d.founding.WaitTimeout, func() (err error) {
 		for _, founder := range d.founders {
 			err = d.operateAt(ctx, founder, request)
 			if leader := refusal.RouteDetail(status.Convert(err)).GetLeaderNodeId(); leader != "" {
@@ -57,12 +57,12 @@ func (d directory) operateAtLeader(ctx context.Context, founder nodev1.NodeServi
 		if node.GetNodeId() != leader {
 			continue
 		}
-		other, err := d.dialPeers([]string{node.GetApiAddress()})
+		conn, err := d.Dial(node.GetApiAddress())
 		if err != nil {
 			return err
 		}
-		defer other.close()
-		return d.operateAt(ctx, nodev1.NamedClient(other[0].conn, nodev1.Names{ClusterID: d.clusterID, NodeID: leader}, true), request)
+		defer conn.Close()
+		return d.operateAt(ctx, nodev1.NamedClient(conn, nodev1.Names{ClusterID: d.clusterID, NodeID: leader}, true), request)
 	}
 	return d.operateAt(ctx, founder, request)
 }

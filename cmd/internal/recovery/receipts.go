@@ -28,13 +28,13 @@ func DeletionCheck(routing *router.Router) backup.DeletionCheck {
 			return nil, err
 		}
 		defer stop()
-		return newClusterIndex(&Client{Addr: "this node", Timeout: time.Minute}, conn, "").checkDeletions(ctx, bucket, due)
+		return NewIndex(&Client{Addr: "this node", Timeout: time.Minute}, conn, "").checkDeletions(ctx, bucket, due)
 	}
 }
 
 // checkDeletions searches the bucket for the deletions of which the cluster knows no object any more, and gives their orphans
 // tombstones. It returns what must stay of each. A deletion that waits for a worker is left out.
-func (i *clusterIndex) checkDeletions(ctx context.Context, bucket objects.Bucket, due []backup.Deletion,
+func (i *Index) checkDeletions(ctx context.Context, bucket objects.Bucket, due []backup.Deletion,
 ) (map[backup.Deletion][]string, error) {
 	emptied, err := i.emptied(ctx, due)
 	if err != nil || len(emptied) == 0 {
@@ -73,7 +73,7 @@ func (i *clusterIndex) checkDeletions(ctx context.Context, bucket objects.Bucket
 }
 
 // emptied returns those of the deletions that all groups have applied, and of which they have no block and no tombstone.
-func (i *clusterIndex) emptied(ctx context.Context, due []backup.Deletion) (all []backup.Deletion, err error) {
+func (i *Index) emptied(ctx context.Context, due []backup.Deletion) (all []backup.Deletion, err error) {
 	progress := map[string]*nodev1.ListServiceDeletionsResponse{}
 	for _, d := range due {
 		if progress[d.Tenant] == nil {

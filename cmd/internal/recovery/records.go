@@ -63,8 +63,8 @@ func readRecords(ctx context.Context, bucket objects.Bucket, leaveOut []string) 
 
 func wasLeftOut(_ string, r backup.Record) bool { return r.LeftOut != "" }
 
-// removalsIn returns the value of rebuild.Options.Removals.
-func removalsIn(bucket objects.Bucket, leaveOut []string) func(context.Context) (map[string]*backup.Removal, error) {
+// RemovalsIn returns the value of rebuild.Options.Removals.
+func RemovalsIn(bucket objects.Bucket, leaveOut []string) func(context.Context) (map[string]*backup.Removal, error) {
 	return func(ctx context.Context) (map[string]*backup.Removal, error) {
 		all, _, err := readRecords(ctx, bucket, leaveOut)
 		removals := map[string]*backup.Removal{}
@@ -127,7 +127,7 @@ func (d Decisions) checkNotLate(ctx context.Context, bucket objects.Bucket) erro
 var ErrSkipped = errors.New("the backup was skipped, and does not fit the bucket any more")
 
 // applyRecords repeats the recorded deletions in the index, and notes them in the options of the scan.
-func (i *clusterIndex) applyRecords(ctx context.Context, bucket objects.Bucket, options *rebuild.Options, report *ScanReport) error {
+func (i *Index) applyRecords(ctx context.Context, bucket objects.Bucket, options *rebuild.Options, report *ScanReport) error {
 	apply, leave, err := readRecords(ctx, bucket, i.decisions.LeaveOut)
 	if err != nil || len(apply)+len(leave) == 0 {
 		return err
@@ -173,7 +173,7 @@ func withoutAdmin(deletions, leave backup.Records, report *ScanReport, noAccess 
 }
 
 // leaveOut has the records marked that the operator wants left out.
-func (i *clusterIndex) leaveOut(ctx context.Context, bucket objects.Bucket, c *clusterv1.Cluster, leave backup.Records,
+func (i *Index) leaveOut(ctx context.Context, bucket objects.Bucket, c *clusterv1.Cluster, leave backup.Records,
 	options *rebuild.Options) error {
 	for id, record := range leave {
 		if record.Deletion != nil && options.Tombstones.Removed.Knows(record.Deletion.Message()) {
@@ -200,7 +200,7 @@ func (i *clusterIndex) leaveOut(ctx context.Context, bucket objects.Bucket, c *c
 
 // applyDeletion applies one record. That some group knows the deletion is not enough, because a backup or an interrupted
 // run may have only a part of it.
-func (i *clusterIndex) applyDeletion(ctx context.Context, c *clusterv1.Cluster, record backup.Record, options *rebuild.Options,
+func (i *Index) applyDeletion(ctx context.Context, c *clusterv1.Cluster, record backup.Record, options *rebuild.Options,
 	report *ScanReport) error {
 	d := *record.Deletion
 	known := options.Tombstones.Removed.Knows(d.Message())
@@ -253,7 +253,7 @@ func (i *clusterIndex) applyDeletion(ctx context.Context, c *clusterv1.Cluster, 
 }
 
 // noteSegments keeps the segments of a tenant for Blocks, so that the catch-up finds those whose objects are gone.
-func (i *clusterIndex) noteSegments(ctx context.Context, tenant string) (err error) {
+func (i *Index) noteSegments(ctx context.Context, tenant string) (err error) {
 	if _, noted := i.segments[tenant]; noted {
 		return nil
 	}
@@ -277,11 +277,11 @@ type AppliedDeletion struct {
 // contradiction returns the object of an indexed block that forbids applying a deletion which is older than the index, or "".
 // That is a block with data from both sides of the cutoff, because the later data would be deleted too. If the deletion
 // is foreign, it is any block that it covers: the index then came from elsewhere, as by a switch after a trial.
-func (i *clusterIndex) contradiction(ctx context.Context, d backup.Deletion, foreign, inSegments bool) (found string, err error) {
+func (i *Index) contradiction(ctx context.Context, d backup.Deletion, foreign, inSegments bool) (found string, err error) {
 	look := func(block *metastorev1.BlockMeta, failure error) bool {
 		err = failure
 		if d.Message().HidesAny(block) && (inSegments || block.GetCompactionLevel() > 0) {
-			found = newRemoval(block).Object
+			found = NewRemoval(block).Object
 		}
 		return found == ""
 	}

@@ -33,7 +33,7 @@ type recovery struct {
 func (c *Client) RecoverGroups(ctx context.Context, lost []uint64, options RecoverOptions) error {
 	r := &recovery{c, options}
 	if err := r.TakeOver.checkHasBlocks(ctx); err != nil {
-		return nothingChanged(err)
+		return operation.NothingChanged(err)
 	}
 	return c.operating(ctx, func(o operator, m *clusterv1.RangeMap) error {
 		return r.groups(ctx, o, m, slices.Compact(slices.Sorted(slices.Values(lost))))
@@ -134,10 +134,10 @@ var errLess = errors.New("the backup has less data than is shown above, because 
 // groups replaces lost groups with new ones, or resumes an interrupted replacement.
 func (r *recovery) groups(ctx context.Context, o operator, m *clusterv1.RangeMap, lost []uint64) error {
 	if err := r.TakeOver.checkAccess(ctx, r.Client); err != nil {
-		return nothingChanged(err)
+		return operation.NothingChanged(err)
 	}
 	if err := r.TakeOver.checkOwner(ctx, m.GetCluster()); err != nil {
-		return nothingChanged(err)
+		return operation.NothingChanged(err)
 	}
 	begun := m.GetCluster().GetRestoration()
 	if !r.DryRun && r.Confirm == m.GetCluster().GetClusterId() && r.replaced(ctx, m, lost) {

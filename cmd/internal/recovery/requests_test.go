@@ -31,8 +31,8 @@ func (s *scripted) Invoke(_ context.Context, method string, request, response an
 	return nil
 }
 
-func (s *scripted) index() *clusterIndex {
-	return &clusterIndex{operator: operator{&Client{Timeout: time.Minute}, adminv1.NewAdminServiceClient(s)}}
+func (s *scripted) index() *Index {
+	return &Index{operator: operator{&Client{Timeout: time.Minute}, adminv1.NewAdminServiceClient(s)}}
 }
 
 func (s *scripted) wantCall(t *testing.T, method string, request proto.Message) {

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"uuid"
 
 	"github.com/skerrydb/skerry/cmd/internal/recovery/rebuild"
@@ -80,7 +79,7 @@ func (t *TakeOver) displaced(ctx context.Context, b backup.Backup) (*clusterv1.C
 
 // takeOver makes a restored cluster the bucket's owner. It fails if the present owner has superseded that cluster, because a late or
 // repeated catch-up must not stop the newer cluster.
-func (i *clusterIndex) takeOver(ctx context.Context, bucket objects.Bucket, reason string) error {
+func (i *Index) takeOver(ctx context.Context, bucket objects.Bucket, reason string) error {
 	record, err := (&TakeOver{Bucket: bucket}).owner(ctx)
 	if err != nil {
 		return err
@@ -130,14 +129,6 @@ func (t *TakeOver) checkOwner(ctx context.Context, c *clusterv1.Cluster) error {
 	}
 	t.recognised = true
 	return nil
-}
-
-// nothingChanged adds to an error that the command has changed nothing. Only the caller of a check knows whether that is true.
-func nothingChanged(err error) error {
-	if err == nil || strings.Contains(err.Error(), "nothing was changed") {
-		return err
-	}
-	return fmt.Errorf("%w; nothing was changed", err)
 }
 
 // checkBackup fails if the backup cannot catch up with the bucket.
@@ -191,7 +182,7 @@ func (t *TakeOver) recognise(ctx context.Context, b backup.Backup) error {
 
 // checkIndex checks that this is the right bucket by looking for the objects of some indexed blocks. It is the last resort, because
 // the index can be queried only after the backup is loaded.
-func (t *TakeOver) checkIndex(ctx context.Context, index *clusterIndex) error {
+func (t *TakeOver) checkIndex(ctx context.Context, index *Index) error {
 	if t.recognised || t.DropAbsent {
 		return nil
 	}

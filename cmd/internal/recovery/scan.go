@@ -49,13 +49,13 @@ func (s Scan) run(progress Progress, now time.Time, do func(rebuild.Options, *Sc
 }
 
 // scan connects to the cluster, fetches its tombstones, and calls do. The report is nil if do was not called.
-func (c *Client) scan(ctx context.Context, s Scan, do func(*clusterIndex, rebuild.Options, *ScanReport) error) (*ScanReport, error) {
+func (c *Client) scan(ctx context.Context, s Scan, do func(*Index, rebuild.Options, *ScanReport) error) (*ScanReport, error) {
 	conn, err := c.Dial(c.Addr)
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Close()
-	index := newClusterIndex(c, conn, s.Tenant)
+	index := NewIndex(c, conn, s.Tenant)
 	if c.AdminAddr != "" {
 		admin, err := c.Dial(c.AdminAddr)
 		if err != nil {
@@ -109,12 +109,12 @@ type ScanReport struct {
 
 	limit int
 	kept  map[rebuild.Verdict]int
-	// youngResults is set if a compaction result was not added because it is younger than MinAge.
-	youngResults bool
+	// YoungResults is set if a compaction result was not added because it is younger than MinAge.
+	YoungResults bool `json:"-"`
 }
 
 func (r *ScanReport) found(finding rebuild.Finding) {
-	r.youngResults = r.youngResults || finding.Verdict == rebuild.Young && strings.HasPrefix(finding.Object, blockobject.BlockPrefix)
+	r.YoungResults = r.YoungResults || finding.Verdict == rebuild.Young && strings.HasPrefix(finding.Object, blockobject.BlockPrefix)
 	kind := finding.Verdict
 	if finding.Unproven {
 		kind = "unproven" // These findings have their own limit, so that proven ones cannot crowd them out.
@@ -182,7 +182,7 @@ type RebuildOptions struct {
 
 // Rebuild adds the blocks that the index lacks. After a restore it also takes over the bucket, and completes the restore.
 func (c *Client) Rebuild(ctx context.Context, s Scan, o RebuildOptions) (*ScanReport, error) {
-	return c.scan(ctx, s, func(index *clusterIndex, options rebuild.Options, report *ScanReport) error {
+	return c.scan(ctx, s, func(index *Index, options rebuild.Options, report *ScanReport) error {
 		options.DryRun, options.Doubtful = o.DryRun, o.Doubtful
 		index.decisions = o.Decisions
 		restored, err := index.afterRestore(ctx, s.Bucket, &options, o.DropAbsent)
@@ -228,7 +228,7 @@ func (c *Client) Rebuild(ctx context.Context, s Scan, o RebuildOptions) (*ScanRe
 
 // notRebuilt returns the verdicts that make a rebuild fail. After the recovery of a group, the verdict "quarantined" is not among
 // them: the recovery deliberately skips a block if adding that block is what stopped the group.
-func (i *clusterIndex) notRebuilt() []rebuild.Verdict {
+func (i *Index) notRebuilt() []rebuild.Verdict {
 	verdicts := []rebuild.Verdict{rebuild.Refused, rebuild.Damaged, rebuild.Unreadable, rebuild.Resized}
 	if i.decisions.Overlapping == rebuild.Undecided {
 		verdicts = append(verdicts, rebuild.Overlapping)
@@ -237,4 +237,25 @@ func (i *clusterIndex) notRebuilt() []rebuild.Verdict {
 		return verdicts
 	}
 	return append(verdicts, rebuild.Quarantined)
+}
+
+// AddAgain adds the blocks that the index lacks, after an undo of retention. It fails during an unfinished restore.
+//
+// It scans the whole bucket, because blocks to add may be older than the oldest partition of this undo: an interrupted undo may have
+// left some, or a new block may have cancelled their tombstone. If the list of tombstones is incomplete, it scans only from that
+// partition on, because it would otherwise also bring back blocks that were removed earlier.
+func (c *Client) AddAgain(ctx context.Context, s Scan, oldest time.Time, overlapping rebuild.Decision) (*ScanReport, error) {
+	return c.scan(ctx, s, func(index *Index, options rebuild.Options, report *ScanReport) (err error) {
+		if err := index.checkWhole(ctx, &options); err != nil {
+			return fmt.Errorf("%w, and then repeat this command; the objects are kept", err)
+		}
+		index.decisions.Overlapping = overlapping
+		options.Undo = true
+		options.Since = time.Time{}
+		if len(report.Warnings) > 0 {
+			options.Since = oldest
+		}
+		err = index.rebuild(ctx, s.Bucket, options, report)
+		return cmp.Or(err, report.failure(index.notRebuilt()...))
+	})
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/base/operation"
 	"github.com/skerrydb/skerry/cmd/internal/base/signpost"
+	"github.com/skerrydb/skerry/cmd/internal/bootstrap"
 	"github.com/skerrydb/skerry/internal/retry"
 	"github.com/skerrydb/skerry/internal/shell"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -88,7 +89,7 @@ func (c *Client) RecoverCluster(ctx context.Context, from []string, options Reco
 	r := &recovery{c, options}
 	r.TakeOver.Supersede = cmp.Or(r.TakeOver.Supersede, r.Confirm) // The operator has named the old cluster.
 	if err := r.TakeOver.checkHasBlocks(ctx); err != nil {
-		return nothingChanged(err)
+		return operation.NothingChanged(err)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -114,9 +115,14 @@ func (c *Client) RecoverCluster(ctx context.Context, from []string, options Reco
 			operation.Interrupted(ctx, err), shell.Command("init -restore ? -nodes HOST:PORT,...", b.Name()))
 	}
 	// At most MaxReplicas survivors create the new cluster. The others join it later, through their -join addresses.
-	i := c.initialization(InitOptions{Nodes: addresses[:min(len(addresses), clusterv1.MaxReplicas)], TakeOver: r.TakeOver})
+	founders := bootstrap.Options{Nodes: addresses[:min(len(addresses), clusterv1.MaxReplicas)]}
+	i := &restoration{Client: c, founding: c.Bootstrap().Begin(founders), TakeOver: r.TakeOver}
+	i.founding.Refusal = func(err error) error { // The survivors have left their cluster by now.
+		return fmt.Errorf("%w; the recovery is not complete: repeat this command", err)
+	}
 	i.restores(b, why, true)
-	return i.establish(ctx)
+	_, err := i.establish(ctx)
+	return err
 }
 
 // begun returns the backup that an interrupted recovery made. It reports true if a surviving node has already left the old cluster.
@@ -169,7 +175,7 @@ func (r *recovery) saveRemains(ctx context.Context, from []string) (backup.Backu
 		default:
 			r.say("node %s at %s has survived", node.GetNodeId(), p.address)
 			if err := r.TakeOver.checkAccess(ctx, r.at(p.address)); err != nil {
-				return backup.Backup{}, nothingChanged(err)
+				return backup.Backup{}, operation.NothingChanged(err)
 			}
 			options.Survivors = append(options.Survivors, &clusterv1.Node{NodeId: node.GetNodeId(), ApiAddress: p.address})
 		}

@@ -50,7 +50,7 @@ func (t *TakeOver) checkAccess(ctx context.Context, c *Client) error {
 		return err
 	}
 	defer conn.Close()
-	index := newClusterIndex(c, conn, "")
+	index := NewIndex(c, conn, "")
 	_, err = ask(ctx, c, index.operator.Admin.ImportTombstones, &adminv1.ImportTombstonesRequest{})
 	if err == nil {
 		_, err = index.Lookup(ctx, "", 0, nil)
@@ -79,7 +79,7 @@ func (t *TakeOver) dialAndRun(ctx context.Context, c *Client) error {
 // run takes over the bucket, catches up with it, and resumes compaction. It is safe to repeat. If run returns true together with an
 // error, the restore is complete, and the error only reports individual objects that could not be added.
 func (t *TakeOver) run(ctx context.Context, c *Client, conn *grpc.ClientConn) (complete bool, err error) {
-	index := newClusterIndex(c, conn, "")
+	index := NewIndex(c, conn, "")
 	index.decisions = t.Decisions
 	restoration, err := index.awaitLoaded(ctx)
 	if err != nil {
@@ -124,7 +124,7 @@ func (t *TakeOver) run(ctx context.Context, c *Client, conn *grpc.ClientConn) (c
 
 // awaitLoaded waits until the cluster reports the backup as loaded, and returns the cluster's record of the restore. It has to retry,
 // because while the directory has no leader, a router returns its own copy of the range map, which may be stale.
-func (i *clusterIndex) awaitLoaded(ctx context.Context) (restoration *clusterv1.Restoration, err error) {
+func (i *Index) awaitLoaded(ctx context.Context) (restoration *clusterv1.Restoration, err error) {
 	_ = retry.Transient(ctx, loadedTimeout, func() error { // err keeps the last error, with its hints for the user
 		var m *clusterv1.RangeMap
 		m, err = i.operator.Map(ctx)
@@ -141,7 +141,7 @@ func (i *clusterIndex) awaitLoaded(ctx context.Context) (restoration *clusterv1.
 }
 
 // catchUp is one pass of skerry rebuild.
-func (t *TakeOver) catchUp(ctx context.Context, index *clusterIndex) (*ScanReport, error) {
+func (t *TakeOver) catchUp(ctx context.Context, index *Index) (*ScanReport, error) {
 	scan := Scan{Bucket: t.Bucket, Listed: DefaultListed}
 	return scan.run(index.client.Progress, time.Now(), func(options rebuild.Options, report *ScanReport) error {
 		open, err := index.afterRestore(ctx, t.Bucket, &options, t.DropAbsent)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
 	"github.com/skerrydb/skerry/cmd/internal/recovery/rebuild"
+	"github.com/skerrydb/skerry/cmd/internal/repair"
 	"github.com/skerrydb/skerry/internal/harness/slowtest"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -62,13 +63,13 @@ func (s scene) changeLeaders(c *cluster) {
 	}
 }
 
-func (s scene) remove(c *cluster, options recovery.RemoveOptions, names ...string) ([]*recovery.Removal, error) {
+func (s scene) remove(c *cluster, options repair.RemoveOptions, names ...string) ([]*recovery.Removal, error) {
 	var lists []*metastorev1.BlockList
 	for _, name := range names {
 		at, _ := blockobject.Parse(name)
 		lists = append(lists, &metastorev1.BlockList{Tenant: strings.TrimPrefix(at.Directory, "anonymous"), Shard: at.Shard, Blocks: []string{at.ID.String()}})
 	}
-	return s.commands(c).RemoveBlocks(s.life, lists, options)
+	return repair.RemoveBlocks(s.life, s.commands(c), lists, options)
 }
 
 func TestLostObjectsAreFoundAndRemoved(t *testing.T) {
@@ -102,17 +103,17 @@ func TestLostObjectsAreFoundAndRemoved(t *testing.T) {
 				s.t.Fatalf("with a wrong bucket: %v, want %q", err, why)
 			}
 		}
-		if _, err := s.remove(c, recovery.RemoveOptions{}, healthy, strings.Replace(healthy, "/1/", "/2/", 1)); err == nil {
+		if _, err := s.remove(c, repair.RemoveOptions{}, healthy, strings.Replace(healthy, "/1/", "/2/", 1)); err == nil {
 			s.t.Fatal("an unknown block was accepted")
 		}
-		planned, err := s.remove(c, recovery.RemoveOptions{DryRun: true, Bucket: s.objects}, gone, cut, healthy, healthy)
+		planned, err := s.remove(c, repair.RemoveOptions{DryRun: true, Bucket: s.objects}, gone, cut, healthy, healthy)
 		s.must(err)
 		for i, want := range []string{"no: the bucket", "no: the footer", "only with -leave-out"} {
 			if len(planned) != 3 || planned[i].Removed || planned[i].Bytes == 0 || !strings.HasPrefix(planned[i].Rebuild, want) {
 				s.t.Fatalf("block %d of %d in the dry run is %+v, want %q", i, len(planned), planned[i], want)
 			}
 		}
-		planned, err = s.remove(c, recovery.RemoveOptions{DryRun: true, DeleteObjects: true, Bucket: s.objects}, gone, cut, healthy)
+		planned, err = s.remove(c, repair.RemoveOptions{DryRun: true, DeleteObjects: true, Bucket: s.objects}, gone, cut, healthy)
 		s.must(err)
 		for i, want := range []string{"absent", fmt.Sprintf("3 of %d bytes, corrupt footer", planned[1].Bytes),
 			fmt.Sprintf("%d of %[1]d bytes, readable footer", planned[2].Bytes)} {
@@ -125,7 +126,7 @@ func TestLostObjectsAreFoundAndRemoved(t *testing.T) {
 			s.t.Fatalf("after refusals and dry runs: %v, %+v", err, report)
 		}
 
-		_, err = s.remove(c, recovery.RemoveOptions{DeleteObjects: true}, cut)
+		_, err = s.remove(c, repair.RemoveOptions{DeleteObjects: true}, cut)
 		s.must(err)
 		report, err = check(s.objects, recovery.CheckOptions{DropAbsent: true})
 		if err != nil || report.Verdicts[rebuild.Dropped] != 1 || report.Verdicts[rebuild.Tombstoned] != 1 || report.Verdicts[rebuild.Indexed] != 3 {
@@ -133,7 +134,7 @@ func TestLostObjectsAreFoundAndRemoved(t *testing.T) {
 		}
 		s.wantBroken(c, recoveryTime, "after the removals")
 
-		_, err = s.remove(c, recovery.RemoveOptions{}, healthy)
+		_, err = s.remove(c, repair.RemoveOptions{}, healthy)
 		s.must(err)
 		report, err = s.commands(c).Rebuild(s.life, recovery.Scan{Bucket: s.objects}, recovery.RebuildOptions{})
 		if err != nil || report.Verdicts[rebuild.Added] != 0 || report.Verdicts[rebuild.Excluded] != 1 {
@@ -187,7 +188,7 @@ func TestFailedJobsNameTheirBlock(t *testing.T) {
 		s.must(s.objects.Delete(s.life, names[1]))
 		s.failJobs(c, 1)
 		s.wantBroken(c, recoveryTime, "after one failed job", "object-absent", names[1])
-		_, err := s.remove(c, recovery.RemoveOptions{}, names...)
+		_, err := s.remove(c, repair.RemoveOptions{}, names...)
 		s.must(err)
 
 		// This object has its size, so only its jobs show that it is damaged. Five failures halve a job of 32 blocks to one.
@@ -196,7 +197,7 @@ func TestFailedJobsNameTheirBlock(t *testing.T) {
 		s.wantBroken(c, recoveryTime, "while the block may have failed beside others")
 		s.failJobs(c, 1)
 		s.wantBroken(c, recoveryTime, "after six failed jobs", "block-fails-compaction", damaged)
-		_, err = s.remove(c, recovery.RemoveOptions{}, damaged)
+		_, err = s.remove(c, repair.RemoveOptions{}, damaged)
 		s.must(err)
 		s.wantBroken(c, recoveryTime, "after the removal")
 	})

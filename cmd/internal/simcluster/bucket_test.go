@@ -12,6 +12,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
 	"github.com/skerrydb/skerry/cmd/internal/recovery/rebuild"
+	"github.com/skerrydb/skerry/cmd/internal/repair"
 	"github.com/skerrydb/skerry/internal/harness/testworker/release"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -174,7 +175,7 @@ func TestCommandsSayIfNothingIsRecorded(t *testing.T) {
 		time.Sleep(recoveryTime)
 		s.createAnew()
 		s.put(s.skerry, block)
-		removals, err := s.remove(s.skerry, recovery.RemoveOptions{}, objectOf(block))
+		removals, err := s.remove(s.skerry, repair.RemoveOptions{}, objectOf(block))
 		s.must(err)
 		service, err := s.deleteService(&adminv1.DeleteServiceRequest{Force: true})
 		s.must(err)

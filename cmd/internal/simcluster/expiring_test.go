@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
+	"github.com/skerrydb/skerry/cmd/internal/repair"
 )
 
 // This tests the invariant expired-blocks-hold-up-nothing. No worker deletes the objects of the tombstones.
@@ -116,7 +117,7 @@ func TestRestoreBringsOnlyUndoneRemovalsBack(t *testing.T) {
 				s.wantCopies("after a later rebuild", copies, old...)
 				_, err := s.commands(s.skerry).CheckObjects(s.life, s.scan(), recovery.CheckOptions{})
 				s.must(err)
-				_, err = s.commands(s.skerry).UndoRetention(s.life, recovery.UndoOptions{
+				_, err = repair.UndoRetention(s.life, s.commands(s.skerry), repair.UndoOptions{
 					Since: time.Now().Add(-time.Hour), Scan: func() (recovery.Scan, error) { return s.scan(), nil },
 				})
 				if s.must(err); !c.bySize { // The size limit may remove the block again at once.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/oklog/ulid/v2"
 
-	"github.com/skerrydb/skerry/cmd/internal/recovery"
+	"github.com/skerrydb/skerry/cmd/internal/repair"
 	"github.com/skerrydb/skerry/internal/refusal"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	"github.com/skerrydb/skerry/proto/blockobject"
@@ -112,7 +112,7 @@ func TestDeadLetterUndoesNoRemoval(t *testing.T) {
 		removed, other := s.profiles(s.owner), s.profiles(s.owner)
 		segment := s.put(s.skerry, s.write(0, removed))
 		s.takeOver(s.skerry, &nodev1.OperateRequest{})
-		_, err := s.remove(s.skerry, recovery.RemoveOptions{}, objectOf(segment))
+		_, err := s.remove(s.skerry, repair.RemoveOptions{}, objectOf(segment))
 		s.must(err)
 		encoded, err := segment.MarshalVT()
 		late := blockobject.DeadLetterOf("", segment.Shard, 0, ulid.MustParse(segment.Id)).Name()

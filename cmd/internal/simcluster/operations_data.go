@@ -14,6 +14,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
 	"github.com/skerrydb/skerry/cmd/internal/recovery/rebuild"
+	"github.com/skerrydb/skerry/cmd/internal/repair"
 	"github.com/skerrydb/skerry/planner/retention"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -140,7 +141,7 @@ func (o *operation) undoFor(ctx context.Context, only *tenant) error {
 	defer m.begin(&m.undos)()
 	since := time.Now().Add(-30 * time.Minute)
 	err := o.repeat(ctx, func(c *cluster) error {
-		report, err := o.commands(c).UndoRetention(ctx, recovery.UndoOptions{
+		report, err := repair.UndoRetention(ctx, o.commands(c), repair.UndoOptions{
 			Since: since, Tenant: scan.Tenant, Overlapping: o.decisions.Overlapping,
 			Scan: func() (recovery.Scan, error) { return scan, nil },
 		})

@@ -141,7 +141,7 @@ func (o *operation) disaster(ctx context.Context, lost *remains, remedy func() e
 }
 
 // restore loses all nodes, and lets a function restore a backup into new ones.
-func (o *operation) restore(ctx context.Context, supersedes bool, fill func(recovery.InitOptions) error) error {
+func (o *operation) restore(ctx context.Context, supersedes bool, fill func(recovery.RestoreOptions) error) error {
 	b, err := o.recentBackup(ctx)
 	if err != nil {
 		return err
@@ -169,7 +169,7 @@ func (o *operation) restore(ctx context.Context, supersedes bool, fill func(reco
 }
 
 // restoreInto replaces the live cluster by new machines, and lets a function restore a backup into them.
-func (o *operation) restoreInto(b backup.Backup, fill func(recovery.InitOptions) error) error {
+func (o *operation) restoreInto(b backup.Backup, fill func(recovery.RestoreOptions) error) error {
 	old := o.live.Load()
 	old.lose(old.router)
 	c, err := o.newCluster(nodesMin)
@@ -180,7 +180,7 @@ func (o *operation) restoreInto(b backup.Backup, fill func(recovery.InitOptions)
 	o.live.Store(c)
 	o.say("restores %s", b.Name())
 	o.model.locked(func() { o.restoresPartial = slices.Contains(o.model.partialBackups, b.Name()) })
-	err = errors.Join(old.conn.Close(), fill(recovery.InitOptions{Nodes: c.addresses(), Restore: b.Name(), Groups: 2 + o.random.IntN(2)}))
+	err = errors.Join(old.conn.Close(), fill(recovery.RestoreOptions{Nodes: c.addresses(), Restore: b.Name(), Groups: 2 + o.random.IntN(2)}))
 	if err == nil {
 		o.lastRestored = &b
 	}
@@ -188,18 +188,18 @@ func (o *operation) restoreInto(b backup.Backup, fill func(recovery.InitOptions)
 }
 
 func (o *operation) restoreAndTakeOver(ctx context.Context) error {
-	return o.restore(ctx, true, func(options recovery.InitOptions) error {
+	return o.restore(ctx, true, func(options recovery.RestoreOptions) error {
 		return o.catchUp(ctx, func(commands *recovery.Client, takeOver recovery.TakeOver) error {
 			options.TakeOver = takeOver
-			_, err := commands.Init(ctx, options)
+			_, err := commands.RestoreCluster(ctx, options)
 			return err
 		})
 	})
 }
 
-func (o *operation) load(ctx context.Context, c *cluster, options recovery.InitOptions) error {
+func (o *operation) load(ctx context.Context, c *cluster, options recovery.RestoreOptions) error {
 	return o.repeat(ctx, func(*cluster) error {
-		_, err := o.commands(c).Init(ctx, options)
+		_, err := o.commands(c).RestoreCluster(ctx, options)
 		return err
 	})
 }
@@ -235,7 +235,7 @@ func (o *operation) restoreAndRebuild(ctx context.Context) error {
 	if o.random.IntN(3) == 0 {
 		return o.startOver(ctx)
 	}
-	return o.restore(ctx, false, func(options recovery.InitOptions) error {
+	return o.restore(ctx, false, func(options recovery.RestoreOptions) error {
 		if err := o.load(ctx, o.live.Load(), options); err != nil {
 			return err
 		}
@@ -293,7 +293,7 @@ func (o *operation) besideCopy(ctx context.Context, b backup.Backup, use func(*c
 		return err
 	}
 	c.start()
-	if err = o.load(ctx, c, recovery.InitOptions{Nodes: c.addresses(), Restore: b.Name()}); err == nil {
+	if err = o.load(ctx, c, recovery.RestoreOptions{Nodes: c.addresses(), Restore: b.Name()}); err == nil {
 		err = use(c)
 	}
 	return errors.Join(err, c.scrap(append(c.members(), c.router)...), c.conn.Close())

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
+	"github.com/skerrydb/skerry/cmd/internal/repair"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
@@ -47,7 +48,7 @@ func (o *operation) removeBlock(ctx context.Context) error {
 			})
 			return err
 		}
-		_, err = o.commands(c).RemoveBlocks(ctx, []*metastorev1.BlockList{list}, recovery.RemoveOptions{DeleteObjects: deletes})
+		_, err = repair.RemoveBlocks(ctx, o.commands(c), []*metastorev1.BlockList{list}, repair.RemoveOptions{DeleteObjects: deletes})
 		if err == nil {
 			o.model.touch(name, "is removed", func(x *object) { x.removed = time.Now() })
 		}

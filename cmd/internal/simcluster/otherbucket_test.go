@@ -7,7 +7,7 @@ import (
 
 	"github.com/oklog/ulid/v2"
 
-	"github.com/skerrydb/skerry/cmd/internal/recovery"
+	"github.com/skerrydb/skerry/cmd/internal/repair"
 	"github.com/skerrydb/skerry/internal/harness/slowtest"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -53,7 +53,7 @@ func TestWrongPrefixIsNotTakenForLostObjects(t *testing.T) {
 		putBack := []func(){s.addElsewhere(c), s.addElsewhere(c), s.addElsewhere(c)}
 		s.wantDiffers(c, reportTime/4, true, "after three segments")
 		s.wantBroken(c, 0, "while the settings differ")
-		for _, options := range []recovery.RemoveOptions{{DryRun: true}, {}} {
+		for _, options := range []repair.RemoveOptions{{DryRun: true}, {}} {
 			if _, err := s.remove(c, options, old); err == nil || !strings.Contains(err.Error(), "storage settings differ") {
 				s.t.Fatalf("block remove with %+v: %v", options, err)
 			}

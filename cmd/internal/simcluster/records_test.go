@@ -12,6 +12,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
 	"github.com/skerrydb/skerry/cmd/internal/recovery/rebuild"
+	"github.com/skerrydb/skerry/cmd/internal/repair"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -53,7 +54,7 @@ func (s *mirrorScene) deleteWhole(c *cluster, t *tenant) error {
 // repeatRestore runs init -restore -take-over on the scene's nodes.
 func (s *mirrorScene) repeatRestore(b backup.Backup, takeOver recovery.TakeOver) error {
 	takeOver.Bucket = s.objects
-	_, err := s.commands(s.skerry).Init(s.life, recovery.InitOptions{Nodes: s.skerry.addresses(), Restore: b.Name(), TakeOver: takeOver})
+	_, err := s.commands(s.skerry).RestoreCluster(s.life, recovery.RestoreOptions{Nodes: s.skerry.addresses(), Restore: b.Name(), TakeOver: takeOver})
 	return err
 }
 
@@ -98,7 +99,7 @@ func TestDeletionsOutliveTheCluster(t *testing.T) {
 		unknown := s.put(s.skerry, s.write(3, unsaved))
 		_, err := s.deleteService(&adminv1.DeleteServiceRequest{})
 		s.must(err, s.deleteWhole(s.skerry, gone))
-		_, err = s.remove(s.skerry, recovery.RemoveOptions{}, objectOf(block))
+		_, err = s.remove(s.skerry, repair.RemoveOptions{}, objectOf(block))
 		s.must(err)
 		later := s.profiles(s.owner, gone)
 		s.put(s.skerry, s.write(0, later))
@@ -204,7 +205,7 @@ func TestObjectsWaitForTheRecord(t *testing.T) {
 		block, other := s.put(s.skerry, s.write(3, s.profiles(s.owner))), s.put(s.skerry, s.write(3, s.profiles(s.model.tenants[3])))
 		_, allow := s.disturb(bucketFault{denied: backup.RecordPrefix})
 		s.wantError(s.deleteWhole(s.skerry, s.owner), "do not repeat the deletion")
-		_, err := s.remove(s.skerry, recovery.RemoveOptions{}, objectOf(other))
+		_, err := s.remove(s.skerry, repair.RemoveOptions{}, objectOf(other))
 		s.wantError(err, "cannot be recorded")
 		if s.work(4 * time.Minute); !s.model.bucket.has(objectOf(block)) || s.lookUp(s.skerry, other) == nil {
 			s.t.Error("an object was deleted, or a block removed, without a record")
@@ -227,11 +228,11 @@ func TestCopyLeavesNoRecord(t *testing.T) {
 		block := s.put(s.skerry, s.write(3, s.profiles(s.owner)))
 		copied := s.restored(s.saved(s.skerry), recovery.TakeOver{})
 		s.wantError(s.deleteWhole(copied, s.owner), "until its index has been reconciled")
-		_, err := s.remove(copied, recovery.RemoveOptions{}, objectOf(block))
+		_, err := s.remove(copied, repair.RemoveOptions{}, objectOf(block))
 		s.wantError(err, "until its index has been reconciled")
 		_, err = s.commands(copied).FinishRestore(s.life)
 		s.must(err)
-		_, err = s.remove(copied, recovery.RemoveOptions{}, objectOf(block))
+		_, err = s.remove(copied, repair.RemoveOptions{}, objectOf(block))
 		s.must(err, s.deleteWhole(copied, s.owner))
 		time.Sleep(reviewTime)
 		s.wantRecords("after deletions in a copy", "", 0)
@@ -272,7 +273,7 @@ func TestRemovalEndsWhenTheBlockIsAddedAgain(t *testing.T) {
 		segment, block := s.put(s.skerry, s.write(0, added)), s.put(s.skerry, s.write(3, returned))
 		content, err := s.objects.Get(s.life, objectOf(block), 1<<20)
 		s.must(err, s.objects.Delete(s.life, objectOf(block)))
-		_, err = s.remove(s.skerry, recovery.RemoveOptions{}, objectOf(segment), objectOf(block))
+		_, err = s.remove(s.skerry, repair.RemoveOptions{}, objectOf(segment), objectOf(block))
 		s.must(err)
 		b := s.saved(s.skerry)
 		s.put(s.skerry, segment)
@@ -308,7 +309,7 @@ func TestRemovalSparesAnOverlappingBlock(t *testing.T) {
 	playHistory(t, func(s *mirrorScene) {
 		shared, own := s.profiles(s.owner), s.profiles(s.owner)
 		s.put(s.skerry, s.write(2, shared))
-		_, err := s.remove(s.skerry, recovery.RemoveOptions{}, objectOf(s.put(s.skerry, s.write(3, shared, own))))
+		_, err := s.remove(s.skerry, repair.RemoveOptions{}, objectOf(s.put(s.skerry, s.write(3, shared, own))))
 		s.must(err, s.loseAndRestore(s.saved(s.skerry)))
 		s.wantCopies("after the restore", 1, shared...)
 		s.wantCopies("after the restore", 0, own...)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
 	"github.com/skerrydb/skerry/cmd/internal/recovery/rebuild"
+	"github.com/skerrydb/skerry/cmd/internal/repair"
 	"github.com/skerrydb/skerry/internal/partial"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -183,7 +184,7 @@ func (s *simulation) removeBroken(ctx context.Context) {
 			}
 		})
 		for i := range broken {
-			_, _ = o.commands(s.live.Load()).RemoveBlocks(ctx, broken[i:i+1], recovery.RemoveOptions{}) // The next round repeats it.
+			_, _ = repair.RemoveBlocks(ctx, o.commands(s.live.Load()), broken[i:i+1], repair.RemoveOptions{}) // The next round repeats it.
 		}
 	}
 }

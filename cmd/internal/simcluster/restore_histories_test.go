@@ -14,6 +14,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
 	"github.com/skerrydb/skerry/cmd/internal/recovery/rebuild"
 	"github.com/skerrydb/skerry/cmd/internal/recovery/recoverytest"
+	"github.com/skerrydb/skerry/cmd/internal/repair"
 	"github.com/skerrydb/skerry/internal/harness/slowtest"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	"github.com/skerrydb/skerry/proto/blockobject"
@@ -102,7 +103,7 @@ func (s *mirrorScene) loseAndRestoreWith(b backup.Backup, bucket objects.Bucket)
 	c := s.skerry
 	commands := s.commands(c)
 	commands.Progress = loggedCatchUp{func(string) {}, s.t}
-	_, err := commands.Init(s.life, recovery.InitOptions{Nodes: c.addresses(), Restore: b.Name(), TakeOver: recovery.TakeOver{Bucket: bucket}})
+	_, err := commands.RestoreCluster(s.life, recovery.RestoreOptions{Nodes: c.addresses(), Restore: b.Name(), TakeOver: recovery.TakeOver{Bucket: bucket}})
 	return err
 }
 
@@ -284,7 +285,7 @@ func TestRestoreHistoryRebuildAfterBlockRemove(t *testing.T) {
 		removed := s.put(s.skerry, s.write(2, given))
 		s.write(3, kept, given) // the result of the cancelled job
 		list := &metastorev1.BlockList{Tenant: s.owner.name, Shard: removed.Shard, Blocks: []string{removed.Id}}
-		_, err := s.commands(s.skerry).RemoveBlocks(s.life, []*metastorev1.BlockList{list}, recovery.RemoveOptions{DeleteObjects: true})
+		_, err := repair.RemoveBlocks(s.life, s.commands(s.skerry), []*metastorev1.BlockList{list}, repair.RemoveOptions{DeleteObjects: true})
 		s.must(err)
 		s.work(4 * time.Minute)
 		s.wantCopies("no scene: before the rebuild", 1, kept...)

@@ -91,7 +91,7 @@ func (s scene) restored(b backup.Backup, takeOver recovery.TakeOver) *cluster {
 	c, err := s.newCluster(1)
 	s.must(err)
 	c.start()
-	s.must(s.load(s.life, c, recovery.InitOptions{Nodes: c.addresses(), Restore: b.Name(), TakeOver: takeOver}))
+	s.must(s.load(s.life, c, recovery.RestoreOptions{Nodes: c.addresses(), Restore: b.Name(), TakeOver: takeOver}))
 	return c
 }
 

@@ -31,8 +31,8 @@ func TestRestoreTakesOverOnlyAfterALoss(t *testing.T) {
 		s.must(err)
 		c.start()
 		restore := func() error {
-			options := recovery.InitOptions{Nodes: c.addresses(), Restore: b.Name(), TakeOver: recovery.TakeOver{Bucket: s.objects}}
-			_, err := s.commands(c).Init(s.life, options)
+			options := recovery.RestoreOptions{Nodes: c.addresses(), Restore: b.Name(), TakeOver: recovery.TakeOver{Bucket: s.objects}}
+			_, err := s.commands(c).RestoreCluster(s.life, options)
 			return err
 		}
 		if err := restore(); !strings.HasSuffix(fmt.Sprint(err), "-supersede "+owner) {
@@ -92,7 +92,7 @@ func TestSupersededClusterDoesNotTakeOverAgain(t *testing.T) {
 		original.lose(original.members()...)
 		first := s.restored(b, takeOver)
 		s.restored(b, s.superseding(first))
-		_, err := s.commands(first).Init(s.life, recovery.InitOptions{Nodes: first.addresses(), Restore: b.Name(), TakeOver: takeOver})
+		_, err := s.commands(first).RestoreCluster(s.life, recovery.RestoreOptions{Nodes: first.addresses(), Restore: b.Name(), TakeOver: takeOver})
 		if err == nil || !strings.Contains(err.Error(), "has superseded this cluster") {
 			s.t.Errorf("the repeated take-over returned %v", err)
 		}
@@ -112,7 +112,7 @@ func TestUnrelatedOwnerMustBeNamed(t *testing.T) {
 		c, err := s.newCluster(1)
 		s.must(err)
 		c.start()
-		_, err = s.commands(c).Init(s.life, recovery.InitOptions{Nodes: c.addresses(), Restore: b.Name(), TakeOver: takeOver})
+		_, err = s.commands(c).RestoreCluster(s.life, recovery.RestoreOptions{Nodes: c.addresses(), Restore: b.Name(), TakeOver: takeOver})
 		if !strings.Contains(fmt.Sprint(err), fmt.Sprintf("-supersede %q", owner)) || s.model.bucket.recordedOwner(false) != owner {
 			s.t.Fatalf("the restore returned %v", err)
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
 	"github.com/skerrydb/skerry/cmd/internal/recovery/rebuild"
+	"github.com/skerrydb/skerry/cmd/internal/repair"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -179,7 +180,7 @@ func TestRemovedSegmentsAreNotReported(t *testing.T) {
 			s.put(s.skerry, segment)
 			names = append(names, objectOf(segment))
 		}
-		_, err := s.remove(s.skerry, recovery.RemoveOptions{}, names...)
+		_, err := s.remove(s.skerry, repair.RemoveOptions{}, names...)
 		s.must(err)
 		time.Sleep(checkTime)
 		s.wantFinding(s.skerry, notIndexed, false, "after the removal")

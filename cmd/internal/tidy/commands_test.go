@@ -5,6 +5,7 @@ import (
 	"go/ast"
 	"go/token"
 	"io/fs"
+	"slices"
 	"strings"
 	"testing"
 
@@ -18,7 +19,8 @@ func commandsAreLeaves(tree fs.FS) ([]string, error) {
 		if isTest(name) || !inFolder(name, "cmd/internal") {
 			return nil
 		}
-		works := inFolder(name, "cmd/internal/recovery") || inFolder(name, "cmd/internal/migrate") || inFolder(name, "cmd/internal/base/operation")
+		works := slices.ContainsFunc([]string{"bootstrap", "recovery", "repair", "migrate", "base/operation"},
+			func(folder string) bool { return inFolder(name, "cmd/internal/"+folder) })
 		for _, spec := range file.Imports {
 			imported := strings.TrimPrefix(strings.Trim(spec.Path.Value, `"`), module+"/")
 			switch {

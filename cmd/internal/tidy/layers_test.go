@@ -24,8 +24,8 @@ var (
 		"cmd": 6, "deploy": 7,
 	}
 	commandLayers = map[string]int{
-		"security": 1, "base": 2, "config": 3, "migrate": 3, "recovery": 4, "cli": 5, "server": 5, "bench": 6,
-		"commands": 7, "simcluster": 7,
+		"security": 1, "base": 2, "config": 3, "migrate": 3, "bootstrap": 3, "recovery": 4, "repair": 5,
+		"cli": 5, "server": 5, "bench": 6, "commands": 7, "simcluster": 7,
 	}
 )
 

@@ -229,3 +229,11 @@ func PreviewOf(dryRun, changes bool) Preview {
 	}
 	return Preview{&changes}
 }
+
+// NothingChanged adds to an error that the operation has had no effect, unless the error says so already.
+func NothingChanged(err error) error {
+	if err == nil || strings.Contains(err.Error(), "nothing was changed") {
+		return err
+	}
+	return fmt.Errorf("%w; nothing was changed", err)
+}

@@ -1,7 +1,6 @@
 package usage
 
 import (
-	"fmt"
 	"time"
 
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"

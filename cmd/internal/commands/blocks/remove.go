@@ -16,6 +16,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/recoverycli"
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
+	"github.com/skerrydb/skerry/cmd/internal/repair"
 	"github.com/skerrydb/skerry/storage/objects"
 )
 
@@ -46,7 +47,7 @@ The command requires the role operate; -dry-run only the role read.
 
 func setUpBlockRemove(set *flag.FlagSet) cli.Action {
 	c, parse, store := client.ChangeFlags(set, client.FormatCSV), blockFlags(set), config.ObjectFlags(set)
-	var options recovery.RemoveOptions
+	var options repair.RemoveOptions
 	set.BoolVar(&options.DeleteObjects, "delete-object", false, "also have the objects deleted; this cannot be undone")
 	set.BoolVar(&options.DryRun, "dry-run", false, "only show what would be removed")
 	sure := set.String("confirm", "", "`WORD` confirm the removal by passing -confirm remove")
@@ -65,7 +66,7 @@ func setUpBlockRemove(set *flag.FlagSet) cli.Action {
 		if err != nil && !errors.Is(err, config.ErrNoStore) {
 			return err
 		}
-		all, err := recoverycli.Client(c, nil, std).RemoveBlocks(ctx, lists, options)
+		all, err := repair.RemoveBlocks(ctx, recoverycli.Client(c, nil, std), lists, options)
 		if all == nil {
 			return err
 		}
@@ -80,7 +81,7 @@ func setUpBlockRemove(set *flag.FlagSet) cli.Action {
 const keptText = "no object is deleted now, but retention collects them later: segments after the longest period of " +
 	"any tenant, and blocks with their tenant's data of that time; copy what you want to keep"
 
-func writeRemovals(w io.Writer, all []*recovery.Removal, options recovery.RemoveOptions) error {
+func writeRemovals(w io.Writer, all []*recovery.Removal, options repair.RemoveOptions) error {
 	table := output.NewGrid("OBJECT", "SIZE", "IN THE BUCKET", "WOULD A REBUILD BRING IT BACK")
 	verb, fate, bytes := "removed", keptText, uint64(0)
 	for _, r := range all {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/base/signpost"
+	"github.com/skerrydb/skerry/cmd/internal/bootstrap"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/recoverycli"
@@ -56,7 +57,7 @@ func Command() cli.Command {
 				"`N` number of groups that share the streams, up to all data groups; 0 starts with one, and lets the number follow the writes")
 			set.IntVar(&i.ReplicationFactor, "replication-factor", 3, "`N` replicas of each data group, if there are enough nodes: 1, 3 or 5")
 			set.BoolVar(&i.wait, "wait", true, "wait until all nodes serve requests")
-			set.DurationVar(&i.WaitTimeout, "wait-timeout", recovery.DefaultWaitTimeout,
+			set.DurationVar(&i.WaitTimeout, "wait-timeout", bootstrap.DefaultWaitTimeout,
 				"`DURATION` how long to wait for all nodes to serve, and for each node to create its replicas")
 			set.DurationVar(&i.client.Timeout, "timeout", 10*time.Second, "`DURATION` how long to try to reach each node")
 			set.StringVar(&i.Restore, "restore", "", "`BACKUP` restore this backup into the cluster: LOCATION/ID, or a LOCATION for the newest backup there")
@@ -71,7 +72,7 @@ func Command() cli.Command {
 }
 
 type initialization struct {
-	recovery.InitOptions
+	recovery.RestoreOptions
 	client   client.Client
 	nodes    string
 	wait     bool
@@ -97,7 +98,11 @@ func (i *initialization) run(ctx context.Context, std cli.Streams, args []string
 		i.ReplicationFactor = 0
 	}
 	return client.Narrate(std, i.client.Format, func(std cli.Streams) (any, error) {
-		founded, err := recoverycli.Client(&i.client, i.places, std).Init(ctx, i.InitOptions)
+		c := recoverycli.Client(&i.client, i.places, std)
+		if i.Restore != "" {
+			return c.RestoreCluster(ctx, i.RestoreOptions)
+		}
+		founded, err := c.Bootstrap().Init(ctx, i.Options)
 		if err != nil || founded.Join == nil || i.Unattended {
 			return founded, err
 		}

@@ -61,7 +61,7 @@ func (i *initialization) askPlaces(ctx context.Context, name, port string, ips [
 	for _, ip := range ips {
 		all.Go(func() {
 			place := net.JoinHostPort(ip.Unmap().String(), port)
-			hello, err := recoverycli.Client(&template, nil, cli.Streams{}).Hello(ctx, place)
+			hello, err := recoverycli.Client(&template, nil, cli.Streams{}).Bootstrap().Hello(ctx, place)
 			mu.Lock()
 			defer mu.Unlock()
 			known := func(other *nodev1.HelloResponse) bool {

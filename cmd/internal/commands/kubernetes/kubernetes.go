@@ -15,10 +15,10 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/base/flags"
 	"github.com/skerrydb/skerry/cmd/internal/base/signpost"
+	"github.com/skerrydb/skerry/cmd/internal/bootstrap"
 	"github.com/skerrydb/skerry/cmd/internal/cli"
 	"github.com/skerrydb/skerry/cmd/internal/cli/client"
 	"github.com/skerrydb/skerry/cmd/internal/cli/clusterstate"
-	"github.com/skerrydb/skerry/cmd/internal/recovery"
 )
 
 // Commands returns the subcommands of skerry kubernetes. The given table must have skerry init, skerry doctor and the commands that
@@ -138,5 +138,5 @@ func retry(ctx context.Context, timeout time.Duration, attempt func() error) err
 
 // final reports whether an error is permanent, so that a retry cannot help.
 func final(err error) bool {
-	return errors.As(err, new(*flags.UsageError)) || recovery.Refused(err) || errors.Is(err, errWithdrawn)
+	return errors.As(err, new(*flags.UsageError)) || bootstrap.Refused(err) || errors.Is(err, errWithdrawn)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/cli/recoverycli"
 	"github.com/skerrydb/skerry/cmd/internal/recovery"
 	"github.com/skerrydb/skerry/cmd/internal/recovery/rebuild"
+	"github.com/skerrydb/skerry/cmd/internal/repair"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 )
 
@@ -52,11 +53,13 @@ func setUpUndo(set *flag.FlagSet) cli.Action {
 			return err
 		}
 		return scan.Show(std, args, func(c *recovery.Client) (*recovery.ScanReport, error) {
-			return c.UndoRetention(ctx, recovery.UndoOptions{Since: since, DryRun: *dryRun, Overlapping: overlapping, Scan: scan.Open,
+			return repair.UndoRetention(ctx, c, repair.UndoOptions{
+				Since: since, DryRun: *dryRun, Overlapping: overlapping, Scan: scan.Open,
 				Tenant: set.Lookup("tenant").Value.String(),
 				Cancelled: func(answer *adminv1.UndoRetentionResponse) error {
 					return writeUndone(std, scan.Client, answer, *dryRun)
-				}})
+				},
+			})
 		})
 	}
 }

@@ -9,22 +9,13 @@ import (
 	"strings"
 
 	"github.com/skerrydb/skerry/cmd/internal/recovery/rebuild"
-	"github.com/skerrydb/skerry/internal/findingcode"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	"github.com/skerrydb/skerry/proto/blockobject"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 	raftlogv1 "github.com/skerrydb/skerry/proto/raftlog/v1"
-	"github.com/skerrydb/skerry/shardgroup/backup"
 	"github.com/skerrydb/skerry/storage/objects"
 )
-
-// RemoveOptions configure RemoveBlocks.
-type RemoveOptions struct {
-	DeleteObjects, DryRun bool
-	// Bucket is read to report the state of each object, and whether a rebuild would add its block again. It may be nil.
-	Bucket objects.Bucket
-}
 
 // Removal is a block that an operator takes out of the index.
 type Removal struct {
@@ -41,86 +32,17 @@ type Removal struct {
 	cause    nodev1.RemovalCause
 }
 
-func newRemoval(block *metastorev1.BlockMeta) *Removal {
+// NewRemoval returns the removal of an indexed block.
+func NewRemoval(block *metastorev1.BlockMeta) *Removal {
 	id, _ := metastorev1.ParseID(block.GetId()) // The index has no block with an invalid id.
 	tenant := blockobject.Tenant(block)
 	at := blockobject.Of(tenant, block.GetShard(), block.GetCompactionLevel(), id)
 	return &Removal{Object: at.Name(), Bytes: block.GetSize(), tenant: tenant, location: at, cause: nodev1.RemovalCause_REMOVAL_CAUSE_GIVEN_UP}
 }
 
-// RemoveBlocks takes blocks out of the index. It changes nothing unless each is in the index, or was removed before.
-func (c *Client) RemoveBlocks(ctx context.Context, lists []*metastorev1.BlockList, o RemoveOptions) ([]*Removal, error) {
-	conn, err := c.Dial(c.Addr)
-	if err != nil {
-		return nil, err
-	}
-	defer conn.Close()
-	index, seen := newClusterIndex(c, conn, ""), map[string]bool{}
-	if err := index.checkSettings(ctx); err != nil {
-		return nil, nothingChanged(err)
-	}
-	all := []*Removal{}
-	for _, list := range lists {
-		for _, id := range list.GetBlocks() {
-			found, err := index.Lookup(ctx, list.GetTenant(), list.GetShard(), []string{id})
-			if err != nil {
-				return nil, err
-			}
-			if len(found) == 0 && o.removedBefore(ctx, list, id) {
-				c.Progress.Warn("nothing to do for block " + id + ": it was removed already")
-				continue
-			}
-			if len(found) == 0 {
-				return nil, fmt.Errorf("the index has no block %s of tenant %q in shard %d; nothing was changed: "+
-					"check the name, or -tenant and -shard; the block may have been compacted or removed", id, list.GetTenant(), list.GetShard())
-			}
-			r := newRemoval(found[0])
-			if err := r.examine(ctx, o.Bucket); err != nil {
-				return nil, fmt.Errorf("%s cannot be read: %w; nothing was changed; see: skerry check bucket", r.Object, err)
-			}
-			if err := index.noteOverlap(ctx, r, found[0]); err != nil {
-				return nil, nothingChanged(err)
-			}
-			if o.DeleteObjects {
-				r.Rebuild = "no: the object gets a tombstone"
-			}
-			if !seen[r.Object] {
-				all, seen[r.Object] = append(all, r), true
-			}
-		}
-	}
-	if o.DryRun {
-		return all, nil
-	}
-	return all, index.takeOut(ctx, all, o.DeleteObjects)
-}
-
-// removedBefore reports whether the bucket has the record of a removal that did what the options ask for.
-func (o RemoveOptions) removedBefore(ctx context.Context, list *metastorev1.BlockList, id string) bool {
-	if o.Bucket == nil {
-		return false
-	}
-	removals, _ := removalsIn(o.Bucket, nil)(ctx) // Without the records, the block is reported as unknown.
-	return slices.ContainsFunc(slices.Collect(maps.Values(removals)), func(r *backup.Removal) bool {
-		return r.Block == id && r.Tenant == list.GetTenant() && r.Shard == list.GetShard() && !(o.DeleteObjects && r.ObjectKept)
-	})
-}
-
-// checkSettings fails while a node looks for objects in the wrong place, because healthy blocks then seem to be lost.
-func (i *clusterIndex) checkSettings(ctx context.Context) error {
-	// A removal needs no directory, so it goes on if this call fails.
-	state, _ := call(ctx, i.operator.Client, i.operator.Admin.ClusterState, &adminv1.ClusterStateRequest{})
-	for _, f := range state.GetState().GetFindings() {
-		if f.GetCode() == findingcode.BucketDiffers {
-			return fmt.Errorf("%s: %s, so healthy blocks may look lost; correct that first, see: skerry doctor", f.GetSubject(), f.GetCause())
-		}
-	}
-	return nil
-}
-
-// noteOverlap changes the cause of a removal if another indexed block lies within the block's times, or around them. It may
+// NoteOverlap changes the cause of a removal if another indexed block lies within the block's times, or around them. It may
 // then have the same profiles, and a later scan must not leave it out as a source of the removed block.
-func (i *clusterIndex) noteOverlap(ctx context.Context, r *Removal, block *metastorev1.BlockMeta) error {
+func (i *Index) NoteOverlap(ctx context.Context, r *Removal, block *metastorev1.BlockMeta) error {
 	if r.tenant == "" {
 		return nil
 	}
@@ -142,33 +64,8 @@ func (i *clusterIndex) noteOverlap(ctx context.Context, r *Removal, block *metas
 	return err
 }
 
-// examine sets State and Rebuild. A rebuild needs only the object's footer.
-func (r *Removal) examine(ctx context.Context, bucket objects.Bucket) error {
-	if bucket == nil {
-		r.State, r.Rebuild = "not read: add the -storage settings", "only with -leave-out, or if the nodes have no bucket"
-		return nil
-	}
-	object, err := bucket.Attributes(ctx, r.Object)
-	if err == nil {
-		_, err = blockobject.Read(ctx, bucket, r.Object)
-	}
-	size := fmt.Sprintf("%d of %d bytes", object.Size, r.Bytes)
-	switch {
-	case errors.Is(err, objects.ErrNotFound), errors.Is(err, objects.ErrName):
-		r.State, r.Rebuild = "absent", "no: the bucket does not have the object"
-	case errors.Is(err, objects.ErrUnreadable):
-		r.State, r.Rebuild = "unreadable: "+err.Error(), "only with -leave-out, or if the nodes have no bucket"
-	case errors.Is(err, blockobject.ErrFooter):
-		r.State, r.Rebuild = size+", corrupt footer", "no: the footer is corrupt"
-	default:
-		r.State, r.Rebuild = size+", readable footer", "only with -leave-out, or if the nodes have no bucket"
-		return err
-	}
-	return nil
-}
-
-// takeOut removes blocks from the index, and marks them as removed. It fails if any block stays.
-func (i *clusterIndex) takeOut(ctx context.Context, all []*Removal, deleteObjects bool) error {
+// TakeOut removes blocks from the index, and marks them as removed. It fails if any block stays.
+func (i *Index) TakeOut(ctx context.Context, all []*Removal, deleteObjects bool) error {
 	method := i.operator.Admin.ForgetBlocks
 	if deleteObjects {
 		method = i.operator.Admin.RemoveBlocks
@@ -198,7 +95,7 @@ func (i *clusterIndex) takeOut(ctx context.Context, all []*Removal, deleteObject
 }
 
 // warnUnrecorded says once if removals get no record.
-func (i *clusterIndex) warnUnrecorded(response *adminv1.RemoveBlocksResponse) {
+func (i *Index) warnUnrecorded(response *adminv1.RemoveBlocksResponse) {
 	if why := response.GetUnrecorded(); why != "" && !i.unrecorded {
 		i.unrecorded = true
 		i.client.Progress.Warn("note: removals are not recorded in the bucket, because " + why +
@@ -244,7 +141,7 @@ func (c census) check() error {
 
 // dropAbsent removes the blocks that a check has found without an object, and updates the report. A wrong or unmounted bucket lacks
 // objects too. So the bucket must pass census.check, and its owner record must still name this cluster after the scan.
-func (r *ScanReport) dropAbsent(ctx context.Context, index *clusterIndex, bucket objects.Bucket, absent []*Removal, folders census, dryRun bool) error {
+func (r *ScanReport) dropAbsent(ctx context.Context, index *Index, bucket objects.Bucket, absent []*Removal, folders census, dryRun bool) error {
 	const advice = "nothing was removed: check that the -storage settings, with the prefix, are Pyroscope's, and check the mount"
 	if err := folders.check(); err != nil {
 		return fmt.Errorf("%s looks unmounted or wrong: %w; %s; if the objects are really lost, remove each: "+
@@ -267,7 +164,7 @@ func (r *ScanReport) dropAbsent(ctx context.Context, index *clusterIndex, bucket
 		return fmt.Errorf("%s looks unmounted or wrong: it has no %s that names this cluster; %s; see: skerry doctor", bucket, ownerRecordName, advice)
 	}
 	if !dryRun {
-		err = index.takeOut(ctx, absent, false)
+		err = index.TakeOut(ctx, absent, false)
 	}
 	for _, a := range absent {
 		r.Droppable, r.DroppableBytes = r.Droppable+1, r.DroppableBytes+a.Bytes

@@ -1,4 +1,4 @@
-package recovery
+package bootstrap
 
 import (
 	"context"
@@ -88,8 +88,8 @@ func TestLayoutSpreads(t *testing.T) {
 // An interrupt immediately ends the wait for nodes.
 func TestInitIsInterrupted(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	i := &Client{Timeout: 1 << 40}
-	err := i.retryCall(ctx, &peer{address: "a:1"}, "Hello", time.Hour, func(context.Context) error { cancel(); return status.Error(codes.Unavailable, "") })
+	f := &Client{Timeout: 1 << 40}
+	err := f.retryCall(ctx, &peer{address: "a:1"}, "Hello", time.Hour, func(context.Context) error { cancel(); return status.Error(codes.Unavailable, "") })
 	if !errors.Is(err, operation.ErrInterrupted) {
 		t.Error(err)
 	}
@@ -112,7 +112,7 @@ func TestInitInMemory(t *testing.T) {
 				grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }),
 				grpc.WithDefaultCallOptions(grpc.ForceCodecV2(wirecodec.Codec{})))
 		}
-		founded, err := c.Init(t.Context(), InitOptions{Nodes: []string{"a:1"}, NoWait: true})
+		founded, err := c.Init(t.Context(), Options{Nodes: []string{"a:1"}, NoWait: true})
 		join := founded.Join
 		if err != nil || !slices.Equal(join, []string{"a:1"}) || node.Founds != 1 || !strings.Contains(steps, "a:1 has joined") {
 			t.Errorf("Init returned %v, %v after %d calls of Found:\n%s", join, err, node.Founds, steps)
@@ -132,7 +132,7 @@ func TestNewClusterKeepsChosenStreamGroups(t *testing.T) {
 		for range 9 {
 			nodes = append(nodes, &clusterv1.Node{NodeId: uuid.New().String(), MaxFormat: test.format})
 		}
-		m, err := new(Client).initialization(InitOptions{StreamGroups: test.given}).layout(nodes)
+		m, err := new(Client).Begin(Options{StreamGroups: test.given}).layout(nodes)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -145,7 +145,6 @@ func TestNewClusterKeepsChosenStreamGroups(t *testing.T) {
 
 // transcript is a Progress that collects steps and warnings.
 type transcript struct {
-	Progress
 	text *string
 }
 

@@ -1,4 +1,4 @@
-package recovery
+package bootstrap
 
 import (
 	"cmp"
@@ -21,11 +21,11 @@ type greeted struct {
 
 func (g greeted) id() string { return g.hello.GetNode().GetNodeId() }
 
-// founding is the plan for creating a cluster from the given nodes.
-type founding struct {
-	clusterID string
-	// layout is the cluster's first map. It is nil if the cluster is already complete.
-	layout *clusterv1.RangeMap
+// Plan says how to create a cluster from the given nodes.
+type Plan struct {
+	ClusterID string
+	// Layout is the cluster's first map. It is nil if the cluster is already complete.
+	Layout *clusterv1.RangeMap
 	// rest lists the nodes that are not members yet.
 	rest []greeted
 	// again is true if the plan resumes an earlier attempt.
@@ -34,9 +34,9 @@ type founding struct {
 
 // planFounding decides whether to create a new cluster, resume an interrupted creation, or do nothing. It returns an error if the
 // request would harm an existing cluster.
-func planFounding(nodes []greeted, fresh func([]*clusterv1.Node) (*clusterv1.RangeMap, error)) (founding, error) {
+func planFounding(nodes []greeted, fresh func([]*clusterv1.Node) (*clusterv1.RangeMap, error)) (Plan, error) {
 	if err := checkNodes(nodes); err != nil {
-		return founding{}, err
+		return Plan{}, err
 	}
 	var rest, members []greeted
 	for _, node := range nodes {
@@ -52,20 +52,35 @@ func planFounding(nodes []greeted, fresh func([]*clusterv1.Node) (*clusterv1.Ran
 			records[i] = node.hello.GetNode()
 		}
 		layout, err := fresh(records)
-		return founding{clusterID: layout.GetCluster().GetClusterId(), layout: layout, rest: rest}, err
+		return Plan{ClusterID: layout.GetCluster().GetClusterId(), Layout: layout, rest: rest}, err
 	}
 	cluster := members[0].hello.GetClusterId()
 	for _, node := range members[1:] {
 		if other := node.hello.GetClusterId(); other != cluster {
-			return founding{}, fmt.Errorf("the nodes belong to different clusters, nothing was changed: %s is in %s, %s is in %s", members[0].address,
+			return Plan{}, fmt.Errorf("the nodes belong to different clusters, nothing was changed: %s is in %s, %s is in %s", members[0].address,
 				cluster, node.address, other)
 		}
 	}
 	layout := begun(members)
 	if err := checkBegun(cluster, layout, nodes, rest); err != nil {
-		return founding{}, &existsError{cluster, err}
+		return Plan{}, &existsError{cluster, err}
 	}
-	return founding{clusterID: cluster, layout: layout, rest: rest, again: true}, nil
+	return Plan{ClusterID: cluster, Layout: layout, rest: rest, again: true}, nil
+}
+
+// CheckBackup fails if the nodes belong to a cluster that was not created for a backup.
+// The id is "" for an empty cluster.
+func (p Plan) CheckBackup(id string) error {
+	switch r := p.Layout.GetCluster().GetRestoration(); {
+	case r.GetBackupId() == id, id == "" && len(p.rest) == 0:
+		return nil
+	case r == nil:
+		return fmt.Errorf("these nodes already belong to cluster %s, but a backup is restored only into a new cluster: "+
+			"start nodes with empty data directories", p.ClusterID)
+	default:
+		return fmt.Errorf("cluster %s was created for another backup: resume with -restore %s/%s, "+
+			"or start nodes with empty data directories", p.ClusterID, r.GetPlace(), r.GetBackupId())
+	}
 }
 
 // existsError means that a cluster already exists, and that it was created from a different set of nodes than the given one.

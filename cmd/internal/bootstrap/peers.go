@@ -1,4 +1,4 @@
-package recovery
+package bootstrap
 
 import (
 	"context"
@@ -93,10 +93,10 @@ func (c *Client) retryCall(ctx context.Context, peer *peer, what string, timeout
 const pollInterval = 200 * time.Millisecond
 
 // awaitReady returns when all nodes serve.
-func (i *initialization) awaitReady(ctx context.Context, peers peers) error {
-	limited, cancel := context.WithTimeout(ctx, i.WaitTimeout)
+func (f *Founding) awaitReady(ctx context.Context) error {
+	limited, cancel := context.WithTimeout(ctx, f.WaitTimeout)
 	defer cancel()
-	for _, peer := range peers {
+	for _, peer := range f.peers {
 		for {
 			answer, err := healthv1.NewHealthClient(peer.conn).Check(limited, &healthv1.HealthCheckRequest{})
 			if err == nil && answer.GetStatus() == healthv1.HealthCheckResponse_SERVING {
@@ -107,10 +107,10 @@ func (i *initialization) awaitReady(ctx context.Context, peers peers) error {
 					return operation.ErrInterrupted
 				}
 				return &operation.PendingError{Text: fmt.Sprintf("the cluster was created, but %s still does not serve requests after %s: "+
-					"check /readyz at that node's -http.address, and the node's log", peer.address, i.WaitTimeout)}
+					"check /readyz at that node's -http.address, and the node's log", peer.address, f.WaitTimeout)}
 			}
 		}
-		if err := i.stepf("%s serves\n", peer.address); err != nil {
+		if err := f.stepf("%s serves\n", peer.address); err != nil {
 			return err
 		}
 	}
