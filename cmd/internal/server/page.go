@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"os"
 	"slices"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -17,6 +18,7 @@ import (
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	"github.com/skerrydb/skerry/cmd/internal/security/access"
+	"github.com/skerrydb/skerry/cmd/internal/server/monitor"
 	"github.com/skerrydb/skerry/cmd/internal/server/statuspage"
 	"github.com/skerrydb/skerry/internal/cgroup"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
@@ -26,18 +28,30 @@ import (
 // pageResponseBytes bounds the responses that the status page accepts.
 const pageResponseBytes = 32 << 20
 
-// startPage connects the status page to the router.
+// startPage connects the status page and the monitor to the router.
 func (s *server) startPage() error {
 	conn, stop, err := s.router.Connect(pageResponseBytes,
 		grpc.ChainUnaryInterceptor(onlyReads, s.needsMap, s.answers.Unary, s.redactEvents), experimental.BufferPool(s.answers.Pool()))
 	if err != nil {
 		return err
 	}
-	page := statuspage.New(s.pageOptions(conn))
+	options := s.pageOptions(conn)
+	watching := monitor.Options{
+		Conn: conn, Address: options.Address,
+		LeadsDirectory: func() bool { return s.node != nil && s.node.LeaderEpoch(clusterv1.DirectoryGroup) != 0 },
+	}
+	if s.node != nil {
+		watching.Record = s.history.Add
+	}
+	options.Monitor = monitor.New(watching)
+	s.metrics.MustRegister(options.Monitor)
+	page := statuspage.New(options)
 	s.page.Store(page)
-	s.metrics.MustRegister(page)
 	s.background.Go(func() {
-		page.Run(s.streams)
+		var loops sync.WaitGroup
+		loops.Go(func() { page.Run(s.streams) })
+		options.Monitor.Run(s.streams)
+		loops.Wait()
 		stop()
 	})
 	return nil
@@ -48,11 +62,9 @@ func (s *server) pageOptions(conn *grpc.ClientConn) statuspage.Options {
 		Conn: conn, Process: "router", Version: build.Read().Version, Settings: s.inForce, Log: s.log.Named("page"),
 		Prefix: s.settings.PathPrefix, Commands: s.commands,
 		// With access control enabled, only callers with the read role get as far as the page, so it may show them everything.
-		Public:         s.security.rolesEnabled() || s.settings.PageDetails == config.PageDetailsEverybody,
-		LeadsDirectory: func() bool { return s.node != nil && s.node.LeaderEpoch(clusterv1.DirectoryGroup) != 0 },
+		Public: s.security.rolesEnabled() || s.settings.PageDetails == config.PageDetailsEverybody,
 	}
 	if s.node != nil {
-		options.Record = s.history.Add
 		options.Process, options.Address = "node "+output.Short(s.node.ID()), s.ports.nodeAdvertised
 	} else {
 		options.Address = dialable(s.ports.public.Addr())

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/findings"
+	"github.com/skerrydb/skerry/cmd/internal/server/monitor"
 	"github.com/skerrydb/skerry/internal/findingcode"
 	diagnosis "github.com/skerrydb/skerry/planner/doctor"
 	"github.com/skerrydb/skerry/planner/placement"
@@ -100,8 +101,8 @@ type operationView struct {
 }
 
 func (p *Pages) cluster(ctx context.Context, f *frame) (v clusterView) {
-	stateCall := call(ctx, p.admin.ClusterState, &adminv1.ClusterStateRequest{})
-	activityCall := call(ctx, p.admin.GetActivity, &nodev1.ActivityRequest{LoadSamples: loadSamples})
+	stateCall := monitor.Call(ctx, p.admin.ClusterState, &adminv1.ClusterStateRequest{})
+	activityCall := monitor.Call(ctx, p.admin.GetActivity, &nodev1.ActivityRequest{LoadSamples: loadSamples})
 	status, err := p.admin.Status(ctx, &adminv1.StatusRequest{Probe: true})
 	if f.failed("The cluster cannot be shown", err) {
 		return v
@@ -116,7 +117,7 @@ func (p *Pages) cluster(ctx context.Context, f *frame) (v clusterView) {
 		Status: status, State: state, Activity: activity, Compaction: &adminv1.CompactionStatusResponse{},
 	}
 	if err != nil {
-		v.Survey.StateFailure = &diagnosis.Failure{Cause: errorText(err)}
+		v.Survey.StateFailure = &diagnosis.Failure{Cause: monitor.ErrorText(err)}
 	}
 	v.Verdict = f.headline(v.Survey.Verdict(), status.GetMap())
 

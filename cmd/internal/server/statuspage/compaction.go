@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
+	"github.com/skerrydb/skerry/cmd/internal/server/monitor"
 	diagnosis "github.com/skerrydb/skerry/planner/doctor"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -34,7 +35,7 @@ type compactionView struct {
 }
 
 func (p *Pages) compaction(ctx context.Context, f *frame) (v compactionView) {
-	activityCall := call(ctx, p.admin.GetActivity, &nodev1.ActivityRequest{})
+	activityCall := monitor.Call(ctx, p.admin.GetActivity, &nodev1.ActivityRequest{})
 	response, err := p.admin.CompactionStatus(ctx, &adminv1.CompactionStatusRequest{Limit: jobsPerGroup})
 	v.Verdict = diagnosis.CompactionVerdict(response)
 	v.Verdict.Remedy = f.complete(v.Verdict.Remedy)

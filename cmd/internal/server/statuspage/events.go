@@ -2,17 +2,12 @@ package statuspage
 
 import (
 	"context"
-	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/findings"
 	"github.com/skerrydb/skerry/internal/events"
-	"github.com/skerrydb/skerry/internal/retry"
-	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
@@ -42,122 +37,4 @@ func (p *Pages) eventList(ctx context.Context, f *frame) *events.Listing {
 		slices.Reverse(listing.Events)
 	}
 	return listing
-}
-
-// watchInterval is the time between two surveys for the history.
-const watchInterval = 10 * time.Second
-
-// watchCluster records findings and operations in the history, while this process leads the directory.
-func (p *Pages) watchCluster(ctx context.Context) {
-	var open map[string]string // the state of each finding that has appeared, and has not gone
-	var looked time.Time
-	for p.options.Record != nil && retry.Pause(ctx, watchInterval) {
-		if !p.options.LeadsDirectory() {
-			open = nil
-			continue
-		}
-		if open == nil {
-			open = p.openFindings(ctx)
-			looked = time.Now().Add(-historyLength)
-		}
-		limited, cancel := context.WithTimeout(ctx, callTimeout)
-		began, found := time.Now(), p.survey(limited)
-		cancel()
-		if found.State.GetLeaderNodeId() != "" {
-			open = p.recordFindings(open, found.Findings())
-			p.recordOperations(found.State.GetOperations(), looked.Add(-watchInterval))
-			looked = began
-		}
-	}
-}
-
-// openFindings reads from the history where the last leader has left off. If that fails, findings are recorded again.
-func (p *Pages) openFindings(ctx context.Context) map[string]string {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
-	response, _ := p.admin.ListEvents(ctx, &nodev1.ListEventsRequest{Kind: string(events.Finding)})
-	open := map[string]string{}
-	for _, e := range response.GetEvents() {
-		open[e.GetText()] = e.GetFields()["state"]
-	}
-	return open
-}
-
-// affectedTenant matches the tenant that a finding's consequence names.
-var affectedTenant = regexp.MustCompile(` for tenant "(?:[^"\\]|\\.)*"`)
-
-// unconfirmed is the state of a warning that only one survey has found. It is not recorded, because a routine restart causes it.
-const unconfirmed = "unconfirmed"
-
-func (p *Pages) recordFindings(before map[string]string, findings []*nodev1.Finding) (open map[string]string) {
-	open = map[string]string{}
-	for _, f := range findings {
-		name := f.GetCode() + ": " + f.GetSubject() + affectedTenant.FindString(f.GetConsequence())
-		if f.GetSeverity() == nodev1.Finding_SEVERITY_INFO || open[name] != "" {
-			continue
-		}
-		open[name] = enumWord(f.GetSeverity(), "SEVERITY_")
-		if isNew := before[name] == "" || before[name] == "gone"; isNew && f.GetSeverity() == nodev1.Finding_SEVERITY_WARNING {
-			open[name] = unconfirmed
-		} else if before[name] != open[name] {
-			p.recordFinding(name, open[name], f.GetCause())
-		}
-	}
-	for name, state := range before {
-		if state != "gone" && state != unconfirmed && open[name] == "" {
-			p.recordFinding(name, "gone", "")
-		}
-	}
-	return open
-}
-
-var findingEvents = map[string]events.Name{
-	"warning": events.FindingWarning, "critical": events.FindingCritical, "gone": events.FindingGone,
-}
-
-// recordFinding records a change of a finding's state. The finding is identified by its code, a colon and its subject.
-func (p *Pages) recordFinding(finding, state, cause string) {
-	code, subject, _ := strings.Cut(finding, ": ")
-	e := events.Finding.New(findingEvents[state], finding, events.Values{"code": code, "subject": subject})
-	e.Fields["state"] = state
-	if cause != "" {
-		e.Fields["cause"] = cause
-	}
-	p.options.Record(e)
-}
-
-// recordOperations records the starts and ends of splits, merges and moves. The ids make it harmless to do that twice.
-func (p *Pages) recordOperations(operations []*clusterv1.Operation, since time.Time) {
-	record := func(at int64, e *nodev1.Event, fields map[string]string) {
-		if at >= since.UnixNano() {
-			e.At = at
-			e.Id = fmt.Sprint(e.Text, at)
-			e.Fields = fields
-			p.options.Record(e)
-		}
-	}
-	for _, o := range operations {
-		what := fmt.Sprintf("a %s in group %d", enumWord(o.GetKind(), "KIND_"), o.GetGroupId())
-		if o.GetKind() == clusterv1.Operation_KIND_MOVE {
-			what += fmt.Sprintf(" to group %d", o.GetAfter()[0].GetGroupId())
-		}
-		title := fmt.Sprintf("operation %d, %s", o.GetOperationId(), what)
-		started := events.Layout.New(events.Routine, title+", has started", nil)
-		record(o.GetStartedAt(), started, map[string]string{"who": o.GetActor(), "why": o.GetReason()})
-		end := map[string]string{"state": findings.OperationState(o), "error": o.GetError()}
-		name := events.OperationDone
-		if o.Rebalance() != 0 {
-			end["rebalance"] = fmt.Sprint(o.Rebalance())
-			name = events.Routine
-		}
-		if o.GetState() != clusterv1.Operation_STATE_DONE || o.GetError() != "" {
-			name = events.General
-		}
-		switch end["state"] { // These are no faults. The rebalance's end, or the operator's request, has a line of its own.
-		case "stopped", "cancelled":
-			name = events.Routine
-			delete(end, "error")
-		}
-		record(o.GetEndedAt(), events.Layout.New(name, title+", has ended", events.Values{"items": what}), end)
-	}
 }

@@ -1,25 +1,17 @@
 package statuspage
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"html/template"
 	"net/url"
 	"regexp"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 	"unicode"
 
-	"github.com/skerrydb/skerry/cmd/internal/base/usage"
-
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/skerrydb/skerry/cmd/internal/base/output"
+	"github.com/skerrydb/skerry/cmd/internal/base/usage"
 	"github.com/skerrydb/skerry/internal/events"
 	"github.com/skerrydb/skerry/internal/netfault"
 	"github.com/skerrydb/skerry/internal/shell"
@@ -94,26 +86,4 @@ func tenantLink(tenant string) string { return "tenant?" + url.Values{"name": {t
 // enumWord turns NODE_STATE_UP into "up".
 func enumWord(value fmt.Stringer, prefix string) string {
 	return strings.ReplaceAll(strings.ToLower(strings.TrimPrefix(value.String(), prefix)), "_", " ")
-}
-
-func errorText(err error) string {
-	s := status.Convert(err)
-	if s.Code() == codes.DeadlineExceeded || errors.Is(err, context.DeadlineExceeded) {
-		return "no response in time; a group may have lost its quorum, or its nodes are overloaded"
-	}
-	return netfault.Plain(s.Message())
-}
-
-// call starts a gRPC call in the background, and returns a function that waits for its result.
-func call[Request, Response any](
-	ctx context.Context, method func(context.Context, Request, ...grpc.CallOption) (Response, error), request Request,
-) func() (Response, error) {
-	var response Response
-	var err error
-	var running sync.WaitGroup
-	running.Go(func() { response, err = method(ctx, request) })
-	return func() (Response, error) {
-		running.Wait()
-		return response, err
-	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/base/findings"
 	"github.com/skerrydb/skerry/cmd/internal/base/usage"
+	"github.com/skerrydb/skerry/cmd/internal/server/monitor"
 	"github.com/skerrydb/skerry/internal/events"
 	"github.com/skerrydb/skerry/internal/findingcode"
 	"github.com/skerrydb/skerry/internal/retry"
@@ -87,8 +88,8 @@ type finding struct{ Subject, Cause, Consequence, Remedy string }
 
 func (p *Pages) overview(ctx context.Context, f *frame) overviewView {
 	since := f.Now.Add(-historyLength).UnixNano()
-	lastHour := call(ctx, p.admin.ListEvents, &nodev1.ListEventsRequest{Since: since, Limit: nodev1.EventsMax})
-	found := p.survey(ctx)
+	lastHour := monitor.Call(ctx, p.admin.ListEvents, &nodev1.ListEventsRequest{Since: since, Limit: nodev1.EventsMax})
+	found := monitor.Survey(ctx, p.admin, p.options.Address)
 	listed, _ := lastHour() // The tab Events reports errors.
 	m := found.Status.GetMap()
 	readable := f.readable(m)
@@ -147,36 +148,6 @@ func sharesRange(status *adminv1.StatusResponse) bool {
 		}
 	}
 	return false
-}
-
-// survey makes the same calls as skerry doctor, but concurrently and only once.
-func (p *Pages) survey(ctx context.Context) diagnosis.Survey {
-	status := call(ctx, p.admin.Status, &adminv1.StatusRequest{Probe: true})
-	state := call(ctx, p.admin.ClusterState, &adminv1.ClusterStateRequest{})
-	letters := call(ctx, p.admin.GetDLQStatus, &adminv1.GetDLQStatusRequest{})
-	transfers := call(ctx, p.admin.TransferStatus, &adminv1.TransferStatusRequest{Limit: findings.LateOutboxes})
-	compaction := call(ctx, p.admin.CompactionStatus, &adminv1.CompactionStatusRequest{Limit: 1})
-	activity := call(ctx, p.admin.GetActivity, &nodev1.ActivityRequest{})
-	s := diagnosis.Survey{Router: p.options.Address}
-	var err error
-	s.Status, err = status()
-	if err != nil {
-		// The router of this process fails the Status call only while it has not received a range map from any cluster.
-		s.StatusFailure = &diagnosis.Failure{NoCluster: errorText(err)}
-		return s
-	}
-	response, err := state()
-	if err != nil {
-		s.StateFailure = &diagnosis.Failure{Cause: errorText(err)}
-	}
-	s.State = response.GetState()
-	// Errors are ignored here, because nodes and groups that do not respond are reported by separate findings.
-	s.DeadLetters, _ = letters()
-	s.Transfers, _ = transfers()
-	s.Compaction, _ = compaction()
-	s.Activity, _ = activity()
-	s.BucketFaults = findings.BucketFaults(s.DeadLetters.GetNodes())
-	return s
 }
 
 var (

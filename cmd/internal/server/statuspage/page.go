@@ -18,15 +18,15 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/skerrydb/skerry/cmd/internal/config"
+	"github.com/skerrydb/skerry/cmd/internal/server/monitor"
 	"github.com/skerrydb/skerry/internal/shell"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
-	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
 const (
-	// callTimeout is the timeout of a page's concurrent calls. It exceeds the 2 s that routers wait for a node or a group.
-	callTimeout = 2500 * time.Millisecond
+	// callTimeout is the timeout of a page's concurrent calls.
+	callTimeout = monitor.CallTimeout
 	// maxRendering is how many pages are built at a time. Further requests wait for their turn, for up to callTimeout.
 	maxRendering = 4
 	// maxURLBytes bounds the parameters of a request.
@@ -56,25 +56,20 @@ type Options struct {
 	Public bool
 	// Settings returns those of this process, without secrets.
 	Settings func() []config.InForce
-	// LeadsDirectory reports whether this process leads the directory, which makes it the one that reports the largest tenants.
-	LeadsDirectory func() bool
-	// Record adds an event to the history. It is nil in a process without a node.
-	Record func(*nodev1.Event)
-	Log    *zap.Logger
+	// Monitor counts the tenants.
+	Monitor *monitor.Monitor
+	Log     *zap.Logger
 }
 
-// Pages is the http.Handler for the status pages, and the collector of the metric of the largest tenants. Its Run method must
-// also be running.
+// Pages is the http.Handler for the status pages. Its Run method must also be running.
 type Pages struct {
 	options   Options
 	admin     adminv1.AdminServiceClient
 	index     metastorev1.IndexServiceClient
 	queries   metastorev1.MetadataQueryServiceClient
-	tenants   metastorev1.TenantServiceClient
 	mux       *http.ServeMux
 	rendering chan struct{}
 	history   history
-	inventory inventory
 	totals    atomic.Pointer[totals]
 	bill      atomic.Pointer[bill]
 }
@@ -85,9 +80,8 @@ func New(options Options) *Pages {
 	p := &Pages{
 		options: options, mux: http.NewServeMux(), rendering: make(chan struct{}, maxRendering),
 		admin: adminv1.NewAdminServiceClient(c), index: metastorev1.NewIndexServiceClient(c),
-		queries: metastorev1.NewMetadataQueryServiceClient(c), tenants: metastorev1.NewTenantServiceClient(c),
+		queries: metastorev1.NewMetadataQueryServiceClient(c),
 	}
-	p.inventory.wanted = make(chan struct{}, 1)
 	handle(p, route{path: "/{$}", template: "overview", tab: "Overview", refresh: 10}, p.overview)
 	handle(p, route{path: "/cluster", template: "cluster", tab: "Cluster", refresh: 10}, p.cluster)
 	handle(p, route{path: "/tenants", template: "tenants", tab: "Tenants", private: true}, p.tenantList)
@@ -106,12 +100,9 @@ func Paths() []string {
 	return []string{"/cluster", "/tenants", "/tenant", "/query", "/block", "/compaction", "/events", "/settings", "/static/page.css", "/static/icon.svg"}
 }
 
-// Run collects the samples for the charts and the cost, records findings as events, and counts tenants when a page asks
-// for them. It returns when the context ends.
+// Run collects the samples for the charts and the cost. It returns when the context ends.
 func (p *Pages) Run(ctx context.Context) {
 	var loops sync.WaitGroup
-	loops.Go(func() { p.countTenants(ctx) })
-	loops.Go(func() { p.watchCluster(ctx) })
 	loops.Go(func() { p.watchBill(ctx) })
 	p.collectHistory(ctx)
 	loops.Wait()
@@ -154,7 +145,7 @@ type frame struct {
 // failed notes that a part of the page is missing. It reports whether there was an error.
 func (f *frame) failed(part string, err error) bool {
 	if err != nil {
-		f.Errors = append(f.Errors, part+": "+errorText(err))
+		f.Errors = append(f.Errors, part+": "+monitor.ErrorText(err))
 	}
 	return err != nil
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/skerrydb/skerry/cmd/internal/base/tenantinfo"
 	"github.com/skerrydb/skerry/cmd/internal/base/timearg"
+	"github.com/skerrydb/skerry/cmd/internal/server/monitor"
 	"github.com/skerrydb/skerry/internal/partial"
 	"github.com/skerrydb/skerry/internal/shell"
 	diagnosis "github.com/skerrydb/skerry/planner/doctor"
@@ -118,7 +119,7 @@ func (p *Pages) query(ctx context.Context, f *frame) queryView {
 		v.draw(response.GetBlocks())
 		v.Unmatched = tenantinfo.Unmatched(ctx, p.options.Conn, request, v.Found > 0)
 	case codes.InvalidArgument:
-		f.badRequest("%s", errorText(err))
+		f.badRequest("%s", monitor.ErrorText(err))
 	case codes.ResourceExhausted:
 		f.badRequest("The result has more than %d MiB, which is too much for this page. Narrow the query, or use the command below.", maxResponseBytes>>20)
 	default:

@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/skerrydb/skerry/cmd/internal/base/tenantinfo"
+	"github.com/skerrydb/skerry/cmd/internal/server/monitor"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
@@ -59,20 +60,20 @@ func (p *Pages) tenantList(ctx context.Context, f *frame) tenantListView {
 		v.Load = cmp.Or(response.GetTenants(), &nodev1.TenantLoads{})
 		return v
 	}
-	c := p.inventory.get(countFresh, restFactor)
+	c := p.options.Monitor.Tenants()
 	if c == nil {
 		f.Refresh = 1
 		return v
 	}
-	f.Errors = append(f.Errors, c.errors...)
-	v.Counted, v.Tenants, v.Blocks, v.ObjectBytes, v.Largest, v.Fastest = c.at, len(c.bySize), c.blocks, c.objectSize, c.largest, c.fastest
-	v.layout = c.layout
-	matches := c.bySize
+	f.Errors = append(f.Errors, c.Errors...)
+	v.Counted, v.Tenants, v.Blocks, v.ObjectBytes, v.Largest, v.Fastest = c.At, len(c.BySize), c.Blocks, c.ObjectSize, c.Largest, c.Fastest
+	v.layout = c.Layout
+	matches := c.BySize
 	if v.ByGrowth {
-		matches = c.byGrowth
+		matches = c.ByGrowth
 	}
 	if search := strings.ToLower(strings.TrimSpace(f.Param("search"))); search != "" {
-		if len(c.errors) == 0 { // Otherwise a tenant that was not counted may have data.
+		if len(c.Errors) == 0 { // Otherwise a tenant that was not counted may have data.
 			v.WithoutData = p.recordedTenants(ctx, f, search)
 		}
 		matches = slices.DeleteFunc(slices.Clone(matches), func(size *nodev1.TenantSize) bool {
@@ -102,7 +103,7 @@ func (p *Pages) recordedTenants(ctx context.Context, f *frame, search string) ma
 			states[tenant] = state
 		}
 	}
-	tombstones := call(ctx, p.admin.ListTombstones, &adminv1.ListTombstonesRequest{Limit: 1})
+	tombstones := monitor.Call(ctx, p.admin.ListTombstones, &adminv1.ListTombstonesRequest{Limit: 1})
 	activity, err := p.admin.GetActivity(ctx, &nodev1.ActivityRequest{Tenant: search})
 	f.failed("The overrides files cannot be searched", err)
 	for _, node := range activity.GetNodes() {

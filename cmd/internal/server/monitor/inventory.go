@@ -1,4 +1,4 @@
-package statuspage
+package monitor
 
 import (
 	"cmp"
@@ -31,20 +31,24 @@ const (
 	metricTenants, metricFresh, metricRestFactor = 20, time.Minute, 300
 )
 
-// count is the result of measuring the sizes of all tenants once. It is immutable once it is complete.
-type count struct {
-	at   time.Time
+// Count is the result of measuring the sizes of all tenants once. It is immutable once it is complete.
+type Count struct {
+	At                 time.Time
+	BySize, ByGrowth   []*nodev1.TenantSize
+	Largest, Fastest   uint64
+	Blocks, ObjectSize uint64
+	// Layout is the range map by which the tenants were counted.
+	Layout *clusterv1.RangeMap
+	// Errors name the groups whose tenants are missing.
+	Errors []string
+
 	took time.Duration
 	// limited has the tenants with a size limit, the fullest first.
-	limited            []*nodev1.TenantSize
-	bySize, byGrowth   []*nodev1.TenantSize
-	largest, fastest   uint64
-	blocks, objectSize uint64
-	// layout is the range map by which the tenants were counted.
-	layout *clusterv1.RangeMap
-	// errors name the groups whose tenants are missing.
-	errors []string
+	limited []*nodev1.TenantSize
 }
+
+// Tenants returns a count that is fresh enough for a page, or nil while the first one runs.
+func (m *Monitor) Tenants() *Count { return m.inventory.get(countFresh, restFactor) }
 
 // inventory caches the last count of the tenants' sizes. Counting reads a row of every index shard, so it runs only when a page
 // or a scrape asks for it, and in the background.
@@ -52,7 +56,7 @@ type inventory struct {
 	wanted chan struct{}
 
 	mu    sync.Mutex
-	last  *count
+	last  *Count
 	asked time.Time
 	// done is closed when the pending count finishes. It is nil if none is pending.
 	done chan struct{}
@@ -60,10 +64,10 @@ type inventory struct {
 
 // get returns the latest count, or nil if there is none yet. If that count is older than fresh, and also older than factor times the
 // time that it took, get starts a new count and waits for it for up to countWait.
-func (v *inventory) get(fresh, factor time.Duration) *count {
+func (v *inventory) get(fresh, factor time.Duration) *Count {
 	v.mu.Lock()
 	v.asked = time.Now()
-	if v.done == nil && (v.last == nil || time.Since(v.last.at) > max(fresh, factor*v.last.took)) {
+	if v.done == nil && (v.last == nil || time.Since(v.last.At) > max(fresh, factor*v.last.took)) {
 		v.done = make(chan struct{})
 		v.wanted <- struct{}{}
 	}
@@ -80,8 +84,8 @@ func (v *inventory) get(fresh, factor time.Duration) *count {
 	return v.last
 }
 
-func (p *Pages) countTenants(ctx context.Context) {
-	v := &p.inventory
+func (m *Monitor) countTenants(ctx context.Context) {
+	v := &m.inventory
 	for {
 		select {
 		case <-ctx.Done():
@@ -93,7 +97,7 @@ func (p *Pages) countTenants(ctx context.Context) {
 			}
 			v.mu.Unlock()
 		case <-v.wanted:
-			made := p.count(ctx)
+			made := m.count(ctx)
 			v.mu.Lock()
 			close(v.done)
 			v.last, v.done = made, nil
@@ -102,41 +106,42 @@ func (p *Pages) countTenants(ctx context.Context) {
 	}
 }
 
-func (p *Pages) count(ctx context.Context) *count {
+func (m *Monitor) count(ctx context.Context) *Count {
 	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
-	started, c, sizes := time.Now(), &count{}, usage.Count{Admin: p.admin}
-	response, err := p.admin.ClusterState(ctx, &adminv1.ClusterStateRequest{})
+	started, c, sizes := time.Now(), &Count{}, usage.Count{Admin: m.admin}
+	response, err := m.admin.ClusterState(ctx, &adminv1.ClusterStateRequest{})
 	if err != nil {
-		c.errors = append(c.errors, "The tenants cannot be counted: "+errorText(err))
+		c.Errors = append(c.Errors, "The tenants cannot be counted: "+ErrorText(err))
 	}
-	c.layout = response.GetState().GetMap()
-	for _, err := range sizes.Read(ctx, c.layout.GetRanges()) {
-		c.errors = append(c.errors, "Some tenants cannot be listed: "+errorText(err))
+	c.Layout = response.GetState().GetMap()
+	for _, err := range sizes.Read(ctx, c.Layout.GetRanges()) {
+		c.Errors = append(c.Errors, "Some tenants cannot be listed: "+ErrorText(err))
 	}
-	if len(c.errors) == 0 {
+	if len(c.Errors) == 0 {
 		// The sizes above omit tenants whose data is all in segments (blocks that are not compacted yet). List those tenants with a size of 0.
-		all, err := p.tenants.GetTenants(ctx, &metastorev1.GetTenantsRequest{}, grpc.MaxCallRecvMsgSize(usage.MaxBytes))
+		tenants := metastorev1.NewTenantServiceClient(m.options.Conn)
+		all, err := tenants.GetTenants(ctx, &metastorev1.GetTenantsRequest{}, grpc.MaxCallRecvMsgSize(usage.MaxBytes))
 		if err != nil {
-			c.errors = append(c.errors, "New tenants cannot be listed: "+errorText(err))
+			c.Errors = append(c.Errors, "New tenants cannot be listed: "+ErrorText(err))
 		}
 		for _, tenant := range all.GetTenantIds() {
 			sizes.Add(&nodev1.TenantSize{Tenant: tenant})
 		}
 	}
-	c.bySize, c.byGrowth = sizes.Sorted((*nodev1.TenantSize).GetObjectBytes), sizes.Sorted((*nodev1.TenantSize).GetRecentBytes)
-	c.limited = slices.DeleteFunc(slices.Clone(c.bySize), func(size *nodev1.TenantSize) bool { return size.SizeLimit == 0 })
+	c.BySize, c.ByGrowth = sizes.Sorted((*nodev1.TenantSize).GetObjectBytes), sizes.Sorted((*nodev1.TenantSize).GetRecentBytes)
+	c.limited = slices.DeleteFunc(slices.Clone(c.BySize), func(size *nodev1.TenantSize) bool { return size.SizeLimit == 0 })
 	slices.SortStableFunc(c.limited, func(a, b *nodev1.TenantSize) int { return cmp.Compare(b.LimitShare(), a.LimitShare()) })
-	c.blocks, c.objectSize = sizes.Total.Blocks, sizes.Total.ObjectBytes
-	if len(c.bySize) > 0 {
-		c.largest, c.fastest = c.bySize[0].ObjectBytes, c.byGrowth[0].RecentBytes
+	c.Blocks, c.ObjectSize = sizes.Total.Blocks, sizes.Total.ObjectBytes
+	if len(c.BySize) > 0 {
+		c.Largest, c.Fastest = c.BySize[0].ObjectBytes, c.ByGrowth[0].RecentBytes
 	}
 	if sizes.Truncated() {
-		c.errors = append(c.errors, fmt.Sprintf("Only the %d largest tenants are listed, because the list is limited to %d MiB.", len(c.bySize), usage.MaxBytes>>20))
+		c.Errors = append(c.Errors, fmt.Sprintf("Only the %d largest tenants are listed, because the list is limited to %d MiB.", len(c.BySize), usage.MaxBytes>>20))
 	}
-	c.at = time.Now()
-	c.took = c.at.Sub(started)
-	if len(c.errors) > 0 { // A failed count may have waited for timeouts, which put no load on the nodes.
+	c.At = time.Now()
+	c.took = c.At.Sub(started)
+	if len(c.Errors) > 0 { // A failed count may have waited for timeouts, which put no load on the nodes.
 		c.took = min(c.took, sizes.Worked)
 	}
 	return c
@@ -151,19 +156,19 @@ var limitShare = prometheus.NewDesc("skerry_tenant_size_limit_used_ratio",
 		"Only the directory group's leader reports it.", metricTenants), []string{"tenant"}, nil)
 
 // Describe implements prometheus.Collector.
-func (p *Pages) Describe(descs chan<- *prometheus.Desc) {
+func (m *Monitor) Describe(descs chan<- *prometheus.Desc) {
 	descs <- storedBytes
 	descs <- limitShare
 }
 
 // Collect reports the largest tenants from the last count. It reports nothing from an incomplete count, whose sizes would look
 // like a loss of data.
-func (p *Pages) Collect(metrics chan<- prometheus.Metric) {
-	if !p.options.LeadsDirectory() {
+func (m *Monitor) Collect(metrics chan<- prometheus.Metric) {
+	if !m.options.LeadsDirectory() {
 		return
 	}
-	c := p.inventory.get(metricFresh, metricRestFactor)
-	if c == nil || len(c.errors) > 0 {
+	c := m.inventory.get(metricFresh, metricRestFactor)
+	if c == nil || len(c.Errors) > 0 {
 		return
 	}
 	gauge := func(desc *prometheus.Desc, value float64, tenant string) {
@@ -172,7 +177,7 @@ func (p *Pages) Collect(metrics chan<- prometheus.Metric) {
 			metrics <- metric
 		}
 	}
-	for _, size := range c.bySize[:min(len(c.bySize), metricTenants)] {
+	for _, size := range c.BySize[:min(len(c.BySize), metricTenants)] {
 		gauge(storedBytes, float64(size.ObjectBytes), size.Tenant)
 	}
 	for _, size := range c.limited[:min(len(c.limited), metricTenants)] {
