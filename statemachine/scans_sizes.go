@@ -8,7 +8,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine/index"
 )
 
-// The search for merges reads every index shard of a partition, so it also counts the tenants' sizes, and keeps them
+// A leader's scanner reads every index shard of a changed partition. It counts the tenants' sizes, and keeps them
 // as a SizeScan. Size limits and reports of usage read that row instead of the shards.
 
 // CountsAsTenants reports whether an index shard has blocks of a tenant, and the group owns it.

@@ -1,4 +1,4 @@
-package merger
+package scanner
 
 import (
 	"cmp"
@@ -17,8 +17,6 @@ const (
 	// A group's partitions together keep the figures of figuresKept tenants in memory, in about 25 MB. Each keeps at least 256
 	// tenants and at most tenantsKept. A move has a partition with more tenants scanned again.
 	figuresKept, tenantsKept = 1 << 19, 8192
-	// sizeBytes is the room for a tenant's encoded sizes.
-	sizeBytes = 32
 	// slotWait is how long merges may wait for a worker before the status says so. A worker polls every 5 s.
 	slotWait = time.Minute
 )

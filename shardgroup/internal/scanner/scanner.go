@@ -1,6 +1,7 @@
-// Package merger finds a group's finished blocks that are worth merging, and creates their jobs. The rule is
-// compaction.Merges; see "Merging" in planner/DESIGN.md.
-package merger
+// Package scanner reads the changed partitions of the groups that the node leads. Reading them is the cost, so one scan
+// serves two features. It counts the tenants' sizes for usage and size limits, always (usage.go). It also finds the
+// blocks that are worth merging, and creates their jobs if merging is on; see "Merging" in planner/DESIGN.md.
+package scanner
 
 import (
 	"context"
@@ -25,7 +26,7 @@ import (
 	"github.com/skerrydb/skerry/statemachine"
 )
 
-// Options holds the settings and dependencies of a Merger.
+// Options holds the settings and dependencies of a Scanner.
 type Options struct {
 	Groups   groups.Groups
 	Cluster  *cluster.Cluster
@@ -37,8 +38,8 @@ type Options struct {
 	Interval time.Duration
 }
 
-// Merger looks after the groups that the node leads.
-type Merger struct {
+// Scanner looks after the groups that the node leads.
+type Scanner struct {
 	options Options
 	log     *zap.Logger
 
@@ -48,13 +49,13 @@ type Merger struct {
 	retries atomic.Uint64
 }
 
-// New returns the merger of a node.
-func New(options Options, log *zap.Logger) *Merger {
-	return &Merger{options: options, log: log, reports: map[uint64]report{}}
+// New returns the scanner of a node.
+func New(options Options, log *zap.Logger) *Scanner {
+	return &Scanner{options: options, log: log, reports: map[uint64]report{}}
 }
 
-// Lead creates a group's jobs until the context ends. While merging is off, it only counts the blocks that wait.
-func (m *Merger) Lead(ctx context.Context, g *raft.Replica) {
+// Lead scans a group until the context ends. While merging is off, it creates no jobs.
+func (m *Scanner) Lead(ctx context.Context, g *raft.Replica) {
 	defer m.publish(g.GroupID, report{})
 	s := &search{group: g, partitions: map[uint64]*partition{}}
 	s.propose = func(command groups.Command) (*raftlogv1.Result, error) {
@@ -75,7 +76,7 @@ func (m *Merger) Lead(ctx context.Context, g *raft.Replica) {
 		}
 		began := time.Now()
 		if err := s.pass(c); err != nil && ctx.Err() == nil {
-			m.log.Info("blocks cannot be merged now, will try again", zap.Uint64("group", g.GroupID), zap.Error(err))
+			m.log.Info("the index cannot be scanned now, will try again", zap.Uint64("group", g.GroupID), zap.Error(err))
 		}
 		m.publish(g.GroupID, s.report())
 		m.options.Throttle.Pause(ctx, time.Since(began))
@@ -83,14 +84,14 @@ func (m *Merger) Lead(ctx context.Context, g *raft.Replica) {
 }
 
 // Retry makes the node's next passes create the merges that have failed too often. It reports whether a group has any.
-func (m *Merger) Retry(group uint64) bool {
+func (m *Scanner) Retry(group uint64) bool {
 	m.retries.Add(1)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.reports[group].totals.GetBlocksFailed() > 0
 }
 
-func (m *Merger) publish(group uint64, r report) {
+func (m *Scanner) publish(group uint64, r report) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.reports[group] = r
@@ -98,7 +99,7 @@ func (m *Merger) publish(group uint64, r report) {
 
 // Status describes a group's merging, with a list of tenants if the limit for that is not 0. Only the group's leader
 // knows which blocks are unmerged.
-func (m *Merger) Status(group uint64, v statemachine.View, tenants int) (*nodev1.MergeStatus, error) {
+func (m *Scanner) Status(group uint64, v statemachine.View, tenants int) (*nodev1.MergeStatus, error) {
 	m.mu.Lock()
 	last := m.reports[group]
 	m.mu.Unlock()
@@ -118,7 +119,7 @@ func (m *Merger) Status(group uint64, v statemachine.View, tenants int) (*nodev1
 }
 
 // Collectors returns the metrics of merging.
-func (m *Merger) Collectors() []prometheus.Collector {
+func (m *Scanner) Collectors() []prometheus.Collector {
 	gauge := func(name, help string, of func(*nodev1.MergeStatus) int64) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() (sum float64) {
 			m.mu.Lock()

@@ -1,4 +1,4 @@
-package merger
+package scanner
 
 import (
 	"cmp"
@@ -110,25 +110,16 @@ type scan struct {
 	from  uint64
 	after index.ShardKey
 	rows  int
-	// unmerged and sizes collect the figures, which a finished scan has in counts and encodedSizes.
+	// unmerged collects the figures, which a finished scan has in counts.
 	unmerged unmerged
-	sizes    statemachine.SizeCount
 	counts
-	// encodedSizes is valid only if hasSizes is set.
-	encodedSizes []byte
-	hasSizes     bool
+	usage
 	// tenants lists those whose blocks wait. Of jobsMax tenants one has room if the group has, so no more are listed.
 	tenants []string
 	// skipped means that the scan did not read the blocks of a tenant without room.
 	skipped bool
 	// passing means that the counts are of no use to another leader.
 	passing bool
-}
-
-func (s *scan) holdSizes(encoded []byte, tenants int) {
-	if len(encoded) <= tenants*sizeBytes {
-		s.encodedSizes, s.hasSizes = encoded, true
-	}
 }
 
 // resume makes a new scan partial: it takes the figures of the last scan, without those of the moved tenants.
