@@ -30,7 +30,7 @@ const (
 type StatusRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Also makes a linearizable read in each group that owns a range.
-	Probe         bool `protobuf:"varint,1,opt,name=probe,proto3" json:"probe,omitempty"`
+	Probe         bool `protobuf:"varint,1,opt,name=probe" json:"probe,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -74,13 +74,13 @@ func (x *StatusRequest) GetProbe() bool {
 
 type StatusResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	Version string                 `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
-	Map     *v1.RangeMap           `protobuf:"bytes,2,opt,name=map,proto3" json:"map,omitempty"`
-	Nodes   []*NodeStatus          `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	Version string                 `protobuf:"bytes,1,opt,name=version" json:"version,omitempty"`
+	Map     *v1.RangeMap           `protobuf:"bytes,2,opt,name=map" json:"map,omitempty"`
+	Nodes   []*NodeStatus          `protobuf:"bytes,3,rep,name=nodes" json:"nodes,omitempty"`
 	// The groups whose probe has succeeded.
-	ServingGroups []uint64 `protobuf:"varint,4,rep,packed,name=serving_groups,json=servingGroups,proto3" json:"serving_groups,omitempty"`
+	ServingGroups []uint64 `protobuf:"varint,4,rep,packed,name=serving_groups,json=servingGroups" json:"serving_groups,omitempty"`
 	// Set if the groups were probed.
-	Probed        bool `protobuf:"varint,5,opt,name=probed,proto3" json:"probed,omitempty"`
+	Probed        bool `protobuf:"varint,5,opt,name=probed" json:"probed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -152,11 +152,11 @@ func (x *StatusResponse) GetProbed() bool {
 
 type NodeStatus struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	NodeId   string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	Replicas []*v11.GroupReplica    `protobuf:"bytes,2,rep,name=replicas,proto3" json:"replicas,omitempty"`
+	NodeId   string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId" json:"node_id,omitempty"`
+	Replicas []*v11.GroupReplica    `protobuf:"bytes,2,rep,name=replicas" json:"replicas,omitempty"`
 	// Set if the call to the node failed.
-	Error         string          `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
-	Disk          *v11.DiskReport `protobuf:"bytes,4,opt,name=disk,proto3" json:"disk,omitempty"`
+	Error         string          `protobuf:"bytes,3,opt,name=error" json:"error,omitempty"`
+	Disk          *v11.DiskReport `protobuf:"bytes,4,opt,name=disk" json:"disk,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -257,7 +257,7 @@ func (*ClusterStateRequest) Descriptor() ([]byte, []int) {
 
 type ClusterStateResponse struct {
 	state         protoimpl.MessageState    `protogen:"open.v1"`
-	State         *v11.ClusterStateResponse `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
+	State         *v11.ClusterStateResponse `protobuf:"bytes,1,opt,name=state" json:"state,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -302,7 +302,7 @@ func (x *ClusterStateResponse) GetState() *v11.ClusterStateResponse {
 type OperateRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The router fills in the request id, and the actor if the caller is authenticated.
-	Operation     *v11.OperateRequest `protobuf:"bytes,1,opt,name=operation,proto3" json:"operation,omitempty"`
+	Operation     *v11.OperateRequest `protobuf:"bytes,1,opt,name=operation" json:"operation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -346,7 +346,7 @@ func (x *OperateRequest) GetOperation() *v11.OperateRequest {
 
 type OperateResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Outcome       *v11.OperateResponse   `protobuf:"bytes,1,opt,name=outcome,proto3" json:"outcome,omitempty"`
+	Outcome       *v11.OperateResponse   `protobuf:"bytes,1,opt,name=outcome" json:"outcome,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -391,7 +391,7 @@ func (x *OperateResponse) GetOutcome() *v11.OperateResponse {
 type ImportBlocksRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Encoded metastore.v1.BlockMeta, at most 1,000.
-	Blocks        [][]byte `protobuf:"bytes,1,rep,name=blocks,proto3" json:"blocks,omitempty"`
+	Blocks        [][]byte `protobuf:"bytes,1,rep,name=blocks" json:"blocks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -435,10 +435,10 @@ func (x *ImportBlocksRequest) GetBlocks() [][]byte {
 
 type ImportBlocksResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Added uint64                 `protobuf:"varint,1,opt,name=added,proto3" json:"added,omitempty"`
+	Added uint64                 `protobuf:"varint,1,opt,name=added" json:"added,omitempty"`
 	// Blocks that were already indexed, or were skipped because of a tombstone or a tenant deletion.
-	Known         uint64          `protobuf:"varint,2,opt,name=known,proto3" json:"known,omitempty"`
-	Refused       []*RefusedBlock `protobuf:"bytes,3,rep,name=refused,proto3" json:"refused,omitempty"`
+	Known         uint64          `protobuf:"varint,2,opt,name=known" json:"known,omitempty"`
+	Refused       []*RefusedBlock `protobuf:"bytes,3,rep,name=refused" json:"refused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -498,8 +498,8 @@ func (x *ImportBlocksResponse) GetRefused() []*RefusedBlock {
 type RefusedBlock struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Position in the request.
-	Index         uint32 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
-	Error         string `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
+	Index         uint32 `protobuf:"varint,1,opt,name=index" json:"index,omitempty"`
+	Error         string `protobuf:"bytes,2,opt,name=error" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -551,9 +551,9 @@ func (x *RefusedBlock) GetError() string {
 type ImportTombstonesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// At most 1,000. Exactly one of blocks and shard is set in each.
-	Tombstones []*v12.Tombstones `protobuf:"bytes,1,rep,name=tombstones,proto3" json:"tombstones,omitempty"`
+	Tombstones []*v12.Tombstones `protobuf:"bytes,1,rep,name=tombstones" json:"tombstones,omitempty"`
 	// Retention has removed these blocks, so an undo can still withdraw the tombstones. Format 15.
-	Expired       bool `protobuf:"varint,2,opt,name=expired,proto3" json:"expired,omitempty"`
+	Expired       bool `protobuf:"varint,2,opt,name=expired" json:"expired,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -605,7 +605,7 @@ func (x *ImportTombstonesRequest) GetExpired() bool {
 type ImportTombstonesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In the order of the tombstones.
-	Outcomes      []v13.ImportOutcome `protobuf:"varint,1,rep,packed,name=outcomes,proto3,enum=skerry.raftlog.v1.ImportOutcome" json:"outcomes,omitempty"`
+	Outcomes      []v13.ImportOutcome `protobuf:"varint,1,rep,packed,name=outcomes,enum=skerry.raftlog.v1.ImportOutcome" json:"outcomes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -650,8 +650,8 @@ func (x *ImportTombstonesResponse) GetOutcomes() []v13.ImportOutcome {
 type RemoveBlocksRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Up to 1,000 blocks of one tenant and shard.
-	Blocks        *v13.RemoveBlocks `protobuf:"bytes,1,opt,name=blocks,proto3" json:"blocks,omitempty"`
-	Cause         v11.RemovalCause  `protobuf:"varint,2,opt,name=cause,proto3,enum=skerry.node.v1.RemovalCause" json:"cause,omitempty"`
+	Blocks        *v13.RemoveBlocks `protobuf:"bytes,1,opt,name=blocks" json:"blocks,omitempty"`
+	Cause         v11.RemovalCause  `protobuf:"varint,2,opt,name=cause,enum=skerry.node.v1.RemovalCause" json:"cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -702,9 +702,9 @@ func (x *RemoveBlocksRequest) GetCause() v11.RemovalCause {
 
 type RemoveBlocksResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	Outcome *v13.RemovalOutcome    `protobuf:"bytes,1,opt,name=outcome,proto3" json:"outcome,omitempty"`
+	Outcome *v13.RemovalOutcome    `protobuf:"bytes,1,opt,name=outcome" json:"outcome,omitempty"`
 	// Why no record of the removal was written into the bucket, although the request has a cause.
-	Unrecorded    string `protobuf:"bytes,2,opt,name=unrecorded,proto3" json:"unrecorded,omitempty"`
+	Unrecorded    string `protobuf:"bytes,2,opt,name=unrecorded" json:"unrecorded,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -755,13 +755,13 @@ func (x *RemoveBlocksResponse) GetUnrecorded() string {
 
 type CompactionStatusRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	GroupIds []uint64               `protobuf:"varint,1,rep,packed,name=group_ids,json=groupIds,proto3" json:"group_ids,omitempty"`
+	GroupIds []uint64               `protobuf:"varint,1,rep,packed,name=group_ids,json=groupIds" json:"group_ids,omitempty"`
 	// Maximum length of each group's lists; 0 means 100.
-	Limit uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit uint32 `protobuf:"varint,2,opt,name=limit" json:"limit,omitempty"`
 	// The response shall have MergeStatus.tenants.
-	MergingByTenant bool `protobuf:"varint,3,opt,name=merging_by_tenant,json=mergingByTenant,proto3" json:"merging_by_tenant,omitempty"`
+	MergingByTenant bool `protobuf:"varint,3,opt,name=merging_by_tenant,json=mergingByTenant" json:"merging_by_tenant,omitempty"`
 	// Each group's status shall have objects_by_tenant.
-	ObjectsByTenant bool `protobuf:"varint,4,opt,name=objects_by_tenant,json=objectsByTenant,proto3" json:"objects_by_tenant,omitempty"`
+	ObjectsByTenant bool `protobuf:"varint,4,opt,name=objects_by_tenant,json=objectsByTenant" json:"objects_by_tenant,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -827,11 +827,11 @@ func (x *CompactionStatusRequest) GetObjectsByTenant() bool {
 type CompactionStatusResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Totals over the groups that responded, lowest level first.
-	Levels []*v11.LevelBacklog `protobuf:"bytes,1,rep,name=levels,proto3" json:"levels,omitempty"`
+	Levels []*v11.LevelBacklog `protobuf:"bytes,1,rep,name=levels" json:"levels,omitempty"`
 	// Sorted by group id.
-	Groups []*GroupCompaction `protobuf:"bytes,2,rep,name=groups,proto3" json:"groups,omitempty"`
+	Groups []*GroupCompaction `protobuf:"bytes,2,rep,name=groups" json:"groups,omitempty"`
 	// Totals over the groups.
-	Merging       *v11.MergeStatus `protobuf:"bytes,3,opt,name=merging,proto3" json:"merging,omitempty"`
+	Merging       *v11.MergeStatus `protobuf:"bytes,3,opt,name=merging" json:"merging,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -889,10 +889,10 @@ func (x *CompactionStatusResponse) GetMerging() *v11.MergeStatus {
 
 type GroupCompaction struct {
 	state   protoimpl.MessageState        `protogen:"open.v1"`
-	GroupId uint64                        `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Status  *v11.CompactionStatusResponse `protobuf:"bytes,2,opt,name=status,proto3" json:"status,omitempty"`
+	GroupId uint64                        `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Status  *v11.CompactionStatusResponse `protobuf:"bytes,2,opt,name=status" json:"status,omitempty"`
 	// Set, instead of status, if the call to the group failed.
-	Error         string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	Error         string `protobuf:"bytes,3,opt,name=error" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -950,11 +950,11 @@ func (x *GroupCompaction) GetError() string {
 
 type ListTombstonesRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	GroupIds []uint64               `protobuf:"varint,1,rep,packed,name=group_ids,json=groupIds,proto3" json:"group_ids,omitempty"`
+	GroupIds []uint64               `protobuf:"varint,1,rep,packed,name=group_ids,json=groupIds" json:"group_ids,omitempty"`
 	// Maximum length of each group's list; 0 means 100.
-	Limit uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit uint32 `protobuf:"varint,2,opt,name=limit" json:"limit,omitempty"`
 	// As in node.v1.ListTombstonesRequest.
-	From          []byte `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`
+	From          []byte `protobuf:"bytes,3,opt,name=from" json:"from,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1013,7 +1013,7 @@ func (x *ListTombstonesRequest) GetFrom() []byte {
 type ListTombstonesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Sorted by group id.
-	Groups        []*GroupTombstones `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
+	Groups        []*GroupTombstones `protobuf:"bytes,1,rep,name=groups" json:"groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1057,10 +1057,10 @@ func (x *ListTombstonesResponse) GetGroups() []*GroupTombstones {
 
 type GroupTombstones struct {
 	state   protoimpl.MessageState      `protogen:"open.v1"`
-	GroupId uint64                      `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	List    *v11.ListTombstonesResponse `protobuf:"bytes,2,opt,name=list,proto3" json:"list,omitempty"`
+	GroupId uint64                      `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	List    *v11.ListTombstonesResponse `protobuf:"bytes,2,opt,name=list" json:"list,omitempty"`
 	// Set, instead of list, if the call to the group failed.
-	Error         string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	Error         string `protobuf:"bytes,3,opt,name=error" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1118,9 +1118,9 @@ func (x *GroupTombstones) GetError() string {
 
 type TransferStatusRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	GroupIds []uint64               `protobuf:"varint,1,rep,packed,name=group_ids,json=groupIds,proto3" json:"group_ids,omitempty"`
+	GroupIds []uint64               `protobuf:"varint,1,rep,packed,name=group_ids,json=groupIds" json:"group_ids,omitempty"`
 	// Maximum length of each group's list; 0 means 100.
-	Limit         uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit         uint32 `protobuf:"varint,2,opt,name=limit" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1172,9 +1172,9 @@ func (x *TransferStatusRequest) GetLimit() uint32 {
 type TransferStatusResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Sorted by group id.
-	Groups []*GroupTransfers `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
+	Groups []*GroupTransfers `protobuf:"bytes,1,rep,name=groups" json:"groups,omitempty"`
 	// The current time in Unix nanoseconds, for computing how long transfers have waited.
-	Now           int64 `protobuf:"varint,2,opt,name=now,proto3" json:"now,omitempty"`
+	Now           int64 `protobuf:"varint,2,opt,name=now" json:"now,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1225,12 +1225,12 @@ func (x *TransferStatusResponse) GetNow() int64 {
 
 type GroupTransfers struct {
 	state   protoimpl.MessageState      `protogen:"open.v1"`
-	GroupId uint64                      `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Status  *v11.TransferStatusResponse `protobuf:"bytes,2,opt,name=status,proto3" json:"status,omitempty"`
+	GroupId uint64                      `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Status  *v11.TransferStatusResponse `protobuf:"bytes,2,opt,name=status" json:"status,omitempty"`
 	// Set, instead of status, if the call to the group failed.
-	Error string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	Error string `protobuf:"bytes,3,opt,name=error" json:"error,omitempty"`
 	// The destination group of each outbox in status, according to the router's map; 0 if unknown.
-	Destinations  []uint64 `protobuf:"varint,4,rep,packed,name=destinations,proto3" json:"destinations,omitempty"`
+	Destinations  []uint64 `protobuf:"varint,4,rep,packed,name=destinations" json:"destinations,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1295,14 +1295,14 @@ func (x *GroupTransfers) GetDestinations() []uint64 {
 
 type PlanRetentionRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	GroupIds []uint64               `protobuf:"varint,1,rep,packed,name=group_ids,json=groupIds,proto3" json:"group_ids,omitempty"`
+	GroupIds []uint64               `protobuf:"varint,1,rep,packed,name=group_ids,json=groupIds" json:"group_ids,omitempty"`
 	// Maximum length of each group's lists; 0 means 100.
-	Limit uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit uint32 `protobuf:"varint,2,opt,name=limit" json:"limit,omitempty"`
 	// As in the request to a node.
-	ByTenant      bool     `protobuf:"varint,3,opt,name=by_tenant,json=byTenant,proto3" json:"by_tenant,omitempty"`
-	Tenant        string   `protobuf:"bytes,4,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	PlanId        string   `protobuf:"bytes,5,opt,name=plan_id,json=planId,proto3" json:"plan_id,omitempty"`
-	Overrides     [][]byte `protobuf:"bytes,6,rep,name=overrides,proto3" json:"overrides,omitempty"`
+	ByTenant      bool     `protobuf:"varint,3,opt,name=by_tenant,json=byTenant" json:"by_tenant,omitempty"`
+	Tenant        string   `protobuf:"bytes,4,opt,name=tenant" json:"tenant,omitempty"`
+	PlanId        string   `protobuf:"bytes,5,opt,name=plan_id,json=planId" json:"plan_id,omitempty"`
+	Overrides     [][]byte `protobuf:"bytes,6,rep,name=overrides" json:"overrides,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1382,7 +1382,7 @@ func (x *PlanRetentionRequest) GetOverrides() [][]byte {
 type PlanRetentionResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Sorted by group id.
-	Groups        []*GroupRetention `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
+	Groups        []*GroupRetention `protobuf:"bytes,1,rep,name=groups" json:"groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1426,10 +1426,10 @@ func (x *PlanRetentionResponse) GetGroups() []*GroupRetention {
 
 type GroupRetention struct {
 	state   protoimpl.MessageState     `protogen:"open.v1"`
-	GroupId uint64                     `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Plan    *v11.PlanRetentionResponse `protobuf:"bytes,2,opt,name=plan,proto3" json:"plan,omitempty"`
+	GroupId uint64                     `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Plan    *v11.PlanRetentionResponse `protobuf:"bytes,2,opt,name=plan" json:"plan,omitempty"`
 	// Set, instead of plan, if the call to the group failed.
-	Error         string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	Error         string `protobuf:"bytes,3,opt,name=error" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1487,13 +1487,13 @@ func (x *GroupRetention) GetError() string {
 
 type ApproveRetentionRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	GroupIds []uint64               `protobuf:"varint,1,rep,packed,name=group_ids,json=groupIds,proto3" json:"group_ids,omitempty"`
-	Approval *v13.RetentionApproval `protobuf:"bytes,2,opt,name=approval,proto3" json:"approval,omitempty"`
+	GroupIds []uint64               `protobuf:"varint,1,rep,packed,name=group_ids,json=groupIds" json:"group_ids,omitempty"`
+	Approval *v13.RetentionApproval `protobuf:"bytes,2,opt,name=approval" json:"approval,omitempty"`
 	// Report what would be approved, and change nothing.
-	DryRun bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun" json:"dry_run,omitempty"`
 	// As in the request to a node.
-	SizeLimit     uint64 `protobuf:"varint,4,opt,name=size_limit,json=sizeLimit,proto3" json:"size_limit,omitempty"`
-	PlanId        string `protobuf:"bytes,5,opt,name=plan_id,json=planId,proto3" json:"plan_id,omitempty"`
+	SizeLimit     uint64 `protobuf:"varint,4,opt,name=size_limit,json=sizeLimit" json:"size_limit,omitempty"`
+	PlanId        string `protobuf:"bytes,5,opt,name=plan_id,json=planId" json:"plan_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1566,7 +1566,7 @@ func (x *ApproveRetentionRequest) GetPlanId() string {
 type ApproveRetentionResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Sorted by group id.
-	Groups        []*GroupApproval `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
+	Groups        []*GroupApproval `protobuf:"bytes,1,rep,name=groups" json:"groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1610,13 +1610,13 @@ func (x *ApproveRetentionResponse) GetGroups() []*GroupApproval {
 
 type UndoRetentionRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	GroupIds []uint64               `protobuf:"varint,1,rep,packed,name=group_ids,json=groupIds,proto3" json:"group_ids,omitempty"`
+	GroupIds []uint64               `protobuf:"varint,1,rep,packed,name=group_ids,json=groupIds" json:"group_ids,omitempty"`
 	// Unix nanoseconds.
-	Since int64 `protobuf:"varint,2,opt,name=since,proto3" json:"since,omitempty"`
+	Since int64 `protobuf:"varint,2,opt,name=since" json:"since,omitempty"`
 	// Report what would be kept, and change nothing.
-	DryRun bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun" json:"dry_run,omitempty"`
 	// If set, other tenants' removals stay as they are. Format 13.
-	Tenant        string `protobuf:"bytes,4,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Tenant        string `protobuf:"bytes,4,opt,name=tenant" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1682,7 +1682,7 @@ func (x *UndoRetentionRequest) GetTenant() string {
 type UndoRetentionResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Sorted by group id.
-	Groups        []*GroupUndone `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
+	Groups        []*GroupUndone `protobuf:"bytes,1,rep,name=groups" json:"groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1726,10 +1726,10 @@ func (x *UndoRetentionResponse) GetGroups() []*GroupUndone {
 
 type GroupUndone struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Outcome *v13.RetentionUndone   `protobuf:"bytes,2,opt,name=outcome,proto3" json:"outcome,omitempty"`
+	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Outcome *v13.RetentionUndone   `protobuf:"bytes,2,opt,name=outcome" json:"outcome,omitempty"`
 	// Set if the group refused the request or did not respond.
-	Error         string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	Error         string `protobuf:"bytes,3,opt,name=error" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1787,10 +1787,10 @@ func (x *GroupUndone) GetError() string {
 
 type GroupApproval struct {
 	state   protoimpl.MessageState        `protogen:"open.v1"`
-	GroupId uint64                        `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Outcome *v11.ApproveRetentionResponse `protobuf:"bytes,2,opt,name=outcome,proto3" json:"outcome,omitempty"`
+	GroupId uint64                        `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Outcome *v11.ApproveRetentionResponse `protobuf:"bytes,2,opt,name=outcome" json:"outcome,omitempty"`
 	// Set if the group refused the request or did not respond.
-	Error         string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	Error         string `protobuf:"bytes,3,opt,name=error" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1848,11 +1848,11 @@ func (x *GroupApproval) GetError() string {
 
 type ControlCompactionRequest struct {
 	state  protoimpl.MessageState              `protogen:"open.v1"`
-	Action v11.ControlCompactionRequest_Action `protobuf:"varint,1,opt,name=action,proto3,enum=skerry.node.v1.ControlCompactionRequest_Action" json:"action,omitempty"`
+	Action v11.ControlCompactionRequest_Action `protobuf:"varint,1,opt,name=action,enum=skerry.node.v1.ControlCompactionRequest_Action" json:"action,omitempty"`
 	// The job to retry or cancel. Its name determines the group.
-	Job string `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"`
+	Job string `protobuf:"bytes,2,opt,name=job" json:"job,omitempty"`
 	// The groups to pause or resume.
-	GroupIds      []uint64 `protobuf:"varint,3,rep,packed,name=group_ids,json=groupIds,proto3" json:"group_ids,omitempty"`
+	GroupIds      []uint64 `protobuf:"varint,3,rep,packed,name=group_ids,json=groupIds" json:"group_ids,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1911,7 +1911,7 @@ func (x *ControlCompactionRequest) GetGroupIds() []uint64 {
 type ControlCompactionResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Sorted by group id.
-	Groups        []*GroupControl `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
+	Groups        []*GroupControl `protobuf:"bytes,1,rep,name=groups" json:"groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1955,11 +1955,11 @@ func (x *ControlCompactionResponse) GetGroups() []*GroupControl {
 
 type GroupControl struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
 	// False if the group was already in the requested state, or if error is set.
-	Changed bool `protobuf:"varint,2,opt,name=changed,proto3" json:"changed,omitempty"`
+	Changed bool `protobuf:"varint,2,opt,name=changed" json:"changed,omitempty"`
 	// Set if the group refused the request or did not respond.
-	Error         string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	Error         string `protobuf:"bytes,3,opt,name=error" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2054,7 +2054,7 @@ func (*GetDLQStatusRequest) Descriptor() ([]byte, []int) {
 type GetDLQStatusResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Sorted by node id.
-	Nodes         []*NodeDLQ `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	Nodes         []*NodeDLQ `protobuf:"bytes,1,rep,name=nodes" json:"nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2098,10 +2098,10 @@ func (x *GetDLQStatusResponse) GetNodes() []*NodeDLQ {
 
 type NodeDLQ struct {
 	state  protoimpl.MessageState    `protogen:"open.v1"`
-	NodeId string                    `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	Status *v11.GetDLQStatusResponse `protobuf:"bytes,2,opt,name=status,proto3" json:"status,omitempty"`
+	NodeId string                    `protobuf:"bytes,1,opt,name=node_id,json=nodeId" json:"node_id,omitempty"`
+	Status *v11.GetDLQStatusResponse `protobuf:"bytes,2,opt,name=status" json:"status,omitempty"`
 	// Set if the call to the node failed, or the node has no object store.
-	Error         string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	Error         string `protobuf:"bytes,3,opt,name=error" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2159,7 +2159,7 @@ func (x *NodeDLQ) GetError() string {
 
 type ListDLQRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	List          *v11.ListDLQRequest    `protobuf:"bytes,1,opt,name=list,proto3" json:"list,omitempty"`
+	List          *v11.ListDLQRequest    `protobuf:"bytes,1,opt,name=list" json:"list,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2203,7 +2203,7 @@ func (x *ListDLQRequest) GetList() *v11.ListDLQRequest {
 
 type ListDLQResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	List          *v11.ListDLQResponse   `protobuf:"bytes,1,opt,name=list,proto3" json:"list,omitempty"`
+	List          *v11.ListDLQResponse   `protobuf:"bytes,1,opt,name=list" json:"list,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2247,7 +2247,7 @@ func (x *ListDLQResponse) GetList() *v11.ListDLQResponse {
 
 type GetDLQEntryRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key" json:"key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2291,7 +2291,7 @@ func (x *GetDLQEntryRequest) GetKey() string {
 
 type GetDLQEntryResponse struct {
 	state         protoimpl.MessageState   `protogen:"open.v1"`
-	Entry         *v11.GetDLQEntryResponse `protobuf:"bytes,1,opt,name=entry,proto3" json:"entry,omitempty"`
+	Entry         *v11.GetDLQEntryResponse `protobuf:"bytes,1,opt,name=entry" json:"entry,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2336,7 +2336,7 @@ func (x *GetDLQEntryResponse) GetEntry() *v11.GetDLQEntryResponse {
 type RetryDLQRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// If neither keys nor all is set, no entry is moved, and the call only starts a sweep.
-	Retry         *v11.RetryDLQRequest `protobuf:"bytes,1,opt,name=retry,proto3" json:"retry,omitempty"`
+	Retry         *v11.RetryDLQRequest `protobuf:"bytes,1,opt,name=retry" json:"retry,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2380,12 +2380,12 @@ func (x *RetryDLQRequest) GetRetry() *v11.RetryDLQRequest {
 
 type RetryDLQResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	Outcome *v11.RetryDLQResponse  `protobuf:"bytes,1,opt,name=outcome,proto3" json:"outcome,omitempty"`
+	Outcome *v11.RetryDLQResponse  `protobuf:"bytes,1,opt,name=outcome" json:"outcome,omitempty"`
 	// The number of nodes that started a sweep, and of the groups that they lead. Sweeps start only after the last page.
-	Nodes  uint32 `protobuf:"varint,2,opt,name=nodes,proto3" json:"nodes,omitempty"`
-	Groups uint32 `protobuf:"varint,3,opt,name=groups,proto3" json:"groups,omitempty"`
+	Nodes  uint32 `protobuf:"varint,2,opt,name=nodes" json:"nodes,omitempty"`
+	Groups uint32 `protobuf:"varint,3,opt,name=groups" json:"groups,omitempty"`
 	// Nodes that did not respond. They will sweep at their next regular interval.
-	SilentNodes   []string `protobuf:"bytes,4,rep,name=silent_nodes,json=silentNodes,proto3" json:"silent_nodes,omitempty"`
+	SilentNodes   []string `protobuf:"bytes,4,rep,name=silent_nodes,json=silentNodes" json:"silent_nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2450,7 +2450,7 @@ func (x *RetryDLQResponse) GetSilentNodes() []string {
 
 type PurgeDLQRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Purge         *v11.PurgeDLQRequest   `protobuf:"bytes,1,opt,name=purge,proto3" json:"purge,omitempty"`
+	Purge         *v11.PurgeDLQRequest   `protobuf:"bytes,1,opt,name=purge" json:"purge,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2494,7 +2494,7 @@ func (x *PurgeDLQRequest) GetPurge() *v11.PurgeDLQRequest {
 
 type PurgeDLQResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Outcome       *v11.PurgeDLQResponse  `protobuf:"bytes,1,opt,name=outcome,proto3" json:"outcome,omitempty"`
+	Outcome       *v11.PurgeDLQResponse  `protobuf:"bytes,1,opt,name=outcome" json:"outcome,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2541,21 +2541,21 @@ func (x *PurgeDLQResponse) GetOutcome() *v11.PurgeDLQResponse {
 type QueryExplanation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The total over all groups, including those omitted from the list below.
-	Cost *v11.QueryCost `protobuf:"bytes,1,opt,name=cost,proto3" json:"cost,omitempty"`
+	Cost *v11.QueryCost `protobuf:"bytes,1,opt,name=cost" json:"cost,omitempty"`
 	// The number of groups that responded.
-	GroupsAsked uint32 `protobuf:"varint,2,opt,name=groups_asked,json=groupsAsked,proto3" json:"groups_asked,omitempty"`
+	GroupsAsked uint32 `protobuf:"varint,2,opt,name=groups_asked,json=groupsAsked" json:"groups_asked,omitempty"`
 	// Calls to nodes, including failed calls.
-	NodeCalls uint32 `protobuf:"varint,3,opt,name=node_calls,json=nodeCalls,proto3" json:"node_calls,omitempty"`
+	NodeCalls uint32 `protobuf:"varint,3,opt,name=node_calls,json=nodeCalls" json:"node_calls,omitempty"`
 	// Calls that were retried because a group was not ready or was overloaded.
-	Retries uint32 `protobuf:"varint,4,opt,name=retries,proto3" json:"retries,omitempty"`
+	Retries uint32 `protobuf:"varint,4,opt,name=retries" json:"retries,omitempty"`
 	// Calls that were rerouted because the router's map was out of date.
-	Reroutes uint32 `protobuf:"varint,5,opt,name=reroutes,proto3" json:"reroutes,omitempty"`
+	Reroutes uint32 `protobuf:"varint,5,opt,name=reroutes" json:"reroutes,omitempty"`
 	// Nanoseconds from the request to the last response of a group.
-	Elapsed int64 `protobuf:"varint,6,opt,name=elapsed,proto3" json:"elapsed,omitempty"`
+	Elapsed int64 `protobuf:"varint,6,opt,name=elapsed" json:"elapsed,omitempty"`
 	// The slowest groups, sorted by id.
-	Groups []*GroupExplanation `protobuf:"bytes,7,rep,name=groups,proto3" json:"groups,omitempty"`
+	Groups []*GroupExplanation `protobuf:"bytes,7,rep,name=groups" json:"groups,omitempty"`
 	// Read rounds after the first. They occur if a transfer between groups happens during the query, or if the query is strict.
-	ExtraRounds   uint32 `protobuf:"varint,8,opt,name=extra_rounds,json=extraRounds,proto3" json:"extra_rounds,omitempty"`
+	ExtraRounds   uint32 `protobuf:"varint,8,opt,name=extra_rounds,json=extraRounds" json:"extra_rounds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2648,14 +2648,14 @@ func (x *QueryExplanation) GetExtraRounds() uint32 {
 
 type GroupExplanation struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
 	// The node that got the last call.
-	NodeId string         `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	Cost   *v11.QueryCost `protobuf:"bytes,3,opt,name=cost,proto3" json:"cost,omitempty"`
+	NodeId string         `protobuf:"bytes,2,opt,name=node_id,json=nodeId" json:"node_id,omitempty"`
+	Cost   *v11.QueryCost `protobuf:"bytes,3,opt,name=cost" json:"cost,omitempty"`
 	// Calls to the group, including failed calls.
-	NodeCalls uint32 `protobuf:"varint,4,opt,name=node_calls,json=nodeCalls,proto3" json:"node_calls,omitempty"`
+	NodeCalls uint32 `protobuf:"varint,4,opt,name=node_calls,json=nodeCalls" json:"node_calls,omitempty"`
 	// Total nanoseconds spent in calls to the group.
-	Elapsed       int64 `protobuf:"varint,5,opt,name=elapsed,proto3" json:"elapsed,omitempty"`
+	Elapsed       int64 `protobuf:"varint,5,opt,name=elapsed" json:"elapsed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2727,7 +2727,7 @@ func (x *GroupExplanation) GetElapsed() int64 {
 
 type DescribePlacementRequest struct {
 	state         protoimpl.MessageState        `protogen:"open.v1"`
-	Page          *v11.DescribePlacementRequest `protobuf:"bytes,1,opt,name=page,proto3" json:"page,omitempty"`
+	Page          *v11.DescribePlacementRequest `protobuf:"bytes,1,opt,name=page" json:"page,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2771,7 +2771,7 @@ func (x *DescribePlacementRequest) GetPage() *v11.DescribePlacementRequest {
 
 type DescribePlacementResponse struct {
 	state         protoimpl.MessageState         `protogen:"open.v1"`
-	Page          *v11.DescribePlacementResponse `protobuf:"bytes,1,opt,name=page,proto3" json:"page,omitempty"`
+	Page          *v11.DescribePlacementResponse `protobuf:"bytes,1,opt,name=page" json:"page,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2815,7 +2815,7 @@ func (x *DescribePlacementResponse) GetPage() *v11.DescribePlacementResponse {
 
 type ListTenantStatsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	TenantIds     []string               `protobuf:"bytes,1,rep,name=tenant_ids,json=tenantIds,proto3" json:"tenant_ids,omitempty"`
+	TenantIds     []string               `protobuf:"bytes,1,rep,name=tenant_ids,json=tenantIds" json:"tenant_ids,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2860,7 +2860,7 @@ func (x *ListTenantStatsRequest) GetTenantIds() []string {
 type ListTenantStatsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One entry for each requested tenant, in the same order. The entry of an unknown tenant is zero.
-	Stats         []*v12.TenantStats `protobuf:"bytes,1,rep,name=stats,proto3" json:"stats,omitempty"`
+	Stats         []*v12.TenantStats `protobuf:"bytes,1,rep,name=stats" json:"stats,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2905,15 +2905,15 @@ func (x *ListTenantStatsResponse) GetStats() []*v12.TenantStats {
 type GetActivityResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Sorted by node id.
-	Nodes []*NodeActivity `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	Nodes []*NodeActivity `protobuf:"bytes,1,rep,name=nodes" json:"nodes,omitempty"`
 	// The compaction workers that poll the responding router.
-	Workers []*v11.Worker `protobuf:"bytes,2,rep,name=workers,proto3" json:"workers,omitempty"`
+	Workers []*v11.Worker `protobuf:"bytes,2,rep,name=workers" json:"workers,omitempty"`
 	// The failures of the responding router.
-	CallFailures *v11.CallFailures `protobuf:"bytes,3,opt,name=call_failures,json=callFailures,proto3" json:"call_failures,omitempty"`
+	CallFailures *v11.CallFailures `protobuf:"bytes,3,opt,name=call_failures,json=callFailures" json:"call_failures,omitempty"`
 	// The number of groups, including the directory. If the nodes lead fewer, their gauges are incomplete.
-	Groups uint32 `protobuf:"varint,4,opt,name=groups,proto3" json:"groups,omitempty"`
+	Groups uint32 `protobuf:"varint,4,opt,name=groups" json:"groups,omitempty"`
 	// The sums of the nodes' heaviest tenants.
-	Tenants       *v11.TenantLoads `protobuf:"bytes,5,opt,name=tenants,proto3" json:"tenants,omitempty"`
+	Tenants       *v11.TenantLoads `protobuf:"bytes,5,opt,name=tenants" json:"tenants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2985,10 +2985,10 @@ func (x *GetActivityResponse) GetTenants() *v11.TenantLoads {
 
 type NodeActivity struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	NodeId   string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	Activity *v11.ActivityResponse  `protobuf:"bytes,2,opt,name=activity,proto3" json:"activity,omitempty"`
+	NodeId   string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId" json:"node_id,omitempty"`
+	Activity *v11.ActivityResponse  `protobuf:"bytes,2,opt,name=activity" json:"activity,omitempty"`
 	// Set if the call to the node failed.
-	Error         string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	Error         string `protobuf:"bytes,3,opt,name=error" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3270,7 +3270,7 @@ const file_admin_v1_admin_proto_rawDesc = "" +
 	"ListEvents\x12!.skerry.node.v1.ListEventsRequest\x1a\".skerry.node.v1.ListEventsResponse\"\x00\x12\\\n" +
 	"\x0fListTenantSizes\x12\".skerry.node.v1.TenantSizesRequest\x1a#.skerry.node.v1.TenantSizesResponse\"\x002|\n" +
 	"\x12TenantStatsService\x12f\n" +
-	"\x0fListTenantStats\x12'.skerry.admin.v1.ListTenantStatsRequest\x1a(.skerry.admin.v1.ListTenantStatsResponse\"\x00B3Z1github.com/skerrydb/skerry/proto/admin/v1;adminv1b\x06proto3"
+	"\x0fListTenantStats\x12'.skerry.admin.v1.ListTenantStatsRequest\x1a(.skerry.admin.v1.ListTenantStatsResponse\"\x00B:Z1github.com/skerrydb/skerry/proto/admin/v1;adminv1\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_admin_v1_admin_proto_rawDescOnce sync.Once

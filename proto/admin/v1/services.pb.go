@@ -23,19 +23,19 @@ const (
 
 type DeleteServiceRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	Tenant  string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	Service string                 `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
+	Tenant  string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
+	Service string                 `protobuf:"bytes,2,opt,name=service" json:"service,omitempty"`
 	// If set, nothing changes.
-	DryRun bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun" json:"dry_run,omitempty"`
 	// If set, no more data is deleted. The rewriting of an earlier deletion starts again.
-	Retry bool `protobuf:"varint,4,opt,name=retry,proto3" json:"retry,omitempty"`
+	Retry bool `protobuf:"varint,4,opt,name=retry" json:"retry,omitempty"`
 	// If set, the deletion is recorded even if no indexed block holds the service.
-	Force bool `protobuf:"varint,5,opt,name=force,proto3" json:"force,omitempty"`
+	Force bool `protobuf:"varint,5,opt,name=force" json:"force,omitempty"`
 	// Makes this a dry run of TenantService.DeleteTenant. The service must be empty.
-	PreviewTenant bool `protobuf:"varint,6,opt,name=preview_tenant,json=previewTenant,proto3" json:"preview_tenant,omitempty"`
+	PreviewTenant bool `protobuf:"varint,6,opt,name=preview_tenant,json=previewTenant" json:"preview_tenant,omitempty"`
 	// Unless both are 0, the service goes only from the blocks that overlap this window. Unix milliseconds, inclusive. Format 15.
-	From          int64 `protobuf:"varint,7,opt,name=from,proto3" json:"from,omitempty"`
-	To            int64 `protobuf:"varint,8,opt,name=to,proto3" json:"to,omitempty"`
+	From          int64 `protobuf:"varint,7,opt,name=from" json:"from,omitempty"`
+	To            int64 `protobuf:"varint,8,opt,name=to" json:"to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -128,9 +128,9 @@ func (x *DeleteServiceRequest) GetTo() int64 {
 
 type ListServiceDeletionsRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
-	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Tenant string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
 	// As in the node API.
-	WithBucket    bool `protobuf:"varint,2,opt,name=with_bucket,json=withBucket,proto3" json:"with_bucket,omitempty"`
+	WithBucket    bool `protobuf:"varint,2,opt,name=with_bucket,json=withBucket" json:"with_bucket,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -196,7 +196,7 @@ const file_admin_v1_services_proto_rawDesc = "" +
 	"\x1bListServiceDeletionsRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1f\n" +
 	"\vwith_bucket\x18\x02 \x01(\bR\n" +
-	"withBucketB3Z1github.com/skerrydb/skerry/proto/admin/v1;adminv1b\x06proto3"
+	"withBucketB:Z1github.com/skerrydb/skerry/proto/admin/v1;adminv1\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_admin_v1_services_proto_rawDescOnce sync.Once

@@ -530,29 +530,29 @@ func (RouteError_Reason) EnumDescriptor() ([]byte, []int) {
 // Cluster is the directory's root record. Ids only increase and are never reused.
 type Cluster struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
-	ClusterId    string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	HashFunction HashFunction           `protobuf:"varint,2,opt,name=hash_function,json=hashFunction,proto3,enum=skerry.cluster.v1.HashFunction" json:"hash_function,omitempty"`
-	HashSeed     uint64                 `protobuf:"varint,3,opt,name=hash_seed,json=hashSeed,proto3" json:"hash_seed,omitempty"`
+	ClusterId    string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId" json:"cluster_id,omitempty"`
+	HashFunction HashFunction           `protobuf:"varint,2,opt,name=hash_function,json=hashFunction,enum=skerry.cluster.v1.HashFunction" json:"hash_function,omitempty"`
+	HashSeed     uint64                 `protobuf:"varint,3,opt,name=hash_seed,json=hashSeed" json:"hash_seed,omitempty"`
 	// The active data format. It determines which commands may be used.
-	ActiveVersion uint32 `protobuf:"varint,4,opt,name=active_version,json=activeVersion,proto3" json:"active_version,omitempty"`
+	ActiveVersion uint32 `protobuf:"varint,4,opt,name=active_version,json=activeVersion" json:"active_version,omitempty"`
 	// Bumped by every committed change of the map.
-	MapVersion    uint64 `protobuf:"varint,5,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"`
-	NextGroupId   uint64 `protobuf:"varint,6,opt,name=next_group_id,json=nextGroupId,proto3" json:"next_group_id,omitempty"`
-	NextReplicaId uint64 `protobuf:"varint,7,opt,name=next_replica_id,json=nextReplicaId,proto3" json:"next_replica_id,omitempty"`
-	NextRangeId   uint64 `protobuf:"varint,8,opt,name=next_range_id,json=nextRangeId,proto3" json:"next_range_id,omitempty"`
+	MapVersion    uint64 `protobuf:"varint,5,opt,name=map_version,json=mapVersion" json:"map_version,omitempty"`
+	NextGroupId   uint64 `protobuf:"varint,6,opt,name=next_group_id,json=nextGroupId" json:"next_group_id,omitempty"`
+	NextReplicaId uint64 `protobuf:"varint,7,opt,name=next_replica_id,json=nextReplicaId" json:"next_replica_id,omitempty"`
+	NextRangeId   uint64 `protobuf:"varint,8,opt,name=next_range_id,json=nextRangeId" json:"next_range_id,omitempty"`
 	// Unix nanoseconds, by the proposer's clock.
-	CreatedAt       int64     `protobuf:"varint,9,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
-	NextOperationId uint64    `protobuf:"varint,10,opt,name=next_operation_id,json=nextOperationId,proto3" json:"next_operation_id,omitempty"`
-	Settings        *Settings `protobuf:"bytes,11,opt,name=settings,proto3" json:"settings,omitempty"`
+	CreatedAt       int64     `protobuf:"varint,9,opt,name=created_at,json=createdAt" json:"created_at,omitempty"`
+	NextOperationId uint64    `protobuf:"varint,10,opt,name=next_operation_id,json=nextOperationId" json:"next_operation_id,omitempty"`
+	Settings        *Settings `protobuf:"bytes,11,opt,name=settings" json:"settings,omitempty"`
 	// When the cluster took over the dead letters and placement rules in its bucket, in Unix nanoseconds by the proposer's clock. It is
 	// set only once; see TakenOver.
-	TakenOverAt int64         `protobuf:"varint,12,opt,name=taken_over_at,json=takenOverAt,proto3" json:"taken_over_at,omitempty"`
-	Backup      *BackupRecord `protobuf:"bytes,13,opt,name=backup,proto3" json:"backup,omitempty"`
-	Restoration *Restoration  `protobuf:"bytes,14,opt,name=restoration,proto3" json:"restoration,omitempty"`
+	TakenOverAt int64         `protobuf:"varint,12,opt,name=taken_over_at,json=takenOverAt" json:"taken_over_at,omitempty"`
+	Backup      *BackupRecord `protobuf:"bytes,13,opt,name=backup" json:"backup,omitempty"`
+	Restoration *Restoration  `protobuf:"bytes,14,opt,name=restoration" json:"restoration,omitempty"`
 	// Incremented to request an immediate comparison of the replicas of all groups.
-	Comparisons uint64 `protobuf:"varint,15,opt,name=comparisons,proto3" json:"comparisons,omitempty"`
+	Comparisons uint64 `protobuf:"varint,15,opt,name=comparisons" json:"comparisons,omitempty"`
 	// Ids of the clusters that this cluster has superseded, oldest first. Set only when the cluster is created.
-	Predecessors  []string `protobuf:"bytes,16,rep,name=predecessors,proto3" json:"predecessors,omitempty"`
+	Predecessors  []string `protobuf:"bytes,16,rep,name=predecessors" json:"predecessors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -703,51 +703,51 @@ func (x *Cluster) GetPredecessors() []string {
 type Settings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The number of voters in a data group, given enough nodes. It must be odd. Default 3.
-	ReplicationFactor uint32 `protobuf:"varint,1,opt,name=replication_factor,json=replicationFactor,proto3" json:"replication_factor,omitempty"`
+	ReplicationFactor uint32 `protobuf:"varint,1,opt,name=replication_factor,json=replicationFactor" json:"replication_factor,omitempty"`
 	// The number of voters in the directory, given enough nodes. It must be odd. Default 5.
-	DirectoryReplicas uint32 `protobuf:"varint,2,opt,name=directory_replicas,json=directoryReplicas,proto3" json:"directory_replicas,omitempty"`
+	DirectoryReplicas uint32 `protobuf:"varint,2,opt,name=directory_replicas,json=directoryReplicas" json:"directory_replicas,omitempty"`
 	// How long a node may miss heartbeats before its replicas are recreated on other nodes, in nanoseconds. Default 5 minutes; a
 	// negative value means never.
-	RepairAfter int64 `protobuf:"varint,3,opt,name=repair_after,json=repairAfter,proto3" json:"repair_after,omitempty"`
+	RepairAfter int64 `protobuf:"varint,3,opt,name=repair_after,json=repairAfter" json:"repair_after,omitempty"`
 	// Turns off leader balancing. Leaders are then moved only to drain a node.
-	LeaderBalanceOff bool          `protobuf:"varint,4,opt,name=leader_balance_off,json=leaderBalanceOff,proto3" json:"leader_balance_off,omitempty"`
-	Rebalance        RebalanceMode `protobuf:"varint,5,opt,name=rebalance,proto3,enum=skerry.cluster.v1.RebalanceMode" json:"rebalance,omitempty"`
+	LeaderBalanceOff bool          `protobuf:"varint,4,opt,name=leader_balance_off,json=leaderBalanceOff" json:"leader_balance_off,omitempty"`
+	Rebalance        RebalanceMode `protobuf:"varint,5,opt,name=rebalance,enum=skerry.cluster.v1.RebalanceMode" json:"rebalance,omitempty"`
 	// How long an imbalance must last before it triggers a rebalance, in nanoseconds. Default 5 minutes.
-	RebalanceAfter int64 `protobuf:"varint,6,opt,name=rebalance_after,json=rebalanceAfter,proto3" json:"rebalance_after,omitempty"`
+	RebalanceAfter int64 `protobuf:"varint,6,opt,name=rebalance_after,json=rebalanceAfter" json:"rebalance_after,omitempty"`
 	// The bytes per second that a rebalance may copy. Default 16 MiB.
-	RebalanceRate uint64 `protobuf:"varint,7,opt,name=rebalance_rate,json=rebalanceRate,proto3" json:"rebalance_rate,omitempty"`
+	RebalanceRate uint64 `protobuf:"varint,7,opt,name=rebalance_rate,json=rebalanceRate" json:"rebalance_rate,omitempty"`
 	// The number of ranges that a rebalance moves at a time. Default 2.
-	RebalanceMoves uint32 `protobuf:"varint,8,opt,name=rebalance_moves,json=rebalanceMoves,proto3" json:"rebalance_moves,omitempty"`
+	RebalanceMoves uint32 `protobuf:"varint,8,opt,name=rebalance_moves,json=rebalanceMoves" json:"rebalance_moves,omitempty"`
 	// The segments per second that one group is assumed to handle. Default 2,000.
-	GroupAdds uint32 `protobuf:"varint,9,opt,name=group_adds,json=groupAdds,proto3" json:"group_adds,omitempty"`
+	GroupAdds uint32 `protobuf:"varint,9,opt,name=group_adds,json=groupAdds" json:"group_adds,omitempty"`
 	// Where the directory's leader writes scheduled backups. If it is empty, there are none.
-	BackupTo string `protobuf:"bytes,10,opt,name=backup_to,json=backupTo,proto3" json:"backup_to,omitempty"`
+	BackupTo string `protobuf:"bytes,10,opt,name=backup_to,json=backupTo" json:"backup_to,omitempty"`
 	// The interval between scheduled backups, in nanoseconds. Default 1 hour.
-	BackupEvery int64 `protobuf:"varint,11,opt,name=backup_every,json=backupEvery,proto3" json:"backup_every,omitempty"`
+	BackupEvery int64 `protobuf:"varint,11,opt,name=backup_every,json=backupEvery" json:"backup_every,omitempty"`
 	// The number of scheduled backups to keep. Default 48.
-	BackupKeep uint32 `protobuf:"varint,12,opt,name=backup_keep,json=backupKeep,proto3" json:"backup_keep,omitempty"`
+	BackupKeep uint32 `protobuf:"varint,12,opt,name=backup_keep,json=backupKeep" json:"backup_keep,omitempty"`
 	// The interval between comparisons of a group's replicas, in nanoseconds. Default 24 hours; a negative value means never.
-	CompareEvery int64 `protobuf:"varint,13,opt,name=compare_every,json=compareEvery,proto3" json:"compare_every,omitempty"`
+	CompareEvery int64 `protobuf:"varint,13,opt,name=compare_every,json=compareEvery" json:"compare_every,omitempty"`
 	// Segments that one compaction job takes. Default 20.
-	JobSegments uint32 `protobuf:"varint,14,opt,name=job_segments,json=jobSegments,proto3" json:"job_segments,omitempty"`
+	JobSegments uint32 `protobuf:"varint,14,opt,name=job_segments,json=jobSegments" json:"job_segments,omitempty"`
 	// The limit on the total object size of a job's sources. A job always has at least one source. By default there is no limit for
 	// jobs of 20 segments, 512 MiB for jobs of more segments, and 4 GiB above level 0.
-	JobBytes uint64 `protobuf:"varint,15,opt,name=job_bytes,json=jobBytes,proto3" json:"job_bytes,omitempty"`
+	JobBytes uint64 `protobuf:"varint,15,opt,name=job_bytes,json=jobBytes" json:"job_bytes,omitempty"`
 	// Small finished blocks are merged. It requires data format 11.
-	Merging bool `protobuf:"varint,16,opt,name=merging,proto3" json:"merging,omitempty"`
+	Merging bool `protobuf:"varint,16,opt,name=merging" json:"merging,omitempty"`
 	// Queries leave out the streams of a group that has lost its majority, instead of failing. It requires data format 12.
-	PartialQueries bool `protobuf:"varint,17,opt,name=partial_queries,json=partialQueries,proto3" json:"partial_queries,omitempty"`
+	PartialQueries bool `protobuf:"varint,17,opt,name=partial_queries,json=partialQueries" json:"partial_queries,omitempty"`
 	// The number of groups with streams that an operator has chosen. By default it follows the adds. It requires data format 12.
-	StreamGroups uint32 `protobuf:"varint,18,opt,name=stream_groups,json=streamGroups,proto3" json:"stream_groups,omitempty"`
+	StreamGroups uint32 `protobuf:"varint,18,opt,name=stream_groups,json=streamGroups" json:"stream_groups,omitempty"`
 	// The size to which merging may grow one service's data in a block of older data. 0 means 1 MiB, so that an upgrade
 	// rewrites no history. New clusters start with DefaultMergeDatasetBytes. It requires data format 12.
-	MergeDatasetBytes uint64 `protobuf:"varint,19,opt,name=merge_dataset_bytes,json=mergeDatasetBytes,proto3" json:"merge_dataset_bytes,omitempty"`
+	MergeDatasetBytes uint64 `protobuf:"varint,19,opt,name=merge_dataset_bytes,json=mergeDatasetBytes" json:"merge_dataset_bytes,omitempty"`
 	// Tenants get only the shards that their load needs, and jobs of segments grow where that saves objects. New clusters
 	// start with this set. It requires data format 14.
-	FewerObjects bool `protobuf:"varint,20,opt,name=fewer_objects,json=fewerObjects,proto3" json:"fewer_objects,omitempty"`
+	FewerObjects bool `protobuf:"varint,20,opt,name=fewer_objects,json=fewerObjects" json:"fewer_objects,omitempty"`
 	// How many services of a tenant fewer_objects puts on one shard, on average. 0 means DefaultShardServices. It requires
 	// data format 14.
-	ShardServices uint32 `protobuf:"varint,21,opt,name=shard_services,json=shardServices,proto3" json:"shard_services,omitempty"`
+	ShardServices uint32 `protobuf:"varint,21,opt,name=shard_services,json=shardServices" json:"shard_services,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -933,29 +933,29 @@ func (x *Settings) GetShardServices() uint32 {
 type Node struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// UUID; equals the Raft library's node host id.
-	NodeId      string    `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	RaftAddress string    `protobuf:"bytes,2,opt,name=raft_address,json=raftAddress,proto3" json:"raft_address,omitempty"`
-	ApiAddress  string    `protobuf:"bytes,3,opt,name=api_address,json=apiAddress,proto3" json:"api_address,omitempty"`
-	State       NodeState `protobuf:"varint,4,opt,name=state,proto3,enum=skerry.cluster.v1.NodeState" json:"state,omitempty"`
+	NodeId      string    `protobuf:"bytes,1,opt,name=node_id,json=nodeId" json:"node_id,omitempty"`
+	RaftAddress string    `protobuf:"bytes,2,opt,name=raft_address,json=raftAddress" json:"raft_address,omitempty"`
+	ApiAddress  string    `protobuf:"bytes,3,opt,name=api_address,json=apiAddress" json:"api_address,omitempty"`
+	State       NodeState `protobuf:"varint,4,opt,name=state,enum=skerry.cluster.v1.NodeState" json:"state,omitempty"`
 	// Failure domain: replicas of a group are spread over zones. May be empty.
-	Zone string `protobuf:"bytes,5,opt,name=zone,proto3" json:"zone,omitempty"`
+	Zone string `protobuf:"bytes,5,opt,name=zone" json:"zone,omitempty"`
 	// The number of times the node has started. Of two records of a node, the one with the higher count has the current addresses.
-	Boots uint64 `protobuf:"varint,6,opt,name=boots,proto3" json:"boots,omitempty"`
+	Boots uint64 `protobuf:"varint,6,opt,name=boots" json:"boots,omitempty"`
 	// The version of the node's build, for display.
-	Version string `protobuf:"bytes,7,opt,name=version,proto3" json:"version,omitempty"`
+	Version string `protobuf:"bytes,7,opt,name=version" json:"version,omitempty"`
 	// The oldest and newest data format (Cluster.active_version) that the build supports.
-	MinFormat uint32 `protobuf:"varint,8,opt,name=min_format,json=minFormat,proto3" json:"min_format,omitempty"`
-	MaxFormat uint32 `protobuf:"varint,9,opt,name=max_format,json=maxFormat,proto3" json:"max_format,omitempty"`
+	MinFormat uint32 `protobuf:"varint,8,opt,name=min_format,json=minFormat" json:"min_format,omitempty"`
+	MaxFormat uint32 `protobuf:"varint,9,opt,name=max_format,json=maxFormat" json:"max_format,omitempty"`
 	// Unix nanoseconds, by the proposer's clock.
-	JoinedAt int64 `protobuf:"varint,10,opt,name=joined_at,json=joinedAt,proto3" json:"joined_at,omitempty"`
+	JoinedAt int64 `protobuf:"varint,10,opt,name=joined_at,json=joinedAt" json:"joined_at,omitempty"`
 	// Who requested the state and why, for display.
-	StateReason string `protobuf:"bytes,11,opt,name=state_reason,json=stateReason,proto3" json:"state_reason,omitempty"`
-	StateSince  int64  `protobuf:"varint,12,opt,name=state_since,json=stateSince,proto3" json:"state_since,omitempty"`
+	StateReason string `protobuf:"bytes,11,opt,name=state_reason,json=stateReason" json:"state_reason,omitempty"`
+	StateSince  int64  `protobuf:"varint,12,opt,name=state_since,json=stateSince" json:"state_since,omitempty"`
 	// The IP address that the node's host names resolve to since its last start; may be empty. Other nodes use it until their DNS caches
 	// are up to date.
-	Ip string `protobuf:"bytes,13,opt,name=ip,proto3" json:"ip,omitempty"`
+	Ip string `protobuf:"bytes,13,opt,name=ip" json:"ip,omitempty"`
 	// The nodes whose address this node took over when it started with an empty data directory.
-	Replaces      []*ReplacedNode `protobuf:"bytes,14,rep,name=replaces,proto3" json:"replaces,omitempty"`
+	Replaces      []*ReplacedNode `protobuf:"bytes,14,rep,name=replaces" json:"replaces,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1091,8 +1091,8 @@ func (x *Node) GetReplaces() []*ReplacedNode {
 // ReplacedNode identifies the last start of a node that another node has replaced.
 type ReplacedNode struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	Boots         uint64                 `protobuf:"varint,2,opt,name=boots,proto3" json:"boots,omitempty"`
+	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId" json:"node_id,omitempty"`
+	Boots         uint64                 `protobuf:"varint,2,opt,name=boots" json:"boots,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1144,9 +1144,9 @@ func (x *ReplacedNode) GetBoots() uint64 {
 // Replica is a group's copy on a node.
 type Replica struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	ReplicaId     uint64                 `protobuf:"varint,1,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
-	NodeId        string                 `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	Role          ReplicaRole            `protobuf:"varint,3,opt,name=role,proto3,enum=skerry.cluster.v1.ReplicaRole" json:"role,omitempty"`
+	ReplicaId     uint64                 `protobuf:"varint,1,opt,name=replica_id,json=replicaId" json:"replica_id,omitempty"`
+	NodeId        string                 `protobuf:"bytes,2,opt,name=node_id,json=nodeId" json:"node_id,omitempty"`
+	Role          ReplicaRole            `protobuf:"varint,3,opt,name=role,enum=skerry.cluster.v1.ReplicaRole" json:"role,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1205,19 +1205,19 @@ func (x *Replica) GetRole() ReplicaRole {
 // Group is one Raft group.
 type Group struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	State   GroupState             `protobuf:"varint,2,opt,name=state,proto3,enum=skerry.cluster.v1.GroupState" json:"state,omitempty"`
+	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	State   GroupState             `protobuf:"varint,2,opt,name=state,enum=skerry.cluster.v1.GroupState" json:"state,omitempty"`
 	// Sorted by id.
-	Replicas []*Replica `protobuf:"bytes,3,rep,name=replicas,proto3" json:"replicas,omitempty"`
+	Replicas []*Replica `protobuf:"bytes,3,rep,name=replicas" json:"replicas,omitempty"`
 	// The replicas that the group was created with, all voters. Each of them bootstraps Raft with this member list, whenever it first
 	// starts; later replicas join instead. The list never changes.
-	Founders []*Replica `protobuf:"bytes,4,rep,name=founders,proto3" json:"founders,omitempty"`
+	Founders []*Replica `protobuf:"bytes,4,rep,name=founders" json:"founders,omitempty"`
 	// The request id of the command that created the group, so that a retry does not create a second one.
-	RequestId []byte `protobuf:"bytes,5,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId []byte `protobuf:"bytes,5,opt,name=request_id,json=requestId" json:"request_id,omitempty"`
 	// The last comparison of the group's replicas. Format 6.
-	Comparison *Comparison `protobuf:"bytes,6,opt,name=comparison,proto3" json:"comparison,omitempty"`
+	Comparison *Comparison `protobuf:"bytes,6,opt,name=comparison" json:"comparison,omitempty"`
 	// The tenant for which the group is reserved; empty for a shared group. Format 11.
-	Tenant        string `protobuf:"bytes,7,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Tenant        string `protobuf:"bytes,7,opt,name=tenant" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1304,18 +1304,18 @@ func (x *Group) GetTenant() string {
 // Range is a half-open span of points in one keyspace, owned by one group.
 type Range struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	RangeId  uint64                 `protobuf:"varint,1,opt,name=range_id,json=rangeId,proto3" json:"range_id,omitempty"`
-	Keyspace Keyspace               `protobuf:"varint,2,opt,name=keyspace,proto3,enum=skerry.cluster.v1.Keyspace" json:"keyspace,omitempty"`
+	RangeId  uint64                 `protobuf:"varint,1,opt,name=range_id,json=rangeId" json:"range_id,omitempty"`
+	Keyspace Keyspace               `protobuf:"varint,2,opt,name=keyspace,enum=skerry.cluster.v1.Keyspace" json:"keyspace,omitempty"`
 	// First point of the range.
-	Lo uint64 `protobuf:"fixed64,3,opt,name=lo,proto3" json:"lo,omitempty"`
+	Lo uint64 `protobuf:"fixed64,3,opt,name=lo" json:"lo,omitempty"`
 	// First point after the range; 0 stands for the end of the space (2^64).
-	Hi      uint64 `protobuf:"fixed64,4,opt,name=hi,proto3" json:"hi,omitempty"`
-	GroupId uint64 `protobuf:"varint,5,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	Hi      uint64 `protobuf:"fixed64,4,opt,name=hi" json:"hi,omitempty"`
+	GroupId uint64 `protobuf:"varint,5,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
 	// Increases with every change of the range's bounds or owner. So for any point, a higher epoch identifies the later owner.
-	Epoch uint64 `protobuf:"varint,6,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Epoch uint64 `protobuf:"varint,6,opt,name=epoch" json:"epoch,omitempty"`
 	// The operation that is about to replace the range; 0 for none. Set in the
 	// directory only.
-	OperationId   uint64 `protobuf:"varint,7,opt,name=operation_id,json=operationId,proto3" json:"operation_id,omitempty"`
+	OperationId   uint64 `protobuf:"varint,7,opt,name=operation_id,json=operationId" json:"operation_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1402,29 +1402,29 @@ func (x *Range) GetOperationId() uint64 {
 // Operation is a change of ranges that takes several steps. The directory keeps the running operations and the most recent finished ones.
 type Operation struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
-	OperationId uint64                 `protobuf:"varint,1,opt,name=operation_id,json=operationId,proto3" json:"operation_id,omitempty"`
-	Kind        Operation_Kind         `protobuf:"varint,2,opt,name=kind,proto3,enum=skerry.cluster.v1.Operation_Kind" json:"kind,omitempty"`
-	State       Operation_State        `protobuf:"varint,3,opt,name=state,proto3,enum=skerry.cluster.v1.Operation_State" json:"state,omitempty"`
+	OperationId uint64                 `protobuf:"varint,1,opt,name=operation_id,json=operationId" json:"operation_id,omitempty"`
+	Kind        Operation_Kind         `protobuf:"varint,2,opt,name=kind,enum=skerry.cluster.v1.Operation_Kind" json:"kind,omitempty"`
+	State       Operation_State        `protobuf:"varint,3,opt,name=state,enum=skerry.cluster.v1.Operation_State" json:"state,omitempty"`
 	// The group that owns the ranges.
-	GroupId uint64 `protobuf:"varint,4,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	GroupId uint64 `protobuf:"varint,4,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
 	// The ranges to be replaced, and their replacements. Both cover the same points. The new epoch is the highest old epoch plus 1.
-	Before []*Range `protobuf:"bytes,5,rep,name=before,proto3" json:"before,omitempty"`
-	After  []*Range `protobuf:"bytes,6,rep,name=after,proto3" json:"after,omitempty"`
+	Before []*Range `protobuf:"bytes,5,rep,name=before" json:"before,omitempty"`
+	After  []*Range `protobuf:"bytes,6,rep,name=after" json:"after,omitempty"`
 	// Who started the operation, why, and why it failed; for display.
-	Actor  string `protobuf:"bytes,7,opt,name=actor,proto3" json:"actor,omitempty"`
-	Reason string `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`
-	Error  string `protobuf:"bytes,9,opt,name=error,proto3" json:"error,omitempty"`
+	Actor  string `protobuf:"bytes,7,opt,name=actor" json:"actor,omitempty"`
+	Reason string `protobuf:"bytes,8,opt,name=reason" json:"reason,omitempty"`
+	Error  string `protobuf:"bytes,9,opt,name=error" json:"error,omitempty"`
 	// Unix nanoseconds, by the proposers' clocks.
-	StartedAt int64 `protobuf:"varint,10,opt,name=started_at,json=startedAt,proto3" json:"started_at,omitempty"`
-	EndedAt   int64 `protobuf:"varint,11,opt,name=ended_at,json=endedAt,proto3" json:"ended_at,omitempty"`
+	StartedAt int64 `protobuf:"varint,10,opt,name=started_at,json=startedAt" json:"started_at,omitempty"`
+	EndedAt   int64 `protobuf:"varint,11,opt,name=ended_at,json=endedAt" json:"ended_at,omitempty"`
 	// The request id of the command that started the operation.
-	RequestId []byte `protobuf:"bytes,12,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId []byte `protobuf:"bytes,12,opt,name=request_id,json=requestId" json:"request_id,omitempty"`
 	// For moves: the ranges that replace the old ones if the move is abandoned. They have the same group and the next epoch.
-	Kept []*Range `protobuf:"bytes,13,rep,name=kept,proto3" json:"kept,omitempty"`
+	Kept []*Range `protobuf:"bytes,13,rep,name=kept" json:"kept,omitempty"`
 	// For moves: an operator has paused the move.
-	Paused bool `protobuf:"varint,14,opt,name=paused,proto3" json:"paused,omitempty"`
+	Paused bool `protobuf:"varint,14,opt,name=paused" json:"paused,omitempty"`
 	// For moves: the current progress. It is not stored.
-	Progress      *MoveProgress `protobuf:"bytes,15,opt,name=progress,proto3" json:"progress,omitempty"`
+	Progress      *MoveProgress `protobuf:"bytes,15,opt,name=progress" json:"progress,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1568,18 +1568,18 @@ func (x *Operation) GetProgress() *MoveProgress {
 type MoveProgress struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The current phase for display, such as "copying" or "checking".
-	Phase string `protobuf:"bytes,1,opt,name=phase,proto3" json:"phase,omitempty"`
+	Phase string `protobuf:"bytes,1,opt,name=phase" json:"phase,omitempty"`
 	// The rows and bytes read so far, and the estimated total.
-	Rows           uint64 `protobuf:"varint,2,opt,name=rows,proto3" json:"rows,omitempty"`
-	Bytes          uint64 `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	TotalBytes     uint64 `protobuf:"varint,4,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
-	BytesPerSecond uint64 `protobuf:"varint,5,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
+	Rows           uint64 `protobuf:"varint,2,opt,name=rows" json:"rows,omitempty"`
+	Bytes          uint64 `protobuf:"varint,3,opt,name=bytes" json:"bytes,omitempty"`
+	TotalBytes     uint64 `protobuf:"varint,4,opt,name=total_bytes,json=totalBytes" json:"total_bytes,omitempty"`
+	BytesPerSecond uint64 `protobuf:"varint,5,opt,name=bytes_per_second,json=bytesPerSecond" json:"bytes_per_second,omitempty"`
 	// Why the move is blocked; empty if it is making progress.
-	Waits string `protobuf:"bytes,6,opt,name=waits,proto3" json:"waits,omitempty"`
+	Waits string `protobuf:"bytes,6,opt,name=waits" json:"waits,omitempty"`
 	// How long writes were blocked, in nanoseconds. Set once the move is decided.
-	WritePause int64 `protobuf:"varint,7,opt,name=write_pause,json=writePause,proto3" json:"write_pause,omitempty"`
+	WritePause int64 `protobuf:"varint,7,opt,name=write_pause,json=writePause" json:"write_pause,omitempty"`
 	// The ratio of idle time to working time by which the move is throttled in favour of clients.
-	Rest          float64 `protobuf:"fixed64,8,opt,name=rest,proto3" json:"rest,omitempty"`
+	Rest          float64 `protobuf:"fixed64,8,opt,name=rest" json:"rest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1674,12 +1674,12 @@ func (x *MoveProgress) GetRest() float64 {
 // when it applies a command or serves a read.
 type RangeRef struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	Keyspace Keyspace               `protobuf:"varint,1,opt,name=keyspace,proto3,enum=skerry.cluster.v1.Keyspace" json:"keyspace,omitempty"`
+	Keyspace Keyspace               `protobuf:"varint,1,opt,name=keyspace,enum=skerry.cluster.v1.Keyspace" json:"keyspace,omitempty"`
 	// First point of the span.
-	Lo uint64 `protobuf:"fixed64,2,opt,name=lo,proto3" json:"lo,omitempty"`
+	Lo uint64 `protobuf:"fixed64,2,opt,name=lo" json:"lo,omitempty"`
 	// First point after the span; 0 stands for the end of the space.
-	Hi            uint64 `protobuf:"fixed64,3,opt,name=hi,proto3" json:"hi,omitempty"`
-	Epoch         uint64 `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Hi            uint64 `protobuf:"fixed64,3,opt,name=hi" json:"hi,omitempty"`
+	Epoch         uint64 `protobuf:"varint,4,opt,name=epoch" json:"epoch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1745,13 +1745,13 @@ func (x *RangeRef) GetEpoch() uint64 {
 // RangeMap is the whole map, at one version.
 type RangeMap struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	Cluster *Cluster               `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Cluster *Cluster               `protobuf:"bytes,1,opt,name=cluster" json:"cluster,omitempty"`
 	// Sorted by id.
-	Nodes []*Node `protobuf:"bytes,2,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	Nodes []*Node `protobuf:"bytes,2,rep,name=nodes" json:"nodes,omitempty"`
 	// Sorted by id.
-	Groups []*Group `protobuf:"bytes,3,rep,name=groups,proto3" json:"groups,omitempty"`
+	Groups []*Group `protobuf:"bytes,3,rep,name=groups" json:"groups,omitempty"`
 	// Sorted by keyspace and lo; no hole and no overlap in either keyspace.
-	Ranges        []*Range `protobuf:"bytes,4,rep,name=ranges,proto3" json:"ranges,omitempty"`
+	Ranges        []*Range `protobuf:"bytes,4,rep,name=ranges" json:"ranges,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1887,11 +1887,11 @@ type isMapUpdate_Update interface {
 
 type MapUpdate_Snapshot struct {
 	// The whole map.
-	Snapshot *RangeMap `protobuf:"bytes,1,opt,name=snapshot,proto3,oneof"`
+	Snapshot *RangeMap `protobuf:"bytes,1,opt,name=snapshot,oneof"`
 }
 
 type MapUpdate_Delta struct {
-	Delta *MapDelta `protobuf:"bytes,2,opt,name=delta,proto3,oneof"`
+	Delta *MapDelta `protobuf:"bytes,2,opt,name=delta,oneof"`
 }
 
 func (*MapUpdate_Snapshot) isMapUpdate_Update() {}
@@ -1902,17 +1902,17 @@ func (*MapUpdate_Delta) isMapUpdate_Update() {}
 type MapDelta struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The map version that the delta applies to.
-	FromVersion uint64 `protobuf:"varint,1,opt,name=from_version,json=fromVersion,proto3" json:"from_version,omitempty"`
+	FromVersion uint64 `protobuf:"varint,1,opt,name=from_version,json=fromVersion" json:"from_version,omitempty"`
 	// The new root record, with the new version.
-	Cluster *Cluster `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Cluster *Cluster `protobuf:"bytes,2,opt,name=cluster" json:"cluster,omitempty"`
 	// New and changed records.
-	Nodes  []*Node  `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	Groups []*Group `protobuf:"bytes,4,rep,name=groups,proto3" json:"groups,omitempty"`
-	Ranges []*Range `protobuf:"bytes,5,rep,name=ranges,proto3" json:"ranges,omitempty"`
+	Nodes  []*Node  `protobuf:"bytes,3,rep,name=nodes" json:"nodes,omitempty"`
+	Groups []*Group `protobuf:"bytes,4,rep,name=groups" json:"groups,omitempty"`
+	Ranges []*Range `protobuf:"bytes,5,rep,name=ranges" json:"ranges,omitempty"`
 	// Ids of deleted records.
-	RemovedNodes  []string `protobuf:"bytes,6,rep,name=removed_nodes,json=removedNodes,proto3" json:"removed_nodes,omitempty"`
-	RemovedGroups []uint64 `protobuf:"varint,7,rep,packed,name=removed_groups,json=removedGroups,proto3" json:"removed_groups,omitempty"`
-	RemovedRanges []uint64 `protobuf:"varint,8,rep,packed,name=removed_ranges,json=removedRanges,proto3" json:"removed_ranges,omitempty"`
+	RemovedNodes  []string `protobuf:"bytes,6,rep,name=removed_nodes,json=removedNodes" json:"removed_nodes,omitempty"`
+	RemovedGroups []uint64 `protobuf:"varint,7,rep,packed,name=removed_groups,json=removedGroups" json:"removed_groups,omitempty"`
+	RemovedRanges []uint64 `protobuf:"varint,8,rep,packed,name=removed_ranges,json=removedRanges" json:"removed_ranges,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2006,12 +2006,12 @@ func (x *MapDelta) GetRemovedRanges() []uint64 {
 // RouteError is the error detail with which a group explains why it refused a call.
 type RouteError struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
-	Reason RouteError_Reason      `protobuf:"varint,1,opt,name=reason,proto3,enum=skerry.cluster.v1.RouteError_Reason" json:"reason,omitempty"`
+	Reason RouteError_Reason      `protobuf:"varint,1,opt,name=reason,enum=skerry.cluster.v1.RouteError_Reason" json:"reason,omitempty"`
 	// The group's current descriptors of the requested ranges.
-	Current []*Range `protobuf:"bytes,2,rep,name=current,proto3" json:"current,omitempty"`
-	GroupId uint64   `protobuf:"varint,3,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	Current []*Range `protobuf:"bytes,2,rep,name=current" json:"current,omitempty"`
+	GroupId uint64   `protobuf:"varint,3,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
 	// The node that leads the group, as far as the responding node knows; empty if unknown.
-	LeaderNodeId  string `protobuf:"bytes,4,opt,name=leader_node_id,json=leaderNodeId,proto3" json:"leader_node_id,omitempty"`
+	LeaderNodeId  string `protobuf:"bytes,4,opt,name=leader_node_id,json=leaderNodeId" json:"leader_node_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2282,7 +2282,7 @@ const file_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x18REPLICA_ROLE_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12REPLICA_ROLE_VOTER\x10\x01\x12\x18\n" +
 	"\x14REPLICA_ROLE_LEARNER\x10\x02\x12\x18\n" +
-	"\x14REPLICA_ROLE_LEAVING\x10\x03B7Z5github.com/skerrydb/skerry/proto/cluster/v1;clusterv1b\x06proto3"
+	"\x14REPLICA_ROLE_LEAVING\x10\x03B>Z5github.com/skerrydb/skerry/proto/cluster/v1;clusterv1\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_cluster_v1_cluster_proto_rawDescOnce sync.Once

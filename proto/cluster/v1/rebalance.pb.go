@@ -82,24 +82,24 @@ func (Rebalance_State) EnumDescriptor() ([]byte, []int) {
 type Rebalance struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Ids start at 1.
-	Id    uint32          `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	State Rebalance_State `protobuf:"varint,2,opt,name=state,proto3,enum=skerry.cluster.v1.Rebalance_State" json:"state,omitempty"`
+	Id    uint32          `protobuf:"varint,1,opt,name=id" json:"id,omitempty"`
+	State Rebalance_State `protobuf:"varint,2,opt,name=state,enum=skerry.cluster.v1.Rebalance_State" json:"state,omitempty"`
 	// Empty until a plan has been made for the goal.
-	Moves []*PlannedMove `protobuf:"bytes,3,rep,name=moves,proto3" json:"moves,omitempty"`
-	Goal  *RebalanceGoal `protobuf:"bytes,4,opt,name=goal,proto3" json:"goal,omitempty"`
+	Moves []*PlannedMove `protobuf:"bytes,3,rep,name=moves" json:"moves,omitempty"`
+	Goal  *RebalanceGoal `protobuf:"bytes,4,opt,name=goal" json:"goal,omitempty"`
 	// The rate limit of all moves together; 0 uses the cluster's setting.
-	BytesPerSecond uint64 `protobuf:"varint,5,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
-	MovesAtOnce    uint32 `protobuf:"varint,6,opt,name=moves_at_once,json=movesAtOnce,proto3" json:"moves_at_once,omitempty"`
+	BytesPerSecond uint64 `protobuf:"varint,5,opt,name=bytes_per_second,json=bytesPerSecond" json:"bytes_per_second,omitempty"`
+	MovesAtOnce    uint32 `protobuf:"varint,6,opt,name=moves_at_once,json=movesAtOnce" json:"moves_at_once,omitempty"`
 	// The cluster started the rebalance by itself.
-	Automatic bool `protobuf:"varint,7,opt,name=automatic,proto3" json:"automatic,omitempty"`
+	Automatic bool `protobuf:"varint,7,opt,name=automatic" json:"automatic,omitempty"`
 	// Who started the rebalance and why, and how it ended; for display.
-	Reason  string `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`
-	Outcome string `protobuf:"bytes,9,opt,name=outcome,proto3" json:"outcome,omitempty"`
+	Reason  string `protobuf:"bytes,8,opt,name=reason" json:"reason,omitempty"`
+	Outcome string `protobuf:"bytes,9,opt,name=outcome" json:"outcome,omitempty"`
 	// Unix nanoseconds, by the proposers' clocks.
-	StartedAt int64 `protobuf:"varint,10,opt,name=started_at,json=startedAt,proto3" json:"started_at,omitempty"`
-	EndedAt   int64 `protobuf:"varint,11,opt,name=ended_at,json=endedAt,proto3" json:"ended_at,omitempty"`
+	StartedAt int64 `protobuf:"varint,10,opt,name=started_at,json=startedAt" json:"started_at,omitempty"`
+	EndedAt   int64 `protobuf:"varint,11,opt,name=ended_at,json=endedAt" json:"ended_at,omitempty"`
 	// The request id of the command that started the rebalance.
-	RequestId     []byte `protobuf:"bytes,12,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId     []byte `protobuf:"bytes,12,opt,name=request_id,json=requestId" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -222,9 +222,9 @@ func (x *Rebalance) GetRequestId() []byte {
 type RebalanceGoal struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The number of groups that should share the streams; 0 lets the planner choose.
-	StreamGroups uint32 `protobuf:"varint,1,opt,name=stream_groups,json=streamGroups,proto3" json:"stream_groups,omitempty"`
+	StreamGroups uint32 `protobuf:"varint,1,opt,name=stream_groups,json=streamGroups" json:"stream_groups,omitempty"`
 	// Give new groups their share of the data, even if that barely relieves the others.
-	Fill          bool `protobuf:"varint,2,opt,name=fill,proto3" json:"fill,omitempty"`
+	Fill          bool `protobuf:"varint,2,opt,name=fill" json:"fill,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -276,18 +276,18 @@ func (x *RebalanceGoal) GetFill() bool {
 // PlannedMove moves a span to another group. Ranges are split at the span's boundaries.
 type PlannedMove struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	Keyspace Keyspace               `protobuf:"varint,1,opt,name=keyspace,proto3,enum=skerry.cluster.v1.Keyspace" json:"keyspace,omitempty"`
-	Lo       uint64                 `protobuf:"fixed64,2,opt,name=lo,proto3" json:"lo,omitempty"`
+	Keyspace Keyspace               `protobuf:"varint,1,opt,name=keyspace,enum=skerry.cluster.v1.Keyspace" json:"keyspace,omitempty"`
+	Lo       uint64                 `protobuf:"fixed64,2,opt,name=lo" json:"lo,omitempty"`
 	// First point after the span; 0 stands for the end of the space.
-	Hi        uint64 `protobuf:"fixed64,3,opt,name=hi,proto3" json:"hi,omitempty"`
-	FromGroup uint64 `protobuf:"varint,4,opt,name=from_group,json=fromGroup,proto3" json:"from_group,omitempty"`
-	ToGroup   uint64 `protobuf:"varint,5,opt,name=to_group,json=toGroup,proto3" json:"to_group,omitempty"`
+	Hi        uint64 `protobuf:"fixed64,3,opt,name=hi" json:"hi,omitempty"`
+	FromGroup uint64 `protobuf:"varint,4,opt,name=from_group,json=fromGroup" json:"from_group,omitempty"`
+	ToGroup   uint64 `protobuf:"varint,5,opt,name=to_group,json=toGroup" json:"to_group,omitempty"`
 	// The span's size and load at planning time; see node.v1.Load.
-	Blocks     uint64  `protobuf:"varint,6,opt,name=blocks,proto3" json:"blocks,omitempty"`
-	Bytes      uint64  `protobuf:"varint,7,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	Processors float64 `protobuf:"fixed64,8,opt,name=processors,proto3" json:"processors,omitempty"`
+	Blocks     uint64  `protobuf:"varint,6,opt,name=blocks" json:"blocks,omitempty"`
+	Bytes      uint64  `protobuf:"varint,7,opt,name=bytes" json:"bytes,omitempty"`
+	Processors float64 `protobuf:"fixed64,8,opt,name=processors" json:"processors,omitempty"`
 	// The reason for the move, for display.
-	Why           string `protobuf:"bytes,9,opt,name=why,proto3" json:"why,omitempty"`
+	Why           string `protobuf:"bytes,9,opt,name=why" json:"why,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -428,7 +428,7 @@ const file_cluster_v1_rebalance_proto_rawDesc = "" +
 	"\n" +
 	"processors\x18\b \x01(\x01R\n" +
 	"processors\x12\x10\n" +
-	"\x03why\x18\t \x01(\tR\x03whyB7Z5github.com/skerrydb/skerry/proto/cluster/v1;clusterv1b\x06proto3"
+	"\x03why\x18\t \x01(\tR\x03whyB>Z5github.com/skerrydb/skerry/proto/cluster/v1;clusterv1\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_cluster_v1_rebalance_proto_rawDescOnce sync.Once

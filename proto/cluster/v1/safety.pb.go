@@ -82,11 +82,11 @@ func (Restoration_State) EnumDescriptor() ([]byte, []int) {
 // BackupRecord describes the last successful backup, and any failure since.
 type BackupRecord struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	Id      string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Place   string                 `protobuf:"bytes,2,opt,name=place,proto3" json:"place,omitempty"`
-	TakenAt int64                  `protobuf:"varint,3,opt,name=taken_at,json=takenAt,proto3" json:"taken_at,omitempty"`
+	Id      string                 `protobuf:"bytes,1,opt,name=id" json:"id,omitempty"`
+	Place   string                 `protobuf:"bytes,2,opt,name=place" json:"place,omitempty"`
+	TakenAt int64                  `protobuf:"varint,3,opt,name=taken_at,json=takenAt" json:"taken_at,omitempty"`
 	// Why the last scheduled backup failed; empty if it did not.
-	Error         string `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
+	Error         string `protobuf:"bytes,4,opt,name=error" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -152,23 +152,23 @@ func (x *BackupRecord) GetError() string {
 // Restoration describes the most recent restore of groups from a backup.
 type Restoration struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	State    Restoration_State      `protobuf:"varint,1,opt,name=state,proto3,enum=skerry.cluster.v1.Restoration_State" json:"state,omitempty"`
-	BackupId string                 `protobuf:"bytes,2,opt,name=backup_id,json=backupId,proto3" json:"backup_id,omitempty"`
+	State    Restoration_State      `protobuf:"varint,1,opt,name=state,enum=skerry.cluster.v1.Restoration_State" json:"state,omitempty"`
+	BackupId string                 `protobuf:"bytes,2,opt,name=backup_id,json=backupId" json:"backup_id,omitempty"`
 	// The backup's location, for display.
-	Place string `protobuf:"bytes,3,opt,name=place,proto3" json:"place,omitempty"`
+	Place string `protobuf:"bytes,3,opt,name=place" json:"place,omitempty"`
 	// The cluster that the backup was taken from.
-	ClusterId string `protobuf:"bytes,4,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	TakenAt   int64  `protobuf:"varint,5,opt,name=taken_at,json=takenAt,proto3" json:"taken_at,omitempty"`
+	ClusterId string `protobuf:"bytes,4,opt,name=cluster_id,json=clusterId" json:"cluster_id,omitempty"`
+	TakenAt   int64  `protobuf:"varint,5,opt,name=taken_at,json=takenAt" json:"taken_at,omitempty"`
 	// Only blocks with ids from this time on can be missing from the backup or compacted since. 0 means that any block can.
-	Since int64 `protobuf:"varint,6,opt,name=since,proto3" json:"since,omitempty"`
+	Since int64 `protobuf:"varint,6,opt,name=since" json:"since,omitempty"`
 	// The groups that are being restored.
-	GroupIds []uint64 `protobuf:"varint,7,rep,packed,name=group_ids,json=groupIds,proto3" json:"group_ids,omitempty"`
+	GroupIds []uint64 `protobuf:"varint,7,rep,packed,name=group_ids,json=groupIds" json:"group_ids,omitempty"`
 	// An operator had paused compaction, so it stays paused after the restore.
-	Paused bool `protobuf:"varint,8,opt,name=paused,proto3" json:"paused,omitempty"`
+	Paused bool `protobuf:"varint,8,opt,name=paused" json:"paused,omitempty"`
 	// Who requested the restore and why, for display.
-	Reason string `protobuf:"bytes,9,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,9,opt,name=reason" json:"reason,omitempty"`
 	// Format 12. No backup was loaded: the cluster has found that it is behind its bucket. Its backup_id is made from taken_at.
-	Outdated      bool `protobuf:"varint,10,opt,name=outdated,proto3" json:"outdated,omitempty"`
+	Outdated      bool `protobuf:"varint,10,opt,name=outdated" json:"outdated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -278,10 +278,10 @@ func (x *Restoration) GetOutdated() bool {
 type Marker struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Greater than the number of the marker that was in the bucket.
-	Number uint64 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
-	Id     uint64 `protobuf:"fixed64,2,opt,name=id,proto3" json:"id,omitempty"`
+	Number uint64 `protobuf:"varint,1,opt,name=number" json:"number,omitempty"`
+	Id     uint64 `protobuf:"fixed64,2,opt,name=id" json:"id,omitempty"`
 	// Unix nanoseconds.
-	MadeAt        int64 `protobuf:"varint,3,opt,name=made_at,json=madeAt,proto3" json:"made_at,omitempty"`
+	MadeAt        int64 `protobuf:"varint,3,opt,name=made_at,json=madeAt" json:"made_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -340,7 +340,7 @@ func (x *Marker) GetMadeAt() int64 {
 // Markers are the last markers of a cluster, the oldest first.
 type Markers struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Markers       []*Marker              `protobuf:"bytes,1,rep,name=markers,proto3" json:"markers,omitempty"`
+	Markers       []*Marker              `protobuf:"bytes,1,rep,name=markers" json:"markers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -385,21 +385,21 @@ func (x *Markers) GetMarkers() []*Marker {
 // Comparison is the result of the last comparison of a group's replicas.
 type Comparison struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	At    int64                  `protobuf:"varint,1,opt,name=at,proto3" json:"at,omitempty"`
+	At    int64                  `protobuf:"varint,1,opt,name=at" json:"at,omitempty"`
 	// The value of Cluster.comparisons when the comparison started.
-	Round uint64 `protobuf:"varint,2,opt,name=round,proto3" json:"round,omitempty"`
+	Round uint64 `protobuf:"varint,2,opt,name=round" json:"round,omitempty"`
 	// The Raft log index at which all replicas were compared.
-	Index    uint64 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
-	Replicas uint32 `protobuf:"varint,4,opt,name=replicas,proto3" json:"replicas,omitempty"`
+	Index    uint64 `protobuf:"varint,3,opt,name=index" json:"index,omitempty"`
+	Replicas uint32 `protobuf:"varint,4,opt,name=replicas" json:"replicas,omitempty"`
 	// The bytes that one replica read, and the working time of the slowest replica in nanoseconds.
-	Bytes uint64 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	Work  int64  `protobuf:"varint,6,opt,name=work,proto3" json:"work,omitempty"`
+	Bytes uint64 `protobuf:"varint,5,opt,name=bytes" json:"bytes,omitempty"`
+	Work  int64  `protobuf:"varint,6,opt,name=work" json:"work,omitempty"`
 	// The replicas that differ from the majority, or all replicas if there is no majority.
-	Differences []*Difference `protobuf:"bytes,7,rep,name=differences,proto3" json:"differences,omitempty"`
+	Differences []*Difference `protobuf:"bytes,7,rep,name=differences" json:"differences,omitempty"`
 	// A majority of the replicas agree.
-	Majority bool `protobuf:"varint,8,opt,name=majority,proto3" json:"majority,omitempty"`
+	Majority bool `protobuf:"varint,8,opt,name=majority" json:"majority,omitempty"`
 	// The differences from the previous comparison, if those replicas were replaced as a result.
-	Replaced      []*Difference `protobuf:"bytes,9,rep,name=replaced,proto3" json:"replaced,omitempty"`
+	Replaced      []*Difference `protobuf:"bytes,9,rep,name=replaced" json:"replaced,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -499,9 +499,9 @@ func (x *Comparison) GetReplaced() []*Difference {
 
 type Difference struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	ReplicaId     uint64                 `protobuf:"varint,1,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
-	NodeId        string                 `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	Tables        []string               `protobuf:"bytes,3,rep,name=tables,proto3" json:"tables,omitempty"`
+	ReplicaId     uint64                 `protobuf:"varint,1,opt,name=replica_id,json=replicaId" json:"replica_id,omitempty"`
+	NodeId        string                 `protobuf:"bytes,2,opt,name=node_id,json=nodeId" json:"node_id,omitempty"`
+	Tables        []string               `protobuf:"bytes,3,rep,name=tables" json:"tables,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -608,7 +608,7 @@ const file_cluster_v1_safety_proto_rawDesc = "" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\x04R\treplicaId\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x16\n" +
-	"\x06tables\x18\x03 \x03(\tR\x06tablesB7Z5github.com/skerrydb/skerry/proto/cluster/v1;clusterv1b\x06proto3"
+	"\x06tables\x18\x03 \x03(\tR\x06tablesB>Z5github.com/skerrydb/skerry/proto/cluster/v1;clusterv1\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_cluster_v1_safety_proto_rawDescOnce sync.Once

@@ -32,10 +32,14 @@ import (
 const module = "github.com/skerrydb/skerry/proto"
 
 // Each plugin is a tool of go.mod, so its version is pinned there.
-var plugins = []struct{ tool, parameter string }{
-	{"protoc-gen-go", ""},
-	{"protoc-gen-go-grpc", "require_unimplemented_servers=false"},
-	{"protoc-gen-go-vtproto", "features=marshal+unmarshal+size"},
+var plugins = []struct {
+	tool, parameter string
+	// adapt, if it is set, changes the files before the plugin gets them.
+	adapt func([]*descriptorpb.FileDescriptorProto) error
+}{
+	{"protoc-gen-go", "", acceptAnyText},
+	{"protoc-gen-go-grpc", "require_unimplemented_servers=false", nil},
+	{"protoc-gen-go-vtproto", "features=marshal+unmarshal+size", keepFast},
 }
 
 func main() {
@@ -74,6 +78,11 @@ func run(root, out string) error {
 			Parameter:      proto.String(strings.TrimPrefix(plugin.parameter+",module="+module, ",")),
 			ProtoFile:      inDependencyOrder(files),
 		}
+		if plugin.adapt != nil {
+			if err := plugin.adapt(request.ProtoFile); err != nil {
+				return err
+			}
+		}
 		if err := runPlugin(plugin.tool, request, out); err != nil {
 			return fmt.Errorf("%s: %w", plugin.tool, err)
 		}
@@ -110,7 +119,7 @@ func inDependencyOrder(files linker.Files) []*descriptorpb.FileDescriptorProto {
 		for i := range imports.Len() {
 			visit(imports.Get(i).FileDescriptor)
 		}
-		ordered = append(ordered, protoutil.ProtoFromFileDescriptor(file))
+		ordered = append(ordered, proto.CloneOf(protoutil.ProtoFromFileDescriptor(file)))
 	}
 	for _, file := range files {
 		visit(file)

@@ -130,11 +130,11 @@ func (ServedClient_Role) EnumDescriptor() ([]byte, []int) {
 type ActivityRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The approximate number of load samples to return; 0 for none.
-	LoadSamples uint32 `protobuf:"varint,1,opt,name=load_samples,json=loadSamples,proto3" json:"load_samples,omitempty"`
+	LoadSamples uint32 `protobuf:"varint,1,opt,name=load_samples,json=loadSamples" json:"load_samples,omitempty"`
 	// The number of heaviest tenants to return, at most 1,000.
-	Tenants uint32 `protobuf:"varint,2,opt,name=tenants,proto3" json:"tenants,omitempty"`
+	Tenants uint32 `protobuf:"varint,2,opt,name=tenants" json:"tenants,omitempty"`
 	// If set instead of tenants, each node's response has this tenant's settings and load.
-	Tenant        string `protobuf:"bytes,3,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Tenant        string `protobuf:"bytes,3,opt,name=tenant" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -195,39 +195,39 @@ func (x *ActivityRequest) GetTenant() string {
 type ActivityResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Changes when the process restarts, which resets the counters.
-	ProcessId  string  `protobuf:"bytes,1,opt,name=process_id,json=processId,proto3" json:"process_id,omitempty"`
-	CpuSeconds float64 `protobuf:"fixed64,2,opt,name=cpu_seconds,json=cpuSeconds,proto3" json:"cpu_seconds,omitempty"`
+	ProcessId  string  `protobuf:"bytes,1,opt,name=process_id,json=processId" json:"process_id,omitempty"`
+	CpuSeconds float64 `protobuf:"fixed64,2,opt,name=cpu_seconds,json=cpuSeconds" json:"cpu_seconds,omitempty"`
 	// The CPUs that the process may use.
-	Cpus uint32 `protobuf:"varint,3,opt,name=cpus,proto3" json:"cpus,omitempty"`
+	Cpus uint32 `protobuf:"varint,3,opt,name=cpus" json:"cpus,omitempty"`
 	// Adds by clients, and queries of one group, counted by their latency. LatencyBound gives the upper bound of each bucket.
-	Adds    []uint64 `protobuf:"varint,4,rep,packed,name=adds,proto3" json:"adds,omitempty"`
-	Queries []uint64 `protobuf:"varint,5,rep,packed,name=queries,proto3" json:"queries,omitempty"`
+	Adds    []uint64 `protobuf:"varint,4,rep,packed,name=adds" json:"adds,omitempty"`
+	Queries []uint64 `protobuf:"varint,5,rep,packed,name=queries" json:"queries,omitempty"`
 	// How long the oldest segment has waited for a compaction job, or for one that succeeds, in nanoseconds.
-	CompactionLag int64 `protobuf:"varint,6,opt,name=compaction_lag,json=compactionLag,proto3" json:"compaction_lag,omitempty"`
+	CompactionLag int64 `protobuf:"varint,6,opt,name=compaction_lag,json=compactionLag" json:"compaction_lag,omitempty"`
 	// Dead letters that remained after the last sweeps.
-	DeadLetters uint64        `protobuf:"varint,7,opt,name=dead_letters,json=deadLetters,proto3" json:"dead_letters,omitempty"`
-	Load        []*LoadSample `protobuf:"bytes,8,rep,name=load,proto3" json:"load,omitempty"`
+	DeadLetters uint64        `protobuf:"varint,7,opt,name=dead_letters,json=deadLetters" json:"dead_letters,omitempty"`
+	Load        []*LoadSample `protobuf:"bytes,8,rep,name=load" json:"load,omitempty"`
 	// The compaction workers that poll the router in the node's process.
-	Workers []*Worker `protobuf:"bytes,9,rep,name=workers,proto3" json:"workers,omitempty"`
+	Workers []*Worker `protobuf:"bytes,9,rep,name=workers" json:"workers,omitempty"`
 	// The most recent job failures in the groups that the node has led.
-	JobFailures []*JobFailure `protobuf:"bytes,10,rep,name=job_failures,json=jobFailures,proto3" json:"job_failures,omitempty"`
+	JobFailures []*JobFailure `protobuf:"bytes,10,rep,name=job_failures,json=jobFailures" json:"job_failures,omitempty"`
 	// The number of groups that the node leads, including the directory.
-	GroupsLed uint32 `protobuf:"varint,11,opt,name=groups_led,json=groupsLed,proto3" json:"groups_led,omitempty"`
+	GroupsLed uint32 `protobuf:"varint,11,opt,name=groups_led,json=groupsLed" json:"groups_led,omitempty"`
 	// The CPU quota of the process's container, in CPUs; 0 without a quota.
-	CpuQuota float64 `protobuf:"fixed64,12,opt,name=cpu_quota,json=cpuQuota,proto3" json:"cpu_quota,omitempty"`
+	CpuQuota float64 `protobuf:"fixed64,12,opt,name=cpu_quota,json=cpuQuota" json:"cpu_quota,omitempty"`
 	// The memory in use, and the container's limit or the machine's memory. Each is 0 if unknown.
-	MemoryBytes      uint64 `protobuf:"varint,13,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
-	MemoryLimitBytes uint64 `protobuf:"varint,14,opt,name=memory_limit_bytes,json=memoryLimitBytes,proto3" json:"memory_limit_bytes,omitempty"`
+	MemoryBytes      uint64 `protobuf:"varint,13,opt,name=memory_bytes,json=memoryBytes" json:"memory_bytes,omitempty"`
+	MemoryLimitBytes uint64 `protobuf:"varint,14,opt,name=memory_limit_bytes,json=memoryLimitBytes" json:"memory_limit_bytes,omitempty"`
 	// Nanoseconds since the process started.
-	Uptime int64 `protobuf:"varint,15,opt,name=uptime,proto3" json:"uptime,omitempty"`
+	Uptime int64 `protobuf:"varint,15,opt,name=uptime" json:"uptime,omitempty"`
 	// The failures of the router in the node's process.
-	CallFailures *CallFailures `protobuf:"bytes,16,opt,name=call_failures,json=callFailures,proto3" json:"call_failures,omitempty"`
-	Tenants      *TenantLoads  `protobuf:"bytes,17,opt,name=tenants,proto3" json:"tenants,omitempty"`
+	CallFailures *CallFailures `protobuf:"bytes,16,opt,name=call_failures,json=callFailures" json:"call_failures,omitempty"`
+	Tenants      *TenantLoads  `protobuf:"bytes,17,opt,name=tenants" json:"tenants,omitempty"`
 	// The limits, besides memory and disk space, that the process can reach.
-	Resources []*Resource `protobuf:"bytes,18,rep,name=resources,proto3" json:"resources,omitempty"`
+	Resources []*Resource `protobuf:"bytes,18,rep,name=resources" json:"resources,omitempty"`
 	// The percentage of the last 10 s in which threads waited for a CPU; 0 if unknown.
-	CpuPressure    float64         `protobuf:"fixed64,19,opt,name=cpu_pressure,json=cpuPressure,proto3" json:"cpu_pressure,omitempty"`
-	TenantSettings *TenantSettings `protobuf:"bytes,20,opt,name=tenant_settings,json=tenantSettings,proto3" json:"tenant_settings,omitempty"`
+	CpuPressure    float64         `protobuf:"fixed64,19,opt,name=cpu_pressure,json=cpuPressure" json:"cpu_pressure,omitempty"`
+	TenantSettings *TenantSettings `protobuf:"bytes,20,opt,name=tenant_settings,json=tenantSettings" json:"tenant_settings,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -406,11 +406,11 @@ func (x *ActivityResponse) GetTenantSettings() *TenantSettings {
 // Public.
 type TenantSettings struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	Settings []*TenantSetting       `protobuf:"bytes,1,rep,name=settings,proto3" json:"settings,omitempty"`
+	Settings []*TenantSetting       `protobuf:"bytes,1,rep,name=settings" json:"settings,omitempty"`
 	// The overrides file has an entry for the tenant.
-	Configured bool `protobuf:"varint,2,opt,name=configured,proto3" json:"configured,omitempty"`
+	Configured bool `protobuf:"varint,2,opt,name=configured" json:"configured,omitempty"`
 	// A few of the file's tenants with a similar name, and up to 1,000 whose name in lower case contains the given one.
-	Similar       []string `protobuf:"bytes,3,rep,name=similar,proto3" json:"similar,omitempty"`
+	Similar       []string `protobuf:"bytes,3,rep,name=similar" json:"similar,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -470,15 +470,15 @@ func (x *TenantSettings) GetSimilar() []string {
 type TenantSetting struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The key in the overrides file.
-	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Name string `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
 	// The value in force, for display.
-	Value string `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	Value string `protobuf:"bytes,2,opt,name=value" json:"value,omitempty"`
 	// The value as a count, in bytes or in seconds. It is 0 for no limit, and for a value that is a word.
-	Number float64 `protobuf:"fixed64,3,opt,name=number,proto3" json:"number,omitempty"`
+	Number float64 `protobuf:"fixed64,3,opt,name=number" json:"number,omitempty"`
 	// Where the value comes from, for display. The name of a node's setting starts with a dash.
-	Source string `protobuf:"bytes,4,opt,name=source,proto3" json:"source,omitempty"`
+	Source string `protobuf:"bytes,4,opt,name=source" json:"source,omitempty"`
 	// The node applies the value to the tenant, because it leads the group that is responsible.
-	Applied       bool `protobuf:"varint,5,opt,name=applied,proto3" json:"applied,omitempty"`
+	Applied       bool `protobuf:"varint,5,opt,name=applied" json:"applied,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -552,9 +552,9 @@ func (x *TenantSetting) GetApplied() bool {
 type Resource struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A plural, such as "open files".
-	Name          string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Used          uint64 `protobuf:"varint,2,opt,name=used,proto3" json:"used,omitempty"`
-	Limit         uint64 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	Name          string `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
+	Used          uint64 `protobuf:"varint,2,opt,name=used" json:"used,omitempty"`
+	Limit         uint64 `protobuf:"varint,3,opt,name=limit" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -614,8 +614,8 @@ func (x *Resource) GetLimit() uint64 {
 // Public.
 type CallCount struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Calls         uint64                 `protobuf:"varint,1,opt,name=calls,proto3" json:"calls,omitempty"`
-	Failed        uint64                 `protobuf:"varint,2,opt,name=failed,proto3" json:"failed,omitempty"`
+	Calls         uint64                 `protobuf:"varint,1,opt,name=calls" json:"calls,omitempty"`
+	Failed        uint64                 `protobuf:"varint,2,opt,name=failed" json:"failed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -669,36 +669,36 @@ func (x *CallCount) GetFailed() uint64 {
 type CallFailures struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Changes when the router restarts, which resets the counters.
-	RouterId string `protobuf:"bytes,1,opt,name=router_id,json=routerId,proto3" json:"router_id,omitempty"`
+	RouterId string `protobuf:"bytes,1,opt,name=router_id,json=routerId" json:"router_id,omitempty"`
 	// Calls that were refused because of overload, and calls that failed for another reason.
-	Refused uint64 `protobuf:"varint,2,opt,name=refused,proto3" json:"refused,omitempty"`
-	Failed  uint64 `protobuf:"varint,3,opt,name=failed,proto3" json:"failed,omitempty"`
+	Refused uint64 `protobuf:"varint,2,opt,name=refused" json:"refused,omitempty"`
+	Failed  uint64 `protobuf:"varint,3,opt,name=failed" json:"failed,omitempty"`
 	// The nanoseconds between the first and the last call of the current run of failures. A run ends after some seconds without a
 	// failure. This field and the following ones are then empty.
-	Lasting   int64  `protobuf:"varint,4,opt,name=lasting,proto3" json:"lasting,omitempty"`
-	LastError string `protobuf:"bytes,5,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`
+	Lasting   int64  `protobuf:"varint,4,opt,name=lasting" json:"lasting,omitempty"`
+	LastError string `protobuf:"bytes,5,opt,name=last_error,json=lastError" json:"last_error,omitempty"`
 	// Some of the tenants whose calls have failed in this run.
-	Tenants []string `protobuf:"bytes,6,rep,name=tenants,proto3" json:"tenants,omitempty"`
+	Tenants []string `protobuf:"bytes,6,rep,name=tenants" json:"tenants,omitempty"`
 	// The host of a Pyroscope that calls this router although it runs a metastore of its own, or empty.
-	OtherMetastore string `protobuf:"bytes,7,opt,name=other_metastore,json=otherMetastore,proto3" json:"other_metastore,omitempty"`
+	OtherMetastore string `protobuf:"bytes,7,opt,name=other_metastore,json=otherMetastore" json:"other_metastore,omitempty"`
 	// The methods that have failed in this run.
-	Methods []string `protobuf:"bytes,8,rep,name=methods,proto3" json:"methods,omitempty"`
+	Methods []string `protobuf:"bytes,8,rep,name=methods" json:"methods,omitempty"`
 	// Some of the tenants whose calls were lately refused at their own limit. These calls are part of no run.
-	LimitedTenants []string `protobuf:"bytes,9,rep,name=limited_tenants,json=limitedTenants,proto3" json:"limited_tenants,omitempty"`
+	LimitedTenants []string `protobuf:"bytes,9,rep,name=limited_tenants,json=limitedTenants" json:"limited_tenants,omitempty"`
 	// The calls that ended in the last window nanoseconds. The window is at most 20 s long, and starts no earlier than
 	// the router or the current run of failures. Queries are all calls that are neither adds nor polls.
-	Window  int64      `protobuf:"varint,10,opt,name=window,proto3" json:"window,omitempty"`
-	Adds    *CallCount `protobuf:"bytes,11,opt,name=adds,proto3" json:"adds,omitempty"`
-	Queries *CallCount `protobuf:"bytes,12,opt,name=queries,proto3" json:"queries,omitempty"`
-	Polls   *CallCount `protobuf:"bytes,13,opt,name=polls,proto3" json:"polls,omitempty"`
+	Window  int64      `protobuf:"varint,10,opt,name=window" json:"window,omitempty"`
+	Adds    *CallCount `protobuf:"bytes,11,opt,name=adds" json:"adds,omitempty"`
+	Queries *CallCount `protobuf:"bytes,12,opt,name=queries" json:"queries,omitempty"`
+	Polls   *CallCount `protobuf:"bytes,13,opt,name=polls" json:"polls,omitempty"`
 	// Some of the certificates of the router's clients that are refused, or that expire soon.
-	ClientCertificates []*ClientCertificate `protobuf:"bytes,14,rep,name=client_certificates,json=clientCertificates,proto3" json:"client_certificates,omitempty"`
+	ClientCertificates []*ClientCertificate `protobuf:"bytes,14,rep,name=client_certificates,json=clientCertificates" json:"client_certificates,omitempty"`
 	// The calls of the window.
-	Outcomes []*CallOutcome `protobuf:"bytes,15,rep,name=outcomes,proto3" json:"outcomes,omitempty"`
+	Outcomes []*CallOutcome `protobuf:"bytes,15,rep,name=outcomes" json:"outcomes,omitempty"`
 	// Up to 50 clients of each role that the router has served in the last 15 minutes, the latest first.
-	Clients []*ServedClient `protobuf:"bytes,16,rep,name=clients,proto3" json:"clients,omitempty"`
+	Clients []*ServedClient `protobuf:"bytes,16,rep,name=clients" json:"clients,omitempty"`
 	// The request fields that the router does not know, and has received in the last day.
-	UnknownFields []*UnknownField `protobuf:"bytes,17,rep,name=unknown_fields,json=unknownFields,proto3" json:"unknown_fields,omitempty"`
+	UnknownFields []*UnknownField `protobuf:"bytes,17,rep,name=unknown_fields,json=unknownFields" json:"unknown_fields,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -856,11 +856,11 @@ func (x *CallFailures) GetUnknownFields() []*UnknownField {
 // Public.
 type UnknownField struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
-	Method string                 `protobuf:"bytes,1,opt,name=method,proto3" json:"method,omitempty"`
+	Method string                 `protobuf:"bytes,1,opt,name=method" json:"method,omitempty"`
 	// The message's name and the field's number, such as "BlockMeta.13". It is "other" for all fields after the first 20.
-	Field string `protobuf:"bytes,2,opt,name=field,proto3" json:"field,omitempty"`
+	Field string `protobuf:"bytes,2,opt,name=field" json:"field,omitempty"`
 	// The host of the last client that sent the field, and the name in its certificate.
-	Client        string `protobuf:"bytes,3,opt,name=client,proto3" json:"client,omitempty"`
+	Client        string `protobuf:"bytes,3,opt,name=client" json:"client,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -921,10 +921,10 @@ func (x *UnknownField) GetClient() string {
 type ServedClient struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The client's host, and the name in its certificate.
-	Client string            `protobuf:"bytes,1,opt,name=client,proto3" json:"client,omitempty"`
-	Role   ServedClient_Role `protobuf:"varint,2,opt,name=role,proto3,enum=skerry.node.v1.ServedClient_Role" json:"role,omitempty"`
+	Client string            `protobuf:"bytes,1,opt,name=client" json:"client,omitempty"`
+	Role   ServedClient_Role `protobuf:"varint,2,opt,name=role,enum=skerry.node.v1.ServedClient_Role" json:"role,omitempty"`
 	// Nanoseconds since the client's last successful call in this role.
-	SilentFor     int64 `protobuf:"varint,3,opt,name=silent_for,json=silentFor,proto3" json:"silent_for,omitempty"`
+	SilentFor     int64 `protobuf:"varint,3,opt,name=silent_for,json=silentFor" json:"silent_for,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -986,13 +986,13 @@ type CallOutcome struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The client's host, and the name in its certificate. It is empty for the clients that the report has no room for,
 	// and for those without a failure.
-	Client string `protobuf:"bytes,1,opt,name=client,proto3" json:"client,omitempty"`
+	Client string `protobuf:"bytes,1,opt,name=client" json:"client,omitempty"`
 	// It is empty for the rejected connections of a client that the router has never served.
-	Method string `protobuf:"bytes,2,opt,name=method,proto3" json:"method,omitempty"`
+	Method string `protobuf:"bytes,2,opt,name=method" json:"method,omitempty"`
 	// The name of the reason for the failures, or empty for successes.
-	Reason        string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
-	Calls         uint64 `protobuf:"varint,4,opt,name=calls,proto3" json:"calls,omitempty"`
-	LastError     string `protobuf:"bytes,5,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`
+	Reason        string `protobuf:"bytes,3,opt,name=reason" json:"reason,omitempty"`
+	Calls         uint64 `protobuf:"varint,4,opt,name=calls" json:"calls,omitempty"`
+	LastError     string `protobuf:"bytes,5,opt,name=last_error,json=lastError" json:"last_error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1066,11 +1066,11 @@ func (x *CallOutcome) GetLastError() string {
 // Public.
 type ClientCertificate struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	Subject string                 `protobuf:"bytes,1,opt,name=subject,proto3" json:"subject,omitempty"`
+	Subject string                 `protobuf:"bytes,1,opt,name=subject" json:"subject,omitempty"`
 	// Unix nanoseconds.
-	NotAfter int64 `protobuf:"varint,2,opt,name=not_after,json=notAfter,proto3" json:"not_after,omitempty"`
+	NotAfter int64 `protobuf:"varint,2,opt,name=not_after,json=notAfter" json:"not_after,omitempty"`
 	// Why handshakes with the certificate fail; empty if a client is connected with it.
-	Refusal       string `protobuf:"bytes,3,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	Refusal       string `protobuf:"bytes,3,opt,name=refusal" json:"refusal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1129,10 +1129,10 @@ func (x *ClientCertificate) GetRefusal() string {
 // Public.
 type JobFailure struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Job   string                 `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
+	Job   string                 `protobuf:"bytes,1,opt,name=job" json:"job,omitempty"`
 	// Unix nanoseconds.
-	At            int64  `protobuf:"varint,2,opt,name=at,proto3" json:"at,omitempty"`
-	Reason        string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	At            int64  `protobuf:"varint,2,opt,name=at" json:"at,omitempty"`
+	Reason        string `protobuf:"bytes,3,opt,name=reason" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1192,14 +1192,14 @@ func (x *JobFailure) GetReason() string {
 // Public.
 type Worker struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	Address string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	Address string                 `protobuf:"bytes,1,opt,name=address" json:"address,omitempty"`
 	// Nanoseconds since the worker's last poll.
-	SilentFor int64 `protobuf:"varint,2,opt,name=silent_for,json=silentFor,proto3" json:"silent_for,omitempty"`
+	SilentFor int64 `protobuf:"varint,2,opt,name=silent_for,json=silentFor" json:"silent_for,omitempty"`
 	// The worker's slots at its last poll.
-	FreeSlots      uint32 `protobuf:"varint,3,opt,name=free_slots,json=freeSlots,proto3" json:"free_slots,omitempty"`
-	JobsInProgress uint32 `protobuf:"varint,4,opt,name=jobs_in_progress,json=jobsInProgress,proto3" json:"jobs_in_progress,omitempty"`
+	FreeSlots      uint32 `protobuf:"varint,3,opt,name=free_slots,json=freeSlots" json:"free_slots,omitempty"`
+	JobsInProgress uint32 `protobuf:"varint,4,opt,name=jobs_in_progress,json=jobsInProgress" json:"jobs_in_progress,omitempty"`
 	// The results that the worker has reported on this connection.
-	JobsDone      uint64 `protobuf:"varint,5,opt,name=jobs_done,json=jobsDone,proto3" json:"jobs_done,omitempty"`
+	JobsDone      uint64 `protobuf:"varint,5,opt,name=jobs_done,json=jobsDone" json:"jobs_done,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1273,13 +1273,13 @@ func (x *Worker) GetJobsDone() uint64 {
 // Public.
 type TenantSizesRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Lo      uint64                 `protobuf:"fixed64,2,opt,name=lo,proto3" json:"lo,omitempty"`
+	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Lo      uint64                 `protobuf:"fixed64,2,opt,name=lo" json:"lo,omitempty"`
 	// First point after the span; 0 stands for the end of the space.
-	Hi uint64 `protobuf:"fixed64,3,opt,name=hi,proto3" json:"hi,omitempty"`
+	Hi uint64 `protobuf:"fixed64,3,opt,name=hi" json:"hi,omitempty"`
 	// A tenant whose limits should also be returned; empty for none.
-	LimitsOf      string    `protobuf:"bytes,4,opt,name=limits_of,json=limitsOf,proto3" json:"limits_of,omitempty"`
-	By            Breakdown `protobuf:"varint,5,opt,name=by,proto3,enum=skerry.node.v1.Breakdown" json:"by,omitempty"`
+	LimitsOf      string    `protobuf:"bytes,4,opt,name=limits_of,json=limitsOf" json:"limits_of,omitempty"`
+	By            Breakdown `protobuf:"varint,5,opt,name=by,enum=skerry.node.v1.Breakdown" json:"by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1353,14 +1353,14 @@ func (x *TenantSizesRequest) GetBy() Breakdown {
 type TenantSizesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A tenant can appear in several pages and in several groups. The caller adds up its sizes.
-	Tenants []*TenantSize `protobuf:"bytes,1,rep,name=tenants,proto3" json:"tenants,omitempty"`
+	Tenants []*TenantSize `protobuf:"bytes,1,rep,name=tenants" json:"tenants,omitempty"`
 	// The value of lo for the next page; 0 after the last page.
-	Next   uint64        `protobuf:"fixed64,2,opt,name=next,proto3" json:"next,omitempty"`
-	Limits *TenantLimits `protobuf:"bytes,3,opt,name=limits,proto3" json:"limits,omitempty"`
+	Next   uint64        `protobuf:"fixed64,2,opt,name=next" json:"next,omitempty"`
+	Limits *TenantLimits `protobuf:"bytes,3,opt,name=limits" json:"limits,omitempty"`
 	// The breakdown of this response.
-	By Breakdown `protobuf:"varint,4,opt,name=by,proto3,enum=skerry.node.v1.Breakdown" json:"by,omitempty"`
+	By Breakdown `protobuf:"varint,4,opt,name=by,enum=skerry.node.v1.Breakdown" json:"by,omitempty"`
 	// No single range of the group covers the requested span, so sizes may be missing. The caller's map is probably out of date.
-	Partial       bool `protobuf:"varint,5,opt,name=partial,proto3" json:"partial,omitempty"`
+	Partial       bool `protobuf:"varint,5,opt,name=partial" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1434,23 +1434,23 @@ func (x *TenantSizesResponse) GetPartial() bool {
 // Public.
 type TenantSize struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
-	Tenant      string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	Blocks      uint64                 `protobuf:"varint,2,opt,name=blocks,proto3" json:"blocks,omitempty"`
-	ObjectBytes uint64                 `protobuf:"varint,3,opt,name=object_bytes,json=objectBytes,proto3" json:"object_bytes,omitempty"`
+	Tenant      string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
+	Blocks      uint64                 `protobuf:"varint,2,opt,name=blocks" json:"blocks,omitempty"`
+	ObjectBytes uint64                 `protobuf:"varint,3,opt,name=object_bytes,json=objectBytes" json:"object_bytes,omitempty"`
 	// The part of object_bytes that is in the current 6-hour partition and the three before it.
-	RecentBytes uint64 `protobuf:"varint,4,opt,name=recent_bytes,json=recentBytes,proto3" json:"recent_bytes,omitempty"`
+	RecentBytes uint64 `protobuf:"varint,4,opt,name=recent_bytes,json=recentBytes" json:"recent_bytes,omitempty"`
 	// With BREAKDOWN_SERVICE, a block counts once for each service in it. It also counts for the empty name, which has the bytes that
 	// belong to no service.
-	Service string `protobuf:"bytes,5,opt,name=service,proto3" json:"service,omitempty"`
+	Service string `protobuf:"bytes,5,opt,name=service" json:"service,omitempty"`
 	// With BREAKDOWN_DAY, the start of the day (UTC) on which the blocks were created, in Unix seconds.
-	Day int64 `protobuf:"varint,6,opt,name=day,proto3" json:"day,omitempty"`
+	Day int64 `protobuf:"varint,6,opt,name=day" json:"day,omitempty"`
 	// With BREAKDOWN_TENANT, the tenant's size limit on the responding node; 0 for none.
-	SizeLimit uint64 `protobuf:"varint,7,opt,name=size_limit,json=sizeLimit,proto3" json:"size_limit,omitempty"`
+	SizeLimit uint64 `protobuf:"varint,7,opt,name=size_limit,json=sizeLimit" json:"size_limit,omitempty"`
 	// The seconds from the start of the oldest partition in recent_bytes until now.
-	RecentSeconds uint64 `protobuf:"varint,8,opt,name=recent_seconds,json=recentSeconds,proto3" json:"recent_seconds,omitempty"`
+	RecentSeconds uint64 `protobuf:"varint,8,opt,name=recent_seconds,json=recentSeconds" json:"recent_seconds,omitempty"`
 	// With BREAKDOWN_TENANT, the tenant's retention period on the responding node, in nanoseconds; 0 keeps data forever.
 	// It is unset if the node removes nothing at present.
-	Retention     *int64 `protobuf:"varint,9,opt,name=retention,proto3,oneof" json:"retention,omitempty"`
+	Retention     *int64 `protobuf:"varint,9,opt,name=retention" json:"retention,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1553,15 +1553,15 @@ func (x *TenantSize) GetRetention() int64 {
 type TenantLimits struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The retention period in nanoseconds; 0 keeps data forever.
-	Retention int64 `protobuf:"varint,1,opt,name=retention,proto3" json:"retention,omitempty"`
+	Retention int64 `protobuf:"varint,1,opt,name=retention" json:"retention,omitempty"`
 	// The tenant has a retention period of its own.
-	OwnRetention bool `protobuf:"varint,2,opt,name=own_retention,json=ownRetention,proto3" json:"own_retention,omitempty"`
+	OwnRetention bool `protobuf:"varint,2,opt,name=own_retention,json=ownRetention" json:"own_retention,omitempty"`
 	// Why the retention period is unknown, in which case nothing expires. Empty if the period is known.
-	RetentionError string `protobuf:"bytes,3,opt,name=retention_error,json=retentionError,proto3" json:"retention_error,omitempty"`
+	RetentionError string `protobuf:"bytes,3,opt,name=retention_error,json=retentionError" json:"retention_error,omitempty"`
 	// Each is set if the tenant has a limit of its own. The time is in nanoseconds.
-	MaxReads       *uint64 `protobuf:"varint,4,opt,name=max_reads,json=maxReads,proto3,oneof" json:"max_reads,omitempty"`
-	MaxAnswerBytes *uint64 `protobuf:"varint,5,opt,name=max_answer_bytes,json=maxAnswerBytes,proto3,oneof" json:"max_answer_bytes,omitempty"`
-	QueryTimeout   *int64  `protobuf:"varint,6,opt,name=query_timeout,json=queryTimeout,proto3,oneof" json:"query_timeout,omitempty"`
+	MaxReads       *uint64 `protobuf:"varint,4,opt,name=max_reads,json=maxReads" json:"max_reads,omitempty"`
+	MaxAnswerBytes *uint64 `protobuf:"varint,5,opt,name=max_answer_bytes,json=maxAnswerBytes" json:"max_answer_bytes,omitempty"`
+	QueryTimeout   *int64  `protobuf:"varint,6,opt,name=query_timeout,json=queryTimeout" json:"query_timeout,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1642,11 +1642,11 @@ func (x *TenantLimits) GetQueryTimeout() int64 {
 // Public.
 type TenantLoads struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	Tenants []*TenantLoad          `protobuf:"bytes,1,rep,name=tenants,proto3" json:"tenants,omitempty"`
+	Tenants []*TenantLoad          `protobuf:"bytes,1,rep,name=tenants" json:"tenants,omitempty"`
 	// The time that the counts cover, in nanoseconds.
-	Window int64 `protobuf:"varint,2,opt,name=window,proto3" json:"window,omitempty"`
+	Window int64 `protobuf:"varint,2,opt,name=window" json:"window,omitempty"`
 	// There are at least this many lighter tenants.
-	More          uint64 `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
+	More          uint64 `protobuf:"varint,3,opt,name=more" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1706,20 +1706,20 @@ func (x *TenantLoads) GetMore() uint64 {
 // Public.
 type TenantLoad struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
-	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Tenant string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
 	// The estimated CPU time of all the work, by which tenants are ranked.
-	CostSeconds float64 `protobuf:"fixed64,2,opt,name=cost_seconds,json=costSeconds,proto3" json:"cost_seconds,omitempty"`
+	CostSeconds float64 `protobuf:"fixed64,2,opt,name=cost_seconds,json=costSeconds" json:"cost_seconds,omitempty"`
 	// Queries of blocks and labels, their time in the stores, and the bytes of their responses.
-	Queries      uint64  `protobuf:"varint,3,opt,name=queries,proto3" json:"queries,omitempty"`
-	QuerySeconds float64 `protobuf:"fixed64,4,opt,name=query_seconds,json=querySeconds,proto3" json:"query_seconds,omitempty"`
-	QueryBytes   uint64  `protobuf:"varint,5,opt,name=query_bytes,json=queryBytes,proto3" json:"query_bytes,omitempty"`
+	Queries      uint64  `protobuf:"varint,3,opt,name=queries" json:"queries,omitempty"`
+	QuerySeconds float64 `protobuf:"fixed64,4,opt,name=query_seconds,json=querySeconds" json:"query_seconds,omitempty"`
+	QueryBytes   uint64  `protobuf:"varint,5,opt,name=query_bytes,json=queryBytes" json:"query_bytes,omitempty"`
 	// Added blocks and segments that have data of the tenant.
-	Blocks uint64 `protobuf:"varint,6,opt,name=blocks,proto3" json:"blocks,omitempty"`
+	Blocks uint64 `protobuf:"varint,6,opt,name=blocks" json:"blocks,omitempty"`
 	// Calls that nodes have refused at a limit. A router may try several nodes for one query.
-	Refused uint64 `protobuf:"varint,7,opt,name=refused,proto3" json:"refused,omitempty"`
+	Refused uint64 `protobuf:"varint,7,opt,name=refused" json:"refused,omitempty"`
 	// The groups that own the tenant's blocks, and whether it has a group of its own. Only routers set these.
-	GroupIds      []uint64 `protobuf:"varint,8,rep,packed,name=group_ids,json=groupIds,proto3" json:"group_ids,omitempty"`
-	Isolated      bool     `protobuf:"varint,9,opt,name=isolated,proto3" json:"isolated,omitempty"`
+	GroupIds      []uint64 `protobuf:"varint,8,rep,packed,name=group_ids,json=groupIds" json:"group_ids,omitempty"`
+	Isolated      bool     `protobuf:"varint,9,opt,name=isolated" json:"isolated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1939,7 +1939,7 @@ const file_node_v1_activity_proto_rawDesc = "" +
 	"\x04next\x18\x02 \x01(\x06R\x04next\x124\n" +
 	"\x06limits\x18\x03 \x01(\v2\x1c.skerry.node.v1.TenantLimitsR\x06limits\x12)\n" +
 	"\x02by\x18\x04 \x01(\x0e2\x19.skerry.node.v1.BreakdownR\x02by\x12\x18\n" +
-	"\apartial\x18\x05 \x01(\bR\apartial\"\xa5\x02\n" +
+	"\apartial\x18\x05 \x01(\bR\apartial\"\x99\x02\n" +
 	"\n" +
 	"TenantSize\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x16\n" +
@@ -1950,21 +1950,15 @@ const file_node_v1_activity_proto_rawDesc = "" +
 	"\x03day\x18\x06 \x01(\x03R\x03day\x12\x1d\n" +
 	"\n" +
 	"size_limit\x18\a \x01(\x04R\tsizeLimit\x12%\n" +
-	"\x0erecent_seconds\x18\b \x01(\x04R\rrecentSeconds\x12!\n" +
-	"\tretention\x18\t \x01(\x03H\x00R\tretention\x88\x01\x01B\f\n" +
-	"\n" +
-	"_retention\"\xaa\x02\n" +
+	"\x0erecent_seconds\x18\b \x01(\x04R\rrecentSeconds\x12#\n" +
+	"\tretention\x18\t \x01(\x03B\x05\xaa\x01\x02\b\x01R\tretention\"\xfb\x01\n" +
 	"\fTenantLimits\x12\x1c\n" +
 	"\tretention\x18\x01 \x01(\x03R\tretention\x12#\n" +
 	"\rown_retention\x18\x02 \x01(\bR\fownRetention\x12'\n" +
-	"\x0fretention_error\x18\x03 \x01(\tR\x0eretentionError\x12 \n" +
-	"\tmax_reads\x18\x04 \x01(\x04H\x00R\bmaxReads\x88\x01\x01\x12-\n" +
-	"\x10max_answer_bytes\x18\x05 \x01(\x04H\x01R\x0emaxAnswerBytes\x88\x01\x01\x12(\n" +
-	"\rquery_timeout\x18\x06 \x01(\x03H\x02R\fqueryTimeout\x88\x01\x01B\f\n" +
-	"\n" +
-	"_max_readsB\x13\n" +
-	"\x11_max_answer_bytesB\x10\n" +
-	"\x0e_query_timeout\"o\n" +
+	"\x0fretention_error\x18\x03 \x01(\tR\x0eretentionError\x12\"\n" +
+	"\tmax_reads\x18\x04 \x01(\x04B\x05\xaa\x01\x02\b\x01R\bmaxReads\x12/\n" +
+	"\x10max_answer_bytes\x18\x05 \x01(\x04B\x05\xaa\x01\x02\b\x01R\x0emaxAnswerBytes\x12*\n" +
+	"\rquery_timeout\x18\x06 \x01(\x03B\x05\xaa\x01\x02\b\x01R\fqueryTimeout\"o\n" +
 	"\vTenantLoads\x124\n" +
 	"\atenants\x18\x01 \x03(\v2\x1a.skerry.node.v1.TenantLoadR\atenants\x12\x16\n" +
 	"\x06window\x18\x02 \x01(\x03R\x06window\x12\x12\n" +
@@ -1984,7 +1978,7 @@ const file_node_v1_activity_proto_rawDesc = "" +
 	"\tBreakdown\x12\x14\n" +
 	"\x10BREAKDOWN_TENANT\x10\x00\x12\x15\n" +
 	"\x11BREAKDOWN_SERVICE\x10\x01\x12\x11\n" +
-	"\rBREAKDOWN_DAY\x10\x02B1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
+	"\rBREAKDOWN_DAY\x10\x02B8Z/github.com/skerrydb/skerry/proto/node/v1;nodev1\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_node_v1_activity_proto_rawDescOnce sync.Once
@@ -2059,8 +2053,6 @@ func file_node_v1_activity_proto_init() {
 		return
 	}
 	file_node_v1_rebalance_proto_init()
-	file_node_v1_activity_proto_msgTypes[15].OneofWrappers = []any{}
-	file_node_v1_activity_proto_msgTypes[16].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -84,16 +84,16 @@ func (Manifest_Kind) EnumDescriptor() ([]byte, []int) {
 // Public.
 type PinRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	NodeId  string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	Session string                 `protobuf:"bytes,2,opt,name=session,proto3" json:"session,omitempty"`
+	NodeId  string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId" json:"node_id,omitempty"`
+	Session string                 `protobuf:"bytes,2,opt,name=session" json:"session,omitempty"`
 	// Makes the node stop delivering transfers, until a request without hold or for at most 30 seconds.
-	Hold bool `protobuf:"varint,3,opt,name=hold,proto3" json:"hold,omitempty"`
+	Hold bool `protobuf:"varint,3,opt,name=hold" json:"hold,omitempty"`
 	// The groups whose current state should be pinned.
-	GroupIds []uint64 `protobuf:"varint,4,rep,packed,name=group_ids,json=groupIds,proto3" json:"group_ids,omitempty"`
+	GroupIds []uint64 `protobuf:"varint,4,rep,packed,name=group_ids,json=groupIds" json:"group_ids,omitempty"`
 	// Pin whatever the replicas have applied, without requiring a quorum.
-	Stale bool `protobuf:"varint,5,opt,name=stale,proto3" json:"stale,omitempty"`
+	Stale bool `protobuf:"varint,5,opt,name=stale" json:"stale,omitempty"`
 	// Ends the session.
-	End           bool `protobuf:"varint,6,opt,name=end,proto3" json:"end,omitempty"`
+	End           bool `protobuf:"varint,6,opt,name=end" json:"end,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -174,7 +174,7 @@ func (x *PinRequest) GetEnd() bool {
 type PinResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In the order of the request.
-	Groups        []*PinnedGroup `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
+	Groups        []*PinnedGroup `protobuf:"bytes,1,rep,name=groups" json:"groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -220,22 +220,22 @@ func (x *PinResponse) GetGroups() []*PinnedGroup {
 // Public.
 type PinnedGroup struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	NodeId  string                 `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	NodeId  string                 `protobuf:"bytes,2,opt,name=node_id,json=nodeId" json:"node_id,omitempty"`
 	// Why the group could not be pinned.
-	Error   string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
-	Applied uint64 `protobuf:"varint,4,opt,name=applied,proto3" json:"applied,omitempty"`
+	Error   string `protobuf:"bytes,3,opt,name=error" json:"error,omitempty"`
+	Applied uint64 `protobuf:"varint,4,opt,name=applied" json:"applied,omitempty"`
 	// For stale pins: the number of entries in the replica's log that it has not applied.
-	Unapplied uint64         `protobuf:"varint,5,opt,name=unapplied,proto3" json:"unapplied,omitempty"`
-	Blocks    uint64         `protobuf:"varint,6,opt,name=blocks,proto3" json:"blocks,omitempty"`
-	Ranges    []*v1.Range    `protobuf:"bytes,7,rep,name=ranges,proto3" json:"ranges,omitempty"`
-	Marks     *v11.MoveMarks `protobuf:"bytes,8,opt,name=marks,proto3" json:"marks,omitempty"`
+	Unapplied uint64         `protobuf:"varint,5,opt,name=unapplied" json:"unapplied,omitempty"`
+	Blocks    uint64         `protobuf:"varint,6,opt,name=blocks" json:"blocks,omitempty"`
+	Ranges    []*v1.Range    `protobuf:"bytes,7,rep,name=ranges" json:"ranges,omitempty"`
+	Marks     *v11.MoveMarks `protobuf:"bytes,8,opt,name=marks" json:"marks,omitempty"`
 	// Compaction is paused in the group.
-	Paused bool `protobuf:"varint,9,opt,name=paused,proto3" json:"paused,omitempty"`
+	Paused bool `protobuf:"varint,9,opt,name=paused" json:"paused,omitempty"`
 	// Nanoseconds by which log time was behind the wall clock when the replica last knew a leader.
-	Lag int64 `protobuf:"varint,10,opt,name=lag,proto3" json:"lag,omitempty"`
+	Lag int64 `protobuf:"varint,10,opt,name=lag" json:"lag,omitempty"`
 	// The replica has not known a leader since its node started. Its log time is then only a lower bound on when the last entry was written.
-	LagUnknown    bool `protobuf:"varint,11,opt,name=lag_unknown,json=lagUnknown,proto3" json:"lag_unknown,omitempty"`
+	LagUnknown    bool `protobuf:"varint,11,opt,name=lag_unknown,json=lagUnknown" json:"lag_unknown,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -351,16 +351,16 @@ func (x *PinnedGroup) GetLagUnknown() bool {
 // Public.
 type ReadTableRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	NodeId  string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	Session string                 `protobuf:"bytes,2,opt,name=session,proto3" json:"session,omitempty"`
-	GroupId uint64                 `protobuf:"varint,3,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Spans   []*v1.RangeRef         `protobuf:"bytes,4,rep,name=spans,proto3" json:"spans,omitempty"`
+	NodeId  string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId" json:"node_id,omitempty"`
+	Session string                 `protobuf:"bytes,2,opt,name=session" json:"session,omitempty"`
+	GroupId uint64                 `protobuf:"varint,3,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Spans   []*v1.RangeRef         `protobuf:"bytes,4,rep,name=spans" json:"spans,omitempty"`
 	// Read only the transfer marks, instead of all other data.
-	Marks bool `protobuf:"varint,5,opt,name=marks,proto3" json:"marks,omitempty"`
+	Marks bool `protobuf:"varint,5,opt,name=marks" json:"marks,omitempty"`
 	// The table's number, starting at 0.
-	Number uint64 `protobuf:"varint,6,opt,name=number,proto3" json:"number,omitempty"`
+	Number uint64 `protobuf:"varint,6,opt,name=number" json:"number,omitempty"`
 	// Return the table's content, and not only its description.
-	Content       bool `protobuf:"varint,7,opt,name=content,proto3" json:"content,omitempty"`
+	Content       bool `protobuf:"varint,7,opt,name=content" json:"content,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -448,9 +448,9 @@ func (x *ReadTableRequest) GetContent() bool {
 type ReadTableResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Unset after the last table.
-	Table *Table `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
+	Table *Table `protobuf:"bytes,1,opt,name=table" json:"table,omitempty"`
 	// A raftlog.v1.SavedTable, compressed with zstd.
-	Content       []byte `protobuf:"bytes,2,opt,name=content,proto3" json:"content,omitempty"`
+	Content       []byte `protobuf:"bytes,2,opt,name=content" json:"content,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -503,12 +503,12 @@ func (x *ReadTableResponse) GetContent() []byte {
 type Table struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// SHA-256 of the encoded table, in hexadecimal digits.
-	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Name string `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
 	// The size of the encoded table.
-	Bytes  uint64 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	Blocks uint64 `protobuf:"varint,3,opt,name=blocks,proto3" json:"blocks,omitempty"`
+	Bytes  uint64 `protobuf:"varint,2,opt,name=bytes" json:"bytes,omitempty"`
+	Blocks uint64 `protobuf:"varint,3,opt,name=blocks" json:"blocks,omitempty"`
 	// The time in the oldest id among the table's blocks that await compaction, in Unix milliseconds; 0 if there are none.
-	OldestWaiting uint64 `protobuf:"varint,4,opt,name=oldest_waiting,json=oldestWaiting,proto3" json:"oldest_waiting,omitempty"`
+	OldestWaiting uint64 `protobuf:"varint,4,opt,name=oldest_waiting,json=oldestWaiting" json:"oldest_waiting,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -574,21 +574,21 @@ func (x *Table) GetOldestWaiting() uint64 {
 // Manifest lists what a backup consists of.
 type Manifest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Id    string                 `protobuf:"bytes,1,opt,name=id" json:"id,omitempty"`
 	// Unix nanoseconds.
-	TakenAt int64 `protobuf:"varint,2,opt,name=taken_at,json=takenAt,proto3" json:"taken_at,omitempty"`
+	TakenAt int64 `protobuf:"varint,2,opt,name=taken_at,json=takenAt" json:"taken_at,omitempty"`
 	// The release that took the backup.
-	Version string        `protobuf:"bytes,3,opt,name=version,proto3" json:"version,omitempty"`
-	Kind    Manifest_Kind `protobuf:"varint,4,opt,name=kind,proto3,enum=skerry.node.v1.Manifest_Kind" json:"kind,omitempty"`
-	Map     *v1.RangeMap  `protobuf:"bytes,5,opt,name=map,proto3" json:"map,omitempty"`
-	Parts   []*BackupPart `protobuf:"bytes,6,rep,name=parts,proto3" json:"parts,omitempty"`
+	Version string        `protobuf:"bytes,3,opt,name=version" json:"version,omitempty"`
+	Kind    Manifest_Kind `protobuf:"varint,4,opt,name=kind,enum=skerry.node.v1.Manifest_Kind" json:"kind,omitempty"`
+	Map     *v1.RangeMap  `protobuf:"bytes,5,opt,name=map" json:"map,omitempty"`
+	Parts   []*BackupPart `protobuf:"bytes,6,rep,name=parts" json:"parts,omitempty"`
 	// Spans for which no data could be salvaged.
-	Missing []*v1.RangeRef `protobuf:"bytes,7,rep,name=missing,proto3" json:"missing,omitempty"`
+	Missing []*v1.RangeRef `protobuf:"bytes,7,rep,name=missing" json:"missing,omitempty"`
 	// The compressed size of all tables, and of the tables that no earlier backup had.
-	StoredBytes uint64 `protobuf:"varint,8,opt,name=stored_bytes,json=storedBytes,proto3" json:"stored_bytes,omitempty"`
-	NewBytes    uint64 `protobuf:"varint,9,opt,name=new_bytes,json=newBytes,proto3" json:"new_bytes,omitempty"`
+	StoredBytes uint64 `protobuf:"varint,8,opt,name=stored_bytes,json=storedBytes" json:"stored_bytes,omitempty"`
+	NewBytes    uint64 `protobuf:"varint,9,opt,name=new_bytes,json=newBytes" json:"new_bytes,omitempty"`
 	// For KIND_REMAINS: the surviving nodes, with the addresses at which they were reached.
-	Survivors     []*v1.Node `protobuf:"bytes,10,rep,name=survivors,proto3" json:"survivors,omitempty"`
+	Survivors     []*v1.Node `protobuf:"bytes,10,rep,name=survivors" json:"survivors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -696,9 +696,9 @@ func (x *Manifest) GetSurvivors() []*v1.Node {
 // BackupPart is the part of a backup that covers one group.
 type BackupPart struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Group         *PinnedGroup           `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
-	Marks         []*Table               `protobuf:"bytes,2,rep,name=marks,proto3" json:"marks,omitempty"`
-	Tables        []*Table               `protobuf:"bytes,3,rep,name=tables,proto3" json:"tables,omitempty"`
+	Group         *PinnedGroup           `protobuf:"bytes,1,opt,name=group" json:"group,omitempty"`
+	Marks         []*Table               `protobuf:"bytes,2,rep,name=marks" json:"marks,omitempty"`
+	Tables        []*Table               `protobuf:"bytes,3,rep,name=tables" json:"tables,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -757,9 +757,9 @@ func (x *BackupPart) GetTables() []*Table {
 // Public.
 type RestoreGroupRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	GroupId       uint64                 `protobuf:"varint,2,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Step          *v11.RestoreStep       `protobuf:"bytes,3,opt,name=step,proto3" json:"step,omitempty"`
+	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId" json:"node_id,omitempty"`
+	GroupId       uint64                 `protobuf:"varint,2,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Step          *v11.RestoreStep       `protobuf:"bytes,3,opt,name=step" json:"step,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -818,7 +818,7 @@ func (x *RestoreGroupRequest) GetStep() *v11.RestoreStep {
 // Public.
 type RestoreGroupResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Progress      *v11.RestoreProgress   `protobuf:"bytes,1,opt,name=progress,proto3" json:"progress,omitempty"`
+	Progress      *v11.RestoreProgress   `protobuf:"bytes,1,opt,name=progress" json:"progress,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -863,9 +863,9 @@ func (x *RestoreGroupResponse) GetProgress() *v11.RestoreProgress {
 type RetireRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The cluster that the node leaves.
-	ClusterId string `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	ClusterId string `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId" json:"cluster_id,omitempty"`
 	// Where the node's data was saved, and who requested the retirement and why; for the log.
-	Reason        string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason        string `protobuf:"bytes,2,opt,name=reason" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -954,11 +954,11 @@ func (*RetireResponse) Descriptor() ([]byte, []int) {
 // one digest at a time, so a new mark cancels the previous one.
 type DigestReplicaRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
 	// 16 bytes.
-	Mark []byte `protobuf:"bytes,2,opt,name=mark,proto3" json:"mark,omitempty"`
+	Mark []byte `protobuf:"bytes,2,opt,name=mark" json:"mark,omitempty"`
 	// Makes this replica propose the mark. Set it once all replicas are waiting for the mark.
-	Propose       bool `protobuf:"varint,3,opt,name=propose,proto3" json:"propose,omitempty"`
+	Propose       bool `protobuf:"varint,3,opt,name=propose" json:"propose,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1017,13 +1017,13 @@ func (x *DigestReplicaRequest) GetPropose() bool {
 type DigestReplicaResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The log index of the mark; 0 until the mark is applied.
-	Index uint64 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
-	Done  bool   `protobuf:"varint,2,opt,name=done,proto3" json:"done,omitempty"`
+	Index uint64 `protobuf:"varint,1,opt,name=index" json:"index,omitempty"`
+	Done  bool   `protobuf:"varint,2,opt,name=done" json:"done,omitempty"`
 	// The digest of each non-empty table. An empty digest means that the table cannot be read.
-	Tables map[string][]byte `protobuf:"bytes,3,rep,name=tables,proto3" json:"tables,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Tables map[string][]byte `protobuf:"bytes,3,rep,name=tables" json:"tables,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// The bytes read so far, and the working time in nanoseconds.
-	Bytes         uint64 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	Work          int64  `protobuf:"varint,5,opt,name=work,proto3" json:"work,omitempty"`
+	Bytes         uint64 `protobuf:"varint,4,opt,name=bytes" json:"bytes,omitempty"`
+	Work          int64  `protobuf:"varint,5,opt,name=work" json:"work,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1183,7 +1183,7 @@ const file_node_v1_backup_proto_rawDesc = "" +
 	"\x04work\x18\x05 \x01(\x03R\x04work\x1a9\n" +
 	"\vTablesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01B1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01B8Z/github.com/skerrydb/skerry/proto/node/v1;nodev1\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_node_v1_backup_proto_rawDescOnce sync.Once

@@ -28,14 +28,14 @@ const (
 
 type AddBlockRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Range   *v1.RangeRef           `protobuf:"bytes,2,opt,name=range,proto3" json:"range,omitempty"`
+	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Range   *v1.RangeRef           `protobuf:"bytes,2,opt,name=range" json:"range,omitempty"`
 	// 16 bytes; the same in every retry.
-	RequestId []byte `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId []byte `protobuf:"bytes,3,opt,name=request_id,json=requestId" json:"request_id,omitempty"`
 	// An encoded metastore.v1.BlockMeta.
-	Block []byte `protobuf:"bytes,4,opt,name=block,proto3" json:"block,omitempty"`
+	Block []byte `protobuf:"bytes,4,opt,name=block" json:"block,omitempty"`
 	// Set if a client of the metastore is adding the block. It is false for imports and dead letters.
-	FromClient    bool `protobuf:"varint,5,opt,name=from_client,json=fromClient,proto3" json:"from_client,omitempty"`
+	FromClient    bool `protobuf:"varint,5,opt,name=from_client,json=fromClient" json:"from_client,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -108,9 +108,9 @@ func (x *AddBlockRequest) GetFromClient() bool {
 type AddBlockResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// False if the block was indexed before, or is ignored.
-	Added bool `protobuf:"varint,1,opt,name=added,proto3" json:"added,omitempty"`
+	Added bool `protobuf:"varint,1,opt,name=added" json:"added,omitempty"`
 	// Why the group has neither added the block nor lists it.
-	Ignored       string `protobuf:"bytes,2,opt,name=ignored,proto3" json:"ignored,omitempty"`
+	Ignored       string `protobuf:"bytes,2,opt,name=ignored" json:"ignored,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -161,13 +161,13 @@ func (x *AddBlockResponse) GetIgnored() string {
 
 type GetBlocksRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Range   *v1.RangeRef           `protobuf:"bytes,2,opt,name=range,proto3" json:"range,omitempty"`
-	Tenant  string                 `protobuf:"bytes,3,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	Shard   uint32                 `protobuf:"varint,4,opt,name=shard,proto3" json:"shard,omitempty"`
-	Ids     []string               `protobuf:"bytes,5,rep,name=ids,proto3" json:"ids,omitempty"`
+	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Range   *v1.RangeRef           `protobuf:"bytes,2,opt,name=range" json:"range,omitempty"`
+	Tenant  string                 `protobuf:"bytes,3,opt,name=tenant" json:"tenant,omitempty"`
+	Shard   uint32                 `protobuf:"varint,4,opt,name=shard" json:"shard,omitempty"`
+	Ids     []string               `protobuf:"bytes,5,rep,name=ids" json:"ids,omitempty"`
 	// The maximum size of the response, in bytes.
-	MaxBytes      uint64 `protobuf:"varint,6,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	MaxBytes      uint64 `protobuf:"varint,6,opt,name=max_bytes,json=maxBytes" json:"max_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -247,7 +247,7 @@ func (x *GetBlocksRequest) GetMaxBytes() uint64 {
 type GetBlocksResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Encoded metastore.v1.BlockMeta.
-	Blocks        [][]byte `protobuf:"bytes,1,rep,name=blocks,proto3" json:"blocks,omitempty"`
+	Blocks        [][]byte `protobuf:"bytes,1,rep,name=blocks" json:"blocks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -291,21 +291,21 @@ func (x *GetBlocksResponse) GetBlocks() [][]byte {
 
 type QueryRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Ranges  []*v1.RangeRef         `protobuf:"bytes,2,rep,name=ranges,proto3" json:"ranges,omitempty"`
-	Tenants []string               `protobuf:"bytes,3,rep,name=tenants,proto3" json:"tenants,omitempty"`
+	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Ranges  []*v1.RangeRef         `protobuf:"bytes,2,rep,name=ranges" json:"ranges,omitempty"`
+	Tenants []string               `protobuf:"bytes,3,rep,name=tenants" json:"tenants,omitempty"`
 	// Unix milliseconds, inclusive.
-	StartTime int64 `protobuf:"varint,4,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
+	StartTime int64 `protobuf:"varint,4,opt,name=start_time,json=startTime" json:"start_time,omitempty"`
 	// Unix milliseconds, inclusive.
-	EndTime int64 `protobuf:"varint,5,opt,name=end_time,json=endTime,proto3" json:"end_time,omitempty"`
+	EndTime int64 `protobuf:"varint,5,opt,name=end_time,json=endTime" json:"end_time,omitempty"`
 	// Prometheus metric selector.
-	Selector string   `protobuf:"bytes,6,opt,name=selector,proto3" json:"selector,omitempty"`
-	Labels   []string `protobuf:"bytes,7,rep,name=labels,proto3" json:"labels,omitempty"`
+	Selector string   `protobuf:"bytes,6,opt,name=selector" json:"selector,omitempty"`
+	Labels   []string `protobuf:"bytes,7,rep,name=labels" json:"labels,omitempty"`
 	// The maximum size of the response, in bytes.
-	MaxBytes uint64 `protobuf:"varint,8,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	MaxBytes uint64 `protobuf:"varint,8,opt,name=max_bytes,json=maxBytes" json:"max_bytes,omitempty"`
 	// The service that a query of tenant-wide indexes is about, if any. Blocks
 	// that are known to lack it may be left out.
-	Service       string `protobuf:"bytes,9,opt,name=service,proto3" json:"service,omitempty"`
+	Service       string `protobuf:"bytes,9,opt,name=service" json:"service,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -407,14 +407,14 @@ func (x *QueryRequest) GetService() string {
 // without being decoded.
 type EncodedBlock struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
-	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	Shard  uint32                 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
+	Tenant string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
+	Shard  uint32                 `protobuf:"varint,2,opt,name=shard" json:"shard,omitempty"`
 	// ULID, 26 characters.
-	Id string `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
+	Id string `protobuf:"bytes,3,opt,name=id" json:"id,omitempty"`
 	// Encoded metastore.v1.BlockMeta.
-	Block []byte `protobuf:"bytes,4,opt,name=block,proto3" json:"block,omitempty"`
+	Block []byte `protobuf:"bytes,4,opt,name=block" json:"block,omitempty"`
 	// If the block is waiting in its stream's outbox, the number of its transfer; otherwise 0.
-	Transfer      uint64 `protobuf:"varint,5,opt,name=transfer,proto3" json:"transfer,omitempty"`
+	Transfer      uint64 `protobuf:"varint,5,opt,name=transfer" json:"transfer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -487,10 +487,10 @@ func (x *EncodedBlock) GetTransfer() uint64 {
 type QueryBlocksResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Sorted by (tenant, shard, id).
-	Blocks []*EncodedBlock `protobuf:"bytes,1,rep,name=blocks,proto3" json:"blocks,omitempty"`
-	Cost   *QueryCost      `protobuf:"bytes,2,opt,name=cost,proto3" json:"cost,omitempty"`
+	Blocks []*EncodedBlock `protobuf:"bytes,1,rep,name=blocks" json:"blocks,omitempty"`
+	Cost   *QueryCost      `protobuf:"bytes,2,opt,name=cost" json:"cost,omitempty"`
 	// The watermarks of the requested tenants within the requested spans.
-	Watermarks    *Watermarks `protobuf:"bytes,3,opt,name=watermarks,proto3" json:"watermarks,omitempty"`
+	Watermarks    *Watermarks `protobuf:"bytes,3,opt,name=watermarks" json:"watermarks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -549,8 +549,8 @@ func (x *QueryBlocksResponse) GetWatermarks() *Watermarks {
 // QueryResponse lets a router handle both kinds of response alike. One field is set.
 type QueryResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Blocks        *QueryBlocksResponse   `protobuf:"bytes,1,opt,name=blocks,proto3" json:"blocks,omitempty"`
-	Labels        *QueryLabelsResponse   `protobuf:"bytes,2,opt,name=labels,proto3" json:"labels,omitempty"`
+	Blocks        *QueryBlocksResponse   `protobuf:"bytes,1,opt,name=blocks" json:"blocks,omitempty"`
+	Labels        *QueryLabelsResponse   `protobuf:"bytes,2,opt,name=labels" json:"labels,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -602,9 +602,9 @@ func (x *QueryResponse) GetLabels() *QueryLabelsResponse {
 type QueryLabelsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Distinct and sorted.
-	Labels        []*v11.Labels `protobuf:"bytes,1,rep,name=labels,proto3" json:"labels,omitempty"`
-	Cost          *QueryCost    `protobuf:"bytes,2,opt,name=cost,proto3" json:"cost,omitempty"`
-	Watermarks    *Watermarks   `protobuf:"bytes,3,opt,name=watermarks,proto3" json:"watermarks,omitempty"`
+	Labels        []*v11.Labels `protobuf:"bytes,1,rep,name=labels" json:"labels,omitempty"`
+	Cost          *QueryCost    `protobuf:"bytes,2,opt,name=cost" json:"cost,omitempty"`
+	Watermarks    *Watermarks   `protobuf:"bytes,3,opt,name=watermarks" json:"watermarks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -665,9 +665,9 @@ func (x *QueryLabelsResponse) GetWatermarks() *Watermarks {
 type Watermarks struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// For the streams in the spans.
-	Issued []*IssuedWatermark `protobuf:"bytes,1,rep,name=issued,proto3" json:"issued,omitempty"`
+	Issued []*IssuedWatermark `protobuf:"bytes,1,rep,name=issued" json:"issued,omitempty"`
 	// For the tenants in the spans.
-	Accepted      []*AcceptedWatermark `protobuf:"bytes,2,rep,name=accepted,proto3" json:"accepted,omitempty"`
+	Accepted      []*AcceptedWatermark `protobuf:"bytes,2,rep,name=accepted" json:"accepted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -719,13 +719,13 @@ func (x *Watermarks) GetAccepted() []*AcceptedWatermark {
 // IssuedWatermark is the progress of a stream's transfers to a tenant, as the stream's group sees it.
 type IssuedWatermark struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
-	Stream      uint32                 `protobuf:"varint,1,opt,name=stream,proto3" json:"stream,omitempty"`
-	Tenant      string                 `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	Incarnation uint64                 `protobuf:"varint,3,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	Stream      uint32                 `protobuf:"varint,1,opt,name=stream" json:"stream,omitempty"`
+	Tenant      string                 `protobuf:"bytes,2,opt,name=tenant" json:"tenant,omitempty"`
+	Incarnation uint64                 `protobuf:"varint,3,opt,name=incarnation" json:"incarnation,omitempty"`
 	// The number of the last transfer that the stream has issued.
-	Issued uint64 `protobuf:"varint,4,opt,name=issued,proto3" json:"issued,omitempty"`
+	Issued uint64 `protobuf:"varint,4,opt,name=issued" json:"issued,omitempty"`
 	// The number of the last transfer that was acknowledged and removed from the outbox.
-	Finished      uint64 `protobuf:"varint,5,opt,name=finished,proto3" json:"finished,omitempty"`
+	Finished      uint64 `protobuf:"varint,5,opt,name=finished" json:"finished,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -798,10 +798,10 @@ func (x *IssuedWatermark) GetFinished() uint64 {
 // AcceptedWatermark is the number of the last transfer from a stream that a tenant's group has accepted.
 type AcceptedWatermark struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Stream        uint32                 `protobuf:"varint,1,opt,name=stream,proto3" json:"stream,omitempty"`
-	Tenant        string                 `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	Incarnation   uint64                 `protobuf:"varint,3,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
-	Accepted      uint64                 `protobuf:"varint,4,opt,name=accepted,proto3" json:"accepted,omitempty"`
+	Stream        uint32                 `protobuf:"varint,1,opt,name=stream" json:"stream,omitempty"`
+	Tenant        string                 `protobuf:"bytes,2,opt,name=tenant" json:"tenant,omitempty"`
+	Incarnation   uint64                 `protobuf:"varint,3,opt,name=incarnation" json:"incarnation,omitempty"`
+	Accepted      uint64                 `protobuf:"varint,4,opt,name=accepted" json:"accepted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -868,18 +868,18 @@ func (x *AcceptedWatermark) GetAccepted() uint64 {
 type QueryCost struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Index shards with data of the requested tenants in the requested time range.
-	Shards uint64 `protobuf:"varint,1,opt,name=shards,proto3" json:"shards,omitempty"`
+	Shards uint64 `protobuf:"varint,1,opt,name=shards" json:"shards,omitempty"`
 	// Index shards that were skipped because the selector matches none of their label sets.
-	ShardsSkipped uint64 `protobuf:"varint,2,opt,name=shards_skipped,json=shardsSkipped,proto3" json:"shards_skipped,omitempty"`
+	ShardsSkipped uint64 `protobuf:"varint,2,opt,name=shards_skipped,json=shardsSkipped" json:"shards_skipped,omitempty"`
 	// Blocks whose time and label sets were compared, without decoding.
-	BlocksTested uint64 `protobuf:"varint,3,opt,name=blocks_tested,json=blocksTested,proto3" json:"blocks_tested,omitempty"`
+	BlocksTested uint64 `protobuf:"varint,3,opt,name=blocks_tested,json=blocksTested" json:"blocks_tested,omitempty"`
 	// Blocks whose datasets were read.
-	BlocksDecoded  uint64 `protobuf:"varint,4,opt,name=blocks_decoded,json=blocksDecoded,proto3" json:"blocks_decoded,omitempty"`
-	BlocksReturned uint64 `protobuf:"varint,5,opt,name=blocks_returned,json=blocksReturned,proto3" json:"blocks_returned,omitempty"`
+	BlocksDecoded  uint64 `protobuf:"varint,4,opt,name=blocks_decoded,json=blocksDecoded" json:"blocks_decoded,omitempty"`
+	BlocksReturned uint64 `protobuf:"varint,5,opt,name=blocks_returned,json=blocksReturned" json:"blocks_returned,omitempty"`
 	// Encoded size of the response.
-	BytesReturned uint64 `protobuf:"varint,6,opt,name=bytes_returned,json=bytesReturned,proto3" json:"bytes_returned,omitempty"`
+	BytesReturned uint64 `protobuf:"varint,6,opt,name=bytes_returned,json=bytesReturned" json:"bytes_returned,omitempty"`
 	// Bytes of string tables and label sets that were read from the store because they were not cached.
-	BytesLoaded   uint64 `protobuf:"varint,7,opt,name=bytes_loaded,json=bytesLoaded,proto3" json:"bytes_loaded,omitempty"`
+	BytesLoaded   uint64 `protobuf:"varint,7,opt,name=bytes_loaded,json=bytesLoaded" json:"bytes_loaded,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -965,8 +965,8 @@ func (x *QueryCost) GetBytesLoaded() uint64 {
 
 type ListTenantsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Ranges        []*v1.RangeRef         `protobuf:"bytes,2,rep,name=ranges,proto3" json:"ranges,omitempty"`
+	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Ranges        []*v1.RangeRef         `protobuf:"bytes,2,rep,name=ranges" json:"ranges,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1018,7 +1018,7 @@ func (x *ListTenantsRequest) GetRanges() []*v1.RangeRef {
 type ListTenantsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Distinct and sorted.
-	Tenants       []string `protobuf:"bytes,1,rep,name=tenants,proto3" json:"tenants,omitempty"`
+	Tenants       []string `protobuf:"bytes,1,rep,name=tenants" json:"tenants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1062,10 +1062,10 @@ func (x *ListTenantsResponse) GetTenants() []string {
 
 type TenantStatsRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Ranges  []*v1.RangeRef         `protobuf:"bytes,2,rep,name=ranges,proto3" json:"ranges,omitempty"`
+	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Ranges  []*v1.RangeRef         `protobuf:"bytes,2,rep,name=ranges" json:"ranges,omitempty"`
 	// The empty tenant selects the segments themselves.
-	Tenant        string `protobuf:"bytes,3,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Tenant        string `protobuf:"bytes,3,opt,name=tenant" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1123,8 +1123,8 @@ func (x *TenantStatsRequest) GetTenant() string {
 
 type TenantStatsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Stats         *v12.TenantStats       `protobuf:"bytes,1,opt,name=stats,proto3" json:"stats,omitempty"`
-	Watermarks    *Watermarks            `protobuf:"bytes,2,opt,name=watermarks,proto3" json:"watermarks,omitempty"`
+	Stats         *v12.TenantStats       `protobuf:"bytes,1,opt,name=stats" json:"stats,omitempty"`
+	Watermarks    *Watermarks            `protobuf:"bytes,2,opt,name=watermarks" json:"watermarks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1175,10 +1175,10 @@ func (x *TenantStatsResponse) GetWatermarks() *Watermarks {
 
 type ListTenantStatsRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Ranges  []*v1.RangeRef         `protobuf:"bytes,2,rep,name=ranges,proto3" json:"ranges,omitempty"`
+	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Ranges  []*v1.RangeRef         `protobuf:"bytes,2,rep,name=ranges" json:"ranges,omitempty"`
 	// The empty tenant selects the segments themselves.
-	Tenants       []string `protobuf:"bytes,3,rep,name=tenants,proto3" json:"tenants,omitempty"`
+	Tenants       []string `protobuf:"bytes,3,rep,name=tenants" json:"tenants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1237,8 +1237,8 @@ func (x *ListTenantStatsRequest) GetTenants() []string {
 type ListTenantStatsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One entry for each requested tenant, in the same order.
-	Stats         []*v12.TenantStats `protobuf:"bytes,1,rep,name=stats,proto3" json:"stats,omitempty"`
-	Watermarks    *Watermarks        `protobuf:"bytes,2,opt,name=watermarks,proto3" json:"watermarks,omitempty"`
+	Stats         []*v12.TenantStats `protobuf:"bytes,1,rep,name=stats" json:"stats,omitempty"`
+	Watermarks    *Watermarks        `protobuf:"bytes,2,opt,name=watermarks" json:"watermarks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1389,7 +1389,7 @@ const file_node_v1_blocks_proto_rawDesc = "" +
 	"\x05stats\x18\x01 \x03(\v2\x19.metastore.v1.TenantStatsR\x05stats\x12:\n" +
 	"\n" +
 	"watermarks\x18\x02 \x01(\v2\x1a.skerry.node.v1.WatermarksR\n" +
-	"watermarksB1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
+	"watermarksB8Z/github.com/skerrydb/skerry/proto/node/v1;nodev1\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_node_v1_blocks_proto_rawDescOnce sync.Once

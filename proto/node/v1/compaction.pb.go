@@ -209,16 +209,16 @@ func (ControlCompactionRequest_Action) EnumDescriptor() ([]byte, []int) {
 // Public.
 type Stall struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	Duty    Stall_Duty             `protobuf:"varint,1,opt,name=duty,proto3,enum=skerry.node.v1.Stall_Duty" json:"duty,omitempty"`
-	GroupId uint64                 `protobuf:"varint,2,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	Duty    Stall_Duty             `protobuf:"varint,1,opt,name=duty,enum=skerry.node.v1.Stall_Duty" json:"duty,omitempty"`
+	GroupId uint64                 `protobuf:"varint,2,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
 	// Nanoseconds without progress, and the attempts that have failed meanwhile.
-	Lasting  int64  `protobuf:"varint,3,opt,name=lasting,proto3" json:"lasting,omitempty"`
-	Failures uint32 `protobuf:"varint,4,opt,name=failures,proto3" json:"failures,omitempty"`
+	Lasting  int64  `protobuf:"varint,3,opt,name=lasting" json:"lasting,omitempty"`
+	Failures uint32 `protobuf:"varint,4,opt,name=failures" json:"failures,omitempty"`
 	// The oldest job, block or tombstone that is stuck, for display, and its tenant. Segments have no tenant.
-	Oldest string `protobuf:"bytes,5,opt,name=oldest,proto3" json:"oldest,omitempty"`
-	Tenant string `protobuf:"bytes,6,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Oldest string `protobuf:"bytes,5,opt,name=oldest" json:"oldest,omitempty"`
+	Tenant string `protobuf:"bytes,6,opt,name=tenant" json:"tenant,omitempty"`
 	// The object of a block whose rewrite was given up.
-	Object        string `protobuf:"bytes,7,opt,name=object,proto3" json:"object,omitempty"`
+	Object        string `protobuf:"bytes,7,opt,name=object" json:"object,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -304,14 +304,14 @@ func (x *Stall) GetObject() string {
 
 type PollCompactionRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
 	// Reports about jobs of this group, and the slots to fill.
-	Poll *v1.PollCompactionJobsRequest `protobuf:"bytes,2,opt,name=poll,proto3" json:"poll,omitempty"`
-	Mode PollMode                      `protobuf:"varint,11,opt,name=mode,proto3,enum=skerry.node.v1.PollMode" json:"mode,omitempty"`
+	Poll *v1.PollCompactionJobsRequest `protobuf:"bytes,2,opt,name=poll" json:"poll,omitempty"`
+	Mode PollMode                      `protobuf:"varint,11,opt,name=mode,enum=skerry.node.v1.PollMode" json:"mode,omitempty"`
 	// No group needs the slots for ordinary compaction, so rewrites and merges may take them.
-	Spare bool `protobuf:"varint,7,opt,name=spare,proto3" json:"spare,omitempty"`
+	Spare bool `protobuf:"varint,7,opt,name=spare" json:"spare,omitempty"`
 	// Release 0.8.0 neither sends nor reads this.
-	Worker        *WorkerLoad `protobuf:"bytes,12,opt,name=worker,proto3" json:"worker,omitempty"`
+	Worker        *WorkerLoad `protobuf:"bytes,12,opt,name=worker" json:"worker,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -383,15 +383,15 @@ func (x *PollCompactionRequest) GetWorker() *WorkerLoad {
 
 type PollCompactionResponse struct {
 	state protoimpl.MessageState         `protogen:"open.v1"`
-	Poll  *v1.PollCompactionJobsResponse `protobuf:"bytes,1,opt,name=poll,proto3" json:"poll,omitempty"`
+	Poll  *v1.PollCompactionJobsResponse `protobuf:"bytes,1,opt,name=poll" json:"poll,omitempty"`
 	// The number of slots that the reports freed, for jobs that the worker no longer holds.
-	Freed uint32 `protobuf:"varint,2,opt,name=freed,proto3" json:"freed,omitempty"`
+	Freed uint32 `protobuf:"varint,2,opt,name=freed" json:"freed,omitempty"`
 	// In POLL_MODE_REPORT_AND_OFFER: the group has filled as many slots as it had due work for.
-	Filled bool `protobuf:"varint,4,opt,name=filled,proto3" json:"filled,omitempty"`
+	Filled bool `protobuf:"varint,4,opt,name=filled" json:"filled,omitempty"`
 	// Set even if nothing is due, unless the count has failed.
-	Due *DueWork `protobuf:"bytes,5,opt,name=due,proto3" json:"due,omitempty"`
+	Due *DueWork `protobuf:"bytes,5,opt,name=due" json:"due,omitempty"`
 	// If not 0, the worker runs a job that was lost before, and gets no job while it holds this many.
-	JobsMax       uint32 `protobuf:"varint,7,opt,name=jobs_max,json=jobsMax,proto3" json:"jobs_max,omitempty"`
+	JobsMax       uint32 `protobuf:"varint,7,opt,name=jobs_max,json=jobsMax" json:"jobs_max,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -466,13 +466,13 @@ func (x *PollCompactionResponse) GetJobsMax() uint32 {
 type DueWork struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Lowest level first, omitting levels without due work. A pseudo-level above the highest compacted level holds jobs that only delete objects.
-	Levels []*DueLevel `protobuf:"bytes,1,rep,name=levels,proto3" json:"levels,omitempty"`
+	Levels []*DueLevel `protobuf:"bytes,1,rep,name=levels" json:"levels,omitempty"`
 	// The group stopped counting: the last level, and higher ones, may have more jobs.
-	More bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
+	More bool `protobuf:"varint,2,opt,name=more" json:"more,omitempty"`
 	// 3 if rewrites wait for spare slots, 4 if only merges do, and otherwise 0.
-	SpareLevel uint32 `protobuf:"varint,3,opt,name=spare_level,json=spareLevel,proto3" json:"spare_level,omitempty"`
+	SpareLevel uint32 `protobuf:"varint,3,opt,name=spare_level,json=spareLevel" json:"spare_level,omitempty"`
 	// Jobs were lost lately, and may get less company. So no other group should fill the same poll concurrently.
-	Retries       bool `protobuf:"varint,5,opt,name=retries,proto3" json:"retries,omitempty"`
+	Retries       bool `protobuf:"varint,5,opt,name=retries" json:"retries,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -538,11 +538,11 @@ func (x *DueWork) GetRetries() bool {
 // DueLevel is the due work of one level.
 type DueLevel struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Level uint32                 `protobuf:"varint,1,opt,name=level,proto3" json:"level,omitempty"`
+	Level uint32                 `protobuf:"varint,1,opt,name=level" json:"level,omitempty"`
 	// Jobs that wait for a worker, and jobs that can be created.
-	Jobs uint32 `protobuf:"varint,2,opt,name=jobs,proto3" json:"jobs,omitempty"`
+	Jobs uint32 `protobuf:"varint,2,opt,name=jobs" json:"jobs,omitempty"`
 	// How long ago the oldest of this work was queued. Above level 0, at most the time that the next tenant has waited for its turn.
-	AgeNanos      int64 `protobuf:"varint,3,opt,name=age_nanos,json=ageNanos,proto3" json:"age_nanos,omitempty"`
+	AgeNanos      int64 `protobuf:"varint,3,opt,name=age_nanos,json=ageNanos" json:"age_nanos,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -603,18 +603,18 @@ func (x *DueLevel) GetAgeNanos() int64 {
 // Public.
 type LevelBacklog struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Level uint32                 `protobuf:"varint,1,opt,name=level,proto3" json:"level,omitempty"`
+	Level uint32                 `protobuf:"varint,1,opt,name=level" json:"level,omitempty"`
 	// Jobs that are unassigned, or whose worker has stopped polling.
-	JobsWaiting    uint64 `protobuf:"varint,2,opt,name=jobs_waiting,json=jobsWaiting,proto3" json:"jobs_waiting,omitempty"`
-	JobsInProgress uint64 `protobuf:"varint,3,opt,name=jobs_in_progress,json=jobsInProgress,proto3" json:"jobs_in_progress,omitempty"`
+	JobsWaiting    uint64 `protobuf:"varint,2,opt,name=jobs_waiting,json=jobsWaiting" json:"jobs_waiting,omitempty"`
+	JobsInProgress uint64 `protobuf:"varint,3,opt,name=jobs_in_progress,json=jobsInProgress" json:"jobs_in_progress,omitempty"`
 	// Blocks in the queue, and blocks that failed jobs have returned.
-	BlocksQueued   uint64 `protobuf:"varint,4,opt,name=blocks_queued,json=blocksQueued,proto3" json:"blocks_queued,omitempty"`
-	BlocksReturned uint64 `protobuf:"varint,5,opt,name=blocks_returned,json=blocksReturned,proto3" json:"blocks_returned,omitempty"`
+	BlocksQueued   uint64 `protobuf:"varint,4,opt,name=blocks_queued,json=blocksQueued" json:"blocks_queued,omitempty"`
+	BlocksReturned uint64 `protobuf:"varint,5,opt,name=blocks_returned,json=blocksReturned" json:"blocks_returned,omitempty"`
 	// When the oldest waiting block was queued, in Unix nanoseconds; 0 if there is none. Blocks in jobs do not count.
-	Oldest int64 `protobuf:"varint,6,opt,name=oldest,proto3" json:"oldest,omitempty"`
+	Oldest int64 `protobuf:"varint,6,opt,name=oldest" json:"oldest,omitempty"`
 	// Since when work has been due without a worker taking it, in Unix nanoseconds; 0 if none is due. Work is due if a job is
 	// unassigned, or the oldest block has waited long enough for its batch to fill.
-	DueSince      int64 `protobuf:"varint,7,opt,name=due_since,json=dueSince,proto3" json:"due_since,omitempty"`
+	DueSince      int64 `protobuf:"varint,7,opt,name=due_since,json=dueSince" json:"due_since,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -700,17 +700,17 @@ func (x *LevelBacklog) GetDueSince() int64 {
 
 type CompactionStatusRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
 	// Maximum length of each list in the response; 0 means 100.
-	Limit uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit uint32 `protobuf:"varint,2,opt,name=limit" json:"limit,omitempty"`
 	// A follower shall refuse the call, because only the leader knows which blocks wait for a merge.
-	FromLeader bool `protobuf:"varint,3,opt,name=from_leader,json=fromLeader,proto3" json:"from_leader,omitempty"`
+	FromLeader bool `protobuf:"varint,3,opt,name=from_leader,json=fromLeader" json:"from_leader,omitempty"`
 	// If set, the response lists only these jobs, each with JobInfo.job.
-	OnlyJobs *v1.ListCompactionJobsRequest `protobuf:"bytes,4,opt,name=only_jobs,json=onlyJobs,proto3" json:"only_jobs,omitempty"`
+	OnlyJobs *v1.ListCompactionJobsRequest `protobuf:"bytes,4,opt,name=only_jobs,json=onlyJobs" json:"only_jobs,omitempty"`
 	// The response shall have MergeStatus.tenants.
-	MergingByTenant bool `protobuf:"varint,5,opt,name=merging_by_tenant,json=mergingByTenant,proto3" json:"merging_by_tenant,omitempty"`
+	MergingByTenant bool `protobuf:"varint,5,opt,name=merging_by_tenant,json=mergingByTenant" json:"merging_by_tenant,omitempty"`
 	// The response shall have objects_by_tenant.
-	ObjectsByTenant bool `protobuf:"varint,6,opt,name=objects_by_tenant,json=objectsByTenant,proto3" json:"objects_by_tenant,omitempty"`
+	ObjectsByTenant bool `protobuf:"varint,6,opt,name=objects_by_tenant,json=objectsByTenant" json:"objects_by_tenant,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -790,31 +790,31 @@ func (x *CompactionStatusRequest) GetObjectsByTenant() bool {
 // Public.
 type CompactionStatusResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
-	Levels []*LevelBacklog        `protobuf:"bytes,1,rep,name=levels,proto3" json:"levels,omitempty"`
-	Paused bool                   `protobuf:"varint,2,opt,name=paused,proto3" json:"paused,omitempty"`
+	Levels []*LevelBacklog        `protobuf:"bytes,1,rep,name=levels" json:"levels,omitempty"`
+	Paused bool                   `protobuf:"varint,2,opt,name=paused" json:"paused,omitempty"`
 	// Log time, Unix nanoseconds.
-	Now int64 `protobuf:"varint,3,opt,name=now,proto3" json:"now,omitempty"`
+	Now int64 `protobuf:"varint,3,opt,name=now" json:"now,omitempty"`
 	// Oldest first within each level.
-	Keys []*QueueKey `protobuf:"bytes,4,rep,name=keys,proto3" json:"keys,omitempty"`
-	Jobs []*JobInfo  `protobuf:"bytes,5,rep,name=jobs,proto3" json:"jobs,omitempty"`
+	Keys []*QueueKey `protobuf:"bytes,4,rep,name=keys" json:"keys,omitempty"`
+	Jobs []*JobInfo  `protobuf:"bytes,5,rep,name=jobs" json:"jobs,omitempty"`
 	// The number of stored tombstones, and of those not attached to a job.
-	Tombstones        uint64 `protobuf:"varint,6,opt,name=tombstones,proto3" json:"tombstones,omitempty"`
-	TombstonesWaiting uint64 `protobuf:"varint,7,opt,name=tombstones_waiting,json=tombstonesWaiting,proto3" json:"tombstones_waiting,omitempty"`
+	Tombstones        uint64 `protobuf:"varint,6,opt,name=tombstones" json:"tombstones,omitempty"`
+	TombstonesWaiting uint64 `protobuf:"varint,7,opt,name=tombstones_waiting,json=tombstonesWaiting" json:"tombstones_waiting,omitempty"`
 	// A list was cut off at the limit.
-	Truncated bool         `protobuf:"varint,8,opt,name=truncated,proto3" json:"truncated,omitempty"`
-	Merging   *MergeStatus `protobuf:"bytes,9,opt,name=merging,proto3" json:"merging,omitempty"`
+	Truncated bool         `protobuf:"varint,8,opt,name=truncated" json:"truncated,omitempty"`
+	Merging   *MergeStatus `protobuf:"bytes,9,opt,name=merging" json:"merging,omitempty"`
 	// Only a leader knows these.
-	Stalls []*Stall `protobuf:"bytes,10,rep,name=stalls,proto3" json:"stalls,omitempty"`
+	Stalls []*Stall `protobuf:"bytes,10,rep,name=stalls" json:"stalls,omitempty"`
 	// The node's pace has lately limited the assignment of jobs.
-	Paced bool `protobuf:"varint,11,opt,name=paced,proto3" json:"paced,omitempty"`
+	Paced bool `protobuf:"varint,11,opt,name=paced" json:"paced,omitempty"`
 	// The segments and result blocks of the group's jobs, averaged over about ten minutes. A new leader leaves it unset.
-	ObjectsPerSecond *float64 `protobuf:"fixed64,12,opt,name=objects_per_second,json=objectsPerSecond,proto3,oneof" json:"objects_per_second,omitempty"`
+	ObjectsPerSecond *float64 `protobuf:"fixed64,12,opt,name=objects_per_second,json=objectsPerSecond" json:"objects_per_second,omitempty"`
 	// Nanoseconds since a worker's poll last reached the leader, through any router. Unless polled is set, none has
 	// since it began to lead, and this is its time in office. Followers leave it 0.
-	UnpolledFor int64 `protobuf:"varint,13,opt,name=unpolled_for,json=unpolledFor,proto3" json:"unpolled_for,omitempty"`
-	Polled      bool  `protobuf:"varint,14,opt,name=polled,proto3" json:"polled,omitempty"`
+	UnpolledFor int64 `protobuf:"varint,13,opt,name=unpolled_for,json=unpolledFor" json:"unpolled_for,omitempty"`
+	Polled      bool  `protobuf:"varint,14,opt,name=polled" json:"polled,omitempty"`
 	// Each tenant's part of objects_per_second: its own blocks, and an equal share of the segments of each of its jobs.
-	ObjectsByTenant map[string]float64 `protobuf:"bytes,15,rep,name=objects_by_tenant,json=objectsByTenant,proto3" json:"objects_by_tenant,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
+	ObjectsByTenant map[string]float64 `protobuf:"bytes,15,rep,name=objects_by_tenant,json=objectsByTenant" json:"objects_by_tenant,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -958,28 +958,28 @@ func (x *CompactionStatusResponse) GetObjectsByTenant() map[string]float64 {
 // Public.
 type MergeStatus struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	Enabled bool                   `protobuf:"varint,1,opt,name=enabled,proto3" json:"enabled,omitempty"`
+	Enabled bool                   `protobuf:"varint,1,opt,name=enabled" json:"enabled,omitempty"`
 	// The leader has looked at all partitions, so the next three figures are complete.
-	Counted bool `protobuf:"varint,2,opt,name=counted,proto3" json:"counted,omitempty"`
+	Counted bool `protobuf:"varint,2,opt,name=counted" json:"counted,omitempty"`
 	// The blocks that are worth merging, and the size of their objects.
-	BlocksWaiting uint64 `protobuf:"varint,3,opt,name=blocks_waiting,json=blocksWaiting,proto3" json:"blocks_waiting,omitempty"`
-	BytesWaiting  uint64 `protobuf:"varint,4,opt,name=bytes_waiting,json=bytesWaiting,proto3" json:"bytes_waiting,omitempty"`
+	BlocksWaiting uint64 `protobuf:"varint,3,opt,name=blocks_waiting,json=blocksWaiting" json:"blocks_waiting,omitempty"`
+	BytesWaiting  uint64 `protobuf:"varint,4,opt,name=bytes_waiting,json=bytesWaiting" json:"bytes_waiting,omitempty"`
 	// The blocks whose merges the leader has given up.
-	BlocksFailed uint64 `protobuf:"varint,5,opt,name=blocks_failed,json=blocksFailed,proto3" json:"blocks_failed,omitempty"`
+	BlocksFailed uint64 `protobuf:"varint,5,opt,name=blocks_failed,json=blocksFailed" json:"blocks_failed,omitempty"`
 	// By how much merges have lowered the number of blocks, and the size of their objects.
-	BlocksSaved int64 `protobuf:"varint,6,opt,name=blocks_saved,json=blocksSaved,proto3" json:"blocks_saved,omitempty"`
-	BytesSaved  int64 `protobuf:"varint,7,opt,name=bytes_saved,json=bytesSaved,proto3" json:"bytes_saved,omitempty"`
+	BlocksSaved int64 `protobuf:"varint,6,opt,name=blocks_saved,json=blocksSaved" json:"blocks_saved,omitempty"`
+	BytesSaved  int64 `protobuf:"varint,7,opt,name=bytes_saved,json=bytesSaved" json:"bytes_saved,omitempty"`
 	// The blocks that stay unmerged, because a job of them would pass a bound, or because they have too few neighbours.
-	BlocksTooLarge uint64 `protobuf:"varint,8,opt,name=blocks_too_large,json=blocksTooLarge,proto3" json:"blocks_too_large,omitempty"`
-	BlocksTooFew   uint64 `protobuf:"varint,9,opt,name=blocks_too_few,json=blocksTooFew,proto3" json:"blocks_too_few,omitempty"`
+	BlocksTooLarge uint64 `protobuf:"varint,8,opt,name=blocks_too_large,json=blocksTooLarge" json:"blocks_too_large,omitempty"`
+	BlocksTooFew   uint64 `protobuf:"varint,9,opt,name=blocks_too_few,json=blocksTooFew" json:"blocks_too_few,omitempty"`
 	// Why the waiting blocks are not being merged, although merging is on. It is empty if they are.
-	Hindrance string `protobuf:"bytes,10,opt,name=hindrance,proto3" json:"hindrance,omitempty"`
+	Hindrance string `protobuf:"bytes,10,opt,name=hindrance" json:"hindrance,omitempty"`
 	// The tenants with the most unmerged and saved blocks, if they were asked for. Their figures are lower bounds if
 	// tenants_truncated is set.
-	Tenants          []*TenantMerging `protobuf:"bytes,11,rep,name=tenants,proto3" json:"tenants,omitempty"`
-	TenantsTruncated bool             `protobuf:"varint,12,opt,name=tenants_truncated,json=tenantsTruncated,proto3" json:"tenants_truncated,omitempty"`
+	Tenants          []*TenantMerging `protobuf:"bytes,11,rep,name=tenants" json:"tenants,omitempty"`
+	TenantsTruncated bool             `protobuf:"varint,12,opt,name=tenants_truncated,json=tenantsTruncated" json:"tenants_truncated,omitempty"`
 	// The blocks that stay unmerged because they expire within a day.
-	BlocksExpiring uint64 `protobuf:"varint,13,opt,name=blocks_expiring,json=blocksExpiring,proto3" json:"blocks_expiring,omitempty"`
+	BlocksExpiring uint64 `protobuf:"varint,13,opt,name=blocks_expiring,json=blocksExpiring" json:"blocks_expiring,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1109,14 +1109,14 @@ func (x *MergeStatus) GetBlocksExpiring() uint64 {
 // Public.
 type TenantMerging struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
-	Tenant         string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	BlocksWaiting  uint64                 `protobuf:"varint,2,opt,name=blocks_waiting,json=blocksWaiting,proto3" json:"blocks_waiting,omitempty"`
-	BlocksFailed   uint64                 `protobuf:"varint,3,opt,name=blocks_failed,json=blocksFailed,proto3" json:"blocks_failed,omitempty"`
-	BlocksTooLarge uint64                 `protobuf:"varint,4,opt,name=blocks_too_large,json=blocksTooLarge,proto3" json:"blocks_too_large,omitempty"`
-	BlocksTooFew   uint64                 `protobuf:"varint,5,opt,name=blocks_too_few,json=blocksTooFew,proto3" json:"blocks_too_few,omitempty"`
-	BlocksSaved    int64                  `protobuf:"varint,6,opt,name=blocks_saved,json=blocksSaved,proto3" json:"blocks_saved,omitempty"`
-	BytesSaved     int64                  `protobuf:"varint,7,opt,name=bytes_saved,json=bytesSaved,proto3" json:"bytes_saved,omitempty"`
-	BlocksExpiring uint64                 `protobuf:"varint,8,opt,name=blocks_expiring,json=blocksExpiring,proto3" json:"blocks_expiring,omitempty"`
+	Tenant         string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
+	BlocksWaiting  uint64                 `protobuf:"varint,2,opt,name=blocks_waiting,json=blocksWaiting" json:"blocks_waiting,omitempty"`
+	BlocksFailed   uint64                 `protobuf:"varint,3,opt,name=blocks_failed,json=blocksFailed" json:"blocks_failed,omitempty"`
+	BlocksTooLarge uint64                 `protobuf:"varint,4,opt,name=blocks_too_large,json=blocksTooLarge" json:"blocks_too_large,omitempty"`
+	BlocksTooFew   uint64                 `protobuf:"varint,5,opt,name=blocks_too_few,json=blocksTooFew" json:"blocks_too_few,omitempty"`
+	BlocksSaved    int64                  `protobuf:"varint,6,opt,name=blocks_saved,json=blocksSaved" json:"blocks_saved,omitempty"`
+	BytesSaved     int64                  `protobuf:"varint,7,opt,name=bytes_saved,json=bytesSaved" json:"bytes_saved,omitempty"`
+	BlocksExpiring uint64                 `protobuf:"varint,8,opt,name=blocks_expiring,json=blocksExpiring" json:"blocks_expiring,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1211,14 +1211,14 @@ func (x *TenantMerging) GetBlocksExpiring() uint64 {
 // Public.
 type QueueKey struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
-	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	Shard  uint32                 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
-	Level  uint32                 `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"`
-	Blocks uint64                 `protobuf:"varint,4,opt,name=blocks,proto3" json:"blocks,omitempty"`
+	Tenant string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
+	Shard  uint32                 `protobuf:"varint,2,opt,name=shard" json:"shard,omitempty"`
+	Level  uint32                 `protobuf:"varint,3,opt,name=level" json:"level,omitempty"`
+	Blocks uint64                 `protobuf:"varint,4,opt,name=blocks" json:"blocks,omitempty"`
 	// Unix nanoseconds.
-	Oldest int64 `protobuf:"varint,5,opt,name=oldest,proto3" json:"oldest,omitempty"`
+	Oldest int64 `protobuf:"varint,5,opt,name=oldest" json:"oldest,omitempty"`
 	// Why the blocks have not been compacted yet, for display.
-	Reason        string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason        string `protobuf:"bytes,6,opt,name=reason" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1299,25 +1299,25 @@ func (x *QueueKey) GetReason() string {
 // Public.
 type JobInfo struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
-	Name       string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Tenant     string                 `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	Shard      uint32                 `protobuf:"varint,3,opt,name=shard,proto3" json:"shard,omitempty"`
-	Level      uint32                 `protobuf:"varint,4,opt,name=level,proto3" json:"level,omitempty"`
-	Sources    uint32                 `protobuf:"varint,5,opt,name=sources,proto3" json:"sources,omitempty"`
-	Tombstones uint32                 `protobuf:"varint,6,opt,name=tombstones,proto3" json:"tombstones,omitempty"`
-	InProgress bool                   `protobuf:"varint,7,opt,name=in_progress,json=inProgress,proto3" json:"in_progress,omitempty"`
-	Token      uint64                 `protobuf:"varint,8,opt,name=token,proto3" json:"token,omitempty"`
+	Name       string                 `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
+	Tenant     string                 `protobuf:"bytes,2,opt,name=tenant" json:"tenant,omitempty"`
+	Shard      uint32                 `protobuf:"varint,3,opt,name=shard" json:"shard,omitempty"`
+	Level      uint32                 `protobuf:"varint,4,opt,name=level" json:"level,omitempty"`
+	Sources    uint32                 `protobuf:"varint,5,opt,name=sources" json:"sources,omitempty"`
+	Tombstones uint32                 `protobuf:"varint,6,opt,name=tombstones" json:"tombstones,omitempty"`
+	InProgress bool                   `protobuf:"varint,7,opt,name=in_progress,json=inProgress" json:"in_progress,omitempty"`
+	Token      uint64                 `protobuf:"varint,8,opt,name=token" json:"token,omitempty"`
 	// Unix nanoseconds; 0 if the job is unassigned.
-	LeaseExpiresAt int64  `protobuf:"varint,9,opt,name=lease_expires_at,json=leaseExpiresAt,proto3" json:"lease_expires_at,omitempty"`
-	Failures       uint32 `protobuf:"varint,10,opt,name=failures,proto3" json:"failures,omitempty"`
+	LeaseExpiresAt int64  `protobuf:"varint,9,opt,name=lease_expires_at,json=leaseExpiresAt" json:"lease_expires_at,omitempty"`
+	Failures       uint32 `protobuf:"varint,10,opt,name=failures" json:"failures,omitempty"`
 	// Unix nanoseconds.
-	CreatedAt int64 `protobuf:"varint,11,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
+	CreatedAt int64 `protobuf:"varint,11,opt,name=created_at,json=createdAt" json:"created_at,omitempty"`
 	// Why the job is unassigned, for display.
-	Reason string `protobuf:"bytes,12,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,12,opt,name=reason" json:"reason,omitempty"`
 	// The job as a worker gets it; see CompactionStatusRequest.only_jobs.
-	Job *v1.CompactionJob `protobuf:"bytes,13,opt,name=job,proto3" json:"job,omitempty"`
+	Job *v1.CompactionJob `protobuf:"bytes,13,opt,name=job" json:"job,omitempty"`
 	// The address of the worker that runs the job, or that ran it last. Only the leader knows it.
-	Worker        string `protobuf:"bytes,14,opt,name=worker,proto3" json:"worker,omitempty"`
+	Worker        string `protobuf:"bytes,14,opt,name=worker" json:"worker,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1452,11 +1452,11 @@ func (x *JobInfo) GetWorker() string {
 
 type ListTombstonesRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
 	// 0 for the default, 100.
-	Limit uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit uint32 `protobuf:"varint,2,opt,name=limit" json:"limit,omitempty"`
 	// If not empty, the list is sorted by name, and starts at this name. A zero byte starts at the first tombstone.
-	From          []byte `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`
+	From          []byte `protobuf:"bytes,3,opt,name=from" json:"from,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1515,17 +1515,17 @@ func (x *ListTombstonesRequest) GetFrom() []byte {
 // Public.
 type ListTombstonesResponse struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
-	Tombstones []*TombstoneInfo       `protobuf:"bytes,1,rep,name=tombstones,proto3" json:"tombstones,omitempty"`
-	Truncated  bool                   `protobuf:"varint,2,opt,name=truncated,proto3" json:"truncated,omitempty"`
+	Tombstones []*TombstoneInfo       `protobuf:"bytes,1,rep,name=tombstones" json:"tombstones,omitempty"`
+	Truncated  bool                   `protobuf:"varint,2,opt,name=truncated" json:"truncated,omitempty"`
 	// How far the tombstones' log time is behind the wall clock, in nanoseconds. Log time does not advance during downtime.
-	Lag int64 `protobuf:"varint,3,opt,name=lag,proto3" json:"lag,omitempty"`
+	Lag int64 `protobuf:"varint,3,opt,name=lag" json:"lag,omitempty"`
 	// The tenants whose datasets the group hides in segments, with the Unix milliseconds up to which each was deleted. The limit does
 	// not apply, because deletions are rare.
-	DeletedTenants map[string]uint64 `protobuf:"bytes,4,rep,name=deleted_tenants,json=deletedTenants,proto3" json:"deleted_tenants,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	DeletedTenants map[string]uint64 `protobuf:"bytes,4,rep,name=deleted_tenants,json=deletedTenants" json:"deleted_tenants,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// The deleted services that the group knows. The limit does not apply.
-	DeletedServices []*v11.DeletedService `protobuf:"bytes,5,rep,name=deleted_services,json=deletedServices,proto3" json:"deleted_services,omitempty"`
+	DeletedServices []*v11.DeletedService `protobuf:"bytes,5,rep,name=deleted_services,json=deletedServices" json:"deleted_services,omitempty"`
 	// In a list by name, the value of from for the next page; empty after the last.
-	Next          []byte `protobuf:"bytes,6,opt,name=next,proto3" json:"next,omitempty"`
+	Next          []byte `protobuf:"bytes,6,opt,name=next" json:"next,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1605,13 +1605,13 @@ func (x *ListTombstonesResponse) GetNext() []byte {
 // Public.
 type TombstoneInfo struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
-	Tombstone *v1.Tombstones         `protobuf:"bytes,1,opt,name=tombstone,proto3" json:"tombstone,omitempty"`
+	Tombstone *v1.Tombstones         `protobuf:"bytes,1,opt,name=tombstone" json:"tombstone,omitempty"`
 	// When the tombstone's delay started, in Unix nanoseconds.
-	Since int64 `protobuf:"varint,2,opt,name=since,proto3" json:"since,omitempty"`
+	Since int64 `protobuf:"varint,2,opt,name=since" json:"since,omitempty"`
 	// The job that the tombstone is attached to; empty for none.
-	Job string `protobuf:"bytes,3,opt,name=job,proto3" json:"job,omitempty"`
+	Job string `protobuf:"bytes,3,opt,name=job" json:"job,omitempty"`
 	// How often workers have reported the deletion as done without the bucket confirming it.
-	Reports       uint32 `protobuf:"varint,4,opt,name=reports,proto3" json:"reports,omitempty"`
+	Reports       uint32 `protobuf:"varint,4,opt,name=reports" json:"reports,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1677,10 +1677,10 @@ func (x *TombstoneInfo) GetReports() uint32 {
 // Public.
 type ControlCompactionRequest struct {
 	state   protoimpl.MessageState          `protogen:"open.v1"`
-	GroupId uint64                          `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Action  ControlCompactionRequest_Action `protobuf:"varint,2,opt,name=action,proto3,enum=skerry.node.v1.ControlCompactionRequest_Action" json:"action,omitempty"`
+	GroupId uint64                          `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Action  ControlCompactionRequest_Action `protobuf:"varint,2,opt,name=action,enum=skerry.node.v1.ControlCompactionRequest_Action" json:"action,omitempty"`
 	// The name of the job to retry or cancel.
-	Job           string `protobuf:"bytes,3,opt,name=job,proto3" json:"job,omitempty"`
+	Job           string `protobuf:"bytes,3,opt,name=job" json:"job,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1739,7 +1739,7 @@ func (x *ControlCompactionRequest) GetJob() string {
 type ControlCompactionResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// False if the group was already in the requested state.
-	Changed       bool `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
+	Changed       bool `protobuf:"varint,1,opt,name=changed" json:"changed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1785,12 +1785,12 @@ func (x *ControlCompactionResponse) GetChanged() bool {
 type MergeScan struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A checksum of the settings and ranges for which it holds.
-	Basis uint64 `protobuf:"fixed64,1,opt,name=basis,proto3" json:"basis,omitempty"`
+	Basis uint64 `protobuf:"fixed64,1,opt,name=basis" json:"basis,omitempty"`
 	// When it may change although no block does, in Unix nanoseconds; 0 for never.
-	Expires int64 `protobuf:"varint,2,opt,name=expires,proto3" json:"expires,omitempty"`
+	Expires int64 `protobuf:"varint,2,opt,name=expires" json:"expires,omitempty"`
 	// Tenants whose blocks wait for a merge.
-	Waiting       []string     `protobuf:"bytes,3,rep,name=waiting,proto3" json:"waiting,omitempty"`
-	Counts        *MergeStatus `protobuf:"bytes,4,opt,name=counts,proto3" json:"counts,omitempty"`
+	Waiting       []string     `protobuf:"bytes,3,rep,name=waiting" json:"waiting,omitempty"`
+	Counts        *MergeStatus `protobuf:"bytes,4,opt,name=counts" json:"counts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1908,7 +1908,7 @@ const file_node_v1_compaction_proto_rawDesc = "" +
 	"fromLeader\x12D\n" +
 	"\tonly_jobs\x18\x04 \x01(\v2'.metastore.v1.ListCompactionJobsRequestR\bonlyJobs\x12*\n" +
 	"\x11merging_by_tenant\x18\x05 \x01(\bR\x0fmergingByTenant\x12*\n" +
-	"\x11objects_by_tenant\x18\x06 \x01(\bR\x0fobjectsByTenant\"\xf2\x05\n" +
+	"\x11objects_by_tenant\x18\x06 \x01(\bR\x0fobjectsByTenant\"\xdd\x05\n" +
 	"\x18CompactionStatusResponse\x124\n" +
 	"\x06levels\x18\x01 \x03(\v2\x1c.skerry.node.v1.LevelBacklogR\x06levels\x12\x16\n" +
 	"\x06paused\x18\x02 \x01(\bR\x06paused\x12\x10\n" +
@@ -1923,15 +1923,14 @@ const file_node_v1_compaction_proto_rawDesc = "" +
 	"\amerging\x18\t \x01(\v2\x1b.skerry.node.v1.MergeStatusR\amerging\x12-\n" +
 	"\x06stalls\x18\n" +
 	" \x03(\v2\x15.skerry.node.v1.StallR\x06stalls\x12\x14\n" +
-	"\x05paced\x18\v \x01(\bR\x05paced\x121\n" +
-	"\x12objects_per_second\x18\f \x01(\x01H\x00R\x10objectsPerSecond\x88\x01\x01\x12!\n" +
+	"\x05paced\x18\v \x01(\bR\x05paced\x123\n" +
+	"\x12objects_per_second\x18\f \x01(\x01B\x05\xaa\x01\x02\b\x01R\x10objectsPerSecond\x12!\n" +
 	"\funpolled_for\x18\r \x01(\x03R\vunpolledFor\x12\x16\n" +
 	"\x06polled\x18\x0e \x01(\bR\x06polled\x12i\n" +
 	"\x11objects_by_tenant\x18\x0f \x03(\v2=.skerry.node.v1.CompactionStatusResponse.ObjectsByTenantEntryR\x0fobjectsByTenant\x1aB\n" +
 	"\x14ObjectsByTenantEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01B\x15\n" +
-	"\x13_objects_per_second\"\xf3\x03\n" +
+	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01\"\xf3\x03\n" +
 	"\vMergeStatus\x12\x18\n" +
 	"\aenabled\x18\x01 \x01(\bR\aenabled\x12\x18\n" +
 	"\acounted\x18\x02 \x01(\bR\acounted\x12%\n" +
@@ -2030,7 +2029,7 @@ const file_node_v1_compaction_proto_rawDesc = "" +
 	"\x10POLL_MODE_REPORT\x10\x02\x12\x1e\n" +
 	"\x1aPOLL_MODE_REPORT_AND_OFFER\x10\x03\x12\x13\n" +
 	"\x0fPOLL_MODE_OFFER\x10\x04\x12\x18\n" +
-	"\x14POLL_MODE_OFFER_ONCE\x10\x05B1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
+	"\x14POLL_MODE_OFFER_ONCE\x10\x05B8Z/github.com/skerrydb/skerry/proto/node/v1;nodev1\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_node_v1_compaction_proto_rawDescOnce sync.Once
@@ -2114,7 +2113,6 @@ func file_node_v1_compaction_proto_init() {
 		return
 	}
 	file_node_v1_workers_proto_init()
-	file_node_v1_compaction_proto_msgTypes[7].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -63,31 +63,31 @@ func (*GetDLQStatusRequest) Descriptor() ([]byte, []int) {
 type GetDLQStatusResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The location of the node's object store, for display.
-	Objects string `protobuf:"bytes,1,opt,name=objects,proto3" json:"objects,omitempty"`
+	Objects string `protobuf:"bytes,1,opt,name=objects" json:"objects,omitempty"`
 	// Nanoseconds between two sweeps; 0 if recovery is turned off.
-	Interval int64 `protobuf:"varint,2,opt,name=interval,proto3" json:"interval,omitempty"`
+	Interval int64 `protobuf:"varint,2,opt,name=interval" json:"interval,omitempty"`
 	// The node's clock, Unix nanoseconds.
-	Now int64 `protobuf:"varint,3,opt,name=now,proto3" json:"now,omitempty"`
+	Now int64 `protobuf:"varint,3,opt,name=now" json:"now,omitempty"`
 	// When the queue was last listed completely, and the error of any later attempt.
-	ListedAt  int64  `protobuf:"varint,4,opt,name=listed_at,json=listedAt,proto3" json:"listed_at,omitempty"`
-	ListError string `protobuf:"bytes,5,opt,name=list_error,json=listError,proto3" json:"list_error,omitempty"`
+	ListedAt  int64  `protobuf:"varint,4,opt,name=listed_at,json=listedAt" json:"listed_at,omitempty"`
+	ListError string `protobuf:"bytes,5,opt,name=list_error,json=listError" json:"list_error,omitempty"`
 	// Groups that the node leads, in order of their ids.
-	Groups []*DLQSweep `protobuf:"bytes,6,rep,name=groups,proto3" json:"groups,omitempty"`
+	Groups []*DLQSweep `protobuf:"bytes,6,rep,name=groups" json:"groups,omitempty"`
 	// Up to 100 entries, from all groups, that are waiting for a retry after a failure.
-	Failures          []*DLQFailure `protobuf:"bytes,7,rep,name=failures,proto3" json:"failures,omitempty"`
-	FailuresTruncated bool          `protobuf:"varint,8,opt,name=failures_truncated,json=failuresTruncated,proto3" json:"failures_truncated,omitempty"`
+	Failures          []*DLQFailure `protobuf:"bytes,7,rep,name=failures" json:"failures,omitempty"`
+	FailuresTruncated bool          `protobuf:"varint,8,opt,name=failures_truncated,json=failuresTruncated" json:"failures_truncated,omitempty"`
 	// There are rejected entries.
-	Rejected bool `protobuf:"varint,9,opt,name=rejected,proto3" json:"rejected,omitempty"`
+	Rejected bool `protobuf:"varint,9,opt,name=rejected" json:"rejected,omitempty"`
 	// The cluster has not taken over the bucket: entries are left to another metastore.
-	LeftAlone bool `protobuf:"varint,10,opt,name=left_alone,json=leftAlone,proto3" json:"left_alone,omitempty"`
+	LeftAlone bool `protobuf:"varint,10,opt,name=left_alone,json=leftAlone" json:"left_alone,omitempty"`
 	// When the oldest of the first 1,000 entries left to the other metastore was written, in Unix nanoseconds; 0 if there are none.
-	OldestLeft int64 `protobuf:"varint,11,opt,name=oldest_left,json=oldestLeft,proto3" json:"oldest_left,omitempty"`
+	OldestLeft int64 `protobuf:"varint,11,opt,name=oldest_left,json=oldestLeft" json:"oldest_left,omitempty"`
 	// No object store is configured, so the node uses a local folder that no other process writes to.
-	ObjectsUnset bool `protobuf:"varint,12,opt,name=objects_unset,json=objectsUnset,proto3" json:"objects_unset,omitempty"`
+	ObjectsUnset bool `protobuf:"varint,12,opt,name=objects_unset,json=objectsUnset" json:"objects_unset,omitempty"`
 	// The new blocks that keep arriving as dead letters, and the nanoseconds since the first of them. Both are 0 after a
 	// minute without one.
-	Arrivals      uint64 `protobuf:"varint,13,opt,name=arrivals,proto3" json:"arrivals,omitempty"`
-	ArrivingFor   int64  `protobuf:"varint,14,opt,name=arriving_for,json=arrivingFor,proto3" json:"arriving_for,omitempty"`
+	Arrivals      uint64 `protobuf:"varint,13,opt,name=arrivals" json:"arrivals,omitempty"`
+	ArrivingFor   int64  `protobuf:"varint,14,opt,name=arriving_for,json=arrivingFor" json:"arriving_for,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -224,23 +224,23 @@ func (x *GetDLQStatusResponse) GetArrivingFor() int64 {
 // Public.
 type DLQSweep struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
 	// Unix nanoseconds; 0 if there was none yet.
-	StartedAt int64 `protobuf:"varint,2,opt,name=started_at,json=startedAt,proto3" json:"started_at,omitempty"`
-	EndedAt   int64 `protobuf:"varint,3,opt,name=ended_at,json=endedAt,proto3" json:"ended_at,omitempty"`
+	StartedAt int64 `protobuf:"varint,2,opt,name=started_at,json=startedAt" json:"started_at,omitempty"`
+	EndedAt   int64 `protobuf:"varint,3,opt,name=ended_at,json=endedAt" json:"ended_at,omitempty"`
 	// The number of entries that the sweep found, indexed, rejected, and left in the queue.
-	Met       uint64 `protobuf:"varint,4,opt,name=met,proto3" json:"met,omitempty"`
-	Recovered uint64 `protobuf:"varint,5,opt,name=recovered,proto3" json:"recovered,omitempty"`
-	Rejected  uint64 `protobuf:"varint,6,opt,name=rejected,proto3" json:"rejected,omitempty"`
-	Pending   uint64 `protobuf:"varint,7,opt,name=pending,proto3" json:"pending,omitempty"`
+	Met       uint64 `protobuf:"varint,4,opt,name=met" json:"met,omitempty"`
+	Recovered uint64 `protobuf:"varint,5,opt,name=recovered" json:"recovered,omitempty"`
+	Rejected  uint64 `protobuf:"varint,6,opt,name=rejected" json:"rejected,omitempty"`
+	Pending   uint64 `protobuf:"varint,7,opt,name=pending" json:"pending,omitempty"`
 	// When the oldest pending entry was written, in Unix nanoseconds; 0 if there is none.
-	Oldest int64 `protobuf:"varint,8,opt,name=oldest,proto3" json:"oldest,omitempty"`
+	Oldest int64 `protobuf:"varint,8,opt,name=oldest" json:"oldest,omitempty"`
 	// Since when the number of pending entries has not decreased, in Unix nanoseconds; 0 if it is decreasing.
-	StuckSince int64 `protobuf:"varint,9,opt,name=stuck_since,json=stuckSince,proto3" json:"stuck_since,omitempty"`
+	StuckSince int64 `protobuf:"varint,9,opt,name=stuck_since,json=stuckSince" json:"stuck_since,omitempty"`
 	// The last error, for display; empty if there was none.
-	Error string `protobuf:"bytes,10,opt,name=error,proto3" json:"error,omitempty"`
+	Error string `protobuf:"bytes,10,opt,name=error" json:"error,omitempty"`
 	// Another sweep is in progress.
-	Sweeping      bool `protobuf:"varint,11,opt,name=sweeping,proto3" json:"sweeping,omitempty"`
+	Sweeping      bool `protobuf:"varint,11,opt,name=sweeping" json:"sweeping,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -356,11 +356,11 @@ func (x *DLQSweep) GetSweeping() bool {
 // Public.
 type DLQFailure struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	Key      string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	Failures uint32                 `protobuf:"varint,2,opt,name=failures,proto3" json:"failures,omitempty"`
-	Error    string                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	Key      string                 `protobuf:"bytes,1,opt,name=key" json:"key,omitempty"`
+	Failures uint32                 `protobuf:"varint,2,opt,name=failures" json:"failures,omitempty"`
+	Error    string                 `protobuf:"bytes,3,opt,name=error" json:"error,omitempty"`
 	// When the entry will be retried, in Unix nanoseconds.
-	RetryAt       int64 `protobuf:"varint,4,opt,name=retry_at,json=retryAt,proto3" json:"retry_at,omitempty"`
+	RetryAt       int64 `protobuf:"varint,4,opt,name=retry_at,json=retryAt" json:"retry_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -426,10 +426,10 @@ func (x *DLQFailure) GetRetryAt() int64 {
 // Public.
 type DLQEntry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Key   string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	Bytes int64                  `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Key   string                 `protobuf:"bytes,1,opt,name=key" json:"key,omitempty"`
+	Bytes int64                  `protobuf:"varint,2,opt,name=bytes" json:"bytes,omitempty"`
 	// Unix nanoseconds; 0 if it is not known.
-	ModifiedAt    int64 `protobuf:"varint,3,opt,name=modified_at,json=modifiedAt,proto3" json:"modified_at,omitempty"`
+	ModifiedAt    int64 `protobuf:"varint,3,opt,name=modified_at,json=modifiedAt" json:"modified_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -489,11 +489,11 @@ func (x *DLQEntry) GetModifiedAt() int64 {
 type ListDLQRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// List the rejected entries instead of the queue.
-	Rejected bool `protobuf:"varint,1,opt,name=rejected,proto3" json:"rejected,omitempty"`
+	Rejected bool `protobuf:"varint,1,opt,name=rejected" json:"rejected,omitempty"`
 	// List only keys after this one; empty starts at the beginning.
-	After string `protobuf:"bytes,2,opt,name=after,proto3" json:"after,omitempty"`
+	After string `protobuf:"bytes,2,opt,name=after" json:"after,omitempty"`
 	// 0 for the default, 100; at most 10,000.
-	Limit         uint32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit         uint32 `protobuf:"varint,3,opt,name=limit" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -553,11 +553,11 @@ func (x *ListDLQRequest) GetLimit() uint32 {
 type ListDLQResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In order of their keys.
-	Entries []*DLQEntry `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
+	Entries []*DLQEntry `protobuf:"bytes,1,rep,name=entries" json:"entries,omitempty"`
 	// The value of after for the next page; empty after the last page.
-	Next string `protobuf:"bytes,2,opt,name=next,proto3" json:"next,omitempty"`
+	Next string `protobuf:"bytes,2,opt,name=next" json:"next,omitempty"`
 	// The location of the object store, for display.
-	Objects       string `protobuf:"bytes,3,opt,name=objects,proto3" json:"objects,omitempty"`
+	Objects       string `protobuf:"bytes,3,opt,name=objects" json:"objects,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -615,7 +615,7 @@ func (x *ListDLQResponse) GetObjects() string {
 
 type GetDLQEntryRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key" json:"key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -660,16 +660,16 @@ func (x *GetDLQEntryRequest) GetKey() string {
 // Public.
 type GetDLQEntryResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Entry *DLQEntry              `protobuf:"bytes,1,opt,name=entry,proto3" json:"entry,omitempty"`
+	Entry *DLQEntry              `protobuf:"bytes,1,opt,name=entry" json:"entry,omitempty"`
 	// The stored bytes. In a valid entry they are an encoded metastore.v1.BlockMeta.
-	Content []byte `protobuf:"bytes,2,opt,name=content,proto3" json:"content,omitempty"`
+	Content []byte `protobuf:"bytes,2,opt,name=content" json:"content,omitempty"`
 	// Why the entry cannot be indexed; empty if it can.
-	Fault string `protobuf:"bytes,3,opt,name=fault,proto3" json:"fault,omitempty"`
+	Fault string `protobuf:"bytes,3,opt,name=fault" json:"fault,omitempty"`
 	// The block's object, and its size; -1 if it does not exist.
-	Object      string `protobuf:"bytes,4,opt,name=object,proto3" json:"object,omitempty"`
-	ObjectBytes int64  `protobuf:"varint,5,opt,name=object_bytes,json=objectBytes,proto3" json:"object_bytes,omitempty"`
+	Object      string `protobuf:"bytes,4,opt,name=object" json:"object,omitempty"`
+	ObjectBytes int64  `protobuf:"varint,5,opt,name=object_bytes,json=objectBytes" json:"object_bytes,omitempty"`
 	// The metadata from the object's footer, if that is a valid copy.
-	Footer        []byte `protobuf:"bytes,6,opt,name=footer,proto3" json:"footer,omitempty"`
+	Footer        []byte `protobuf:"bytes,6,opt,name=footer" json:"footer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -750,10 +750,10 @@ func (x *GetDLQEntryResponse) GetFooter() []byte {
 type RetryDLQRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Keys of rejected entries. Alternatively, all selects every rejected entry whose key is greater than after.
-	Keys          []string `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
-	All           bool     `protobuf:"varint,2,opt,name=all,proto3" json:"all,omitempty"`
-	After         string   `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"`
-	DryRun        bool     `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	Keys          []string `protobuf:"bytes,1,rep,name=keys" json:"keys,omitempty"`
+	All           bool     `protobuf:"varint,2,opt,name=all" json:"all,omitempty"`
+	After         string   `protobuf:"bytes,3,opt,name=after" json:"after,omitempty"`
+	DryRun        bool     `protobuf:"varint,4,opt,name=dry_run,json=dryRun" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -820,10 +820,10 @@ func (x *RetryDLQRequest) GetDryRun() bool {
 type RetryDLQResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Entries that were moved back, or would be.
-	Moved uint64 `protobuf:"varint,1,opt,name=moved,proto3" json:"moved,omitempty"`
+	Moved uint64 `protobuf:"varint,1,opt,name=moved" json:"moved,omitempty"`
 	// The value of after for the next page; empty after the last page.
-	Next          string      `protobuf:"bytes,2,opt,name=next,proto3" json:"next,omitempty"`
-	Faults        []*DLQFault `protobuf:"bytes,3,rep,name=faults,proto3" json:"faults,omitempty"`
+	Next          string      `protobuf:"bytes,2,opt,name=next" json:"next,omitempty"`
+	Faults        []*DLQFault `protobuf:"bytes,3,rep,name=faults" json:"faults,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -883,10 +883,10 @@ func (x *RetryDLQResponse) GetFaults() []*DLQFault {
 type PurgeDLQRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Keys of rejected entries. Alternatively, all selects every rejected entry whose key is greater than after.
-	Keys          []string `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
-	All           bool     `protobuf:"varint,2,opt,name=all,proto3" json:"all,omitempty"`
-	After         string   `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"`
-	DryRun        bool     `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	Keys          []string `protobuf:"bytes,1,rep,name=keys" json:"keys,omitempty"`
+	All           bool     `protobuf:"varint,2,opt,name=all" json:"all,omitempty"`
+	After         string   `protobuf:"bytes,3,opt,name=after" json:"after,omitempty"`
+	DryRun        bool     `protobuf:"varint,4,opt,name=dry_run,json=dryRun" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -953,11 +953,11 @@ func (x *PurgeDLQRequest) GetDryRun() bool {
 type PurgeDLQResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Entries that were deleted, or would be, and their size.
-	Deleted uint64 `protobuf:"varint,1,opt,name=deleted,proto3" json:"deleted,omitempty"`
-	Bytes   uint64 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Deleted uint64 `protobuf:"varint,1,opt,name=deleted" json:"deleted,omitempty"`
+	Bytes   uint64 `protobuf:"varint,2,opt,name=bytes" json:"bytes,omitempty"`
 	// The value of after for the next page; empty after the last page.
-	Next          string      `protobuf:"bytes,3,opt,name=next,proto3" json:"next,omitempty"`
-	Faults        []*DLQFault `protobuf:"bytes,4,rep,name=faults,proto3" json:"faults,omitempty"`
+	Next          string      `protobuf:"bytes,3,opt,name=next" json:"next,omitempty"`
+	Faults        []*DLQFault `protobuf:"bytes,4,rep,name=faults" json:"faults,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1024,8 +1024,8 @@ func (x *PurgeDLQResponse) GetFaults() []*DLQFault {
 // Public.
 type DLQFault struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	Error         string                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key" json:"key,omitempty"`
+	Error         string                 `protobuf:"bytes,2,opt,name=error" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1113,7 +1113,7 @@ func (*SweepDLQRequest) Descriptor() ([]byte, []int) {
 type SweepDLQResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Groups that the node leads, and that are swept.
-	Groups        uint32 `protobuf:"varint,1,opt,name=groups,proto3" json:"groups,omitempty"`
+	Groups        uint32 `protobuf:"varint,1,opt,name=groups" json:"groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1247,7 +1247,7 @@ const file_node_v1_deadletters_proto_rawDesc = "" +
 	"\x05error\x18\x02 \x01(\tR\x05error\"\x11\n" +
 	"\x0fSweepDLQRequest\"*\n" +
 	"\x10SweepDLQResponse\x12\x16\n" +
-	"\x06groups\x18\x01 \x01(\rR\x06groupsB1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
+	"\x06groups\x18\x01 \x01(\rR\x06groupsB8Z/github.com/skerrydb/skerry/proto/node/v1;nodev1\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_node_v1_deadletters_proto_rawDescOnce sync.Once

@@ -86,12 +86,12 @@ func (RemovalCause) EnumDescriptor() ([]byte, []int) {
 
 type ImportTombstonesRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Range   *v1.RangeRef           `protobuf:"bytes,2,opt,name=range,proto3" json:"range,omitempty"`
+	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Range   *v1.RangeRef           `protobuf:"bytes,2,opt,name=range" json:"range,omitempty"`
 	// Tombstones of tenants and shards within the range. Each has exactly one of blocks and shard set.
-	Tombstones []*v11.Tombstones `protobuf:"bytes,3,rep,name=tombstones,proto3" json:"tombstones,omitempty"`
+	Tombstones []*v11.Tombstones `protobuf:"bytes,3,rep,name=tombstones" json:"tombstones,omitempty"`
 	// Retention has removed these blocks, so an undo can still withdraw the tombstones. Format 15.
-	Expired       bool `protobuf:"varint,4,opt,name=expired,proto3" json:"expired,omitempty"`
+	Expired       bool `protobuf:"varint,4,opt,name=expired" json:"expired,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -157,7 +157,7 @@ func (x *ImportTombstonesRequest) GetExpired() bool {
 type ImportTombstonesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In the order of the tombstones.
-	Outcomes      []v12.ImportOutcome `protobuf:"varint,1,rep,packed,name=outcomes,proto3,enum=skerry.raftlog.v1.ImportOutcome" json:"outcomes,omitempty"`
+	Outcomes      []v12.ImportOutcome `protobuf:"varint,1,rep,packed,name=outcomes,enum=skerry.raftlog.v1.ImportOutcome" json:"outcomes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -201,11 +201,11 @@ func (x *ImportTombstonesResponse) GetOutcomes() []v12.ImportOutcome {
 
 type RemoveBlocksRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Range   *v1.RangeRef           `protobuf:"bytes,2,opt,name=range,proto3" json:"range,omitempty"`
+	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Range   *v1.RangeRef           `protobuf:"bytes,2,opt,name=range" json:"range,omitempty"`
 	// Up to 1,000 blocks of one tenant and shard within the range.
-	Blocks        *v12.RemoveBlocks `protobuf:"bytes,3,opt,name=blocks,proto3" json:"blocks,omitempty"`
-	Cause         RemovalCause      `protobuf:"varint,4,opt,name=cause,proto3,enum=skerry.node.v1.RemovalCause" json:"cause,omitempty"`
+	Blocks        *v12.RemoveBlocks `protobuf:"bytes,3,opt,name=blocks" json:"blocks,omitempty"`
+	Cause         RemovalCause      `protobuf:"varint,4,opt,name=cause,enum=skerry.node.v1.RemovalCause" json:"cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -270,9 +270,9 @@ func (x *RemoveBlocksRequest) GetCause() RemovalCause {
 
 type RemoveBlocksResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	Outcome *v12.RemovalOutcome    `protobuf:"bytes,1,opt,name=outcome,proto3" json:"outcome,omitempty"`
+	Outcome *v12.RemovalOutcome    `protobuf:"bytes,1,opt,name=outcome" json:"outcome,omitempty"`
 	// Why no record of the removal was written into the bucket, although the request has a cause.
-	Unrecorded    string `protobuf:"bytes,2,opt,name=unrecorded,proto3" json:"unrecorded,omitempty"`
+	Unrecorded    string `protobuf:"bytes,2,opt,name=unrecorded" json:"unrecorded,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -323,15 +323,15 @@ func (x *RemoveBlocksResponse) GetUnrecorded() string {
 
 type DeleteTenantRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Ranges  []*v1.RangeRef         `protobuf:"bytes,2,rep,name=ranges,proto3" json:"ranges,omitempty"`
-	Tenant  string                 `protobuf:"bytes,3,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Ranges  []*v1.RangeRef         `protobuf:"bytes,2,rep,name=ranges" json:"ranges,omitempty"`
+	Tenant  string                 `protobuf:"bytes,3,opt,name=tenant" json:"tenant,omitempty"`
 	// See raftlog.v1.DeleteTenant.
-	Until uint64 `protobuf:"varint,4,opt,name=until,proto3" json:"until,omitempty"`
+	Until uint64 `protobuf:"varint,4,opt,name=until" json:"until,omitempty"`
 	// The deletion comes from its record in the bucket, so it is accepted during a restore.
-	Recorded bool `protobuf:"varint,5,opt,name=recorded,proto3" json:"recorded,omitempty"`
+	Recorded bool `protobuf:"varint,5,opt,name=recorded" json:"recorded,omitempty"`
 	// Releases before 0.8.0 inspect a deletion with this. It is refused, because ignoring it would delete the data.
-	DryRun        bool `protobuf:"varint,8,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun        bool `protobuf:"varint,8,opt,name=dry_run,json=dryRun" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -411,9 +411,9 @@ func (x *DeleteTenantRequest) GetDryRun() bool {
 type DeleteTenantResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The blocks that were removed from the index. Datasets in segments are only hidden, and are not counted.
-	Blocks        uint64     `protobuf:"varint,1,opt,name=blocks,proto3" json:"blocks,omitempty"`
-	ObjectBytes   uint64     `protobuf:"varint,2,opt,name=object_bytes,json=objectBytes,proto3" json:"object_bytes,omitempty"`
-	Recording     *Recording `protobuf:"bytes,3,opt,name=recording,proto3" json:"recording,omitempty"`
+	Blocks        uint64     `protobuf:"varint,1,opt,name=blocks" json:"blocks,omitempty"`
+	ObjectBytes   uint64     `protobuf:"varint,2,opt,name=object_bytes,json=objectBytes" json:"object_bytes,omitempty"`
+	Recording     *Recording `protobuf:"bytes,3,opt,name=recording" json:"recording,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -472,10 +472,10 @@ func (x *DeleteTenantResponse) GetRecording() *Recording {
 // BegunDeletion names a deletion that some group knows, and one range that it must reach.
 type BegunDeletion struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Range   *v1.RangeRef           `protobuf:"bytes,2,opt,name=range,proto3" json:"range,omitempty"`
+	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Range   *v1.RangeRef           `protobuf:"bytes,2,opt,name=range" json:"range,omitempty"`
 	// Its service is empty for a whole tenant.
-	Deletion      *v12.DeletedService `protobuf:"bytes,3,opt,name=deletion,proto3" json:"deletion,omitempty"`
+	Deletion      *v12.DeletedService `protobuf:"bytes,3,opt,name=deletion" json:"deletion,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -535,12 +535,12 @@ func (x *BegunDeletion) GetDeletion() *v12.DeletedService {
 type DeletionRest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The group knows the deletion.
-	Known  bool   `protobuf:"varint,1,opt,name=known,proto3" json:"known,omitempty"`
-	Blocks uint64 `protobuf:"varint,2,opt,name=blocks,proto3" json:"blocks,omitempty"`
+	Known  bool   `protobuf:"varint,1,opt,name=known" json:"known,omitempty"`
+	Blocks uint64 `protobuf:"varint,2,opt,name=blocks" json:"blocks,omitempty"`
 	// Those blocks have later data, or could be compacted with some.
-	BesideLaterData bool `protobuf:"varint,3,opt,name=beside_later_data,json=besideLaterData,proto3" json:"beside_later_data,omitempty"`
+	BesideLaterData bool `protobuf:"varint,3,opt,name=beside_later_data,json=besideLaterData" json:"beside_later_data,omitempty"`
 	// One of them has data from both sides of the cutoff.
-	Spanned       bool `protobuf:"varint,4,opt,name=spanned,proto3" json:"spanned,omitempty"`
+	Spanned       bool `protobuf:"varint,4,opt,name=spanned" json:"spanned,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -605,7 +605,7 @@ func (x *DeletionRest) GetSpanned() bool {
 
 type WriteDeletionRecordsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -688,9 +688,9 @@ func (*WriteDeletionRecordsResponse) Descriptor() ([]byte, []int) {
 type UnappliedState struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A group has applied the deletion, so it cannot be left out.
-	Begun bool `protobuf:"varint,1,opt,name=begun,proto3" json:"begun,omitempty"`
+	Begun bool `protobuf:"varint,1,opt,name=begun" json:"begun,omitempty"`
 	// A block has data from both sides of the cutoff, so the deletion cannot be completed with that cutoff.
-	Spanned       bool `protobuf:"varint,2,opt,name=spanned,proto3" json:"spanned,omitempty"`
+	Spanned       bool `protobuf:"varint,2,opt,name=spanned" json:"spanned,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -795,7 +795,7 @@ const file_node_v1_deletions_proto_rawDesc = "" +
 	"\x19REMOVAL_CAUSE_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16REMOVAL_CAUSE_GIVEN_UP\x10\x01\x12\x1b\n" +
 	"\x17REMOVAL_CAUSE_DUPLICATE\x10\x02\x12\x1d\n" +
-	"\x19REMOVAL_CAUSE_OVERLAPPING\x10\x03B1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
+	"\x19REMOVAL_CAUSE_OVERLAPPING\x10\x03B8Z/github.com/skerrydb/skerry/proto/node/v1;nodev1\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_node_v1_deletions_proto_rawDescOnce sync.Once

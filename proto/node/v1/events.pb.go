@@ -28,21 +28,21 @@ const (
 type Event struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Unix nanoseconds, by the clock of the process that saw the event.
-	At int64 `protobuf:"varint,1,opt,name=at,proto3" json:"at,omitempty"`
+	At int64 `protobuf:"varint,1,opt,name=at" json:"at,omitempty"`
 	// The same on all nodes that have the event.
-	Id string `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	Id string `protobuf:"bytes,2,opt,name=id" json:"id,omitempty"`
 	// One of process, election, layout, finding, operator, data and warning.
-	Kind string `protobuf:"bytes,3,opt,name=kind,proto3" json:"kind,omitempty"`
+	Kind string `protobuf:"bytes,3,opt,name=kind" json:"kind,omitempty"`
 	// The id of the node that saw the event, or "router" and an address.
-	Source string            `protobuf:"bytes,4,opt,name=source,proto3" json:"source,omitempty"`
-	Text   string            `protobuf:"bytes,5,opt,name=text,proto3" json:"text,omitempty"`
-	Fields map[string]string `protobuf:"bytes,6,rep,name=fields,proto3" json:"fields,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Source string            `protobuf:"bytes,4,opt,name=source" json:"source,omitempty"`
+	Text   string            `protobuf:"bytes,5,opt,name=text" json:"text,omitempty"`
+	Fields map[string]string `protobuf:"bytes,6,rep,name=fields" json:"fields,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// The number of earlier events like this one that were left out.
-	Repeats uint64 `protobuf:"varint,7,opt,name=repeats,proto3" json:"repeats,omitempty"`
+	Repeats uint64 `protobuf:"varint,7,opt,name=repeats" json:"repeats,omitempty"`
 	// What has happened, by a name that stays when the text is reworded. Releases before 0.7.0 do not set this field.
-	Name string `protobuf:"bytes,8,opt,name=name,proto3" json:"name,omitempty"`
+	Name string `protobuf:"bytes,8,opt,name=name" json:"name,omitempty"`
 	// Parts of the text, by the names that the sentence for the event uses.
-	Values        map[string]string `protobuf:"bytes,9,rep,name=values,proto3" json:"values,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Values        map[string]string `protobuf:"bytes,9,rep,name=values" json:"values,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -144,16 +144,16 @@ func (x *Event) GetValues() map[string]string {
 type ListEventsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Unix nanoseconds.
-	Since int64 `protobuf:"varint,1,opt,name=since,proto3" json:"since,omitempty"`
+	Since int64 `protobuf:"varint,1,opt,name=since" json:"since,omitempty"`
 	// Only the newest events are returned: at most 10,000; 0 means 1,000.
-	Limit uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit uint32 `protobuf:"varint,2,opt,name=limit" json:"limit,omitempty"`
 	// Each filter that is set must match. A node is named by the start of its id; routers also accept its name or address.
-	Node    string `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
-	GroupId uint64 `protobuf:"varint,4,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Tenant  string `protobuf:"bytes,5,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	Kind    string `protobuf:"bytes,6,opt,name=kind,proto3" json:"kind,omitempty"`
+	Node    string `protobuf:"bytes,3,opt,name=node" json:"node,omitempty"`
+	GroupId uint64 `protobuf:"varint,4,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Tenant  string `protobuf:"bytes,5,opt,name=tenant" json:"tenant,omitempty"`
+	Kind    string `protobuf:"bytes,6,opt,name=kind" json:"kind,omitempty"`
 	// Unix nanoseconds, inclusive; 0 means no bound.
-	Until         int64 `protobuf:"varint,7,opt,name=until,proto3" json:"until,omitempty"`
+	Until         int64 `protobuf:"varint,7,opt,name=until" json:"until,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -241,13 +241,13 @@ func (x *ListEventsRequest) GetUntil() int64 {
 type ListEventsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Oldest first.
-	Events []*Event `protobuf:"bytes,1,rep,name=events,proto3" json:"events,omitempty"`
+	Events []*Event `protobuf:"bytes,1,rep,name=events" json:"events,omitempty"`
 	// Older events were left out, because of the limit.
-	Truncated bool `protobuf:"varint,2,opt,name=truncated,proto3" json:"truncated,omitempty"`
+	Truncated bool `protobuf:"varint,2,opt,name=truncated" json:"truncated,omitempty"`
 	// The errors of the nodes that could not be asked, by node id. Only routers set this.
-	NotAsked map[string]string `protobuf:"bytes,3,rep,name=not_asked,json=notAsked,proto3" json:"not_asked,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	NotAsked map[string]string `protobuf:"bytes,3,rep,name=not_asked,json=notAsked" json:"not_asked,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// The host names or addresses of the nodes, by node id. Only routers set this.
-	NodeNames     map[string]string `protobuf:"bytes,4,rep,name=node_names,json=nodeNames,proto3" json:"node_names,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	NodeNames     map[string]string `protobuf:"bytes,4,rep,name=node_names,json=nodeNames" json:"node_names,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -387,7 +387,7 @@ const file_node_v1_events_proto_rawDesc = "" +
 	"\x0eNodeNamesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x15\n" +
-	"\x13RecordEventResponseB1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
+	"\x13RecordEventResponseB8Z/github.com/skerrydb/skerry/proto/node/v1;nodev1\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_node_v1_events_proto_rawDescOnce sync.Once

@@ -82,9 +82,9 @@ func (Finding_Severity) EnumDescriptor() ([]byte, []int) {
 type RangeMapRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The node returns UNAVAILABLE if its map is older than this version.
-	MinVersion uint64 `protobuf:"varint,1,opt,name=min_version,json=minVersion,proto3" json:"min_version,omitempty"`
+	MinVersion uint64 `protobuf:"varint,1,opt,name=min_version,json=minVersion" json:"min_version,omitempty"`
 	// Set if another node has forwarded the request, which must then not be forwarded again.
-	Forwarded     bool `protobuf:"varint,2,opt,name=forwarded,proto3" json:"forwarded,omitempty"`
+	Forwarded     bool `protobuf:"varint,2,opt,name=forwarded" json:"forwarded,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -135,7 +135,7 @@ func (x *RangeMapRequest) GetForwarded() bool {
 
 type RangeMapResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Map           *v1.RangeMap           `protobuf:"bytes,1,opt,name=map,proto3" json:"map,omitempty"`
+	Map           *v1.RangeMap           `protobuf:"bytes,1,opt,name=map" json:"map,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -215,9 +215,9 @@ func (*GroupStatusRequest) Descriptor() ([]byte, []int) {
 
 type GroupStatusResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	Replicas      []*GroupReplica        `protobuf:"bytes,2,rep,name=replicas,proto3" json:"replicas,omitempty"`
-	Disk          *DiskReport            `protobuf:"bytes,3,opt,name=disk,proto3" json:"disk,omitempty"`
+	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId" json:"node_id,omitempty"`
+	Replicas      []*GroupReplica        `protobuf:"bytes,2,rep,name=replicas" json:"replicas,omitempty"`
+	Disk          *DiskReport            `protobuf:"bytes,3,opt,name=disk" json:"disk,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -276,9 +276,9 @@ func (x *GroupStatusResponse) GetDisk() *DiskReport {
 type HelloRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The calling node; unset if the caller is not a node.
-	Node *v1.Node `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	Node *v1.Node `protobuf:"bytes,1,opt,name=node" json:"node,omitempty"`
 	// The caller's cluster; empty for none.
-	ClusterId     string `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	ClusterId     string `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId" json:"cluster_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -330,21 +330,21 @@ func (x *HelloRequest) GetClusterId() string {
 type HelloResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The responding node.
-	Node *v1.Node `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	Node *v1.Node `protobuf:"bytes,1,opt,name=node" json:"node,omitempty"`
 	// Empty if the node has no cluster yet.
-	ClusterId string `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	ClusterId string `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId" json:"cluster_id,omitempty"`
 	// The nodes that the responding node knows of, with their latest known addresses.
-	Nodes      []*v1.Node `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	MapVersion uint64     `protobuf:"varint,4,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"`
+	Nodes      []*v1.Node `protobuf:"bytes,3,rep,name=nodes" json:"nodes,omitempty"`
+	MapVersion uint64     `protobuf:"varint,4,opt,name=map_version,json=mapVersion" json:"map_version,omitempty"`
 	// The map that the node was bootstrapped with, while the node still has it. It lets an interrupted bootstrap be resumed.
-	Founding *v1.RangeMap `protobuf:"bytes,5,opt,name=founding,proto3" json:"founding,omitempty"`
+	Founding *v1.RangeMap `protobuf:"bytes,5,opt,name=founding" json:"founding,omitempty"`
 	// The node's phase, for display: waiting, starting, serving or stopping.
-	Phase string `protobuf:"bytes,6,opt,name=phase,proto3" json:"phase,omitempty"`
+	Phase string `protobuf:"bytes,6,opt,name=phase" json:"phase,omitempty"`
 	// Distinguishes processes that run on copies of the same data directory.
-	ProcessId string     `protobuf:"bytes,7,opt,name=process_id,json=processId,proto3" json:"process_id,omitempty"`
-	Clock     *WallClock `protobuf:"bytes,8,opt,name=clock,proto3" json:"clock,omitempty"`
+	ProcessId string     `protobuf:"bytes,7,opt,name=process_id,json=processId" json:"process_id,omitempty"`
+	Clock     *WallClock `protobuf:"bytes,8,opt,name=clock" json:"clock,omitempty"`
 	// The clusters that the node's cluster has superseded. Their nodes and routers stop when they see their id here.
-	Predecessors  []string `protobuf:"bytes,9,rep,name=predecessors,proto3" json:"predecessors,omitempty"`
+	Predecessors  []string `protobuf:"bytes,9,rep,name=predecessors" json:"predecessors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -446,8 +446,8 @@ func (x *HelloResponse) GetPredecessors() []string {
 type WallClock struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Unix nanoseconds; 0 unless the clock agrees with a majority of the nodes.
-	Now           int64  `protobuf:"varint,1,opt,name=now,proto3" json:"now,omitempty"`
-	Fault         string `protobuf:"bytes,2,opt,name=fault,proto3" json:"fault,omitempty"`
+	Now           int64  `protobuf:"varint,1,opt,name=now" json:"now,omitempty"`
+	Fault         string `protobuf:"bytes,2,opt,name=fault" json:"fault,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -498,13 +498,13 @@ func (x *WallClock) GetFault() string {
 
 type FoundRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Map   *v1.RangeMap           `protobuf:"bytes,1,opt,name=map,proto3" json:"map,omitempty"`
+	Map   *v1.RangeMap           `protobuf:"bytes,1,opt,name=map" json:"map,omitempty"`
 	// The id of the intended node in the map. It must be the node that gets the request.
-	NodeId string `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	NodeId string `protobuf:"bytes,2,opt,name=node_id,json=nodeId" json:"node_id,omitempty"`
 	// If set, the node refuses unless it can read its bucket and no other cluster owns the bucket.
-	NeedsFreeBucket bool `protobuf:"varint,3,opt,name=needs_free_bucket,json=needsFreeBucket,proto3" json:"needs_free_bucket,omitempty"`
+	NeedsFreeBucket bool `protobuf:"varint,3,opt,name=needs_free_bucket,json=needsFreeBucket" json:"needs_free_bucket,omitempty"`
 	// If set, the node refuses while another cluster owns its bucket and still runs. It returns UNAVAILABLE until it knows.
-	NeedsStoppedOwner bool `protobuf:"varint,4,opt,name=needs_stopped_owner,json=needsStoppedOwner,proto3" json:"needs_stopped_owner,omitempty"`
+	NeedsStoppedOwner bool `protobuf:"varint,4,opt,name=needs_stopped_owner,json=needsStoppedOwner" json:"needs_stopped_owner,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -605,12 +605,12 @@ func (*FoundResponse) Descriptor() ([]byte, []int) {
 
 type JoinRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Node  *v1.Node               `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	Node  *v1.Node               `protobuf:"bytes,1,opt,name=node" json:"node,omitempty"`
 	// The cluster that the node already belongs to; empty for a new node.
-	ClusterId string `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	ProcessId string `protobuf:"bytes,3,opt,name=process_id,json=processId,proto3" json:"process_id,omitempty"`
+	ClusterId string `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId" json:"cluster_id,omitempty"`
+	ProcessId string `protobuf:"bytes,3,opt,name=process_id,json=processId" json:"process_id,omitempty"`
 	// Set if another node has forwarded the request, which must then not be forwarded again.
-	Forwarded     bool `protobuf:"varint,4,opt,name=forwarded,proto3" json:"forwarded,omitempty"`
+	Forwarded     bool `protobuf:"varint,4,opt,name=forwarded" json:"forwarded,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -675,7 +675,7 @@ func (x *JoinRequest) GetForwarded() bool {
 
 type JoinResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Map           *v1.RangeMap           `protobuf:"bytes,1,opt,name=map,proto3" json:"map,omitempty"`
+	Map           *v1.RangeMap           `protobuf:"bytes,1,opt,name=map" json:"map,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -720,7 +720,7 @@ func (x *JoinResponse) GetMap() *v1.RangeMap {
 type WatchMapRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The map version that the caller has; 0 if it has no map.
-	Version       uint64 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
+	Version       uint64 `protobuf:"varint,1,opt,name=version" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -764,9 +764,9 @@ func (x *WatchMapRequest) GetVersion() uint64 {
 
 type HeartbeatRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
-	Report *NodeReport            `protobuf:"bytes,1,opt,name=report,proto3" json:"report,omitempty"`
+	Report *NodeReport            `protobuf:"bytes,1,opt,name=report" json:"report,omitempty"`
 	// Asks for ready_obstacle.
-	Starting      bool `protobuf:"varint,2,opt,name=starting,proto3" json:"starting,omitempty"`
+	Starting      bool `protobuf:"varint,2,opt,name=starting" json:"starting,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -817,17 +817,17 @@ func (x *HeartbeatRequest) GetStarting() bool {
 
 type HeartbeatResponse struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
-	MapVersion uint64                 `protobuf:"varint,1,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"`
-	Clock      *ClockReference        `protobuf:"bytes,2,opt,name=clock,proto3" json:"clock,omitempty"`
+	MapVersion uint64                 `protobuf:"varint,1,opt,name=map_version,json=mapVersion" json:"map_version,omitempty"`
+	Clock      *ClockReference        `protobuf:"bytes,2,opt,name=clock" json:"clock,omitempty"`
 	// For each node that has stopped sending heartbeats, the nanoseconds since its last one, by node id.
-	Silent map[string]int64 `protobuf:"bytes,3,rep,name=silent,proto3" json:"silent,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	Silent map[string]int64 `protobuf:"bytes,3,rep,name=silent" json:"silent,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// Why a node that wants to stop should wait. It is empty if the node may stop.
-	StopObstacle string       `protobuf:"bytes,4,opt,name=stop_obstacle,json=stopObstacle,proto3" json:"stop_obstacle,omitempty"`
-	OwnerMemory  *OwnerMemory `protobuf:"bytes,5,opt,name=owner_memory,json=ownerMemory,proto3" json:"owner_memory,omitempty"`
+	StopObstacle string       `protobuf:"bytes,4,opt,name=stop_obstacle,json=stopObstacle" json:"stop_obstacle,omitempty"`
+	OwnerMemory  *OwnerMemory `protobuf:"bytes,5,opt,name=owner_memory,json=ownerMemory" json:"owner_memory,omitempty"`
 	// Why a starting node should not report ready yet. It is empty if the node may.
-	ReadyObstacle string `protobuf:"bytes,6,opt,name=ready_obstacle,json=readyObstacle,proto3" json:"ready_obstacle,omitempty"`
+	ReadyObstacle string `protobuf:"bytes,6,opt,name=ready_obstacle,json=readyObstacle" json:"ready_obstacle,omitempty"`
 	// The node lacks CPU time or loses packets, and most others do not. So its clients should use another node.
-	Sick          bool `protobuf:"varint,7,opt,name=sick,proto3" json:"sick,omitempty"`
+	Sick          bool `protobuf:"varint,7,opt,name=sick" json:"sick,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -916,18 +916,18 @@ func (x *HeartbeatResponse) GetSick() bool {
 type ClockReference struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Identifies the reference. Each new leader picks a new id.
-	Id uint64 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
+	Id uint64 `protobuf:"fixed64,1,opt,name=id" json:"id,omitempty"`
 	// Nanoseconds since the reference moment.
-	Elapsed int64 `protobuf:"varint,2,opt,name=elapsed,proto3" json:"elapsed,omitempty"`
+	Elapsed int64 `protobuf:"varint,2,opt,name=elapsed" json:"elapsed,omitempty"`
 	// The wall-clock time of the reference moment according to a majority of the live nodes, in Unix nanoseconds. It is 0 if that is
 	// unknown or no majority agrees.
-	Majority int64 `protobuf:"varint,3,opt,name=majority,proto3" json:"majority,omitempty"`
+	Majority int64 `protobuf:"varint,3,opt,name=majority" json:"majority,omitempty"`
 	// The clocks of the live nodes were compared, and no majority agrees.
-	Split bool `protobuf:"varint,4,opt,name=split,proto3" json:"split,omitempty"`
+	Split bool `protobuf:"varint,4,opt,name=split" json:"split,omitempty"`
 	// The leader's steady time in Unix nanoseconds; 0 if it has none yet. A node that has no steady time adopts this one.
-	Steady int64 `protobuf:"varint,5,opt,name=steady,proto3" json:"steady,omitempty"`
+	Steady int64 `protobuf:"varint,5,opt,name=steady" json:"steady,omitempty"`
 	// The latest running time that the leader knows of, Unix nanoseconds; 0 for none.
-	Running       int64 `protobuf:"varint,6,opt,name=running,proto3" json:"running,omitempty"`
+	Running       int64 `protobuf:"varint,6,opt,name=running" json:"running,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1043,16 +1043,16 @@ func (*ClusterStateRequest) Descriptor() ([]byte, []int) {
 // Public.
 type ClusterStateResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Map   *v1.RangeMap           `protobuf:"bytes,1,opt,name=map,proto3" json:"map,omitempty"`
+	Map   *v1.RangeMap           `protobuf:"bytes,1,opt,name=map" json:"map,omitempty"`
 	// The running operations and the most recent finished ones, newest first.
-	Operations []*v1.Operation `protobuf:"bytes,2,rep,name=operations,proto3" json:"operations,omitempty"`
-	Nodes      []*NodeLiveness `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	Findings   []*Finding      `protobuf:"bytes,4,rep,name=findings,proto3" json:"findings,omitempty"`
+	Operations []*v1.Operation `protobuf:"bytes,2,rep,name=operations" json:"operations,omitempty"`
+	Nodes      []*NodeLiveness `protobuf:"bytes,3,rep,name=nodes" json:"nodes,omitempty"`
+	Findings   []*Finding      `protobuf:"bytes,4,rep,name=findings" json:"findings,omitempty"`
 	// The controller's next steps, including blocked steps with their reasons; for display.
-	Plan []string `protobuf:"bytes,5,rep,name=plan,proto3" json:"plan,omitempty"`
+	Plan []string `protobuf:"bytes,5,rep,name=plan" json:"plan,omitempty"`
 	// The responding node, which leads the directory.
-	LeaderNodeId  string           `protobuf:"bytes,6,opt,name=leader_node_id,json=leaderNodeId,proto3" json:"leader_node_id,omitempty"`
-	Rebalance     *RebalanceStatus `protobuf:"bytes,7,opt,name=rebalance,proto3" json:"rebalance,omitempty"`
+	LeaderNodeId  string           `protobuf:"bytes,6,opt,name=leader_node_id,json=leaderNodeId" json:"leader_node_id,omitempty"`
+	Rebalance     *RebalanceStatus `protobuf:"bytes,7,opt,name=rebalance" json:"rebalance,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1139,17 +1139,17 @@ func (x *ClusterStateResponse) GetRebalance() *RebalanceStatus {
 // Public.
 type NodeLiveness struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
-	NodeId string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	NodeId string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId" json:"node_id,omitempty"`
 	// The node has sent a heartbeat in the last few seconds.
-	Alive bool `protobuf:"varint,2,opt,name=alive,proto3" json:"alive,omitempty"`
+	Alive bool `protobuf:"varint,2,opt,name=alive" json:"alive,omitempty"`
 	// Nanoseconds since the last heartbeat; -1 if there was none since the directory's leader was elected.
-	SilentFor int64 `protobuf:"varint,3,opt,name=silent_for,json=silentFor,proto3" json:"silent_for,omitempty"`
+	SilentFor int64 `protobuf:"varint,3,opt,name=silent_for,json=silentFor" json:"silent_for,omitempty"`
 	// The node's last report.
-	Report *NodeReport `protobuf:"bytes,4,opt,name=report,proto3" json:"report,omitempty"`
+	Report *NodeReport `protobuf:"bytes,4,opt,name=report" json:"report,omitempty"`
 	// The node's liveness is still unknown, because the directory's leader was only just elected.
-	Unheard bool `protobuf:"varint,5,opt,name=unheard,proto3" json:"unheard,omitempty"`
+	Unheard bool `protobuf:"varint,5,opt,name=unheard" json:"unheard,omitempty"`
 	// Groups whose replica is running on the node, but has not responded to its leader for several seconds.
-	CutOffGroups  []uint64 `protobuf:"varint,6,rep,packed,name=cut_off_groups,json=cutOffGroups,proto3" json:"cut_off_groups,omitempty"`
+	CutOffGroups  []uint64 `protobuf:"varint,6,rep,packed,name=cut_off_groups,json=cutOffGroups" json:"cut_off_groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1230,15 +1230,15 @@ func (x *NodeLiveness) GetCutOffGroups() []uint64 {
 // Public.
 type Finding struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	Severity Finding_Severity       `protobuf:"varint,1,opt,name=severity,proto3,enum=skerry.node.v1.Finding_Severity" json:"severity,omitempty"`
+	Severity Finding_Severity       `protobuf:"varint,1,opt,name=severity,enum=skerry.node.v1.Finding_Severity" json:"severity,omitempty"`
 	// Short and stable, for scripts: no-quorum, node-silent, disk-low, …
-	Code string `protobuf:"bytes,2,opt,name=code,proto3" json:"code,omitempty"`
+	Code string `protobuf:"bytes,2,opt,name=code" json:"code,omitempty"`
 	// What the finding is about, such as "group 3" or "node 0f3a…".
-	Subject     string `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`
-	Cause       string `protobuf:"bytes,4,opt,name=cause,proto3" json:"cause,omitempty"`
-	Consequence string `protobuf:"bytes,5,opt,name=consequence,proto3" json:"consequence,omitempty"`
+	Subject     string `protobuf:"bytes,3,opt,name=subject" json:"subject,omitempty"`
+	Cause       string `protobuf:"bytes,4,opt,name=cause" json:"cause,omitempty"`
+	Consequence string `protobuf:"bytes,5,opt,name=consequence" json:"consequence,omitempty"`
 	// What to run or do.
-	Command       string `protobuf:"bytes,6,opt,name=command,proto3" json:"command,omitempty"`
+	Command       string `protobuf:"bytes,6,opt,name=command" json:"command,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1420,7 +1420,7 @@ const file_node_v1_members_proto_rawDesc = "" +
 	"\x14SEVERITY_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSEVERITY_INFO\x10\x01\x12\x14\n" +
 	"\x10SEVERITY_WARNING\x10\x02\x12\x15\n" +
-	"\x11SEVERITY_CRITICAL\x10\x03B1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
+	"\x11SEVERITY_CRITICAL\x10\x03B8Z/github.com/skerrydb/skerry/proto/node/v1;nodev1\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_node_v1_members_proto_rawDescOnce sync.Once

@@ -96,7 +96,7 @@ const file_node_v1_node_proto_rawDesc = "" +
 	"\x06Retire\x12\x1d.skerry.node.v1.RetireRequest\x1a\x1e.skerry.node.v1.RetireResponse\"\x00\x12^\n" +
 	"\rDigestReplica\x12$.skerry.node.v1.DigestReplicaRequest\x1a%.skerry.node.v1.DigestReplicaResponse\"\x00\x12g\n" +
 	"\x10PlacementSamples\x12'.skerry.node.v1.PlacementSamplesRequest\x1a(.skerry.node.v1.PlacementSamplesResponse\"\x00\x12j\n" +
-	"\x11DescribePlacement\x12(.skerry.node.v1.DescribePlacementRequest\x1a).skerry.node.v1.DescribePlacementResponse\"\x00B1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
+	"\x11DescribePlacement\x12(.skerry.node.v1.DescribePlacementRequest\x1a).skerry.node.v1.DescribePlacementResponse\"\x00B8Z/github.com/skerrydb/skerry/proto/node/v1;nodev1\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var file_node_v1_node_proto_goTypes = []any{
 	(*AddBlockRequest)(nil),              // 0: skerry.node.v1.AddBlockRequest

@@ -135,18 +135,18 @@ func (ChangeMembershipRequest_Change) EnumDescriptor() ([]byte, []int) {
 type OperateRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Validate the request and report what would happen, without changing anything.
-	DryRun bool `protobuf:"varint,1,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun bool `protobuf:"varint,1,opt,name=dry_run,json=dryRun" json:"dry_run,omitempty"`
 	// Who requests the operation and why, for display and the audit log.
-	Actor  string `protobuf:"bytes,2,opt,name=actor,proto3" json:"actor,omitempty"`
-	Reason string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	Actor  string `protobuf:"bytes,2,opt,name=actor" json:"actor,omitempty"`
+	Reason string `protobuf:"bytes,3,opt,name=reason" json:"reason,omitempty"`
 	// 16 bytes; the same in every retry.
-	RequestId []byte `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId []byte `protobuf:"bytes,4,opt,name=request_id,json=requestId" json:"request_id,omitempty"`
 	// Skip the safety checks. Impossible operations are still refused.
-	Force bool `protobuf:"varint,5,opt,name=force,proto3" json:"force,omitempty"`
+	Force bool `protobuf:"varint,5,opt,name=force" json:"force,omitempty"`
 	// With take_over: the cluster starts afresh, so its index need not have the blocks that are in the bucket now.
-	Afresh bool `protobuf:"varint,6,opt,name=afresh,proto3" json:"afresh,omitempty"`
+	Afresh bool `protobuf:"varint,6,opt,name=afresh" json:"afresh,omitempty"`
 	// With take_over: the id of a cluster from which the operator wants to take the bucket even if that cluster still runs.
-	Supersede string `protobuf:"bytes,7,opt,name=supersede,proto3" json:"supersede,omitempty"`
+	Supersede string `protobuf:"bytes,7,opt,name=supersede" json:"supersede,omitempty"`
 	// Types that are valid to be assigned to Action:
 	//
 	//	*OperateRequest_SetNodeState
@@ -476,102 +476,102 @@ type isOperateRequest_Action interface {
 
 type OperateRequest_SetNodeState struct {
 	// UP, DRAINING, DECOMMISSIONING or LOST.
-	SetNodeState *v1.SetNodeState `protobuf:"bytes,10,opt,name=set_node_state,json=setNodeState,proto3,oneof"`
+	SetNodeState *v1.SetNodeState `protobuf:"bytes,10,opt,name=set_node_state,json=setNodeState,oneof"`
 }
 
 type OperateRequest_CreateGroups struct {
-	CreateGroups *CreateGroupsAction `protobuf:"bytes,11,opt,name=create_groups,json=createGroups,proto3,oneof"`
+	CreateGroups *CreateGroupsAction `protobuf:"bytes,11,opt,name=create_groups,json=createGroups,oneof"`
 }
 
 type OperateRequest_Split struct {
-	Split *SplitAction `protobuf:"bytes,12,opt,name=split,proto3,oneof"`
+	Split *SplitAction `protobuf:"bytes,12,opt,name=split,oneof"`
 }
 
 type OperateRequest_Merge struct {
-	Merge *MergeAction `protobuf:"bytes,13,opt,name=merge,proto3,oneof"`
+	Merge *MergeAction `protobuf:"bytes,13,opt,name=merge,oneof"`
 }
 
 type OperateRequest_TransferLeader struct {
-	TransferLeader *TransferLeaderAction `protobuf:"bytes,14,opt,name=transfer_leader,json=transferLeader,proto3,oneof"`
+	TransferLeader *TransferLeaderAction `protobuf:"bytes,14,opt,name=transfer_leader,json=transferLeader,oneof"`
 }
 
 type OperateRequest_ChangeSettings struct {
-	ChangeSettings *v1.ChangeSettings `protobuf:"bytes,15,opt,name=change_settings,json=changeSettings,proto3,oneof"`
+	ChangeSettings *v1.ChangeSettings `protobuf:"bytes,15,opt,name=change_settings,json=changeSettings,oneof"`
 }
 
 type OperateRequest_ActivateFormat struct {
-	ActivateFormat *v1.ActivateFormat `protobuf:"bytes,16,opt,name=activate_format,json=activateFormat,proto3,oneof"`
+	ActivateFormat *v1.ActivateFormat `protobuf:"bytes,16,opt,name=activate_format,json=activateFormat,oneof"`
 }
 
 type OperateRequest_TakeOver struct {
-	TakeOver *v1.TakeOver `protobuf:"bytes,20,opt,name=take_over,json=takeOver,proto3,oneof"`
+	TakeOver *v1.TakeOver `protobuf:"bytes,20,opt,name=take_over,json=takeOver,oneof"`
 }
 
 type OperateRequest_Move struct {
-	Move *MoveAction `protobuf:"bytes,21,opt,name=move,proto3,oneof"`
+	Move *MoveAction `protobuf:"bytes,21,opt,name=move,oneof"`
 }
 
 type OperateRequest_ControlOperation struct {
-	ControlOperation *ControlOperationAction `protobuf:"bytes,22,opt,name=control_operation,json=controlOperation,proto3,oneof"`
+	ControlOperation *ControlOperationAction `protobuf:"bytes,22,opt,name=control_operation,json=controlOperation,oneof"`
 }
 
 type OperateRequest_RemoveGroup struct {
-	RemoveGroup *RemoveGroupAction `protobuf:"bytes,23,opt,name=remove_group,json=removeGroup,proto3,oneof"`
+	RemoveGroup *RemoveGroupAction `protobuf:"bytes,23,opt,name=remove_group,json=removeGroup,oneof"`
 }
 
 type OperateRequest_Rebalance struct {
-	Rebalance *RebalanceAction `protobuf:"bytes,24,opt,name=rebalance,proto3,oneof"`
+	Rebalance *RebalanceAction `protobuf:"bytes,24,opt,name=rebalance,oneof"`
 }
 
 type OperateRequest_RecordBackup struct {
 	// As in raftlog.v1.DirectoryChange.
-	RecordBackup *v11.BackupRecord `protobuf:"bytes,25,opt,name=record_backup,json=recordBackup,proto3,oneof"`
+	RecordBackup *v11.BackupRecord `protobuf:"bytes,25,opt,name=record_backup,json=recordBackup,oneof"`
 }
 
 type OperateRequest_RecoverGroups struct {
-	RecoverGroups *v11.Restoration `protobuf:"bytes,26,opt,name=recover_groups,json=recoverGroups,proto3,oneof"`
+	RecoverGroups *v11.Restoration `protobuf:"bytes,26,opt,name=recover_groups,json=recoverGroups,oneof"`
 }
 
 type OperateRequest_AdvanceRestoration struct {
-	AdvanceRestoration *v11.Restoration `protobuf:"bytes,27,opt,name=advance_restoration,json=advanceRestoration,proto3,oneof"`
+	AdvanceRestoration *v11.Restoration `protobuf:"bytes,27,opt,name=advance_restoration,json=advanceRestoration,oneof"`
 }
 
 type OperateRequest_AskComparisons struct {
-	AskComparisons uint64 `protobuf:"varint,28,opt,name=ask_comparisons,json=askComparisons,proto3,oneof"`
+	AskComparisons uint64 `protobuf:"varint,28,opt,name=ask_comparisons,json=askComparisons,oneof"`
 }
 
 type OperateRequest_RecordRebuild struct {
 	// A rebuild has judged all objects that were written before this time, in Unix nanoseconds.
-	RecordRebuild int64 `protobuf:"varint,29,opt,name=record_rebuild,json=recordRebuild,proto3,oneof"`
+	RecordRebuild int64 `protobuf:"varint,29,opt,name=record_rebuild,json=recordRebuild,oneof"`
 }
 
 type OperateRequest_ApplyRecord struct {
 	// The id of a deletion's record in the bucket. The cluster repeats that deletion with its original cutoff.
-	ApplyRecord string `protobuf:"bytes,30,opt,name=apply_record,json=applyRecord,proto3,oneof"`
+	ApplyRecord string `protobuf:"bytes,30,opt,name=apply_record,json=applyRecord,oneof"`
 }
 
 type OperateRequest_LeaveOutRecord struct {
 	// The id of a record in the bucket, which does not apply any more from now on.
-	LeaveOutRecord string `protobuf:"bytes,31,opt,name=leave_out_record,json=leaveOutRecord,proto3,oneof"`
+	LeaveOutRecord string `protobuf:"bytes,31,opt,name=leave_out_record,json=leaveOutRecord,oneof"`
 }
 
 type OperateRequest_IsolateTenant struct {
 	// The tenant that gets a group of its own. Removing that group undoes it.
-	IsolateTenant string `protobuf:"bytes,32,opt,name=isolate_tenant,json=isolateTenant,proto3,oneof"`
+	IsolateTenant string `protobuf:"bytes,32,opt,name=isolate_tenant,json=isolateTenant,oneof"`
 }
 
 type OperateRequest_DeleteUntil struct {
 	// The router deletes the service, or the whole tenant if the service is empty, up to the given cutoff. The caller must
 	// make sure that no block and no job has data from both sides of the cutoff.
-	DeleteUntil *v1.DeletedService `protobuf:"bytes,33,opt,name=delete_until,json=deleteUntil,proto3,oneof"`
+	DeleteUntil *v1.DeletedService `protobuf:"bytes,33,opt,name=delete_until,json=deleteUntil,oneof"`
 }
 
 type OperateRequest_Decommission struct {
-	Decommission *DecommissionAction `protobuf:"bytes,34,opt,name=decommission,proto3,oneof"`
+	Decommission *DecommissionAction `protobuf:"bytes,34,opt,name=decommission,oneof"`
 }
 
 type OperateRequest_MoveTenant struct {
-	MoveTenant *MoveTenantAction `protobuf:"bytes,35,opt,name=move_tenant,json=moveTenant,proto3,oneof"`
+	MoveTenant *MoveTenantAction `protobuf:"bytes,35,opt,name=move_tenant,json=moveTenant,oneof"`
 }
 
 func (*OperateRequest_SetNodeState) isOperateRequest_Action() {}
@@ -624,8 +624,8 @@ func (*OperateRequest_MoveTenant) isOperateRequest_Action() {}
 // Public.
 type MoveTenantAction struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	GroupId       uint64                 `protobuf:"varint,2,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
+	GroupId       uint64                 `protobuf:"varint,2,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -678,9 +678,9 @@ func (x *MoveTenantAction) GetGroupId() uint64 {
 // Public.
 type DecommissionAction struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	NodeIds []string               `protobuf:"bytes,1,rep,name=node_ids,json=nodeIds,proto3" json:"node_ids,omitempty"`
+	NodeIds []string               `protobuf:"bytes,1,rep,name=node_ids,json=nodeIds" json:"node_ids,omitempty"`
 	// Return the nodes to the state UP instead.
-	Cancel        bool `protobuf:"varint,2,opt,name=cancel,proto3" json:"cancel,omitempty"`
+	Cancel        bool `protobuf:"varint,2,opt,name=cancel" json:"cancel,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -733,9 +733,9 @@ func (x *DecommissionAction) GetCancel() bool {
 // Public.
 type CreateGroupsAction struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Count uint32                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	Count uint32                 `protobuf:"varint,1,opt,name=count" json:"count,omitempty"`
 	// The goal of a rebalance to start afterwards; unset for none.
-	Fill          *v11.RebalanceGoal `protobuf:"bytes,2,opt,name=fill,proto3" json:"fill,omitempty"`
+	Fill          *v11.RebalanceGoal `protobuf:"bytes,2,opt,name=fill" json:"fill,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -788,9 +788,9 @@ func (x *CreateGroupsAction) GetFill() *v11.RebalanceGoal {
 // Public.
 type SplitAction struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	RangeId uint64                 `protobuf:"varint,1,opt,name=range_id,json=rangeId,proto3" json:"range_id,omitempty"`
+	RangeId uint64                 `protobuf:"varint,1,opt,name=range_id,json=rangeId" json:"range_id,omitempty"`
 	// The first point of the second part; 0 splits the range in the middle.
-	At            uint64 `protobuf:"fixed64,2,opt,name=at,proto3" json:"at,omitempty"`
+	At            uint64 `protobuf:"fixed64,2,opt,name=at" json:"at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -843,7 +843,7 @@ func (x *SplitAction) GetAt() uint64 {
 // Public.
 type MergeAction struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	RangeId       uint64                 `protobuf:"varint,1,opt,name=range_id,json=rangeId,proto3" json:"range_id,omitempty"`
+	RangeId       uint64                 `protobuf:"varint,1,opt,name=range_id,json=rangeId" json:"range_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -889,8 +889,8 @@ func (x *MergeAction) GetRangeId() uint64 {
 // Public.
 type MoveAction struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	RangeId       uint64                 `protobuf:"varint,1,opt,name=range_id,json=rangeId,proto3" json:"range_id,omitempty"`
-	GroupId       uint64                 `protobuf:"varint,2,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	RangeId       uint64                 `protobuf:"varint,1,opt,name=range_id,json=rangeId" json:"range_id,omitempty"`
+	GroupId       uint64                 `protobuf:"varint,2,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -943,9 +943,9 @@ func (x *MoveAction) GetGroupId() uint64 {
 // Public.
 type RemoveGroupAction struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
 	// Cancels the removal. The group keeps the ranges that it still has.
-	Keep          bool `protobuf:"varint,2,opt,name=keep,proto3" json:"keep,omitempty"`
+	Keep          bool `protobuf:"varint,2,opt,name=keep" json:"keep,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -998,8 +998,8 @@ func (x *RemoveGroupAction) GetKeep() bool {
 // Public.
 type ControlOperationAction struct {
 	state         protoimpl.MessageState        `protogen:"open.v1"`
-	OperationId   uint64                        `protobuf:"varint,1,opt,name=operation_id,json=operationId,proto3" json:"operation_id,omitempty"`
-	Action        ControlOperationAction_Action `protobuf:"varint,2,opt,name=action,proto3,enum=skerry.node.v1.ControlOperationAction_Action" json:"action,omitempty"`
+	OperationId   uint64                        `protobuf:"varint,1,opt,name=operation_id,json=operationId" json:"operation_id,omitempty"`
+	Action        ControlOperationAction_Action `protobuf:"varint,2,opt,name=action,enum=skerry.node.v1.ControlOperationAction_Action" json:"action,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1050,8 +1050,8 @@ func (x *ControlOperationAction) GetAction() ControlOperationAction_Action {
 
 type StepMoveRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Step          *v1.MoveStep           `protobuf:"bytes,2,opt,name=step,proto3" json:"step,omitempty"`
+	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Step          *v1.MoveStep           `protobuf:"bytes,2,opt,name=step" json:"step,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1102,11 +1102,11 @@ func (x *StepMoveRequest) GetStep() *v1.MoveStep {
 
 type StepMoveResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	Outcome *v1.MoveOutcome        `protobuf:"bytes,1,opt,name=outcome,proto3" json:"outcome,omitempty"`
+	Outcome *v1.MoveOutcome        `protobuf:"bytes,1,opt,name=outcome" json:"outcome,omitempty"`
 	// Why the group refused the step; empty if the step has been applied.
-	Refusal string `protobuf:"bytes,2,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	Refusal string `protobuf:"bytes,2,opt,name=refusal" json:"refusal,omitempty"`
 	// The step had already been applied before this call.
-	Already       bool `protobuf:"varint,3,opt,name=already,proto3" json:"already,omitempty"`
+	Already       bool `protobuf:"varint,3,opt,name=already" json:"already,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1164,13 +1164,13 @@ func (x *StepMoveResponse) GetAlready() bool {
 
 type CopyRangeRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
-	Operation *v11.Operation         `protobuf:"bytes,1,opt,name=operation,proto3" json:"operation,omitempty"`
+	Operation *v11.Operation         `protobuf:"bytes,1,opt,name=operation" json:"operation,omitempty"`
 	// The time slice in nanoseconds after which the call returns; 0 returns shortly before the call's deadline.
-	Slice int64 `protobuf:"varint,2,opt,name=slice,proto3" json:"slice,omitempty"`
+	Slice int64 `protobuf:"varint,2,opt,name=slice" json:"slice,omitempty"`
 	// The ratio of idle time to working time by which the copy is throttled.
-	Rest float64 `protobuf:"fixed64,3,opt,name=rest,proto3" json:"rest,omitempty"`
+	Rest float64 `protobuf:"fixed64,3,opt,name=rest" json:"rest,omitempty"`
 	// 0 for no limit.
-	BytesPerSecond uint64 `protobuf:"varint,4,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
+	BytesPerSecond uint64 `protobuf:"varint,4,opt,name=bytes_per_second,json=bytesPerSecond" json:"bytes_per_second,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1235,13 +1235,13 @@ func (x *CopyRangeRequest) GetBytesPerSecond() uint64 {
 
 type CopyRangeResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	Progress *v11.MoveProgress      `protobuf:"bytes,1,opt,name=progress,proto3" json:"progress,omitempty"`
+	Progress *v11.MoveProgress      `protobuf:"bytes,1,opt,name=progress" json:"progress,omitempty"`
 	// The copy is complete, and the range sealed: the move can be decided.
-	Sealed bool `protobuf:"varint,2,opt,name=sealed,proto3" json:"sealed,omitempty"`
+	Sealed bool `protobuf:"varint,2,opt,name=sealed" json:"sealed,omitempty"`
 	// Why the range cannot be moved at all; empty if it can.
-	Refusal string `protobuf:"bytes,3,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	Refusal string `protobuf:"bytes,3,opt,name=refusal" json:"refusal,omitempty"`
 	// An earlier move whose rows the target still has at the same points. The copy waits until they are purged. Unset if there is none.
-	Obstacle      *v1.Move `protobuf:"bytes,4,opt,name=obstacle,proto3" json:"obstacle,omitempty"`
+	Obstacle      *v1.Move `protobuf:"bytes,4,opt,name=obstacle" json:"obstacle,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1306,9 +1306,9 @@ func (x *CopyRangeResponse) GetObstacle() *v1.Move {
 
 type DigestMoveRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	OperationId   uint64                 `protobuf:"varint,2,opt,name=operation_id,json=operationId,proto3" json:"operation_id,omitempty"`
-	Span          *v1.MovedSpan          `protobuf:"bytes,3,opt,name=span,proto3" json:"span,omitempty"`
+	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	OperationId   uint64                 `protobuf:"varint,2,opt,name=operation_id,json=operationId" json:"operation_id,omitempty"`
+	Span          *v1.MovedSpan          `protobuf:"bytes,3,opt,name=span" json:"span,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1367,8 +1367,8 @@ func (x *DigestMoveRequest) GetSpan() *v1.MovedSpan {
 type DigestMoveResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The sum of the rows' digests, so the digests of several spans can be added up.
-	Digest        []byte `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"`
-	Rows          uint64 `protobuf:"varint,2,opt,name=rows,proto3" json:"rows,omitempty"`
+	Digest        []byte `protobuf:"bytes,1,opt,name=digest" json:"digest,omitempty"`
+	Rows          uint64 `protobuf:"varint,2,opt,name=rows" json:"rows,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1421,9 +1421,9 @@ func (x *DigestMoveResponse) GetRows() uint64 {
 // Public.
 type TransferLeaderAction struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
 	// The node of the new leader. If it is empty, any other voter is chosen.
-	NodeId        string `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	NodeId        string `protobuf:"bytes,2,opt,name=node_id,json=nodeId" json:"node_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1476,16 +1476,16 @@ func (x *TransferLeaderAction) GetNodeId() string {
 type OperateResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// False in a dry run, and if the cluster was already in the requested state.
-	Changed bool `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
+	Changed bool `protobuf:"varint,1,opt,name=changed" json:"changed,omitempty"`
 	// The results of the checks and the next steps, one line each; for display.
-	Steps       []string `protobuf:"bytes,2,rep,name=steps,proto3" json:"steps,omitempty"`
-	MapVersion  uint64   `protobuf:"varint,3,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"`
-	GroupIds    []uint64 `protobuf:"varint,4,rep,packed,name=group_ids,json=groupIds,proto3" json:"group_ids,omitempty"`
-	OperationId uint64   `protobuf:"varint,5,opt,name=operation_id,json=operationId,proto3" json:"operation_id,omitempty"`
-	RebalanceId uint32   `protobuf:"varint,6,opt,name=rebalance_id,json=rebalanceId,proto3" json:"rebalance_id,omitempty"`
+	Steps       []string `protobuf:"bytes,2,rep,name=steps" json:"steps,omitempty"`
+	MapVersion  uint64   `protobuf:"varint,3,opt,name=map_version,json=mapVersion" json:"map_version,omitempty"`
+	GroupIds    []uint64 `protobuf:"varint,4,rep,packed,name=group_ids,json=groupIds" json:"group_ids,omitempty"`
+	OperationId uint64   `protobuf:"varint,5,opt,name=operation_id,json=operationId" json:"operation_id,omitempty"`
+	RebalanceId uint32   `protobuf:"varint,6,opt,name=rebalance_id,json=rebalanceId" json:"rebalance_id,omitempty"`
 	// With apply_record: the deletion, whose service is empty for a whole tenant. The directory's leader only reads it from the
 	// bucket. The router applies it, and then sets changed.
-	RecordedDeletion *v1.DeletedService `protobuf:"bytes,7,opt,name=recorded_deletion,json=recordedDeletion,proto3" json:"recorded_deletion,omitempty"`
+	RecordedDeletion *v1.DeletedService `protobuf:"bytes,7,opt,name=recorded_deletion,json=recordedDeletion" json:"recorded_deletion,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1571,13 +1571,13 @@ func (x *OperateResponse) GetRecordedDeletion() *v1.DeletedService {
 
 type ChangeMembershipRequest struct {
 	state     protoimpl.MessageState         `protogen:"open.v1"`
-	GroupId   uint64                         `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Change    ChangeMembershipRequest_Change `protobuf:"varint,2,opt,name=change,proto3,enum=skerry.node.v1.ChangeMembershipRequest_Change" json:"change,omitempty"`
-	ReplicaId uint64                         `protobuf:"varint,3,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
+	GroupId   uint64                         `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Change    ChangeMembershipRequest_Change `protobuf:"varint,2,opt,name=change,enum=skerry.node.v1.ChangeMembershipRequest_Change" json:"change,omitempty"`
+	ReplicaId uint64                         `protobuf:"varint,3,opt,name=replica_id,json=replicaId" json:"replica_id,omitempty"`
 	// Unset for a removal.
-	NodeId string `protobuf:"bytes,4,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	NodeId string `protobuf:"bytes,4,opt,name=node_id,json=nodeId" json:"node_id,omitempty"`
 	// The Membership.config_id that the change is based on. The change is refused if the membership has changed since.
-	ConfigId      uint64 `protobuf:"varint,5,opt,name=config_id,json=configId,proto3" json:"config_id,omitempty"`
+	ConfigId      uint64 `protobuf:"varint,5,opt,name=config_id,json=configId" json:"config_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1685,7 +1685,7 @@ func (*ChangeMembershipResponse) Descriptor() ([]byte, []int) {
 
 type GroupMembershipRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1729,7 +1729,7 @@ func (x *GroupMembershipRequest) GetGroupId() uint64 {
 
 type GroupMembershipResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Membership    *Membership            `protobuf:"bytes,1,opt,name=membership,proto3" json:"membership,omitempty"`
+	Membership    *Membership            `protobuf:"bytes,1,opt,name=membership" json:"membership,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1773,8 +1773,8 @@ func (x *GroupMembershipResponse) GetMembership() *Membership {
 
 type TransferLeaderRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	ReplicaId     uint64                 `protobuf:"varint,2,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
+	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	ReplicaId     uint64                 `protobuf:"varint,2,opt,name=replica_id,json=replicaId" json:"replica_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1861,8 +1861,8 @@ func (*TransferLeaderResponse) Descriptor() ([]byte, []int) {
 
 type ReplaceRangesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Ranges        *v1.ReplaceRanges      `protobuf:"bytes,2,opt,name=ranges,proto3" json:"ranges,omitempty"`
+	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Ranges        *v1.ReplaceRanges      `protobuf:"bytes,2,opt,name=ranges" json:"ranges,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1914,9 +1914,9 @@ func (x *ReplaceRangesRequest) GetRanges() *v1.ReplaceRanges {
 type ReplaceRangesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Set if the group refuses permanently, because it does not own the ranges to be replaced.
-	Refusal string `protobuf:"bytes,1,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	Refusal string `protobuf:"bytes,1,opt,name=refusal" json:"refusal,omitempty"`
 	// The ranges that the group owns; set only with a refusal.
-	Current       []*v11.Range `protobuf:"bytes,2,rep,name=current,proto3" json:"current,omitempty"`
+	Current       []*v11.Range `protobuf:"bytes,2,rep,name=current" json:"current,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2099,7 +2099,7 @@ const file_node_v1_operations_proto_rawDesc = "" +
 	"\x06ranges\x18\x02 \x01(\v2 .skerry.raftlog.v1.ReplaceRangesR\x06ranges\"e\n" +
 	"\x15ReplaceRangesResponse\x12\x18\n" +
 	"\arefusal\x18\x01 \x01(\tR\arefusal\x122\n" +
-	"\acurrent\x18\x02 \x03(\v2\x18.skerry.cluster.v1.RangeR\acurrentB1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
+	"\acurrent\x18\x02 \x03(\v2\x18.skerry.cluster.v1.RangeR\acurrentB8Z/github.com/skerrydb/skerry/proto/node/v1;nodev1\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_node_v1_operations_proto_rawDescOnce sync.Once

@@ -27,9 +27,9 @@ const (
 type PlacementSamplesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The number of the last counter on the previous page; 0 for the first page.
-	After uint64 `protobuf:"varint,1,opt,name=after,proto3" json:"after,omitempty"`
+	After uint64 `protobuf:"varint,1,opt,name=after" json:"after,omitempty"`
 	// The page size; 0 means the maximum.
-	Limit         uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit         uint32 `protobuf:"varint,2,opt,name=limit" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -81,14 +81,14 @@ func (x *PlacementSamplesRequest) GetLimit() uint32 {
 type PlacementSamplesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Identifies the current run of the node. Counters from different runs are unrelated.
-	ProcessId string `protobuf:"bytes,1,opt,name=process_id,json=processId,proto3" json:"process_id,omitempty"`
+	ProcessId string `protobuf:"bytes,1,opt,name=process_id,json=processId" json:"process_id,omitempty"`
 	// For how long the process has counted, nanoseconds.
-	CountingFor int64 `protobuf:"varint,2,opt,name=counting_for,json=countingFor,proto3" json:"counting_for,omitempty"`
+	CountingFor int64 `protobuf:"varint,2,opt,name=counting_for,json=countingFor" json:"counting_for,omitempty"`
 	// In order of their numbers.
-	Counters []*PlacementCounter `protobuf:"bytes,3,rep,name=counters,proto3" json:"counters,omitempty"`
-	More     bool                `protobuf:"varint,4,opt,name=more,proto3" json:"more,omitempty"`
+	Counters []*PlacementCounter `protobuf:"bytes,3,rep,name=counters" json:"counters,omitempty"`
+	More     bool                `protobuf:"varint,4,opt,name=more" json:"more,omitempty"`
 	// How many counters the process has dropped because of its limits.
-	Dropped       uint64 `protobuf:"varint,5,opt,name=dropped,proto3" json:"dropped,omitempty"`
+	Dropped       uint64 `protobuf:"varint,5,opt,name=dropped" json:"dropped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -162,13 +162,13 @@ func (x *PlacementSamplesResponse) GetDropped() uint64 {
 type PlacementCounter struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Unique within the process. A counter that is dropped and created again gets a new number.
-	Number  uint64 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
-	Tenant  string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	Dataset string `protobuf:"bytes,3,opt,name=dataset,proto3" json:"dataset,omitempty"`
-	Shard   uint32 `protobuf:"varint,4,opt,name=shard,proto3" json:"shard,omitempty"`
-	Owner   string `protobuf:"bytes,5,opt,name=owner,proto3" json:"owner,omitempty"`
+	Number  uint64 `protobuf:"varint,1,opt,name=number" json:"number,omitempty"`
+	Tenant  string `protobuf:"bytes,2,opt,name=tenant" json:"tenant,omitempty"`
+	Dataset string `protobuf:"bytes,3,opt,name=dataset" json:"dataset,omitempty"`
+	Shard   uint32 `protobuf:"varint,4,opt,name=shard" json:"shard,omitempty"`
+	Owner   string `protobuf:"bytes,5,opt,name=owner" json:"owner,omitempty"`
 	// The bytes added since the counter was created. The value never decreases.
-	Bytes         uint64 `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Bytes         uint64 `protobuf:"varint,6,opt,name=bytes" json:"bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -249,12 +249,12 @@ func (x *PlacementCounter) GetBytes() uint64 {
 type DescribePlacementRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Empty for all tenants.
-	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Tenant string `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
 	// The page starts after this dataset, in order of tenant and name. Both are empty for the first page.
-	AfterTenant  string `protobuf:"bytes,2,opt,name=after_tenant,json=afterTenant,proto3" json:"after_tenant,omitempty"`
-	AfterDataset string `protobuf:"bytes,3,opt,name=after_dataset,json=afterDataset,proto3" json:"after_dataset,omitempty"`
+	AfterTenant  string `protobuf:"bytes,2,opt,name=after_tenant,json=afterTenant" json:"after_tenant,omitempty"`
+	AfterDataset string `protobuf:"bytes,3,opt,name=after_dataset,json=afterDataset" json:"after_dataset,omitempty"`
 	// The page size; 0 means 100.
-	Limit         uint32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit         uint32 `protobuf:"varint,4,opt,name=limit" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -320,24 +320,24 @@ func (x *DescribePlacementRequest) GetLimit() uint32 {
 // Public.
 type DescribePlacementResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
-	NodeId string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	NodeId string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId" json:"node_id,omitempty"`
 	// When the node became responsible for placement, when it last computed rules, and when it last wrote both objects. Unix
 	// nanoseconds; 0 means never.
-	Since     int64 `protobuf:"varint,2,opt,name=since,proto3" json:"since,omitempty"`
-	CreatedAt int64 `protobuf:"varint,3,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
-	WrittenAt int64 `protobuf:"varint,4,opt,name=written_at,json=writtenAt,proto3" json:"written_at,omitempty"`
+	Since     int64 `protobuf:"varint,2,opt,name=since" json:"since,omitempty"`
+	CreatedAt int64 `protobuf:"varint,3,opt,name=created_at,json=createdAt" json:"created_at,omitempty"`
+	WrittenAt int64 `protobuf:"varint,4,opt,name=written_at,json=writtenAt" json:"written_at,omitempty"`
 	// Why rules are not being computed or written, for display; empty if they are.
-	Error string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
+	Error string `protobuf:"bytes,5,opt,name=error" json:"error,omitempty"`
 	// The number of tracked rates, and of counters, rates and rules that were dropped because of limits.
-	Rates   uint64 `protobuf:"varint,6,opt,name=rates,proto3" json:"rates,omitempty"`
-	Dropped uint64 `protobuf:"varint,7,opt,name=dropped,proto3" json:"dropped,omitempty"`
+	Rates   uint64 `protobuf:"varint,6,opt,name=rates" json:"rates,omitempty"`
+	Dropped uint64 `protobuf:"varint,7,opt,name=dropped" json:"dropped,omitempty"`
 	// The location of the objects, for display.
-	Bucket string `protobuf:"bytes,8,opt,name=bucket,proto3" json:"bucket,omitempty"`
+	Bucket string `protobuf:"bytes,8,opt,name=bucket" json:"bucket,omitempty"`
 	// The number of matching datasets on all pages.
-	DatasetsTotal uint64 `protobuf:"varint,9,opt,name=datasets_total,json=datasetsTotal,proto3" json:"datasets_total,omitempty"`
+	DatasetsTotal uint64 `protobuf:"varint,9,opt,name=datasets_total,json=datasetsTotal" json:"datasets_total,omitempty"`
 	// In order of tenants and names.
-	Datasets      []*PlacedDataset `protobuf:"bytes,10,rep,name=datasets,proto3" json:"datasets,omitempty"`
-	More          bool             `protobuf:"varint,11,opt,name=more,proto3" json:"more,omitempty"`
+	Datasets      []*PlacedDataset `protobuf:"bytes,10,rep,name=datasets" json:"datasets,omitempty"`
+	More          bool             `protobuf:"varint,11,opt,name=more" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -452,17 +452,17 @@ func (x *DescribePlacementResponse) GetMore() bool {
 // Public.
 type PlacedDataset struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
-	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	Name   string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Tenant string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
+	Name   string                 `protobuf:"bytes,2,opt,name=name" json:"name,omitempty"`
 	// The rule's tenant index is not meaningful here.
-	Rule *adaptiveplacement.DatasetPlacement `protobuf:"bytes,3,opt,name=rule,proto3" json:"rule,omitempty"`
+	Rule *adaptiveplacement.DatasetPlacement `protobuf:"bytes,3,opt,name=rule" json:"rule,omitempty"`
 	// The standard deviation as published, and its actual value, in bytes per second.
-	StdDev    uint64 `protobuf:"varint,4,opt,name=std_dev,json=stdDev,proto3" json:"std_dev,omitempty"`
-	Deviation uint64 `protobuf:"varint,5,opt,name=deviation,proto3" json:"deviation,omitempty"`
+	StdDev    uint64 `protobuf:"varint,4,opt,name=std_dev,json=stdDev" json:"std_dev,omitempty"`
+	Deviation uint64 `protobuf:"varint,5,opt,name=deviation" json:"deviation,omitempty"`
 	// Empty if the dataset has had no recent data. Its rule stays until it expires.
-	Shards []*PlacedShard `protobuf:"bytes,6,rep,name=shards,proto3" json:"shards,omitempty"`
+	Shards []*PlacedShard `protobuf:"bytes,6,rep,name=shards" json:"shards,omitempty"`
 	// Why the tenant has the rule's limit, for display.
-	TenantReason  string `protobuf:"bytes,7,opt,name=tenant_reason,json=tenantReason,proto3" json:"tenant_reason,omitempty"`
+	TenantReason  string `protobuf:"bytes,7,opt,name=tenant_reason,json=tenantReason" json:"tenant_reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -549,10 +549,10 @@ func (x *PlacedDataset) GetTenantReason() string {
 // Public.
 type PlacedShard struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Id    uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Owner string                 `protobuf:"bytes,2,opt,name=owner,proto3" json:"owner,omitempty"`
+	Id    uint32                 `protobuf:"varint,1,opt,name=id" json:"id,omitempty"`
+	Owner string                 `protobuf:"bytes,2,opt,name=owner" json:"owner,omitempty"`
 	// Bytes per second.
-	Usage         uint64 `protobuf:"varint,3,opt,name=usage,proto3" json:"usage,omitempty"`
+	Usage         uint64 `protobuf:"varint,3,opt,name=usage" json:"usage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -661,7 +661,7 @@ const file_node_v1_placement_proto_rawDesc = "" +
 	"\vPlacedShard\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x14\n" +
-	"\x05usage\x18\x03 \x01(\x04R\x05usageB1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
+	"\x05usage\x18\x03 \x01(\x04R\x05usageB8Z/github.com/skerrydb/skerry/proto/node/v1;nodev1\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_node_v1_placement_proto_rawDescOnce sync.Once

@@ -140,16 +140,16 @@ func (RebalanceAction_Action) EnumDescriptor() ([]byte, []int) {
 // Public.
 type Load struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
-	Blocks uint64                 `protobuf:"varint,1,opt,name=blocks,proto3" json:"blocks,omitempty"`
+	Blocks uint64                 `protobuf:"varint,1,opt,name=blocks" json:"blocks,omitempty"`
 	// The estimated uncompressed size of the index.
-	Bytes uint64 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Bytes uint64 `protobuf:"varint,2,opt,name=bytes" json:"bytes,omitempty"`
 	// Recent rates per second: added blocks, their bytes, queries, and the seconds spent in those queries.
-	Adds         float64 `protobuf:"fixed64,3,opt,name=adds,proto3" json:"adds,omitempty"`
-	AddedBytes   float64 `protobuf:"fixed64,4,opt,name=added_bytes,json=addedBytes,proto3" json:"added_bytes,omitempty"`
-	Queries      float64 `protobuf:"fixed64,5,opt,name=queries,proto3" json:"queries,omitempty"`
-	QuerySeconds float64 `protobuf:"fixed64,6,opt,name=query_seconds,json=querySeconds,proto3" json:"query_seconds,omitempty"`
+	Adds         float64 `protobuf:"fixed64,3,opt,name=adds" json:"adds,omitempty"`
+	AddedBytes   float64 `protobuf:"fixed64,4,opt,name=added_bytes,json=addedBytes" json:"added_bytes,omitempty"`
+	Queries      float64 `protobuf:"fixed64,5,opt,name=queries" json:"queries,omitempty"`
+	QuerySeconds float64 `protobuf:"fixed64,6,opt,name=query_seconds,json=querySeconds" json:"query_seconds,omitempty"`
 	// Blocks per second that the span's compaction jobs reported as results.
-	Results       float64 `protobuf:"fixed64,7,opt,name=results,proto3" json:"results,omitempty"`
+	Results       float64 `protobuf:"fixed64,7,opt,name=results" json:"results,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -237,11 +237,11 @@ func (x *Load) GetResults() float64 {
 // Public.
 type LoadSample struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	Keyspace v1.Keyspace            `protobuf:"varint,1,opt,name=keyspace,proto3,enum=skerry.cluster.v1.Keyspace" json:"keyspace,omitempty"`
+	Keyspace v1.Keyspace            `protobuf:"varint,1,opt,name=keyspace,enum=skerry.cluster.v1.Keyspace" json:"keyspace,omitempty"`
 	// The first and last point, both inclusive.
-	First         uint64 `protobuf:"fixed64,2,opt,name=first,proto3" json:"first,omitempty"`
-	Last          uint64 `protobuf:"fixed64,3,opt,name=last,proto3" json:"last,omitempty"`
-	Load          *Load  `protobuf:"bytes,4,opt,name=load,proto3" json:"load,omitempty"`
+	First         uint64 `protobuf:"fixed64,2,opt,name=first" json:"first,omitempty"`
+	Last          uint64 `protobuf:"fixed64,3,opt,name=last" json:"last,omitempty"`
+	Load          *Load  `protobuf:"bytes,4,opt,name=load" json:"load,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -307,13 +307,13 @@ func (x *LoadSample) GetLoad() *Load {
 type MeasureLoadRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The approximate number of call samples to return; 0 for none.
-	Samples uint32 `protobuf:"varint,1,opt,name=samples,proto3" json:"samples,omitempty"`
+	Samples uint32 `protobuf:"varint,1,opt,name=samples" json:"samples,omitempty"`
 	// The ranges to measure the size of. The node must have a replica of their groups.
-	Ranges []*v1.Range `protobuf:"bytes,2,rep,name=ranges,proto3" json:"ranges,omitempty"`
+	Ranges []*v1.Range `protobuf:"bytes,2,rep,name=ranges" json:"ranges,omitempty"`
 	// Adjacent points may be combined into one sample if together they have fewer blocks than this.
-	Grain uint64 `protobuf:"varint,3,opt,name=grain,proto3" json:"grain,omitempty"`
+	Grain uint64 `protobuf:"varint,3,opt,name=grain" json:"grain,omitempty"`
 	// Tenants, given by their first points, that get a separate sample for each shard, however small.
-	HotTenants    []uint64 `protobuf:"fixed64,4,rep,packed,name=hot_tenants,json=hotTenants,proto3" json:"hot_tenants,omitempty"`
+	HotTenants    []uint64 `protobuf:"fixed64,4,rep,packed,name=hot_tenants,json=hotTenants" json:"hot_tenants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -378,9 +378,9 @@ func (x *MeasureLoadRequest) GetHotTenants() []uint64 {
 
 type MeasureLoadResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	Samples []*LoadSample          `protobuf:"bytes,1,rep,name=samples,proto3" json:"samples,omitempty"`
+	Samples []*LoadSample          `protobuf:"bytes,1,rep,name=samples" json:"samples,omitempty"`
 	// The number of ranges whose size is still being counted. The caller should retry.
-	Uncounted     uint32 `protobuf:"varint,2,opt,name=uncounted,proto3" json:"uncounted,omitempty"`
+	Uncounted     uint32 `protobuf:"varint,2,opt,name=uncounted" json:"uncounted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -432,7 +432,7 @@ func (x *MeasureLoadResponse) GetUncounted() uint32 {
 // Public.
 type PlanRebalanceRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Goal          *v1.RebalanceGoal      `protobuf:"bytes,1,opt,name=goal,proto3" json:"goal,omitempty"`
+	Goal          *v1.RebalanceGoal      `protobuf:"bytes,1,opt,name=goal" json:"goal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -478,9 +478,9 @@ func (x *PlanRebalanceRequest) GetGoal() *v1.RebalanceGoal {
 type PlanRebalanceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Unset while the load is still being measured. The caller should retry.
-	Plan *RebalancePlan `protobuf:"bytes,1,opt,name=plan,proto3" json:"plan,omitempty"`
+	Plan *RebalancePlan `protobuf:"bytes,1,opt,name=plan" json:"plan,omitempty"`
 	// What the measurement is waiting for, for display.
-	Waits         string `protobuf:"bytes,2,opt,name=waits,proto3" json:"waits,omitempty"`
+	Waits         string `protobuf:"bytes,2,opt,name=waits" json:"waits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -534,24 +534,24 @@ func (x *PlanRebalanceResponse) GetWaits() string {
 type RebalancePlan struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The id with which the plan can be started, for a limited time.
-	Id    string            `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Moves []*v1.PlannedMove `protobuf:"bytes,2,rep,name=moves,proto3" json:"moves,omitempty"`
+	Id    string            `protobuf:"bytes,1,opt,name=id" json:"id,omitempty"`
+	Moves []*v1.PlannedMove `protobuf:"bytes,2,rep,name=moves" json:"moves,omitempty"`
 	// In order of their ids.
-	Groups []*GroupLoad `protobuf:"bytes,3,rep,name=groups,proto3" json:"groups,omitempty"`
-	Before *Skew        `protobuf:"bytes,4,opt,name=before,proto3" json:"before,omitempty"`
-	After  *Skew        `protobuf:"bytes,5,opt,name=after,proto3" json:"after,omitempty"`
+	Groups []*GroupLoad `protobuf:"bytes,3,rep,name=groups" json:"groups,omitempty"`
+	Before *Skew        `protobuf:"bytes,4,opt,name=before" json:"before,omitempty"`
+	After  *Skew        `protobuf:"bytes,5,opt,name=after" json:"after,omitempty"`
 	// Which imbalances remain and why, for display.
-	Notes []string `protobuf:"bytes,6,rep,name=notes,proto3" json:"notes,omitempty"`
+	Notes []string `protobuf:"bytes,6,rep,name=notes" json:"notes,omitempty"`
 	// An imbalance remains, and some groups cannot take part in moves.
-	Hindered bool `protobuf:"varint,7,opt,name=hindered,proto3" json:"hindered,omitempty"`
+	Hindered bool `protobuf:"varint,7,opt,name=hindered" json:"hindered,omitempty"`
 	// The ids that new groups will get, and the groups that are removed once their ranges have moved.
-	CreatedGroups []uint64 `protobuf:"varint,8,rep,packed,name=created_groups,json=createdGroups,proto3" json:"created_groups,omitempty"`
-	RemovedGroups []uint64 `protobuf:"varint,9,rep,packed,name=removed_groups,json=removedGroups,proto3" json:"removed_groups,omitempty"`
+	CreatedGroups []uint64 `protobuf:"varint,8,rep,packed,name=created_groups,json=createdGroups" json:"created_groups,omitempty"`
+	RemovedGroups []uint64 `protobuf:"varint,9,rep,packed,name=removed_groups,json=removedGroups" json:"removed_groups,omitempty"`
 	// The number of groups with streams.
-	StreamGroupsBefore uint32 `protobuf:"varint,10,opt,name=stream_groups_before,json=streamGroupsBefore,proto3" json:"stream_groups_before,omitempty"`
-	StreamGroupsAfter  uint32 `protobuf:"varint,11,opt,name=stream_groups_after,json=streamGroupsAfter,proto3" json:"stream_groups_after,omitempty"`
+	StreamGroupsBefore uint32 `protobuf:"varint,10,opt,name=stream_groups_before,json=streamGroupsBefore" json:"stream_groups_before,omitempty"`
+	StreamGroupsAfter  uint32 `protobuf:"varint,11,opt,name=stream_groups_after,json=streamGroupsAfter" json:"stream_groups_after,omitempty"`
 	// The number of groups or of stream groups is due to change, or the goal overrules such a change.
-	Resizes       bool `protobuf:"varint,12,opt,name=resizes,proto3" json:"resizes,omitempty"`
+	Resizes       bool `protobuf:"varint,12,opt,name=resizes" json:"resizes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -674,9 +674,9 @@ func (x *RebalancePlan) GetResizes() bool {
 // Public.
 type GroupLoad struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Before        *Load                  `protobuf:"bytes,2,opt,name=before,proto3" json:"before,omitempty"`
-	After         *Load                  `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"`
+	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Before        *Load                  `protobuf:"bytes,2,opt,name=before" json:"before,omitempty"`
+	After         *Load                  `protobuf:"bytes,3,opt,name=after" json:"after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -736,8 +736,8 @@ func (x *GroupLoad) GetAfter() *Load {
 // Public.
 type Skew struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Load          float64                `protobuf:"fixed64,1,opt,name=load,proto3" json:"load,omitempty"`
-	Size          float64                `protobuf:"fixed64,2,opt,name=size,proto3" json:"size,omitempty"`
+	Load          float64                `protobuf:"fixed64,1,opt,name=load" json:"load,omitempty"`
+	Size          float64                `protobuf:"fixed64,2,opt,name=size" json:"size,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -791,19 +791,19 @@ func (x *Skew) GetSize() float64 {
 type RebalanceStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The latest rebalance; unset if there has never been one.
-	Rebalance *v1.Rebalance `protobuf:"bytes,1,opt,name=rebalance,proto3" json:"rebalance,omitempty"`
+	Rebalance *v1.Rebalance `protobuf:"bytes,1,opt,name=rebalance" json:"rebalance,omitempty"`
 	// The stage of each move, unless the rebalance is done. For a stopped one, it says where the spans are now.
-	Stages []RebalanceStatus_Stage `protobuf:"varint,2,rep,packed,name=stages,proto3,enum=skerry.node.v1.RebalanceStatus_Stage" json:"stages,omitempty"`
+	Stages []RebalanceStatus_Stage `protobuf:"varint,2,rep,packed,name=stages,enum=skerry.node.v1.RebalanceStatus_Stage" json:"stages,omitempty"`
 	// Why the rebalance is blocked, or why none is started; for display.
-	Waits string `protobuf:"bytes,3,opt,name=waits,proto3" json:"waits,omitempty"`
+	Waits string `protobuf:"bytes,3,opt,name=waits" json:"waits,omitempty"`
 	// The last measured skew; unset if none was measured.
-	Skew *Skew `protobuf:"bytes,4,opt,name=skew,proto3" json:"skew,omitempty"`
+	Skew *Skew `protobuf:"bytes,4,opt,name=skew" json:"skew,omitempty"`
 	// The number of moves that would fix a lasting imbalance.
-	AdvisedMoves uint32 `protobuf:"varint,5,opt,name=advised_moves,json=advisedMoves,proto3" json:"advised_moves,omitempty"`
+	AdvisedMoves uint32 `protobuf:"varint,5,opt,name=advised_moves,json=advisedMoves" json:"advised_moves,omitempty"`
 	// The remaining steps to spread replicas and leaders over the nodes, for display; empty if there are none.
-	Spreading string `protobuf:"bytes,6,opt,name=spreading,proto3" json:"spreading,omitempty"`
+	Spreading string `protobuf:"bytes,6,opt,name=spreading" json:"spreading,omitempty"`
 	// What prevents replicas from being spread further, for display; empty if nothing does.
-	SpreadingBlocked string `protobuf:"bytes,7,opt,name=spreading_blocked,json=spreadingBlocked,proto3" json:"spreading_blocked,omitempty"`
+	SpreadingBlocked string `protobuf:"bytes,7,opt,name=spreading_blocked,json=spreadingBlocked" json:"spreading_blocked,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -891,15 +891,15 @@ func (x *RebalanceStatus) GetSpreadingBlocked() string {
 // Public.
 type RebalanceAction struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
-	Action RebalanceAction_Action `protobuf:"varint,1,opt,name=action,proto3,enum=skerry.node.v1.RebalanceAction_Action" json:"action,omitempty"`
+	Action RebalanceAction_Action `protobuf:"varint,1,opt,name=action,enum=skerry.node.v1.RebalanceAction_Action" json:"action,omitempty"`
 	// For START without a goal: the id of a plan from PlanRebalance.
-	PlanId string `protobuf:"bytes,2,opt,name=plan_id,json=planId,proto3" json:"plan_id,omitempty"`
+	PlanId string `protobuf:"bytes,2,opt,name=plan_id,json=planId" json:"plan_id,omitempty"`
 	// The limits of the rebalance. With START, 0 uses the cluster's setting. With RESUME, which also works on a running rebalance, 0
 	// keeps the current limit.
-	BytesPerSecond uint64 `protobuf:"varint,3,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
-	MovesAtOnce    uint32 `protobuf:"varint,4,opt,name=moves_at_once,json=movesAtOnce,proto3" json:"moves_at_once,omitempty"`
+	BytesPerSecond uint64 `protobuf:"varint,3,opt,name=bytes_per_second,json=bytesPerSecond" json:"bytes_per_second,omitempty"`
+	MovesAtOnce    uint32 `protobuf:"varint,4,opt,name=moves_at_once,json=movesAtOnce" json:"moves_at_once,omitempty"`
 	// START without a plan id: the cluster makes a plan for this goal once its groups are ready.
-	Goal          *v1.RebalanceGoal `protobuf:"bytes,5,opt,name=goal,proto3" json:"goal,omitempty"`
+	Goal          *v1.RebalanceGoal `protobuf:"bytes,5,opt,name=goal" json:"goal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1050,7 +1050,7 @@ const file_node_v1_rebalance_proto_rawDesc = "" +
 	"\fACTION_START\x10\x01\x12\x10\n" +
 	"\fACTION_PAUSE\x10\x02\x12\x11\n" +
 	"\rACTION_RESUME\x10\x03\x12\x0f\n" +
-	"\vACTION_STOP\x10\x04B1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
+	"\vACTION_STOP\x10\x04B8Z/github.com/skerrydb/skerry/proto/node/v1;nodev1\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_node_v1_rebalance_proto_rawDescOnce sync.Once

@@ -307,37 +307,37 @@ func (DiskReport_Health) EnumDescriptor() ([]byte, []int) {
 // Public.
 type GroupReplica struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
-	GroupId   uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	ReplicaId uint64                 `protobuf:"varint,2,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
+	GroupId   uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	ReplicaId uint64                 `protobuf:"varint,2,opt,name=replica_id,json=replicaId" json:"replica_id,omitempty"`
 	// 0 if unknown.
-	LeaderReplicaId uint64 `protobuf:"varint,3,opt,name=leader_replica_id,json=leaderReplicaId,proto3" json:"leader_replica_id,omitempty"`
-	Term            uint64 `protobuf:"varint,4,opt,name=term,proto3" json:"term,omitempty"`
-	AppliedIndex    uint64 `protobuf:"varint,5,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
-	LeaderEpoch     uint64 `protobuf:"varint,6,opt,name=leader_epoch,json=leaderEpoch,proto3" json:"leader_epoch,omitempty"`
+	LeaderReplicaId uint64 `protobuf:"varint,3,opt,name=leader_replica_id,json=leaderReplicaId" json:"leader_replica_id,omitempty"`
+	Term            uint64 `protobuf:"varint,4,opt,name=term" json:"term,omitempty"`
+	AppliedIndex    uint64 `protobuf:"varint,5,opt,name=applied_index,json=appliedIndex" json:"applied_index,omitempty"`
+	LeaderEpoch     uint64 `protobuf:"varint,6,opt,name=leader_epoch,json=leaderEpoch" json:"leader_epoch,omitempty"`
 	// Unix nanoseconds.
-	LogTime int64  `protobuf:"varint,7,opt,name=log_time,json=logTime,proto3" json:"log_time,omitempty"`
-	Blocks  uint64 `protobuf:"varint,8,opt,name=blocks,proto3" json:"blocks,omitempty"`
+	LogTime int64  `protobuf:"varint,7,opt,name=log_time,json=logTime" json:"log_time,omitempty"`
+	Blocks  uint64 `protobuf:"varint,8,opt,name=blocks" json:"blocks,omitempty"`
 	// The ranges that the group owns, according to its own state.
-	Ranges []*v1.Range `protobuf:"bytes,9,rep,name=ranges,proto3" json:"ranges,omitempty"`
+	Ranges []*v1.Range `protobuf:"bytes,9,rep,name=ranges" json:"ranges,omitempty"`
 	// Set if the replica could not be read.
-	Error string `protobuf:"bytes,10,opt,name=error,proto3" json:"error,omitempty"`
+	Error string `protobuf:"bytes,10,opt,name=error" json:"error,omitempty"`
 	// The total size of the blocks' objects.
-	ObjectBytes uint64 `protobuf:"varint,11,opt,name=object_bytes,json=objectBytes,proto3" json:"object_bytes,omitempty"`
+	ObjectBytes uint64 `protobuf:"varint,11,opt,name=object_bytes,json=objectBytes" json:"object_bytes,omitempty"`
 	// The membership that the replica has applied; unset if unknown.
-	Membership *Membership `protobuf:"bytes,12,opt,name=membership,proto3" json:"membership,omitempty"`
+	Membership *Membership `protobuf:"bytes,12,opt,name=membership" json:"membership,omitempty"`
 	// The replica has applied the group's InitGroup command.
-	Initialised bool         `protobuf:"varint,13,opt,name=initialised,proto3" json:"initialised,omitempty"`
-	State       ReplicaState `protobuf:"varint,14,opt,name=state,proto3,enum=skerry.node.v1.ReplicaState" json:"state,omitempty"`
+	Initialised bool         `protobuf:"varint,13,opt,name=initialised" json:"initialised,omitempty"`
+	State       ReplicaState `protobuf:"varint,14,opt,name=state,enum=skerry.node.v1.ReplicaState" json:"state,omitempty"`
 	// The range moves that the group takes part in.
-	Moves []*v11.Move `protobuf:"bytes,15,rep,name=moves,proto3" json:"moves,omitempty"`
+	Moves []*v11.Move `protobuf:"bytes,15,rep,name=moves" json:"moves,omitempty"`
 	// The group owns no ranges, but still has tombstones to hand over to other groups.
-	Strays bool `protobuf:"varint,16,opt,name=strays,proto3" json:"strays,omitempty"`
+	Strays bool `protobuf:"varint,16,opt,name=strays" json:"strays,omitempty"`
 	// Set if the replica has stopped permanently (its state is FAILED), or is running with data that it cannot fully read.
-	Failure *ReplicaFailure `protobuf:"bytes,17,opt,name=failure,proto3" json:"failure,omitempty"`
+	Failure *ReplicaFailure `protobuf:"bytes,17,opt,name=failure" json:"failure,omitempty"`
 	// Set by a leader: for each follower that has stopped responding, the nanoseconds since its last response, by replica id.
-	SilentFollowers map[uint64]int64 `protobuf:"bytes,18,rep,name=silent_followers,json=silentFollowers,proto3" json:"silent_followers,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	SilentFollowers map[uint64]int64 `protobuf:"bytes,18,rep,name=silent_followers,json=silentFollowers" json:"silent_followers,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// Set by a leader: the replica ids of the voters that have just responded.
-	RespondingVoters []uint64 `protobuf:"varint,19,rep,packed,name=responding_voters,json=respondingVoters,proto3" json:"responding_voters,omitempty"`
+	RespondingVoters []uint64 `protobuf:"varint,19,rep,packed,name=responding_voters,json=respondingVoters" json:"responding_voters,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -510,13 +510,13 @@ func (x *GroupReplica) GetRespondingVoters() []uint64 {
 type ReplicaFailure struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The full description, for display.
-	Error string `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`
+	Error string `protobuf:"bytes,1,opt,name=error" json:"error,omitempty"`
 	// The log entry that could not be applied. It is 0 if the cause is damaged data on this node.
-	Entry uint64 `protobuf:"varint,2,opt,name=entry,proto3" json:"entry,omitempty"`
+	Entry uint64 `protobuf:"varint,2,opt,name=entry" json:"entry,omitempty"`
 	// The block that the failing command adds; empty for other commands.
-	BlockId string `protobuf:"bytes,3,opt,name=block_id,json=blockId,proto3" json:"block_id,omitempty"`
+	BlockId string `protobuf:"bytes,3,opt,name=block_id,json=blockId" json:"block_id,omitempty"`
 	// An earlier replica of the group has also failed in this process, so recreating it on this node may not help.
-	Repeated      bool `protobuf:"varint,4,opt,name=repeated,proto3" json:"repeated,omitempty"`
+	Repeated      bool `protobuf:"varint,4,opt,name=repeated" json:"repeated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -584,11 +584,11 @@ func (x *ReplicaFailure) GetRepeated() bool {
 type Membership struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Grows with every change.
-	ConfigId uint64            `protobuf:"varint,1,opt,name=config_id,json=configId,proto3" json:"config_id,omitempty"`
-	Voters   map[uint64]string `protobuf:"bytes,2,rep,name=voters,proto3" json:"voters,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	Learners map[uint64]string `protobuf:"bytes,3,rep,name=learners,proto3" json:"learners,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	ConfigId uint64            `protobuf:"varint,1,opt,name=config_id,json=configId" json:"config_id,omitempty"`
+	Voters   map[uint64]string `protobuf:"bytes,2,rep,name=voters" json:"voters,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Learners map[uint64]string `protobuf:"bytes,3,rep,name=learners" json:"learners,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// The ids of former members. They can never be added again.
-	Removed       []uint64 `protobuf:"varint,4,rep,packed,name=removed,proto3" json:"removed,omitempty"`
+	Removed       []uint64 `protobuf:"varint,4,rep,packed,name=removed" json:"removed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -656,16 +656,16 @@ func (x *Membership) GetRemoved() []uint64 {
 type ClockReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The id of the last ClockReference that the node received; 0 if none.
-	Reference uint64 `protobuf:"fixed64,1,opt,name=reference,proto3" json:"reference,omitempty"`
+	Reference uint64 `protobuf:"fixed64,1,opt,name=reference" json:"reference,omitempty"`
 	// The reference moment according to this node's wall clock, in Unix nanoseconds.
-	Zero    int64               `protobuf:"varint,2,opt,name=zero,proto3" json:"zero,omitempty"`
-	Verdict ClockReport_Verdict `protobuf:"varint,3,opt,name=verdict,proto3,enum=skerry.node.v1.ClockReport_Verdict" json:"verdict,omitempty"`
+	Zero    int64               `protobuf:"varint,2,opt,name=zero" json:"zero,omitempty"`
+	Verdict ClockReport_Verdict `protobuf:"varint,3,opt,name=verdict,enum=skerry.node.v1.ClockReport_Verdict" json:"verdict,omitempty"`
 	// Nanoseconds by which the clock is ahead of the majority's.
-	Ahead int64 `protobuf:"varint,4,opt,name=ahead,proto3" json:"ahead,omitempty"`
+	Ahead int64 `protobuf:"varint,4,opt,name=ahead" json:"ahead,omitempty"`
 	// The reference moment in the node's steady time, in Unix nanoseconds; 0 if it has none yet. A leader that has just started adopts it.
-	Steady int64 `protobuf:"varint,5,opt,name=steady,proto3" json:"steady,omitempty"`
+	Steady int64 `protobuf:"varint,5,opt,name=steady" json:"steady,omitempty"`
 	// The node's running time when it made the report, Unix nanoseconds; 0 for none.
-	Running       int64 `protobuf:"varint,6,opt,name=running,proto3" json:"running,omitempty"`
+	Running       int64 `protobuf:"varint,6,opt,name=running" json:"running,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -747,72 +747,72 @@ func (x *ClockReport) GetRunning() int64 {
 type NodeReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The node's current record, as it would be registered.
-	Node      *v1.Node        `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	ProcessId string          `protobuf:"bytes,2,opt,name=process_id,json=processId,proto3" json:"process_id,omitempty"`
-	Replicas  []*GroupReplica `protobuf:"bytes,3,rep,name=replicas,proto3" json:"replicas,omitempty"`
-	Disk      *DiskReport     `protobuf:"bytes,4,opt,name=disk,proto3" json:"disk,omitempty"`
+	Node      *v1.Node        `protobuf:"bytes,1,opt,name=node" json:"node,omitempty"`
+	ProcessId string          `protobuf:"bytes,2,opt,name=process_id,json=processId" json:"process_id,omitempty"`
+	Replicas  []*GroupReplica `protobuf:"bytes,3,rep,name=replicas" json:"replicas,omitempty"`
+	Disk      *DiskReport     `protobuf:"bytes,4,opt,name=disk" json:"disk,omitempty"`
 	// The version of the node's copy of the map.
-	MapVersion uint64 `protobuf:"varint,5,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"`
+	MapVersion uint64 `protobuf:"varint,5,opt,name=map_version,json=mapVersion" json:"map_version,omitempty"`
 	// The node is about to stop, and is transferring its leaderships.
-	Stopping bool `protobuf:"varint,6,opt,name=stopping,proto3" json:"stopping,omitempty"`
+	Stopping bool `protobuf:"varint,6,opt,name=stopping" json:"stopping,omitempty"`
 	// Clients have added blocks through the process.
-	ServesClients bool             `protobuf:"varint,7,opt,name=serves_clients,json=servesClients,proto3" json:"serves_clients,omitempty"`
-	Retention     *RetentionReport `protobuf:"bytes,8,opt,name=retention,proto3" json:"retention,omitempty"`
+	ServesClients bool             `protobuf:"varint,7,opt,name=serves_clients,json=servesClients" json:"serves_clients,omitempty"`
+	Retention     *RetentionReport `protobuf:"bytes,8,opt,name=retention" json:"retention,omitempty"`
 	// Never set. It stays for the programs that read it.
-	NamelessCallers []string     `protobuf:"bytes,9,rep,name=nameless_callers,json=namelessCallers,proto3" json:"nameless_callers,omitempty"`
-	Clock           *ClockReport `protobuf:"bytes,10,opt,name=clock,proto3" json:"clock,omitempty"`
+	NamelessCallers []string     `protobuf:"bytes,9,rep,name=nameless_callers,json=namelessCallers" json:"nameless_callers,omitempty"`
+	Clock           *ClockReport `protobuf:"bytes,10,opt,name=clock" json:"clock,omitempty"`
 	// The certificates that the node's TLS configuration uses; empty without TLS.
-	Certificates []*CertificateReport `protobuf:"bytes,11,rep,name=certificates,proto3" json:"certificates,omitempty"`
-	Reads        *ReadReport          `protobuf:"bytes,12,opt,name=reads,proto3" json:"reads,omitempty"`
+	Certificates []*CertificateReport `protobuf:"bytes,11,rep,name=certificates" json:"certificates,omitempty"`
+	Reads        *ReadReport          `protobuf:"bytes,12,opt,name=reads" json:"reads,omitempty"`
 	// The ratio of idle time to working time by which range moves should be throttled to protect the node's clients; 0 if it has no clients.
-	MoveRest float64 `protobuf:"fixed64,13,opt,name=move_rest,json=moveRest,proto3" json:"move_rest,omitempty"`
+	MoveRest float64 `protobuf:"fixed64,13,opt,name=move_rest,json=moveRest" json:"move_rest,omitempty"`
 	// Set only if the cluster must not use the node's bucket.
-	Bucket *BucketReport `protobuf:"bytes,14,opt,name=bucket,proto3" json:"bucket,omitempty"`
+	Bucket *BucketReport `protobuf:"bytes,14,opt,name=bucket" json:"bucket,omitempty"`
 	// Why the node would fail to write scheduled backups to their folder if it led the directory; empty if it could write them.
-	BackupFolderError string `protobuf:"bytes,15,opt,name=backup_folder_error,json=backupFolderError,proto3" json:"backup_folder_error,omitempty"`
+	BackupFolderError string `protobuf:"bytes,15,opt,name=backup_folder_error,json=backupFolderError" json:"backup_folder_error,omitempty"`
 	// The settings, such as grpc.address, of the ports that other machines can use without authentication.
-	OpenPorts []string `protobuf:"bytes,20,rep,name=open_ports,json=openPorts,proto3" json:"open_ports,omitempty"`
+	OpenPorts []string `protobuf:"bytes,20,rep,name=open_ports,json=openPorts" json:"open_ports,omitempty"`
 	// The node was asked to stop, and is waiting until it can do so without any group losing its quorum.
-	WantsToStop bool         `protobuf:"varint,21,opt,name=wants_to_stop,json=wantsToStop,proto3" json:"wants_to_stop,omitempty"`
-	OwnerMemory *OwnerMemory `protobuf:"bytes,22,opt,name=owner_memory,json=ownerMemory,proto3" json:"owner_memory,omitempty"`
+	WantsToStop bool         `protobuf:"varint,21,opt,name=wants_to_stop,json=wantsToStop" json:"wants_to_stop,omitempty"`
+	OwnerMemory *OwnerMemory `protobuf:"bytes,22,opt,name=owner_memory,json=ownerMemory" json:"owner_memory,omitempty"`
 	// Why the node has failed to write the owner record into a bucket that has no owner.
-	BucketClaimError string `protobuf:"bytes,23,opt,name=bucket_claim_error,json=bucketClaimError,proto3" json:"bucket_claim_error,omitempty"`
+	BucketClaimError string `protobuf:"bytes,23,opt,name=bucket_claim_error,json=bucketClaimError" json:"bucket_claim_error,omitempty"`
 	// An object in the bucket whose data the index lacks. Only the directory's leader looks for one, after a takeover.
-	UnindexedObject string `protobuf:"bytes,24,opt,name=unindexed_object,json=unindexedObject,proto3" json:"unindexed_object,omitempty"`
+	UnindexedObject string `protobuf:"bytes,24,opt,name=unindexed_object,json=unindexedObject" json:"unindexed_object,omitempty"`
 	// Up to 10 blocks of the groups that the node leads.
-	BrokenBlocks []*BrokenBlock `protobuf:"bytes,30,rep,name=broken_blocks,json=brokenBlocks,proto3" json:"broken_blocks,omitempty"`
+	BrokenBlocks []*BrokenBlock `protobuf:"bytes,30,rep,name=broken_blocks,json=brokenBlocks" json:"broken_blocks,omitempty"`
 	// Why the node cannot write the record of a deletion into the bucket.
-	RecordError string `protobuf:"bytes,31,opt,name=record_error,json=recordError,proto3" json:"record_error,omitempty"`
+	RecordError string `protobuf:"bytes,31,opt,name=record_error,json=recordError" json:"record_error,omitempty"`
 	// The longest stall of each duty in the groups that the node leads.
-	Stalls []*Stall `protobuf:"bytes,32,rep,name=stalls,proto3" json:"stalls,omitempty"`
+	Stalls []*Stall `protobuf:"bytes,32,rep,name=stalls" json:"stalls,omitempty"`
 	// The adds that the process has acknowledged, and the nanoseconds since the last one.
-	Adds     uint64 `protobuf:"varint,33,opt,name=adds,proto3" json:"adds,omitempty"`
-	SinceAdd int64  `protobuf:"varint,34,opt,name=since_add,json=sinceAdd,proto3" json:"since_add,omitempty"`
+	Adds     uint64 `protobuf:"varint,33,opt,name=adds" json:"adds,omitempty"`
+	SinceAdd int64  `protobuf:"varint,34,opt,name=since_add,json=sinceAdd" json:"since_add,omitempty"`
 	// How often the process has changed the index, or has had objects deleted.
-	IndexChanges uint64 `protobuf:"varint,35,opt,name=index_changes,json=indexChanges,proto3" json:"index_changes,omitempty"`
+	IndexChanges uint64 `protobuf:"varint,35,opt,name=index_changes,json=indexChanges" json:"index_changes,omitempty"`
 	// Why the directory's leader has been unable to write the cluster's marker for a minute.
-	MarkerError string `protobuf:"bytes,36,opt,name=marker_error,json=markerError,proto3" json:"marker_error,omitempty"`
+	MarkerError string `protobuf:"bytes,36,opt,name=marker_error,json=markerError" json:"marker_error,omitempty"`
 	// With record_error: the bucket may be full, so objects are deleted without waiting for the record.
-	RecordLacksRoom bool `protobuf:"varint,37,opt,name=record_lacks_room,json=recordLacksRoom,proto3" json:"record_lacks_room,omitempty"`
+	RecordLacksRoom bool `protobuf:"varint,37,opt,name=record_lacks_room,json=recordLacksRoom" json:"record_lacks_room,omitempty"`
 	// Why a restore could not read the bucket's records.
-	RecordsError string `protobuf:"bytes,38,opt,name=records_error,json=recordsError,proto3" json:"records_error,omitempty"`
+	RecordsError string `protobuf:"bytes,38,opt,name=records_error,json=recordsError" json:"records_error,omitempty"`
 	// Up to 10 recorded deletions whose data the groups that the node leads still serve, by the id of their record.
-	UnappliedDeletions map[string]*v11.DeletedService `protobuf:"bytes,39,rep,name=unapplied_deletions,json=unappliedDeletions,proto3" json:"unapplied_deletions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	UnappliedDeletions map[string]*v11.DeletedService `protobuf:"bytes,39,rep,name=unapplied_deletions,json=unappliedDeletions" json:"unapplied_deletions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// What the node has found out about them, by the same ids.
-	UnappliedStates map[string]*UnappliedState `protobuf:"bytes,44,rep,name=unapplied_states,json=unappliedStates,proto3" json:"unapplied_states,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	UnappliedStates map[string]*UnappliedState `protobuf:"bytes,44,rep,name=unapplied_states,json=unappliedStates" json:"unapplied_states,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Unset until the node has measured it.
-	Cpu *CPUReport `protobuf:"bytes,40,opt,name=cpu,proto3" json:"cpu,omitempty"`
+	Cpu *CPUReport `protobuf:"bytes,40,opt,name=cpu" json:"cpu,omitempty"`
 	// The percentage of recent Raft packets that the kernel had to retransmit, by the peer's Raft address.
-	Retransmitted map[string]uint32 `protobuf:"bytes,41,rep,name=retransmitted,proto3" json:"retransmitted,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	Retransmitted map[string]uint32 `protobuf:"bytes,41,rep,name=retransmitted" json:"retransmitted,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// The losses of jobs that the node has seen as a leader in the last 20 minutes, up to 80 for each group.
-	Losses []*Loss `protobuf:"bytes,60,rep,name=losses,proto3" json:"losses,omitempty"`
+	Losses []*Loss `protobuf:"bytes,60,rep,name=losses" json:"losses,omitempty"`
 	// This release sets neither of these.
-	CrashingWorkers []*CrashingWorker `protobuf:"bytes,42,rep,name=crashing_workers,json=crashingWorkers,proto3" json:"crashing_workers,omitempty"`
-	HalvedForWorker string            `protobuf:"bytes,61,opt,name=halved_for_worker,json=halvedForWorker,proto3" json:"halved_for_worker,omitempty"`
+	CrashingWorkers []*CrashingWorker `protobuf:"bytes,42,rep,name=crashing_workers,json=crashingWorkers" json:"crashing_workers,omitempty"`
+	HalvedForWorker string            `protobuf:"bytes,61,opt,name=halved_for_worker,json=halvedForWorker" json:"halved_for_worker,omitempty"`
 	// One entry for each group that the node leads, and that lacks segments.
-	UnindexedSegments []*UnindexedSegments `protobuf:"bytes,43,rep,name=unindexed_segments,json=unindexedSegments,proto3" json:"unindexed_segments,omitempty"`
+	UnindexedSegments []*UnindexedSegments `protobuf:"bytes,43,rep,name=unindexed_segments,json=unindexedSegments" json:"unindexed_segments,omitempty"`
 	// The error of the search for such segments, if it has long been failing.
-	SegmentCheckError string `protobuf:"bytes,45,opt,name=segment_check_error,json=segmentCheckError,proto3" json:"segment_check_error,omitempty"`
+	SegmentCheckError string `protobuf:"bytes,45,opt,name=segment_check_error,json=segmentCheckError" json:"segment_check_error,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -1117,16 +1117,16 @@ func (x *NodeReport) GetSegmentCheckError() string {
 // Public.
 type UnindexedSegments struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	Segments uint64                 `protobuf:"varint,1,opt,name=segments,proto3" json:"segments,omitempty"`
+	Segments uint64                 `protobuf:"varint,1,opt,name=segments" json:"segments,omitempty"`
 	// There are more segments than the node keeps track of.
-	Truncated bool `protobuf:"varint,2,opt,name=truncated,proto3" json:"truncated,omitempty"`
+	Truncated bool `protobuf:"varint,2,opt,name=truncated" json:"truncated,omitempty"`
 	// The times in the segments' ids, in Unix nanoseconds.
-	Oldest int64 `protobuf:"varint,3,opt,name=oldest,proto3" json:"oldest,omitempty"`
-	Newest int64 `protobuf:"varint,4,opt,name=newest,proto3" json:"newest,omitempty"`
+	Oldest int64 `protobuf:"varint,3,opt,name=oldest" json:"oldest,omitempty"`
+	Newest int64 `protobuf:"varint,4,opt,name=newest" json:"newest,omitempty"`
 	// The name of one of the objects, whose profiles were compared with the index.
-	Example string `protobuf:"bytes,5,opt,name=example,proto3" json:"example,omitempty"`
+	Example string `protobuf:"bytes,5,opt,name=example" json:"example,omitempty"`
 	// The segment-writers of a few of the segments, by the objects' footers.
-	Writers       []string `protobuf:"bytes,6,rep,name=writers,proto3" json:"writers,omitempty"`
+	Writers       []string `protobuf:"bytes,6,rep,name=writers" json:"writers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1207,10 +1207,10 @@ func (x *UnindexedSegments) GetWriters() []string {
 // Public.
 type CPUReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Cores float64                `protobuf:"fixed64,1,opt,name=cores,proto3" json:"cores,omitempty"`
-	Busy  float64                `protobuf:"fixed64,2,opt,name=busy,proto3" json:"busy,omitempty"`
+	Cores float64                `protobuf:"fixed64,1,opt,name=cores" json:"cores,omitempty"`
+	Busy  float64                `protobuf:"fixed64,2,opt,name=busy" json:"busy,omitempty"`
 	// If the process has lately stayed at its CPU limit: the percentage of the periods in which the kernel throttled it.
-	Throttled     uint32 `protobuf:"varint,3,opt,name=throttled,proto3" json:"throttled,omitempty"`
+	Throttled     uint32 `protobuf:"varint,3,opt,name=throttled" json:"throttled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1270,10 +1270,10 @@ func (x *CPUReport) GetThrottled() uint32 {
 // Public.
 type BrokenBlock struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	Object  string                 `protobuf:"bytes,1,opt,name=object,proto3" json:"object,omitempty"`
-	Problem BrokenBlock_Problem    `protobuf:"varint,2,opt,name=problem,proto3,enum=skerry.node.v1.BrokenBlock_Problem" json:"problem,omitempty"`
+	Object  string                 `protobuf:"bytes,1,opt,name=object" json:"object,omitempty"`
+	Problem BrokenBlock_Problem    `protobuf:"varint,2,opt,name=problem,enum=skerry.node.v1.BrokenBlock_Problem" json:"problem,omitempty"`
 	// With PROBLEM_ELSEWHERE, the bucket and prefix in which the node has looked.
-	Bucket        string `protobuf:"bytes,3,opt,name=bucket,proto3" json:"bucket,omitempty"`
+	Bucket        string `protobuf:"bytes,3,opt,name=bucket" json:"bucket,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1334,17 +1334,17 @@ func (x *BrokenBlock) GetBucket() string {
 type OwnerMemory struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The content of the last owner record that a node has read, and when it first read that, in Unix nanoseconds.
-	Record []byte `protobuf:"bytes,1,opt,name=record,proto3" json:"record,omitempty"`
-	SeenAt int64  `protobuf:"varint,2,opt,name=seen_at,json=seenAt,proto3" json:"seen_at,omitempty"`
+	Record []byte `protobuf:"bytes,1,opt,name=record" json:"record,omitempty"`
+	SeenAt int64  `protobuf:"varint,2,opt,name=seen_at,json=seenAt" json:"seen_at,omitempty"`
 	// Objects that were written before this time are in the index, or an operator does not want them. Unix nanoseconds.
-	IndexedBefore int64 `protobuf:"varint,3,opt,name=indexed_before,json=indexedBefore,proto3" json:"indexed_before,omitempty"`
+	IndexedBefore int64 `protobuf:"varint,3,opt,name=indexed_before,json=indexedBefore" json:"indexed_before,omitempty"`
 	// The comparison of the takeover at this time has found no gap. That says nothing about a later takeover, because the store may
 	// have been empty or not mounted. Unix nanoseconds.
-	ComparedBefore int64 `protobuf:"varint,4,opt,name=compared_before,json=comparedBefore,proto3" json:"compared_before,omitempty"`
+	ComparedBefore int64 `protobuf:"varint,4,opt,name=compared_before,json=comparedBefore" json:"compared_before,omitempty"`
 	// A rebuild has added the bucket's blocks to the index.
-	Rebuilt bool `protobuf:"varint,5,opt,name=rebuilt,proto3" json:"rebuilt,omitempty"`
+	Rebuilt bool `protobuf:"varint,5,opt,name=rebuilt" json:"rebuilt,omitempty"`
 	// Only the directory's leader sends this, and nodes do not store it.
-	Standing      *Standing `protobuf:"bytes,6,opt,name=standing,proto3" json:"standing,omitempty"`
+	Standing      *Standing `protobuf:"bytes,6,opt,name=standing" json:"standing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1425,11 +1425,11 @@ func (x *OwnerMemory) GetStanding() *Standing {
 // Public.
 type Standing struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	Markers *v1.Markers            `protobuf:"bytes,1,opt,name=markers,proto3" json:"markers,omitempty"`
+	Markers *v1.Markers            `protobuf:"bytes,1,opt,name=markers" json:"markers,omitempty"`
 	// The bucket has a marker that the cluster has not made.
-	Outdated bool `protobuf:"varint,2,opt,name=outdated,proto3" json:"outdated,omitempty"`
+	Outdated bool `protobuf:"varint,2,opt,name=outdated" json:"outdated,omitempty"`
 	// Clients have added blocks through a running process of this copy.
-	Used          bool `protobuf:"varint,3,opt,name=used,proto3" json:"used,omitempty"`
+	Used          bool `protobuf:"varint,3,opt,name=used" json:"used,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1490,25 +1490,25 @@ func (x *Standing) GetUsed() bool {
 type BucketReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The id of another cluster that owns the bucket, and since when, in Unix nanoseconds.
-	Owner      string `protobuf:"bytes,1,opt,name=owner,proto3" json:"owner,omitempty"`
-	OwnerSince int64  `protobuf:"varint,2,opt,name=owner_since,json=ownerSince,proto3" json:"owner_since,omitempty"`
+	Owner      string `protobuf:"bytes,1,opt,name=owner" json:"owner,omitempty"`
+	OwnerSince int64  `protobuf:"varint,2,opt,name=owner_since,json=ownerSince" json:"owner_since,omitempty"`
 	// The owner has superseded this cluster.
-	Superseded bool `protobuf:"varint,3,opt,name=superseded,proto3" json:"superseded,omitempty"`
+	Superseded bool `protobuf:"varint,3,opt,name=superseded" json:"superseded,omitempty"`
 	// Why the owner record cannot be read.
-	Error string `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
+	Error string `protobuf:"bytes,4,opt,name=error" json:"error,omitempty"`
 	// The owner is not a cluster: skerry mirror has reserved the bucket for Pyroscope's metastore. The node then also runs no compaction
 	// and no retention.
-	Mirror bool `protobuf:"varint,5,opt,name=mirror,proto3" json:"mirror,omitempty"`
+	Mirror bool `protobuf:"varint,5,opt,name=mirror" json:"mirror,omitempty"`
 	// The mirror has not completed its first copy, or has stopped for an operator.
-	MirrorIncomplete bool `protobuf:"varint,6,opt,name=mirror_incomplete,json=mirrorIncomplete,proto3" json:"mirror_incomplete,omitempty"`
+	MirrorIncomplete bool `protobuf:"varint,6,opt,name=mirror_incomplete,json=mirrorIncomplete" json:"mirror_incomplete,omitempty"`
 	// The owner record has vanished. The other fields describe the last one that the cluster saw, if that named another owner.
-	Missing bool `protobuf:"varint,7,opt,name=missing,proto3" json:"missing,omitempty"`
+	Missing bool `protobuf:"varint,7,opt,name=missing" json:"missing,omitempty"`
 	// The bucket has gone on without this cluster: its disks were rolled back, or it is a copy.
-	Outdated bool `protobuf:"varint,8,opt,name=outdated,proto3" json:"outdated,omitempty"`
+	Outdated bool `protobuf:"varint,8,opt,name=outdated" json:"outdated,omitempty"`
 	// With outdated: another copy has written a marker in the last minute.
-	CopyRuns bool `protobuf:"varint,9,opt,name=copy_runs,json=copyRuns,proto3" json:"copy_runs,omitempty"`
+	CopyRuns bool `protobuf:"varint,9,opt,name=copy_runs,json=copyRuns" json:"copy_runs,omitempty"`
 	// With mirror: what the mirror has last stored in the bucket.
-	MirrorReport  *MirrorReport `protobuf:"bytes,10,opt,name=mirror_report,json=mirrorReport,proto3" json:"mirror_report,omitempty"`
+	MirrorReport  *MirrorReport `protobuf:"bytes,10,opt,name=mirror_report,json=mirrorReport" json:"mirror_report,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1617,22 +1617,22 @@ func (x *BucketReport) GetMirrorReport() *MirrorReport {
 // Public.
 type MirrorReport struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	ToSkerry bool                   `protobuf:"varint,1,opt,name=to_skerry,json=toSkerry,proto3" json:"to_skerry,omitempty"`
+	ToSkerry bool                   `protobuf:"varint,1,opt,name=to_skerry,json=toSkerry" json:"to_skerry,omitempty"`
 	// One of the phases in package mirrorstate.
-	Phase string `protobuf:"bytes,2,opt,name=phase,proto3" json:"phase,omitempty"`
+	Phase string `protobuf:"bytes,2,opt,name=phase" json:"phase,omitempty"`
 	// The mirror has not stopped, and still writes to the bucket.
-	Running bool `protobuf:"varint,3,opt,name=running,proto3" json:"running,omitempty"`
+	Running bool `protobuf:"varint,3,opt,name=running" json:"running,omitempty"`
 	// The command is skerry mirror finish.
-	Finishing bool `protobuf:"varint,4,opt,name=finishing,proto3" json:"finishing,omitempty"`
+	Finishing bool `protobuf:"varint,4,opt,name=finishing" json:"finishing,omitempty"`
 	// The target has the segments that the source had this many nanoseconds before the node's last read.
-	Lag int64 `protobuf:"varint,5,opt,name=lag,proto3" json:"lag,omitempty"`
+	Lag int64 `protobuf:"varint,5,opt,name=lag" json:"lag,omitempty"`
 	// The blocks that the mirror's process has added to the target, and removed from it.
-	Added     uint64 `protobuf:"varint,6,opt,name=added,proto3" json:"added,omitempty"`
-	Forgotten uint64 `protobuf:"varint,7,opt,name=forgotten,proto3" json:"forgotten,omitempty"`
+	Added     uint64 `protobuf:"varint,6,opt,name=added" json:"added,omitempty"`
+	Forgotten uint64 `protobuf:"varint,7,opt,name=forgotten" json:"forgotten,omitempty"`
 	// The mirror's flags, without secrets.
-	Flags []string `protobuf:"bytes,8,rep,name=flags,proto3" json:"flags,omitempty"`
+	Flags []string `protobuf:"bytes,8,rep,name=flags" json:"flags,omitempty"`
 	// Nanoseconds since the node's last read.
-	Age           int64 `protobuf:"varint,9,opt,name=age,proto3" json:"age,omitempty"`
+	Age           int64 `protobuf:"varint,9,opt,name=age" json:"age,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1734,15 +1734,15 @@ func (x *MirrorReport) GetAge() int64 {
 // Public.
 type ReadReport struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
-	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Tenant string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
 	// The kind of read: blocks, labels, metadata, tenants or operations.
-	Kind string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	Kind string `protobuf:"bytes,2,opt,name=kind" json:"kind,omitempty"`
 	// CPU in millicores: used by this tenant's reads of this kind, used by all reads, and available.
-	Millicores     uint32 `protobuf:"varint,3,opt,name=millicores,proto3" json:"millicores,omitempty"`
-	MillicoresAll  uint32 `protobuf:"varint,4,opt,name=millicores_all,json=millicoresAll,proto3" json:"millicores_all,omitempty"`
-	MillicoresMost uint32 `protobuf:"varint,5,opt,name=millicores_most,json=millicoresMost,proto3" json:"millicores_most,omitempty"`
+	Millicores     uint32 `protobuf:"varint,3,opt,name=millicores" json:"millicores,omitempty"`
+	MillicoresAll  uint32 `protobuf:"varint,4,opt,name=millicores_all,json=millicoresAll" json:"millicores_all,omitempty"`
+	MillicoresMost uint32 `protobuf:"varint,5,opt,name=millicores_most,json=millicoresMost" json:"millicores_most,omitempty"`
 	// The reads of all tenants that were refused in that minute because of other reads.
-	Refused       uint64 `protobuf:"varint,6,opt,name=refused,proto3" json:"refused,omitempty"`
+	Refused       uint64 `protobuf:"varint,6,opt,name=refused" json:"refused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1824,11 +1824,11 @@ func (x *ReadReport) GetRefused() uint64 {
 type CertificateReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The file with the node's own certificate, or with a CA certificate that the node depends on.
-	File      string `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
-	NotBefore int64  `protobuf:"varint,2,opt,name=not_before,json=notBefore,proto3" json:"not_before,omitempty"`
-	NotAfter  int64  `protobuf:"varint,3,opt,name=not_after,json=notAfter,proto3" json:"not_after,omitempty"`
+	File      string `protobuf:"bytes,1,opt,name=file" json:"file,omitempty"`
+	NotBefore int64  `protobuf:"varint,2,opt,name=not_before,json=notBefore" json:"not_before,omitempty"`
+	NotAfter  int64  `protobuf:"varint,3,opt,name=not_after,json=notAfter" json:"not_after,omitempty"`
 	// The subject of an intermediate or a root; empty for the node's own certificate.
-	Authority     string `protobuf:"bytes,4,opt,name=authority,proto3" json:"authority,omitempty"`
+	Authority     string `protobuf:"bytes,4,opt,name=authority" json:"authority,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1894,20 +1894,20 @@ func (x *CertificateReport) GetAuthority() string {
 // Public.
 type DiskReport struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
-	FreeBytes  uint64                 `protobuf:"varint,1,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
-	TotalBytes uint64                 `protobuf:"varint,2,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
-	Level      DiskReport_Level       `protobuf:"varint,3,opt,name=level,proto3,enum=skerry.node.v1.DiskReport_Level" json:"level,omitempty"`
-	Health     DiskReport_Health      `protobuf:"varint,4,opt,name=health,proto3,enum=skerry.node.v1.DiskReport_Health" json:"health,omitempty"`
+	FreeBytes  uint64                 `protobuf:"varint,1,opt,name=free_bytes,json=freeBytes" json:"free_bytes,omitempty"`
+	TotalBytes uint64                 `protobuf:"varint,2,opt,name=total_bytes,json=totalBytes" json:"total_bytes,omitempty"`
+	Level      DiskReport_Level       `protobuf:"varint,3,opt,name=level,enum=skerry.node.v1.DiskReport_Level" json:"level,omitempty"`
+	Health     DiskReport_Health      `protobuf:"varint,4,opt,name=health,enum=skerry.node.v1.DiskReport_Health" json:"health,omitempty"`
 	// The sync latency in nanoseconds, ignoring short spikes. It is 0 if unknown.
-	Sync int64 `protobuf:"varint,5,opt,name=sync,proto3" json:"sync,omitempty"`
+	Sync int64 `protobuf:"varint,5,opt,name=sync" json:"sync,omitempty"`
 	// The folder whose disk is measured, for display.
-	Folder string `protobuf:"bytes,6,opt,name=folder,proto3" json:"folder,omitempty"`
+	Folder string `protobuf:"bytes,6,opt,name=folder" json:"folder,omitempty"`
 	// Describes a file of the store or the Raft log with a wrong checksum, for as long as the file exists.
-	Damage string `protobuf:"bytes,7,opt,name=damage,proto3" json:"damage,omitempty"`
+	Damage string `protobuf:"bytes,7,opt,name=damage" json:"damage,omitempty"`
 	// How long the process waits for a CPU when it wakes, in nanoseconds, ignoring short spikes. The sync latency includes such waits.
-	CpuDelay int64 `protobuf:"varint,8,opt,name=cpu_delay,json=cpuDelay,proto3" json:"cpu_delay,omitempty"`
+	CpuDelay int64 `protobuf:"varint,8,opt,name=cpu_delay,json=cpuDelay" json:"cpu_delay,omitempty"`
 	// The level is FULL whatever the free bytes, because the disk has run out of inodes or refuses writes.
-	Exhausted     bool `protobuf:"varint,9,opt,name=exhausted,proto3" json:"exhausted,omitempty"`
+	Exhausted     bool `protobuf:"varint,9,opt,name=exhausted" json:"exhausted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2220,7 +2220,7 @@ const file_node_v1_reports_proto_rawDesc = "" +
 	"\x19REPLICA_STATE_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15REPLICA_STATE_RUNNING\x10\x01\x12\x1b\n" +
 	"\x17REPLICA_STATE_SUSPENDED\x10\x02\x12\x18\n" +
-	"\x14REPLICA_STATE_FAILED\x10\x03B1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
+	"\x14REPLICA_STATE_FAILED\x10\x03B8Z/github.com/skerrydb/skerry/proto/node/v1;nodev1\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_node_v1_reports_proto_rawDescOnce sync.Once

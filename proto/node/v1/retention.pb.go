@@ -88,30 +88,30 @@ func (OverdueData_Cause) EnumDescriptor() ([]byte, []int) {
 type RetentionReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The period of tenants without an override, in nanoseconds; 0 means forever.
-	DefaultPeriod int64 `protobuf:"varint,1,opt,name=default_period,json=defaultPeriod,proto3" json:"default_period,omitempty"`
+	DefaultPeriod int64 `protobuf:"varint,1,opt,name=default_period,json=defaultPeriod" json:"default_period,omitempty"`
 	// Tenants with a period of their own, and a digest of all of these periods.
-	Tenants uint32 `protobuf:"varint,2,opt,name=tenants,proto3" json:"tenants,omitempty"`
-	Digest  uint64 `protobuf:"fixed64,3,opt,name=digest,proto3" json:"digest,omitempty"`
+	Tenants uint32 `protobuf:"varint,2,opt,name=tenants" json:"tenants,omitempty"`
+	Digest  uint64 `protobuf:"fixed64,3,opt,name=digest" json:"digest,omitempty"`
 	// Nanoseconds since the periods last changed.
-	UnchangedFor int64 `protobuf:"varint,4,opt,name=unchanged_for,json=unchangedFor,proto3" json:"unchanged_for,omitempty"`
+	UnchangedFor int64 `protobuf:"varint,4,opt,name=unchanged_for,json=unchangedFor" json:"unchanged_for,omitempty"`
 	// The first few errors in the node's overrides file, and their total number.
-	Faults     []string `protobuf:"bytes,5,rep,name=faults,proto3" json:"faults,omitempty"`
-	FaultCount uint32   `protobuf:"varint,6,opt,name=fault_count,json=faultCount,proto3" json:"fault_count,omitempty"`
+	Faults     []string `protobuf:"bytes,5,rep,name=faults" json:"faults,omitempty"`
+	FaultCount uint32   `protobuf:"varint,6,opt,name=fault_count,json=faultCount" json:"fault_count,omitempty"`
 	// The number of tenants whose data does not expire because of those errors.
-	TenantsInDoubt uint32 `protobuf:"varint,7,opt,name=tenants_in_doubt,json=tenantsInDoubt,proto3" json:"tenants_in_doubt,omitempty"`
+	TenantsInDoubt uint32 `protobuf:"varint,7,opt,name=tenants_in_doubt,json=tenantsInDoubt" json:"tenants_in_doubt,omitempty"`
 	// The overrides file is unusable, so no data expires at all.
-	Stopped bool `protobuf:"varint,8,opt,name=stopped,proto3" json:"stopped,omitempty"`
+	Stopped bool `protobuf:"varint,8,opt,name=stopped" json:"stopped,omitempty"`
 	// The first few removals that wait for an operator's approval, in the groups that the node leads.
-	Questions []*RetentionQuestion `protobuf:"bytes,9,rep,name=questions,proto3" json:"questions,omitempty"`
+	Questions []*RetentionQuestion `protobuf:"bytes,9,rep,name=questions" json:"questions,omitempty"`
 	// At most one for each group that the node leads.
-	Undeleted []*UndeletedObjects `protobuf:"bytes,10,rep,name=undeleted,proto3" json:"undeleted,omitempty"`
+	Undeleted []*UndeletedObjects `protobuf:"bytes,10,rep,name=undeleted" json:"undeleted,omitempty"`
 	// The tenants whose data is furthest past its period, in the groups that the node leads, and the number of all such tenants.
-	Overdue        []*OverdueData `protobuf:"bytes,11,rep,name=overdue,proto3" json:"overdue,omitempty"`
-	OverdueTenants uint32         `protobuf:"varint,12,opt,name=overdue_tenants,json=overdueTenants,proto3" json:"overdue_tenants,omitempty"`
+	Overdue        []*OverdueData `protobuf:"bytes,11,rep,name=overdue" json:"overdue,omitempty"`
+	OverdueTenants uint32         `protobuf:"varint,12,opt,name=overdue_tenants,json=overdueTenants" json:"overdue_tenants,omitempty"`
 	// A few tenants that retention cannot bring below their size limit, each with the reason.
-	OverLimit map[string]string `protobuf:"bytes,13,rep,name=over_limit,json=overLimit,proto3" json:"over_limit,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	OverLimit map[string]string `protobuf:"bytes,13,rep,name=over_limit,json=overLimit" json:"over_limit,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// The first few limits that are valid, but probably not what the operator meant.
-	Concerns      []*LimitsConcern `protobuf:"bytes,14,rep,name=concerns,proto3" json:"concerns,omitempty"`
+	Concerns      []*LimitsConcern `protobuf:"bytes,14,rep,name=concerns" json:"concerns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -248,9 +248,9 @@ func (x *RetentionReport) GetConcerns() []*LimitsConcern {
 // Public.
 type LimitsConcern struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Cause         string                 `protobuf:"bytes,1,opt,name=cause,proto3" json:"cause,omitempty"`
-	Consequence   string                 `protobuf:"bytes,2,opt,name=consequence,proto3" json:"consequence,omitempty"`
-	Remedy        string                 `protobuf:"bytes,3,opt,name=remedy,proto3" json:"remedy,omitempty"`
+	Cause         string                 `protobuf:"bytes,1,opt,name=cause" json:"cause,omitempty"`
+	Consequence   string                 `protobuf:"bytes,2,opt,name=consequence" json:"consequence,omitempty"`
+	Remedy        string                 `protobuf:"bytes,3,opt,name=remedy" json:"remedy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -310,14 +310,14 @@ func (x *LimitsConcern) GetRemedy() string {
 // Public.
 type OverdueData struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
-	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Tenant string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
 	// When the oldest of the data should have gone, in Unix nanoseconds.
-	Due   int64             `protobuf:"varint,2,opt,name=due,proto3" json:"due,omitempty"`
-	Cause OverdueData_Cause `protobuf:"varint,3,opt,name=cause,proto3,enum=skerry.node.v1.OverdueData_Cause" json:"cause,omitempty"`
+	Due   int64             `protobuf:"varint,2,opt,name=due" json:"due,omitempty"`
+	Cause OverdueData_Cause `protobuf:"varint,3,opt,name=cause,enum=skerry.node.v1.OverdueData_Cause" json:"cause,omitempty"`
 	// The cause in words.
-	Reason string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,4,opt,name=reason" json:"reason,omitempty"`
 	// With CAUSE_WRONG_DATE, the name of the block's object.
-	Object        string `protobuf:"bytes,5,opt,name=object,proto3" json:"object,omitempty"`
+	Object        string `protobuf:"bytes,5,opt,name=object" json:"object,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -391,11 +391,11 @@ func (x *OverdueData) GetObject() string {
 // Public.
 type UndeletedObjects struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
 	// The name of one object that still exists; empty if the check failed.
-	Object string `protobuf:"bytes,2,opt,name=object,proto3" json:"object,omitempty"`
+	Object string `protobuf:"bytes,2,opt,name=object" json:"object,omitempty"`
 	// Why the bucket could not be checked.
-	Error         string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	Error         string `protobuf:"bytes,3,opt,name=error" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -456,22 +456,22 @@ func (x *UndeletedObjects) GetError() string {
 // Public.
 type RetentionQuestion struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
 	// Nanoseconds.
-	Period int64 `protobuf:"varint,2,opt,name=period,proto3" json:"period,omitempty"`
+	Period int64 `protobuf:"varint,2,opt,name=period" json:"period,omitempty"`
 	// Unix nanoseconds.
-	Until int64 `protobuf:"varint,3,opt,name=until,proto3" json:"until,omitempty"`
+	Until int64 `protobuf:"varint,3,opt,name=until" json:"until,omitempty"`
 	// The first few tenants by name, and their total number. A segment counts for every tenant with data in it.
-	Tenants     []string `protobuf:"bytes,4,rep,name=tenants,proto3" json:"tenants,omitempty"`
-	TenantCount uint32   `protobuf:"varint,5,opt,name=tenant_count,json=tenantCount,proto3" json:"tenant_count,omitempty"`
+	Tenants     []string `protobuf:"bytes,4,rep,name=tenants" json:"tenants,omitempty"`
+	TenantCount uint32   `protobuf:"varint,5,opt,name=tenant_count,json=tenantCount" json:"tenant_count,omitempty"`
 	// Lower bounds on what would be removed.
-	IndexShards uint64 `protobuf:"varint,6,opt,name=index_shards,json=indexShards,proto3" json:"index_shards,omitempty"`
-	Blocks      uint64 `protobuf:"varint,7,opt,name=blocks,proto3" json:"blocks,omitempty"`
-	ObjectBytes uint64 `protobuf:"varint,8,opt,name=object_bytes,json=objectBytes,proto3" json:"object_bytes,omitempty"`
+	IndexShards uint64 `protobuf:"varint,6,opt,name=index_shards,json=indexShards" json:"index_shards,omitempty"`
+	Blocks      uint64 `protobuf:"varint,7,opt,name=blocks" json:"blocks,omitempty"`
+	ObjectBytes uint64 `protobuf:"varint,8,opt,name=object_bytes,json=objectBytes" json:"object_bytes,omitempty"`
 	// Why the removal needs an approval, for display.
-	Reason string `protobuf:"bytes,9,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,9,opt,name=reason" json:"reason,omitempty"`
 	// If not 0, the removal is for this size limit of the one tenant, and period is 0.
-	SizeLimit     uint64 `protobuf:"varint,10,opt,name=size_limit,json=sizeLimit,proto3" json:"size_limit,omitempty"`
+	SizeLimit     uint64 `protobuf:"varint,10,opt,name=size_limit,json=sizeLimit" json:"size_limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -578,17 +578,17 @@ func (x *RetentionQuestion) GetSizeLimit() uint64 {
 
 type PlanRetentionRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
 	// Maximum length of each list in the response; 0 means 100.
-	Limit uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit uint32 `protobuf:"varint,2,opt,name=limit" json:"limit,omitempty"`
 	// Also plans the removals for size limits, and sums up each tenant.
-	ByTenant bool `protobuf:"varint,3,opt,name=by_tenant,json=byTenant,proto3" json:"by_tenant,omitempty"`
+	ByTenant bool `protobuf:"varint,3,opt,name=by_tenant,json=byTenant" json:"by_tenant,omitempty"`
 	// If set, the lists have only this tenant.
-	Tenant string `protobuf:"bytes,4,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Tenant string `protobuf:"bytes,4,opt,name=tenant" json:"tenant,omitempty"`
 	// If set, the leader remembers under this id which removals for size limits wait for an approval.
-	PlanId string `protobuf:"bytes,5,opt,name=plan_id,json=planId,proto3" json:"plan_id,omitempty"`
+	PlanId string `protobuf:"bytes,5,opt,name=plan_id,json=planId" json:"plan_id,omitempty"`
 	// If set, the plan is for these contents of the overrides files, and removes what an approval would let go.
-	Overrides     [][]byte `protobuf:"bytes,6,rep,name=overrides,proto3" json:"overrides,omitempty"`
+	Overrides     [][]byte `protobuf:"bytes,6,rep,name=overrides" json:"overrides,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -669,9 +669,9 @@ func (x *PlanRetentionRequest) GetOverrides() [][]byte {
 // Public.
 type OverridesPreview struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	Changes []*LimitChange         `protobuf:"bytes,1,rep,name=changes,proto3" json:"changes,omitempty"`
+	Changes []*LimitChange         `protobuf:"bytes,1,rep,name=changes" json:"changes,omitempty"`
 	// Why the node does not apply overrides now, for display.
-	Caveat        string `protobuf:"bytes,2,opt,name=caveat,proto3" json:"caveat,omitempty"`
+	Caveat        string `protobuf:"bytes,2,opt,name=caveat" json:"caveat,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -724,10 +724,10 @@ func (x *OverridesPreview) GetCaveat() string {
 // Public.
 type LimitChange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	Limit         string                 `protobuf:"bytes,2,opt,name=limit,proto3" json:"limit,omitempty"`
-	Before        string                 `protobuf:"bytes,3,opt,name=before,proto3" json:"before,omitempty"`
-	After         string                 `protobuf:"bytes,4,opt,name=after,proto3" json:"after,omitempty"`
+	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
+	Limit         string                 `protobuf:"bytes,2,opt,name=limit" json:"limit,omitempty"`
+	Before        string                 `protobuf:"bytes,3,opt,name=before" json:"before,omitempty"`
+	After         string                 `protobuf:"bytes,4,opt,name=after" json:"after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -794,12 +794,12 @@ func (x *LimitChange) GetAfter() string {
 // Public.
 type TenantRetention struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
-	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Tenant string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
 	// What would be removed now.
-	Blocks      uint64 `protobuf:"varint,2,opt,name=blocks,proto3" json:"blocks,omitempty"`
-	ObjectBytes uint64 `protobuf:"varint,3,opt,name=object_bytes,json=objectBytes,proto3" json:"object_bytes,omitempty"`
+	Blocks      uint64 `protobuf:"varint,2,opt,name=blocks" json:"blocks,omitempty"`
+	ObjectBytes uint64 `protobuf:"varint,3,opt,name=object_bytes,json=objectBytes" json:"object_bytes,omitempty"`
 	// Why the oldest data that the plan has looked at stays, for display.
-	Stays         string `protobuf:"bytes,4,opt,name=stays,proto3" json:"stays,omitempty"`
+	Stays         string `protobuf:"bytes,4,opt,name=stays" json:"stays,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -866,26 +866,26 @@ func (x *TenantRetention) GetStays() string {
 type PlanRetentionResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Log time, Unix nanoseconds.
-	Now    int64               `protobuf:"varint,1,opt,name=now,proto3" json:"now,omitempty"`
-	Remove []*RetentionVerdict `protobuf:"bytes,2,rep,name=remove,proto3" json:"remove,omitempty"`
-	Keep   []*RetentionVerdict `protobuf:"bytes,3,rep,name=keep,proto3" json:"keep,omitempty"`
+	Now    int64               `protobuf:"varint,1,opt,name=now" json:"now,omitempty"`
+	Remove []*RetentionVerdict `protobuf:"bytes,2,rep,name=remove" json:"remove,omitempty"`
+	Keep   []*RetentionVerdict `protobuf:"bytes,3,rep,name=keep" json:"keep,omitempty"`
 	// A list was cut off at the limit.
-	Truncated bool `protobuf:"varint,4,opt,name=truncated,proto3" json:"truncated,omitempty"`
+	Truncated bool `protobuf:"varint,4,opt,name=truncated" json:"truncated,omitempty"`
 	// Why the sweep would stop at this point, for display.
-	Stopped string `protobuf:"bytes,5,opt,name=stopped,proto3" json:"stopped,omitempty"`
+	Stopped string `protobuf:"bytes,5,opt,name=stopped" json:"stopped,omitempty"`
 	// The removals that wait for an operator's approval, shortest period first.
-	Questions []*RetentionQuestion `protobuf:"bytes,6,rep,name=questions,proto3" json:"questions,omitempty"`
+	Questions []*RetentionQuestion `protobuf:"bytes,6,rep,name=questions" json:"questions,omitempty"`
 	// Unset if the node removes imported data without an approval, which is so in data format 1.
-	Periods *RetentionPeriods `protobuf:"bytes,7,opt,name=periods,proto3" json:"periods,omitempty"`
+	Periods *RetentionPeriods `protobuf:"bytes,7,opt,name=periods" json:"periods,omitempty"`
 	// The totals of the removals that the limit has cut off.
-	MoreShards      uint64             `protobuf:"varint,8,opt,name=more_shards,json=moreShards,proto3" json:"more_shards,omitempty"`
-	MoreBlocks      uint64             `protobuf:"varint,9,opt,name=more_blocks,json=moreBlocks,proto3" json:"more_blocks,omitempty"`
-	MoreObjectBytes uint64             `protobuf:"varint,10,opt,name=more_object_bytes,json=moreObjectBytes,proto3" json:"more_object_bytes,omitempty"`
-	Tenants         []*TenantRetention `protobuf:"bytes,11,rep,name=tenants,proto3" json:"tenants,omitempty"`
+	MoreShards      uint64             `protobuf:"varint,8,opt,name=more_shards,json=moreShards" json:"more_shards,omitempty"`
+	MoreBlocks      uint64             `protobuf:"varint,9,opt,name=more_blocks,json=moreBlocks" json:"more_blocks,omitempty"`
+	MoreObjectBytes uint64             `protobuf:"varint,10,opt,name=more_object_bytes,json=moreObjectBytes" json:"more_object_bytes,omitempty"`
+	Tenants         []*TenantRetention `protobuf:"bytes,11,rep,name=tenants" json:"tenants,omitempty"`
 	// The id of the request, if the node has remembered the plan.
-	PlanId string `protobuf:"bytes,12,opt,name=plan_id,json=planId,proto3" json:"plan_id,omitempty"`
+	PlanId string `protobuf:"bytes,12,opt,name=plan_id,json=planId" json:"plan_id,omitempty"`
 	// Set if the plan is for the overrides of the request.
-	Preview       *OverridesPreview `protobuf:"bytes,13,opt,name=preview,proto3" json:"preview,omitempty"`
+	Preview       *OverridesPreview `protobuf:"bytes,13,opt,name=preview" json:"preview,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1015,17 +1015,17 @@ func (x *PlanRetentionResponse) GetPreview() *OverridesPreview {
 // Public.
 type RetentionPeriods struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	DefaultPeriod int64                  `protobuf:"varint,1,opt,name=default_period,json=defaultPeriod,proto3" json:"default_period,omitempty"`
+	DefaultPeriod int64                  `protobuf:"varint,1,opt,name=default_period,json=defaultPeriod" json:"default_period,omitempty"`
 	// Tenants with a period of their own, by name, up to the request's limit.
-	Tenants []*TenantPeriod `protobuf:"bytes,2,rep,name=tenants,proto3" json:"tenants,omitempty"`
+	Tenants []*TenantPeriod `protobuf:"bytes,2,rep,name=tenants" json:"tenants,omitempty"`
 	// More tenants have a period of their own.
-	Truncated bool `protobuf:"varint,3,opt,name=truncated,proto3" json:"truncated,omitempty"`
+	Truncated bool `protobuf:"varint,3,opt,name=truncated" json:"truncated,omitempty"`
 	// The extra time for which a partition is kept after its retention period has expired.
-	Grace int64 `protobuf:"varint,4,opt,name=grace,proto3" json:"grace,omitempty"`
+	Grace int64 `protobuf:"varint,4,opt,name=grace" json:"grace,omitempty"`
 	// Keys of the overrides that look like patterns. The default period does not apply to the tenants that they seem to mean.
-	Patterns []string `protobuf:"bytes,5,rep,name=patterns,proto3" json:"patterns,omitempty"`
+	Patterns []string `protobuf:"bytes,5,rep,name=patterns" json:"patterns,omitempty"`
 	// The node runs no sweeps, so nothing expires.
-	Off           bool `protobuf:"varint,6,opt,name=off,proto3" json:"off,omitempty"`
+	Off           bool `protobuf:"varint,6,opt,name=off" json:"off,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1105,8 +1105,8 @@ func (x *RetentionPeriods) GetOff() bool {
 // Public.
 type TenantPeriod struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	Period        int64                  `protobuf:"varint,2,opt,name=period,proto3" json:"period,omitempty"`
+	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
+	Period        int64                  `protobuf:"varint,2,opt,name=period" json:"period,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1157,14 +1157,14 @@ func (x *TenantPeriod) GetPeriod() int64 {
 
 type ApproveRetentionRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	GroupId  uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Approval *v1.RetentionApproval  `protobuf:"bytes,2,opt,name=approval,proto3" json:"approval,omitempty"`
+	GroupId  uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Approval *v1.RetentionApproval  `protobuf:"bytes,2,opt,name=approval" json:"approval,omitempty"`
 	// Report what would be approved, and change nothing.
-	DryRun bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun" json:"dry_run,omitempty"`
 	// If not 0, the approval is for this size limit of its tenant, and has no period. The leader removes the data at once.
-	SizeLimit uint64 `protobuf:"varint,4,opt,name=size_limit,json=sizeLimit,proto3" json:"size_limit,omitempty"`
+	SizeLimit uint64 `protobuf:"varint,4,opt,name=size_limit,json=sizeLimit" json:"size_limit,omitempty"`
 	// If set instead of an approval, the removals for size limits that the plan with this id has shown are approved.
-	PlanId        string `protobuf:"bytes,5,opt,name=plan_id,json=planId,proto3" json:"plan_id,omitempty"`
+	PlanId        string `protobuf:"bytes,5,opt,name=plan_id,json=planId" json:"plan_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1236,8 +1236,8 @@ func (x *ApproveRetentionRequest) GetPlanId() string {
 
 type AdoptBaselinesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Baselines     *SizeBaselines         `protobuf:"bytes,2,opt,name=baselines,proto3" json:"baselines,omitempty"`
+	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Baselines     *SizeBaselines         `protobuf:"bytes,2,opt,name=baselines" json:"baselines,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1325,7 +1325,7 @@ func (*AdoptBaselinesResponse) Descriptor() ([]byte, []int) {
 // SizeBaselines lists the tenants whose size limits may remove data without an approval. Groups store it as a scan.
 type SizeBaselines struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Tenants       []*SizeBaseline        `protobuf:"bytes,1,rep,name=tenants,proto3" json:"tenants,omitempty"`
+	Tenants       []*SizeBaseline        `protobuf:"bytes,1,rep,name=tenants" json:"tenants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1370,13 +1370,13 @@ func (x *SizeBaselines) GetTenants() []*SizeBaseline {
 // SizeBaseline is a tenant's retention.Baseline.
 type SizeBaseline struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
-	Tenant []byte                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	Limit  uint64                 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	Tenant []byte                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
+	Limit  uint64                 `protobuf:"varint,2,opt,name=limit" json:"limit,omitempty"`
 	// Unix nanoseconds.
-	Since int64  `protobuf:"varint,3,opt,name=since,proto3" json:"since,omitempty"`
-	Room  uint64 `protobuf:"varint,4,opt,name=room,proto3" json:"room,omitempty"`
+	Since int64  `protobuf:"varint,3,opt,name=since" json:"since,omitempty"`
+	Room  uint64 `protobuf:"varint,4,opt,name=room" json:"room,omitempty"`
 	// The settings under which the tenant was counted. Leaders of 0.6.0 do not store them.
-	Counted       *MergeSettings `protobuf:"bytes,5,opt,name=counted,proto3" json:"counted,omitempty"`
+	Counted       *MergeSettings `protobuf:"bytes,5,opt,name=counted" json:"counted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1449,9 +1449,9 @@ func (x *SizeBaseline) GetCounted() *MergeSettings {
 // MergeSettings are the cluster-wide settings that decide which blocks are merged.
 type MergeSettings struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
-	Merging           bool                   `protobuf:"varint,1,opt,name=merging,proto3" json:"merging,omitempty"`
-	JobBytes          uint64                 `protobuf:"varint,2,opt,name=job_bytes,json=jobBytes,proto3" json:"job_bytes,omitempty"`
-	MergeDatasetBytes uint64                 `protobuf:"varint,3,opt,name=merge_dataset_bytes,json=mergeDatasetBytes,proto3" json:"merge_dataset_bytes,omitempty"`
+	Merging           bool                   `protobuf:"varint,1,opt,name=merging" json:"merging,omitempty"`
+	JobBytes          uint64                 `protobuf:"varint,2,opt,name=job_bytes,json=jobBytes" json:"job_bytes,omitempty"`
+	MergeDatasetBytes uint64                 `protobuf:"varint,3,opt,name=merge_dataset_bytes,json=mergeDatasetBytes" json:"merge_dataset_bytes,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -1509,13 +1509,13 @@ func (x *MergeSettings) GetMergeDatasetBytes() uint64 {
 
 type UndoRetentionRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
 	// Unix nanoseconds.
-	Since int64 `protobuf:"varint,2,opt,name=since,proto3" json:"since,omitempty"`
+	Since int64 `protobuf:"varint,2,opt,name=since" json:"since,omitempty"`
 	// Report what would be kept, and change nothing.
-	DryRun bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun" json:"dry_run,omitempty"`
 	// If set, other tenants' removals stay as they are. Format 13.
-	Tenant        string `protobuf:"bytes,4,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Tenant        string `protobuf:"bytes,4,opt,name=tenant" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1582,10 +1582,10 @@ func (x *UndoRetentionRequest) GetTenant() string {
 type PurgeRetainedRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Routers ignore this field, and ask all groups.
-	GroupId uint64 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Tenant  string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	GroupId uint64 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Tenant  string `protobuf:"bytes,2,opt,name=tenant" json:"tenant,omitempty"`
 	// Report what would be deleted, and change nothing.
-	DryRun        bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun        bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1644,7 +1644,7 @@ func (x *PurgeRetainedRequest) GetDryRun() bool {
 type UndoRetentionResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The total over all commands that the undo needed.
-	Outcome       *v1.RetentionUndone `protobuf:"bytes,1,opt,name=outcome,proto3" json:"outcome,omitempty"`
+	Outcome       *v1.RetentionUndone `protobuf:"bytes,1,opt,name=outcome" json:"outcome,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1690,7 +1690,7 @@ func (x *UndoRetentionResponse) GetOutcome() *v1.RetentionUndone {
 type ApproveRetentionResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The pending removals that the approval covers; empty if the group has none.
-	Approved      []*RetentionQuestion `protobuf:"bytes,1,rep,name=approved,proto3" json:"approved,omitempty"`
+	Approved      []*RetentionQuestion `protobuf:"bytes,1,rep,name=approved" json:"approved,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1737,12 +1737,12 @@ func (x *ApproveRetentionResponse) GetApproved() []*RetentionQuestion {
 type RetentionVerdict struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Start of the partition, Unix seconds.
-	Partition     uint64 `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
-	Tenant        string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	Shard         uint32 `protobuf:"varint,3,opt,name=shard,proto3" json:"shard,omitempty"`
-	Blocks        uint64 `protobuf:"varint,4,opt,name=blocks,proto3" json:"blocks,omitempty"`
-	ObjectBytes   uint64 `protobuf:"varint,5,opt,name=object_bytes,json=objectBytes,proto3" json:"object_bytes,omitempty"`
-	Reason        string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
+	Partition     uint64 `protobuf:"varint,1,opt,name=partition" json:"partition,omitempty"`
+	Tenant        string `protobuf:"bytes,2,opt,name=tenant" json:"tenant,omitempty"`
+	Shard         uint32 `protobuf:"varint,3,opt,name=shard" json:"shard,omitempty"`
+	Blocks        uint64 `protobuf:"varint,4,opt,name=blocks" json:"blocks,omitempty"`
+	ObjectBytes   uint64 `protobuf:"varint,5,opt,name=object_bytes,json=objectBytes" json:"object_bytes,omitempty"`
+	Reason        string `protobuf:"bytes,6,opt,name=reason" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1858,14 +1858,14 @@ func (*RetentionSettingsRequest) Descriptor() ([]byte, []int) {
 // RetentionSettingsResponse has periods in nanoseconds, and size limits in bytes. 0 means none. The maps are by tenant.
 type RetentionSettingsResponse struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
-	DefaultPeriod    int64                  `protobuf:"varint,1,opt,name=default_period,json=defaultPeriod,proto3" json:"default_period,omitempty"`
-	Periods          map[string]int64       `protobuf:"bytes,2,rep,name=periods,proto3" json:"periods,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	DefaultSizeLimit uint64                 `protobuf:"varint,3,opt,name=default_size_limit,json=defaultSizeLimit,proto3" json:"default_size_limit,omitempty"`
-	SizeLimits       map[string]uint64      `protobuf:"bytes,4,rep,name=size_limits,json=sizeLimits,proto3" json:"size_limits,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	DefaultPeriod    int64                  `protobuf:"varint,1,opt,name=default_period,json=defaultPeriod" json:"default_period,omitempty"`
+	Periods          map[string]int64       `protobuf:"bytes,2,rep,name=periods" json:"periods,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	DefaultSizeLimit uint64                 `protobuf:"varint,3,opt,name=default_size_limit,json=defaultSizeLimit" json:"default_size_limit,omitempty"`
+	SizeLimits       map[string]uint64      `protobuf:"bytes,4,rep,name=size_limits,json=sizeLimits" json:"size_limits,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// Why a tenant's settings are unknown.
-	Doubts map[string]string `protobuf:"bytes,5,rep,name=doubts,proto3" json:"doubts,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Doubts map[string]string `protobuf:"bytes,5,rep,name=doubts" json:"doubts,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Keys of the overrides that look like patterns.
-	Patterns      []string `protobuf:"bytes,6,rep,name=patterns,proto3" json:"patterns,omitempty"`
+	Patterns      []string `protobuf:"bytes,6,rep,name=patterns" json:"patterns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2108,7 +2108,7 @@ const file_node_v1_retention_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1a9\n" +
 	"\vDoubtsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B8Z/github.com/skerrydb/skerry/proto/node/v1;nodev1\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_node_v1_retention_proto_rawDescOnce sync.Once

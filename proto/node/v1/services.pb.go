@@ -25,11 +25,11 @@ const (
 
 type DeleteServiceRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	GroupId  uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Ranges   []*v1.RangeRef         `protobuf:"bytes,2,rep,name=ranges,proto3" json:"ranges,omitempty"`
-	Deletion *v11.DeletedService    `protobuf:"bytes,3,opt,name=deletion,proto3" json:"deletion,omitempty"`
+	GroupId  uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Ranges   []*v1.RangeRef         `protobuf:"bytes,2,rep,name=ranges" json:"ranges,omitempty"`
+	Deletion *v11.DeletedService    `protobuf:"bytes,3,opt,name=deletion" json:"deletion,omitempty"`
 	// The deletion comes from its record in the bucket, so it is accepted during a restore.
-	Recorded      bool `protobuf:"varint,4,opt,name=recorded,proto3" json:"recorded,omitempty"`
+	Recorded      bool `protobuf:"varint,4,opt,name=recorded" json:"recorded,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -96,9 +96,9 @@ func (x *DeleteServiceRequest) GetRecorded() bool {
 type Recording struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The write has failed. The groups' leaders repeat it.
-	Error string `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`
+	Error string `protobuf:"bytes,1,opt,name=error" json:"error,omitempty"`
 	// The node may not write to a bucket, or has none.
-	Skipped       string `protobuf:"bytes,2,opt,name=skipped,proto3" json:"skipped,omitempty"`
+	Skipped       string `protobuf:"bytes,2,opt,name=skipped" json:"skipped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -149,7 +149,7 @@ func (x *Recording) GetSkipped() string {
 
 type DeleteServiceResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Recording     *Recording             `protobuf:"bytes,1,opt,name=recording,proto3" json:"recording,omitempty"`
+	Recording     *Recording             `protobuf:"bytes,1,opt,name=recording" json:"recording,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -193,19 +193,19 @@ func (x *DeleteServiceResponse) GetRecording() *Recording {
 
 type ListServiceDeletionsRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
 	// All ranges are of one keyspace.
-	Ranges []*v1.RangeRef `protobuf:"bytes,2,rep,name=ranges,proto3" json:"ranges,omitempty"`
-	Tenant string         `protobuf:"bytes,3,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Ranges []*v1.RangeRef `protobuf:"bytes,2,rep,name=ranges" json:"ranges,omitempty"`
+	Tenant string         `protobuf:"bytes,3,opt,name=tenant" json:"tenant,omitempty"`
 	// If set, the response describes only this service, with all the blocks that a deletion would affect now.
-	Preview string `protobuf:"bytes,4,opt,name=preview,proto3" json:"preview,omitempty"`
+	Preview string `protobuf:"bytes,4,opt,name=preview" json:"preview,omitempty"`
 	// The response shall have bucket_keeps, which costs requests to the bucket.
-	WithBucket bool `protobuf:"varint,5,opt,name=with_bucket,json=withBucket,proto3" json:"with_bucket,omitempty"`
+	WithBucket bool `protobuf:"varint,5,opt,name=with_bucket,json=withBucket" json:"with_bucket,omitempty"`
 	// Like preview, but for the whole tenant.
-	PreviewTenant bool `protobuf:"varint,6,opt,name=preview_tenant,json=previewTenant,proto3" json:"preview_tenant,omitempty"`
+	PreviewTenant bool `protobuf:"varint,6,opt,name=preview_tenant,json=previewTenant" json:"preview_tenant,omitempty"`
 	// The window of preview, as in raftlog.v1.DeletedService.
-	From          int64 `protobuf:"varint,7,opt,name=from,proto3" json:"from,omitempty"`
-	To            int64 `protobuf:"varint,8,opt,name=to,proto3" json:"to,omitempty"`
+	From          int64 `protobuf:"varint,7,opt,name=from" json:"from,omitempty"`
+	To            int64 `protobuf:"varint,8,opt,name=to" json:"to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -300,11 +300,11 @@ func (x *ListServiceDeletionsRequest) GetTo() int64 {
 type ListServiceDeletionsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Sorted by service and window.
-	Deletions []*ServiceDeletion `protobuf:"bytes,1,rep,name=deletions,proto3" json:"deletions,omitempty"`
+	Deletions []*ServiceDeletion `protobuf:"bytes,1,rep,name=deletions" json:"deletions,omitempty"`
 	// For display: how the bucket keeps deleted objects, or why that is unknown.
-	BucketKeeps []string `protobuf:"bytes,2,rep,name=bucket_keeps,json=bucketKeeps,proto3" json:"bucket_keeps,omitempty"`
+	BucketKeeps []string `protobuf:"bytes,2,rep,name=bucket_keeps,json=bucketKeeps" json:"bucket_keeps,omitempty"`
 	// The deletion of the whole tenant, with an empty service. It is set even if there was none.
-	Tenant        *ServiceDeletion `protobuf:"bytes,3,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Tenant        *ServiceDeletion `protobuf:"bytes,3,opt,name=tenant" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -364,42 +364,42 @@ func (x *ListServiceDeletionsResponse) GetTenant() *ServiceDeletion {
 // Public.
 type ServiceDeletion struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	Service string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	Service string                 `protobuf:"bytes,1,opt,name=service" json:"service,omitempty"`
 	// The cutoff time in Unix milliseconds; 0 if the service was never deleted.
-	Until uint64 `protobuf:"varint,2,opt,name=until,proto3" json:"until,omitempty"`
+	Until uint64 `protobuf:"varint,2,opt,name=until" json:"until,omitempty"`
 	// The blocks and segments that still hold the data, and the size of their objects.
-	Blocks      uint64 `protobuf:"varint,3,opt,name=blocks,proto3" json:"blocks,omitempty"`
-	ObjectBytes uint64 `protobuf:"varint,4,opt,name=object_bytes,json=objectBytes,proto3" json:"object_bytes,omitempty"`
+	Blocks      uint64 `protobuf:"varint,3,opt,name=blocks" json:"blocks,omitempty"`
+	ObjectBytes uint64 `protobuf:"varint,4,opt,name=object_bytes,json=objectBytes" json:"object_bytes,omitempty"`
 	// The part of object_bytes that belongs to the service.
-	ServiceBytes uint64 `protobuf:"varint,5,opt,name=service_bytes,json=serviceBytes,proto3" json:"service_bytes,omitempty"`
+	ServiceBytes uint64 `protobuf:"varint,5,opt,name=service_bytes,json=serviceBytes" json:"service_bytes,omitempty"`
 	// The objects that await deletion and may hold the data.
-	Tombstoned uint64 `protobuf:"varint,6,opt,name=tombstoned,proto3" json:"tombstoned,omitempty"`
+	Tombstoned uint64 `protobuf:"varint,6,opt,name=tombstoned" json:"tombstoned,omitempty"`
 	// Rewriting has stopped, because the workers' results still held the deleted data.
-	Stopped bool `protobuf:"varint,7,opt,name=stopped,proto3" json:"stopped,omitempty"`
+	Stopped bool `protobuf:"varint,7,opt,name=stopped" json:"stopped,omitempty"`
 	// Some groups do not have this deletion, because the request failed halfway. Only routers set it.
-	Incomplete bool `protobuf:"varint,8,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
+	Incomplete bool `protobuf:"varint,8,opt,name=incomplete" json:"incomplete,omitempty"`
 	// Compaction is paused, so no block is rewritten and no object is deleted.
-	Paused bool `protobuf:"varint,9,opt,name=paused,proto3" json:"paused,omitempty"`
+	Paused bool `protobuf:"varint,9,opt,name=paused" json:"paused,omitempty"`
 	// Retention has removed blocks that may hold the data. Their objects stay for a day.
-	Expired bool `protobuf:"varint,10,opt,name=expired,proto3" json:"expired,omitempty"`
+	Expired bool `protobuf:"varint,10,opt,name=expired" json:"expired,omitempty"`
 	// The nanoseconds that the remaining blocks take at the recent rate, or 0 if that is unknown.
-	Remaining int64 `protobuf:"varint,11,opt,name=remaining,proto3" json:"remaining,omitempty"`
+	Remaining int64 `protobuf:"varint,11,opt,name=remaining" json:"remaining,omitempty"`
 	// In a preview: why the deletion would be refused.
-	Refusal string `protobuf:"bytes,12,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	Refusal string `protobuf:"bytes,12,opt,name=refusal" json:"refusal,omitempty"`
 	// After a deletion: why no record of it was written into the bucket, if that is not an error.
-	Unrecorded string `protobuf:"bytes,13,opt,name=unrecorded,proto3" json:"unrecorded,omitempty"`
+	Unrecorded string `protobuf:"bytes,13,opt,name=unrecorded" json:"unrecorded,omitempty"`
 	// The part of blocks that are segments, which all tenants share.
-	Segments uint64 `protobuf:"varint,14,opt,name=segments,proto3" json:"segments,omitempty"`
+	Segments uint64 `protobuf:"varint,14,opt,name=segments" json:"segments,omitempty"`
 	// Once the deletion is done, this repeats receipt.checked. Only routers set it.
-	GoneBy uint64 `protobuf:"varint,15,opt,name=gone_by,json=goneBy,proto3" json:"gone_by,omitempty"`
+	GoneBy uint64 `protobuf:"varint,15,opt,name=gone_by,json=goneBy" json:"gone_by,omitempty"`
 	// Never set. It stays for the programs that read it.
-	Unknown bool `protobuf:"varint,16,opt,name=unknown,proto3" json:"unknown,omitempty"`
+	Unknown bool `protobuf:"varint,16,opt,name=unknown" json:"unknown,omitempty"`
 	// No compaction-worker polls, so the deletion cannot advance. Only routers set it.
-	NoWorkers bool `protobuf:"varint,17,opt,name=no_workers,json=noWorkers,proto3" json:"no_workers,omitempty"`
+	NoWorkers bool `protobuf:"varint,17,opt,name=no_workers,json=noWorkers" json:"no_workers,omitempty"`
 	// The deletion's window in Unix milliseconds, inclusive. Both are 0 if it covers the service's whole history.
-	From          int64    `protobuf:"varint,18,opt,name=from,proto3" json:"from,omitempty"`
-	To            int64    `protobuf:"varint,19,opt,name=to,proto3" json:"to,omitempty"`
-	Receipt       *Receipt `protobuf:"bytes,20,opt,name=receipt,proto3" json:"receipt,omitempty"`
+	From          int64    `protobuf:"varint,18,opt,name=from" json:"from,omitempty"`
+	To            int64    `protobuf:"varint,19,opt,name=to" json:"to,omitempty"`
+	Receipt       *Receipt `protobuf:"bytes,20,opt,name=receipt" json:"receipt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -578,17 +578,17 @@ func (x *ServiceDeletion) GetReceipt() *Receipt {
 // Public.
 type Receipt struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
-	ClusterId string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	ClusterId string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId" json:"cluster_id,omitempty"`
 	// Who ordered the deletion.
-	By string `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
+	By string `protobuf:"bytes,2,opt,name=by" json:"by,omitempty"`
 	// The time at which the bucket was found free of the data, in Unix milliseconds, or 0.
-	Checked uint64 `protobuf:"varint,3,opt,name=checked,proto3" json:"checked,omitempty"`
+	Checked uint64 `protobuf:"varint,3,opt,name=checked" json:"checked,omitempty"`
 	// What Skerry must not or cannot delete, each with its remedy.
-	Remains []string `protobuf:"bytes,4,rep,name=remains,proto3" json:"remains,omitempty"`
+	Remains []string `protobuf:"bytes,4,rep,name=remains" json:"remains,omitempty"`
 	// Why the bucket cannot be checked.
-	Unchecked string `protobuf:"bytes,5,opt,name=unchecked,proto3" json:"unchecked,omitempty"`
+	Unchecked string `protobuf:"bytes,5,opt,name=unchecked" json:"unchecked,omitempty"`
 	// When the deletion was recorded, in Unix milliseconds. That is its cutoff, unless the operator gave an earlier one.
-	Ordered       uint64 `protobuf:"varint,6,opt,name=ordered,proto3" json:"ordered,omitempty"`
+	Ordered       uint64 `protobuf:"varint,6,opt,name=ordered" json:"ordered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -730,7 +730,7 @@ const file_node_v1_services_proto_rawDesc = "" +
 	"\achecked\x18\x03 \x01(\x04R\achecked\x12\x18\n" +
 	"\aremains\x18\x04 \x03(\tR\aremains\x12\x1c\n" +
 	"\tunchecked\x18\x05 \x01(\tR\tunchecked\x12\x18\n" +
-	"\aordered\x18\x06 \x01(\x04R\aorderedB1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
+	"\aordered\x18\x06 \x01(\x04R\aorderedB8Z/github.com/skerrydb/skerry/proto/node/v1;nodev1\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_node_v1_services_proto_rawDescOnce sync.Once

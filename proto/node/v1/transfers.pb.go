@@ -27,9 +27,9 @@ const (
 
 type AcceptTransfersRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Range         *v1.RangeRef           `protobuf:"bytes,2,opt,name=range,proto3" json:"range,omitempty"`
-	Transfers     *v11.AcceptTransfers   `protobuf:"bytes,3,opt,name=transfers,proto3" json:"transfers,omitempty"`
+	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Range         *v1.RangeRef           `protobuf:"bytes,2,opt,name=range" json:"range,omitempty"`
+	Transfers     *v11.AcceptTransfers   `protobuf:"bytes,3,opt,name=transfers" json:"transfers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -87,7 +87,7 @@ func (x *AcceptTransfersRequest) GetTransfers() *v11.AcceptTransfers {
 
 type AcceptTransfersResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Outcomes      *v11.AcceptOutcomes    `protobuf:"bytes,1,opt,name=outcomes,proto3" json:"outcomes,omitempty"`
+	Outcomes      *v11.AcceptOutcomes    `protobuf:"bytes,1,opt,name=outcomes" json:"outcomes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -131,11 +131,11 @@ func (x *AcceptTransfersResponse) GetOutcomes() *v11.AcceptOutcomes {
 
 type TransferStatusRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
 	// Maximum length of the list; 0 means 100.
-	Limit uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit uint32 `protobuf:"varint,2,opt,name=limit" json:"limit,omitempty"`
 	// Makes followers refuse the call, because only the leader knows why transfers are waiting.
-	FromLeader    bool `protobuf:"varint,3,opt,name=from_leader,json=fromLeader,proto3" json:"from_leader,omitempty"`
+	FromLeader    bool `protobuf:"varint,3,opt,name=from_leader,json=fromLeader" json:"from_leader,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -195,17 +195,17 @@ func (x *TransferStatusRequest) GetFromLeader() bool {
 type TransferStatusResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The number of waiting transfers, and of their blocks.
-	Transfers uint64 `protobuf:"varint,1,opt,name=transfers,proto3" json:"transfers,omitempty"`
-	Blocks    uint64 `protobuf:"varint,2,opt,name=blocks,proto3" json:"blocks,omitempty"`
+	Transfers uint64 `protobuf:"varint,1,opt,name=transfers" json:"transfers,omitempty"`
+	Blocks    uint64 `protobuf:"varint,2,opt,name=blocks" json:"blocks,omitempty"`
 	// When the oldest waiting transfer was issued, in log time as Unix nanoseconds; 0 if there is none.
-	Oldest int64 `protobuf:"varint,3,opt,name=oldest,proto3" json:"oldest,omitempty"`
+	Oldest int64 `protobuf:"varint,3,opt,name=oldest" json:"oldest,omitempty"`
 	// Sorted by waiting time, longest first.
-	Outboxes  []*OutboxInfo `protobuf:"bytes,4,rep,name=outboxes,proto3" json:"outboxes,omitempty"`
-	Truncated bool          `protobuf:"varint,5,opt,name=truncated,proto3" json:"truncated,omitempty"`
+	Outboxes  []*OutboxInfo `protobuf:"bytes,4,rep,name=outboxes" json:"outboxes,omitempty"`
+	Truncated bool          `protobuf:"varint,5,opt,name=truncated" json:"truncated,omitempty"`
 	// So many transfers wait that outboxes describes only the oldest ones of each stream. The totals are still exact.
-	OldestOnly bool `protobuf:"varint,6,opt,name=oldest_only,json=oldestOnly,proto3" json:"oldest_only,omitempty"`
+	OldestOnly bool `protobuf:"varint,6,opt,name=oldest_only,json=oldestOnly" json:"oldest_only,omitempty"`
 	// Set if a stream's outbox is full.
-	Full          *FullOutboxes `protobuf:"bytes,7,opt,name=full,proto3" json:"full,omitempty"`
+	Full          *FullOutboxes `protobuf:"bytes,7,opt,name=full" json:"full,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -293,12 +293,12 @@ func (x *TransferStatusResponse) GetFull() *FullOutboxes {
 // Public.
 type FullOutboxes struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	Streams []uint32               `protobuf:"varint,1,rep,packed,name=streams,proto3" json:"streams,omitempty"`
+	Streams []uint32               `protobuf:"varint,1,rep,packed,name=streams" json:"streams,omitempty"`
 	// The groups that the oldest transfers of these streams wait for.
-	Destinations []uint64 `protobuf:"varint,2,rep,packed,name=destinations,proto3" json:"destinations,omitempty"`
+	Destinations []uint64 `protobuf:"varint,2,rep,packed,name=destinations" json:"destinations,omitempty"`
 	// The tenants with data in these streams' segments, sorted and cut off at the request's limit, and the number of all of them.
-	Tenants       []string `protobuf:"bytes,3,rep,name=tenants,proto3" json:"tenants,omitempty"`
-	TenantCount   uint64   `protobuf:"varint,4,opt,name=tenant_count,json=tenantCount,proto3" json:"tenant_count,omitempty"`
+	Tenants       []string `protobuf:"bytes,3,rep,name=tenants" json:"tenants,omitempty"`
+	TenantCount   uint64   `protobuf:"varint,4,opt,name=tenant_count,json=tenantCount" json:"tenant_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -365,13 +365,13 @@ func (x *FullOutboxes) GetTenantCount() uint64 {
 // Public.
 type OutboxInfo struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
-	Stream    uint32                 `protobuf:"varint,1,opt,name=stream,proto3" json:"stream,omitempty"`
-	Tenant    string                 `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	Transfers uint64                 `protobuf:"varint,3,opt,name=transfers,proto3" json:"transfers,omitempty"`
-	Blocks    uint64                 `protobuf:"varint,4,opt,name=blocks,proto3" json:"blocks,omitempty"`
-	Oldest    int64                  `protobuf:"varint,5,opt,name=oldest,proto3" json:"oldest,omitempty"`
+	Stream    uint32                 `protobuf:"varint,1,opt,name=stream" json:"stream,omitempty"`
+	Tenant    string                 `protobuf:"bytes,2,opt,name=tenant" json:"tenant,omitempty"`
+	Transfers uint64                 `protobuf:"varint,3,opt,name=transfers" json:"transfers,omitempty"`
+	Blocks    uint64                 `protobuf:"varint,4,opt,name=blocks" json:"blocks,omitempty"`
+	Oldest    int64                  `protobuf:"varint,5,opt,name=oldest" json:"oldest,omitempty"`
 	// The error of the last delivery attempt, for display; empty if there was none.
-	Error         string `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
+	Error         string `protobuf:"bytes,6,opt,name=error" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -485,7 +485,7 @@ const file_node_v1_transfers_proto_rawDesc = "" +
 	"\ttransfers\x18\x03 \x01(\x04R\ttransfers\x12\x16\n" +
 	"\x06blocks\x18\x04 \x01(\x04R\x06blocks\x12\x16\n" +
 	"\x06oldest\x18\x05 \x01(\x03R\x06oldest\x12\x14\n" +
-	"\x05error\x18\x06 \x01(\tR\x05errorB1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
+	"\x05error\x18\x06 \x01(\tR\x05errorB8Z/github.com/skerrydb/skerry/proto/node/v1;nodev1\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_node_v1_transfers_proto_rawDescOnce sync.Once

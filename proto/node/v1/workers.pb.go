@@ -27,11 +27,11 @@ const (
 type WorkerLoad struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The address from which the poll came, with the port.
-	Address string `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	Address string `protobuf:"bytes,1,opt,name=address" json:"address,omitempty"`
 	// The worker's running jobs in all groups, including those that this poll has already taken.
-	JobsHeld uint32 `protobuf:"varint,2,opt,name=jobs_held,json=jobsHeld,proto3" json:"jobs_held,omitempty"`
+	JobsHeld uint32 `protobuf:"varint,2,opt,name=jobs_held,json=jobsHeld" json:"jobs_held,omitempty"`
 	// The worker's free slots, and those of its running jobs.
-	Slots         uint32 `protobuf:"varint,3,opt,name=slots,proto3" json:"slots,omitempty"`
+	Slots         uint32 `protobuf:"varint,3,opt,name=slots" json:"slots,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -92,18 +92,18 @@ func (x *WorkerLoad) GetSlots() uint32 {
 type Loss struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The worker of the first job, if it is known, and how long ago that was found.
-	Address  string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
-	AgeNanos int64  `protobuf:"varint,3,opt,name=age_nanos,json=ageNanos,proto3" json:"age_nanos,omitempty"`
-	Jobs     uint32 `protobuf:"varint,4,opt,name=jobs,proto3" json:"jobs,omitempty"`
+	Address  string `protobuf:"bytes,2,opt,name=address" json:"address,omitempty"`
+	AgeNanos int64  `protobuf:"varint,3,opt,name=age_nanos,json=ageNanos" json:"age_nanos,omitempty"`
+	Jobs     uint32 `protobuf:"varint,4,opt,name=jobs" json:"jobs,omitempty"`
 	// Only release 0.8.0 sets these.
-	Poll           uint64 `protobuf:"fixed64,1,opt,name=poll,proto3" json:"poll,omitempty"`
-	JobsHeld       uint32 `protobuf:"varint,5,opt,name=jobs_held,json=jobsHeld,proto3" json:"jobs_held,omitempty"`
-	FinishedBefore uint32 `protobuf:"varint,6,opt,name=finished_before,json=finishedBefore,proto3" json:"finished_before,omitempty"`
-	RecoveredNanos *int64 `protobuf:"varint,7,opt,name=recovered_nanos,json=recoveredNanos,proto3,oneof" json:"recovered_nanos,omitempty"`
-	Pending        bool   `protobuf:"varint,8,opt,name=pending,proto3" json:"pending,omitempty"`
-	Repeated       bool   `protobuf:"varint,9,opt,name=repeated,proto3" json:"repeated,omitempty"`
-	Connected      bool   `protobuf:"varint,10,opt,name=connected,proto3" json:"connected,omitempty"`
-	BusyNanos      int64  `protobuf:"varint,11,opt,name=busy_nanos,json=busyNanos,proto3" json:"busy_nanos,omitempty"`
+	Poll           uint64 `protobuf:"fixed64,1,opt,name=poll" json:"poll,omitempty"`
+	JobsHeld       uint32 `protobuf:"varint,5,opt,name=jobs_held,json=jobsHeld" json:"jobs_held,omitempty"`
+	FinishedBefore uint32 `protobuf:"varint,6,opt,name=finished_before,json=finishedBefore" json:"finished_before,omitempty"`
+	RecoveredNanos *int64 `protobuf:"varint,7,opt,name=recovered_nanos,json=recoveredNanos" json:"recovered_nanos,omitempty"`
+	Pending        bool   `protobuf:"varint,8,opt,name=pending" json:"pending,omitempty"`
+	Repeated       bool   `protobuf:"varint,9,opt,name=repeated" json:"repeated,omitempty"`
+	Connected      bool   `protobuf:"varint,10,opt,name=connected" json:"connected,omitempty"`
+	BusyNanos      int64  `protobuf:"varint,11,opt,name=busy_nanos,json=busyNanos" json:"busy_nanos,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -219,10 +219,10 @@ func (x *Loss) GetBusyNanos() int64 {
 // Public.
 type CrashHistory struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Crashes       uint32                 `protobuf:"varint,1,opt,name=crashes,proto3" json:"crashes,omitempty"`
-	EarlyCrashes  uint32                 `protobuf:"varint,2,opt,name=early_crashes,json=earlyCrashes,proto3" json:"early_crashes,omitempty"`
-	JobsHeld      uint32                 `protobuf:"varint,3,opt,name=jobs_held,json=jobsHeld,proto3" json:"jobs_held,omitempty"`
-	Limit         uint32                 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
+	Crashes       uint32                 `protobuf:"varint,1,opt,name=crashes" json:"crashes,omitempty"`
+	EarlyCrashes  uint32                 `protobuf:"varint,2,opt,name=early_crashes,json=earlyCrashes" json:"early_crashes,omitempty"`
+	JobsHeld      uint32                 `protobuf:"varint,3,opt,name=jobs_held,json=jobsHeld" json:"jobs_held,omitempty"`
+	Limit         uint32                 `protobuf:"varint,4,opt,name=limit" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -289,9 +289,9 @@ func (x *CrashHistory) GetLimit() uint32 {
 // Public.
 type CrashingWorker struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Host          string                 `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
-	Slots         uint32                 `protobuf:"varint,2,opt,name=slots,proto3" json:"slots,omitempty"`
-	History       *CrashHistory          `protobuf:"bytes,3,opt,name=history,proto3" json:"history,omitempty"`
+	Host          string                 `protobuf:"bytes,1,opt,name=host" json:"host,omitempty"`
+	Slots         uint32                 `protobuf:"varint,2,opt,name=slots" json:"slots,omitempty"`
+	History       *CrashHistory          `protobuf:"bytes,3,opt,name=history" json:"history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -356,22 +356,21 @@ const file_node_v1_workers_proto_rawDesc = "" +
 	"WorkerLoad\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x1b\n" +
 	"\tjobs_held\x18\x02 \x01(\rR\bjobsHeld\x12\x14\n" +
-	"\x05slots\x18\x03 \x01(\rR\x05slots\"\xe0\x02\n" +
+	"\x05slots\x18\x03 \x01(\rR\x05slots\"\xce\x02\n" +
 	"\x04Loss\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x1b\n" +
 	"\tage_nanos\x18\x03 \x01(\x03R\bageNanos\x12\x12\n" +
 	"\x04jobs\x18\x04 \x01(\rR\x04jobs\x12\x12\n" +
 	"\x04poll\x18\x01 \x01(\x06R\x04poll\x12\x1b\n" +
 	"\tjobs_held\x18\x05 \x01(\rR\bjobsHeld\x12'\n" +
-	"\x0ffinished_before\x18\x06 \x01(\rR\x0efinishedBefore\x12,\n" +
-	"\x0frecovered_nanos\x18\a \x01(\x03H\x00R\x0erecoveredNanos\x88\x01\x01\x12\x18\n" +
+	"\x0ffinished_before\x18\x06 \x01(\rR\x0efinishedBefore\x12.\n" +
+	"\x0frecovered_nanos\x18\a \x01(\x03B\x05\xaa\x01\x02\b\x01R\x0erecoveredNanos\x12\x18\n" +
 	"\apending\x18\b \x01(\bR\apending\x12\x1a\n" +
 	"\brepeated\x18\t \x01(\bR\brepeated\x12\x1c\n" +
 	"\tconnected\x18\n" +
 	" \x01(\bR\tconnected\x12\x1d\n" +
 	"\n" +
-	"busy_nanos\x18\v \x01(\x03R\tbusyNanosB\x12\n" +
-	"\x10_recovered_nanos\"\x80\x01\n" +
+	"busy_nanos\x18\v \x01(\x03R\tbusyNanos\"\x80\x01\n" +
 	"\fCrashHistory\x12\x18\n" +
 	"\acrashes\x18\x01 \x01(\rR\acrashes\x12#\n" +
 	"\rearly_crashes\x18\x02 \x01(\rR\fearlyCrashes\x12\x1b\n" +
@@ -380,7 +379,7 @@ const file_node_v1_workers_proto_rawDesc = "" +
 	"\x0eCrashingWorker\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x14\n" +
 	"\x05slots\x18\x02 \x01(\rR\x05slots\x126\n" +
-	"\ahistory\x18\x03 \x01(\v2\x1c.skerry.node.v1.CrashHistoryR\ahistoryB1Z/github.com/skerrydb/skerry/proto/node/v1;nodev1b\x06proto3"
+	"\ahistory\x18\x03 \x01(\v2\x1c.skerry.node.v1.CrashHistoryR\ahistoryB8Z/github.com/skerrydb/skerry/proto/node/v1;nodev1\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_node_v1_workers_proto_rawDescOnce sync.Once
@@ -415,7 +414,6 @@ func file_node_v1_workers_proto_init() {
 	if File_node_v1_workers_proto != nil {
 		return
 	}
-	file_node_v1_workers_proto_msgTypes[1].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

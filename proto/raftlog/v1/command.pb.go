@@ -596,10 +596,10 @@ func (Result_Status) EnumDescriptor() ([]byte, []int) {
 type Entry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The proposer's clock in Unix nanoseconds. A group's log time is the highest value that it has applied.
-	ProposedAt uint64 `protobuf:"fixed64,1,opt,name=proposed_at,json=proposedAt,proto3" json:"proposed_at,omitempty"`
+	ProposedAt uint64 `protobuf:"fixed64,1,opt,name=proposed_at,json=proposedAt" json:"proposed_at,omitempty"`
 	// The leader epoch of the proposer; 0 if the commands do not depend on who leads.
-	LeaderEpoch   uint64     `protobuf:"varint,2,opt,name=leader_epoch,json=leaderEpoch,proto3" json:"leader_epoch,omitempty"`
-	Commands      []*Command `protobuf:"bytes,3,rep,name=commands,proto3" json:"commands,omitempty"`
+	LeaderEpoch   uint64     `protobuf:"varint,2,opt,name=leader_epoch,json=leaderEpoch" json:"leader_epoch,omitempty"`
+	Commands      []*Command `protobuf:"bytes,3,rep,name=commands" json:"commands,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -660,11 +660,11 @@ func (x *Entry) GetCommands() []*Command {
 type KeptScan struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In Unix seconds, plus the kind of scan: see statemachine.ScanKey.
-	Partition uint64 `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
+	Partition uint64 `protobuf:"varint,1,opt,name=partition" json:"partition,omitempty"`
 	// The last Raft entry before the scan.
-	From uint64 `protobuf:"varint,2,opt,name=from,proto3" json:"from,omitempty"`
+	From uint64 `protobuf:"varint,2,opt,name=from" json:"from,omitempty"`
 	// Only leaders decode the result. For merges it is a skerry.node.v1.MergeScan.
-	Result        []byte `protobuf:"bytes,3,opt,name=result,proto3" json:"result,omitempty"`
+	Result        []byte `protobuf:"bytes,3,opt,name=result" json:"result,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -723,12 +723,12 @@ func (x *KeptScan) GetResult() []byte {
 // Command is one change to apply. Commands are idempotent, because a client proposes a command again after a timeout.
 type Command struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Kind  Kind                   `protobuf:"varint,1,opt,name=kind,proto3,enum=skerry.raftlog.v1.Kind" json:"kind,omitempty"`
+	Kind  Kind                   `protobuf:"varint,1,opt,name=kind,enum=skerry.raftlog.v1.Kind" json:"kind,omitempty"`
 	// 16 bytes, chosen by the first proposer; the same in every retry.
-	RequestId []byte `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId []byte `protobuf:"bytes,2,opt,name=request_id,json=requestId" json:"request_id,omitempty"`
 	// The span that the command touches, with the epoch that the proposer expects. Unset for commands about the group itself.
-	Range         *v1.RangeRef `protobuf:"bytes,3,opt,name=range,proto3" json:"range,omitempty"`
-	Payload       []byte       `protobuf:"bytes,4,opt,name=payload,proto3" json:"payload,omitempty"`
+	Range         *v1.RangeRef `protobuf:"bytes,3,opt,name=range" json:"range,omitempty"`
+	Payload       []byte       `protobuf:"bytes,4,opt,name=payload" json:"payload,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -793,9 +793,9 @@ func (x *Command) GetPayload() []byte {
 
 type InitGroup struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	GroupId       uint64                 `protobuf:"varint,2,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Ranges        []*v1.Range            `protobuf:"bytes,3,rep,name=ranges,proto3" json:"ranges,omitempty"`
+	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId" json:"cluster_id,omitempty"`
+	GroupId       uint64                 `protobuf:"varint,2,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Ranges        []*v1.Range            `protobuf:"bytes,3,rep,name=ranges" json:"ranges,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -853,10 +853,10 @@ func (x *InitGroup) GetRanges() []*v1.Range {
 
 type ClaimLeadership struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
-	NodeId string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	NodeId string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId" json:"node_id,omitempty"`
 	// The Raft term in which the node was elected. A claim with an older term than an earlier claim is refused, because that node is no
 	// longer the leader.
-	Term          uint64 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
+	Term          uint64 `protobuf:"varint,2,opt,name=term" json:"term,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -907,7 +907,7 @@ func (x *ClaimLeadership) GetTerm() uint64 {
 
 type BootstrapDirectory struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Map           *v1.RangeMap           `protobuf:"bytes,1,opt,name=map,proto3" json:"map,omitempty"`
+	Map           *v1.RangeMap           `protobuf:"bytes,1,opt,name=map" json:"map,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -953,10 +953,10 @@ func (x *BootstrapDirectory) GetMap() *v1.RangeMap {
 // retry finds the ranges in after, and returns STATUS_ALREADY.
 type ReplaceRanges struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
-	OperationId uint64                 `protobuf:"varint,1,opt,name=operation_id,json=operationId,proto3" json:"operation_id,omitempty"`
+	OperationId uint64                 `protobuf:"varint,1,opt,name=operation_id,json=operationId" json:"operation_id,omitempty"`
 	// As in cluster.v1.Operation.
-	Before        []*v1.Range `protobuf:"bytes,2,rep,name=before,proto3" json:"before,omitempty"`
-	After         []*v1.Range `protobuf:"bytes,3,rep,name=after,proto3" json:"after,omitempty"`
+	Before        []*v1.Range `protobuf:"bytes,2,rep,name=before" json:"before,omitempty"`
+	After         []*v1.Range `protobuf:"bytes,3,rep,name=after" json:"after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1016,24 +1016,24 @@ func (x *ReplaceRanges) GetAfter() []*v1.Range {
 // is abandoned, the source gets the range kept. All three have distinct ids and epochs, so a delayed step has no effect.
 type MoveStep struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
-	Step        MoveStep_Step          `protobuf:"varint,1,opt,name=step,proto3,enum=skerry.raftlog.v1.MoveStep_Step" json:"step,omitempty"`
-	OperationId uint64                 `protobuf:"varint,2,opt,name=operation_id,json=operationId,proto3" json:"operation_id,omitempty"`
-	Before      *v1.Range              `protobuf:"bytes,3,opt,name=before,proto3" json:"before,omitempty"`
-	After       *v1.Range              `protobuf:"bytes,4,opt,name=after,proto3" json:"after,omitempty"`
+	Step        MoveStep_Step          `protobuf:"varint,1,opt,name=step,enum=skerry.raftlog.v1.MoveStep_Step" json:"step,omitempty"`
+	OperationId uint64                 `protobuf:"varint,2,opt,name=operation_id,json=operationId" json:"operation_id,omitempty"`
+	Before      *v1.Range              `protobuf:"bytes,3,opt,name=before" json:"before,omitempty"`
+	After       *v1.Range              `protobuf:"bytes,4,opt,name=after" json:"after,omitempty"`
 	// KEEP only.
-	Kept *v1.Range `protobuf:"bytes,5,opt,name=kept,proto3" json:"kept,omitempty"`
+	Kept *v1.Range `protobuf:"bytes,5,opt,name=kept" json:"kept,omitempty"`
 	// The number of the copy attempt, which increases. Each attempt starts with OPEN at the source and then RECEIVE at the target. A
 	// target refuses a number below one that it has already accepted.
-	Copy uint64 `protobuf:"varint,6,opt,name=copy,proto3" json:"copy,omitempty"`
+	Copy uint64 `protobuf:"varint,6,opt,name=copy" json:"copy,omitempty"`
 	// ROWS: the sequence number of this command within its copy, starting at 1.
-	Number uint64 `protobuf:"varint,7,opt,name=number,proto3" json:"number,omitempty"`
+	Number uint64 `protobuf:"varint,7,opt,name=number" json:"number,omitempty"`
 	// ROWS: sorted by name.
-	Rows []*MovedRow `protobuf:"bytes,8,rep,name=rows,proto3" json:"rows,omitempty"`
+	Rows []*MovedRow `protobuf:"bytes,8,rep,name=rows" json:"rows,omitempty"`
 	// ROWS: if set, rows lists everything in this span, and the target deletes any other rows that it has there. If unset, only the
 	// listed rows change.
-	Whole *MovedSpan `protobuf:"bytes,9,opt,name=whole,proto3" json:"whole,omitempty"`
+	Whole *MovedSpan `protobuf:"bytes,9,opt,name=whole" json:"whole,omitempty"`
 	// COMPLETE: the source's marks at the time when it was fenced.
-	Marks         *MoveMarks `protobuf:"bytes,10,opt,name=marks,proto3" json:"marks,omitempty"`
+	Marks         *MoveMarks `protobuf:"bytes,10,opt,name=marks" json:"marks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1142,10 +1142,10 @@ func (x *MoveStep) GetMarks() *MoveMarks {
 type MovedRow struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The table, followed by the row's key.
-	Name  []byte `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Value []byte `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	Name  []byte `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
+	Value []byte `protobuf:"bytes,2,opt,name=value" json:"value,omitempty"`
 	// The row has been deleted.
-	Gone          bool `protobuf:"varint,3,opt,name=gone,proto3" json:"gone,omitempty"`
+	Gone          bool `protobuf:"varint,3,opt,name=gone" json:"gone,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1204,9 +1204,9 @@ func (x *MovedRow) GetGone() bool {
 type MovedSpan struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The span starts after this name; empty means from the beginning.
-	After []byte `protobuf:"bytes,1,opt,name=after,proto3" json:"after,omitempty"`
+	After []byte `protobuf:"bytes,1,opt,name=after" json:"after,omitempty"`
 	// Up to this name; empty: to the end.
-	To            []byte `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
+	To            []byte `protobuf:"bytes,2,opt,name=to" json:"to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1259,19 +1259,19 @@ func (x *MovedSpan) GetTo() []byte {
 type MoveMarks struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The highest job token that the group has issued.
-	LastToken uint64 `protobuf:"varint,1,opt,name=last_token,json=lastToken,proto3" json:"last_token,omitempty"`
+	LastToken uint64 `protobuf:"varint,1,opt,name=last_token,json=lastToken" json:"last_token,omitempty"`
 	// Unix nanoseconds.
-	LogTime int64 `protobuf:"varint,2,opt,name=log_time,json=logTime,proto3" json:"log_time,omitempty"`
+	LogTime int64 `protobuf:"varint,2,opt,name=log_time,json=logTime" json:"log_time,omitempty"`
 	// When retention last completed a pass over all data, as in RetentionMark; 0 means never.
-	RetainedAt int64 `protobuf:"varint,3,opt,name=retained_at,json=retainedAt,proto3" json:"retained_at,omitempty"`
+	RetainedAt int64 `protobuf:"varint,3,opt,name=retained_at,json=retainedAt" json:"retained_at,omitempty"`
 	// For streams: the log time of the last tenant deletion that the group applied, in Unix nanoseconds; 0 if none. Jobs that started
 	// later take all deletions into account.
-	DeletedAt int64 `protobuf:"varint,4,opt,name=deleted_at,json=deletedAt,proto3" json:"deleted_at,omitempty"`
+	DeletedAt int64 `protobuf:"varint,4,opt,name=deleted_at,json=deletedAt" json:"deleted_at,omitempty"`
 	// For streams: identifies the set of those deletions.
-	Deletions []byte `protobuf:"bytes,5,opt,name=deletions,proto3" json:"deletions,omitempty"`
+	Deletions []byte `protobuf:"bytes,5,opt,name=deletions" json:"deletions,omitempty"`
 	// As in RetentionRecord: data that an operator has restored must not be removed again without an approval.
-	Undone        int64         `protobuf:"varint,6,opt,name=undone,proto3" json:"undone,omitempty"`
-	TenantUndos   []*TenantUndo `protobuf:"bytes,7,rep,name=tenant_undos,json=tenantUndos,proto3" json:"tenant_undos,omitempty"`
+	Undone        int64         `protobuf:"varint,6,opt,name=undone" json:"undone,omitempty"`
+	TenantUndos   []*TenantUndo `protobuf:"bytes,7,rep,name=tenant_undos,json=tenantUndos" json:"tenant_undos,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1358,19 +1358,19 @@ func (x *MoveMarks) GetTenantUndos() []*TenantUndo {
 // Move is a group's state in a move that it takes part in. It is stored in the state machine, and is not a command.
 type Move struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
-	OperationId uint64                 `protobuf:"varint,1,opt,name=operation_id,json=operationId,proto3" json:"operation_id,omitempty"`
-	State       Move_State             `protobuf:"varint,2,opt,name=state,proto3,enum=skerry.raftlog.v1.Move_State" json:"state,omitempty"`
+	OperationId uint64                 `protobuf:"varint,1,opt,name=operation_id,json=operationId" json:"operation_id,omitempty"`
+	State       Move_State             `protobuf:"varint,2,opt,name=state,enum=skerry.raftlog.v1.Move_State" json:"state,omitempty"`
 	// As in MoveStep.
-	Before *v1.Range `protobuf:"bytes,3,opt,name=before,proto3" json:"before,omitempty"`
-	After  *v1.Range `protobuf:"bytes,4,opt,name=after,proto3" json:"after,omitempty"`
-	Copy   uint64    `protobuf:"varint,5,opt,name=copy,proto3" json:"copy,omitempty"`
+	Before *v1.Range `protobuf:"bytes,3,opt,name=before" json:"before,omitempty"`
+	After  *v1.Range `protobuf:"bytes,4,opt,name=after" json:"after,omitempty"`
+	Copy   uint64    `protobuf:"varint,5,opt,name=copy" json:"copy,omitempty"`
 	// The sequence number of the last ROWS command.
-	Number uint64     `protobuf:"varint,6,opt,name=number,proto3" json:"number,omitempty"`
-	Marks  *MoveMarks `protobuf:"bytes,7,opt,name=marks,proto3" json:"marks,omitempty"`
+	Number uint64     `protobuf:"varint,6,opt,name=number" json:"number,omitempty"`
+	Marks  *MoveMarks `protobuf:"bytes,7,opt,name=marks" json:"marks,omitempty"`
 	// LEAVING: the position from which the next PURGE continues.
-	Purged []byte `protobuf:"bytes,8,opt,name=purged,proto3" json:"purged,omitempty"`
+	Purged []byte `protobuf:"bytes,8,opt,name=purged" json:"purged,omitempty"`
 	// RECEIVING: an earlier copy was started, and may have left rows behind.
-	Again         bool `protobuf:"varint,9,opt,name=again,proto3" json:"again,omitempty"`
+	Again         bool `protobuf:"varint,9,opt,name=again" json:"again,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1472,15 +1472,15 @@ func (x *Move) GetAgain() bool {
 type MoveOutcome struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Unset if the group no longer has a record of the move. If obstacle is set, this is the conflicting move.
-	Move *Move `protobuf:"bytes,1,opt,name=move,proto3" json:"move,omitempty"`
+	Move *Move `protobuf:"bytes,1,opt,name=move" json:"move,omitempty"`
 	// FENCE: the marks of the source.
-	Marks *MoveMarks `protobuf:"bytes,2,opt,name=marks,proto3" json:"marks,omitempty"`
+	Marks *MoveMarks `protobuf:"bytes,2,opt,name=marks" json:"marks,omitempty"`
 	// PURGE, ROWS: more rows must be deleted than one command allows, so the same step must be repeated.
-	More bool `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
+	More bool `protobuf:"varint,3,opt,name=more" json:"more,omitempty"`
 	// The id of another move that caused the refusal.
-	Obstacle uint64 `protobuf:"varint,4,opt,name=obstacle,proto3" json:"obstacle,omitempty"`
+	Obstacle uint64 `protobuf:"varint,4,opt,name=obstacle" json:"obstacle,omitempty"`
 	// RECEIVE: the highest copy number that the group has accepted for any move. The next copy needs a higher number.
-	Received      uint64 `protobuf:"varint,5,opt,name=received,proto3" json:"received,omitempty"`
+	Received      uint64 `protobuf:"varint,5,opt,name=received" json:"received,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1555,10 +1555,10 @@ func (x *MoveOutcome) GetReceived() uint64 {
 type DirectoryChange struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The map version that the change is based on. The change is refused if the map has changed since. 0 skips the check.
-	ExpectedMapVersion uint64 `protobuf:"varint,1,opt,name=expected_map_version,json=expectedMapVersion,proto3" json:"expected_map_version,omitempty"`
+	ExpectedMapVersion uint64 `protobuf:"varint,1,opt,name=expected_map_version,json=expectedMapVersion" json:"expected_map_version,omitempty"`
 	// Who requested the change and why, for display.
-	Actor  string `protobuf:"bytes,2,opt,name=actor,proto3" json:"actor,omitempty"`
-	Reason string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	Actor  string `protobuf:"bytes,2,opt,name=actor" json:"actor,omitempty"`
+	Reason string `protobuf:"bytes,3,opt,name=reason" json:"reason,omitempty"`
 	// Types that are valid to be assigned to Change:
 	//
 	//	*DirectoryChange_RegisterNode
@@ -1919,125 +1919,125 @@ type isDirectoryChange_Change interface {
 }
 
 type DirectoryChange_RegisterNode struct {
-	RegisterNode *RegisterNode `protobuf:"bytes,10,opt,name=register_node,json=registerNode,proto3,oneof"`
+	RegisterNode *RegisterNode `protobuf:"bytes,10,opt,name=register_node,json=registerNode,oneof"`
 }
 
 type DirectoryChange_SetNodeState struct {
-	SetNodeState *SetNodeState `protobuf:"bytes,11,opt,name=set_node_state,json=setNodeState,proto3,oneof"`
+	SetNodeState *SetNodeState `protobuf:"bytes,11,opt,name=set_node_state,json=setNodeState,oneof"`
 }
 
 type DirectoryChange_CreateGroup struct {
-	CreateGroup *CreateGroup `protobuf:"bytes,12,opt,name=create_group,json=createGroup,proto3,oneof"`
+	CreateGroup *CreateGroup `protobuf:"bytes,12,opt,name=create_group,json=createGroup,oneof"`
 }
 
 type DirectoryChange_ActivateGroup struct {
-	ActivateGroup *ActivateGroup `protobuf:"bytes,13,opt,name=activate_group,json=activateGroup,proto3,oneof"`
+	ActivateGroup *ActivateGroup `protobuf:"bytes,13,opt,name=activate_group,json=activateGroup,oneof"`
 }
 
 type DirectoryChange_AddReplica struct {
-	AddReplica *AddReplica `protobuf:"bytes,14,opt,name=add_replica,json=addReplica,proto3,oneof"`
+	AddReplica *AddReplica `protobuf:"bytes,14,opt,name=add_replica,json=addReplica,oneof"`
 }
 
 type DirectoryChange_SetReplicaRole struct {
-	SetReplicaRole *SetReplicaRole `protobuf:"bytes,15,opt,name=set_replica_role,json=setReplicaRole,proto3,oneof"`
+	SetReplicaRole *SetReplicaRole `protobuf:"bytes,15,opt,name=set_replica_role,json=setReplicaRole,oneof"`
 }
 
 type DirectoryChange_RemoveReplica struct {
-	RemoveReplica *RemoveReplica `protobuf:"bytes,16,opt,name=remove_replica,json=removeReplica,proto3,oneof"`
+	RemoveReplica *RemoveReplica `protobuf:"bytes,16,opt,name=remove_replica,json=removeReplica,oneof"`
 }
 
 type DirectoryChange_StartSplit struct {
-	StartSplit *StartSplit `protobuf:"bytes,17,opt,name=start_split,json=startSplit,proto3,oneof"`
+	StartSplit *StartSplit `protobuf:"bytes,17,opt,name=start_split,json=startSplit,oneof"`
 }
 
 type DirectoryChange_StartMerge struct {
-	StartMerge *StartMerge `protobuf:"bytes,18,opt,name=start_merge,json=startMerge,proto3,oneof"`
+	StartMerge *StartMerge `protobuf:"bytes,18,opt,name=start_merge,json=startMerge,oneof"`
 }
 
 type DirectoryChange_FinishOperation struct {
-	FinishOperation *FinishOperation `protobuf:"bytes,19,opt,name=finish_operation,json=finishOperation,proto3,oneof"`
+	FinishOperation *FinishOperation `protobuf:"bytes,19,opt,name=finish_operation,json=finishOperation,oneof"`
 }
 
 type DirectoryChange_ChangeSettings struct {
-	ChangeSettings *ChangeSettings `protobuf:"bytes,20,opt,name=change_settings,json=changeSettings,proto3,oneof"`
+	ChangeSettings *ChangeSettings `protobuf:"bytes,20,opt,name=change_settings,json=changeSettings,oneof"`
 }
 
 type DirectoryChange_ActivateFormat struct {
-	ActivateFormat *ActivateFormat `protobuf:"bytes,21,opt,name=activate_format,json=activateFormat,proto3,oneof"`
+	ActivateFormat *ActivateFormat `protobuf:"bytes,21,opt,name=activate_format,json=activateFormat,oneof"`
 }
 
 type DirectoryChange_AdmitNode struct {
-	AdmitNode *AdmitNode `protobuf:"bytes,22,opt,name=admit_node,json=admitNode,proto3,oneof"`
+	AdmitNode *AdmitNode `protobuf:"bytes,22,opt,name=admit_node,json=admitNode,oneof"`
 }
 
 type DirectoryChange_TakeOver struct {
-	TakeOver *TakeOver `protobuf:"bytes,23,opt,name=take_over,json=takeOver,proto3,oneof"`
+	TakeOver *TakeOver `protobuf:"bytes,23,opt,name=take_over,json=takeOver,oneof"`
 }
 
 type DirectoryChange_StartMove struct {
-	StartMove *StartMove `protobuf:"bytes,24,opt,name=start_move,json=startMove,proto3,oneof"`
+	StartMove *StartMove `protobuf:"bytes,24,opt,name=start_move,json=startMove,oneof"`
 }
 
 type DirectoryChange_DecideMove struct {
-	DecideMove *DecideMove `protobuf:"bytes,25,opt,name=decide_move,json=decideMove,proto3,oneof"`
+	DecideMove *DecideMove `protobuf:"bytes,25,opt,name=decide_move,json=decideMove,oneof"`
 }
 
 type DirectoryChange_EndMove struct {
-	EndMove *EndMove `protobuf:"bytes,26,opt,name=end_move,json=endMove,proto3,oneof"`
+	EndMove *EndMove `protobuf:"bytes,26,opt,name=end_move,json=endMove,oneof"`
 }
 
 type DirectoryChange_PauseMove struct {
-	PauseMove *PauseMove `protobuf:"bytes,27,opt,name=pause_move,json=pauseMove,proto3,oneof"`
+	PauseMove *PauseMove `protobuf:"bytes,27,opt,name=pause_move,json=pauseMove,oneof"`
 }
 
 type DirectoryChange_LeaveGroup struct {
-	LeaveGroup *LeaveGroup `protobuf:"bytes,28,opt,name=leave_group,json=leaveGroup,proto3,oneof"`
+	LeaveGroup *LeaveGroup `protobuf:"bytes,28,opt,name=leave_group,json=leaveGroup,oneof"`
 }
 
 type DirectoryChange_RemoveGroup struct {
-	RemoveGroup *RemoveGroup `protobuf:"bytes,29,opt,name=remove_group,json=removeGroup,proto3,oneof"`
+	RemoveGroup *RemoveGroup `protobuf:"bytes,29,opt,name=remove_group,json=removeGroup,oneof"`
 }
 
 type DirectoryChange_BeginRebalance struct {
 	// Format 5. The record must have the next id, either moves or a goal, and the limits.
-	BeginRebalance *v1.Rebalance `protobuf:"bytes,30,opt,name=begin_rebalance,json=beginRebalance,proto3,oneof"`
+	BeginRebalance *v1.Rebalance `protobuf:"bytes,30,opt,name=begin_rebalance,json=beginRebalance,oneof"`
 }
 
 type DirectoryChange_SteerRebalance struct {
-	SteerRebalance *SteerRebalance `protobuf:"bytes,31,opt,name=steer_rebalance,json=steerRebalance,proto3,oneof"`
+	SteerRebalance *SteerRebalance `protobuf:"bytes,31,opt,name=steer_rebalance,json=steerRebalance,oneof"`
 }
 
 type DirectoryChange_RecordBackup struct {
 	// This change and those below require format 6. The record has either an id or an error.
-	RecordBackup *v1.BackupRecord `protobuf:"bytes,32,opt,name=record_backup,json=recordBackup,proto3,oneof"`
+	RecordBackup *v1.BackupRecord `protobuf:"bytes,32,opt,name=record_backup,json=recordBackup,oneof"`
 }
 
 type DirectoryChange_RecoverGroups struct {
-	RecoverGroups *RecoverGroups `protobuf:"bytes,33,opt,name=recover_groups,json=recoverGroups,proto3,oneof"`
+	RecoverGroups *RecoverGroups `protobuf:"bytes,33,opt,name=recover_groups,json=recoverGroups,oneof"`
 }
 
 type DirectoryChange_AdvanceRestoration struct {
 	// The record names the backup, and a later state than the current one.
-	AdvanceRestoration *v1.Restoration `protobuf:"bytes,34,opt,name=advance_restoration,json=advanceRestoration,proto3,oneof"`
+	AdvanceRestoration *v1.Restoration `protobuf:"bytes,34,opt,name=advance_restoration,json=advanceRestoration,oneof"`
 }
 
 type DirectoryChange_AskComparisons struct {
 	// Raises Cluster.comparisons to this number.
-	AskComparisons uint64 `protobuf:"varint,35,opt,name=ask_comparisons,json=askComparisons,proto3,oneof"`
+	AskComparisons uint64 `protobuf:"varint,35,opt,name=ask_comparisons,json=askComparisons,oneof"`
 }
 
 type DirectoryChange_RecordComparison struct {
-	RecordComparison *RecordComparison `protobuf:"bytes,36,opt,name=record_comparison,json=recordComparison,proto3,oneof"`
+	RecordComparison *RecordComparison `protobuf:"bytes,36,opt,name=record_comparison,json=recordComparison,oneof"`
 }
 
 type DirectoryChange_AddMarker struct {
 	// This change and the next require format 12. A marker does not change the map's version.
-	AddMarker *AddMarker `protobuf:"bytes,37,opt,name=add_marker,json=addMarker,proto3,oneof"`
+	AddMarker *AddMarker `protobuf:"bytes,37,opt,name=add_marker,json=addMarker,oneof"`
 }
 
 type DirectoryChange_DeclareOutdated struct {
 	// Opens a restore of the cluster's own state, unless one is open. The record needs backup_id and taken_at.
-	DeclareOutdated *v1.Restoration `protobuf:"bytes,38,opt,name=declare_outdated,json=declareOutdated,proto3,oneof"`
+	DeclareOutdated *v1.Restoration `protobuf:"bytes,38,opt,name=declare_outdated,json=declareOutdated,oneof"`
 }
 
 func (*DirectoryChange_RegisterNode) isDirectoryChange_Change() {}
@@ -2100,9 +2100,9 @@ func (*DirectoryChange_DeclareOutdated) isDirectoryChange_Change() {}
 
 type AddMarker struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
-	Marker *v1.Marker             `protobuf:"bytes,1,opt,name=marker,proto3" json:"marker,omitempty"`
+	Marker *v1.Marker             `protobuf:"bytes,1,opt,name=marker" json:"marker,omitempty"`
 	// The cluster takes the bucket from another copy of itself, and forgets its earlier markers.
-	Afresh        bool `protobuf:"varint,2,opt,name=afresh,proto3" json:"afresh,omitempty"`
+	Afresh        bool `protobuf:"varint,2,opt,name=afresh" json:"afresh,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2156,11 +2156,11 @@ func (x *AddMarker) GetAfresh() bool {
 type RecoverGroups struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Its group_ids are those of the old groups.
-	Restoration *v1.Restoration `protobuf:"bytes,1,opt,name=restoration,proto3" json:"restoration,omitempty"`
+	Restoration *v1.Restoration `protobuf:"bytes,1,opt,name=restoration" json:"restoration,omitempty"`
 	// One new group for each old group.
-	Successors []*CreateGroup `protobuf:"bytes,2,rep,name=successors,proto3" json:"successors,omitempty"`
+	Successors []*CreateGroup `protobuf:"bytes,2,rep,name=successors" json:"successors,omitempty"`
 	// Nodes to mark as LOST, so that the old groups can never regain a quorum.
-	LostNodes     []string `protobuf:"bytes,3,rep,name=lost_nodes,json=lostNodes,proto3" json:"lost_nodes,omitempty"`
+	LostNodes     []string `protobuf:"bytes,3,rep,name=lost_nodes,json=lostNodes" json:"lost_nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2218,8 +2218,8 @@ func (x *RecoverGroups) GetLostNodes() []string {
 
 type RecordComparison struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	Comparison    *v1.Comparison         `protobuf:"bytes,2,opt,name=comparison,proto3" json:"comparison,omitempty"`
+	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	Comparison    *v1.Comparison         `protobuf:"bytes,2,opt,name=comparison" json:"comparison,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2271,13 +2271,13 @@ func (x *RecordComparison) GetComparison() *v1.Comparison {
 // SteerRebalance changes a rebalance that has not ended. Format 5.
 type SteerRebalance struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Id    uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	State v1.Rebalance_State     `protobuf:"varint,2,opt,name=state,proto3,enum=skerry.cluster.v1.Rebalance_State" json:"state,omitempty"`
+	Id    uint32                 `protobuf:"varint,1,opt,name=id" json:"id,omitempty"`
+	State v1.Rebalance_State     `protobuf:"varint,2,opt,name=state,enum=skerry.cluster.v1.Rebalance_State" json:"state,omitempty"`
 	// The plan, if the rebalance does not have one yet.
-	Moves []*v1.PlannedMove `protobuf:"bytes,3,rep,name=moves,proto3" json:"moves,omitempty"`
+	Moves []*v1.PlannedMove `protobuf:"bytes,3,rep,name=moves" json:"moves,omitempty"`
 	// New limits; 0 keeps the current value.
-	BytesPerSecond uint64 `protobuf:"varint,4,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
-	MovesAtOnce    uint32 `protobuf:"varint,5,opt,name=moves_at_once,json=movesAtOnce,proto3" json:"moves_at_once,omitempty"`
+	BytesPerSecond uint64 `protobuf:"varint,4,opt,name=bytes_per_second,json=bytesPerSecond" json:"bytes_per_second,omitempty"`
+	MovesAtOnce    uint32 `protobuf:"varint,5,opt,name=moves_at_once,json=movesAtOnce" json:"moves_at_once,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -2353,7 +2353,7 @@ func (x *SteerRebalance) GetMovesAtOnce() uint32 {
 type RegisterNode struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Without state, joined_at and state_*.
-	Node          *v1.Node `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	Node          *v1.Node `protobuf:"bytes,1,opt,name=node" json:"node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2400,10 +2400,10 @@ func (x *RegisterNode) GetNode() *v1.Node {
 type AdmitNode struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// As in RegisterNode.
-	Node *v1.Node `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	Node *v1.Node `protobuf:"bytes,1,opt,name=node" json:"node,omitempty"`
 	// Runs of other nodes that are recorded at one of this node's addresses, and that the proposer found to have ended. Their addresses
 	// are cleared. If such a node has registered a later start, the change is refused.
-	Over          []*NodeStart `protobuf:"bytes,2,rep,name=over,proto3" json:"over,omitempty"`
+	Over          []*NodeStart `protobuf:"bytes,2,rep,name=over" json:"over,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2455,8 +2455,8 @@ func (x *AdmitNode) GetOver() []*NodeStart {
 // NodeStart is one start of a node.
 type NodeStart struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	Boots         uint64                 `protobuf:"varint,2,opt,name=boots,proto3" json:"boots,omitempty"`
+	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId" json:"node_id,omitempty"`
+	Boots         uint64                 `protobuf:"varint,2,opt,name=boots" json:"boots,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2509,8 +2509,8 @@ func (x *NodeStart) GetBoots() uint64 {
 // these to LOST. A DECOMMISSIONING or LOST node becomes REMOVED once it has no replicas. A LOST node can only become REMOVED.
 type SetNodeState struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	State         v1.NodeState           `protobuf:"varint,2,opt,name=state,proto3,enum=skerry.cluster.v1.NodeState" json:"state,omitempty"`
+	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId" json:"node_id,omitempty"`
+	State         v1.NodeState           `protobuf:"varint,2,opt,name=state,enum=skerry.cluster.v1.NodeState" json:"state,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2562,9 +2562,9 @@ func (x *SetNodeState) GetState() v1.NodeState {
 // CreateGroup creates an empty group with a voter on each of the nodes.
 type CreateGroup struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	NodeIds []string               `protobuf:"bytes,1,rep,name=node_ids,json=nodeIds,proto3" json:"node_ids,omitempty"`
+	NodeIds []string               `protobuf:"bytes,1,rep,name=node_ids,json=nodeIds" json:"node_ids,omitempty"`
 	// See cluster.v1.Group. Format 11.
-	Tenant        string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Tenant        string `protobuf:"bytes,2,opt,name=tenant" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2616,7 +2616,7 @@ func (x *CreateGroup) GetTenant() string {
 // ActivateGroup makes a CREATING group ACTIVE.
 type ActivateGroup struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2661,8 +2661,8 @@ func (x *ActivateGroup) GetGroupId() uint64 {
 // AddReplica adds a LEARNER replica of a group on a node. A node can have only one replica of each group.
 type AddReplica struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	NodeId        string                 `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	NodeId        string                 `protobuf:"bytes,2,opt,name=node_id,json=nodeId" json:"node_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2714,9 +2714,9 @@ func (x *AddReplica) GetNodeId() string {
 // SetReplicaRole promotes a LEARNER to VOTER, or marks a replica as LEAVING. At least one voter must remain.
 type SetReplicaRole struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	ReplicaId     uint64                 `protobuf:"varint,2,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
-	Role          v1.ReplicaRole         `protobuf:"varint,3,opt,name=role,proto3,enum=skerry.cluster.v1.ReplicaRole" json:"role,omitempty"`
+	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	ReplicaId     uint64                 `protobuf:"varint,2,opt,name=replica_id,json=replicaId" json:"replica_id,omitempty"`
+	Role          v1.ReplicaRole         `protobuf:"varint,3,opt,name=role,enum=skerry.cluster.v1.ReplicaRole" json:"role,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2775,8 +2775,8 @@ func (x *SetReplicaRole) GetRole() v1.ReplicaRole {
 // RemoveReplica deletes the record of a LEAVING replica. The group must already have removed the replica from its Raft membership.
 type RemoveReplica struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	ReplicaId     uint64                 `protobuf:"varint,2,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
+	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	ReplicaId     uint64                 `protobuf:"varint,2,opt,name=replica_id,json=replicaId" json:"replica_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2828,11 +2828,11 @@ func (x *RemoveReplica) GetReplicaId() uint64 {
 // StartSplit starts splitting a range in two.
 type StartSplit struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	RangeId uint64                 `protobuf:"varint,1,opt,name=range_id,json=rangeId,proto3" json:"range_id,omitempty"`
+	RangeId uint64                 `protobuf:"varint,1,opt,name=range_id,json=rangeId" json:"range_id,omitempty"`
 	// The range's epoch when the split was planned.
-	Epoch uint64 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Epoch uint64 `protobuf:"varint,2,opt,name=epoch" json:"epoch,omitempty"`
 	// First point of the second part.
-	At            uint64 `protobuf:"fixed64,3,opt,name=at,proto3" json:"at,omitempty"`
+	At            uint64 `protobuf:"fixed64,3,opt,name=at" json:"at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2891,10 +2891,10 @@ func (x *StartSplit) GetAt() uint64 {
 // StartMerge starts merging a range with the next range, which must be in the same group.
 type StartMerge struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	RangeId       uint64                 `protobuf:"varint,1,opt,name=range_id,json=rangeId,proto3" json:"range_id,omitempty"`
-	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	NextRangeId   uint64                 `protobuf:"varint,3,opt,name=next_range_id,json=nextRangeId,proto3" json:"next_range_id,omitempty"`
-	NextEpoch     uint64                 `protobuf:"varint,4,opt,name=next_epoch,json=nextEpoch,proto3" json:"next_epoch,omitempty"`
+	RangeId       uint64                 `protobuf:"varint,1,opt,name=range_id,json=rangeId" json:"range_id,omitempty"`
+	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch" json:"epoch,omitempty"`
+	NextRangeId   uint64                 `protobuf:"varint,3,opt,name=next_range_id,json=nextRangeId" json:"next_range_id,omitempty"`
+	NextEpoch     uint64                 `protobuf:"varint,4,opt,name=next_epoch,json=nextEpoch" json:"next_epoch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2960,11 +2960,11 @@ func (x *StartMerge) GetNextEpoch() uint64 {
 // StartMove starts moving a range to another group. Like all move commands, it requires format 4.
 type StartMove struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	RangeId uint64                 `protobuf:"varint,1,opt,name=range_id,json=rangeId,proto3" json:"range_id,omitempty"`
+	RangeId uint64                 `protobuf:"varint,1,opt,name=range_id,json=rangeId" json:"range_id,omitempty"`
 	// The range's epoch when the move was planned.
-	Epoch uint64 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Epoch uint64 `protobuf:"varint,2,opt,name=epoch" json:"epoch,omitempty"`
 	// The target group.
-	GroupId       uint64 `protobuf:"varint,3,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	GroupId       uint64 `protobuf:"varint,3,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3024,9 +3024,9 @@ func (x *StartMove) GetGroupId() uint64 {
 // reversed. Both groups then apply the decision.
 type DecideMove struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
-	OperationId uint64                 `protobuf:"varint,1,opt,name=operation_id,json=operationId,proto3" json:"operation_id,omitempty"`
+	OperationId uint64                 `protobuf:"varint,1,opt,name=operation_id,json=operationId" json:"operation_id,omitempty"`
 	// Why the move is abandoned; empty if the range moves.
-	Error         string `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
+	Error         string `protobuf:"bytes,2,opt,name=error" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3078,7 +3078,7 @@ func (x *DecideMove) GetError() string {
 // EndMove ends a decided move, once both groups have applied the decision.
 type EndMove struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	OperationId   uint64                 `protobuf:"varint,1,opt,name=operation_id,json=operationId,proto3" json:"operation_id,omitempty"`
+	OperationId   uint64                 `protobuf:"varint,1,opt,name=operation_id,json=operationId" json:"operation_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3123,8 +3123,8 @@ func (x *EndMove) GetOperationId() uint64 {
 // PauseMove pauses or resumes a move that has not been decided yet.
 type PauseMove struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	OperationId   uint64                 `protobuf:"varint,1,opt,name=operation_id,json=operationId,proto3" json:"operation_id,omitempty"`
-	Paused        bool                   `protobuf:"varint,2,opt,name=paused,proto3" json:"paused,omitempty"`
+	OperationId   uint64                 `protobuf:"varint,1,opt,name=operation_id,json=operationId" json:"operation_id,omitempty"`
+	Paused        bool                   `protobuf:"varint,2,opt,name=paused" json:"paused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3176,9 +3176,9 @@ func (x *PauseMove) GetPaused() bool {
 // LeaveGroup marks a group as LEAVING, so that its ranges move to other groups, or cancels that. Format 4.
 type LeaveGroup struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	GroupId uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
 	// Makes the group ACTIVE again. Ranges that have already moved are not moved back.
-	Stays         bool `protobuf:"varint,2,opt,name=stays,proto3" json:"stays,omitempty"`
+	Stays         bool `protobuf:"varint,2,opt,name=stays" json:"stays,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3230,7 +3230,7 @@ func (x *LeaveGroup) GetStays() bool {
 // RemoveGroup deletes the record of a LEAVING group that is empty. Format 4.
 type RemoveGroup struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	GroupId       uint64                 `protobuf:"varint,1,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3275,9 +3275,9 @@ func (x *RemoveGroup) GetGroupId() uint64 {
 // FinishOperation ends a split or merge, after the group has replaced its ranges or has permanently refused.
 type FinishOperation struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
-	OperationId uint64                 `protobuf:"varint,1,opt,name=operation_id,json=operationId,proto3" json:"operation_id,omitempty"`
+	OperationId uint64                 `protobuf:"varint,1,opt,name=operation_id,json=operationId" json:"operation_id,omitempty"`
 	// Why the operation failed; empty if it succeeded.
-	Error         string `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
+	Error         string `protobuf:"bytes,2,opt,name=error" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3329,9 +3329,9 @@ func (x *FinishOperation) GetError() string {
 // ChangeSettings replaces the cluster's settings.
 type ChangeSettings struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	Settings *v1.Settings           `protobuf:"bytes,1,opt,name=settings,proto3" json:"settings,omitempty"`
+	Settings *v1.Settings           `protobuf:"bytes,1,opt,name=settings" json:"settings,omitempty"`
 	// The settings that the change is based on. The change is refused if they have changed since. Unset skips the check.
-	Before        *v1.Settings `protobuf:"bytes,2,opt,name=before,proto3" json:"before,omitempty"`
+	Before        *v1.Settings `protobuf:"bytes,2,opt,name=before" json:"before,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3383,9 +3383,9 @@ func (x *ChangeSettings) GetBefore() *v1.Settings {
 // ActivateFormat raises the active data format. It is refused unless every node that is not REMOVED or LOST supports the format.
 type ActivateFormat struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
-	Format uint32                 `protobuf:"varint,1,opt,name=format,proto3" json:"format,omitempty"`
+	Format uint32                 `protobuf:"varint,1,opt,name=format" json:"format,omitempty"`
 	// The cluster has taken over its bucket in format 1, which did not record it.
-	TakenOver     bool `protobuf:"varint,2,opt,name=taken_over,json=takenOver,proto3" json:"taken_over,omitempty"`
+	TakenOver     bool `protobuf:"varint,2,opt,name=taken_over,json=takenOver" json:"taken_over,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3475,11 +3475,11 @@ func (*TakeOver) Descriptor() ([]byte, []int) {
 type DirectoryOutcome struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The map version after the change.
-	MapVersion uint64 `protobuf:"varint,1,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"`
+	MapVersion uint64 `protobuf:"varint,1,opt,name=map_version,json=mapVersion" json:"map_version,omitempty"`
 	// The id that CreateGroup, AddReplica or the start of an operation assigned. A retry returns the same id.
-	GroupId       uint64 `protobuf:"varint,2,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
-	ReplicaId     uint64 `protobuf:"varint,3,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
-	OperationId   uint64 `protobuf:"varint,4,opt,name=operation_id,json=operationId,proto3" json:"operation_id,omitempty"`
+	GroupId       uint64 `protobuf:"varint,2,opt,name=group_id,json=groupId" json:"group_id,omitempty"`
+	ReplicaId     uint64 `protobuf:"varint,3,opt,name=replica_id,json=replicaId" json:"replica_id,omitempty"`
+	OperationId   uint64 `protobuf:"varint,4,opt,name=operation_id,json=operationId" json:"operation_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3547,19 +3547,19 @@ func (x *DirectoryOutcome) GetOperationId() uint64 {
 type CompactionDecision struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The epoch of the leader that planned the decision. The decision is refused if another leader has claimed the group since.
-	LeaderEpoch uint64 `protobuf:"varint,1,opt,name=leader_epoch,json=leaderEpoch,proto3" json:"leader_epoch,omitempty"`
+	LeaderEpoch uint64 `protobuf:"varint,1,opt,name=leader_epoch,json=leaderEpoch" json:"leader_epoch,omitempty"`
 	// The highest job token that had been issued when the decision was planned.
-	LastToken uint64 `protobuf:"varint,2,opt,name=last_token,json=lastToken,proto3" json:"last_token,omitempty"`
+	LastToken uint64 `protobuf:"varint,2,opt,name=last_token,json=lastToken" json:"last_token,omitempty"`
 	// Applied in this order.
-	Renew    []*JobLease      `protobuf:"bytes,3,rep,name=renew,proto3" json:"renew,omitempty"`
-	Complete []*JobCompletion `protobuf:"bytes,4,rep,name=complete,proto3" json:"complete,omitempty"`
-	Fail     []*JobFailure    `protobuf:"bytes,5,rep,name=fail,proto3" json:"fail,omitempty"`
-	Release  []*JobRelease    `protobuf:"bytes,6,rep,name=release,proto3" json:"release,omitempty"`
-	Assign   []*JobLease      `protobuf:"bytes,7,rep,name=assign,proto3" json:"assign,omitempty"`
-	Create   []*CompactionJob `protobuf:"bytes,8,rep,name=create,proto3" json:"create,omitempty"`
+	Renew    []*JobLease      `protobuf:"bytes,3,rep,name=renew" json:"renew,omitempty"`
+	Complete []*JobCompletion `protobuf:"bytes,4,rep,name=complete" json:"complete,omitempty"`
+	Fail     []*JobFailure    `protobuf:"bytes,5,rep,name=fail" json:"fail,omitempty"`
+	Release  []*JobRelease    `protobuf:"bytes,6,rep,name=release" json:"release,omitempty"`
+	Assign   []*JobLease      `protobuf:"bytes,7,rep,name=assign" json:"assign,omitempty"`
+	Create   []*CompactionJob `protobuf:"bytes,8,rep,name=create" json:"create,omitempty"`
 	// If set, completing a job does not drop its tombstones of deleted tenants. They return to the queue until ConfirmDeletions drops
 	// them. Ignored before format 8.
-	AwaitConfirmation bool `protobuf:"varint,9,opt,name=await_confirmation,json=awaitConfirmation,proto3" json:"await_confirmation,omitempty"`
+	AwaitConfirmation bool `protobuf:"varint,9,opt,name=await_confirmation,json=awaitConfirmation" json:"await_confirmation,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -3660,9 +3660,9 @@ func (x *CompactionDecision) GetAwaitConfirmation() bool {
 // JobRef identifies a job at the revision that a decision was planned on.
 type JobRef struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
 	// The log index of the job's last change. The reference does not match a job that has changed since.
-	Revision      uint64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
+	Revision      uint64 `protobuf:"varint,2,opt,name=revision" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3714,11 +3714,11 @@ func (x *JobRef) GetRevision() uint64 {
 // JobLease assigns a job to a worker, or renews the worker's lease.
 type JobLease struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Job   *JobRef                `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
+	Job   *JobRef                `protobuf:"bytes,1,opt,name=job" json:"job,omitempty"`
 	// For a new assignment, greater than every earlier token. For a renewal, the job's current token.
-	Token         uint64 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
-	ExpiresAt     int64  `protobuf:"varint,3,opt,name=expires_at,json=expiresAt,proto3" json:"expires_at,omitempty"`
-	Failures      uint32 `protobuf:"varint,4,opt,name=failures,proto3" json:"failures,omitempty"`
+	Token         uint64 `protobuf:"varint,2,opt,name=token" json:"token,omitempty"`
+	ExpiresAt     int64  `protobuf:"varint,3,opt,name=expires_at,json=expiresAt" json:"expires_at,omitempty"`
+	Failures      uint32 `protobuf:"varint,4,opt,name=failures" json:"failures,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3784,16 +3784,16 @@ func (x *JobLease) GetFailures() uint32 {
 // JobCompletion removes a successful job and the tombstones that were attached to it.
 type JobCompletion struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Job   *JobRef                `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
-	Token uint64                 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
+	Job   *JobRef                `protobuf:"bytes,1,opt,name=job" json:"job,omitempty"`
+	Token uint64                 `protobuf:"varint,2,opt,name=token" json:"token,omitempty"`
 	// ULIDs of the sources that the new blocks replace. They are recorded in a tombstone with the job's name.
-	Sources []string `protobuf:"bytes,3,rep,name=sources,proto3" json:"sources,omitempty"`
+	Sources []string `protobuf:"bytes,3,rep,name=sources" json:"sources,omitempty"`
 	// The compacted blocks, one level above the job's sources. A filtered job may keep the level.
-	Blocks []*v11.BlockMeta `protobuf:"bytes,4,rep,name=blocks,proto3" json:"blocks,omitempty"`
+	Blocks []*v11.BlockMeta `protobuf:"bytes,4,rep,name=blocks" json:"blocks,omitempty"`
 	// Sources that go back to the queue.
-	Return []*BlockBatch `protobuf:"bytes,5,rep,name=return,proto3" json:"return,omitempty"`
+	Return []*BlockBatch `protobuf:"bytes,5,rep,name=return" json:"return,omitempty"`
 	// Sources whose objects are missing. They are removed from the index.
-	Missing       []string `protobuf:"bytes,6,rep,name=missing,proto3" json:"missing,omitempty"`
+	Missing       []string `protobuf:"bytes,6,rep,name=missing" json:"missing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3873,8 +3873,8 @@ func (x *JobCompletion) GetMissing() []string {
 // JobFailure unassigns a job from its worker.
 type JobFailure struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Job           *JobRef                `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
-	Failures      uint32                 `protobuf:"varint,2,opt,name=failures,proto3" json:"failures,omitempty"`
+	Job           *JobRef                `protobuf:"bytes,1,opt,name=job" json:"job,omitempty"`
+	Failures      uint32                 `protobuf:"varint,2,opt,name=failures" json:"failures,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3926,8 +3926,8 @@ func (x *JobFailure) GetFailures() uint32 {
 // JobRelease removes a job, and returns its sources and tombstones to the queue.
 type JobRelease struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Job           *JobRef                `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
-	Return        []*BlockBatch          `protobuf:"bytes,2,rep,name=return,proto3" json:"return,omitempty"`
+	Job           *JobRef                `protobuf:"bytes,1,opt,name=job" json:"job,omitempty"`
+	Return        []*BlockBatch          `protobuf:"bytes,2,rep,name=return" json:"return,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3980,11 +3980,11 @@ func (x *JobRelease) GetReturn() []*BlockBatch {
 type BlockBatch struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// ULIDs, ascending.
-	Blocks []string `protobuf:"bytes,1,rep,name=blocks,proto3" json:"blocks,omitempty"`
+	Blocks []string `protobuf:"bytes,1,rep,name=blocks" json:"blocks,omitempty"`
 	// The number of failed jobs that these blocks have been in.
-	Attempts uint32 `protobuf:"varint,2,opt,name=attempts,proto3" json:"attempts,omitempty"`
+	Attempts uint32 `protobuf:"varint,2,opt,name=attempts" json:"attempts,omitempty"`
 	// The earliest time for the retry.
-	NotBefore     int64 `protobuf:"varint,3,opt,name=not_before,json=notBefore,proto3" json:"not_before,omitempty"`
+	NotBefore     int64 `protobuf:"varint,3,opt,name=not_before,json=notBefore" json:"not_before,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4044,24 +4044,24 @@ func (x *BlockBatch) GetNotBefore() int64 {
 type CompactionJob struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Unique; safe as the name of a directory.
-	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Name string `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
 	// Empty for segments.
-	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	Shard  uint32 `protobuf:"varint,3,opt,name=shard,proto3" json:"shard,omitempty"`
+	Tenant string `protobuf:"bytes,2,opt,name=tenant" json:"tenant,omitempty"`
+	Shard  uint32 `protobuf:"varint,3,opt,name=shard" json:"shard,omitempty"`
 	// The compaction level of the sources.
-	Level uint32 `protobuf:"varint,4,opt,name=level,proto3" json:"level,omitempty"`
+	Level uint32 `protobuf:"varint,4,opt,name=level" json:"level,omitempty"`
 	// ULIDs, ascending. Empty for a job that only deletes.
-	Sources []string `protobuf:"bytes,5,rep,name=sources,proto3" json:"sources,omitempty"`
+	Sources []string `protobuf:"bytes,5,rep,name=sources" json:"sources,omitempty"`
 	// The names of the tombstones attached to the job, whose objects the worker deletes.
-	Tombstones []string `protobuf:"bytes,6,rep,name=tombstones,proto3" json:"tombstones,omitempty"`
+	Tombstones []string `protobuf:"bytes,6,rep,name=tombstones" json:"tombstones,omitempty"`
 	// The attempts of the BlockBatch that the sources come from; 0 if they come from the queue.
-	Attempts uint32 `protobuf:"varint,7,opt,name=attempts,proto3" json:"attempts,omitempty"`
+	Attempts uint32 `protobuf:"varint,7,opt,name=attempts" json:"attempts,omitempty"`
 	// The job rewrites one block of any level without its deleted services, and ranks after ordinary jobs. Format 10.
-	Rewrite bool `protobuf:"varint,8,opt,name=rewrite,proto3" json:"rewrite,omitempty"`
+	Rewrite bool `protobuf:"varint,8,opt,name=rewrite" json:"rewrite,omitempty"`
 	// The job merges finished blocks, and ranks last. Format 11.
-	Merge bool `protobuf:"varint,9,opt,name=merge,proto3" json:"merge,omitempty"`
+	Merge bool `protobuf:"varint,9,opt,name=merge" json:"merge,omitempty"`
 	// The deleted services that a rewrite's block holds. Workers get them as a filter. Format 11.
-	Filtered      []string `protobuf:"bytes,10,rep,name=filtered,proto3" json:"filtered,omitempty"`
+	Filtered      []string `protobuf:"bytes,10,rep,name=filtered" json:"filtered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4169,8 +4169,8 @@ func (x *CompactionJob) GetFiltered() []string {
 // MergeSavings is by how much merges have lowered a group's totals (format 11), or a tenant's (format 12).
 type MergeSavings struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Blocks        int64                  `protobuf:"varint,1,opt,name=blocks,proto3" json:"blocks,omitempty"`
-	Bytes         int64                  `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Blocks        int64                  `protobuf:"varint,1,opt,name=blocks" json:"blocks,omitempty"`
+	Bytes         int64                  `protobuf:"varint,2,opt,name=bytes" json:"bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4222,15 +4222,15 @@ func (x *MergeSavings) GetBytes() int64 {
 // JobState is the mutable state of a job. It is stored in the state machine, and is not a command.
 type JobState struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Job   *CompactionJob         `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
+	Job   *CompactionJob         `protobuf:"bytes,1,opt,name=job" json:"job,omitempty"`
 	// The index of the log entry that last changed the job.
-	Revision   uint64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
-	InProgress bool   `protobuf:"varint,3,opt,name=in_progress,json=inProgress,proto3" json:"in_progress,omitempty"`
+	Revision   uint64 `protobuf:"varint,2,opt,name=revision" json:"revision,omitempty"`
+	InProgress bool   `protobuf:"varint,3,opt,name=in_progress,json=inProgress" json:"in_progress,omitempty"`
 	// The token of the last assignment; 0 before the first.
-	Token          uint64 `protobuf:"varint,4,opt,name=token,proto3" json:"token,omitempty"`
-	LeaseExpiresAt int64  `protobuf:"varint,5,opt,name=lease_expires_at,json=leaseExpiresAt,proto3" json:"lease_expires_at,omitempty"`
-	Failures       uint32 `protobuf:"varint,6,opt,name=failures,proto3" json:"failures,omitempty"`
-	CreatedAt      int64  `protobuf:"varint,7,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
+	Token          uint64 `protobuf:"varint,4,opt,name=token" json:"token,omitempty"`
+	LeaseExpiresAt int64  `protobuf:"varint,5,opt,name=lease_expires_at,json=leaseExpiresAt" json:"lease_expires_at,omitempty"`
+	Failures       uint32 `protobuf:"varint,6,opt,name=failures" json:"failures,omitempty"`
+	CreatedAt      int64  `protobuf:"varint,7,opt,name=created_at,json=createdAt" json:"created_at,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -4317,31 +4317,31 @@ func (x *JobState) GetCreatedAt() int64 {
 // Tombstone lists objects to delete. It is stored in the state machine, and is not a command. Exactly one of blocks and partition is set.
 type Tombstone struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
 	// Empty for segments.
-	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	Shard  uint32 `protobuf:"varint,3,opt,name=shard,proto3" json:"shard,omitempty"`
+	Tenant string `protobuf:"bytes,2,opt,name=tenant" json:"tenant,omitempty"`
+	Shard  uint32 `protobuf:"varint,3,opt,name=shard" json:"shard,omitempty"`
 	// The compaction level of the blocks.
-	Level uint32 `protobuf:"varint,4,opt,name=level,proto3" json:"level,omitempty"`
+	Level uint32 `protobuf:"varint,4,opt,name=level" json:"level,omitempty"`
 	// ULIDs of the objects. Blocks with these ids cannot be added while the tombstone exists.
-	Blocks []string `protobuf:"bytes,5,rep,name=blocks,proto3" json:"blocks,omitempty"`
+	Blocks []string `protobuf:"bytes,5,rep,name=blocks" json:"blocks,omitempty"`
 	// The start of a partition, in Unix seconds. The tombstone covers all objects of the tenant and shard in that partition and before it.
-	Partition uint64 `protobuf:"varint,6,opt,name=partition,proto3" json:"partition,omitempty"`
+	Partition uint64 `protobuf:"varint,6,opt,name=partition" json:"partition,omitempty"`
 	// When the tombstone's delay starts. For a retention sweep, that is later than the tombstone's creation.
-	Since int64 `protobuf:"varint,7,opt,name=since,proto3" json:"since,omitempty"`
+	Since int64 `protobuf:"varint,7,opt,name=since" json:"since,omitempty"`
 	// The job that the tombstone is attached to; empty for none.
-	Job string `protobuf:"bytes,8,opt,name=job,proto3" json:"job,omitempty"`
+	Job string `protobuf:"bytes,8,opt,name=job" json:"job,omitempty"`
 	// For a tombstone of a job's sources, the token with which the job succeeded; otherwise 0.
-	Token uint64 `protobuf:"varint,9,opt,name=token,proto3" json:"token,omitempty"`
+	Token uint64 `protobuf:"varint,9,opt,name=token" json:"token,omitempty"`
 	// Set while a new block may cancel the tombstone: from a sweep or an import until a job gets it, and again between the attempts
 	// of a folder's last tombstone. Read it through the methods in tombstone.go.
-	Yields bool `protobuf:"varint,10,opt,name=yields,proto3" json:"yields,omitempty"`
+	Yields bool `protobuf:"varint,10,opt,name=yields" json:"yields,omitempty"`
 	// How often workers have reported the deletion as done without the bucket confirming it. Format 8.
-	Reports uint32 `protobuf:"varint,11,opt,name=reports,proto3" json:"reports,omitempty"`
+	Reports uint32 `protobuf:"varint,11,opt,name=reports" json:"reports,omitempty"`
 	// Sorted checksums of the services in the objects, or empty if they are not known. Format 11.
-	Services []uint32 `protobuf:"fixed32,12,rep,packed,name=services,proto3" json:"services,omitempty"`
+	Services []uint32 `protobuf:"fixed32,12,rep,packed,name=services" json:"services,omitempty"`
 	// Set on a partition's tombstone that is only there for orphaned objects, because others name the blocks. Format 13.
-	Orphans       bool `protobuf:"varint,13,opt,name=orphans,proto3" json:"orphans,omitempty"`
+	Orphans       bool `protobuf:"varint,13,opt,name=orphans" json:"orphans,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4470,7 +4470,7 @@ func (x *Tombstone) GetOrphans() bool {
 // ConfirmDeletions names objects that the bucket no longer has. Only tombstones with reports are changed.
 type ConfirmDeletions struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Gone          []*GoneObjects         `protobuf:"bytes,1,rep,name=gone,proto3" json:"gone,omitempty"`
+	Gone          []*GoneObjects         `protobuf:"bytes,1,rep,name=gone" json:"gone,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4515,9 +4515,9 @@ func (x *ConfirmDeletions) GetGone() []*GoneObjects {
 type GoneObjects struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tombstone's name.
-	Tombstone string `protobuf:"bytes,1,opt,name=tombstone,proto3" json:"tombstone,omitempty"`
+	Tombstone string `protobuf:"bytes,1,opt,name=tombstone" json:"tombstone,omitempty"`
 	// ULIDs to take off the tombstone, which is dropped if none is left. Empty for the tombstone of a partition.
-	Blocks        []string `protobuf:"bytes,2,rep,name=blocks,proto3" json:"blocks,omitempty"`
+	Blocks        []string `protobuf:"bytes,2,rep,name=blocks" json:"blocks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4571,20 +4571,20 @@ func (x *GoneObjects) GetBlocks() []string {
 type Transfer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Number of the transfer before it, 0 for the first.
-	Previous uint64 `protobuf:"varint,1,opt,name=previous,proto3" json:"previous,omitempty"`
+	Previous uint64 `protobuf:"varint,1,opt,name=previous" json:"previous,omitempty"`
 	// ULIDs.
-	Blocks []string `protobuf:"bytes,2,rep,name=blocks,proto3" json:"blocks,omitempty"`
+	Blocks []string `protobuf:"bytes,2,rep,name=blocks" json:"blocks,omitempty"`
 	// The log time at which the transfer was issued.
-	MadeAt int64 `protobuf:"varint,3,opt,name=made_at,json=madeAt,proto3" json:"made_at,omitempty"`
+	MadeAt int64 `protobuf:"varint,3,opt,name=made_at,json=madeAt" json:"made_at,omitempty"`
 	// The original size of the blocks' metadata; 0 once no block is left.
-	Bytes uint64 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Bytes uint64 `protobuf:"varint,4,opt,name=bytes" json:"bytes,omitempty"`
 	// See OutgoingTransfer.
-	DeletedUntil uint64 `protobuf:"varint,5,opt,name=deleted_until,json=deletedUntil,proto3" json:"deleted_until,omitempty"`
+	DeletedUntil uint64 `protobuf:"varint,5,opt,name=deleted_until,json=deletedUntil" json:"deleted_until,omitempty"`
 	// In a packed transfer, each block as an encoded metastore.v1.BlockMeta. Other transfers keep their blocks in the index.
-	Packed [][]byte `protobuf:"bytes,6,rep,name=packed,proto3" json:"packed,omitempty"`
+	Packed [][]byte `protobuf:"bytes,6,rep,name=packed" json:"packed,omitempty"`
 	// The time range of the packed blocks' data, in Unix milliseconds.
-	MinTime       int64 `protobuf:"varint,7,opt,name=min_time,json=minTime,proto3" json:"min_time,omitempty"`
-	MaxTime       int64 `protobuf:"varint,8,opt,name=max_time,json=maxTime,proto3" json:"max_time,omitempty"`
+	MinTime       int64 `protobuf:"varint,7,opt,name=min_time,json=minTime" json:"min_time,omitempty"`
+	MaxTime       int64 `protobuf:"varint,8,opt,name=max_time,json=maxTime" json:"max_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4679,7 +4679,7 @@ func (x *Transfer) GetMaxTime() int64 {
 // Each transfer succeeds or fails independently; see AcceptOutcome.
 type AcceptTransfers struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Transfers     []*OutgoingTransfer    `protobuf:"bytes,1,rep,name=transfers,proto3" json:"transfers,omitempty"`
+	Transfers     []*OutgoingTransfer    `protobuf:"bytes,1,rep,name=transfers" json:"transfers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4725,17 +4725,17 @@ func (x *AcceptTransfers) GetTransfers() []*OutgoingTransfer {
 type OutgoingTransfer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The data shard of the stream.
-	Stream uint32 `protobuf:"varint,1,opt,name=stream,proto3" json:"stream,omitempty"`
+	Stream uint32 `protobuf:"varint,1,opt,name=stream" json:"stream,omitempty"`
 	// Increases when the stream is reset to an older state, which restarts its transfer numbers.
-	Incarnation uint64 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
-	Tenant      string `protobuf:"bytes,3,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Incarnation uint64 `protobuf:"varint,2,opt,name=incarnation" json:"incarnation,omitempty"`
+	Tenant      string `protobuf:"bytes,3,opt,name=tenant" json:"tenant,omitempty"`
 	// Number of the tenant's transfer before this one, 0 for none.
-	Previous uint64           `protobuf:"varint,4,opt,name=previous,proto3" json:"previous,omitempty"`
-	Number   uint64           `protobuf:"varint,5,opt,name=number,proto3" json:"number,omitempty"`
-	Blocks   []*v11.BlockMeta `protobuf:"bytes,6,rep,name=blocks,proto3" json:"blocks,omitempty"`
+	Previous uint64           `protobuf:"varint,4,opt,name=previous" json:"previous,omitempty"`
+	Number   uint64           `protobuf:"varint,5,opt,name=number" json:"number,omitempty"`
+	Blocks   []*v11.BlockMeta `protobuf:"bytes,6,rep,name=blocks" json:"blocks,omitempty"`
 	// Tenant deletions up to this time, in Unix milliseconds, have already been applied to the blocks. So the blocks hold only newer
 	// data, even though their ids carry the time of their oldest source.
-	DeletedUntil  uint64 `protobuf:"varint,7,opt,name=deleted_until,json=deletedUntil,proto3" json:"deleted_until,omitempty"`
+	DeletedUntil  uint64 `protobuf:"varint,7,opt,name=deleted_until,json=deletedUntil" json:"deleted_until,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4822,7 +4822,7 @@ func (x *OutgoingTransfer) GetDeletedUntil() uint64 {
 // AcceptOutcomes is the payload of the result of AcceptTransfers, in its order.
 type AcceptOutcomes struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Outcomes      []*AcceptOutcome       `protobuf:"bytes,1,rep,name=outcomes,proto3" json:"outcomes,omitempty"`
+	Outcomes      []*AcceptOutcome       `protobuf:"bytes,1,rep,name=outcomes" json:"outcomes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4869,8 +4869,8 @@ func (x *AcceptOutcomes) GetOutcomes() []*AcceptOutcome {
 // deletion is still being applied, and the transfer must be sent again.
 type AcceptOutcome struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Incarnation   uint64                 `protobuf:"varint,1,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
-	Accepted      uint64                 `protobuf:"varint,2,opt,name=accepted,proto3" json:"accepted,omitempty"`
+	Incarnation   uint64                 `protobuf:"varint,1,opt,name=incarnation" json:"incarnation,omitempty"`
+	Accepted      uint64                 `protobuf:"varint,2,opt,name=accepted" json:"accepted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4922,7 +4922,7 @@ func (x *AcceptOutcome) GetAccepted() uint64 {
 // AckTransfers informs a stream's group which transfers were accepted. The command's range must cover the stream.
 type AckTransfers struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Acks          []*TransferAck         `protobuf:"bytes,1,rep,name=acks,proto3" json:"acks,omitempty"`
+	Acks          []*TransferAck         `protobuf:"bytes,1,rep,name=acks" json:"acks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4967,10 +4967,10 @@ func (x *AckTransfers) GetAcks() []*TransferAck {
 // TransferAck: all transfers of the stream and tenant up to the number are accepted.
 type TransferAck struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Stream        uint32                 `protobuf:"varint,1,opt,name=stream,proto3" json:"stream,omitempty"`
-	Incarnation   uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
-	Tenant        string                 `protobuf:"bytes,3,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	Number        uint64                 `protobuf:"varint,4,opt,name=number,proto3" json:"number,omitempty"`
+	Stream        uint32                 `protobuf:"varint,1,opt,name=stream" json:"stream,omitempty"`
+	Incarnation   uint64                 `protobuf:"varint,2,opt,name=incarnation" json:"incarnation,omitempty"`
+	Tenant        string                 `protobuf:"bytes,3,opt,name=tenant" json:"tenant,omitempty"`
+	Number        uint64                 `protobuf:"varint,4,opt,name=number" json:"number,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5038,7 +5038,7 @@ func (x *TransferAck) GetNumber() uint64 {
 type ImportTombstones struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The fields since, job and token must be unset. A name must not be that of a job.
-	Tombstones    []*Tombstone `protobuf:"bytes,1,rep,name=tombstones,proto3" json:"tombstones,omitempty"`
+	Tombstones    []*Tombstone `protobuf:"bytes,1,rep,name=tombstones" json:"tombstones,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5083,7 +5083,7 @@ func (x *ImportTombstones) GetTombstones() []*Tombstone {
 // ForgetStrays drops tombstones for points that the group does not own, after their owners have stored them.
 type ForgetStrays struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Names         []string               `protobuf:"bytes,1,rep,name=names,proto3" json:"names,omitempty"`
+	Names         []string               `protobuf:"bytes,1,rep,name=names" json:"names,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5128,7 +5128,7 @@ func (x *ForgetStrays) GetNames() []string {
 // ImportOutcomes is the payload of the result of ImportTombstones, in its order.
 type ImportOutcomes struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Outcomes      []ImportOutcome        `protobuf:"varint,1,rep,packed,name=outcomes,proto3,enum=skerry.raftlog.v1.ImportOutcome" json:"outcomes,omitempty"`
+	Outcomes      []ImportOutcome        `protobuf:"varint,1,rep,packed,name=outcomes,enum=skerry.raftlog.v1.ImportOutcome" json:"outcomes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5175,12 +5175,12 @@ func (x *ImportOutcomes) GetOutcomes() []ImportOutcome {
 type RemoveBlocks struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Empty for segments.
-	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	Shard  uint32 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
+	Tenant string `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
+	Shard  uint32 `protobuf:"varint,2,opt,name=shard" json:"shard,omitempty"`
 	// ULIDs.
-	Blocks []string `protobuf:"bytes,3,rep,name=blocks,proto3" json:"blocks,omitempty"`
+	Blocks []string `protobuf:"bytes,3,rep,name=blocks" json:"blocks,omitempty"`
 	// For ForgetBlocks: the blocks' data is now in other blocks, so a retried add must not bring them back. Ignored before format 8.
-	Replaced      bool `protobuf:"varint,4,opt,name=replaced,proto3" json:"replaced,omitempty"`
+	Replaced      bool `protobuf:"varint,4,opt,name=replaced" json:"replaced,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5247,10 +5247,10 @@ func (x *RemoveBlocks) GetReplaced() bool {
 type RemovalOutcome struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// ULIDs of the blocks that were removed, ascending.
-	Removed     []string `protobuf:"bytes,1,rep,name=removed,proto3" json:"removed,omitempty"`
-	ObjectBytes uint64   `protobuf:"varint,2,opt,name=object_bytes,json=objectBytes,proto3" json:"object_bytes,omitempty"`
+	Removed     []string `protobuf:"bytes,1,rep,name=removed" json:"removed,omitempty"`
+	ObjectBytes uint64   `protobuf:"varint,2,opt,name=object_bytes,json=objectBytes" json:"object_bytes,omitempty"`
 	// ULIDs of the blocks that were kept because a job uses them, ascending.
-	Busy          []string `protobuf:"bytes,3,rep,name=busy,proto3" json:"busy,omitempty"`
+	Busy          []string `protobuf:"bytes,3,rep,name=busy" json:"busy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5310,8 +5310,8 @@ func (x *RemovalOutcome) GetBusy() []string {
 // was planned.
 type RetentionDecision struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	LeaderEpoch   uint64                 `protobuf:"varint,1,opt,name=leader_epoch,json=leaderEpoch,proto3" json:"leader_epoch,omitempty"`
-	Shards        []*ExpiredShard        `protobuf:"bytes,2,rep,name=shards,proto3" json:"shards,omitempty"`
+	LeaderEpoch   uint64                 `protobuf:"varint,1,opt,name=leader_epoch,json=leaderEpoch" json:"leader_epoch,omitempty"`
+	Shards        []*ExpiredShard        `protobuf:"bytes,2,rep,name=shards" json:"shards,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5364,12 +5364,12 @@ func (x *RetentionDecision) GetShards() []*ExpiredShard {
 type RetentionSweep struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// If the decision lists no shards, the sweep only records progress.
-	Decision *RetentionDecision `protobuf:"bytes,1,opt,name=decision,proto3" json:"decision,omitempty"`
+	Decision *RetentionDecision `protobuf:"bytes,1,opt,name=decision" json:"decision,omitempty"`
 	// The revision of the RetentionRecord that the sweep is based on, or 0 if there was none. The sweep is refused if the record has
 	// changed since.
-	Record uint64 `protobuf:"varint,2,opt,name=record,proto3" json:"record,omitempty"`
+	Record uint64 `protobuf:"varint,2,opt,name=record" json:"record,omitempty"`
 	// Set if this sweep removes the last expired data. It is not recorded if an index shard has changed.
-	Mark          *RetentionMark `protobuf:"bytes,3,opt,name=mark,proto3" json:"mark,omitempty"`
+	Mark          *RetentionMark `protobuf:"bytes,3,opt,name=mark" json:"mark,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5429,11 +5429,11 @@ func (x *RetentionSweep) GetMark() *RetentionMark {
 type RetentionMark struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The sweeper's clock, Unix nanoseconds.
-	At int64 `protobuf:"varint,1,opt,name=at,proto3" json:"at,omitempty"`
+	At int64 `protobuf:"varint,1,opt,name=at" json:"at,omitempty"`
 	// The last log index before the pass. The pass saw all index shards up to this entry.
-	Seen uint64 `protobuf:"varint,2,opt,name=seen,proto3" json:"seen,omitempty"`
+	Seen uint64 `protobuf:"varint,2,opt,name=seen" json:"seen,omitempty"`
 	// Approved periods that are shorter than a partition and are still in use. These approvals have no end time. Format 8.
-	Standing      []*RetentionApproval `protobuf:"bytes,3,rep,name=standing,proto3" json:"standing,omitempty"`
+	Standing      []*RetentionApproval `protobuf:"bytes,3,rep,name=standing" json:"standing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5493,14 +5493,14 @@ func (x *RetentionMark) GetStanding() []*RetentionApproval {
 type RetentionRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The index of the log entry that last changed the record.
-	Revision uint64         `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	Mark     *RetentionMark `protobuf:"bytes,2,opt,name=mark,proto3" json:"mark,omitempty"`
+	Revision uint64         `protobuf:"varint,1,opt,name=revision" json:"revision,omitempty"`
+	Mark     *RetentionMark `protobuf:"bytes,2,opt,name=mark" json:"mark,omitempty"`
 	// Approvals that apply until the next mark.
-	Approvals []*RetentionApproval `protobuf:"bytes,3,rep,name=approvals,proto3" json:"approvals,omitempty"`
+	Approvals []*RetentionApproval `protobuf:"bytes,3,rep,name=approvals" json:"approvals,omitempty"`
 	// The log time of an undo since the last mark; 0 if there was none. While it is set, every removal needs an approval.
-	Undone int64 `protobuf:"varint,4,opt,name=undone,proto3" json:"undone,omitempty"`
+	Undone int64 `protobuf:"varint,4,opt,name=undone" json:"undone,omitempty"`
 	// The undos for single tenants of the last day. Format 13.
-	TenantUndos   []*TenantUndo `protobuf:"bytes,5,rep,name=tenant_undos,json=tenantUndos,proto3" json:"tenant_undos,omitempty"`
+	TenantUndos   []*TenantUndo `protobuf:"bytes,5,rep,name=tenant_undos,json=tenantUndos" json:"tenant_undos,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5573,9 +5573,9 @@ func (x *RetentionRecord) GetTenantUndos() []*TenantUndo {
 // TenantUndo records that an operator has undone a tenant's removals, so that they are not repeated without an approval.
 type TenantUndo struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
-	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Tenant string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
 	// Log time, Unix nanoseconds.
-	At            int64 `protobuf:"varint,2,opt,name=at,proto3" json:"at,omitempty"`
+	At            int64 `protobuf:"varint,2,opt,name=at" json:"at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5629,9 +5629,9 @@ func (x *TenantUndo) GetAt() int64 {
 type RetentionUndo struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Removals from this log time on are undone. Unix nanoseconds.
-	Since int64 `protobuf:"varint,1,opt,name=since,proto3" json:"since,omitempty"`
+	Since int64 `protobuf:"varint,1,opt,name=since" json:"since,omitempty"`
 	// Only for UNDO_TENANT_RETENTION: the removals of this tenant are undone, and those of segments, which may hold its data.
-	Tenant        string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Tenant        string `protobuf:"bytes,2,opt,name=tenant" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5684,13 +5684,13 @@ func (x *RetentionUndo) GetTenant() string {
 type RetentionUndone struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The number of index shards whose objects are kept.
-	IndexShards uint64 `protobuf:"varint,1,opt,name=index_shards,json=indexShards,proto3" json:"index_shards,omitempty"`
+	IndexShards uint64 `protobuf:"varint,1,opt,name=index_shards,json=indexShards" json:"index_shards,omitempty"`
 	// The number of index shards whose objects will still be deleted, by another tombstone that is too old or is attached to a job.
-	Late uint64 `protobuf:"varint,2,opt,name=late,proto3" json:"late,omitempty"`
+	Late uint64 `protobuf:"varint,2,opt,name=late" json:"late,omitempty"`
 	// The start of the oldest partition whose objects are kept, in Unix seconds.
-	Oldest uint64 `protobuf:"varint,3,opt,name=oldest,proto3" json:"oldest,omitempty"`
+	Oldest uint64 `protobuf:"varint,3,opt,name=oldest" json:"oldest,omitempty"`
 	// There may be more: repeat the command.
-	More          bool `protobuf:"varint,4,opt,name=more,proto3" json:"more,omitempty"`
+	More          bool `protobuf:"varint,4,opt,name=more" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5757,11 +5757,11 @@ func (x *RetentionUndone) GetMore() bool {
 type RetentionApproval struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Nanoseconds.
-	Period int64 `protobuf:"varint,1,opt,name=period,proto3" json:"period,omitempty"`
+	Period int64 `protobuf:"varint,1,opt,name=period" json:"period,omitempty"`
 	// Unix nanoseconds.
-	Until int64 `protobuf:"varint,2,opt,name=until,proto3" json:"until,omitempty"`
+	Until int64 `protobuf:"varint,2,opt,name=until" json:"until,omitempty"`
 	// Empty for all tenants that have the period.
-	Tenant        string `protobuf:"bytes,3,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Tenant        string `protobuf:"bytes,3,opt,name=tenant" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5820,8 +5820,8 @@ func (x *RetentionApproval) GetTenant() string {
 // ControlCompaction pauses or resumes the group's compaction, or changes a job.
 type ControlCompaction struct {
 	state         protoimpl.MessageState   `protogen:"open.v1"`
-	Action        ControlCompaction_Action `protobuf:"varint,1,opt,name=action,proto3,enum=skerry.raftlog.v1.ControlCompaction_Action" json:"action,omitempty"`
-	Job           string                   `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"`
+	Action        ControlCompaction_Action `protobuf:"varint,1,opt,name=action,enum=skerry.raftlog.v1.ControlCompaction_Action" json:"action,omitempty"`
+	Job           string                   `protobuf:"bytes,2,opt,name=job" json:"job,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5874,9 +5874,9 @@ func (x *ControlCompaction) GetJob() string {
 // hides the tenant's datasets in segments created up to that time. Repeat the command while its outcome has more set.
 type DeleteTenant struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
-	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Tenant string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
 	// Data created up to this time is deleted, and is refused if it arrives later. Unix milliseconds.
-	Until         uint64 `protobuf:"varint,2,opt,name=until,proto3" json:"until,omitempty"`
+	Until         uint64 `protobuf:"varint,2,opt,name=until" json:"until,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5928,10 +5928,10 @@ func (x *DeleteTenant) GetUntil() uint64 {
 // DeletionOutcome is the payload of the result of DeleteTenant.
 type DeletionOutcome struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
-	Blocks      uint64                 `protobuf:"varint,1,opt,name=blocks,proto3" json:"blocks,omitempty"`
-	ObjectBytes uint64                 `protobuf:"varint,2,opt,name=object_bytes,json=objectBytes,proto3" json:"object_bytes,omitempty"`
+	Blocks      uint64                 `protobuf:"varint,1,opt,name=blocks" json:"blocks,omitempty"`
+	ObjectBytes uint64                 `protobuf:"varint,2,opt,name=object_bytes,json=objectBytes" json:"object_bytes,omitempty"`
 	// There is more to remove: repeat the command.
-	More          bool `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
+	More          bool `protobuf:"varint,3,opt,name=more" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5991,15 +5991,15 @@ func (x *DeletionOutcome) GetMore() bool {
 type Deletion struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// As in DeleteTenant.
-	Until uint64 `protobuf:"varint,1,opt,name=until,proto3" json:"until,omitempty"`
+	Until uint64 `protobuf:"varint,1,opt,name=until" json:"until,omitempty"`
 	// The log time of the deletion, in Unix nanoseconds. Results of jobs created earlier may contain deleted data.
-	At int64 `protobuf:"varint,2,opt,name=at,proto3" json:"at,omitempty"`
+	At int64 `protobuf:"varint,2,opt,name=at" json:"at,omitempty"`
 	// Sorted by name and window. If only services were deleted, until and at are 0. Format 10.
-	Services []*DeletedService `protobuf:"bytes,3,rep,name=services,proto3" json:"services,omitempty"`
+	Services []*DeletedService `protobuf:"bytes,3,rep,name=services" json:"services,omitempty"`
 	// The log time at which services last changed, or at which an operator restarted the rewriting.
-	ServicesAt int64 `protobuf:"varint,4,opt,name=services_at,json=servicesAt,proto3" json:"services_at,omitempty"`
+	ServicesAt int64 `protobuf:"varint,4,opt,name=services_at,json=servicesAt" json:"services_at,omitempty"`
 	// How many results of rewrites in a row still held deleted services.
-	FutileRewrites uint32 `protobuf:"varint,5,opt,name=futile_rewrites,json=futileRewrites,proto3" json:"futile_rewrites,omitempty"`
+	FutileRewrites uint32 `protobuf:"varint,5,opt,name=futile_rewrites,json=futileRewrites" json:"futile_rewrites,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -6072,17 +6072,17 @@ func (x *Deletion) GetFutileRewrites() uint32 {
 type ExpiredShard struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Start of the partition, Unix seconds.
-	Partition uint64 `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
+	Partition uint64 `protobuf:"varint,1,opt,name=partition" json:"partition,omitempty"`
 	// Empty for segments.
-	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	Shard  uint32 `protobuf:"varint,3,opt,name=shard,proto3" json:"shard,omitempty"`
+	Tenant string `protobuf:"bytes,2,opt,name=tenant" json:"tenant,omitempty"`
+	Shard  uint32 `protobuf:"varint,3,opt,name=shard" json:"shard,omitempty"`
 	// The index shard's revision when the decision was planned.
-	Revision uint64 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
+	Revision uint64 `protobuf:"varint,4,opt,name=revision" json:"revision,omitempty"`
 	// The name of the tombstone to create.
-	Tombstone string `protobuf:"bytes,5,opt,name=tombstone,proto3" json:"tombstone,omitempty"`
+	Tombstone string `protobuf:"bytes,5,opt,name=tombstone" json:"tombstone,omitempty"`
 	// If not 0, only the blocks whose data ends before this time are removed, in Unix milliseconds. Their tombstones name
 	// them one by one, and so spare the objects of all other blocks. Format 11.
-	Before        int64 `protobuf:"varint,6,opt,name=before,proto3" json:"before,omitempty"`
+	Before        int64 `protobuf:"varint,6,opt,name=before" json:"before,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6163,11 +6163,11 @@ func (x *ExpiredShard) GetBefore() int64 {
 type RetentionOutcome struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The number of blocks removed from the index, and the size of their objects.
-	Blocks      uint64 `protobuf:"varint,1,opt,name=blocks,proto3" json:"blocks,omitempty"`
-	ObjectBytes uint64 `protobuf:"varint,2,opt,name=object_bytes,json=objectBytes,proto3" json:"object_bytes,omitempty"`
-	Shards      uint64 `protobuf:"varint,3,opt,name=shards,proto3" json:"shards,omitempty"`
+	Blocks      uint64 `protobuf:"varint,1,opt,name=blocks" json:"blocks,omitempty"`
+	ObjectBytes uint64 `protobuf:"varint,2,opt,name=object_bytes,json=objectBytes" json:"object_bytes,omitempty"`
+	Shards      uint64 `protobuf:"varint,3,opt,name=shards" json:"shards,omitempty"`
 	// Index shards that were skipped because they had changed.
-	Skipped       uint64 `protobuf:"varint,4,opt,name=skipped,proto3" json:"skipped,omitempty"`
+	Skipped       uint64 `protobuf:"varint,4,opt,name=skipped" json:"skipped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6233,7 +6233,7 @@ func (x *RetentionOutcome) GetSkipped() uint64 {
 // Results holds one result for each command of an Entry, in order.
 type Results struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Results       []*Result              `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
+	Results       []*Result              `protobuf:"bytes,1,rep,name=results" json:"results,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6278,14 +6278,14 @@ func (x *Results) GetResults() []*Result {
 // Result of a command. A refused command changed nothing.
 type Result struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
-	Status Result_Status          `protobuf:"varint,1,opt,name=status,proto3,enum=skerry.raftlog.v1.Result_Status" json:"status,omitempty"`
+	Status Result_Status          `protobuf:"varint,1,opt,name=status,enum=skerry.raftlog.v1.Result_Status" json:"status,omitempty"`
 	// Why the command was refused.
-	Message string         `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
-	Route   *v1.RouteError `protobuf:"bytes,3,opt,name=route,proto3" json:"route,omitempty"`
+	Message string         `protobuf:"bytes,2,opt,name=message" json:"message,omitempty"`
+	Route   *v1.RouteError `protobuf:"bytes,3,opt,name=route" json:"route,omitempty"`
 	// The leader epoch after a claim.
-	LeaderEpoch uint64 `protobuf:"varint,4,opt,name=leader_epoch,json=leaderEpoch,proto3" json:"leader_epoch,omitempty"`
+	LeaderEpoch uint64 `protobuf:"varint,4,opt,name=leader_epoch,json=leaderEpoch" json:"leader_epoch,omitempty"`
 	// The outcome message, whose type depends on the command's kind.
-	Payload       []byte `protobuf:"bytes,5,opt,name=payload,proto3" json:"payload,omitempty"`
+	Payload       []byte `protobuf:"bytes,5,opt,name=payload" json:"payload,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6358,7 +6358,7 @@ func (x *Result) GetPayload() []byte {
 // IndexBlocks puts the unindexed blocks of some tenants and shards into the index.
 type IndexBlocks struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Pairs         []*TenantShard         `protobuf:"bytes,1,rep,name=pairs,proto3" json:"pairs,omitempty"`
+	Pairs         []*TenantShard         `protobuf:"bytes,1,rep,name=pairs" json:"pairs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6403,8 +6403,8 @@ func (x *IndexBlocks) GetPairs() []*TenantShard {
 // TenantShard is a tenant and one of its data shards.
 type TenantShard struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	Shard         uint32                 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
+	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
+	Shard         uint32                 `protobuf:"varint,2,opt,name=shard" json:"shard,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6983,7 +6983,7 @@ const file_raftlog_v1_command_proto_rawDesc = "" +
 	"\x1aIMPORT_OUTCOME_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14IMPORT_OUTCOME_ADDED\x10\x01\x12\x17\n" +
 	"\x13IMPORT_OUTCOME_HELD\x10\x02\x12\x17\n" +
-	"\x13IMPORT_OUTCOME_LIVE\x10\x03B7Z5github.com/skerrydb/skerry/proto/raftlog/v1;raftlogv1b\x06proto3"
+	"\x13IMPORT_OUTCOME_LIVE\x10\x03B>Z5github.com/skerrydb/skerry/proto/raftlog/v1;raftlogv1\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_raftlog_v1_command_proto_rawDescOnce sync.Once

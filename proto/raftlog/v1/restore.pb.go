@@ -29,7 +29,7 @@ const (
 // SavedTable is the unit in which backups are stored.
 type SavedTable struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Items         []*Saved               `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
+	Items         []*Saved               `protobuf:"bytes,1,rep,name=items" json:"items,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -75,9 +75,9 @@ func (x *SavedTable) GetItems() []*Saved {
 type Saved struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The keyspace, tenant and shard determine the item's point. For streams the tenant is ignored.
-	Keyspace v1.Keyspace `protobuf:"varint,1,opt,name=keyspace,proto3,enum=skerry.cluster.v1.Keyspace" json:"keyspace,omitempty"`
-	Tenant   []byte      `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	Shard    uint32      `protobuf:"varint,3,opt,name=shard,proto3" json:"shard,omitempty"`
+	Keyspace v1.Keyspace `protobuf:"varint,1,opt,name=keyspace,enum=skerry.cluster.v1.Keyspace" json:"keyspace,omitempty"`
+	Tenant   []byte      `protobuf:"bytes,2,opt,name=tenant" json:"tenant,omitempty"`
+	Shard    uint32      `protobuf:"varint,3,opt,name=shard" json:"shard,omitempty"`
 	// Types that are valid to be assigned to Item:
 	//
 	//	*Saved_Rows
@@ -248,49 +248,49 @@ type isSaved_Item interface {
 }
 
 type Saved_Rows struct {
-	Rows *SavedRows `protobuf:"bytes,4,opt,name=rows,proto3,oneof"`
+	Rows *SavedRows `protobuf:"bytes,4,opt,name=rows,oneof"`
 }
 
 type Saved_Timeline struct {
 	// The key of a row of the timeline.
-	Timeline []byte `protobuf:"bytes,5,opt,name=timeline,proto3,oneof"`
+	Timeline []byte `protobuf:"bytes,5,opt,name=timeline,oneof"`
 }
 
 type Saved_Queue struct {
-	Queue *SavedQueue `protobuf:"bytes,6,opt,name=queue,proto3,oneof"`
+	Queue *SavedQueue `protobuf:"bytes,6,opt,name=queue,oneof"`
 }
 
 type Saved_Tombstone struct {
-	Tombstone *Tombstone `protobuf:"bytes,7,opt,name=tombstone,proto3,oneof"`
+	Tombstone *Tombstone `protobuf:"bytes,7,opt,name=tombstone,oneof"`
 }
 
 type Saved_DeletedUntil struct {
 	// The time up to which the tenant was deleted, in Unix milliseconds. This item is restored into every group.
-	DeletedUntil uint64 `protobuf:"varint,8,opt,name=deleted_until,json=deletedUntil,proto3,oneof"`
+	DeletedUntil uint64 `protobuf:"varint,8,opt,name=deleted_until,json=deletedUntil,oneof"`
 }
 
 type Saved_Transfer struct {
-	Transfer *OutgoingTransfer `protobuf:"bytes,9,opt,name=transfer,proto3,oneof"`
+	Transfer *OutgoingTransfer `protobuf:"bytes,9,opt,name=transfer,oneof"`
 }
 
 type Saved_Mark struct {
 	// The progress of transfers from the stream to the tenant, as seen from the item's keyspace.
-	Mark *SavedMark `protobuf:"bytes,10,opt,name=mark,proto3,oneof"`
+	Mark *SavedMark `protobuf:"bytes,10,opt,name=mark,oneof"`
 }
 
 type Saved_Replaced struct {
 	// Format 8.
-	Replaced *SavedReplaced `protobuf:"bytes,11,opt,name=replaced,proto3,oneof"`
+	Replaced *SavedReplaced `protobuf:"bytes,11,opt,name=replaced,oneof"`
 }
 
 type Saved_Unindexed struct {
 	// A block of a tenant that was not indexed. Format 9.
-	Unindexed *v11.BlockMeta `protobuf:"bytes,12,opt,name=unindexed,proto3,oneof"`
+	Unindexed *v11.BlockMeta `protobuf:"bytes,12,opt,name=unindexed,oneof"`
 }
 
 type Saved_DeletedService struct {
 	// This item is restored into every group. Format 10.
-	DeletedService *DeletedService `protobuf:"bytes,13,opt,name=deleted_service,json=deletedService,proto3,oneof"`
+	DeletedService *DeletedService `protobuf:"bytes,13,opt,name=deleted_service,json=deletedService,oneof"`
 }
 
 func (*Saved_Rows) isSaved_Item() {}
@@ -317,9 +317,9 @@ func (*Saved_DeletedService) isSaved_Item() {}
 type SavedReplaced struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// ULIDs of 16 bytes each, ascending. An empty list records that a client has added blocks to the tenant and shard.
-	Ids []byte `protobuf:"bytes,1,opt,name=ids,proto3" json:"ids,omitempty"`
+	Ids []byte `protobuf:"bytes,1,opt,name=ids" json:"ids,omitempty"`
 	// Log time of the last change, Unix nanoseconds.
-	ChangedAt     int64 `protobuf:"varint,2,opt,name=changed_at,json=changedAt,proto3" json:"changed_at,omitempty"`
+	ChangedAt     int64 `protobuf:"varint,2,opt,name=changed_at,json=changedAt" json:"changed_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -372,11 +372,11 @@ func (x *SavedReplaced) GetChangedAt() int64 {
 type SavedRows struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Unix seconds.
-	Partition uint64   `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
-	Keys      [][]byte `protobuf:"bytes,2,rep,name=keys,proto3" json:"keys,omitempty"`
-	Values    [][]byte `protobuf:"bytes,3,rep,name=values,proto3" json:"values,omitempty"`
+	Partition uint64   `protobuf:"varint,1,opt,name=partition" json:"partition,omitempty"`
+	Keys      [][]byte `protobuf:"bytes,2,rep,name=keys" json:"keys,omitempty"`
+	Values    [][]byte `protobuf:"bytes,3,rep,name=values" json:"values,omitempty"`
 	// The number of blocks in the index shard. It is set only with the shard's last rows.
-	Blocks        uint64 `protobuf:"varint,4,opt,name=blocks,proto3" json:"blocks,omitempty"`
+	Blocks        uint64 `protobuf:"varint,4,opt,name=blocks" json:"blocks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -442,10 +442,10 @@ func (x *SavedRows) GetBlocks() uint64 {
 // SavedQueue are blocks that wait for compaction, or were in a job.
 type SavedQueue struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Level uint32                 `protobuf:"varint,1,opt,name=level,proto3" json:"level,omitempty"`
+	Level uint32                 `protobuf:"varint,1,opt,name=level" json:"level,omitempty"`
 	// ULIDs, and the log time at which each was queued.
-	Blocks        []string `protobuf:"bytes,2,rep,name=blocks,proto3" json:"blocks,omitempty"`
-	Since         []int64  `protobuf:"varint,3,rep,packed,name=since,proto3" json:"since,omitempty"`
+	Blocks        []string `protobuf:"bytes,2,rep,name=blocks" json:"blocks,omitempty"`
+	Since         []int64  `protobuf:"varint,3,rep,packed,name=since" json:"since,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -503,13 +503,13 @@ func (x *SavedQueue) GetSince() []int64 {
 
 type SavedMark struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
-	Incarnation uint64                 `protobuf:"varint,1,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	Incarnation uint64                 `protobuf:"varint,1,opt,name=incarnation" json:"incarnation,omitempty"`
 	// For streams, the last transfer issued. For tenants, the last transfer accepted.
-	Number uint64 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
+	Number uint64 `protobuf:"varint,2,opt,name=number" json:"number,omitempty"`
 	// Streams only.
-	Finished uint64 `protobuf:"varint,3,opt,name=finished,proto3" json:"finished,omitempty"`
+	Finished uint64 `protobuf:"varint,3,opt,name=finished" json:"finished,omitempty"`
 	// Tenants only: see OutgoingTransfer.
-	DeletedUntil  uint64 `protobuf:"varint,4,opt,name=deleted_until,json=deletedUntil,proto3" json:"deleted_until,omitempty"`
+	DeletedUntil  uint64 `protobuf:"varint,4,opt,name=deleted_until,json=deletedUntil" json:"deleted_until,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -576,13 +576,13 @@ func (x *SavedMark) GetDeletedUntil() uint64 {
 // The result's payload is a RestoreProgress.
 type RestoreStep struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	BackupId string                 `protobuf:"bytes,1,opt,name=backup_id,json=backupId,proto3" json:"backup_id,omitempty"`
+	BackupId string                 `protobuf:"bytes,1,opt,name=backup_id,json=backupId" json:"backup_id,omitempty"`
 	// The number of items in all earlier steps. A step with any other position has no effect.
-	Position uint64 `protobuf:"varint,2,opt,name=position,proto3" json:"position,omitempty"`
+	Position uint64 `protobuf:"varint,2,opt,name=position" json:"position,omitempty"`
 	// Restored transfers get new numbers, and the marks of streams start a new incarnation.
-	Items []*Saved `protobuf:"bytes,3,rep,name=items,proto3" json:"items,omitempty"`
+	Items []*Saved `protobuf:"bytes,3,rep,name=items" json:"items,omitempty"`
 	// Set in the last step, which has no items.
-	End           *RestoreEnd `protobuf:"bytes,4,opt,name=end,proto3" json:"end,omitempty"`
+	End           *RestoreEnd `protobuf:"bytes,4,opt,name=end" json:"end,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -648,10 +648,10 @@ func (x *RestoreStep) GetEnd() *RestoreEnd {
 // RestoreEnd makes the group serve requests, with compaction paused.
 type RestoreEnd struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
-	Ranges []*v1.Range            `protobuf:"bytes,1,rep,name=ranges,proto3" json:"ranges,omitempty"`
-	Marks  *MoveMarks             `protobuf:"bytes,2,opt,name=marks,proto3" json:"marks,omitempty"`
+	Ranges []*v1.Range            `protobuf:"bytes,1,rep,name=ranges" json:"ranges,omitempty"`
+	Marks  *MoveMarks             `protobuf:"bytes,2,opt,name=marks" json:"marks,omitempty"`
 	// The number of blocks that the group must have after the restore.
-	Blocks        uint64 `protobuf:"varint,3,opt,name=blocks,proto3" json:"blocks,omitempty"`
+	Blocks        uint64 `protobuf:"varint,3,opt,name=blocks" json:"blocks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -710,9 +710,9 @@ func (x *RestoreEnd) GetBlocks() uint64 {
 // RestoreProgress is the progress of a group's restore. It is stored in the state machine, and is not a command.
 type RestoreProgress struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	BackupId      string                 `protobuf:"bytes,1,opt,name=backup_id,json=backupId,proto3" json:"backup_id,omitempty"`
-	Position      uint64                 `protobuf:"varint,2,opt,name=position,proto3" json:"position,omitempty"`
-	Ended         bool                   `protobuf:"varint,3,opt,name=ended,proto3" json:"ended,omitempty"`
+	BackupId      string                 `protobuf:"bytes,1,opt,name=backup_id,json=backupId" json:"backup_id,omitempty"`
+	Position      uint64                 `protobuf:"varint,2,opt,name=position" json:"position,omitempty"`
+	Ended         bool                   `protobuf:"varint,3,opt,name=ended" json:"ended,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -824,7 +824,7 @@ const file_raftlog_v1_restore_proto_rawDesc = "" +
 	"\x0fRestoreProgress\x12\x1b\n" +
 	"\tbackup_id\x18\x01 \x01(\tR\bbackupId\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\x04R\bposition\x12\x14\n" +
-	"\x05ended\x18\x03 \x01(\bR\x05endedB7Z5github.com/skerrydb/skerry/proto/raftlog/v1;raftlogv1b\x06proto3"
+	"\x05ended\x18\x03 \x01(\bR\x05endedB>Z5github.com/skerrydb/skerry/proto/raftlog/v1;raftlogv1\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_raftlog_v1_restore_proto_rawDescOnce sync.Once

@@ -25,13 +25,13 @@ const (
 type DeletedService struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Empty inside a Deletion, whose key has the tenant.
-	Tenant  string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	Service string `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
+	Tenant  string `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
+	Service string `protobuf:"bytes,2,opt,name=service" json:"service,omitempty"`
 	// Unix milliseconds. A command with 0 deletes nothing, and only restarts the rewriting of the tenant's blocks.
-	Until uint64 `protobuf:"varint,3,opt,name=until,proto3" json:"until,omitempty"`
+	Until uint64 `protobuf:"varint,3,opt,name=until" json:"until,omitempty"`
 	// Unless both are 0, only blocks that overlap this window are affected. Unix milliseconds, inclusive. Format 15.
-	From          int64 `protobuf:"varint,4,opt,name=from,proto3" json:"from,omitempty"`
-	To            int64 `protobuf:"varint,5,opt,name=to,proto3" json:"to,omitempty"`
+	From          int64 `protobuf:"varint,4,opt,name=from" json:"from,omitempty"`
+	To            int64 `protobuf:"varint,5,opt,name=to" json:"to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -111,7 +111,7 @@ const file_raftlog_v1_services_proto_rawDesc = "" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x14\n" +
 	"\x05until\x18\x03 \x01(\x04R\x05until\x12\x12\n" +
 	"\x04from\x18\x04 \x01(\x03R\x04from\x12\x0e\n" +
-	"\x02to\x18\x05 \x01(\x03R\x02toB7Z5github.com/skerrydb/skerry/proto/raftlog/v1;raftlogv1b\x06proto3"
+	"\x02to\x18\x05 \x01(\x03R\x02toB>Z5github.com/skerrydb/skerry/proto/raftlog/v1;raftlogv1\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_raftlog_v1_services_proto_rawDescOnce sync.Once

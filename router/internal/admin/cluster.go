@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skerrydb/skerry/planner/doctor"
@@ -96,8 +97,8 @@ func (s *Service) Operate(ctx context.Context, request *adminv1.OperateRequest) 
 	default:
 		return nil, status.Errorf(codes.InvalidArgument, "request_id has %d bytes; it must be empty or have exactly 16 bytes", len(operation.GetRequestId()))
 	}
-	// The operation's strings will be stored, so they must be valid UTF-8. Our codec does not check that, but proto.Marshal does.
-	if _, err := proto.Marshal(operation); err != nil {
+	// The operation's strings will be stored, so they must be valid UTF-8. Only the JSON encoder checks that.
+	if _, err := protojson.Marshal(operation); err != nil {
 		return nil, status.Errorf(codes.InvalidArgument, "the operation cannot be encoded: %v", err)
 	}
 	if tenant := cmp.Or(operation.GetIsolateTenant(), operation.GetMoveTenant().GetTenant()); tenant != "" {

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"sync"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/skerrydb/skerry/planner"
 	"github.com/skerrydb/skerry/planner/adaptive"
 	"github.com/skerrydb/skerry/proto/adaptiveplacement"
@@ -139,7 +141,7 @@ func (m *Manager) Describe(request *nodev1.DescribePlacementRequest) *nodev1.Des
 			break
 		}
 		placed := p.placed(r)
-		bytes += placed.SizeVT()
+		bytes += proto.Size(placed)
 		response.Datasets = append(response.Datasets, placed)
 	}
 	return response
