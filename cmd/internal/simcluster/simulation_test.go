@@ -16,7 +16,7 @@ import (
 )
 
 // Together these seeds run every operation.
-const fixedSeeds = "10,56,98,258,330,356"
+const fixedSeeds = "10,144,356,15802,15804,15806,15808"
 
 var (
 	length     = flag.Duration("sim", 15*time.Minute, "cluster time in which each run starts operations and faults")
