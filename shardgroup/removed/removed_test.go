@@ -167,6 +167,49 @@ func TestSuccessorDoesNotExpireWhatItNeverSaw(t *testing.T) {
 	later := noon.Add(time.Hour)
 	f.Add(&removed.Record{Written: later, Ranges: everywhere(), Passed: noon, Period: 365 * day, Inherited: noon})
 	judge("within a longer period of today", 100, earlier, removed.Kept)
+	f.Add(&removed.Record{Written: later.Add(time.Hour), Ranges: everywhere(), Inherited: noon})
+	f.Add(&removed.Record{Written: later.Add(time.Minute), Ranges: everywhere(), Passed: noon, Period: day})
+	judge("after an undo", 100, earlier, removed.Kept)
+
+	// A partition that the successor has removed takes its sources along.
+	f = removed.Facts{}
+	folders := map[string]time.Time{removed.Folder("shop", shard): noon.Add(-31 * day)}
+	f.Add(&removed.Record{Written: noon, Ranges: everywhere(), Passed: noon, Period: 31 * day, Inherited: noon, Folders: folders})
+	old := noon.Add(-40 * day)
+	want(t, &f, "a source of a removed partition", block(0, old, old, "shop/cart"), earlier, removed.Expired)
+}
+
+func TestTheMostCertainCauseCounts(t *testing.T) {
+	old := noon.Add(-10 * day)
+	var f removed.Facts
+	spanning, segment := block(2, old, old.Add(time.Hour), "shop/cart"), block(0, old, old, "lab/api")
+	f.NoteDeletion(&raftlogv1.DeletedService{Tenant: "shop", Until: uint64(old.UnixMilli())})
+	for _, end := range []*int64{&spanning.MaxTime, &spanning.Datasets[0].MaxTime} {
+		kept := *end
+		*end = old.UnixMilli()
+		want(t, &f, "later data by one of its times", spanning, noon, removed.Spanned)
+		*end = kept
+	}
+	if f.Listed(spanning) != spanning || f.Listed(nil) != nil {
+		t.Error("a tenant's deletion hides a block that the index still lists")
+	}
+	onlyOld := block(2, old, old, "shop/cart")
+	if f.Listed(onlyOld) != onlyOld || len(f.Listed(block(0, old, old, "shop/cart")).Datasets) > 0 {
+		t.Error("a tenant's deletion must hide datasets of listed segments only")
+	}
+
+	ofGroup := removed.Record{Written: noon, Ranges: everywhere(), Objects: []string{nameOf(segment)}}
+	f.Add(&ofGroup)
+	f.Add(&removed.Record{Written: noon.Add(time.Second), Ranges: everywhere()})
+	want(t, &f, "named before an undo", segment, old, removed.Kept)
+
+	folders := map[string]time.Time{removed.Folder("", shard): noon.Add(-day)}
+	f.Add(&removed.Record{Written: noon.Add(time.Minute), Ranges: everywhere(), Passed: noon, Period: day, Folders: folders})
+	want(t, &f, "spanned and expired", spanning, noon, removed.Expired)
+	want(t, &f, "expired and swept", segment, noon, removed.Swept)
+	if folder := removed.Folder("", shard); !strings.HasPrefix(nameOf(segment), folder) {
+		t.Errorf("%s is not in %s", nameOf(segment), folder)
+	}
 }
 
 func TestRecordedTombstones(t *testing.T) {

@@ -2,6 +2,7 @@ package recorder
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -89,6 +90,50 @@ func TestReceiptIsDoneOnlyAfterACleanSearch(t *testing.T) {
 		check(t, f.Deleted(t.Context(), d, "another operator"))
 		if got := want(time.Hour, "done"); got.String() != done.String() || searches.Load() != before {
 			t.Errorf("the receipt has become %v after %d more searches", got, searches.Load()-before)
+		}
+	})
+}
+
+func TestSearchesAreBounded(t *testing.T) {
+	simulated(t, func(t *testing.T, f *fixture) {
+		now := time.Now()
+		f.mu.Lock()
+		for until := range uint64(checksMax + 1) {
+			f.known[fmt.Sprint(until)] = records.Record{Deletion: &records.Deletion{Until: until}, Written: now.Add(-time.Hour)}
+		}
+		f.known["old"] = records.Record{Deletion: &records.Deletion{Tenant: "old"}, Written: now.AddDate(-1, 0, 0)}
+		f.known["left out"] = records.Record{Deletion: &records.Deletion{Tenant: "kept"}, LeftOut: "by an operator"}
+		f.known["no deletion"] = records.Record{}
+		f.mu.Unlock()
+		next := map[string]time.Time{}
+		for _, want := range []int{checksMax, 2, 0} {
+			if due := f.due(next); len(due) != want {
+				t.Errorf("%d deletions are due, want %d", len(due), want)
+			}
+		}
+		if recent, old := next["0"].Sub(now), next["old"].Sub(now); recent != 3*time.Minute || old != recheckMax {
+			t.Errorf("the next searches are in %v and %v", recent, old)
+		}
+	})
+}
+
+// A record may vanish during a search, and v1 blocks may appear after it.
+func TestReceiptSurvivesChangesOfTheBucket(t *testing.T) {
+	simulated(t, func(t *testing.T, f *fixture) {
+		d := records.Deletion{Tenant: "acme", Until: 1}
+		name := records.Name(records.Record{Deletion: &d}.ID())
+		check(t, f.Deleted(t.Context(), d, "the operator"))
+		f.SetCheck(nil)
+		check(t, f.store.Put(t.Context(), name, []byte("{")))
+		check(t, f.enter(t.Context(), d, nil))
+		if got := f.receiptAfter(0, d); got.State() == "done" || got.Receipt.By != "the operator" {
+			t.Errorf("with a damaged record the receipt is %v", got)
+		}
+		check(t, f.Deleted(t.Context(), d, "the operator"))
+		check(t, f.enter(t.Context(), d, nil))
+		check(t, f.store.Put(t.Context(), "acme/phlaredb/01MB5H06YDF5DB258258680907/meta.json", nil))
+		if got := f.receiptAfter(0, d); got.State() != "done" {
+			t.Errorf("later v1 blocks have made the receipt %v", got)
 		}
 	})
 }
