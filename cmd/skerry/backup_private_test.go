@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -78,6 +79,19 @@ func TestBackupsAndDataAsAnotherUser(t *testing.T) {
 	}
 	if out, err := asNobody(uint32(os.Getgid()), program, "backup", "verify", backups); err != nil {
 		t.Errorf("the owner's group cannot read the backup: %v: %s", err, out)
+	}
+
+	// Another user's cluster shares the folder. Only a backup that is named can then be the right one.
+	mustRun("mkdir", "-m", "700", filepath.Join(backups, "00000000-0000-4000-8000-000000000000"))
+	listed, err := asNobody(uint32(os.Getgid()), program, "backup", "list", backups)
+	id := regexp.MustCompile(`(?m)^20\S+`).FindString(listed)
+	if err == nil || id == "" || !strings.Contains(listed, "permission denied") {
+		t.Fatalf("beside a closed folder the list ends with %v: %s", err, listed)
+	}
+	for name, found := range map[string]bool{backups: false, backups + "/" + id: true} {
+		if out, err := asNobody(uint32(os.Getgid()), program, "backup", "verify", name); (err == nil) != found {
+			t.Errorf("beside a closed folder, verifying %s ends with %v: %s", name, err, out)
+		}
 	}
 
 	out, err := asNobody(nobody, program, append(serveArgs(t, data), "-storage.backend=none")...)

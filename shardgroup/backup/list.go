@@ -87,7 +87,7 @@ func (s Store) entries(ctx context.Context, cluster string) ([]Entry, error) {
 }
 
 // List returns the backups of all clusters, oldest first. The list may include backups that were just removed, for which Open returns
-// objects.ErrNotFound.
+// objects.ErrNotFound. If some clusters cannot be read, such as those of other users, it returns the rest with the error.
 func (s Store) List(ctx context.Context) ([]Entry, error) {
 	clusters, err := s.below(ctx, "")
 	if err != nil {
@@ -98,14 +98,11 @@ func (s Store) List(ctx context.Context) ([]Entry, error) {
 		if _, err := uuid.Parse(cluster); err != nil || !entry.Prefix {
 			continue
 		}
-		entries, err := s.entries(ctx, cluster)
-		if err != nil {
-			return nil, err
-		}
-		all = append(all, entries...)
+		entries, unread := s.entries(ctx, cluster)
+		all, err = append(all, entries...), cmp.Or(err, unread)
 	}
 	slices.SortFunc(all, func(a, b Entry) int { return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Cluster, b.Cluster)) })
-	return all, nil
+	return all, err
 }
 
 // ErrNoBackup is the error of Find if the store does not have the backup.
@@ -115,7 +112,7 @@ var ErrNoBackup = errors.New("there is no backup")
 // must come from one cluster, or from that cluster and older clusters that it has replaced.
 func (s Store) Find(ctx context.Context, id string) (Entry, error) {
 	all, err := s.List(ctx)
-	if err != nil {
+	if err != nil && !slices.ContainsFunc(all, func(e Entry) bool { return e.ID == id }) {
 		return Entry{}, err
 	}
 	// newest collects the latest backup of each cluster, newest first.

@@ -93,12 +93,11 @@ func list(ctx context.Context, l look) error {
 	if err != nil {
 		return err
 	}
-	entries, err := store.List(ctx)
-	if err != nil {
-		return err
+	entries, unread := store.List(ctx)
+	if unread != nil && len(entries) == 0 {
+		return unread
 	}
 	views, rows := []view{}, output.NewGrid("ID", "AGE", "CLUSTER", "KIND", "BLOCKS", "STORED", "NEW")
-	var unread error
 	for _, e := range entries {
 		b, err := store.Open(ctx, e)
 		if errors.Is(err, objects.ErrNotFound) {
