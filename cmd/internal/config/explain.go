@@ -83,7 +83,9 @@ func load(command Command, file string, args []string, env func(string) (string,
 	if err := line.parse(args); err != nil {
 		return Server{}, nil, err
 	}
-	isReferred := func(name string) bool { return slices.Contains(reader.referred, flags.Variable(name)) }
+	isReferred := func(name string) bool {
+		return slices.Contains(reader.referred, flags.Variable(name)) || name == "config.file" && file != ""
+	}
 	if err := flags.RefuseUnread(line.set, env, isReferred); err != nil {
 		reader.faults = append(reader.faults, fmt.Errorf("%w, or write ${VARIABLE} in the config file", err))
 	}

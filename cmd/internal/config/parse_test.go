@@ -289,6 +289,7 @@ func TestUnreadVariables(t *testing.T) {
 		"the file has a value":      {CommandServe, file("retention-period: 31d"), "90d", true},
 		"the file refers to it":     {CommandServe, file("retention-period: ${" + variable + "}"), "90d", false},
 		"a default refers to it":    {CommandServe, file("retention-period: ${A:-${" + variable + "}}"), "90d", false},
+		"a setting of Pyroscope":    {CommandServe, file("metastore: {address: '${" + variable + "}'}"), "90d", false},
 		"the flag is given":         {CommandServe, []string{"-retention-period=90d"}, "90d", false},
 		"empty":                     {CommandServe, nil, "", false},
 		"a router has no retention": {CommandRouter, []string{"-join=127.0.0.1:1"}, "90d", false},
@@ -298,5 +299,14 @@ func TestUnreadVariables(t *testing.T) {
 		if (err != nil) != c.refused || named != c.refused {
 			t.Errorf("%s: %v", name, err)
 		}
+	}
+}
+
+func TestCheckNamesAllUnreadVariables(t *testing.T) {
+	file := writeFile(t, "groups: 2")
+	env := environment("SKERRY_CONFIG_FILE", file, "SKERRY_RETENTION_PERIOD", "90d", "SKERRY_LOG_LEVEL", "debug")
+	_, err := Explain(CommandServe, file, nil, env)
+	if err == nil || strings.Count(err.Error(), "is not read") != 2 || strings.Contains(err.Error(), "SKERRY_CONFIG_FILE") {
+		t.Errorf("want an error about two variables: %v", err)
 	}
 }

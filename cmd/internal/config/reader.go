@@ -40,7 +40,7 @@ type yamlReader struct {
 	given  map[string]origin // where the file sets each setting, by the setting's name
 	unused []Unused
 	faults []error
-	// referred lists the environment variables that the file's settings refer to.
+	// referred lists the environment variables that the file refers to, also in Pyroscope's own settings.
 	referred []string
 	// doubts judge the keys that depend on the rest of the file, once it has been read.
 	doubts []func()
@@ -83,6 +83,16 @@ func (r *yamlReader) file(name string) error {
 	return nil
 }
 
+func (r *yamlReader) noteReferences(node *yaml.Node) {
+	_, _ = expand(node.Value, func(name string) (string, bool) { // The setting reports an error, if Skerry reads it.
+		r.referred = append(r.referred, name)
+		return r.env(name)
+	})
+	for _, child := range node.Content {
+		r.noteReferences(child)
+	}
+}
+
 func (r *yamlReader) document(source []byte) error {
 	if err := textfile.Check(source); err != nil {
 		return err
@@ -97,6 +107,7 @@ func (r *yamlReader) document(source []byte) error {
 	} else if err != nil {
 		return err
 	}
+	r.noteReferences(&document)
 	if err := decoder.Decode(&second); !errors.Is(err, io.EOF) {
 		return fmt.Errorf("line %d: the file has a second YAML document; want only one", second.Line)
 	}
@@ -203,7 +214,6 @@ func (r *yamlReader) set(s *setting, written string, key, node *yaml.Node) {
 	}
 	from := origin{line: key.Line, key: written}
 	expanded, err := expand(text, func(name string) (string, bool) {
-		r.referred = append(r.referred, name)
 		value, set := r.env(name)
 		if value == "" {
 			name += " has no value"

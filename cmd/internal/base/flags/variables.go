@@ -17,12 +17,15 @@ func RefuseUnread(set *flag.FlagSet, env func(string) (string, bool), isRead fun
 	if env == nil {
 		return nil
 	}
-	var unread error
+	var unread []string
 	set.VisitAll(func(f *flag.Flag) {
 		value, _ := env(Variable(f.Name))
 		if value != "" && !Given(set, f.Name) && !isRead(f.Name) {
-			unread = Usagef("%s is not read: unset it, or use -%s", Variable(f.Name), f.Name)
+			unread = append(unread, Variable(f.Name)+" is not read: unset it, or use -"+f.Name)
 		}
 	})
-	return unread
+	if len(unread) == 0 {
+		return nil
+	}
+	return Usagef("%s", strings.Join(unread, "; "))
 }
