@@ -41,7 +41,7 @@ func Unmatched(
 	if found || len(notes) == len(query.TenantId) {
 		return append(notes, deletions...)
 	}
-	return slices.Concat(notes, deletions, whyEmpty(ctx, conn, query, len(deletions) > 0), ranges)
+	return slices.Concat(notes, whyEmpty(ctx, conn, query, deletions), ranges)
 }
 
 // deletionsOf describes each deletion of a tenant's service.
@@ -57,12 +57,12 @@ func deletionsOf(ctx context.Context, conn grpc.ClientConnInterface, tenant, ser
 	return notes
 }
 
-// whyEmpty blames an empty result on the time range, on single matchers, or on their combination. deleted says that
-// the query's service was deleted, and so is spelled correctly.
+// whyEmpty blames an empty result on the time range, on single matchers, or on their combination. It names the
+// deletions of the query's service only if that has no data in the range.
 func whyEmpty(
-	ctx context.Context, conn grpc.ClientConnInterface, query *metastorev1.QueryMetadataRequest, deleted bool,
+	ctx context.Context, conn grpc.ClientConnInterface, query *metastorev1.QueryMetadataRequest, deletions []string,
 ) (notes []string) {
-	empty := []string{"there is no data in this time range"}
+	empty := append(deletions, "there is no data in this time range")
 	matchers, _ := selector.Parse(query.Query) // The server has accepted the selector.
 	if len(matchers) == 0 {
 		return empty
@@ -85,8 +85,8 @@ func whyEmpty(
 			}
 		}
 		if selector.NeedsPresence(m) && !slices.ContainsFunc(values, m.Matches) {
-			if deleted && m.Name == selector.ServiceLabel {
-				values = nil
+			if len(deletions) > 0 && m.Name == selector.ServiceLabel {
+				notes, values = append(notes, deletions...), nil // The name is spelled correctly.
 			}
 			notes = append(notes, fmt.Sprintf("no data in this time range has %s%s", m, nearest(spelling.Similar(m.Value, values))))
 		}

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/oklog/ulid/v2"
+
 	"github.com/skerrydb/skerry/cmd/internal/config"
 	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
@@ -108,6 +110,11 @@ func TestEmptyQueriesHaveAReason(t *testing.T) {
 		p.lacks(text, "nearest")
 	}
 	p.lacks(p.reads(query("shop", `{service_name="catrs"}`), `nearest: "carts"`), "was deleted")
+
+	again := serviceBlock("shop", "cart", time.Minute)
+	again.Id = ulid.MustNewDefault(time.Now().Add(time.Second)).String() // That is after the cutoff.
+	p.add(again)
+	p.lacks(p.reads(query("shop", `{service_name="cart",pod="x"}`), `has pod="x"`), "was deleted")
 }
 
 func TestEventFiltersIgnoreSpaces(t *testing.T) {
