@@ -57,16 +57,16 @@ func (d *review) examineCompaction() {
 	})
 }
 
-// explainLateness says what the workers do while work is late, and what helps. One status cannot tell the backlog of a
-// pause from that of too few workers, so the advice for busy workers depends on the trend.
+// explainLateness says what the workers do while work is late, and what helps.
 func explainLateness(response *adminv1.CompactionStatusResponse) (why, advice string) {
 	var running uint64
-	stalled := false
+	stalled, afterPause := false, false
 	advice = "check that enough compaction-workers run, reach the metastore, and get quick answers from the bucket"
 	for _, group := range response.GetGroups() {
 		status := group.GetStatus()
 		for _, level := range status.GetLevels() {
 			running += level.GetJobsInProgress()
+			afterPause = afterPause || level.GetDueSince() > 0 && level.GetDueSince() <= status.GetPausedUntil()
 		}
 		stalled = stalled || len(status.GetStalls()) > 0
 		if status.GetPaced() {
@@ -80,9 +80,11 @@ func explainLateness(response *adminv1.CompactionStatusResponse) (why, advice st
 		return "no job is running", "after a resume, wait some seconds for the workers' next poll; otherwise " + advice
 	case stalled:
 		return "some jobs do not get done", advice
+	case !afterPause:
+		return "the workers are busy, with " + count(running, "job") + " running", advice
 	}
 	return "the workers are catching up, with " + count(running, "job") + " running",
-		"nothing if the oldest work gets younger, as after a pause; otherwise " + advice
+		"nothing if the oldest work, which is from a pause, gets younger; otherwise " + advice
 }
 
 // backlogged describes a group's worst compaction backlog: the level whose blocks have been due the longest.

@@ -142,12 +142,16 @@ func TestClusterAndCompactionHaveOneVerdict(t *testing.T) {
 		"nobody takes any": {
 			&nodev1.CompactionStatusResponse{Levels: backlog(0)}, `^warning: .*late: no job is running; .* check`,
 		},
+		"too few workers": {
+			&nodev1.CompactionStatusResponse{Levels: backlog(6)}, `late: the workers are busy, with 6 jobs running; check`,
+		},
 		"resumed": {
-			&nodev1.CompactionStatusResponse{Levels: backlog(6)},
+			&nodev1.CompactionStatusResponse{Levels: backlog(6), PausedUntil: now},
 			`^warning: .*late: the workers are catching up, with 6 jobs running; nothing if .* otherwise check`,
 		},
 		"resumed, and paced": {
-			&nodev1.CompactionStatusResponse{Levels: backlog(6), Paced: true}, `catching up.* otherwise the nodes limit`,
+			&nodev1.CompactionStatusResponse{Levels: backlog(6), PausedUntil: now, Paced: true},
+			`catching up.* otherwise the nodes limit`,
 		},
 	} {
 		s := surveyOf("")

@@ -77,10 +77,10 @@ func (d *diagnosis) crashingWorkers() {
 		return
 	}
 	d.find(warning, findingcode.WorkersCrashing, "compaction",
-		fmt.Sprintf("compaction-workers have lost jobs %s in 20 minutes, last at %s",
-			count(jobs, "time"), cmp.Or(lastWorker, "an unknown address")),
+		fmt.Sprintf("compaction-workers have lost %s on %d occasions in 20 minutes, last at %s",
+			count(jobs, "job"), len(times), cmp.Or(lastWorker, "an unknown address")),
 		"compaction is slower, because these jobs run again, and after two losses with fewer other jobs",
-		"read the workers' logs; if they run out of memory, give them more, or lower -compaction-worker.job-byte-capacity "+
-			"(Pyroscope 2.5, off by default) or -compaction-worker.job-concurrency; to find a job that always fails, run: "+
-			"skerry compaction jobs")
+		"read the workers' logs, for errors of the bucket too; if they run out of memory, give them more, or lower "+
+			"-compaction-worker.job-byte-capacity (Pyroscope 2.5, off by default) or -compaction-worker.job-concurrency; "+
+			"to find a job that always fails, run: skerry compaction jobs")
 }

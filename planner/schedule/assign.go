@@ -146,7 +146,7 @@ func (p *poll) grant(job Job, failures uint32, reason planner.Reason) error {
 		p.regroup(job, plan, plan.Sources)
 		return nil
 	}
-	p.JobsMax = Lower(p.JobsMax, p.config.companyOf(failures, p.fullest))
+	p.JobsMax = lower(p.JobsMax, p.config.companyOf(failures, p.fullest))
 	p.Assign = append(p.Assign, Grant{
 		Was: job.ref(), Token: p.LastToken + uint64(len(p.Assign)) + 1,
 		ExpiresAt: p.Now.Add(p.config.Lease), Failures: failures, Reason: reason,

@@ -10,12 +10,13 @@ import (
 //
 // Example: a worker with 16 slots dies with 16 jobs.
 //
-//	attempt  its worker may hold  if one job kills any worker   if memory holds six jobs
-//	1, 2     16                   all are lost                  all are lost
-//	3        4                    12 finish                     all finish
-//	4        1                    3 finish, and one is halved
+//	attempt  jobs with it  if one job kills any worker  if memory holds six jobs
+//	1, 2     16            all are lost                 all are lost
+//	3        4             12 finish                    all finish
+//	4        1             3 finish, and one is halved
 //
-// The second attempt is free, because most losses are evictions.
+// The second attempt is free, because most losses are evictions. The limit holds only for the poll that assigns the
+// job. Otherwise two kills would let a few long jobs block all workers for minutes.
 
 const (
 	// suspectFailures is the number of failures from which a job gets less company.
@@ -34,7 +35,7 @@ type Worker struct{ Slots, Held int }
 // Cleared counts the jobs that have succeeded since a job was last lost, by their number of failures.
 type Cleared [FailuresCap + 1]int
 
-// companyOf returns how many jobs a worker may hold while it runs one with some failures, or 0 for any number.
+// companyOf returns how many jobs a worker may hold once it gets one with some failures, or 0 for any number.
 func (c *Config) companyOf(failures uint32, w Worker) int {
 	if failures < suspectFailures || w.Slots == 0 {
 		return 0
@@ -46,24 +47,16 @@ func (c *Config) companyOf(failures uint32, w Worker) int {
 	return max(1, most, c.Cleared[failures]/clearedPerJob)
 }
 
-// lowestCompany returns the lowest companyOf of a worker's jobs.
-func (c *Config) lowestCompany(jobs []Grant, w Worker) (most int) {
-	for _, job := range jobs {
-		most = Lower(most, c.companyOf(job.Failures, w))
-	}
-	return most
-}
-
 // waits reports whether a job that will have some failures is left to a later poll.
 func (p *poll) waits(job Job, failures uint32) bool {
 	most := p.config.companyOf(failures, p.fullest)
 	busy := p.fullest.Held+len(p.Assign) >= most
 	canWait := p.Now.Sub(max(job.CreatedAt, job.LeaseExpiresAt)) < waitMax
-	return most > 0 && (len(p.Assign) >= most || busy && canWait)
+	return most > 0 && busy && canWait
 }
 
-// Lower returns the lower of two limits on a worker's jobs, for which 0 means none.
-func Lower(a, b int) int {
+// lower returns the lower of two limits on a worker's jobs, for which 0 means none.
+func lower(a, b int) int {
 	if a == 0 || b == 0 {
 		return cmp.Or(a, b)
 	}

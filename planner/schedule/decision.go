@@ -35,7 +35,8 @@ type Decision struct {
 	// Slots is the number of slots to fill: the worker's free slots, plus one for each job that the worker must drop because its
 	// report was rejected.
 	Slots int
-	// JobsMax, if not 0, limits the jobs that the worker may hold in all groups, because one of them was lost before.
+	// JobsMax, if not 0, limits the jobs that the worker may hold in all groups after this poll, because it gets a
+	// job that was lost before.
 	JobsMax int
 	// Shares holds each poll's part of the decision, in request order. Only Renew, Assign, Slots and JobsMax are set in it.
 	Shares []Decision

@@ -73,14 +73,12 @@ func Poll(view View, config Config, now planner.Time, requests ...Request) (Deci
 	}
 	next := 0
 	for _, grant := range p.Assign {
-		for len(shares[next].Assign) >= p.rooms[next] {
+		for requests[next].ReportsOnly || len(shares[next].Assign) >= shares[next].Slots {
 			next = (next + 1) % len(shares)
 		}
 		shares[next].Assign = append(shares[next].Assign, grant)
+		shares[next].JobsMax = lower(shares[next].JobsMax, config.companyOf(grant.Failures, requests[next].Worker))
 		next = (next + 1) % len(shares)
-	}
-	for i, share := range shares {
-		shares[i].JobsMax = Lower(share.JobsMax, config.lowestCompany(share.Assign, requests[i].Worker))
 	}
 	p.Shares = shares
 	return p.Decision, nil
@@ -97,16 +95,9 @@ func (p *poll) reportsOfAll(requests []Request, shares []Decision) error {
 		}
 		shares[i].Renew, shares[i].Slots = slices.Clip(p.Renew[renewed:]), p.Slots
 		total += p.Slots
-		shares[i].JobsMax = p.config.lowestCompany(shares[i].Renew, request.Worker)
-		room := p.Slots
-		if request.ReportsOnly {
-			room = 0
-		} else if most := shares[i].JobsMax; most > 0 {
-			room = min(room, max(0, most-request.Worker.Held))
-		}
-		p.rooms, p.offered = append(p.rooms, room), p.offered+room
-		if room > 0 {
-			p.fullest = Worker{Slots: Lower(p.fullest.Slots, request.Worker.Slots), Held: max(p.fullest.Held, request.Worker.Held)}
+		if !request.ReportsOnly && p.Slots > 0 {
+			p.offered += p.Slots
+			p.fullest = Worker{Slots: lower(p.fullest.Slots, request.Worker.Slots), Held: max(p.fullest.Held, request.Worker.Held)}
 		}
 	}
 	p.Slots = total
@@ -119,9 +110,8 @@ type poll struct {
 	view   View
 	config Config
 	Decision
-	// offered is the number of slots that the decision may fill, and rooms has each request's part of it.
+	// offered is the number of slots that the decision may fill.
 	offered int
-	rooms   []int
 	// fullest stands for the worker of each assignment, because any of the polls may get any job.
 	fullest Worker
 	// touched holds the names of the jobs that the decision already changes.

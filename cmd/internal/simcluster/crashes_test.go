@@ -232,8 +232,8 @@ func TestSmallWorkerCompactsItsBacklog(t *testing.T) {
 	}
 }
 
-// The jobs take three polls, and new ones wait meanwhile. Some are in other groups.
-func TestSuspectKeepsItsWorkerUntilItEnds(t *testing.T) {
+// Two kills have hit the same long jobs. They must not keep the worker from other work.
+func TestLongSuspectsLeaveTheOtherSlotsFree(t *testing.T) {
 	slowtest.Skip(t)
 	playCrashes(t, func(s *crashScene) {
 		s.queueJobs(1, 4)
@@ -243,12 +243,12 @@ func TestSuspectKeepsItsWorkerUntilItEnds(t *testing.T) {
 				t.Fatalf("in attempt %d the worker holds %d jobs, want %d", n+1, len(w.jobs), want)
 			}
 		}
-		s.queueJobs(16, 1)
-		if held := w.fill(3 * pollInterval); held != 2 {
-			t.Errorf("beside its suspects the worker holds %d jobs", held)
+		s.queueJobs(4, 1)
+		if held := w.fill(3 * pollInterval); held != 6 {
+			t.Errorf("with two suspects and four new jobs the worker holds %d jobs", held)
 		}
-		if w.finishJobs(); w.work(3*pollInterval) != 8 {
-			t.Error("after its suspects the worker does not fill its slots")
+		if held := w.fill(time.Minute); held != 8 {
+			t.Errorf("the other suspects have waited for a minute, and the worker holds %d jobs", held)
 		}
 	})
 }
@@ -445,6 +445,7 @@ func TestBusyWorkerOutlivesItsNeighbours(t *testing.T) {
 						t.Fatalf("after %d results the worker holds %d jobs", n+1, held)
 					}
 				}
+				s.wantAdvice("") // The jobs were taken up one by one, but lost together.
 			})
 		})
 	}

@@ -390,7 +390,7 @@ type PollCompactionResponse struct {
 	Filled bool `protobuf:"varint,4,opt,name=filled" json:"filled,omitempty"`
 	// Set even if nothing is due, unless the count has failed.
 	Due *DueWork `protobuf:"bytes,5,opt,name=due" json:"due,omitempty"`
-	// If not 0, the worker runs a job that was lost before, and gets no job while it holds this many.
+	// If not 0, the worker gets a job that was lost before, and may hold at most this many after the poll.
 	JobsMax       uint32 `protobuf:"varint,7,opt,name=jobs_max,json=jobsMax" json:"jobs_max,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -815,8 +815,10 @@ type CompactionStatusResponse struct {
 	Polled      bool  `protobuf:"varint,14,opt,name=polled" json:"polled,omitempty"`
 	// Each tenant's part of objects_per_second: its own blocks, and an equal share of the segments of each of its jobs.
 	ObjectsByTenant map[string]float64 `protobuf:"bytes,15,rep,name=objects_by_tenant,json=objectsByTenant" json:"objects_by_tenant,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The log time at which this replica, as the leader, last found compaction paused, or 0.
+	PausedUntil   int64 `protobuf:"varint,16,opt,name=paused_until,json=pausedUntil" json:"paused_until,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CompactionStatusResponse) Reset() {
@@ -952,6 +954,13 @@ func (x *CompactionStatusResponse) GetObjectsByTenant() map[string]float64 {
 		return x.ObjectsByTenant
 	}
 	return nil
+}
+
+func (x *CompactionStatusResponse) GetPausedUntil() int64 {
+	if x != nil {
+		return x.PausedUntil
+	}
+	return 0
 }
 
 // MergeStatus describes the merging of finished blocks.
@@ -1908,7 +1917,7 @@ const file_node_v1_compaction_proto_rawDesc = "" +
 	"fromLeader\x12D\n" +
 	"\tonly_jobs\x18\x04 \x01(\v2'.metastore.v1.ListCompactionJobsRequestR\bonlyJobs\x12*\n" +
 	"\x11merging_by_tenant\x18\x05 \x01(\bR\x0fmergingByTenant\x12*\n" +
-	"\x11objects_by_tenant\x18\x06 \x01(\bR\x0fobjectsByTenant\"\xdd\x05\n" +
+	"\x11objects_by_tenant\x18\x06 \x01(\bR\x0fobjectsByTenant\"\x80\x06\n" +
 	"\x18CompactionStatusResponse\x124\n" +
 	"\x06levels\x18\x01 \x03(\v2\x1c.skerry.node.v1.LevelBacklogR\x06levels\x12\x16\n" +
 	"\x06paused\x18\x02 \x01(\bR\x06paused\x12\x10\n" +
@@ -1927,7 +1936,8 @@ const file_node_v1_compaction_proto_rawDesc = "" +
 	"\x12objects_per_second\x18\f \x01(\x01B\x05\xaa\x01\x02\b\x01R\x10objectsPerSecond\x12!\n" +
 	"\funpolled_for\x18\r \x01(\x03R\vunpolledFor\x12\x16\n" +
 	"\x06polled\x18\x0e \x01(\bR\x06polled\x12i\n" +
-	"\x11objects_by_tenant\x18\x0f \x03(\v2=.skerry.node.v1.CompactionStatusResponse.ObjectsByTenantEntryR\x0fobjectsByTenant\x1aB\n" +
+	"\x11objects_by_tenant\x18\x0f \x03(\v2=.skerry.node.v1.CompactionStatusResponse.ObjectsByTenantEntryR\x0fobjectsByTenant\x12!\n" +
+	"\fpaused_until\x18\x10 \x01(\x03R\vpausedUntil\x1aB\n" +
 	"\x14ObjectsByTenantEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01\"\xf3\x03\n" +

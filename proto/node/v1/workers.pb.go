@@ -87,11 +87,11 @@ func (x *WorkerLoad) GetSlots() uint32 {
 	return 0
 }
 
-// Loss describes a group's jobs that were found at about the same time with an expired lease.
+// Loss describes a group's jobs whose leases have expired at about the same time.
 // Public.
 type Loss struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The worker of the first job, if it is known, and how long ago that was found.
+	// The worker of the first job, if it is known, and how long ago its lease has expired.
 	Address  string `protobuf:"bytes,2,opt,name=address" json:"address,omitempty"`
 	AgeNanos int64  `protobuf:"varint,3,opt,name=age_nanos,json=ageNanos" json:"age_nanos,omitempty"`
 	Jobs     uint32 `protobuf:"varint,4,opt,name=jobs" json:"jobs,omitempty"`

@@ -1,15 +1,15 @@
 package polls
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/skerrydb/skerry/planner/offers"
-	"github.com/skerrydb/skerry/planner/schedule"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
 
-// This file keeps other groups from filling a worker's slots while it runs a job that was lost before. See
-// planner/schedule/company.go.
+// This file keeps other groups from filling a worker's slots in the poll that gives it a job that was lost before.
+// See planner/schedule/company.go.
 
 // worker describes the poll's worker to a group.
 func (p *poll) worker() *nodev1.WorkerLoad {
@@ -25,7 +25,9 @@ func (p *poll) held() int { return max(0, p.running-p.freed) + len(p.jobs) }
 func (p *poll) limit(jobsMax int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.jobsMax = schedule.Lower(p.jobsMax, jobsMax)
+	if jobsMax > 0 {
+		p.jobsMax = min(cmp.Or(p.jobsMax, jobsMax), jobsMax)
+	}
 }
 
 // allowed returns how many of the given free slots may be filled.

@@ -39,7 +39,7 @@ func (c *Compactor) explain(v statemachine.View, request *nodev1.CompactionStatu
 	if request.GetObjectsByTenant() && describer.out.ObjectsPerSecond != nil {
 		describer.out.ObjectsByTenant = p.objects.rateByTenant(p.led(), c.options.Clock.Time())
 	}
-	describer.out.UnpolledFor = int64(p.led())
+	describer.out.PausedUntil, describer.out.UnpolledFor = p.pausedUntil.Load(), int64(p.led())
 	if at := p.polledAt.Load(); at != nil && time.Since(*at) < p.led() {
 		describer.out.UnpolledFor, describer.out.Polled = int64(max(1, time.Since(*at))), true
 	}

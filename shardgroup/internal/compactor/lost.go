@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// Jobs that are found lost within lossLength count as one loss, which is reported for lossesKept.
+	// Jobs whose leases expire within lossLength count as one loss, which is reported for lossesKept.
 	lossLength, lossesKept = 15 * time.Second, 20 * time.Minute
 	// holdersMax is twice the default limit on a group's jobs. Only cancelled and moved jobs can pile up to it.
 	holdersMax = 20_000
@@ -50,18 +50,24 @@ func (l *lostJobs) note(d decision, log *zap.Logger) {
 	if l.holders == nil || len(l.holders) > holdersMax {
 		l.holders = map[string]holder{}
 	}
-	lose := func(job string) {
+	lose := func(job string, expired planner.Time) {
 		h, known := l.holders[job]
 		if known && h.round == l.round {
 			l.cleared = schedule.Cleared{}
 			l.round++
 		}
-		if len(l.losses) == 0 || time.Since(l.losses[len(l.losses)-1].at) >= lossLength {
-			l.losses = append(l.recent(), loss{at: time.Now(), address: h.address})
+		at := time.Now().Add(-d.Now.Sub(expired))
+		i := slices.IndexFunc(l.recent(), func(one loss) bool { return one.at.Sub(at).Abs() < lossLength })
+		if i < 0 && time.Since(at) > lossesKept {
+			return
+		}
+		if i < 0 {
+			i = len(l.losses)
+			l.losses = append(l.losses, loss{at: at, address: h.address})
 			log.Warn("a compaction-worker has stopped reporting a job, which is retried; see its log",
 				zap.String("worker", h.address), zap.String("job", job))
 		}
-		l.losses[len(l.losses)-1].jobs++
+		l.losses[i].jobs++
 	}
 	for _, c := range d.Complete {
 		if len(c.NewBlocks) > 0 {
@@ -71,14 +77,14 @@ func (l *lostJobs) note(d decision, log *zap.Logger) {
 	}
 	for _, givenUp := range d.GiveUp {
 		if givenUp.Reason.Code == planner.GivenUp {
-			lose(givenUp.Was.Name)
+			lose(givenUp.Was.Name, d.Now)
 		}
 		delete(l.holders, givenUp.Was.Name)
 	}
 	for i, share := range d.Shares {
 		for _, grant := range share.Assign {
 			if grant.Reason.Code == planner.AssignedAgain {
-				lose(grant.Was.Name)
+				lose(grant.Was.Name, grant.Reason.At)
 			}
 			address := d.polls[i].request.GetWorker().GetAddress()
 			l.holders[grant.Was.Name] = holder{address, grant.Token, grant.Failures, l.round}
@@ -92,7 +98,7 @@ func (l *lostJobs) recent() []loss {
 	return l.losses
 }
 
-// list returns the recent losses, oldest first.
+// list returns the recent losses.
 func (l *lostJobs) list() (all []*nodev1.Loss) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

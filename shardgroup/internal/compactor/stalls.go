@@ -150,6 +150,7 @@ func (c *Compactor) Lead(ctx context.Context, g *raft.Replica) {
 		_ = g.Inspect(func(v statemachine.View) error {
 			if config := p.rules(); config.Paused || v.Paused {
 				p.progress.reset()
+				p.pausedUntil.Store(int64(g.LogTime(v)))
 			} else {
 				p.progress.look(v, config, g.LogTime(v))
 			}
