@@ -19,8 +19,8 @@ func RefuseUnread(set *flag.FlagSet, env func(string) (string, bool), isRead fun
 	}
 	var unread []string
 	set.VisitAll(func(f *flag.Flag) {
-		value, _ := env(Variable(f.Name))
-		if value != "" && !Given(set, f.Name) && !isRead(f.Name) {
+		value, isSet := env(Variable(f.Name))
+		if isSet && value != "" && !Given(set, f.Name) && !isRead(f.Name) {
 			unread = append(unread, Variable(f.Name)+" is not read: unset it, or use -"+f.Name)
 		}
 	})
