@@ -73,15 +73,24 @@ func (m *model) forgetPause(saved, lost time.Time) {
 
 // mayReturn reports whether a profile that retention has removed may be visible again. An undo brings it back (retention.md).
 // If the bucket has no record of the removal, so do a rebuild that finds its object without a tombstone, and the restore of a
-// state that still listed it. A later state then brings it back only if it fits the tenant's present limits (recovery-cases.md).
+// state that still listed it. A later state then brings it back only if it fits the tenant's present limits (recovery-cases.md),
+// or if a late block has cancelled the tombstone of its partition, and so that record (shardgroup/removed/DESIGN.md).
 func (m *model) mayReturn(d *datum) bool {
 	if m.undos.since(d.expired) || m.restores.running > 0 {
 		return true
 	}
 	listedIt := func(r restoredState) bool { return !r.complete.Before(d.expired) && !r.saved.After(d.expired) }
 	mayFit := d.bySize || d.tenant.period == 0
-	refilled := m.readds.since(d.expired) || slices.ContainsFunc(m.restored, listedIt) || mayFit && m.restores.since(d.expired)
+	caughtUp := m.restores.since(d.expired) && (mayFit || slices.ContainsFunc(d.tenant.data, d.isOutlivedBy))
+	refilled := m.readds.since(d.expired) || slices.ContainsFunc(m.restored, listedIt) || caughtUp
 	return d.recorded != recorded && refilled
+}
+
+// isOutlivedBy reports whether another profile has stayed in a block of the same partition, or of an earlier one, after d
+// had expired.
+func (d *datum) isOutlivedBy(other *datum) bool {
+	outlives := !other.stored.IsZero() && (other.expired.IsZero() || other.expired.After(d.expired))
+	return outlives && other.oldest.Before(d.oldest.Truncate(partition).Add(partition))
 }
 
 // mayLoseTombstones reports whether another operation overlapped a rebuild that started at the given time, and may have cancelled or
