@@ -39,6 +39,7 @@ var rewrite = flag.Bool("rewrite", false, "write what the scripts print into the
 //	NAME L1 @10 a/x=1-3,5 b/y=4 FLAG...   a block of level 1, whose id has second 10, with profiles by tenant and service
 //	rebuild|restore|check OPTION...       a scan; see script.scan
 //	deleted TENANT[/SERVICE] SECOND       a known deletion
+//	orphans OPTION...                     the search for the objects of all known deletions
 //	lose NAME                             deletes an object
 //	grid N                                N×N blocks, which are not printed; see script.grid
 //	derived                               the ids of later blocks are not random, as with profile_id_deterministic
@@ -89,6 +90,7 @@ type script struct {
 	metas      map[string]*metastorev1.BlockMeta
 	flags      map[string]words // by object name
 	tombstones rebuild.Tombstones
+	deletions  []backup.Deletion
 	removals   map[string]*backup.Removal
 	out        strings.Builder
 	derived    bool
@@ -139,6 +141,9 @@ func runScript(t *testing.T, input string) string {
 			tenant, service, _ := strings.Cut(fields[1], "/")
 			until := ulid.Timestamp(atSecond(s.integer(fields[2])))
 			s.tombstones.Removed.NoteDeletion(&raftlogv1.DeletedService{Tenant: tenant, Service: service, Until: until})
+			s.deletions = append(s.deletions, backup.Deletion{Tenant: tenant, Service: service, Until: until})
+		case "orphans":
+			s.orphans(wordsOf(fields[1:]))
 		case "derived":
 			s.derived = true
 		case "lose":
@@ -254,6 +259,11 @@ func (s *script) block(name string, level, second int, flags words) {
 				Tenant: tenant, Shard: b.Shard, Block: b.Id, Object: object, ObjectBytes: int64(b.Size),
 				Duplicate: value == "duplicate", Overlapping: value == "overlapping",
 			}
+		case "foreign": // The object has the footer of another block.
+			footer, err := blockobject.Encode(block("other", b.Shard, 1, second, second, "other/x"))
+			s.must(errors.Join(err, s.Put(ctx, object, footer)))
+		case "littered": // Something else lies beside the object.
+			s.must(s.Put(ctx, object+".old", nil))
 		case "quarantined":
 			s.must(s.Put(ctx, blockobject.QuarantinePrefix+b.Id+"/note", nil))
 		case "letter": // The block has a dead letter.
@@ -356,6 +366,29 @@ func (s *script) scan(command string, w words) {
 	if counts.OverlapDoubles+counts.OverlapLoses > 0 {
 		fmt.Fprintf(&s.out, "add doubles %d, skip loses %d\n", counts.OverlapDoubles, counts.OverlapLoses)
 	}
+}
+
+// orphans prints each orphan, the deletions whose data it may have, and why it must stay.
+func (s *script) orphans(w words) {
+	s.record(w)
+	var lines []string
+	options := rebuild.Options{Concurrency: 4, Tombstones: s.tombstones}
+	s.must(rebuild.FindOrphans(s.t.Context(), s, s, options, s.deletions, func(o rebuild.Orphan) {
+		object, reason, stays := strings.Cut(o.Stays, " ")
+		at, _ := blockobject.Parse(object)
+		id := at.ID.String()
+		if !stays {
+			id, reason = o.ID, "is deleted"
+		}
+		var of []string
+		for _, d := range o.Of {
+			of = append(of, d.Tenant+"/"+d.Service)
+		}
+		reason, _, _ = strings.Cut(strings.ReplaceAll(reason, " (", ":"), ":")
+		lines = append(lines, fmt.Sprintln(s.nameOfID(id), of, reason))
+	}))
+	slices.Sort(lines)
+	fmt.Fprintf(&s.out, "> orphans\n%s", strings.Join(lines, ""))
 }
 
 // record writes the bucket's records. With passed=SECOND, retention has got that far with each period-TENANT=SECONDS.
