@@ -29,6 +29,14 @@ const asking = time.Minute
 // the current time.
 func allAnswers(t *testing.T, conn *grpc.ClientConn) []string {
 	t.Helper()
+	return answersIn(t, conn, func(block *metastorev1.BlockMeta) *metastorev1.BlockMeta { return block })
+}
+
+// blockForm returns the form of a block's metadata that is compared.
+type blockForm func(*metastorev1.BlockMeta) *metastorev1.BlockMeta
+
+func answersIn(t *testing.T, conn *grpc.ClientConn, form blockForm) []string {
+	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), asking)
 	defer cancel()
 	var lines []string
@@ -37,7 +45,7 @@ func allAnswers(t *testing.T, conn *grpc.ClientConn) []string {
 		must(t, err)
 		lines = append(lines, fmt.Sprintf("tenant %s: %v, %d to %d", tenant,
 			stats.GetStats().GetDataIngested(), stats.GetStats().GetOldestProfileTime(), stats.GetStats().GetNewestProfileTime()))
-		lines = append(lines, blocksOf(ctx, t, conn, tenant)...)
+		lines = append(lines, blocksOf(ctx, t, conn, tenant, form)...)
 		lines = append(lines, labelsOf(ctx, t, conn, tenant)...)
 	}
 	lines = append(lines, clusterOf(ctx, t, conn)...)
@@ -65,7 +73,7 @@ func query(ctx context.Context, t *testing.T, conn *grpc.ClientConn, tenant stri
 }
 
 // blocksOf finds a tenant's blocks as a query-frontend does, and then reads their full metadata as a compaction-worker does.
-func blocksOf(ctx context.Context, t *testing.T, conn *grpc.ClientConn, tenant string) []string {
+func blocksOf(ctx context.Context, t *testing.T, conn *grpc.ClientConn, tenant string, form blockForm) []string {
 	t.Helper()
 	type where struct {
 		tenant string
@@ -87,7 +95,7 @@ func blocksOf(ctx context.Context, t *testing.T, conn *grpc.ClientConn, tenant s
 		}
 		for _, block := range answer.GetBlocks() {
 			lines = append(lines, fmt.Sprintf("tenant %s: block %s of %q, shard %d, level %d: %s", tenant, block.GetId(), at.tenant, at.shard,
-				block.GetCompactionLevel(), digest(t, block)))
+				block.GetCompactionLevel(), digest(t, form(block))))
 		}
 	}
 	slices.Sort(lines)

@@ -14,7 +14,10 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
+	metastorev1 "github.com/skerrydb/skerry/proto/metastore/v1"
 )
 
 var allReleases = flag.Bool("releases.all", false, "also run older commits than the last release: each takes minutes to build")
@@ -86,7 +89,9 @@ func (r recording) testWhole(t *testing.T, name string) {
 	conn := s.start(t)
 	wantSame(t, want, allAnswers(t, conn))
 	s.run(t, "backup", "-to", backups)
-	wantSame(t, lasting(want), lasting(restoredAnswers(t, backups)))
+	restored := restoredSite(t, backups)
+	wantSame(t, lasting(t, conn), lasting(t, restored.start(t)))
+	restored.end(t)
 	s.finalize(t)
 	wantSame(t, want, allAnswers(t, conn))
 	conn = s.restart(t, binary(t))
@@ -169,14 +174,19 @@ func (r recording) wantNothingNewer(t *testing.T, s *site) {
 func (r recording) testBackup(t *testing.T) {
 	place := t.TempDir()
 	unpack(t, r.archive("backup"), place)
-	until, want := readAnswers(t, r.answers("serve"))
+	until, recorded := readAnswers(t, r.answers("serve"))
+	original := r.site(t, "serve")
+	conn := original.start(t)
+	wantSame(t, recorded, allAnswers(t, conn))
+	want := lasting(t, conn)
+	original.end(t)
 	s := restoredSite(t, filepath.Join(place, "backup"))
-	conn := s.start(t)
-	wantSame(t, lasting(want), lasting(allAnswers(t, conn)))
+	conn = s.start(t)
+	wantSame(t, want, lasting(t, conn))
 	data := dataOf(t, conn, until)
 	s.run(t, "restore", "finish")
 	s.finalize(t)
-	wantSame(t, lasting(want), lasting(allAnswers(t, conn)))
+	wantSame(t, want, lasting(t, conn))
 	useSite(t, s)
 	wantSameData(t, data, dataOf(t, s.restart(t, binary(t)), until))
 }
@@ -215,26 +225,19 @@ func restoredSite(t *testing.T, place string) *site {
 	return s
 }
 
-// restoredAnswers restores the newest backup in a directory, and returns the restored server's responses.
-func restoredAnswers(t *testing.T, place string) []string {
-	t.Helper()
-	s := restoredSite(t, place)
-	defer s.end(t)
-	return allAnswers(t, s.start(t))
-}
-
 var (
 	jobLine       = regexp.MustCompile(`^group \d+: job \S+ of (?P<key>.*), made at \d+: (?P<blocks>\d+) sources`)
 	queueLine     = regexp.MustCompile(`^group \d+: (?P<blocks>\d+) blocks of (?P<key>.*) wait for compaction$`)
 	tombstoneLine = regexp.MustCompile(`^group \d+: (tombstone .*?)(?: restored)?( of \d+ blocks since \d+),`)
 )
 
-// lasting reduces the responses to the parts that a restore preserves. The other parts change, because a restore creates new groups
+// lasting returns the parts of the responses that a restore preserves. The other parts change, because a restore creates new groups
 // and ranges, and puts the source blocks of compaction jobs back into the queue. A backup omits imported tombstones, because a later
-// block may cancel them.
-func lasting(answers []string) (lines []string) {
+// block may cancel them. A block's strings are in the order in which its shard has first seen them, which a restore changes too.
+func lasting(t *testing.T, conn *grpc.ClientConn) (lines []string) {
+	t.Helper()
 	waiting := map[string]int{}
-	for _, line := range answers {
+	for _, line := range answersIn(t, conn, (*metastorev1.BlockMeta).Canonical) {
 		if strings.HasPrefix(line, "tenant ") || strings.HasPrefix(line, "setting ") {
 			lines = append(lines, line)
 		}

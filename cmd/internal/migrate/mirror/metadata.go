@@ -18,39 +18,7 @@ import (
 
 // sameBlock reports whether two blocks have the same metadata. Their string tables may be in different orders.
 func sameBlock(a, b *metastorev1.BlockMeta) bool {
-	return proto.Equal(a, b) || proto.Equal(canonical(a), canonical(b))
-}
-
-// canonical returns a copy whose string table has only the strings in use, in the order of their first use.
-func canonical(block *metastorev1.BlockMeta) *metastorev1.BlockMeta {
-	out := proto.CloneOf(block)
-	out.StringTable = []string{""}
-	refs := map[string]int32{"": 0}
-	renumber := func(ref *int32) {
-		text := block.StringAt(*ref)
-		if _, known := refs[text]; !known {
-			refs[text] = int32(len(out.StringTable))
-			out.StringTable = append(out.StringTable, text)
-		}
-		*ref = refs[text]
-	}
-	renumber(&out.Tenant)
-	renumber(&out.CreatedBy)
-	for _, dataset := range out.Datasets {
-		renumber(&dataset.Tenant)
-		renumber(&dataset.Name)
-		// Each label set is a count of name-value pairs, followed by the string table indexes of those names and values.
-		left := 0
-		for i, value := range dataset.Labels {
-			if left <= 0 {
-				left = 2 * int(value)
-				continue
-			}
-			renumber(&dataset.Labels[i])
-			left--
-		}
-	}
-	return out
+	return proto.Equal(a, b) || proto.Equal(a.Canonical(), b.Canonical())
 }
 
 // doubtful reports whether a block that is indexed at the given place shows signs of a stale string table.
