@@ -134,6 +134,7 @@ func TestStoppedRebalance(t *testing.T) {
 	// The directory keeps only the latest rebalance, so these replace each other.
 	for _, who := range []string{"cy", "di"} {
 		s.says("rebalance start -rate 64KiB -moves 1", "")
+		awaitText(t, says("rebalance status"), `\n\d+ of [1-9]\d* moves made`, "") // It may have had to plan anew.
 		s.says("rebalance stop -actor "+who, "")
 	}
 	s.says("rebalance start -rate 1GiB -wait", "")

@@ -892,13 +892,13 @@ func (x *RebalanceStatus) GetSpreadingBlocked() string {
 type RebalanceAction struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Action RebalanceAction_Action `protobuf:"varint,1,opt,name=action,enum=skerry.node.v1.RebalanceAction_Action" json:"action,omitempty"`
-	// For START without a goal: the id of a plan from PlanRebalance.
+	// For START: the id of a plan from PlanRebalance.
 	PlanId string `protobuf:"bytes,2,opt,name=plan_id,json=planId" json:"plan_id,omitempty"`
 	// The limits of the rebalance. With START, 0 uses the cluster's setting. With RESUME, which also works on a running rebalance, 0
 	// keeps the current limit.
 	BytesPerSecond uint64 `protobuf:"varint,3,opt,name=bytes_per_second,json=bytesPerSecond" json:"bytes_per_second,omitempty"`
 	MovesAtOnce    uint32 `protobuf:"varint,4,opt,name=moves_at_once,json=movesAtOnce" json:"moves_at_once,omitempty"`
-	// START without a plan id: the cluster makes a plan for this goal once its groups are ready.
+	// START without a plan id, or with an outdated one: the cluster makes a plan for this goal once its groups are ready.
 	Goal          *v1.RebalanceGoal `protobuf:"bytes,5,opt,name=goal" json:"goal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -122,7 +122,7 @@ func setUpRebalanceStart(set *flag.FlagSet) cli.Action {
 				action.Goal = goal
 				w.Left = untilResized(w.Left, plan, func() (bool, error) { return fellShort(ask, std, goal, plan) })
 			case !plan.Empty():
-				action.PlanId = plan.GetId()
+				action.PlanId, action.Goal = plan.GetId(), goal
 			case plan.GetHindered():
 				err = errors.New(hindered)
 			default:
