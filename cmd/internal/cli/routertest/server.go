@@ -233,7 +233,7 @@ func (f *Router) Status(context.Context, *adminv1.StatusRequest) (*adminv1.Statu
 		return &adminv1.StatusResponse{Version: "v1.2.3", Map: f.State.GetMap()}, nil
 	}
 	return &adminv1.StatusResponse{
-		Version: "v1.2.3",
+		Version: "v1.2.3", ServingGroups: []uint64{2},
 		Map: &clusterv1.RangeMap{
 			Cluster: &clusterv1.Cluster{ClusterId: "c0ffee", MapVersion: 7},
 			Nodes: []*clusterv1.Node{

@@ -22,7 +22,7 @@ import (
 func undoCommand() cli.Command {
 	return cli.Command{
 		Name: "retention undo", Summary: "restore data that retention removed in the last 24 hours",
-		Advises: true,
+		Advises: true, Required: cli.NeedsBucket,
 		Detail: `The objects of data that retention removed are kept for 24 hours. This command cancels their
 deletion, and adds their blocks back to the index from the objects' footers. It skips the same
 blocks as skerry rebuild. The command reads the bucket directly, so it needs the storage
