@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/skerrydb/skerry/internal/harness/slowtest"
-	adminv1 "github.com/skerrydb/skerry/proto/admin/v1"
 	clusterv1 "github.com/skerrydb/skerry/proto/cluster/v1"
 	nodev1 "github.com/skerrydb/skerry/proto/node/v1"
 )
@@ -23,36 +22,21 @@ func (s *crashScene) changeLeaders() {
 	time.Sleep(2 * pollInterval)
 }
 
-// This tests the invariant limits-outlast-leaders. The limit must also end as it would have under one leader.
-func TestLimitOutlastsLeaders(t *testing.T) {
+// A job's failures are replicated, so a new leader gives it no more company than the old one would.
+func TestSuspectsOutlastLeaders(t *testing.T) {
 	slowtest.Skip(t)
-	for _, byOperator := range []bool{false, true} {
-		playCrashes(t, func(s *crashScene) {
-			s.queueJobs(16, 5)
-			w := s.startWorker(16)
-			for n := range 2 {
-				w.poll()
-				w = atOnce(w, n)
+	playCrashes(t, func(s *crashScene) {
+		s.queueJobs(1, 16)
+		w := s.startWorker(16)
+		for n := range 2 {
+			if held := w.fill(6 * pollInterval); held != 16 {
+				t.Fatalf("in attempt %d the worker holds %d jobs", n+1, held)
 			}
-			w.fill(5 * pollInterval) // The leases expire.
-			for n := range 2 {
-				s.changeLeaders()
-				if held := w.fill(2 * pollInterval); held != 4 {
-					t.Fatalf("after %d changes of leader the worker holds %d jobs", n+1, held)
-				}
-			}
-			s.wantAdvice("job-concurrency to 4")
-			if byOperator {
-				request := &adminv1.ControlCompactionRequest{Action: nodev1.ControlCompactionRequest_ACTION_RETRY_ALL}
-				_, err := ask(s.life, s.cluster.admin.ControlCompaction, request)
-				s.must(err)
-				w.poll()
-			} else {
-				w.work(2 * time.Minute)
-				w.fill(5 * time.Minute)
-			}
-			s.changeLeaders()
-			s.wantAdvice("")
-		})
-	}
+			w = atOnce(w, n)
+		}
+		s.changeLeaders()
+		if held := w.fill(4 * pollInterval); held != 4 {
+			t.Errorf("after a change of leader the worker holds %d suspects", held)
+		}
+	})
 }

@@ -391,7 +391,9 @@ func TestHealthyWorkersKeepTheirSlots(t *testing.T) {
 			delete(w.jobs, slices.Min(slices.Collect(maps.Keys(w.jobs)))) // A worker does not report a failed job.
 			return w
 		}, true},
-		"an outage of the bucket": {12, 3 * pollInterval, func(w *workerProcess, _ int) *workerProcess {
+		// The lost jobs look like those of a worker with too little memory. So each of the two groups starts them in
+		// small company, for up to 13 polls.
+		"an outage of the bucket": {12, 27 * pollInterval, func(w *workerProcess, _ int) *workerProcess {
 			clear(w.jobs)
 			return w
 		}, true},

@@ -1,7 +1,10 @@
 package simcluster
 
 import (
+	"context"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -11,15 +14,19 @@ import (
 	"github.com/skerrydb/skerry/internal/harness/testworker/release"
 )
 
-// wantWarning checks doctor's first warning, or that it has none.
-func (s *mirrorScene) wantWarning(code, text string) {
+// wantWarning checks doctor's first warning, or that it has none, apart from the given codes.
+func (s *mirrorScene) wantWarning(code, text string, apart ...string) {
 	s.t.Helper()
 	found, err := s.skerry.warnings(s.life)
 	s.must(err)
+	found = slices.DeleteFunc(found, func(f *nodev1.Finding) bool { return slices.Contains(apart, f.GetCode()) })
 	if first := append(found, nil)[0]; first.GetCode() != code || !strings.Contains(first.GetCause(), text) {
 		s.t.Errorf("doctor finds %v, want %q with %q", found, code, text)
 	}
 }
+
+// lostJobs is the finding about jobs that fail. It comes before a stall, and lasts for six minutes after the repair.
+const lostJobs = "workers-crashing"
 
 // This tests the invariant stalls-are-reported, with the times of the manual.
 func TestDoctorJudgesByResults(t *testing.T) {
@@ -28,11 +35,13 @@ func TestDoctorJudgesByResults(t *testing.T) {
 			s.ofServices(0, "kept")
 			s.trouble.Store(&kind)
 			s.work(limit)
-			s.wantWarning("", "")
+			s.wantWarning("", "", lostJobs)
 			s.work(75 * time.Second)
-			s.wantWarning("compaction-stalled", "the oldest is ")
+			s.wantWarning("compaction-stalled", "the oldest is ", lostJobs)
 			s.trouble.Store(nil)
 			s.work(4 * time.Minute)
+			s.wantWarning("", "", lostJobs)
+			s.work(7 * time.Minute)
 			s.wantWarning("", "")
 		}
 	})
@@ -100,9 +109,11 @@ func TestDoctorNamesTheBlockOfAFailingRewrite(t *testing.T) {
 		s.trouble.Store(&trouble{})
 		s.drop("deleted")
 		s.work(4 * time.Minute)
-		s.wantWarning("deletion-stalled", objectOf(block))
+		s.wantWarning("deletion-stalled", objectOf(block), lostJobs)
 		s.trouble.Store(nil)
 		s.work(4 * time.Minute)
+		s.wantWarning("", "", lostJobs)
+		s.work(7 * time.Minute)
 		s.wantWarning("", "")
 	})
 }
@@ -111,12 +122,17 @@ func TestDoctorNamesTheBlockOfAFailingRewrite(t *testing.T) {
 func TestDoctorSeesAddsByDeadLetters(t *testing.T) {
 	playServices(t, func(s *mirrorScene) {
 		s.ofServices(3, "kept")
+		ctx, cancel := context.WithCancel(s.life)
+		var working sync.WaitGroup
+		defer working.Wait()
+		defer cancel()
+		working.Go(func() { (&worker{simulation: s.simulation, version: release.V25, jobs: map[string]*job{}}).run(ctx) })
 		for range 10 {
 			s.letter(s.profiles(s.owner))
-			s.work(10 * time.Second)
+			time.Sleep(10 * time.Second)
 		}
 		s.wantWarning("adds-by-dead-letters", "new blocks arrived as dead letters")
-		s.work(2 * time.Minute)
+		time.Sleep(2 * time.Minute)
 		s.wantWarning("", "")
 	})
 }

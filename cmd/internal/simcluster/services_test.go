@@ -124,6 +124,7 @@ func TestPageFollowsDeletions(t *testing.T) {
 			pages.ServeHTTP(page, httptest.NewRequest("GET", "/tenant?name="+s.owner.name, nil))
 			return page.Body.String()
 		}
+		const done = "done (bucket checked at "
 		// follow starts a worker a minute after a deletion. The page must show the states in order, and claim no time without workers.
 		follow := func(marked bool, states ...string) {
 			time.Sleep(time.Minute)
@@ -137,7 +138,12 @@ func TestPageFollowsDeletions(t *testing.T) {
 			working.Go(func() { (&worker{simulation: s.simulation, jobs: map[string]*job{}}).run(ctx) })
 			for _, state := range states {
 				s.must(await(s.life, 10*time.Minute, func() error {
-					if page := read(); !strings.Contains(page, ">"+state) || strings.Contains(page, ">deleted</span>") {
+					// The service's deletion is still listed when the tenant's follows.
+					page, rows := read(), 1
+					if !marked && state == done {
+						rows = 2
+					}
+					if strings.Count(page, ">"+state) < rows || strings.Contains(page, ">deleted</span>") {
 						return fmt.Errorf("want %q in:\n%s", state, page)
 					}
 					return nil
@@ -148,13 +154,13 @@ func TestPageFollowsDeletions(t *testing.T) {
 		s.put(s.skerry, s.mixed(3))
 		_, err := s.deleteService(&adminv1.DeleteServiceRequest{})
 		s.must(err)
-		follow(true, "rewritten, deleting objects<", "done (bucket checked at ")
+		follow(true, "rewritten, deleting objects<", done)
 
 		s.put(s.skerry, s.write(0, s.profiles(s.owner, s.model.tenants[0])))
 		time.Sleep(time.Second)
 		_, err = ask(s.life, s.skerry.tenants.DeleteTenant, &metastorev1.DeleteTenantRequest{TenantId: s.owner.name})
 		s.must(err)
-		follow(false, "removed, deleting objects<", "done (bucket checked at ")
+		follow(false, "removed, deleting objects<", done)
 		for name, o := range s.model.objects {
 			if s.model.bucket.has(name) && slices.ContainsFunc(o.data.all(), func(d *datum) bool { return d.tenant == s.owner }) {
 				s.t.Errorf("%s still has the tenant", name)
