@@ -2,6 +2,7 @@ package clustertest
 
 import (
 	"cmp"
+	"math"
 	"path/filepath"
 	"testing"
 	"time"
@@ -52,6 +53,28 @@ func TestCallsAcrossReleases(t *testing.T) {
 			_, err = n.AdoptBaselines(t.Context(), &nodev1.AdoptBaselinesRequest{GroupId: n.group, Baselines: baselines})
 			must(t, err)
 		})
+	}
+}
+
+// Routers are upgraded last, so those of the last release must be able to delete on upgraded nodes.
+func TestOldRouterDeletesOnNewNodes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("builds and runs processes")
+	}
+	old := released(t, LastRelease())
+	c := startCluster(t, ClusterOptions{
+		Binary: old, Founders: 1, Groups: 1, Args: []string{"-storage.filesystem.dir", t.TempDir()},
+	})
+	operator(t, old, c.RouterAddress)("bench load -shape real -blocks 200 -tenants 2 -days 1", 0, "")
+	again(t, c, c.Nodes[0], binary(t))
+	awaitTakenOver(t, c)
+	_, address := startRouter(t, c, old, "-tenants.allow-delete")
+	skerry := operator(t, old, address)
+	tenant, service := someService(t, routerConn(t, c))
+	skerry("tenants delete "+tenant+" -service "+service+" -confirm "+tenant+"/"+service, 0, "")
+	skerry("tenants delete "+tenant+" -confirm "+tenant, 0, "")
+	if left := query(t.Context(), t, routerConn(t, c), tenant, math.MaxInt64); len(left) > 0 {
+		t.Errorf("%d blocks are left", len(left))
 	}
 }
 

@@ -330,6 +330,8 @@ type DeleteTenantRequest struct {
 	Until uint64 `protobuf:"varint,4,opt,name=until" json:"until,omitempty"`
 	// The deletion comes from its record in the bucket, so it is accepted during a restore.
 	Recorded bool `protobuf:"varint,5,opt,name=recorded" json:"recorded,omitempty"`
+	// Routers of 0.8.0 always set this, and a deletion with an unknown field is refused. It has no effect.
+	ReadsRecording bool `protobuf:"varint,6,opt,name=reads_recording,json=readsRecording" json:"reads_recording,omitempty"`
 	// Releases before 0.8.0 inspect a deletion with this. It is refused, because ignoring it would delete the data.
 	DryRun        bool `protobuf:"varint,8,opt,name=dry_run,json=dryRun" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -397,6 +399,13 @@ func (x *DeleteTenantRequest) GetUntil() uint64 {
 func (x *DeleteTenantRequest) GetRecorded() bool {
 	if x != nil {
 		return x.Recorded
+	}
+	return false
+}
+
+func (x *DeleteTenantRequest) GetReadsRecording() bool {
+	if x != nil {
+		return x.ReadsRecording
 	}
 	return false
 }
@@ -762,14 +771,15 @@ const file_node_v1_deletions_proto_rawDesc = "" +
 	"\aoutcome\x18\x01 \x01(\v2!.skerry.raftlog.v1.RemovalOutcomeR\aoutcome\x12\x1e\n" +
 	"\n" +
 	"unrecorded\x18\x02 \x01(\tR\n" +
-	"unrecorded\"\xe0\x01\n" +
+	"unrecorded\"\x83\x02\n" +
 	"\x13DeleteTenantRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x123\n" +
 	"\x06ranges\x18\x02 \x03(\v2\x1b.skerry.cluster.v1.RangeRefR\x06ranges\x12\x16\n" +
 	"\x06tenant\x18\x03 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05until\x18\x04 \x01(\x04R\x05until\x12\x1a\n" +
-	"\brecorded\x18\x05 \x01(\bR\brecorded\x12\x17\n" +
-	"\adry_run\x18\b \x01(\bR\x06dryRunJ\x04\b\x06\x10\aJ\x04\b\a\x10\bJ\x04\b\t\x10\n" +
+	"\brecorded\x18\x05 \x01(\bR\brecorded\x12'\n" +
+	"\x0freads_recording\x18\x06 \x01(\bR\x0ereadsRecording\x12\x17\n" +
+	"\adry_run\x18\b \x01(\bR\x06dryRunJ\x04\b\a\x10\bJ\x04\b\t\x10\n" +
 	"J\x04\b\n" +
 	"\x10\v\"\x90\x01\n" +
 	"\x14DeleteTenantResponse\x12\x16\n" +

@@ -29,9 +29,11 @@ type DeleteServiceRequest struct {
 	Ranges   []*v1.RangeRef         `protobuf:"bytes,2,rep,name=ranges" json:"ranges,omitempty"`
 	Deletion *v11.DeletedService    `protobuf:"bytes,3,opt,name=deletion" json:"deletion,omitempty"`
 	// The deletion comes from its record in the bucket, so it is accepted during a restore.
-	Recorded      bool `protobuf:"varint,4,opt,name=recorded" json:"recorded,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Recorded bool `protobuf:"varint,4,opt,name=recorded" json:"recorded,omitempty"`
+	// Routers of 0.8.0 always set this, and a deletion with an unknown field is refused. It has no effect.
+	ReadsRecording bool `protobuf:"varint,5,opt,name=reads_recording,json=readsRecording" json:"reads_recording,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *DeleteServiceRequest) Reset() {
@@ -88,6 +90,13 @@ func (x *DeleteServiceRequest) GetDeletion() *v11.DeletedService {
 func (x *DeleteServiceRequest) GetRecorded() bool {
 	if x != nil {
 		return x.Recorded
+	}
+	return false
+}
+
+func (x *DeleteServiceRequest) GetReadsRecording() bool {
+	if x != nil {
+		return x.ReadsRecording
 	}
 	return false
 }
@@ -669,12 +678,13 @@ var File_node_v1_services_proto protoreflect.FileDescriptor
 
 const file_node_v1_services_proto_rawDesc = "" +
 	"\n" +
-	"\x16node/v1/services.proto\x12\x0eskerry.node.v1\x1a\x18cluster/v1/cluster.proto\x1a\x19raftlog/v1/services.proto\"\xc7\x01\n" +
+	"\x16node/v1/services.proto\x12\x0eskerry.node.v1\x1a\x18cluster/v1/cluster.proto\x1a\x19raftlog/v1/services.proto\"\xea\x01\n" +
 	"\x14DeleteServiceRequest\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\x04R\agroupId\x123\n" +
 	"\x06ranges\x18\x02 \x03(\v2\x1b.skerry.cluster.v1.RangeRefR\x06ranges\x12=\n" +
 	"\bdeletion\x18\x03 \x01(\v2!.skerry.raftlog.v1.DeletedServiceR\bdeletion\x12\x1a\n" +
-	"\brecorded\x18\x04 \x01(\bR\brecordedJ\x04\b\x05\x10\x06\";\n" +
+	"\brecorded\x18\x04 \x01(\bR\brecorded\x12'\n" +
+	"\x0freads_recording\x18\x05 \x01(\bR\x0ereadsRecording\";\n" +
 	"\tRecording\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12\x18\n" +
 	"\askipped\x18\x02 \x01(\tR\askipped\"P\n" +
