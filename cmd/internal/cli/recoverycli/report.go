@@ -117,7 +117,8 @@ func writeReport(w io.Writer, r *recovery.ScanReport) error {
 			counts.Row(string(verdict), r.Verdicts[verdict])
 		}
 		if len(counts.Rows) > 0 {
-			parts = append(parts, output.Titled(strings.Replace("to "+string(action), "to nothing", "nothing to do", 1), counts))
+			title := strings.Replace("to "+string(action), "to nothing", "no action needed", 1)
+			parts = append(parts, output.Titled(title, counts))
 		}
 	}
 	named := output.NewGrid("VERDICT", "OBJECT", "WHY")
