@@ -262,10 +262,13 @@ func TestWindowOutlivesTheCluster(t *testing.T) {
 		playHistory(t, func(s *mirrorScene) {
 			before, in, after := s.aged(3*time.Minute), s.aged(2*time.Minute), s.aged(time.Minute)
 			s.put(s.skerry, s.write(0, before))
-			s.put(s.skerry, s.write(0, in))
+			source := s.put(s.skerry, s.write(0, in))
 			s.put(s.skerry, s.write(3, after))
 			b := s.saved(s.skerry)
-			s.work(40 * time.Second)
+			// The segments are due within 36 s, and their job then takes up to three polls.
+			if s.work(70 * time.Second); s.lookUp(s.skerry, source) != nil {
+				s.t.Fatal("the segments were not compacted")
+			}
 			at := in[0].made.UnixMilli()
 			_, err := s.deleteService(&adminv1.DeleteServiceRequest{From: at, To: at})
 			if s.must(err); rewritten {
