@@ -2,6 +2,7 @@ package simcluster
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -126,13 +127,19 @@ func TestDoctorSeesAddsByDeadLetters(t *testing.T) {
 		var working sync.WaitGroup
 		defer working.Wait()
 		defer cancel()
-		working.Go(func() { (&worker{simulation: s.simulation, version: release.V25, jobs: map[string]*job{}}).run(ctx) })
+		w := &worker{simulation: s.simulation, version: release.V25, jobs: map[string]*job{}}
+		working.Go(func() { w.run(ctx) })
 		for range 10 {
 			s.letter(s.profiles(s.owner))
-			time.Sleep(10 * time.Second)
+			time.Sleep(10 * time.Second) // the writers' pace, in simulated time
 		}
 		s.wantWarning("adds-by-dead-letters", "new blocks arrived as dead letters")
-		time.Sleep(2 * time.Minute)
-		s.wantWarning("", "")
+		s.must(await(s.life, 2*time.Minute, func() error {
+			found, err := s.skerry.warnings(s.life)
+			if len(found) > 0 {
+				return fmt.Errorf("doctor finds %v", found)
+			}
+			return err
+		}))
 	})
 }
