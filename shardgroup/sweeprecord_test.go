@@ -48,7 +48,9 @@ func TestRecordFollowsRetention(t *testing.T) {
 		s.passes(2)
 		s.wantCause("after its removal", indexed, removed.Swept)
 
-		undo := &nodev1.UndoRetentionRequest{GroupId: dataGroup, Since: time.Now().Add(-time.Hour).UnixNano(), Tenant: "anna"}
+		undo := &nodev1.UndoRetentionRequest{
+			GroupId: dataGroup, Since: time.Now().Add(-time.Hour).UnixNano(), Tenant: "anna",
+		}
 		_, err := s.Service().UndoRetention(t.Context(), undo)
 		s.check(err)
 		s.wantCause("after an undo", indexed, removed.Kept)
@@ -72,7 +74,8 @@ func TestRecordHasEachPeriodAndOnlyTombstonesOfRetention(t *testing.T) {
 		byOperator, byRetention := servicesBlock("anna", blockTime, "cart"), servicesBlock("bert", blockTime, "cart")
 		for block, expired := range map[*metastorev1.BlockMeta]bool{byOperator: false, byRetention: true} {
 			named := &metastorev1.BlockTombstones{
-				Name: block.TenantName(), Tenant: block.TenantName(), Shard: block.Shard, CompactionLevel: 3, Blocks: []string{block.Id},
+				Name: block.TenantName(), Tenant: block.TenantName(), Shard: block.Shard, CompactionLevel: 3,
+				Blocks: []string{block.Id},
 			}
 			_, err := s.Service().ImportTombstones(t.Context(), &nodev1.ImportTombstonesRequest{
 				GroupId: dataGroup, Range: s.whole(clusterv1.Keyspace_KEYSPACE_TENANT)[0], Expired: expired,
@@ -83,7 +86,9 @@ func TestRecordHasEachPeriodAndOnlyTombstonesOfRetention(t *testing.T) {
 		s.passes(2)
 		s.wantCause("with another tombstone", byOperator, removed.Kept)
 		s.wantCause("with a tombstone of retention", byRetention, removed.Swept)
-		for tenant, want := range map[string]removed.Cause{"long": removed.Kept, "doubted": removed.Kept, "other": removed.Expired} {
+		for tenant, want := range map[string]removed.Cause{
+			"long": removed.Kept, "doubted": removed.Kept, "other": removed.Expired,
+		} {
 			s.wantCause("after 40 days", servicesBlock(tenant, blockTime.AddDate(0, 0, -40), "cart"), want)
 		}
 	}, func(o *shardgroup.Options) { o.Periods = func() (retention.Periods, error) { return periods, nil } })

@@ -231,9 +231,10 @@ var (
 	tombstoneLine = regexp.MustCompile(`^group \d+: (tombstone .*?)(?: restored)?( of \d+ blocks since \d+),`)
 )
 
-// lasting returns the parts of the responses that a restore preserves. The other parts change, because a restore creates new groups
-// and ranges, and puts the source blocks of compaction jobs back into the queue. A backup omits imported tombstones, because a later
-// block may cancel them. A block's strings are in the order in which its shard has first seen them, which a restore changes too.
+// lasting returns the parts of the responses that a restore preserves. The other parts change, because a restore
+// creates new groups and ranges, and puts the source blocks of compaction jobs back into the queue. A backup omits
+// imported tombstones, because a later block may cancel them. A block's strings are in the order in which its shard has
+// first seen them, which a restore changes too.
 func lasting(t *testing.T, conn *grpc.ClientConn) (lines []string) {
 	t.Helper()
 	waiting := map[string]int{}

@@ -71,10 +71,11 @@ func (m *model) forgetPause(saved, lost time.Time) {
 
 // # Expired data
 
-// mayReturn reports whether a profile that retention has removed may be visible again. An undo brings it back (retention.md).
-// If the bucket has no record of the removal, so do a rebuild that finds its object without a tombstone, and the restore of a
-// state that still listed it. A later state then brings it back only if it fits the tenant's present limits (recovery-cases.md),
-// or if a late block has cancelled the tombstone of its partition, and so that record (shardgroup/removed/DESIGN.md).
+// mayReturn reports whether a profile that retention has removed may be visible again. An undo brings it back
+// (retention.md). If the bucket has no record of the removal, so do a rebuild that finds its object without a
+// tombstone, and the restore of a state that still listed it. A later state then brings it back only if it fits the
+// tenant's present limits (recovery-cases.md), or if a late block has cancelled the tombstone of its partition, and so
+// that record (shardgroup/removed/DESIGN.md).
 func (m *model) mayReturn(d *datum) bool {
 	if m.undos.since(d.expired) || m.restores.running > 0 {
 		return true
@@ -86,8 +87,8 @@ func (m *model) mayReturn(d *datum) bool {
 	return d.recorded != recorded && refilled
 }
 
-// isOutlivedBy reports whether another profile has stayed in a block of the same partition, or of an earlier one, after d
-// had expired.
+// isOutlivedBy reports whether another profile has stayed in a block of the same partition, or of an earlier one, after
+// d had expired.
 func (d *datum) isOutlivedBy(other *datum) bool {
 	outlives := !other.stored.IsZero() && (other.expired.IsZero() || other.expired.After(d.expired))
 	return outlives && other.oldest.Before(d.oldest.Truncate(partition).Add(partition))
